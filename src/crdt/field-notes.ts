@@ -24,7 +24,6 @@ import {
   noSiblings,
   pathOf,
   rootPath,
-  sameDot,
   type Path,
   type Sibling,
   type TypeId,
@@ -34,19 +33,11 @@ import { notesTypeId, type Cells, type MemoValue, type Written } from './crdt-ty
 import type { CellWrite } from './delta.ts'
 import { dotOf } from './dot-codec.ts'
 import { fieldNotePaths, isNoteOf, keptNotePath, notePath } from './entry-notes.ts'
+import { hasFieldDot, overlapping, type Field, type FieldDot } from './field-overlap.ts'
 import { fieldNamesOf, valueOfPath } from './type-helpers/cell-helpers.ts'
-import { hiddenSiblings, namesOfField, record } from './types/record.ts'
+import { cellsOverlapping, hiddenSiblings, namesOfField, record } from './types/record.ts'
 import { register } from './types/register.ts'
 import type { Dot } from './version-vector.ts'
-
-/** A field of a record, or the value of a register. */
-export interface Field {
-  readonly type: TypeId
-  readonly path: Path
-}
-
-/** Identifies one value that was written to a field. */
-export type FieldDot = Field & Dot
 
 /** A copy of a value, with its write. */
 export interface NotedValue extends FieldDot, Pick<Sibling, 'time' | 'agent'> {
@@ -70,6 +61,12 @@ export interface PickNote {
   readonly isExpiring: boolean
 }
 
+/** One value that a pick has kept or rejected. */
+export interface PickedValue extends FieldDot {
+  readonly pick: PickNote
+  readonly isKept: boolean
+}
+
 export interface LaterWriteNote extends Field {
   readonly note: NoteDot
   /** The value that had collided, and that this write or an earlier one has replaced. */
@@ -88,6 +85,8 @@ export interface Repetition extends NotedValue {
 
 export interface FieldNotes {
   readonly picks: readonly PickNote[]
+  /** The values of `picks`, by which those of a field are found. */
+  readonly picked: readonly PickedValue[]
   readonly laterWrites: readonly LaterWriteNote[]
   readonly repetitions: readonly Repetition[]
 }
@@ -95,22 +94,7 @@ export interface FieldNotes {
 /** Bytes of a repeated value that its note copies. An update that spreads its read repeats every field. Untuned. */
 const maxRepeatedBytes = 256
 
-const noFieldNotes: FieldNotes = { picks: none, laterWrites: none, repetitions: none }
-
-/** Reports whether `outer` is a field that has `inner` inside it. */
-export function encloses(outer: Path, inner: Path): boolean {
-  const [outerNames, innerNames] = [fieldNamesOf(outer), fieldNamesOf(inner)]
-  return outerNames.length < innerNames.length && outerNames.every((name, at) => name === innerNames[at])
-}
-
-/** Reports whether two fields are the same, or one is inside the other. */
-export function overlaps(a: Field, b: Field): boolean {
-  return a.type === b.type && (a.path === b.path || encloses(a.path, b.path) || encloses(b.path, a.path))
-}
-
-export function isSameFieldDot(a: FieldDot, b: FieldDot): boolean {
-  return sameDot(a, b) && a.type === b.type && a.path === b.path
-}
+const noFieldNotes: FieldNotes = { picks: none, picked: none, laterWrites: none, repetitions: none }
 
 /** Returns those of some values, all of one type and oldest first, that a read would not show. */
 export function hiddenAmong<Item extends FieldDot & Pick<NotedValue, 'time' | 'agent' | 'value'>>(
@@ -128,13 +112,14 @@ const encodedNil = new Uint8Array([0xc0])
 /** Returns the live values of a field and of those that overlap it, oldest first. */
 export function liveValuesOf(entry: Pick<Entry, 'cells'>, field: Field): (Field & Sibling)[] {
   const { type } = field
-  return Array.from(entry.cells(type).all())
+  const cells = entry.cells(type)
+  const overlapped =
+    type === record.id ? cellsOverlapping(cells, field.path) : [[field.path, cells.get(field.path)] as const]
+  return Array.from(overlapped)
     .flatMap(([path, siblings]) =>
-      overlaps({ type, path }, field)
-        ? siblings.map(({ origin, seq, time, agent, value, expires }) => {
-            return { type, path, origin, seq, time, agent, value, expires }
-          })
-        : none,
+      siblings.map(({ origin, seq, time, agent, value, expires }) => {
+        return { type, path, origin, seq, time, agent, value, expires }
+      }),
     )
     .sort(compareSiblings)
 }
@@ -143,6 +128,7 @@ export function liveValuesOf(entry: Pick<Entry, 'cells'>, field: Field): (Field 
 class ParsedNotes implements MemoValue, FieldNotes {
   version: number | undefined
   readonly picks: PickNote[] = []
+  readonly picked: readonly PickedValue[]
   readonly laterWrites: LaterWriteNote[] = []
   readonly repetitions: Repetition[] = []
 
@@ -158,11 +144,15 @@ class ParsedNotes implements MemoValue, FieldNotes {
         else this.repetitions.push(...parseRepetition(field, path, note))
       }
     }
+    this.picked = this.picks.flatMap((pick) => [
+      ...pick.kept.map(({ type, path, origin, seq }) => ({ type, path, origin, seq, pick, isKept: true })),
+      ...pick.rejected.map((value) => ({ ...value, pick, isKept: false })),
+    ])
   }
 
   /** The values are views into the pages of the entry. */
   get weight(): number {
-    return 256 * (this.picks.length + this.laterWrites.length + this.repetitions.length)
+    return 256 * (this.picked.length + this.laterWrites.length + this.repetitions.length)
   }
 }
 
@@ -345,24 +335,26 @@ export function clearFields(
   fields: readonly Field[],
   spared: readonly (FieldDot & { readonly note?: NoteDot })[] = none,
 ): void {
-  const { picks, laterWrites, repetitions } = readFieldNotes(entry)
-  const byName = Map.groupBy(fields, ({ path }) => fieldNamesOf(path)[0])
-  const isCleared = (field: Field): boolean =>
-    byName.get(fieldNamesOf(field.path)[0])?.some((other) => overlaps(field, other)) === true
+  const { picked, laterWrites, repetitions } = readFieldNotes(entry)
+  const clearedOf = <Item extends Field>(items: readonly Item[]): readonly Item[] =>
+    items.length === 0 ? none : [...new Set(fields.flatMap((field) => overlapping(items, field)))]
   const isUnstaged = ({ note }: { readonly note: NoteDot }): boolean => !change.wrote(entry, notesTypeId, note.path)
   const isReplaced = ({ type, path, note }: LaterWriteNote): boolean =>
     !hasDot(change.cells(entry, { id: type }).get(path), note)
-  const endedPicks = picks.filter((pick) => [...pick.kept, ...pick.rejected].some(isCleared) && isUnstaged(pick))
+  const endedPicks = [...new Set(clearedOf(picked).map(({ pick }) => pick))].filter(isUnstaged)
   const ended = [
     ...endedPicks,
-    ...laterWrites.filter((later) => isCleared(later) && isReplaced(later) && isUnstaged(later)),
-    ...repetitions.filter((repetition) => isCleared(repetition) && isUnstaged(repetition)),
+    ...clearedOf(laterWrites).filter((later) => isReplaced(later) && isUnstaged(later)),
+    ...clearedOf(repetitions).filter(isUnstaged),
   ]
   for (const value of hiddenRejections(entry, endedPicks))
-    if (!spared.some((other) => isSameFieldDot(other, value)))
-      change.removeSibling(entry, value.type, value.path, value)
+    if (!hasFieldDot(spared, value)) change.removeSibling(entry, value.type, value.path, value)
+  const sparedNotes = Map.groupBy(
+    spared.flatMap(({ note }) => note ?? none),
+    ({ path }) => path,
+  )
   for (const { note } of ended) {
-    const isSpared = spared.some((value) => value.note?.path === note.path && sameDot(value.note, note))
+    const isSpared = hasDot(sparedNotes.get(note.path) ?? none, note)
     // The cell of a spared note is staged too, which keeps `updateFieldNotes` from removing it.
     change.removeSibling(entry, notesTypeId, note.path, isSpared ? undefined : note)
   }
@@ -376,7 +368,7 @@ export function hiddenRejections(entry: Entry, picks: readonly PickNote[] = read
     const live = liveValuesOf(entry, field)
     // Of two empty objects in one cell, a read hides neither.
     const hidden = new Set([...hiddenAmong(live), ...live.filter(({ path }) => path === field.path).slice(0, -1)])
-    return [...hidden].filter((value) => rejected.some((other) => isSameFieldDot(other, value)))
+    return [...hidden].filter((value) => hasFieldDot(rejected, value))
   })
 }
 
@@ -384,12 +376,12 @@ export function hiddenRejections(entry: Entry, picks: readonly PickNote[] = read
 export function withoutRejected(entry: Entry, concurrent: readonly Written<unknown>[]): readonly Written<unknown>[] {
   if (concurrent.length === 0 || entry.hasFieldNotes === false) return concurrent
   const rejected = readFieldNotes(entry).picks.flatMap((pick) => pick.rejected)
+  const ofRecord = rejected.filter(({ type }) => type === record.id)
+  const ofRegister = rejected.filter(({ type }) => type === register.id)
   const isRejected = ({ dot, value }: Written<unknown>): boolean =>
-    rejected.some(
-      (other) =>
-        sameDot(other, dot) &&
-        (other.type === register.id || other.path === pathOf(asFields(value as Value)['path'] ?? null)),
-    )
+    hasDot(ofRegister, dot) ||
+    (hasDot(ofRecord, dot) &&
+      hasFieldDot(ofRecord, { ...dot, type: record.id, path: pathOf(asFields(value as Value)['path'] ?? null) }))
   return concurrent.filter((written) => !isRejected(written))
 }
 

@@ -12,7 +12,8 @@ import { asList, type Value } from '../../base/encoding/value.ts'
 import { notesTypeId } from '../../crdt/crdt-type-interface.ts'
 import type { Delta } from '../../crdt/delta.ts'
 import { isNoteOf } from '../../crdt/entry-notes.ts'
-import { hasEffect, isLaterWrite, overlaps } from '../../crdt/field-notes.ts'
+import { hasEffect, isLaterWrite } from '../../crdt/field-notes.ts'
+import { overlapping } from '../../crdt/field-overlap.ts'
 import { parseReasons, reasonsValue } from '../record/reason-codec.ts'
 import type { RuleSet } from '../rule-set.ts'
 import { builtInKinds } from '../rules/all-rules.ts'
@@ -90,10 +91,14 @@ export class ListedReasons {
     // A new decision explains only the end of the reasons that its author had seen.
     const decided = decisions.flatMap((each) => (before.decisionTimes.includes(each.time) ? none : each.reasons))
     const remaining = decided.length === 0 ? own : [...all, ...decided]
-    return before.reasons.filter(
-      (reason, at) =>
-        !remaining.some((other) => continues(other, reason)) && this.#isInForce(row, reason, before.bases[at]),
+    const disputed = remaining.flatMap((each) =>
+      each.dispute === undefined ? none : { type: each.dispute.type, path: each.dispute.path, rule: each.rule },
     )
+    const continues = ({ rule, dispute }: Reason): boolean =>
+      (dispute === undefined ? remaining : overlapping(disputed, dispute)).some(
+        (other) => other.rule.name === rule.name && other.rule.kind === rule.kind,
+      )
+    return before.reasons.filter((reason, at) => !continues(reason) && this.#isInForce(row, reason, before.bases[at]))
   }
 
   forget(row: ConflictRow): void {
@@ -146,9 +151,4 @@ function digestOfRule({ kind, name, prefix, except, settings, decides }: Conflic
 /** A task has its own record of how its escalation ended. The other exceptions are in the record of the conflict. */
 function canEnd({ rule: { kind }, isKept }: Reason): boolean {
   return isKept !== true && kind !== question && kind !== stale && !builtInKinds.includes(kind)
-}
-
-function continues(present: Reason, { rule, dispute }: Reason): boolean {
-  if (present.rule.name !== rule.name || present.rule.kind !== rule.kind) return false
-  return dispute === undefined || (present.dispute !== undefined && overlaps(dispute, present.dispute))
 }

@@ -9,15 +9,8 @@ import { hasDot, sameDot } from '../../crdt/cell-model-and-merge.ts'
 import type { ChangeSet, Entry } from '../../crdt/change-set.ts'
 import type { CellWrite } from '../../crdt/delta.ts'
 import { noteInUse } from '../../crdt/entry-notes.ts'
-import {
-  clearFields,
-  encloses,
-  hasEffect,
-  isSameFieldDot,
-  noteLaterWrite,
-  overlaps,
-  readFieldNotes,
-} from '../../crdt/field-notes.ts'
+import { clearFields, hasEffect, noteLaterWrite, readFieldNotes } from '../../crdt/field-notes.ts'
+import { encloses, inField, isSameFieldDot, overlapping } from '../../crdt/field-overlap.ts'
 import { fieldNamesOf } from '../../crdt/type-helpers/cell-helpers.ts'
 import { register } from '../../crdt/types/register.ts'
 import type { Space } from '../../replica/space.ts'
@@ -47,9 +40,10 @@ export function spareDisputes(
   const isDeleted = isCleared
     ? !entry.types().some((type) => survives(change, entry, type))
     : change.types(entry).length === 0
-  const removed = conflict.disputes.filter((dispute) => isDeleted || isRemoved(change, entry, dispute, writes))
-  for (const dispute of conflict.disputes.filter((each) => !removed.includes(each))) {
-    const own = writes.filter((write) => overlaps(write, dispute))
+  const removed = new Set(conflict.disputes.filter((dispute) => isDeleted || isRemoved(change, entry, dispute, writes)))
+  const reasonsByDispute = Map.groupBy(conflict.reasons, ({ dispute }) => dispute)
+  for (const dispute of conflict.disputes.filter((each) => !removed.has(each))) {
+    const own = overlapping(writes, dispute)
     if (own.length === 0 || leavesVisibleValue(dispute, own)) continue
     const outliving = outlivingValues(entry, dispute, own)
     // Whether a value that an opposite decision has removed counts depends on the visible one, which this write replaces.
@@ -58,7 +52,7 @@ export function spareDisputes(
     const contradicted = dispute.hidden.filter((value) => value.absence === 'removed' && isContradicted(value))
     const needsRecord = (reason: Reason): boolean =>
       outliving.length > 0 || contradicted.some((value) => !isOnRecord(conflict, reason, value))
-    for (const reason of conflict.reasons.filter((each) => each.dispute === dispute && needsRecord(each)))
+    for (const reason of reasonsByDispute.get(dispute)?.filter(needsRecord) ?? none)
       new ConflictRecordWriter(change, space, conflict.subject, conflict.keys).addFinding({ ...reason, isKept: true })
     spare(change, entry, dispute, own, outliving)
   }
@@ -67,15 +61,18 @@ export function spareDisputes(
     const newestOfEach = new Map(updated.witnesses.toSorted(byTime).map((update) => [update.agent, update]))
     noteInUse(change, entry, [...newestOfEach.values()].sort(byTime))
   }
+  const removedPaths = new Set(Array.from(removed, ({ path }) => path))
   const isEnded = (reason: Reason): boolean =>
-    isDeleted ? keysOf([reason]).includes(entry.key) : removed.some(({ path }) => path === reason.dispute?.path)
+    isDeleted
+      ? keysOf([reason]).includes(entry.key)
+      : reason.dispute !== undefined && removedPaths.has(reason.dispute.path)
   // A report is an opinion, which must not block a write.
   const isReport = ({ rule: { kind } }: Reason): boolean => kind === meaning || builtInKinds.includes(kind)
   const reserved = conflict.reasons.find(
     (reason) => reason.rule.decides === 'person' && !isReport(reason) && isEnded(reason),
   )
   // A removal takes the hidden values of its field with it, including those that the record keeps in place of the entry.
-  const kept = reserved === undefined ? removed.flatMap((dispute) => conflict.record.keptIn(dispute)) : none
+  const kept = reserved === undefined ? [...removed].flatMap((dispute) => conflict.record.keptIn(dispute)) : none
   for (const path of kept) new ConflictRecordWriter(change, space, conflict.subject, conflict.keys).remove(path)
   if (reserved === undefined) return undefined
   const { key } = entry
@@ -116,7 +113,7 @@ function survives(change: ChangeSet, entry: Entry, id: number): boolean {
 }
 
 function isRemoved(change: ChangeSet, entry: Entry, dispute: Dispute, writes: readonly CellWrite[]): boolean {
-  const own = writes.filter((write) => overlaps(write, dispute) && hasEffect(write))
+  const own = overlapping(writes, dispute).filter(hasEffect)
   const cells = change.cells(entry, { id: dispute.type })
   return (
     own.length > 0 &&
@@ -138,7 +135,7 @@ function outlivingValues(
   if (Math.max(...sizes) > limits.conflictValueBytes || sizes.reduce((sum, size) => sum + size) > maxMovedBytes)
     return none
   return hidden.filter((value) => {
-    const write = writes.find(({ path }) => path === value.path)
+    const [write] = inField(writes, value)
     const sibling = entry
       .cells(type)
       .get(value.path)
@@ -173,17 +170,19 @@ function spare(
   for (const path of new Set([...byCell.keys(), ...shown.map((value) => value.path)]))
     change.spare(entry, type, path, byCell.get(path) ?? none)
   const own = writes.filter(hasEffect)
-  const spared = dispute.values.filter((value) => !dispute.hidden.includes(value) || hidden.includes(value))
+  const dropped = new Set(dispute.hidden.slice(hidden.length))
+  const spared = dispute.values.filter((value) => !dropped.has(value))
   // A pick that the visible side has voided stays, or an opposite pick would take effect.
-  const voided = readFieldNotes(entry).picks.flatMap(({ note, rejected }) =>
-    shown.flatMap((value) =>
-      rejected.some((each) => isSameFieldDot(each, collided(value))) ? { ...value, note } : none,
+  const { picked } = readFieldNotes(entry)
+  const voided = shown.flatMap((value) =>
+    inField(picked, collided(value)).flatMap((each) =>
+      !each.isKept && sameDot(each, collided(value)) ? { ...value, note: each.pick.note } : none,
     ),
   )
   clearFields(change, entry, own, [...spared, ...voided])
-  const note = { hidden: digestOfHidden(hidden), dropped: dispute.dropped + dispute.hidden.length - hidden.length }
+  const note = { hidden: digestOfHidden(hidden), dropped: dispute.dropped + dropped.size }
   for (const write of own.filter(({ value }) => value !== undefined)) {
-    const replaced = shown.find(({ path }) => path === write.path) ?? shown.at(-1)
+    const replaced = inField(shown, write)[0] ?? shown.at(-1)
     noteLaterWrite(change, entry, write, { ...note, original: replaced && collided(replaced) })
   }
 }

@@ -31,7 +31,7 @@ import {
 import { cellKey, holdsOnly, type ChangeSet, type Entry } from '../../crdt/change-set.ts'
 import type { Cells, CrdtType } from '../../crdt/crdt-type-interface.ts'
 import { summarizeCells } from '../../crdt/entry-summary.ts'
-import { overlaps, type Field } from '../../crdt/field-notes.ts'
+import { overlaps, type Field } from '../../crdt/field-overlap.ts'
 import { timeToMs } from '../../crdt/hybrid-clock.ts'
 import { fieldNamesOf, valueOfPath } from '../../crdt/type-helpers/cell-helpers.ts'
 import { covers, type Dot, type OriginId, type ReadonlyVector } from '../../crdt/version-vector.ts'
@@ -89,7 +89,9 @@ export interface RecordedDecision extends Timed {
   readonly reasons: readonly Reason[]
   readonly marks: readonly Value[]
   /** The findings that no longer count, by their `acceptanceName`, as far as `seen` covers their values. */
-  readonly accepted: readonly Value[]
+  readonly accepted: ReadonlySet<Value>
+  /** Whether `accepted` names the fields in dispute, which a decision of Skein 0.5 does not. */
+  readonly namesFields: boolean
   readonly seen: ReadonlyVector
   /** The disputed values that a read showed after it, by their `keptName`. Skein 0.5 does not record them. */
   readonly kept: readonly Value[] | undefined
@@ -203,7 +205,7 @@ export class ConflictRecord {
       hadSeen: (decision, earlier) => this.#hadSeen(decision, earlier),
       settledBy: ({ reasons, accepted, follows }) =>
         reasons.filter(isShownDispute).flatMap((reason) => {
-          const isSettled = follows === undefined || accepted.includes(acceptanceName({ ...reason, isKept: true }))
+          const isSettled = follows === undefined || accepted.has(acceptanceName({ ...reason, isKept: true }))
           return (isSettled ? reason.dispute : undefined) ?? none
         }),
     }))
@@ -224,7 +226,7 @@ export class ConflictRecord {
     const isEmptied = isShownDispute(reason) && witnesses.every(({ absence }) => absence === 'removed')
     const endedName = isEmptied ? acceptanceName({ ...reason, isKept: true }) : name
     const accepts = (decision: RecordedDecision): boolean => {
-      if (!decision.accepted.includes(decision.isEnding ? endedName : name)) return false
+      if (!decision.accepted.has(decision.isEnding ? endedName : name)) return false
       // The note of a pick says what it has settled. It names the rule only for nodes that cannot read that.
       if (isShownDispute(reason) && (decision.choice.kind === 'pick' || !wasInDispute(reason, decision))) return false
       const unseen = witnesses.filter((each) => !covers(decision.seen, each) && !covers(decision.seen, collided(each)))
@@ -269,12 +271,12 @@ export function isShownDispute({ rule, dispute, isKept }: Reason): boolean {
 
 /**
  * Reports whether a decider was shown the field of a reason as disputed. It may have had the values and yet no dispute,
- * because of a pick that a concurrent write has voided since. A decision of Skein 0.5 does not name its fields.
+ * because of a pick that a concurrent write has voided since.
  */
-function wasInDispute(reason: Reason, { accepted, reasons }: RecordedDecision): boolean {
+function wasInDispute(reason: Reason, { accepted, namesFields, reasons }: RecordedDecision): boolean {
   return (
-    accepted.includes(acceptanceName({ ...reason, isKept: true })) ||
-    !accepted.some((name) => asString(name)?.startsWith('kept ') === true) ||
+    accepted.has(acceptanceName({ ...reason, isKept: true })) ||
+    !namesFields ||
     reasons.some(({ dispute }) => dispute && reason.dispute && overlaps(dispute, reason.dispute))
   )
 }
@@ -308,6 +310,7 @@ export function parseDecision({ origin, seq, time, agent, value }: Omit<Sibling,
   if (choice === undefined || reasons.length === 0) return []
   const excess = asString(fields['excess']) ?? ''
   const endedBy = asString(fields['endedBy'])
+  const accepted = asList(fields['accepted'])
   return [
     {
       origin,
@@ -321,7 +324,8 @@ export function parseDecision({ origin, seq, time, agent, value }: Omit<Sibling,
       reason: asString(fields['reason']),
       revision: asString(fields['revision']) ?? '',
       marks: asList(fields['marks']),
-      accepted: asList(fields['accepted']),
+      accepted: new Set(accepted),
+      namesFields: accepted.some((name) => asString(name)?.startsWith('kept ') === true),
       // A value that the decision itself wrote counts as seen.
       seen: new Map([...parseDots(fields['seen']), { origin, seq }].map((dot) => [dot.origin, dot.seq])),
       kept: fields['kept'] === undefined ? undefined : asList(fields['kept']),

@@ -4,7 +4,7 @@
  */
 import { none } from '../../base/collections/short-lists.ts'
 import { digestOf } from '../../base/encoding/value-digest.ts'
-import { isSameFieldDot, overlaps } from '../../crdt/field-notes.ts'
+import { isSameFieldDot, overlaps } from '../../crdt/field-overlap.ts'
 import type { Contradiction } from '../rules/disputes.ts'
 import { byTime, collided, valueNameOf, type Dispute, type Witness } from '../rules/finding.ts'
 import { choiceDigest } from './choice.ts'

@@ -8,7 +8,7 @@ import { digestOf } from '../../base/encoding/value-digest.ts'
 import type { Value } from '../../base/encoding/value.ts'
 import { hasDot } from '../../crdt/cell-model-and-merge.ts'
 import { dotName } from '../../crdt/dot-codec.ts'
-import { overlaps } from '../../crdt/field-notes.ts'
+import { overlaps } from '../../crdt/field-overlap.ts'
 import type { ConflictRecord } from './conflict-record.ts'
 import { isSameValue } from '../rules/disputes.ts'
 import {

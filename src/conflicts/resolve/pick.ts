@@ -19,19 +19,13 @@ import {
 } from '../../crdt/cell-model-and-merge.ts'
 import { cellKey, type ChangeSet, type Entry } from '../../crdt/change-set.ts'
 import { notesTypeId, type Cells } from '../../crdt/crdt-type-interface.ts'
-import {
-  clearFields,
-  hiddenRejections,
-  isSameFieldDot,
-  noteLaterWrite,
-  notePick,
-  overlaps,
-} from '../../crdt/field-notes.ts'
+import { clearFields, hiddenRejections, noteLaterWrite, notePick } from '../../crdt/field-notes.ts'
+import { hasFieldDot, inField, overlapping } from '../../crdt/field-overlap.ts'
 import { typeOf } from '../../crdt/types/all-types.ts'
 import { byTime, collided, type Dispute, type Reason, type Witness } from '../rules/finding.ts'
 import { deletionSide, isOnSide, type DerivedConflict, type Side } from '../record/derived-conflict.ts'
 import { deletion } from '../rules/deletion.ts'
-import { collides } from '../rules/disputes.ts'
+import { collidingWith } from '../rules/disputes.ts'
 import { doubleClaim } from '../rules/double-claim.ts'
 import { isBetweenFacts } from '../rules/meaning.ts'
 import { textOverlap } from '../rules/text.ts'
@@ -52,14 +46,15 @@ function pickIn(dispute: Dispute, side: Side): FieldPick[] {
   const own = dispute.values.filter((value) => isOnSide(side, value))
   const isLive = ({ absence }: Witness): boolean => absence === undefined
   const outranks = (a: Witness, b: Witness): boolean => (isLive(a) === isLive(b) ? byTime(a, b) > 0 : isLive(a))
-  const kept = own.filter((value) => !own.some((other) => outranks(other, value) && collides(other, value)))
+  const kept = own.filter((value) => !collidingWith(own, value).some((other) => outranks(other, value)))
   const written = kept.filter((value) => !isLive(value))
   const rejected = dispute.values.filter(
-    (value) => !kept.includes(value) && kept.some((other) => collides(other, value)),
+    (value) => !inField(kept, value).includes(value) && collidingWith(kept, value).length > 0,
   )
-  const mustYieldTo = (value: Witness, other: Witness): boolean =>
-    collides(value, other) && (!isLive(other) || byTime(other, value) < 0)
-  const removed = rejected.filter((value) => isLive(value) && kept.some((other) => mustYieldTo(value, other)))
+  const mustYieldTo = (value: Witness, other: Witness): boolean => !isLive(other) || byTime(other, value) < 0
+  const removed = rejected.filter(
+    (value) => isLive(value) && collidingWith(kept, value).some((other) => mustYieldTo(value, other)),
+  )
   const isPossible = rejected.length > 0 && written.every(({ value }) => value !== undefined)
   return isPossible ? [{ dispute, kept, rejected, written, removed }] : none
 }
@@ -133,10 +128,9 @@ function siblingOf(entry: Entry, value: Witness): Sibling | undefined {
 /** Returns the cells of one type as a read would find them after a pick. */
 export function cellsAfterPick(entry: Entry, type: TypeId, conflict: DerivedConflict, side: Side): Cells {
   const picks = fieldPicks(conflict, side).filter(({ dispute }) => dispute.key === entry.key && dispute.type === type)
+  const disputes = picks.map(({ dispute }) => dispute)
   const rejectedBefore = hiddenRejections(entry).filter((value) =>
-    picks.some(
-      ({ dispute }) => overlaps(dispute, value) && !dispute.values.some((other) => isSameFieldDot(other, value)),
-    ),
+    overlapping(disputes, value).some(({ values }) => !hasFieldDot(values, value)),
   )
   const removed = Map.groupBy([...picks.flatMap((pick) => pick.removed), ...rejectedBefore], ({ path }) => path)
   const cells = new Map<Path, Sibling[]>()

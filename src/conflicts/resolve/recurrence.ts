@@ -5,7 +5,7 @@ import { record } from '../../crdt/types/record.ts'
 import type { ConflictLabel, ConflictRow } from '../detect/conflict-rows.ts'
 import type { DerivedConflict } from '../record/derived-conflict.ts'
 import { field } from '../rules/field.ts'
-import { cellNameOf, type Dispute } from '../rules/finding.ts'
+import { cellNameOf, type Dispute, type Reason } from '../rules/finding.ts'
 import { lastWriteWinsText, type LastWriteWins } from '../rules/last-write-wins.ts'
 import { keyPrefixOf } from './notification-batching.ts'
 
@@ -22,11 +22,14 @@ function declarationText(values: readonly LastWriteWins[]): string {
 export function adviseOnRecurrence({ state, decides, reasons, record: stored }: DerivedConflict): string | undefined {
   if (state === 'closed' || decides === 'person') return undefined
   const disputes = reasons.flatMap(({ rule, dispute }) => (rule.kind === field && dispute ? dispute : []))
-  const isIn = (dispute: Dispute, other: Dispute | undefined): boolean =>
-    other !== undefined && cellNameOf(other) === cellNameOf(dispute)
+  const cellsOf = (some: readonly Reason[]): ReadonlySet<string> =>
+    new Set(some.flatMap(({ dispute }) => (dispute ? cellNameOf(dispute) : [])))
+  const watched = cellsOf(reasons.filter(({ rule }) => rule.kind !== field))
+  const decisions = stored.decisions.map((decision) => cellsOf(decision.reasons))
   const recurs = (dispute: Dispute): boolean => {
-    if (reasons.some((reason) => reason.rule.kind !== field && isIn(dispute, reason.dispute))) return false
-    const decided = stored.decisions.filter((decision) => decision.reasons.some((each) => isIn(dispute, each.dispute)))
+    const cell = cellNameOf(dispute)
+    if (watched.has(cell)) return false
+    const decided = decisions.filter((cells) => cells.has(cell))
     // One collision leaves at most one value of each origin in a cell.
     const ownValues = Map.groupBy(dispute.values, ({ origin, path }) => origin + path)
     const collisions = Math.max(...Array.from(ownValues.values(), ({ length }) => length))

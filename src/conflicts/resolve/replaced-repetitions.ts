@@ -7,7 +7,8 @@ import { none } from '../../base/collections/short-lists.ts'
 import { systemAgent } from '../../base/reserved-keys.ts'
 import { notesTypeId } from '../../crdt/crdt-type-interface.ts'
 import type { Delta } from '../../crdt/delta.ts'
-import { isLaterWrite, overlaps, readFieldNotes, type NoteDot } from '../../crdt/field-notes.ts'
+import { isLaterWrite, readFieldNotes, type NoteDot } from '../../crdt/field-notes.ts'
+import { overlapping } from '../../crdt/field-overlap.ts'
 import type { Replica } from '../../replica/replica.ts'
 import type { Space } from '../../replica/space.ts'
 import { ruleView, sawUpTo } from '../rules/space-view.ts'
@@ -22,10 +23,11 @@ export function findReplacedRepetitions(space: Space, delta: Delta): ReplacedRep
   return Array.from(Map.groupBy(delta.writes, ({ key }) => key)).flatMap(([key, writes]) => {
     if (writes.some(isLaterWrite)) return none
     const entry = space.entry(key)
+    const view = ruleView(space)
     return readFieldNotes(entry).repetitions.flatMap(({ note, ...field }) => {
       if (!entry.exists) return [{ key, note }]
-      const isWritten = writes.some((write) => write.value !== undefined && overlaps(write, field))
-      return isWritten && sawUpTo(ruleView(space), delta, note.origin) >= note.seq ? [{ key, note }] : none
+      const isWritten = overlapping(writes, field).some(({ value }) => value !== undefined)
+      return isWritten && sawUpTo(view, delta, note.origin) >= note.seq ? [{ key, note }] : none
     })
   })
 }

@@ -13,7 +13,8 @@ import { pathOf } from '../../crdt/cell-model-and-merge.ts'
 import { cellKey, type ChangeSet, type Entry } from '../../crdt/change-set.ts'
 import type { TypeOperation } from '../../crdt/crdt-type-interface.ts'
 import { noteExistence, removeInUse } from '../../crdt/entry-notes.ts'
-import { clearFields, hiddenAmong, liveValuesOf, overlaps, type Field } from '../../crdt/field-notes.ts'
+import { clearFields, hiddenAmong, liveValuesOf } from '../../crdt/field-notes.ts'
+import { inField, overlaps, type Field } from '../../crdt/field-overlap.ts'
 import { rejectUnknownArguments, requireOperation, requireType, typeOf } from '../../crdt/types/all-types.ts'
 import { claim, settleDoubleClaim } from '../../crdt/types/claim.ts'
 import { cellsOfFields, record } from '../../crdt/types/record.ts'
@@ -222,11 +223,9 @@ export function keptValues(change: ChangeSet, space: NamedView, { reasons }: Der
   return reasons.slice(0, limits.conflictWrites).flatMap(({ dispute }) => {
     if (dispute === undefined) return none
     const live = liveValuesOf({ cells: (id) => change.cells(space.entry(dispute.key), { id }) }, dispute)
-    const hidden = hiddenAmong(live)
-    const shown = live.filter((value) => !hidden.includes(value))
-    return dispute.values.filter(({ path, value }) =>
-      shown.some((other) => other.path === path && isSameValue(other.value, value)),
-    )
+    const hidden = new Set(hiddenAmong(live))
+    const shown = live.filter((value) => !hidden.has(value))
+    return dispute.values.filter((each) => inField(shown, each).some(({ value }) => isSameValue(value, each.value)))
   })
 }
 

@@ -6,7 +6,7 @@ import { none } from '../../base/collections/short-lists.ts'
 import type { TypeId } from '../../crdt/cell-model-and-merge.ts'
 import type { Entry } from '../../crdt/change-set.ts'
 import { isDeletedAndUpdated, notesExistence, readInUse } from '../../crdt/entry-notes.ts'
-import { overlaps } from '../../crdt/field-notes.ts'
+import { overlapping, overlaps } from '../../crdt/field-overlap.ts'
 import { record } from '../../crdt/types/record.ts'
 import { byTime, witnessOf, type Dispute, type Witness } from './finding.ts'
 import { liveValues } from './entry-state.ts'
@@ -44,7 +44,7 @@ function markLaterWrites(entry: Entry, values: readonly Witness[], disputes: rea
       inUse.updates.find(({ path }) => overlaps({ type: value.type, path }, value)) ??
       inUse.updates.find(({ agent }) => agent === value.agent) ??
       inUse.updates.at(-1)
-    const hasSide = update === undefined || disputes.some((dispute) => overlaps(dispute, value))
+    const hasSide = update === undefined || overlapping(disputes, value).length > 0
     return { ...value, isLater: true, ...(!hasSide && { original: witnessOf(value, { ...update, value: undefined }) }) }
   })
 }

@@ -1,5 +1,5 @@
 /** Finds the fields of an entry that have rival values: from its siblings, its notes, and what its conflict has recorded. */
-import { none } from '../../base/collections/short-lists.ts'
+import { appended, none } from '../../base/collections/short-lists.ts'
 import { equalBytes } from '../../base/encoding/bytes.ts'
 import { digestOf } from '../../base/encoding/value-digest.ts'
 import type { ConditionalWrite } from '../../crdt/based-on.ts'
@@ -9,19 +9,24 @@ import { notesTypeId } from '../../crdt/crdt-type-interface.ts'
 import { dotName } from '../../crdt/dot-codec.ts'
 import { hasExistenceNote, wasCreatedAfter } from '../../crdt/entry-notes.ts'
 import {
-  encloses,
   hiddenAmong,
   isFieldNote,
-  isSameFieldDot,
   liveValuesOf,
-  overlaps,
   readFieldNotes,
-  type Field,
-  type FieldDot,
   type FieldNotes,
   type NotedValue,
   type Repetition,
 } from '../../crdt/field-notes.ts'
+import {
+  encloses,
+  hasFieldDot,
+  inField,
+  isSameFieldDot,
+  overlapping,
+  overlaps,
+  type Field,
+  type FieldDot,
+} from '../../crdt/field-overlap.ts'
 import { fieldNamesOf } from '../../crdt/type-helpers/cell-helpers.ts'
 import { contestedCells, record } from '../../crdt/types/record.ts'
 import { register } from '../../crdt/types/register.ts'
@@ -100,9 +105,7 @@ function candidateCells(
   const contested = contestedCells(cells)
   if (copies.length === 0) return contested
   const paths = new Set(contested.map(([path]) => path))
-  const byName = Map.groupBy(copies, ({ path }) => fieldNamesOf(path)[0])
-  const isCopied = (path: Path): boolean =>
-    byName.get(fieldNamesOf(path)[0])?.some((copy) => overlaps(copy, { type, path })) === true
+  const isCopied = (path: Path): boolean => overlapping(copies, { type, path }).length > 0
   return [...cells.all()].filter(([path]) => paths.has(path) || isCopied(path))
 }
 
@@ -137,17 +140,12 @@ function disputeOf(
   const live = candidates.filter(({ absence }) => absence === undefined)
   const hiddenLive = new Set(hiddenAmong(live))
   const shown = live.filter((value) => !hiddenLive.has(value))
-  const laterWrites = Map.groupBy(
-    notes.laterWrites.filter((later) => overlaps(later, field)),
-    ({ note }) => note.seq,
-  )
   const laterWriteOf = (value: Witness): FieldNotes['laterWrites'][number] | undefined =>
-    laterWrites.get(value.seq)?.find((later) => sameDot(later.note, value) && later.path === value.path)
+    inField(notes.laterWrites, value).find(({ note }) => sameDot(note, value))
   const lineOf = (value: Witness): FieldDot[] => [value, value.original ?? laterWriteOf(value)?.original ?? value]
 
-  const picks = notes.picks.filter(({ kept }) => kept.some((value) => overlaps(value, field)))
-  const isRejected = (value: FieldDot): boolean =>
-    picks.some(({ rejected }) => rejected.some((other) => isSameFieldDot(other, value)))
+  const picks = [...new Set(overlapping(notes.picked, field).flatMap(({ pick, isKept }) => (isKept ? pick : none)))]
+  const isRejected = (value: FieldDot): boolean => picks.some(({ rejected }) => hasFieldDot(rejected, value))
   // Picks have no effect if a read shows what one of them has rejected, as it does after two opposite ones.
   // If one of them has kept an expiring value, they may leave nothing, also in an entry that has no existence note.
   const isOpposed = picks.some(({ isExpiring, kept }) => isExpiring && kept.some(isRejected))
@@ -158,20 +156,25 @@ function disputeOf(
 
   // The note of a pick is gone once a write that has seen the pick has replaced the value.
   const isContradicted = (copy: Witness): boolean =>
-    shown.some((value) => collides(value, copy)) &&
+    collidingWith(shown, copy).length > 0 &&
     contradictions.some(
       ({ value, keptBy }) => copy.note !== undefined && sameDot(keptBy, copy.note) && isSameFieldDot(value, copy),
     )
 
   const counted = live.filter((value) => arePicksVoid || !isRejected(value))
+  const countedByLine = new Map<string, Witness[]>()
+  const namesOfLine = (value: Witness): string[] => lineOf(value).map((each) => `${dotName(each)} ${each.path}`)
+  const addToLine = (value: Witness): void => {
+    for (const name of namesOfLine(value)) countedByLine.set(name, appended(countedByLine.get(name) ?? none, value))
+  }
   // Of two writes that continue one value, the older cannot have replaced the newer.
   const standsFor = (value: Witness, copy: Witness): boolean =>
-    lineOf(copy).some((other) => isSameFieldDot(value, other)) ||
-    (byTime(value, copy) > 0 && lineOf(value).some((own) => lineOf(copy).some((other) => isSameFieldDot(own, other))))
+    hasFieldDot(lineOf(copy), value) || byTime(value, copy) > 0
   const counts = (copy: Witness): boolean => {
     // A `{}` is no rival of an object, so it cannot carry a contradiction on.
     const carries = (value: Witness): boolean => !isObjectMarker(value) || isEqual(value, copy) || !isContradicted(copy)
-    if (counted.some((value) => standsFor(value, copy) && carries(value))) return false
+    const ofItsLine = namesOfLine(copy).flatMap((name) => countedByLine.get(name) ?? none)
+    if (ofItsLine.some((value) => standsFor(value, copy) && carries(value))) return false
     if (copy.note === undefined) return true
     if (copy.absence !== 'repeated') return arePicksVoid || isContradicted(copy)
     // A later write may have restored the repeated value, which does not settle the change that it had met.
@@ -179,14 +182,18 @@ function disputeOf(
       const original = value.time > copy.time ? laterWriteOf(value)?.original : undefined
       return !isEqual(value, copy) || (original !== undefined && !isEqual({ ...original, key }, copy))
     }
-    return shown.some((value) => collides(value, copy) && isChange(value))
+    return collidingWith(shown, copy).some(isChange)
   }
   // A copy in a note comes first, because a write must spare that note.
   const copies = candidates.filter(({ absence }) => absence !== undefined)
-  for (const copy of copies.sort((a, b) => Number(a.note === undefined) - Number(b.note === undefined)))
-    if (counts(copy)) counted.push(copy)
+  if (copies.length > 0) for (const value of counted) addToLine(value)
+  for (const copy of copies.sort((a, b) => Number(a.note === undefined) - Number(b.note === undefined))) {
+    if (!counts(copy)) continue
+    counted.push(copy)
+    addToLine(copy)
+  }
 
-  const hidden = counted.filter((value) => !shown.includes(value)).sort(byTime)
+  const hidden = counted.filter((value) => value.absence !== undefined || hiddenLive.has(value)).sort(byTime)
   const digest = notes.laterWrites.length === 0 ? '' : digestOfHidden(hidden)
   const annotate = (value: Witness): Witness => {
     const later = laterWriteOf(value)
@@ -224,11 +231,11 @@ function areRivals(
 ): boolean {
   const [first] = values
   // The fields of one object are grouped under a plain value that may no longer count, and do not collide with each other.
-  if (first === undefined || !values.some((value) => values.some((other) => other !== value && collides(value, other))))
+  if (first === undefined || !values.some((value) => collidingWith(values, value).some((other) => other !== value)))
     return false
   // A later write has left a dispute in place, whatever its value. One that a pick has made has left none.
   const leftDispute = (value: Witness): boolean =>
-    laterWrites.some(({ note, path, hidden }) => sameDot(note, value) && path === value.path && hidden !== '')
+    inField(laterWrites, value).some(({ note, hidden }) => sameDot(note, value) && hidden !== '')
   if (values.some((value) => value.absence !== undefined || leftDispute(value))) return true
   if (values.some((value) => !isEqual(value, first))) return true
   const notes = conditional.flatMap(({ note, cells }) => (cells.length > 0 ? [note] : none))
@@ -239,6 +246,11 @@ function areRivals(
 export function collides(a: Witness, b: Witness): boolean {
   const hides = (outer: Witness, inner: Witness): boolean => !isObjectMarker(outer) && encloses(outer.path, inner.path)
   return a.path === b.path || hides(a, b) || hides(b, a)
+}
+
+/** The list must not change after its first search. */
+export function collidingWith(values: readonly Witness[], value: Witness): readonly Witness[] {
+  return overlapping(values, value).filter((other) => collides(other, value))
 }
 
 function isEqual(a: Witness, b: Witness): boolean {

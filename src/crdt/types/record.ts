@@ -403,6 +403,17 @@ function* cellsAtAndBelow(cells: Cells, path: Path): Generator<readonly [Path, S
   for (const below of pathsBelow(cells, path)) yield [below, cells.get(below)]
 }
 
+/** Yields the cells of a field, of those that have it inside them and of those inside it, in path order. */
+export function* cellsOverlapping(cells: Cells, path: Path): Generator<readonly [Path, Siblings], void, void> {
+  let body = ''
+  for (const [at, name] of namesOf.get(path).slice(0, -1).entries()) {
+    body += encodedNames.get(name)
+    const outer = pathOfNames(at + 1, body)
+    yield [outer, cells.get(outer)]
+  }
+  yield* cellsAtAndBelow(cells, path)
+}
+
 /** Returns the cells that `readField` decodes. They are loaded as the caller iterates. */
 export function cellsOfField(cells: Cells, names: readonly string[]): Iterable<readonly [Path, Siblings]> {
   return cellsAtAndBelow(cells, descend(cells, names))

@@ -37,8 +37,8 @@ export const conflictFaults: readonly Fault[] = [
   {
     name: 'property 3: opposite picks leave the cell empty',
     file: 'src/conflicts/resolve/pick.ts',
-    find: '(!isLive(other) || byTime(other, value) < 0)',
-    replace: '(!isLive(other) || byTime(other, value) !== 0)',
+    find: '!isLive(other) || byTime(other, value) < 0',
+    replace: '!isLive(other) || byTime(other, value) !== 0',
     tests: oracle,
   },
   {
@@ -115,7 +115,7 @@ export const conflictFaults: readonly Fault[] = [
   {
     name: 'property 10: dropped values are not counted',
     file: 'src/conflicts/detect/spare-disputes.ts',
-    find: 'dispute.dropped + dispute.hidden.length - hidden.length',
+    find: 'dispute.dropped + dropped.size',
     replace: 'dispute.dropped',
     tests: oracle,
   },

@@ -1,0 +1,98 @@
+/**
+ * Which fields are the same, or inside one another. An entry can have thousands of fields in dispute, so a search for
+ * each of them must not read the whole list.
+ */
+import { none } from '../base/collections/short-lists.ts'
+import { sameDot, type Path, type TypeId } from './cell-model-and-merge.ts'
+import { fieldNamesOf } from './type-helpers/cell-helpers.ts'
+import type { Dot } from './version-vector.ts'
+
+/** A field of a record, or the value of a register. */
+export interface Field {
+  readonly type: TypeId
+  readonly path: Path
+}
+
+/** Identifies one value that was written to a field. */
+export type FieldDot = Field & Dot
+
+/** Reports whether `outer` is a field that has `inner` inside it. */
+export function encloses(outer: Path, inner: Path): boolean {
+  const [outerNames, innerNames] = [fieldNamesOf(outer), fieldNamesOf(inner)]
+  return outerNames.length < innerNames.length && outerNames.every((name, at) => name === innerNames[at])
+}
+
+/** Reports whether two fields are the same, or one is inside the other. */
+export function overlaps(a: Field, b: Field): boolean {
+  return a.type === b.type && (a.path === b.path || encloses(a.path, b.path) || encloses(b.path, a.path))
+}
+
+export function isSameFieldDot(a: FieldDot, b: FieldDot): boolean {
+  return sameDot(a, b) && a.type === b.type && a.path === b.path
+}
+
+/** Lists of up to this many items are searched linearly. Untuned. */
+const maxLinearSearchItems = 8
+
+/** Returns the items that overlap a field, in their order. The list must not change after its first search. */
+export function overlapping<Item extends Field>(items: readonly Item[], field: Field): readonly Item[] {
+  if (items.length <= maxLinearSearchItems) return items.filter((item) => overlaps(item, field))
+  const { outer, own } = findBranch(items, field)
+  return [...outer.flatMap(({ here }) => here), ...(own?.here ?? none), ...(own?.inside ?? none)]
+    .sort((a, b) => a - b)
+    .map((position) => items[position] as Item)
+    .filter((item) => overlaps(item, field))
+}
+
+/** Like `overlapping`, but returns only the items of the field itself. */
+export function inField<Item extends Field>(items: readonly Item[], field: Field): readonly Item[] {
+  const candidates =
+    items.length <= maxLinearSearchItems
+      ? items
+      : (findBranch(items, field).own?.here ?? none).map((position) => items[position] as Item)
+  return candidates.filter(({ type, path }) => type === field.type && path === field.path)
+}
+
+/** The list must not change after its first search. */
+export function hasFieldDot(values: readonly FieldDot[], value: FieldDot): boolean {
+  return inField(values, value).some((other) => sameDot(other, value))
+}
+
+/** One field name in the index of a list. The numbers are positions in that list. */
+interface Branch {
+  readonly here: number[]
+  readonly inside: number[]
+  children?: Map<string, Branch>
+}
+
+const indexes = new WeakMap<readonly Field[], Branch>()
+
+/** Returns the branch of a field, if the list has anything at or inside it, and the branches that lead there. */
+function findBranch(items: readonly Field[], { path }: Field): { outer: Branch[]; own: Branch | undefined } {
+  const outer: Branch[] = []
+  let own: Branch | undefined = indexOf(items)
+  for (const name of fieldNamesOf(path)) {
+    if (own === undefined) break
+    outer.push(own)
+    own = own.children?.get(name)
+  }
+  return { outer, own }
+}
+
+function indexOf(items: readonly Field[]): Branch {
+  const known = indexes.get(items)
+  if (known !== undefined) return known
+  const root: Branch = { here: [], inside: [] }
+  for (const [position, { path }] of items.entries()) {
+    let branch = root
+    for (const name of fieldNamesOf(path)) {
+      branch.inside.push(position)
+      const children = (branch.children ??= new Map<string, Branch>())
+      branch = children.get(name) ?? { here: [], inside: [] }
+      children.set(name, branch)
+    }
+    branch.here.push(position)
+  }
+  indexes.set(items, root)
+  return root
+}
