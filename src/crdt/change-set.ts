@@ -591,7 +591,7 @@ export class ChangeSet {
     }
     cell.supersedes = isRepeated ? none : cell.supersedes.filter((dot) => !hasDot(spared, dot))
     cell.siblings = undefined
-    staged.dropMemos()
+    entry.cells(type).memo.value = undefined
   }
 
   /** Returns the cells to which an operation has given their present values. A later one may have changed them. */
