@@ -328,17 +328,20 @@ export class SpaceConflicts {
       const id = recordIdOf(key)
       if (id !== undefined) markRecord(this.index.rows, space, ConflictRecord.read(space, id))
     }
+    const changedRecords = new Set<string>()
     for (const write of writes) {
       const id = recordIdOf(write.key)
-      if (id !== undefined) this.#recordWritten(event, id, write, nowMs)
+      if (id === undefined) continue
+      if (asList(valueOfPath(write.path))[0] !== 'head') changedRecords.add(id)
+      this.#recordWritten(event, id, write, nowMs)
     }
+    for (const id of changedRecords) this.#config.jobs.examine(space, id)
   }
 
   #recordWritten({ delta, own }: AppliedDelta, id: string, write: CellWrite, nowMs: number): void {
     const { agent, reason } = delta
     const fact = { id, agent, reason, dot: dotName(delta) }
     const [cell] = asList(valueOfPath(write.path))
-    if (cell !== 'head') this.#config.jobs.examine(this.space, id)
     const { value } = write
     const [decision] = cell === 'decision' && value !== undefined ? parseDecision({ ...delta, value }) : none
     // Several nodes record the same ending.
