@@ -60,6 +60,20 @@ describe('a later write', () => {
     expect([right.pick('agent-a'), right.read('k', record)]).toEqual(['closed', { a: 1 }])
   })
 
+  test('that will expire replaces the value of a writer whose clock was far ahead', () => {
+    const [history, left, right] = begin()
+    set('k', { a: 1 })(left)
+    history.nowMs += 300_000
+    set('k', { a: 2 })(right)
+    history.nowMs -= 300_000
+    history.exchange()
+    setExpiring('k', { a: 3 })(left)
+    expect(left.only().sides).toMatchObject([
+      { values: [{ value: 1 }] },
+      { values: [{ value: 3, original: { value: 2 } }] },
+    ])
+  })
+
   test('[M84] that will expire does not keep a deletion from ending the conflict', () => {
     const [history, left] = clash()
     setExpiring('k', { a: 3 })(left)

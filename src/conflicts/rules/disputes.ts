@@ -167,9 +167,10 @@ function disputeOf(
   const addToLine = (value: Witness): void => {
     for (const name of namesOfLine(value)) countedByLine.set(name, appended(countedByLine.get(name) ?? none, value))
   }
-  // Of two writes that continue one value, the older cannot have replaced the newer.
+  // Of two writes that continue one value, the older cannot have replaced the newer. Times do not show that a write has
+  // replaced its own original, whose writer's clock may have been far ahead.
   const standsFor = (value: Witness, copy: Witness): boolean =>
-    hasFieldDot(lineOf(copy), value) || byTime(value, copy) > 0
+    hasFieldDot(lineOf(copy), value) || hasFieldDot(lineOf(value), copy) || byTime(value, copy) > 0
   const counts = (copy: Witness): boolean => {
     // A `{}` is no rival of an object, so it cannot carry a contradiction on.
     const carries = (value: Witness): boolean => !isObjectMarker(value) || isEqual(value, copy) || !isContradicted(copy)
