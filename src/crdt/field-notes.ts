@@ -150,9 +150,9 @@ class ParsedNotes implements MemoValue, FieldNotes {
     ])
   }
 
-  /** The values are views into the pages of the entry. */
+  /** The values are views into the pages of the entry. About half is for the indexes of the lists. */
   get weight(): number {
-    return 256 * (this.picked.length + this.laterWrites.length + this.repetitions.length)
+    return 512 * (this.picked.length + this.laterWrites.length + this.repetitions.length)
   }
 }
 

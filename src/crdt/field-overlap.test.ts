@@ -2,13 +2,16 @@
 import fc from 'fast-check'
 import { expect, test } from 'vitest'
 import { CellMap } from './cell-map.ts'
-import { pathOf, type Sibling } from './cell-model-and-merge.ts'
+import { pathOf, rootPath, type Sibling } from './cell-model-and-merge.ts'
 import { inField, overlapping, overlaps, type Field } from './field-overlap.ts'
 import { cellsOverlapping, record } from './types/record.ts'
 import { register } from './types/register.ts'
 
 const path = fc.array(fc.constantFrom('a', 'ab', 'b'), { minLength: 1, maxLength: 4 }).map(pathOf)
-const field: fc.Arbitrary<Field> = fc.record({ type: fc.constantFrom(record.id, register.id), path })
+const field: fc.Arbitrary<Field> = fc.record({
+  type: fc.constantFrom(record.id, register.id),
+  path: fc.oneof({ arbitrary: path, weight: 5 }, fc.constantFrom(rootPath, pathOf(null))),
+})
 
 test('a list of any length is searched in its order', () => {
   fc.assert(
@@ -20,6 +23,18 @@ test('a list of any length is searched in its order', () => {
       )
     }),
   )
+})
+
+test('an item that is appended after a search is found', () => {
+  const fieldAt = (name: string): Field => ({ type: record.id, path: pathOf([name]) })
+  const items = Array.from({ length: 20 }, (_, at) => fieldAt(String(at)))
+  expect(overlapping(items, fieldAt('a'))).toEqual([])
+  items.push(fieldAt('a'))
+  expect(overlapping(items, fieldAt('a'))).toEqual([fieldAt('a')])
+})
+
+test('a path without names overlaps no field', () => {
+  expect(overlaps({ type: record.id, path: pathOf(null) }, { type: record.id, path: pathOf(['a']) })).toBe(false)
 })
 
 test('the cells around a field are found in path order', () => {

@@ -16,10 +16,11 @@ export interface Field {
 /** Identifies one value that was written to a field. */
 export type FieldDot = Field & Dot
 
-/** Reports whether `outer` is a field that has `inner` inside it. */
+/** Reports whether `outer` is a field that has `inner` inside it. A path without names, as from a faulty peer, is no field. */
 export function encloses(outer: Path, inner: Path): boolean {
   const [outerNames, innerNames] = [fieldNamesOf(outer), fieldNamesOf(inner)]
-  return outerNames.length < innerNames.length && outerNames.every((name, at) => name === innerNames[at])
+  const isShorter = outerNames.length > 0 && outerNames.length < innerNames.length
+  return isShorter && outerNames.every((name, at) => name === innerNames[at])
 }
 
 /** Reports whether two fields are the same, or one is inside the other. */
@@ -34,7 +35,7 @@ export function isSameFieldDot(a: FieldDot, b: FieldDot): boolean {
 /** Lists of up to this many items are searched linearly. Untuned. */
 const maxLinearSearchItems = 8
 
-/** Returns the items that overlap a field, in their order. The list must not change after its first search. */
+/** Returns the items that overlap a field, in their order. After its first search, a list may only be appended to. */
 export function overlapping<Item extends Field>(items: readonly Item[], field: Field): readonly Item[] {
   if (items.length <= maxLinearSearchItems) return items.filter((item) => overlaps(item, field))
   const { outer, own } = findBranch(items, field)
@@ -53,7 +54,7 @@ export function inField<Item extends Field>(items: readonly Item[], field: Field
   return candidates.filter(({ type, path }) => type === field.type && path === field.path)
 }
 
-/** The list must not change after its first search. */
+/** Searches like `overlapping`. */
 export function hasFieldDot(values: readonly FieldDot[], value: FieldDot): boolean {
   return inField(values, value).some((other) => sameDot(other, value))
 }
@@ -65,34 +66,34 @@ interface Branch {
   children?: Map<string, Branch>
 }
 
-const indexes = new WeakMap<readonly Field[], Branch>()
+/** `length` is the number of items that are indexed. */
+const indexes = new WeakMap<readonly Field[], { readonly root: Branch; length: number }>()
 
-/** Returns the branch of a field, if the list has anything at or inside it, and the branches that lead there. */
+/** Returns the branch of a field, if the list has anything at or inside it, and those of the fields that enclose it. */
 function findBranch(items: readonly Field[], { path }: Field): { outer: Branch[]; own: Branch | undefined } {
-  const outer: Branch[] = []
+  const passed: Branch[] = []
   let own: Branch | undefined = indexOf(items)
   for (const name of fieldNamesOf(path)) {
     if (own === undefined) break
-    outer.push(own)
+    passed.push(own)
     own = own.children?.get(name)
   }
-  return { outer, own }
+  // The root has the paths without names, such as those of notes.
+  return { outer: passed.slice(1), own }
 }
 
 function indexOf(items: readonly Field[]): Branch {
-  const known = indexes.get(items)
-  if (known !== undefined) return known
-  const root: Branch = { here: [], inside: [] }
-  for (const [position, { path }] of items.entries()) {
-    let branch = root
-    for (const name of fieldNamesOf(path)) {
-      branch.inside.push(position)
+  let index = indexes.get(items)
+  if (index === undefined) indexes.set(items, (index = { root: { here: [], inside: [] }, length: 0 }))
+  for (; index.length < items.length; index.length++) {
+    let branch = index.root
+    for (const name of fieldNamesOf((items[index.length] as Field).path)) {
+      branch.inside.push(index.length)
       const children = (branch.children ??= new Map<string, Branch>())
       branch = children.get(name) ?? { here: [], inside: [] }
       children.set(name, branch)
     }
-    branch.here.push(position)
+    branch.here.push(index.length)
   }
-  indexes.set(items, root)
-  return root
+  return index.root
 }

@@ -249,7 +249,7 @@ export function collides(a: Witness, b: Witness): boolean {
   return a.path === b.path || hides(a, b) || hides(b, a)
 }
 
-/** The list must not change after its first search. */
+/** Searches like `overlapping`. */
 export function collidingWith(values: readonly Witness[], value: Witness): readonly Witness[] {
   return overlapping(values, value).filter((other) => collides(other, value))
 }
