@@ -2,7 +2,7 @@
  * Which fields are the same, or inside one another. An entry can have thousands of fields in dispute, so a search for
  * each of them must not read the whole list.
  */
-import { none } from '../base/collections/short-lists.ts'
+import { appended, none } from '../base/collections/short-lists.ts'
 import { sameDot, type Path, type TypeId } from './cell-model-and-merge.ts'
 import { fieldNamesOf } from './type-helpers/cell-helpers.ts'
 import type { Dot } from './version-vector.ts'
@@ -37,21 +37,18 @@ const maxLinearSearchItems = 8
 
 /** Returns the items that overlap a field, in their order. After its first search, a list may only be appended to. */
 export function overlapping<Item extends Field>(items: readonly Item[], field: Field): readonly Item[] {
-  if (items.length <= maxLinearSearchItems) return items.filter((item) => overlaps(item, field))
-  const { outer, own } = findBranch(items, field)
-  return [...outer.flatMap(({ here }) => here), ...(own?.here ?? none), ...(own?.inside ?? none)]
-    .sort((a, b) => a - b)
-    .map((position) => items[position] as Item)
-    .filter((item) => overlaps(item, field))
+  let found: Item[] = none
+  for (const item of items.length <= maxLinearSearchItems ? items : candidatesAround(items, field))
+    if (overlaps(item, field)) found = appended(found, item)
+  return found
 }
 
 /** Like `overlapping`, but returns only the items of the field itself. */
 export function inField<Item extends Field>(items: readonly Item[], field: Field): readonly Item[] {
-  const candidates =
-    items.length <= maxLinearSearchItems
-      ? items
-      : (findBranch(items, field).own?.here ?? none).map((position) => items[position] as Item)
-  return candidates.filter(({ type, path }) => type === field.type && path === field.path)
+  let found: Item[] = none
+  for (const item of items.length <= maxLinearSearchItems ? items : candidatesIn(items, field))
+    if (item.type === field.type && item.path === field.path) found = appended(found, item)
+  return found
 }
 
 /** Searches like `overlapping`. */
@@ -68,6 +65,16 @@ interface Branch {
 
 /** `length` is the number of items that are indexed. */
 const indexes = new WeakMap<readonly Field[], { readonly root: Branch; length: number }>()
+
+function candidatesAround<Item extends Field>(items: readonly Item[], field: Field): readonly Item[] {
+  const { outer, own } = findBranch(items, field)
+  const positions = [...outer.flatMap(({ here }) => here), ...(own?.here ?? none), ...(own?.inside ?? none)]
+  return positions.sort((a, b) => a - b).map((position) => items[position] as Item)
+}
+
+function candidatesIn<Item extends Field>(items: readonly Item[], field: Field): readonly Item[] {
+  return (findBranch(items, field).own?.here ?? none).map((position) => items[position] as Item)
+}
 
 /** Returns the branch of a field, if the list has anything at or inside it, and those of the fields that enclose it. */
 function findBranch(items: readonly Field[], { path }: Field): { outer: Branch[]; own: Branch | undefined } {

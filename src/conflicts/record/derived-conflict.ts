@@ -73,6 +73,7 @@ export class DerivedConflict {
   /** The version of the rules under which an open conflict was found. */
   readonly #rulesVersion: number
   #witnesses: readonly Witness[] | undefined
+  #disputes: readonly Dispute[] | undefined
   #sides: readonly Side[] | undefined
 
   constructor(
@@ -118,9 +119,9 @@ export class DerivedConflict {
   }
 
   get disputes(): readonly Dispute[] {
-    return [
+    return (this.#disputes ??= [
       ...new Map(this.reasons.flatMap(({ dispute }) => (dispute ? [[cellNameOf(dispute), dispute]] : []))).values(),
-    ]
+    ])
   }
 
   /** Ordered by the newest of their values that collided, oldest first. A deletion comes last. */
