@@ -1,6 +1,6 @@
 /** The searches that use an index or a range of cells find what a comparison with every item finds. */
-import fc from 'fast-check'
 import { expect, test } from 'vitest'
+import { fc } from '../../test/support/fast-check.ts'
 import { CellMap } from './cell-map.ts'
 import { pathOf, rootPath, type Sibling } from './cell-model-and-merge.ts'
 import { inField, overlapping, overlaps, type Field } from './field-overlap.ts'
