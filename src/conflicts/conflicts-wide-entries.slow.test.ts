@@ -1,6 +1,6 @@
 /** A node does nothing else while it handles a conflict, so the work must not grow faster than the fields in dispute. */
 import { describe, expect, test } from 'vitest'
-import { begin, set, type Site } from '../../test/support/conflicts/conflicts.test-kit.ts'
+import { begin, remove, set, type Site } from '../../test/support/conflicts/conflicts.test-kit.ts'
 import { readEntry } from '../node/api/untyped-entry-read.ts'
 
 const [narrow, wide] = [50, 1_500]
@@ -39,6 +39,13 @@ const sequels: Readonly<Record<string, Sequel>> = {
     right.pick('agent-b')
     left.pullAll(right)
     write(left, 1)
+  },
+  'opposite picks, a write and a deletion': (left, right, write) => {
+    left.pick('agent-a')
+    right.pick('agent-b')
+    left.pullAll(right)
+    write(left, 1)
+    remove('k')(left)
   },
 }
 
