@@ -72,7 +72,7 @@ export function spareDisputes(
     (reason) => reason.rule.decides === 'person' && !isReport(reason) && isEnded(reason),
   )
   // A removal takes the hidden values of its field with it, including those that the record keeps in place of the entry.
-  const kept = reserved === undefined ? [...removed].flatMap((dispute) => conflict.record.keptIn(dispute)) : none
+  const kept = reserved === undefined ? conflict.record.keptIn([...removed]) : none
   for (const path of kept) new ConflictRecordWriter(change, space, conflict.subject, conflict.keys).remove(path)
   if (reserved === undefined) return undefined
   const { key } = entry

@@ -31,7 +31,7 @@ import {
 import { cellKey, holdsOnly, type ChangeSet, type Entry } from '../../crdt/change-set.ts'
 import type { Cells, CrdtType } from '../../crdt/crdt-type-interface.ts'
 import { summarizeCells } from '../../crdt/entry-summary.ts'
-import { overlaps, type Field } from '../../crdt/field-overlap.ts'
+import { overlapping, overlaps, type Field } from '../../crdt/field-overlap.ts'
 import { timeToMs } from '../../crdt/hybrid-clock.ts'
 import { fieldNamesOf, valueOfPath } from '../../crdt/type-helpers/cell-helpers.ts'
 import { covers, type Dot, type OriginId, type ReadonlyVector } from '../../crdt/version-vector.ts'
@@ -175,11 +175,12 @@ export class ConflictRecord {
     return (this.#found ??= this.list('found').flatMap(([, siblings]) => parseReasons(newestValue(siblings))))
   }
 
-  /** Returns the paths of the findings that keep disputed values of a field. */
-  keptIn(field: Field): readonly Path[] {
+  /** Returns the paths of the findings that keep disputed values of any of these fields. */
+  keptIn(fields: readonly Field[]): readonly Path[] {
+    if (fields.length === 0) return none
     return this.list('found').flatMap(([path, siblings]) => {
       const [{ isKept, dispute } = {}] = parseReasons(newestValue(siblings))
-      return isKept === true && dispute !== undefined && overlaps(dispute, field) ? [path] : none
+      return isKept === true && dispute !== undefined && overlapping(fields, dispute).length > 0 ? [path] : none
     })
   }
 
