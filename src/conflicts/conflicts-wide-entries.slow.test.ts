@@ -40,13 +40,6 @@ const sequels: Readonly<Record<string, Sequel>> = {
     left.pullAll(right)
     write(left, 1)
   },
-  'opposite picks, a write and a deletion': (left, right, write) => {
-    left.pick('agent-a')
-    right.pick('agent-b')
-    left.pullAll(right)
-    write(left, 1)
-    remove('k')(left)
-  },
 }
 
 /** Returns the processor time of a race, its sequel and a read. */
@@ -70,4 +63,23 @@ describe.each(shapes)('if $title', (shape) => {
     const ratio = costOf(shape, sequel, wide) / ofNarrow.reduce((sum, each) => sum + each)
     expect(ratio).toBeLessThan(maxRatio)
   })
+})
+
+// Opposite picks leave a finding for each field. Measured: a third of the time, and 10 times as much if each field reads them all.
+test('deleting a wide entry after opposite picks costs less than the race, the picks and a write together', () => {
+  const [, left, right] = begin({ before: set('k', { state: 0 }) })
+  const atRace = process.threadCpuUsage()
+  set('k', fieldsOf(wide, -1))(left)
+  set('k', fieldsOf(wide, 0))(right)
+  left.pullAll(right)
+  right.pullAll(left)
+  left.pick('agent-a')
+  right.pick('agent-b')
+  left.pullAll(right)
+  set('k', fieldsOf(wide, 1))(left)
+  const ofRace = process.threadCpuUsage(atRace).user
+  const atDeletion = process.threadCpuUsage()
+  remove('k')(left)
+  expect(process.threadCpuUsage(atDeletion).user).toBeLessThan(ofRace)
+  expect(left.open()).toEqual([])
 })
