@@ -1,6 +1,6 @@
 /** A node does nothing else while it handles a conflict, so the work must not grow faster than the fields in dispute. */
 import { describe, expect, test } from 'vitest'
-import { begin, set, type Site } from '../../test/support/conflicts/conflicts.test-kit.ts'
+import { begin, remove, set, type Site } from '../../test/support/conflicts/conflicts.test-kit.ts'
 import { readEntry } from '../node/api/untyped-entry-read.ts'
 
 const [narrow, wide] = [50, 1_500]
@@ -63,4 +63,23 @@ describe.each(shapes)('if $title', (shape) => {
     const ratio = costOf(shape, sequel, wide) / ofNarrow.reduce((sum, each) => sum + each)
     expect(ratio).toBeLessThan(maxRatio)
   })
+})
+
+// Opposite picks leave a finding for each field. Measured: a third of the time, and 10 times as much if each field reads them all.
+test('deleting a wide entry after opposite picks costs less than the race, the picks and a write together', () => {
+  const [, left, right] = begin({ before: set('k', { state: 0 }) })
+  const atRace = process.threadCpuUsage()
+  set('k', fieldsOf(wide, -1))(left)
+  set('k', fieldsOf(wide, 0))(right)
+  left.pullAll(right)
+  right.pullAll(left)
+  left.pick('agent-a')
+  right.pick('agent-b')
+  left.pullAll(right)
+  set('k', fieldsOf(wide, 1))(left)
+  const ofRace = process.threadCpuUsage(atRace).user
+  const atDeletion = process.threadCpuUsage()
+  remove('k')(left)
+  expect(process.threadCpuUsage(atDeletion).user).toBeLessThan(ofRace)
+  expect(left.open()).toEqual([])
 })
