@@ -176,6 +176,19 @@ export function storeSuite(name: string, open: () => Promise<StoreUnderTest>): v
       expect(pages).toBeGreaterThan(1)
     })
 
+    test('a range of large rows is complete in both directions', async () => {
+      const store = await freshStore()
+      const numbers = Array.from({ length: 12 }, (_, at) => at + 1)
+      await commit(
+        store,
+        numbers.map((number) => [bytes(number), new Uint8Array(number * 30_000)] as const),
+      )
+      const listed = async (isReversed: boolean): Promise<unknown[]> =>
+        (await collect(store.range({ ...everything, isReversed }))).map(([key]) => key[0])
+      expect(await listed(false)).toEqual(numbers)
+      expect(await listed(true)).toEqual(numbers.toReversed())
+    })
+
     test('a range and a snapshot show one moment, despite later writes', async () => {
       const store = await freshStore()
       const rows = Array.from({ length: 2000 }, (_, i) => [bytes(1, i >> 8, i & 255), bytes(1)] as const)
