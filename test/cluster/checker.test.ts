@@ -279,6 +279,15 @@ test('two confirmed holders are accepted only across a partition or a crash, how
   expect(found([take(0, 'x', true), take(1, 'y', false), later], connected)).toEqual([])
 })
 
+test('a slow request may get a claim that a later request has got and released meanwhile', () => {
+  const slow = (fence: number): Line => [10, 500, 0, 'ok', acquire('x'), { ...held(fence), confirmed: true }]
+  const quick = (fence: number): Line => [100, 5, 1, 'ok', acquire('y'), { ...held(fence), confirmed: true }]
+  const releasedAt = (ms: number, fence: number): Line => [ms, 5, 1, 'ok', release('y', fence)]
+  expect(found([slow(2), quick(1), releasedAt(200, 1)], connected)).toEqual([])
+  expect(found([slow(2), quick(1), releasedAt(600, 1)], connected)).toEqual(['two holders'])
+  expect(found([slow(1), quick(2), releasedAt(200, 2)], connected)).toEqual(['two holders'])
+})
+
 test('finds two winners on one version that are on one node, both confirmed, or no conflict', () => {
   const win = (node: number, to: string, confirmed: boolean): Line => [10, 5, node, 'ok', swap(null, to), { confirmed }]
   const inConflict = endsWith({}, { r: disputed('a', 'b') })

@@ -150,7 +150,9 @@ export function holders(
         const isInTurn = areClose(first.op, second.op) && connected.some((span) => areInTurn(first, second, span))
         if (isInTurn) count('pairs of confirmed holders')
         const isExcused = !isInTurn && (!isKnown(first.op, second.op) || isSuperseded(first, second.op.endMs))
-        if (second.op.endMs < first.toMs) {
+        // A slow request may have been granted after the later one had given the claim back.
+        const isOvertaken = second.fence < first.fence && second.toMs <= first.op.endMs
+        if (second.op.endMs < first.toMs && !isOvertaken) {
           count(isExcused ? 'two holders, excused' : 'two holders')
           if (!isExcused) {
             const message = `${first.owner} holds ${key} with fence ${first.fence} until ${Math.round(first.toMs)} ms, and ${second.owner} acquires it with ${second.fence}`
