@@ -255,12 +255,15 @@ export class ConflictRecord {
     )
   }
 
-  /** Reports whether it is on record that a write has ended this reason. An earlier decision may have been undone. */
-  hasEnded(reason: Reason): boolean {
+  /**
+   * Reports whether it is on record that a write has ended this reason. An earlier decision may have been undone, and so
+   * may an ending that was recorded before the write's `time`.
+   */
+  hasEnded(reason: Reason, time = 0): boolean {
     const witnesses = reason.witnesses.map((value) => witnessOf(value, value))
     return this.accepts(
       { ...reason, witnesses, isKept: true },
-      this.decisions.filter(({ isEnding }) => isEnding),
+      this.decisions.filter((decision) => decision.isEnding && decision.time >= time),
     )
   }
 }

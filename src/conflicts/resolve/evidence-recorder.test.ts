@@ -266,3 +266,25 @@ test.each([
   const values = decisions.flatMap(({ reasons }) => reasons.flatMap(({ witnesses }) => witnesses))
   expect(new Set(values.map(({ value }) => value?.[0]))).toEqual(new Set([1, 2, 3, 4]))
 })
+
+test('[M85] a conflict that reopens with the same values is recorded again when another write ends it', () => {
+  const [history, left, right, third] = begin({ before: set('k', { title: 't' }) })
+  remove('k')(left)
+  set('k', { a: 1 })(right)
+  for (const site of [left, right]) third.pullAll(site)
+  const { id } = third.only()
+  // The site that has not seen the update creates the entry again, which ends the conflict, and then deletes it again.
+  for (const write of [set('k', { b: 2 }), remove('k')]) {
+    history.nowMs += 1_000
+    write(left)
+    third.pullAll(left)
+    third.settle()
+  }
+  expect(third.only().decisions.map(({ agent }) => agent)).toEqual(['agent-a'])
+  history.nowMs += 1_000
+  remove('k')(third)
+  history.heal()
+  expect(history.agreed()).toMatchObject([
+    { id, state: 'closed', decisions: [{ agent: 'agent-a' }, { agent: 'agent-c' }] },
+  ])
+})

@@ -80,10 +80,10 @@ export class EvidenceRecorder {
 
   /** Reports whether the end of a reason has yet to be recorded. Until then it is unknown whether the conflict has ended. */
   hasEnding(id: string): boolean {
-    const reasons = this.#queue.get(id)?.endings.flatMap((ending) => ending.reasons) ?? none
-    if (reasons.length === 0) return false
+    const endings = this.#queue.get(id)?.endings ?? none
+    if (endings.length === 0) return false
     const stored = ConflictRecord.read(this.#space, id)
-    return !reasons.every((reason) => stored.hasEnded(reason))
+    return !endings.every(({ reasons, write }) => reasons.every((reason) => stored.hasEnded(reason, write?.time)))
   }
 
   found(subject: Subject, reason: Reason): void {
@@ -188,7 +188,7 @@ export class EvidenceRecorder {
       const isSame = (a: Reason, b: Reason): boolean =>
         a.dispute === undefined ? a.rule.kind === b.rule.kind : a.dispute.path === b.dispute?.path
       const reasons = all.filter((reason) => !reserved.some((other) => isSame(reason, other)))
-      if (!reasons.every((reason) => stored.hasEnded(reason))) {
+      if (!reasons.every((reason) => stored.hasEnded(reason, write?.time))) {
         const ended = new DerivedConflict(
           subject,
           'closed',
