@@ -740,6 +740,29 @@ describe('corruption', () => {
     expect(stopped.complete).toBe(false)
   })
 
+  test.each([false, true])('a scan fails before it passes an unreadable block (reversed: %s)', async (isReversed) => {
+    const dir = freshDir()
+    await using store = await openLevelStore({ dir })
+    const keys = Array.from({ length: 10_000 }, (_, at) => bytes(1, at >> 8, at))
+    await commit(
+      store,
+      keys.map((key) => [key, new Uint8Array(100)] as const),
+    )
+    await store.compact()
+    const [table = ''] = (await readdir(join(dir, 'db'))).filter((name) => name.endsWith('.ldb'))
+    const path = join(dir, 'db', table)
+    const content = readFileSync(path)
+    writeFileSync(path, content.fill(0xff, content.length >> 1, (content.length >> 1) + 2_000), { flag: 'r+' })
+
+    const listed: Uint8Array[] = []
+    const scan = async (): Promise<void> => {
+      for await (const page of store.range({ gte: bytes(1), lt: bytes(2), isReversed }))
+        listed.push(...page.map(([key]) => key))
+    }
+    expect(await codeOf(scan)).toBe('store_corrupt')
+    expect(listed).toEqual((isReversed ? keys.toReversed() : keys).slice(0, listed.length))
+  })
+
   test('a wrong value that LevelDB would return is rejected by our own checksum', async () => {
     const dir = freshDir()
     const store = await openLevelStore({ dir })
