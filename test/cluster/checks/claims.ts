@@ -151,7 +151,11 @@ export function holders(
         if (isInTurn) count('pairs of confirmed holders')
         const isExcused = !isInTurn && (!isKnown(first.op, second.op) || isSuperseded(first, second.op.endMs))
         // A slow request may have been granted after the later one had given the claim back.
-        const isOvertaken = second.fence < first.fence && second.toMs <= first.op.endMs
+        const isOvertaken =
+          second.fence < first.fence &&
+          tenures.every(
+            ({ owner, fence, toMs }) => owner !== second.owner || fence !== second.fence || toMs <= first.op.endMs,
+          )
         if (second.op.endMs < first.toMs && !isOvertaken) {
           count(isExcused ? 'two holders, excused' : 'two holders')
           if (!isExcused) {
