@@ -54,3 +54,38 @@ test('under load, finished compiler jobs are freed while others wait', async () 
   // Without the flag, it reaches about 100 MB.
   expect(Number(stdout.trim().split('\n').at(-1))).toBeLessThan(60)
 })
+
+/** Fills the heap once, keeps every third object, and then stays busy. Prints the least that it has resident, in MB. */
+const afterBurst = (compactionIntervalMs: number): string => `
+  const { limitHeapGrowth } = await import(${JSON.stringify(new URL('v8-heap.ts', import.meta.url).href)})
+  limitHeapGrowth(${compactionIntervalMs})
+  let [burst, recent, least] = [[], [], Infinity]
+  for (let turn = 0; turn < 900; turn++) {
+    for (let at = 0; at < 10_000; at++) (turn < 100 ? burst : recent).push({ at, more: [at, turn] })
+    if (turn === 100) burst = burst.filter((_, at) => at % 3 === 0)
+    if (recent.length > 100_000) recent = recent.slice(50_000)
+    if (turn > 500) least = Math.min(least, process.memoryUsage.rss())
+    await new Promise((resolve) => setImmediate(resolve))
+  }
+  console.log(Math.round(least / 1e6), burst.length)
+`
+
+test.runIf(process.version.startsWith('v24.'))('ordinary collections follow one that compacts', async () => {
+  const { stdout } = await run(process.execPath, ['--trace-gc', '--input-type=module', '-e', afterBurst(0)])
+  const kinds = Array.from(stdout.matchAll(/Mark-Compact( \(reduce\))?/g), ([, reduces]) => (reduces ? 'c' : 'o'))
+  expect(kinds.join('')).toMatch(/c+o+c+o/)
+})
+
+test('a process that stays busy returns the memory of a burst', async () => {
+  const residentWith = async (compactionIntervalMs: number): Promise<number> => {
+    const { stdout, stderr } = await run(process.execPath, [
+      '--input-type=module',
+      '-e',
+      afterBurst(compactionIntervalMs),
+    ])
+    expect(stderr).not.toContain('flag')
+    return Number.parseInt(stdout)
+  }
+  // About 135 MB against 250.
+  expect(await residentWith(0)).toBeLessThan((await residentWith(Infinity)) - 40)
+})
