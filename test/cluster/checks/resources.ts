@@ -67,11 +67,15 @@ export function resources(samples: readonly Sample[], limits: NodeLimits, emptyB
 /**
  * The rule leaves so much room for peaks that a leak could hide in it for hours. It has no term for time, so a process
  * that has warmed up may retain more only for further data, and for its cache. The first third of its samples is the
- * warm-up, and the growth must last through the last third.
+ * warm-up, and the growth must last through the last third. A process that was restarted during a round may be only
+ * seconds old at its end, so its samples begin with the next.
  */
 function leaks(samples: readonly Sample[], { cacheBytes }: NodeLimits): Anomaly[] {
   const found: Anomaly[] = []
-  const all = samples.flatMap((sample) => sample.nodes.map((usage) => ({ sample, usage })))
+  const all = samples.flatMap((sample, at) => {
+    const runBefore = (node: number): number => samples[at - 1]?.nodes.find((each) => each.node === node)?.run ?? 1
+    return sample.nodes.filter(({ node, run }) => run === runBefore(node)).map((usage) => ({ sample, usage }))
+  })
   for (const [name, life] of Map.groupBy(all, ({ usage }) => `node ${usage.node}, in run ${usage.run},`)) {
     const third = Math.floor(life.length / 3)
     if (third === 0) continue
