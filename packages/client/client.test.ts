@@ -480,6 +480,13 @@ test('a client reads the status of the node, verifies it against its peers, and 
   expect(await client.deleteSpace('s')).toBe(false)
 })
 
+test.each(['/tmp/data', './data', '../data'])('the directory %s is not taken for a host', async (node) => {
+  await expect(connect({ node, timeoutMs: 100 })).rejects.toMatchObject({
+    code: 'invalid_argument',
+    message: expect.stringContaining('unix:'),
+  })
+})
+
 test('connecting to a missing node fails with the reason', async () => {
   expect(await errorCode(connect({ node: 'http://127.0.0.1:1', timeoutMs: 200 }))).toBe('peer_unreachable')
   expect(await errorCode(connect({ node: 'ftp://127.0.0.1:1' }))).toBe('invalid_argument')

@@ -191,6 +191,10 @@ function textOf(target: Target): string {
 export function targetOf(address: string): Target {
   const path = /^unix:(?:\/\/)?(.+)$/.exec(address)?.[1]
   if (path !== undefined) return { kind: 'file', path }
+  // As a URL, `/tmp/data` would name the host `tmp`, which would be sent the token.
+  if (/^[./\\]/.test(address)) {
+    throw new SkeinError('invalid_argument', `invalid node address ${address}: a path must be like unix:DIR/node.sock`)
+  }
   const withScheme = /^\w+:\/\//.test(address) ? address : `http://${address}`
   const url = URL.canParse(withScheme) ? new URL(withScheme) : undefined
   if (url === undefined || !/^(https?|wss?):$/.test(url.protocol)) {
