@@ -480,7 +480,7 @@ test('a client reads the status of the node, verifies it against its peers, and 
   expect(await client.deleteSpace('s')).toBe(false)
 })
 
-test.each(['/tmp/data', './data', '../data'])('the directory %s is not taken for a host', async (node) => {
+test.each(['/tmp/data', './data', 'var/data', '~/.skein'])('the directory %s is not taken for a host', async (node) => {
   await expect(connect({ node, timeoutMs: 100 })).rejects.toMatchObject({
     code: 'invalid_argument',
     message: expect.stringContaining('unix:'),

@@ -192,7 +192,7 @@ export function targetOf(address: string): Target {
   const path = /^unix:(?:\/\/)?(.+)$/.exec(address)?.[1]
   if (path !== undefined) return { kind: 'file', path }
   // As a URL, `/tmp/data` would name the host `tmp`, which would be sent the token.
-  if (/^[./\\]/.test(address)) {
+  if (/^[.~]|^[^:]*[/\\]/.test(address)) {
     throw new SkeinError('invalid_argument', `invalid node address ${address}: a path must be like unix:DIR/node.sock`)
   }
   const withScheme = /^\w+:\/\//.test(address) ? address : `http://${address}`
