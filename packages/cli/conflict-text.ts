@@ -5,6 +5,7 @@ import {
   choiceText,
   deciderLabels,
   discardsText,
+  earlierDisputeText,
   fieldText,
   previewText,
   provenanceText,
@@ -103,8 +104,9 @@ export function conflictLines(conflict: ShownConflict, nowMs: number): string[] 
     ...proposals.map(({ agent, choice, reason }) => {
       return `proposed by ${agent}: ${choiceText(choice)}${because(reason)}`
     }),
-    ...decisions.map(({ agent, choice, reason }) => {
-      return `decided by ${agent}: ${choiceText(choice)}${because(reason)}`
+    ...decisions.map((decision) => {
+      const decided = `decided by ${decision.agent}: ${choiceText(decision.choice)}${because(decision.reason)}`
+      return [decided, earlierDisputeText(decision) ?? []].flat().join('; ')
     }),
     ...(conflict.state === 'open'
       ? [`${conflict.advice} ${sentence(deciderLabels[conflict.decides])}`, `${programName} ${decide} --reason '…'`]

@@ -73,6 +73,9 @@ test('show has the sides with their results and a stale premise, and resolve say
   )
   const { text } = await skein('conflicts', 'resolve', id, '--revision', revision, '--pick', 'bob')
   expect(text).toMatch(/^decided: keep the side of bob\nThe conflict is still open: .*policy/)
+  expect((await skein('conflicts', 'show', id)).text).toMatch(
+    /decided by eve: .*; in dispute then: .*amount = 5 by ada/,
+  )
   // The command that `show` ends with has the whole revision, and corrects the entry.
   const command = ((await skein('conflicts', 'show', id)).text as string).split('\n').at(-1) ?? ''
   const [, next = ''] = / --revision (\S+) --entries '\{"refund": …\}'/.exec(command) ?? []

@@ -1,7 +1,7 @@
 /** Formats conflicts and their decisions for the console, the command line and the audit log. */
 import { asFields, isStringArray } from '../base/encoding/value.ts'
 import { countText, valueText } from '../base/text/format.ts'
-import type { Conflict, ConflictSide, DisputedValue, EntryPreview } from './resolve/evidence.ts'
+import type { Conflict, ConflictSide, DecisionEvidence, DisputedValue, EntryPreview } from './resolve/evidence.ts'
 import type { Choice, EntryOperation } from './record/choice.ts'
 import type { ConflictVerdict } from './record/verdicts.ts'
 import { jsonOf } from '../base/encoding/json.ts'
@@ -93,6 +93,13 @@ export function discardsText({ discards = [] }: ConflictSide): string | undefine
   if (discards.length === 0) return undefined
   const writes = discards.map((value) => `${writeText(value)} by ${value.agent}`)
   return `discards ${countText(writes.length, 'later write')}: ${writes.join(', ')}`
+}
+
+/** Names the values that a decision was about, if they are not those of the sides. */
+export function earlierDisputeText({ values, isTruncated }: DecisionEvidence): string | undefined {
+  if (values === undefined) return undefined
+  const writes = values.map((value) => `${writeText(value)} by ${value.agent}`)
+  return `in dispute then: ${writes.join(', ')}${isTruncated === true ? ', and more' : ''}`
 }
 
 /** Describes an entry as a choice would leave it. */

@@ -3,6 +3,7 @@ export {
   choiceText,
   deciderLabels,
   discardsText,
+  earlierDisputeText,
   fieldText,
   isOrdinaryWrite,
   locationName,

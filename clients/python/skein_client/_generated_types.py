@@ -1114,6 +1114,11 @@ class ConflictDecision(View):
     reason."""
     revision: str
     """The revision of the conflict on which it is based."""
+    values: list[DisputedValue] | None
+    """For a conflict that is read by its id: what was in dispute then in its present entries, unless the sides show
+    it."""
+    is_truncated: bool | None
+    """More than the 16 `values` were in dispute."""
 
 
 class Triage(View):

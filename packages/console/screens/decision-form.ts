@@ -7,7 +7,7 @@ import { useSignal } from '@preact/signals'
 import type { VNode } from 'preact'
 import { useEffect, useLayoutEffect, useRef } from 'preact/hooks'
 import type { Choice, Conflict, EntryPreview } from '@skein/core'
-import { choiceText, discardsText, isOrdinaryWrite } from '@skein/core/conflicts'
+import { choiceText, discardsText, earlierDisputeText, isOrdinaryWrite } from '@skein/core/conflicts'
 import { isUserPermitted, withUserName } from '../user-name.ts'
 import { useWrite } from '../use-write.ts'
 import { TextField, Consequences, RadioOptions, type RadioOption } from '../form.ts'
@@ -356,7 +356,14 @@ function Proposals({ conflict }: { readonly conflict: Conflict }): VNode {
 }
 
 function Decisions({ conflict, label }: { readonly conflict: Conflict; readonly label?: string }): VNode {
-  return html`${conflict.decisions.map(({ agent, at, choice, reason }) => html`<p class="note">${label}<b>${agent}: ${choiceText(choice)}</b>${reason && `, “${reason}”`}, <${Time} at=${at} /></p>`)}`
+  return html`${conflict.decisions.map((decision) => {
+    const { agent, at, choice, reason } = decision
+    const dispute = earlierDisputeText(decision)
+    return html`<p class="note">
+      ${label}<b>${agent}: ${choiceText(choice)}</b>${reason && `, “${reason}”`},${' '}
+      <${Time} at=${at} />${dispute && `; ${dispute}`}
+    </p>`
+  })}`
 }
 
 function ClosedPanel({ conflict, title }: { readonly conflict: Conflict; readonly title: string }): VNode {

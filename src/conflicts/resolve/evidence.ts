@@ -25,7 +25,16 @@ import { record } from '../../crdt/types/record.ts'
 import { covers, type Dot } from '../../crdt/version-vector.ts'
 import { duplicateRisk } from '../../tasks/escalation-choices.ts'
 import { taskView, viewOf, type TaskView } from '../../tasks/task-view.ts'
-import { byTime, cellNameOf, collided, keysOf, type Reason, type Witness } from '../rules/finding.ts'
+import {
+  byTime,
+  cellNameOf,
+  collided,
+  distinctWitnesses,
+  keysOf,
+  valueNameOf,
+  type Reason,
+  type Witness,
+} from '../rules/finding.ts'
 import { deletionSide, type DerivedConflict, type Side, escalationReasonOf } from '../record/derived-conflict.ts'
 import { dotName, plainDot } from '../../crdt/dot-codec.ts'
 import { passage } from '../meaning/passage.ts'
@@ -106,7 +115,18 @@ const premiseChange = object({
 
 export interface PremiseChange extends Serializable<ValueOf<typeof premiseChange>> {}
 
-const decision = object(decisionFields)
+/** Values that an earlier decision shows. A conflict has up to 16 decisions, and a model may read them all. Untuned. */
+const maxDecidedValues = 16
+
+const decision = object({
+  ...decisionFields,
+  'values?': {
+    ...listOf(disputedValue),
+    description:
+      'For a conflict that is read by its id: what was in dispute then in its present entries, unless the sides show it.',
+  },
+  'isTruncated?': { ...boolean, description: `More than the ${maxDecidedValues} \`values\` were in dispute.` },
+})
 
 export interface DecisionEvidence extends Serializable<ValueOf<typeof decision>> {}
 
@@ -239,12 +259,31 @@ export function buildEvidence(
     advice: task?.escalation?.advice ?? adviceOf(derived, isRepeated),
     canWriteValue: canWriteValue(derived),
     decisions: derived.record.decisions.map(({ choice, agent, reason, time, ...decided }) => {
-      return { dot: plainDot(decided), choice, agent, at: timeToMs(time), reason, revision: decided.revision }
+      const made = { dot: plainDot(decided), choice, agent, at: timeToMs(time), reason, revision: decided.revision }
+      return { ...made, ...(hasDetails && describeEarlierDispute(space, derived, decided.reasons)) }
     }),
     contradictory: isContradictory,
     repeats,
     isEscalated,
     isRepeated,
+  }
+}
+
+/** All conflicts on an entry have one id, so a decision may have been about other values than the sides show. */
+function describeEarlierDispute(
+  space: SpaceView,
+  { keys, witnesses }: DerivedConflict,
+  reasons: readonly Reason[],
+): Pick<DecisionEvidence, 'values' | 'isTruncated'> {
+  // A caller's right to read a conflict is checked only for its present keys.
+  const earlier = distinctWitnesses(reasons.flatMap((each) => each.witnesses)).filter(({ key }) => keys.includes(key))
+  const shown = new Set(witnesses.map(valueNameOf))
+  if (earlier.every((value) => shown.has(valueNameOf(value)))) return {}
+  // A cut by time would leave only the side that wrote last.
+  const byField = [...Map.groupBy(earlier, cellNameOf).values()].flat()
+  return {
+    values: byField.slice(0, maxDecidedValues).map((value) => describeValue(space, value, { leftBytes: 0 })),
+    ...(byField.length > maxDecidedValues && { isTruncated: true }),
   }
 }
 

@@ -1,0 +1,53 @@
+/** What a conflict shows of the earlier conflicts on its entry, which had the same id. */
+import { expect, test } from 'vitest'
+import { begin, remove, set } from '../../../test/support/conflicts/conflicts.test-kit.ts'
+import type { Conflict } from './evidence.ts'
+
+const decidedValues = ({ decisions }: Conflict): unknown[] =>
+  decisions.map(({ values }) => values?.map(({ value }) => value))
+
+test('[M85] the values of an ended conflict are still shown after the next one on its entry', () => {
+  const [history, left, right] = begin({ before: set('k', { title: 't' }) })
+  const collide = (first: string, second: string): void => {
+    set('k', { a: first })(left)
+    set('k', { a: second })(right)
+    history.heal()
+  }
+  collide('a1', 'b1')
+  remove('k')(left)
+  history.heal()
+  expect(history.agreed().map(decidedValues)).toEqual([[undefined]])
+  collide('a2', 'b2')
+  expect(decidedValues(left.only())).toEqual([['a1', 'b1']])
+  left.pick('agent-a')
+  history.heal()
+  expect(history.agreed().map(decidedValues)).toEqual([[['a1', 'b1'], undefined]])
+})
+
+test('an earlier decision about many fields shows both sides of some, and says that there were more', () => {
+  const [history, left, right] = begin({ before: set('k', { title: 't' }) })
+  const fieldsOf = (value: string) => Object.fromEntries(Array.from({ length: 20 }, (_, at) => [`f${at}`, value]))
+  for (const [first, second] of ['ab', 'cd']) {
+    remove('k')(left)
+    history.heal()
+    set('k', fieldsOf(first as string))(left)
+    set('k', fieldsOf(second as string))(right)
+    history.heal()
+  }
+  expect(decidedValues(left.only())).toEqual([[...'ab'.repeat(8)]])
+  expect(left.only().decisions).toMatchObject([{ isTruncated: true }])
+})
+
+test('an earlier decision shows no value of an entry that the conflict no longer names', () => {
+  const [history, left, right] = begin({ before: set('plan', { state: 'go' }) })
+  set('plan', { state: 'secret' })(left)
+  right.writeBasedOn(['plan'], 'mail', { sent: 'early' })
+  history.heal()
+  left.resolve(left.only().id, { kind: 'dismiss' })
+  history.heal()
+  set('mail', { sent: 1 })(left)
+  set('mail', { sent: 2 })(right)
+  history.heal()
+  expect(left.only().keys).toEqual(['mail'])
+  expect(decidedValues(left.only())).toEqual([['early']])
+})
