@@ -89,3 +89,41 @@ test('a process that stays busy returns the memory of a burst', async () => {
   // About 135 MB against 250.
   expect(await residentWith(0)).toBeLessThan((await residentWith(Infinity)) - 40)
 })
+
+/**
+ * Works, shrinks the young generation as a compaction does, and then makes one long call whose objects all survive.
+ * Prints the size of the young generation in MB: before that call, after it, and after some more work.
+ */
+const longCall = `
+  import { getHeapSpaceStatistics } from 'node:v8'
+  const { limitHeapGrowth } = await import(${JSON.stringify(new URL('v8-heap.ts', import.meta.url).href)})
+  limitHeapGrowth()
+  const young = () => getHeapSpaceStatistics().find((space) => space.space_name === 'new_space').space_size / 1e6
+  let recent = []
+  async function workUntil(isDone) {
+    for (let turn = 0; turn < 1_000 && !isDone(); turn++) {
+      for (let at = 0; at < 3_000; at++) recent.push({ at, more: [at, turn] })
+      if (recent.length > 200_000) recent = recent.slice(100_000)
+      await new Promise((resolve) => setImmediate(resolve))
+    }
+  }
+  await workUntil(() => young() > 16)
+  await new Promise((resolve) => setTimeout(resolve, 10))
+  recent = []
+  gc({ type: 'major', execution: 'sync', flavor: 'last-resort' })
+  const shrunk = young()
+  for (let turn = 0; turn < 3; turn++) await new Promise((resolve) => setImmediate(resolve))
+  Array.from({ length: 600_000 }, (_, at) => ({ at, more: [at] }))
+  const afterCall = young()
+  await workUntil(() => young() > 16)
+  console.log(shrunk, afterCall, young())
+`
+
+test('after a compaction, the young generation regains its size, and a long call does not enlarge it', async () => {
+  const args = ['--no-incremental-marking', '--expose-gc', '--input-type=module', '-e', longCall]
+  const [shrunk, afterCall, afterWork] = (await run(process.execPath, args)).stdout.split(' ').map(Number)
+  expect(shrunk).toBeLessThan(8)
+  expect(afterCall).toBeLessThan(20)
+  expect(afterWork).toBeGreaterThan(16)
+  expect(afterWork).toBeLessThan(20)
+})

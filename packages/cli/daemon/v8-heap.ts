@@ -3,8 +3,8 @@
  * generation grows to 130 MB under load, and the old one to four times its live data. A node is just as fast with less.
  *
  * The usual limit, `--max-semi-space-size`, can be set only when the process starts. An application that embeds a node
- * can pass that option. This module works at run time instead: after each garbage collection, it sets V8's growth
- * factor to 1 if the young generation has reached the target size, and back to 2 otherwise.
+ * can pass that option. This module works at run time instead: once the young generation has reached the target size,
+ * it sets V8's growth factor to 1.
  */
 import { flushCompileCache } from 'node:module'
 import { constants, PerformanceObserver, type NodeGCPerformanceDetail, type PerformanceEntry } from 'node:perf_hooks'
@@ -13,8 +13,8 @@ import { runInNewContext } from 'node:vm'
 
 /**
  * The young generation stops growing once its two semi-spaces together reach this size. The size is checked
- * asynchronously after garbage collections, so long synchronous work may double it once more first. V8 also exceeds
- * the size for as long as it is marking the old generation.
+ * asynchronously, so the first time, long synchronous work may exceed it until the next compaction. V8 also exceeds the
+ * size for as long as it is marking the old generation.
  */
 const targetBytes = 16 * 2 ** 20
 
@@ -23,21 +23,50 @@ const oldGrowthPercent = 30
 
 /** Sets no flag until the node is under load, because V8 rejects cached code that was compiled with other flags. */
 export function limitHeapGrowth(compactionIntervalMs = 30_000): void {
-  let grows = true
-  let compactor: PerformanceObserver | undefined
   const gcObserver = new PerformanceObserver(() => {
-    const young = getHeapSpaceStatistics().find(({ space_name }) => space_name === 'new_space')
-    const mayGrow = (young?.space_size ?? 0) < targetBytes
-    if (mayGrow === grows) return
-    grows = mayGrow
-    setFlagsFromString(`--semi-space-growth-factor=${grows ? 2 : 1}`)
+    if (youngBytes() < targetBytes) return
+    gcObserver.disconnect()
+    setFlagsFromString('--semi-space-growth-factor=1')
     setFlagsFromString(`--heap-growing-percent=${oldGrowthPercent}`)
     // V8's compiler threads free finished jobs only while no new one is waiting. On a host that is short of processor
     // time, a burst of optimizations otherwise holds over 100 MB.
     setFlagsFromString('--no-maglev-destroy-on-background')
-    compactor ??= compactEvery(compactionIntervalMs)
+    compactEvery(compactionIntervalMs)
+    regrowWhenBusy()
   })
   gcObserver.observe({ entryTypes: ['gc'] })
+}
+
+function youngBytes(): number {
+  return getHeapSpaceStatistics().find(({ space_name }) => space_name === 'new_space')?.space_size ?? 0
+}
+
+/** Collections of the young generation that follow each other this closely show that it is too small. Untuned. */
+const busyIntervalMs = 100
+/** The size of one of the arrays that make V8 grow the young generation. A large one would be allocated elsewhere. */
+const survivorBytes = 64 * 1024
+
+/**
+ * V8 shrinks the young generation when the process is idle, and when it compacts. It grows it when enough objects have
+ * survived. Left to the node's own objects, that could happen three times within one long call, such as the loading of
+ * a document, and take 50 MB too much. So growth is allowed only while this function supplies the survivors.
+ */
+function regrowWhenBusy(): void {
+  let lastMs = -Infinity
+  new PerformanceObserver((list) => {
+    let isBusy = false
+    for (const entry of list.getEntries()) {
+      const isYoung = kindOf(entry) === constants.NODE_PERFORMANCE_GC_MINOR
+      isBusy = isYoung && entry.startTime - lastMs < busyIntervalMs
+      if (isYoung) lastMs = entry.startTime
+    }
+    if (!isBusy || youngBytes() >= targetBytes) return
+    setFlagsFromString('--semi-space-growth-factor=2')
+    const survivors: unknown[] = []
+    while (youngBytes() < targetBytes && survivors.length * survivorBytes < targetBytes)
+      survivors.push(Array(survivorBytes / 8))
+    setFlagsFromString('--semi-space-growth-factor=1')
+  }).observe({ entryTypes: ['gc'] })
 }
 
 /** A compacting collection may mark the whole heap in one pause, of about 1 ms per MB. */
@@ -48,11 +77,11 @@ const maxCompactedBytes = 128 * 2 ** 20
  * memory of every burst. This makes one full collection per interval do both. Doing so always costs a tenth more
  * processor time. The flag is set at the end of one full collection and cleared at the end of the next.
  */
-function compactEvery(intervalMs: number): PerformanceObserver {
+function compactEvery(intervalMs: number): void {
   let compacts = false
   let dueMs = performance.now() + intervalMs
   const gcObserver = new PerformanceObserver((list) => {
-    if (!list.getEntries().some(isFullCollection)) return
+    if (!list.getEntries().some((entry) => kindOf(entry) === constants.NODE_PERFORMANCE_GC_MAJOR)) return
     if (compacts) dueMs = performance.now() + intervalMs
     const isDue = !compacts && performance.now() > dueMs && getHeapStatistics().used_heap_size < maxCompactedBytes
     if (isDue === compacts) return
@@ -60,12 +89,10 @@ function compactEvery(intervalMs: number): PerformanceObserver {
     setFlagsFromString(compacts ? '--optimize-for-size' : '--no-optimize-for-size')
   })
   gcObserver.observe({ entryTypes: ['gc'] })
-  return gcObserver
 }
 
-function isFullCollection(entry: PerformanceEntry): boolean {
-  const { detail } = entry as PerformanceEntry & { readonly detail: NodeGCPerformanceDetail }
-  return detail.kind === constants.NODE_PERFORMANCE_GC_MAJOR
+function kindOf(entry: PerformanceEntry): number {
+  return (entry as PerformanceEntry & { readonly detail: NodeGCPerformanceDetail }).detail.kind
 }
 
 /** The collection blocks the node, for about 1 ms per MB. With a larger heap, the pause is not worth the 15 MB. */
