@@ -120,7 +120,8 @@ const longCall = `
 `
 
 test('after a compaction, the young generation regains its size, and a long call does not enlarge it', async () => {
-  const args = ['--no-incremental-marking', '--expose-gc', '--input-type=module', '-e', longCall]
+  const flags = ['--no-incremental-marking', '--expose-gc', '--max-semi-space-size=64']
+  const args = [...flags, '--input-type=module', '-e', longCall]
   const [shrunk, afterCall, afterWork] = (await run(process.execPath, args)).stdout.split(' ').map(Number)
   expect(shrunk).toBeLessThan(8)
   expect(afterCall).toBeLessThan(20)

@@ -43,6 +43,8 @@ function youngBytes(): number {
 
 /** Collections of the young generation that follow each other this closely show that it is too small. Untuned. */
 const busyIntervalMs = 100
+/** The pause after a failure to grow it, whose own collections would otherwise cause the next attempt. Untuned. */
+const regrowRetryMs = 60_000
 /** The size of one of the arrays that make V8 grow the young generation. A large one would be allocated elsewhere. */
 const survivorBytes = 64 * 1024
 
@@ -53,6 +55,7 @@ const survivorBytes = 64 * 1024
  */
 function regrowWhenBusy(): void {
   let lastMs = -Infinity
+  let retryAtMs = 0
   new PerformanceObserver((list) => {
     let isBusy = false
     for (const entry of list.getEntries()) {
@@ -60,12 +63,14 @@ function regrowWhenBusy(): void {
       isBusy = isYoung && entry.startTime - lastMs < busyIntervalMs
       if (isYoung) lastMs = entry.startTime
     }
-    if (!isBusy || youngBytes() >= targetBytes) return
+    if (!isBusy || lastMs < retryAtMs || youngBytes() >= targetBytes) return
     setFlagsFromString('--semi-space-growth-factor=2')
     const survivors: unknown[] = []
     while (youngBytes() < targetBytes && survivors.length * survivorBytes < targetBytes)
       survivors.push(Array(survivorBytes / 8))
     setFlagsFromString('--semi-space-growth-factor=1')
+    // With little memory, V8's own maximum is below the target.
+    if (youngBytes() < targetBytes) retryAtMs = performance.now() + regrowRetryMs
   }).observe({ entryTypes: ['gc'] })
 }
 
