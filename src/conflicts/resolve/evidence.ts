@@ -50,7 +50,7 @@ import { stale } from '../rules/stale-premise.ts'
 import { question, readEscalation } from '../rules/task-escalation.ts'
 import { textOverlap } from '../rules/text.ts'
 import { repeatsOf } from './escalation-policy.ts'
-import { canPick, cellsAfterPick, discardedBy, fieldPicks } from './pick.ts'
+import { canPick, cellsAfterPick, discardedBy, fieldPicks, type FieldPick } from './pick.ts'
 import { canWriteValue } from './stage-decision.ts'
 import { adviseOnRecurrence } from './recurrence.ts'
 import { passagesOfConflict } from './text-conflicts.ts'
@@ -219,6 +219,7 @@ export function buildEvidence(
 ): Conflict {
   const { id, rule, state, keys, severity, safe, decides, isContradictory } = derived
   const isOpen = state === 'open'
+  const reasons = describeReasons(derived)
   const task = isOpen && rule.kind === question ? escalatedTask(space, derived.subject[1]) : undefined
   const repeats = repeatsOf(derived)
   const isRepeated = repeats >= limits.repeatedConflicts
@@ -236,10 +237,10 @@ export function buildEvidence(
     rule: rule.name,
     kind: rule.kind.name,
     description: rule.kind.description,
-    reasons: describeReasons(derived),
+    reasons,
     summary:
       task === undefined
-        ? [summaryOf(derived), sinceThen(derived), adviseOnRecurrence(derived) ?? none].flat().join(' ')
+        ? [summaryOf(derived, reasons), sinceThen(derived), adviseOnRecurrence(derived) ?? none].flat().join(' ')
         : `${task.id}: ${task.summary}`,
     severity,
     safe,
@@ -258,10 +259,7 @@ export function buildEvidence(
     duplicateRisk: rule.kind === question ? duplicateRisk(escalationReasonOf(derived)) : hasEffects ? 'high' : 'none',
     advice: task?.escalation?.advice ?? adviceOf(derived, isRepeated),
     canWriteValue: canWriteValue(derived),
-    decisions: derived.record.decisions.map(({ choice, agent, reason, time, ...decided }) => {
-      const made = { dot: plainDot(decided), choice, agent, at: timeToMs(time), reason, revision: decided.revision }
-      return { ...made, ...(hasDetails && describeEarlierDispute(space, derived, decided.reasons)) }
-    }),
+    decisions: describeDecisions(space, derived, hasDetails),
     contradictory: isContradictory,
     repeats,
     isEscalated,
@@ -270,21 +268,22 @@ export function buildEvidence(
 }
 
 /** All conflicts on an entry have one id, so a decision may have been about other values than the sides show. */
-function describeEarlierDispute(
-  space: SpaceView,
-  { keys, witnesses }: DerivedConflict,
-  reasons: readonly Reason[],
-): Pick<DecisionEvidence, 'values' | 'isTruncated'> {
+function describeDecisions(space: SpaceView, derived: DerivedConflict, hasDetails: boolean): DecisionEvidence[] {
+  let shown: ReadonlySet<string> | undefined
+  const isShown = (value: Witness): boolean =>
+    (shown ??= new Set(derived.witnesses.map(valueNameOf))).has(valueNameOf(value))
   // A caller's right to read a conflict is checked only for its present keys.
-  const earlier = distinctWitnesses(reasons.flatMap((each) => each.witnesses)).filter(({ key }) => keys.includes(key))
-  const shown = new Set(witnesses.map(valueNameOf))
-  if (earlier.every((value) => shown.has(valueNameOf(value)))) return {}
-  // A cut by time would leave only the side that wrote last.
-  const byField = [...Map.groupBy(earlier, cellNameOf).values()].flat()
-  return {
-    values: byField.slice(0, maxDecidedValues).map((value) => describeValue(space, value, { leftBytes: 0 })),
-    ...(byField.length > maxDecidedValues && { isTruncated: true }),
-  }
+  const mayRead = ({ key }: Witness): boolean => derived.keys.includes(key)
+  return derived.record.decisions.map((decided) => {
+    const { choice, agent, reason, time, revision, reasons } = decided
+    const made = { dot: plainDot(decided), choice, agent, at: timeToMs(time), reason, revision }
+    const earlier = hasDetails ? reasons.flatMap(({ witnesses }) => witnesses.filter(mayRead)) : none
+    if (earlier.every(isShown)) return made
+    // A cut by time would leave only the side that wrote last.
+    const byField = [...Map.groupBy(distinctWitnesses(earlier), cellNameOf).values()].flat()
+    const values = byField.slice(0, maxDecidedValues).map((value) => describeValue(space, value, { leftBytes: 0 }))
+    return { ...made, values, ...(byField.length > maxDecidedValues && { isTruncated: true }) }
+  })
 }
 
 function escalatedTask(space: Pick<SpaceView, 'entry'> & { readonly name: string }, key: string): TaskView | undefined {
@@ -315,9 +314,9 @@ function describeReasons({ reasons }: DerivedConflict): ConflictReason[] {
   })
 }
 
-function summaryOf(derived: DerivedConflict): string {
+function summaryOf(derived: DerivedConflict, [strictest]: readonly ConflictReason[]): string {
   const { rule, keys, sides, reasons } = derived
-  const description = describeReasons(derived)[0]?.description ?? rule.kind.description
+  const description = strictest?.description ?? rule.kind.description
   const agents = [...new Set(sides.flatMap(({ agent }) => agent ?? none))]
   const place = listText(derived.subject[0] === 'entry' ? [derived.subject[1]] : keys)
   if (rule.kind === stale) return `${description}.`
@@ -418,9 +417,8 @@ function previewEntries(space: SpaceView, derived: DerivedConflict, side: Side |
   return ownFirst.slice(0, maxPreviews).map((key) => {
     const entry = space.entry(key)
     // A pick may write the only value of an entry.
-    const written =
-      side && fieldPicks(derived, side).find((pick) => pick.dispute.key === key && pick.written.length > 0)
-    const id = entry.types().at(-1) ?? written?.dispute.type
+    const writes = (pick: FieldPick): boolean => pick.dispute.key === key && pick.written.length > 0
+    const id = entry.types().at(-1) ?? (side && fieldPicks(derived, side).find(writes)?.dispute.type)
     if (id === undefined || deleted.includes(key)) return { key, exists: false }
     const type = typeOf(id)
     if (type === undefined || type.isDocument === true || !fitsInto(entry.cells(id), maxPreviewBytes))

@@ -31,7 +31,7 @@ import { isBetweenFacts } from '../rules/meaning.ts'
 import { textOverlap } from '../rules/text.ts'
 
 /** What picking a side does to one dispute. */
-interface FieldPick {
+export interface FieldPick {
   readonly dispute: Dispute
   readonly kept: readonly Witness[]
   readonly rejected: readonly Witness[]
