@@ -481,10 +481,7 @@ test('a client reads the status of the node, verifies it against its peers, and 
 })
 
 test.each(['/tmp/data', './data', 'var/data', '~/.skein'])('the directory %s is not taken for a host', async (node) => {
-  await expect(connect({ node, timeoutMs: 100 })).rejects.toMatchObject({
-    code: 'invalid_argument',
-    message: expect.stringContaining('unix:'),
-  })
+  await expect(connect({ node, timeoutMs: 100 })).rejects.toThrow('a path must be like unix:')
 })
 
 test('connecting to a missing node fails with the reason', async () => {

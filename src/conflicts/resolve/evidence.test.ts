@@ -27,14 +27,17 @@ test('[M85] the values of an ended conflict are still shown after the next one o
 test('an earlier decision about many fields shows both sides of some, and says that there were more', () => {
   const [history, left, right] = begin({ before: set('k', { title: 't' }) })
   const fieldsOf = (value: string) => Object.fromEntries(Array.from({ length: 20 }, (_, at) => [`f${at}`, value]))
-  for (const [first, second] of ['ab', 'cd']) {
+  for (const [first, second] of [
+    ['a', 'b'],
+    ['c', 'd'],
+  ] as const) {
     remove('k')(left)
     history.heal()
-    set('k', fieldsOf(first as string))(left)
-    set('k', fieldsOf(second as string))(right)
+    set('k', fieldsOf(first))(left)
+    set('k', fieldsOf(second))(right)
     history.heal()
   }
-  expect(decidedValues(left.only())).toEqual([[...'ab'.repeat(8)]])
+  expect(decidedValues(left.only())).toEqual(['ab'.repeat(8).split('')])
   expect(left.only().decisions).toMatchObject([{ isTruncated: true }])
 })
 
