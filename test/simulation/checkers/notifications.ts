@@ -1,5 +1,7 @@
 /** A notification was sent for each conflict that is open at the end, and once per incident if there were no faults. */
 import type { Checker, CheckerContext } from '../../../packages/testing/sim/checker-interface.ts'
+import { isOrdinaryWrite } from '../../../src/conflicts/format.ts'
+import { dotName } from '../../../src/crdt/dot-codec.ts'
 import { openConflicts } from './conflicts.ts'
 
 /** Smaller clock errors do not change which node sends the notification. */
@@ -9,10 +11,13 @@ export function notifications(context: CheckerContext): Checker {
   const notified = new Set<string>()
   const counts = new Map<string, number>()
   return {
-    notified: (_, { space, id, name, about = [] }) => {
+    notified: (host, { space, id, name, about = [] }) => {
       notified.add(`${space} ${id}`)
+      // What a decision leaves open, or what reopens after it, needs a decider again.
+      const { decisions = [] } = openConflicts(host, space).find((conflict) => conflict.id === id) ?? {}
+      const decided = decisions.findLast(({ choice }) => !isOrdinaryWrite(choice))
       for (const mark of about) {
-        const incident = `${space} ${id} ${name} ${mark}`
+        const incident = `${space} ${id} ${name} ${mark}${decided === undefined ? '' : ` after ${dotName(decided.dot)}`}`
         counts.set(incident, (counts.get(incident) ?? 0) + 1)
       }
     },
