@@ -42,13 +42,13 @@ test('both clients edit one document at different nodes, together with an agent'
   await using it = await serveTwo()
   using ada = connectEditor('yjs', it.urls[0], { key: 'team/notes' })
   using bob = connectEditor('hocuspocus', it.urls[1], { key: 'team/notes' })
-  // More keys than one compaction takes.
-  for (const character of 'Pay within 7 days.'.repeat(10)) {
+  // More keys than one compaction takes. A burst can end after any key, so the text that Bob leaves must not be a prefix.
+  for (const character of `${'Ship after 7 days.'.repeat(9)}Pay within 7 days.`) {
     ada.type(character)
     await until(() => expect(ada.isSynced).toBe(true))
   }
   await until(() => expect(bob.text.length).toBe(180))
-  bob.text.delete(18, 162)
+  bob.text.delete(0, 162)
   const agentText = it.fleet.nodes[0].space('docs').text('team/notes')
   await until(() => expect(agentText.get().value).toBe('Pay within 7 days.'))
   agentText.replace('7', '30')
