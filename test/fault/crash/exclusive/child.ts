@@ -26,7 +26,8 @@ export interface Commands {
   add(ids: readonly string[]): Promise<void>
   synced(): Promise<void>
   tasks(ids: readonly string[]): Promise<readonly (TaskView | undefined)[]>
-  decide(id: string, choice: string): Promise<void>
+  /** A late result can finish an escalated task before the operator decides it. */
+  decide(id: string, choice: string): Promise<'decided' | 'already done'>
   spent(): Promise<number>
   /** Starts or stops the worker. */
   work(does: boolean): Promise<void>
@@ -98,7 +99,16 @@ async function serve(config: ChildConfig): Promise<Commands> {
     },
     synced: () => syncWithPeer(node, 30_000),
     tasks: (ids) => Promise.all(ids.map((id) => space.tasks.get(id))),
-    decide: (id, choice) => space.tasks.decide(id, choice),
+    async decide(id, choice) {
+      try {
+        await space.tasks.decide(id, choice)
+        return 'decided'
+      } catch (error) {
+        const isClosed = error instanceof SkeinError && error.code === 'conflict_closed'
+        if (isClosed && (await space.tasks.get(id))?.state === 'done') return 'already done'
+        throw error
+      }
+    },
     spent: async () => space.budget('refunds').get().value.spent,
     async work(isEnabled) {
       stop.abort()

@@ -89,7 +89,7 @@ class Run {
   readonly #ids: readonly string[]
   /** The periods in which a process was suspended. */
   readonly #stalls: { readonly agent: Agent; readonly fromMs: number; readonly toMs: number }[] = []
-  /** The ids of the tasks that were escalated. */
+  /** The ids of the tasks that stayed escalated until the operator decided them. */
   readonly #escalated = new Set<string>()
   /** These faults come first. */
   readonly #due: (ArbiterFault | (typeof faults)[number])[]
@@ -203,11 +203,12 @@ class Run {
       for (const { id, state, escalation } of tasks) {
         if (state !== 'escalated') continue
         const reason = escalation?.reason ?? ''
-        this.#escalated.add(id)
         count(this.#figures, `escalations: ${reason}`)
         const [refund] = this.#parts.provider.ledger.get(id) ?? []
         const choice = refund === undefined ? 'repeat' : `done ${refund.receipt}`
-        await ann.worker.call('decide', id, reason === 'duplicate_effect' ? 'keep' : choice)
+        const outcome = await ann.worker.call('decide', id, reason === 'duplicate_effect' ? 'keep' : choice)
+        if (outcome === 'decided') this.#escalated.add(id)
+        count(this.#figures, `escalations ${outcome}`)
       }
       await sleep(1_000)
     }
