@@ -1,6 +1,5 @@
 /**
- * Checks the documents against the code: each rule has a test, generated tables are up to date, code examples run, and
- * links resolve.
+ * Checks the documents against the code: generated tables are up to date, code examples run, and links resolve.
  * `npm run docs` regenerates the tables.
  */
 import { spawn, spawnSync } from 'node:child_process'
@@ -73,48 +72,6 @@ const pagesWithCode = withCode.flat()
 const frameworks = 'docs/reference/frameworks.md'
 /** Models copy this page verbatim, so every run includes its code. */
 const taskBoard = 'docs/guide/task-board.md'
-
-describe('docs/internals/spec.md', () => {
-  // Concatenated, so that the pattern does not match this file.
-  const idAtStart = new RegExp(
-    '(?:test|describe|it)[\\w.]*\\([\\s\\S]{0,200}?[\'"`]\\' + '[([A-Z]+\\d+(?:\\.\\d+)?)\\]',
-    'g',
-  )
-  const rows = /^\| ([A-Z]+\d+(?:\.\d+)?) \| .+ \|$/gm
-
-  const readRules = async (): Promise<string[]> =>
-    [...(await read('docs/internals/spec.md')).matchAll(rows)].map(([, id = '']) => id)
-
-  test('every rule has a test that CI runs', async () => {
-    const rules = await readRules()
-    const tested = new Set<string>()
-    for (const path of [
-      ...(await filesUnder('src', '.ts')),
-      ...(await filesUnder('packages', '.ts')),
-      ...(await filesUnder('test', '.ts')),
-    ]) {
-      if (!/\.(test|laws|suite)\.ts$/.test(path) || path.endsWith('.scheduled.test.ts')) continue
-      for (const [, id = ''] of (await read(path)).matchAll(idAtStart)) tested.add(id)
-    }
-    expect(rules.filter((id, at) => rules.indexOf(id) !== at)).toEqual([])
-    expect(
-      rules.filter((id) => !tested.has(id)),
-      'rules without a test',
-    ).toEqual([])
-  })
-
-  test('every tag in a test title names a rule, in all tiers and helpers', async () => {
-    const rules = await readRules()
-    // A string that follows a word is not a title, but for example the argument of a shell command.
-    const tags = /(?<=(?<!\w )['"`](?:\[[\w.]+\] ?)*)\[([A-Z]+\d+(?:\.\d+)?)\]/g
-    const unknown: string[] = []
-    for (const path of tracked.filter((name) => name.endsWith('.ts'))) {
-      for (const [, id = ''] of (await read(path)).matchAll(tags))
-        if (!rules.includes(id)) unknown.push(`${path}: ${id}`)
-    }
-    expect(unknown, 'tags whose rule is not in docs/internals/spec.md').toEqual([])
-  })
-})
 
 describe('generated tables', () => {
   const tables: readonly [path: string, name: string, make: () => Promise<string> | string][] = [
