@@ -23,8 +23,6 @@ jobs:
           - test:suite -- simulation --tasks --seeds 1000
           - test:suite -- simulation --exclusive --seeds 500
           - test:suite -- simulation --tickets --seeds 500
-          - test:suite -- simulation --conflicts --seeds 500
-          - test:suite -- simulation --turns --seeds 500
           - test:suite -- model-check
           - test:suite -- fuzz --seconds 600
           - test:suite -- cluster --minutes 20

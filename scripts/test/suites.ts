@@ -24,11 +24,13 @@ export const suites: Readonly<Record<string, Suite>> = {
   },
   simulation: {
     purpose: 'whole fleets in virtual time, under network, disk and clock faults',
-    minutes: 20,
+    minutes: 30,
     file: 'test/simulation/run.ts',
     explore: (seed) =>
       [
-        '--seeds 100',
+        '--seeds 100 --mixed',
+        '--seeds 40 --conflicts',
+        '--seeds 40 --turns',
         '--seeds 40 --corruption',
         '--seeds 40 --tasks',
         '--seeds 20 --exclusive',

@@ -14,8 +14,8 @@ export interface Seeds {
   readonly from?: number
   /** Also corrupts stored rows in some seeds. */
   readonly corruption?: boolean
-  /** Restricts the agents to this workload, instead of a mix of all writes. */
-  readonly work?: 'tasks' | 'exclusive' | 'conflicts'
+  /** The workload of the agents. By default, a mix of all writes. */
+  readonly work?: 'mixed' | 'tasks' | 'exclusive' | 'conflicts'
 }
 
 /** A run of `npm run test:suite -- crash` that must detect the fault. */

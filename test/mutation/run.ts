@@ -151,7 +151,7 @@ async function runTests(dir: string, file: string, size: Size): Promise<'passed'
 /** Runs simulator seeds until one fails, and returns the violation. */
 async function runSeeds(
   dir: string,
-  { seeds, from = 1, corruption = false, work }: Seeds,
+  { seeds, from = 1, corruption = false, work = 'mixed' }: Seeds,
 ): Promise<{ found: string | undefined; isClean: boolean }> {
   const args = [join(dir, 'test/simulation/run.ts'), '--first', '--workers', '1']
   args.push(
@@ -160,7 +160,7 @@ async function runSeeds(
     '--from',
     String(from),
     ...(corruption ? ['--corruption'] : []),
-    ...(work === undefined ? [] : [`--${work}`]),
+    `--${work}`,
   )
   const { code, output } = await run(dir, args, seedsTimeoutMs)
   const [, seed, rule] = /^seed (\d+) failed \[(.+)\]$/m.exec(output) ?? []

@@ -24,12 +24,14 @@ import type { WorkerMessage } from './worker-process.ts'
 
 const help = `npm run test:suite -- simulation [options]
 
-  --seeds N     how many (2000)
+Without a workload, it runs --mixed, --conflicts and --turns. With --seed, --shrink or --corruption, only --mixed.
+
+  --seeds N     how many of each workload (2000 of --mixed, 500 of the others)
   --from N      the first (1)
-  --quick       300 seeds
   --seed N      one seed, with its whole transcript
   --shrink N    one seed that fails: the shortest scenario that still does
-  --tasks       the agents share tasks and do effects, in place of the mix of all writes
+  --mixed       the agents make writes of all types
+  --tasks       they share tasks and do effects
   --exclusive   they do effects that only one side of a partition may do
   --tickets     nodes shut down cleanly and resume their origin, while directories are copied and restored
   --conflicts   the agents share a few records, and decide their conflicts under changing rules and policies
@@ -48,6 +50,8 @@ const enoughForMarks = 1_000
 /** The most failures that are printed in full. */
 const maxReported = 3
 const seedsAtOnce = 10
+/** Replication, and the two promises that rest on it. */
+const defaultWorkloads: readonly Work[] = ['mixed', 'conflicts', 'turns']
 
 interface Settings {
   readonly seeds: number
@@ -76,8 +80,8 @@ async function main(args: readonly string[]): Promise<number> {
       shrink: text,
       workers: text,
       keep: text,
-      quick: flag,
       corruption: flag,
+      mixed: flag,
       tasks: flag,
       exclusive: flag,
       tickets: flag,
@@ -101,23 +105,32 @@ async function main(args: readonly string[]): Promise<number> {
       usage(`--${name} is a whole number, not ${String(given)}`)
     return Number(given)
   }
-  const work =
-    (['exclusive', 'tasks', 'tickets', 'conflicts', 'turns'] as const).find((name) => values[name] === true) ?? 'mixed'
+  const named = (Object.keys(settingsFor) as Work[]).filter((name) => values[name] === true)
+  const [work = 'mixed'] = named
+  if (named.length > 1) usage(`at most one workload must be given, not ${named.join(' and ')}`)
+  if (whole('seeds', 1) === 0) usage('--seeds must be at least 1')
   const corruptionRate = values['corruption'] === true ? defaultCorruptionRate : 0
   if (values['seed'] !== undefined) return one(whole('seed', 1), corruptionRate, work)
   if (values['shrink'] !== undefined) {
     process.stdout.write(`${describeFailure(whole('shrink', 1), corruptionRate, work)}\n`)
     return 1
   }
-  return campaign({
-    seeds: whole('seeds', values['quick'] === true ? 300 : 2000),
-    from: whole('from', 1),
-    corruptionRate,
-    work,
-    endsAtFirst: values['first'] === true,
-    workers: Math.max(1, whole('workers', 2)),
-    keep: typeof values['keep'] === 'string' ? values['keep'] : 'skein-sim',
-  })
+  const endsAtFirst = values['first'] === true
+  let exitCode = 0
+  for (const workload of named.length === 0 && corruptionRate === 0 ? defaultWorkloads : [work]) {
+    const code = await campaign({
+      seeds: whole('seeds', workload === 'mixed' ? 2000 : 500),
+      from: whole('from', 1),
+      corruptionRate,
+      work: workload,
+      endsAtFirst,
+      workers: Math.max(1, whole('workers', 2)),
+      keep: typeof values['keep'] === 'string' ? values['keep'] : 'skein-sim',
+    })
+    if (code !== 0 && endsAtFirst) return code
+    exitCode ||= code
+  }
+  return exitCode
 }
 
 function one(seed: number, corruptionRate: number, work: Work): number {
@@ -147,7 +160,7 @@ async function campaign({ seeds, from, corruptionRate, work, endsAtFirst, worker
   const tell = (): void => {
     const seconds = (performance.now() - startedMs) / 1000
     const rate = Math.round((60 * totals.seeds) / seconds)
-    const line = `${totals.seeds} of ${seeds} seeds, ${rate} a minute, ${totals.events} events, ${totals.faults} faults, ${totals.failed.length} failed`
+    const line = `${work}: ${totals.seeds} of ${seeds} seeds, ${rate} a minute, ${totals.events} events, ${totals.faults} faults, ${totals.failed.length} failed`
     process.stdout.write(isLive ? `\r${line}` : `${line}\n`)
   }
   const timer = setInterval(tell, isLive ? 500 : 15_000)
@@ -195,7 +208,7 @@ async function campaign({ seeds, from, corruptionRate, work, endsAtFirst, worker
   if (failed.length > 0 && !endsAtFirst) {
     mkdirSync(keep, { recursive: true })
     for (const { seed } of failed.slice(0, maxReported)) {
-      const path = join(keep, `seed-${seed}.txt`)
+      const path = join(keep, `${work}-${seed}.txt`)
       writeFileSync(path, `${describeFailure(seed, corruptionRate, work)}\n`)
       process.stdout.write(
         `\nthe scenario of seed ${seed} is in ${path}; again: npm run test:suite -- simulation --seed ${seed}${corruptionRate > 0 ? ' --corruption' : ''}${work === 'mixed' ? '' : ` --${work}`}\n`,
@@ -206,7 +219,7 @@ async function campaign({ seeds, from, corruptionRate, work, endsAtFirst, worker
   const missed = seeds >= enoughForMarks && work === 'mixed' ? missingMarks(totals.counts) : []
   for (const mark of missed) process.stdout.write(`never happened, so it was not tested: ${mark}\n`)
   const isGood = failed.length === 0 && died.length === 0 && missed.length === 0
-  process.stdout.write(isGood ? 'sim: ok\n' : `sim: ${failed.length} seeds failed\n`)
+  process.stdout.write(isGood ? `${work}: ok\n\n` : `FAILED: ${work}, ${failed.length} seeds\n\n`)
   return isGood ? 0 : 1
 }
 
