@@ -1,4 +1,4 @@
-import { expect, test, vi } from 'vitest'
+import { expect, test } from 'vitest'
 import { errorCode } from '../../test/support/client/client.test-kit.ts'
 import { openNodeWithPlugins } from '../../test/support/node-with-plugins.ts'
 import { serveNode } from '../../test/support/service/http/server.test-kit.ts'
@@ -30,6 +30,6 @@ test('[RS2] a write that was given up is not applied once another node has ackno
   expect(await errorCode(job.set({ status: 'doing' }).durable)).toBe('outcome_unknown')
   await job.set({ status: 'done' })
   network.socket.send(String(delayed))
-  await vi.waitUntil(() => network.frames.flat().filter(({ id }) => id !== undefined).length === 2)
+  await expect.poll(() => network.frames.flat().filter(({ id }) => id !== undefined)).toHaveLength(2)
   expect(first.node.space('s').has('job')).toBe(false)
 })

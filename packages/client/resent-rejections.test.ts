@@ -1,5 +1,5 @@
 /** A resent call gets the answer that it got the first time, even if that was a rejection, and never runs again. */
-import { expect, test, vi } from 'vitest'
+import { expect, test } from 'vitest'
 import { TokenStore } from '../../src/service/auth/tokens.ts'
 import { openComposed } from '../../src/open/features.ts'
 import type { Store } from '../../src/store/store-interface.ts'
@@ -31,7 +31,7 @@ test('[RS1] a call that found nothing to do does not undo the later calls when a
     client.deleteSpace('later'),
     client.space('later').register('last').set(1).changed,
   ])
-  await vi.waitUntil(() => it.node.replica.find('later') !== undefined)
+  await expect.poll(() => it.node.replica.find('later')).toBeDefined()
   proxy.cut()
   expect(await answers).toEqual([false, true, 'out_of_range', true, 'not_found', true, false, true])
   expect([here.has('job'), here.has('called'), it.node.space('later').has('last')]).toEqual([true, true, true])
@@ -114,7 +114,7 @@ test('[RS1] a call that the node cannot recognize is not resent', async () => {
   await client.space('s').register('k').set('secret')
   proxy.deaf = true
   const purged = errorCode(client.call('purge', { space: 's', key: 'k' }))
-  await vi.waitUntil(() => !here.get().exists)
+  await expect.poll(() => here.get().exists).toBe(false)
   here.set('public')
   proxy.cut()
   expect(await purged).toBe('outcome_unknown')
