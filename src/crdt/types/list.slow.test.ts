@@ -554,15 +554,12 @@ test('with 10,000 items, an operation decodes only what has changed', () => {
   expect(list.read(bench).value).toHaveLength(10_000)
   const random = prng(1)
   bench.valuesRead = 0
-  const start = performance.now()
   for (let n = 0; n < 100; n++) {
     const length = list.read(bench).value.length
     bench.run('insert', { at: random.below(length), values: ['new'] })
     bench.run('move', { from: random.below(length), to: random.below(length) })
     bench.run('remove', { at: random.below(length), count: 1 })
   }
-  const each = (performance.now() - start) / 300
-  console.log(`list: ${each.toFixed(2)} ms an operation at 10,000 items`)
   expect(bench.valuesRead).toBeLessThan(300 * 4)
   const fresh = new Bench()
   fresh.rows.push(...bench.rows)
