@@ -535,7 +535,9 @@ test('a spend waits for escrow rights, and is rejected at once if the whole flee
   await using client = await connect({ node: it.server.url })
   const tokens = client.space('s').budget('tokens')
   const reserved = tokens.reserve(7, { waitMs: 30_000 })
-  setTimeout(() => void it.node.space('s').budget('tokens').grant(10), 20)
+  // Requests are handled in order, so the first try has been rejected when this one returns.
+  await client.space('s').counter('n').incr()
+  await it.node.space('s').budget('tokens').grant(10)
   await tokens.settle((await reserved).id, 4).durable
   await expect(tokens.spend(7, { waitMs: 60_000 })).rejects.toThrow(/7 requested, .* 6 in the whole fleet; grant more/)
 })

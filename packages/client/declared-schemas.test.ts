@@ -6,6 +6,7 @@ import { TokenStore } from '../../src/service/auth/tokens.ts'
 import { serveNode, temporaryDir } from '../../test/support/service/http/server.test-kit.ts'
 import { cluster } from '../testing/cluster/index.ts'
 import { connect } from './index.ts'
+import { nextMillisecond } from '../../test/support/next-millisecond.ts'
 
 const it = await serveNode(await openNode({ memory: true }))
 const client = await connect({ node: it.server.url, agent: 'ada' })
@@ -132,7 +133,7 @@ test('an old program on a node that has not heard of the new schema does not rep
   await fleet.partition([0], [1])
   a.space('s', board)
   await a.space('s', withOwner).record('card/1').set({ status: 'todo', owner: 'ada' })
-  await new Promise((resolve) => setTimeout(resolve, 5))
+  await nextMillisecond()
   b.space('s', board)
   await fleet.heal()
   await fleet.converged()

@@ -2,7 +2,6 @@
  * The contract of a space: the same agent code gives the same results on an embedded node, through the TypeScript
  * client, and through both Python clients.
  */
-import { setTimeout as sleep } from 'node:timers/promises'
 import { afterAll, describe, expect, expectTypeOf, test } from 'vitest'
 import { z } from 'zod'
 import type { AnySpace, SkeinNode, SpaceDefinition, SpaceSchemas } from '../../src/index.ts'
@@ -11,6 +10,7 @@ import { hasPython } from '../../test/support/python.test-kit.ts'
 import { serveNode } from '../../test/support/service/http/server.test-kit.ts'
 import { cluster } from '../testing/index.ts'
 import { connect, type SkeinClient } from './index.ts'
+import { nextMillisecond } from '../../test/support/next-millisecond.ts'
 
 const board = defineSpaceForAll({
   schemas: {
@@ -98,7 +98,7 @@ async function setUpFor(kind: Kind, size: number) {
     await fleet.converged()
     await fleet.partition([0], [1])
     await older()
-    await sleep(3)
+    await nextMillisecond()
     await newer()
     await fleet.heal()
     await fleet.converged()

@@ -1,4 +1,3 @@
-import { setTimeout as sleep } from 'node:timers/promises'
 import { setFlagsFromString } from 'node:v8'
 import { runInNewContext } from 'node:vm'
 import { describe, expect, onTestFinished, test, vi } from 'vitest'
@@ -19,6 +18,7 @@ import { openComposed } from '../open/features.ts'
 import type { NodeConfig } from './config.ts'
 import type { WatchEvent } from './watch/watch.ts'
 import { maxRecentBytes } from './watch/change-buffer.ts'
+import { nextMillisecond } from '../../test/support/next-millisecond.ts'
 
 let epochs = 0
 
@@ -72,7 +72,7 @@ describe('durability', () => {
     expect(counter.get().value).toBe(2)
     let durable = false
     const waiting = receipt.durable.then(() => (durable = true))
-    await sleep(20)
+    await expect.poll(() => store.heldWrites).toBeGreaterThan(0)
     expect(durable).toBe(false)
     store.release()
     await waiting
@@ -101,7 +101,7 @@ describe('durability', () => {
     expect(again.changed).toBe(false)
     let durable = false
     const waiting = again.durable.then(() => (durable = true))
-    await sleep(20)
+    await expect.poll(() => store.heldWrites).toBeGreaterThan(0)
     expect(durable).toBe(false)
     store.release()
     await waiting
@@ -270,7 +270,7 @@ describe('a full disk', () => {
     const first = node.close()
     await expect.poll(() => close.mock.calls.length).toBe(1)
     const again = node.close().then(() => 'closed')
-    expect(await Promise.race([again, sleep(20, 'waits')])).toBe('waits')
+    expect(await Promise.race([again, nextTurn().then(() => 'waits')])).toBe('waits')
     slow.resolve()
     await Promise.all([first, again])
   })
@@ -473,7 +473,7 @@ describe('watching', () => {
     const { token } = (await first).value as WatchEvent
     await events.return()
     await node.prune({ retentionMs: 0 })
-    await sleep(2)
+    await nextMillisecond()
     space.counter('n').incr()
     const [gap, next] = await take(space.watch({ since: token }), 2)
     expect(gap).toMatchObject({ kind: 'gap', cause: 'pruned' })
@@ -550,7 +550,7 @@ describe('watching', () => {
       node.space('b').watch().next(),
       node.space('c').watch().next(),
     ]
-    await sleep(5)
+    await nextTurn()
     stop.abort()
     await node.deleteSpace('b')
     await node.close()
@@ -644,8 +644,7 @@ describe('time', () => {
     await first.flush()
     const copy = await copyOf(store)
     await first.close()
-    await sleep(20)
-    await using second = await open(copy)
+    await using second = await open(copy, { now: () => Date.now() + 20 })
     await expect.poll(() => isStored(second, 's', 'short')).toBe(false)
   })
 })

@@ -1,7 +1,6 @@
 import { copyFile, cp, mkdtemp, rename, rm } from 'node:fs/promises'
 import { tmpdir } from 'node:os'
 import { join } from 'node:path'
-import { setTimeout as sleep } from 'node:timers/promises'
 import { expect, onTestFinished, test, vi } from 'vitest'
 import { openLevelStore } from './level.ts'
 import { codeOf, commit } from '../../test/support/store/store.suite.ts'
@@ -33,9 +32,12 @@ test('a store whose high-water mark was replaced by an identical copy continues'
   onTestFinished(() => rm(dir, { recursive: true }))
   const [mark, key] = [join(dir, 'mark'), Uint8Array.of(1)]
   await using store = await openLevelStore({ dir })
+  vi.useFakeTimers({ toFake: ['setTimeout', 'clearTimeout'] })
+  onTestFinished(() => void vi.useRealTimers())
   await commit(store, [[key, key]])
   // The file is checked once a second.
-  await sleep(1_200)
+  vi.advanceTimersByTime(1_200)
+  vi.useRealTimers()
   await copyFile(mark, `${dir}.copy`)
   await rename(`${dir}.copy`, mark)
   await commit(store, [[key, key]])

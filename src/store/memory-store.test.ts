@@ -1,5 +1,6 @@
 import { setFlagsFromString } from 'node:v8'
 import { runInNewContext } from 'node:vm'
+import { setImmediate as nextTurn } from 'node:timers/promises'
 import { expect, test } from 'vitest'
 import { prng } from '../base/prng.ts'
 import { FaultyStore, openCrashableStore } from '../../test/support/store/faulty.test-kit.ts'
@@ -70,7 +71,7 @@ test('held writes wait until they are released, and corrupt reads throw', async 
   store.holdWrites()
   let written = false
   const writing = commit(store, [[bytes(1), bytes(1)]]).then(() => (written = true))
-  await new Promise((resolve) => setTimeout(resolve, 5))
+  await nextTurn()
   expect(written).toBe(false)
   store.release()
   await writing

@@ -1,8 +1,8 @@
 /** Ten scenarios whose outcome a reader of docs/guide/conflicts.md must be able to predict. */
-import { setTimeout as sleep } from 'node:timers/promises'
 import { expect, onTestFinished, test } from 'vitest'
 import { cluster } from '../../../packages/testing/cluster/index.ts'
 import { defineSpace, type SpaceDefinition } from '../../open/define-space.ts'
+import { nextMillisecond } from '../../../test/support/next-millisecond.ts'
 
 /** Two nodes, with ada on the first and bob on the second. */
 async function pair(definition?: SpaceDefinition) {
@@ -20,7 +20,7 @@ async function pair(definition?: SpaceDefinition) {
     await fleet.partition([0], [1])
     for (const step of steps) {
       await step()
-      await sleep(5)
+      await nextMillisecond()
     }
     await fleet.heal()
     await fleet.converged()

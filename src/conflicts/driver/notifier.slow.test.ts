@@ -141,7 +141,10 @@ test('[M24] each incident on an entry is notified once, and no job is left when 
     await nodes[0].synced({ peers: 1 })
     collide(nodes, round)
     await whenNotified(nodes, round)
-    await sleep(turnMs)
+    // No node still waits for its turn, and a job that one has claimed meanwhile has ended.
+    const idleMs = () => Math.min(...nodes.map(({ machine }) => conflictsOf(machine).jobs.wakeAt)) - Date.now()
+    await expect.poll(idleMs, eventually).toBeGreaterThan(turnMs)
+    await whenNotified(nodes, round)
     expect(received).toHaveLength(round)
   }
   expect(new Set(received.map(({ dedupKey }) => dedupKey)).size).toBe(3)

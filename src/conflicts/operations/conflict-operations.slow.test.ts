@@ -12,6 +12,7 @@ import { StreamClient } from '../../../test/support/service/http/stream.test-kit
 import { Decisions } from '../resolve/decisions.ts'
 import { defineSpace } from '../../open/define-space.ts'
 import { openNodeWithPlugins } from '../../../test/support/node-with-plugins.ts'
+import { nextMillisecond } from '../../../test/support/next-millisecond.ts'
 
 const fleet: NodeOpener = (agent, join) =>
   openNodeWithPlugins({ memory: true, agent, listen: 'ws://127.0.0.1:0', join })
@@ -419,7 +420,7 @@ test('[M9] the permissions for a conflict cover its premise and its folded claim
   await using left = await fleet('ada', [])
   await using right = await fleet('bob', [])
   left.space('s').record('policy').set({ limit: 'secret' })
-  await new Promise((resolve) => setTimeout(resolve, 5))
+  await nextMillisecond()
   right
     .space('s')
     .as({ basedOn: { policy: '' } })

@@ -11,6 +11,7 @@ import { createHttp, type RejectedRequest } from './create-http-api.ts'
 import { requesterOf, serveNode, temporaryDir } from '../../../test/support/service/http/server.test-kit.ts'
 import { StreamClient } from '../../../test/support/service/http/stream.test-kit.ts'
 import { openNodeWithPlugins } from '../../../test/support/node-with-plugins.ts'
+import { Service } from '../service.ts'
 
 const memory = () => openNodeWithPlugins({ memory: true })
 
@@ -388,10 +389,11 @@ test('a read that waited for a version fails if its token was revoked meanwhile'
   entry.set(1)
   const next = `${it.node.replica.origin}-2`
   const headers = { authorization: `Bearer ${token}` }
+  using caughtUp = vi.spyOn(Service.prototype, 'caughtUp')
   const waits = ['entries/k', 'entries'].map((path) =>
     it.request('GET', `/v1/spaces/s/${path}?after=${next}`, { headers }),
   )
-  await new Promise((resolve) => setTimeout(resolve, 100))
+  await expect.poll(() => caughtUp.mock.calls.length).toBeGreaterThanOrEqual(2)
   tokens.revoke(id)
   entry.set('secret')
   expect((await Promise.all(waits)).map(({ status }) => status)).toEqual([401, 401])

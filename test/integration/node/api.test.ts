@@ -19,6 +19,7 @@ import type {
   Watch,
   WatchEvent,
 } from '../../../src/index.ts'
+import { nextMillisecond } from '../../support/next-millisecond.ts'
 
 const temporary = (): Promise<{ path: string; [Symbol.asyncDispose](): Promise<void> }> =>
   mkdtempDisposable(join(tmpdir(), 'skein-api-'))
@@ -697,7 +698,7 @@ describe('[A6] a watch', () => {
     for (let i = 0; i < 600; i++) space.counter('n').incr()
     const [first] = await take(events, 1)
     await events.return()
-    await sleep(5)
+    await nextMillisecond()
     await node.prune({ retentionMs: 0 })
     space.counter('later').incr()
     const again = space.watch({ since: first?.token ?? '' })

@@ -3,6 +3,7 @@ import { spawn } from 'node:child_process'
 import { cp, mkdtempDisposable, rm } from 'node:fs/promises'
 import { tmpdir } from 'node:os'
 import { join } from 'node:path'
+import { setImmediate as nextTurn } from 'node:timers/promises'
 import { expect, test } from 'vitest'
 import { daemon, type Daemon } from '../../support/cli/cli.test-kit.ts'
 import { connect, type SkeinClient } from '../../../packages/client/index.ts'
@@ -142,7 +143,8 @@ test('another node at the same address gets only requests that were never sent t
   before.child.kill('SIGSTOP')
   const sent = space.counter('n').incr().durable
   sent.catch(() => undefined)
-  await new Promise((resolve) => setTimeout(resolve, 50))
+  // The client sends its requests at the end of the current turn.
+  await nextTurn()
   await before.stop('SIGKILL')
   await untilDisconnected(client)
   const waits = space.counter('n').incr(5).durable

@@ -30,6 +30,8 @@ export class FaultyStore implements Store {
   #arrived: Batch | undefined
   #readFault: ((key: Uint8Array) => boolean) | undefined
   status: StoreStatus = 'open'
+  /** The number of writes that wait for `release`. */
+  heldWrites = 0
 
   constructor(inner: Store) {
     this.#inner = inner
@@ -55,6 +57,7 @@ export class FaultyStore implements Store {
 
   release(): void {
     this.#isHeld = false
+    this.heldWrites = 0
     this.#openGate()
   }
 
@@ -108,6 +111,7 @@ export class FaultyStore implements Store {
   }
 
   async write(batch: Batch): Promise<void> {
+    if (this.#isHeld) this.heldWrites++
     await this.#gate
     if (this.#failures > 0) {
       this.#failures--
