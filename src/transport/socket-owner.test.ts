@@ -1,13 +1,14 @@
 /** The check of a peer's user, under load. `other-users.test.ts` tests it with real accounts. */
+import { once } from 'node:events'
 import type * as NodeFs from 'node:fs'
 import type { Socket } from 'node:net'
-import { setTimeout as sleep } from 'node:timers/promises'
 import { afterEach, beforeEach, expect, onTestFinished, test, vi } from 'vitest'
 import { End, until } from '../../test/support/transport/transport.suite.ts'
 import { rawClient } from '../../test/support/transport/ws.test-kit.ts'
 import { webSocketFrame } from '../base/encoding/websocket-frame.ts'
 import type { TransportEvent } from './transport-interface.ts'
 import { openWsTransport } from './ws.ts'
+import { SocketOwners } from './socket-owner.ts'
 
 /** Counts the reads of socket tables, and lists the sockets on `foreignPorts` as those of another user. */
 const kernel = vi.hoisted(() => ({ reads: 0, foreignPorts: new Set<number | undefined>() }))
@@ -77,7 +78,8 @@ test('[K31] each connection of a burst is judged by its own owner', async () => 
   const burst = await Promise.all([connect(), connect(), connect()])
   kernel.foreignPorts.add(burst[1].localPort)
   for (const [index, socket] of burst.entries()) socket.write(message(index))
-  await sleep(20)
+  // The listener answers this handshake after the messages have reached it.
+  await connect()
   expect(received()).toEqual([])
   endPause()
   await until(() => received().length >= 2)
@@ -87,16 +89,18 @@ test('[K31] each connection of a burst is judged by its own owner', async () => 
 
 test('[K31] a connection that was reset is not admitted as the one that has taken over its port', async () => {
   const { connect, endPause, received } = await pausedListener()
+  using lookUp = vi.spyOn(SocketOwners.prototype, 'lookUp')
   const stranger = await connect()
+  const accepted = lookUp.mock.calls[0]?.[0] as Socket
   const { localPort } = stranger
   // This fills the listener's buffer, so that it stops reading and does not see the reset.
   stranger.write(Buffer.concat(Array.from({ length: 20_000 }, () => message(1))))
-  await sleep(50)
+  await until(() => accepted.readableLength >= accepted.readableHighWaterMark)
   stranger.resetAndDestroy()
-  await sleep(20)
+  await once(stranger, 'close')
   const successor = await connect(localPort)
   endPause()
-  await sleep(50)
+  await until(() => accepted.closed || received().length > 0)
   successor.destroy()
   expect(received()).toEqual([])
 })

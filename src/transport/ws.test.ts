@@ -103,6 +103,17 @@ transportSuite('ws through an HTTPS proxy', async () => {
   }
 })
 
+/** Redials until the listener's end has received a message. A listener frees a slot shortly after its connection ends. */
+function dialUntilAdmitted(client: Transport, address: string, theirs: () => End | undefined): Promise<End> {
+  return vi.waitFor(async () => {
+    const mine = await dial(client, address)
+    mine.connection.send(Uint8Array.of(1))
+    await until(() => theirs()?.received.length === 1 || mine.end !== undefined)
+    expect(mine.end).toBeUndefined()
+    return mine
+  }, 60_000)
+}
+
 describe('ws', () => {
   const cleanUps: (() => Promise<void>)[] = []
   afterEach(async () => {
@@ -294,10 +305,7 @@ describe('ws', () => {
     two.connection.close()
     await until(() => server.ends.length === 2 && server.ends[0]?.received.length === 1)
     await until(() => server.ends[1]?.end !== undefined)
-    await sleep(20)
-    const fourth = await dial(client, server.address)
-    fourth.connection.send(Uint8Array.of(1))
-    await until(() => server.ends[2]?.received.length === 1)
+    await dialUntilAdmitted(client, server.address, () => server.ends[2])
   })
 
   test('[K13] web pages and plain requests are rejected', async () => {
@@ -393,13 +401,10 @@ describe('ws', () => {
     const client = open(secured())
     for (let round = 0; round < 6; round++) {
       const { address } = round % 2 === 0 ? server : proxy
-      const mine = await vi.waitFor(() => dial(client, address), 60_000)
-      mine.connection.send(Uint8Array.of(1))
-      await until(() => server.ends[round]?.received.length === 1)
+      const mine = await dialUntilAdmitted(client, address, () => server.ends[round])
       expect(await dialCode(open(secured(otherToken)), address)).toBe('peer_rejected')
       mine.connection.close()
       await until(() => server.ends[round]?.end !== undefined)
-      await sleep(20)
     }
   })
 

@@ -42,6 +42,17 @@ async function dialled(): Promise<{ socket: Socket; replies: () => string }> {
   return { socket, replies: () => replies }
 }
 
+/** Echoes a byte over a new, healthy link. Bytes that were sent earlier have arrived by then, unless a rule holds them. */
+async function roundTrip(): Promise<void> {
+  await using echo = createServer((socket) => socket.on('error', () => undefined).pipe(socket)).listen(0, '127.0.0.1')
+  await once(echo, 'listening')
+  proxies.forward(3, (echo.address() as AddressInfo).port)
+  const socket = connect(await proxies.listen(2, 3), '127.0.0.1')
+  socket.write('?')
+  await once(socket, 'data')
+  socket.destroy()
+}
+
 function closed(socket: Socket): Promise<void> {
   return new Promise((resolve) => socket.once('close', () => resolve()))
 }
@@ -68,7 +79,7 @@ test('bytes that are held in one direction arrive when the link heals, and the o
   socket.write('b')
   accepted[0]?.write('back')
   await until(() => replies() === 'back')
-  await sleep(50)
+  await roundTrip()
   expect(received).toBe('a')
   proxies.clear()
   await until(() => received === 'ab')
@@ -78,7 +89,7 @@ test('a connection through a held link is established only after it heals', asyn
   proxies.set(1, 0, { partition: 'blackhole' })
   const { socket } = await dialled()
   socket.write('a')
-  await sleep(50)
+  await roundTrip()
   expect(accepted).toHaveLength(0)
   proxies.clear()
   await until(() => received === 'a')
@@ -110,7 +121,7 @@ test('a delay or a rate keeps the order of bytes, and ends at once when it is li
   await until(() => received === 'abcdef')
   proxies.set(0, 1, { ...healthyLink, bytesPerSecond: 0.001 })
   socket.write('gh')
-  await sleep(50)
+  await roundTrip()
   expect(received).toBe('abcdef')
   proxies.clear()
   await until(() => received === 'abcdefgh')
