@@ -1,11 +1,12 @@
 import { once as event } from 'node:events'
 import { createServer, type AddressInfo } from 'node:net'
-import { setTimeout as sleep } from 'node:timers/promises'
-import { expect, test } from 'vitest'
+import { expect, test, vi } from 'vitest'
 import { connect } from '../client/connect-from-node.ts'
 import { serveNode } from '../../test/support/service/http/server.test-kit.ts'
 import { RejectedError, createWorker, type EffectPolicy, type TaskWriter, type WorkerSpace } from './index.ts'
 import { openNodeWithPlugins } from '../../test/support/node-with-plugins.ts'
+import { dispatchersTicked } from '../../test/support/node/tasks/ticks.test-kit.ts'
+import { Waits } from '../../src/tasks/driver/dispatcher-driver.ts'
 
 interface Refund {
   readonly order: string
@@ -347,8 +348,11 @@ test('[WF5] a worker that only invokes a task does not complete its compensation
   await machine('1')
   await space.tasks.decide('machine/1', 'undo')
   const stop = new AbortController()
+  using waits = vi.spyOn(Waits.prototype, 'wait')
   const working = [caller.work({ signal: stop.signal })]
-  await sleep(500)
+  // The caller waits for work, and is offered every task that is due.
+  await expect.poll(() => waits).toHaveBeenCalled()
+  await dispatchersTicked()
   working.push(owner.work({ signal: stop.signal }))
   await expect.poll(() => removed).toEqual(['1'])
   stop.abort()

@@ -1,7 +1,8 @@
 import { setTimeout as sleep } from 'node:timers/promises'
-import { expect, test } from 'vitest'
+import { expect, test, vi } from 'vitest'
 import { openNode } from '../../src/open/open.ts'
 import { RejectedError, createWorker } from './index.ts'
+import { Waits } from '../../src/tasks/driver/dispatcher-driver.ts'
 
 interface Hire {
   readonly tenant: string
@@ -58,11 +59,8 @@ test('[WF2] a workflow sleeps and waits for an answer without occupying a worker
   const stop = new AbortController()
   const working = worker.work({ signal: stop.signal })
   await hire.add({ tenant: 'acme' })
-  let task = await tasks.get('agreed/acme')
-  for (; task === undefined; task = await tasks.get('agreed/acme')) {
-    await sleep(50)
-    if ((await tasks.get('hire/acme'))?.state === 'blocked') await sleep(300)
-  }
+  await expect.poll(() => tasks.get('agreed/acme')).toBeDefined()
+  const task = await tasks.get('agreed/acme')
   expect(task).toMatchObject({ state: 'escalated', summary: 'Shall acme get a machine?' })
   await expect(tasks.decide('agreed/acme', 'perhaps')).rejects.toThrow('must be one of yes, no')
   await tasks.decide('agreed/acme', 'no')
@@ -118,11 +116,13 @@ test('[TA17] a worker skips tasks that started under a higher version', async ()
   const attempt = await present.next()
   expect(attempt?.id).toBe('hire/acme')
   await attempt?.later(0)
-  await sleep(60)
+  await expect.poll(() => tasks.get('hire/acme')).toMatchObject({ state: 'ready' })
   expect(await old.next()).toBeUndefined()
+  using waits = vi.spyOn(Waits.prototype, 'wait')
   // The old worker waits for the result like any other caller.
   const result = old({ tenant: 'acme' })
-  await sleep(1_200)
+  // Between two waits, it tries to run the task itself.
+  await expect.poll(() => waits.mock.calls.length).toBeGreaterThanOrEqual(2)
   expect(await tasks.get('hire/acme')).toMatchObject({ state: 'ready' })
   expect(await present({ tenant: 'acme' })).toBe(2)
   expect(await result).toBe(2)

@@ -6,6 +6,7 @@ import type { SpaceHandle } from '../../../src/node/api/space-handle.ts'
 import { openNode } from '../../../src/open/open.ts'
 import { createWorker, type ReconcilerOptions, type ResourceAdapter } from '../index.ts'
 import type { ObservedResource } from './resource-types.ts'
+import { nextMillisecond } from '../../../test/support/next-millisecond.ts'
 
 /** An in-memory adapter. */
 class MemoryAdapter implements ResourceAdapter {
@@ -54,6 +55,11 @@ async function setUp({ isIdle = false, ...options }: Partial<ReconcilerOptions> 
     shop,
     access,
     work,
+    /** Waits for two more sweeps. They run one at a time, so both have ended when a third begins. */
+    async sweptTwice(): Promise<void> {
+      using plan = vi.spyOn(access, 'plan')
+      await expect.poll(() => plan.mock.calls.length).toBeGreaterThanOrEqual(3)
+    },
     async [Symbol.asyncDispose]() {
       stop.abort()
       await working
@@ -178,7 +184,7 @@ test('[DR7] an ineffective repair is repeated once, and the third requires appro
   shop.resources.set('a', { id: 'a', desiredId: 't-12', fields: { plan: 'free' } })
   const states = async () => (await it.space.tasks.list({ name: 'access:repair' })).tasks.map(({ state }) => state)
   await expect.poll(states).toEqual(['done', 'done', 'escalated'])
-  await sleep(200)
+  await it.sweptTwice()
   expect([await states(), shop.calls]).toEqual([['done', 'done', 'escalated'], 2])
 })
 
@@ -186,9 +192,11 @@ test('[DR9] a resource that stays stuck is one difference, and is restarted once
   await using it = await setUp({ repair: ['stuck', 'missing'], everyMs: 50, stuckMs: 10 })
   const { shop } = it
   let restarts = 0
+  const restarted = Promise.withResolvers<void>()
+  using _ = { [Symbol.dispose]: () => restarted.resolve() }
   const restart = async (): Promise<void> => {
     restarts += 1
-    await sleep(500)
+    await restarted.promise
   }
   Object.assign(shop, { restart })
   await it.space.record('want/access/t-12').set({ plan: 'team' }).durable
@@ -272,7 +280,7 @@ test('[DR4] two concurrent observations of the same difference enqueue one repai
   await it.space.record('want/access/t-12').set({ plan: 'team' }).durable
   const plans = [await it.access.plan()]
   await it.space.as({ allowReserved: true }).delete('.skein/seen/access/t-12').durable
-  await sleep(2)
+  await nextMillisecond()
   plans.push(await it.access.plan())
   expect(new Set(plans.map(({ differences }) => differences[0]?.since)).size).toBe(2)
   await Promise.all(plans.map((plan) => it.access.apply(plan)))
@@ -309,7 +317,8 @@ test('[DR16] a resource that its provider lists late is not created again', asyn
   await expect.poll(async () => (await it.access.plan()).differences, soon).toEqual([])
   await sleep(2 * settlingMs)
   hiddenUntil = Date.now() + settlingMs / 2
-  await sleep(settlingMs)
+  await expect.poll(() => Date.now()).toBeGreaterThan(hiddenUntil)
+  await it.sweptTwice()
   expect(plans()).toEqual(['free'])
   // Now it is really gone.
   shop.resources.clear()
@@ -489,7 +498,7 @@ test('[DR5] a provider that is down is treated as neither empty nor drifted', as
   it.space.record('want/access/t-1').set({ plan: 'team' })
   const { failed, differences } = await it.access.plan()
   expect([failed, differences]).toEqual([{ shop: 'it is down' }, []])
-  await sleep(300)
+  await it.sweptTwice()
   expect(it.shop.calls).toBe(0)
   it.shop.isDown = false
   await expect.poll(() => it.shop.resources.size, soon).toBe(1)
@@ -674,9 +683,12 @@ test('[DR15] approved repairs bypass the repair limit, and a skipped resource is
 
 test('host-local resources are observed without tasks, and a lost one is recreated promptly', async () => {
   await using it = await setUp({ repair: ['missing'], hostStartedMs: 0, everyMs: never })
+  using plan = vi.spyOn(it.access, 'plan')
   await it.space.record('want/access/t-12').set({ plan: 'team' }).durable
   await expect.poll(() => it.shop.resources.size, soon).toBe(1)
-  await sleep(500) // lets the observation after the repair finish
+  // The observation that follows the repair must not be the one that finds the loss.
+  const observations = () => plan.mock.settledResults.filter((_, at) => plan.mock.calls[at]?.[0] === 't-12')
+  await expect.poll(() => observations().at(-1), soon).toMatchObject({ value: { differences: [] } })
   it.shop.resources.clear()
   await expect.poll(() => it.shop.resources.size, soon).toBe(1)
   expect((await it.space.tasks.list({ name: 'access:look' })).tasks).toEqual([])

@@ -1,8 +1,8 @@
 /** One reconciler that is defined on two nodes, which observe the same drift on both sides of a partition. */
-import { setTimeout as sleep } from 'node:timers/promises'
 import { expect, test } from 'vitest'
 import { cluster } from '../../testing/index.ts'
 import { createWorker, type ObservedResource, type ResourceAdapter } from '../index.ts'
+import { nextMillisecond } from '../../../test/support/next-millisecond.ts'
 
 const soon = { timeout: 60_000 }
 const repair = 'machine:repair/acme/missing/cloud/1'
@@ -43,7 +43,7 @@ async function setUp({ honoursKeys = true, beforeCreate = async (): Promise<unkn
     async addRepairs(): Promise<void> {
       for (const { reconciler } of sides) {
         await reconciler.apply(await reconciler.plan())
-        await sleep(5) // so that the observations have different times
+        await nextMillisecond() // so that the observations have different times
       }
     },
     work: (): void => void working.push(...sides.map(({ worker }) => worker.work({ signal: stop.signal }))),

@@ -2,6 +2,7 @@ import { setTimeout as sleep } from 'node:timers/promises'
 import { expect, test, vi } from 'vitest'
 import type { TypeOperation } from '../../crdt/crdt-type-interface.ts'
 import { budget } from '../../crdt/types/budget/budget.ts'
+import type { SkeinNode } from '../../node/node.ts'
 import type { Space } from '../../replica/space.ts'
 import { openMemoryStore } from '../../store/memory-store.ts'
 import { MemoryNetwork } from '../../../test/support/transport/memory-transport.test-kit.ts'
@@ -17,6 +18,12 @@ const march = 'refunds@2026-02-28T23:00Z'
 const april = 'refunds@2026-03-31T22:00Z'
 const may = 'refunds@2026-04-30T22:00Z'
 
+/** Waits until the node has checked its only budget for a due refill. A check has ended when the next one begins. */
+async function refillChecked(node: SkeinNode): Promise<void> {
+  using enter = vi.spyOn(node.scheduler, 'enter')
+  await expect.poll(() => enter.mock.calls.filter(([caller]) => caller === 'refills').length).toBeGreaterThan(1)
+}
+
 const cases = [
   ['without an arbiter, one designated node grants', undefined],
   ['with an arbiter, any node grants exactly once', memoryArbiter()],
@@ -24,7 +31,8 @@ const cases = [
 
 test.each(cases)('[TA29] both sides of a partition have their share of the next period: %s', async (_how, arbiter) => {
   const fleet = fleetAt('2026-03-31T21:59:43Z', arbiter)
-  const [ann, bob] = [(await fleet.open()).space('shop'), (await fleet.open()).space('shop')]
+  const nodes = [await fleet.open(), await fleet.open()] as const
+  const [ann, bob] = [nodes[0].space('shop'), nodes[1].space('shop')]
   await ann.budget('refunds').refill(monthly).durable
   await bob.budget('refunds').spend(30, { waitMs: 20_000 })
   const { id } = await ann.budget('refunds').reserve(20, { waitMs: 20_000 })
@@ -43,7 +51,7 @@ test.each(cases)('[TA29] both sides of a partition have their share of the next 
     expect(() => space.budget('refunds').spend(1)).toThrow('0 available on this node')
   }
   await ann.budget('refunds').settle(id, 15).durable
-  await sleep(1_500)
+  await Promise.all(nodes.map(refillChecked))
   fleet.heal()
   const states = () => [march, april, may].map((key) => bob.budget(key).get().value)
   await expect.poll(states).toMatchObject([
@@ -121,6 +129,6 @@ test('[TA29] a time zone unknown to this host does not break the budget', async 
     change.run(space.entry('refunds'), budget, budget.operations['refill'] as TypeOperation, refill),
   )
   node.requestCommit('memory')
-  await sleep(1_200)
+  await refillChecked(node)
   expect(refunds.get().value).toMatchObject({ granted: 5 })
 })

@@ -1,8 +1,8 @@
-import { setTimeout as sleep } from 'node:timers/promises'
 import { expect, test } from 'vitest'
 import { FaultyStore } from '../../../test/support/store/faulty.test-kit.ts'
 import { openMemoryStore } from '../../store/memory-store.ts'
 import { openComposed } from '../../open/features.ts'
+import { dispatchersTicked } from '../../../test/support/node/tasks/ticks.test-kit.ts'
 
 test('[TA6] a worker gets a task only once its attempt is stored', async () => {
   const store = new FaultyStore(openMemoryStore())
@@ -24,7 +24,10 @@ test('[TA6] a worker gets a task only once its attempt is stored', async () => {
     isTaken = true
     return taken
   })
-  await sleep(50)
+  await expect.poll(() => tasks.get('refund/1')).toMatchObject({ state: 'running' })
+  await expect.poll(() => store.heldWrites).toBeGreaterThan(0)
+  // A tick takes longer than the dispatcher waits for competing attempts.
+  await dispatchersTicked()
   expect(isTaken).toBe(false)
   store.release()
   expect(await taking).toMatchObject({ id: 'refund/1' })

@@ -1,5 +1,4 @@
 /** Workflows, effects and their charges after both sides of a partition have worked on them. */
-import { setTimeout as sleep } from 'node:timers/promises'
 import { expect, onTestFinished, test, vi } from 'vitest'
 import { cluster } from '../../../packages/testing/cluster/index.ts'
 import { RejectedError, createWorker } from '../../../packages/worker/index.ts'
@@ -23,13 +22,19 @@ async function fleet() {
     await node.space('shop').budget('money').grant(100).durable
   }
   for (const node of nodes) await expect.poll(() => moneyOf(node).granted, soon).toBe(200)
-  return { nodes, partition: () => pair.partition([0], [1]), heal: () => pair.heal(), signal: stop.signal }
+  return {
+    nodes,
+    partition: () => pair.partition([0], [1]),
+    heal: () => pair.heal(),
+    converged: () => pair.converged({ timeoutMs: soon.timeout }),
+    signal: stop.signal,
+  }
 }
 
 const moneyOf = (node: SkeinNode) => node.space('shop').budget('money').get().value
 
 test('[TA14] a resource that both sides of a partition paid for is charged once after healing', async () => {
-  const { nodes, partition, heal } = await fleet()
+  const { nodes, partition, heal, converged } = await fleet()
   const resources = new Set<string>()
   const refunds = nodes.map((node) =>
     createWorker(node.space('shop')).task('refund', {
@@ -47,11 +52,12 @@ test('[TA14] a resource that both sides of a partition paid for is charged once 
   expect(nodes.map((node) => moneyOf(node).spent)).toEqual([10, 10])
   await heal()
   const paid = () => nodes.map((node) => [moneyOf(node).spent, moneyOf(node).held, moneyOf(node).available])
-  await sleep(500)
-  await expect.poll(paid, soon).toEqual([
-    [10, 0, 190],
-    [10, 0, 190],
-  ])
+  const chargedOnce = nodes.map(() => [10, 0, 190])
+  // Each side also shows one charge before it has the other's charge, or a second refund.
+  await converged()
+  await expect.poll(paid, soon).toEqual(chargedOnce)
+  await converged()
+  expect(paid()).toEqual(chargedOnce)
   expect(resources.size).toBe(1)
 })
 

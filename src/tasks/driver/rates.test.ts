@@ -1,6 +1,5 @@
 import { spawn } from 'node:child_process'
 import { once } from 'node:events'
-import { setTimeout as sleep } from 'node:timers/promises'
 import { expect, onTestFinished, test } from 'vitest'
 import { createWorker } from '../../../packages/worker/index.ts'
 import { temporaryDir } from '../../../test/support/service/http/server.test-kit.ts'
@@ -41,17 +40,19 @@ test("[TA28] the fleet reaches a task's rate limit but never exceeds it, even du
   await bob.synced()
   const stop = new AbortController()
   const working = nodes.map((node) => work(node, stop.signal))
-  await sleep(3_000)
+  await expect.poll(async () => (await begun(ann)).length).toBeGreaterThan(2 * rate.limit)
+  // A busy machine may need more windows to fill one.
+  await expect.poll(async () => maxWithin(await begun(ann), rate.perMs)).toBeGreaterThanOrEqual(rate.limit)
   const summary = async () => (await ann.space('shop').tasks.list({ state: 'waiting' })).tasks[0]?.summary
   await expect.poll(summary).toBe('Postponed: the fleet-wide rate limit is 6 attempts per 1.5 s.')
   fleet.partition()
   const counted = async (): Promise<number> => (await begun(ann)).length + (await begun(bob)).length
   const before = await counted()
-  await sleep(3_000)
-  await expect.poll(counted).toBeGreaterThan(before)
+  await expect.poll(counted).toBeGreaterThanOrEqual(before + 2 * rate.limit)
   fleet.heal()
-  await sleep(1_500)
-  await expect.poll(async () => (await begun(ann)).length).toBeGreaterThan(20)
+  await ann.synced()
+  const healed = (await begun(ann)).length
+  await expect.poll(async () => (await begun(ann)).length).toBeGreaterThanOrEqual(healed + rate.limit)
   stop.abort()
   await Promise.all(working)
   await ann.synced()

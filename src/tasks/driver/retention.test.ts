@@ -3,13 +3,14 @@
  * early.
  */
 import { randomBytes } from 'node:crypto'
-import { setTimeout as sleep } from 'node:timers/promises'
 import { expect, onTestFinished, test, vi } from 'vitest'
 import { keyOfTask } from '../../base/reserved-keys.ts'
 import { openMemoryStore } from '../../store/memory-store.ts'
 import { MemoryNetwork } from '../../../test/support/transport/memory-transport.test-kit.ts'
 import type { SkeinNode } from '../../node/node.ts'
 import { openComposed } from '../../open/features.ts'
+import { dispatchersTicked } from '../../../test/support/node/tasks/ticks.test-kit.ts'
+import { TaskDispatcher } from '../dispatcher/task-dispatcher.ts'
 
 const dayMs = 86_400_000
 const clock = vi.hoisted(() => ({ passedMs: 0 }))
@@ -54,11 +55,14 @@ async function finish({ node }: Host, id: string, receipt?: string): Promise<voi
  * Advances time so that the node rescans its tasks and then deletes the expired ones. `between` runs between the two.
  */
 async function aDayLater(between: () => void = () => undefined): Promise<void> {
+  using scansBegun = vi.spyOn(TaskDispatcher.prototype, 'load')
+  using scansEnded = vi.spyOn(TaskDispatcher.prototype, 'hasLoaded')
   clock.passedMs += dayMs + 1
-  await sleep(600)
+  await dispatchersTicked()
+  await expect.poll(() => scansEnded.mock.calls.length).toBeGreaterThanOrEqual(scansBegun.mock.calls.length)
   between()
   clock.passedMs += 61_000
-  await sleep(600)
+  await dispatchersTicked()
 }
 
 const isKnown = async ({ node }: Host, id = 'report/9'): Promise<boolean> =>

@@ -1,4 +1,3 @@
-import { setTimeout as sleep } from 'node:timers/promises'
 import { beforeEach, expect, test, vi } from 'vitest'
 import { createWorker } from '../../../packages/worker/index.ts'
 import type { SkeinNode } from '../../node/node.ts'
@@ -7,6 +6,7 @@ import { MemoryNetwork } from '../../../test/support/transport/memory-transport.
 import { memoryArbiter } from '../../../test/support/node/arbiter/arbiter.test-kit.ts'
 import type { Arbiter } from './arbiter/arbiter-interface.ts'
 import { Fleet } from '../../../test/support/node/tasks/clocks.test-kit.ts'
+import { dispatchersTicked } from '../../../test/support/node/tasks/ticks.test-kit.ts'
 
 const clock = vi.hoisted(() => ({ passedMs: 0 }))
 vi.mock('../../node/driver/suspend-aware-clock.ts', () => ({ monotonicMs: () => performance.now() + clock.passedMs }))
@@ -15,7 +15,7 @@ vi.mock('../../node/driver/suspend-aware-clock.ts', () => ({ monotonicMs: () => 
 async function pause(fleet: Fleet, days: number): Promise<void> {
   fleet.nowMs += days * 86_400_000
   clock.passedMs += days * 86_400_000
-  await sleep(600)
+  await dispatchersTicked()
 }
 
 /** Advances time toward the next run, once the setup is done. A larger step would be treated as a clock jump. */
@@ -83,8 +83,10 @@ test('[TA25] with an arbiter, only one side of a partition executes the run', as
   const other = reportOf(nodes[1]).report
   const taking = [report, other].map((task) => task.next({ waitMs: 30_000, signal: stop.signal }))
   await Promise.race(taking)
-  // By now the other node has added the run too, and requests its lock.
-  await sleep(3_000)
+  // The other node adds the run too, and the arbiter rejects its request for the lock.
+  const summaryAt = async (node: SkeinNode) =>
+    (await node.space('fleet').tasks.get('report/every/sales/2026-03-30T07:00Z'))?.summary
+  await expect.poll(() => Promise.all(nodes.map(summaryAt))).toContainEqual(expect.stringContaining('holds the lock'))
   stop.abort()
   const taken = await Promise.all(taking)
   expect(taken.filter((attempt) => attempt !== undefined)).toHaveLength(1)

@@ -5,6 +5,7 @@ import { TaskIndex } from '../task-index.ts'
 import type { Outcome } from '../task-queue-interface.ts'
 import { createWorker } from '../../../packages/worker/index.ts'
 import { temporaryDir } from '../../../test/support/service/http/server.test-kit.ts'
+import { Waits } from './dispatcher-driver.ts'
 
 const clock = vi.hoisted(() => ({ passedMs: 0 }))
 vi.mock('../../node/driver/suspend-aware-clock.ts', () => ({ monotonicMs: () => performance.now() + clock.passedMs }))
@@ -86,20 +87,22 @@ test('a waiting request ends when its space is deleted or its node closes, witho
   const { tasks } = node.space('gone')
   await tasks.add('review/1', { input: 1 })
   const codeOf = (error: SkeinError) => error.code
+  using waits = vi.spyOn(Waits.prototype, 'wait')
   const shown = tasks.get('review/1', { waitMs: 20_000 }).catch(codeOf)
   const taken = tasks.next(['other'], { waitMs: 20_000 })
-  await new Promise((resolve) => setTimeout(resolve, 50))
+  await expect.poll(() => waits.mock.calls.length).toBeGreaterThanOrEqual(2)
   await node.deleteSpace('gone')
   expect([await shown, await taken]).toEqual(['space_deleted', undefined])
   await expect(tasks.next(['review'])).rejects.toMatchObject({ code: 'space_deleted' })
 
   const kept = node.space('kept')
   await kept.tasks.add('review/1', { input: 1 })
+  waits.mockClear()
   const last = kept.tasks.get('review/1', { waitMs: 20_000 }).catch(codeOf)
   const working = createWorker(kept)
   working.task('other', { key: String, run: () => undefined })
   const work = working.work().catch(codeOf)
-  await new Promise((resolve) => setTimeout(resolve, 50))
+  await expect.poll(() => waits.mock.calls.length).toBeGreaterThanOrEqual(2)
   kept.counter('c').incr()
   await node.close()
   expect([await last, await work]).toEqual(['closed', 'closed'])
@@ -187,7 +190,8 @@ test('[TA15] a retried request for a task gets the same attempt, unless that was
   expect(await ask()).toEqual(taken)
   // The second response renewed the lease.
   clock.passedMs += 40_000
-  await new Promise((resolve) => setTimeout(resolve, 600))
+  using due = vi.spyOn(TaskIndex.prototype, 'due')
+  await expect.poll(() => due).toHaveBeenCalled()
   expect(await tasks.get('review/1')).toMatchObject({ state: 'running' })
   clock.passedMs += 40_000
   await expect.poll(async () => (await tasks.get('review/1'))?.attempts[0]?.end).toBe('lost')

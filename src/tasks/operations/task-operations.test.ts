@@ -3,11 +3,12 @@ import { spawn, spawnSync } from 'node:child_process'
 import { readFile } from 'node:fs/promises'
 import { createServer } from 'node:http'
 import type { AddressInfo } from 'node:net'
-import { expect, test } from 'vitest'
+import { expect, test, vi } from 'vitest'
 import type { TaskPage } from '../task-queue-interface.ts'
 import { TokenStore } from '../../service/auth/tokens.ts'
 import { serveNode, temporaryDir, type Requester } from '../../../test/support/service/http/server.test-kit.ts'
 import { openNodeWithPlugins } from '../../../test/support/node-with-plugins.ts'
+import { Service } from '../../service/service.ts'
 
 const tasks = '/v1/tasks/fleet'
 
@@ -40,16 +41,18 @@ test('a task goes through `add`, `next`, `heartbeat` and `finish`, which writes 
 test('a worker that disconnects while waiting is not assigned a task', async () => {
   await using it = await serveNode(await openNodeWithPlugins({ memory: true }))
   const gone = new AbortController()
+  using whenKnown = vi.spyOn(Service.prototype, 'whenKnown')
   const waiting = fetch(`${it.server.url}${tasks}/next`, {
     method: 'POST',
     headers: { 'content-type': 'application/json' },
     body: JSON.stringify({ names: ['review'], waitMs: 20_000 }),
     signal: gone.signal,
   })
-  await new Promise((resolve) => setTimeout(resolve, 200))
+  await expect.poll(() => whenKnown).toHaveBeenCalled()
   gone.abort()
   await expect(waiting).rejects.toThrow()
-  await new Promise((resolve) => setTimeout(resolve, 200))
+  const [, , signal] = whenKnown.mock.calls[0] ?? []
+  await expect.poll(() => signal?.aborted).toBe(true)
   await it.request('POST', tasks, { body: { task: 'review/1', input: 1 } })
   expect((await it.request('GET', `${tasks}/review%2F1`)).body).toMatchObject({ state: 'ready' })
 })
@@ -62,8 +65,9 @@ test('polling a nonexistent space does not create it, and gets the first task th
   const attempt = { body: { task: 'review/1', attempt: '1-x' } }
   expect(await it.request('POST', '/v1/tasks/none/heartbeat', attempt)).toMatchObject({ body: { code: 'not_found' } })
   expect(it.node.status().spaces).toEqual([])
+  using whenKnown = vi.spyOn(Service.prototype, 'whenKnown')
   const taken = next('fleet', 20_000)
-  await new Promise((resolve) => setTimeout(resolve, 100))
+  await expect.poll(() => whenKnown).toHaveBeenCalled()
   await it.request('POST', tasks, { body: { task: 'review/1', input: 1 } })
   expect((await taken).body).toMatchObject({ task: { id: 'review/1' } })
 })
