@@ -1,6 +1,7 @@
 /** The threat model must list what each actor cannot do, and cite for each claim a test that CI runs. */
 import { readFileSync } from 'node:fs'
 import { expect, test } from 'vitest'
+import { tierOf } from '../../scripts/test/tiers.ts'
 
 const read = (path: string): string => readFileSync(new URL(`../../${path}`, import.meta.url), 'utf8')
 
@@ -35,10 +36,12 @@ test.each(actors)('each "cannot" of $actor cites a test that CI runs', ({ claims
   for (const [claim, citation = ''] of claims) {
     const [, file = '', title = ''] = /^`([^`]+\.test\.ts)`: (.+)$/.exec(citation) ?? []
     expect(file, `"${claim}" must cite \`FILE\`: TITLE`).not.toBe('')
-    expect(file, 'CI must run this test').not.toContain('.scheduled.')
+    expect(['core', 'integration'], `the gate must run ${file}`).toContain(tierOf(file))
     // A citation may omit the end of a long title, and the rule numbers at its start.
     const source = read(file)
     const hasTitle = ["'", '"', '`', '] '].some((before) => source.includes(before + title))
     expect(hasTitle, `${file} must have a test "${title}"`).toBe(true)
+    const [declaration] = source.slice(source.indexOf(title)).split('=>', 1)
+    expect(declaration, 'the gate must run this test').not.toMatch(/\btags: /)
   }
 })

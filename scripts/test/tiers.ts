@@ -1,0 +1,53 @@
+/** Which command runs a test file, and how. docs/internals/testing.md explains the tiers and the tags. */
+import { readFileSync } from 'node:fs'
+import { join } from 'node:path'
+
+export type Tier = 'core' | 'integration' | 'issue' | 'scheduled'
+
+/** What the README promises of `npm test`. */
+const coreFolders =
+  /^(?:src\/(?:crdt|gossip|anti-entropy|conflicts|coordination|replica|store|node)|test\/(?:simulation|cluster))\//
+
+/** Matches code that depends on the whole process: its resources, its timers, prototypes, or pooled buffers. */
+const observesProcess =
+  /\bprocess\.(?!execPath|platform|getuid|kill|pid)\w|useFakeTimers|(?:ticks|automerge-end)\.test-kit|\.(?:prototype|buffer|byteOffset)\b/
+/** These test their module-level pools and caches, or exhaust the memory of Automerge. */
+const isolatedFolders = /^src\/(?:base|crdt)\/|\/automerge\//
+
+function sourceOf(path: string): string {
+  return readFileSync(join(import.meta.dirname, '../..', path), 'utf8')
+}
+
+/** Returns the first tier that runs any test of a file. The path is relative to the repository. */
+export function tierOf(path: string, source: string = sourceOf(path)): Tier {
+  if (path.endsWith('.scheduled.test.ts')) return 'scheduled'
+  if (/^\/\/ @module-tag issue$/m.test(source)) return 'issue'
+  return coreFolders.test(path) && !path.endsWith('.slow.test.ts') ? 'core' : 'integration'
+}
+
+/** Reports whether the gate leaves some or all tests of a file to `.ci/issue`. */
+export function hasIssueTests(path: string): boolean {
+  const source = sourceOf(path)
+  return tierOf(path, source) === 'issue' || /\btags: .*'issue'/.test(source)
+}
+
+/**
+ * Returns the vitest project of a test file: its tier, and how it runs.
+ *
+ * - Node loads the sources itself, as in production, which takes a third less processor time than Vite's module runner.
+ *   Only the latter supports `vi.mock` reliably, so the files that call it form the project `mocks`.
+ * - The files of `alone` run one at a time, after all others.
+ * - The files of `shared` reuse their worker, which then loads and compiles the sources only once. A file gets a process
+ *   of its own if earlier files could affect it.
+ */
+export function projectOf(path: string): string {
+  const source = sourceOf(path)
+  const tier = tierOf(path, source)
+  const modes = []
+  if (source.includes('vi.mock(')) modes.push('mocks')
+  if (/^\/\/ @module-tag alone$/m.test(source)) modes.push('alone')
+  const isInGate = tier === 'core' || tier === 'integration'
+  if (isInGate && modes.length === 0 && !observesProcess.test(source) && !isolatedFolders.test(path))
+    modes.push('shared')
+  return [tier, ...modes].join(':')
+}
