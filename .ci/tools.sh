@@ -1,8 +1,8 @@
 # The external programs that integration tests and suites run against. Source this file, then call `install_tools`.
-# A test whose program is missing is skipped, and the report says so.
+# A test whose program is missing is skipped, which `.ci/run` counts as a failure.
 
 tools=$HOME/.cache/skein-tools
-export PATH=$PATH:$tools/conda/bin:$tools/go:$tools/helm/bin:$tools/kubernetes/bin
+export PATH=$PATH:$tools/conda/bin:$tools/go:$tools/helm/bin:$tools/kubernetes/bin:$tools/npm/bin
 
 install_tools() {
   local packages=()
@@ -10,6 +10,8 @@ install_tools() {
   command -v promtool >/dev/null || packages+=(prometheus)
   command -v dockerd >/dev/null || packages+=(docker.io)
   command -v named >/dev/null || packages+=(bind9)
+  command -v tmux >/dev/null || packages+=(tmux)
+  command -v systemctl >/dev/null || packages+=(systemd)
   [ -d /usr/lib/postgresql ] || packages+=(postgresql)
   install_debian_packages "${packages[@]}"
 
@@ -17,6 +19,7 @@ install_tools() {
     opentofu=1.11.5 terraform-provider-dns=3.5.0 terraform-provider-docker=4.2.0
   install_conda_packages helm helm kubernetes-helm=4.2.0
   install_go_tool stripe-mock github.com/stripe/stripe-mock@v0.203.0
+  install_npm_tool pm2 pm2@7.0.4
   prepare_go_module test/cluster/porcupine
   install_python_environment
 }
@@ -53,6 +56,12 @@ install_python_environment() {
   if command -v python3 >/dev/null && ! cmp -s "$pinned" "$tools/python/requirements.txt"; then
     { python3 -m venv "$tools/python" && "$tools/python/bin/python" -m pip install -q -r "$pinned" &&
       cp "$pinned" "$tools/python/requirements.txt"; } >/dev/null 2>&1 || echo "could not install the Python packages"
+  fi
+}
+
+install_npm_tool() {
+  if ! command -v "$1" >/dev/null; then
+    npm install --global --prefix "$tools/npm" --ignore-scripts "$2" >/dev/null 2>&1 || echo "could not install $1"
   fi
 }
 

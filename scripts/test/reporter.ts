@@ -1,13 +1,19 @@
 /**
  * The test reporter. It prints each failure immediately, a periodic progress line, and finally the skipped tests with
  * their requirements. A run of a few files lists each file, as vitest does.
+ *
+ * If SKEIN_TEST_COUNTS names a file, it writes the numbers of passed, failed and skipped tests there, for `.ci/run`.
  */
-import { DefaultReporter, type TestModule } from 'vitest/node'
+import { writeFileSync } from 'node:fs'
+import { DefaultReporter, type TestCase, type TestModule } from 'vitest/node'
 
 /** The interval between progress lines. Untuned. */
 const tellMs = 15_000
 /** With more files than this, they are not listed individually. Untuned. */
 const fewFiles = 20
+
+const countsFile = process.env['SKEIN_TEST_COUNTS']
+const leftToIssue = 'left to .ci/issue'
 
 type Ended = Parameters<DefaultReporter['onTestRunEnd']>
 
@@ -49,19 +55,41 @@ export default class TestReport extends DefaultReporter {
     super.onTestRunEnd(...ended)
     // `explore` records these lines.
     for (const module of ended[0]) if (module.state() === 'failed') this.log(`failed: ${module.relativeModuleId}`)
-    const reasons = new Map<string, number>()
-    for (const module of ended[0]) {
-      for (const test of module.children.allTests('skipped')) {
-        const result = test.result()
-        const why =
-          (result.state === 'skipped' ? result.note : undefined) ??
-          'only at full size, on another system, or with a program that is not installed'
-        reasons.set(why, (reasons.get(why) ?? 0) + 1)
+    const tests = ended[0].flatMap((module) => [...module.children.allTests()])
+    const {
+      passed = [],
+      failed = [],
+      skipped = [],
+      pending = [],
+    } = Object.groupBy(tests, (test) => test.result().state)
+    if (skipped.length > 0 && this.#files > fewFiles) {
+      this.log('Skipped tests, by reason:')
+      for (const [reason, { length }] of Map.groupBy(skipped, (test) => this.#skipReason(test))) {
+        this.log(`${String(length).padStart(6)}  ${reason}`)
       }
+      this.log('')
     }
-    if (reasons.size === 0 || this.#files <= fewFiles) return
-    this.log('Skipped tests, by reason:')
-    for (const [why, count] of reasons) this.log(`${String(count).padStart(6)}  ${why}`)
-    this.log('')
+
+    if (countsFile === undefined) return
+    // A test that should have run and did not counts as failed. A known failure is expected, but has not passed.
+    const selected = skipped.filter((test) => this.#skipReason(test) !== leftToIssue)
+    const missed = selected.filter((test) => !this.#skipReason(test).startsWith('not applicable: '))
+    for (const test of missed) this.log(`DID NOT RUN: ${test.module.relativeModuleId}: ${test.fullName}`)
+    const knownFailures = passed.filter((test) => test.options.fails === true)
+    const counts = [
+      passed.length - knownFailures.length,
+      failed.length + pending.length + missed.length,
+      selected.length - missed.length + knownFailures.length,
+    ]
+    writeFileSync(countsFile, `${counts.join(' ')}\n`)
+  }
+
+  #skipReason(test: TestCase): string {
+    if (test.tags.includes('issue') && this.ctx.config.tagsFilter?.includes('!issue')) return leftToIssue
+    const result = test.result()
+    return (
+      (result.state === 'skipped' ? result.note : undefined) ??
+      'only on another system, or with a program that is not installed'
+    )
   }
 }

@@ -6,7 +6,7 @@ import { openFleet, type Fleet } from './fleet.ts'
 
 /** Declares a suite with a browser, which is available once the tests run. */
 export function describeInBrowser(name: string, tests: (stage: { readonly browser: Browser }) => void): void {
-  test.runIf(browserPath === undefined)(skipReason, ({ skip }) => skip())
+  if (browserPath === undefined) test(name, ({ skip }) => skip(skipReason))
   describe.runIf(browserPath !== undefined)(name, () => {
     const stage = {} as { browser: Browser }
     beforeAll(async () => void (stage.browser = await openBrowser()))

@@ -367,7 +367,7 @@ export function storeSuite(name: string, open: () => Promise<StoreUnderTest>): v
 
     test('reopening keeps every row and the number of the last batch', async ({ skip }) => {
       const { store, reopen } = await fresh()
-      if (reopen === undefined) return skip(`${name} keeps nothing`)
+      if (reopen === undefined) return skip(`not applicable: ${name} keeps nothing`)
       for (let i = 0; i < 50; i++) await commit(store, [[bytes(1, i), bytes(i)]])
       let again = await reopen()
       expect(again.opening).toMatchObject({ found: 'clean', lastBatch: 50, warnings: [] })
@@ -392,7 +392,7 @@ export function storeSuite(name: string, open: () => Promise<StoreUnderTest>): v
 
     test('records survive any number of crashes, unchanged and in order, and are taken once', async ({ skip }) => {
       const { store, crash } = await fresh()
-      if (crash === undefined) return skip(`${name} keeps nothing`)
+      if (crash === undefined) return skip(`not applicable: ${name} keeps nothing`)
       const records = [bytes(1), bytes(), new Uint8Array(3000), new Uint8Array(70_000).fill(0xa5)]
       for (const record of records) {
         const reused = record.slice()
@@ -408,7 +408,7 @@ export function storeSuite(name: string, open: () => Promise<StoreUnderTest>): v
 
     test('a batch covers the records that preceded its creation, unless it is empty', async ({ skip }) => {
       const { store, crash } = await fresh()
-      if (crash === undefined) return skip(`${name} keeps nothing`)
+      if (crash === undefined) return skip(`not applicable: ${name} keeps nothing`)
       await append(store, bytes(1))
       const batch = store.batch()
       await append(store, bytes(2))
@@ -423,7 +423,7 @@ export function storeSuite(name: string, open: () => Promise<StoreUnderTest>): v
 
     test('a batch covers the records of a crash only if they were taken before its creation', async ({ skip }) => {
       const { store, crash } = await fresh()
-      if (crash === undefined) return skip(`${name} keeps nothing`)
+      if (crash === undefined) return skip(`not applicable: ${name} keeps nothing`)
       await append(store, bytes(1))
       const second = await crash()
       await commit(second, [[bytes(1), bytes(1)]])

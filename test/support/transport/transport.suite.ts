@@ -351,7 +351,7 @@ export function transportSuite(name: string, prepare: () => Promise<TransportsUn
 
     test('[K15] an urgent message overtakes the queued ones, which keep their order', async ({ skip }) => {
       const { under, mine, theirs } = await pair()
-      if (under.ignoresUrgency === true) skip()
+      if (under.ignoresUrgency === true) skip('not applicable: it has no queue')
       const lengths = Array.from({ length: 100 }, (_, at) => 10_000 + at)
       for (const length of lengths) mine.connection.send(patterned(length, 0))
       mine.connection.send(patterned(1, 0), true)
@@ -364,7 +364,7 @@ export function transportSuite(name: string, prepare: () => Promise<TransportsUn
 
     test('[K3] a peer that does not read uses limited memory, and then loses its connection', async ({ skip }) => {
       const under = await fresh()
-      if (under.freezable === undefined) return skip('connections cannot be frozen')
+      if (under.freezable === undefined) return skip('not applicable: connections cannot be frozen')
       const events: TransportEvent[] = []
       const { address, ends } = await listening(under)
       const onEvent = (event: TransportEvent): unknown => events.push(event)
@@ -386,7 +386,7 @@ export function transportSuite(name: string, prepare: () => Promise<TransportsUn
 
     test('[K5] a failure is not reported if the connection is closed in the same turn', async ({ skip }) => {
       const under = await fresh()
-      if (under.freezable === undefined) return skip('connections cannot be frozen')
+      if (under.freezable === undefined) return skip('not applicable: connections cannot be frozen')
       const { address, ends } = await listening(under)
       const client = await open(under, { at: 'none', waitingBytes: 2_000_000 })
       const way = await under.freezable(address)
@@ -401,7 +401,8 @@ export function transportSuite(name: string, prepare: () => Promise<TransportsUn
 
     test('[K4] both sides detect a frozen connection, and an idle one is left alone', async ({ skip }) => {
       const under = await fresh()
-      if (under.freezable === undefined || under.frozenFoundMs === undefined) return skip('it has no such connections')
+      if (under.freezable === undefined || under.frozenFoundMs === undefined)
+        return skip('not applicable: it has no such connections')
       const { address, ends } = await listening(under, { checksOften: true })
       const client = await open(under, { at: 'none', checksOften: true })
       const quiet = await dial(client, address)
@@ -424,7 +425,7 @@ export function transportSuite(name: string, prepare: () => Promise<TransportsUn
       const client = await open(under, { at: 'none' })
       const mine = await dial(client, address)
       await until(() => ends.length === 1)
-      for (const [at, each] of (under.garbage ?? skip('there is nothing below them')).entries()) {
+      for (const [at, each] of (under.garbage ?? skip('not applicable: there is nothing below them')).entries()) {
         const sender = await each.send(address)
         await until(() => ends.length === at + 2)
         const code = await (ends[at + 1] as End).ended()
