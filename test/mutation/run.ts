@@ -8,6 +8,7 @@ import { cpSync, globSync, mkdtempSync, readFileSync, rmSync, writeFileSync } fr
 import { tmpdir } from 'node:os'
 import { join, sep } from 'node:path'
 import { parseArgs } from 'node:util'
+import { hasIssueTests, tierOf } from '../../scripts/test/tiers.ts'
 import type { Crash, Fault, Seeds } from './fault.ts'
 import { faults } from './faults.ts'
 import { linkNodeModules } from '../support/link-modules.ts'
@@ -33,7 +34,26 @@ const crashTimeoutMs = 180_000
 const cleanSeeds = 60
 const cleanTaskSeeds = 20
 
-type Size = keyof typeof fileTimeoutMs
+/** A way to run test files, named after the command that runs them so. */
+interface Stage {
+  readonly command: string
+  readonly includes: (file: string) => boolean
+  readonly size: keyof typeof fileTimeoutMs
+  readonly options?: readonly string[]
+}
+
+/** In the order in which a change meets them. The report names the first that kills a mutant. */
+const stages: readonly Stage[] = [
+  {
+    command: '.ci/run',
+    includes: (file) => ['core', 'integration'].includes(tierOf(file)),
+    size: 'quick',
+    options: ['--tags-filter=!issue'],
+  },
+  { command: '.ci/issue', includes: hasIssueTests, size: 'quick' },
+  { command: 'test:all', includes: (file) => tierOf(file) === 'scheduled', size: 'quick' },
+  { command: 'properties', includes: () => true, size: 'full' },
+]
 
 async function main(): Promise<number> {
   const { values, positionals } = parseArgs({
@@ -83,12 +103,12 @@ async function attempt(dir: string, fault: Fault): Promise<string | undefined> {
     await requireClean(`crash ${fault.crash.job} ${fault.crash.case}`, async () => !(await runCrash(root, fault.crash)))
     return withFault(dir, fault, () => runCrash(dir, fault.crash))
   }
-  for (const size of ['quick', 'full'] as const) {
-    for (const file of candidateTests(fault.file, fault.tests)) {
-      const outcome = await withFault(dir, fault, () => runTests(dir, file, size))
+  for (const stage of stages) {
+    for (const file of candidateTests(fault.file, fault.tests).filter(stage.includes)) {
+      const outcome = await withFault(dir, fault, () => runTests(dir, file, stage))
       if (outcome === 'passed') continue
-      await requireClean(`${file} (${size})`, async () => (await runTests(dir, file, size)) === 'passed')
-      return `${file} ${outcome}${size === 'full' ? ' at full size' : ''}`
+      await requireClean(`${file} (${stage.command})`, async () => (await runTests(dir, file, stage)) === 'passed')
+      return `${file} ${outcome} in ${stage.command}`
     }
   }
   return undefined
@@ -142,8 +162,12 @@ function scratchCopy(): Disposable & { readonly dir: string } {
   return { dir, [Symbol.dispose]: remove }
 }
 
-async function runTests(dir: string, file: string, size: Size): Promise<'passed' | 'failed' | 'hung'> {
-  const args = [join(dir, 'node_modules/vitest/vitest.mjs'), 'run', '--bail=1', '--reporter=dot', file]
+async function runTests(
+  dir: string,
+  file: string,
+  { size, options = [] }: Stage,
+): Promise<'passed' | 'failed' | 'hung'> {
+  const args = [join(dir, 'node_modules/vitest/vitest.mjs'), 'run', '--bail=1', '--reporter=dot', ...options, file]
   const { code } = await run(dir, args, fileTimeoutMs[size], { SKEIN_TEST_SIZE: size })
   return code === 0 ? 'passed' : code === null ? 'hung' : 'failed'
 }
@@ -154,14 +178,7 @@ async function runSeeds(
   { seeds, from = 1, corruption = false, work = 'mixed' }: Seeds,
 ): Promise<{ found: string | undefined; isClean: boolean }> {
   const args = [join(dir, 'test/simulation/run.ts'), '--first', '--workers', '1']
-  args.push(
-    '--seeds',
-    String(seeds),
-    '--from',
-    String(from),
-    ...(corruption ? ['--corruption'] : []),
-    `--${work}`,
-  )
+  args.push('--seeds', String(seeds), '--from', String(from), ...(corruption ? ['--corruption'] : []), `--${work}`)
   const { code, output } = await run(dir, args, seedsTimeoutMs)
   const [, seed, rule] = /^seed (\d+) failed \[(.+)\]$/m.exec(output) ?? []
   if (code !== 0 && seed === undefined) console.log(output.trim())
