@@ -153,21 +153,25 @@ describe('apply', () => {
     expect(it.node.status().spaces).toEqual([])
   })
 
-  test('one manifest that cannot be stored prevents a thousand others from being written', async () => {
-    await using it = await start()
-    await it.node.space('cloud').register('want/agent/taken').set(1).durable
-    const files = Array.from({ length: 1_000 }, (_, at) => ({ ...ada, agent: `a-${at}` }))
-    for (const bad of [
-      { ...ada, tenant: '\ud800' },
-      { ...ada, agent: 'taken' },
-    ]) {
-      expect((await it.apply([pro, ...files, bad])).code).toMatch(/^(?:invalid_argument|type_mismatch)$/)
-    }
-    expect(it.node.space('cloud').has('want/plan/pro')).toBe(false)
-    const variables = Object.fromEntries(Array.from({ length: 2_000 }, (_, at) => [at.toString(36), 1]))
-    const large = files.slice(0, 20).map((file) => ({ ...file, runtime: { env: variables } }))
-    expect((await it.apply([pro, ...large])).changes).toHaveLength(21)
-  })
+  test(
+    'one manifest that cannot be stored prevents a thousand others from being written',
+    { tags: 'issue' },
+    async () => {
+      await using it = await start()
+      await it.node.space('cloud').register('want/agent/taken').set(1).durable
+      const files = Array.from({ length: 1_000 }, (_, at) => ({ ...ada, agent: `a-${at}` }))
+      for (const bad of [
+        { ...ada, tenant: '\ud800' },
+        { ...ada, agent: 'taken' },
+      ]) {
+        expect((await it.apply([pro, ...files, bad])).code).toMatch(/^(?:invalid_argument|type_mismatch)$/)
+      }
+      expect(it.node.space('cloud').has('want/plan/pro')).toBe(false)
+      const variables = Object.fromEntries(Array.from({ length: 2_000 }, (_, at) => [at.toString(36), 1]))
+      const large = files.slice(0, 20).map((file) => ({ ...file, runtime: { env: variables } }))
+      expect((await it.apply([pro, ...large])).changes).toHaveLength(21)
+    },
+  )
 
   test('only agents from the same source are pruned, and a deletion can be cancelled', async () => {
     await using it = await start()

@@ -20,7 +20,6 @@ import { runCommand } from './daemon/commands.ts'
 import { taskCommands } from './commands/tasks.ts'
 import { uiCommand } from './commands/open-console.ts'
 import { matchCommand } from './parse-arguments.ts'
-import { isFullSize } from '../../test/support/random-runs.ts'
 
 let dir: string
 let node: Daemon
@@ -251,8 +250,9 @@ describe('the node and its fleet', () => {
 })
 
 // In CI, test/cluster covers replication and key rotation, and the README test runs the demo.
-test.runIf(isFullSize)(
+test(
   'a write replicates to three nodes that share a join token, and each reports which nodes have it',
+  { tags: 'issue' },
   async () => {
     expect(await succeed(['join-token', 'new', 'join.token'])).toMatch(/^join token [0-9a-f]{8} is in join\.token/)
     const key = ['--join-token-file', join(dir, 'join.token')]
@@ -300,77 +300,85 @@ test.runIf(isFullSize)(
   },
 )
 
-test('[PU1] a purged value is in no file of three nodes, nor of a fourth that was offline and returns', async () => {
-  await succeed(['join-token', 'new', 'purge.key'])
-  const own = ['--join-token-file', join(dir, 'purge.key'), '--durability', 'os']
-  const start = (name: string, ...more: string[]) => daemon(['--dir', join(dir, name), ...own, ...more])
-  await using a = await start('p1')
-  const join_ = ['--join', a.ready.listen[0] ?? '']
-  await using b = await start('p2', ...join_)
-  await using c = await start('p3', ...join_)
-  const offline = await start('p4', ...join_)
-  const [atA, atB] = [a, b].map(({ ready }) => ({ environment: { SKEIN_NODE: ready.http } }))
-  const [kept, ...secrets] = ['harmless-and-to-be-kept', 'hunter-2-horse-battery', 'staple-9-gauge-wire'] as const
-  const bytesOf = async (name: string): Promise<string> => {
-    const files = await readdir(join(dir, name), { recursive: true, withFileTypes: true })
-    const paths = files.filter((file) => file.isFile()).map((file) => join(file.parentPath, file.name))
-    try {
-      return (await Promise.all(paths.map((path) => readFile(path, 'latin1')))).join('')
-    } catch (error) {
-      if ((error as NodeJS.ErrnoException).code !== 'ENOENT') throw error
-      // The node has replaced a file meanwhile.
-      return bytesOf(name)
+test(
+  '[PU1] a purged value is in no file of three nodes, nor of a fourth that was offline and returns',
+  { tags: 'issue' },
+  async () => {
+    await succeed(['join-token', 'new', 'purge.key'])
+    const own = ['--join-token-file', join(dir, 'purge.key'), '--durability', 'os']
+    const start = (name: string, ...more: string[]) => daemon(['--dir', join(dir, name), ...own, ...more])
+    await using a = await start('p1')
+    const join_ = ['--join', a.ready.listen[0] ?? '']
+    await using b = await start('p2', ...join_)
+    await using c = await start('p3', ...join_)
+    const offline = await start('p4', ...join_)
+    const [atA, atB] = [a, b].map(({ ready }) => ({ environment: { SKEIN_NODE: ready.http } }))
+    const [kept, ...secrets] = ['harmless-and-to-be-kept', 'hunter-2-horse-battery', 'staple-9-gauge-wire'] as const
+    const bytesOf = async (name: string): Promise<string> => {
+      const files = await readdir(join(dir, name), { recursive: true, withFileTypes: true })
+      const paths = files.filter((file) => file.isFile()).map((file) => join(file.parentPath, file.name))
+      try {
+        return (await Promise.all(paths.map((path) => readFile(path, 'latin1')))).join('')
+      } catch (error) {
+        if ((error as NodeJS.ErrnoException).code !== 'ENOENT') throw error
+        // The node has replaced a file meanwhile.
+        return bytesOf(name)
+      }
     }
-  }
-  const inFiles = async (name: string): Promise<string[]> => {
-    const bytes = await bytesOf(name)
-    // In a compressed table, the ends of a word may be replaced by back-references.
-    return [...secrets, kept].filter((text) => bytes.includes(text.slice(4, -4)))
-  }
-  while (((await json(['peers'], atA)) as { linked: boolean }[]).filter(({ linked }) => linked).length < 3);
-  await succeed(['set', 'tasks', 't-1', `note=${secrets[0]}`, '--wait', 'peers:3'], atA)
-  await succeed(['set', 'tasks', 't-1', `note=${secrets[1]}`, '--wait', 'peers:3'], atB)
-  await succeed(['set', 'tasks', 't-2', `note=${kept}`, '--wait', 'peers:3'], atB)
-  for (const name of ['p1', 'p2', 'p3', 'p4']) expect(await inFiles(name), name).toEqual([...secrets, kept])
-  await offline.stop()
-
-  const purge = await run(['purge', 'tasks', 't-1', '--reason', 'leaked', '--json'], atB)
-  // The disk of the offline node still has the value.
-  expect(purge.code).toBe(1)
-  const report = JSON.parse(purge.out) as Record<string, string[]>
-  expect(report['waiting']).toEqual([])
-  expect(report['done']?.toSorted()).toEqual([a, b, c].map(({ ready }) => ready.node).toSorted())
-  for (const name of ['p1', 'p2', 'p3']) expect(await inFiles(name), name).toEqual([kept])
-  expect(await inFiles('p4')).toEqual([...secrets, kept])
-
-  expect((await run(['get', 'tasks', 't-1'], atA)).code).toBe(1)
-  expect(await json(['get', 'tasks', 't-2'], atA)).toMatchObject({ value: { note: kept } })
-  const history = (await json(['log', 'tasks', 't-1'], atA)) as { purged?: true; changes: unknown[]; reason?: string }[]
-  expect(history.map(({ purged, changes, reason }) => [purged, changes, reason])).toEqual([
-    [true, [], undefined],
-    [true, [], undefined],
-    [undefined, [], 'leaked'],
-  ])
-  expect(await succeed(['log', 'tasks', 't-1'], atA)).toContain('(purged)')
-
-  // The node that was offline learns of the purge and applies it. A new node never receives the value, and all verify
-  // as equal.
-  await using back = await start('p4', ...join_)
-  await using fresh = await start('p5', ...join_)
-  while (((await json(['peers'], atA)) as { linked: boolean }[]).filter(({ linked }) => linked).length < 4);
-  const status = async (): Promise<{ done: string[]; waiting: string[] }> =>
-    JSON.parse((await run(['purge', 'tasks', 't-1', '--status', '--json'], atA)).out) as {
-      done: string[]
-      waiting: string[]
+    const inFiles = async (name: string): Promise<string[]> => {
+      const bytes = await bytesOf(name)
+      // In a compressed table, the ends of a word may be replaced by back-references.
+      return [...secrets, kept].filter((text) => bytes.includes(text.slice(4, -4)))
     }
-  while (!(await status()).done.includes(back.ready.node) || !(await status()).done.includes(fresh.ready.node));
-  expect(await inFiles('p4')).toEqual([kept])
-  expect(await inFiles('p5')).toEqual([kept])
-  expect(await json(['verify', 'tasks'], atB)).toMatchObject({ equal: true })
-  expect((await run(['purge', 'nobody', 't-1'], atA)).err).toMatch(/^not_found: /)
-  expect((await run(['purge', 'tasks', 't-1'], atA)).err).toBe('')
-  expect((await run(['purge', 'tasks', 't-l'], atA)).err).toContain('is the key correct?')
-})
+    while (((await json(['peers'], atA)) as { linked: boolean }[]).filter(({ linked }) => linked).length < 3);
+    await succeed(['set', 'tasks', 't-1', `note=${secrets[0]}`, '--wait', 'peers:3'], atA)
+    await succeed(['set', 'tasks', 't-1', `note=${secrets[1]}`, '--wait', 'peers:3'], atB)
+    await succeed(['set', 'tasks', 't-2', `note=${kept}`, '--wait', 'peers:3'], atB)
+    for (const name of ['p1', 'p2', 'p3', 'p4']) expect(await inFiles(name), name).toEqual([...secrets, kept])
+    await offline.stop()
+
+    const purge = await run(['purge', 'tasks', 't-1', '--reason', 'leaked', '--json'], atB)
+    // The disk of the offline node still has the value.
+    expect(purge.code).toBe(1)
+    const report = JSON.parse(purge.out) as Record<string, string[]>
+    expect(report['waiting']).toEqual([])
+    expect(report['done']?.toSorted()).toEqual([a, b, c].map(({ ready }) => ready.node).toSorted())
+    for (const name of ['p1', 'p2', 'p3']) expect(await inFiles(name), name).toEqual([kept])
+    expect(await inFiles('p4')).toEqual([...secrets, kept])
+
+    expect((await run(['get', 'tasks', 't-1'], atA)).code).toBe(1)
+    expect(await json(['get', 'tasks', 't-2'], atA)).toMatchObject({ value: { note: kept } })
+    const history = (await json(['log', 'tasks', 't-1'], atA)) as {
+      purged?: true
+      changes: unknown[]
+      reason?: string
+    }[]
+    expect(history.map(({ purged, changes, reason }) => [purged, changes, reason])).toEqual([
+      [true, [], undefined],
+      [true, [], undefined],
+      [undefined, [], 'leaked'],
+    ])
+    expect(await succeed(['log', 'tasks', 't-1'], atA)).toContain('(purged)')
+
+    // The node that was offline learns of the purge and applies it. A new node never receives the value, and all verify
+    // as equal.
+    await using back = await start('p4', ...join_)
+    await using fresh = await start('p5', ...join_)
+    while (((await json(['peers'], atA)) as { linked: boolean }[]).filter(({ linked }) => linked).length < 4);
+    const status = async (): Promise<{ done: string[]; waiting: string[] }> =>
+      JSON.parse((await run(['purge', 'tasks', 't-1', '--status', '--json'], atA)).out) as {
+        done: string[]
+        waiting: string[]
+      }
+    while (!(await status()).done.includes(back.ready.node) || !(await status()).done.includes(fresh.ready.node));
+    expect(await inFiles('p4')).toEqual([kept])
+    expect(await inFiles('p5')).toEqual([kept])
+    expect(await json(['verify', 'tasks'], atB)).toMatchObject({ equal: true })
+    expect((await run(['purge', 'nobody', 't-1'], atA)).err).toMatch(/^not_found: /)
+    expect((await run(['purge', 'tasks', 't-1'], atA)).err).toBe('')
+    expect((await run(['purge', 'tasks', 't-l'], atA)).err).toContain('is the key correct?')
+  },
+)
 
 test('a node is evicted and the join token is rotated, and only the socket hands out the token', async () => {
   await succeed(['join-token', 'new', 'old.token'])
@@ -441,128 +449,134 @@ test('[M40] a conflict is raised manually or by the configured model, and shown 
   expect((await run(['conflicts', 'raise', 'plans', 'week'], at)).code).toBe(2)
 })
 
-test('[M9] rules are declared, and their conflicts are listed, shown, triaged and resolved', async () => {
-  await writeFile(
-    join(dir, 'rules.json'),
-    '[{ "rule": "field", "prefix": "t-" }, { "rule": "effect", "prefix": "refund-", "receipt": "receipt" }]',
-  )
-  await using a = await daemon(['--dir', join(dir, 'left')])
-  const at: RunOptions = { environment: { SKEIN_NODE: a.ready.http } }
-  expect(await succeed(['spaces', 'rules', 'orders', 'rules.json'], at)).toBe('2 rules of version 1 in orders\n')
-  expect(await succeed(['spaces', 'rules', 'orders'], at)).toMatch(
-    /^field\tfield\tt-\tmedium\tkeep-last\tagent\t\{\}\n/,
-  )
-  const again = await run(['spaces', 'rules', 'orders', '-', '--version', '1'], { ...at, input: '[]' })
-  expect(again).toMatchObject({ code: 1 })
-  expect(again.err).toMatch(/^rules_superseded: /)
-  expect((await run(['spaces', 'rules', 'orders', '-'], { ...at, input: '{' })).code).toBe(2)
-  expect(await json(['conflicts'], at)).toEqual([])
-  await succeed(
-    ['set', 'orders', 'refund-9', 'amount=30', 'receipt=re_1', '--agent', 'ada', '--reason', 'box broken'],
-    at,
-  )
-  await succeed(['set', 'orders', 't-1', 'status=todo'], at)
-  const other = await daemon(['--dir', join(dir, 'right')])
-  const partitioned = { environment: { SKEIN_NODE: other.ready.http } }
-  await succeed(['set', 'orders', 'refund-9', 'amount=40', 'receipt=re_2', '--agent', 'bob'], partitioned)
-  await succeed(['set', 'orders', 't-1', 'status=done'], partitioned)
-  await other.stop()
-  await using b = await daemon(['--dir', join(dir, 'right'), '--join', a.ready.listen[0] ?? ''])
-  expect(b.ready.node).toBe(other.ready.node)
-  let listed: { id: string; rule: string; revision: string }[] = []
-  while (listed.length < 2) listed = (await json(['conflicts', 'ls', 'orders'], at)) as typeof listed
-  const rows = (await succeed(['conflicts', 'ls'], at)).split('\n').map((line) => line.split('\t'))
-  // Most severe first.
-  expect(rows.slice(0, 2).map(([, severity, space, keys, rule, who]) => [severity, space, keys, rule, who])).toEqual([
-    ['critical', 'orders', 'refund-9', 'effect, field', 'ada, bob'],
-    ['medium', 'orders', 't-1', 'field', 'operator'],
-  ])
-  expect(await json(['conflicts', 'ls', '--rule', 'none'], at)).toEqual([])
-  expect(await json(['conflicts', 'ls', '--prefix', 't-', '--limit', '1'], at)).toHaveLength(1)
-  expect(await json(['conflicts', 'ls', '--overdue'], at)).toEqual([])
-  expect(await succeed(['conflicts', 'stats'], at)).toBe('orders\t2\t0\t0\t0\t7\t\n')
-
-  const { id, revision } = listed.find(({ rule }) => rule === 'effect') as (typeof listed)[number]
-  expect(await succeed(['get', 'orders', 'refund-9'], at)).toMatch(
-    new RegExp(`^in conflict: \\S+ conflicts show ${id.slice(0, 8)}$`, 'm'),
-  )
-  const time = String.raw`[\d:.TZ-]{24}`
-  const lines = (await succeed(['conflicts', 'show', id.slice(0, 8)], at)).trim().split('\n')
-  expect(lines).toEqual([
-    expect.stringMatching(`^conflict ${id.slice(0, 8)} in orders, critical, open, due in [^,]*$`),
-    'refund-9: "refund-9" must have one receipt, but has 2.',
-    expect.stringMatching(/^rule effect: /),
-    expect.stringMatching(/^rule field: .*amount/),
-    expect.stringMatching(`^side 1, ada at ${time}: refund-9 .*receipt = "re_1".* \\(box broken\\)$`),
-    '--pick ada leaves: refund-9 {"amount":30,"receipt":"re_1"}',
-    expect.stringMatching(`^side 2, bob at ${time}: refund-9 .*amount = 40`),
-    '--pick bob leaves: refund-9 {"amount":40,"receipt":"re_2"}',
-    'now: refund-9 {"amount":40,"receipt":"re_2"}',
-    expect.stringMatching(/^Check with the provider what happened/),
-    expect.stringMatching(` conflicts resolve ${id.slice(0, 8)} --revision ${revision} --pick SIDE --reason '…'$`),
-  ])
-  const shown = (await json(['conflicts', 'show', id], at)) as { history: unknown[] }
-  expect(shown).toMatchObject({ id, duplicateRisk: 'high', canWriteValue: false, sides: [{}, {}] })
-  expect(shown.history).toHaveLength(2)
-
-  expect(await succeed(['conflicts', 'ack', id, '--agent', 'eve'], at)).toMatch(/ is acknowledged, due in/)
-  expect(await succeed(['conflicts', 'ack', id, '--agent', 'eve'], at)).toBe('nothing to change\n')
-  expect(await succeed(['conflicts', 'assign', id, 'eve'], at)).toMatch(/ is assigned, owned by eve, due in/)
-  expect(await succeed(['conflicts', 'snooze', id, '4h'], at)).toMatch(/ is snoozed for 4 h, due in 4 h\n$/)
-  expect(await succeed(['conflicts', 'snooze', id, '0'], at)).toMatch(/ is assigned, /)
-  const choice = ['--revision', revision, '--compensate', 'take re_2 back']
-  await succeed(['conflicts', 'propose', id, ...choice, '--confidence', '0.75', '--agent', 'model'], at)
-  const proposed = /^proposed by model: compensate the effect with take re_2 back$/m
-  expect(await succeed(['conflicts', 'show', id], at)).toMatch(proposed)
-
-  const resolve = (...words: readonly string[]): Promise<CliResult> => run(['conflicts', 'resolve', id, ...words], at)
-  expect(await resolve()).toMatchObject({ code: 2 })
-  expect((await resolve('--pick', '1')).err).toMatch(/^--revision is required/)
-  expect((await resolve('--pick', '3', '--revision', revision)).err).toMatch(
-    /^--pick must be one of ada, bob, or a number/,
-  )
-  expect((await resolve('--pick', '1', '--dismiss', '--revision', revision)).code).toBe(2)
-  expect((await resolve('--pick', '1', '--revision', 'ffff')).err).toMatch(/^version_mismatch: /)
-  expect((await resolve('--value', '5', '--revision', revision)).err).toMatch(/^invalid_argument: /)
-  for (const output of ['decided: compensate the effect with take re_2 back\n', 'nothing to change\n']) {
-    expect(await succeed(['conflicts', 'resolve', id, ...choice, '--reason', 'asked', '--wait', 'peers:1'], at)).toBe(
-      output,
+test(
+  '[M9] rules are declared, and their conflicts are listed, shown, triaged and resolved',
+  { tags: 'issue' },
+  async () => {
+    await writeFile(
+      join(dir, 'rules.json'),
+      '[{ "rule": "field", "prefix": "t-" }, { "rule": "effect", "prefix": "refund-", "receipt": "receipt" }]',
     )
-  }
-  expect((await resolve('--keep-both', '--revision', revision)).err).toMatch(/^conflict_closed: /)
-  expect(await succeed(['conflicts', 'show', id], at)).toMatch(/^decided by operator: compensate the effect with /m)
-  const field = listed.find(({ rule }) => rule === 'field') as (typeof listed)[number]
-  const write = ['--revision', field.revision, '--value', 'doing']
-  expect(await json(['conflicts', 'resolve', field.id, ...write], at)).toMatchObject({ conflict: { state: 'closed' } })
-  expect(await json(['get', 'orders', 't-1'], at)).toMatchObject({ value: { status: 'doing' } })
-  expect((await json(['conflicts', 'ls', '--state', 'all'], at)) as unknown[]).toHaveLength(2)
-  const audit = (await succeed(['log', '--audit', 'orders'], at)).trim().split('\n')
-  const facts = audit.map((line) => line.split('\t')).filter(([, , , , conflict]) => conflict === id.slice(0, 8))
-  expect(facts.map(([, , what, , , , agent]) => [what, agent]).slice(-2)).toEqual([
-    ['proposed', 'model'],
-    ['closed', 'operator'],
-  ])
-  expect(await succeed(['verify', '--audit'], at)).toMatch(/^\d+ lines since line 1; the hash chain is intact; /)
-  expect(await json(['verify', '--audit'], at)).toMatchObject({ isIntact: true, lines: audit.length })
-  const exported = async (): Promise<unknown> => json(['log', '--audit', '--export', 'audit.jsonl'], at)
-  expect(await exported()).toMatchObject({ written: audit.length, last: audit.length, isComplete: true })
-  await succeed(['set', 'orders', 'want/machine/acme', 'size=large'], at)
-  // The host stopped while a line was being written.
-  await appendFile(join(dir, 'audit.jsonl'), '{"number": 99')
-  expect(await exported()).toMatchObject({ written: 1, last: audit.length + 1 })
-  const copy = ['verify', '--audit', '--file', 'audit.jsonl']
-  expect(await json(copy, at)).toMatchObject({ isIntact: true, lines: audit.length + 1 })
-  const text = await readFile(join(dir, 'audit.jsonl'), 'utf8')
-  await writeFile(join(dir, 'audit.jsonl'), text.replace('"agent":"model"', '"agent":"ada"'))
-  expect((await run(copy, at)).out).toMatch(/^line \d+ fails verification: its hash does not match its content/)
-  await writeFile(join(dir, 'audit.jsonl'), text.replace(/"hash":"\w+"\}\n$/, '"hash":"00"}\n'))
-  expect(await run(['log', '--audit', '--export', 'audit.jsonl'], at)).toMatchObject({ code: 1 })
-  expect((await run(['log', 'orders'], at)).err).toMatch(/^SPACE and KEY are required: `skein ls orders` lists/)
-  expect((await run(['log', '--audit', 'orders', 'k'], at)).code).toBe(2)
-  expect((await run(['verify', '--audit', 'orders'], at)).code).toBe(2)
-  expect((await run(['conflicts', 'show', 'ffff'], at)).err).toMatch(/^not_found: no conflict id starts with ffff\n/)
-  expect((await run(['conflicts', 'show', 'xyz'], at)).code).toBe(2)
-})
+    await using a = await daemon(['--dir', join(dir, 'left')])
+    const at: RunOptions = { environment: { SKEIN_NODE: a.ready.http } }
+    expect(await succeed(['spaces', 'rules', 'orders', 'rules.json'], at)).toBe('2 rules of version 1 in orders\n')
+    expect(await succeed(['spaces', 'rules', 'orders'], at)).toMatch(
+      /^field\tfield\tt-\tmedium\tkeep-last\tagent\t\{\}\n/,
+    )
+    const again = await run(['spaces', 'rules', 'orders', '-', '--version', '1'], { ...at, input: '[]' })
+    expect(again).toMatchObject({ code: 1 })
+    expect(again.err).toMatch(/^rules_superseded: /)
+    expect((await run(['spaces', 'rules', 'orders', '-'], { ...at, input: '{' })).code).toBe(2)
+    expect(await json(['conflicts'], at)).toEqual([])
+    await succeed(
+      ['set', 'orders', 'refund-9', 'amount=30', 'receipt=re_1', '--agent', 'ada', '--reason', 'box broken'],
+      at,
+    )
+    await succeed(['set', 'orders', 't-1', 'status=todo'], at)
+    const other = await daemon(['--dir', join(dir, 'right')])
+    const partitioned = { environment: { SKEIN_NODE: other.ready.http } }
+    await succeed(['set', 'orders', 'refund-9', 'amount=40', 'receipt=re_2', '--agent', 'bob'], partitioned)
+    await succeed(['set', 'orders', 't-1', 'status=done'], partitioned)
+    await other.stop()
+    await using b = await daemon(['--dir', join(dir, 'right'), '--join', a.ready.listen[0] ?? ''])
+    expect(b.ready.node).toBe(other.ready.node)
+    let listed: { id: string; rule: string; revision: string }[] = []
+    while (listed.length < 2) listed = (await json(['conflicts', 'ls', 'orders'], at)) as typeof listed
+    const rows = (await succeed(['conflicts', 'ls'], at)).split('\n').map((line) => line.split('\t'))
+    // Most severe first.
+    expect(rows.slice(0, 2).map(([, severity, space, keys, rule, who]) => [severity, space, keys, rule, who])).toEqual([
+      ['critical', 'orders', 'refund-9', 'effect, field', 'ada, bob'],
+      ['medium', 'orders', 't-1', 'field', 'operator'],
+    ])
+    expect(await json(['conflicts', 'ls', '--rule', 'none'], at)).toEqual([])
+    expect(await json(['conflicts', 'ls', '--prefix', 't-', '--limit', '1'], at)).toHaveLength(1)
+    expect(await json(['conflicts', 'ls', '--overdue'], at)).toEqual([])
+    expect(await succeed(['conflicts', 'stats'], at)).toBe('orders\t2\t0\t0\t0\t7\t\n')
+
+    const { id, revision } = listed.find(({ rule }) => rule === 'effect') as (typeof listed)[number]
+    expect(await succeed(['get', 'orders', 'refund-9'], at)).toMatch(
+      new RegExp(`^in conflict: \\S+ conflicts show ${id.slice(0, 8)}$`, 'm'),
+    )
+    const time = String.raw`[\d:.TZ-]{24}`
+    const lines = (await succeed(['conflicts', 'show', id.slice(0, 8)], at)).trim().split('\n')
+    expect(lines).toEqual([
+      expect.stringMatching(`^conflict ${id.slice(0, 8)} in orders, critical, open, due in [^,]*$`),
+      'refund-9: "refund-9" must have one receipt, but has 2.',
+      expect.stringMatching(/^rule effect: /),
+      expect.stringMatching(/^rule field: .*amount/),
+      expect.stringMatching(`^side 1, ada at ${time}: refund-9 .*receipt = "re_1".* \\(box broken\\)$`),
+      '--pick ada leaves: refund-9 {"amount":30,"receipt":"re_1"}',
+      expect.stringMatching(`^side 2, bob at ${time}: refund-9 .*amount = 40`),
+      '--pick bob leaves: refund-9 {"amount":40,"receipt":"re_2"}',
+      'now: refund-9 {"amount":40,"receipt":"re_2"}',
+      expect.stringMatching(/^Check with the provider what happened/),
+      expect.stringMatching(` conflicts resolve ${id.slice(0, 8)} --revision ${revision} --pick SIDE --reason '…'$`),
+    ])
+    const shown = (await json(['conflicts', 'show', id], at)) as { history: unknown[] }
+    expect(shown).toMatchObject({ id, duplicateRisk: 'high', canWriteValue: false, sides: [{}, {}] })
+    expect(shown.history).toHaveLength(2)
+
+    expect(await succeed(['conflicts', 'ack', id, '--agent', 'eve'], at)).toMatch(/ is acknowledged, due in/)
+    expect(await succeed(['conflicts', 'ack', id, '--agent', 'eve'], at)).toBe('nothing to change\n')
+    expect(await succeed(['conflicts', 'assign', id, 'eve'], at)).toMatch(/ is assigned, owned by eve, due in/)
+    expect(await succeed(['conflicts', 'snooze', id, '4h'], at)).toMatch(/ is snoozed for 4 h, due in 4 h\n$/)
+    expect(await succeed(['conflicts', 'snooze', id, '0'], at)).toMatch(/ is assigned, /)
+    const choice = ['--revision', revision, '--compensate', 'take re_2 back']
+    await succeed(['conflicts', 'propose', id, ...choice, '--confidence', '0.75', '--agent', 'model'], at)
+    const proposed = /^proposed by model: compensate the effect with take re_2 back$/m
+    expect(await succeed(['conflicts', 'show', id], at)).toMatch(proposed)
+
+    const resolve = (...words: readonly string[]): Promise<CliResult> => run(['conflicts', 'resolve', id, ...words], at)
+    expect(await resolve()).toMatchObject({ code: 2 })
+    expect((await resolve('--pick', '1')).err).toMatch(/^--revision is required/)
+    expect((await resolve('--pick', '3', '--revision', revision)).err).toMatch(
+      /^--pick must be one of ada, bob, or a number/,
+    )
+    expect((await resolve('--pick', '1', '--dismiss', '--revision', revision)).code).toBe(2)
+    expect((await resolve('--pick', '1', '--revision', 'ffff')).err).toMatch(/^version_mismatch: /)
+    expect((await resolve('--value', '5', '--revision', revision)).err).toMatch(/^invalid_argument: /)
+    for (const output of ['decided: compensate the effect with take re_2 back\n', 'nothing to change\n']) {
+      expect(await succeed(['conflicts', 'resolve', id, ...choice, '--reason', 'asked', '--wait', 'peers:1'], at)).toBe(
+        output,
+      )
+    }
+    expect((await resolve('--keep-both', '--revision', revision)).err).toMatch(/^conflict_closed: /)
+    expect(await succeed(['conflicts', 'show', id], at)).toMatch(/^decided by operator: compensate the effect with /m)
+    const field = listed.find(({ rule }) => rule === 'field') as (typeof listed)[number]
+    const write = ['--revision', field.revision, '--value', 'doing']
+    expect(await json(['conflicts', 'resolve', field.id, ...write], at)).toMatchObject({
+      conflict: { state: 'closed' },
+    })
+    expect(await json(['get', 'orders', 't-1'], at)).toMatchObject({ value: { status: 'doing' } })
+    expect((await json(['conflicts', 'ls', '--state', 'all'], at)) as unknown[]).toHaveLength(2)
+    const audit = (await succeed(['log', '--audit', 'orders'], at)).trim().split('\n')
+    const facts = audit.map((line) => line.split('\t')).filter(([, , , , conflict]) => conflict === id.slice(0, 8))
+    expect(facts.map(([, , what, , , , agent]) => [what, agent]).slice(-2)).toEqual([
+      ['proposed', 'model'],
+      ['closed', 'operator'],
+    ])
+    expect(await succeed(['verify', '--audit'], at)).toMatch(/^\d+ lines since line 1; the hash chain is intact; /)
+    expect(await json(['verify', '--audit'], at)).toMatchObject({ isIntact: true, lines: audit.length })
+    const exported = async (): Promise<unknown> => json(['log', '--audit', '--export', 'audit.jsonl'], at)
+    expect(await exported()).toMatchObject({ written: audit.length, last: audit.length, isComplete: true })
+    await succeed(['set', 'orders', 'want/machine/acme', 'size=large'], at)
+    // The host stopped while a line was being written.
+    await appendFile(join(dir, 'audit.jsonl'), '{"number": 99')
+    expect(await exported()).toMatchObject({ written: 1, last: audit.length + 1 })
+    const copy = ['verify', '--audit', '--file', 'audit.jsonl']
+    expect(await json(copy, at)).toMatchObject({ isIntact: true, lines: audit.length + 1 })
+    const text = await readFile(join(dir, 'audit.jsonl'), 'utf8')
+    await writeFile(join(dir, 'audit.jsonl'), text.replace('"agent":"model"', '"agent":"ada"'))
+    expect((await run(copy, at)).out).toMatch(/^line \d+ fails verification: its hash does not match its content/)
+    await writeFile(join(dir, 'audit.jsonl'), text.replace(/"hash":"\w+"\}\n$/, '"hash":"00"}\n'))
+    expect(await run(['log', '--audit', '--export', 'audit.jsonl'], at)).toMatchObject({ code: 1 })
+    expect((await run(['log', 'orders'], at)).err).toMatch(/^SPACE and KEY are required: `skein ls orders` lists/)
+    expect((await run(['log', '--audit', 'orders', 'k'], at)).code).toBe(2)
+    expect((await run(['verify', '--audit', 'orders'], at)).code).toBe(2)
+    expect((await run(['conflicts', 'show', 'ffff'], at)).err).toMatch(/^not_found: no conflict id starts with ffff\n/)
+    expect((await run(['conflicts', 'show', 'xyz'], at)).code).toBe(2)
+  },
+)
 
 describe('files', () => {
   test('a backup is complete, is not overwritten, and can be restored', async () => {
@@ -607,7 +621,7 @@ describe('files', () => {
     expect(broken.err).toMatch(/^malformed: line 2 is not JSON\n/)
   })
 
-  test('[R54] a long log is exported in several lines, which count as one entry', async () => {
+  test('[R54] a long log is exported in several lines, which count as one entry', { tags: 'issue' }, async () => {
     const value = Array.from({ length: 10_500 }, (_, at) => at)
     await succeed(['import'], { input: JSON.stringify({ space: 'long', key: 'k', type: 'log', value }) })
     expect(await succeed(['export', 'long.jsonl', '--space', 'long'])).toBe('1 entry in long.jsonl\n')
@@ -619,34 +633,40 @@ describe('files', () => {
     expect(cut.err).toMatch(/^malformed: line 3: the rest of the log k is missing.*--replace/s)
   })
 
-  test('doctor names the process that has the directory open, detects corruption, and quarantines only on request', async () => {
-    const open = await run(['doctor', '--dir', 'data'])
-    expect(open).toMatchObject({ code: 3 })
-    expect(open.err).toContain(`process ${node.child.pid} has this directory open`)
-    const victim = join(dir, 'victim')
-    {
-      await using other = await daemon(['--dir', victim])
-      const at = { environment: { SKEIN_NODE: other.ready.http } }
-      await run(['set', 's', 'k', `a=${'x'.repeat(5000)}`], at)
-      await run(['tasks', 'add', 's', 'review/1'], at)
-      await other.stop('SIGKILL')
-    }
-    // A killed process leaves its owner file, but nothing that opening the directory does not repair.
-    const killed = (await json(['doctor', '--dir', 'victim'])) as { findings: { check: string; status: string }[] }
-    expect(killed.findings).toContainEqual(expect.objectContaining({ check: 'owner file', status: 'repaired' }))
-    expect(killed.findings).toContainEqual(
-      expect.objectContaining({ check: 'space s', status: 'ok', message: '2 entries' }),
-    )
-    await writeFile(join(victim, 'format'), 'skein?')
-    const corrupt = await run(['doctor', '--dir', 'victim', '--json'])
-    expect(corrupt.code).toBe(1)
-    expect(JSON.parse(corrupt.out)).toMatchObject({
-      ok: false,
-      findings: [{ check: 'directory', status: 'failed' }],
-    })
-    expect(await succeed(['doctor', '--dir', 'victim', '--quarantine'])).toMatch(/^open\trepaired\t.*victim\.damaged-/)
-    expect((await run(['doctor', '--dir', 'nowhere'])).code).toBe(3)
-  })
+  test(
+    'doctor names the process that has the directory open, detects corruption, and quarantines only on request',
+    { tags: 'issue' },
+    async () => {
+      const open = await run(['doctor', '--dir', 'data'])
+      expect(open).toMatchObject({ code: 3 })
+      expect(open.err).toContain(`process ${node.child.pid} has this directory open`)
+      const victim = join(dir, 'victim')
+      {
+        await using other = await daemon(['--dir', victim])
+        const at = { environment: { SKEIN_NODE: other.ready.http } }
+        await run(['set', 's', 'k', `a=${'x'.repeat(5000)}`], at)
+        await run(['tasks', 'add', 's', 'review/1'], at)
+        await other.stop('SIGKILL')
+      }
+      // A killed process leaves its owner file, but nothing that opening the directory does not repair.
+      const killed = (await json(['doctor', '--dir', 'victim'])) as { findings: { check: string; status: string }[] }
+      expect(killed.findings).toContainEqual(expect.objectContaining({ check: 'owner file', status: 'repaired' }))
+      expect(killed.findings).toContainEqual(
+        expect.objectContaining({ check: 'space s', status: 'ok', message: '2 entries' }),
+      )
+      await writeFile(join(victim, 'format'), 'skein?')
+      const corrupt = await run(['doctor', '--dir', 'victim', '--json'])
+      expect(corrupt.code).toBe(1)
+      expect(JSON.parse(corrupt.out)).toMatchObject({
+        ok: false,
+        findings: [{ check: 'directory', status: 'failed' }],
+      })
+      expect(await succeed(['doctor', '--dir', 'victim', '--quarantine'])).toMatch(
+        /^open\trepaired\t.*victim\.damaged-/,
+      )
+      expect((await run(['doctor', '--dir', 'nowhere'])).code).toBe(3)
+    },
+  )
 })
 
 describe('keys and settings', () => {
@@ -777,7 +797,7 @@ describe('errors', () => {
   })
 })
 
-describe.runIf(isFullSize)('demo', () => {
+describe('demo', { tags: 'issue' }, () => {
   /** Lists what the demo left behind. */
   async function left(tempDir: string): Promise<string[]> {
     return (await readdir(tempDir)).filter((name) => name.startsWith('skein-'))
@@ -942,7 +962,7 @@ test('a node can be the arbiter of its fleet, and passes the check', async () =>
   expect(await succeed(['arbiter', 'accept'], { environment })).toContain('exclusive tasks resume')
 })
 
-test.runIf(isFullSize)('the tests have run every command', () => {
+test('the tests have run every command', { tags: 'issue' }, () => {
   // These are covered by other test files.
   const elsewhere = [
     taskCommands,

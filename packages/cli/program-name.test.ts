@@ -1,3 +1,4 @@
+// @module-tag issue
 /** The commands that `skein up` prints must work verbatim in a shell, from the user's working directory. */
 import { execFile, spawn } from 'node:child_process'
 import { once } from 'node:events'

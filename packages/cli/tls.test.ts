@@ -16,7 +16,7 @@ async function linked({ ready }: Daemon): Promise<string[]> {
   return peers.filter((peer) => peer.linked).map(({ node }) => node)
 }
 
-test('a node joins through a proxy that terminates HTTPS, which cannot read the link', async () => {
+test('a node joins through a proxy that terminates HTTPS, which cannot read the link', { tags: 'issue' }, async () => {
   await using folder = await temporaryDir()
   const issuer = authority('an ingress')
   const [ca, token] = [folder.path('ca.pem'), folder.path('join.token')]

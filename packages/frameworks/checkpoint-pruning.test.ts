@@ -78,6 +78,7 @@ async function twoHosts(workerAt: (url: string) => Promise<Worker>, { memory = t
 
 test.each(languages)(
   '[M47] a checkpoint of a partitioned host is whole after many prunings, and unused pieces go after the heal: %s',
+  { tags: 'issue' },
   async (_, workerAt) => {
     const { here, there, partition, heal, storedDrafts } = await twoHosts(workerAt)
     await here.put(0, undefined, 0, true, false)
@@ -96,11 +97,11 @@ test.each(languages)(
     await heal()
     expect(await there.draftOf(29)).toBe(draft(0))
   },
-  120_000,
 )
 
 test.each(languages)(
   '[M47] a value that returns while its marked pieces are deleted elsewhere is whole: %s',
+  { tags: 'issue' },
   async (_, workerAt) => {
     const { nodes, here, there, partition, heal } = await twoHosts(workerAt)
     for (let step = 0; step <= 2; step++) await here.put(step, step === 0 ? undefined : step - 1, step, true, true)
@@ -115,7 +116,6 @@ test.each(languages)(
     await heal()
     expect(await here.draftOf(3)).toBe(draft(0))
   },
-  120_000,
 )
 
 test('[M47] a member that is gone keeps pieces from being deleted until an operator forgets it', async () => {
@@ -129,39 +129,43 @@ test('[M47] a member that is gone keeps pieces from being deleted until an opera
   await node.peers.forget(gone.id)
   await here.put(5, 4, 4, false, true)
   expect(await storedDrafts()).toEqual([3, 4])
-}, 120_000)
+})
 
-test('[M47] a DeltaChannel is not pruned during a partition, and fails to load if its ancestors are deleted', async () => {
-  const { nodes, partition, heal } = await partitionedFleet(2)
-  const State = Annotation.Root({
-    notes: () =>
-      new DeltaChannel<string[], string[]>((before, more) => [...before, ...more.flat()], { snapshotFrequency: 10 }),
-  })
-  const graphAt = async (node: SkeinNode) => {
-    const server = await createHttp({ node, auth: 'none', port: 0 })
-    const client = await connect({ node: server.url, agent: 'worker' })
-    onTestFinished(() => client.close().then(() => server.close()))
-    return new StateGraph(State)
-      .addNode('step', () => ({}))
-      .addEdge(START, 'step')
-      .compile({ checkpointer: new SkeinSaver(client.space('s'), { keep: 2 }) })
-  }
-  const [here, there] = [await graphAt(nodes[0] as SkeinNode), await graphAt(nodes[1] as SkeinNode)]
-  const thread = { configurable: { thread_id: 't' } }
-  await here.invoke({ notes: ['first'] }, thread)
-  await heal()
-  partition([0])
-  for (let run = 0; run < 15; run++) await here.invoke({ notes: ['here'] }, thread)
-  await there.invoke({ notes: ['there'] }, thread)
-  const [trunk, branch] = [await here.getState(thread), await there.getState(thread)]
-  expect(branch.values).toEqual({ notes: ['first', 'there'] })
-  await heal()
-  expect((await there.getState(trunk.config)).values).toHaveProperty('notes.length', 16)
-  expect((await there.getState(branch.config)).values).toEqual(branch.values)
-  const space = (nodes[1] as SkeinNode).space('s')
-  const parent = (branch.parentConfig?.configurable ?? {})['checkpoint_id'] as string
-  for await (const { key, value } of space.entries('checkpoints/'))
-    if ((value as { id: string }).id === parent) space.delete(key)
-  const failure = { code: 'checkpoint_incomplete', details: { thread: 't', channel: 'notes' } }
-  await expect(there.getState(branch.config)).rejects.toMatchObject(failure)
-}, 120_000)
+test(
+  '[M47] a DeltaChannel is not pruned during a partition, and fails to load if its ancestors are deleted',
+  { tags: 'issue' },
+  async () => {
+    const { nodes, partition, heal } = await partitionedFleet(2)
+    const State = Annotation.Root({
+      notes: () =>
+        new DeltaChannel<string[], string[]>((before, more) => [...before, ...more.flat()], { snapshotFrequency: 10 }),
+    })
+    const graphAt = async (node: SkeinNode) => {
+      const server = await createHttp({ node, auth: 'none', port: 0 })
+      const client = await connect({ node: server.url, agent: 'worker' })
+      onTestFinished(() => client.close().then(() => server.close()))
+      return new StateGraph(State)
+        .addNode('step', () => ({}))
+        .addEdge(START, 'step')
+        .compile({ checkpointer: new SkeinSaver(client.space('s'), { keep: 2 }) })
+    }
+    const [here, there] = [await graphAt(nodes[0] as SkeinNode), await graphAt(nodes[1] as SkeinNode)]
+    const thread = { configurable: { thread_id: 't' } }
+    await here.invoke({ notes: ['first'] }, thread)
+    await heal()
+    partition([0])
+    for (let run = 0; run < 15; run++) await here.invoke({ notes: ['here'] }, thread)
+    await there.invoke({ notes: ['there'] }, thread)
+    const [trunk, branch] = [await here.getState(thread), await there.getState(thread)]
+    expect(branch.values).toEqual({ notes: ['first', 'there'] })
+    await heal()
+    expect((await there.getState(trunk.config)).values).toHaveProperty('notes.length', 16)
+    expect((await there.getState(branch.config)).values).toEqual(branch.values)
+    const space = (nodes[1] as SkeinNode).space('s')
+    const parent = (branch.parentConfig?.configurable ?? {})['checkpoint_id'] as string
+    for await (const { key, value } of space.entries('checkpoints/'))
+      if ((value as { id: string }).id === parent) space.delete(key)
+    const failure = { code: 'checkpoint_incomplete', details: { thread: 't', channel: 'notes' } }
+    await expect(there.getState(branch.config)).rejects.toMatchObject(failure)
+  },
+)

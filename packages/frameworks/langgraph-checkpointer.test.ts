@@ -149,36 +149,40 @@ test('a checkpoint that is rejected while the graph is ahead fails the run', asy
   expect(outcome).toMatchObject({ code: 'stale_fence' })
 })
 
-test('a run whose thread another host deletes goes on, and its later checkpoints are whole', async () => {
-  const listen = 'ws://127.0.0.1:0'
-  await using here = await serveNode(await openNodeWithPlugins({ memory: true, listen }))
-  await using there = await serveNode(await openNodeWithPlugins({ memory: true, join: here.node.status().addresses }))
-  await using worker = await connect({ node: here.server.url, agent: 'ada' })
-  await using other = await connect({ node: there.server.url, agent: 'bob' })
-  const space = worker.space('graphs')
-  const deleter = new SkeinSaver(other.space('graphs'))
-  const onStep = async (n: number) => {
-    if (n !== 100 && n !== 150) return
-    // The graph is ahead of its checkpoints.
-    await vi.waitFor(async () => {
-      expect((await deleter.getTuple(at('t')))?.checkpoint.channel_values['n']).toBe(n)
-    }, 60_000)
-    if (n !== 100) return
-    await deleter.deleteThread('t')
-    await there.node.synced({ peers: 1 })
-  }
-  await counterWith(new SkeinSaver(space), 200, onStep).invoke(
-    { n: 0, notes: [] },
-    { ...at('t'), recursionLimit: 1000 },
-  )
-  const found = await Array.fromAsync(new SkeinSaver(space).list(at('t')))
-  expect(found.length).toBeGreaterThanOrEqual(50)
-  for (const { checkpoint } of found) {
-    const { n, notes } = checkpoint.channel_values as { readonly n: number; readonly notes: readonly string[] }
-    expect(notes).toHaveLength(n)
-  }
-  expect(found[0]?.checkpoint.channel_values['n']).toBe(200)
-})
+test(
+  'a run whose thread another host deletes goes on, and its later checkpoints are whole',
+  { tags: 'issue' },
+  async () => {
+    const listen = 'ws://127.0.0.1:0'
+    await using here = await serveNode(await openNodeWithPlugins({ memory: true, listen }))
+    await using there = await serveNode(await openNodeWithPlugins({ memory: true, join: here.node.status().addresses }))
+    await using worker = await connect({ node: here.server.url, agent: 'ada' })
+    await using other = await connect({ node: there.server.url, agent: 'bob' })
+    const space = worker.space('graphs')
+    const deleter = new SkeinSaver(other.space('graphs'))
+    const onStep = async (n: number) => {
+      if (n !== 100 && n !== 150) return
+      // The graph is ahead of its checkpoints.
+      await vi.waitFor(async () => {
+        expect((await deleter.getTuple(at('t')))?.checkpoint.channel_values['n']).toBe(n)
+      })
+      if (n !== 100) return
+      await deleter.deleteThread('t')
+      await there.node.synced({ peers: 1 })
+    }
+    await counterWith(new SkeinSaver(space), 200, onStep).invoke(
+      { n: 0, notes: [] },
+      { ...at('t'), recursionLimit: 1000 },
+    )
+    const found = await Array.fromAsync(new SkeinSaver(space).list(at('t')))
+    expect(found.length).toBeGreaterThanOrEqual(50)
+    for (const { checkpoint } of found) {
+      const { n, notes } = checkpoint.channel_values as { readonly n: number; readonly notes: readonly string[] }
+      expect(notes).toHaveLength(n)
+    }
+    expect(found[0]?.checkpoint.channel_values['n']).toBe(200)
+  },
+)
 
 test('the last checkpoint of a run is there, although another run of the thread is ahead and its base was deleted', async () => {
   const saver = saverOf()

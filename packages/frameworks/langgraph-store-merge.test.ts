@@ -7,7 +7,6 @@ import { ToolNode } from '@langchain/langgraph/prebuilt'
 import { afterAll, afterEach, describe, expect, onTestFinished, test, vi } from 'vitest'
 import { defineSpace } from '../../src/index.ts'
 import { createHttp } from '../../src/service/http/create-http-api.ts'
-import { sized } from '../../test/support/random-runs.ts'
 import { connect } from '../client/index.ts'
 import { ClientSpace } from '../client/space.ts'
 import { memoryOf } from '../memory/client.ts'
@@ -196,8 +195,9 @@ test('a large field that one agent rewrites, and another leaves unchanged, is no
 })
 
 // It waits for a barrier to time out, so only `conformance frameworks` runs it.
-test.runIf(sized(0, 1))(
+test(
   'a large value that one side of a partition has discarded is whole if the other has picked it',
+  { tags: 'issue' },
   async () => {
     const [item, ada, bob] = [await newItem(), storeOf(0), storeOf(1)]
     await Promise.all([item.get(ada), item.get(bob)])

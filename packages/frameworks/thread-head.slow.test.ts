@@ -1,3 +1,4 @@
+// @module-tag alone
 /** Conversations that several hosts continue: what a turn sees, and what becomes of a fork. */
 import {
   Annotation,
@@ -20,7 +21,6 @@ import { expect, onTestFinished, test } from 'vitest'
 import type { Conflict } from '../../src/index.ts'
 import { createHttp } from '../../src/service/http/create-http-api.ts'
 import { hasPython, python } from '../../test/support/python.test-kit.ts'
-import { isFullSize } from '../../test/support/random-runs.ts'
 import { connect, type ClientSpace, type SkeinClient } from '../client/index.ts'
 import { cluster } from '../testing/cluster/index.ts'
 import { SkeinChat } from './ai.ts'
@@ -385,8 +385,9 @@ test('[OW9] a session sees the turns before it, and has those of both sides afte
   expect(await fleet.conflicts()).toEqual([])
 })
 
-test.runIf(hasPython && isFullSize)(
+test.runIf(hasPython)(
   '[OW9] in Python, a log merges both sides, and snapshots fork into one conflict',
+  { tags: 'issue' },
   async () => {
     // Nodes that have just been partitioned may still go on alone, so each part has its own.
     const [fleet, forking] = [await hosts(2), await hosts(2)]

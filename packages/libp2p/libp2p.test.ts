@@ -1,3 +1,4 @@
+// @module-tag alone
 import { connect, type Socket } from 'node:net'
 import { circuitRelayServer, RELAY_V2_STOP_CODEC } from '@libp2p/circuit-relay-v2'
 import { identify } from '@libp2p/identify'

@@ -1,3 +1,4 @@
+// @module-tag issue
 import { expect, test } from 'vitest'
 import { runSuite, suites } from './suites.ts'
 

@@ -1,3 +1,4 @@
+// @module-tag issue
 import { describe, expect, test } from 'vitest'
 import { noSiblings, type Sibling, type Siblings } from '../crdt/cell-model-and-merge.ts'
 import { encodeValue } from '../base/encoding/encode-value.ts'

@@ -1,3 +1,4 @@
+// @module-tag issue
 /** Long and random sessions of agents and people in one text. */
 import { expect, test } from 'vitest'
 import { History, type Site } from '../../test/support/conflicts/conflicts.test-kit.ts'

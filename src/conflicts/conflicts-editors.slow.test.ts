@@ -1,3 +1,4 @@
+// @module-tag issue
 /** Conflicts between agents and people who edit one text. */
 import { describe, expect, test } from 'vitest'
 import * as Y from 'yjs'

@@ -891,26 +891,30 @@ describe('a list that follows its cells', () => {
     expect(before - heldBytes()).toBeLessThan(2 * weighed)
   })
 
-  test('of a text or its journal takes no more than the cache counts, if other writes come between the edits', () => {
-    const rows = new MapRows()
-    const replica = openReplica(rows, undefined, { cacheBytes: 1e8 })
-    const space = replica.open('s')
-    // The reading of the heap varies by about 250 KB, which must be small against the text's weight.
-    for (let at = 0; at < 6000; at++) {
-      write(replica, space, 'k', text, 'insert', { at: 0, text: `line ${at}\n` })
-      write(replica, space, 'other', register, 'set', { value: 'x'.repeat(10_000) })
-    }
-    commit(replica, rows)
-    for (const [key, { id }] of [
-      ['k', text],
-      [journalKey('k'), journalType],
-    ] as const) {
-      const { weighed } = space.entry(key)
-      const before = heldBytes()
-      space.entry(key).cells(id).memo.value = undefined
-      expect(before - heldBytes()).toBeLessThan(2 * weighed)
-    }
-  })
+  test(
+    'of a text or its journal takes no more than the cache counts, if other writes come between the edits',
+    { tags: 'issue' },
+    () => {
+      const rows = new MapRows()
+      const replica = openReplica(rows, undefined, { cacheBytes: 1e8 })
+      const space = replica.open('s')
+      // The reading of the heap varies by about 250 KB, which must be small against the text's weight.
+      for (let at = 0; at < 6000; at++) {
+        write(replica, space, 'k', text, 'insert', { at: 0, text: `line ${at}\n` })
+        write(replica, space, 'other', register, 'set', { value: 'x'.repeat(10_000) })
+      }
+      commit(replica, rows)
+      for (const [key, { id }] of [
+        ['k', text],
+        [journalKey('k'), journalType],
+      ] as const) {
+        const { weighed } = space.entry(key)
+        const before = heldBytes()
+        space.entry(key).cells(id).memo.value = undefined
+        expect(before - heldBytes()).toBeLessThan(2 * weighed)
+      }
+    },
+  )
 
   test('reads the same within transactions and after them', () => {
     for (const seed of seeds(5, 25)) {

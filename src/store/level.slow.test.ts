@@ -643,46 +643,51 @@ describe('each guard on its own', () => {
 
 describe('corruption', () => {
   for (const clean of [true, false]) {
-    test(`no flipped bit and no truncation leads to silently wrong reads, after a ${clean ? 'clean close' : 'crash'}`, async () => {
-      const dir = freshDir()
-      const model = await sample(dir, clean)
-      const files = [...(await contents(dir)).keys()]
-      expect(files.filter((file) => file.endsWith('.ldb')).length).toBeGreaterThan(1)
-      expect(files.filter((file) => file.endsWith('.log')).length).toBeGreaterThan(0)
-      expect(await judge(await crashCopy(dir), model)).toBe('right')
-      const chance = prng(clean ? 21 : 22)
-      const tally: Record<Verdict, number> = { right: 0, open: 0, read: 0, reported: 0, wrong: 0 }
-      const wrong: string[] = []
-      const attempt = async (message: string, file: string, change: (bytes: Buffer) => Buffer): Promise<void> => {
-        const copy = freshDir()
-        await mkdir(join(copy, 'db'), { recursive: true })
-        for (const name of files) if (name !== file) await symlinkOrCopy(join(dir, name), join(copy, name))
-        await writeFile(join(copy, file), change(await readFile(join(dir, file))))
-        const verdict = await judge(copy, model)
-        tally[verdict]++
-        if (verdict === 'wrong') wrong.push(`${file} ${message}`)
-        await rm(copy, { recursive: true })
-      }
-      for (const file of files) {
-        const size = (await readFile(join(dir, file))).length
-        const flips = Math.min(11, size)
-        for (let i = 0; i < flips; i++) {
-          const offset = i < 3 ? size - 1 - i * 5 : Math.floor(((i - 3 + chance.below(100) / 100) / (flips - 3)) * size)
-          const at = Math.max(0, Math.min(size - 1, offset))
-          const bit = chance.below(8)
-          await attempt(`bit ${bit} of ${at}`, file, (all) => {
-            all[at] = (all[at] as number) ^ (1 << bit)
-            return all
-          })
+    test(
+      `no flipped bit and no truncation leads to silently wrong reads, after a ${clean ? 'clean close' : 'crash'}`,
+      { tags: 'issue' },
+      async () => {
+        const dir = freshDir()
+        const model = await sample(dir, clean)
+        const files = [...(await contents(dir)).keys()]
+        expect(files.filter((file) => file.endsWith('.ldb')).length).toBeGreaterThan(1)
+        expect(files.filter((file) => file.endsWith('.log')).length).toBeGreaterThan(0)
+        expect(await judge(await crashCopy(dir), model)).toBe('right')
+        const chance = prng(clean ? 21 : 22)
+        const tally: Record<Verdict, number> = { right: 0, open: 0, read: 0, reported: 0, wrong: 0 }
+        const wrong: string[] = []
+        const attempt = async (message: string, file: string, change: (bytes: Buffer) => Buffer): Promise<void> => {
+          const copy = freshDir()
+          await mkdir(join(copy, 'db'), { recursive: true })
+          for (const name of files) if (name !== file) await symlinkOrCopy(join(dir, name), join(copy, name))
+          await writeFile(join(copy, file), change(await readFile(join(dir, file))))
+          const verdict = await judge(copy, model)
+          tally[verdict]++
+          if (verdict === 'wrong') wrong.push(`${file} ${message}`)
+          await rm(copy, { recursive: true })
         }
-        for (let i = size > 0 ? 0 : 4; i < 4; i++) {
-          const length = i === 0 ? 0 : i === 1 ? size - 1 : chance.below(size)
-          await attempt(`cut at ${length}`, file, (all) => all.subarray(0, length))
+        for (const file of files) {
+          const size = (await readFile(join(dir, file))).length
+          const flips = Math.min(11, size)
+          for (let i = 0; i < flips; i++) {
+            const offset =
+              i < 3 ? size - 1 - i * 5 : Math.floor(((i - 3 + chance.below(100) / 100) / (flips - 3)) * size)
+            const at = Math.max(0, Math.min(size - 1, offset))
+            const bit = chance.below(8)
+            await attempt(`bit ${bit} of ${at}`, file, (all) => {
+              all[at] = (all[at] as number) ^ (1 << bit)
+              return all
+            })
+          }
+          for (let i = size > 0 ? 0 : 4; i < 4; i++) {
+            const length = i === 0 ? 0 : i === 1 ? size - 1 : chance.below(size)
+            await attempt(`cut at ${length}`, file, (all) => all.subarray(0, length))
+          }
         }
-      }
-      expect(wrong).toEqual([])
-      expect(tally.open).toBeGreaterThan(40)
-    })
+        expect(wrong).toEqual([])
+        expect(tally.open).toBeGreaterThan(40)
+      },
+    )
   }
 
   test('failing on a corrupt store writes nothing, and quarantine keeps every byte and starts empty', async () => {

@@ -148,22 +148,26 @@ test('a lost sector is corruption if a later record knew it to be synced', async
   await expect(tailFrom(0)).rejects.toThrow('broken record at 0')
 })
 
-test('every flipped bit in a record is corruption, even in the last one, and beside a sector of zeros', async () => {
-  const from = redoLogBytes - 30
-  const log = await logAt(from)
-  for (const bytes of [record(1, 1), record(0, 1)]) log.append(bytes)
-  const small = log.end
-  log.append(record(0, 1200))
-  const undetected: string[] = []
-  for (let position = from; position < log.end; position += position < small ? 1 : 61) {
-    for (let bit = 0; bit < 8; bit++) {
-      flipBit(path, position % redoLogBytes, bit)
-      if (typeof (await readRedoLog(path, from, salt)) !== 'string') undetected.push(`${position - from}.${bit}`)
-      flipBit(path, position % redoLogBytes, bit)
+test(
+  'every flipped bit in a record is corruption, even in the last one, and beside a sector of zeros',
+  { tags: 'issue' },
+  async () => {
+    const from = redoLogBytes - 30
+    const log = await logAt(from)
+    for (const bytes of [record(1, 1), record(0, 1)]) log.append(bytes)
+    const small = log.end
+    log.append(record(0, 1200))
+    const undetected: string[] = []
+    for (let position = from; position < log.end; position += position < small ? 1 : 61) {
+      for (let bit = 0; bit < 8; bit++) {
+        flipBit(path, position % redoLogBytes, bit)
+        if (typeof (await readRedoLog(path, from, salt)) !== 'string') undetected.push(`${position - from}.${bit}`)
+        flipBit(path, position % redoLogBytes, bit)
+      }
     }
-  }
-  expect(undetected).toEqual([])
-})
+    expect(undetected).toEqual([])
+  },
+)
 
 test('a flipped bit outside the records is harmless', async () => {
   const log = await logAt(100)

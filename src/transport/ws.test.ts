@@ -1,3 +1,4 @@
+// @module-tag alone
 import { execFile } from 'node:child_process'
 import { createServer as createHttpServer, get } from 'node:http'
 import { hostname } from 'node:os'

@@ -34,7 +34,7 @@ import { routeRows, streamRows } from '../../scripts/docs/operations-reference.t
 import { workerSections } from '../../scripts/docs/worker-reference.ts'
 import { renderLayerDiagram } from '../../scripts/docs/layer-diagram.ts'
 import { layers } from './architecture/layers.ts'
-import { isFullSize, sample } from '../support/random-runs.ts'
+import { sample } from '../support/random-runs.ts'
 import { features } from '../../src/open/features.ts'
 
 const registry = await loadRegistry([...features(), ...defaultPlugins()])
@@ -454,7 +454,7 @@ describe('the documents', () => {
     }
   })
 
-  test.runIf(isFullSize)('the examples of all frameworks run one after another in the same space', async () => {
+  test('the examples of all frameworks run one after another in the same space', { tags: 'issue' }, async () => {
     const [common = '', ...sections] = (await read(frameworks)).split(/^## (?=LangGraph|AI SDK|OpenAI|Claude)/m)
     const programOf = (text: string): string =>
       [...text.matchAll(/^```(?:ts|js)\n([\s\S]*?)^```$/gm)].map(([, block = '']) => block).join('\n')

@@ -7,7 +7,6 @@ import { delimiter, dirname, join } from 'node:path'
 import { describe, expect, test } from 'vitest'
 import { daemon } from '../support/cli/cli.test-kit.ts'
 import { hasPython, pythonCommand, pythonEnvironment } from '../support/python.test-kit.ts'
-import { isFullSize } from '../support/random-runs.ts'
 import { temporaryDir } from '../support/service/http/server.test-kit.ts'
 
 const folder = join(import.meta.dirname, '../../examples')
@@ -44,7 +43,14 @@ test('there are examples', () => {
   expect(names.length).toBeGreaterThan(10)
 })
 
-test.concurrent.each(names)('%s prints the output in its last comment, and leaves nothing behind', async (name) => {
+/** The gate runs those that a newcomer meets first. */
+const firstExamples = names.filter((name) => /quickstart|two-replicas|conflicts|transactions/.test(name))
+const furtherExamples = names.filter((name) => !firstExamples.includes(name))
+const printsItsOutput = '%s prints the output in its last comment, and leaves nothing behind'
+test.concurrent.each(firstExamples)(printsItsOutput, checkExample)
+test.concurrent.each(furtherExamples)(printsItsOutput, { tags: 'issue' }, checkExample)
+
+async function checkExample(name: string): Promise<void> {
   const file = join(folder, name)
   const expected = expectedOutput(await readFile(file, 'utf8'))
   expect(expected, `${name} ends with a comment block "// prints:"`).not.toBe('')
@@ -60,7 +66,7 @@ test.concurrent.each(names)('%s prints the output in its last comment, and leave
     // A node that the example started may still be writing there.
     await rm(temporary, { recursive: true, force: true, maxRetries: 10, retryDelay: 200 })
   }
-})
+}
 
 test('testing/partition.test.ts passes, and the guide shows it', async () => {
   const file = join(folder, 'testing', 'partition.test.ts')
@@ -94,7 +100,7 @@ describe('task-board', () => {
     expect(code, output).toBe(0)
   })
 
-  test('it prints what its README shows, and leaves nothing behind', async ({ skip }) => {
+  test('it prints what its README shows, and leaves nothing behind', { tags: 'issue' }, async ({ skip }) => {
     skip(!hasPython, 'the Python of the tests is not installed')
     const [, story = ''] = /^```text\n([^]*?)^```$/m.exec(await read('README.md')) ?? []
     await using temporary = await temporaryDir()
@@ -108,7 +114,7 @@ describe('task-board', () => {
     expect((await readdir(temporary.dir)).filter((name) => name.startsWith('skein'))).toEqual([])
   })
 
-  test.runIf(isFullSize)('it carries on without Python', async () => {
+  test('it carries on without Python', { tags: 'issue' }, async () => {
     const { output, ...rest } = await play({ PATH: board })
     expect(rest).toEqual({ code: 0, stderrText: '' })
     expect(output).toMatch(/bob stays away[^]*conflict in card\/3[^]*Test: done by ada/)

@@ -172,14 +172,18 @@ test('the README installs the package as the guide does, whose commands the pack
   expect(await read('docs/guide/start.md')).toContain(`\n${command}\n`)
 })
 
-test('the examples of managed agents and of a refund work in the same clone', async () => {
-  try {
-    await play(blocksOf(agentCloud), environment({ SKEIN_LISTEN: 'none' }))
-    await play(blocksOf(refund), environment())
-  } finally {
-    await stopAgent()
-  }
-}, 900_000)
+test(
+  'the examples of managed agents and of a refund work in the same clone',
+  { tags: 'issue', timeout: 900_000 },
+  async () => {
+    try {
+      await play(blocksOf(agentCloud), environment({ SKEIN_LISTEN: 'none' }))
+      await play(blocksOf(refund), environment())
+    } finally {
+      await stopAgent()
+    }
+  },
+)
 
 /** Imports this Node binary and its libraries under the name of the image that the example pulls from a registry. */
 function importNodeImage(env: NodeJS.ProcessEnv): void {
@@ -189,7 +193,7 @@ function importNodeImage(env: NodeJS.ProcessEnv): void {
   if (status !== 0) throw new Error(String(stderr))
 }
 
-test('the agent runs in Docker, too', async ({ skip }) => {
+test('the agent runs in Docker, too', { tags: 'issue' }, async ({ skip }) => {
   await using place = await temporaryDir()
   const engine = await dockerEngine(place.dir)
   if (typeof engine === 'string') return skip(engine)

@@ -24,10 +24,14 @@ test('[M1] the properties of conflicts hold in simulated fleets, with policies a
   )
 })
 
-test('[M1] the conflict of a hot field stays bounded, and reaches a target, a policy and a resolver in time', () => {
-  const outcomes = seeds(4, 12).map((seed) => runScenario(hotScenario(seed), hotSettings(seed)))
-  expect(outcomes.flatMap(({ violations }) => violations)).toEqual([])
-  if (!coversRareEvents) return
-  const events = outcomes.flatMap(({ counts }) => [...counts.keys()])
-  expect(events).toEqual(expect.arrayContaining(hotFieldEvents.map((event) => `conflict: ${event}`)))
-})
+test(
+  '[M1] the conflict of a hot field stays bounded, and reaches a target, a policy and a resolver in time',
+  { tags: 'issue' },
+  () => {
+    const outcomes = seeds(4, 12).map((seed) => runScenario(hotScenario(seed), hotSettings(seed)))
+    expect(outcomes.flatMap(({ violations }) => violations)).toEqual([])
+    if (!coversRareEvents) return
+    const events = outcomes.flatMap(({ counts }) => [...counts.keys()])
+    expect(events).toEqual(expect.arrayContaining(hotFieldEvents.map((event) => `conflict: ${event}`)))
+  },
+)

@@ -1,3 +1,4 @@
+// @module-tag issue
 import { afterEach, expect, test, vi } from 'vitest'
 import { IssuedTickets } from '../../src/node/fleet/origin-resumption.ts'
 import { runSeed } from './campaign.test-kit.ts'

@@ -1,3 +1,4 @@
+// @module-tag issue
 import { expect, test } from 'vitest'
 import { seeds } from '../support/random-runs.ts'
 import { simulateWriterNames } from './writer-names.ts'

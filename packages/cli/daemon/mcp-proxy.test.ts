@@ -183,7 +183,7 @@ test('without a running node, all agents of a user share one, which outlives the
   expect(await later.call('list_tasks', {})).toMatchObject({ tasks: [{ id: 'review/1' }] })
 })
 
-test('a fresh configuration starts a node, but not beside a daemon that is down', async () => {
+test('a fresh configuration starts a node, but not beside a daemon that is down', { tags: 'issue' }, async () => {
   await using home = await temporaryDir()
   const environment = { HOME: home.dir, USERPROFILE: home.dir }
   const stopped = await daemon(['--dir', 'first', '--http', 'none'], { cwd: home.dir })

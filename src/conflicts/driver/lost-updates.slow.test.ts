@@ -231,20 +231,24 @@ test.each([
   await expect.poll(async () => (await conflictsOn(pair.nodes[0])).map(({ rule }) => rule).sort()).toEqual(rules)
 })
 
-test('[M18] a hot key has at most one open conflict, which ends when its fields are removed', async () => {
-  const pair = await linked()
-  const { ada, bob, nodes } = pair
-  let maxOpen = 0
-  for (let round = 0; round < 300; round++) {
-    for (const [at, space] of [ada, bob].entries()) space.record('hot').set({ [`f${round % 5}`]: `${at} ${round}` })
-    await nextTurn()
-    maxOpen = Math.max(maxOpen, (await conflictsOn(nodes[0])).length)
-  }
-  await synced(pair)
-  expect(maxOpen).toBe(1)
-  ada.record('hot').replace({ done: true })
-  for (const node of nodes) await expect.poll(() => conflictsOn(node)).toEqual([])
-})
+test(
+  '[M18] a hot key has at most one open conflict, which ends when its fields are removed',
+  { tags: 'issue' },
+  async () => {
+    const pair = await linked()
+    const { ada, bob, nodes } = pair
+    let maxOpen = 0
+    for (let round = 0; round < 300; round++) {
+      for (const [at, space] of [ada, bob].entries()) space.record('hot').set({ [`f${round % 5}`]: `${at} ${round}` })
+      await nextTurn()
+      maxOpen = Math.max(maxOpen, (await conflictsOn(nodes[0])).length)
+    }
+    await synced(pair)
+    expect(maxOpen).toBe(1)
+    ada.record('hot').replace({ done: true })
+    for (const node of nodes) await expect.poll(() => conflictsOn(node)).toEqual([])
+  },
+)
 
 test('[M19] a conflict that blocks writes goes to the approvers, unless a policy will decide it', async () => {
   const exclusive: RuleDeclaration = { rule: 'exclusive', field: 'status', values: [['done', 'cancelled']] }

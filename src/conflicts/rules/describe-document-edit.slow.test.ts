@@ -1,3 +1,4 @@
+// @module-tag issue
 import { change, decodeChange, getLastLocalChange, init } from '@automerge/automerge'
 import { describe, expect, test } from 'vitest'
 import { Item, decodeUpdate } from 'yjs'

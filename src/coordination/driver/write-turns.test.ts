@@ -1,3 +1,4 @@
+// @module-tag alone
 /** Conditional writes on real nodes, embedded and through their servers. The simulator covers the faults. */
 import { describe, expect, onTestFinished, test, vi } from 'vitest'
 import { connect } from '../../../packages/client/index.ts'

@@ -47,22 +47,26 @@ async function withLargeEntries(): Promise<SkeinNode> {
   return node
 }
 
-test('[R54] a large entry is exported in several lines, by a node and a client alike, and imported as one', async () => {
-  await using served = await serveNode(await withLargeEntries())
-  await using client = await connect({ node: served.server.url })
-  const { node } = served
-  await node.flush()
-  node.replica.open('s').entries.leaveCache()
-  const lines = await Array.fromAsync(exportLines(node))
-  expect(Math.max(...lines.map(({ length }) => length))).toBeLessThan(7000)
-  expect(await Array.fromAsync(exportLines(client))).toEqual(lines)
+test(
+  '[R54] a large entry is exported in several lines, by a node and a client alike, and imported as one',
+  { tags: 'issue' },
+  async () => {
+    await using served = await serveNode(await withLargeEntries())
+    await using client = await connect({ node: served.server.url })
+    const { node } = served
+    await node.flush()
+    node.replica.open('s').entries.leaveCache()
+    const lines = await Array.fromAsync(exportLines(node))
+    expect(Math.max(...lines.map(({ length }) => length))).toBeLessThan(7000)
+    expect(await Array.fromAsync(exportLines(client))).toEqual(lines)
 
-  const into = 'copy'
-  expect(await importLines(node, lines, { into })).toMatchObject({ entries: 3, skipped: 0 })
-  expect(await importLines(node, lines, { into })).toMatchObject({ entries: 0, skipped: 3 })
-  expect(await importLines(node, lines.slice(0, 6), { into, replace: true })).toMatchObject({ entries: 1 })
-  for (const [key, value] of Object.entries(largeEntries)) expect(node.space(into).read(key)?.value).toEqual(value)
-})
+    const into = 'copy'
+    expect(await importLines(node, lines, { into })).toMatchObject({ entries: 3, skipped: 0 })
+    expect(await importLines(node, lines, { into })).toMatchObject({ entries: 0, skipped: 3 })
+    expect(await importLines(node, lines.slice(0, 6), { into, replace: true })).toMatchObject({ entries: 1 })
+    for (const [key, value] of Object.entries(largeEntries)) expect(node.space(into).read(key)?.value).toEqual(value)
+  },
+)
 
 test.each(['stored', 'not stored yet'])(
   '[R54] a node exports a log that is %s as it was, page by page',

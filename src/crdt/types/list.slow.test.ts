@@ -701,7 +701,7 @@ describe('bytes', () => {
     })
   }
 
-  test('positions share their steps in memory', () => {
+  test('positions share their steps in memory', { tags: 'issue' }, () => {
     setFlagsFromString('--expose-gc')
     const collect = runInNewContext('gc') as () => void
     const replica = new Replica(origins[0] as OriginId)

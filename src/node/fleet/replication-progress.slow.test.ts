@@ -429,7 +429,7 @@ test('the error of `synced` explains why no seed was reached', async () => {
   })
 })
 
-test('[FL17] `verify` never reports two separate spaces of one name as equal', async () => {
+test('[FL17] `verify` never reports two separate spaces of one name as equal', { tags: 'issue' }, async () => {
   const [a, b] = (await fleet(2)) as [SkeinNode, SkeinNode]
   await a.space('s').register('k').set('of the fleet').reached({ peers: 1 })
   const alone = await open(ws())
@@ -855,4 +855,4 @@ test('[FL11] while the disk is stalled, deltas from peers use bounded memory, an
   await until(() => b.space('s').register('k-199').get().exists, 60_000)
   await b.synced({ peers: 1, timeoutMs: 30_000 })
   expect(b.status().spaces[0]?.root).toBe(a.status().spaces[0]?.root)
-}, 120_000)
+})

@@ -1,3 +1,4 @@
+// @module-tag issue
 /** A long list is loaded in steps, while it changes. */
 import { expect, test, vi } from 'vitest'
 import { connect } from '../../../packages/client/connect-from-node.ts'

@@ -1,3 +1,4 @@
+// @module-tag issue
 /** Kills a process with SIGKILL while it writes and builds an index, and compares the index rows with the entries. */
 import { spawn } from 'node:child_process'
 import { once } from 'node:events'

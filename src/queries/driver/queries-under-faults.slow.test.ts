@@ -1,3 +1,4 @@
+// @module-tag issue
 /** Holds queries against a plain filter over the full listing, on every node of a fleet with faults. */
 import { isDeepStrictEqual } from 'node:util'
 import { expect, onTestFinished, test, vi } from 'vitest'

@@ -75,43 +75,47 @@ test('a large record is paginated only with `siblings`', async () => {
   await expect(client.space('s').read('r')).rejects.toMatchObject({ code: 'response_too_large' })
 })
 
-test('[R52] a large entry of 0.5 is upgraded incrementally, and later requests on the stream wait for it', async () => {
-  const folder = await temporaryDir()
-  onTestFinished(() => folder[Symbol.asyncDispose]())
-  const dir = folder.path('data')
-  {
-    await using node = await openNodeWithPlugins({ dir })
-    const log = node.space('s').log('log')
-    for (let at = 0; at < 120_000; at += 10_000)
-      log.append(...Array.from({ length: 10_000 }, (_, i) => `item ${at + i}`))
-    await node.flush()
-  }
-  await writeStoreOf05(dir)
-  await using it = await serveNode(await openNodeWithPlugins({ dir }))
-  await using stream = await StreamClient.open(it.server.url)
-  let turns = 0
-  const turn = (): void => void (turns++, (next = setImmediate(turn)))
-  let next = setImmediate(turn)
-  stream.send(
+test(
+  '[R52] a large entry of 0.5 is upgraded incrementally, and later requests on the stream wait for it',
+  { tags: 'issue' },
+  async () => {
+    const folder = await temporaryDir()
+    onTestFinished(() => folder[Symbol.asyncDispose]())
+    const dir = folder.path('data')
     {
-      id: 1,
-      do: 'op',
-      space: 's',
-      key: 'log',
-      operation: { type: 'log', op: 'append', values: ['last'] },
-      wait: 'none',
-    },
-    { id: 2, do: 'op', space: 's', key: 'done', operation: { type: 'flag', op: 'enable' }, wait: 'none' },
-    { id: 3, do: 'get', space: 's', key: 'log', newest: 1 },
-  )
-  const order: unknown[] = []
-  using watch = Object.assign(it.node.space('s').watch(), { [Symbol.dispose]: () => void watch.return() })
-  for (let left = 2; left > 0; left--) order.push(((await watch.next()).value as { readonly key: string }).key)
-  clearImmediate(next)
-  expect(order).toEqual(['log', 'done'])
-  expect(turns).toBeGreaterThan(5)
-  expect(await stream.take(({ id }) => id === 3)).toMatchObject({ ok: { value: ['last'] } })
-})
+      await using node = await openNodeWithPlugins({ dir })
+      const log = node.space('s').log('log')
+      for (let at = 0; at < 120_000; at += 10_000)
+        log.append(...Array.from({ length: 10_000 }, (_, i) => `item ${at + i}`))
+      await node.flush()
+    }
+    await writeStoreOf05(dir)
+    await using it = await serveNode(await openNodeWithPlugins({ dir }))
+    await using stream = await StreamClient.open(it.server.url)
+    let turns = 0
+    const turn = (): void => void (turns++, (next = setImmediate(turn)))
+    let next = setImmediate(turn)
+    stream.send(
+      {
+        id: 1,
+        do: 'op',
+        space: 's',
+        key: 'log',
+        operation: { type: 'log', op: 'append', values: ['last'] },
+        wait: 'none',
+      },
+      { id: 2, do: 'op', space: 's', key: 'done', operation: { type: 'flag', op: 'enable' }, wait: 'none' },
+      { id: 3, do: 'get', space: 's', key: 'log', newest: 1 },
+    )
+    const order: unknown[] = []
+    using watch = Object.assign(it.node.space('s').watch(), { [Symbol.dispose]: () => void watch.return() })
+    for (let left = 2; left > 0; left--) order.push(((await watch.next()).value as { readonly key: string }).key)
+    clearImmediate(next)
+    expect(order).toEqual(['log', 'done'])
+    expect(turns).toBeGreaterThan(5)
+    expect(await stream.take(({ id }) => id === 3)).toMatchObject({ ok: { value: ['last'] } })
+  },
+)
 
 test('if unread responses use too much memory, the caller with the most loses its oldest', async () => {
   const folder = await temporaryDir()

@@ -3,7 +3,7 @@ import { expect, test } from 'vitest'
 import { serveNode, temporaryDir } from '../../../test/support/service/http/server.test-kit.ts'
 import { openNodeWithPlugins } from '../../../test/support/node-with-plugins.ts'
 
-test('[FL13] a joining node is ready when it has all entries that its peers had', async () => {
+test('[FL13] a joining node is ready when it has all entries that its peers had', { tags: 'issue' }, async () => {
   await using first = await openNodeWithPlugins({ memory: true, listen: 'ws://127.0.0.1:0' })
   const join = first.status().addresses
   await using second = await openNodeWithPlugins({ memory: true, join })
@@ -17,7 +17,7 @@ test('[FL13] a joining node is ready when it has all entries that its peers had'
   while (statuses.at(-1) !== 200) statuses.push((await fresh.request('GET', '/readyz')).status)
   expect(fresh.node.space('shop').status().entries).toBe(2 * count)
   expect((await fresh.request('GET', '/v1/status')).body['membership']).toEqual({ state: 'member' })
-}, 180_000)
+})
 
 test('a restarted node is ready when it has the entries that it missed', async () => {
   await using folder = await temporaryDir()

@@ -79,7 +79,7 @@ zipfile.ZipFile(f"{sys.argv[1]}/{flit_core.buildapi.build_wheel(sys.argv[1])}").
   test.each([
     ['pyright', ['--pythonpath', pythonCommand]],
     ['mypy', ['--cache-dir', '/dev/null']],
-  ])('and a program that uses it pass %s in strict mode', async (checker, options) => {
+  ])('and a program that uses it pass %s in strict mode', { tags: 'issue' }, async (checker, options) => {
     const offline = { PYTHONPATH: '', PYRIGHT_PYTHON_IGNORE_WARNINGS: '1' }
     const { code, err, out } = await run(['-m', checker, ...options], offline, pythonClientDir)
     expect(code, err + out).toBe(0)

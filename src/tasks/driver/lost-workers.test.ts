@@ -1,3 +1,4 @@
+// @module-tag alone
 /** Workers and nodes that die, stall or return late, as real processes. */
 import { spawn, type ChildProcess } from 'node:child_process'
 import { once } from 'node:events'

@@ -1,3 +1,4 @@
+// @module-tag issue
 /** The console shell: navigation, shortcuts, connection status and tokens. */
 import { mkdtemp, rm } from 'node:fs/promises'
 import { createServer, request, type IncomingMessage } from 'node:http'

@@ -166,70 +166,76 @@ test.concurrent('during the observe-only period, only agents applied with --now 
   await expect.poll(() => runtime.calls, soon).toEqual(['create bea', 'create cyd', 'create ada'])
 })
 
-test.concurrent('a revision that cannot start is rolled back to the previous one', async ({ expect }) => {
-  await using fleet = await openFleet()
-  const runtime = new FakeAdapter()
-  runtime.fault = ({ command }) => (isDeepStrictEqual(command, ['broken']) ? 'exit code 1' : undefined)
-  await fleet.start('a', { runtime })
-  const { space } = fleet
-  plan(space)
-  apply(space, 'ada')
-  await expect.poll(() => runtime.resources.size, soon).toBe(1)
-  await expect.poll(() => conditions(space, 'ada')['Running']?.is, soon).toBe('yes')
-  const worked = () => {
-    // Pretend that it has been running for a long time.
-    space
-      .as({ allowReserved: true })
-      .record('.skein/seen/agent/ada')
-      .set({ Running: { ...conditions(space, 'ada')['Running'], since: 1 } })
-    return space.record('.skein/history/ran/ada').get().value
-  }
-  await expect.poll(worked, soon).toMatchObject({ worked: [{ command: ['agent'] }] })
-  plan(space, { runtime: { command: ['broken'] } })
-  await expect
-    .poll(() => conditions(space, 'ada')['Ready']?.says, soon)
-    .toContain('failed to start and was rolled back')
-  await expect.poll(() => space.record('want/runtime-a/ada').get().value, soon).toMatchObject({ command: ['agent'] })
-  plan(space, { runtime: { command: ['better'] } })
-  await expect.poll(() => [...runtime.resources.values()][0]?.fields, soon).toMatchObject({ command: ['better'] })
-})
-
-test.concurrent('killing the controller before and after each step of a start and a deletion creates and removes everything exactly once', async ({
-  expect,
-}) => {
-  await using fleet = await openFleet()
-  await using folder = await temporaryDir()
-  await writeFile(folder.path('bot'), 'token')
-  const settings = { repair: 'now', secrets: folder.dir }
-  const [runtime, telegram] = [new FakeAdapter(), new FakeAdapter()]
-  const adapters = { runtime, telegram }
-  const { space } = fleet
-  const killed = new Set<string>()
-  let running = await fleet.start('a', adapters, settings)
-  for (const [kind, system] of Object.entries(adapters)) {
-    system.step = async (what) => {
-      const step = `${kind} ${what}`
-      if (killed.has(step)) return
-      killed.add(step)
-      await running.kill()
-      running = await fleet.start('a', adapters, settings)
-      // The process that made this call has died.
-      await new Promise(() => undefined)
+test.concurrent(
+  'a revision that cannot start is rolled back to the previous one',
+  { tags: 'issue' },
+  async ({ expect }) => {
+    await using fleet = await openFleet()
+    const runtime = new FakeAdapter()
+    runtime.fault = ({ command }) => (isDeepStrictEqual(command, ['broken']) ? 'exit code 1' : undefined)
+    await fleet.start('a', { runtime })
+    const { space } = fleet
+    plan(space)
+    apply(space, 'ada')
+    await expect.poll(() => runtime.resources.size, soon).toBe(1)
+    await expect.poll(() => conditions(space, 'ada')['Running']?.is, soon).toBe('yes')
+    const worked = () => {
+      // Pretend that it has been running for a long time.
+      space
+        .as({ allowReserved: true })
+        .record('.skein/seen/agent/ada')
+        .set({ Running: { ...conditions(space, 'ada')['Running'], since: 1 } })
+      return space.record('.skein/history/ran/ada').get().value
     }
-  }
-  plan(space)
-  apply(space, 'ada', { channels: { telegram: { secret: 'bot' } } })
-  await expect.poll(() => conditions(space, 'ada')['Ready']?.is, soon).toBe('yes')
-  expect([runtime.resources.size, telegram.resources.size]).toEqual([1, 1])
-  space.record('want/agent/ada').set({ deleting: { at: 1, by: 'ann' } })
-  await expect.poll(() => space.record('want/agent/ada').get().exists, soon).toBe(false)
-  expect([runtime.calls, telegram.calls]).toEqual([
-    ['create ada', 'remove ada'],
-    ['create ada', 'remove ada'],
-  ])
-  expect(killed.size).toBe(8)
-  expect([...(await Array.fromAsync(space.entries('want/'), ({ key }) => key))]).toEqual(['want/plan/free'])
-})
+    await expect.poll(worked, soon).toMatchObject({ worked: [{ command: ['agent'] }] })
+    plan(space, { runtime: { command: ['broken'] } })
+    await expect
+      .poll(() => conditions(space, 'ada')['Ready']?.says, soon)
+      .toContain('failed to start and was rolled back')
+    await expect.poll(() => space.record('want/runtime-a/ada').get().value, soon).toMatchObject({ command: ['agent'] })
+    plan(space, { runtime: { command: ['better'] } })
+    await expect.poll(() => [...runtime.resources.values()][0]?.fields, soon).toMatchObject({ command: ['better'] })
+  },
+)
+
+test.concurrent(
+  'killing the controller before and after each step of a start and a deletion creates and removes everything exactly once',
+  { tags: 'issue' },
+  async ({ expect }) => {
+    await using fleet = await openFleet()
+    await using folder = await temporaryDir()
+    await writeFile(folder.path('bot'), 'token')
+    const settings = { repair: 'now', secrets: folder.dir }
+    const [runtime, telegram] = [new FakeAdapter(), new FakeAdapter()]
+    const adapters = { runtime, telegram }
+    const { space } = fleet
+    const killed = new Set<string>()
+    let running = await fleet.start('a', adapters, settings)
+    for (const [kind, system] of Object.entries(adapters)) {
+      system.step = async (what) => {
+        const step = `${kind} ${what}`
+        if (killed.has(step)) return
+        killed.add(step)
+        await running.kill()
+        running = await fleet.start('a', adapters, settings)
+        // The process that made this call has died.
+        await new Promise(() => undefined)
+      }
+    }
+    plan(space)
+    apply(space, 'ada', { channels: { telegram: { secret: 'bot' } } })
+    await expect.poll(() => conditions(space, 'ada')['Ready']?.is, soon).toBe('yes')
+    expect([runtime.resources.size, telegram.resources.size]).toEqual([1, 1])
+    space.record('want/agent/ada').set({ deleting: { at: 1, by: 'ann' } })
+    await expect.poll(() => space.record('want/agent/ada').get().exists, soon).toBe(false)
+    expect([runtime.calls, telegram.calls]).toEqual([
+      ['create ada', 'remove ada'],
+      ['create ada', 'remove ada'],
+    ])
+    expect(killed.size).toBe(8)
+    expect([...(await Array.fromAsync(space.entries('want/'), ({ key }) => key))]).toEqual(['want/plan/free'])
+  },
+)
 
 test.concurrent("a deletion waits for an operator's approval if so configured", async ({ expect }) => {
   await using fleet = await openFleet()
@@ -346,65 +352,67 @@ test.concurrent('agents are restarted after every reboot of their host, without 
   }
 })
 
-test.concurrent('an agent starts once it is paid for and has a model key, and an empty response from Stripe removes nothing', async ({
-  expect,
-}) => {
-  await using fleet = await openFleet()
-  await using folder = await temporaryDir()
-  const [stripe, telegram, models] = await Promise.all([fakeStripe(), fakeTelegram('7:secret'), fakeModels()])
-  await using _servers = new AsyncDisposableStack()
-  for (const server of [stripe, telegram, models]) _servers.use(server)
-  for (const [name, value] of Object.entries({ stripe: 'sk_test_1', bot: '7:secret', main: 'sk-1' })) {
-    await writeFile(folder.path(name), value)
-  }
-  const runtime = new FakeAdapter()
-  const adapters = {
-    stripe: { key: { secret: 'stripe' }, url: stripe.url },
-    telegram: { url: telegram.url },
-    models: { pools: { eu: ['main'] }, model: 'model-1', url: `${models.url}/v1` },
-  }
-  await fleet.start('a', { runtime }, { repair: 'now', secrets: folder.dir, adapters })
-  const { space } = fleet
-  plan(space, { price: 'price_1', models: { pool: 'eu' } })
-  const webhook = 'https://agents.example/ada'
-  apply(space, 'ada', { billing: { customer: 'cus_1' }, channels: { telegram: { secret: 'bot', webhook } } })
-  await expect.poll(() => conditions(space, 'ada')['Paid']?.is, soon).toBe('no')
-  expect(runtime.resources.size).toBe(0)
-  stripe.state.subscriptions.push({
-    id: 'sub_1',
-    object: 'subscription',
-    created: 1,
-    customer: 'cus_1',
-    status: 'active',
-    cancel_at_period_end: false,
-    items: { object: 'list', data: [{ id: 'si_1', price: { id: 'price_1' }, quantity: 1 }], has_more: false },
-    metadata: { skein: 'ada' },
-  })
-  const observe = (request: string): Promise<unknown> =>
-    space.tasks.add(`skein:access:look/${request}`, { input: { request } })
-  await observe('webhook-1')
-  await expect.poll(() => conditions(space, 'ada')['Ready']?.is, soon).toBe('yes')
-  expect(telegram.state.bots['7:secret']?.url).toBe(webhook)
-  // The agent reads this record to learn which key to use.
-  await expect.poll(() => space.record('want/key/eu').get().value, soon).toMatchObject({ key: 'main' })
-  const broken = { pending_update_count: 3, last_error_message: 'Wrong response from the webhook: 502 Bad Gateway' }
-  Object.assign(telegram.state.bots['7:secret'] ?? {}, broken)
-  const sets = (): number => telegram.requests.filter((request) => request.endsWith('setWebhook')).length
-  const before = sets()
-  await space.tasks.add('skein:telegram:look/broken', { input: { request: 'broken' } })
-  await expect.poll(sets, soon).toBeGreaterThan(before)
-  stripe.state.subscriptions.length = 0
-  await observe('webhook-2')
-  await expect.poll(() => conditions(space, 'ada')['Paid']?.reason, soon).toBe('late')
-  expect([runtime.resources.size, stripe.state.subscriptions.length]).toEqual([1, 0])
-  expect(telegram.state.bots['7:secret']?.url).toBe(webhook)
-  // The customer leaves, having already deleted the bot.
-  delete telegram.state.bots['7:secret']
-  await sweepTelegram(space, 'revoked')
-  space.record('want/agent/ada').set({ deleting: { at: Date.now(), by: 'ann' } })
-  await expect.poll(() => space.record('want/agent/ada').get().exists, soon).toBe(false)
-  expect(runtime.resources.size).toBe(0)
-})
+test.concurrent(
+  'an agent starts once it is paid for and has a model key, and an empty response from Stripe removes nothing',
+  { tags: 'issue' },
+  async ({ expect }) => {
+    await using fleet = await openFleet()
+    await using folder = await temporaryDir()
+    const [stripe, telegram, models] = await Promise.all([fakeStripe(), fakeTelegram('7:secret'), fakeModels()])
+    await using _servers = new AsyncDisposableStack()
+    for (const server of [stripe, telegram, models]) _servers.use(server)
+    for (const [name, value] of Object.entries({ stripe: 'sk_test_1', bot: '7:secret', main: 'sk-1' })) {
+      await writeFile(folder.path(name), value)
+    }
+    const runtime = new FakeAdapter()
+    const adapters = {
+      stripe: { key: { secret: 'stripe' }, url: stripe.url },
+      telegram: { url: telegram.url },
+      models: { pools: { eu: ['main'] }, model: 'model-1', url: `${models.url}/v1` },
+    }
+    await fleet.start('a', { runtime }, { repair: 'now', secrets: folder.dir, adapters })
+    const { space } = fleet
+    plan(space, { price: 'price_1', models: { pool: 'eu' } })
+    const webhook = 'https://agents.example/ada'
+    apply(space, 'ada', { billing: { customer: 'cus_1' }, channels: { telegram: { secret: 'bot', webhook } } })
+    await expect.poll(() => conditions(space, 'ada')['Paid']?.is, soon).toBe('no')
+    expect(runtime.resources.size).toBe(0)
+    stripe.state.subscriptions.push({
+      id: 'sub_1',
+      object: 'subscription',
+      created: 1,
+      customer: 'cus_1',
+      status: 'active',
+      cancel_at_period_end: false,
+      items: { object: 'list', data: [{ id: 'si_1', price: { id: 'price_1' }, quantity: 1 }], has_more: false },
+      metadata: { skein: 'ada' },
+    })
+    const observe = (request: string): Promise<unknown> =>
+      space.tasks.add(`skein:access:look/${request}`, { input: { request } })
+    await observe('webhook-1')
+    await expect.poll(() => conditions(space, 'ada')['Ready']?.is, soon).toBe('yes')
+    expect(telegram.state.bots['7:secret']?.url).toBe(webhook)
+    // The agent reads this record to learn which key to use.
+    await expect.poll(() => space.record('want/key/eu').get().value, soon).toMatchObject({ key: 'main' })
+    const broken = { pending_update_count: 3, last_error_message: 'Wrong response from the webhook: 502 Bad Gateway' }
+    Object.assign(telegram.state.bots['7:secret'] ?? {}, broken)
+    const sets = (): number => telegram.requests.filter((request) => request.endsWith('setWebhook')).length
+    const before = sets()
+    await space.tasks.add('skein:telegram:look/broken', { input: { request: 'broken' } })
+    await expect.poll(sets, soon).toBeGreaterThan(before)
+    stripe.state.subscriptions.length = 0
+    await observe('webhook-2')
+    await expect.poll(() => conditions(space, 'ada')['Paid']?.reason, soon).toBe('late')
+    expect([runtime.resources.size, stripe.state.subscriptions.length]).toEqual([1, 0])
+    expect(telegram.state.bots['7:secret']?.url).toBe(webhook)
+    // The customer leaves, having already deleted the bot.
+    delete telegram.state.bots['7:secret']
+    await sweepTelegram(space, 'revoked')
+    space.record('want/agent/ada').set({ deleting: { at: Date.now(), by: 'ann' } })
+    await expect.poll(() => space.record('want/agent/ada').get().exists, soon).toBe(false)
+    expect(runtime.resources.size).toBe(0)
+  },
+)
 
 test.concurrent("a deleted agent's webhook is removed even if Telegram briefly rejects its token", async ({
   expect,

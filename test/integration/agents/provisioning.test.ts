@@ -70,22 +70,26 @@ test.concurrent('a purchase provisions an agent that sends a welcome message, us
   expect(shop.space.record(`want/agent/${agent}`).get().value).toMatchObject({ plan: 'beta' })
 })
 
-test.concurrent('an agent is provisioned with the first paid or trial period, and not before', async ({ expect }) => {
-  await using shop = await openShop()
-  shop.plan()
-  await fetch(`${shop.stripe.url}/buy/price_pro`)
-  for (const status of ['incomplete', 'incomplete_expired', 'trialing', 'active']) await buyAs(shop, status)
-  await shop.start()
-  for (const status of ['trialing', 'active']) await welcomed(shop, `${status}@shop.example`)
-  expect(shop.agents.running.size).toBe(2)
-  expect(emailsTo(shop, 'incomplete@shop.example')).toEqual([])
-  // The subscription is not paid yet, so it needs no attention.
-  expect((await shop.customers()).map(({ status }) => status)).not.toContain('incomplete')
-  // The bank has confirmed the payment.
-  stateOf(shop, 'incomplete').status = 'active'
-  await welcomed(shop, 'incomplete@shop.example')
-  expect(shop.agents.running.size).toBe(3)
-})
+test.concurrent(
+  'an agent is provisioned with the first paid or trial period, and not before',
+  { tags: 'issue' },
+  async ({ expect }) => {
+    await using shop = await openShop()
+    shop.plan()
+    await fetch(`${shop.stripe.url}/buy/price_pro`)
+    for (const status of ['incomplete', 'incomplete_expired', 'trialing', 'active']) await buyAs(shop, status)
+    await shop.start()
+    for (const status of ['trialing', 'active']) await welcomed(shop, `${status}@shop.example`)
+    expect(shop.agents.running.size).toBe(2)
+    expect(emailsTo(shop, 'incomplete@shop.example')).toEqual([])
+    // The subscription is not paid yet, so it needs no attention.
+    expect((await shop.customers()).map(({ status }) => status)).not.toContain('incomplete')
+    // The bank has confirmed the payment.
+    stateOf(shop, 'incomplete').status = 'active'
+    await welcomed(shop, 'incomplete@shop.example')
+    expect(shop.agents.running.size).toBe(3)
+  },
+)
 
 interface Change {
   readonly title: string
@@ -173,37 +177,39 @@ test('each subscription state has the documented effect on the agent, and sends 
   expect(tasks.map(({ escalation: question }) => question?.options)).toEqual([['go on', 'pause']])
 })
 
-test.concurrent('refunds and disputes of older charges are each detected once, even after controller downtime', async ({
-  expect,
-}) => {
-  await using shop = await openShop()
-  shop.plan()
-  const controller = await shop.start()
-  for (const name of ['ada', 'bob', 'cyd']) await shop.buy(`${name}@shop.example`)
-  for (const name of ['ada', 'bob', 'cyd']) await welcomed(shop, `${name}@shop.example`)
-  const [ada, bob, cyd] = [...shop.stripe.state.charges]
-  for (const subscription of shop.stripe.state.subscriptions) subscription.current_period_end = 1
-  await shop.deliverEvents()
-  expect(shop.stripe.state.charges).toHaveLength(6)
-  Object.assign(ada ?? {}, { amount_refunded: 4900 })
-  Object.assign(bob ?? {}, { disputed: true })
-  const refunded = async (): Promise<number> =>
-    (await shop.customers()).filter(({ summary }) => summary === 'refunded, but the agent is running').length
-  const escalated = async (): Promise<readonly string[]> =>
-    (await shop.space.tasks.list({ state: 'escalated' })).tasks.map(({ id }) => id)
-  await expect.poll(async () => (await shop.deliverEvents(), await refunded()), soon).toBe(1)
-  await expect
-    .poll(escalated, soon)
-    .toEqual([`skein:question/skein:dispute/${bob?.id}/${agentOf(bob?.invoice.subscription ?? '')}/dispute`])
-  // While no controller runs, the events age out of the polling window.
-  await controller.kill()
-  Object.assign(cyd ?? {}, { disputed: true, amount_refunded: 4900 })
-  await fetch(`${shop.stripe.url}/v1/events`, { headers: { authorization: 'Bearer rk_1' } })
-  for (const event of shop.stripe.state.events) Object.assign(event, { created: event.created - 86_400 })
-  await shop.start()
-  await expect.poll(refunded, soon).toBe(2)
-  await expect.poll(async () => (await escalated()).length, soon).toBe(2)
-})
+test.concurrent(
+  'refunds and disputes of older charges are each detected once, even after controller downtime',
+  { tags: 'issue' },
+  async ({ expect }) => {
+    await using shop = await openShop()
+    shop.plan()
+    const controller = await shop.start()
+    for (const name of ['ada', 'bob', 'cyd']) await shop.buy(`${name}@shop.example`)
+    for (const name of ['ada', 'bob', 'cyd']) await welcomed(shop, `${name}@shop.example`)
+    const [ada, bob, cyd] = [...shop.stripe.state.charges]
+    for (const subscription of shop.stripe.state.subscriptions) subscription.current_period_end = 1
+    await shop.deliverEvents()
+    expect(shop.stripe.state.charges).toHaveLength(6)
+    Object.assign(ada ?? {}, { amount_refunded: 4900 })
+    Object.assign(bob ?? {}, { disputed: true })
+    const refunded = async (): Promise<number> =>
+      (await shop.customers()).filter(({ summary }) => summary === 'refunded, but the agent is running').length
+    const escalated = async (): Promise<readonly string[]> =>
+      (await shop.space.tasks.list({ state: 'escalated' })).tasks.map(({ id }) => id)
+    await expect.poll(async () => (await shop.deliverEvents(), await refunded()), soon).toBe(1)
+    await expect
+      .poll(escalated, soon)
+      .toEqual([`skein:question/skein:dispute/${bob?.id}/${agentOf(bob?.invoice.subscription ?? '')}/dispute`])
+    // While no controller runs, the events age out of the polling window.
+    await controller.kill()
+    Object.assign(cyd ?? {}, { disputed: true, amount_refunded: 4900 })
+    await fetch(`${shop.stripe.url}/v1/events`, { headers: { authorization: 'Bearer rk_1' } })
+    for (const event of shop.stripe.state.events) Object.assign(event, { created: event.created - 86_400 })
+    await shop.start()
+    await expect.poll(refunded, soon).toBe(2)
+    await expect.poll(async () => (await escalated()).length, soon).toBe(2)
+  },
+)
 
 test.concurrent('a plan with exclusive provisioning provisions nothing without an arbiter', async ({ expect }) => {
   await using shop = await openShop()
@@ -221,70 +227,72 @@ test.concurrent('a plan with exclusive provisioning provisions nothing without a
   await welcomed(shop, 'ada@shop.example')
 })
 
-test.concurrent("`skein-agents reconcile customers` compares Stripe's subscriptions with their agents, emails and promised refunds", async ({
-  expect,
-}) => {
-  await using shop = await openShop()
-  await using folder = await temporaryDir()
-  const adapters = { stripe: { key: { env: 'STRIPE_KEY' }, url: shop.stripe.url } }
-  await writeFile(folder.path('skein.yaml'), JSON.stringify({ agents: { adapters } }))
-  const environment = { SKEIN_NODE: shop.fleet.url, STRIPE_KEY: 'rk_test_1' }
-  const compare = async (): Promise<object> => {
-    const words = ['reconcile', 'customers', '--with', 'stripe', '--json']
-    const { code, out, err } = await skeinAgents(words, { cwd: folder.dir, environment })
-    const { customers = [] } = JSON.parse(out || '{}') as {
-      customers?: { subscription: string; differences: string[] }[]
+test.concurrent(
+  "`skein-agents reconcile customers` compares Stripe's subscriptions with their agents, emails and promised refunds",
+  { tags: 'issue' },
+  async ({ expect }) => {
+    await using shop = await openShop()
+    await using folder = await temporaryDir()
+    const adapters = { stripe: { key: { env: 'STRIPE_KEY' }, url: shop.stripe.url } }
+    await writeFile(folder.path('skein.yaml'), JSON.stringify({ agents: { adapters } }))
+    const environment = { SKEIN_NODE: shop.fleet.url, STRIPE_KEY: 'rk_test_1' }
+    const compare = async (): Promise<object> => {
+      const words = ['reconcile', 'customers', '--with', 'stripe', '--json']
+      const { code, out, err } = await skeinAgents(words, { cwd: folder.dir, environment })
+      const { customers = [] } = JSON.parse(out || '{}') as {
+        customers?: { subscription: string; differences: string[] }[]
+      }
+      const found = customers.flatMap(({ subscription, differences }) =>
+        differences.map((difference) => [subscription, difference]),
+      )
+      return { code, found, ...(out === '' && { err }) }
     }
-    const found = customers.flatMap(({ subscription, differences }) =>
-      differences.map((difference) => [subscription, difference]),
-    )
-    return { code, found, ...(out === '' && { err }) }
-  }
-  shop.plan()
-  const controller = await shop.start()
-  await fetch(`${shop.stripe.url}/buy/price_pro`, { method: 'POST' })
-  const dan = shop.stripe.state.subscriptions[0]?.id ?? ''
-  const ada = await shop.buy('ada@shop.example')
-  const [again, bob] = [await shop.buy('ada@shop.example'), await shop.buy('bob@shop.example')]
-  Object.assign(stateOf(shop, 'ada'), { created: stateOf(shop, 'ada').created + 1 })
-  for (const name of ['ada', 'bob']) await welcomed(shop, `${name}@shop.example`)
-  const question = `skein:twice/${again}`
-  await expect
-    .poll(async () => (await shop.deliverEvents(), (await shop.space.tasks.get(question))?.state), soon)
-    .toBe('escalated')
-  await shop.space.tasks.decide(question, 'no: I pay it back at Stripe')
-  const consistent = { code: 0, found: [] }
-  const owed = ['refund promised, but not made', 'refund promised, but still paying']
-  expect(await compare()).toEqual({ code: 1, found: owed.map((difference) => [again, difference]) })
-  const state = stateOf(shop, 'ada')
-  state.status = 'canceled'
-  Object.assign(state.latest_invoice?.charge ?? {}, { amount_refunded: 4900 })
-  expect(await compare()).toEqual(consistent)
-  // Dan has no email address, and subscribed long ago.
-  const isWritten = async (): Promise<unknown> => (await shop.space.tasks.get(`skein:letter/${dan}/hello`))?.state
-  await expect.poll(isWritten, soon).toBe('done')
-  Object.assign(shop.stripe.state.subscriptions[0] ?? {}, { created: 1 })
-  // From here on, no controller reconciles the agents or reports on them.
-  await controller.kill()
-  const unknown = 'unknown whether the agent is running: see `skein health`'
-  const cyd = await shop.buy('cyd@shop.example')
-  Object.assign(stateOf(shop, 'cyd'), { created: 1 })
-  stateOf(shop, 'bob').status = 'canceled'
-  expect(await compare()).toEqual({
-    code: 1,
-    found: [
-      [cyd, 'paying, but no agent is running'],
-      [bob, unknown],
-      [ada, unknown],
-      [dan, unknown],
-      [dan, 'no welcome message was sent'],
-    ],
-  })
-  shop.space.as({ agent: 'controller@a' }).presence.set({ controller: { host: 'a' } })
-  expect(await compare()).toMatchObject({
-    found: expect.arrayContaining([[bob, 'not paying, but the agent is running']]) as unknown,
-  })
-})
+    shop.plan()
+    const controller = await shop.start()
+    await fetch(`${shop.stripe.url}/buy/price_pro`, { method: 'POST' })
+    const dan = shop.stripe.state.subscriptions[0]?.id ?? ''
+    const ada = await shop.buy('ada@shop.example')
+    const [again, bob] = [await shop.buy('ada@shop.example'), await shop.buy('bob@shop.example')]
+    Object.assign(stateOf(shop, 'ada'), { created: stateOf(shop, 'ada').created + 1 })
+    for (const name of ['ada', 'bob']) await welcomed(shop, `${name}@shop.example`)
+    const question = `skein:twice/${again}`
+    await expect
+      .poll(async () => (await shop.deliverEvents(), (await shop.space.tasks.get(question))?.state), soon)
+      .toBe('escalated')
+    await shop.space.tasks.decide(question, 'no: I pay it back at Stripe')
+    const consistent = { code: 0, found: [] }
+    const owed = ['refund promised, but not made', 'refund promised, but still paying']
+    expect(await compare()).toEqual({ code: 1, found: owed.map((difference) => [again, difference]) })
+    const state = stateOf(shop, 'ada')
+    state.status = 'canceled'
+    Object.assign(state.latest_invoice?.charge ?? {}, { amount_refunded: 4900 })
+    expect(await compare()).toEqual(consistent)
+    // Dan has no email address, and subscribed long ago.
+    const isWritten = async (): Promise<unknown> => (await shop.space.tasks.get(`skein:letter/${dan}/hello`))?.state
+    await expect.poll(isWritten, soon).toBe('done')
+    Object.assign(shop.stripe.state.subscriptions[0] ?? {}, { created: 1 })
+    // From here on, no controller reconciles the agents or reports on them.
+    await controller.kill()
+    const unknown = 'unknown whether the agent is running: see `skein health`'
+    const cyd = await shop.buy('cyd@shop.example')
+    Object.assign(stateOf(shop, 'cyd'), { created: 1 })
+    stateOf(shop, 'bob').status = 'canceled'
+    expect(await compare()).toEqual({
+      code: 1,
+      found: [
+        [cyd, 'paying, but no agent is running'],
+        [bob, unknown],
+        [ada, unknown],
+        [dan, unknown],
+        [dan, 'no welcome message was sent'],
+      ],
+    })
+    shop.space.as({ agent: 'controller@a' }).presence.set({ controller: { host: 'a' } })
+    expect(await compare()).toMatchObject({
+      found: expect.arrayContaining([[bob, 'not paying, but the agent is running']]) as unknown,
+    })
+  },
+)
 
 test.concurrent('a task for an unknown kind of email is cancelled, and sends nothing', async ({ expect }) => {
   await using shop = await openShop()
@@ -318,41 +326,50 @@ test.concurrent('only customers who still pay are told that provisioning is dela
   expect(emailsTo(shop, 'bob@shop.example')).toEqual(['goodbye'])
 })
 
-test.concurrent('a customer who cancels receives their entries and tasks, which are then purged', async ({
-  expect,
-}) => {
-  await using shop = await openShop()
-  shop.plan({ hire: { greet: 'Say hello.', keepData: '1s' } })
-  await shop.start()
-  const id = await shop.buy('ada@shop.example')
-  const agent = agentOf(id)
-  await welcomed(shop, 'ada@shop.example')
-  shop.space.record(`agent/${agent}/notes`).set({ likes: 'tea' })
-  await shop.space.tasks.add(`${agent}/message-1`, { input: 'my PIN is 4711' })
-  await shop.space.tasks.add(`${agent}-2/message-1`, { input: 'another customer' })
-  await shop.space.tasks.get(`${agent}/message-1`, { waitMs: soon.timeout })
-  stateOf(shop, 'ada').status = 'canceled'
-  await expectEmails(shop, 'ada', ['hello', 'goodbye', 'data'])
-  const [file] = shop.emails.at(-1)?.attachments ?? []
-  expect(JSON.parse(file?.content ?? '')).toEqual({
-    [`agent/${agent}/notes`]: { likes: 'tea' },
-    [`.skein/task/${agent}/hello-${id}`]: { input: 'Say hello.', state: 'done', result: `${agent}: Say hello.` },
-    [`.skein/task/${agent}/message-1`]: { input: 'my PIN is 4711', state: 'done', result: `${agent}: my PIN is 4711` },
-  })
-  await expect
-    .poll(async () => (await shop.space.tasks.get(`skein:leave/${id}/${agent}`))?.result, soon)
-    .toBe('offboarded')
-  expect((await shop.space.tasks.list({ name: agent })).tasks).toEqual([])
-  expect(await shop.space.tasks.get(`${agent}-2/message-1`)).toBeDefined()
-  for (const key of [`.skein/task/${agent}/message-1`, `agent/${agent}/notes`]) {
-    const { status, body } = await shop.fleet.ask('GET', `/v1/spaces/cloud/entries/${encodeURIComponent(key)}/history`)
-    expect([status, /PIN|"tea"/.test(JSON.stringify(body))]).toEqual([200, false])
-  }
-  await expect.poll(() => shop.space.record(`want/agent/${agent}`).get().exists, soon).toBe(false)
-  expect(shop.space.record(`agent/${agent}/notes`).get().exists).toBe(false)
-  expect(shop.space.record(`chat/${agent}`).get().exists).toBe(false)
-  expect(shop.agents.running.size).toBe(0)
-})
+test.concurrent(
+  'a customer who cancels receives their entries and tasks, which are then purged',
+  { tags: 'issue' },
+  async ({ expect }) => {
+    await using shop = await openShop()
+    shop.plan({ hire: { greet: 'Say hello.', keepData: '1s' } })
+    await shop.start()
+    const id = await shop.buy('ada@shop.example')
+    const agent = agentOf(id)
+    await welcomed(shop, 'ada@shop.example')
+    shop.space.record(`agent/${agent}/notes`).set({ likes: 'tea' })
+    await shop.space.tasks.add(`${agent}/message-1`, { input: 'my PIN is 4711' })
+    await shop.space.tasks.add(`${agent}-2/message-1`, { input: 'another customer' })
+    await shop.space.tasks.get(`${agent}/message-1`, { waitMs: soon.timeout })
+    stateOf(shop, 'ada').status = 'canceled'
+    await expectEmails(shop, 'ada', ['hello', 'goodbye', 'data'])
+    const [file] = shop.emails.at(-1)?.attachments ?? []
+    expect(JSON.parse(file?.content ?? '')).toEqual({
+      [`agent/${agent}/notes`]: { likes: 'tea' },
+      [`.skein/task/${agent}/hello-${id}`]: { input: 'Say hello.', state: 'done', result: `${agent}: Say hello.` },
+      [`.skein/task/${agent}/message-1`]: {
+        input: 'my PIN is 4711',
+        state: 'done',
+        result: `${agent}: my PIN is 4711`,
+      },
+    })
+    await expect
+      .poll(async () => (await shop.space.tasks.get(`skein:leave/${id}/${agent}`))?.result, soon)
+      .toBe('offboarded')
+    expect((await shop.space.tasks.list({ name: agent })).tasks).toEqual([])
+    expect(await shop.space.tasks.get(`${agent}-2/message-1`)).toBeDefined()
+    for (const key of [`.skein/task/${agent}/message-1`, `agent/${agent}/notes`]) {
+      const { status, body } = await shop.fleet.ask(
+        'GET',
+        `/v1/spaces/cloud/entries/${encodeURIComponent(key)}/history`,
+      )
+      expect([status, /PIN|"tea"/.test(JSON.stringify(body))]).toEqual([200, false])
+    }
+    await expect.poll(() => shop.space.record(`want/agent/${agent}`).get().exists, soon).toBe(false)
+    expect(shop.space.record(`agent/${agent}/notes`).get().exists).toBe(false)
+    expect(shop.space.record(`chat/${agent}`).get().exists).toBe(false)
+    expect(shop.agents.running.size).toBe(0)
+  },
+)
 
 test.concurrent('the link in the farewell email restores the same agent, even with another address', async ({
   expect,

@@ -1,3 +1,4 @@
+// @module-tag alone
 /** A client with several nodes, some of which are killed, frozen, partitioned or behind. */
 import { createServer as createHttpServer } from 'node:http'
 import { afterEach, describe, expect, onTestFailed, test, vi } from 'vitest'

@@ -38,28 +38,32 @@ afterEach(() => {
 })
 
 describe('[S12] a node that has never joined', () => {
-  test.skipIf(process.platform === 'win32')('waits for a stalled seed, even if it sees other new nodes', async () => {
-    await using folder = await temporaryDir()
-    await using host = await daemon(['--dir', folder.path('host')])
-    await skein(['set', 'orders', 'o-1', 'status=paid'], { environment: { SKEIN_NODE: host.ready.http } })
-    const [a, b] = [await freeAddress(), await freeAddress()]
-    const join = [a, b, ...host.ready.listen]
-    await using nodes = new AsyncDisposableStack()
-    host.child.kill('SIGSTOP')
-    const job = openNode({ memory: true, join: host.ready.listen }).then((node) => read(nodes.use(node)))
-    const hosts = [a, b].map((at, index) => start({ dir: folder.path(`new-${index}`), listen: at, join }))
-    // All seeds of this node answer, but theirs do not.
-    const others = (await Promise.all([...hosts, start({ join: [a, b] })])).map((node) => nodes.use(node))
-    try {
-      await expect.poll(() => others.map(linkCount)).toEqual([2, 2, 2])
-      await sleep(waitMs)
-      expect(others.map(read)).toEqual(['catching_up', 'catching_up', 'catching_up'])
-    } finally {
-      host.child.kill('SIGCONT')
-    }
-    expect(await job).toBe('paid')
-    await expect.poll(() => others.map(read)).toEqual(['paid', 'paid', 'paid'])
-  })
+  test.skipIf(process.platform === 'win32')(
+    'waits for a stalled seed, even if it sees other new nodes',
+    { tags: 'issue' },
+    async () => {
+      await using folder = await temporaryDir()
+      await using host = await daemon(['--dir', folder.path('host')])
+      await skein(['set', 'orders', 'o-1', 'status=paid'], { environment: { SKEIN_NODE: host.ready.http } })
+      const [a, b] = [await freeAddress(), await freeAddress()]
+      const join = [a, b, ...host.ready.listen]
+      await using nodes = new AsyncDisposableStack()
+      host.child.kill('SIGSTOP')
+      const job = openNode({ memory: true, join: host.ready.listen }).then((node) => read(nodes.use(node)))
+      const hosts = [a, b].map((at, index) => start({ dir: folder.path(`new-${index}`), listen: at, join }))
+      // All seeds of this node answer, but theirs do not.
+      const others = (await Promise.all([...hosts, start({ join: [a, b] })])).map((node) => nodes.use(node))
+      try {
+        await expect.poll(() => others.map(linkCount)).toEqual([2, 2, 2])
+        await sleep(waitMs)
+        expect(others.map(read)).toEqual(['catching_up', 'catching_up', 'catching_up'])
+      } finally {
+        host.child.kill('SIGCONT')
+      }
+      expect(await job).toBe('paid')
+      await expect.poll(() => others.map(read)).toEqual(['paid', 'paid', 'paid'])
+    },
+  )
 
   test('is rejected with a stale token, says so everywhere, and overwrites nothing', async () => {
     await using folder = await temporaryDir()

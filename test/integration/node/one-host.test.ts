@@ -104,22 +104,26 @@ test('processes share the node that one of them started, which outlives them and
   expect(items.filter((item) => item.startsWith('c')).length).toBe(900)
 })
 
-test('`skein up` replaces an on-demand node, and clients start a new one when it exits', async () => {
-  await using folder = await temporaryDir()
-  const dir = join(folder.dir, 'data')
-  await using client = await openOrConnect({ dir, agent: 'agent-7' })
-  const { node: id } = client
-  await client.space('s').register('k').set(1).durable
-  await using node = await daemon(['--dir', dir])
-  expect(node.ready.node).toBe(id)
-  await client.space('s').register('k').set(2).durable
-  expect(readOwner(dir)?.pid).toBe(node.child.pid)
-  await node.stop()
-  expect((await client.space('s').register('k').get()).value).toBe(2)
-  expect(readOwner(dir)).toMatchObject({ startedBy: ownVersion() })
-})
+test(
+  '`skein up` replaces an on-demand node, and clients start a new one when it exits',
+  { tags: 'issue' },
+  async () => {
+    await using folder = await temporaryDir()
+    const dir = join(folder.dir, 'data')
+    await using client = await openOrConnect({ dir, agent: 'agent-7' })
+    const { node: id } = client
+    await client.space('s').register('k').set(1).durable
+    await using node = await daemon(['--dir', dir])
+    expect(node.ready.node).toBe(id)
+    await client.space('s').register('k').set(2).durable
+    expect(readOwner(dir)?.pid).toBe(node.child.pid)
+    await node.stop()
+    expect((await client.space('s').register('k').get()).value).toBe(2)
+    expect(readOwner(dir)).toMatchObject({ startedBy: ownVersion() })
+  },
+)
 
-test('the node exits after its last client, and its log is in the data directory', async () => {
+test('the node exits after its last client, and its log is in the data directory', { tags: 'issue' }, async () => {
   await using folder = await temporaryDir()
   const dir = join(folder.dir, 'data')
   const before = process.cwd()
@@ -169,7 +173,7 @@ test('ten concurrent clients start one node process, and a client with different
   await Promise.all(clients.map((client) => client.close()))
 })
 
-test('a newer version replaces the running node, and no write is lost', async () => {
+test('a newer version replaces the running node, and no write is lost', { tags: 'issue' }, async () => {
   await using folder = await temporaryDir()
   const dir = join(folder.dir, 'data')
   await using client = await openOrConnect({ dir })

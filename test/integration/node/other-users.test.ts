@@ -110,36 +110,40 @@ test('the port of `skein up` rejects another user, while its own user needs no t
   expect(listener.out()).not.toMatch(/authorization|private/i)
 })
 
-test('while the default node is down, no client starts a node or uses another, and a waiting client finds it', async () => {
-  await using host = await sharedHost()
-  const { ann } = host
-  // Two nodes that could take its place: one that `skein mcp` started earlier, and the second node of the README.
-  await ann.skein(['mcp'])
-  const startFirst = () => ann.start([...cli, 'up', '--dir', 'first'])
-  const first = await startFirst()
-  const second = ['--listen', '127.0.0.1:7500', '--http', '127.0.0.1:7501', '--join', 'ws://127.0.0.1:7400']
-  await ann.start([...cli, 'up', '--dir', 'second', ...second])
-  expect((await ann.skein(['incr', 'notes', 'n'])).out).toBe('1\n')
-  await first.kill()
+test(
+  'while the default node is down, no client starts a node or uses another, and a waiting client finds it',
+  { tags: 'issue' },
+  async () => {
+    await using host = await sharedHost()
+    const { ann } = host
+    // Two nodes that could take its place: one that `skein mcp` started earlier, and the second node of the README.
+    await ann.skein(['mcp'])
+    const startFirst = () => ann.start([...cli, 'up', '--dir', 'first'])
+    const first = await startFirst()
+    const second = ['--listen', '127.0.0.1:7500', '--http', '127.0.0.1:7501', '--join', 'ws://127.0.0.1:7400']
+    await ann.start([...cli, 'up', '--dir', 'second', ...second])
+    expect((await ann.skein(['incr', 'notes', 'n'])).out).toBe('1\n')
+    await first.kill()
 
-  const advice = expect.stringContaining(`skein up --dir ${join(ann.home, 'first')}`) as string
-  const commands = [['incr', 'notes', 'n'], ['get', 'notes', 'n'], ['status']].map((words) => ann.skein(words))
-  const programs = libraryWrites().map((command) => ann.run(command))
-  for (const result of await Promise.all(commands)) expect(result).toEqual({ code: 3, out: '', err: advice })
-  for (const result of await Promise.all(programs)) expect(result).toEqual({ code: 1, out: '', err: advice })
+    const advice = expect.stringContaining(`skein up --dir ${join(ann.home, 'first')}`) as string
+    const commands = [['incr', 'notes', 'n'], ['get', 'notes', 'n'], ['status']].map((words) => ann.skein(words))
+    const programs = libraryWrites().map((command) => ann.run(command))
+    for (const result of await Promise.all(commands)) expect(result).toEqual({ code: 3, out: '', err: advice })
+    for (const result of await Promise.all(programs)) expect(result).toEqual({ code: 1, out: '', err: advice })
 
-  const waiting = ann.run(
-    script(`
+    const waiting = ann.run(
+      script(`
       import { connect } from ${JSON.stringify(join(checkout, 'packages/client/local/index.ts'))}
       await using client = await connect({ timeoutMs: 60_000 })
       await client.space('notes').counter('n').incr().durable`),
-  )
-  await startFirst()
-  expect(await waiting).toMatchObject({ code: 0, err: '' })
-  expect((await ann.skein(['get', 'notes', 'n', '--node', './first'])).out).toBe('2\n')
-  for (const command of libraryWrites()) expect(await ann.run(command)).toMatchObject({ code: 0, err: '' })
-  expect((await ann.skein(['get', 'notes', 'n', '--node', './.skein'])).out).toBe('notes has no entry n\n')
-}, 180_000)
+    )
+    await startFirst()
+    expect(await waiting).toMatchObject({ code: 0, err: '' })
+    expect((await ann.skein(['get', 'notes', 'n', '--node', './first'])).out).toBe('2\n')
+    for (const command of libraryWrites()) expect(await ann.run(command)).toMatchObject({ code: 0, err: '' })
+    expect((await ann.skein(['get', 'notes', 'n', '--node', './.skein'])).out).toBe('notes has no entry n\n')
+  },
+)
 
 test('another user who recreates the deleted directory of a registered node receives nothing', async () => {
   await using host = await sharedHost()

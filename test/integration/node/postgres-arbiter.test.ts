@@ -63,52 +63,54 @@ test('a node with read-only access to PostgreSQL, or a wrong password, reports w
   expect(error).toMatchObject({ code: 'dependency_failed', message: expect.not.stringContaining('secret') as string })
 })
 
-test('[AR4] a standby that is promoted without the last writes grants nothing until all members know what was done', async ({
-  skip,
-}) => {
-  skip(postgres.missing() !== undefined, postgres.missing())
-  const [first, second] = [await folder(), await folder()]
-  const primary = await postgres.start(first)
-  let arbiter = await postgresArbiter({ url: primary.url })
-  const network = new MemoryNetwork()
-  const open = (name: string, join: string[]): Promise<SkeinNode> => {
-    const transports = [network.transport({ address: `memory:${name}` })]
-    const through: Arbiter = { read: (key) => arbiter.read(key), write: (...write) => arbiter.write(...write) }
-    return openNode({ memory: true, agent: name, join, transports, arbiter: through, arbiterSessionMs: 4_000 })
-  }
-  await using ann = await open('ann', [])
-  await using bob = await open('bob', ['memory:ann'])
-  const begin = (node: SkeinNode, id: string) =>
-    node.space('shop').tasks.begin(id, { input: 1, exclusive: true, effect: {} })
-  // The arbiter may still be checked.
-  await expect.poll(() => begin(ann, 'refund/1')).toBeDefined()
-  await expect
-    .poll(() =>
-      bob
-        .space('shop')
-        .tasks.get('refund/1')
-        .catch(() => undefined),
-    )
-    .toBeDefined()
-  const standby = await postgresStandby(primary.url, second)
-  for (const name of ['ann', 'bob']) network.freeze(`memory:${name}`)
-  await expect.poll(() => begin(ann, 'refund/9')).toBeDefined()
-  await primary[Symbol.asyncDispose]()
-  await using next = await standby.takeOver()
-  await arbiter[Symbol.asyncDispose]()
-  arbiter = await postgresArbiter({ url: next.url })
-  // The standby does not know that Ann has the task.
-  const untilMs = Date.now() + 6_000
-  while (Date.now() < untilMs) {
-    expect(await begin(bob, 'refund/9').catch(() => undefined)).toBeUndefined()
-    await sleep(200)
-  }
-  await expect.poll(() => bob.status().arbiter?.state).toBe('disabled')
-  for (const name of ['ann', 'bob']) network.thaw(`memory:${name}`)
-  await expect.poll(() => bob.status().arbiter?.state).toBe('up')
-  expect((await bob.space('shop').tasks.get('refund/9'))?.attempts).toHaveLength(1)
-  await arbiter[Symbol.asyncDispose]()
-})
+test(
+  '[AR4] a standby that is promoted without the last writes grants nothing until all members know what was done',
+  { tags: 'issue' },
+  async ({ skip }) => {
+    skip(postgres.missing() !== undefined, postgres.missing())
+    const [first, second] = [await folder(), await folder()]
+    const primary = await postgres.start(first)
+    let arbiter = await postgresArbiter({ url: primary.url })
+    const network = new MemoryNetwork()
+    const open = (name: string, join: string[]): Promise<SkeinNode> => {
+      const transports = [network.transport({ address: `memory:${name}` })]
+      const through: Arbiter = { read: (key) => arbiter.read(key), write: (...write) => arbiter.write(...write) }
+      return openNode({ memory: true, agent: name, join, transports, arbiter: through, arbiterSessionMs: 4_000 })
+    }
+    await using ann = await open('ann', [])
+    await using bob = await open('bob', ['memory:ann'])
+    const begin = (node: SkeinNode, id: string) =>
+      node.space('shop').tasks.begin(id, { input: 1, exclusive: true, effect: {} })
+    // The arbiter may still be checked.
+    await expect.poll(() => begin(ann, 'refund/1')).toBeDefined()
+    await expect
+      .poll(() =>
+        bob
+          .space('shop')
+          .tasks.get('refund/1')
+          .catch(() => undefined),
+      )
+      .toBeDefined()
+    const standby = await postgresStandby(primary.url, second)
+    for (const name of ['ann', 'bob']) network.freeze(`memory:${name}`)
+    await expect.poll(() => begin(ann, 'refund/9')).toBeDefined()
+    await primary[Symbol.asyncDispose]()
+    await using next = await standby.takeOver()
+    await arbiter[Symbol.asyncDispose]()
+    arbiter = await postgresArbiter({ url: next.url })
+    // The standby does not know that Ann has the task.
+    const untilMs = Date.now() + 6_000
+    while (Date.now() < untilMs) {
+      expect(await begin(bob, 'refund/9').catch(() => undefined)).toBeUndefined()
+      await sleep(200)
+    }
+    await expect.poll(() => bob.status().arbiter?.state).toBe('disabled')
+    for (const name of ['ann', 'bob']) network.thaw(`memory:${name}`)
+    await expect.poll(() => bob.status().arbiter?.state).toBe('up')
+    expect((await bob.space('shop').tasks.get('refund/9'))?.attempts).toHaveLength(1)
+    await arbiter[Symbol.asyncDispose]()
+  },
+)
 
 test('a node with PostgreSQL as arbiter, as a user would start it', async ({ skip }) => {
   skip(postgres.missing() !== undefined, postgres.missing())

@@ -18,18 +18,21 @@ const valueAt = async ({ ready }: Daemon, key: string): Promise<unknown> =>
   (await requesterOf(ready.http)('GET', `/v1/spaces/s/entries/${key}`)).body['value']
 
 describe.runIf(hasPython)('the Python client', () => {
-  test('keeps counting while each of three nodes is killed in turn, and applies no increment twice', async () => {
-    await using folder = await temporaryDir()
-    await using stack = new AsyncDisposableStack()
-    const nodes: Daemon[] = []
-    const start = async (at: number): Promise<void> => {
-      const others = nodes.filter((_, other) => other !== at)
-      nodes[at] = stack.use(await daemon(['--dir', folder.path(`node-${at}`), ...joining(...others)]))
-      await whenReady(nodes[at], others.length)
-    }
-    for (const at of [0, 1, 2]) await start(at)
-    using run = python({ SKEIN_NODE: nodes.map(({ ready }) => `unix:${ready.socket}`).join(',') })
-    await run(`
+  test(
+    'keeps counting while each of three nodes is killed in turn, and applies no increment twice',
+    { tags: 'issue' },
+    async () => {
+      await using folder = await temporaryDir()
+      await using stack = new AsyncDisposableStack()
+      const nodes: Daemon[] = []
+      const start = async (at: number): Promise<void> => {
+        const others = nodes.filter((_, other) => other !== at)
+        nodes[at] = stack.use(await daemon(['--dir', folder.path(`node-${at}`), ...joining(...others)]))
+        await whenReady(nodes[at], others.length)
+      }
+      for (const at of [0, 1, 2]) await start(at)
+      using run = python({ SKEIN_NODE: nodes.map(({ ready }) => `unix:${ready.socket}`).join(',') })
+      await run(`
 client, stop, outcomes = connect(), threading.Event(), []
 def count():
     while not stop.wait(0.005):
@@ -37,70 +40,75 @@ def count():
         except SkeinError as error: outcomes.append(error.code)
 counting = threading.Thread(target=count)
 counting.start()`)
-    const acknowledged = async (): Promise<number> => Number(await run('outcomes.count(True)'))
-    const countsOn = async (): Promise<void> => expect.poll(acknowledged).toBeGreaterThan((await acknowledged()) + 20)
+      const acknowledged = async (): Promise<number> => Number(await run('outcomes.count(True)'))
+      const countsOn = async (): Promise<void> => expect.poll(acknowledged).toBeGreaterThan((await acknowledged()) + 20)
 
-    const killed = new Set<number>()
-    for (let round = 0; round < 3; round++) {
-      await countsOn()
-      const id = await run('client.status().node')
-      const at = nodes.findIndex(({ ready }) => ready.node === id)
-      killed.add(at)
-      await nodes[at]?.stop('SIGKILL')
-      await countsOn()
-      await start(at)
-    }
-    await run('stop.set(); counting.join()')
+      const killed = new Set<number>()
+      for (let round = 0; round < 3; round++) {
+        await countsOn()
+        const id = await run('client.status().node')
+        const at = nodes.findIndex(({ ready }) => ready.node === id)
+        killed.add(at)
+        await nodes[at]?.stop('SIGKILL')
+        await countsOn()
+        await start(at)
+      }
+      await run('stop.set(); counting.join()')
 
-    expect(killed.size).toBe(3)
-    const failures = (await run('[outcome for outcome in outcomes if outcome is not True]')) as readonly string[]
-    expect(failures.filter((code) => code !== 'outcome_unknown')).toEqual([])
-    for (const node of nodes) {
-      expect((await requesterOf(node.ready.http)('POST', '/v1/synced?timeout=60000')).status).toBe(200)
-      expect(await valueAt(node, 'n')).toBeGreaterThanOrEqual(await acknowledged())
-      expect(await valueAt(node, 'n')).toBeLessThanOrEqual((await acknowledged()) + failures.length)
-    }
-  })
+      expect(killed.size).toBe(3)
+      const failures = (await run('[outcome for outcome in outcomes if outcome is not True]')) as readonly string[]
+      expect(failures.filter((code) => code !== 'outcome_unknown')).toEqual([])
+      for (const node of nodes) {
+        expect((await requesterOf(node.ready.http)('POST', '/v1/synced?timeout=60000')).status).toBe(200)
+        expect(await valueAt(node, 'n')).toBeGreaterThanOrEqual(await acknowledged())
+        expect(await valueAt(node, 'n')).toBeLessThanOrEqual((await acknowledged()) + failures.length)
+      }
+    },
+  )
 
-  test('leaves a frozen node with its watches, does not repeat the write in flight, and fails without any node', async () => {
-    await using folder = await temporaryDir()
-    await using first = await daemon(['--dir', folder.path('first')])
-    await using second = await daemon(['--dir', folder.path('second'), ...joining(first)])
-    await whenReady(second, 1)
-    using run = python({ SKEIN_NODE: `${first.ready.http},${second.ready.http}` })
-    await run(`
+  test(
+    'leaves a frozen node with its watches, does not repeat the write in flight, and fails without any node',
+    { tags: 'issue' },
+    async () => {
+      await using folder = await temporaryDir()
+      await using first = await daemon(['--dir', folder.path('first')])
+      await using second = await daemon(['--dir', folder.path('second'), ...joining(first)])
+      await whenReady(second, 1)
+      using run = python({ SKEIN_NODE: `${first.ready.http},${second.ready.http}` })
+      await run(`
 writer, reader, watcher = (connect().space("s") for _ in range(3))
 writer.record("job/1").set({"a": 1})
 writer.counter("n").incr().reached(peers=1)
 reader.read("n")
 changes, live = watcher.watch("job/", since="w0"), watcher.watch("job/", initial=True)`)
-    expect(await run('[next(events).kind for events in (changes, live, live)]')).toEqual(['change', 'row', 'ready'])
+      expect(await run('[next(events).kind for events in (changes, live, live)]')).toEqual(['change', 'row', 'ready'])
 
-    // The write must follow at once, or the client would have left the silent node by itself.
-    await run('import os, signal')
-    expect(await run(`os.kill(${first.child.pid}, signal.SIGSTOP) or writer.counter("n").incr()`)).toMatchObject({
-      code: 'outcome_unknown',
-    })
-    expect(await run('reader.read("n").value')).toBe(1)
-    // A new client sends nothing to the frozen node, although the kernel accepts its connection.
-    expect(await run('asyncio.run(connect_async().space("s").record("job/2").set({"a": 1}))')).toMatchObject({
-      changed: true,
-    })
-    expect(await run('next(changes)')).toMatchObject({ kind: 'gap' })
-    expect(await run('next(live)')).toMatchObject({ kind: 'enter', key: 'job/2' })
-    await run('writer.record("job/3").set({"a": 1})')
-    // The watch reports job/2 too if it has moved before that write.
-    const keys = '[next(event.key for event in changes if event.key != "job/2"), next(live).key]'
-    expect(await run(keys)).toEqual(['job/3', 'job/3'])
+      // The write must follow at once, or the client would have left the silent node by itself.
+      await run('import os, signal')
+      expect(await run(`os.kill(${first.child.pid}, signal.SIGSTOP) or writer.counter("n").incr()`)).toMatchObject({
+        code: 'outcome_unknown',
+      })
+      expect(await run('reader.read("n").value')).toBe(1)
+      // A new client sends nothing to the frozen node, although the kernel accepts its connection.
+      expect(await run('asyncio.run(connect_async().space("s").record("job/2").set({"a": 1}))')).toMatchObject({
+        changed: true,
+      })
+      expect(await run('next(changes)')).toMatchObject({ kind: 'gap' })
+      expect(await run('next(live)')).toMatchObject({ kind: 'enter', key: 'job/2' })
+      await run('writer.record("job/3").set({"a": 1})')
+      // The watch reports job/2 too if it has moved before that write.
+      const keys = '[next(event.key for event in changes if event.key != "job/2"), next(live).key]'
+      expect(await run(keys)).toEqual(['job/3', 'job/3'])
 
-    second.child.kill('SIGSTOP')
-    const unsent = 'connect(timeout_ms=1000).space("s").counter("n").incr()'
-    expect(await run(unsent)).toMatchObject({ code: 'peer_unreachable' })
-    for (const node of [first, second]) node.child.kill('SIGCONT')
-    expect((await requesterOf(second.ready.http)('POST', '/v1/synced?timeout=60000')).status).toBe(200)
-    // The increment that was given up has waited in the socket of the first node.
-    expect(await valueAt(first, 'n')).toBe(1)
-  })
+      second.child.kill('SIGSTOP')
+      const unsent = 'connect(timeout_ms=1000).space("s").counter("n").incr()'
+      expect(await run(unsent)).toMatchObject({ code: 'peer_unreachable' })
+      for (const node of [first, second]) node.child.kill('SIGCONT')
+      expect((await requesterOf(second.ready.http)('POST', '/v1/synced?timeout=60000')).status).toBe(200)
+      // The increment that was given up has waited in the socket of the first node.
+      expect(await valueAt(first, 'n')).toBe(1)
+    },
+  )
 
   test('leaves an evicted node with its watches, and without another node says that it was evicted', async () => {
     await using fleet = await evictableFleet()

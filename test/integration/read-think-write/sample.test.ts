@@ -1,3 +1,4 @@
+// @module-tag issue
 /** A short run of five-paths.scheduled.test.ts, with all paths on one cluster. */
 import { test } from 'vitest'
 import { hasPython } from '../../support/python.test-kit.ts'

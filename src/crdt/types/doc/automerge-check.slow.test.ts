@@ -326,7 +326,7 @@ describe('20,000 mutated inputs', () => {
     return { value, shown: shown !== undefined }
   }
 
-  test('of changes are rejected or read in bounded time, and leave Automerge usable', () => {
+  test('of changes are rejected or read in bounded time, and leave Automerge usable', { tags: 'issue' }, () => {
     const chance = prng(2)
     const runs = [0, 1, 2, 3].map((index) => editing(chance, 1 + (index % 3), 12 + 8 * index).changes)
     const mutants: (readonly [readonly Uint8Array[], Uint8Array])[] = []

@@ -396,25 +396,33 @@ describe('compaction', () => {
     expect(A.stats(automergeDoc(a.cells)).numActors).toBe(1)
   })
 
-  test('the more changes a document has had, the less often all of them are compacted, even if they are small', () => {
-    const a = new Replica(1)
-    for (let step = 0; step < 3000; step++) a.set([`k${step % 20}`], step)
-    const folds = a.log.slice(2000).filter(({ clears }) => clears.length > 0)
-    expect(folds.length).toBeLessThan(10)
-  })
+  test(
+    'the more changes a document has had, the less often all of them are compacted, even if they are small',
+    { tags: 'issue' },
+    () => {
+      const a = new Replica(1)
+      for (let step = 0; step < 3000; step++) a.set([`k${step % 20}`], step)
+      const folds = a.log.slice(2000).filter(({ clears }) => clears.length > 0)
+      expect(folds.length).toBeLessThan(10)
+    },
+  )
 
-  test('with many concurrent writers, two rarely compact at the same time, and their compactions are not repeated', () => {
-    const writers = Array.from({ length: 6 }, (_, name) => new Replica(name + 1))
-    for (let round = 0; round < 30; round++) {
-      for (const [name, writer] of writers.entries())
-        for (let i = 0; i < 3; i++) writer.set([`k${name}`], 3 * round + i)
-      const deltas = writers.flatMap(({ log }) => log.slice(-3))
-      for (const writer of writers) writer.hear(deltas)
-    }
-    const folds = writers.flatMap(({ log }) => log).filter(({ clears }) => clears.length > 0)
-    expect(folds.length).toBeLessThan(15)
-    for (const writer of writers) expect(writer.value).toEqual({ k0: 89, k1: 89, k2: 89, k3: 89, k4: 89, k5: 89 })
-  })
+  test(
+    'with many concurrent writers, two rarely compact at the same time, and their compactions are not repeated',
+    { tags: 'issue' },
+    () => {
+      const writers = Array.from({ length: 6 }, (_, name) => new Replica(name + 1))
+      for (let round = 0; round < 30; round++) {
+        for (const [name, writer] of writers.entries())
+          for (let i = 0; i < 3; i++) writer.set([`k${name}`], 3 * round + i)
+        const deltas = writers.flatMap(({ log }) => log.slice(-3))
+        for (const writer of writers) writer.hear(deltas)
+      }
+      const folds = writers.flatMap(({ log }) => log).filter(({ clears }) => clears.length > 0)
+      expect(folds.length).toBeLessThan(15)
+      for (const writer of writers) expect(writer.value).toEqual({ k0: 89, k1: 89, k2: 89, k3: 89, k4: 89, k5: 89 })
+    },
+  )
 
   test('a compaction by another replica does not rebuild the document', () => {
     const [a, b] = [new Replica(1), new Replica(2)]

@@ -348,7 +348,7 @@ describe('Yjs clients', () => {
   })
 })
 
-test('long concurrent insertions at the same place are all kept', () => {
+test('long concurrent insertions at the same place are all kept', { tags: 'issue' }, () => {
   const [a, b] = [new Replica(1), new Replica(2)]
   a.insert(0, 'end')
   b.hear(a.log)
@@ -426,17 +426,21 @@ describe('compaction', () => {
     expect(a.state.encode()).toEqual(b.state.encode())
   })
 
-  test('with many concurrent writers, two rarely compact at the same time, and their compactions are not repeated', () => {
-    const writers = Array.from({ length: 6 }, (_, name) => new Replica(name + 1))
-    for (let round = 0; round < 200; round++) {
-      for (const writer of writers) for (let i = 0; i < 3; i++) writer.insert(writer.text.length, 'x')
-      const deltas = writers.flatMap(({ log }) => log.slice(-3))
-      for (const writer of writers) writer.hear(deltas)
-    }
-    const folds = writers.flatMap(({ log }) => log).filter(({ clears }) => clears.length > 0)
-    expect(folds.length).toBeLessThan(50)
-    expect(new Set(writers.map((writer) => writer.text)).size).toBe(1)
-  })
+  test(
+    'with many concurrent writers, two rarely compact at the same time, and their compactions are not repeated',
+    { tags: 'issue' },
+    () => {
+      const writers = Array.from({ length: 6 }, (_, name) => new Replica(name + 1))
+      for (let round = 0; round < 200; round++) {
+        for (const writer of writers) for (let i = 0; i < 3; i++) writer.insert(writer.text.length, 'x')
+        const deltas = writers.flatMap(({ log }) => log.slice(-3))
+        for (const writer of writers) writer.hear(deltas)
+      }
+      const folds = writers.flatMap(({ log }) => log).filter(({ clears }) => clears.length > 0)
+      expect(folds.length).toBeLessThan(50)
+      expect(new Set(writers.map((writer) => writer.text)).size).toBe(1)
+    },
+  )
 
   test('a compaction by another replica does not rebuild the document', () => {
     const [a, b] = [new Replica(1), new Replica(2)]
