@@ -126,7 +126,7 @@ export const suites: Readonly<Record<string, Suite>> = {
     file: 'test/e2e/python-wheel/run.ts',
   },
   conformance: {
-    purpose: 'the test suites of Yjs, Automerge, MCP, OpenAPI tools and agent frameworks, and public agent programs',
+    purpose: 'the test suites of MCP, OpenAPI tools and agent frameworks, and public agent programs',
     minutes: 25,
     file: 'test/conformance/upstream/run.ts',
   },

@@ -1,9 +1,9 @@
-/** Installs the suites' dependencies in the user's cache directory, each in its own folder. */
+/** Installs published packages in the user's cache directory, each in its own folder. */
 import { spawn } from 'node:child_process'
 import { existsSync } from 'node:fs'
 import { mkdir, rm, writeFile } from 'node:fs/promises'
 import { homedir } from 'node:os'
-import { basename, join } from 'node:path'
+import { join } from 'node:path'
 
 export const cache = join(process.env['XDG_CACHE_HOME'] ?? join(homedir(), '.cache'), 'skein', 'suites')
 const root = join(import.meta.dirname, '../../..')
@@ -95,26 +95,6 @@ export async function npmPackages(packages: readonly string[], options: readonly
     await run('npm', ['install', '--prefix', made, '--no-audit', ...options, ...packages], { timeout })
   })
   return join(folder, 'node_modules')
-}
-
-/** Checks out folders of a public repository at a tag or commit. `prepare` may modify them. */
-export function gitFolder(
-  address: string,
-  commit: string,
-  folders: readonly string[],
-  prepare: (folder: string) => Promise<void> = async () => undefined,
-): Promise<string> {
-  return once(join(cache, `${basename(address)}-${commit}`), async (folder) => {
-    const git = (...words: readonly string[]): Promise<string> => run('git', words, { cwd: folder, timeout })
-    await git('init', '-q')
-    await git('sparse-checkout', 'set', '--no-cone', ...folders.map((one) => `/${one}/`))
-    await git('fetch', '-q', '--depth', '1', '--filter=blob:none', address, commit)
-    // Without this, git would not fetch the blobs that the checkout needs.
-    await git('config', 'remote.origin.url', address)
-    await git('config', 'remote.origin.promisor', 'true')
-    await git('checkout', '-q', 'FETCH_HEAD')
-    await prepare(folder)
-  })
 }
 
 /** Returns the interpreter of a virtual environment with these packages. */

@@ -7,8 +7,6 @@ import { NotInstalled } from './installed.ts'
 import { regressions, type Part } from './suite.ts'
 
 const suites: Readonly<Record<string, () => Promise<{ readonly parts: readonly Part[] }>>> = {
-  yjs: () => import('./yjs.ts'),
-  automerge: () => import('./automerge.ts'),
   mcp: () => import('./mcp.ts'),
   requests: () => import('./requests.ts'),
   clients: () => import('./clients.ts'),

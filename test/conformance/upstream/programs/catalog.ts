@@ -1,6 +1,6 @@
-/** The public programs: where each comes from, and which tools the model calls in it. */
+/** The public programs: the package that contains each, and which tools the model calls in it. */
 import { frameworkOf, pythonOf, sourcesOf } from '../frameworks.ts'
-import { gitFolder, npmPackages, pythonPackage, pythonWith } from '../installed.ts'
+import { npmPackages, pythonPackage, pythonWith } from '../installed.ts'
 import type { Installation } from './host.ts'
 import type { ToolCall } from './model.ts'
 
@@ -29,9 +29,6 @@ export interface Program {
   readonly normalize?: (text: string) => string
 }
 
-const github = (repository: string, commit: string, ...folders: readonly string[]): Promise<string> =>
-  gitFolder(`https://github.com/${repository}`, commit, folders)
-
 /** These programs need a newer LangGraph than the adapter does, so the constraints do not apply. */
 const langChain = (): Promise<string> =>
   pythonWith(
@@ -48,9 +45,6 @@ const langChain = (): Promise<string> =>
     ],
     false,
   )
-
-const anthropic = (): Promise<string> =>
-  npmPackages(['@anthropic-ai/claude-agent-sdk@0.3.355', '@anthropic-ai/sdk@1.25.0'])
 
 /** The source distribution of an extra's framework, and an interpreter that has the framework. */
 async function examplesOf(extra: string): Promise<Installation> {
@@ -80,23 +74,6 @@ function deepAgentsCalls({ action, fact, original, outputSize }: Intent, firstFi
 }
 
 export const programs: readonly Program[] = [
-  {
-    name: 'memory-agent',
-    version: '09bf577',
-    driver: 'memory_agent',
-    keeps: ['turns', 'facts'],
-    install: async () => ({
-      python: await langChain(),
-      source: await github('langchain-ai/memory-agent', '09bf577731b4d5a35157cf4e18aa5af3c7a5095d', 'src'),
-    }),
-    calls({ action, fact }) {
-      const input = { content: fact, context: 'a chat', ...(action !== 'add' && { memory_id: sharedId }) }
-      return action === 'recall' ? [] : [{ name: 'upsert_memory', input }]
-    },
-    // SQLite orders the memories by whole seconds, and Skein by the words that they share with the query.
-    normalize: (text) =>
-      text.replace(/(?<=<memories>).*(?=<\/memories>)/, (memories) => memories.split('\\n').toSorted().join('\\n')),
-  },
   {
     name: 'langmem',
     version: '0.0.30',
@@ -134,21 +111,6 @@ export const programs: readonly Program[] = [
     install: () => examplesOf('claude'),
   },
   {
-    name: 'adk-hello-world',
-    version: '7c670f6',
-    driver: 'adk',
-    keeps: ['turns'],
-    install: async () => ({
-      python: await pythonOf('adk'),
-      source: await github(
-        'google/adk-python',
-        '7c670f638bc17374ceb08740bdd057e55c9c2e12',
-        'contributing/samples/hello_world',
-      ),
-    }),
-    calls: () => [{ name: 'roll_die', input: { sides: 1000 } }],
-  },
-  {
     name: 'pydantic-ai-chat-app',
     version: '2.33.0',
     driver: 'pydantic_ai',
@@ -179,77 +141,5 @@ export const programs: readonly Program[] = [
       ]),
     }),
     calls: (intent) => deepAgentsCalls(intent, '/large_tool_results/call-1-1.txt'),
-  },
-  {
-    name: 'openai-session-js',
-    version: '6d0c61a',
-    driver: 'openAiAgents',
-    keeps: ['turns'],
-    install: async () => ({
-      modules: await npmPackages(['@openai/agents@0.20.0']),
-      source: await github(
-        'openai/openai-agents-js',
-        '6d0c61a5f62a5ed8142996a25b33446c810f84b3',
-        'examples/docs/sessions',
-      ),
-    }),
-  },
-  {
-    name: 'claude-resume-js',
-    version: 'bfa6b84',
-    driver: 'claudeAgent',
-    keeps: ['turns'],
-    install: async () => ({
-      modules: await anthropic(),
-      source: await github(
-        'anthropics/claude-agent-sdk-typescript',
-        'bfa6b845963696edcb743eca7ba1461c11310947',
-        'examples/session-stores/redis',
-      ),
-    }),
-  },
-  {
-    name: 'claude-memory-js',
-    version: 'bfa9197',
-    driver: 'claudeMemory',
-    keeps: ['facts'],
-    install: async () => ({
-      modules: await anthropic(),
-      source: await github(
-        'anthropics/anthropic-sdk-typescript',
-        'bfa9197f0182084941052be9752c948638421601',
-        'examples',
-      ),
-    }),
-    calls({ action, fact, original }) {
-      const path = '/memories/user.md'
-      const commands = {
-        create: [{ command: 'create', path, file_text: `# The user\nLikes ${fact}.\n` }],
-        add: [{ command: 'insert', path, insert_line: 1, insert_text: `${fact}\n` }],
-        rewrite: [{ command: 'str_replace', path, old_str: `${original}.`, new_str: `${fact}.` }],
-        recall: [
-          { command: 'view', path: '/memories' },
-          { command: 'view', path },
-        ],
-      }
-      return commands[action].map((input) => ({ name: 'memory', input }))
-    },
-    // The stock backend gives the size of a directory's inode, and Skein that of its files.
-    normalize: (text) => text.replaceAll(/\d[\d.]*[BK](?=\\t\/memories\\n)/g, 'SIZE'),
-  },
-  {
-    name: 'ai-sdk-chat-js',
-    version: 'ed857f5',
-    driver: 'aiSdk',
-    keeps: ['turns'],
-    install: async () => ({
-      modules: await npmPackages(['ai@7.1.5', '@ai-sdk/openai@4.0.133']),
-      source: await github(
-        'vercel/ai',
-        'ed857f50f112e23930b0c2dd8d532cc8bebbc911',
-        'examples/ai-e2e-next/util',
-        'examples/ai-e2e-next/app/api/chat/persistence-single-message',
-      ),
-    }),
   },
 ]

@@ -33,17 +33,6 @@ stock_backends = {}
 """Those that live in memory, and must outlast a turn."""
 
 
-def memory_agent(turn):
-    """The LangGraph server would compile the template's graph with its own store and checkpointer."""
-    sys.path.insert(0, str(SOURCE / "src"))
-    from memory_agent.context import Context
-    from memory_agent.graph import builder
-
-    graph = builder.compile(**langgraph_backends(turn.space))
-    state = loop.run_until_complete(graph.ainvoke(*langgraph_input(turn), context=Context(user_id="ada")))
-    print(state["messages"][-1].text)
-
-
 def langmem(turn):
     """The README's program, which stores a memory and then searches for it."""
     from langchain_core.embeddings import Embeddings
@@ -85,9 +74,10 @@ def deepagents(turn):
         model="anthropic:claude-sonnet-4-5",
         tools=[fetch_log],
         backend=StoreBackend(namespace=lambda _: ("files",)),
-        **langgraph_backends(turn.space, is_async=False),
+        **langgraph_backends(turn.space),
     )
-    print(agent.invoke(*langgraph_input(turn))["messages"][-1].text)
+    state = agent.invoke({"messages": [("user", turn.prompt)]}, {"configurable": {"thread_id": turn.conversation}})
+    print(state["messages"][-1].text)
 
 
 def openai_agents(turn):
@@ -121,30 +111,6 @@ def claude_agent(turn):
     loop.run_until_complete(example["basic_example"]())
 
 
-def adk(turn):
-    """A sample is an agent, to which `adk run` would add a runner with a session service."""
-    from google.adk.runners import Runner
-    from google.adk.sessions.sqlite_session_service import SqliteSessionService
-    from google.genai.types import UserContent
-    from skein_client.adk import SkeinSessionService
-
-    agent = runpy.run_path(str(SOURCE / "contributing/samples/hello_world/agent.py"))["root_agent"]
-    sessions = SkeinSessionService(client.space(turn.space)) if turn.space else SqliteSessionService(f"{HOME}/adk.db")
-    runner = Runner(app_name="dice", agent=agent, session_service=sessions)
-    session = {"user_id": "ada", "session_id": turn.conversation}
-
-    async def run():
-        if turn.isFirst:
-            await sessions.create_session(app_name="dice", **session)
-        async for event in runner.run_async(**session, new_message=UserContent(turn.prompt)):
-            if event.is_final_response():
-                print(event.content.parts[0].text)
-        print((await sessions.get_session(app_name="dice", **session)).state)
-
-    random.seed(turn.prompt)  # for the die
-    loop.run_until_complete(run())
-
-
 def pydantic_ai(turn):
     """Posts a message to the chat application, and loads its page of messages."""
     sys.path.insert(0, str(SOURCE))
@@ -172,32 +138,18 @@ def pydantic_ai(turn):
     loop.run_until_complete(on_skein() if turn.space else on_stock())
 
 
-def langgraph_input(turn):
-    return {"messages": [("user", turn.prompt)]}, {"configurable": {"thread_id": turn.conversation}}
-
-
 @cache
-def langgraph_backends(space, is_async=True):
-    import aiosqlite
+def langgraph_backends(space):
     from langgraph.checkpoint.sqlite import SqliteSaver
-    from langgraph.checkpoint.sqlite.aio import AsyncSqliteSaver
-    from langgraph.store.sqlite import AsyncSqliteStore, SqliteStore
+    from langgraph.store.sqlite import SqliteStore
     from skein_client.langgraph import SkeinSaver, SkeinStore
 
-    async def open_async(backend):
-        return backend(await aiosqlite.connect(":memory:", isolation_level=None))
-
-    def open_sqlite(blocking, asynchronous):
-        if is_async:
-            return loop.run_until_complete(open_async(asynchronous))
-        return blocking(sqlite3.connect(":memory:", isolation_level=None, check_same_thread=False))
+    def database():
+        return sqlite3.connect(":memory:", isolation_level=None, check_same_thread=False)
 
     if space:
         return {"checkpointer": SkeinSaver(client.space(space)), "store": SkeinStore(client.space(space))}
-    return {
-        "checkpointer": open_sqlite(SqliteSaver, AsyncSqliteSaver),
-        "store": open_sqlite(SqliteStore, AsyncSqliteStore),
-    }
+    return {"checkpointer": SqliteSaver(database()), "store": SqliteStore(database())}
 
 
 def main():

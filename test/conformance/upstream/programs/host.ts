@@ -45,10 +45,11 @@ export class Host {
   #stderr = ''
 
   constructor(options: HostOptions) {
-    const { python, driver, source = '', modules = '', cwd, home } = options
+    const { python, driver, source, modules, cwd, home } = options
     for (const folder of [cwd, home]) mkdirSync(folder, { recursive: true })
     const file = join(import.meta.dirname, python === undefined ? 'host-child.ts' : 'host.py')
-    this.#child = spawn(python ?? process.execPath, [file, driver, source, modules], { cwd, env: environment(options) })
+    const args = [file, driver, source ?? modules ?? '']
+    this.#child = spawn(python ?? process.execPath, args, { cwd, env: environment(options) })
     this.#closed = once(this.#child, 'close')
     this.#child.stdin.on('error', () => undefined) // `turn` reports a process that has ended
     this.#child.stderr.setEncoding('utf8').on('data', (text: string) => (this.#stderr += text))
@@ -87,8 +88,6 @@ function environment({ home, modelUrl, nodeUrl, token }: HostOptions): NodeJS.Pr
     ANTHROPIC_API_KEY: 'scripted',
     OPENAI_BASE_URL: `${modelUrl}/v1`,
     OPENAI_API_KEY: 'scripted',
-    GOOGLE_GEMINI_BASE_URL: modelUrl,
-    GOOGLE_API_KEY: 'scripted',
     CLAUDE_CODE_DISABLE_NONESSENTIAL_TRAFFIC: '1',
     OPENAI_AGENTS_DISABLE_TRACING: '1',
     LOGFIRE_CONSOLE: 'false',

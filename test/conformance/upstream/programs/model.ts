@@ -1,5 +1,5 @@
 /**
- * A scripted model on loopback. It speaks enough of the APIs of Anthropic, OpenAI (Responses) and Gemini for the
+ * A scripted model on loopback. It speaks enough of the APIs of Anthropic and OpenAI (Responses) for the
  * programs' own clients, and records each request.
  */
 import { once } from 'node:events'
@@ -21,7 +21,7 @@ interface Reply {
   readonly call: ToolCall | undefined
 }
 
-/** A message of any of the three APIs. */
+/** A message of either API. */
 interface Message {
   readonly role?: string
 }
@@ -30,7 +30,6 @@ interface Request {
   readonly stream?: boolean
   readonly messages?: readonly Message[]
   readonly input?: readonly Message[]
-  readonly contents?: readonly Message[]
 }
 
 type StreamEvent = Readonly<Record<string, unknown>> & { readonly type: string }
@@ -44,7 +43,6 @@ interface Response {
 const apis: Readonly<Record<string, (reply: Reply) => Response>> = {
   '/v1/messages': anthropic,
   '/v1/responses': openAi,
-  ':generateContent': gemini,
 }
 
 export class Model {
@@ -79,9 +77,9 @@ export class Model {
     if (api === undefined) return void response.writeHead(404).end()
     this.#requests.push(body)
     const request = JSON.parse(body) as Request
-    const messages = request.messages ?? request.input ?? request.contents ?? []
+    const messages = request.messages ?? request.input ?? []
     const input = JSON.stringify(messages.findLast(({ role }) => role === 'user') ?? '')
-    if (!/"tool_result"|"functionResponse"/.test(input)) this.#pendingCalls = [...this.#script(input)]
+    if (!input.includes('"tool_result"')) this.#pendingCalls = [...this.#script(input)]
     const call = this.#pendingCalls.shift()
     const id = `${call === undefined ? 'answer' : 'call'}-${this.#turn}-${this.#requests.length}`
     const { body: whole, events = [] } = api({ id, call })
@@ -136,10 +134,4 @@ function openAi({ id }: Reply): Response {
     { type: 'response.completed', response: body },
   ]
   return { body, events: events.map((event, index) => ({ ...event, sequence_number: index })) }
-}
-
-function gemini({ id, call }: Reply): Response {
-  const part = call === undefined ? { text: id } : { functionCall: { name: call.name, args: call.input } }
-  const usageMetadata = { promptTokenCount: 1, candidatesTokenCount: 1, totalTokenCount: 2 }
-  return { body: { candidates: [{ content: { role: 'model', parts: [part] }, finishReason: 'STOP' }], usageMetadata } }
 }
