@@ -1,6 +1,6 @@
 /** Logs of conversations, and the session store of the Claude Agent SDK that is built on them. */
 import { readFile } from 'node:fs/promises'
-import type { ModelMessage } from 'ai'
+import type { ModelMessage, UIMessage } from 'ai'
 import { afterAll, expect, test } from 'vitest'
 import type { Value } from '../../src/base/encoding/value.ts'
 import { connect } from '../client/index.ts'
@@ -87,6 +87,14 @@ test('a conversation belongs to the framework that began it', async () => {
   expect(await new SkeinChat(space, 'ada').last()).toEqual([hello])
   await new Log(space, 'plain').append([hello])
   await expect(new SkeinChat(space, 'plain').last()).rejects.toThrow('belongs to a plain log')
+})
+
+test('a chat stores the messages of useChat, and returns them with their type', async () => {
+  const chat = new SkeinChat<UIMessage>(client.space('ui'), 'ada')
+  const message: UIMessage = { id: 'm-1', role: 'user', parts: [{ type: 'text', text: 'Hello' }] }
+  await chat.append([message])
+  const loaded: readonly UIMessage[] = await chat.last()
+  expect(loaded).toEqual([message])
 })
 
 test('a call with a name is appended once, and counts once if another node has written it too', async () => {

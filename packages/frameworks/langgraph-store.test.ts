@@ -177,6 +177,15 @@ test('an item keeps the time of its creation, pages do not overlap, and a search
   await expect(store.put(['a.b'], 'k', {})).rejects.toThrow('periods')
 })
 
+test('a query ranks the items, and omits none that shares no word with it', async () => {
+  const store = new SkeinStore(client.space('ranked'))
+  const facts = { pet: 'has a parrot', city: 'lives in Porto', diet: 'avoids gluten' }
+  for (const [key, text] of Object.entries(facts)) await store.put(['ada'], key, { text })
+  const keysFor = async (query: string) => (await store.search(['ada'], { query })).map(({ key }) => key)
+  expect((await keysFor('good morning')).toSorted()).toEqual(['city', 'diet', 'pet'])
+  expect(await keysFor('parrot')).toEqual(['pet', expect.any(String), expect.any(String)])
+})
+
 test('a text is embedded once for all stores, and a merged value is not ranked by an earlier embedding', async () => {
   const embeddings = new Characters()
   const storeOf = (agent: string) =>
