@@ -11,7 +11,7 @@ function ip(...args: readonly string[]): void {
   execFileSync('ip', [...args], { stdio: 'pipe' })
 }
 
-/** The reason reason this network cannot be used here, or undefined if it can. */
+/** The reason why this network cannot be used here, or undefined if it can. */
 export function namespacesUnavailableReason(): string | undefined {
   if (process.platform !== 'linux' || process.getuid?.() !== 0) return 'they require root on Linux'
   const name = `skein-${process.pid}-try`
@@ -59,7 +59,7 @@ export class Namespaces extends Network {
       ip('-n', name, 'addr', 'add', `${hostOf(node)}/24`, 'dev', 'eth0')
       ip('-n', name, 'link', 'set', 'eth0', 'up')
     }
-    this.#hasNetem = hasNetem(this.nameOf(0))
+    this.#hasNetem = hasNetem()
   }
 
   /** Returns the name of a node's namespace. */
@@ -144,9 +144,9 @@ function setNetem(namespace: string, parameters: readonly string[]): void {
   execFileSync('tc', args, { stdio: 'pipe' })
 }
 
-function hasNetem(namespace: string): boolean {
+export function hasNetem(): boolean {
   try {
-    setNetem(namespace, ['delay', '0ms'])
+    execFileSync('unshare', ['--net', 'tc', 'qdisc', 'replace', 'dev', 'lo', 'root', 'netem'], { stdio: 'pipe' })
     return true
   } catch {
     return false

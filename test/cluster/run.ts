@@ -8,6 +8,7 @@ import { mkdtempSync, rmSync } from 'node:fs'
 import { tmpdir } from 'node:os'
 import { join } from 'node:path'
 import { parseArgs } from 'node:util'
+import { skipPart, skipSuite } from '../support/exit-codes.ts'
 import { hasPython } from '../support/python.test-kit.ts'
 import { alterations } from './alterations.ts'
 import { campaign, type Campaign } from './campaign.ts'
@@ -16,7 +17,7 @@ import type { TransportKind, NetworkKind } from './cluster.ts'
 import { endure } from './endurance.ts'
 import { checks } from './guarantees.ts'
 import { checkLinearizability } from './linearizability.ts'
-import { namespacesUnavailableReason } from './namespaces.ts'
+import { hasNetem, namespacesUnavailableReason } from './namespaces.ts'
 import { runOutages } from './outages.ts'
 import { porcupineUnavailableReason } from './porcupine.ts'
 import { runOperationsScenario } from './scenario.ts'
@@ -38,7 +39,7 @@ const help = `npm run test:suite -- cluster [options]
   --nodes N      the number of nodes (default: 3 in the scenario, and also 8 from 5 minutes on; 3 and 5 in campaigns;
                  5 in an endurance run)
   --seed S       the seed of the first run (default 1); later runs count up. Timing still differs from run to run
-  --network N    proxies or namespaces, for campaigns (default: every third in namespaces, if they are available)
+  --network N    proxies or namespaces, for campaigns (default: every third in namespaces)
   --transport T  ws or libp2p (default: libp2p in a short first campaign and in every fourth, otherwise ws)
   --inject BUG   injects one of the bugs below
   --keep         keeps the directories of successful runs too
@@ -47,7 +48,7 @@ const help = `npm run test:suite -- cluster [options]
 Bugs, and the check that must detect each:
 ${injectable.map(describeBug).join('\n')}
 
-Exits with 0 if all checks pass, 1 if one fails, 2 for invalid options, and 77 if nothing could run.
+Exits with 0 if all checks pass, 1 if one fails, 2 for invalid options, and 77 if a selected part could not run.
 `
 
 interface Settings {
@@ -165,7 +166,6 @@ class Runs {
   readonly #settings: Settings
   readonly #dir: string
   readonly stats: Record<string, number> = {}
-  readonly skipped: Set<string> = new Set<string>()
   runs = 0
   found = 0
   kept = 0
@@ -187,7 +187,7 @@ class Runs {
       transport,
       log: print,
     })
-    for (const reason of skipped) this.skipped.add(reason)
+    for (const reason of skipped) skipPart(reason)
     this.#report(
       home,
       { anomalies: [], problems, stats, faults: [] },
@@ -197,7 +197,7 @@ class Runs {
 
   async linearizability(seed: number): Promise<void> {
     const reason = porcupineUnavailableReason()
-    if (reason !== undefined) return void this.skipped.add(`linearizability: ${reason}`)
+    if (reason !== undefined) return skipPart(`linearizability: ${reason}`)
     const home = join(this.#dir, `linearizability-${seed}`)
     const { inject, minutes, transport = 'ws' } = this.#settings
     print(`\nlinearizability, over ${transport}, seed ${seed}`)
@@ -225,7 +225,8 @@ class Runs {
     print(
       `\ncampaign, ${nodes} nodes, seed ${seed}, ${Math.round(lengthMs / 1000)} s of faults, ${network}, ${transport}`,
     )
-    if (!hasPython) this.skipped.add(noPythonReason)
+    if (!hasPython) skipPart(noPythonReason)
+    if (network === 'namespaces' && !hasNetem()) skipPart('slow links in namespaces: they require tc and netem')
     const { inject } = this.#settings
     const result = await campaign({
       seed,
@@ -250,7 +251,7 @@ class Runs {
     const home = join(this.#dir, `endurance-${seed}`)
     const { inject, minutes, transport = 'ws' } = this.#settings
     print(`\nendurance, ${nodes} nodes over ${transport}, seed ${seed}, ${minutes} minutes`)
-    if (!hasPython) this.skipped.add(noPythonReason)
+    if (!hasPython) skipPart(noPythonReason)
     const foundBefore = this.found
     const report = (part: Campaign): void => this.#print(part)
     await endure({ seed, nodes, lengthMs: minutes * 60_000, home, alteration: inject, transport, log: print, report })
@@ -287,17 +288,15 @@ class Runs {
 async function main(): Promise<number> {
   const settings = settingsOf(process.argv.slice(2))
   const { minutes, only, seed, nodes } = settings
+  const noNamespacesReason = namespacesUnavailableReason()
+  if (settings.network === 'namespaces' && noNamespacesReason !== undefined)
+    skipSuite(`namespaces: ${noNamespacesReason}`)
   const dir = mkdtempSync(join(tmpdir(), 'skein-cluster-'))
   print(`seed ${seed}, in ${dir}`)
   const startMs = performance.now()
   // Planned time, not measured time, so that the same options give the same runs on every machine.
   let leftMs = minutes * 60_000
   const runs = new Runs(settings, dir)
-  const noNamespacesReason = namespacesUnavailableReason()
-  if (noNamespacesReason !== undefined) {
-    if (settings.network === 'namespaces') usage(`namespaces are not available: ${noNamespacesReason}`)
-    runs.skipped.add(`campaigns in namespaces: ${noNamespacesReason}`)
-  }
   let next = seed
   if (only === undefined || only === 'scenario') {
     for (const size of minutes >= largeFromMinutes && nodes === undefined ? [3, 8] : [nodes ?? 3]) {
@@ -314,7 +313,11 @@ async function main(): Promise<number> {
     const lengthMs = Math.min(isFirst ? firstCampaignMs : campaignMs, leftMs - overheadMs)
     hasTime = turn === 0 || lengthMs >= shortestCampaignMs
     if (!hasTime) break
-    const network = settings.network ?? (turn % 3 === 1 && noNamespacesReason === undefined ? 'namespaces' : 'proxies')
+    let network = settings.network ?? (turn % 3 === 1 ? 'namespaces' : 'proxies')
+    if (network === 'namespaces' && noNamespacesReason !== undefined) {
+      skipPart(`campaigns in namespaces: ${noNamespacesReason}`)
+      network = 'proxies'
+    }
     const size = nodes ?? (turn % 2 === 0 ? 3 : 5)
     await runs.campaign(size, next++, Math.max(lengthMs, shortestCampaignMs), network, transport)
     leftMs -= lengthMs + overheadMs
@@ -322,12 +325,10 @@ async function main(): Promise<number> {
   print('')
   for (const name of Object.keys(runs.stats).sort())
     print(`${name.padEnd(34)} ${String(runs.stats[name]).padStart(10)}`)
-  for (const reason of runs.skipped) print(`${'skipped'.padEnd(34)} ${reason}`)
   print(`${'runs'.padEnd(34)} ${String(runs.runs).padStart(10)}`)
   print(`${'seconds'.padEnd(34)} ${((performance.now() - startMs) / 1000).toFixed(1).padStart(10)}`)
   print(`${'found'.padEnd(34)} ${String(runs.found).padStart(10)}`)
   if (runs.kept === 0) rmSync(dir, { recursive: true, force: true })
-  if (runs.runs === 0) return 77
   return runs.found === 0 ? 0 : 1
 }
 

@@ -14,7 +14,7 @@ import { hostProcesses } from '../../../packages/agents/adapters/list-host-proce
 import { agentsDaemon, skein, skeinAgents, type Daemon, type CliResult } from '../../support/cli/cli.test-kit.ts'
 import { freePort } from '../../cluster/ports.ts'
 import { engineRequest, dockerEngine } from '../../support/adapters/real-services.test-kit.ts'
-import { skippedExitCode } from '../../support/exit-codes.ts'
+import { skipPart, skipSuite } from '../../support/exit-codes.ts'
 
 const help = `npm run test:suite -- opentofu [options]
 
@@ -38,12 +38,8 @@ if (values.help) {
   process.stdout.write(help)
   process.exit()
 }
-function skip(reason: string): never {
-  say(`skipped: ${reason}`)
-  process.exit(skippedExitCode)
-}
 for (const program of ['tofu', ...(values.aws ? ['moto_server'] : ['dockerd', 'named'])]) {
-  if (spawnSync('sh', ['-c', `command -v ${program}`]).status !== 0) skip(`${program} is not installed`)
+  if (spawnSync('sh', ['-c', `command -v ${program}`]).status !== 0) skipSuite(`${program} is not installed`)
 }
 
 const root = join(import.meta.dirname, '../../..')
@@ -89,7 +85,7 @@ function background(program: string, words: readonly string[]): void {
 async function containers(): Promise<Cloud> {
   mkdirSync(join(folder, 'docker'))
   const engine = await dockerEngine(join(folder, 'docker'))
-  if (typeof engine === 'string') skip(engine)
+  if (typeof engine === 'string') skipSuite(engine)
   ended.use(engine)
   const [socket = ''] = engine.call
   // An image with the program `sleep` of this host.
@@ -379,6 +375,7 @@ try {
   await ended.disposeAsync()
 }
 say(`killed: tofu ${kills.tofu} times, Skein ${kills.skein} times`)
+if (kills.tofu + kills.skein === 0) skipPart('the kills, because no apply was seen in progress')
 for (const item of violations) say(item)
 say(`${violations.size} violations`)
 process.exit(violations.size === 0 ? 0 : 1)

@@ -6,6 +6,7 @@ import { spawnSync } from 'node:child_process'
 import { join } from 'node:path'
 import { buildPython, lowestVersions, supportedPythons, tryPython } from '../../../scripts/release/python.ts'
 import { cache, once, run } from '../../conformance/upstream/installed.ts'
+import { skipSuite } from '../../support/exit-codes.ts'
 import { temporaryDir } from '../../support/service/http/server.test-kit.ts'
 
 if (process.argv.includes('--help')) {
@@ -19,10 +20,7 @@ const works = (program: string): boolean => spawnSync(program, ['--version']).st
 async function interpreter(version: string): Promise<string> {
   if (works(`python${version}`)) return `python${version}`
   const conda = ['micromamba', 'conda'].find(works)
-  if (conda === undefined) {
-    console.log(`Skipped: this suite needs python${version}, micromamba or conda.`)
-    process.exit(77)
-  }
+  if (conda === undefined) skipSuite(`this suite needs python${version}, micromamba or conda`)
   const create = ['create', '-q', '-y', '--override-channels', '-c', 'conda-forge', `python=${version}`]
   const folder = await once(join(cache, `python-${version}`), (made) => run(conda, [...create, '-p', `${made}/conda`]))
   return join(folder, 'conda/bin/python')

@@ -4,6 +4,7 @@
  * depends on the load of the host, so it is only printed; `npm run bench -- abuse` judges it.
  */
 import { parseArgs } from 'node:util'
+import { skipPart } from '../../support/exit-codes.ts'
 import { attacks } from './attacks.ts'
 import { findSteps } from './steps.ts'
 import { percentile, runTrial, type Trial } from './trial.ts'
@@ -16,7 +17,7 @@ const help = `npm run test:suite -- abuse [options]
   --steps      instead, find the longest step of each operation, or of those that follow
   --help
 
-Each attack has a node of its own. Exit code 0: all limits were met. 1: a limit was exceeded. 2: usage.
+Each attack has a node of its own. Exit code 0: all limits were met. 1: a limit was exceeded. 2: usage. 77: not on Linux.
 `
 
 /** About three times the longest step measured (130 ms, on two cores with a load average of 5). */
@@ -93,6 +94,7 @@ process.stdout.write(
     .join('\n')}\n`,
 )
 for (const row of rows) {
+  if (row.memoryMb === undefined) skipPart('the limit on memory, which is read from /proc')
   for (const what of missed(row)) process.stdout.write(`${row.attack}: ${what}\n`)
   const different = [...new Set(rejections(row))]
   for (const what of different.slice(0, maxRejectionsShown)) process.stdout.write(`  ${what}\n`)

@@ -22,7 +22,7 @@ import {
 import type { WorkerMessage } from './worker-process.ts'
 import { rules } from './findings.ts'
 import { followers, killed } from './tasks/cases.ts'
-import { skippedExitCode } from '../../support/exit-codes.ts'
+import { skipPart } from '../../support/exit-codes.ts'
 
 const help = `npm run test:suite -- crash [PHASE[:JOB]] [options]
 
@@ -307,7 +307,7 @@ async function main(): Promise<number> {
       `${'combinations that were tried'.padEnd(34)} ${String(covered.length).padStart(8)} of ${all}\n`,
     )
   }
-  for (const reason of skipped) process.stdout.write(`${'skipped'.padEnd(34)} ${reason}\n`)
+  for (const reason of skipped) skipPart(reason)
   process.stdout.write(
     `${'seconds'.padEnd(34)} ${seconds.toFixed(1).padStart(8)}\n${'violations'.padEnd(34)} ${String(violations.length).padStart(8)}\n`,
   )
@@ -320,8 +320,7 @@ async function main(): Promise<number> {
   if (violations.some(({ kept }) => kept !== undefined))
     process.stdout.write(`\nThe directories of violations are kept in ${dir}.\n`)
   else rmSync(dir, { recursive: true, force: true })
-  if (violations.length > 0) return 1
-  return skipped.length === 0 ? 0 : skippedExitCode
+  return violations.length === 0 ? 0 : 1
 }
 
 process.exitCode = await main()

@@ -3,6 +3,7 @@
  * that it needs. Once the load and the starvation end, it must converge and become quiet by itself.
  */
 import { parseArgs } from 'node:util'
+import { skipSuite } from '../../support/exit-codes.ts'
 import { runTrial, type TrialOptions } from './trial.ts'
 
 const maxRecoveryMs = 20_000
@@ -56,10 +57,7 @@ function settings(): TrialOptions[] {
 }
 
 const trials = settings()
-if (process.platform !== 'linux') {
-  console.log('skipped: the processor time of the nodes is read from /proc')
-  process.exit(77)
-}
+if (process.platform !== 'linux') skipSuite('the processor time of the nodes is read from /proc')
 for (const trial of trials) {
   console.log(`${trial.nodes} nodes ${trial.hasJoinToken ? 'with' : 'without'} a join token`)
   try {

@@ -6,7 +6,7 @@ import { mkdir, mkdtemp, rm } from 'node:fs/promises'
 import { tmpdir } from 'node:os'
 import { join } from 'node:path'
 import { setTimeout as sleep } from 'node:timers/promises'
-import { skippedExitCode } from '../exit-codes.ts'
+import { skipSuite } from '../exit-codes.ts'
 
 export const root: string = join(import.meta.dirname, '../../..')
 
@@ -24,10 +24,8 @@ export async function enterPrivateHost(programs: readonly string[]): Promise<str
   const missing = ['unshare', 'ip', 'iptables', 'crun', ...programs].filter(
     (program) => spawnSync('sh', ['-c', `command -v ${program}`]).status !== 0,
   )
-  if (process.getuid?.() !== 0 || missing.length > 0) {
-    console.log(`skipped: ${missing.length > 0 ? `${missing.join(', ')} not installed` : 'requires root on Linux'}`)
-    process.exit(skippedExitCode)
-  }
+  if (missing.length > 0) skipSuite(`${missing.join(', ')} not installed`)
+  if (process.getuid?.() !== 0) skipSuite('requires root on Linux')
   const work = await mkdtemp(join(tmpdir(), 'skein-host-'))
   const script = join(import.meta.dirname, 'private-host.sh')
   const host = spawn('bash', [script, work, ...process.argv], { stdio: 'inherit' })
