@@ -134,7 +134,14 @@ export async function sourcesOf(python: string, source: string): Promise<string>
   return folder
 }
 
-/** A vitest file, run here at full size. CI runs it at the quick size. */
+interface VitestReport {
+  readonly success: boolean
+  readonly numPassedTests: number
+  readonly numFailedTests: number
+  readonly numPendingTests: number
+}
+
+/** The vitest files whose path begins with `file`, run here at full size. CI runs them at the quick size. */
 function ofJavaScript(framework: string, part: string, file: string, test: string = ''): Part {
   return {
     of: framework,
@@ -144,12 +151,15 @@ function ofJavaScript(framework: string, part: string, file: string, test: strin
       const vitest = join(root, 'node_modules', 'vitest', 'vitest.mjs')
       const words = [vitest, 'run', file, '-t', test, '--reporter=json', `--outputFile=${report}`]
       await outputOf(process.execPath, words, { env: { SKEIN_TEST_SIZE: 'full' } })
-      const counts = JSON.parse(readFileSync(report, 'utf8')) as { numPassedTests: number; numFailedTests: number }
+      const counts = JSON.parse(readFileSync(report, 'utf8')) as VitestReport
       await rm(report)
       const { version } = JSON.parse(readFileSync(join(root, 'node_modules', framework, 'package.json'), 'utf8')) as {
         version: string
       }
-      return resultOf(version, { passed: counts.numPassedTests, failed: counts.numFailedTests, leftOut: {} })
+      // A file that does not load has no failed test, and vitest counts the tests that `-t` excludes as skipped.
+      const failed = Math.max(counts.numFailedTests, counts.success ? 0 : 1)
+      const skipped = test === '' ? counts.numPendingTests : 0
+      return { version, figures: { passed: counts.numPassedTests, failed, skipped }, min: { passed: 1 } }
     },
   }
 }
@@ -272,17 +282,12 @@ export const parts: readonly Part[] = [
     afterCrash(extra),
     ofPython({ extra, part: 'approvals' }),
   ]),
-  ofJavaScript('@langchain/langgraph', 'checkpointer', 'packages/frameworks/langgraph-checkpointer.test.ts'),
-  ofJavaScript('@langchain/langgraph', 'forks', 'packages/frameworks/thread-head.slow.test.ts'),
+  ofJavaScript('@langchain/langgraph', 'checkpointer', 'packages/frameworks/langgraph-checkpointer'),
+  ofJavaScript('@langchain/langgraph', 'forks', 'packages/frameworks/thread-head'),
   ofJavaScript('@langchain/langgraph', 'store', 'packages/frameworks/langgraph-store'),
-  ofJavaScript('@openai/agents-core', 'session', 'packages/frameworks/openai.test.ts'),
+  ofJavaScript('@openai/agents-core', 'session', 'packages/frameworks/openai'),
   claudeSessions,
-  ofJavaScript(
-    '@langchain/langgraph',
-    'a host dies',
-    'test/integration/frameworks/turns.scheduled.test.ts',
-    'langgraph:',
-  ),
-  ofJavaScript('@openai/agents-core', 'a host dies', 'test/integration/frameworks/turns.scheduled.test.ts', 'openai:'),
-  ofJavaScript('ai', 'a host dies', 'test/integration/frameworks/turns.scheduled.test.ts', 'ai:'),
+  ofJavaScript('@langchain/langgraph', 'a host dies', 'test/integration/frameworks/turns', 'langgraph:'),
+  ofJavaScript('@openai/agents-core', 'a host dies', 'test/integration/frameworks/turns', 'openai:'),
+  ofJavaScript('ai', 'a host dies', 'test/integration/frameworks/turns', 'ai:'),
 ]

@@ -67,7 +67,7 @@ export async function newestPackage(name: string, isStable: boolean = true): Pro
  */
 export const timeout = 180_000
 
-/** The reason why a suite is skipped. A slow or unreachable registry is not a failure of this project. */
+/** A package could not be installed. The parts that need it have neither passed nor failed. */
 export class NotInstalled extends Error {}
 
 const installed = new Map<string, Promise<string>>()

@@ -3,6 +3,7 @@
  * projects, and `--newest` tests their newest versions.
  */
 import { parseArgs } from 'node:util'
+import { skipPart } from '../../support/exit-codes.ts'
 import { NotInstalled } from './installed.ts'
 import { regressions, type Part } from './suite.ts'
 
@@ -14,39 +15,50 @@ const suites: Readonly<Record<string, () => Promise<{ readonly parts: readonly P
   programs: () => import('./programs/scenarios.ts'),
 }
 
-/** Runs a part, and returns whether it ran and whether it regressed. */
-async function run({ of, part, run: test }: Part): Promise<{ readonly hasRun: boolean; readonly isWorse: boolean }> {
+const help = `npm run test:suite -- conformance [--newest] [NAME...]
+
+  NAME      only these: ${Object.keys(suites).join(', ')}, or one project, as in the first column
+  --newest  the newest versions instead of the pinned ones
+
+Exit code 0: every selected part passed. 1: one failed. 2: usage. 77: one was left out, wholly or in part.`
+
+/** Runs a part and prints its result. Returns whether it failed. */
+async function run({ of, part, run: test }: Part): Promise<boolean> {
   const print = (version: string, words: string): void =>
     console.log(`${of.padEnd(32)}${version.padEnd(15)}${part.padEnd(22)}${words}`)
   try {
     const result = await test()
     const worse = regressions(result)
     const figures = Object.entries(result.figures).map(([name, count]) => `${count.toLocaleString('en')} ${name}`)
-    const others = Object.entries(result.leftOut ?? {}).map(([reason, count]) => `${count} left out: ${reason}`)
+    const others = Object.entries(result.leftOut ?? {}).map(([reason, count]) => `${count} do not apply: ${reason}`)
     print(result.version, [...figures, ...others, ...worse.map((one) => `WORSE: ${one}`)].join(', '))
-    return { hasRun: true, isWorse: worse.length > 0 }
+    if ((result.figures['skipped'] ?? 0) > 0) skipPart(`some tests of ${of}, ${part}`)
+    return worse.length > 0
   } catch (error) {
-    const isOurs = !(error instanceof NotInstalled)
-    const { message } = error as Error
-    print('', isOurs ? `did not run: ${message}` : `left out: ${message.split('\n')[0]}`)
-    return { hasRun: isOurs, isWorse: isOurs }
+    if (!(error instanceof NotInstalled)) {
+      print('', `FAILED: ${(error as Error).message}`)
+      return true
+    }
+    print('', `left out: ${error.message.split('\n')[0]}`)
+    skipPart('the parts that were left out, whose packages could not be installed')
+    return false
   }
 }
 
-/** Runs the suites and projects with these names. */
-async function runAll(names: readonly string[]): Promise<{ readonly hasRun: boolean; readonly isWorse: boolean }> {
-  const all = { hasRun: false, isWorse: false }
+/** Returns the parts of the suites and projects with these names. Exits if a name selects nothing. */
+async function select(names: readonly string[]): Promise<readonly Part[]> {
+  const projects = names.filter((name) => !Object.hasOwn(suites, name))
+  const selected: Part[] = []
   for (const [suite, load] of Object.entries(suites)) {
-    const isWhole = names.length === 0 || names.includes(suite)
-    if (!isWhole && suite !== 'frameworks' && suite !== 'programs') continue
-    for (const part of (await load()).parts) {
-      if (!isWhole && !names.includes(part.of)) continue
-      const { hasRun, isWorse } = await run(part)
-      all.hasRun ||= hasRun
-      all.isWorse ||= isWorse
-    }
+    if (names.includes(suite)) selected.push(...(await load()).parts)
+    else if (projects.length > 0) selected.push(...(await load()).parts.filter(({ of }) => projects.includes(of)))
   }
-  return all
+  const unknown = projects.filter((name) => !selected.some(({ of }) => of === name))
+  if (unknown.length > 0) {
+    console.error(`unknown suite or project: ${unknown.join(', ')}\n\n${help}`)
+    process.exit(2)
+  }
+  return selected
 }
 
 const { values, positionals } = parseArgs({
@@ -54,13 +66,11 @@ const { values, positionals } = parseArgs({
   options: { newest: { type: 'boolean' }, help: { type: 'boolean' } },
 })
 if (values.help === true) {
-  console.log(`npm run test:suite -- conformance [--newest] [NAME...]
-
-  NAME      only these: ${Object.keys(suites).join(', ')}, or one framework or program
-  --newest  the newest versions instead of the pinned ones`)
+  console.log(help)
   process.exit()
 }
+const parts = await select(positionals.length === 0 ? Object.keys(suites) : positionals)
 console.log(`${'TESTS OF'.padEnd(32)}${'VERSION'.padEnd(15)}${'PART'.padEnd(22)}RESULT`)
-const result = await runAll(positionals)
-if (!result.hasRun) console.log('No suite ran. Available suites: ' + Object.keys(suites).join(', '))
-process.exit(result.hasRun && !result.isWorse ? 0 : 1)
+let failures = 0
+for (const part of parts) if (await run(part)) failures++
+process.exit(failures === 0 ? 0 : 1)

@@ -8,11 +8,11 @@ export interface Part {
 
 export interface Result {
   readonly version: string
-  /** The counts named in `mustBeZero` must be 0. */
+  /** The counts named in `mustBeZero` must be 0. A part with `skipped` tests has not passed. */
   readonly figures: Readonly<Record<string, number>>
   /** Lower bounds for counts. */
   readonly min: Readonly<Record<string, number>>
-  /** The number of skipped tests, by reason. */
+  /** The number of tests that do not apply to Skein, by reason. */
   readonly leftOut?: Readonly<Record<string, number>>
 }
 
