@@ -50,6 +50,7 @@ async function main(args: readonly string[]): Promise<number> {
   }
   const seconds = numberOf(values.seconds ?? '60')
   const inputs = values.inputs === undefined ? undefined : numberOf(values.inputs)
+  if ((inputs ?? seconds) === 0) throw new TypeError('--seconds and --inputs must be positive')
   const seed = values.seed === undefined ? 1 : numberOf(values.seed)
   process.stdout.write(
     `seed ${seed}, ${inputs === undefined ? `${seconds} s` : `${inputs} inputs`} for ${chosen.map(({ name }) => name).join(', ')}\n`,

@@ -469,6 +469,12 @@ async function processMismatches(): Promise<readonly string[]> {
   ]
 }
 
+if (values.scenarios?.split(',').some((name) => !Object.hasOwn(scenarios, name)) === true) {
+  console.error(`--scenarios must list some of ${Object.keys(scenarios).join(',')}, not ${values.scenarios}`)
+  await rm(folder, { recursive: true })
+  process.exit(2)
+}
+
 const found: string[] = []
 let violations: readonly string[] = ['it did not finish']
 try {

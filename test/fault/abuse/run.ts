@@ -6,7 +6,7 @@
 import { parseArgs } from 'node:util'
 import { skipPart } from '../../support/exit-codes.ts'
 import { attacks } from './attacks.ts'
-import { findSteps } from './steps.ts'
+import { findSteps, measurableOperations } from './steps.ts'
 import { percentile, runTrial, type Trial } from './trial.ts'
 
 const names = Object.keys(attacks)
@@ -63,7 +63,11 @@ function missed(trial: Trial): string[] {
 }
 
 const [, , first, ...rest] = process.argv
-if (first === '--steps') process.exit((await findSteps(rest)) ? 0 : 1)
+if (first === '--steps') {
+  const unknown = rest.filter((name) => !measurableOperations.includes(name))
+  if (unknown.length > 0) usage(`--steps must be followed by operations that it measures, not ${unknown.join(', ')}`)
+  process.exit((await findSteps(rest)) ? 0 : 1)
+}
 const { only, forMs } = settings()
 const rows: Trial[] = []
 for (const name of only) {

@@ -17,6 +17,10 @@ const responseTimeoutMs = 20_000
 /** These operations would delete the space that the search uses. */
 const ends = new Set(['deleteSpace'])
 
+export const measurableOperations: readonly string[] = operations.flatMap(({ name }) =>
+  name === undefined || ends.has(name) ? [] : [name],
+)
+
 interface Step {
   readonly operation: string
   readonly description: string

@@ -21,7 +21,7 @@ import {
 } from './jobs.ts'
 import type { WorkerMessage } from './worker-process.ts'
 import { rules } from './findings.ts'
-import { followers, killed } from './tasks/cases.ts'
+import { apart, followers, killed, struck } from './tasks/cases.ts'
 import { skipPart } from '../../support/exit-codes.ts'
 
 const help = `npm run test:suite -- crash [PHASE[:JOB]] [options]
@@ -124,6 +124,10 @@ function settingsOf(args: readonly string[]): Settings {
   if (only !== undefined && !phases.some((phase) => only === phase || new RegExp(`^${phase}:\\d+$`).test(only))) {
     usage(`the phase is one of ${phases.join(', ')}, or one with a job: ${phases[0]}:3`)
   }
+  const caseId = textOf('case')
+  if (caseId !== undefined && ![...killed, struck, ...apart].some(({ id }) => id === caseId)) {
+    usage(`--case must be an effect such as ${struck.id}, got ${caseId}`)
+  }
   return {
     points: {
       kills: integerOption('points', 300),
@@ -137,7 +141,7 @@ function settingsOf(args: readonly string[]): Settings {
     seed: integerOption('seed', 1),
     only,
     workers: Math.max(1, integerOption('workers', 2)),
-    case: textOf('case'),
+    case: caseId,
     json: textOf('json'),
     inject: known,
   }

@@ -38,6 +38,10 @@ if (values.help === true) {
   process.exit(0)
 }
 const [minutes, agentCount] = [Number(values.minutes), Number(values.count)]
+if (!(minutes > 0 && agentCount >= 1)) {
+  console.error(`--minutes and --count must be positive numbers, not ${values.minutes} and ${values.count}`)
+  process.exit(2)
+}
 const seed = Number(values.seed ?? 1)
 const chance = prng(seed)
 const below = (count: number): number => chance.uint32() % count

@@ -28,6 +28,10 @@ if (values.help === true) {
   process.exit(0)
 }
 const minutes = Number(values.minutes)
+if (!(minutes > 0)) {
+  console.error(`--minutes must be a positive number, not ${values.minutes}`)
+  process.exit(2)
+}
 const seed = Number(values.seed ?? 1)
 const chance = prng(seed)
 const below = (count: number): number => chance.uint32() % count

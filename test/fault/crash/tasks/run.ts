@@ -68,8 +68,8 @@ class Run {
     this.#follower = followers[(job.number - 1) % followers.length] as Follower
     const random = prng(job.seed)
     const mixed = killed.map((testCase) => ({ testCase, rank: random.uint32() })).sort((a, b) => a.rank - b.rank)
-    const chosen = mixed.slice(0, job.points).map(({ testCase }) => testCase)
-    this.#cases = [...chosen.filter(({ id }) => job.case === undefined || id === job.case), struck]
+    const sample = mixed.slice(0, job.points).map(({ testCase }) => testCase)
+    this.#cases = [...(job.case === undefined ? sample : killed.filter(({ id }) => id === job.case)), struck]
   }
 
   async run(): Promise<Report> {
