@@ -58,7 +58,7 @@ ${lines}`
   }
 }
 
-const languages = Object.entries({ JavaScript: javascriptWorker, ...(hasPython && { Python: pythonWorker }) })
+const languages = Object.entries({ JavaScript: javascriptWorker, Python: pythonWorker })
 
 async function twoHosts(workerAt: (url: string) => Promise<Worker>, { memory = true } = {}) {
   const fleet = await partitionedFleet(2, { memory })
@@ -76,9 +76,11 @@ async function twoHosts(workerAt: (url: string) => Promise<Worker>, { memory = t
   return { ...fleet, here, there, storedDrafts }
 }
 
-test.each(languages)(
+test.for(languages)(
   '[M47] a checkpoint of a partitioned host is whole after many prunings, and unused pieces go after the heal: %s',
-  async (_, workerAt) => {
+  { timeout: 120_000 },
+  async ([language, workerAt], { skip }) => {
+    skip(language === 'Python' && !hasPython, 'the Python of the tests is not installed')
     const { here, there, partition, heal, storedDrafts } = await twoHosts(workerAt)
     await here.put(0, undefined, 0, true, false)
     await heal()
@@ -96,12 +98,13 @@ test.each(languages)(
     await heal()
     expect(await there.draftOf(29)).toBe(draft(0))
   },
-  120_000,
 )
 
-test.each(languages)(
+test.for(languages)(
   '[M47] a value that returns while its marked pieces are deleted elsewhere is whole: %s',
-  async (_, workerAt) => {
+  { timeout: 120_000 },
+  async ([language, workerAt], { skip }) => {
+    skip(language === 'Python' && !hasPython, 'the Python of the tests is not installed')
     const { nodes, here, there, partition, heal } = await twoHosts(workerAt)
     for (let step = 0; step <= 2; step++) await here.put(step, step === 0 ? undefined : step - 1, step, true, true)
     await heal()
@@ -115,7 +118,6 @@ test.each(languages)(
     await heal()
     expect(await here.draftOf(3)).toBe(draft(0))
   },
-  120_000,
 )
 
 test('[M47] a member that is gone keeps pieces from being deleted until an operator forgets it', async () => {

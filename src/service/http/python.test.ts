@@ -39,8 +39,13 @@ zipfile.ZipFile(f"{sys.argv[1]}/{flit_core.buildapi.build_wheel(sys.argv[1])}").
     return () => folder[Symbol.asyncDispose]()
   })
 
-  const runTests = (name: string, variables: Readonly<Record<string, string>> = {}): Promise<Outcome> =>
-    run([join(pythonClientDir, 'tests', `${name}_test.py`)], { ...installed, ...variables })
+  /** unittest also exits with 0 if it has skipped tests, so its summary must be a plain OK. */
+  async function expectTestsToPass(name: string, variables: Readonly<Record<string, string>> = {}): Promise<void> {
+    const file = join(pythonClientDir, 'tests', `${name}_test.py`)
+    const { code, err, out } = await run([file], { ...installed, ...variables })
+    expect(code, err + out).toBe(0)
+    expect(err).toMatch(/^Ran [1-9].*\n\nOK$/m)
+  }
 
   test.each(['client', 'tasks', 'effects'])(
     'passes its tests, although every third response to a write is lost: %s',
@@ -59,21 +64,18 @@ zipfile.ZipFile(f"{sys.argv[1]}/{flit_core.buildapi.build_wheel(sys.argv[1])}").
       })
       await new Promise<void>((resolve) => proxy.listen(0, '127.0.0.1', resolve))
       const LOSSY_NODE = `http://127.0.0.1:${(proxy.address() as AddressInfo).port}`
-      const { code, err, out } = await runTests(name, { SKEIN_NODE: it.server.url, LOSSY_NODE })
-      expect(code, err + out).toBe(0)
+      await expectTestsToPass(name, { SKEIN_NODE: it.server.url, LOSSY_NODE })
       expect(writes).toBeGreaterThan(5)
     },
   )
 
   test('stores logs, snapshots and turns, with either client', async () => {
     await using it = await serveNode(await openNodeWithPlugins({ memory: true }))
-    const { code, err, out } = await runTests('conversations', { SKEIN_NODE: it.server.url })
-    expect(code, err + out).toBe(0)
+    await expectTestsToPass('conversations', { SKEIN_NODE: it.server.url })
   })
 
   test('keeps the rules of the stream against a scripted node', async () => {
-    const { code, err, out } = await runTests('protocol')
-    expect(code, err + out).toBe(0)
+    await expectTestsToPass('protocol')
   })
 
   test.each([

@@ -11,7 +11,7 @@ import {
 } from '../../support/shared-host.test-kit.ts'
 import { hasPython, pythonCommand } from '../../support/python.test-kit.ts'
 
-const obstacle = sharedHostUnavailableReason()
+const obstacle = hasPython ? sharedHostUnavailableReason() : 'the Python of the tests is not installed'
 beforeEach(({ skip }) => skip(obstacle !== undefined, obstacle))
 
 const script = (code: string): string[] => [process.execPath, '--input-type=module', '--eval', code]
@@ -49,7 +49,7 @@ function libraryWrites(node?: string): string[][] {
 import sys; sys.path.insert(0, ${JSON.stringify(join(checkout, 'clients/python'))})
 from skein_client import connect
 connect(${JSON.stringify(node) ?? ''}).space('notes').counter('n').incr()`
-  return hasPython ? [...typescript, [pythonCommand, '-B', '-c', python]] : typescript
+  return [...typescript, [pythonCommand, '-B', '-c', python]]
 }
 
 test('a background node has no port, and another user gets a node and a compile cache of their own', async () => {
@@ -164,7 +164,7 @@ test('another user who recreates the deleted directory of a registered node rece
 import sys; sys.path.insert(0, ${JSON.stringify(join(checkout, 'clients/python'))})
 from skein_client._discovery import prefer_own_socket
 print(prefer_own_socket('${url}'))`
-  if (hasPython) expect((await ann.run([pythonCommand, '-B', '-c', python])).out).toBe(`${url}\n`)
+  expect((await ann.run([pythonCommand, '-B', '-c', python])).out).toBe(`${url}\n`)
   expect(listener.out()).toBe('listening\n')
 })
 

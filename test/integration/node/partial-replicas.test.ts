@@ -108,7 +108,7 @@ describe('a space that is not held', () => {
     expect(full.space('orders').record('o-1').get().value).toEqual({ status: 'paid' })
   })
 
-  test('[S4] is served by a holder that the client is configured for, in order and exactly once', async () => {
+  test('[S4] is served by a holder that the client is configured for, in order and exactly once', async ({ skip }) => {
     await using fleet = await partial()
     const [full, other] = fleet.nodes
     full.space('orders').record('o-1').set({ status: 'paid' })
@@ -141,7 +141,7 @@ describe('a space that is not held', () => {
     expect(full.space('orders').counter('n').get().value).toBe(2)
     expect(await other.spaceNames()).toEqual(['mine'])
 
-    if (!hasPython) return
+    skip(!hasPython, 'the Python of the tests is not installed')
     const program = `
 try: s.connect("${main.url}").space("orders").read("o-1")
 except s.SkeinError as error: print(error.code, error.details["holders"][0]["name"])
@@ -153,7 +153,8 @@ print(orders.as_(local=True).read("o-1").value)`
 })
 
 describe('a first catch-up', () => {
-  test('[S5] never reports an entry as absent, and clients retry until it ends', async () => {
+  test('[S5] never reports an entry as absent, and clients retry until it ends', async ({ skip }) => {
+    skip(!hasPython, 'the Python of the tests is not installed')
     await using folder = await temporaryDir()
     await using first = await openNode({ memory: true, listen })
     first.space('orders').record('o-1').set({ status: 'paid' })
@@ -219,11 +220,11 @@ describe('a first catch-up', () => {
         .result.catch((error: unknown) => error),
       http.cli('get', 'orders', 'from-cli'),
       http.mcp('history', { space: 'orders', key: 'from-mcp' }),
-      hasPython ? python(`print(s.connect("${http.url}").space("orders").read("from-python"))`) : 'None\n',
+      python(`print(s.connect("${http.url}").space("orders").read("from-python"))`),
       Array.fromAsync(orders.entries('o-'), ({ key }) => key),
       orders.tasks.add('ship/1', { input: 1 }),
     ])
-    const keys = ['o-1', 'lock', 'from-cli', 'from-mcp', ...(hasPython ? ['from-python'] : [])]
+    const keys = ['o-1', 'lock', 'from-cli', 'from-mcp', 'from-python']
     await expect.poll(askedFor, { timeout: 20_000 }).toEqual(expect.arrayContaining(keys))
     resume()
     expect(await pending).toMatchObject([
