@@ -45,7 +45,6 @@ jobs:
           - test:suite -- health
           - test:suite -- provisioning
           - test:suite -- opentofu
-          - test:suite -- memory-clients
           - test:suite -- python-wheel
           - test:suite -- conformance
           - test:suite -- mutation

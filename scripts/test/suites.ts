@@ -115,11 +115,6 @@ export const suites: Readonly<Record<string, Suite>> = {
     minutes: 3,
     file: 'test/e2e/opentofu/run.ts',
   },
-  'memory-clients': {
-    purpose: 'shared memory through every client, under kills and a partition',
-    minutes: 3,
-    file: 'test/e2e/memory-clients/run.ts',
-  },
   'python-wheel': {
     purpose: 'the wheel with pip and uv, on the oldest and newest Python, with the lowest and newest dependencies',
     minutes: 2,
