@@ -1,3 +1,4 @@
+// @module-tag issue
 import { execFile } from 'node:child_process'
 import { promisify } from 'node:util'
 import { expect, test } from 'vitest'
@@ -45,21 +46,18 @@ test('a node that only holds records in memory loads nothing that it does not us
   }
 })
 
-test(
-  'a process that first meets documents through its peers, or in a restored directory, serves them at once',
-  { tags: 'issue' },
-  async () => {
-    await using temporary = await temporaryDir()
-    await using ada = await openNode({ memory: true, agent: 'ada', listen: 'ws://127.0.0.1:0' })
-    await using bob = await openNode({ memory: true, agent: 'bob', listen: 'ws://127.0.0.1:0' })
-    await ada.space('s').text('note').insert(0, 'yes')
-    await bob.space('s').text('note').insert(0, 'no')
-    await ada.space('s').doc('plan').set(['title'], 'Launch')
-    const seeds = JSON.stringify([ada, bob].flatMap((node) => node.status().addresses))
-    const file = JSON.stringify(temporary.path('backup'))
-    const dir = JSON.stringify(temporary.path('restored'))
+test('a process that first meets documents through its peers, or in a restored directory, serves them at once', async () => {
+  await using temporary = await temporaryDir()
+  await using ada = await openNode({ memory: true, agent: 'ada', listen: 'ws://127.0.0.1:0' })
+  await using bob = await openNode({ memory: true, agent: 'bob', listen: 'ws://127.0.0.1:0' })
+  await ada.space('s').text('note').insert(0, 'yes')
+  await bob.space('s').text('note').insert(0, 'no')
+  await ada.space('s').doc('plan').set(['title'], 'Launch')
+  const seeds = JSON.stringify([ada, bob].flatMap((node) => node.status().addresses))
+  const file = JSON.stringify(temporary.path('backup'))
+  const dir = JSON.stringify(temporary.path('restored'))
 
-    const joined = await run(`
+  const joined = await run(`
     const { backup, openNode } = await import('${src}index.ts')
     const node = await openNode({ dir: ${JSON.stringify(temporary.path('joined'))}, join: ${seeds} })
     const space = node.space('s')
@@ -68,9 +66,9 @@ test(
     console.log(JSON.stringify([space.text('note').get().value.length, space.doc('plan').get().value]))
     await backup(node, ${file})
     await node.close()`)
-    expect(joined).toEqual([5, { title: 'Launch' }])
+  expect(joined).toEqual([5, { title: 'Launch' }])
 
-    const restored = await run(`
+  const restored = await run(`
     const { openNode, restore } = await import('${src}index.ts')
     await restore(${file}, ${dir})
     const node = await openNode({ dir: ${dir} })
@@ -79,9 +77,8 @@ test(
     await node.conflicts.resolve(id, { revision, choice: { kind: 'pick', side: 'ada' }, reason: 'agreed' })
     console.log(JSON.stringify([space.text('note').get().value, space.doc('plan').get().value]))
     await node.close()`)
-    expect(restored).toEqual(['yes', { title: 'Launch' }])
-  },
-)
+  expect(restored).toEqual(['yes', { title: 'Launch' }])
+})
 
 test.each(['yjs', 'hocuspocus'])('a node serves its first text while the endpoint %s is loading', async (endpoint) => {
   const value = await run(`

@@ -1,3 +1,4 @@
+// @module-tag issue
 /** Runs the Python blocks of each page as one program, and compares its output with the comments of its `print` calls. */
 import { execFile } from 'node:child_process'
 import { promisify } from 'node:util'

@@ -162,6 +162,7 @@ const talkative = [
 const rollOut = 'with %s, a changed command or variable is rolled out, and no secret is readable by others'
 test.for(cases.filter(([by]) => !by.startsWith('fake') && by !== 'command'))(
   rollOut,
+  { tags: 'issue' },
   async ([by, options], { skip }) => {
     if (typeof options === 'string') return skip(options)
     const directory = join(folder, `rolled-${by}`)
@@ -270,6 +271,7 @@ test('a reconciler starts a desired process, restarts it after a kill, and stops
 
 test.for(cases)(
   '[DR2] N-06, P-02: with %s, a manually started process is not stopped because of its name',
+  { tags: 'issue' },
   async ([, options], { skip }) => {
     if (typeof options === 'string') return skip(options)
     const adapter = processes(options)

@@ -1,3 +1,4 @@
+// @module-tag issue
 /** `skein mcp`, started as an MCP client would start it. */
 import { existsSync } from 'node:fs'
 import { readFile, readdir, rm } from 'node:fs/promises'
@@ -183,7 +184,7 @@ test('without a running node, all agents of a user share one, which outlives the
   expect(await later.call('list_tasks', {})).toMatchObject({ tasks: [{ id: 'review/1' }] })
 })
 
-test('a fresh configuration starts a node, but not beside a daemon that is down', { tags: 'issue' }, async () => {
+test('a fresh configuration starts a node, but not beside a daemon that is down', async () => {
   await using home = await temporaryDir()
   const environment = { HOME: home.dir, USERPROFILE: home.dir }
   const stopped = await daemon(['--dir', 'first', '--http', 'none'], { cwd: home.dir })

@@ -1,3 +1,4 @@
+// @module-tag issue
 /** `skein up`: what it loads, where it listens, what it advertises, and how it reports failures. */
 import { spawn } from 'node:child_process'
 import { once } from 'node:events'
@@ -33,7 +34,7 @@ test('startup loads no document library, schema compiler or unused client', asyn
   }
 })
 
-test('piped output is all text, or with --json all JSON', { tags: 'issue' }, async () => {
+test('piped output is all text, or with --json all JSON', async () => {
   await using folder = await temporaryDir()
   const words = ['--dir', folder.path('data'), '--listen', 'none', '--http', 'none']
   const child = spawn(process.execPath, [binPath, 'up', ...words], { env: { HOME: folder.path('home') } })
@@ -93,7 +94,7 @@ test('a node without HTTP and without peers keeps running until it is stopped', 
   expect(await node.stop()).toBe(0)
 })
 
-test('up prints its listen addresses and its advertised addresses', { tags: 'issue' }, async () => {
+test('up prints its listen addresses and its advertised addresses', async () => {
   await using folder = await temporaryDir()
   await using plain = await daemon(['--dir', folder.path('plain')])
   expect(plain.ready.listen).toEqual(plain.ready.advertise)
@@ -121,125 +122,104 @@ test('without an HTTP port, the socket in the data directory serves requests, an
   expect(JSON.parse(out)).toMatchObject({ node: node.ready.node })
 })
 
-test(
-  'the token of `skein join-token metrics` reads the metrics of all nodes with that join token, and no entries',
-  { tags: 'issue' },
-  async () => {
-    await using folder = await temporaryDir()
-    const [dir, fleet, other] = ['data', 'join.token', 'other.key'].map((name) => join(folder.dir, name)) as [
-      string,
-      string,
-      string,
-    ]
-    for (const file of [fleet, other]) expect((await skein(['join-token', 'new', file])).code).toBe(0)
-    expect((await skein(['join-token', 'metrics', join(folder.dir, 'none.key')])).err).toMatch(/^file_failed/)
-    await using node = await daemon(['--dir', dir, '--join-token-file', fleet])
-    expect((await skein(['key', 'agent', 'new', 'ada', '--dir', dir])).code).toBe(0)
-    const statusOf = async (path: string, file: string): Promise<number> => {
-      const { out } = await skein(['join-token', 'metrics', file])
-      return (await fetch(node.ready.http + path, { headers: { authorization: `Bearer ${out.trim()}` } })).status
-    }
-    expect(await statusOf('/metrics', fleet)).toBe(200)
-    expect(await statusOf('/v1/spaces/s/entries/k', fleet)).toBe(403)
-    expect(await statusOf('/metrics', other)).toBe(401)
-    expect(await node.stop()).toBe(0)
-  },
-)
+test('the token of `skein join-token metrics` reads the metrics of all nodes with that join token, and no entries', async () => {
+  await using folder = await temporaryDir()
+  const [dir, fleet, other] = ['data', 'join.token', 'other.key'].map((name) => join(folder.dir, name)) as [
+    string,
+    string,
+    string,
+  ]
+  for (const file of [fleet, other]) expect((await skein(['join-token', 'new', file])).code).toBe(0)
+  expect((await skein(['join-token', 'metrics', join(folder.dir, 'none.key')])).err).toMatch(/^file_failed/)
+  await using node = await daemon(['--dir', dir, '--join-token-file', fleet])
+  expect((await skein(['key', 'agent', 'new', 'ada', '--dir', dir])).code).toBe(0)
+  const statusOf = async (path: string, file: string): Promise<number> => {
+    const { out } = await skein(['join-token', 'metrics', file])
+    return (await fetch(node.ready.http + path, { headers: { authorization: `Bearer ${out.trim()}` } })).status
+  }
+  expect(await statusOf('/metrics', fleet)).toBe(200)
+  expect(await statusOf('/v1/spaces/s/entries/k', fleet)).toBe(403)
+  expect(await statusOf('/metrics', other)).toBe(401)
+  expect(await node.stop()).toBe(0)
+})
 
-test(
-  'a refused node joins once its file has the current join token, but an evicted one stays out',
-  { tags: 'issue' },
-  async () => {
-    await using folder = await temporaryDir()
-    const file = folder.path('join.token')
-    const on = (name: string, ...words: string[]) =>
-      skein([...words, '--node', `unix:${join(folder.path(name), 'node.sock')}`])
-    const start = (name: string, ...words: string[]): Promise<Daemon> =>
-      daemon(['--dir', folder.path(name), '--name', name, '--join-token-file', file, ...words])
-    const expectState = (name: string, state: string): Promise<void> =>
-      vi.waitFor(
-        async () =>
-          expect(JSON.parse((await on(name, 'status', '--json')).out)).toMatchObject({ membership: { state } }),
-        { timeout: 90_000, interval: 500 },
-      )
-    await skein(['join-token', 'new', file])
-    await using seed = await start('seed')
-    const toSeed = ['--join', seed.ready.listen[0] ?? '']
-    await using evicted = await start('evicted', ...toSeed)
-    await expectState('evicted', 'member')
-    expect((await on('seed', 'peers', 'evict', 'evicted')).code).toBe(0)
-    await expectState('evicted', 'evicted')
-    await using late = await start('late', ...toSeed)
-    await expectState('late', 'refused')
+test('a refused node joins once its file has the current join token, but an evicted one stays out', async () => {
+  await using folder = await temporaryDir()
+  const file = folder.path('join.token')
+  const on = (name: string, ...words: string[]) =>
+    skein([...words, '--node', `unix:${join(folder.path(name), 'node.sock')}`])
+  const start = (name: string, ...words: string[]): Promise<Daemon> =>
+    daemon(['--dir', folder.path(name), '--name', name, '--join-token-file', file, ...words])
+  const expectState = (name: string, state: string): Promise<void> =>
+    vi.waitFor(
+      async () => expect(JSON.parse((await on(name, 'status', '--json')).out)).toMatchObject({ membership: { state } }),
+      { timeout: 90_000, interval: 500 },
+    )
+  await skein(['join-token', 'new', file])
+  await using seed = await start('seed')
+  const toSeed = ['--join', seed.ready.listen[0] ?? '']
+  await using evicted = await start('evicted', ...toSeed)
+  await expectState('evicted', 'member')
+  expect((await on('seed', 'peers', 'evict', 'evicted')).code).toBe(0)
+  await expectState('evicted', 'evicted')
+  await using late = await start('late', ...toSeed)
+  await expectState('late', 'refused')
 
-    await writeFile(file, (await on('seed', 'join-token', 'export', '-')).out)
-    await expectState('late', 'member')
-    await expectState('evicted', 'evicted')
-    expect([seed, evicted, late].map((node) => node.log().includes('has a new join token'))).toEqual([
-      false,
-      false,
-      true,
-    ])
-  },
-)
+  await writeFile(file, (await on('seed', 'join-token', 'export', '-')).out)
+  await expectState('late', 'member')
+  await expectState('evicted', 'evicted')
+  expect([seed, evicted, late].map((node) => node.log().includes('has a new join token'))).toEqual([false, false, true])
+})
 
-test(
-  'a node whose directory was deleted rejects writes, and does not claim on exit that all were saved',
-  { tags: 'issue' },
-  async () => {
-    await using folder = await temporaryDir()
-    const dir = join(folder.dir, 'data')
-    await using node = await daemon(['--dir', dir])
-    const incr = () => skein(['incr', 's', 'n', '--node', node.ready.http])
-    expect((await incr()).code).toBe(0)
-    await rm(dir, { recursive: true })
-    // The node checks its files at most once a second.
-    const isNoticed = async (): Promise<void> =>
-      expect((await incr()).err).toMatch(/^store_corrupt: The files in .* were deleted/)
-    await vi.waitFor(isNoticed, { timeout: 90_000, interval: 1100 })
-    const metrics = await fetch(`${node.ready.http}/metrics`)
-    expect(metrics.status).toBe(200)
-    expect(await metrics.text()).toContain('skein_store_rejecting_writes 1')
-    expect(await node.stop()).toBe(1)
-    await expect(stat(dir)).rejects.toThrow('ENOENT')
-  },
-)
+test('a node whose directory was deleted rejects writes, and does not claim on exit that all were saved', async () => {
+  await using folder = await temporaryDir()
+  const dir = join(folder.dir, 'data')
+  await using node = await daemon(['--dir', dir])
+  const incr = () => skein(['incr', 's', 'n', '--node', node.ready.http])
+  expect((await incr()).code).toBe(0)
+  await rm(dir, { recursive: true })
+  // The node checks its files at most once a second.
+  const isNoticed = async (): Promise<void> =>
+    expect((await incr()).err).toMatch(/^store_corrupt: The files in .* were deleted/)
+  await vi.waitFor(isNoticed, { timeout: 90_000, interval: 1100 })
+  const metrics = await fetch(`${node.ready.http}/metrics`)
+  expect(metrics.status).toBe(200)
+  expect(await metrics.text()).toContain('skein_store_rejecting_writes 1')
+  expect(await node.stop()).toBe(1)
+  await expect(stat(dir)).rejects.toThrow('ENOENT')
+})
 
 /** Enough for small documents, and not for a large one: 4 MiB for every WebAssembly module. */
 const littleMemory = `import { setFlagsFromString } from 'node:v8'; setFlagsFromString('--wasm-max-mem-pages=64')`
 
-test(
-  'a node whose Automerge runs out of memory reports that it is not ready, and restarts itself without losing a write',
-  { tags: 'issue' },
-  async () => {
-    await using folder = await temporaryDir()
-    const hook = `--import data:text/javascript,${encodeURIComponent(littleMemory)}`
-    await using node = await daemon(['--dir', join(folder.dir, 'data')], { environment: { NODE_OPTIONS: hook } })
-    const again = new Promise<Ready>((resolve) => {
-      node.child.stdout?.on('data', (line: string) => resolve(JSON.parse(line) as Ready))
+test('a node whose Automerge runs out of memory reports that it is not ready, and restarts itself without losing a write', async () => {
+  await using folder = await temporaryDir()
+  const hook = `--import data:text/javascript,${encodeURIComponent(littleMemory)}`
+  await using node = await daemon(['--dir', join(folder.dir, 'data')], { environment: { NODE_OPTIONS: hook } })
+  const again = new Promise<Ready>((resolve) => {
+    node.child.stdout?.on('data', (line: string) => resolve(JSON.parse(line) as Ready))
+  })
+  const write = async (key: string, value: unknown): Promise<string> => {
+    const response = await fetch(`${node.ready.http}/v1/spaces/s/entries/${key}/ops`, {
+      method: 'POST',
+      headers: { 'content-type': 'application/json' },
+      body: JSON.stringify({ type: 'doc', op: 'set', path: ['value'], value }),
     })
-    const write = async (key: string, value: unknown): Promise<string> => {
-      const response = await fetch(`${node.ready.http}/v1/spaces/s/entries/${key}/ops`, {
-        method: 'POST',
-        headers: { 'content-type': 'application/json' },
-        body: JSON.stringify({ type: 'doc', op: 'set', path: ['value'], value }),
-      })
-      return response.ok ? 'written' : ((await response.json()) as { readonly code: string }).code
-    }
-    expect(await write('small', 'a plan')).toBe('written')
-    const readiness = async (): Promise<number> => (await fetch(`${node.ready.http}/readyz`)).status
-    const probe = (async () => expect.poll(readiness).toBe(503))()
-    expect(await write('large', 'x'.repeat(50_000))).toBe('dependency_failed')
-    await probe
+    return response.ok ? 'written' : ((await response.json()) as { readonly code: string }).code
+  }
+  expect(await write('small', 'a plan')).toBe('written')
+  const readiness = async (): Promise<number> => (await fetch(`${node.ready.http}/readyz`)).status
+  const probe = (async () => expect.poll(readiness).toBe(503))()
+  expect(await write('large', 'x'.repeat(50_000))).toBe('dependency_failed')
+  await probe
 
-    const { http } = await again
-    expect((await fetch(`${http}/readyz`)).status).toBe(200)
-    const { out } = await skein(['get', 's', 'small', '--json', '--node', http])
-    expect(JSON.parse(out)).toMatchObject({ value: { value: 'a plan' } })
-    expect(node.log()).toContain('Automerge has terminated in this process')
-    expect(await node.stop()).toBe(0)
-  },
-)
+  const { http } = await again
+  expect((await fetch(`${http}/readyz`)).status).toBe(200)
+  const { out } = await skein(['get', 's', 'small', '--json', '--node', http])
+  expect(JSON.parse(out)).toMatchObject({ value: { value: 'a plan' } })
+  expect(node.log()).toContain('Automerge has terminated in this process')
+  expect(await node.stop()).toBe(0)
+})
 
 test('a node that cannot close its store still exits immediately', async () => {
   await using folder = await temporaryDir()

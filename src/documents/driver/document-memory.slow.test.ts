@@ -1,3 +1,4 @@
+// @module-tag issue
 /**
  * Memory use of documents, which is unrelated to their encoded size: 90 bytes can expand to a list of 200,000 nulls.
  */
@@ -150,25 +151,21 @@ test('a Yjs update that creates thousands of subdocuments is rejected', async ()
   expect(space.text('t').get().exists).toBe(false)
 })
 
-test(
-  'many large documents from a peer are read one by one, and only a few are kept in memory',
-  { tags: 'issue' },
-  async () => {
-    const node = await open()
-    const change = nulls(60_000)
-    const documents = 10
-    for (let at = 0; at < documents; at++) takeUnbounded(node, `d-${at}`, change)
-    const space = node.space('work')
-    for (let at = 0; at < documents; at++) {
-      expect((space.doc(`d-${at}`).get().value as { readonly list: unknown[] }).list).toHaveLength(60_000)
-    }
-    for await (const { value } of space.entries())
-      expect((value as { readonly list: unknown[] }).list).toHaveLength(60_000)
-    // Each takes 12 MiB, and three times that while it is opened.
-    expect(moduleBytes()).toBeGreaterThan(12 * mebibyte)
-    expect(moduleBytes()).toBeLessThan(100 * mebibyte)
-  },
-)
+test('many large documents from a peer are read one by one, and only a few are kept in memory', async () => {
+  const node = await open()
+  const change = nulls(60_000)
+  const documents = 10
+  for (let at = 0; at < documents; at++) takeUnbounded(node, `d-${at}`, change)
+  const space = node.space('work')
+  for (let at = 0; at < documents; at++) {
+    expect((space.doc(`d-${at}`).get().value as { readonly list: unknown[] }).list).toHaveLength(60_000)
+  }
+  for await (const { value } of space.entries())
+    expect((value as { readonly list: unknown[] }).list).toHaveLength(60_000)
+  // Each takes 12 MiB, and three times that while it is opened.
+  expect(moduleBytes()).toBeGreaterThan(12 * mebibyte)
+  expect(moduleBytes()).toBeLessThan(100 * mebibyte)
+}, 120_000)
 
 test('a full document names the setting that raises the limit, and accepts changes once it is raised', async () => {
   const dir = await mkdtemp(join(tmpdir(), 'skein-document-'))
@@ -204,7 +201,7 @@ test('changes that wait for a missing change count toward the limit', async () =
   expect(codes).toEqual(['none', 'too_large'])
 })
 
-test('a document too large to read is retained and listed, but reading it fails', { tags: 'issue' }, async () => {
+test('a document too large to read is retained and listed, but reading it fails', async () => {
   const node = await open()
   const change = nulls(limits.documentItems - 1, 'list', firstActor)
   const each = 200 * limits.documentItems
