@@ -325,6 +325,14 @@ test('every route in the OpenAPI document responds according to its schema', asy
   }
 })
 
+test('no schema has the name that oapi-codegen gives to the response of an operation', async () => {
+  await using it = await serveNode(await openNodeWithPlugins({ memory: true }))
+  const document = await (await fetch(`${it.server.url}/openapi.json`)).json()
+  const names = Object.keys((document as { components: { schemas: object } }).components.schemas)
+  expect(names).toContain('Problem')
+  expect(names.filter((name) => name.endsWith('Response'))).toEqual([])
+})
+
 test('an existing path rejects other methods, and lists those that it allows', async () => {
   await using it = await serveNode(await openNodeWithPlugins({ memory: true }))
   for (const init of [{ method: 'PATCH', body: 'x' }, { method: 'QUERY' }]) {
