@@ -78,19 +78,9 @@ const checks = [
     needs: 'bench/convergence/competitors/node_modules/.skein-lock',
   },
   {
-    title: 'job queue',
-    command: ['tsc', '--noEmit', '-p', 'bench/tasks/competitors'],
-    needs: 'bench/tasks/competitors/node_modules/.skein-lock',
-  },
-  {
     title: 'editors',
     command: ['tsc', '--noEmit', '-p', 'bench/editors/competitors'],
     needs: 'bench/editors/competitors/node_modules/.skein-lock',
-  },
-  {
-    title: 'savers',
-    command: ['tsc', '--noEmit', '-p', 'bench/integrations/checkpoints/competitors'],
-    needs: 'bench/integrations/checkpoints/competitors/node_modules/.skein-lock',
   },
   { title: 'architecture', command: ['vitest', 'run', 'test/repo/architecture/', 'test/repo/manifests.test.ts'] },
   { title: 'knip', command: ['knip', '--no-config-hints'] },

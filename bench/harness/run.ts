@@ -1,13 +1,8 @@
 /** `npm run bench` runs the named suites, prints the figures, and reports missed goals. Without a name, it lists them. */
 import { writeFileSync } from 'node:fs'
 import { parseArgs } from 'node:util'
-import { abuse } from '../service/abuse.ts'
-import { accuracy } from '../convergence/accuracy.ts'
 import { baseline } from './baseline.ts'
-import { checkpoints } from '../integrations/checkpoints/suite.ts'
-import { benchBusyFleet } from '../engine/busy-fleet/run.ts'
 import { benchConflicts } from '../engine/conflicts/run.ts'
-import { churn } from '../replication/churn/run.ts'
 import { compare } from '../convergence/compare.ts'
 import { convergence } from '../convergence/run.ts'
 import { coordination } from '../coordination/suite.ts'
@@ -16,38 +11,24 @@ import { growth } from '../growth/suite.ts'
 import { headline } from '../convergence/headline.ts'
 import { machine } from './host-info.ts'
 import { meaning } from '../engine/meaning/run.ts'
-import { merge } from '../engine/conflict-detection.ts'
 import { pairs } from './compare-commits.ts'
 import { svgOf } from './plot.ts'
 import { machineLines, printed, missedGoals, writeInto, type Measured, type Report } from './report.ts'
-import { pythonClient } from '../integrations/python-client/suite.ts'
 import { queries } from '../engine/queries.ts'
-import { recallSuite } from '../integrations/recall/suite.ts'
 import { scale } from '../replication/scale.ts'
 import type { Suite } from './scenario.ts'
-import { soak } from '../replication/soak.ts'
-import { spaces } from '../replication/spaces.ts'
 import { startup } from '../engine/startup.ts'
 import { sync } from '../replication/sync.ts'
-import { tasks } from '../tasks/task-throughput.ts'
 
 /** Each suite is listed with the decision or published claim that rests on its figures. One that has none is deleted. */
 const suites: readonly (readonly [suite: Suite, supports: string])[] = [
   [startup, 'the memory rule in docs/reference/operations.md, and decisions/light-node.md'],
   [queries, 'the comparison with SQLite in docs/guide/compare.md, and decisions/indexes.md'],
-  [merge, 'the cost of rules in docs/reference/conflicts.md'],
   [coordination, 'the comparison with JetStream in docs/internals/benchmarks.md, and decisions/one-winner.md'],
-  [editors, 'decisions/editors.md and decisions/documents.md'],
-  [abuse, 'the fairness between callers that the abuse suite cannot judge (docs/internals/testing.md)'],
+  [editors, 'the comparison with Hocuspocus in docs/guide/compare.md, and decisions/documents.md'],
   [sync, 'decisions/catch-up.md, and the baseline'],
   [scale, 'decisions/broadcast.md and decisions/membership.md, and the baseline'],
-  [spaces, 'the limit on spaces in docs/reference/limits.md, and decisions/many-spaces.md'],
   [growth, 'the sizes in docs/guide/fleet.md, and decisions/catch-up.md'],
-  [soak, 'the plot in docs/internals/benchmarks.md'],
-  [tasks, 'decisions/tasks.md'],
-  [checkpoints, 'the cost of a step in docs/reference/frameworks.md'],
-  [pythonClient, 'the comparison with redis.asyncio in docs/internals/benchmarks.md'],
-  [recallSuite, 'the ranking and the default model in decisions/recall.md'],
 ]
 
 interface Command {
@@ -74,30 +55,15 @@ const commands: Readonly<Record<string, Command>> = {
     supports: 'whether a difference is a regression or noise',
     run: compare,
   },
-  accuracy: {
-    description: 'checks that skein bench reports a known delay, on four hosts in network namespaces',
-    supports: 'the accuracy stated in docs/guide/benchmarking.md',
-    run: accuracy,
-  },
   baseline: {
     description: 'compares bytes, round trips, copies, hops and the work of a write with the committed figures',
     supports: 'the check in CI',
     run: baseline,
   },
-  churn: {
-    description: '2,000 short-lived diskless jobs, a quarter of them killed: origins, costs, lost writes and budgets',
-    supports: 'decisions/writer-names.md',
-    run: churn,
-  },
   conflicts: {
     description: 'recall and precision of conflict detection, for five ways in which two writes meet',
     supports: 'the recall in docs/reference/conflicts.md',
     run: benchConflicts,
-  },
-  busy: {
-    description: 'which collisions reach a target, a resolver and a person while agents keep working',
-    supports: 'decisions/conflicts.md',
-    run: benchBusyFleet,
   },
   meaning: {
     description: 'precision, recall and cost of a model as the detector of contradictions',
@@ -106,7 +72,7 @@ const commands: Readonly<Record<string, Command>> = {
   },
   pairs: {
     description: 'compares the processor time of a write with that of another commit, also on a busy machine',
-    supports: 'whether a change slows the write path, and the cost of the default rules in docs/reference/conflicts.md',
+    supports: 'whether a change slows the write path',
     run: pairs,
   },
 }
@@ -224,5 +190,4 @@ const short = reports.flatMap(missedGoals)
 process.stdout.write(
   short.length === 0 ? '\nAll goals are met.\n' : `\nMissed goals:\n${short.map((line) => `  ${line}\n`).join('')}`,
 )
-const strict = reports.filter(({ suite }) => suites.some(([{ name, isStrict }]) => name === suite && isStrict === true))
-process.exitCode = (values.check ? short : strict.flatMap(missedGoals)).length > 0 ? 1 : 0
+process.exitCode = values.check && short.length > 0 ? 1 : 0

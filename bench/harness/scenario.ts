@@ -87,8 +87,6 @@ export interface Scenario {
 export interface Suite {
   readonly name: string
   readonly description: string
-  /** A missed goal fails the run, even without `--check`. */
-  readonly isStrict?: true
   readonly scenarios: readonly Scenario[]
 }
 

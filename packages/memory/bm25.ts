@@ -68,10 +68,7 @@ const sibilantPlural = /(?:ss|x|z|ch|sh)es$/
 const plural = /[^su]s$/
 const doubledConsonant = /([bdgmnprt])\1$/
 
-/**
- * English words that occur in any question. Dropping them from queries raises recall from 0.57 to 0.61 (`npm run bench
- * -- recall`).
- */
+/** English words that occur in any question. Dropping them from queries raises recall; see decisions/recall.md. */
 export const stopWords: ReadonlySet<string> = new Set(
   `a an and are as at be been but by did do does for from had has have he her him his how i in is it its me my of on or our she so that the their them they this
   to was we were what when where which who whom whose why will with would you your`.split(/\s+/),

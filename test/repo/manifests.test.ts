@@ -11,12 +11,7 @@ import { packageDirectories, read, root, tracked } from './files.ts'
 const maxFileBytes = 300 * 1024
 
 /** The benchmark competitors and the site, each of which has its own lockfile. */
-const standaloneDirectories = [
-  ...['convergence', 'tasks', 'integrations/checkpoints', 'integrations/recall'].map(
-    (suite) => `bench/${suite}/competitors/`,
-  ),
-  'docs/site/.vitepress/',
-]
+const standaloneDirectories = ['bench/convergence/competitors/', 'bench/editors/competitors/', 'docs/site/.vitepress/']
 
 describe('tracked files', () => {
   test('no tracked file is too large', () => {

@@ -1,7 +1,7 @@
 /**
  * `npm run test:suite -- abuse`: one agent attacks a real node while bystanders use it. The run fails if an event-loop
  * step takes too much processor time, a bystander's request is rejected, or the node uses too much memory. Latency
- * depends on the load of the host, so it is only printed; `npm run bench -- abuse` judges it.
+ * depends on the load of the host, so it is only printed.
  */
 import { parseArgs } from 'node:util'
 import { attacks } from './attacks.ts'
@@ -47,7 +47,7 @@ function settings(): { readonly only: readonly string[]; readonly forMs: number 
   }
 }
 
-const rejections = ({ quiet, attacked }: Trial): string[] => [...quiet.rejected, ...attacked.rejected]
+const rejections = ({ attacked }: Trial): readonly string[] => attacked.rejected
 
 function missed(trial: Trial): string[] {
   const { longestStepMs, memoryMb = 0 } = trial

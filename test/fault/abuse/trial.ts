@@ -1,4 +1,4 @@
-/** Runs one attack against a fresh node while bystanders use it. Shared by the abuse suite and the `abuse` benchmark. */
+/** Runs one attack against a fresh node while bystanders use it. */
 import { spawn } from 'node:child_process'
 import { readFileSync } from 'node:fs'
 import { mkdtempDisposable } from 'node:fs/promises'
@@ -18,8 +18,6 @@ const warmMs = 3_000
 
 export interface Trial {
   readonly attack: string
-  /** What the bystanders observed before the attack. */
-  readonly quiet: Found
   /** What the bystanders observed during the attack. */
   readonly attacked: Found
   /** Processor time of the node's longest event-loop step during the attack. */
@@ -28,8 +26,8 @@ export interface Trial {
   readonly memoryMb: number | undefined
 }
 
-/** Runs the bystanders alone for `quietMs`, then with the attacker for `attackMs`. Rejects if either process crashes. */
-export async function runTrial(attack: string, attackMs: number, quietMs = 0): Promise<Trial> {
+/** Runs the bystanders beside the attacker for `attackMs`. Rejects if either process crashes. */
+export async function runTrial(attack: string, attackMs: number): Promise<Trial> {
   await using dir = await mkdtempDisposable(join(tmpdir(), 'skein-abuse-'))
   await using node = await startMeteredNode(dir.path, ['--listen', '127.0.0.1:0', '--http', '127.0.0.1:0'])
   const store = new TokenStore(tokensPath(dir.path))
@@ -42,7 +40,6 @@ export async function runTrial(attack: string, attackMs: number, quietMs = 0): P
   await node.calibrate()
   await neighbours(url, tokens, AbortSignal.timeout(warmMs))
   await attacking(attack, url, token, warmMs)
-  const quiet = await neighbours(url, tokens, AbortSignal.timeout(quietMs))
   await node.calibrate()
   await node.begin()
   const stop = new AbortController()
@@ -50,7 +47,7 @@ export async function runTrial(attack: string, attackMs: number, quietMs = 0): P
     neighbours(url, tokens, stop.signal),
     attacking(attack, url, token, attackMs).finally(() => stop.abort()),
   ])
-  return { attack, quiet, attacked, longestStepMs: await node.end(), memoryMb: peakMb(node.pid) }
+  return { attack, attacked, longestStepMs: await node.end(), memoryMb: peakMb(node.pid) }
 }
 
 function attacking(name: string, url: string, token: string, forMs: number): Promise<void> {

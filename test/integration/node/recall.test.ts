@@ -1,16 +1,16 @@
 /**
  * Recall of the memory search on fifty questions. The embeddings come from a real model; regenerate them when questions
- * change with `UPDATE_VECTORS=1 npm run bench -- recall --only 'own questions'`.
+ * change with test/support/memory/write-vectors.ts.
  */
 import { readFileSync } from 'node:fs'
 import { expect, test } from 'vitest'
-import { facts, withSharedMeaning, withSharedWords, type Fact } from '../../../bench/integrations/recall/questions.ts'
+import { facts, withSharedMeaning, withSharedWords, type Fact } from '../../support/memory/questions.ts'
 import { entryOf, toIndexedMemory, keyOfText, memoryRecord } from '../../../packages/memory/storage-layout.ts'
 import { MemoryIndex } from '../../../packages/memory/memory-index.ts'
 import { meanDirection } from '../../../packages/memory/embedding-search.ts'
 
 const vectors = JSON.parse(
-  readFileSync(new URL('../../../bench/integrations/recall/vectors.json', import.meta.url), 'utf8'),
+  readFileSync(new URL('../../support/memory/vectors.json', import.meta.url), 'utf8'),
 ) as Readonly<Record<string, string>>
 
 function vectorOf(text: string): Int8Array {
