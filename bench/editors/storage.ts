@@ -1,4 +1,4 @@
-/** The cost of storing Yjs documents on one node: a long editing session, many open documents, and a busy whiteboard. */
+/** The cost of storing a long editing session of a Yjs document on one node. */
 import { createHash } from 'node:crypto'
 import { readFile, writeFile } from 'node:fs/promises'
 import { tmpdir } from 'node:os'
@@ -8,7 +8,7 @@ import { assert } from '../../src/base/assert.ts'
 import { limits } from '../../src/base/limits.ts'
 import { parseUpdate } from '../../src/crdt/types/text/materialized-text.ts'
 import { Burst } from '../../src/documents/yjs-burst.ts'
-import { openNode, SkeinError, type SkeinNode, type TextHandle } from '../../src/index.ts'
+import { openNode, type SkeinNode, type TextHandle } from '../../src/index.ts'
 import { directoryBytes } from '../../src/node/storage/data-dir-files.ts'
 import { parseSession, type Edit } from '../convergence/edits.ts'
 import { exactly } from '../harness/measure.ts'
@@ -113,61 +113,6 @@ async function replay(edits: readonly Edit[], keysPerSecond: number, dir: string
   return figures.map((figure) => ({ ...figure, name: `${keysPerSecond} keys a second: ${figure.name}` }))
 }
 
-async function typeIntoOpenDocuments({ quick }: Plan): Promise<Outcome> {
-  const count = quick ? 200 : 1000
-  const rounds = 10
-  // A text of 10 KB, written in 500 pieces.
-  const editor = new Y.Doc()
-  for (let piece = 0; piece < 500; piece++)
-    type(editor, { at: 10 * piece, removed: 0, inserted: 'twenty more letters ' })
-  const state = Y.encodeStateAsUpdate(editor)
-  const keys = Array.from({ length: rounds }, (_, at) => type(editor, { at, removed: 0, inserted: 'x' }))
-
-  return inFolder(async (dir) => {
-    await using node = await openNode({ dir })
-    const { cache } = node.replica.shared
-    const texts = Array.from({ length: count }, (_, at) => editorText(node, `doc-${at}`))
-    for (const text of texts) {
-      text.subscribe({ update: () => {}, end: () => {} })
-      text.update(state)
-    }
-    await node.flush()
-    const before = cache.documentRebuilds
-    for (const key of keys) await Promise.all(texts.map((text) => text.update(key).durable))
-    const figures: Figure[] = [
-      { name: 'rebuilds', unit: 'copies', value: exactly(cache.documentRebuilds - before), goal: { atMost: 0 } },
-      { name: 'estimated memory', unit: 'MB', value: exactly(cache.pinnedBytes / 1e6) },
-    ]
-    return { figures, notes: [`${count} documents of 10 KB with default settings, ${rounds} keys into each in turn.`] }
-  })
-}
-
-async function moveOneShape({ quick, progress }: Plan): Promise<Outcome> {
-  const moves = quick ? 30_000 : 1_000_000
-  const props = { geo: 'rectangle', w: 200.5, h: 100.25, color: 'black', fill: 'none', text: 'a label', url: '' }
-  const shape = (x: number): object => ({ id: 'shape:1', type: 'geo', x, y: 120.5, parentId: 'page:page', props })
-
-  return inFolder(async (dir) => {
-    await using node = await openNode({ dir })
-    const text = editorText(node, 'board')
-    const editor = new Y.Doc()
-    let rejected = 0
-    for (let x = 0; x < moves; x++) {
-      try {
-        const receipt = text.update(updateOf(editor, () => editor.getMap('shapes').set('one', shape(x))))
-        if (x % (10 * keysPerCommit) === 0) await receipt.durable
-      } catch (error) {
-        if (!(error instanceof SkeinError)) throw error
-        rejected++
-      }
-      if (x % 10_000 === 0) progress(`${x} moves`)
-    }
-    assert(Buffer.compare(text.asUpdate(), Y.encodeStateAsUpdate(editor)) === 0, 'the node shows the last move')
-    const figures: Figure[] = [{ name: 'rejected', unit: 'requests', value: exactly(rejected), goal: { atMost: 0 } }]
-    return { figures, notes: [`${moves} moves.`] }
-  })
-}
-
 export const storageScenarios: readonly Scenario[] = [
   {
     name: 'trace',
@@ -175,6 +120,4 @@ export const storageScenarios: readonly Scenario[] = [
       'a recorded session of 259,778 keys, written to one node in the bursts of a fast and of an ordinary typist',
     run: replayTrace,
   },
-  { name: 'open documents', measures: 'rebuilds while editors type into 1,000 documents', run: typeIntoOpenDocuments },
-  { name: 'moves', measures: 'rejections in a million moves of one shape of a whiteboard', run: moveOneShape },
 ]

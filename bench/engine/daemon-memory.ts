@@ -3,7 +3,7 @@ import { setTimeout as sleep } from 'node:timers/promises'
 import { connect, type ClientSpace } from '../../packages/client/index.ts'
 import { usageOf } from '../convergence/usage.ts'
 import { spread } from '../harness/measure.ts'
-import type { Figure, Outcome, Plan, Scenario } from '../harness/scenario.ts'
+import type { Figure, Outcome, Plan, Scenario, Suite } from '../harness/scenario.ts'
 import { inFolder } from '../harness/temp-dir.ts'
 import { installedLauncher, startDaemon, type Daemon } from './installed-daemon.ts'
 
@@ -75,9 +75,15 @@ async function measure(dir: string, { quick, size, progress }: Plan): Promise<Ou
   return { figures }
 }
 
-export const daemonMemory: Scenario = {
+const memoryRule: Scenario = {
   name: 'memory rule',
   measures:
     'The resident memory of the largest node, compared with the documented rule. One node takes writes at full speed, a second replicates them, and a third then joins.',
   run: (plan) => inFolder((dir) => measure(dir, plan)),
+}
+
+export const memory: Suite = {
+  name: 'memory',
+  description: 'the resident memory of `skein up`, empty, under a write load and after a catch-up',
+  scenarios: [memoryRule],
 }

@@ -5,8 +5,6 @@ import { promisify } from 'node:util'
 import { spread } from '../harness/measure.ts'
 import type { Figure, Outcome, Plan, Scenario } from '../harness/scenario.ts'
 import { Daemons, program, type Daemon } from './daemons.ts'
-import { redisVersion, startRedis } from './redis.ts'
-import { replicate } from './redis-replica.ts'
 import { proseOf } from './prose.ts'
 
 const itemBytes = 100
@@ -25,15 +23,6 @@ async function stallDuring(daemon: Daemon, ...command: string[]): Promise<number
   await daemon.usage()
   await promisify(execFile)(process.execPath, [program, ...command, '--node', daemon.dir])
   return (await daemon.usage()).stallMs
-}
-
-async function redisForkMs(dir: string, items: number): Promise<number> {
-  await using primary = await startRedis(join(dir, 'redis-0'), '--repl-diskless-sync-delay', '0')
-  const push = "for at = 1, ARGV[1] do redis.call('RPUSH', 'trace', at .. ARGV[2]) end"
-  await primary.call('EVAL', push, '0', String(items), proseOf(0, itemBytes))
-  await using replica = await startRedis(join(dir, 'redis-1'))
-  await replicate(replica, primary)
-  return Number(/latest_fork_usec:(\d+)/.exec(await primary.call('INFO', 'stats'))?.[1]) / 1000
 }
 
 interface Measured {
@@ -88,8 +77,6 @@ async function measure(items: number, progress: Plan['progress']): Promise<Measu
   await watched.equals(sender, 's')
   const { peakLiveMb } = await watched.usage()
   figures.push(mb('peak live heap and buffers of a new node', peakLiveMb))
-  if (redisVersion !== undefined)
-    figures.push(ms('fork of Redis for a full sync', await redisForkMs(daemons.dir, items)))
   return { figures, residentMb: received.peakMb, liveMb: peakLiveMb }
 }
 

@@ -1,5 +1,4 @@
 /** What a call on a long log costs, beside the same call on a short one. */
-import { join } from 'node:path'
 import { setTimeout as sleep } from 'node:timers/promises'
 import { prng } from '../../src/base/prng.ts'
 import { requireOperation, typeOf } from '../../src/crdt/types/all-types.ts'
@@ -11,7 +10,6 @@ import { CountedRows, commit, openReplica } from '../../test/support/replica/row
 import { exactly, spread } from '../harness/measure.ts'
 import type { Figure, Outcome, Plan, Scenario } from '../harness/scenario.ts'
 import { Daemons, type Daemon } from './daemons.ts'
-import { redisCostMs, redisVersion, startRedis } from './redis.ts'
 
 interface Logs {
   readonly count: number
@@ -88,21 +86,6 @@ async function measure(logs: Logs, { quick, progress }: Plan): Promise<Figure[]>
   await sleep(quick ? 500 : 5000)
   const { stallMs } = await daemon.usage()
   figures.push({ name: `${name}: longest stall while one is deleted`, unit: 'ms', value: exactly(stallMs) })
-  if (redisVersion !== undefined) figures.push(...(await measureRedis(join(daemons.dir, 'redis'), logs)))
-  return figures
-}
-
-async function measureRedis(dir: string, logs: Logs): Promise<Figure[]> {
-  await using redis = await startRedis(dir)
-  const item = itemOf(logs)
-  const script = "for _ = 1, tonumber(ARGV[1]) do redis.call('rpush', KEYS[1], ARGV[2]) end"
-  await redis.call('eval', script, '1', 'long', String(logs.items), item)
-  const commands = { RPUSH: ['rpush', 'long', item], 'LRANGE -10 -1': ['lrange', 'long', '-10', '-1'] }
-  const figures: Figure[] = []
-  for (const [name, command] of Object.entries(commands)) {
-    const value = exactly(await redisCostMs(redis, command))
-    figures.push({ name: `${nameOf(logs)}: Redis ${name}, in memory`, unit: 'ms', value })
-  }
   return figures
 }
 

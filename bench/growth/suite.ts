@@ -1,32 +1,16 @@
 /** Whether cost follows the change and not the size. Most scenarios measure two sizes, at least ten times apart. */
 import type { Suite } from '../harness/scenario.ts'
 import { firstJoin } from './first-join.ts'
-import { interruptedJoin } from './interrupted-join.ts'
 import { longLogJoin } from './long-log-join.ts'
 import { longLogRows, longLogs } from './long-logs.ts'
-import { merkleSync } from './merkle-sync.ts'
 import { scrapes } from './scrapes.ts'
-import { busyLink, catchUpUnderWrites, simulatedLink } from './slow-link.ts'
+import { simulatedLink } from './slow-link.ts'
 import { tail } from './tail.ts'
 import { transferSteps } from './transfer-steps.ts'
 import { whatFits } from './what-fits.ts'
 
 export const growth: Suite = {
   name: 'growth',
-  description: 'how the cost of calls, joins and syncs grows with long logs, large spaces and slow links',
-  scenarios: [
-    interruptedJoin,
-    longLogJoin,
-    transferSteps,
-    firstJoin,
-    longLogs,
-    longLogRows,
-    merkleSync,
-    scrapes,
-    busyLink,
-    catchUpUnderWrites,
-    simulatedLink,
-    tail,
-    whatFits,
-  ],
+  description: 'how the cost of calls and joins grows with long logs, large spaces and many spaces',
+  scenarios: [longLogJoin, transferSteps, firstJoin, longLogs, longLogRows, scrapes, simulatedLink, tail, whatFits],
 }

@@ -44,17 +44,13 @@ export function number(value: number, unit: Unit): string {
     case 'bytes':
       return `${Number.isInteger(value) ? value.toLocaleString('en') : value.toFixed(1)} bytes`
     case 'hops':
-    case 'commits':
     case 'requests':
     case 'copies':
     case 'rounds':
     case 'frames':
-    case 'handles':
-    case 'threads':
     case 'steps':
       return `${Number.isInteger(value) ? value : value.toFixed(2)} ${unit}`
     case 'nodes':
-    case 'orders':
     case 'entries':
     case 'elements':
     case 'round trips':

@@ -17,12 +17,12 @@ import { machineLines, printed, missedGoals, writeInto, type Measured, type Repo
 import { queries } from '../engine/queries.ts'
 import { scale } from '../replication/scale.ts'
 import type { Suite } from './scenario.ts'
-import { startup } from '../engine/startup.ts'
+import { memory } from '../engine/daemon-memory.ts'
 import { sync } from '../replication/sync.ts'
 
 /** Each suite is listed with the decision or published claim that rests on its figures. One that has none is deleted. */
 const suites: readonly (readonly [suite: Suite, supports: string])[] = [
-  [startup, 'the memory rule in docs/reference/operations.md, and decisions/light-node.md'],
+  [memory, 'the memory rule in docs/reference/operations.md, and decisions/light-node.md'],
   [queries, 'the comparison with SQLite in docs/guide/compare.md, and decisions/indexes.md'],
   [coordination, 'the comparison with JetStream in docs/internals/benchmarks.md, and decisions/one-winner.md'],
   [editors, 'the comparison with Hocuspocus in docs/guide/compare.md, and decisions/documents.md'],

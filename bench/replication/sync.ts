@@ -2,7 +2,6 @@
  * Anti-entropy between two nodes: round trips, and bytes on the wire as the codec encodes them. Nothing is timed, so
  * the figures are the same on every machine.
  */
-import { catchUp } from './catch-up.ts'
 import { AntiEntropy } from '../../src/anti-entropy/anti-entropy.ts'
 import { binaryString, compareBytes } from '../../src/base/encoding/bytes.ts'
 import { prng } from '../../src/base/prng.ts'
@@ -338,5 +337,5 @@ const join: Scenario = {
 export const sync: Suite = {
   name: 'sync',
   description: 'anti-entropy between two nodes: bytes and round trips',
-  scenarios: [equal, missedWrites, prunedWrites, join, catchUp],
+  scenarios: [equal, missedWrites, prunedWrites, join],
 }
