@@ -19,7 +19,6 @@ export const colours: Readonly<Record<Kind, string>> = {
   skein: '#0b7a5b',
   crdt: '#3f6fb5',
   server: '#b8621b',
-  broadcast: '#7b4fa3',
   floor: '#8b9199',
 }
 
@@ -158,8 +157,6 @@ function description(kind: Kind): string {
       return 'replicas that merge'
     case 'server':
       return 'a central server'
-    case 'broadcast':
-      return 'messages without state'
     case 'floor':
       return 'floors: lower bounds for any system'
   }

@@ -173,7 +173,7 @@ test('a complete run fits its time budget, covers every scenario, and lists what
   expect(seconds(quick)).toBeLessThan(maxSeconds.quick)
   expect(seconds(whole)).toBeLessThan(maxSeconds.all)
   expect(quickSystems.filter((id) => !all.some((one) => one.id === id))).toEqual([])
-  expect(quick.leftOut.join(' ')).toMatch(/N = 32.* 10 in 1,000,000.* an hour.*skein disk.*gossipsub/s)
+  expect(quick.leftOut.join(' ')).toMatch(/N = 32.* 10 in 1,000,000.* an hour.*skein disk.*nats kv/s)
   expect(whole.leftOut).toEqual(['Scenarios that are not run: (l) an hour of steady load.'])
   const long = (isQuick: boolean, ...words: string[]): unknown[] =>
     planned(scenarios, all, { quick: isQuick, letters: ['l'], words }).steps.flatMap(({ setting, among }) => [

@@ -14,5 +14,5 @@ export const caveats: readonly string[] = [
   'All processes share the cores of one machine. With many nodes, lag is mostly waiting for a processor, so processor time, bytes and memory are more informative there.',
   'With a hub, the state is in one place, and the nodes hold copies or ask for it. A write is one message to the hub and one to each other node, and no node can write to the others while the hub is down. In a mesh, a node sends to each member directly and depends on no server. The tables show the process of the hub separately.',
   'The meaning of “acknowledged” differs: see durability in the table of systems. A system in memory does not pay for a disk.',
-  'Memory is that of a whole Node process. Some 45 MB of it are Node, the benchmark and its libraries. Where a node has a daemon (skein client, corrosion), memory and processor time are the sum of both processes.',
+  'Memory is that of a whole Node process. Some 45 MB of it are Node, the benchmark and its libraries. Where a node has a daemon (skein client), memory and processor time are the sum of both processes.',
 ]

@@ -19,13 +19,6 @@ const allSystems: Plotted = [
   ['redis memory', 'Redis', 'server'],
   ['nats kv os', 'NATS KV', 'server'],
   ['y-websocket', 'Yjs (y-websocket)', 'crdt'],
-  ['automerge-repo', 'automerge-repo', 'crdt'],
-  ['gossipsub', 'libp2p gossipsub', 'broadcast'],
-  ['corrosion', 'Corrosion', 'crdt'],
-  ['hocuspocus', 'Hocuspocus', 'crdt'],
-  ['tinybase', 'TinyBase', 'crdt'],
-  ['loro', 'Loro', 'crdt'],
-  ['orbitdb', 'OrbitDB', 'crdt'],
   ['raw ws', 'bare WebSockets', 'floor'],
   ['raw ws + leveldb', 'WebSockets + LevelDB', 'floor'],
 ]

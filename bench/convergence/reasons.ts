@@ -19,8 +19,7 @@ const work: readonly MetricName[] = ['rate', 'cpu', 'peak']
 const sizes: readonly MetricName[] = ['bytes', 'overhead', 'exchanged']
 
 const isServer = ({ kind }: SystemFacts): boolean => kind === 'server'
-const isBroadcast = ({ kind }: SystemFacts): boolean => kind === 'broadcast'
-/** Replicas in memory around a hub: every CRDT peer except OrbitDB and Corrosion. */
+/** Replicas in memory around a hub. */
 const isReplica = ({ kind, topology }: SystemFacts): boolean => kind === 'crdt' && topology === 'hub'
 
 const reasons: readonly Reason[] = [
@@ -33,18 +32,6 @@ const reasons: readonly Reason[] = [
     description: 'One server keeps the state, so its clients have nothing to merge or store',
     metrics: [...lags, ...work, 'acked', 'equal', 'first', 'transfer', 'overhead', 'flows'],
     fits: isServer,
-  },
-  {
-    description:
-      'Its daemon is a native program, but Skein runs on Node, which needs more memory and starts more slowly',
-    metrics: ['peak', 'flows'],
-    fits: ({ id }) => id === 'corrosion',
-  },
-  {
-    description: 'It sends messages without state, so nothing is merged, stored or sent again',
-    metrics: [...lags, ...work, ...sizes],
-    scenarios: 'abcg',
-    fits: isBroadcast,
   },
   {
     description:

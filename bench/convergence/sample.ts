@@ -153,7 +153,7 @@ export function takenFigures(before: Taken, after: Taken, writes: number): Figur
       (before.hub?.cpuSeconds ?? 0),
     peak: Math.max(...after.nodes.map(({ peakBytes }) => peakBytes)) / 1e6,
     ...(after.hub && { hubPeak: after.hub.peakBytes / 1e6 }),
-    ...(!Number.isNaN(bytes) && { bytes }),
+    bytes,
   }
 }
 

@@ -29,12 +29,6 @@ function oneOfEach(contestant: Contestant): string | undefined {
   return system.kind === 'floor' && id !== 'raw ws' ? 'one floor is enough' : oneVariant(contestant)
 }
 
-/** For further settings of a scenario in which Corrosion is compared with `skein client os`. */
-function withoutCorrosion(excludes: Scenario['excludes']): Scenario['excludes'] {
-  return (contestant) =>
-    contestant.id === 'corrosion' ? 'its counterpart, skein client os, is left out too' : excludes(contestant)
-}
-
 /** Includes `skein disk`, to show the cost of a disk with eight nodes as well. */
 function syncedToo(contestant: Contestant): string | undefined {
   return contestant.id === 'skein disk' ? undefined : oneOfEach(contestant)
@@ -45,15 +39,14 @@ function only(...ids: readonly string[]): NonNullable<Setting['excludes']> {
 }
 
 function documented(contestant: Contestant): string | undefined {
-  const { id, system } = contestant
-  const hasDocuments = system.kind === 'skein' || (system.kind === 'crdt' && id !== 'corrosion')
+  const { system } = contestant
+  const hasDocuments = system.kind === 'skein' || system.kind === 'crdt'
   return hasDocuments ? oneOfOurs(contestant) : 'it has no documents that merge'
 }
 
 /** For scenarios whose links go through the shaper, in addition to their own exclusions. */
 function shaped(excludes: Scenario['excludes']): Scenario['excludes'] {
   return (contestant) => {
-    if (contestant.system.usesUdp === true) return 'its links use UDP, and the shaper forwards only TCP'
     return contestant.variant.isReplicated === true ? 'the shaper does not reach its replicas' : excludes(contestant)
   }
 }
@@ -70,12 +63,7 @@ function healing(contestant: Contestant): string | undefined {
 function muchState(contestant: Contestant): string | undefined {
   if (contestant.system.kind === 'server')
     return 'clients that are partitioned from the server cannot write, and they hold no state'
-  return quickEnough(contestant) ?? oneVariant(contestant)
-}
-
-/** For scenarios with thousands of writes. According to (c), one system would hit every time limit. */
-function quickEnough(contestant: Contestant): string | undefined {
-  return contestant.id === 'orbitdb' ? 'it accepts only some tens of writes a second: see (c)' : catchesUp(contestant)
+  return healing(contestant)
 }
 
 interface Lag {
@@ -98,7 +86,7 @@ function lagAt({ nodes, slices, sliceWrites, warming, used = 0, seconds, smaller
     withinSeconds: 30,
     seconds,
     ...(smaller !== undefined && { after: { setting: `N = ${smaller}` } }),
-    ...(nodes > 3 && { excludes: withoutCorrosion(nodes > 8 ? oneOfEach : syncedToo) }),
+    ...(nodes > 3 && { excludes: nodes > 8 ? oneOfEach : syncedToo }),
     run: {
       kind: 'lag',
       nodes,
@@ -114,7 +102,6 @@ function lagAt({ nodes, slices, sliceWrites, warming, used = 0, seconds, smaller
 
 const crdts = { kinds: ['crdt'], description: 'the best CRDT peer' } as const
 const floor = { ids: ['raw ws'], description: 'the raw WebSocket mesh' } as const
-const corrosion = { ids: ['corrosion'], description: 'Corrosion' } as const
 const composite = { ids: ['raw ws + leveldb'], description: 'raw WebSockets with raw LevelDB batches' } as const
 
 const heldBack = '100 kB a second for one of 4, values of 16 kB'
@@ -147,9 +134,6 @@ export const scenarios: readonly Scenario[] = [
       { setting: `N = ${nodes}`, metric: 'p99' as const, of: 'skein os', over: floor, atMost: 2.5 },
       { setting: `N = ${nodes}`, metric: 'p50' as const, of: 'skein os', over: crdts, atMost: 1 },
       { setting: `N = ${nodes}`, metric: 'p99' as const, of: 'skein os', over: crdts, atMost: 1 },
-      ...(nodes === 3
-        ? [{ setting: 'N = 3', metric: 'p50' as const, of: 'skein client os', over: corrosion, atMost: 1 }]
-        : []),
     ]),
   },
   {
@@ -207,7 +191,7 @@ export const scenarios: readonly Scenario[] = [
           rounds: 1,
           withinSeconds: 30,
           seconds: 5,
-          excludes: withoutCorrosion(oneOfEach),
+          excludes: oneOfEach,
           run: { kind: 'burst', nodes: 3, valueBytes, warming: 8_000, count: 3_000, keys: 'one' },
         },
       ],
@@ -225,7 +209,6 @@ export const scenarios: readonly Scenario[] = [
       { setting: '3 x 10,000 distinct keys', metric: 'rate', of: 'skein os', over: crdts, atLeast: 1.3 },
       { setting: '3 x 10,000 distinct keys', metric: 'rate', of: 'skein memory', over: crdts, atLeast: 2 },
       { setting: '3 x 10,000 distinct keys', metric: 'rate', of: 'skein os', over: composite, atLeast: 0.4 },
-      { setting: '3 x 10,000 distinct keys', metric: 'rate', of: 'skein client os', over: corrosion, atLeast: 1 },
       { setting: '3 x 10,000 distinct keys', metric: 'peak', of: 'skein os', over: crdts, atMost: 1 },
       { setting: '3 x 3,000 writes to one key', metric: 'rate', of: 'skein os', over: crdts, atLeast: 1 },
     ],
@@ -238,7 +221,7 @@ export const scenarios: readonly Scenario[] = [
     measures:
       'One node of three is partitioned while the others write, then its links heal. Measured: seconds until it has caught up, and the bytes that this takes.',
     shows: ['equal', 'first', 'transfer', 'overhead', 'encoded', 'cpu', 'peak'],
-    excludes: shaped(quickEnough),
+    excludes: shaped(catchesUp),
     settings: {
       full: [
         {

@@ -63,7 +63,7 @@ export interface OpenNode {
   close(): void | Promise<void>
   /** Processes that the node has started. Their usage counts for the node, and they are killed with it. */
   readonly pids?: readonly number[]
-  /** Bytes on the sockets between nodes, if they belong to another process. NaN if they cannot be counted. */
+  /** Bytes on the sockets between nodes, if they belong to another process. */
   wire?(): Promise<Wire>
   stats?(): NodeStats
   /** Documents, where the system has them. */
@@ -125,10 +125,10 @@ export interface Variant {
 }
 
 /**
- * `skein`; `crdt`: replicas that merge; `server`: a central server with clients; `broadcast`: messages without state;
+ * `skein`; `crdt`: replicas that merge; `server`: a central server with clients;
  * `floor`: a lower bound for any system.
  */
-export type Kind = 'skein' | 'crdt' | 'server' | 'broadcast' | 'floor'
+export type Kind = 'skein' | 'crdt' | 'server' | 'floor'
 
 export interface System {
   readonly name: string
@@ -146,8 +146,6 @@ export interface System {
    * measured.
    */
   readonly restarts: boolean
-  /** Its nodes talk over UDP, which the shaper does not forward. Scenarios with shaped links leave it out. */
-  readonly usesUdp?: true
   /** Facts that a reader needs before comparing, one sentence each. */
   readonly notComparable: readonly string[]
   /** Why the system cannot run here. Undefined if it can. */

@@ -50,18 +50,6 @@ async function caughtUp(fleet: Fleet, isServer: boolean): Promise<void> {
   await whenEqual(fleet.members, keysOf(keys, writers.length), withinMs)
 }
 
-/** Without a shaper, a node misses writes by being down. */
-async function caughtUpAfterRestart(fleet: Fleet): Promise<void> {
-  const writers = [fleet.member(0), fleet.member(1)]
-  const keys = keysNamed('down')
-  await fleet.member(2).kill()
-  await writePaced(writers, { ...load, phase: 2, keys, writes: writers.length * each, firstUs: soonUs() })
-  await fleet.start(2)
-  await whenEqual(fleet.members, keysOf(keys, writers.length), withinMs)
-  const entries = (nodes + writers.length) * each
-  expect(await fleet.all('count', {})).toEqual(fleet.members.map(() => ({ count: entries })))
-}
-
 for (const file of systemFiles) {
   test(
     `${file}: three nodes write, all read the writes and get events; a broken link recovers`,
@@ -71,16 +59,9 @@ for (const file of systemFiles) {
       const reason = await system.available?.()
       if (reason !== undefined) skip(reason)
       const contestant: Contestant = { id: system.name, file, system, variant: system.variants[0] }
-      await using fleet = await Fleet.open(contestant, { nodes, isShaped: system.usesUdp !== true })
+      await using fleet = await Fleet.open(contestant, { nodes, isShaped: true })
       await seenByAll(fleet, 1, 'first', nodes * each)
-      if (fleet.shaper === undefined) await caughtUpAfterRestart(fleet)
-      else if (system.catchesUp) await caughtUp(fleet, system.kind === 'server')
-      else if (system.kind !== 'floor') {
-        await fleet.cut([2], 'reset')
-        await fleet.shaper.heal()
-        await fleet.ready()
-        await seenByAll(fleet, 3, 'third', 2 * nodes * each)
-      }
+      if (system.catchesUp) await caughtUp(fleet, system.kind === 'server')
     },
   )
 

@@ -18,18 +18,7 @@ const own: Readonly<Record<string, Loader>> = {
  * These are in `competitors/`. Their packages may not be installed, so the import path is computed, and the compiler does
  * not follow it.
  */
-const peers = [
-  'y-websocket',
-  'automerge-repo',
-  'hocuspocus',
-  'tinybase',
-  'loro',
-  'orbitdb',
-  'corrosion',
-  'redis',
-  'nats',
-  'gossipsub',
-] as const
+const peers = ['y-websocket', 'redis', 'nats'] as const
 
 const loaders: Readonly<Record<string, Loader>> = {
   ...own,
