@@ -13,12 +13,11 @@ import { missed } from './runs/missed.ts'
 import { partition } from './runs/partition.ts'
 import { burst } from './runs/burst.ts'
 import { slow } from './runs/slow.ts'
-import { steady } from './runs/steady.ts'
 
 type Kind = Exclude<Run['kind'], 'lag'>
 type Runners = { readonly [K in Kind]: (context: RunContext<Run & { readonly kind: K }>) => Promise<Result[]> }
 
-const runners: Runners = { bulk, crash, documents, load, missed, partition, burst, slow, steady }
+const runners: Runners = { bulk, crash, documents, load, missed, partition, burst, slow }
 
 export interface Campaign {
   readonly steps: readonly Step[]

@@ -168,21 +168,13 @@ test('a complete run fits its time budget, covers every scenario, and lists what
   const letters = ({ steps }: Plan): string => [...new Set(steps.map(({ scenario }) => scenario.letter))].join('')
   const seconds = ({ steps }: Plan): number => steps.reduce((sum, step) => sum + step.seconds, 0)
   // (j) is measured in the runs of (e).
-  expect(letters(quick)).toBe('abcdefghikl')
+  expect(letters(quick)).toBe('abcdefghik')
   expect(letters(whole)).toBe('abcdefghik')
   expect(seconds(quick)).toBeLessThan(maxSeconds.quick)
   expect(seconds(whole)).toBeLessThan(maxSeconds.all)
   expect(quickSystems.filter((id) => !all.some((one) => one.id === id))).toEqual([])
-  expect(quick.leftOut.join(' ')).toMatch(/N = 32.* 10 in 1,000,000.* an hour.*skein disk.*nats kv/s)
-  expect(whole.leftOut).toEqual(['Scenarios that are not run: (l) an hour of steady load.'])
-  const long = (isQuick: boolean, ...words: string[]): unknown[] =>
-    planned(scenarios, all, { quick: isQuick, letters: ['l'], words }).steps.flatMap(({ setting, among }) => [
-      setting.label,
-      among.map(({ id }) => id).join(),
-    ])
-  expect(long(false)).toEqual(['an hour', 'skein os'])
-  expect(long(true)).toEqual(['6 s', 'skein os', '5 minutes', 'skein os'])
-  expect(long(false, 'skein os', 'loro')).toEqual(['an hour', 'skein os,loro'])
+  expect(quick.leftOut.join(' ')).toMatch(/N = 32.* 10 in 1,000,000.*skein disk.*nats kv/s)
+  expect(whole.leftOut).toEqual([])
   expect(letters(planned(scenarios, all, { quick: true, letters: ['j'], words: [] }))).toBe('e')
 })
 
@@ -325,18 +317,6 @@ test('(h) crash: after a kill no acknowledged write is missing, and new writes a
   expect(sample?.figures.flows).toBeGreaterThan(0)
   // Counted from the start of the process, which has to load first.
   expect(sample?.figures.equal).toBeGreaterThan(0.1)
-})
-
-test('(l) steady load: memory and disk are measured in each window', async () => {
-  const run = { kind: 'steady', nodes: 2, valueBytes: 96, rate: 50, seconds: 3, windowSeconds: 1 } as const
-  const [sample] = await ran(run, ['skein os'])
-  expect(sample?.failed).toBeUndefined()
-  expect(sample?.figures.seen).toBe(100)
-  expect(sample?.series?.map(({ second }) => second)).toEqual([1, 2, 3])
-  for (const { residentMb, diskMb } of sample?.series ?? []) {
-    expect(residentMb).toBeGreaterThan(20)
-    expect(diskMb).toBeGreaterThan(0)
-  }
 })
 
 test('(k) documents: all nodes read the typed text, and see the changes to fields of a document', async () => {

@@ -1,4 +1,4 @@
-/** Reads the files that `--json` has written: several runs as the rounds of one run, or as one report. */
+/** Reads the files that `--json` has written, and joins several runs into one report. */
 import { readFileSync } from 'node:fs'
 import { isNotRunText, notRunText } from './plan.ts'
 import { lettersOf, partsOf, type Results } from './results.ts'
@@ -18,13 +18,6 @@ export function readResults(paths: readonly string[]): Runs {
 
 function systemsOf(runs: readonly Results[]): Results['systems'] {
   return [...new Map(runs.flatMap(({ systems }) => systems.map((facts) => [facts.id, facts]))).values()]
-}
-
-/** Combines the runs into one that has the rounds of all of them. */
-export function asRounds(runs: Runs): Results {
-  const max = 1 + Math.max(...runs.flatMap(({ samples }) => samples.map(({ round }) => round)))
-  const samples = runs.flatMap((run, at) => run.samples.map((item) => ({ ...item, round: at * max + item.round })))
-  return { ...runs[0], systems: systemsOf(runs), samples }
 }
 
 /**

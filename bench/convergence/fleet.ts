@@ -1,6 +1,6 @@
 /** A fleet of one system: its processes, their addresses, the shaper in their links, and their resource usage. */
 import { mkdirSync, mkdtempSync, rmSync } from 'node:fs'
-import { readdir, rm, rmdir, stat } from 'node:fs/promises'
+import { rm, rmdir } from 'node:fs/promises'
 import { tmpdir } from 'node:os'
 import { dirname, join } from 'node:path'
 import { setTimeout as sleep } from 'node:timers/promises'
@@ -215,17 +215,6 @@ export class Fleet implements AsyncDisposable {
     if (after.hub === undefined) return nodes
     const { cpuSeconds, peakBytes } = after.hub
     return [...nodes, { name: 'hub', cpuSeconds: cpuSeconds - (before.hub?.cpuSeconds ?? 0), peakBytes }]
-  }
-
-  /** The bytes in the directories of nodes and hub. */
-  async diskBytes(): Promise<number> {
-    const files = await readdir(this.#home, { recursive: true, withFileTypes: true })
-    const sizes = files.map(async (file) => {
-      // A database may remove files meanwhile.
-      const found = file.isFile() ? await stat(join(file.parentPath, file.name)).catch(() => undefined) : undefined
-      return found?.size ?? 0
-    })
-    return (await Promise.all(sizes)).reduce((sum, size) => sum + size, 0)
   }
 
   /** Partitions some nodes from the others by blocking the shaped links between them. The hub stays with the others. */

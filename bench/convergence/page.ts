@@ -1,7 +1,6 @@
 /** The human-readable report: a single self-contained HTML page. */
 import { goalText, number } from '../harness/report.ts'
-import { svgOf } from '../harness/plot.ts'
-import { verdict, type Figure, type Series } from '../harness/scenario.ts'
+import { verdict, type Figure } from '../harness/scenario.ts'
 import { brief, escaped, htmlPage, strips } from '../../packages/cli/bench/charts.ts'
 import { bars, colours, legend, lines, timelines } from './charts.ts'
 import { caveats, method } from './method.ts'
@@ -19,7 +18,7 @@ import {
   valueOf,
 } from './results.ts'
 import type { Judged, Results, SystemFacts } from './results.ts'
-import { metrics, type SeriesPoint, type MetricName } from './sample.ts'
+import { metrics, type MetricName } from './sample.ts'
 import type { Scenario } from './scenario.ts'
 
 const style = `
@@ -150,7 +149,7 @@ function settingPart(results: Results, { letter, shows }: Scenario, setting: str
   const charts: string[] = []
   if (drawnAsLags.includes(letter)) charts.push(lagChart(results, letter, setting))
   for (const metric of drawn[letter] ?? []) charts.push(barChart(results, letter, setting, metric))
-  charts.push(timelineChart(results, letter, setting), seriesChart(results, letter, setting))
+  charts.push(timelineChart(results, letter, setting))
   return `<h3>${escaped(setting)}</h3>${charts.join('\n')}${table(results, letter, setting, shows)}`
 }
 
@@ -211,27 +210,6 @@ function timelineChart(results: Results, letter: string, setting: string): strin
   })
   if (rows.length === 0) return ''
   return `<p class="soft">The changes that arrived in each tenth of a second, with the age of the oldest as height (0.1 ms to 100 s, logarithmic). Gaps mean that nothing arrived.</p>${timelines(setting, rows)}`
-}
-
-/** A row of panels per system: lag, memory and disk over time. */
-function seriesChart(results: Results, letter: string, setting: string): string {
-  return results.systems
-    .flatMap(({ id }) => {
-      const samples = samplesOf(results, letter, setting, id).find((sample) => sample.series !== undefined)?.series
-      if (samples === undefined) return []
-      const series = (name: string, of: (point: SeriesPoint) => number): Series => ({
-        name: `${id}: ${name}`,
-        x: 'seconds',
-        logarithmic: false,
-        points: samples.map((point) => [point.second, of(point)] as const),
-      })
-      return svgOf([
-        series('median lag, ms', ({ p50 }) => p50),
-        series('memory per node, MB', ({ residentMb }) => residentMb),
-        series('disk of all nodes, MB', ({ diskMb }) => diskMb),
-      ])
-    })
-    .join('\n')
 }
 
 function table(results: Results, letter: string, setting: string, wanted: readonly MetricName[]): string {

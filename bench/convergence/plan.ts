@@ -47,15 +47,6 @@ function chosen(all: readonly Contestant[], { quick, words }: PlanOptions): Cont
   return quick ? all.filter(({ id }) => quickSystems.includes(id)) : [...all]
 }
 
-function contestantsOf(
-  { isLong }: Setting,
-  among: readonly Contestant[],
-  { letters, words }: PlanOptions,
-): readonly Contestant[] {
-  if (isLong !== true || (letters.length > 0 && words.length > 0)) return among
-  return letters.length === 0 ? [] : among.filter(({ id }) => id === 'skein os')
-}
-
 export function planned(scenarios: readonly Scenario[], all: readonly Contestant[], options: PlanOptions): Plan {
   const { quick, letters } = options
   const among = chosen(all, options)
@@ -64,9 +55,7 @@ export function planned(scenarios: readonly Scenario[], all: readonly Contestant
     letters.length === 0 || isNamed(letter) || settings.full.some(({ also }) => isNamed(also))
   const steps = scenarios.filter(isWanted).flatMap((scenario) =>
     scenario.settings[quick ? 'quick' : 'full'].flatMap((setting): Step[] => {
-      const own = contestantsOf(setting, among, options).filter(
-        (one) => (scenario.excludes(one) ?? setting.excludes?.(one)) === undefined,
-      )
+      const own = among.filter((one) => (scenario.excludes(one) ?? setting.excludes?.(one)) === undefined)
       return own.length === 0 ? [] : [{ scenario, setting, among: own, seconds: setting.seconds * own.length }]
     }),
   )

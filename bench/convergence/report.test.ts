@@ -1,4 +1,4 @@
-/** Campaign reports: goals, systems ahead of Skein, the HTML page, and the comparison with another run. */
+/** Campaign reports: goals, systems ahead of Skein, the HTML page, and the baseline. */
 import { mkdtempDisposable, readFile, writeFile } from 'node:fs/promises'
 import { tmpdir } from 'node:os'
 import { join } from 'node:path'
@@ -6,9 +6,8 @@ import { pathToFileURL } from 'node:url'
 import { expect, test, vi } from 'vitest'
 import { differences } from '../harness/baseline.ts'
 import { putInto } from '../harness/report.ts'
-import { compare, compared, ratioOf, verdictOf } from './compare.ts'
 import { markdown } from './docs.ts'
-import { asRounds, joined } from './files.ts'
+import { joined } from './files.ts'
 import { details, floodIds, floodSetting, lagIds, plot, rates, settingAt, summary } from './headline-report.ts'
 import { Histogram, percentilesMs } from '../../packages/cli/bench/histogram.ts'
 import { page } from './page.ts'
@@ -21,7 +20,6 @@ import type { Figures, Sample } from './sample.ts'
 import { scenarios } from './scenarios.ts'
 import type { Kind } from './system.ts'
 import { verdict } from '../harness/scenario.ts'
-import { prng } from '../../src/base/prng.ts'
 
 function facts(id: string, kind: Kind): SystemFacts {
   const words = {
@@ -176,18 +174,18 @@ test('the page and the docs show failures, missing systems and systems ahead, wi
 test('several runs are joined into one report, which takes each scenario from its latest run and says from which', () => {
   const of = (scenario: string, p50: number): Sample[] =>
     samples('skein os', [{ p50 }]).map((sample) => ({ ...sample, scenario }))
-  const whole = results([...of('a', 1), ...of('d', 2), ...of('l', 7)])
+  const whole = results([...of('a', 1), ...of('d', 2), ...of('k', 7)])
   const command = 'npm run bench -- convergence --only d'
   const later = { ...results(of('d', 3)), command, date: '2026-01-04T00:00:00.000Z', leftOut: ['It is small.'] }
   const all = joined([whole, later], scenarios)
   expect(all.samples.map(({ scenario, figures }) => [scenario, figures.p50])).toEqual([
     ['a', 1],
-    ['l', 7],
+    ['k', 7],
     ['d', 3],
   ])
   for (const text of [markdown(all, scenarios), page(all, scenarios)]) {
     expect(text).toMatch(
-      /convergence --all.*2026-01-02, seed 7: a, l.*convergence --only d.*2026-01-04, seed 7: d.*d: It is small/s,
+      /convergence --all.*2026-01-02, seed 7: a, k.*convergence --only d.*2026-01-04, seed 7: d.*d: It is small/s,
     )
     expect(text).not.toMatch(/Scenarios that are not run: \(z\)|are not run:[^.]*\(a\)/)
     expect(text).toMatch(/are not run: \(b\) /)
@@ -195,7 +193,7 @@ test('several runs are joined into one report, which takes each scenario from it
   }
   // Joined again, it still says so.
   expect(joined([all, results(of('a', 4))], scenarios).parts?.map(({ letters }) => letters.join(''))).toEqual([
-    'l',
+    'k',
     'd',
     'a',
   ])
@@ -326,109 +324,6 @@ test('systems ahead of Skein are listed under the reason, or under "No reason is
   expect(slower).not.toContain('No reason is known')
   const html = page(all, scenarios)
   expect(html).toMatch(/<h3>One server keeps the state[^<]*<\/h3><div class="many"><ul><li>a, N = 3.*shop 1.5 ms/)
-})
-
-test('samples of one distribution compare as noise, doubled ones as a regression, and fewer than three rounds as too few', () => {
-  const random = prng(7)
-  const draw = (factor: number, count: number): number[] =>
-    Array.from({ length: count }, () => factor * (80 + random.below(40)))
-  const interval = ratioOf(draw(1, 9), draw(1, 9), prng(1))
-  expect(interval.low).toBeLessThan(1)
-  expect(interval.high).toBeGreaterThan(1)
-  expect(verdictOf(interval, 'less', 9)).toBe('noise')
-  const doubled = ratioOf(draw(1, 9), draw(2, 9), prng(1))
-  expect(verdictOf(doubled, 'less', 9)).toBe('regression')
-  expect(verdictOf(doubled, 'more', 9)).toBe('better')
-  expect(verdictOf(doubled, 'less', 2)).toBe('too few rounds')
-  const exact = ratioOf([100, 100, 100], [104, 104, 104], prng(1))
-  expect(verdictOf(exact, 'less', 3)).toBe('noise')
-  expect(verdictOf(ratioOf([100, 100, 100], [106, 106, 106], prng(1)), 'less', 3)).toBe('regression')
-})
-
-test('a busier machine causes no regression: times are compared relative to their floor, and bytes as they are', () => {
-  const run = (busy: number, bytes: number, own = 1): Results =>
-    results([
-      ...samples(
-        'skein os',
-        [2, 2.1, 1.9].map((p50) => ({ p50: p50 * busy * own, bytes })),
-      ),
-      ...samples(
-        'raw ws',
-        [1, 1.05, 0.95].map((p50) => ({ p50: p50 * busy, bytes: 10 })),
-      ),
-    ])
-  const words = (before: Results, after: Results): string[] =>
-    compared(before, after)
-      .filter(({ system }) => system === 'skein os')
-      .map(({ metric, word }) => `${metric} ${word}`)
-  expect(words(run(1, 100), run(3, 100))).toEqual(['p50 noise', 'bytes noise'])
-  expect(words(run(1, 100), run(3, 100, 1.5))).toEqual(['p50 regression', 'bytes noise'])
-  expect(words(run(1, 100), run(1, 120))).toEqual(['p50 noise', 'bytes regression'])
-})
-
-test('a new failure, and a figure that was 0 before, is a regression after a single round', () => {
-  const run = (figures: Figures, failed?: string): Results =>
-    results(samples('skein os', [figures]).map((sample) => ({ ...sample, ...(failed !== undefined && { failed }) })))
-  const words = (before: Results, after: Results): string[] =>
-    compared(before, after).map(({ metric, word, description }) => `${metric ?? 'all'} ${word}: ${description}`)
-  expect(words(run({ lost: 0 }), run({ lost: 3 }))).toEqual(['lost regression: 0 before, now 3'])
-  expect(words(run({ lost: 0 }), run({ lost: 0 }))).toEqual([])
-  expect(words(run({ lost: 0 }), run({}, 'it ended'))).toEqual(['all regression: fails now: it ended'])
-  expect(words(run({}, 'it ended'), run({ lost: 0 }))).toEqual(['all better: failed before'])
-  expect(words(run({}, 'it ended'), run({}, 'it ended'))).toEqual([])
-  expect(words(run({ lost: 0 }), run({}, 'left out: the time of this run was over'))).toEqual([])
-  // The run of (b) fails completely. Otherwise it has one figure for each share of the load.
-  const shares = results(samples('skein os', [{ p50: 1 }], '50 % of its maximum'))
-  expect(words(shares, run({}, 'it ended'))).toEqual(['all regression: fails now: it ended'])
-})
-
-/** Single rounds with a floor, like most scenarios of a complete run. */
-function once(p50: number): Results {
-  const own = samples('skein os', [{ p50, max: 10 * p50, bytes: 100 }])
-  return results([...own, ...samples('peer', [{ p50 }]), ...samples('raw ws', [{ p50: 1 }])])
-}
-
-test('a single round of Skein that is many times worse is reported, except for its maximum lag', () => {
-  const words = (after: Results): string[] =>
-    compared(once(2), after)
-      .filter(({ word }) => word !== 'too few rounds')
-      .map(({ system, metric, word }) => `${system} ${metric} ${word}`)
-  expect(words(once(20))).toEqual(['skein os p50 perhaps worse'])
-  expect(words(once(5))).toEqual([])
-  expect(words(once(0.2))).toEqual([])
-})
-
-test('several files of one side count as its rounds, each with its own floor, and systems that were left out are skipped', () => {
-  const busy = (times: number): Results =>
-    results([...samples('skein os', [{ p50: 2 * times }]), ...samples('raw ws', [{ p50: times }])])
-  const leftOut = results(
-    samples('skein os', [{}]).map((sample) => ({ ...sample, failed: 'left out: the time of this run was over' })),
-  )
-  const before = asRounds([busy(1), busy(4), busy(2), leftOut])
-  const words = (after: Results): string[] =>
-    compared(before, after)
-      .filter(({ system }) => system === 'skein os')
-      .map(({ word }) => word)
-  expect(words(asRounds([busy(3), busy(1), busy(5)]))).toEqual(['noise'])
-  expect(words(asRounds([once(20), once(21), once(19)]))).toEqual(['regression'])
-})
-
-test('compare exits with 1 if a single round is many times worse, and says what to measure again', async () => {
-  await using folder = await mkdtempDisposable(join(tmpdir(), 'skein-compare-'))
-  const file = async (name: string, run: Results): Promise<string> => {
-    const path = join(folder.path, name)
-    await writeFile(path, JSON.stringify(run))
-    return path
-  }
-  const [one, ten] = [await file('one', once(2)), await file('ten', once(20))]
-  const output = vi.spyOn(process.stdout, 'write').mockReturnValue(true)
-  expect(compare([one, one])).toBe(0)
-  expect(compare([one, ten])).toBe(1)
-  expect(output.mock.calls.join()).toMatch(/perhaps worse .*skein os.*--only a/s)
-  expect(compare([`${one},${one},${one}`, `${one},${one},${one}`])).toBe(0)
-  expect(compare([`${one},${one},${one}`, `${ten},${ten},${ten}`])).toBe(1)
-  expect(output.mock.calls.join()).toMatch(/regression .*skein os.*3 regressions/s)
-  output.mockRestore()
 })
 
 test('an exact figure that changed, is new or is missing is a difference', () => {

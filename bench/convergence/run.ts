@@ -45,9 +45,9 @@ Scenarios:
 ${scenarios.map(({ letter, name }) => `  ${letter}  ${name}`).join('\n')}
 
 Options:
-  --all            every scenario except the hour of (l), within 72 minutes; the default
+  --all            every scenario, within 72 minutes; the default
   --quick          small scenarios with a few systems, within 5 minutes: to check that it works, not for figures to quote
-  --only LETTERS   only these scenarios, however long they take: a,c,f; (l) takes an hour, with --quick 5 minutes
+  --only LETTERS   only these scenarios, however long they take: a,c,f
   --systems TEXT   only systems whose name contains one of these words, separated by commas, however long they take
   --seed NUMBER    the seed for packet loss and jitter; 1 by default
   --json FILE      write all measurements
@@ -60,14 +60,9 @@ Options:
 Data goes to the system's directory for temporary files (TMPDIR): point it at a real disk.
 `
 
-/**
- * Whether only our own systems run, so that the packages of other systems are not needed. This is so if the given
- * words name only them, or if all scenarios are long ones, which run with Skein by default.
- */
-function onlyOwnSystems(words: string, letters: readonly string[]): boolean {
-  if (words !== '') return words.split(',').every((word) => word !== '' && /^(skein|raw)/.test(word))
-  const isLong = ({ settings }: Scenario): boolean => settings.full.some((setting) => setting.isLong === true)
-  return letters.length > 0 && scenarios.every((one) => !letters.includes(one.letter) || isLong(one))
+/** Whether the words name only our own systems, so that the packages of other systems are not needed. */
+function onlyOwnSystems(words: string): boolean {
+  return words.split(',').every((word) => /^(skein|raw)/.test(word))
 }
 
 /** The figures of a scenario for the terminal. Like the page and the docs, it takes them from `valueOf`. */
@@ -190,9 +185,7 @@ export function endWithSignals(): void {
 function reportedFrom(files: readonly string[], values: Options): number {
   const results = joined(readResults(files), scenarios)
   const there = lettersOf(results)
-  const isWhole = ({ letter, settings }: Scenario): boolean =>
-    there.includes(letter) || settings.full.every(({ isLong }) => isLong === true)
-  const missing = scenarios.filter((scenario) => !isWhole(scenario))
+  const missing = scenarios.filter(({ letter }) => !there.includes(letter))
   if (values.docs && (results.quick || missing.length > 0)) {
     throw new Error(
       `The docs show complete runs. ${results.quick ? 'One of these is a quick run.' : notRunText(missing).join()}`,
@@ -254,7 +247,7 @@ export async function convergence(args: readonly string[]): Promise<number> {
     return 2
   }
   endWithSignals()
-  if (values.install || !onlyOwnSystems(values.systems, letters)) {
+  if (values.install || !onlyOwnSystems(values.systems)) {
     const missing = await installPackages(say)
     if (values.install) return missing === undefined ? 0 : 1
   }

@@ -44,9 +44,6 @@ export type MetricName =
   | 'peak'
   | 'hubPeak'
   | 'bytes'
-  | 'memoryGrowth'
-  | 'diskGrowth'
-  | 'lagGrowth'
 
 export const metrics: Readonly<Record<MetricName, Metric>> = {
   p50: { unit: 'ms', better: 'less', description: 'median lag' },
@@ -78,9 +75,6 @@ export const metrics: Readonly<Record<MetricName, Metric>> = {
   peak: { unit: 'MB', better: 'less', description: 'peak memory of a node' },
   hubPeak: { unit: 'MB', better: 'less', description: 'peak memory of the hub' },
   bytes: { unit: 'bytes', better: 'less', description: 'bytes sent per write' },
-  memoryGrowth: { unit: 'MB', better: 'less', description: 'memory growth from the middle to the last third' },
-  diskGrowth: { unit: 'MB', better: 'less', description: 'disk growth from the middle to the last third' },
-  lagGrowth: { unit: 'x', better: 'less', enough: 1, description: 'median lag, last third / first third' },
 }
 
 export type Figures = Readonly<Partial<Record<MetricName, number>>>
@@ -94,14 +88,6 @@ export interface Timeline {
   readonly marks: readonly { readonly second: number; readonly description: string }[]
 }
 
-/** One measurement during a long run. */
-export interface SeriesPoint {
-  readonly second: number
-  readonly p50: number
-  readonly residentMb: number
-  readonly diskMb: number
-}
-
 export interface Sample {
   /** The letter of the scenario. */
   readonly scenario: string
@@ -113,7 +99,6 @@ export interface Sample {
   readonly lag?: HistogramData
   readonly service?: HistogramData
   readonly timeline?: Timeline
-  readonly series?: readonly SeriesPoint[]
   /** The processes that the sums in `figures` are made of. */
   readonly processes?: readonly ProcessTook[]
   /** Why it could not be measured. */

@@ -100,16 +100,6 @@ export interface CrashRun {
   readonly afterSeconds: number
 }
 
-/** Constant load for a long time. */
-export interface SteadyRun {
-  readonly kind: 'steady'
-  readonly nodes: number
-  readonly valueBytes: number
-  readonly rate: number
-  readonly seconds: number
-  readonly windowSeconds: number
-}
-
 /** One node types a text, and the others read it. Then all set fields of one JSON document. */
 export interface DocumentsRun {
   readonly kind: 'documents'
@@ -122,17 +112,7 @@ export interface DocumentsRun {
   readonly rate: number
 }
 
-export type Run =
-  | LagRun
-  | LoadRun
-  | BurstRun
-  | MissedRun
-  | BulkRun
-  | PartitionRun
-  | SlowRun
-  | CrashRun
-  | SteadyRun
-  | DocumentsRun
+export type Run = LagRun | LoadRun | BurstRun | MissedRun | BulkRun | PartitionRun | SlowRun | CrashRun | DocumentsRun
 
 export interface Setting<Of extends Run = Run> {
   readonly label: string
@@ -152,8 +132,6 @@ export interface Setting<Of extends Run = Run> {
     readonly setting: string
     readonly min?: { readonly metric: MetricName; readonly value: number }
   }
-  /** Runs only if the scenario is named, and then only with `skein os`, unless systems are named too. */
-  readonly isLong?: true
   /** The letter of another scenario that the same runs measure. A failure counts for both. */
   readonly also?: string
 }

@@ -1,4 +1,4 @@
-/** The scenarios (a) to (l) as data, with their goals. They address the questions that arise when choosing a system. */
+/** The scenarios (a) to (k) as data, with their goals. They address the questions that arise when choosing a system. */
 import type { Contestant } from './contestant.ts'
 import type { LagRun, Scenario, Setting } from './scenario.ts'
 
@@ -470,34 +470,6 @@ export const scenarios: readonly Scenario[] = [
     },
     goals: [],
   },
-  {
-    letter: 'l',
-    name: 'an hour of steady load',
-    asks: 'Does it stay as fast as it was?',
-    answer: 'lagGrowth',
-    measures:
-      'Three nodes overwrite the same 900 entries, 100 times a second in all. Memory, disk and lag must stay constant. Logs have a retention, so they grow until they reach their limit.',
-    shows: ['p50', 'seen', 'memoryGrowth', 'diskGrowth', 'lagGrowth'],
-    excludes: oneOfOurs,
-    settings: {
-      full: [{ ...steadyFor('an hour', 3_600, 20), isLong: true }],
-      quick: [
-        { ...steadyFor('6 s', 6, 1), excludes: only('skein os') },
-        { ...steadyFor('5 minutes', 300, 10), isLong: true },
-      ],
-    },
-    goals: [
-      // In the last third of the run, the logs of three nodes each grow by 120,000 changes of some 250 bytes.
-      { setting: 'an hour', metric: 'diskGrowth' as const, of: 'skein os', atMost: 90 },
-      // In addition, data that the database has not compacted yet: within an hour, no five minutes grew by more than
-      // 20 MB.
-      { setting: '5 minutes', metric: 'diskGrowth' as const, of: 'skein os', atMost: 25 },
-      ...['an hour', '5 minutes'].flatMap((setting) => [
-        { setting, metric: 'lagGrowth' as const, of: 'skein os', atMost: 1.25 },
-        { setting, metric: 'memoryGrowth' as const, of: 'skein os', atMost: 10 },
-      ]),
-    ],
-  },
 ]
 
 function wide(slices: number, sliceWrites: number, seconds: number): Setting<LagRun> {
@@ -518,11 +490,6 @@ function wide(slices: number, sliceWrites: number, seconds: number): Setting<Lag
       link: { delayMs: 40, jitterMs: 5, loss: 0.01 },
     },
   }
-}
-
-function steadyFor(label: string, seconds: number, windowSeconds: number): Setting {
-  const run = { kind: 'steady', nodes: 3, valueBytes, rate: 100, seconds, windowSeconds } as const
-  return { label, rounds: 1, withinSeconds: 30, seconds: 1.15 * seconds + 3, run }
 }
 
 function documentsOf(count: number, writes: number, seconds: number): Setting {

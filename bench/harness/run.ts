@@ -3,7 +3,6 @@ import { writeFileSync } from 'node:fs'
 import { parseArgs } from 'node:util'
 import { baseline } from './baseline.ts'
 import { benchConflicts } from '../engine/conflicts/run.ts'
-import { compare } from '../convergence/compare.ts'
 import { convergence } from '../convergence/run.ts'
 import { coordination } from '../coordination/suite.ts'
 import { editors } from '../editors/suite.ts'
@@ -49,11 +48,6 @@ const commands: Readonly<Record<string, Command>> = {
     description: 'fleets of processes, compared with other systems',
     supports: 'docs/guide/compare.md, decisions/hop.md and decisions/client.md',
     run: convergence,
-  },
-  compare: {
-    description: 'compares two runs of convergence',
-    supports: 'whether a difference is a regression or noise',
-    run: compare,
   },
   baseline: {
     description: 'compares bytes, round trips, copies, hops and the work of a write with the committed figures',
