@@ -4,17 +4,7 @@ import { verdict } from '../harness/scenario.ts'
 import { brief } from '../../packages/cli/bench/charts.ts'
 import { caveats, method } from './method.ts'
 import { explainAhead } from './reasons.ts'
-import {
-  failureOf,
-  judged,
-  measuredText,
-  notAskedText,
-  originsOf,
-  repeatability,
-  samplesOf,
-  settingsOf,
-  valueOf,
-} from './results.ts'
+import { failureOf, judged, measuredText, notAskedText, originsOf, samplesOf, settingsOf, valueOf } from './results.ts'
 import type { Results } from './results.ts'
 import { metrics, type MetricName } from './sample.ts'
 import type { Scenario } from './scenario.ts'
@@ -53,7 +43,6 @@ export function markdown(results: Results, scenarios: readonly Scenario[]): stri
               ])
             }),
           ].join('\n'),
-          ...repeatability(goals),
         ]),
     ...there.map((scenario) => section(results, scenario)),
     '#### Where others are ahead of Skein at `os`',

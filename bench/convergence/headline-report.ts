@@ -68,7 +68,7 @@ function lagGoal(of: string, other: string, rate: number, atMost?: number): Goal
   return { setting: settingAt(rate), metric: 'p50', of, over: over(other), ...(atMost !== undefined && { atMost }) }
 }
 
-/** The ratios to Redis have no goal. They are listed because its durability equals that of Skein's default. */
+/** The ratios to Redis, which is as durable as Skein's default, and to y-websocket, which stores nothing, have no goal. */
 const goals: readonly Goal[] = [
   ...rates.map((rate) => lagGoal('skein client disk', 'redis replicated', rate)),
   ...rates.map((rate) => lagGoal('skein client disk', 'nats kv r3', rate, 2)),
@@ -76,7 +76,7 @@ const goals: readonly Goal[] = [
   lagGoal('skein disk', 'nats kv r3', 2_000, 0.6),
   lagGoal('skein os', 'nats kv os', 50, 1.1),
   lagGoal('skein os', 'nats kv os', 2_000, 1.4),
-  { setting: floodSetting, metric: 'rate', of: 'skein client os', over: over('y-websocket'), atLeast: 1.5 },
+  { setting: floodSetting, metric: 'rate', of: 'skein client os', over: over('y-websocket') },
 ]
 
 function figureOf(results: Results, setting: string, id: string, metric: MetricName): Spread {

@@ -6,17 +6,7 @@ import { bars, colours, legend, lines, timelines } from './charts.ts'
 import { caveats, method } from './method.ts'
 import type { ProcessTook } from './fleet.ts'
 import { explainAhead } from './reasons.ts'
-import {
-  failureOf,
-  judged,
-  measuredText,
-  notAskedText,
-  originsOf,
-  repeatability,
-  samplesOf,
-  settingsOf,
-  valueOf,
-} from './results.ts'
+import { failureOf, judged, measuredText, notAskedText, originsOf, samplesOf, settingsOf, valueOf } from './results.ts'
 import type { Judged, Results, SystemFacts } from './results.ts'
 import { metrics, type MetricName } from './sample.ts'
 import type { Scenario } from './scenario.ts'
@@ -118,12 +108,12 @@ function goalTable(goals: readonly Judged[]): string {
     })
     return `<div class="wide"><table><tr><th></th><th></th><th></th><th>measured</th><th>rounds</th><th>goal</th><th></th></tr>${rows.join('')}</table></div>`
   }
-  const [met, short] = [true, false].map((isMet) => goals.filter((goal) => (verdict(goal) === 'ok') === isMet))
+  const { ok: met = [], short = [], reference = [] } = Object.groupBy(goals, (goal) => verdict(goal) ?? 'reference')
   return [
-    `<h2>Goals</h2><p><b>${met?.length} of ${goals.length} goals are met.</b> Most are ratios of two measurements that were interleaved within this run.</p>`,
-    short?.length === 0 ? '' : table(short ?? []),
-    met?.length === 0 ? '' : `<details><summary>Goals that are met</summary>${table(met ?? [])}</details>`,
-    list(repeatability(goals)),
+    `<h2>Goals</h2><p><b>${met.length} of ${met.length + short.length} goals are met.</b> Ratios are of two measurements that were interleaved within this run.</p>`,
+    short.length === 0 ? '' : table(short),
+    met.length === 0 ? '' : `<details><summary>Goals that are met</summary>${table(met)}</details>`,
+    reference.length === 0 ? '' : `<h3>Reference lines</h3>${table(reference)}`,
   ].join('')
 }
 

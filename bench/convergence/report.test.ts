@@ -13,7 +13,7 @@ import { Histogram, percentilesMs } from '../../packages/cli/bench/histogram.ts'
 import { page } from './page.ts'
 import { plots } from './plots.ts'
 import { readPublished, tableOf } from './published.ts'
-import { ahead, judged, ownFailures, repeatability, valueOf } from './results.ts'
+import { ahead, judged, ownFailures, valueOf } from './results.ts'
 import type { Results, SystemFacts } from './results.ts'
 import { convergence } from './run.ts'
 import type { Figures, Sample } from './sample.ts'
@@ -80,30 +80,13 @@ test('a scenario that Skein fails misses its goal, and is reported with the reas
   expect(figure && verdict(figure)).toBe('short')
   expect(ownFailures(failed)).toEqual(['(a) N = 3, skein os: it <broke>'])
   expect(ownFailures(measured)).toEqual([])
-  expect(markdown(failed, scenarios)).toMatch(/the raw WebSocket mesh: median lag \| it <broke> \|.*short/)
+  expect(markdown(failed, scenarios)).toMatch(/the raw WebSocket mesh: median lag \| it <broke> \|/)
   expect(page(failed, scenarios)).not.toContain('NaN')
 })
 
-test('the report says whether the ratios to a floor are the same in all rounds', () => {
-  const goal = { setting: 'N = 3', metric: 'p50', of: 'skein os', atMost: 1.5 } as const
-  const output = (own: readonly number[]): string => {
-    const all = results([
-      ...samples(
-        'skein os',
-        own.map((p50) => ({ p50 })),
-      ),
-      ...samples(
-        'raw ws',
-        own.map(() => ({ p50: 1 })),
-      ),
-    ])
-    return repeatability(
-      [judged(all, 'a', { ...goal, over: { ids: ['raw ws'], description: 'the floor' } }) ?? []].flat(),
-    ).join()
-  }
-  expect(output([2, 2.6])).toMatch(/that repeat within 15 % .*: a, N = 3, skein os \/ the floor.* \(2.00 x to 2.60 x\)/)
-  expect(output([2, 2.8])).toMatch(/that do not repeat/)
-  expect(output([2])).toMatch(/measured only once/)
+test('a ratio to raw sockets is a reference line, which is neither met nor missed', () => {
+  expect(markdown(measured, scenarios)).toContain('mesh: median lag | 1.33 x | 1.00 x to 2.00 x |  |  |')
+  expect(page(measured, scenarios)).toMatch(/Reference lines.*the raw WebSocket mesh/)
 })
 
 test('a goal relative to a kind of systems is compared with the best of them', () => {

@@ -115,8 +115,6 @@ export interface Judged extends Figure {
   readonly setting: string
   /** Why a figure with a goal is missing. This counts as a missed goal. */
   readonly failed?: string
-  /** The figure is a ratio to a floor. */
-  readonly isOverFloor?: boolean
 }
 
 /** The figure, or why there is none. */
@@ -133,15 +131,16 @@ export function judged(results: Results, scenario: string, goal: Goal): Judged |
   if (own.length === 0) return undefined
   const value = valueOf(own, metric)
   const bounds = { ...(atMost !== undefined && { atMost }), ...(atLeast !== undefined && { atLeast }) }
+  const limit = Object.keys(bounds).length === 0 ? {} : { goal: bounds }
   const { unit: ownUnit, description } = metrics[metric]
   const unit = over !== undefined ? 'x' : ownUnit === '' ? 'entries' : unitOf(ownUnit)
   if (value === undefined) {
     const failed = failureOf(own) ?? 'not measured'
     const name = over === undefined ? `${of}: ${description}` : `${of} / ${over.description}: ${description}`
-    return { scenario, setting, name, unit, value: noSpread, goal: bounds, failed }
+    return { scenario, setting, name, unit, value: noSpread, ...limit, failed }
   }
   if (over === undefined) {
-    return { scenario, setting, name: `${of}: ${description}`, unit, value, goal: bounds }
+    return { scenario, setting, name: `${of}: ${description}`, unit, value, ...limit }
   }
   const other = bestOf(results, scenario, setting, metric, over)
   if (other === undefined) return undefined
@@ -152,15 +151,13 @@ export function judged(results: Results, scenario: string, goal: Goal): Judged |
     return paired === undefined || figures[metric] === undefined ? [] : [figures[metric] / paired]
   })
   const name = `${of} / ${over.description}${over.kinds === undefined ? '' : ` (${other})`}: ${description}`
-  const isOverFloor = results.systems.some(({ id, kind }) => id === other && kind === 'floor')
   return {
     scenario,
     setting,
     name,
     unit,
     value: { ...spread(ratios), median: whole },
-    goal: bounds,
-    isOverFloor,
+    ...limit,
   }
 }
 
@@ -180,32 +177,6 @@ export function ownFailures({ samples, systems }: Results): string[] {
     return own.has(system) && hasFailed(sample) ? [`(${scenario}) ${setting}, ${system}: ${failed}`] : []
   })
   return [...new Set(lines)]
-}
-
-/** Rounds are consistent if the lowest and the highest are within this distance of their midpoint. */
-const stableRange = 0.15
-
-/** Describes which ratios to a floor are repeatable across rounds, which are not, and which have too few rounds. */
-export function repeatability(goals: readonly Judged[]): string[] {
-  const ratios = goals.filter(({ isOverFloor, failed }) => isOverFloor === true && failed === undefined)
-  const isStable = ({ value: { low, high } }: Judged): boolean => high - low <= stableRange * (high + low)
-  const named = (of: readonly Judged[]): string =>
-    of
-      .map(({ scenario, setting, name, value: { low, high, rounds }, unit }) => {
-        const range = rounds > 1 ? ` (${number(low, unit)} to ${number(high, unit)})` : ''
-        return `${scenario}, ${setting}, ${name}${range}`
-      })
-      .join('; ')
-  const again = ratios.filter(({ value }) => value.rounds > 1)
-  const parts: readonly (readonly [string, readonly Judged[]])[] = [
-    ['Ratios to a floor that repeat within 15 % over the rounds', again.filter(isStable)],
-    [
-      'Ratios to a floor that do not repeat, because rounds are short: other load on the machine affects them, and 99 % rests on the few slowest changes',
-      again.filter((goal) => !isStable(goal)),
-    ],
-    ['Ratios to a floor that were measured only once', ratios.filter(({ value }) => value.rounds === 1)],
-  ]
-  return parts.flatMap(([description, of]) => (of.length === 0 ? [] : [`${description}: ${named(of)}.`]))
 }
 
 function unitOf(unit: Exclude<Metric['unit'], ''>): Figure['unit'] {

@@ -25,7 +25,6 @@ import {
   judged,
   lettersOf,
   ownFailures,
-  repeatability,
   samplesOf,
   settingsOf,
   valueOf,
@@ -341,6 +340,5 @@ function report(results: Results, values: Options): number {
   const failures = ownFailures(results)
   process.stdout.write(short.length === 0 ? '\nAll measured goals are met.\n' : `\nMissed goals:\n${missed.join('')}`)
   if (failures.length > 0) process.stdout.write(`\nSkein failed:\n${failures.map((line) => `  ${line}\n`).join('')}`)
-  for (const sentence of repeatability(goals)) process.stdout.write(`\n${sentence}\n`)
   return isKept ? 0 : 1
 }

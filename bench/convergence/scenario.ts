@@ -136,7 +136,7 @@ export interface Setting<Of extends Run = Run> {
   readonly also?: string
 }
 
-/** A limit for a figure of one system, relative to others in the same setting. */
+/** A limit for a figure of one system, relative to others in the same setting. Without a limit, it is a reference line. */
 export interface Goal {
   readonly setting: string
   readonly metric: MetricName

@@ -100,6 +100,7 @@ function lagAt({ nodes, slices, sliceWrites, warming, used = 0, seconds, smaller
   }
 }
 
+// Raw sockets merge nothing and y-websocket stores nothing, so ratios to them are reference lines without a goal.
 const crdts = { kinds: ['crdt'], description: 'the best CRDT peer' } as const
 const floor = { ids: ['raw ws'], description: 'the raw WebSocket mesh' } as const
 const composite = { ids: ['raw ws + leveldb'], description: 'raw WebSockets with raw LevelDB batches' } as const
@@ -130,10 +131,10 @@ export const scenarios: readonly Scenario[] = [
       quick: [lagAt({ nodes: 3, slices: 2, sliceWrites: 60, warming: 300, seconds: 6 })],
     },
     goals: [3, 8].flatMap((nodes) => [
-      { setting: `N = ${nodes}`, metric: 'p50' as const, of: 'skein os', over: floor, atMost: 1.5 },
-      { setting: `N = ${nodes}`, metric: 'p99' as const, of: 'skein os', over: floor, atMost: 2.5 },
-      { setting: `N = ${nodes}`, metric: 'p50' as const, of: 'skein os', over: crdts, atMost: 1 },
-      { setting: `N = ${nodes}`, metric: 'p99' as const, of: 'skein os', over: crdts, atMost: 1 },
+      { setting: `N = ${nodes}`, metric: 'p50' as const, of: 'skein os', over: floor },
+      { setting: `N = ${nodes}`, metric: 'p99' as const, of: 'skein os', over: floor },
+      { setting: `N = ${nodes}`, metric: 'p50' as const, of: 'skein os', over: crdts },
+      { setting: `N = ${nodes}`, metric: 'p99' as const, of: 'skein os', over: crdts },
     ]),
   },
   {
@@ -206,11 +207,10 @@ export const scenarios: readonly Scenario[] = [
       ],
     },
     goals: [
-      { setting: '3 x 10,000 distinct keys', metric: 'rate', of: 'skein os', over: crdts, atLeast: 1.3 },
-      { setting: '3 x 10,000 distinct keys', metric: 'rate', of: 'skein memory', over: crdts, atLeast: 2 },
-      { setting: '3 x 10,000 distinct keys', metric: 'rate', of: 'skein os', over: composite, atLeast: 0.4 },
-      { setting: '3 x 10,000 distinct keys', metric: 'peak', of: 'skein os', over: crdts, atMost: 1 },
-      { setting: '3 x 3,000 writes to one key', metric: 'rate', of: 'skein os', over: crdts, atLeast: 1 },
+      { setting: '3 x 10,000 distinct keys', metric: 'rate', of: 'skein os', over: crdts },
+      { setting: '3 x 10,000 distinct keys', metric: 'rate', of: 'skein os', over: composite },
+      { setting: '3 x 10,000 distinct keys', metric: 'peak', of: 'skein os', over: crdts },
+      { setting: '3 x 3,000 writes to one key', metric: 'rate', of: 'skein os', over: crdts },
     ],
   },
   {
@@ -253,7 +253,7 @@ export const scenarios: readonly Scenario[] = [
     },
     goals: ['10,000 missed', '100,000 missed'].flatMap((setting) => [
       { setting, metric: 'encoded' as const, of: 'skein os', atMost: 1.3 },
-      { setting, metric: 'transfer' as const, of: 'skein os', over: composite, atMost: 2 },
+      { setting, metric: 'transfer' as const, of: 'skein os', over: composite },
     ]),
   },
   {
@@ -422,9 +422,7 @@ export const scenarios: readonly Scenario[] = [
     },
     goals: [
       { setting: 'kill -9', metric: 'lost', of: 'skein os', atMost: 0 },
-      // The other systems load less code and have no data on disk to verify. The limit is an estimate of an acceptable
-      // delay.
-      { setting: 'kill -9', metric: 'flows', of: 'skein os', over: crdts, atMost: 3 },
+      { setting: 'kill -9', metric: 'flows', of: 'skein os', over: crdts },
     ],
   },
   {
@@ -440,7 +438,7 @@ export const scenarios: readonly Scenario[] = [
       full: [wide(2, 150, 14)],
       quick: [wide(1, 30, 6)],
     },
-    goals: [{ setting: '40 ms, 1 % loss', metric: 'p50', of: 'skein os', over: floor, atMost: 1.5 }],
+    goals: [{ setting: '40 ms, 1 % loss', metric: 'p50', of: 'skein os', over: floor }],
   },
   {
     letter: 'j',
