@@ -20,19 +20,12 @@ export async function contestants(): Promise<{ readonly present: Contestant[]; r
   const present: Contestant[] = []
   const absent: Absent[] = []
   for (const file of systemFiles) {
-    let system: System
-    try {
-      system = await loadSystem(file)
-    } catch (error) {
-      absent.push({ id: file, reason: `it does not load: ${error instanceof Error ? error.message : String(error)}` })
-      continue
-    }
+    const system = await loadSystem(file)
     const reason = await system.available?.()
-    if (reason !== undefined) absent.push({ id: system.name, reason })
-    else {
-      for (const variant of system.variants) {
-        present.push({ id: `${system.name} ${variant.name}`.trim(), file, system, variant })
-      }
+    for (const variant of system.variants) {
+      const id = `${system.name} ${variant.name}`.trim()
+      if (reason === undefined) present.push({ id, file, system, variant })
+      else absent.push({ id, reason })
     }
   }
   return { present, absent }

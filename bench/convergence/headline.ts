@@ -5,7 +5,7 @@
 import { writeFileSync } from 'node:fs'
 import { parseArgs } from 'node:util'
 import { machine } from '../harness/host-info.ts'
-import { putInto } from '../harness/report.ts'
+import { finishRun, putInto } from '../harness/report.ts'
 import { installPackages } from './competitors/packages.ts'
 import { contestants, type Contestant } from './contestant.ts'
 import { readResults } from './files.ts'
@@ -119,17 +119,11 @@ async function measureLags(among: readonly Contestant[], size: Size, endMs: numb
   return samples
 }
 
-async function measure(quick: boolean): Promise<Results> {
+async function measure(present: readonly Contestant[], quick: boolean): Promise<Results> {
   endWithSignals()
-  await installPackages(say)
   const endMs = performance.now() + budgetMs
   const facts = machine()
-  const { present, absent } = await contestants()
-  const named = (id: string): Contestant => {
-    const contestant = present.find((one) => one.id === id)
-    if (contestant !== undefined) return contestant
-    throw new Error(`${id} does not run here: ${absent.find((one) => id.startsWith(one.id))?.reason}`)
-  }
+  const named = (id: string): Contestant => present.find((contestant) => contestant.id === id) as Contestant
   const [lagging, flooding] = [lagIds.map(named), floodIds.map(named)]
   if (!quick) runBuilt()
   const size = sizes[quick ? 'quick' : 'full']
@@ -171,7 +165,15 @@ export async function headline(args: readonly string[]): Promise<number> {
       process.stdout.write(help)
       return 0
     }
-    const results = files.length > 0 ? readResults(files)[0] : await measure(values.quick)
+    let results: Results
+    if (files.length > 0) results = readResults(files)[0]
+    else {
+      await installPackages(say)
+      const { present, absent } = await contestants()
+      const missing = absent.map(({ id, reason }) => `${id}: ${reason}`)
+      if (missing.length > 0) return finishRun(false, missing)
+      results = await measure(present, values.quick)
+    }
     process.stdout.write(`\n${details(results)}\n`)
     if (values.json !== undefined) writeFileSync(values.json, `${JSON.stringify(results)}\n`)
     if (values.docs) publish(results)

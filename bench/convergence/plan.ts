@@ -3,7 +3,7 @@
  * A run without named scenarios has a time limit that holds on a busy machine too. Each setting gets its share of the
  * time, and systems that do not fit are named.
  */
-import type { Contestant } from './contestant.ts'
+import type { Absent, Contestant } from './contestant.ts'
 import type { Scenario, Setting } from './scenario.ts'
 
 /**
@@ -42,9 +42,28 @@ export interface PlanOptions {
   readonly words: readonly string[]
 }
 
-function chosen(all: readonly Contestant[], { quick, words }: PlanOptions): Contestant[] {
+function chosen<System extends { readonly id: string }>(
+  all: readonly System[],
+  { quick, words }: PlanOptions,
+): System[] {
   if (words.length > 0) return all.filter(({ id }) => words.some((word) => id.includes(word)))
   return quick ? all.filter(({ id }) => quickSystems.includes(id)) : [...all]
+}
+
+/** Returns the systems and scenarios that the options ask for, and that no step measures. */
+export function unplanned(steps: readonly Step[], absent: readonly Absent[], options: PlanOptions): Absent[] {
+  const missing = chosen(absent, options)
+  const systems = [...missing, ...steps.flatMap(({ among }) => among)]
+  const letters = new Set(steps.flatMap(({ scenario, setting }) => [scenario.letter, setting.also]))
+  return [
+    ...missing,
+    ...options.words
+      .filter((word) => !systems.some(({ id }) => id.includes(word)))
+      .map((id) => ({ id, reason: 'the chosen scenarios have no such system' })),
+    ...options.letters
+      .filter((letter) => !letters.has(letter))
+      .map((letter) => ({ id: `(${letter})`, reason: 'it applies to none of the chosen systems' })),
+  ]
 }
 
 export function planned(scenarios: readonly Scenario[], all: readonly Contestant[], options: PlanOptions): Plan {

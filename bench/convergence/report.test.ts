@@ -10,13 +10,15 @@ import { markdown } from './docs.ts'
 import { joined } from './files.ts'
 import { details, floodIds, floodSetting, lagIds, plot, rates, settingAt, summary } from './headline-report.ts'
 import { Histogram, percentilesMs } from '../../packages/cli/bench/histogram.ts'
+import { skippedExitCode } from '../../test/support/exit-codes.ts'
+import { unplanned } from './plan.ts'
 import { page } from './page.ts'
 import { plots } from './plots.ts'
 import { readPublished, tableOf } from './published.ts'
 import { ahead, judged, ownFailures, valueOf } from './results.ts'
 import type { Results, SystemFacts } from './results.ts'
 import { convergence } from './run.ts'
-import type { Figures, Sample } from './sample.ts'
+import { leftOut, type Figures, type Sample } from './sample.ts'
 import { scenarios } from './scenarios.ts'
 import type { Kind } from './system.ts'
 import { verdict } from '../harness/scenario.ts'
@@ -188,7 +190,7 @@ test('a report can be made from files, and only complete runs go into the docs',
   await writeFile(file, JSON.stringify(measured))
   const output = vi.spyOn(process.stdout, 'write').mockReturnValue(true)
   const warned = vi.spyOn(process.stderr, 'write').mockReturnValue(true)
-  expect(await convergence([file, file, '--html', html])).toBe(0)
+  expect(await convergence([file, file, '--html', html])).toBe(skippedExitCode)
   expect(await readFile(html, 'utf8')).toContain('2026-01-02, seed 7: a')
   expect(await convergence([file, '--docs'])).toBe(2)
   expect(warned.mock.calls.join()).toMatch(/complete runs.*not run: \(b\)/)
@@ -197,15 +199,34 @@ test('a report can be made from files, and only complete runs go into the docs',
   warned.mockRestore()
 })
 
-/** Reports a run from a file, and returns the terminal output and the page. */
-async function reportOf(run: Results): Promise<{ printed: string; html: string }> {
+/** Reports a run from a file, and returns the exit code, the terminal output and the page. */
+async function reportOf(run: Results): Promise<{ code: number; printed: string; html: string }> {
   await using folder = await mkdtempDisposable(join(tmpdir(), 'skein-report-'))
   const [file, html] = [join(folder.path, 'run.json'), join(folder.path, 'run.html')]
   await writeFile(file, JSON.stringify(run))
   using output = vi.spyOn(process.stdout, 'write').mockReturnValue(true)
-  await convergence([file, '--html', html])
-  return { printed: output.mock.calls.join(''), html: await readFile(html, 'utf8') }
+  const code = await convergence([file, '--html', html])
+  return { code, printed: output.mock.calls.join(''), html: await readFile(html, 'utf8') }
 }
+
+test('a run exits with 0 only if it has measured all that it was asked for', async () => {
+  const complete = { ...measured, absent: [] }
+  const codeWith = async (system: string, failed: string): Promise<number> => {
+    const sample = { scenario: 'c', setting: 's', system, round: 0, figures: {}, failed }
+    return (await reportOf({ ...complete, samples: [...complete.samples, sample] })).code
+  }
+  expect((await reportOf(complete)).code).toBe(0)
+  expect((await reportOf(measured)).code).toBe(skippedExitCode)
+  expect(await codeWith('skein os', leftOut)).toBe(skippedExitCode)
+  expect(await codeWith('peer', 'it ended')).toBe(skippedExitCode)
+  expect(await codeWith('skein os', 'it ended')).toBe(1)
+})
+
+test('a missing system counts only if it was asked for, and so does a name that selects nothing', () => {
+  const absent = ['redis memory', 'nats kv os'].map((id) => ({ id, reason: 'it is not installed' }))
+  const missing = unplanned([], absent, { quick: false, letters: ['k'], words: ['redis', 'typo'] })
+  expect(missing.map(({ id }) => id)).toEqual(['redis memory', 'typo', '(k)'])
+})
 
 test('the terminal and the page show the same percentiles, those of all rounds together', async () => {
   const rounds = [23, 69].map((ms, round): Sample => {

@@ -39,6 +39,7 @@ export interface Results extends Omit<Part, 'letters'> {
   /** Present if several runs were joined. */
   readonly parts?: readonly Part[]
   readonly systems: readonly SystemFacts[]
+  /** What the run was asked for, and could not start. */
   readonly absent: readonly Absent[]
   /** The systems that a scenario leaves out, with the reasons: by scenario, then by system. */
   readonly excluded: Readonly<Record<string, readonly Absent[]>>
@@ -177,6 +178,14 @@ export function ownFailures({ samples, systems }: Results): string[] {
     return own.has(system) && hasFailed(sample) ? [`(${scenario}) ${setting}, ${system}: ${failed}`] : []
   })
   return [...new Set(lines)]
+}
+
+/** Everything that the run was asked for and has no figures of, one line each. */
+export function notMeasured({ absent, samples }: Results): string[] {
+  const unfinished = samples.flatMap(({ scenario, setting, system, failed }) =>
+    failed === undefined ? [] : [`(${scenario}) ${setting}, ${system}: ${failed}`],
+  )
+  return [...absent.map(({ id, reason }) => `${id}: ${reason}`), ...new Set(unfinished)]
 }
 
 function unitOf(unit: Exclude<Metric['unit'], ''>): Figure['unit'] {

@@ -9,14 +9,14 @@ import { fileURLToPath } from 'node:url'
 import { parseArgs } from 'node:util'
 import { brief } from '../../packages/cli/bench/charts.ts'
 import { machine } from '../harness/host-info.ts'
-import { putInto } from '../harness/report.ts'
+import { finishRun, putInto } from '../harness/report.ts'
 import { verdict } from '../harness/scenario.ts'
 import { campaign } from './campaign.ts'
 import { contestants, type Absent, type Contestant } from './contestant.ts'
 import { markdown } from './docs.ts'
 import { joined, readResults } from './files.ts'
 import { page } from './page.ts'
-import { minutesText, maxSeconds, notRunText, planned, type Step } from './plan.ts'
+import { minutesText, maxSeconds, notRunText, planned, unplanned, type Step } from './plan.ts'
 import { plots } from './plots.ts'
 import { readPublished } from './published.ts'
 import {
@@ -24,6 +24,7 @@ import {
   failureOf,
   judged,
   lettersOf,
+  notMeasured,
   ownFailures,
   samplesOf,
   settingsOf,
@@ -56,6 +57,7 @@ Options:
   --install        only install the other systems; by default this happens before measuring
   --help           this
 
+Exits with 1 if Skein fails a scenario, and with 77 if something else that was asked for has no figures.
 Data goes to the system's directory for temporary files (TMPDIR): point it at a real disk.
 `
 
@@ -307,7 +309,7 @@ async function measure(letters: readonly string[], values: Options): Promise<Res
     machine: facts,
     seed,
     systems: among.map(factsOf),
-    absent,
+    absent: unplanned(steps, absent, { quick, letters, words }),
     excluded: Object.fromEntries(scenarios.map((scenario) => [scenario.letter, excludedFrom(scenario, steps, among)])),
     leftOut,
     samples,
@@ -340,5 +342,5 @@ function report(results: Results, values: Options): number {
   const failures = ownFailures(results)
   process.stdout.write(short.length === 0 ? '\nAll measured goals are met.\n' : `\nMissed goals:\n${missed.join('')}`)
   if (failures.length > 0) process.stdout.write(`\nSkein failed:\n${failures.map((line) => `  ${line}\n`).join('')}`)
-  return isKept ? 0 : 1
+  return finishRun(!isKept || failures.length > 0, notMeasured(results))
 }

@@ -29,7 +29,7 @@ async function withDeployments(
 ): Promise<Outcome> {
   const version = programVersion('nats-server')
   const missing = version === undefined ? 'nats-server is not installed' : await installPackages(say)
-  if (missing !== undefined) return { figures: [], notes: [`Not measured: ${missing}.`] }
+  if (missing !== undefined) return { figures: [], leftOut: missing }
   const { startJetStream } = (await import(jetStreamAdapter)) as {
     startJetStream: (dir: string) => Promise<Deployment>
   }

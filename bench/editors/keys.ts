@@ -144,7 +144,7 @@ async function withHocuspocus(
   notes: readonly string[],
 ): Promise<Outcome> {
   const missing = await prepareHocuspocus()
-  if (missing !== undefined) return { figures: [], notes: [`Not measured: ${missing}.`] }
+  if (missing !== undefined) return { figures: [], leftOut: missing }
   return { figures: await inFolder(run), notes: [`${hocuspocusVersions()}.`, ...notes] }
 }
 

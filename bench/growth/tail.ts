@@ -52,7 +52,7 @@ async function run({ quick, progress }: Plan): Promise<Outcome> {
   const skein = present.find(({ id }) => id === 'skein client disk')
   const nats = present.find(({ id }) => id === 'nats kv r3')
   if (skein === undefined || nats === undefined) {
-    return { figures: [], notes: [`Not measured: ${absent.find(({ id }) => id === 'nats kv')?.reason}.`] }
+    return { figures: [], leftOut: absent.map(({ id, reason }) => `${id}: ${reason}`).join('; ') }
   }
   const ours = { name: 'Skein', contestant: skein, rounds: [] as number[][] }
   const synced = {
@@ -99,6 +99,7 @@ async function run({ quick, progress }: Plan): Promise<Outcome> {
   })
   return {
     figures,
+    ...(!others.includes(synced) && { leftOut: `${synced.name}, which needs nats-server 2.10` }),
     notes: ['It needs an idle machine. With `--quick`, each phase has a fiftieth of its writes, and no goal.'],
   }
 }

@@ -1,5 +1,6 @@
 /** Formats the figures as text and as JSON. */
 import { readFileSync, writeFileSync } from 'node:fs'
+import { skippedExitCode } from '../../test/support/exit-codes.ts'
 import type { Machine } from './host-info.ts'
 import { verdict, type Figure, type Goal, type Outcome, type Spread, type Unit } from './scenario.ts'
 
@@ -100,9 +101,20 @@ export function missedGoals(report: Report): string[] {
   )
 }
 
+export function leftOutOf({ results }: Report): string[] {
+  return results.flatMap(({ scenario, leftOut }) => (leftOut === undefined ? [] : [`${scenario}: ${leftOut}`]))
+}
+
+/** Prints what a run was asked for and did not measure, and returns its exit code. A failure takes precedence. */
+export function finishRun(hasFailed: boolean, leftOut: readonly string[]): number {
+  if (leftOut.length > 0) process.stdout.write(`\nNot measured:\n${leftOut.map((line) => `  ${line}\n`).join('')}`)
+  if (hasFailed) return 1
+  return leftOut.length > 0 ? skippedExitCode : 0
+}
+
 function markdown(report: Report): string {
   const { command, date, machine, results } = report
-  const tables = results.map(({ scenario, measures, figures, notes = [] }) =>
+  const tables = results.map(({ scenario, measures, figures, notes = [], leftOut }) =>
     [
       `#### ${scenario}`,
       '',
@@ -113,6 +125,7 @@ function markdown(report: Report): string {
       ...figures.map((figure) => `| ${cells(figure).join(' | ')} |`),
       '',
       ...notes.map((note) => `- ${note}`),
+      ...(leftOut === undefined ? [] : [`- Not measured: ${leftOut}.`]),
     ].join('\n'),
   )
   return [`\`${command}\`, ${date}.`, ...machineLines(machine), ...tables].join('\n\n')

@@ -12,7 +12,16 @@ import { machine } from './host-info.ts'
 import { meaning } from '../engine/meaning/run.ts'
 import { pairs } from './compare-commits.ts'
 import { svgOf } from './plot.ts'
-import { machineLines, printed, missedGoals, writeInto, type Measured, type Report } from './report.ts'
+import {
+  finishRun,
+  leftOutOf,
+  machineLines,
+  printed,
+  missedGoals,
+  writeInto,
+  type Measured,
+  type Report,
+} from './report.ts'
 import { queries } from '../engine/queries.ts'
 import { scale } from '../replication/scale.ts'
 import type { Suite } from './scenario.ts'
@@ -93,6 +102,8 @@ Options of the suites:
   --docs         put the figures into bench/results.md
   --check        exit with 1 if a figure misses its goal
   --help         this
+
+A run that leaves something out, such as a system that is not installed, exits with 77.
 
 Example: npm run bench -- sync --quick --check
 Data is written to the system's temporary directory and removed afterwards. Set TMPDIR to a real disk.
@@ -182,6 +193,8 @@ if (values.plot !== undefined) {
 }
 const short = reports.flatMap(missedGoals)
 process.stdout.write(
-  short.length === 0 ? '\nAll goals are met.\n' : `\nMissed goals:\n${short.map((line) => `  ${line}\n`).join('')}`,
+  short.length === 0
+    ? '\nNo measured figure misses its goal.\n'
+    : `\nMissed goals:\n${short.map((line) => `  ${line}\n`).join('')}`,
 )
-process.exitCode = values.check && short.length > 0 ? 1 : 0
+process.exitCode = finishRun(values.check && short.length > 0, reports.flatMap(leftOutOf))

@@ -63,6 +63,8 @@ export interface Outcome {
   readonly series?: readonly Series[]
   /** Facts that a reader needs to interpret the figures: sizes, omissions, constants. */
   readonly notes?: readonly string[]
+  /** What could not be measured, and why. The run then exits with 77. */
+  readonly leftOut?: string
 }
 
 export interface Plan {
