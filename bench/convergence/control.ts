@@ -99,7 +99,7 @@ export interface Commands {
   }
   /** From now on, arriving fields of the JSON document are counted. */
   readonly follow: { readonly command: object; readonly response: object }
-  /** Types this many edits of the recorded session, as fast as possible. */
+  /** Types this many edits of the generated session, as fast as possible. */
   readonly type: {
     readonly command: { readonly count: number; readonly startUs: number }
     readonly response: object

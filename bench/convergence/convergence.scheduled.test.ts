@@ -13,7 +13,7 @@ import { expect, test, vi } from 'vitest'
 import { Arrivals } from './arrivals.ts'
 import { nowUs, untilUs } from './clock.ts'
 import { contestants, type Contestant } from './contestant.ts'
-import { edited, session } from './edits.ts'
+import { typing } from '../harness/typing.ts'
 import { Fleet } from './fleet.ts'
 import { campaign } from './campaign.ts'
 import { maxSeconds, planned, quickSystems, type Plan } from './plan.ts'
@@ -329,8 +329,15 @@ test('(k) documents: all nodes read the typed text, and see the changes to field
   expect(raw?.failed).toMatch(/no texts/)
 })
 
-test('replaying the recorded session produces its final text', () => {
-  const { edits, text } = session()
-  expect(edits).toHaveLength(19_749)
-  expect(edited(edits)).toBe(text)
+test('generated typing repeats for a seed, stays within its text, and has pastes and deletions', () => {
+  const edits = typing(10_000)
+  expect(typing(100)).toEqual(edits.slice(0, 100))
+  expect(typing(100, 2)).not.toEqual(typing(100))
+  let length = 0
+  for (const { at, removed, inserted } of edits) {
+    expect(at >= 0 && at + removed <= length).toBe(true)
+    length += inserted.length - removed
+  }
+  expect(edits.some(({ inserted }) => inserted.length > 1)).toBe(true)
+  expect(edits.some(({ removed }) => removed > 1)).toBe(true)
 })

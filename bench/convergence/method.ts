@@ -6,7 +6,7 @@ export const method: readonly string[] = [
   'Each fleet writes for a while before it is measured, so that its code is compiled. Fleets are interleaved within each round, and the starting fleet rotates, so that a noisy machine affects them equally. Ratios are taken within one run.',
   'Links that are partitioned, delayed or limited go through a shaper, a separate process that is the same for every system. A partition either holds back all data, like a network that loses packets, or resets the connections. A lost packet has the effect that it has on TCP: the packet and everything after it arrive later, by 200 ms plus the one-way delay. The seed of the run determines which packets are lost and how late the others are.',
   'Processor time and peak memory come from the kernel, for each process with all its threads. Bytes are those of the TCP payload, counted at the sockets of the nodes. The bytes that a hub sends are those that its nodes receive.',
-  'The text of (k) is a recorded session: the first 10,000 edits with which Joseph Gentle wrote a user interface (sveltecomponent of josephg/editing-traces, CC BY 4.0). The JSON document is synthetic.',
+  'The text of (k) is generated from a seed: bursts of keys, backspaces, cursor jumps, and occasional pastes and deletions. The JSON document is synthetic.',
   'If a system does not finish within the time limit, the report says so and how far it came. If a scenario leaves a system out, the report gives the reason.',
 ]
 

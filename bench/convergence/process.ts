@@ -6,7 +6,7 @@ import { Arrivals } from './arrivals.ts'
 import { onWire } from './wire.ts'
 import { nowUs, untilUs } from './clock.ts'
 import type { Envelope, CommandName, Commands } from './control.ts'
-import { session } from './edits.ts'
+import { typing } from '../harness/typing.ts'
 import { stampOf } from './stamp.ts'
 import type { Hub, OpenNode } from './system.ts'
 import { loadSystem } from './systems.ts'
@@ -94,7 +94,7 @@ const handlers: Handlers = {
   async type({ count, startUs }) {
     const { text } = opened()
     if (text === undefined) throw new Error('this system has no texts')
-    const edits = session().edits.slice(0, count)
+    const edits = typing(count)
     await untilUs(startUs, true)
     for (const [at, edit] of edits.entries()) {
       if (edit.removed > 0) await text.delete(edit.at, edit.removed)

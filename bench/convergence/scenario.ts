@@ -105,7 +105,7 @@ export interface DocumentsRun {
   readonly kind: 'documents'
   readonly nodes: number
   readonly valueBytes: number
-  /** Edits of the text, taken from the start of the recorded session. */
+  /** Edits of the text, taken from the start of the generated session. */
   readonly count: number
   /** Edits of the JSON document, and their rate per second. */
   readonly writes: number

@@ -459,7 +459,7 @@ export const scenarios: readonly Scenario[] = [
     asks: 'How many keystrokes a second reach all nodes?',
     answer: 'rate',
     measures:
-      'One of three nodes replays a recorded source-code editing session as fast as it can. Measured: edits a second until all nodes show the same text. Then all three set fields of one JSON document, round-robin. Measured: the lag.',
+      'One of three nodes replays generated typing as fast as it can. Measured: edits a second until all nodes show the same text. Then all three set fields of one JSON document, round-robin. Measured: the lag.',
     shows: ['rate', 'p50', 'p90', 'p99', 'max', 'seen', 'cpu', 'peak', 'bytes'],
     excludes: documented,
     settings: {

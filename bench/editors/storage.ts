@@ -1,8 +1,4 @@
 /** The cost of storing a long editing session of a Yjs document on one node. */
-import { createHash } from 'node:crypto'
-import { readFile, writeFile } from 'node:fs/promises'
-import { tmpdir } from 'node:os'
-import { join } from 'node:path'
 import * as Y from 'yjs'
 import { assert } from '../../src/base/assert.ts'
 import { limits } from '../../src/base/limits.ts'
@@ -10,30 +6,13 @@ import { parseUpdate } from '../../src/crdt/types/text/materialized-text.ts'
 import { Burst } from '../../src/documents/yjs-burst.ts'
 import { openNode, type SkeinNode, type TextHandle } from '../../src/index.ts'
 import { directoryBytes } from '../../src/node/storage/data-dir-files.ts'
-import { parseSession, type Edit } from '../convergence/edits.ts'
+import { typing, type Edit } from '../harness/typing.ts'
 import { exactly } from '../harness/measure.ts'
 import type { Figure, Outcome, Plan, Scenario } from '../harness/scenario.ts'
 import { inFolder } from '../harness/temp-dir.ts'
 
-/** The session in which Martin Kleppmann wrote a paper. It has no licence, so it is downloaded and not committed. */
-const trace = {
-  url: 'https://raw.githubusercontent.com/josephg/editing-traces/762fa6c51605c88a05ebe5c4b9d4540caca30b97/sequential_traces/automerge-paper.json.gz',
-  sha256: '42c0ff1720c0cad77077e190e36135c9cab9f7bbc266351c0a7fe4981c6a1546',
-  path: join(tmpdir(), 'skein-automerge-paper.json.gz'),
-}
-
 /** This many keys share one synced commit, as on a node with many editors. */
 const keysPerCommit = 50
-
-async function readTrace(): Promise<Uint8Array | undefined> {
-  const isTrace = (bytes: Uint8Array): boolean => createHash('sha256').update(bytes).digest('hex') === trace.sha256
-  const cached = await readFile(trace.path).catch(() => undefined)
-  if (cached !== undefined && isTrace(cached)) return cached
-  const bytes = await (await fetch(trace.url).catch(() => undefined))?.bytes()
-  if (bytes === undefined || !isTrace(bytes)) return undefined
-  await writeFile(trace.path, bytes)
-  return bytes
-}
 
 async function processorMsOf(work: () => void | Promise<void>): Promise<number> {
   const before = process.cpuUsage()
@@ -64,9 +43,7 @@ function type(doc: Y.Doc, ...edits: readonly Edit[]): Uint8Array {
 }
 
 async function replayTrace({ quick }: Plan): Promise<Outcome> {
-  const bytes = await readTrace()
-  if (bytes === undefined) return { figures: [], notes: [`Not measured: download ${trace.url} to ${trace.path}.`] }
-  const edits = parseSession(bytes).edits.slice(0, quick ? 50_000 : undefined)
+  const edits = typing(quick ? 50_000 : 250_000)
   const figures: Figure[] = []
   for (const keysPerSecond of [10, 5]) figures.push(...(await inFolder((dir) => replay(edits, keysPerSecond, dir))))
   const notes = [
@@ -117,7 +94,7 @@ export const storageScenarios: readonly Scenario[] = [
   {
     name: 'trace',
     measures:
-      'a recorded session of 259,778 keys, written to one node in the bursts of a fast and of an ordinary typist',
+      'a generated session of 250,000 keys, written to one node in the bursts of a fast and of an ordinary typist',
     run: replayTrace,
   },
 ]

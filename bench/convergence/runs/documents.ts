@@ -1,12 +1,12 @@
 /**
- * Documents: one node types a recorded session while the others read. Then all nodes set fields of one JSON document,
+ * Documents: one node types a generated session while the others read. Then all nodes set fields of one JSON document,
  * round-robin.
  */
 import { createHash } from 'node:crypto'
 import { setTimeout as sleep } from 'node:timers/promises'
 import { nowUs } from '../clock.ts'
 import type { Keys } from '../control.ts'
-import { edited, session } from '../edits.ts'
+import { edited, typing } from '../../harness/typing.ts'
 import { Fleet } from '../fleet.ts'
 import { takenFigures } from '../sample.ts'
 import type { RunContext, DocumentsRun, Result } from '../scenario.ts'
@@ -23,7 +23,7 @@ export async function documents({ contestant, run, withinMs, progress }: RunCont
   await fleet.all('follow', {})
   progress('text')
   const expected = createHash('sha256')
-    .update(edited(session().edits.slice(0, count)))
+    .update(edited(typing(count)))
     .digest('hex')
   const before = await fleet.taken()
   const startUs = soonUs()
