@@ -1,8 +1,4 @@
-/**
- * Preloaded with `--import` into a child process that an adapter starts. It reports its network bytes on request, and
- * exits with its parent.
- */
+/** Preloaded into a daemon. It reports its network bytes on request. */
 import { onWire } from './wire.ts'
 
 process.on('message', () => process.send?.(onWire()))
-process.on('disconnect', () => process.kill(process.pid, 'SIGKILL'))

@@ -1,6 +1,4 @@
 /** Three servers of one system, with a shaper in the links between them. Clients reach the servers directly. */
-import { spawn, type ChildProcess } from 'node:child_process'
-import { once } from 'node:events'
 import { setTimeout as sleep } from 'node:timers/promises'
 import { freePort } from '../../test/cluster/ports.ts'
 import { Shaper } from '../convergence/shaper.ts'
@@ -36,16 +34,18 @@ export interface Deployment extends AsyncDisposable {
   connect(host: number): Promise<Client>
 }
 
-const running = new Set<ChildProcess>()
-process.on('exit', () => {
-  for (const child of running) child.kill('SIGKILL')
-})
+/** The process of a server. Disposing of it kills it. */
+export interface Server extends AsyncDisposable {
+  readonly pid: number | undefined
+  /** Shuts it down gracefully. */
+  stop(): Promise<void>
+}
 
 export class Servers implements AsyncDisposable {
   /** The port on which each server listens for the others. They dial it at `shaper.ports`. */
   readonly ports: readonly number[]
   readonly shaper: Shaper
-  readonly #children: ChildProcess[] = []
+  readonly #servers: Server[] = []
   #delayMs = 0
 
   private constructor(ports: readonly number[], shaper: Shaper) {
@@ -58,13 +58,10 @@ export class Servers implements AsyncDisposable {
     return new Servers(ports, await Shaper.open(ports, 1))
   }
 
-  async spawn(host: number, program: string, args: readonly string[]): Promise<ChildProcess> {
-    const child = spawn(program, args, { stdio: ['ignore', 'pipe', 'inherit'] })
-    running.add(child)
-    child.once('exit', () => running.delete(child))
-    this.#children[host] = child
-    await this.shaper.parties(hosts.map((at) => [this.#children[at]?.pid ?? []].flat()))
-    return child
+  /** Takes over the new process of a host. Until then, the shaper resets the connections that it dials. */
+  async adopt(host: number, server: Server): Promise<void> {
+    this.#servers[host] = server
+    await this.shaper.parties(hosts.map((at) => [this.#servers[at]?.pid ?? []].flat()))
   }
 
   /** Sets the one-way delay of all links, and ends any partition. */
@@ -78,18 +75,17 @@ export class Servers implements AsyncDisposable {
   }
 
   signal(host: number, signal: NodeJS.Signals): void {
-    this.#children[host]?.kill(signal)
+    const pid = this.#servers[host]?.pid
+    if (pid !== undefined) process.kill(pid, signal)
   }
 
-  async stop(host: number, signal: NodeJS.Signals): Promise<void> {
-    const child = this.#children[host]
-    if (child === undefined || !running.has(child)) return
-    child.kill(signal)
-    await once(child, 'exit')
+  async stop(host: number): Promise<void> {
+    await using server = this.#servers[host]
+    await server?.stop()
   }
 
   async [Symbol.asyncDispose](): Promise<void> {
-    await Promise.all(hosts.map((host) => this.stop(host, 'SIGKILL')))
+    for (const server of this.#servers) await server[Symbol.asyncDispose]()
     this.shaper.close()
   }
 }

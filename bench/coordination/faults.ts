@@ -36,7 +36,7 @@ export const faults: readonly Fault[] = [
     countsLeader: true,
     async inject(deployment, leader) {
       for (const host of hostsFrom(leader)) {
-        await deployment.servers.stop(host, 'SIGTERM')
+        await deployment.servers.stop(host)
         await deployment.start(host)
         await deployment.settled()
       }

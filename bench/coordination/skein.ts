@@ -1,10 +1,8 @@
 /** Three daemons, used through `skein/client` on their Unix sockets. Like those of JetStream, their links have no TLS. */
-import { once } from 'node:events'
 import { join } from 'node:path'
-import { createInterface } from 'node:readline'
-import { fileURLToPath } from 'node:url'
 import { connect, SkeinError, type ClientSpace } from '../../packages/client/index.ts'
 import { rendezvousWeight } from '../../src/base/rendezvous.ts'
+import { Daemon } from '../../test/cluster/daemon.ts'
 import { retryWhileStarting } from '../convergence/competitors/program.ts'
 import {
   hosts,
@@ -16,7 +14,6 @@ import {
   type SwapOutcome,
 } from './deployment.ts'
 
-const program = fileURLToPath(new URL('../../bin/skein.js', import.meta.url))
 const spaceName = 'bench'
 
 /** It writes at durability `os`, which is that of JetStream. */
@@ -31,35 +28,24 @@ export interface SkeinDeployment extends Deployment {
   connect(host: number): Promise<SkeinBenchClient>
 }
 
-interface Ready {
-  readonly node: string
-  readonly socket: string
-}
-
 export async function startSkein(dir: string): Promise<SkeinDeployment> {
   const servers = await Servers.open()
-  const daemons: Ready[] = []
+  const daemons: Daemon[] = []
   const addressOf = (host: number): string => `ws://127.0.0.1:${servers.shaper.ports[host]}`
-  const socketOf = (host: number): string => `unix:${daemons[host]?.socket}`
+  const socketOf = (host: number): string => `unix:${daemons[host]?.socketPath}`
   const deployment: SkeinDeployment = {
     name: 'Skein',
     servers,
     async start(host) {
       const seeds = hosts.filter((other) => other !== host && other in daemons)
-      const flags = {
-        dir: join(dir, `skein-${host}`),
+      const daemon = new Daemon(join(dir, `skein-${host}`), {
         listen: `127.0.0.1:${servers.ports[host]}`,
         advertise: addressOf(host),
-        ...(seeds.length > 0 && { join: seeds.map(addressOf).join() }),
-        http: '127.0.0.1:0',
-        log: 'error',
-      }
-      const args = Object.entries(flags).flatMap(([flag, value]) => [`--${flag}`, value])
-      const child = await servers.spawn(host, process.execPath, [program, 'up', '--json', ...args])
-      const lines = createInterface({ input: child.stdout as NodeJS.ReadableStream })
-      const [line] = (await Promise.race([once(lines, 'line'), once(child, 'exit')])) as [unknown]
-      if (typeof line !== 'string') throw new Error(`the daemon exited with ${String(line)}`)
-      daemons[host] = JSON.parse(line) as Ready
+        join: seeds.map(addressOf),
+      })
+      daemons[host] = daemon
+      // `start` spawns the process at once, so the shaper knows it before it dials.
+      await Promise.all([daemon.start(), servers.adopt(host, daemon)])
     },
     async settled() {
       for (const host of hosts) {
@@ -69,7 +55,7 @@ export async function startSkein(dir: string): Promise<SkeinDeployment> {
           if (peers.length < hosts.length - 1) throw new Error(`daemon ${host} has ${peers.length} peers`)
         })
       }
-      const weights = daemons.map(({ node }) => rendezvousWeight(node, spaceName))
+      const weights = daemons.map(({ id }) => rendezvousWeight(id, spaceName))
       return weights.indexOf(Math.min(...weights))
     },
     async connect(host) {

@@ -1,15 +1,14 @@
 /** The two deployments that the editors suite compares. Each has two servers, in processes of their own. */
-import { once } from 'node:events'
-import { existsSync } from 'node:fs'
-import { mkdir, writeFile } from 'node:fs/promises'
-import { createServer, type AddressInfo } from 'node:net'
+import { mkdir } from 'node:fs/promises'
 import { join } from 'node:path'
 import { fileURLToPath } from 'node:url'
 import { newJoinToken } from '@skein/core'
+import { Daemon } from '../../test/cluster/daemon.ts'
+import { freePort } from '../../test/cluster/ports.ts'
 import { installPackages, versionsIn } from '../convergence/competitors/packages.ts'
 import { programVersion, running } from '../convergence/competitors/program.ts'
-import type { Hub } from '../convergence/system.ts'
 
+/** Disposing of it kills its processes with SIGKILL. */
 export interface Deployment extends AsyncDisposable {
   readonly name: string
   /** The URLs of the two servers, for the Hocuspocus provider. */
@@ -18,32 +17,32 @@ export interface Deployment extends AsyncDisposable {
 }
 
 const host = '127.0.0.1'
+const joinToken = newJoinToken()
 const competitors = new URL('competitors/', import.meta.url)
 
 /** Starts two daemons with their default settings, so each edit is synced to disk. `dir` may hold an earlier run. */
 export async function startSkein(dir: string): Promise<Deployment> {
-  const [http, peer] = [await freePorts(), await freePorts()]
-  const keyFile = join(dir, 'join.token')
-  if (!existsSync(keyFile)) await writeFile(keyFile, newJoinToken(), { mode: 0o600 })
-  const start = (index: 0 | 1): Promise<Hub> => {
-    const flags = {
-      dir: join(dir, `node-${index}`),
-      http: `${host}:${http[index]}`,
-      'http-auth': 'none',
-      listen: `${host}:${peer[index]}`,
-      join: `ws://${host}:${peer[1 - index]}`,
-      'join-token-file': keyFile,
-      log: 'error',
-    }
-    const args = Object.entries(flags).flatMap(([flag, value]) => [`--${flag}`, value])
-    const program = fileURLToPath(import.meta.resolve('@skein/cli/main'))
-    return running(process.execPath, [program, 'up', ...args], { host, port: http[index] })
+  await using stack = new AsyncDisposableStack()
+  const start = async (name: string, ...seeds: string[]): Promise<Daemon> =>
+    stack.use(await new Daemon(join(dir, name), { join: seeds, joinToken, args: ['--http-auth', 'none'] }).started())
+  const first = await start('first')
+  const second = await start('second', first.address)
+  const urlOf = ({ url = '' }: Daemon): string => `${url.replace('http', 'ws')}/v1/hocuspocus/docs`
+  const daemons = stack.move()
+  return {
+    name: 'Skein',
+    urls: [urlOf(first), urlOf(second)],
+    pids: [first, second].flatMap(({ pid }) => pid ?? []),
+    async [Symbol.asyncDispose]() {
+      await Promise.all([first.kill(), second.kill()])
+      await daemons.disposeAsync()
+    },
   }
-  return deployment('Skein', http, '/v1/hocuspocus/docs', await Promise.all([start(0), start(1)]))
 }
 
 export async function startHocuspocus(dir: string): Promise<Deployment> {
-  const [ports, [redisPort]] = [await freePorts(), await freePorts()]
+  const ports = [await freePort(), await freePort()]
+  const redisPort = await freePort()
   const documents = join(dir, 'documents')
   await mkdir(documents, { recursive: true })
   const redisArgs = ['--bind', host, '--port', String(redisPort), '--save', '', '--dir', dir]
@@ -54,7 +53,15 @@ export async function startHocuspocus(dir: string): Promise<Deployment> {
       running(process.execPath, [program, String(port), String(redisPort), documents], { host, port }),
     ),
   )
-  return deployment('Hocuspocus', ports, '', [...servers, redis])
+  const processes = [...servers, redis]
+  return {
+    name: 'Hocuspocus',
+    urls: [`ws://${host}:${ports[0]}`, `ws://${host}:${ports[1]}`],
+    pids: processes.flatMap(({ pids = [] }) => pids),
+    async [Symbol.asyncDispose]() {
+      await Promise.all(processes.map(async (hub) => hub.close()))
+    },
+  }
 }
 
 /** Installs the packages of Hocuspocus. Returns the reason if it cannot run here. */
@@ -65,29 +72,4 @@ export async function prepareHocuspocus(): Promise<string | undefined> {
 
 export function hocuspocusVersions(): string {
   return `${versionsIn(competitors, ['@hocuspocus/server'])}, redis-server ${programVersion('redis-server')}`
-}
-
-/** Disposing of the deployment kills its processes with SIGKILL. */
-function deployment(
-  name: string,
-  ports: readonly [number, number],
-  path: string,
-  processes: readonly Hub[],
-): Deployment {
-  return {
-    name,
-    urls: [`ws://${host}:${ports[0]}${path}`, `ws://${host}:${ports[1]}${path}`],
-    pids: processes.flatMap(({ pids = [] }) => pids),
-    async [Symbol.asyncDispose]() {
-      await Promise.all(processes.map(async (hub) => hub.close()))
-    },
-  }
-}
-
-async function freePorts(): Promise<readonly [number, number]> {
-  const servers = [createServer().listen(0, host), createServer().listen(0, host)]
-  await Promise.all(servers.map((server) => once(server, 'listening')))
-  const [first = 0, second = 0] = servers.map((server) => (server.address() as AddressInfo).port)
-  await Promise.all(servers.map((server) => once(server.close(), 'close')))
-  return [first, second]
 }

@@ -1,11 +1,13 @@
 /** Checks the memory rule of docs/reference/operations.md against replicating daemons with the default settings. */
+import { join } from 'node:path'
 import { setTimeout as sleep } from 'node:timers/promises'
-import { connect, type ClientSpace } from '../../packages/client/index.ts'
+import type { ClientSpace } from '../../packages/client/index.ts'
+import { projectWithSkein } from '../../scripts/release/npm.ts'
+import { Daemon } from '../../test/cluster/daemon.ts'
 import { usageOf } from '../convergence/usage.ts'
 import { spread } from '../harness/measure.ts'
 import type { Figure, Outcome, Plan, Scenario, Suite } from '../harness/scenario.ts'
 import { inFolder } from '../harness/temp-dir.ts'
-import { installedLauncher, startDaemon, type Daemon } from './installed-daemon.ts'
 
 /** The documented rule, in MB. Change both together. */
 const emptyRuleMb = 110
@@ -29,10 +31,9 @@ async function write(space: ClientSpace, from: number, to: number): Promise<void
   }
 }
 
-async function waitForRecords({ socket }: Daemon, records: number): Promise<void> {
-  await using client = await connect({ node: `unix:${socket}`, agent: 'bench' })
+async function waitForRecords({ handle }: Daemon, records: number): Promise<void> {
   for (let waitedMs = 0; waitedMs < replicationTimeoutMs; waitedMs += pollMs) {
-    if ((await client.spaces()).some(({ entries }) => entries >= records)) return
+    if ((await handle.spaces()).some(({ entries }) => entries >= records)) return
     await sleep(pollMs)
   }
   throw new Error(`a node did not receive ${records} records within ${replicationTimeoutMs} ms`)
@@ -40,7 +41,7 @@ async function waitForRecords({ socket }: Daemon, records: number): Promise<void
 
 /** Compares the largest of the daemons with the rule. */
 function compare(name: string, daemons: Daemon[], field: 'residentBytes' | 'peakBytes', ruleMb: number): Figure[] {
-  const mb = Math.max(...daemons.map(({ pid }) => usageOf([pid])[field])) / 1e6
+  const mb = Math.max(...daemons.map(({ pid = 0 }) => usageOf([pid])[field])) / 1e6
   return [
     { name: `${name}: measured / rule`, unit: 'x', value: spread([mb / ruleMb]), goal: { atMost: 1 } },
     { name, unit: 'MB', value: spread([mb]) },
@@ -50,26 +51,26 @@ function compare(name: string, daemons: Daemon[], field: 'residentBytes' | 'peak
 async function measure(dir: string, { quick, size, progress }: Plan): Promise<Outcome> {
   const total = size ?? (quick ? 50_000 : 200_000)
   progress('building and installing the package')
-  const launcher = await installedLauncher(dir)
-  await using first = await startDaemon(launcher, dir, 'first')
-  const join = ['--join', first.advertise.join(',')]
-  await using second = await startDaemon(launcher, dir, 'second', ...join)
+  const program = join(await projectWithSkein(dir), 'node_modules/skein/bin/skein.js')
+  const start = (name: string, ...seeds: string[]): Promise<Daemon> =>
+    new Daemon(join(dir, name), { program, join: seeds, agent: 'bench', environment: { HOME: dir } }).started()
+  await using first = await start('first')
+  await using second = await start('second', first.address)
   await sleep(settleMs)
   const figures = compare('empty', [first, second], 'residentBytes', emptyRuleMb)
 
-  await using client = await connect({ node: `unix:${first.socket}`, agent: 'bench' })
   let written = 0
   for (const records of [Math.ceil(total / 4), total]) {
     const count = records.toLocaleString('en')
     progress(`writing ${count} records`)
-    await write(client.space('bench'), written, records)
+    await write(first.handle.space('bench'), written, records)
     written = records
     await waitForRecords(second, records)
     figures.push(...compare(`peak with ${count} records`, [first, second], 'peakBytes', loadedRuleMb(records)))
   }
 
   progress('a third node catches up')
-  await using third = await startDaemon(launcher, dir, 'third', ...join)
+  await using third = await start('third', first.address)
   await waitForRecords(third, total)
   figures.push(...compare('peak after a catch-up', [first, second, third], 'peakBytes', loadedRuleMb(total)))
   return { figures }

@@ -1,10 +1,7 @@
 /** Queries with and without an index, and what an index adds to a write. */
-import { spawn } from 'node:child_process'
-import { once } from 'node:events'
 import { join } from 'node:path'
-import { createInterface } from 'node:readline'
 import { Level } from 'level'
-import { connect } from '../../packages/client/index.ts'
+import { cluster } from '../../packages/testing/cluster/index.ts'
 import { assert } from '../../src/base/assert.ts'
 import { defineSpace, openNode, type AnySpace, type SpaceDefinition, type Where } from '../../src/index.ts'
 import { spaceRange, table } from '../../src/replica/row-keys.ts'
@@ -151,32 +148,13 @@ async function besideSqlite(dir: string, file: string, size: number): Promise<Fi
   )
 }
 
-/** Starts a daemon on a data directory, and connects to it. */
-async function daemon(dir: string): Promise<{ readonly space: AnySpace } & AsyncDisposable> {
-  const program = new URL('../../bin/skein.js', import.meta.url).pathname
-  const flags = ['up', '--dir', dir, '--json', '--http', '127.0.0.1:0', '--listen', 'ws://127.0.0.1:0']
-  const child = spawn(process.execPath, [program, ...flags], { stdio: ['ignore', 'pipe', 'ignore'] })
-  const exited = once(child, 'exit')
-  const [line] = (await Promise.race([once(createInterface(child.stdout), 'line'), exited])) as unknown[]
-  if (typeof line !== 'string') throw new Error(`the daemon exited with ${String(line)}`)
-  const client = await connect({ node: `unix:${(JSON.parse(line) as { socket: string }).socket}` })
-  return {
-    space: client.space('jobs'),
-    async [Symbol.asyncDispose]() {
-      await client.close()
-      child.kill()
-      await exited
-    },
-  }
-}
-
 async function throughClient(largeDir: string, smallDir: string, size: number): Promise<Figure[]> {
   await fill(smallDir, smallSize)
-  await using large = await daemon(largeDir)
-  await using small = await daemon(smallDir)
-  const contender = (records: number, { space }: typeof large): Contender => [
+  await using large = await cluster(1, { processes: true, node: { args: ['--dir', largeDir] } })
+  await using small = await cluster(1, { processes: true, node: { args: ['--dir', smallDir] } })
+  const contender = (records: number, { nodes: [client] }: typeof large): Contender => [
     `client at ${records.toLocaleString('en')}`,
-    () => timed(10, () => newestFailed(space)),
+    () => timed(10, () => newestFailed(client.space('jobs'))),
   ]
   const figures = await compare({ rounds: 9, turns: 3, atMost: 2 }, contender(size, large), contender(smallSize, small))
   // The processor time of this process omits that of the daemons.

@@ -1,13 +1,13 @@
 /** The first join of a space with many records. */
 import { spread } from '../harness/measure.ts'
 import type { Figure, Outcome, Plan, Scenario } from '../harness/scenario.ts'
-import { Daemons, pump, type Daemon } from './daemons.ts'
+import { Daemons, pump, type ProbedDaemon } from './daemons.ts'
 import { proseOf } from './prose.ts'
 
 const textBytes = 600
 const recordsPerWrite = 250
 
-export async function fillWithRecords(daemon: Daemon, records: number): Promise<void> {
+export async function fillWithRecords(daemon: ProbedDaemon, records: number): Promise<void> {
   await using client = await daemon.connect()
   await pump(records / recordsPerWrite, 2, (write) =>
     client.space('s').transact((tx) => {

@@ -2,16 +2,17 @@
 import { execFile } from 'node:child_process'
 import { join } from 'node:path'
 import { promisify } from 'node:util'
+import { skeinProgram } from '../../test/cluster/daemon.ts'
 import { spread } from '../harness/measure.ts'
 import type { Figure, Outcome, Plan, Scenario } from '../harness/scenario.ts'
-import { Daemons, program, type Daemon } from './daemons.ts'
+import { Daemons, type ProbedDaemon } from './daemons.ts'
 import { proseOf } from './prose.ts'
 
 const itemBytes = 100
 const itemsPerAppend = 2000
 const goal = { atMost: 100 }
 
-async function fill(daemon: Daemon, items: number): Promise<void> {
+async function fill(daemon: ProbedDaemon, items: number): Promise<void> {
   await using client = await daemon.connect()
   const log = client.space('s').log('trace')
   for (let at = 0; at < items; at += itemsPerAppend)
@@ -19,9 +20,9 @@ async function fill(daemon: Daemon, items: number): Promise<void> {
 }
 
 /** Returns the daemon's longest stall while a command of the CLI runs against it. */
-async function stallDuring(daemon: Daemon, ...command: string[]): Promise<number> {
+async function stallDuring(daemon: ProbedDaemon, ...command: string[]): Promise<number> {
   await daemon.usage()
-  await promisify(execFile)(process.execPath, [program, ...command, '--node', daemon.dir])
+  await promisify(execFile)(process.execPath, [skeinProgram, ...command, '--node', daemon.dataDir])
   return (await daemon.usage()).stallMs
 }
 
@@ -73,7 +74,7 @@ async function measure(items: number, progress: Plan['progress']): Promise<Measu
   progress(`fetching ${size} again, with forced garbage collections`)
   await receiver.stop()
   const watched = await daemons.start(2)
-  watched.watchLiveMemory()
+  await watched.watchLiveMemory()
   await watched.equals(sender, 's')
   const { peakLiveMb } = await watched.usage()
   figures.push(mb('peak live heap and buffers of a new node', peakLiveMb))

@@ -9,7 +9,7 @@ import type { Space } from '../../src/replica/space.ts'
 import { CountedRows, commit, openReplica } from '../../test/support/replica/rows.test-kit.ts'
 import { exactly, spread } from '../harness/measure.ts'
 import type { Figure, Outcome, Plan, Scenario } from '../harness/scenario.ts'
-import { Daemons, type Daemon } from './daemons.ts'
+import { Daemons, type ProbedDaemon } from './daemons.ts'
 
 interface Logs {
   readonly count: number
@@ -17,7 +17,7 @@ interface Logs {
   readonly itemBytes: number
 }
 
-type SpaceClient = ReturnType<Awaited<ReturnType<Daemon['connect']>>['space']>
+type SpaceClient = ReturnType<Awaited<ReturnType<ProbedDaemon['connect']>>['space']>
 type Call = (handle: ReturnType<SpaceClient['log']>, item: string) => PromiseLike<unknown>
 
 const calls: Readonly<Record<string, Call>> = {

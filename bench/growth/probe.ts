@@ -71,7 +71,11 @@ function watchLiveMemory(): void {
 setInterval(tick, tickMs).unref()
 if (process.platform === 'linux') setInterval(sampleAnonymous, anonymousEveryMs).unref()
 process.on('message', (request: ProbeRequest) => {
-  if (request === 'watch live memory') return watchLiveMemory()
+  if (request === 'watch live memory') {
+    watchLiveMemory()
+    process.send?.({})
+    return
+  }
   tick()
   process.send?.({
     cpuMs: tickedMs - reportedMs,
@@ -83,6 +87,4 @@ process.on('message', (request: ProbeRequest) => {
   reportedMs = tickedMs
   stallMs = peakBytes = peakAnonymousBytes = peakLiveBytes = 0
 })
-// The benchmark is gone, so nothing else would end this daemon.
-process.on('disconnect', () => process.exit(1))
 process.channel?.unref()

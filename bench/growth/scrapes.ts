@@ -1,11 +1,11 @@
 /** What a monitoring system costs a node that has many spaces. */
 import { spread } from '../harness/measure.ts'
 import type { Figure, Outcome, Plan, Scenario } from '../harness/scenario.ts'
-import { Daemons, pump, type Daemon } from './daemons.ts'
+import { Daemons, pump, type ProbedDaemon } from './daemons.ts'
 
 const rounds = 7
 
-async function costOf(daemon: Daemon, path: string, spaces: number): Promise<Figure[]> {
+async function costOf(daemon: ProbedDaemon, path: string, spaces: number): Promise<Figure[]> {
   const { text } = await daemon.get(path)
   const costsMs: number[] = []
   for (let round = 0; round < rounds; round++) {

@@ -4,7 +4,7 @@ import { join } from 'node:path'
 import { setTimeout as sleep } from 'node:timers/promises'
 import { exactly } from '../harness/measure.ts'
 import type { Figure, Outcome, Plan, Scenario } from '../harness/scenario.ts'
-import { Daemons, pump, type Daemon } from './daemons.ts'
+import { Daemons, pump, type ProbedDaemon } from './daemons.ts'
 import { fillWithRecords } from './first-join.ts'
 
 /** Longer than the interval at which a daemon's probe samples its live memory. */
@@ -22,14 +22,14 @@ async function restartSeconds(daemons: Daemons): Promise<number> {
 }
 
 /** Returns the live memory that `add` leaves in a daemon, in kB. */
-async function liveKbOf(daemon: Daemon, add: () => Promise<void>): Promise<number> {
+async function liveKbOf(daemon: ProbedDaemon, add: () => Promise<void>): Promise<number> {
   const liveMb = async (): Promise<number> => {
     await sleep(sampleMs)
     await daemon.usage()
     await sleep(sampleMs)
     return (await daemon.usage()).peakLiveMb
   }
-  daemon.watchLiveMemory()
+  await daemon.watchLiveMemory()
   const beforeMb = await liveMb()
   await add()
   return 1000 * ((await liveMb()) - beforeMb)
@@ -42,7 +42,7 @@ async function records(count: number, name: string): Promise<Figure[]> {
   const { peakMb, peakAnonymousMb } = await daemon.usage()
   await daemon.stop()
   return [
-    { name: `${name}: disk`, unit: 'MB', value: exactly(diskMb(daemon.dir)) },
+    { name: `${name}: disk`, unit: 'MB', value: exactly(diskMb(daemon.dataDir)) },
     { name: `${name}: peak resident memory`, unit: 'MB', value: exactly(peakMb) },
     { name: `${name}: the same without mapped files`, unit: 'MB', value: exactly(peakAnonymousMb) },
     { name: `${name}: restart`, unit: 's', value: exactly(await restartSeconds(daemons)) },

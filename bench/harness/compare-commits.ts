@@ -2,17 +2,16 @@
  * Compares this tree with other commits on a shared machine. The daemons of all trees run concurrently, and blocks of
  * writes alternate between the trees. Only CPU time counts.
  */
-import { execFileSync, fork, type ChildProcess } from 'node:child_process'
-import { once } from 'node:events'
+import { execFileSync } from 'node:child_process'
 import { mkdirSync, readFileSync, readdirSync } from 'node:fs'
 import { join } from 'node:path'
-import { createInterface } from 'node:readline'
 import { setTimeout as sleep } from 'node:timers/promises'
 import { fileURLToPath, pathToFileURL } from 'node:url'
 import { parseArgs } from 'node:util'
 import type { SkeinClient } from '../../packages/client/client.ts'
 import { inFolder } from './temp-dir.ts'
 import { percentile } from './measure.ts'
+import { Daemon } from '../../test/cluster/daemon.ts'
 import { linkNodeModules } from '../../test/support/link-modules.ts'
 
 const root = fileURLToPath(new URL('../..', import.meta.url))
@@ -44,8 +43,8 @@ interface Side {
   readonly usedUs: () => number
 }
 
-interface Daemon {
-  readonly child: ChildProcess
+interface Host {
+  readonly daemon: Daemon
   readonly connect: (agent: string) => Promise<SkeinClient>
 }
 
@@ -55,7 +54,7 @@ interface Workload {
   readonly warmingWrites: number
   readonly blockWrites: number
   readonly maxRatio: number
-  readonly open: (daemons: readonly Daemon[]) => Promise<Side>
+  readonly open: (daemons: readonly Host[]) => Promise<Side>
   /** Reduces the costs of all rounds to one figure. */
   readonly summarize: (costs: readonly number[]) => number
 }
@@ -93,7 +92,7 @@ const workloads: Readonly<Record<string, Workload>> = {
 }
 
 /** The processor time of a process with all of its threads, in µs. */
-function usedUs({ pid }: ChildProcess): number {
+function usedUs({ pid }: Daemon): number {
   const tasks = `/proc/${pid}/task`
   return readdirSync(tasks).reduce((total, task) => {
     try {
@@ -105,49 +104,27 @@ function usedUs({ pid }: ChildProcess): number {
   }, 0)
 }
 
-async function daemon(
-  tree: string,
-  dir: string,
-  joined: string,
-): Promise<[ChildProcess, { http: string; listen: string[] }]> {
-  const settings = [
-    '--dir',
-    dir,
-    '--listen',
-    '127.0.0.1:0',
-    '--http',
-    '127.0.0.1:0',
-    '--log',
-    'error',
-    '--durability',
-    'os',
-  ]
-  const words = ['up', '--json', ...settings, ...(joined === '' ? [] : ['--join', joined])]
-  // A variable instead of a flag, because earlier versions do not have this setting.
-  const env = { ...process.env, SKEIN_HTTP_AUTH: 'none' }
-  const child = fork(join(tree, 'bin/skein.js'), words, { env, stdio: ['ignore', 'pipe', 'inherit', 'ipc'] })
-  process.once('exit', () => child.kill('SIGKILL'))
-  const [line] = (await once(createInterface({ input: child.stdout as NodeJS.ReadableStream }), 'line')) as [string]
-  return [child, JSON.parse(line) as { http: string; listen: string[] }]
-}
-
-/** Starts linked daemons of a tree. `started` receives each process, so that the caller can end it. */
-async function startDaemons(tree: string, dir: string, count: number, started: ChildProcess[]): Promise<Daemon[]> {
+/** Starts linked daemons of a tree. They end with `stack`, and are used through that tree's client. */
+async function startDaemons(tree: string, dir: string, count: number, stack: AsyncDisposableStack): Promise<Host[]> {
   const { connect } = (await import(pathToFileURL(join(tree, 'packages/client/index.ts')).href)) as {
     connect: (options: object) => Promise<SkeinClient>
   }
-  const daemons: Daemon[] = []
-  let seed = ''
+  const daemons: Host[] = []
   for (let index = 0; index < count; index++) {
-    const [child, { http, listen }] = await daemon(tree, join(dir, String(index)), seed)
-    started.push(child)
-    seed ||= listen[0]!
-    daemons.push({ child, connect: (agent) => connect({ node: http, agent }) })
+    const daemon = new Daemon(join(dir, String(index)), {
+      program: join(tree, 'bin/skein.js'),
+      join: daemons.slice(0, 1).map((first) => first.daemon.address),
+      durability: 'os',
+      // A variable instead of a flag, because earlier versions do not have this setting.
+      environment: { SKEIN_HTTP_AUTH: 'none' },
+    })
+    await stack.use(daemon).start()
+    daemons.push({ daemon, connect: (agent) => connect({ node: daemon.url, agent }) })
   }
   return daemons
 }
 
-const daemonsUsedUs = (daemons: readonly Daemon[]): number => sum(daemons.map(({ child }) => usedUs(child)))
+const daemonsUsedUs = (daemons: readonly Host[]): number => sum(daemons.map(({ daemon }) => usedUs(daemon)))
 
 async function untilArrived(hasArrived: () => boolean | Promise<boolean>): Promise<void> {
   const deadlineMs = performance.now() + arrivalMs
@@ -161,7 +138,7 @@ async function hasSpace(client: SkeinClient): Promise<boolean> {
   return (await client.spaces()).some(({ name, entries }) => name === 'bench' && entries > 0)
 }
 
-async function openWatcher(daemons: readonly Daemon[]): Promise<Side> {
+async function openWatcher(daemons: readonly Host[]): Promise<Side> {
   const [from, to] = await Promise.all(daemons.map(({ connect }) => connect('bench')))
   const space = from!.space('bench')
   await space.register('first').set(value).durable
@@ -198,7 +175,7 @@ async function openWatcher(daemons: readonly Daemon[]): Promise<Side> {
  * Each agent has its own connection and awaits each write before the next. The daemons' time also counts between
  * blocks, because they defer some conflict detection.
  */
-async function openAgents(daemons: readonly Daemon[], keyOf: (agent: number, write: number) => string): Promise<Side> {
+async function openAgents(daemons: readonly Host[], keyOf: (agent: number, write: number) => string): Promise<Side> {
   const clients = await Promise.all(
     Array.from({ length: agentCount }, (_, agent) => daemons[agent % daemons.length]!.connect(`agent-${agent}`)),
   )
@@ -242,49 +219,45 @@ async function compared(
   seconds: number,
   dir: string,
 ): Promise<readonly number[]> {
-  const children: ChildProcess[] = []
-  try {
-    const sides: Side[] = []
-    for (const [at, name] of ['this tree', ...commits].entries()) {
-      const tree = at === 0 ? root : join(dir, `tree-${at}`)
-      if (at > 0) {
-        mkdirSync(tree)
-        const files = execFileSync('git', ['archive', name], { cwd: root, maxBuffer: archiveBytes })
-        execFileSync('tar', ['-x', '-C', tree], { input: files })
-        linkNodeModules(tree)
-      }
-      sides.push(await workload.open(await startDaemons(tree, join(dir, `data-${at}`), workload.daemons, children)))
+  await using stack = new AsyncDisposableStack()
+  const sides: Side[] = []
+  for (const [at, name] of ['this tree', ...commits].entries()) {
+    const tree = at === 0 ? root : join(dir, `tree-${at}`)
+    if (at > 0) {
+      mkdirSync(tree)
+      const files = execFileSync('git', ['archive', name], { cwd: root, maxBuffer: archiveBytes })
+      execFileSync('tar', ['-x', '-C', tree], { input: files })
+      linkNodeModules(tree)
     }
-    const { warmingWrites, blockWrites } = workload
-    for (const { write } of sides) await write(warmingWrites)
-    /** For each side, the µs per write in each round. */
-    const costs = sides.map((): number[] => [])
-    const endMs = performance.now() + 1000 * seconds
-    for (let round = 0; round < minRounds || performance.now() < endMs; round++) {
-      const beforeUs = sides.map((side) => side.usedUs())
-      for (let at = 0; at < sides.length; at++) await sides[(at + round) % sides.length]!.write(blockWrites)
-      for (const [at, side] of sides.entries()) costs[at]!.push((side.usedUs() - beforeUs[at]!) / blockWrites)
-    }
-    const [own, ...others] = costs as [number[], ...number[][]]
-    const describe = (rounds: readonly number[]): string => {
-      const quartiles = [0.25, 0.75].map((share) => percentile(rounds, share).toFixed(1)).join(' to ')
-      return `${workload.summarize(rounds).toFixed(1)} µs a write (quartiles ${quartiles})`
-    }
-    return others.map((other, at) => {
-      const ratio = workload.summarize(own) / workload.summarize(other)
-      const margin = marginOfError(own.map((cost, round) => cost / other[round]!))
-      process.stdout.write(
-        `${commits[at]}: ${ratio.toFixed(3)} ± ${margin.toFixed(3)} x the processor time, ${own.length} rounds
+    sides.push(await workload.open(await startDaemons(tree, join(dir, `data-${at}`), workload.daemons, stack)))
+  }
+  const { warmingWrites, blockWrites } = workload
+  for (const { write } of sides) await write(warmingWrites)
+  /** For each side, the µs per write in each round. */
+  const costs = sides.map((): number[] => [])
+  const endMs = performance.now() + 1000 * seconds
+  for (let round = 0; round < minRounds || performance.now() < endMs; round++) {
+    const beforeUs = sides.map((side) => side.usedUs())
+    for (let at = 0; at < sides.length; at++) await sides[(at + round) % sides.length]!.write(blockWrites)
+    for (const [at, side] of sides.entries()) costs[at]!.push((side.usedUs() - beforeUs[at]!) / blockWrites)
+  }
+  const [own, ...others] = costs as [number[], ...number[][]]
+  const describe = (rounds: readonly number[]): string => {
+    const quartiles = [0.25, 0.75].map((share) => percentile(rounds, share).toFixed(1)).join(' to ')
+    return `${workload.summarize(rounds).toFixed(1)} µs a write (quartiles ${quartiles})`
+  }
+  return others.map((other, at) => {
+    const ratio = workload.summarize(own) / workload.summarize(other)
+    const margin = marginOfError(own.map((cost, round) => cost / other[round]!))
+    process.stdout.write(
+      `${commits[at]}: ${ratio.toFixed(3)} ± ${margin.toFixed(3)} x the processor time, ${own.length} rounds
 ` +
-          `  this tree: ${describe(own)}
+        `  this tree: ${describe(own)}
   ${commits[at]}: ${describe(other)}
 `,
-      )
-      return ratio
-    })
-  } finally {
-    for (const child of children) child.kill('SIGKILL')
-  }
+    )
+    return ratio
+  })
 }
 
 export async function pairs(args: readonly string[]): Promise<number> {

@@ -1,15 +1,19 @@
 /** A key-value bucket of JetStream with three replicas, for the coordination suite. The client has its default timeouts. */
+import { spawn } from 'node:child_process'
+import { once } from 'node:events'
 import { mkdirSync } from 'node:fs'
 import { join } from 'node:path'
 import { JetStreamApiCodes, JetStreamApiError, jetstream, jetstreamManager } from '@nats-io/jetstream'
 import { Kvm, type KV } from '@nats-io/kv'
 import { connect } from '@nats-io/transport-node'
+import { Reaper } from '../../../packages/testing/cluster/reaper.ts'
 import {
   freePorts,
   hosts,
   hostsFrom,
   Servers,
   type Deployment,
+  type Server,
   type SwapOutcome,
 } from '../../coordination/deployment.ts'
 import { retryWhileStarting } from './program.ts'
@@ -17,6 +21,19 @@ import { retryWhileStarting } from './program.ts'
 const bucket = 'entries'
 /** While the servers elect a leader, they leave requests unanswered. Only the setup uses this timeout. */
 const setup = { timeout: 1000 }
+
+function spawnServer(args: readonly string[]): Server {
+  const child = spawn('nats-server', ['--jetstream', ...args], { stdio: ['ignore', 'ignore', 'inherit'] })
+  const exited = once(child, 'exit')
+  const reaper = new Reaper(undefined)
+  reaper.watch(child)
+  const end = async (signal: NodeJS.Signals): Promise<void> => {
+    child.kill(signal)
+    await exited
+    await reaper.close()
+  }
+  return { pid: child.pid, stop: () => end('SIGTERM'), [Symbol.asyncDispose]: () => end('SIGKILL') }
+}
 
 export async function startJetStream(dir: string): Promise<Deployment> {
   const servers = await Servers.open()
@@ -48,7 +65,7 @@ export async function startJetStream(dir: string): Promise<Deployment> {
         routes: hosts.map((at) => `nats://${routeOf(at)}`).join(),
       }
       const args = Object.entries(flags).flatMap(([flag, value]) => [`--${flag}`, value])
-      await servers.spawn(host, 'nats-server', ['--jetstream', ...args])
+      await servers.adopt(host, spawnServer(args))
       await retryWhileStarting(async () => (await connect({ port: clientPorts[host] as number })).close())
     },
     async settled() {

@@ -1,5 +1,6 @@
 /** A node of a cluster that runs as a process of `skein up`, with a client that is connected to it. */
-import { spawn, type ChildProcess } from 'node:child_process'
+import { spawn, type ChildProcess, type StdioOptions } from 'node:child_process'
+import { once } from 'node:events'
 import { closeSync, existsSync, mkdirSync, openSync, readFileSync, writeFileSync } from 'node:fs'
 import { join } from 'node:path'
 import { createInterface } from 'node:readline'
@@ -25,7 +26,8 @@ export interface ProcessMemberConfig {
   readonly index: number
   /** The directory for the node's data directory, key file and log. */
   readonly home: string
-  readonly endpoint: NodeEndpoint
+  /** Without `advertise`, peers dial the address that the node binds. */
+  readonly endpoint: Omit<NodeEndpoint, 'advertise'> & { readonly advertise: string | undefined }
   readonly joinToken: string | undefined
   readonly reaper: Reaper
   readonly options: ProcessNodeOptions
@@ -36,6 +38,8 @@ export interface Launcher {
   /** The executable and its arguments, up to the subcommand. */
   readonly command: readonly string[]
   readonly environment: Readonly<Record<string, string>>
+  /** Opens an IPC channel to the process, for `ask`. */
+  readonly hasChannel?: boolean
 }
 
 /** The line that `skein up --json` prints once it is ready. */
@@ -49,6 +53,7 @@ interface ReadyLine {
 /** These timeouts only end a hang. Several nodes that start together on a busy machine can take 40 s. */
 const startTimeoutMs = 120_000
 const stopTimeoutMs = 60_000
+const askTimeoutMs = 60_000
 /** How much of a node's log an error quotes. */
 const quotedLogLines = 10
 
@@ -86,11 +91,16 @@ export class ProcessMember implements ClusterMember<SkeinClient> {
   }
 
   get address(): string {
-    return this.#config.endpoint.advertise
+    return this.#config.endpoint.advertise ?? this.#ready?.listen[0] ?? ''
   }
 
   get url(): string | undefined {
     return this.#isRunning ? this.#ready?.http : undefined
+  }
+
+  /** The Unix socket of the HTTP API, once the node has started. */
+  get socketPath(): string | undefined {
+    return this.#ready?.socket
   }
 
   get token(): string | undefined {
@@ -144,6 +154,17 @@ export class ProcessMember implements ClusterMember<SkeinClient> {
     await Promise.all([this.#end('SIGKILL'), this.#client?.close({ timeoutMs: 0 }).catch(() => undefined)])
   }
 
+  /** Sends a request to a module that the launcher has preloaded, and returns its response. One at a time. */
+  async ask(request: string): Promise<unknown> {
+    if (this.#process === undefined) throw this.#error('is not running')
+    const { child, exited } = this.#process
+    const response = once(child, 'message', { signal: AbortSignal.timeout(askTimeoutMs) })
+    child.send(request)
+    const outcome = await Promise.race([response, exited])
+    if (typeof outcome === 'string') throw this.#error(outcome)
+    return outcome[0]
+  }
+
   /** Returns the launcher for the next start. `program` is the main module of the command line. */
   protected launcher(program: string = fileURLToPath(import.meta.resolve('@skein/cli/main'))): Launcher {
     return {
@@ -181,13 +202,14 @@ export class ProcessMember implements ClusterMember<SkeinClient> {
 
   /** Starts the process, and resolves once it reports that it is ready. */
   async #spawn(): Promise<ReadyLine> {
-    const { command, environment } = this.launcher()
+    const { command, environment, hasChannel = false } = this.launcher()
     const [executable = '', ...args] = [...command, ...this.#arguments()]
     // The node must not pick up the user's settings from `SKEIN_` variables, or from a file in the working directory.
     const inherited = Object.entries(process.env).filter(([name]) => !name.startsWith('SKEIN_'))
     const env = { ...Object.fromEntries(inherited), ...environment }
     const log = openSync(this.logFile, 'a')
-    const child = spawn(executable, args, { cwd: this.home, env, stdio: ['ignore', 'pipe', log], windowsHide: true })
+    const stdio: StdioOptions = hasChannel ? ['ignore', 'pipe', log, 'ipc'] : ['ignore', 'pipe', log]
+    const child = spawn(executable, args, { cwd: this.home, env, stdio, windowsHide: true })
     closeSync(log)
     this.#config.reaper.watch(child)
     const exited = new Promise<string>((resolve) => {
