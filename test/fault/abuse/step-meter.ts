@@ -51,6 +51,4 @@ process.on('message', (asked) => {
     })
   }
 })
-// Do not outlive a runner that was killed.
-process.on('disconnect', () => process.exit(1))
 process.channel?.unref()

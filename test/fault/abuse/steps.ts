@@ -7,7 +7,7 @@ import { tmpdir } from 'node:os'
 import { join } from 'node:path'
 import { setTimeout as sleep } from 'node:timers/promises'
 import { StreamClient } from '../../support/service/http/stream.test-kit.ts'
-import { startMeteredNode } from './metered-node.ts'
+import { MeteredNode } from './metered-node.ts'
 import { inputsOf } from './worst-inputs.ts'
 import { operations } from '../../support/daemon-routes.ts'
 
@@ -27,14 +27,8 @@ interface Step {
 /** `only` names the operations to measure; if it is empty, all are measured. */
 export async function findSteps(only: readonly string[], port = 0, isVerbose = false): Promise<boolean> {
   await using dir = await mkdtempDisposable(join(tmpdir(), 'skein-steps-'))
-  await using node = await startMeteredNode(dir.path, [
-    '--listen',
-    'none',
-    '--http',
-    `127.0.0.1:${port}`,
-    '--http-auth',
-    'none',
-  ])
+  const args = ['--listen', 'none', '--http', `127.0.0.1:${port}`, '--http-auth', 'none']
+  await using node = await new MeteredNode(dir.path, args).started()
   const found: Step[] = []
   const request = async (operation: string, description: string, json: string): Promise<Step> => {
     // Use a new connection each time, because the node may close one after a rejection.

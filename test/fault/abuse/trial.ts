@@ -7,7 +7,7 @@ import { join } from 'node:path'
 import { fileURLToPath } from 'node:url'
 import { tokensPath } from '../../../src/node/storage/data-dir-files.ts'
 import { TokenStore } from '../../../src/service/auth/tokens.ts'
-import { startMeteredNode } from './metered-node.ts'
+import { MeteredNode } from './metered-node.ts'
 import { neighbours, type Found } from './neighbours.ts'
 
 const bystanders = 8
@@ -29,8 +29,8 @@ export interface Trial {
 /** Runs the bystanders beside the attacker for `attackMs`. Rejects if either process crashes. */
 export async function runTrial(attack: string, attackMs: number): Promise<Trial> {
   await using dir = await mkdtempDisposable(join(tmpdir(), 'skein-abuse-'))
-  await using node = await startMeteredNode(dir.path, ['--listen', '127.0.0.1:0', '--http', '127.0.0.1:0'])
-  const store = new TokenStore(tokensPath(dir.path))
+  await using node = await new MeteredNode(dir.path).started()
+  const store = new TokenStore(tokensPath(node.dataDir))
   const tokenFor = (agent: string): string => {
     return store.create({ agent, grants: [{ permissions: ['read', 'write', 'work'] }] }).token
   }

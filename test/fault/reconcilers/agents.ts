@@ -7,9 +7,8 @@
  * The checker does not ask a node or a controller about agents: it reads the host's processes and the state of the
  * providers.
  */
-import { spawn, type ChildProcess } from 'node:child_process'
-import { once } from 'node:events'
-import { mkdirSync, mkdtempSync, openSync, readFileSync, readdirSync, rmSync, writeFileSync } from 'node:fs'
+import { spawn } from 'node:child_process'
+import { mkdirSync, mkdtempSync, readFileSync, readdirSync, rmSync, writeFileSync } from 'node:fs'
 import { Agent } from 'node:http'
 import { tmpdir } from 'node:os'
 import { join } from 'node:path'
@@ -21,6 +20,7 @@ import { newJoinToken } from '../../../src/node/security/join-token.ts'
 import { prng } from '../../../src/base/prng.ts'
 import { fakeModels, fakeStripe, fakeTelegram } from '../../../packages/agents/fakes/index.ts'
 import type { TaskView } from '../../../src/tasks/task-view.ts'
+import { Daemon } from '../../cluster/daemon.ts'
 import { healthyTimeoutMs, httpRequest } from '../../cluster/http.ts'
 import { freePort } from '../../cluster/ports.ts'
 import { Proxies } from '../../../packages/testing/cluster/proxies.ts'
@@ -49,7 +49,7 @@ const main = fileURLToPath(new URL('../../../packages/agents/main.ts', import.me
 const dir = mkdtempSync(join(tmpdir(), 'skein-agents-'))
 const secrets = join(dir, 'secrets')
 mkdirSync(secrets)
-const nodeEnvironment = { ...process.env, SKEIN_JOIN_TOKEN: newJoinToken() }
+const joinToken = newJoinToken()
 
 const ids = Array.from({ length: agentCount }, (_, at) => `a-${at}`)
 const tokenOf = (id: string): string => `${1 + ids.indexOf(id)}:secret`
@@ -77,17 +77,17 @@ for (const [place, port] of targetPorts.entries()) {
 }
 const urlOf = (place: number, scheme = 'http'): string => `${scheme}://127.0.0.1:${proxyPorts[place]}`
 
-const nodes: (ChildProcess | undefined)[] = []
-const sockets = ports.map((_, at) => join(dir, `node-${at}`, 'node.sock'))
+const nodes: Daemon[] = []
+const sockets = ports.map((_, at) => join(dir, `node-${at}`, 'data', 'node.sock'))
 const endpoints = sockets.map((socketPath) => ({ socketPath, agent: new Agent({ keepAlive: true }) }))
 process.on('exit', () => {
-  for (const item of nodes) item?.kill('SIGKILL')
+  // The nodes go first, or their controllers would start the programs again.
+  for (const { pid = 0 } of nodes) kill(pid, 'SIGKILL')
   for (const { pid } of programs()) kill(pid, 'SIGKILL')
 })
 
 function startNode(at: number): void {
   const home = join(dir, `node-${at}`)
-  mkdirSync(home, { recursive: true })
   const config = join(dir, `skein-${at}.yaml`)
   const systems = {
     stripe: { key: { secret: 'stripe' }, url: urlOf(2) },
@@ -107,21 +107,21 @@ function startNode(at: number): void {
       },
     }),
   )
-  const args = ['up', '--config', config, '--dir', home, '--http', 'none', '--listen', `127.0.0.1:${ports[at]}`]
-  const log = openSync(join(dir, `log-${at}`), 'a')
-  const joins = ['--advertise', urlOf(at, 'ws'), '--join', urlOf(1 - at, 'ws')]
-  nodes[at] = spawn(process.execPath, [main, ...args, ...joins], {
-    env: nodeEnvironment,
-    stdio: ['ignore', 'ignore', log],
+  const node = new Daemon(home, {
+    program: main,
+    listen: `127.0.0.1:${ports[at]}`,
+    advertise: urlOf(at, 'ws'),
+    join: [urlOf(1 - at, 'ws')],
+    joinToken,
+    args: ['--config', config, '--http', 'none'],
   })
+  nodes[at] = node
+  // The start is not awaited, so that faults also strike a node that is starting.
+  node.start().catch(() => note('starts that did not finish'))
 }
 
 async function killNode(at: number): Promise<void> {
-  const node = nodes[at]
-  if (node === undefined || node.exitCode !== null || node.signalCode !== null) return
-  const ended = once(node, 'exit')
-  node.kill('SIGKILL')
-  await ended
+  await nodes[at]?.[Symbol.asyncDispose]()
 }
 
 function kill(pid: number, signal: NodeJS.Signals): void {
