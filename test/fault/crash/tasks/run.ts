@@ -11,7 +11,7 @@ import type { TaskView } from '../../../../packages/worker/index.ts'
 import { count, type Counters, type Job, type Progress, type Report, type Violation } from '../jobs.ts'
 import { apart, followers, killed, lies, struck, type Case, type Follower } from './cases.ts'
 import { checkEffect } from './checker.ts'
-import { Link } from './link.ts'
+import { Link } from '../../../cluster/link.ts'
 import { Provider } from './provider.ts'
 import type { Commands, ChildConfig } from './child.ts'
 import { Worker } from './worker.ts'
@@ -34,7 +34,7 @@ const rightWithinMs = 60_000
 export async function runTasks(job: Job, progress: Progress): Promise<Report> {
   await using provider = new Provider(prng(job.seed))
   await using link = new Link()
-  const run = new Run(job, provider, link, await provider.open(), await link.open())
+  const run = new Run(job, provider, link, await provider.open(), `ws://127.0.0.1:${await link.open()}`)
   let report: Report
   try {
     report = await run.run()
@@ -78,11 +78,11 @@ class Run {
     const second = isAlone ? undefined : this.#start('bob', 'second', { join: this.#address })
     await first.call('add', idsOf(this.#cases))
     await second?.call('synced')
-    this.#link.cut(this.#follower === 'cut')
+    this.#link.set(this.#follower === 'cut' ? 'cut' : 'open')
     await this.#crash(first)
     if (second !== undefined) await this.#follow(second)
     const restarted = await this.#startFirst()
-    this.#link.cut(false)
+    this.#link.set('open')
     if (second !== undefined) await Promise.all([restarted.call('synced'), second.call('synced')])
     await restarted.call('work')
     const cases = this.#follower === 'cut' ? [...this.#cases, ...apart] : this.#cases
@@ -112,7 +112,7 @@ class Run {
 
   async #startFirst(): Promise<Child> {
     const worker = this.#start('ann', 'first', { advertise: this.#address })
-    this.#link.target = await worker.call('port')
+    this.#link.forward(await worker.call('port'))
     return worker
   }
 
@@ -123,7 +123,7 @@ class Run {
       if (!worker.isKilled) throw error
     })
     this.#provider.killed()
-    this.#link.target = undefined
+    this.#link.forward(undefined)
     for (const { id } of this.#cases) {
       count(this.#figures, missed.has(id) ? `missed its step: ${id}` : `covered ${id} ${this.#follower}`)
     }
@@ -142,9 +142,9 @@ class Run {
   async #race(first: Child, second: Child): Promise<void> {
     await first.call('add', idsOf(apart), raceAfterMs)
     await second.call('synced')
-    this.#link.cut(true)
+    this.#link.set('cut')
     await Promise.all([first.call('over', idsOf(apart)), second.call('over', idsOf(apart))])
-    this.#link.cut(false)
+    this.#link.set('open')
     await Promise.all([first.call('synced'), second.call('synced')])
   }
 
