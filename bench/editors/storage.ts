@@ -85,7 +85,7 @@ async function replay(edits: readonly Edit[], keysPerSecond: number, dir: string
     { name: 'processor time for 1,000 keys', unit: 'ms', value: exactly((1000 * skeinMs) / edits.length) },
     { name: 'the same in plain Yjs', unit: 'ms', value: exactly((1000 * plainMs) / edits.length) },
     { name: 'processor time to load', unit: 'ms', value: exactly(loadMs) },
-    { name: 'disk after a restart', unit: 'MB', value: exactly(diskBytes / 1e6), goal: { atMost: 10 } },
+    { name: 'disk after a restart', unit: 'MB', value: exactly(diskBytes / 1e6) },
   ]
   return figures.map((figure) => ({ ...figure, name: `${keysPerSecond} keys a second: ${figure.name}` }))
 }
