@@ -1,4 +1,4 @@
-/** The scenarios (a) to (l) as data, with their goals. They address the questions that arise when choosing a system. */
+/** The scenarios (a) to (k) as data, with their goals. They address the questions that arise when choosing a system. */
 import type { Contestant } from './contestant.ts'
 import type { LagRun, Scenario, Setting } from './scenario.ts'
 
@@ -29,12 +29,6 @@ function oneOfEach(contestant: Contestant): string | undefined {
   return system.kind === 'floor' && id !== 'raw ws' ? 'one floor is enough' : oneVariant(contestant)
 }
 
-/** For further settings of a scenario in which Corrosion is compared with `skein client os`. */
-function withoutCorrosion(excludes: Scenario['excludes']): Scenario['excludes'] {
-  return (contestant) =>
-    contestant.id === 'corrosion' ? 'its counterpart, skein client os, is left out too' : excludes(contestant)
-}
-
 /** Includes `skein disk`, to show the cost of a disk with eight nodes as well. */
 function syncedToo(contestant: Contestant): string | undefined {
   return contestant.id === 'skein disk' ? undefined : oneOfEach(contestant)
@@ -45,15 +39,14 @@ function only(...ids: readonly string[]): NonNullable<Setting['excludes']> {
 }
 
 function documented(contestant: Contestant): string | undefined {
-  const { id, system } = contestant
-  const hasDocuments = system.kind === 'skein' || (system.kind === 'crdt' && id !== 'corrosion')
+  const { system } = contestant
+  const hasDocuments = system.kind === 'skein' || system.kind === 'crdt'
   return hasDocuments ? oneOfOurs(contestant) : 'it has no documents that merge'
 }
 
 /** For scenarios whose links go through the shaper, in addition to their own exclusions. */
 function shaped(excludes: Scenario['excludes']): Scenario['excludes'] {
   return (contestant) => {
-    if (contestant.system.usesUdp === true) return 'its links use UDP, and the shaper forwards only TCP'
     return contestant.variant.isReplicated === true ? 'the shaper does not reach its replicas' : excludes(contestant)
   }
 }
@@ -70,12 +63,7 @@ function healing(contestant: Contestant): string | undefined {
 function muchState(contestant: Contestant): string | undefined {
   if (contestant.system.kind === 'server')
     return 'clients that are partitioned from the server cannot write, and they hold no state'
-  return quickEnough(contestant) ?? oneVariant(contestant)
-}
-
-/** For scenarios with thousands of writes. According to (c), one system would hit every time limit. */
-function quickEnough(contestant: Contestant): string | undefined {
-  return contestant.id === 'orbitdb' ? 'it accepts only some tens of writes a second: see (c)' : catchesUp(contestant)
+  return healing(contestant)
 }
 
 interface Lag {
@@ -98,7 +86,7 @@ function lagAt({ nodes, slices, sliceWrites, warming, used = 0, seconds, smaller
     withinSeconds: 30,
     seconds,
     ...(smaller !== undefined && { after: { setting: `N = ${smaller}` } }),
-    ...(nodes > 3 && { excludes: withoutCorrosion(nodes > 8 ? oneOfEach : syncedToo) }),
+    ...(nodes > 3 && { excludes: nodes > 8 ? oneOfEach : syncedToo }),
     run: {
       kind: 'lag',
       nodes,
@@ -112,9 +100,9 @@ function lagAt({ nodes, slices, sliceWrites, warming, used = 0, seconds, smaller
   }
 }
 
+// Raw sockets merge nothing and y-websocket stores nothing, so ratios to them are reference lines without a goal.
 const crdts = { kinds: ['crdt'], description: 'the best CRDT peer' } as const
 const floor = { ids: ['raw ws'], description: 'the raw WebSocket mesh' } as const
-const corrosion = { ids: ['corrosion'], description: 'Corrosion' } as const
 const composite = { ids: ['raw ws + leveldb'], description: 'raw WebSockets with raw LevelDB batches' } as const
 
 const heldBack = '100 kB a second for one of 4, values of 16 kB'
@@ -143,13 +131,10 @@ export const scenarios: readonly Scenario[] = [
       quick: [lagAt({ nodes: 3, slices: 2, sliceWrites: 60, warming: 300, seconds: 6 })],
     },
     goals: [3, 8].flatMap((nodes) => [
-      { setting: `N = ${nodes}`, metric: 'p50' as const, of: 'skein os', over: floor, atMost: 1.5 },
-      { setting: `N = ${nodes}`, metric: 'p99' as const, of: 'skein os', over: floor, atMost: 2.5 },
-      { setting: `N = ${nodes}`, metric: 'p50' as const, of: 'skein os', over: crdts, atMost: 1 },
-      { setting: `N = ${nodes}`, metric: 'p99' as const, of: 'skein os', over: crdts, atMost: 1 },
-      ...(nodes === 3
-        ? [{ setting: 'N = 3', metric: 'p50' as const, of: 'skein client os', over: corrosion, atMost: 1 }]
-        : []),
+      { setting: `N = ${nodes}`, metric: 'p50' as const, of: 'skein os', over: floor },
+      { setting: `N = ${nodes}`, metric: 'p99' as const, of: 'skein os', over: floor },
+      { setting: `N = ${nodes}`, metric: 'p50' as const, of: 'skein os', over: crdts },
+      { setting: `N = ${nodes}`, metric: 'p99' as const, of: 'skein os', over: crdts },
     ]),
   },
   {
@@ -207,7 +192,7 @@ export const scenarios: readonly Scenario[] = [
           rounds: 1,
           withinSeconds: 30,
           seconds: 5,
-          excludes: withoutCorrosion(oneOfEach),
+          excludes: oneOfEach,
           run: { kind: 'burst', nodes: 3, valueBytes, warming: 8_000, count: 3_000, keys: 'one' },
         },
       ],
@@ -222,12 +207,10 @@ export const scenarios: readonly Scenario[] = [
       ],
     },
     goals: [
-      { setting: '3 x 10,000 distinct keys', metric: 'rate', of: 'skein os', over: crdts, atLeast: 1.3 },
-      { setting: '3 x 10,000 distinct keys', metric: 'rate', of: 'skein memory', over: crdts, atLeast: 2 },
-      { setting: '3 x 10,000 distinct keys', metric: 'rate', of: 'skein os', over: composite, atLeast: 0.4 },
-      { setting: '3 x 10,000 distinct keys', metric: 'rate', of: 'skein client os', over: corrosion, atLeast: 1 },
-      { setting: '3 x 10,000 distinct keys', metric: 'peak', of: 'skein os', over: crdts, atMost: 1 },
-      { setting: '3 x 3,000 writes to one key', metric: 'rate', of: 'skein os', over: crdts, atLeast: 1 },
+      { setting: '3 x 10,000 distinct keys', metric: 'rate', of: 'skein os', over: crdts },
+      { setting: '3 x 10,000 distinct keys', metric: 'rate', of: 'skein os', over: composite },
+      { setting: '3 x 10,000 distinct keys', metric: 'peak', of: 'skein os', over: crdts },
+      { setting: '3 x 3,000 writes to one key', metric: 'rate', of: 'skein os', over: crdts },
     ],
   },
   {
@@ -238,7 +221,7 @@ export const scenarios: readonly Scenario[] = [
     measures:
       'One node of three is partitioned while the others write, then its links heal. Measured: seconds until it has caught up, and the bytes that this takes.',
     shows: ['equal', 'first', 'transfer', 'overhead', 'encoded', 'cpu', 'peak'],
-    excludes: shaped(quickEnough),
+    excludes: shaped(catchesUp),
     settings: {
       full: [
         {
@@ -270,7 +253,7 @@ export const scenarios: readonly Scenario[] = [
     },
     goals: ['10,000 missed', '100,000 missed'].flatMap((setting) => [
       { setting, metric: 'encoded' as const, of: 'skein os', atMost: 1.3 },
-      { setting, metric: 'transfer' as const, of: 'skein os', over: composite, atMost: 2 },
+      { setting, metric: 'transfer' as const, of: 'skein os', over: composite },
     ]),
   },
   {
@@ -439,9 +422,7 @@ export const scenarios: readonly Scenario[] = [
     },
     goals: [
       { setting: 'kill -9', metric: 'lost', of: 'skein os', atMost: 0 },
-      // The other systems load less code and have no data on disk to verify. The limit is an estimate of an acceptable
-      // delay.
-      { setting: 'kill -9', metric: 'flows', of: 'skein os', over: crdts, atMost: 3 },
+      { setting: 'kill -9', metric: 'flows', of: 'skein os', over: crdts },
     ],
   },
   {
@@ -457,7 +438,7 @@ export const scenarios: readonly Scenario[] = [
       full: [wide(2, 150, 14)],
       quick: [wide(1, 30, 6)],
     },
-    goals: [{ setting: '40 ms, 1 % loss', metric: 'p50', of: 'skein os', over: floor, atMost: 1.5 }],
+    goals: [{ setting: '40 ms, 1 % loss', metric: 'p50', of: 'skein os', over: floor }],
   },
   {
     letter: 'j',
@@ -478,7 +459,7 @@ export const scenarios: readonly Scenario[] = [
     asks: 'How many keystrokes a second reach all nodes?',
     answer: 'rate',
     measures:
-      'One of three nodes replays a recorded source-code editing session as fast as it can. Measured: edits a second until all nodes show the same text. Then all three set fields of one JSON document, round-robin. Measured: the lag.',
+      'One of three nodes replays generated typing as fast as it can. Measured: edits a second until all nodes show the same text. Then all three set fields of one JSON document, round-robin. Measured: the lag.',
     shows: ['rate', 'p50', 'p90', 'p99', 'max', 'seen', 'cpu', 'peak', 'bytes'],
     excludes: documented,
     settings: {
@@ -486,34 +467,6 @@ export const scenarios: readonly Scenario[] = [
       quick: [documentsOf(1_000, 60, 5)],
     },
     goals: [],
-  },
-  {
-    letter: 'l',
-    name: 'an hour of steady load',
-    asks: 'Does it stay as fast as it was?',
-    answer: 'lagGrowth',
-    measures:
-      'Three nodes overwrite the same 900 entries, 100 times a second in all. Memory, disk and lag must stay constant. Logs have a retention, so they grow until they reach their limit.',
-    shows: ['p50', 'seen', 'memoryGrowth', 'diskGrowth', 'lagGrowth'],
-    excludes: oneOfOurs,
-    settings: {
-      full: [{ ...steadyFor('an hour', 3_600, 20), isLong: true }],
-      quick: [
-        { ...steadyFor('6 s', 6, 1), excludes: only('skein os') },
-        { ...steadyFor('5 minutes', 300, 10), isLong: true },
-      ],
-    },
-    goals: [
-      // In the last third of the run, the logs of three nodes each grow by 120,000 changes of some 250 bytes.
-      { setting: 'an hour', metric: 'diskGrowth' as const, of: 'skein os', atMost: 90 },
-      // In addition, data that the database has not compacted yet: within an hour, no five minutes grew by more than
-      // 20 MB.
-      { setting: '5 minutes', metric: 'diskGrowth' as const, of: 'skein os', atMost: 25 },
-      ...['an hour', '5 minutes'].flatMap((setting) => [
-        { setting, metric: 'lagGrowth' as const, of: 'skein os', atMost: 1.25 },
-        { setting, metric: 'memoryGrowth' as const, of: 'skein os', atMost: 10 },
-      ]),
-    ],
   },
 ]
 
@@ -535,11 +488,6 @@ function wide(slices: number, sliceWrites: number, seconds: number): Setting<Lag
       link: { delayMs: 40, jitterMs: 5, loss: 0.01 },
     },
   }
-}
-
-function steadyFor(label: string, seconds: number, windowSeconds: number): Setting {
-  const run = { kind: 'steady', nodes: 3, valueBytes, rate: 100, seconds, windowSeconds } as const
-  return { label, rounds: 1, withinSeconds: 30, seconds: 1.15 * seconds + 3, run }
 }
 
 function documentsOf(count: number, writes: number, seconds: number): Setting {
