@@ -58,7 +58,7 @@ const lockPollMs = 200
 
 /**
  * What `npm run check` does, in order of cost.
- * @type {readonly { title: string, command: string[], needs?: string }[]}
+ * @type {readonly { title: string, command: string[], install?: string }[]}
  */
 const checks = [
   { title: 'format', command: ['oxfmt', '--check', '.'] },
@@ -71,16 +71,16 @@ const checks = [
     title: 'callers',
     command: ['tsc', '--noEmit', '-p', 'tsconfig.build.json', '--exactOptionalPropertyTypes', 'false'],
   },
-  // The benchmark competitors have their own packages, which only the benchmarks install.
+  // The benchmark competitors have their own packages to install, so these run only if they are named.
   {
     title: 'peers',
     command: ['tsc', '--noEmit', '-p', 'bench/convergence/competitors'],
-    needs: 'bench/convergence/competitors/node_modules/.skein-lock',
+    install: 'bench/convergence/competitors',
   },
   {
     title: 'editors',
     command: ['tsc', '--noEmit', '-p', 'bench/editors/competitors'],
-    needs: 'bench/editors/competitors/node_modules/.skein-lock',
+    install: 'bench/editors/competitors',
   },
   { title: 'architecture', command: ['vitest', 'run', 'test/repo/architecture/', 'test/repo/manifests.test.ts'] },
   { title: 'knip', command: ['knip', '--no-config-hints'] },
@@ -372,29 +372,38 @@ async function docs(/** @type {string[]} */ [target, ...args]) {
   return pass(['vitest', 'run', 'test/repo/docs.test.ts', '-t', 'generated tables'])
 }
 
-/** Runs every check even after one has failed, so that a single run shows all problems. */
+/** Runs the checks two at a time, even after one has failed, so that a single run shows all problems. */
 async function check(/** @type {string[]} */ only) {
   const unknown = only.filter((title) => !checks.some((step) => step.title === title))
   if (unknown.length > 0) {
     throw new UserError(`Unknown check ${unknown.join(', ')}. Checks: ${checks.map((step) => step.title).join(', ')}.`)
   }
-  const steps = checks.filter((step) => only.length === 0 || only.includes(step.title))
+  const steps = checks.filter((step) => (only.length === 0 ? step.install === undefined : only.includes(step.title)))
+  const queue = [...steps]
   let failed = 0
-  for (const { title, command, needs } of steps) {
-    process.stdout.write(`${title.padEnd(14)}`)
-    if (needs !== undefined && !existsSync(at(needs))) {
-      process.stdout.write('skipped: its packages are not installed\n')
-      continue
+  let interruptedCode = 0
+  const work = async () => {
+    for (let step = queue.shift(); step !== undefined && interruptedCode === 0; step = queue.shift()) {
+      const code = await runCheck(step)
+      if (code > 128) interruptedCode = code
+      if (code !== 0) failed += 1
     }
-    const startedMs = Date.now()
-    const { code, output } = await run(...underPinnedNode(command), { capture: true })
-    const seconds = `${((Date.now() - startedMs) / 1000).toFixed(1)} s`
-    process.stdout.write(code === 0 ? `ok      ${seconds}\n` : `FAILED  ${seconds}\n\n${output.trim()}\n\n`)
-    if (code > 128) return code // interrupted
-    if (code !== 0) failed += 1
   }
+  await Promise.all([work(), work()])
+  if (interruptedCode !== 0) return interruptedCode
   process.stdout.write(failed === 0 ? 'check: ok\n' : `check: ${failed} of ${steps.length} failed\n`)
   return failed === 0 ? 0 : 1
+}
+
+/** Runs one check, prints its result, and returns its exit code. */
+async function runCheck(/** @type {(typeof checks)[number]} */ { title, command, install }) {
+  const startedMs = Date.now()
+  const installed = install === undefined ? { code: 0, output: '' } : await npmInstall(['ci'], at(install))
+  const { code, output } = installed.code === 0 ? await run(...underPinnedNode(command), { capture: true }) : installed
+  const seconds = `${((Date.now() - startedMs) / 1000).toFixed(1)} s`
+  const result = code === 0 ? `ok      ${seconds}\n` : `FAILED  ${seconds}\n\n${output.trim()}\n\n`
+  process.stdout.write(title.padEnd(14) + result)
+  return code
 }
 
 /** Empties dist first, so that a renamed file does not remain in the package. */
