@@ -3,6 +3,7 @@ import { randomInt } from 'node:crypto'
 import { appendFileSync } from 'node:fs'
 import { parseArgs } from 'node:util'
 import { failedRuns, seedsFile } from '../../test/regressions/seeds.ts'
+import { skipPart, skippedExitCode } from '../../test/support/exit-codes.ts'
 import { runSuite, suites } from './suites.ts'
 
 const explored = Object.keys(suites).filter((name) => suites[name]?.explore !== undefined)
@@ -13,8 +14,8 @@ const help = `npm run test:suite -- explore [options]
   --only LIST  comma-separated suites (${explored.join(',')})
   --help
 
-Failing runs are appended to test/regressions/seeds.txt, which CI replays. Commit each line together with its fix.
-Exit code 0: every run passed. 1: at least one failed. 2: usage.`
+Failing runs are appended to test/regressions/seeds.txt, which .ci/issue replays. Commit each line together with its fix.
+Exit code 0: every run passed. 1: at least one failed. 2: usage. 77: a part could not run.`
 
 async function main(): Promise<number> {
   const { values } = parseArgs({
@@ -37,7 +38,8 @@ async function main(): Promise<number> {
     console.log(`\n== npm run test:suite -- ${name} ${options}`)
     const { code, output } = await runSuite(name, options.split(' '))
     count++
-    if (code !== 0) {
+    if (code === skippedExitCode) skipPart(`a part of ${name} could not run`)
+    else if (code !== 0) {
       const runs = failedRuns(name, options, output)
       appendFileSync(seedsFile, runs.map((run) => `${run} # found by explore; describe the cause here\n`).join(''))
       failures.push(...runs)

@@ -1,6 +1,7 @@
 /** Runs the test files that draw their seeds or sizes from test/support/random-runs.ts, at full size. */
 import { spawnSync } from 'node:child_process'
 import { globSync, readFileSync } from 'node:fs'
+import { devNull } from 'node:os'
 import { join } from 'node:path'
 import { parseArgs } from 'node:util'
 import { root } from './suites.ts'
@@ -29,7 +30,12 @@ if (files.length === 0) {
   process.exit(2)
 }
 
-const env = { ...process.env, SKEIN_TEST_SEED: values.seed, SKEIN_TEST_SIZE: values.quick === true ? 'quick' : 'full' }
+const env = {
+  ...process.env,
+  SKEIN_TEST_COUNTS: devNull,
+  SKEIN_TEST_SEED: values.seed,
+  SKEIN_TEST_SIZE: values.quick === true ? 'quick' : 'full',
+}
 const vitest = join(root, 'node_modules/vitest/vitest.mjs')
 process.exitCode =
   spawnSync(process.execPath, [vitest, 'run', ...files], { cwd: root, env, stdio: 'inherit' }).status ?? 1

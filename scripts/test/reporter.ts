@@ -2,10 +2,12 @@
  * The test reporter. It prints each failure immediately, a periodic progress line, and finally the skipped tests with
  * their requirements. A run of a few files lists each file, as vitest does.
  *
- * If SKEIN_TEST_COUNTS names a file, it writes the numbers of passed, failed and skipped tests there, for `.ci/run`.
+ * If SKEIN_TEST_COUNTS names a file, the run passes only if every selected test has run, and the file gets the numbers
+ * of passed, failed and skipped tests.
  */
 import { writeFileSync } from 'node:fs'
 import { DefaultReporter, type TestCase, type TestModule } from 'vitest/node'
+import { skippedExitCode } from '../../test/support/exit-codes.ts'
 
 /** The interval between progress lines. Untuned. */
 const tellMs = 15_000
@@ -75,6 +77,7 @@ export default class TestReport extends DefaultReporter {
     const selected = skipped.filter((test) => this.#skipReason(test) !== leftToIssue)
     const missed = selected.filter((test) => !this.#skipReason(test).startsWith('not applicable: '))
     for (const test of missed) this.log(`DID NOT RUN: ${test.module.relativeModuleId}: ${test.fullName}`)
+    if (missed.length > 0) process.exitCode ||= skippedExitCode
     const knownFailures = passed.filter((test) => test.options.fails === true)
     const counts = [
       passed.length - knownFailures.length,
