@@ -15,10 +15,16 @@ jobs:
       fail-fast: false
       matrix:
         include:
-          # Linux also runs the suites that kill processes and cut networks.
-          - { os: ubuntu-latest, run: .ci/run }
-          - { os: macos-latest, run: "npm run check && npm run test:all -- '--project=!scheduled*'" }
-          - { os: windows-latest, run: "npm run check && npm run test:all -- '--project=!scheduled*'" }
+          # Linux also runs the suites that kill processes and cut networks, which need root.
+          - { os: ubuntu-latest, run: 'sudo env "PATH=$PATH" .ci/run' }
+          - {
+              os: macos-latest,
+              run: "npm run check && npm run test:all -- '--project=core*' '--project=integration*' '--tags-filter=!issue'",
+            }
+          - {
+              os: windows-latest,
+              run: "npm run check && npm run test:all -- '--project=core*' '--project=integration*' '--tags-filter=!issue'",
+            }
     runs-on: ${{ matrix.os }}
     timeout-minutes: 60
     steps:
