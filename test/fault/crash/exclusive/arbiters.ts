@@ -5,7 +5,7 @@ import { join } from 'node:path'
 import { setTimeout as sleep } from 'node:timers/promises'
 import { postgres, postgresStandby } from '../../../support/postgres.ts'
 import { Worker } from '../tasks/worker.ts'
-import { Link } from '../../../cluster/link.ts'
+import { FaultyProxy } from './faulty-proxy.ts'
 import type { HostCommands, HostConfig } from './host-child.ts'
 
 /** Long enough for a busy machine, and short for a test. */
@@ -16,7 +16,7 @@ export type ArbiterFault = 'failed over' | 'restored' | 'arbiter killed' | 'arbi
 
 /** How one node reaches the arbiter. */
 interface Route {
-  readonly proxy: Link
+  readonly proxy: FaultyProxy
   readonly arbiter: string
   readonly join: readonly string[]
 }
@@ -36,19 +36,18 @@ export async function startPostgres(resources: AsyncDisposableStack): Promise<Te
   const folder = (): string => mkdtempSync(join(dir, 'server-'))
   let running = await postgres.start(folder())
   resources.defer(() => running[Symbol.asyncDispose]())
-  const proxies: Link[] = []
+  const proxies: FaultyProxy[] = []
   const replace = async (how: 'takeOver' | 'restore'): Promise<void> => {
     const copy = await postgresStandby(running.url, folder())
     await sleep(faultMs)
     await running[Symbol.asyncDispose]()
     running = await copy[how]()
-    for (const proxy of proxies) proxy.forward(Number(new URL(running.url).port))
+    for (const proxy of proxies) proxy.target = Number(new URL(running.url).port)
   }
   return {
     async route() {
       const url = new URL(running.url)
-      const proxy = resources.use(new Link())
-      proxy.forward(Number(url.port))
+      const proxy = resources.use(new FaultyProxy(Number(url.port)))
       proxies.push(proxy)
       url.port = String(await proxy.open())
       return { proxy, arbiter: url.href, join: [] }
@@ -59,13 +58,13 @@ export async function startPostgres(resources: AsyncDisposableStack): Promise<Te
 
 /** Starts a node that hosts the arbiter. A member advertises one address, so all other nodes share its proxy. */
 export async function startHost(resources: AsyncDisposableStack, dir: string): Promise<TestArbiter> {
-  const proxy = resources.use(new Link())
+  const proxy = resources.use(new FaultyProxy(0))
   const config: HostConfig = { dir, advertise: `ws://127.0.0.1:${await proxy.open()}`, sessionMs }
   const spawn = () => new Worker<HostCommands>(new URL('host-child.ts', import.meta.url), config)
   let host = spawn()
   resources.defer(() => host.kill())
   const { node, port } = await host.call('address')
-  proxy.forward(port)
+  proxy.target = port
   return {
     route: async () => ({ proxy, arbiter: `node:${node}`, join: [config.advertise] }),
     faults: {
@@ -73,7 +72,7 @@ export async function startHost(resources: AsyncDisposableStack, dir: string): P
         await host.kill()
         await sleep(faultMs / 2)
         host = spawn()
-        proxy.forward((await host.call('address')).port)
+        proxy.target = (await host.call('address')).port
       },
       async 'arbiter suspended'() {
         host.suspend(true)

@@ -11,10 +11,11 @@ import { postgres } from '../../../support/postgres.ts'
 import { prng, type Prng } from '../../../../src/base/prng.ts'
 import type { TaskView } from '../../../../packages/worker/index.ts'
 import { count, type Counters, type Job, type Progress, type Report, type Violation } from '../jobs.ts'
-import { conditions, Link } from '../../../cluster/link.ts'
+import { Link } from '../tasks/link.ts'
 import { Worker } from '../tasks/worker.ts'
 import { faultMs, sessionMs, startHost, startPostgres, type ArbiterFault, type TestArbiter } from './arbiters.ts'
 import type { Commands, ChildConfig } from './child.ts'
+import { conditions, type FaultyProxy } from './faulty-proxy.ts'
 import { names, Refunds } from './provider.ts'
 
 const program = new URL('child.ts', import.meta.url)
@@ -30,7 +31,7 @@ type Agent = (typeof agents)[number]
 const faults = ['killed', 'suspended', ...conditions.filter((condition) => condition !== 'open')] as const
 
 interface Side {
-  readonly proxy: Link
+  readonly proxy: FaultyProxy
   /** The proxy through which the other nodes reach this one. */
   readonly link: Link
   readonly start: () => Worker<Commands>
@@ -48,8 +49,7 @@ export async function runExclusive(job: Job, progress: Progress): Promise<Report
   await using provider = new Refunds(random)
   const providerUrl = await provider.open()
   const links = { ann: resources.use(new Link()), bob: resources.use(new Link()), cat: resources.use(new Link()) }
-  const open = async (link: Link): Promise<string> => `ws://127.0.0.1:${await link.open()}`
-  const addresses = { ann: await open(links.ann), bob: await open(links.bob), cat: await open(links.cat) }
+  const addresses = { ann: await links.ann.open(), bob: await links.bob.open(), cat: await links.cat.open() }
   const sideOf = async (agent: Agent): Promise<Side> => {
     const route = await arbiter.route()
     const config: ChildConfig = {
@@ -128,11 +128,11 @@ class Run {
 
   async #listen(agent: Agent): Promise<void> {
     const { link, worker } = this.#parts.sides[agent]
-    link.forward(await worker.call('port'))
+    link.target = await worker.call('port')
   }
 
   #cut(isCut: boolean): void {
-    for (const agent of agents) this.#parts.sides[agent].link.set(isCut ? 'cut' : 'open')
+    for (const agent of agents) this.#parts.sides[agent].link.cut(isCut)
   }
 
   async #fault(): Promise<void> {
