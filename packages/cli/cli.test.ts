@@ -300,6 +300,13 @@ test(
   },
 )
 
+test('purge erases an entry and the values in its history', async () => {
+  await succeed(['set', 'leaks', 'key', 'note=hunter-2'])
+  expect(await json(['purge', 'leaks', 'key', '--reason', 'leaked'])).toMatchObject({ done: [node.ready.node] })
+  expect((await run(['get', 'leaks', 'key'])).code).toBe(1)
+  expect((await run(['log', 'leaks', 'key'])).out).not.toContain('hunter-2')
+})
+
 test(
   '[PU1] a purged value is in no file of three nodes, nor of a fourth that was offline and returns',
   { tags: 'issue' },

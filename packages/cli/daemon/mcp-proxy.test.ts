@@ -1,4 +1,3 @@
-// @module-tag issue
 /** `skein mcp`, started as an MCP client would start it. */
 import { existsSync } from 'node:fs'
 import { readFile, readdir, rm } from 'node:fs/promises'
@@ -96,7 +95,7 @@ test('an agent writes Markdown, and reads and restores a named version', async (
   })
 })
 
-test('[M75] two sessions do not share their reads, even under one name', async () => {
+test('[M75] two sessions do not share their reads, even under one name', { tags: 'issue' }, async () => {
   const start = () => agent('claude-code', ['--agent', 'ada'])
   const sessions = await Promise.all([start(), start()])
   await using first = sessions[0]
@@ -173,18 +172,22 @@ test('with a token, the agent has the name and permissions of the token', async 
   expect(await reader.call('next_task', { names: ['review'] })).toMatchObject({ isError: true, error: 'forbidden' })
 })
 
-test('without a running node, all agents of a user share one, which outlives the agent that started it', async () => {
-  const shared = ['--dir', folder.path('shared')]
-  await using later = await agent('codex', shared, {}, {})
-  {
-    await using first = await agent('claude-code', shared, {}, {})
-    await first.call('add_task', { task: 'review/1', input: null })
+test(
+  'without a running node, all agents of a user share one, which outlives the agent that started it',
+  { tags: 'issue' },
+  async () => {
+    const shared = ['--dir', folder.path('shared')]
+    await using later = await agent('codex', shared, {}, {})
+    {
+      await using first = await agent('claude-code', shared, {}, {})
+      await first.call('add_task', { task: 'review/1', input: null })
+      expect(await later.call('list_tasks', {})).toMatchObject({ tasks: [{ id: 'review/1' }] })
+    }
     expect(await later.call('list_tasks', {})).toMatchObject({ tasks: [{ id: 'review/1' }] })
-  }
-  expect(await later.call('list_tasks', {})).toMatchObject({ tasks: [{ id: 'review/1' }] })
-})
+  },
+)
 
-test('a fresh configuration starts a node, but not beside a daemon that is down', async () => {
+test('a fresh configuration starts a node, but not beside a daemon that is down', { tags: 'issue' }, async () => {
   await using home = await temporaryDir()
   const environment = { HOME: home.dir, USERPROFILE: home.dir }
   const stopped = await daemon(['--dir', 'first', '--http', 'none'], { cwd: home.dir })
@@ -200,37 +203,45 @@ test('a fresh configuration starts a node, but not beside a daemon that is down'
   expect((await skein(['tasks', 'fleet'], { cwd: home.dir })).out).toContain('review/1')
 })
 
-test.each(['SIGKILL', 'SIGSTOP'] as const)('after %s, a session moves to the next node', async (signal) => {
-  await using first = await daemon(['--dir', folder.path(signal)])
-  // The session must begin at the first node, even if that is slow to answer.
-  await using second = await startProxy(Number(new URL(node.ready.http).port))
-  second.deaf = true
-  await using worker = await agent('codex', [], {}, { SKEIN_NODE: `${first.ready.http},${second.url}` })
-  await worker.call('add_task', { task: 'first/1', input: null })
-  second.cut()
-  const interrupted = worker.call('next_task', { names: ['none'], waitMs: 20_000 })
-  const interruptedRead = worker.call('wait_for_changes', { prefix: 'none/', waitMs: 20_000 })
-  await worker.call('list_tasks', {})
-  first.child.kill(signal)
-  expect(await interruptedRead).toMatchObject({ isError: true, error: 'peer_unreachable', isRetryable: true })
-  expect(await interrupted).toMatchObject({ isError: true, error: 'outcome_unknown', isRetryable: false })
-  expect(await worker.call('add_task', { task: `moved/${signal}`, input: null })).toMatchObject({ added: true })
-  expect((await skein(['tasks', 'fleet', 'moved', '--node', node.ready.http])).out).toContain(signal)
-})
+test.each(['SIGKILL', 'SIGSTOP'] as const)(
+  'after %s, a session moves to the next node',
+  { tags: 'issue' },
+  async (signal) => {
+    await using first = await daemon(['--dir', folder.path(signal)])
+    // The session must begin at the first node, even if that is slow to answer.
+    await using second = await startProxy(Number(new URL(node.ready.http).port))
+    second.deaf = true
+    await using worker = await agent('codex', [], {}, { SKEIN_NODE: `${first.ready.http},${second.url}` })
+    await worker.call('add_task', { task: 'first/1', input: null })
+    second.cut()
+    const interrupted = worker.call('next_task', { names: ['none'], waitMs: 20_000 })
+    const interruptedRead = worker.call('wait_for_changes', { prefix: 'none/', waitMs: 20_000 })
+    await worker.call('list_tasks', {})
+    first.child.kill(signal)
+    expect(await interruptedRead).toMatchObject({ isError: true, error: 'peer_unreachable', isRetryable: true })
+    expect(await interrupted).toMatchObject({ isError: true, error: 'outcome_unknown', isRetryable: false })
+    expect(await worker.call('add_task', { task: `moved/${signal}`, input: null })).toMatchObject({ added: true })
+    expect((await skein(['tasks', 'fleet', 'moved', '--node', node.ready.http])).out).toContain(signal)
+  },
+)
 
-test('commands find the node that the agents of a user share, in the default directory', async () => {
-  await using home = await temporaryDir()
-  // This port is taken, so it uses another one.
-  const port = Number(new URL(node.ready.http).port)
-  const shared = await openOrConnect({ dir: home.path('.skein'), port })
-  await shared.space('fleet').tasks.add('ask/1', { input: null, ask: { question: 'Ship it?' } })
-  const options = { cwd: folder.path('.'), environment: { HOME: home.path('.'), USERPROFILE: home.path('.') } }
-  expect((await skein(['tasks', 'fleet'], options)).out).toBe('ask/1\tescalated\tShip it?\t\n')
-  const { out } = await skein(['ui'], options)
-  expect((await fetch(out.trim())).headers.get('content-type')).toContain('text/html')
-  expect((await skein(['tasks', 'fleet', '--node', home.path('.skein')], options)).out).toContain('ask/1')
-  await shared.close()
-})
+test(
+  'commands find the node that the agents of a user share, in the default directory',
+  { tags: 'issue' },
+  async () => {
+    await using home = await temporaryDir()
+    // This port is taken, so it uses another one.
+    const port = Number(new URL(node.ready.http).port)
+    const shared = await openOrConnect({ dir: home.path('.skein'), port })
+    await shared.space('fleet').tasks.add('ask/1', { input: null, ask: { question: 'Ship it?' } })
+    const options = { cwd: folder.path('.'), environment: { HOME: home.path('.'), USERPROFILE: home.path('.') } }
+    expect((await skein(['tasks', 'fleet'], options)).out).toBe('ask/1\tescalated\tShip it?\t\n')
+    const { out } = await skein(['ui'], options)
+    expect((await fetch(out.trim())).headers.get('content-type')).toContain('text/html')
+    expect((await skein(['tasks', 'fleet', '--node', home.path('.skein')], options)).out).toContain('ask/1')
+    await shared.close()
+  },
+)
 
 test('the tasks of an agent are released when its client exits', async () => {
   await using later = await agent('codex', [])
@@ -267,7 +278,7 @@ test.each([
     .toBe(uri)
 })
 
-test('with a running node, the process loads no dependency and no node code', async () => {
+test('with a running node, the process loads no dependency and no node code', { tags: 'issue' }, async () => {
   await using coverage = await temporaryDir()
   {
     await using worker = await agent(
@@ -286,28 +297,32 @@ test('with a running node, the process loads no dependency and no node code', as
   expect(loaded.length).toBeLessThan(26)
 })
 
-test('a client keeps its session and subscriptions across a node restart, and an interrupted call fails', async () => {
-  const opened = async () => {
-    const node = await openNodeWithPlugins({ memory: true })
-    await node.space('fleet').register('plan').set(1).durable
-    return node
-  }
-  const first = await serveNode(await opened())
-  await using subscriber = await agent('codex', [], {}, { SKEIN_NODE: first.server.url })
-  const updatedUris: unknown[] = []
-  subscriber.client.setNotificationHandler(
-    'notifications/resources/updated',
-    ({ params }) => void updatedUris.push(params.uri),
-  )
-  await subscriber.client.subscribeResource({ uri: 'skein://entries/fleet/.skein%2Ftask%2Fask%2F1' })
-  const interrupted = subscriber.call('next_task', { names: ['ask'], waitMs: 20_000 })
-  await subscriber.call('list_tasks', {})
-  await first[Symbol.asyncDispose]()
-  expect(await interrupted).toMatchObject({ isError: true })
-  await using _ = await serveNode(await opened(), { port: first.server.port })
-  expect(await subscriber.call('add_task', { task: 'ask/1', input: 1 })).toEqual({ task: 'ask/1', added: true })
-  await expect.poll(() => updatedUris).toHaveLength(1)
-})
+test(
+  'a client keeps its session and subscriptions across a node restart, and an interrupted call fails',
+  { tags: 'issue' },
+  async () => {
+    const opened = async () => {
+      const node = await openNodeWithPlugins({ memory: true })
+      await node.space('fleet').register('plan').set(1).durable
+      return node
+    }
+    const first = await serveNode(await opened())
+    await using subscriber = await agent('codex', [], {}, { SKEIN_NODE: first.server.url })
+    const updatedUris: unknown[] = []
+    subscriber.client.setNotificationHandler(
+      'notifications/resources/updated',
+      ({ params }) => void updatedUris.push(params.uri),
+    )
+    await subscriber.client.subscribeResource({ uri: 'skein://entries/fleet/.skein%2Ftask%2Fask%2F1' })
+    const interrupted = subscriber.call('next_task', { names: ['ask'], waitMs: 20_000 })
+    await subscriber.call('list_tasks', {})
+    await first[Symbol.asyncDispose]()
+    expect(await interrupted).toMatchObject({ isError: true })
+    await using _ = await serveNode(await opened(), { port: first.server.port })
+    expect(await subscriber.call('add_task', { task: 'ask/1', input: 1 })).toEqual({ task: 'ask/1', added: true })
+    await expect.poll(() => updatedUris).toHaveLength(1)
+  },
+)
 
 test('an integer that would be rounded is rejected, as over HTTP', async () => {
   await using client = await agent('claude-code', [])

@@ -1,4 +1,3 @@
-// @module-tag issue
 /** `examples/editor` under faults, with a separate Chromium for each person. */
 import { expect, test } from 'vitest'
 import { startDemo } from '../../../examples/editor/backend.ts'

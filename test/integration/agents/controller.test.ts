@@ -166,37 +166,33 @@ test.concurrent('during the observe-only period, only agents applied with --now 
   await expect.poll(() => runtime.calls, soon).toEqual(['create bea', 'create cyd', 'create ada'])
 })
 
-test.concurrent(
-  'a revision that cannot start is rolled back to the previous one',
-  { tags: 'issue' },
-  async ({ expect }) => {
-    await using fleet = await openFleet()
-    const runtime = new FakeAdapter()
-    runtime.fault = ({ command }) => (isDeepStrictEqual(command, ['broken']) ? 'exit code 1' : undefined)
-    await fleet.start('a', { runtime })
-    const { space } = fleet
-    plan(space)
-    apply(space, 'ada')
-    await expect.poll(() => runtime.resources.size, soon).toBe(1)
-    await expect.poll(() => conditions(space, 'ada')['Running']?.is, soon).toBe('yes')
-    const worked = () => {
-      // Pretend that it has been running for a long time.
-      space
-        .as({ allowReserved: true })
-        .record('.skein/seen/agent/ada')
-        .set({ Running: { ...conditions(space, 'ada')['Running'], since: 1 } })
-      return space.record('.skein/history/ran/ada').get().value
-    }
-    await expect.poll(worked, soon).toMatchObject({ worked: [{ command: ['agent'] }] })
-    plan(space, { runtime: { command: ['broken'] } })
-    await expect
-      .poll(() => conditions(space, 'ada')['Ready']?.says, soon)
-      .toContain('failed to start and was rolled back')
-    await expect.poll(() => space.record('want/runtime-a/ada').get().value, soon).toMatchObject({ command: ['agent'] })
-    plan(space, { runtime: { command: ['better'] } })
-    await expect.poll(() => [...runtime.resources.values()][0]?.fields, soon).toMatchObject({ command: ['better'] })
-  },
-)
+test.concurrent('a revision that cannot start is rolled back to the previous one', async ({ expect }) => {
+  await using fleet = await openFleet()
+  const runtime = new FakeAdapter()
+  runtime.fault = ({ command }) => (isDeepStrictEqual(command, ['broken']) ? 'exit code 1' : undefined)
+  await fleet.start('a', { runtime })
+  const { space } = fleet
+  plan(space)
+  apply(space, 'ada')
+  await expect.poll(() => runtime.resources.size, soon).toBe(1)
+  await expect.poll(() => conditions(space, 'ada')['Running']?.is, soon).toBe('yes')
+  const worked = () => {
+    // Pretend that it has been running for a long time.
+    space
+      .as({ allowReserved: true })
+      .record('.skein/seen/agent/ada')
+      .set({ Running: { ...conditions(space, 'ada')['Running'], since: 1 } })
+    return space.record('.skein/history/ran/ada').get().value
+  }
+  await expect.poll(worked, soon).toMatchObject({ worked: [{ command: ['agent'] }] })
+  plan(space, { runtime: { command: ['broken'] } })
+  await expect
+    .poll(() => conditions(space, 'ada')['Ready']?.says, soon)
+    .toContain('failed to start and was rolled back')
+  await expect.poll(() => space.record('want/runtime-a/ada').get().value, soon).toMatchObject({ command: ['agent'] })
+  plan(space, { runtime: { command: ['better'] } })
+  await expect.poll(() => [...runtime.resources.values()][0]?.fields, soon).toMatchObject({ command: ['better'] })
+})
 
 test.concurrent(
   'killing the controller before and after each step of a start and a deletion creates and removes everything exactly once',

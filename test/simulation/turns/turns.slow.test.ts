@@ -1,3 +1,4 @@
+// @module-tag issue
 import { afterEach, describe, expect, test, vi } from 'vitest'
 import { Liveness } from '../../../src/coordination/liveness.ts'
 import { Tickets } from '../../../src/coordination/tickets.ts'
@@ -25,16 +26,11 @@ test.each([
     calmSeed,
     'version_mismatch',
   ],
-  ['[OW1] twelve distant nodes keep their places in a queue that takes over 2 s', { tags: 'issue' }, 364, 'confirmed'],
+  ['[OW1] twelve distant nodes keep their places in a queue that takes over 2 s', 364, 'confirmed'],
   ['[OW1] stalls never confirm two winners', 73, 'unconfirmed'],
   ['[OW2] nodes restart, leave and join', 32, 'confirmed'],
-  [
-    '[OW2] a partition costs one short wait, and soon after it there is one winner again',
-    { tags: 'issue' },
-    42,
-    'a second winner',
-  ],
-  ['[OW2] a one-way partition that cuts off two writers costs under 1 s', { tags: 'issue' }, 119, 'unconfirmed'],
+  ['[OW2] a partition costs one short wait, and soon after it there is one winner again', 42, 'a second winner'],
+  ['[OW2] a one-way partition that cuts off two writers costs under 1 s', 119, 'unconfirmed'],
   ['[OW2] a home that lacks the feature costs one short wait', oldPeerSeed, 'an uncontended write paid for a fault'],
   ['[OW3] lost and forged messages break no other rule', chaosSeed, 'a second winner'],
   ['[OW5] a silent node that has been forgotten leaves no timer', 66, 'unconfirmed'],
