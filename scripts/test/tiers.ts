@@ -8,9 +8,9 @@ export type Tier = 'core' | 'integration' | 'issue' | 'scheduled'
 const coreFolders =
   /^(?:src\/(?:crdt|gossip|anti-entropy|conflicts|coordination|replica|store|node)|test\/(?:simulation|cluster))\//
 
-/** Matches code that depends on the whole process: its resources, its timers, prototypes, or pooled buffers. */
+/** Matches code that depends on the whole process: its resources, timers, warnings, limits, prototypes or buffers. */
 const observesProcess =
-  /\bprocess\.(?!execPath|platform|getuid|kill|pid)\w|useFakeTimers|(?:ticks|automerge-end)\.test-kit|\.(?:prototype|buffer|byteOffset)\b/
+  /\bprocess\.(?!execPath|platform|getuid|kill|pid)\w|\(process,|assign\(limits|useFakeTimers|(?:ticks|automerge-end)\.test-kit|\.(?:prototype|buffer|byteOffset)\b/
 /** These test their module-level pools and caches, or exhaust the memory of Automerge. */
 const isolatedFolders = /^src\/(?:base|crdt)\/|\/automerge\//
 
