@@ -21,7 +21,7 @@ import {
   symlinkSync,
   writeFileSync,
 } from 'node:fs'
-import { constants, tmpdir } from 'node:os'
+import { constants, devNull, tmpdir } from 'node:os'
 import { delimiter, dirname, join } from 'node:path'
 import { setTimeout as sleep } from 'node:timers/promises'
 import { fileURLToPath } from 'node:url'
@@ -104,7 +104,7 @@ const tasks = {
     run: (args) => pass(['bin/skein.js', ...(isForUp(args) ? ['up'] : []), ...args]),
   },
   test: { summary: 'run the core tests, or the test files whose path is given', run: test },
-  'test:all': { summary: 'run every test file', run: (args) => passWithCache(['vitest', 'run', ...args]) },
+  'test:all': { summary: 'run every test file', run: testAll },
   'test:suite': {
     summary: 'run a long suite, or list them',
     run: (args) => passWithCache(['scripts/test/run-suite.ts', ...args]),
@@ -361,6 +361,12 @@ function passWithCache(/** @type {string[]} */ command) {
 function test(/** @type {string[]} */ args) {
   const hasPath = args.some((arg, index) => !arg.startsWith('-') && !optionsWithValue.includes(args[index - 1]))
   return passWithCache(['vitest', 'run', ...(hasPath ? [] : ['--project=core*', '--tags-filter=!issue']), ...args])
+}
+
+/** Without arguments, a test that cannot run on this machine keeps the run from passing. */
+function testAll(/** @type {string[]} */ args) {
+  if (args.length === 0) process.env['SKEIN_TEST_COUNTS'] ??= devNull
+  return passWithCache(['vitest', 'run', ...args])
 }
 
 async function docs(/** @type {string[]} */ [target, ...args]) {

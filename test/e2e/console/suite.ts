@@ -1,13 +1,12 @@
 /** The browser and fleet shared by the tests of a file. Without Chromium the tests are skipped, with the reason. */
 import type { Browser } from 'playwright-core'
-import { afterAll, beforeAll, describe, test } from 'vitest'
+import { afterAll, beforeAll, describe } from 'vitest'
 import { browserPath, openBrowser, skipReason } from './browser.ts'
 import { openFleet, type Fleet } from './fleet.ts'
 
 /** Declares a suite with a browser, which is available once the tests run. */
 export function describeInBrowser(name: string, tests: (stage: { readonly browser: Browser }) => void): void {
-  if (browserPath === undefined) test(name, ({ skip }) => skip(skipReason))
-  describe.runIf(browserPath !== undefined)(name, () => {
+  describe.runIf(browserPath !== undefined)(browserPath === undefined ? `${name}: ${skipReason}` : name, () => {
     const stage = {} as { browser: Browser }
     beforeAll(async () => void (stage.browser = await openBrowser()))
     afterAll(() => stage.browser.close())

@@ -68,8 +68,13 @@ def pytest_collection_modifyitems(config, items) -> None:
 
 
 def pytest_runtest_logreport(report) -> None:
-    if report.when == "call" or report.outcome == "failed":
+    if report.when == "call" or report.outcome != "passed":
         counts[f"={report.outcome}"] += 1
+
+
+def pytest_collectreport(report) -> None:
+    if report.skipped:
+        counts["=skipped"] += 1
 
 
 def pytest_unconfigure() -> None:
@@ -78,7 +83,8 @@ def pytest_unconfigure() -> None:
 
 def tell() -> None:
     left_out = {reason: count for reason, count in counts.items() if not reason.startswith("=")}
-    print("\n" + json.dumps({"passed": counts["=passed"], "failed": counts["=failed"], "leftOut": left_out}))
+    outcomes = {outcome: counts[f"={outcome}"] for outcome in ("passed", "failed", "skipped")}
+    print("\n" + json.dumps({**outcomes, "leftOut": left_out}))
 
 
 async def expect_incomplete(read) -> None:
