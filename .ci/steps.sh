@@ -6,7 +6,8 @@ cd "$(dirname "${BASH_SOURCE[0]}")/.." || exit 1
 # shellcheck source=.ci/tools.sh
 source .ci/tools.sh
 
-step_timeout_seconds=1200 # only ends a hang
+unset SKEIN_TEST_SEED SKEIN_TEST_SIZE
+step_timeout_seconds=3000 # only ends a hang
 
 logs=$(mktemp -d) || exit 1
 trap 'rm -rf "$logs"' EXIT
@@ -24,7 +25,7 @@ run_tests() {
   local started=$SECONDS code new_passed new_failed new_skipped
   printf '\n== npm %.140s\n' "$*"
   echo 0 0 0 >"$logs/counts"
-  SKEIN_TEST_COUNTS=$logs/counts npm -s "$@"
+  SKEIN_TEST_COUNTS=$logs/counts timeout --foreground -k 10 "$step_timeout_seconds" npm -s "$@"
   code=$?
   read -r new_passed new_failed new_skipped <"$logs/counts"
   if [ "$new_failed" -eq 0 ] && { [ "$code" -ne 0 ] || [ "$new_passed" -eq 0 ]; }; then new_failed=1; fi

@@ -17,6 +17,7 @@ jobs:
         run:
           - test:suite -- explore --minutes 60
           - test:all
+          - check -- peers editors
           - test:suite -- properties
           - test:suite -- simulation
           - test:suite -- simulation --corruption --seeds 500

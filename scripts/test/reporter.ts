@@ -8,6 +8,7 @@
 import { writeFileSync } from 'node:fs'
 import { DefaultReporter, type TestCase, type TestModule } from 'vitest/node'
 import { skippedExitCode } from '../../test/support/exit-codes.ts'
+import { hasIssueTests } from './tiers.ts'
 
 /** The interval between progress lines. Untuned. */
 const tellMs = 15_000
@@ -15,7 +16,7 @@ const tellMs = 15_000
 const fewFiles = 20
 
 const countsFile = process.env['SKEIN_TEST_COUNTS']
-const leftToIssue = 'left to .ci/issue'
+const inOtherTier = 'another command runs it: see docs/internals/testing.md'
 
 type Ended = Parameters<DefaultReporter['onTestRunEnd']>
 
@@ -74,7 +75,7 @@ export default class TestReport extends DefaultReporter {
 
     if (countsFile === undefined) return
     // A test that should have run and did not counts as failed. A known failure is expected, but has not passed.
-    const selected = skipped.filter((test) => this.#skipReason(test) !== leftToIssue)
+    const selected = skipped.filter((test) => this.#skipReason(test) !== inOtherTier)
     const missed = selected.filter((test) => !this.#skipReason(test).startsWith('not applicable: '))
     for (const test of missed) this.log(`DID NOT RUN: ${test.module.relativeModuleId}: ${test.fullName}`)
     if (missed.length > 0) process.exitCode ||= skippedExitCode
@@ -88,7 +89,9 @@ export default class TestReport extends DefaultReporter {
   }
 
   #skipReason(test: TestCase): string {
-    if (test.tags.includes('issue') && this.ctx.config.tagsFilter?.includes('!issue')) return leftToIssue
+    const { tagsFilter = [] } = this.ctx.config
+    const isForIssue = test.tags.includes('issue') && hasIssueTests(test.module.relativeModuleId)
+    if (tagsFilter.includes(isForIssue ? '!issue' : 'issue')) return inOtherTier
     const result = test.result()
     return (
       (result.state === 'skipped' ? result.note : undefined) ??
