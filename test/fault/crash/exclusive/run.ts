@@ -11,7 +11,7 @@ import { postgres } from '../../../support/postgres.ts'
 import { prng, type Prng } from '../../../../src/base/prng.ts'
 import type { TaskView } from '../../../../packages/worker/index.ts'
 import { count, type Counters, type Job, type Progress, type Report, type Violation } from '../jobs.ts'
-import { Link } from '../tasks/link.ts'
+import { Link } from '../../../cluster/link.ts'
 import { Worker } from '../tasks/worker.ts'
 import { faultMs, sessionMs, startHost, startPostgres, type ArbiterFault, type TestArbiter } from './arbiters.ts'
 import type { Commands, ChildConfig } from './child.ts'
@@ -49,7 +49,8 @@ export async function runExclusive(job: Job, progress: Progress): Promise<Report
   await using provider = new Refunds(random)
   const providerUrl = await provider.open()
   const links = { ann: resources.use(new Link()), bob: resources.use(new Link()), cat: resources.use(new Link()) }
-  const addresses = { ann: await links.ann.open(), bob: await links.bob.open(), cat: await links.cat.open() }
+  const open = async (link: Link): Promise<string> => `ws://127.0.0.1:${await link.open()}`
+  const addresses = { ann: await open(links.ann), bob: await open(links.bob), cat: await open(links.cat) }
   const sideOf = async (agent: Agent): Promise<Side> => {
     const route = await arbiter.route()
     const config: ChildConfig = {
@@ -128,11 +129,11 @@ class Run {
 
   async #listen(agent: Agent): Promise<void> {
     const { link, worker } = this.#parts.sides[agent]
-    link.target = await worker.call('port')
+    link.forward(await worker.call('port'))
   }
 
   #cut(isCut: boolean): void {
-    for (const agent of agents) this.#parts.sides[agent].link.cut(isCut)
+    for (const agent of agents) this.#parts.sides[agent].link.set(isCut ? 'cut' : 'open')
   }
 
   async #fault(): Promise<void> {
