@@ -24,9 +24,9 @@ install_tools() {
   install_python_environment
 }
 
-# What the scheduled suites `kubernetes` and `compose` need in addition.
-install_container_tools() {
-  local packages=(crun containernetworking-plugins iproute2 iptables mmdebstrap)
+# What the scheduled suites `kubernetes` and `compose`, and the tests of the benchmarks, need in addition.
+install_scheduled_tools() {
+  local packages=(crun containernetworking-plugins iproute2 iptables mmdebstrap redis-server nats-server)
   command -v containerd >/dev/null || packages+=(containerd)
   install_debian_packages "${packages[@]}"
   install_conda_packages kubernetes kubelet \

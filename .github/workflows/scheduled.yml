@@ -16,7 +16,7 @@ jobs:
       matrix:
         run:
           - test:suite -- explore --minutes 60
-          - test:all
+          - bench -- convergence --install && npm run test:all
           - check -- peers editors
           - test:suite -- properties
           - test:suite -- simulation
@@ -58,7 +58,7 @@ jobs:
         with:
           node-version: 24
       # Root can install servers, mount small disks and create network namespaces.
-      - run: sudo env "PATH=$PATH" bash -c "source .ci/tools.sh && install_tools && install_container_tools && npm run $RUN"
+      - run: sudo env "PATH=$PATH" bash -c "source .ci/tools.sh && install_tools && install_scheduled_tools && npm run $RUN"
         env:
           RUN: ${{ matrix.run }}
       - name: Show the seeds to commit as regression tests

@@ -71,7 +71,7 @@ for (const file of systemFiles) {
     // In a process of its own, because Yjs must be loaded only once, and the test runner loads modules in another way
     // than Node.
     const { stdout } = await promisify(execFile)(process.execPath, [documents, file])
-    if (stdout !== 'good\n') skip(stdout)
+    if (stdout !== 'good\n') skip(`not applicable: ${stdout}`)
   })
 }
 
