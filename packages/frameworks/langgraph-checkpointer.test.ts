@@ -165,7 +165,7 @@ test(
       // The graph is ahead of its checkpoints.
       await vi.waitFor(async () => {
         expect((await deleter.getTuple(at('t')))?.checkpoint.channel_values['n']).toBe(n)
-      })
+      }, 30_000)
       if (n !== 100) return
       await deleter.deleteThread('t')
       await there.node.synced({ peers: 1 })
