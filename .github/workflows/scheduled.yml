@@ -16,15 +16,14 @@ jobs:
       matrix:
         run:
           - test:suite -- explore --minutes 60
-          - test:all
+          - bench -- convergence --install && npm run test:all
+          - check -- peers editors
           - test:suite -- properties
           - test:suite -- simulation
           - test:suite -- simulation --corruption --seeds 500
           - test:suite -- simulation --tasks --seeds 1000
           - test:suite -- simulation --exclusive --seeds 500
           - test:suite -- simulation --tickets --seeds 500
-          - test:suite -- simulation --conflicts --seeds 500
-          - test:suite -- simulation --turns --seeds 500
           - test:suite -- model-check
           - test:suite -- fuzz --seconds 600
           - test:suite -- cluster --minutes 20
@@ -45,7 +44,6 @@ jobs:
           - test:suite -- health
           - test:suite -- provisioning
           - test:suite -- opentofu
-          - test:suite -- memory-clients
           - test:suite -- python-wheel
           - test:suite -- conformance
           - test:suite -- mutation
@@ -60,7 +58,7 @@ jobs:
         with:
           node-version: 24
       # Root can install servers, mount small disks and create network namespaces.
-      - run: sudo env "PATH=$PATH" bash -c "source .ci/tools.sh && install_tools && install_container_tools && npm run $RUN"
+      - run: sudo env "PATH=$PATH" bash -c "source .ci/tools.sh && install_tools && install_scheduled_tools && npm run $RUN"
         env:
           RUN: ${{ matrix.run }}
       - name: Show the seeds to commit as regression tests

@@ -13,7 +13,7 @@ import { expect, test, vi } from 'vitest'
 import { Arrivals } from './arrivals.ts'
 import { nowUs, untilUs } from './clock.ts'
 import { contestants, type Contestant } from './contestant.ts'
-import { edited, session } from './edits.ts'
+import { typing } from '../harness/typing.ts'
 import { Fleet } from './fleet.ts'
 import { campaign } from './campaign.ts'
 import { maxSeconds, planned, quickSystems, type Plan } from './plan.ts'
@@ -168,21 +168,13 @@ test('a complete run fits its time budget, covers every scenario, and lists what
   const letters = ({ steps }: Plan): string => [...new Set(steps.map(({ scenario }) => scenario.letter))].join('')
   const seconds = ({ steps }: Plan): number => steps.reduce((sum, step) => sum + step.seconds, 0)
   // (j) is measured in the runs of (e).
-  expect(letters(quick)).toBe('abcdefghikl')
+  expect(letters(quick)).toBe('abcdefghik')
   expect(letters(whole)).toBe('abcdefghik')
   expect(seconds(quick)).toBeLessThan(maxSeconds.quick)
   expect(seconds(whole)).toBeLessThan(maxSeconds.all)
   expect(quickSystems.filter((id) => !all.some((one) => one.id === id))).toEqual([])
-  expect(quick.leftOut.join(' ')).toMatch(/N = 32.* 10 in 1,000,000.* an hour.*skein disk.*gossipsub/s)
-  expect(whole.leftOut).toEqual(['Scenarios that are not run: (l) an hour of steady load.'])
-  const long = (isQuick: boolean, ...words: string[]): unknown[] =>
-    planned(scenarios, all, { quick: isQuick, letters: ['l'], words }).steps.flatMap(({ setting, among }) => [
-      setting.label,
-      among.map(({ id }) => id).join(),
-    ])
-  expect(long(false)).toEqual(['an hour', 'skein os'])
-  expect(long(true)).toEqual(['6 s', 'skein os', '5 minutes', 'skein os'])
-  expect(long(false, 'skein os', 'loro')).toEqual(['an hour', 'skein os,loro'])
+  expect(quick.leftOut.join(' ')).toMatch(/N = 32.* 10 in 1,000,000.*skein disk.*nats kv/s)
+  expect(whole.leftOut).toEqual([])
   expect(letters(planned(scenarios, all, { quick: true, letters: ['j'], words: [] }))).toBe('e')
 })
 
@@ -327,18 +319,6 @@ test('(h) crash: after a kill no acknowledged write is missing, and new writes a
   expect(sample?.figures.equal).toBeGreaterThan(0.1)
 })
 
-test('(l) steady load: memory and disk are measured in each window', async () => {
-  const run = { kind: 'steady', nodes: 2, valueBytes: 96, rate: 50, seconds: 3, windowSeconds: 1 } as const
-  const [sample] = await ran(run, ['skein os'])
-  expect(sample?.failed).toBeUndefined()
-  expect(sample?.figures.seen).toBe(100)
-  expect(sample?.series?.map(({ second }) => second)).toEqual([1, 2, 3])
-  for (const { residentMb, diskMb } of sample?.series ?? []) {
-    expect(residentMb).toBeGreaterThan(20)
-    expect(diskMb).toBeGreaterThan(0)
-  }
-})
-
 test('(k) documents: all nodes read the typed text, and see the changes to fields of a document', async () => {
   const run = { kind: 'documents', nodes: 2, valueBytes: 96, count: 60, writes: 20, rate: 50 } as const
   const [text, json] = await ran(run, ['skein memory'])
@@ -349,8 +329,15 @@ test('(k) documents: all nodes read the typed text, and see the changes to field
   expect(raw?.failed).toMatch(/no texts/)
 })
 
-test('replaying the recorded session produces its final text', () => {
-  const { edits, text } = session()
-  expect(edits).toHaveLength(19_749)
-  expect(edited(edits)).toBe(text)
+test('generated typing repeats for a seed, stays within its text, and has pastes and deletions', () => {
+  const edits = typing(10_000)
+  expect(typing(100)).toEqual(edits.slice(0, 100))
+  expect(typing(100, 2)).not.toEqual(typing(100))
+  let length = 0
+  for (const { at, removed, inserted } of edits) {
+    expect(at >= 0 && at + removed <= length).toBe(true)
+    length += inserted.length - removed
+  }
+  expect(edits.some(({ inserted }) => inserted.length > 1)).toBe(true)
+  expect(edits.some(({ removed }) => removed > 1)).toBe(true)
 })

@@ -100,39 +100,19 @@ export interface CrashRun {
   readonly afterSeconds: number
 }
 
-/** Constant load for a long time. */
-export interface SteadyRun {
-  readonly kind: 'steady'
-  readonly nodes: number
-  readonly valueBytes: number
-  readonly rate: number
-  readonly seconds: number
-  readonly windowSeconds: number
-}
-
 /** One node types a text, and the others read it. Then all set fields of one JSON document. */
 export interface DocumentsRun {
   readonly kind: 'documents'
   readonly nodes: number
   readonly valueBytes: number
-  /** Edits of the text, taken from the start of the recorded session. */
+  /** Edits of the text, taken from the start of the generated session. */
   readonly count: number
   /** Edits of the JSON document, and their rate per second. */
   readonly writes: number
   readonly rate: number
 }
 
-export type Run =
-  | LagRun
-  | LoadRun
-  | BurstRun
-  | MissedRun
-  | BulkRun
-  | PartitionRun
-  | SlowRun
-  | CrashRun
-  | SteadyRun
-  | DocumentsRun
+export type Run = LagRun | LoadRun | BurstRun | MissedRun | BulkRun | PartitionRun | SlowRun | CrashRun | DocumentsRun
 
 export interface Setting<Of extends Run = Run> {
   readonly label: string
@@ -152,13 +132,11 @@ export interface Setting<Of extends Run = Run> {
     readonly setting: string
     readonly min?: { readonly metric: MetricName; readonly value: number }
   }
-  /** Runs only if the scenario is named, and then only with `skein os`, unless systems are named too. */
-  readonly isLong?: true
   /** The letter of another scenario that the same runs measure. A failure counts for both. */
   readonly also?: string
 }
 
-/** A limit for a figure of one system, relative to others in the same setting. */
+/** A limit for a figure of one system, relative to others in the same setting. Without a limit, it is a reference line. */
 export interface Goal {
   readonly setting: string
   readonly metric: MetricName

@@ -32,12 +32,8 @@ export type Unit =
   | 'entries'
   | 'elements'
   | 'nodes'
-  | 'orders'
   | 'frames'
-  | 'handles'
-  | 'threads'
   | 'hops'
-  | 'commits'
   | 'requests'
   | 'copies'
   | 'rounds'
@@ -67,6 +63,8 @@ export interface Outcome {
   readonly series?: readonly Series[]
   /** Facts that a reader needs to interpret the figures: sizes, omissions, constants. */
   readonly notes?: readonly string[]
+  /** What could not be measured, and why. The run then exits with 77. */
+  readonly leftOut?: string
 }
 
 export interface Plan {
@@ -87,8 +85,6 @@ export interface Scenario {
 export interface Suite {
   readonly name: string
   readonly description: string
-  /** A missed goal fails the run, even without `--check`. */
-  readonly isStrict?: true
   readonly scenarios: readonly Scenario[]
 }
 

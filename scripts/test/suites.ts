@@ -24,11 +24,13 @@ export const suites: Readonly<Record<string, Suite>> = {
   },
   simulation: {
     purpose: 'whole fleets in virtual time, under network, disk and clock faults',
-    minutes: 20,
+    minutes: 30,
     file: 'test/simulation/run.ts',
     explore: (seed) =>
       [
-        '--seeds 100',
+        '--seeds 100 --mixed',
+        '--seeds 40 --conflicts',
+        '--seeds 40 --turns',
         '--seeds 40 --corruption',
         '--seeds 40 --tasks',
         '--seeds 20 --exclusive',
@@ -115,18 +117,13 @@ export const suites: Readonly<Record<string, Suite>> = {
     minutes: 3,
     file: 'test/e2e/opentofu/run.ts',
   },
-  'memory-clients': {
-    purpose: 'shared memory through every client, under kills and a partition',
-    minutes: 3,
-    file: 'test/e2e/memory-clients/run.ts',
-  },
   'python-wheel': {
     purpose: 'the wheel with pip and uv, on the oldest and newest Python, with the lowest and newest dependencies',
     minutes: 2,
     file: 'test/e2e/python-wheel/run.ts',
   },
   conformance: {
-    purpose: 'the test suites of Yjs, Automerge, MCP, OpenAPI tools and agent frameworks, and public agent programs',
+    purpose: 'the test suites of MCP, OpenAPI tools and agent frameworks, and public agent programs',
     minutes: 25,
     file: 'test/conformance/upstream/run.ts',
   },

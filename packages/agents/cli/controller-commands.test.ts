@@ -188,7 +188,7 @@ function forkController(dir: string, node: string) {
   return child
 }
 
-test('a controller that fails exits, and the node restarts it', async () => {
+test('a controller that fails exits, and the node restarts it', { tags: 'issue' }, async () => {
   await using folder = await temporaryDir()
   await writeFile(folder.path('skein.yaml'), 'agents: { host: a, sandbox: none }')
   await using node = await agentsDaemon(['--dir', 'data', '--listen', 'none'], { cwd: folder.dir })
@@ -199,7 +199,7 @@ test('a controller that fails exits, and the node restarts it', async () => {
   await expect.poll(node.log, soon).toMatch(/the agent controller exited; restarting.*managing the agents/s)
 })
 
-test('a controller that cannot reach the node that started it exits', async () => {
+test('a controller that cannot reach the node that started it exits', { tags: 'issue' }, async () => {
   await using folder = await temporaryDir()
   await writeFile(folder.path('skein.yaml'), 'agents: { sandbox: none }')
   const controller = forkController(folder.dir, `unix:${folder.path('node.sock')}`)

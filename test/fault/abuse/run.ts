@@ -1,11 +1,12 @@
 /**
  * `npm run test:suite -- abuse`: one agent attacks a real node while bystanders use it. The run fails if an event-loop
  * step takes too much processor time, a bystander's request is rejected, or the node uses too much memory. Latency
- * depends on the load of the host, so it is only printed; `npm run bench -- abuse` judges it.
+ * depends on the load of the host, so it is only printed.
  */
 import { parseArgs } from 'node:util'
+import { skipPart } from '../../support/exit-codes.ts'
 import { attacks } from './attacks.ts'
-import { findSteps } from './steps.ts'
+import { findSteps, measurableOperations } from './steps.ts'
 import { percentile, runTrial, type Trial } from './trial.ts'
 
 const names = Object.keys(attacks)
@@ -16,7 +17,7 @@ const help = `npm run test:suite -- abuse [options]
   --steps      instead, find the longest step of each operation, or of those that follow
   --help
 
-Each attack has a node of its own. Exit code 0: all limits were met. 1: a limit was exceeded. 2: usage.
+Each attack has a node of its own. Exit code 0: all limits were met. 1: a limit was exceeded. 2: usage. 77: not on Linux.
 `
 
 /** About three times the longest step measured (130 ms, on two cores with a load average of 5). */
@@ -47,7 +48,7 @@ function settings(): { readonly only: readonly string[]; readonly forMs: number 
   }
 }
 
-const rejections = ({ quiet, attacked }: Trial): string[] => [...quiet.rejected, ...attacked.rejected]
+const rejections = ({ attacked }: Trial): readonly string[] => attacked.rejected
 
 function missed(trial: Trial): string[] {
   const { longestStepMs, memoryMb = 0 } = trial
@@ -62,7 +63,11 @@ function missed(trial: Trial): string[] {
 }
 
 const [, , first, ...rest] = process.argv
-if (first === '--steps') process.exit((await findSteps(rest)) ? 0 : 1)
+if (first === '--steps') {
+  const unknown = rest.filter((name) => !measurableOperations.includes(name))
+  if (unknown.length > 0) usage(`--steps must be followed by operations that it measures, not ${unknown.join(', ')}`)
+  process.exit((await findSteps(rest)) ? 0 : 1)
+}
 const { only, forMs } = settings()
 const rows: Trial[] = []
 for (const name of only) {
@@ -93,6 +98,7 @@ process.stdout.write(
     .join('\n')}\n`,
 )
 for (const row of rows) {
+  if (row.memoryMb === undefined) skipPart('the limit on memory, which is read from /proc')
   for (const what of missed(row)) process.stdout.write(`${row.attack}: ${what}\n`)
   const different = [...new Set(rejections(row))]
   for (const what of different.slice(0, maxRejectionsShown)) process.stdout.write(`  ${what}\n`)

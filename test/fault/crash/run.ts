@@ -21,8 +21,8 @@ import {
 } from './jobs.ts'
 import type { WorkerMessage } from './worker-process.ts'
 import { rules } from './findings.ts'
-import { followers, killed } from './tasks/cases.ts'
-import { skippedExitCode } from '../../support/exit-codes.ts'
+import { apart, followers, killed, struck } from './tasks/cases.ts'
+import { skipPart } from '../../support/exit-codes.ts'
 
 const help = `npm run test:suite -- crash [PHASE[:JOB]] [options]
 
@@ -124,6 +124,10 @@ function settingsOf(args: readonly string[]): Settings {
   if (only !== undefined && !phases.some((phase) => only === phase || new RegExp(`^${phase}:\\d+$`).test(only))) {
     usage(`the phase is one of ${phases.join(', ')}, or one with a job: ${phases[0]}:3`)
   }
+  const caseId = textOf('case')
+  if (caseId !== undefined && ![...killed, struck, ...apart].some(({ id }) => id === caseId)) {
+    usage(`--case must be an effect such as ${struck.id}, got ${caseId}`)
+  }
   return {
     points: {
       kills: integerOption('points', 300),
@@ -137,7 +141,7 @@ function settingsOf(args: readonly string[]): Settings {
     seed: integerOption('seed', 1),
     only,
     workers: Math.max(1, integerOption('workers', 2)),
-    case: textOf('case'),
+    case: caseId,
     json: textOf('json'),
     inject: known,
   }
@@ -307,7 +311,7 @@ async function main(): Promise<number> {
       `${'combinations that were tried'.padEnd(34)} ${String(covered.length).padStart(8)} of ${all}\n`,
     )
   }
-  for (const reason of skipped) process.stdout.write(`${'skipped'.padEnd(34)} ${reason}\n`)
+  for (const reason of skipped) skipPart(reason)
   process.stdout.write(
     `${'seconds'.padEnd(34)} ${seconds.toFixed(1).padStart(8)}\n${'violations'.padEnd(34)} ${String(violations.length).padStart(8)}\n`,
   )
@@ -320,8 +324,7 @@ async function main(): Promise<number> {
   if (violations.some(({ kept }) => kept !== undefined))
     process.stdout.write(`\nThe directories of violations are kept in ${dir}.\n`)
   else rmSync(dir, { recursive: true, force: true })
-  if (violations.length > 0) return 1
-  return skipped.length === 0 ? 0 : skippedExitCode
+  return violations.length === 0 ? 0 : 1
 }
 
 process.exitCode = await main()

@@ -11,7 +11,7 @@ import {
 } from '../../support/shared-host.test-kit.ts'
 import { hasPython, pythonCommand } from '../../support/python.test-kit.ts'
 
-const obstacle = sharedHostUnavailableReason()
+const obstacle = hasPython ? sharedHostUnavailableReason() : 'the Python of the tests is not installed'
 beforeEach(({ skip }) => skip(obstacle !== undefined, obstacle))
 
 const script = (code: string): string[] => [process.execPath, '--input-type=module', '--eval', code]
@@ -49,7 +49,7 @@ function libraryWrites(node?: string): string[][] {
 import sys; sys.path.insert(0, ${JSON.stringify(join(checkout, 'clients/python'))})
 from skein_client import connect
 connect(${JSON.stringify(node) ?? ''}).space('notes').counter('n').incr()`
-  return hasPython ? [...typescript, [pythonCommand, '-B', '-c', python]] : typescript
+  return [...typescript, [pythonCommand, '-B', '-c', python]]
 }
 
 test('a background node has no port, and another user gets a node and a compile cache of their own', async () => {
@@ -110,36 +110,40 @@ test('the port of `skein up` rejects another user, while its own user needs no t
   expect(listener.out()).not.toMatch(/authorization|private/i)
 })
 
-test('while the default node is down, no client starts a node or uses another, and a waiting client finds it', async () => {
-  await using host = await sharedHost()
-  const { ann } = host
-  // Two nodes that could take its place: one that `skein mcp` started earlier, and the second node of the README.
-  await ann.skein(['mcp'])
-  const startFirst = () => ann.start([...cli, 'up', '--dir', 'first'])
-  const first = await startFirst()
-  const second = ['--listen', '127.0.0.1:7500', '--http', '127.0.0.1:7501', '--join', 'ws://127.0.0.1:7400']
-  await ann.start([...cli, 'up', '--dir', 'second', ...second])
-  expect((await ann.skein(['incr', 'notes', 'n'])).out).toBe('1\n')
-  await first.kill()
+test(
+  'while the default node is down, no client starts a node or uses another, and a waiting client finds it',
+  { tags: 'issue' },
+  async () => {
+    await using host = await sharedHost()
+    const { ann } = host
+    // Two nodes that could take its place: one that `skein mcp` started earlier, and the second node of the README.
+    await ann.skein(['mcp'])
+    const startFirst = () => ann.start([...cli, 'up', '--dir', 'first'])
+    const first = await startFirst()
+    const second = ['--listen', '127.0.0.1:7500', '--http', '127.0.0.1:7501', '--join', 'ws://127.0.0.1:7400']
+    await ann.start([...cli, 'up', '--dir', 'second', ...second])
+    expect((await ann.skein(['incr', 'notes', 'n'])).out).toBe('1\n')
+    await first.kill()
 
-  const advice = expect.stringContaining(`skein up --dir ${join(ann.home, 'first')}`) as string
-  const commands = [['incr', 'notes', 'n'], ['get', 'notes', 'n'], ['status']].map((words) => ann.skein(words))
-  const programs = libraryWrites().map((command) => ann.run(command))
-  for (const result of await Promise.all(commands)) expect(result).toEqual({ code: 3, out: '', err: advice })
-  for (const result of await Promise.all(programs)) expect(result).toEqual({ code: 1, out: '', err: advice })
+    const advice = expect.stringContaining(`skein up --dir ${join(ann.home, 'first')}`) as string
+    const commands = [['incr', 'notes', 'n'], ['get', 'notes', 'n'], ['status']].map((words) => ann.skein(words))
+    const programs = libraryWrites().map((command) => ann.run(command))
+    for (const result of await Promise.all(commands)) expect(result).toEqual({ code: 3, out: '', err: advice })
+    for (const result of await Promise.all(programs)) expect(result).toEqual({ code: 1, out: '', err: advice })
 
-  const waiting = ann.run(
-    script(`
+    const waiting = ann.run(
+      script(`
       import { connect } from ${JSON.stringify(join(checkout, 'packages/client/local/index.ts'))}
       await using client = await connect({ timeoutMs: 60_000 })
       await client.space('notes').counter('n').incr().durable`),
-  )
-  await startFirst()
-  expect(await waiting).toMatchObject({ code: 0, err: '' })
-  expect((await ann.skein(['get', 'notes', 'n', '--node', './first'])).out).toBe('2\n')
-  for (const command of libraryWrites()) expect(await ann.run(command)).toMatchObject({ code: 0, err: '' })
-  expect((await ann.skein(['get', 'notes', 'n', '--node', './.skein'])).out).toBe('notes has no entry n\n')
-}, 180_000)
+    )
+    await startFirst()
+    expect(await waiting).toMatchObject({ code: 0, err: '' })
+    expect((await ann.skein(['get', 'notes', 'n', '--node', './first'])).out).toBe('2\n')
+    for (const command of libraryWrites()) expect(await ann.run(command)).toMatchObject({ code: 0, err: '' })
+    expect((await ann.skein(['get', 'notes', 'n', '--node', './.skein'])).out).toBe('notes has no entry n\n')
+  },
+)
 
 test('another user who recreates the deleted directory of a registered node receives nothing', async () => {
   await using host = await sharedHost()
@@ -164,7 +168,7 @@ test('another user who recreates the deleted directory of a registered node rece
 import sys; sys.path.insert(0, ${JSON.stringify(join(checkout, 'clients/python'))})
 from skein_client._discovery import prefer_own_socket
 print(prefer_own_socket('${url}'))`
-  if (hasPython) expect((await ann.run([pythonCommand, '-B', '-c', python])).out).toBe(`${url}\n`)
+  expect((await ann.run([pythonCommand, '-B', '-c', python])).out).toBe(`${url}\n`)
   expect(listener.out()).toBe('listening\n')
 })
 

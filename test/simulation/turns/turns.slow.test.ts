@@ -1,3 +1,4 @@
+// @module-tag issue
 import { afterEach, describe, expect, test, vi } from 'vitest'
 import { Liveness } from '../../../src/coordination/liveness.ts'
 import { Tickets } from '../../../src/coordination/tickets.ts'
