@@ -95,7 +95,7 @@ describe('entries', () => {
     expect(await run(['del', 'tasks', 't-2'])).toMatchObject({ code: 1, out: 'tasks has no entry t-2\n' })
   })
 
-  test('records can be queried, counted and followed, with or without an index', async () => {
+  test('records can be queried, counted and followed, with or without an index', { tags: 'issue' }, async () => {
     for (const at of [1, 2, 3]) await succeed(['set', 'jobs', `j-${at}`, 'status=failed', `at=${at}`])
     expect(await succeed(['indexes', 'create', 'jobs', 'status', 'at'])).toBe('(status,at): ready\n')
     expect(await succeed(['indexes', 'jobs'])).toBe('(status,at)\tready\n')
@@ -437,24 +437,28 @@ test('a node is evicted and the join token is rotated, and only the socket hands
   expect([await metricsStatus('old.token'), await metricsStatus('exported.token')]).toEqual([401, 200])
 })
 
-test('[M40] a conflict is raised manually or by the configured model, and shown with its verdict', async () => {
-  const { url, requests } = await chatServer(() => '{"probability": 1}')
-  const model = ['--conflict-model', 'tiny-1', '--conflict-model-url', url, '--conflict-model-tokens', '100000']
-  await using node = await daemon(['--dir', join(dir, 'meaning'), ...model], {
-    environment: { SKEIN_CONFLICT_MODEL_KEY: 'sk-secret' },
-  })
-  const at: RunOptions = { environment: { SKEIN_NODE: node.ready.http } }
-  await succeed(['spaces', 'rules', 'plans', '-'], { ...at, input: '[{ "rule": "meaning", "detector": "chat" }]' })
-  await succeed(['set', 'plans', 'week', 'deploy=Friday', '--agent', 'ada'], at)
-  await succeed(['set', 'plans', 'week', 'freeze=always', '--agent', 'bob'], at)
-  await expect.poll(() => json(['conflicts'], at), eventually).toHaveLength(1)
-  const [{ id }] = (await json(['conflicts'], at)) as [{ id: string }]
-  expect(await succeed(['conflicts', 'show', id], at)).toContain('\nraised by detector:chat, model tiny-1, score 1\n')
-  expect(requests).toMatchObject([{ authorization: 'Bearer sk-secret' }])
-  const raised = await succeed(['conflicts', 'raise', 'plans', 'week', '--reason', 'not both', '--agent', 'eve'], at)
-  expect(await succeed(['conflicts', 'show', raised.slice(0, 8)], at)).toContain('\nraised by eve (not both)\n')
-  expect((await run(['conflicts', 'raise', 'plans', 'week'], at)).code).toBe(2)
-})
+test(
+  '[M40] a conflict is raised manually or by the configured model, and shown with its verdict',
+  { tags: 'issue' },
+  async () => {
+    const { url, requests } = await chatServer(() => '{"probability": 1}')
+    const model = ['--conflict-model', 'tiny-1', '--conflict-model-url', url, '--conflict-model-tokens', '100000']
+    await using node = await daemon(['--dir', join(dir, 'meaning'), ...model], {
+      environment: { SKEIN_CONFLICT_MODEL_KEY: 'sk-secret' },
+    })
+    const at: RunOptions = { environment: { SKEIN_NODE: node.ready.http } }
+    await succeed(['spaces', 'rules', 'plans', '-'], { ...at, input: '[{ "rule": "meaning", "detector": "chat" }]' })
+    await succeed(['set', 'plans', 'week', 'deploy=Friday', '--agent', 'ada'], at)
+    await succeed(['set', 'plans', 'week', 'freeze=always', '--agent', 'bob'], at)
+    await expect.poll(() => json(['conflicts'], at), eventually).toHaveLength(1)
+    const [{ id }] = (await json(['conflicts'], at)) as [{ id: string }]
+    expect(await succeed(['conflicts', 'show', id], at)).toContain('\nraised by detector:chat, model tiny-1, score 1\n')
+    expect(requests).toMatchObject([{ authorization: 'Bearer sk-secret' }])
+    const raised = await succeed(['conflicts', 'raise', 'plans', 'week', '--reason', 'not both', '--agent', 'eve'], at)
+    expect(await succeed(['conflicts', 'show', raised.slice(0, 8)], at)).toContain('\nraised by eve (not both)\n')
+    expect((await run(['conflicts', 'raise', 'plans', 'week'], at)).code).toBe(2)
+  },
+)
 
 test(
   '[M9] rules are declared, and their conflicts are listed, shown, triaged and resolved',
@@ -600,7 +604,7 @@ describe('files', () => {
     await expect(stat(join(dir, 'never'))).rejects.toThrow()
   })
 
-  test('exported lines can be imported, and entries that cannot be are reported', async () => {
+  test('exported lines can be imported, and entries that cannot be are reported', { tags: 'issue' }, async () => {
     const space = 'carried'
     await succeed(['set', space, 'r', 'a=1', 'b={"c":[1]}'])
     await succeed(['set', space, 'x', '--value', '[1,null]'])
@@ -712,7 +716,7 @@ describe('keys and settings', () => {
     expect((await run(['key', 'agent', 'revoke', created.id, '--dir', 'guarded'])).code).toBe(1)
   })
 
-  test('a signed token works on every node, until any node revokes it', async () => {
+  test('a signed token works on every node, until any node revokes it', { tags: 'issue' }, async () => {
     await succeed(['jwt', 'keygen', 'issuer.key'])
     const trusting = ['--jwt-keys', join(dir, 'issuer.key.pub'), '--spaces', 'tasks']
     await using a = await daemon(['--dir', join(dir, 'jwt-a'), ...trusting])
@@ -905,7 +909,7 @@ test('the help of every command has an example, and names all of its options', a
   }
 })
 
-test('a text is written and read as Markdown, and restored from a named version', async () => {
+test('a text is written and read as Markdown, and restored from a named version', { tags: 'issue' }, async () => {
   await succeed(['replace', 'docs', 'memo', '--markdown', '--schema', 'tiptap', '--', '', '- Pay **now**'])
   await succeed(['versions', 'docs', 'memo', '--save', 'first'])
   await succeed(['replace', 'docs', 'memo', 'now', 'soon'])
@@ -958,7 +962,7 @@ test('a command that checks storage starts no node', async () => {
   expect(await readdir(nowhere)).toEqual([])
 })
 
-test('a node can be the arbiter of its fleet, and passes the check', async () => {
+test('a node can be the arbiter of its fleet, and passes the check', { tags: 'issue' }, async () => {
   expect((await run(['arbiter', 'check'])).err).toContain('this node has no arbiter')
   const dirFlag = ['--dir', join(dir, 'arbiter')]
   const first = await daemon(dirFlag)

@@ -38,7 +38,7 @@ test('the response timeout of a write exceeds the time that the node waits for p
   expect(asked.filter(({ ask: { timeoutMs = 0 } }) => timeoutMs <= 60_000)).toEqual([])
 })
 
-test('a caller that may write but not read can increment a counter', async () => {
+test('a caller that may write but not read can increment a counter', { tags: 'issue' }, async () => {
   await using folder = await temporaryDir()
   const dir = join(folder.dir, 'data')
   await using node = await daemon(['--dir', dir])
@@ -119,8 +119,13 @@ test('a command that fails after a write says that the write was applied', async
   expect([code, err]).toEqual([1, expect.stringContaining('earlier writes of this command were applied')])
 })
 
-test('a node that has not caught up yields the exit code of an unreachable node, not that of a missing entry', async () => {
-  await using node = await scriptedNode(() => [503, { code: 'catching_up', detail: 'cannot tell whether k exists' }])
-  const result = await skein(['get', 's', 'k'], { environment: node.environment })
-  expect(result).toEqual({ code: 3, out: '', err: 'catching_up: cannot tell whether k exists\n' })
-}, 60_000)
+test(
+  'a node that has not caught up yields the exit code of an unreachable node, not that of a missing entry',
+  { tags: 'issue' },
+  async () => {
+    await using node = await scriptedNode(() => [503, { code: 'catching_up', detail: 'cannot tell whether k exists' }])
+    const result = await skein(['get', 's', 'k'], { environment: node.environment })
+    expect(result).toEqual({ code: 3, out: '', err: 'catching_up: cannot tell whether k exists\n' })
+  },
+  60_000,
+)

@@ -194,35 +194,39 @@ test('the last checkpoint of a run is there, although another run of the thread 
   expect((await saver.getTuple(at('t', last)))?.checkpoint.id).toBe(last)
 })
 
-test('old checkpoints are deleted, and the others can be resumed: also those with a channel that is rebuilt from earlier ones', async () => {
-  const saver = new SkeinSaver(client.space(`graph-${++spaces}`), { keep: 5 })
-  const space = client.space(`graph-${spaces}`)
-  const thread = { ...at('t'), recursionLimit: 1000 }
-  const note = (n: number): string => `${n}`.padEnd(200, '🧶')
-  const State = Annotation.Root({
-    n: Annotation<number>(),
-    notes: Annotation<string[]>({ reducer: (before, more) => [...before, ...more], default: () => [] }),
-    deltas: () =>
-      new DeltaChannel<string[], string[]>((before, more) => [...before, ...more.flat()], { snapshotFrequency: 30 }),
-  })
-  const graph = new StateGraph(State)
-    .addNode('step', ({ n }) => ({ n: n + 1, notes: [note(n)], deltas: [note(n)] }))
-    .addEdge(START, 'step')
-    .addConditionalEdges('step', ({ n }) => (n % 100 === 0 ? END : 'step'))
-    .compile({ checkpointer: saver })
-  await graph.invoke({ n: 0, notes: [], deltas: [] }, thread)
-  const wanted = Array.from({ length: 100 }, (_, n) => note(n))
-  expect((await graph.getState(thread)).values).toEqual({ n: 100, notes: wanted, deltas: wanted })
-  const left = await Array.fromAsync(saver.list(at('t')))
-  expect(left.length).toBeGreaterThanOrEqual(5)
-  expect(left.length).toBeLessThan(50)
-  for (const { checkpoint } of left)
-    expect(checkpoint.channel_values['notes']).toHaveLength(Number(checkpoint.channel_values['n']))
-  const parts = await Array.fromAsync(space.entries('parts/'))
-  expect(parts.length).toBeLessThan(100)
-  await graph.invoke({ n: 100, notes: [], deltas: [] }, thread)
-  expect((await graph.getState(thread)).values).toHaveProperty('deltas.length', 200)
-})
+test(
+  'old checkpoints are deleted, and the others can be resumed: also those with a channel that is rebuilt from earlier ones',
+  { tags: 'issue' },
+  async () => {
+    const saver = new SkeinSaver(client.space(`graph-${++spaces}`), { keep: 5 })
+    const space = client.space(`graph-${spaces}`)
+    const thread = { ...at('t'), recursionLimit: 1000 }
+    const note = (n: number): string => `${n}`.padEnd(200, '🧶')
+    const State = Annotation.Root({
+      n: Annotation<number>(),
+      notes: Annotation<string[]>({ reducer: (before, more) => [...before, ...more], default: () => [] }),
+      deltas: () =>
+        new DeltaChannel<string[], string[]>((before, more) => [...before, ...more.flat()], { snapshotFrequency: 30 }),
+    })
+    const graph = new StateGraph(State)
+      .addNode('step', ({ n }) => ({ n: n + 1, notes: [note(n)], deltas: [note(n)] }))
+      .addEdge(START, 'step')
+      .addConditionalEdges('step', ({ n }) => (n % 100 === 0 ? END : 'step'))
+      .compile({ checkpointer: saver })
+    await graph.invoke({ n: 0, notes: [], deltas: [] }, thread)
+    const wanted = Array.from({ length: 100 }, (_, n) => note(n))
+    expect((await graph.getState(thread)).values).toEqual({ n: 100, notes: wanted, deltas: wanted })
+    const left = await Array.fromAsync(saver.list(at('t')))
+    expect(left.length).toBeGreaterThanOrEqual(5)
+    expect(left.length).toBeLessThan(50)
+    for (const { checkpoint } of left)
+      expect(checkpoint.channel_values['notes']).toHaveLength(Number(checkpoint.channel_values['n']))
+    const parts = await Array.fromAsync(space.entries('parts/'))
+    expect(parts.length).toBeLessThan(100)
+    await graph.invoke({ n: 100, notes: [], deltas: [] }, thread)
+    expect((await graph.getState(thread)).values).toHaveProperty('deltas.length', 200)
+  },
+)
 
 test('a host that goes on from a checkpoint while another one prunes the thread keeps its branch', async () => {
   const space = client.space(`graph-${++spaces}`)

@@ -57,24 +57,28 @@ test('[M80] a restore reaches an open editor, leaves the rest to its authors, an
   await expect(client.space('docs').text('other').read()).rejects.toMatchObject({ code: 'forbidden' })
 })
 
-test('[M80] a version that exceeds a delta replicates, and its restore at another node can be undone', async () => {
-  await using fleet = await cluster(2)
-  const here = fleet.nodes[0].space('docs').text('board')
-  const there = fleet.nodes[1].space('docs').as({ agent: 'bot' }).text('board')
-  const image = randomBytes(1_500_000).toString('base64')
-  const doc = new Y.Doc()
-  doc.getMap('images').set('cat', image)
-  here.update(Y.encodeStateAsUpdate(doc))
-  expect(here.saveVersion('with cat').changed).toBe(true)
-  doc.getMap('images').delete('cat')
-  here.update(Y.encodeStateAsUpdate(doc))
-  await fleet.converged()
-  await there.restoreVersion('with cat')
-  await fleet.converged()
-  expect(here.asDoc().getMap('images').get('cat') === image).toBe(true)
-  expect(here.undo({ agent: 'bot' }).result).toEqual({ edits: 1 })
-  expect(here.asDoc().getMap('images').size).toBe(0)
-})
+test(
+  '[M80] a version that exceeds a delta replicates, and its restore at another node can be undone',
+  { tags: 'issue' },
+  async () => {
+    await using fleet = await cluster(2)
+    const here = fleet.nodes[0].space('docs').text('board')
+    const there = fleet.nodes[1].space('docs').as({ agent: 'bot' }).text('board')
+    const image = randomBytes(1_500_000).toString('base64')
+    const doc = new Y.Doc()
+    doc.getMap('images').set('cat', image)
+    here.update(Y.encodeStateAsUpdate(doc))
+    expect(here.saveVersion('with cat').changed).toBe(true)
+    doc.getMap('images').delete('cat')
+    here.update(Y.encodeStateAsUpdate(doc))
+    await fleet.converged()
+    await there.restoreVersion('with cat')
+    await fleet.converged()
+    expect(here.asDoc().getMap('images').get('cat') === image).toBe(true)
+    expect(here.undo({ agent: 'bot' }).result).toEqual({ edits: 1 })
+    expect(here.asDoc().getMap('images').size).toBe(0)
+  },
+)
 
 test('[M80] two partitioned nodes that save under one name keep both versions, until the text is deleted', async () => {
   await using fleet = await cluster(2)

@@ -90,25 +90,31 @@ test('a batch that is never written creates no batch in the database', async () 
   expect(taken).toHaveBeenCalledTimes(1)
 })
 
-test('a scan whose reader is slow keeps its rows, but no table that a compaction has replaced', async () => {
-  const dir = freshDir()
-  await using store = await openLevelStore({ dir, writeBufferBytes: 64 * 1024, compression: false })
-  const rowsOf = (version: number): [Uint8Array, Uint8Array][] =>
-    Array.from({ length: 2_000 }, (_, at) => [bytes(1, at >> 8, at), new Uint8Array(100).fill(version)])
-  const tables = async (): Promise<string[]> => (await readdir(join(dir, 'db'))).filter((name) => name.endsWith('.ldb'))
-  await commit(store, rowsOf(0))
-  await store.compact()
-  const before = await tables()
-  expect(before).not.toEqual([])
+test(
+  'a scan whose reader is slow keeps its rows, but no table that a compaction has replaced',
+  { tags: 'issue' },
+  async () => {
+    const dir = freshDir()
+    await using store = await openLevelStore({ dir, writeBufferBytes: 64 * 1024, compression: false })
+    const rowsOf = (version: number): [Uint8Array, Uint8Array][] =>
+      Array.from({ length: 2_000 }, (_, at) => [bytes(1, at >> 8, at), new Uint8Array(100).fill(version)])
+    const tables = async (): Promise<string[]> =>
+      (await readdir(join(dir, 'db'))).filter((name) => name.endsWith('.ldb'))
+    await commit(store, rowsOf(0))
+    await store.compact()
+    const before = await tables()
+    expect(before).not.toEqual([])
 
-  const scan = store.range({ gte: bytes(1), lt: bytes(2) })
-  const firstPage = (await scan.next()).value as readonly Row[]
-  const remaining = async (): Promise<string[]> => (await tables()).filter((name) => before.includes(name))
-  // LevelDB merges into a deep level only once the levels above have grown.
-  for (let version = 1; version < 250 && (await remaining()).length > 0; version++) await commit(store, rowsOf(version))
-  expect(await remaining()).toEqual([])
-  expect([...firstPage, ...(await collect(scan))].map(([, value]) => value[0])).toEqual(rowsOf(0).map(() => 0))
-})
+    const scan = store.range({ gte: bytes(1), lt: bytes(2) })
+    const firstPage = (await scan.next()).value as readonly Row[]
+    const remaining = async (): Promise<string[]> => (await tables()).filter((name) => before.includes(name))
+    // LevelDB merges into a deep level only once the levels above have grown.
+    for (let version = 1; version < 250 && (await remaining()).length > 0; version++)
+      await commit(store, rowsOf(version))
+    expect(await remaining()).toEqual([])
+    expect([...firstPage, ...(await collect(scan))].map(([, value]) => value[0])).toEqual(rowsOf(0).map(() => 0))
+  },
+)
 
 test('a store whose files were deleted acknowledges no more writes, but can still be read', async () => {
   const dir = freshDir()

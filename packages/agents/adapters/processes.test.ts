@@ -203,7 +203,7 @@ test.for(cases.filter(([by]) => !by.startsWith('fake') && by !== 'command'))(
   },
 )
 
-test('a failed start reports its cause', async () => {
+test('a failed start reports its cause', { tags: 'issue' }, async () => {
   const adapter = processes({ folder: join(folder, 'broken') })
   const created = adapter.create('t-1', { command: ['/no/such/program'] }, attempt)
   await expect(created).rejects.toThrow(/t-1.pid exited right after it was started. Last output: .*not found/)

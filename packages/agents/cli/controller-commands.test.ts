@@ -30,31 +30,35 @@ export const adapters = {
 
 const soon = { timeout: 60_000, interval: 500 }
 
-test('an agent runs on a custom adapter, serves its log, and moves only to a host that has a controller', async () => {
-  await using folder = await temporaryDir()
-  await writeFile(folder.path('machines.mjs'), machines)
-  const customAdapters = folder.path('machines.mjs')
-  await writeFile(
-    folder.path('skein.yaml'),
-    JSON.stringify({ agents: { host: 'a', repair: 'now', allow: [{ command: ['agent'] }], customAdapters } }),
-  )
-  const agents = 'plan: free\nruntime: { command: [agent] }\n---\nagent: ada\ntenant: acme\nplan: free\n'
-  await writeFile(folder.path('ada.yaml'), agents)
-  await using node = await agentsDaemon(['--dir', 'data', '--listen', 'none'], { cwd: folder.dir })
-  const run = (...words: string[]): Promise<CliResult> =>
-    skeinAgents(words, { cwd: folder.path('.'), environment: { SKEIN_NODE: node.ready.http } })
-  expect((await run('apply', 'ada.yaml')).code).toBe(0)
-  await expect.poll(async () => (await run('why', 'ada')).out, soon).toContain('ada has been ready')
-  expect(await run('logs', 'ada', '--lines', '7')).toMatchObject({
-    code: 0,
-    out: 'one\ntwo\nada runs with 7\n',
-  })
-  expect(await run('move', 'ada', '--to', 'nowhere')).toMatchObject({
-    code: 1,
-    err: expect.stringContaining('no controller has ever run on nowhere') as string,
-  })
-  expect((await run('logs', 'ada')).code).toBe(0)
-})
+test(
+  'an agent runs on a custom adapter, serves its log, and moves only to a host that has a controller',
+  { tags: 'issue' },
+  async () => {
+    await using folder = await temporaryDir()
+    await writeFile(folder.path('machines.mjs'), machines)
+    const customAdapters = folder.path('machines.mjs')
+    await writeFile(
+      folder.path('skein.yaml'),
+      JSON.stringify({ agents: { host: 'a', repair: 'now', allow: [{ command: ['agent'] }], customAdapters } }),
+    )
+    const agents = 'plan: free\nruntime: { command: [agent] }\n---\nagent: ada\ntenant: acme\nplan: free\n'
+    await writeFile(folder.path('ada.yaml'), agents)
+    await using node = await agentsDaemon(['--dir', 'data', '--listen', 'none'], { cwd: folder.dir })
+    const run = (...words: string[]): Promise<CliResult> =>
+      skeinAgents(words, { cwd: folder.path('.'), environment: { SKEIN_NODE: node.ready.http } })
+    expect((await run('apply', 'ada.yaml')).code).toBe(0)
+    await expect.poll(async () => (await run('why', 'ada')).out, soon).toContain('ada has been ready')
+    expect(await run('logs', 'ada', '--lines', '7')).toMatchObject({
+      code: 0,
+      out: 'one\ntwo\nada runs with 7\n',
+    })
+    expect(await run('move', 'ada', '--to', 'nowhere')).toMatchObject({
+      code: 1,
+      err: expect.stringContaining('no controller has ever run on nowhere') as string,
+    })
+    expect((await run('logs', 'ada')).code).toBe(0)
+  },
+)
 
 /**
  * A malicious agent that can run commands. It searches all processes of the host and the paths in its arguments for

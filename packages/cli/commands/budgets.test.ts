@@ -67,34 +67,38 @@ test('an operator grants a budget, inspects its rights holders, and releases the
   expect(await run('grant', 'shop', 'refunds', 'many')).toMatchObject({ code: 2 })
 })
 
-test('an operator sees the rights of a lost host in the health report, and reclaims them as `forget` offers', async () => {
-  const cli = (...args: string[]): Promise<CliResult> => skein(args, { environment: { SKEIN_NODE: node.ready.http } })
-  const lost = await openNode({
-    dir: folder.path('lost'),
-    join: node.ready.advertise,
-    listen: [],
-    joinTimeoutMs: 60_000,
-  })
-  await lost.space('shop').budget('ads').grant(300).reached({ timeoutMs: 60_000 })
-  // Without its transports, the node cannot hand over its rights.
-  await Promise.all(lost.driver.transports.map((transport) => transport.close()))
-  await lost.close()
-  expect((await run('reclaim')).out).toBe('No rights are stranded.\n')
+test(
+  'an operator sees the rights of a lost host in the health report, and reclaims them as `forget` offers',
+  { tags: 'issue' },
+  async () => {
+    const cli = (...args: string[]): Promise<CliResult> => skein(args, { environment: { SKEIN_NODE: node.ready.http } })
+    const lost = await openNode({
+      dir: folder.path('lost'),
+      join: node.ready.advertise,
+      listen: [],
+      joinTimeoutMs: 60_000,
+    })
+    await lost.space('shop').budget('ads').grant(300).reached({ timeoutMs: 60_000 })
+    // Without its transports, the node cannot hand over its rights.
+    await Promise.all(lost.driver.transports.map((transport) => transport.close()))
+    await lost.close()
+    expect((await run('reclaim')).out).toBe('No rights are stranded.\n')
 
-  await expect.poll(async () => (await cli('peers', 'forget', lost.id)).code).toBe(0)
-  const { err: offer } = await cli('peers', 'forget', lost.id)
-  expect(offer).toContain(`skein budget reclaim --from ${lost.id} --yes`)
-  expect(offer).toContain('still running')
-  await expect.poll(async () => (await cli('health')).out).toContain('skein budget reclaim shop ads')
-  expect((await run('shop', 'ads')).out).toMatch(/available +300\nspendable +0\nstranded +300\n/)
+    await expect.poll(async () => (await cli('peers', 'forget', lost.id)).code).toBe(0)
+    const { err: offer } = await cli('peers', 'forget', lost.id)
+    expect(offer).toContain(`skein budget reclaim --from ${lost.id} --yes`)
+    expect(offer).toContain('still running')
+    await expect.poll(async () => (await cli('health')).out).toContain('skein budget reclaim shop ads')
+    expect((await run('shop', 'ads')).out).toMatch(/available +300\nspendable +0\nstranded +300\n/)
 
-  expect((await run('reclaim', 'shop', 'ads')).out).toBe(`shop ads: --yes would reclaim 300 from ${lost.id}\n`)
-  const reclaimed = await run('reclaim', '--from', lost.id, '--yes', '--reason', 'disk lost')
-  expect(reclaimed.out).toBe(`shop ads: reclaimed 300 from ${lost.id}\n`)
-  expect((await cli('log', '--audit')).out).toContain(`reclaimed 300 of budget ads from ${lost.id}`)
-})
+    expect((await run('reclaim', 'shop', 'ads')).out).toBe(`shop ads: --yes would reclaim 300 from ${lost.id}\n`)
+    const reclaimed = await run('reclaim', '--from', lost.id, '--yes', '--reason', 'disk lost')
+    expect(reclaimed.out).toBe(`shop ads: reclaimed 300 from ${lost.id}\n`)
+    expect((await cli('log', '--audit')).out).toContain(`reclaimed 300 of budget ads from ${lost.id}`)
+  },
+)
 
-test('`budget show` points to the right command, unless a space has that name', async () => {
+test('`budget show` points to the right command, unless a space has that name', { tags: 'issue' }, async () => {
   for (const args of [[], ['shop'], ['shop', 'refunds']]) {
     const { code, err } = await run('show', ...args)
     expect([code, err]).toEqual([2, expect.stringContaining('skein budget [SPACE] [BUDGET]')])

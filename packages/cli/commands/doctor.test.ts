@@ -86,7 +86,7 @@ test('system entries of a space are not reported as unreadable', async () => {
   expect(out).toMatch(/^space orders\tok\t1 entry$/m)
 })
 
-test('a directory that replaces a quarantined one still requires the existing tokens', async () => {
+test('a directory that replaces a quarantined one still requires the existing tokens', { tags: 'issue' }, async () => {
   await using folder = await temporaryDir()
   const dir = join(folder.dir, 'data')
   await (await openNode({ dir })).close()

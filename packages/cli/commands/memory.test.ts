@@ -36,27 +36,31 @@ test('a fact is added, found, corrected and removed', async () => {
   expect((await run('remove', 'memory/customers/bob//profile')).out).toBe('1 memory removed\n')
 })
 
-test('the file of the official server is imported once, and export gives everything back', async () => {
-  const lines = [
-    { type: 'entity', name: 'Ada', entityType: 'person', observations: ['wrote notes', 'knows Charles'] },
-    { type: 'relation', from: 'Ada', to: 'Charles', relationType: 'knows' },
-    { type: 'item', about: 'users/ada', key: 'profile', value: { language: 'en' } },
-  ]
-  const name = folder.path('memory.json')
-  await writeFile(name, lines.map((line) => JSON.stringify(line)).join('\n'))
-  expect(await run('import', name, '--space', 'copy')).toMatchObject({ code: 0, out: '5 memories added\n' })
-  expect((await run('import', name, '--space', 'copy')).out).toContain('0 memories added')
-  const back = folder.path('back.json')
-  expect(await run('export', back, '--space', 'copy')).toMatchObject({ code: 0, out: `5 memories in ${back}\n` })
-  const read = (await readFile(back, 'utf8')).trim().split('\n')
-  const observations = expect.arrayContaining(['wrote notes', 'knows Charles']) as unknown
-  expect(read.map((line) => JSON.parse(line) as unknown)).toEqual([{ ...lines[0], observations }, lines[1], lines[2]])
-  await writeFile(name, `${JSON.stringify(lines[0])}\n{"type":"entity"}\n`)
-  expect(await run('import', name, '--space', 'other')).toMatchObject({ code: 2 })
-  expect((await run('list', '--space', 'other')).out).toBe('')
-})
+test(
+  'the file of the official server is imported once, and export gives everything back',
+  { tags: 'issue' },
+  async () => {
+    const lines = [
+      { type: 'entity', name: 'Ada', entityType: 'person', observations: ['wrote notes', 'knows Charles'] },
+      { type: 'relation', from: 'Ada', to: 'Charles', relationType: 'knows' },
+      { type: 'item', about: 'users/ada', key: 'profile', value: { language: 'en' } },
+    ]
+    const name = folder.path('memory.json')
+    await writeFile(name, lines.map((line) => JSON.stringify(line)).join('\n'))
+    expect(await run('import', name, '--space', 'copy')).toMatchObject({ code: 0, out: '5 memories added\n' })
+    expect((await run('import', name, '--space', 'copy')).out).toContain('0 memories added')
+    const back = folder.path('back.json')
+    expect(await run('export', back, '--space', 'copy')).toMatchObject({ code: 0, out: `5 memories in ${back}\n` })
+    const read = (await readFile(back, 'utf8')).trim().split('\n')
+    const observations = expect.arrayContaining(['wrote notes', 'knows Charles']) as unknown
+    expect(read.map((line) => JSON.parse(line) as unknown)).toEqual([{ ...lines[0], observations }, lines[1], lines[2]])
+    await writeFile(name, `${JSON.stringify(lines[0])}\n{"type":"entity"}\n`)
+    expect(await run('import', name, '--space', 'other')).toMatchObject({ code: 2 })
+    expect((await run('list', '--space', 'other')).out).toBe('')
+  },
+)
 
-test('a fact that expires does so after an export and an import too', async () => {
+test('a fact that expires does so after an export and an import too', { tags: 'issue' }, async () => {
   const [name, again] = [folder.path('expiring.json'), folder.path('again.json')]
   await run('add', 'Ada', 'is on holiday', '--ttl', '1h', '--space', 'one')
   await run('export', name, '--space', 'one')

@@ -189,25 +189,29 @@ test('closing frees the ports and removes the directory, unless the caller chose
   expect(readdirSync(dir)).toEqual(['node-0'])
 })
 
-test('no process or directory is left after the test process is killed, even if a node is suspended', async () => {
-  const program = `
+test(
+  'no process or directory is left after the test process is killed, even if a node is suspended',
+  { tags: 'issue' },
+  async () => {
+    const program = `
     import { cluster } from '${import.meta.resolve('@skein/testing/cluster')}'
     const fleet = await cluster(1, { processes: true })
     console.log(JSON.stringify({ dir: fleet.dir, url: fleet.url(0) }))`
-  const owner = spawn(process.execPath, ['--input-type=module', '-e', program], {
-    stdio: ['ignore', 'pipe', 'inherit'],
-  })
-  onTestFinished(() => void owner.kill('SIGKILL'))
-  const [line] = (await once(createInterface({ input: owner.stdout }), 'line')) as [string]
-  const { dir, url } = JSON.parse(line) as { dir: string; url: string }
-  const { pid } = readOwner(join(dir, 'node-0', 'data'))!
-  if (process.platform !== 'win32') process.kill(pid, 'SIGSTOP')
-  expect(await acceptsConnections(url)).toBe(true)
+    const owner = spawn(process.execPath, ['--input-type=module', '-e', program], {
+      stdio: ['ignore', 'pipe', 'inherit'],
+    })
+    onTestFinished(() => void owner.kill('SIGKILL'))
+    const [line] = (await once(createInterface({ input: owner.stdout }), 'line')) as [string]
+    const { dir, url } = JSON.parse(line) as { dir: string; url: string }
+    const { pid } = readOwner(join(dir, 'node-0', 'data'))!
+    if (process.platform !== 'win32') process.kill(pid, 'SIGSTOP')
+    expect(await acceptsConnections(url)).toBe(true)
 
-  owner.kill('SIGKILL')
-  await expect.poll(() => existsSync(dir)).toBe(false)
-  await expect.poll(() => acceptsConnections(url)).toBe(false)
-})
+    owner.kill('SIGKILL')
+    await expect.poll(() => existsSync(dir)).toBe(false)
+    await expect.poll(() => acceptsConnections(url)).toBe(false)
+  },
+)
 
 test('a process gets its options, and converged() reports that it has died', async () => {
   const node = { agent: 'ann', zone: 'eu', spaces: ['a-*'], cacheBytes: 1e6, log: { retentionMs: 5_000 } }

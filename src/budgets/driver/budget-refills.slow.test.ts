@@ -29,37 +29,41 @@ const cases = [
   ['with an arbiter, any node grants exactly once', memoryArbiter()],
 ] as const
 
-test.each(cases)('[TA29] both sides of a partition have their share of the next period: %s', async (_how, arbiter) => {
-  const fleet = fleetAt('2026-03-31T21:59:43Z', arbiter)
-  const nodes = [await fleet.open(), await fleet.open()] as const
-  const [ann, bob] = [nodes[0].space('shop'), nodes[1].space('shop')]
-  await ann.budget('refunds').refill(monthly).durable
-  await bob.budget('refunds').spend(30, { waitMs: 20_000 })
-  const { id } = await ann.budget('refunds').reserve(20, { waitMs: 20_000 })
-  const expected = { granted: 100, spent: 30, held: 20, refill: monthly }
-  await expect.poll(() => ann.budget('refunds').get().value).toMatchObject(expected)
-  for (const space of [ann, bob]) {
-    const shares = () => Object.values(space.budget(april).get().value.rights)
-    await expect.poll(shares).toEqual([50, 50])
-  }
-  fleet.partition()
-  // A longer step would be detected as a clock jump.
-  fleet.nowMs += 8_000
-  while (ann.budget('refunds').get().value.spent > 0) await sleep(50)
-  for (const space of [ann, bob]) {
-    await space.budget('refunds').spend(50).durable
-    expect(() => space.budget('refunds').spend(1)).toThrow('0 available on this node')
-  }
-  await ann.budget('refunds').settle(id, 15).durable
-  await Promise.all(nodes.map(refillChecked))
-  fleet.heal()
-  const states = () => [march, april, may].map((key) => bob.budget(key).get().value)
-  await expect.poll(states).toMatchObject([
-    { granted: 100, spent: 45, held: 0 },
-    { granted: 100, spent: 100 },
-    { granted: 100, spent: 0 },
-  ])
-})
+test.each(cases)(
+  '[TA29] both sides of a partition have their share of the next period: %s',
+  { tags: 'issue' },
+  async (_how, arbiter) => {
+    const fleet = fleetAt('2026-03-31T21:59:43Z', arbiter)
+    const nodes = [await fleet.open(), await fleet.open()] as const
+    const [ann, bob] = [nodes[0].space('shop'), nodes[1].space('shop')]
+    await ann.budget('refunds').refill(monthly).durable
+    await bob.budget('refunds').spend(30, { waitMs: 20_000 })
+    const { id } = await ann.budget('refunds').reserve(20, { waitMs: 20_000 })
+    const expected = { granted: 100, spent: 30, held: 20, refill: monthly }
+    await expect.poll(() => ann.budget('refunds').get().value).toMatchObject(expected)
+    for (const space of [ann, bob]) {
+      const shares = () => Object.values(space.budget(april).get().value.rights)
+      await expect.poll(shares).toEqual([50, 50])
+    }
+    fleet.partition()
+    // A longer step would be detected as a clock jump.
+    fleet.nowMs += 8_000
+    while (ann.budget('refunds').get().value.spent > 0) await sleep(50)
+    for (const space of [ann, bob]) {
+      await space.budget('refunds').spend(50).durable
+      expect(() => space.budget('refunds').spend(1)).toThrow('0 available on this node')
+    }
+    await ann.budget('refunds').settle(id, 15).durable
+    await Promise.all(nodes.map(refillChecked))
+    fleet.heal()
+    const states = () => [march, april, may].map((key) => bob.budget(key).get().value)
+    await expect.poll(states).toMatchObject([
+      { granted: 100, spent: 45, held: 0 },
+      { granted: 100, spent: 100 },
+      { granted: 100, spent: 0 },
+    ])
+  },
+)
 
 test('[TA29] a budget is empty until it is granted, and a schedule that never occurs is rejected', async () => {
   const fleet = fleetAt('2026-03-31T12:00Z')

@@ -128,29 +128,33 @@ async function whenNotified(nodes: readonly SkeinNode[], round: number): Promise
 /** Longer than the second of two nodes waits for its turn. */
 const turnMs = graceMs + 1_000
 
-test('[M24] each incident on an entry is notified once, and no job is left when the last has ended', async () => {
-  const received: NotificationBody[] = []
-  const { nodes } = await nodePair({
-    rules: [],
-    conflicts: { targets: [{ notify: (notice) => void received.push(notice) }] },
-  })
-  for (const round of [1, 2, 3]) {
-    // The second incident follows a deletion, and the third a decision.
-    if (round === 2) nodes[0].space('s').delete('t')
-    if (round === 3) await nodes[0].conflicts.resolveAll({ choice: { kind: 'keep-last' } })
-    await nodes[0].synced({ peers: 1 })
-    collide(nodes, round)
-    await whenNotified(nodes, round)
-    // No node still waits for its turn, and a job that one has claimed meanwhile has ended.
-    const idleMs = () => Math.min(...nodes.map(({ machine }) => conflictsOf(machine).jobs.wakeAt)) - Date.now()
-    await expect.poll(idleMs, eventually).toBeGreaterThan(turnMs)
-    await whenNotified(nodes, round)
-    expect(received).toHaveLength(round)
-  }
-  expect(new Set(received.map(({ dedupKey }) => dedupKey)).size).toBe(3)
-  nodes[0].space('s').delete('t')
-  await expect.poll(() => nodes.map(({ machine }) => conflictsOf(machine).jobs.size), eventually).toEqual([0, 0])
-})
+test(
+  '[M24] each incident on an entry is notified once, and no job is left when the last has ended',
+  { tags: 'issue' },
+  async () => {
+    const received: NotificationBody[] = []
+    const { nodes } = await nodePair({
+      rules: [],
+      conflicts: { targets: [{ notify: (notice) => void received.push(notice) }] },
+    })
+    for (const round of [1, 2, 3]) {
+      // The second incident follows a deletion, and the third a decision.
+      if (round === 2) nodes[0].space('s').delete('t')
+      if (round === 3) await nodes[0].conflicts.resolveAll({ choice: { kind: 'keep-last' } })
+      await nodes[0].synced({ peers: 1 })
+      collide(nodes, round)
+      await whenNotified(nodes, round)
+      // No node still waits for its turn, and a job that one has claimed meanwhile has ended.
+      const idleMs = () => Math.min(...nodes.map(({ machine }) => conflictsOf(machine).jobs.wakeAt)) - Date.now()
+      await expect.poll(idleMs, eventually).toBeGreaterThan(turnMs)
+      await whenNotified(nodes, round)
+      expect(received).toHaveLength(round)
+    }
+    expect(new Set(received.map(({ dedupKey }) => dedupKey)).size).toBe(3)
+    nodes[0].space('s').delete('t')
+    await expect.poll(() => nodes.map(({ machine }) => conflictsOf(machine).jobs.size), eventually).toEqual([0, 0])
+  },
+)
 
 test('[M24] the end of a slow notification does not disturb that of the next incident', async () => {
   const calls: (() => void)[] = []
@@ -169,7 +173,7 @@ test('[M24] the end of a slow notification does not disturb that of the next inc
   await whenNotified(nodes, 2)
 })
 
-test('[M24] neither a node that joins nor one that restarts repeats a notification', async () => {
+test('[M24] neither a node that joins nor one that restarts repeats a notification', { tags: 'issue' }, async () => {
   const dir = await mkdtemp(join(tmpdir(), 'skein-notified-'))
   onTestFinished(() => rm(dir, { recursive: true }))
   const received: NotificationBody[] = []
@@ -428,7 +432,7 @@ test('[M23] a resolver has one call at a time, and is called again if its propos
   expect(asked).toEqual([expect.not.stringContaining('title'), expect.stringContaining('title')])
 })
 
-test("[M23] a target is notified if the resolver's response is invalid", async () => {
+test("[M23] a target is notified if the resolver's response is invalid", { tags: 'issue' }, async () => {
   for (const nonsense of [undefined, 7, { choice: { kind: 'pick' } }, { choice: { kind: 'dismiss' }, confidence: 7 }]) {
     const received: NotificationBody[] = []
     const endpoints = endpointsOf({
@@ -442,29 +446,33 @@ test("[M23] a target is notified if the resolver's response is invalid", async (
   }
 })
 
-test('[M23] a proposal that does not fit the conflict or is not well-formed text is a failure', async () => {
-  const received: NotificationBody[] = []
-  const responses = [
-    { choice: { kind: 'compensate', action: { any: 1 } } },
-    { choice: { kind: 'dismiss' }, reason: 'half \ud83d' },
-    new Error(`${'x'.repeat(499)}\u{1f600}`),
-  ]
-  for (const response of responses) {
-    const endpoints = endpointsOf({
-      resolvers: {
-        model: () => {
-          if (response instanceof Error) throw response
-          return response as never
+test(
+  '[M23] a proposal that does not fit the conflict or is not well-formed text is a failure',
+  { tags: 'issue' },
+  async () => {
+    const received: NotificationBody[] = []
+    const responses = [
+      { choice: { kind: 'compensate', action: { any: 1 } } },
+      { choice: { kind: 'dismiss' }, reason: 'half \ud83d' },
+      new Error(`${'x'.repeat(499)}\u{1f600}`),
+    ]
+    for (const response of responses) {
+      const endpoints = endpointsOf({
+        resolvers: {
+          model: () => {
+            if (response instanceof Error) throw response
+            return response as never
+          },
         },
-      },
-      targets: [{ notify: (notice) => void received.push(notice) }],
-      limits: { attempts: 1 },
-    })
-    received.length = 0
-    await clash(endpoints, withResolver)
-    await until(() => (received.length > 0 ? received : undefined))
-  }
-})
+        targets: [{ notify: (notice) => void received.push(notice) }],
+        limits: { attempts: 1 },
+      })
+      received.length = 0
+      await clash(endpoints, withResolver)
+      await until(() => (received.length > 0 ? received : undefined))
+    }
+  },
+)
 
 test('[M25] a failed action is escalated', async () => {
   const received: NotificationBody[] = []

@@ -84,7 +84,7 @@ async function expectJoined(node: SkeinNode): Promise<void> {
 }
 
 describe.concurrent('[S12] a new node waits for the data', () => {
-  test('if the link to its seed returns while the seed still counts as dead', async () => {
+  test('if the link to its seed returns while the seed still counts as dead', { tags: 'issue' }, async () => {
     await using fleet = await createFleet()
     const node = await fleet.startStarved('new', ['seed'])
     fleet.network.partition(['memory:seed'])
@@ -130,19 +130,23 @@ describe.concurrent('[S12] a new node waits for the data', () => {
     await expectUnready(node)
   })
 
-  test('if its remaining source was empty when it first reported, and has joined since', async () => {
-    await using fleet = await createFleet()
-    const other = await fleet.startStarved('other', ['seed'])
-    const node = await fleet.startStarved('new', ['seed', 'other'])
-    await expectUnready(node, other)
-    fleet.release('other')
-    await expectJoined(other)
-    await until(() => expect(node.machine.links.peer(other.id as NodeId)).toMatchObject({ joiningSeeds: undefined }))
-    fleet.network.partition(['memory:seed'])
-    await expectUnready(node)
-    fleet.release('new')
-    await expectJoined(node)
-  })
+  test(
+    'if its remaining source was empty when it first reported, and has joined since',
+    { tags: 'issue' },
+    async () => {
+      await using fleet = await createFleet()
+      const other = await fleet.startStarved('other', ['seed'])
+      const node = await fleet.startStarved('new', ['seed', 'other'])
+      await expectUnready(node, other)
+      fleet.release('other')
+      await expectJoined(other)
+      await until(() => expect(node.machine.links.peer(other.id as NodeId)).toMatchObject({ joiningSeeds: undefined }))
+      fleet.network.partition(['memory:seed'])
+      await expectUnready(node)
+      fleet.release('new')
+      await expectJoined(node)
+    },
+  )
 })
 
 test('[AE30] openNode outlasts joinTimeoutMs while its catch-up advances, and fails once that stalls', async () => {

@@ -39,7 +39,7 @@ test('[FL18] a diskless node that has closed holds back no log, and is no longer
   expect(peersOf(await fleet.restart(0))).toEqual([b.id])
 })
 
-test('[FL18] `synced` names a diskless node that was killed, until it is dropped', async () => {
+test('[FL18] `synced` names a diskless node that was killed, until it is dropped', { tags: 'issue' }, async () => {
   const now = Date.now.bind(Date)
   let aheadMs = 0
   using _clock = vi.spyOn(Date, 'now').mockImplementation(() => now() + aheadMs)

@@ -185,7 +185,7 @@ test('[FL2] [FL3] `reached` and `synced` can wait without a timeout', async () =
   await waiting
 })
 
-test('a node far behind in many spaces catches up without overflowing its link', async () => {
+test('a node far behind in many spaces catches up without overflowing its link', { tags: 'issue' }, async () => {
   const failed: string[] = []
   const observer = { linkFailed: (_: string, { code }: { readonly code: string }) => void failed.push(code) }
   const a = await open(ws(), [], { observer })
@@ -832,27 +832,31 @@ test('a new node does not report zero lag before its peers have reported their s
   }
 })
 
-test('[FL11] while the disk is stalled, deltas from peers use bounded memory, and are applied afterwards', async () => {
-  const a = await open(ws())
-  const store = new FaultyStore(openMemoryStore())
-  const b = await open(ws(), a.status().addresses, { store })
-  await until(() => a.peers.list()[0]?.linked === true)
-  await a.space('s').counter('n').incr(1).reached({ peers: 1 })
-  store.holdWrites()
-  const text = 'x'.repeat(200_000)
-  let peakBytes = 0
-  for (let i = 0; i < 200; i++) {
-    await a.space('s').register(`k-${i}`).set(text).durable
+test(
+  '[FL11] while the disk is stalled, deltas from peers use bounded memory, and are applied afterwards',
+  { tags: 'issue' },
+  async () => {
+    const a = await open(ws())
+    const store = new FaultyStore(openMemoryStore())
+    const b = await open(ws(), a.status().addresses, { store })
+    await until(() => a.peers.list()[0]?.linked === true)
+    await a.space('s').counter('n').incr(1).reached({ peers: 1 })
+    store.holdWrites()
+    const text = 'x'.repeat(200_000)
+    let peakBytes = 0
+    for (let i = 0; i < 200; i++) {
+      await a.space('s').register(`k-${i}`).set(text).durable
+      peakBytes = Math.max(peakBytes, b.replica.waitingBytes)
+    }
+    await new Promise((resolve) => setTimeout(resolve, 2000))
     peakBytes = Math.max(peakBytes, b.replica.waitingBytes)
-  }
-  await new Promise((resolve) => setTimeout(resolve, 2000))
-  peakBytes = Math.max(peakBytes, b.replica.waitingBytes)
-  // One delta beyond the limit is accepted, and counts twice: in the log and in its entry.
-  expect(peakBytes).toBeLessThan(limits.uncommittedBytes + 2 * limits.deltaBytes)
-  // The node still responds to probes.
-  await until(() => a.peers.list()[0]?.state === 'alive')
-  store.release()
-  await until(() => b.space('s').register('k-199').get().exists, 60_000)
-  await b.synced({ peers: 1, timeoutMs: 30_000 })
-  expect(b.status().spaces[0]?.root).toBe(a.status().spaces[0]?.root)
-})
+    // One delta beyond the limit is accepted, and counts twice: in the log and in its entry.
+    expect(peakBytes).toBeLessThan(limits.uncommittedBytes + 2 * limits.deltaBytes)
+    // The node still responds to probes.
+    await until(() => a.peers.list()[0]?.state === 'alive')
+    store.release()
+    await until(() => b.space('s').register('k-199').get().exists, 60_000)
+    await b.synced({ peers: 1, timeoutMs: 30_000 })
+    expect(b.status().spaces[0]?.root).toBe(a.status().spaces[0]?.root)
+  },
+)

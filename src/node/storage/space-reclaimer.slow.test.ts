@@ -127,7 +127,7 @@ test('[S11] rows that a snapshot was still reading are freed by a later attempt'
   await expectFreed(node, dir)
 })
 
-test('[S11] small spaces that are deleted one by one are freed together', async () => {
+test('[S11] small spaces that are deleted one by one are freed together', { tags: 'issue' }, async () => {
   const dir = temporaryDir()
   await using node = await openNode({ dir })
   await fill(node, 'kept', 10)

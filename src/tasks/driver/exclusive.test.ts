@@ -128,49 +128,60 @@ test('[TA32] while the arbiter is unresponsive, a worker still gets ordinary tas
   expect(await tasks.next(['refund'], { waitMs: 15_000 })).toBeDefined()
 })
 
-test('[TA33] when the lock holder disappears, another node treats the outcome of its attempt as unknown', async () => {
-  const { ann, bob, arbiter, partition } = await pair(shortMs)
-  const taken = await tasksOf(ann).begin('refund/1', { ...effect, leaseMs: 1_000 })
-  await bob.synced()
-  partition()
-  arbiter.partition.add('ann')
-  const { tasks } = bob.space('shop')
-  await expect
-    .poll(() => tasks.get('refund/1'), { timeout: 50_000 })
-    .toMatchObject({
-      state: 'escalated',
-      escalation: { reason: 'unknown' },
+test(
+  '[TA33] when the lock holder disappears, another node treats the outcome of its attempt as unknown',
+  { tags: 'issue' },
+  async () => {
+    const { ann, bob, arbiter, partition } = await pair(shortMs)
+    const taken = await tasksOf(ann).begin('refund/1', { ...effect, leaseMs: 1_000 })
+    await bob.synced()
+    partition()
+    arbiter.partition.add('ann')
+    const { tasks } = bob.space('shop')
+    await expect
+      .poll(() => tasks.get('refund/1'), { timeout: 50_000 })
+      .toMatchObject({
+        state: 'escalated',
+        escalation: { reason: 'unknown' },
+      })
+    await expect(tasksOf(ann).heartbeat('refund/1', taken?.attempt ?? '')).rejects.toMatchObject({
+      code: 'stale_fence',
     })
-  await expect(tasksOf(ann).heartbeat('refund/1', taken?.attempt ?? '')).rejects.toMatchObject({ code: 'stale_fence' })
-})
+  },
+)
 
-test('[TA29] a refill is not granted twice if the granting node disappears before it has replicated the grant', async () => {
-  const { ann, bob, arbiter, partition, heal } = await pair(shortMs)
-  const budget = ann.space('shop').budget('tokens')
-  const other = bob.space('shop').budget('tokens')
-  // The node checks every second, and must not grant before the partition.
-  arbiter.partition.add('ann')
-  await budget.refill({ amount: 100, every: '0 0 1 1 *' }).durable
-  await bob.synced()
-  partition()
-  const grants = ann.space('shop').watch({ prefix: 'tokens@' })
-  arbiter.partition.clear()
-  // The node grants this period and the next. It would release the lock at the arbiter some time later.
-  for (let left = 2; left > 0; left--) await grants.next()
-  arbiter.partition.add('ann')
-  await grants.return()
-  expect(budget.get().value.granted).toBe(100)
-  const escalations = async () => {
-    // Trying to spend from the budget makes the node attempt the refill.
-    expect(() => other.spend(1)).toThrow('0 available')
-    return (await tasksOf(bob).list({ state: 'escalated' })).tasks
-  }
-  await expect.poll(escalations).toHaveLength(2)
-  arbiter.partition.clear()
-  heal()
-  await expect.poll(() => other.get().value.granted).toBe(100)
-  await expect.poll(async () => (await tasksOf(bob).list({ state: 'escalated' })).tasks).toEqual([])
-}, 150_000)
+test(
+  '[TA29] a refill is not granted twice if the granting node disappears before it has replicated the grant',
+  { tags: 'issue' },
+  async () => {
+    const { ann, bob, arbiter, partition, heal } = await pair(shortMs)
+    const budget = ann.space('shop').budget('tokens')
+    const other = bob.space('shop').budget('tokens')
+    // The node checks every second, and must not grant before the partition.
+    arbiter.partition.add('ann')
+    await budget.refill({ amount: 100, every: '0 0 1 1 *' }).durable
+    await bob.synced()
+    partition()
+    const grants = ann.space('shop').watch({ prefix: 'tokens@' })
+    arbiter.partition.clear()
+    // The node grants this period and the next. It would release the lock at the arbiter some time later.
+    for (let left = 2; left > 0; left--) await grants.next()
+    arbiter.partition.add('ann')
+    await grants.return()
+    expect(budget.get().value.granted).toBe(100)
+    const escalations = async () => {
+      // Trying to spend from the budget makes the node attempt the refill.
+      expect(() => other.spend(1)).toThrow('0 available')
+      return (await tasksOf(bob).list({ state: 'escalated' })).tasks
+    }
+    await expect.poll(escalations).toHaveLength(2)
+    arbiter.partition.clear()
+    heal()
+    await expect.poll(() => other.get().value.granted).toBe(100)
+    await expect.poll(async () => (await tasksOf(bob).list({ state: 'escalated' })).tasks).toEqual([])
+  },
+  150_000,
+)
 
 test('[TA34] a worker on another node gets a task that is idle at its last holder', async () => {
   const { ann, bob } = await pair(shortMs)
@@ -180,17 +191,22 @@ test('[TA34] a worker on another node gets a task that is idle at its last holde
   expect(await tasksOf(bob).next(['job'], { waitMs: 15_000 })).toMatchObject({ id: 'job/1', fence: 2001 })
 })
 
-test('[TA34] a node without workers releases a lock that it has taken over', async () => {
-  const { ann, bob, arbiter, partition, heal } = await pair(shortMs)
-  await tasksOf(ann).begin('job/1', { input: 1, exclusive: true, leaseMs: 3_000 })
-  await bob.synced()
-  partition()
-  arbiter.partition.add('ann')
-  await expect.poll(() => tasksOf(bob).get('job/1'), { timeout: 60_000 }).not.toMatchObject({ state: 'running' })
-  arbiter.partition.clear()
-  heal()
-  expect(await tasksOf(ann).next(['job'], { waitMs: 60_000 })).toMatchObject({ id: 'job/1', fence: 3001 })
-}, 150_000)
+test(
+  '[TA34] a node without workers releases a lock that it has taken over',
+  { tags: 'issue' },
+  async () => {
+    const { ann, bob, arbiter, partition, heal } = await pair(shortMs)
+    await tasksOf(ann).begin('job/1', { input: 1, exclusive: true, leaseMs: 3_000 })
+    await bob.synced()
+    partition()
+    arbiter.partition.add('ann')
+    await expect.poll(() => tasksOf(bob).get('job/1'), { timeout: 60_000 }).not.toMatchObject({ state: 'running' })
+    arbiter.partition.clear()
+    heal()
+    expect(await tasksOf(ann).next(['job'], { waitMs: 60_000 })).toMatchObject({ id: 'job/1', fence: 3001 })
+  },
+  150_000,
+)
 
 test('[TA35] a task costs two arbiter requests', async () => {
   const { ann, arbiter } = await pair()

@@ -33,33 +33,37 @@ async function fleet() {
 
 const moneyOf = (node: SkeinNode) => node.space('shop').budget('money').get().value
 
-test('[TA14] a resource that both sides of a partition paid for is charged once after healing', async () => {
-  const { nodes, partition, heal, converged } = await fleet()
-  const resources = new Set<string>()
-  const refunds = nodes.map((node) =>
-    createWorker(node.space('shop')).task('refund', {
-      key: String,
-      run: (_, { idempotencyKey }) => {
-        resources.add(idempotencyKey)
-        return { id: 're_1' }
-      },
-      once: { receipt: ({ id }) => id, idempotencyWindowMs: 86_400_000 },
-      spend: () => ({ budget: 'money', amount: 10 }),
-    }),
-  )
-  await partition()
-  await Promise.all(refunds.map((refund) => refund('1')))
-  expect(nodes.map((node) => moneyOf(node).spent)).toEqual([10, 10])
-  await heal()
-  const paid = () => nodes.map((node) => [moneyOf(node).spent, moneyOf(node).held, moneyOf(node).available])
-  const chargedOnce = nodes.map(() => [10, 0, 190])
-  // Each side also shows one charge before it has the other's charge, or a second refund.
-  await converged()
-  await expect.poll(paid, soon).toEqual(chargedOnce)
-  await converged()
-  expect(paid()).toEqual(chargedOnce)
-  expect(resources.size).toBe(1)
-})
+test(
+  '[TA14] a resource that both sides of a partition paid for is charged once after healing',
+  { tags: 'issue' },
+  async () => {
+    const { nodes, partition, heal, converged } = await fleet()
+    const resources = new Set<string>()
+    const refunds = nodes.map((node) =>
+      createWorker(node.space('shop')).task('refund', {
+        key: String,
+        run: (_, { idempotencyKey }) => {
+          resources.add(idempotencyKey)
+          return { id: 're_1' }
+        },
+        once: { receipt: ({ id }) => id, idempotencyWindowMs: 86_400_000 },
+        spend: () => ({ budget: 'money', amount: 10 }),
+      }),
+    )
+    await partition()
+    await Promise.all(refunds.map((refund) => refund('1')))
+    expect(nodes.map((node) => moneyOf(node).spent)).toEqual([10, 10])
+    await heal()
+    const paid = () => nodes.map((node) => [moneyOf(node).spent, moneyOf(node).held, moneyOf(node).available])
+    const chargedOnce = nodes.map(() => [10, 0, 190])
+    // Each side also shows one charge before it has the other's charge, or a second refund.
+    await converged()
+    await expect.poll(paid, soon).toEqual(chargedOnce)
+    await converged()
+    expect(paid()).toEqual(chargedOnce)
+    expect(resources.size).toBe(1)
+  },
+)
 
 test.each([
   ['is running on the other leaves no resources', 'hangs'],
@@ -147,36 +151,44 @@ test('[TA14] a task is charged even if its reservation was refunded on the other
   }
 })
 
-test('an effect with a short lease does not lose its attempt while it waits for a crashed node', async () => {
-  const { nodes, partition } = await fleet()
-  const [node] = nodes as [SkeinNode, SkeinNode]
-  await node.space('shop').budget('money').grant(1).reached({ peers: 1 })
-  const pay = createWorker(node.space('shop')).task('pay', {
-    key: String,
-    leaseMs: 8_000,
-    run: (_, { fence }) => ({ id: `attempt ${fence}` }),
-    once: { receipt: ({ id }) => id },
-  })
-  await partition()
-  const waits = vi.spyOn(node.fleet, 'reached')
-  expect(await pay('1')).toMatchObject({ receipt: 'attempt 1' })
-  // A second wait may be equally long, which leaves half of the lease. With a longer lease, the wait would be 3 s.
-  expect(waits).toHaveBeenCalledOnce()
-  expect(waits.mock.calls[0]?.[2]?.timeoutMs).toBeLessThanOrEqual(2_000)
-})
+test(
+  'an effect with a short lease does not lose its attempt while it waits for a crashed node',
+  { tags: 'issue' },
+  async () => {
+    const { nodes, partition } = await fleet()
+    const [node] = nodes as [SkeinNode, SkeinNode]
+    await node.space('shop').budget('money').grant(1).reached({ peers: 1 })
+    const pay = createWorker(node.space('shop')).task('pay', {
+      key: String,
+      leaseMs: 8_000,
+      run: (_, { fence }) => ({ id: `attempt ${fence}` }),
+      once: { receipt: ({ id }) => id },
+    })
+    await partition()
+    const waits = vi.spyOn(node.fleet, 'reached')
+    expect(await pay('1')).toMatchObject({ receipt: 'attempt 1' })
+    // A second wait may be equally long, which leaves half of the lease. With a longer lease, the wait would be 3 s.
+    expect(waits).toHaveBeenCalledOnce()
+    expect(waits.mock.calls[0]?.[2]?.timeoutMs).toBeLessThanOrEqual(2_000)
+  },
+)
 
-test('a worker that sees its attempt in the record can end it before a partitioned node has confirmed it', async () => {
-  const { nodes, partition } = await fleet()
-  const { tasks } = (nodes[0] as SkeinNode).space('shop')
-  await tasks.add('mail/1', { input: 1, effect: {} })
-  await partition()
-  const taking = tasks.next(['mail'])
-  await expect.poll(async () => (await tasks.get('mail/1'))?.state, soon).toBe('running')
-  const attempt = (await tasks.get('mail/1'))?.attempts[0]?.attempt ?? ''
-  await tasks.finish('mail/1', attempt, { result: 1, receipt: 'm_1' })
-  await taking
-  expect((await tasks.get('mail/1'))?.state).toBe('done')
-})
+test(
+  'a worker that sees its attempt in the record can end it before a partitioned node has confirmed it',
+  { tags: 'issue' },
+  async () => {
+    const { nodes, partition } = await fleet()
+    const { tasks } = (nodes[0] as SkeinNode).space('shop')
+    await tasks.add('mail/1', { input: 1, effect: {} })
+    await partition()
+    const taking = tasks.next(['mail'])
+    await expect.poll(async () => (await tasks.get('mail/1'))?.state, soon).toBe('running')
+    const attempt = (await tasks.get('mail/1'))?.attempts[0]?.attempt ?? ''
+    await tasks.finish('mail/1', attempt, { result: 1, receipt: 'm_1' })
+    await taking
+    expect((await tasks.get('mail/1'))?.state).toBe('done')
+  },
+)
 
 test('[TA3] if two nodes start an effect concurrently, one yields because the other may have acted', async () => {
   const { nodes, partition, heal } = await fleet()

@@ -68,23 +68,27 @@ async function aDayLater(between: () => void = () => undefined): Promise<void> {
 const isKnown = async ({ node }: Host, id = 'report/9'): Promise<boolean> =>
   (await node.space('shop').tasks.get(id)) !== undefined
 
-test('[TA19] a clock that jumps 40 days ahead briefly deletes no task, whereas 40 real days delete those without a receipt', async () => {
-  const host = await open(new MemoryNetwork(), 'memory:a')
-  await finish(host, 'report/9')
-  await finish(host, 'refund/9', 're_1')
-  host.aheadMs = 40 * dayMs
-  await aDayLater(() => (host.aheadMs = 0))
-  expect(await isKnown(host)).toBe(true)
-  host.aheadMs = 40 * dayMs
-  await aDayLater()
-  const isDeleted = async (): Promise<boolean> => {
-    // The node waits a minute after the scan, and the scan may take a while.
-    clock.passedMs += 61_000
-    return !(await isKnown(host))
-  }
-  await expect.poll(isDeleted).toBe(true)
-  expect(await isKnown(host, 'refund/9')).toBe(true)
-})
+test(
+  '[TA19] a clock that jumps 40 days ahead briefly deletes no task, whereas 40 real days delete those without a receipt',
+  { tags: 'issue' },
+  async () => {
+    const host = await open(new MemoryNetwork(), 'memory:a')
+    await finish(host, 'report/9')
+    await finish(host, 'refund/9', 're_1')
+    host.aheadMs = 40 * dayMs
+    await aDayLater(() => (host.aheadMs = 0))
+    expect(await isKnown(host)).toBe(true)
+    host.aheadMs = 40 * dayMs
+    await aDayLater()
+    const isDeleted = async (): Promise<boolean> => {
+      // The node waits a minute after the scan, and the scan may take a while.
+      clock.passedMs += 61_000
+      return !(await isKnown(host))
+    }
+    await expect.poll(isDeleted).toBe(true)
+    expect(await isKnown(host, 'refund/9')).toBe(true)
+  },
+)
 
 test('[TA19] a node deletes no task if its peers contradict its clock or are unreachable', async () => {
   const network = new MemoryNetwork()

@@ -379,7 +379,7 @@ test.for(['rotation', 'eviction'])(
   },
 )
 
-test('after mutual evictions, `status` and `health` on a follower give the refusal', async () => {
+test('after mutual evictions, `status` and `health` on a follower give the refusal', { tags: 'issue' }, async () => {
   await using hosts = await openHosts()
   const a = await hosts.start('a')
   const [b, f, g] = [await hosts.start('b', a), await hosts.start('f', a), await hosts.start('g', a)]

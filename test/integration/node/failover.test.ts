@@ -147,7 +147,7 @@ describe('an evicted node', () => {
   })
 })
 
-test('a call to a single node fails if that node is frozen', async () => {
+test('a call to a single node fails if that node is frozen', { tags: 'issue' }, async () => {
   await using fleet = await daemons(1)
   await using client = await connect({ node: fleet.urls, timeoutMs: 5_000 })
   const counter = client.space('s').counter('n')
@@ -156,7 +156,7 @@ test('a call to a single node fails if that node is frozen', async () => {
   expect(codes).toEqual(['peer_unreachable', 'outcome_unknown'])
 })
 
-test('the first write after an outage waits no longer than any other call', async () => {
+test('the first write after an outage waits no longer than any other call', { tags: 'issue' }, async () => {
   const it = await serveNode(await openNode({ memory: true }))
   await using writer = await connect({ node: it.server.url, timeoutMs: 3_000 })
   await using reader = await connect({ node: it.server.url, timeoutMs: 4_500 })
@@ -167,7 +167,7 @@ test('the first write after an outage waits no longer than any other call', asyn
   expect(await Promise.race([write, read])).toBe('write: peer_unreachable')
 })
 
-test('a long poll outlasts the timeout, because its node is alive', async () => {
+test('a long poll outlasts the timeout, because its node is alive', { tags: 'issue' }, async () => {
   await using it = await serveNode(await openNode({ memory: true }))
   const events: string[] = []
   const { url } = it.server
@@ -176,7 +176,7 @@ test('a long poll outlasts the timeout, because its node is alive', async () => 
   expect(events).toEqual(['connected'])
 })
 
-test('after a switch, an agent reads its own acknowledged writes or gets an error', async () => {
+test('after a switch, an agent reads its own acknowledged writes or gets an error', { tags: 'issue' }, async () => {
   await using fleet = await cluster(2)
   await using served = await serveAll(fleet.nodes)
   await using client = await connect({ node: served.urls })
@@ -254,7 +254,7 @@ test('a client moves to another holder of a space that its node does not hold', 
   expect((await watch.next()).value).toMatchObject({ key: 'n' })
 })
 
-test('a node that is catching up is left for another, or else fails the call in time', async () => {
+test('a node that is catching up is left for another, or else fails the call in time', { tags: 'issue' }, async () => {
   await using host = await openNode({ memory: true, listen: 'ws://127.0.0.1:0' })
   await host.space('s').counter('n').incr()
   vi.spyOn(Replica.prototype, 'receive').mockReturnValue('full')

@@ -197,28 +197,32 @@ describe('[S13] a new fleet', () => {
   )
 
   // Only Linux has several loopback addresses.
-  test.skipIf(process.platform !== 'linux')('behind a DNS name starts once all its addresses answer', async () => {
-    const port = await freePort()
-    const records = [1, 2, 3].map((host) => ({ address: `127.0.0.${host}`, family: 4 }))
-    vi.spyOn(dns, 'lookup').mockResolvedValue(records as never)
-    syncBuiltinESMExports()
-    const joinToken = newJoinToken()
-    const pod = (host: number, key: string = joinToken): Promise<SkeinNode> =>
-      start({ listen: `ws://127.0.0.${host}:${port}`, join: `dns:peers:${port}`, joinToken: key })
-    await using first = await pod(1)
-    await using second = await pod(2)
-    {
-      // As in a scale-up with a stale token: the new pods reach themselves and each other, but not the old one.
-      await using _old = await pod(3, newJoinToken())
-      await expect
-        .poll(() => first.status().membership.reason)
-        .toMatch(/^1 of the 3 nodes at dns:peers:\d+ have not answered/)
-      await sleep(waitMs)
-      expect([first, second].map(read)).toEqual(['catching_up', 'catching_up'])
-    }
-    await using third = await pod(3)
-    await expect.poll(() => [first, second, third].map(read)).toEqual(['absent', 'absent', 'absent'])
-  })
+  test.skipIf(process.platform !== 'linux')(
+    'behind a DNS name starts once all its addresses answer',
+    { tags: 'issue' },
+    async () => {
+      const port = await freePort()
+      const records = [1, 2, 3].map((host) => ({ address: `127.0.0.${host}`, family: 4 }))
+      vi.spyOn(dns, 'lookup').mockResolvedValue(records as never)
+      syncBuiltinESMExports()
+      const joinToken = newJoinToken()
+      const pod = (host: number, key: string = joinToken): Promise<SkeinNode> =>
+        start({ listen: `ws://127.0.0.${host}:${port}`, join: `dns:peers:${port}`, joinToken: key })
+      await using first = await pod(1)
+      await using second = await pod(2)
+      {
+        // As in a scale-up with a stale token: the new pods reach themselves and each other, but not the old one.
+        await using _old = await pod(3, newJoinToken())
+        await expect
+          .poll(() => first.status().membership.reason)
+          .toMatch(/^1 of the 3 nodes at dns:peers:\d+ have not answered/)
+        await sleep(waitMs)
+        expect([first, second].map(read)).toEqual(['catching_up', 'catching_up'])
+      }
+      await using third = await pod(3)
+      await expect.poll(() => [first, second, third].map(read)).toEqual(['absent', 'absent', 'absent'])
+    },
+  )
 })
 
 describe('[FL43] closing a diskless node', () => {
@@ -231,7 +235,7 @@ describe('[FL43] closing a diskless node', () => {
     expect(read(host)).toBe('paid')
   })
 
-  test('fails if no host has its writes, but not if it has written nothing', async () => {
+  test('fails if no host has its writes, but not if it has written nothing', { tags: 'issue' }, async () => {
     await using fleet = await cluster(4, { node: (index) => ({ memory: index > 0 }) })
     const [, writer, reader] = fleet.nodes
     await fleet.partition([0], { mode: 'reset' })

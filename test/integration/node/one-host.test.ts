@@ -192,7 +192,7 @@ test('a newer version replaces the running node, and no write is lost', { tags: 
   )
 })
 
-test('a node that cannot start reports the reason', async () => {
+test('a node that cannot start reports the reason', { tags: 'issue' }, async () => {
   await using folder = await temporaryDir()
   await expect(openOrConnect({ dir: '' })).rejects.toMatchObject({ code: 'invalid_argument' })
   await expect(openOrConnect({ dir: join(folder.dir, 'x'.repeat(120)) })).rejects.toThrow(/too long/)

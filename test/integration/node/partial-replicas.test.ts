@@ -153,91 +153,99 @@ print(orders.as_(local=True).read("o-1").value)`
 })
 
 describe('a first catch-up', () => {
-  test('[S5] never reports an entry as absent, and clients retry until it ends', async ({ skip }) => {
-    skip(!hasPython, 'the Python of the tests is not installed')
-    await using folder = await temporaryDir()
-    await using first = await openNode({ memory: true, listen })
-    first.space('orders').record('o-1').set({ status: 'paid' })
-    first.space('orders').claim('lock').acquire(600_000)
-    await first.space('orders').tasks.add('ship/1', { input: 1 })
-    const options = { dir: folder.path('data'), join: first.status().addresses, agent: 'late', joinTimeoutMs: 0 }
-    const resume = stallReplication()
-    // The catch-up is interrupted by a restart, and continues afterwards.
-    // With `joinTimeoutMs: 0`, a node may open before it has found its fleet, and it accepts no write until then.
-    const fetching = async (opened: SkeinNode): Promise<SkeinNode> => {
-      await expect
-        .poll(() => opened.status().membership)
-        .toEqual({ state: 'catching-up', reason: 'it is still fetching 1 space' })
-      return opened
-    }
-    await (await fetching(await openNode(options))).close()
-    await using node = await fetching(await openNodeWithPlugins(options))
+  test(
+    '[S5] never reports an entry as absent, and clients retry until it ends',
+    { tags: 'issue' },
+    async ({ skip }) => {
+      skip(!hasPython, 'the Python of the tests is not installed')
+      await using folder = await temporaryDir()
+      await using first = await openNode({ memory: true, listen })
+      first.space('orders').record('o-1').set({ status: 'paid' })
+      first.space('orders').claim('lock').acquire(600_000)
+      await first.space('orders').tasks.add('ship/1', { input: 1 })
+      const options = { dir: folder.path('data'), join: first.status().addresses, agent: 'late', joinTimeoutMs: 0 }
+      const resume = stallReplication()
+      // The catch-up is interrupted by a restart, and continues afterwards.
+      // With `joinTimeoutMs: 0`, a node may open before it has found its fleet, and it accepts no write until then.
+      const fetching = async (opened: SkeinNode): Promise<SkeinNode> => {
+        await expect
+          .poll(() => opened.status().membership)
+          .toEqual({ state: 'catching-up', reason: 'it is still fetching 1 space' })
+        return opened
+      }
+      await (await fetching(await openNode(options))).close()
+      await using node = await fetching(await openNodeWithPlugins(options))
 
-    const orders = node.space('orders')
-    expect(() => orders.record('o-1').get()).toThrow(withCode('catching_up'))
-    expect(() => orders.has('o-1')).toThrow(withCode('catching_up'))
-    expect(() => orders.delete('o-1')).toThrow(withCode('catching_up'))
-    expect(() => orders.claim('lock').acquire(1_000)).toThrow(withCode('catching_up'))
-    expect(() => orders.transact((tx) => tx.record('o-1').get())).toThrow(withCode('catching_up'))
-    expect(() => orders.transact((tx) => tx.claim('lock').acquire(1_000))).toThrow(withCode('catching_up'))
-    expect(() => orders.budget('eur').grantOnce(1)).toThrow(withCode('catching_up'))
-    expect(orders.as({ local: true }).record('o-1').get().exists).toBe(false)
-    expect(await orders.tasks.next(['ship'])).toBeUndefined()
-    await orders.record('o-2').set({ status: 'new' }).durable
-    expect(orders.record('o-2').get().exists).toBe(true)
+      const orders = node.space('orders')
+      expect(() => orders.record('o-1').get()).toThrow(withCode('catching_up'))
+      expect(() => orders.has('o-1')).toThrow(withCode('catching_up'))
+      expect(() => orders.delete('o-1')).toThrow(withCode('catching_up'))
+      expect(() => orders.claim('lock').acquire(1_000)).toThrow(withCode('catching_up'))
+      expect(() => orders.transact((tx) => tx.record('o-1').get())).toThrow(withCode('catching_up'))
+      expect(() => orders.transact((tx) => tx.claim('lock').acquire(1_000))).toThrow(withCode('catching_up'))
+      expect(() => orders.budget('eur').grantOnce(1)).toThrow(withCode('catching_up'))
+      expect(orders.as({ local: true }).record('o-1').get().exists).toBe(false)
+      expect(await orders.tasks.next(['ship'])).toBeUndefined()
+      await orders.record('o-2').set({ status: 'new' }).durable
+      expect(orders.record('o-2').get().exists).toBe(true)
 
-    await using http = await serve(node)
-    const path = '/v1/spaces/orders/entries/o-1'
-    const catchingUp = { status: 503, body: { code: 'catching_up', retryable: true } }
-    const create = { body: { type: 'record', op: 'set', fields: { status: 'new' } }, headers: { 'if-none-match': '*' } }
-    expect(await http.request('GET', path)).toMatchObject(catchingUp)
-    expect(await http.request('GET', '/v1/spaces/orders/entries')).toMatchObject(catchingUp)
-    expect(await http.request('POST', `${path}/ops`, create)).toMatchObject(catchingUp)
-    const reports = [
-      '/v1/budgets?space=orders',
-      '/v1/budgets/orders/eur',
-      '/v1/conflicts?space=orders',
-      '/v1/activity?space=orders',
-      '/v1/agents?space=orders',
-    ]
-    for (const report of reports) expect.soft(await http.request('GET', report), report).toMatchObject(catchingUp)
-    const counts = await http.request('POST', '/v1/call/taskCounts', { body: { space: 'orders' } })
-    expect.soft(counts).toMatchObject(catchingUp)
-    await expect(orders.purge('o-1', { timeoutMs: 0 })).rejects.toMatchObject({ code: 'catching_up' })
-    expect((await http.request('GET', `${path}?local=true`)).status).toBe(404)
-    expect((await http.cli('ls', 'orders', '--local')).out).toContain('o-2')
-    await using client = await connect({ node: http.url })
-    expect((await client.space('orders').as({ local: true }).record('o-1').get()).exists).toBe(false)
+      await using http = await serve(node)
+      const path = '/v1/spaces/orders/entries/o-1'
+      const catchingUp = { status: 503, body: { code: 'catching_up', retryable: true } }
+      const create = {
+        body: { type: 'record', op: 'set', fields: { status: 'new' } },
+        headers: { 'if-none-match': '*' },
+      }
+      expect(await http.request('GET', path)).toMatchObject(catchingUp)
+      expect(await http.request('GET', '/v1/spaces/orders/entries')).toMatchObject(catchingUp)
+      expect(await http.request('POST', `${path}/ops`, create)).toMatchObject(catchingUp)
+      const reports = [
+        '/v1/budgets?space=orders',
+        '/v1/budgets/orders/eur',
+        '/v1/conflicts?space=orders',
+        '/v1/activity?space=orders',
+        '/v1/agents?space=orders',
+      ]
+      for (const report of reports) expect.soft(await http.request('GET', report), report).toMatchObject(catchingUp)
+      const counts = await http.request('POST', '/v1/call/taskCounts', { body: { space: 'orders' } })
+      expect.soft(counts).toMatchObject(catchingUp)
+      await expect(orders.purge('o-1', { timeoutMs: 0 })).rejects.toMatchObject({ code: 'catching_up' })
+      expect((await http.request('GET', `${path}?local=true`)).status).toBe(404)
+      expect((await http.cli('ls', 'orders', '--local')).out).toContain('o-2')
+      await using client = await connect({ node: http.url })
+      expect((await client.space('orders').as({ local: true }).record('o-1').get()).exists).toBe(false)
 
-    const rejections = vi.spyOn(node.firstCatchUp, 'check')
-    const askedFor = (): unknown[] => [...new Set(rejections.mock.calls.map(([, key]) => key))]
-    const pending = Promise.all([
-      client.space('orders').record('o-1').get(),
-      client
-        .space('orders')
-        .claim('lock')
-        .acquire(1_000)
-        .result.catch((error: unknown) => error),
-      http.cli('get', 'orders', 'from-cli'),
-      http.mcp('history', { space: 'orders', key: 'from-mcp' }),
-      python(`print(s.connect("${http.url}").space("orders").read("from-python"))`),
-      Array.fromAsync(orders.entries('o-'), ({ key }) => key),
-      orders.tasks.add('ship/1', { input: 1 }),
-    ])
-    const keys = ['o-1', 'lock', 'from-cli', 'from-mcp', 'from-python']
-    await expect.poll(askedFor, { timeout: 20_000 }).toEqual(expect.arrayContaining(keys))
-    resume()
-    expect(await pending).toMatchObject([
-      { value: { status: 'paid' } },
-      { code: 'claim_held' },
-      { out: 'orders has no entry from-cli\n' },
-      expect.not.stringContaining('still fetching'),
-      'None\n',
-      ['o-1', 'o-2'],
-      false,
-    ])
-    expect(orders.record('o-3').get().exists).toBe(false)
-  }, 60_000)
+      const rejections = vi.spyOn(node.firstCatchUp, 'check')
+      const askedFor = (): unknown[] => [...new Set(rejections.mock.calls.map(([, key]) => key))]
+      const pending = Promise.all([
+        client.space('orders').record('o-1').get(),
+        client
+          .space('orders')
+          .claim('lock')
+          .acquire(1_000)
+          .result.catch((error: unknown) => error),
+        http.cli('get', 'orders', 'from-cli'),
+        http.mcp('history', { space: 'orders', key: 'from-mcp' }),
+        python(`print(s.connect("${http.url}").space("orders").read("from-python"))`),
+        Array.fromAsync(orders.entries('o-'), ({ key }) => key),
+        orders.tasks.add('ship/1', { input: 1 }),
+      ])
+      const keys = ['o-1', 'lock', 'from-cli', 'from-mcp', 'from-python']
+      await expect.poll(askedFor, { timeout: 20_000 }).toEqual(expect.arrayContaining(keys))
+      resume()
+      expect(await pending).toMatchObject([
+        { value: { status: 'paid' } },
+        { code: 'claim_held' },
+        { out: 'orders has no entry from-cli\n' },
+        expect.not.stringContaining('still fetching'),
+        'None\n',
+        ['o-1', 'o-2'],
+        false,
+      ])
+      expect(orders.record('o-3').get().exists).toBe(false)
+    },
+    60_000,
+  )
 
   test('[S5] does not let the requests of a client overtake a write that it must retry', async () => {
     await using first = await openNode({ memory: true, listen })

@@ -143,7 +143,7 @@ lonely = alone.watch("job/", initial=True)`)
       })
   })
 
-  test('reads its own writes after a switch, or fails', async () => {
+  test('reads its own writes after a switch, or fails', { tags: 'issue' }, async () => {
     await using folder = await temporaryDir()
     // The nodes are not linked yet, so the second has none of the writes.
     await using first = await daemon(['--dir', folder.path('first')])

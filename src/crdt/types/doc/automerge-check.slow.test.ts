@@ -99,7 +99,7 @@ function mutant(body: Uint8Array, chance: Prng, from: number): Uint8Array {
 }
 
 describe('validation', () => {
-  test('accepts changes of real editing, and reads the same facts from them as Automerge', () => {
+  test('accepts changes of real editing, and reads the same facts from them as Automerge', { tags: 'issue' }, () => {
     const chance = prng(1)
     let seen = 0
     for (let run = 0; run < 5; run++) {

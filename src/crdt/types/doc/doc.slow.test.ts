@@ -124,7 +124,7 @@ describe('editing', () => {
     expect(a.set(['v'], value)).toBeUndefined()
   })
 
-  test('rejects invalid operations, and changes nothing', () => {
+  test('rejects invalid operations, and changes nothing', { tags: 'issue' }, () => {
     const a = new Replica(1)
     a.set(['list'], [1])
     a.set(['text'], 'abc')
@@ -424,7 +424,7 @@ describe('compaction', () => {
     },
   )
 
-  test('a compaction by another replica does not rebuild the document', () => {
+  test('a compaction by another replica does not rebuild the document', { tags: 'issue' }, () => {
     const [a, b] = [new Replica(1), new Replica(2)]
     const noise = prng(7)
     const backends = new Set<unknown>()
@@ -489,7 +489,7 @@ describe('compaction', () => {
     expect(a.reading).toEqual(b.reading)
   })
 
-  test('a document of any size is compacted in segments', () => {
+  test('a document of any size is compacted in segments', { tags: 'issue' }, () => {
     const a = new Replica(1)
     const chance = prng(7)
     const noise = (): Uint8Array => Uint8Array.from({ length: 4000 }, () => chance.below(256))

@@ -490,7 +490,7 @@ describe('compaction', () => {
     expect(a.insert(0, 'word ')?.clears).toHaveLength(1)
   })
 
-  test('a document of any size is compacted in segments', () => {
+  test('a document of any size is compacted in segments', { tags: 'issue' }, () => {
     const a = new Replica(1)
     const line = `${'lorem ipsum dolor sit amet '.repeat(300)}\n`
     for (let i = 0; i < 130; i++) a.insert(0, line)
@@ -652,7 +652,7 @@ describe('the materialized document', () => {
     expect(b.text).toBe('other')
   })
 
-  test('always equals a document that is rebuilt from the cells', () => {
+  test('always equals a document that is rebuilt from the cells', { tags: 'issue' }, () => {
     for (const seed of seeds(3, 12)) {
       const chance = prng(seed)
       const log: Delta[] = []

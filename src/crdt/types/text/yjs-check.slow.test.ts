@@ -301,7 +301,7 @@ describe('the feed', () => {
     expect(fed(write('abc'), other).flaws).toEqual([undefined, 'clash'])
   })
 
-  test('accepted updates cost little and never throw, in random mutations', () => {
+  test('accepted updates cost little and never throw, in random mutations', { tags: 'issue' }, () => {
     const chance = prng(3)
     const updates = corpus(chance, 6000)
     let accepted = 0

@@ -236,23 +236,28 @@ test('[AR4] a node that reaches the others only through a hub can accept the arb
   await expect.poll(() => begin(bob, 'refund/3')).toBeUndefined()
 })
 
-test('[AR5] without force, `accept` names a partitioned node, and exclusive tasks resume when it returns', async () => {
-  const [old, next] = [new Storage(), new Storage()]
-  let present = old
-  const ann = await open('ann', {
-    read: (key) => present.arbiter.read(key),
-    write: (key, value, version) => present.arbiter.write(key, value, version),
-  })
-  const bob = await open('bob', old.arbiter, ['memory:ann'])
-  expect(await begin(ann, 'refund/1')).toBeUndefined()
-  await bob.synced()
-  for (const address of ['memory:ann', 'memory:bob']) network.freeze(address)
-  present = next
-  // Bob can still reach the previous arbiter.
-  await expect(ann.tasks.arbiter?.accept(false)).rejects.toThrow('may still use the previous arbiter')
-  expect(await begin(ann, 'refund/2')).toContain('may still use the previous arbiter')
-  expect(await begin(bob, 'refund/2')).toBeUndefined()
-  for (const address of ['memory:ann', 'memory:bob']) network.thaw(address)
-  await expect.poll(() => ann.status().arbiter?.state, { timeout: 30_000 }).toBe('up')
-  expect(await begin(ann, 'refund/2')).toContain('is running attempt')
-}, 120_000)
+test(
+  '[AR5] without force, `accept` names a partitioned node, and exclusive tasks resume when it returns',
+  { tags: 'issue' },
+  async () => {
+    const [old, next] = [new Storage(), new Storage()]
+    let present = old
+    const ann = await open('ann', {
+      read: (key) => present.arbiter.read(key),
+      write: (key, value, version) => present.arbiter.write(key, value, version),
+    })
+    const bob = await open('bob', old.arbiter, ['memory:ann'])
+    expect(await begin(ann, 'refund/1')).toBeUndefined()
+    await bob.synced()
+    for (const address of ['memory:ann', 'memory:bob']) network.freeze(address)
+    present = next
+    // Bob can still reach the previous arbiter.
+    await expect(ann.tasks.arbiter?.accept(false)).rejects.toThrow('may still use the previous arbiter')
+    expect(await begin(ann, 'refund/2')).toContain('may still use the previous arbiter')
+    expect(await begin(bob, 'refund/2')).toBeUndefined()
+    for (const address of ['memory:ann', 'memory:bob']) network.thaw(address)
+    await expect.poll(() => ann.status().arbiter?.state, { timeout: 30_000 }).toBe('up')
+    expect(await begin(ann, 'refund/2')).toContain('is running attempt')
+  },
+  120_000,
+)
