@@ -127,5 +127,4 @@ test(
     const result = await skein(['get', 's', 'k'], { environment: node.environment })
     expect(result).toEqual({ code: 3, out: '', err: 'catching_up: cannot tell whether k exists\n' })
   },
-  60_000,
 )

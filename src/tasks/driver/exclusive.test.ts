@@ -180,7 +180,6 @@ test(
     await expect.poll(() => other.get().value.granted).toBe(100)
     await expect.poll(async () => (await tasksOf(bob).list({ state: 'escalated' })).tasks).toEqual([])
   },
-  150_000,
 )
 
 test('[TA34] a worker on another node gets a task that is idle at its last holder', async () => {
@@ -191,22 +190,17 @@ test('[TA34] a worker on another node gets a task that is idle at its last holde
   expect(await tasksOf(bob).next(['job'], { waitMs: 15_000 })).toMatchObject({ id: 'job/1', fence: 2001 })
 })
 
-test(
-  '[TA34] a node without workers releases a lock that it has taken over',
-  { tags: 'issue' },
-  async () => {
-    const { ann, bob, arbiter, partition, heal } = await pair(shortMs)
-    await tasksOf(ann).begin('job/1', { input: 1, exclusive: true, leaseMs: 3_000 })
-    await bob.synced()
-    partition()
-    arbiter.partition.add('ann')
-    await expect.poll(() => tasksOf(bob).get('job/1'), { timeout: 60_000 }).not.toMatchObject({ state: 'running' })
-    arbiter.partition.clear()
-    heal()
-    expect(await tasksOf(ann).next(['job'], { waitMs: 60_000 })).toMatchObject({ id: 'job/1', fence: 3001 })
-  },
-  150_000,
-)
+test('[TA34] a node without workers releases a lock that it has taken over', { tags: 'issue' }, async () => {
+  const { ann, bob, arbiter, partition, heal } = await pair(shortMs)
+  await tasksOf(ann).begin('job/1', { input: 1, exclusive: true, leaseMs: 3_000 })
+  await bob.synced()
+  partition()
+  arbiter.partition.add('ann')
+  await expect.poll(() => tasksOf(bob).get('job/1'), { timeout: 60_000 }).not.toMatchObject({ state: 'running' })
+  arbiter.partition.clear()
+  heal()
+  expect(await tasksOf(ann).next(['job'], { waitMs: 60_000 })).toMatchObject({ id: 'job/1', fence: 3001 })
+})
 
 test('[TA35] a task costs two arbiter requests', async () => {
   const { ann, arbiter } = await pair()

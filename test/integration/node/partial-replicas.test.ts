@@ -244,7 +244,6 @@ describe('a first catch-up', () => {
       ])
       expect(orders.record('o-3').get().exists).toBe(false)
     },
-    60_000,
   )
 
   test('[S5] does not let the requests of a client overtake a write that it must retry', async () => {

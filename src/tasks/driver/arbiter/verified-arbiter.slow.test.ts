@@ -259,5 +259,4 @@ test(
     await expect.poll(() => ann.status().arbiter?.state, { timeout: 30_000 }).toBe('up')
     expect(await begin(ann, 'refund/2')).toContain('is running attempt')
   },
-  120_000,
 )
