@@ -216,8 +216,7 @@ export function transportSuite(name: string, prepare: () => Promise<TransportsUn
       expect(['peer_protocol', 'peer_lost']).toContain(await mine.ended())
       expect(events.map((event) => event.kind === 'fault' && event.code)).toEqual(['peer_protocol'])
       other.connection.send(Uint8Array.of(1))
-      const at = server.ends[1] as End
-      await at.until(() => at.received.length === 1)
+      await until(() => server.ends[1]?.received.length === 1)
     })
 
     test('[K5] after a close by either side, earlier messages arrive, the other side is notified, and the closing side gets no more events', async () => {
