@@ -17,6 +17,8 @@ export const declarationPrefix: string = `${systemPrefix}declared/`
 export const versionsPrefix: string = `${systemPrefix}versions/`
 /** Values that were rescued from a deleted space. They can be neither moved to another generation nor discarded. */
 export const rescuedPrefix: string = `${systemPrefix}rescued/`
+/** The notes of conditional writes; see `src/crdt/wins.ts`. There can be more of them than of all other entries. */
+export const winsPrefix: string = `${systemPrefix}wins/`
 /** The record of the task `NAME/KEY` is the entry `.skein/task/NAME/KEY`. */
 export const taskPrefix: string = `${reservedPrefix}task/`
 
@@ -42,6 +44,7 @@ export const systemTypes = {
   notes: 213,
   schemas: 214,
   versions: 216,
+  wins: 217,
 } as const
 
 export function isReservedKey(key: string): boolean {

@@ -2,9 +2,8 @@
  * The precondition of a write: `basedOn` names the versions of the entries that the writer read. The write is rejected
  * if this node knows that one of them has changed.
  *
- * Otherwise the write leaves a note in the entry, because a change that this node has not received can only be seen
- * after a merge. The note lists the write's *premises*, which are the entries that it read but did not write. A
- * field to which the write gives its present value gets a note of its own; see `field-notes.ts`.
+ * A change that this node has not received can only be seen after a merge. So the write leaves a win for each of these
+ * entries that it writes; see `wins.ts`. The others are its *premises*, which a note in one written entry lists.
  */
 import { anyVersion, checkPremiseCount, splitBasedOn, type EntryVersions } from '../base/based-on-validation.ts'
 import { none } from '../base/collections/short-lists.ts'
@@ -15,13 +14,12 @@ import { SkeinError } from '../base/errors.ts'
 import { limits } from '../base/limits.ts'
 import { isReservedKey } from '../base/reserved-keys.ts'
 import { hasDot, type Path, type Sibling, type TypeId } from './cell-model-and-merge.ts'
-import type { ChangeSet, Entry } from './change-set.ts'
+import { cellKey, type ChangeSet, type Entry } from './change-set.ts'
 import { notesTypeId } from './crdt-type-interface.ts'
 import type { CellWrite } from './delta.ts'
 import { listNotes, notePath, writeNote } from './entry-notes.ts'
 import { summarizeEntry } from './entry-summary.ts'
 import { dotsOf, versionOf } from './entry-version.ts'
-import { noteRepetitions, unstageRepetitions } from './field-notes.ts'
 import type { Field } from './field-overlap.ts'
 import { typeOf } from './types/all-types.ts'
 import { covers, type ReadonlyVector } from './version-vector.ts'
@@ -80,8 +78,8 @@ function reportedValue(entry: Entry): { readonly value?: Value } {
 }
 
 /**
- * Stages the notes of a transaction whose `versions` have been checked. Each written entry that has a version gets
- * one. The premises go to one written entry only, so that one stale decision is one conflict.
+ * Makes a transaction whose `versions` have been checked conditional. Call it after its last operation, and before it is
+ * admitted. The premises go to one written entry only, so that one stale decision is one conflict.
  */
 export function noteConditionalWrites(
   change: ChangeSet,
@@ -89,27 +87,31 @@ export function noteConditionalWrites(
   entryOf: (key: string) => Entry,
 ): void {
   const read = Object.keys(versions).filter((key) => versions[key] !== anyVersion)
-  change.eachChanged((entry, writes) => {
-    if (read.includes(entry.key) && !isReservedKey(entry.key)) unstageRepetitions(change, entry, writes)
-  })
-  const changed = new Set<string>()
-  const written: { readonly entry: Entry; readonly puts: readonly CellWrite[] }[] = []
-  change.eachChanged((entry, writes) => {
-    changed.add(entry.key)
-    const puts = writes.filter(({ type, value }) => value !== undefined && type !== notesTypeId)
-    if (puts.length > 0 && !isReservedKey(entry.key)) written.push({ entry, puts })
-  })
+  for (const key of read) if (!isReservedKey(key)) writeRepeatedValues(change, entryOf(key))
+  const changed = new Map<string, readonly CellWrite[]>()
+  change.eachChanged(({ key }, writes) => changed.set(key, writes))
+  for (const key of read) if (changed.has(key)) change.win(key)
   const premises = read
     .filter((key) => !changed.has(key))
     .map((key) => [key, versionOf(summarizeEntry(entryOf(key)).heads)] as const)
+  if (premises.length === 0) return
   checkPremiseCount(premises.length)
-  const overwriting = written.filter(({ puts }) => puts.some(({ type }) => typeOf(type)?.overwrites === true))
-  const bearer = premises.length === 0 ? undefined : (overwriting[0] ?? written[0])
-  for (const each of written) {
-    const isConditional = (versions[each.entry.key] ?? anyVersion) !== anyVersion && overwriting.includes(each)
-    if (each === bearer || isConditional) noteWrite(change, each.entry, each.puts, each === bearer ? premises : none)
+  const written = Array.from(changed).flatMap(([key, writes]) => {
+    const puts = writes.filter(({ type, value }) => value !== undefined && type !== notesTypeId)
+    return puts.length > 0 && !isReservedKey(key) ? { key, puts } : none
+  })
+  const bearer = written.find(({ puts }) => puts.some(({ type }) => typeOf(type)?.overwrites === true)) ?? written[0]
+  if (bearer !== undefined) noteWrite(change, entryOf(bearer.key), bearer.puts, premises)
+}
+
+/** A conditional write counts for every field that it names, so it also writes the values that the entry already has. */
+function writeRepeatedValues(change: ChangeSet, entry: Entry): void {
+  for (const { type, path } of change.repeated(entry)) {
+    const siblings = change.cells(entry, { id: type }).get(path)
+    const present = siblings.at(-1)
+    if (present !== undefined && !change.isOwn(present))
+      change.repair(entry, cellKey(type, path), siblings, present.value.slice(), present.expires)
   }
-  for (const key of read) if (!isReservedKey(key)) noteRepetitions(change, entryOf(key))
 }
 
 function noteWrite(
@@ -125,7 +127,6 @@ function noteWrite(
   const retained = new Set(
     conditionalWrites(staged)
       .filter(isNeeded)
-      .sort((a, b) => Math.sign(a.premises.length) - Math.sign(b.premises.length))
       .slice(1 - maxNotes)
       .map(({ path }) => path),
   )
@@ -142,7 +143,7 @@ export function hasPremises(note: Uint8Array): boolean {
   return note.at(-1) !== 0x90
 }
 
-/** Returns the conditional writes that have premises or a live value, oldest first. Skips malformed notes. */
+/** Returns the conditional writes that have premises, oldest first. Skips malformed notes. */
 export function conditionalWrites(entry: Pick<Entry, 'cells'>): ConditionalWrite[] {
   const writes = listNotes(entry.cells(notesTypeId), 'basedOn').flatMap(([path, notes]) =>
     notes.flatMap((note) => {
@@ -150,7 +151,7 @@ export function conditionalWrites(entry: Pick<Entry, 'cells'>): ConditionalWrite
       const written = asList(noted).slice(0, maxNotedCells).flatMap(parseCell)
       const cells = written.filter((cell) => hasDot(entry.cells(cell.type).get(cell.path), note))
       const premises = written.length === 0 ? none : asList(read).slice(0, limits.premises).flatMap(parsePremise)
-      return cells.length + premises.length === 0 ? [] : [{ path, note, cells, written, premises }]
+      return premises.length === 0 ? [] : [{ path, note, cells, written, premises }]
     }),
   )
   return writes.sort((a, b) => a.note.time - b.note.time)

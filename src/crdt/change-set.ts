@@ -33,6 +33,7 @@ import {
   type Change,
   type CrdtType,
   type OpenSidecar,
+  type Tenure,
   type TypeOperation,
 } from './crdt-type-interface.ts'
 
@@ -404,6 +405,7 @@ export class ChangeSet {
   #grownBytes = 0
   /** The error of an operation that failed after staging some of its writes. If it is set, `finish` throws it. */
   #failure: Error | undefined = undefined
+  #won: Map<string, Tenure | undefined> | undefined = undefined
 
   constructor(stamp: Stamp) {
     this.#stamp = stamp
@@ -437,6 +439,16 @@ export class ChangeSet {
 
   get stagedBytes(): number {
     return this.#valueBytes
+  }
+
+  /** The keys of the entries that the transaction writes on a condition. Undefined if there are none. */
+  get won(): ReadonlyMap<string, Tenure | undefined> | undefined {
+    return this.#won
+  }
+
+  win(key: string, tenure?: Tenure): void {
+    this.#won ??= new Map()
+    this.#won.set(key, tenure ?? this.#won.get(key))
   }
 
   /** Opens a sidecar of the entry `key`. See `CrdtType.sidecars`. */
@@ -845,6 +857,10 @@ class EntryChange implements Change {
 
   repeat(path: Path): void {
     this.#staged.repeated = appended(this.#staged.repeated, { type: this.#type.id, path })
+  }
+
+  win(tenure?: Tenure): void {
+    this.#set.win(this.#staged.name, tenure)
   }
 
   remove(path: Path, supersedes?: Siblings): void {

@@ -124,8 +124,10 @@ export interface Change {
    * that each operation rewrites, so that a transaction with many operations encodes the value only once.
    */
   putLater(path: Path, encode: () => Uint8Array): void
-  /** Says that the operation names a cell that already has the value. A conditional write notes that. */
+  /** Says that the operation names a cell that already has the value. A conditional write writes it again. */
   repeat(path: Path): void
+  /** Declares that the operation is a conditional write, which only one node may win. See `wins.ts`. */
+  win(tenure?: Tenure): void
   /** Supersedes siblings of a cell without writing a value. */
   remove(path: Path, supersedes?: Siblings): void
   /**
@@ -341,4 +343,12 @@ export function written<T>(sibling: SiblingWrite, value: T): Written<T> {
     at: timeToMs(sibling.time),
     dot: { origin: sibling.origin, seq: sibling.seq },
   }
+}
+
+/** The time for which a claim was granted, on the wall clock of the granting node. */
+export interface Tenure {
+  readonly holder: string
+  readonly fence: number
+  readonly from: number
+  readonly until: number
 }

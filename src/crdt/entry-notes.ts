@@ -6,8 +6,9 @@
  * | path | note |
  * | --- | --- |
  * | nil | the entry exists. Its creation writes this note and updates leave it, so a concurrent deletion removes it |
- * | `[1, time]` | the write at that time was conditional; see `based-on.ts` |
- * | `[2, digest]`, `[3, cell]`, `[4, cell]` | a pick, a later write and a repetition; see `field-notes.ts` |
+ * | `[1, time]` | the write at that time had premises; see `based-on.ts` |
+ * | `[2, digest]`, `[3, cell]` | a pick and a later write; see `field-notes.ts` |
+ * | `[4, cell]` | written by Skein 0.6 for a repeated value. The next write of the entry removes it |
  * | `[5, 0]` | the entry was written after its deletion had met an update |
  */
 import { encodeValue } from '../base/encoding/encode-value.ts'

@@ -4,18 +4,15 @@
  *
  * - A **pick** keeps some values of a field, and rejects their rivals.
  * - A **later write** has replaced the visible value of a field that was in dispute.
- * - A **repetition** is a conditional write of the value that the field already had. As a sibling it would be the
- *   newest, and hide a concurrent change.
  *
  * A faulty peer may write anything, so the parsers skip what is malformed.
  */
 import { none } from '../base/collections/short-lists.ts'
-import { binaryString, equalBytes, fromBinaryString, utf8Length } from '../base/encoding/bytes.ts'
+import { binaryString, fromBinaryString, utf8Length } from '../base/encoding/bytes.ts'
 import { encodeValue } from '../base/encoding/encode-value.ts'
 import { tryDecodeValue } from '../base/encoding/msgpack.ts'
 import { asFields, asList, isNonNegativeInteger, type Value } from '../base/encoding/value.ts'
 import { limits } from '../base/limits.ts'
-import { isReservedKey } from '../base/reserved-keys.ts'
 import { CellMap } from './cell-map.ts'
 import {
   compareSiblings,
@@ -28,13 +25,13 @@ import {
   type Sibling,
   type TypeId,
 } from './cell-model-and-merge.ts'
-import { cellKey, holdsOnly, type ChangeSet, type Entry } from './change-set.ts'
+import { cellKey, type ChangeSet, type Entry } from './change-set.ts'
 import { notesTypeId, type Cells, type MemoValue, type Written } from './crdt-type-interface.ts'
 import type { CellWrite } from './delta.ts'
 import { dotOf } from './dot-codec.ts'
-import { fieldNotePaths, isNoteOf, keptNotePath, notePath } from './entry-notes.ts'
+import { fieldNotePaths, isNoteOf, keptNotePath, notePath, writeNote } from './entry-notes.ts'
 import { hasFieldDot, overlapping, type Field, type FieldDot } from './field-overlap.ts'
-import { fieldNamesOf, valueOfPath } from './type-helpers/cell-helpers.ts'
+import { valueOfPath } from './type-helpers/cell-helpers.ts'
 import { cellsOverlapping, hiddenSiblings, namesOfField, record } from './types/record.ts'
 import { register } from './types/register.ts'
 import type { Dot } from './version-vector.ts'
@@ -54,11 +51,9 @@ export interface NoteDot extends Dot {
 
 export interface PickNote {
   readonly note: NoteDot
-  readonly kept: readonly NotedValue[]
+  readonly kept: readonly FieldDot[]
   /** Those that the kept values hide are still live; see `conflicts/resolve/pick.ts`. */
   readonly rejected: readonly FieldDot[]
-  /** Whether the kept values expire. The pick has then removed the rivals that would outlive them. */
-  readonly isExpiring: boolean
 }
 
 /** One value that a pick has kept or rejected. */
@@ -71,16 +66,10 @@ export interface LaterWriteNote extends Field {
   readonly note: NoteDot
   /** The value that had collided, and that this write or an earlier one has replaced. */
   readonly original: NotedValue | undefined
-  /** A digest of the hidden values that the write left in place. Empty if a pick has written `original` again. */
+  /** A digest of the hidden values that the write left in place. Empty if a pick of Skein 0.6 has written `original` again. */
   readonly hidden: string
   /** How many hidden values this write and those before it had no room for. */
   readonly dropped: number
-}
-
-export interface Repetition extends NotedValue {
-  readonly note: NoteDot
-  /** For a value that was too long to copy: the write whose value it repeats. */
-  readonly repeats?: Dot
 }
 
 export interface FieldNotes {
@@ -88,13 +77,11 @@ export interface FieldNotes {
   /** The values of `picks`, by which those of a field are found. */
   readonly picked: readonly PickedValue[]
   readonly laterWrites: readonly LaterWriteNote[]
-  readonly repetitions: readonly Repetition[]
+  /** See `entry-notes.ts`. */
+  readonly obsolete: readonly Path[]
 }
 
-/** Bytes of a repeated value that its note copies. An update that spreads its read repeats every field. Untuned. */
-const maxRepeatedBytes = 256
-
-const noFieldNotes: FieldNotes = { picks: none, picked: none, laterWrites: none, repetitions: none }
+const noFieldNotes: FieldNotes = { picks: none, picked: none, laterWrites: none, obsolete: none }
 
 /** Returns those of some values, all of one type and oldest first, that a read would not show. */
 export function hiddenAmong<Item extends FieldDot & Pick<NotedValue, 'time' | 'agent' | 'value'>>(
@@ -130,18 +117,17 @@ class ParsedNotes implements MemoValue, FieldNotes {
   readonly picks: PickNote[] = []
   readonly picked: readonly PickedValue[]
   readonly laterWrites: LaterWriteNote[] = []
-  readonly repetitions: Repetition[] = []
+  readonly obsolete: Path[] = []
 
   constructor(notes: Cells) {
     this.version = notes.version
     for (const [path, siblings] of notes.all(fieldNotePaths.from)) {
       if (path >= fieldNotePaths.to) break
-      const field = isNoteOf('kept', path) ? undefined : fieldOfNote(path)
+      const field = isNoteOf('later', path) ? fieldOfNote(path) : undefined
+      if (isNoteOf('repeated', path)) this.obsolete.push(path)
       for (const note of siblings) {
         if (isNoteOf('kept', path)) this.picks.push(...parsePick(path, note))
-        else if (field === undefined) continue
-        else if (isNoteOf('later', path)) this.laterWrites.push(...parseLaterWrite(field, path, note))
-        else this.repetitions.push(...parseRepetition(field, path, note))
+        else if (field !== undefined) this.laterWrites.push(...parseLaterWrite(field, path, note))
       }
     }
     this.picked = this.picks.flatMap((pick) => [
@@ -152,7 +138,7 @@ class ParsedNotes implements MemoValue, FieldNotes {
 
   /** The values are views into the pages of the entry. About half is for the indexes of the lists. */
   get weight(): number {
-    return 512 * (this.picked.length + this.laterWrites.length + this.repetitions.length)
+    return 512 * (this.picked.length + this.laterWrites.length + this.obsolete.length)
   }
 }
 
@@ -172,14 +158,13 @@ export function isFieldNote(path: Path): boolean {
   return path >= fieldNotePaths.from && path < fieldNotePaths.to
 }
 
-function parsePick(path: Path, { origin, seq, value, expires }: Sibling): PickNote[] {
+function parsePick(path: Path, { origin, seq, value }: Sibling): PickNote[] {
   const [type, kept, rejected] = asList(tryDecodeValue(value))
   if (type !== record.id && type !== register.id) return []
   const note = { path, origin, seq }
   return [
     {
       note,
-      isExpiring: expires > 0,
       kept: asList(kept).flatMap((item) => parseValue(type, item, note)),
       rejected: asList(rejected).flatMap((item) => {
         const [encodedPath, ...dot] = asList(item)
@@ -195,17 +180,6 @@ function parseLaterWrite(field: Field, path: Path, { origin, seq, value }: Sibli
   if (typeof hidden !== 'string' || !isNonNegativeInteger(dropped)) return []
   const note = { path, origin, seq }
   return [{ ...field, note, original: parseValue(field.type, original, note)[0], hidden, dropped }]
-}
-
-function parseRepetition(field: Field, path: Path, { origin, seq, time, agent, value }: Sibling): Repetition[] {
-  const [stored, ...dot] = asList(tryDecodeValue(value))
-  const write = { ...field, origin, seq, time, agent, note: { path, origin, seq } }
-  const repeats = dotOf(dot[0], dot[1])
-  if (repeats !== undefined && isNonNegativeInteger(stored))
-    return [{ ...write, value: undefined, omittedBytes: stored, repeats }]
-  return stored instanceof Uint8Array && tryDecodeValue(stored) !== undefined
-    ? [{ ...write, value: stored, omittedBytes: 0 }]
-    : []
 }
 
 function fieldOfNote(path: Path): Field | undefined {
@@ -244,20 +218,19 @@ function addNote(change: ChangeSet, entry: Entry, path: Path, value: Uint8Array,
     change.repair(entry, cellKey(notesTypeId, path), noSiblings, value, expires)
 }
 
-function pathOfNote(kind: 'later' | 'repeated', { type, path }: Field): Path {
-  return notePath(kind, fromBinaryString(cellKey(type, path)))
+export function laterNotePath({ type, path }: Field): Path {
+  return notePath('later', fromBinaryString(cellKey(type, path)))
 }
 
 export function notePick(
   change: ChangeSet,
   entry: Entry,
   { type, path }: Field,
-  { kept, rejected }: Pick<PickNote, 'kept' | 'rejected'>,
+  { kept, rejected }: { readonly kept: readonly NotedValue[]; readonly rejected: readonly FieldDot[] },
   expires: number,
 ): void {
-  const maxBytes = limits.valueBytes / 2 / kept.length
   const dots = rejected.map((value) => [fromBinaryString(value.path), value.origin, value.seq])
-  const note = encodeValue([type, kept.map((value) => copyOf(value, expires, maxBytes)), dots])
+  const note = encodeValue([type, kept.map((value) => copyOf(value, expires, 0)), dots])
   addNote(change, entry, keptNotePath(type, path), note, expires)
 }
 
@@ -270,38 +243,7 @@ export function noteLaterWrite(
   // The copies must not make the transaction too large.
   const maxBytes = change.stagedBytes < limits.deltaBytes / 4 ? limits.conflictValueBytes : 0
   const copy = original === undefined ? null : copyOf(original, 0, maxBytes)
-  addNote(change, entry, pathOfNote('later', written), encodeValue([copy, hidden, dropped]), written.expires)
-}
-
-/** Turns a write of a field's visible value into a repetition. Beside hidden siblings, its operation has staged it anew. */
-export function unstageRepetitions(change: ChangeSet, entry: Entry, writes: readonly CellWrite[]): void {
-  for (const write of writes) {
-    const { type, path, value, expires } = write
-    if (value === undefined || (type !== record.id && type !== register.id)) continue
-    const siblings = entry.cells(type).get(path)
-    if (siblings.length < 2 || !holdsOnly(siblings.slice(-1), value, expires)) continue
-    const isVisible = liveValuesOf(entry, write).at(-1)?.path === path
-    if (isVisible && !change.wrote(entry, notesTypeId, pathOfNote('later', write)))
-      change.spare(entry, type, path, siblings.slice(0, -1))
-  }
-}
-
-/** Notes the fields of an entry to which a conditional write has given their present values. */
-export function noteRepetitions(change: ChangeSet, entry: Entry): void {
-  for (const field of change.repeated(entry)) {
-    // Skein's own fields, such as the path of a memory, are never in dispute.
-    if (isReservedKey(fieldNamesOf(field.path)[0] ?? '')) continue
-    const present = change.cells(entry, { id: field.type }).get(field.path).at(-1)
-    if (present === undefined || change.isOwn(present)) continue
-    const path = pathOfNote('repeated', field)
-    const { origin, seq, value: bytes } = present
-    const note = encodeValue(bytes.length > maxRepeatedBytes ? [bytes.length, origin, seq] : [bytes])
-    const earlier = change.cells(entry, { id: notesTypeId }).get(path)
-    // One that is older than the present value has repeated another write, and may be in dispute.
-    const replaced = earlier.filter(({ value, time }) => equalBytes(value, note) && time > present.time)
-    if (replaced.length > 0) change.repair(entry, cellKey(notesTypeId, path), replaced, undefined, 0)
-    addNote(change, entry, path, note, present.expires)
-  }
+  addNote(change, entry, laterNotePath(written), encodeValue([copy, hidden, dropped]), written.expires)
 }
 
 /** Reports whether a staged write stores or removes anything. */
@@ -321,6 +263,8 @@ export function updateFieldNotes(change: ChangeSet, entry: Entry, writes: readon
       .filter((sibling) => hasDot(supersedes, sibling))
     return value === undefined && removed.every((sibling) => hasExpired(sibling, change.nowMs))
   }
+  for (const path of readFieldNotes(entry).obsolete.slice(0, Math.max(0, limits.deltaWrites / 2 - change.stagedCells)))
+    writeNote(change, entry, path, undefined)
   clearFields(
     change,
     entry,
@@ -335,18 +279,14 @@ export function clearFields(
   fields: readonly Field[],
   spared: readonly (FieldDot & { readonly note?: NoteDot })[] = none,
 ): void {
-  const { picked, laterWrites, repetitions } = readFieldNotes(entry)
+  const { picked, laterWrites } = readFieldNotes(entry)
   const clearedOf = <Item extends Field>(items: readonly Item[]): readonly Item[] =>
     items.length === 0 ? none : [...new Set(fields.flatMap((field) => overlapping(items, field)))]
   const isUnstaged = ({ note }: { readonly note: NoteDot }): boolean => !change.wrote(entry, notesTypeId, note.path)
   const isReplaced = ({ type, path, note }: LaterWriteNote): boolean =>
     !hasDot(change.cells(entry, { id: type }).get(path), note)
   const endedPicks = [...new Set(clearedOf(picked).map(({ pick }) => pick))].filter(isUnstaged)
-  const ended = [
-    ...endedPicks,
-    ...clearedOf(laterWrites).filter((later) => isReplaced(later) && isUnstaged(later)),
-    ...clearedOf(repetitions).filter(isUnstaged),
-  ]
+  const ended = [...endedPicks, ...clearedOf(laterWrites).filter((later) => isUnstaged(later) && isReplaced(later))]
   for (const value of hiddenRejections(entry, endedPicks))
     if (!hasFieldDot(spared, value)) change.removeSibling(entry, value.type, value.path, value)
   const sparedNotes = Map.groupBy(
@@ -372,25 +312,28 @@ export function hiddenRejections(entry: Entry, picks: readonly PickNote[] = read
   })
 }
 
-/** Returns the concurrent values of a read without those that a pick has rejected. */
-export function withoutRejected(entry: Entry, concurrent: readonly Written<unknown>[]): readonly Written<unknown>[] {
+/**
+ * Returns the concurrent values that a read reports. It omits those that a pick has rejected. For a field that was written
+ * again after its collisions it has only the newest, and the conflict has the others.
+ */
+export function reportedRivals(entry: Entry, concurrent: readonly Written<unknown>[]): readonly Written<unknown>[] {
   if (concurrent.length === 0 || entry.hasFieldNotes === false) return concurrent
-  const rejected = readFieldNotes(entry).picks.flatMap((pick) => pick.rejected)
-  const ofRecord = rejected.filter(({ type }) => type === record.id)
+  const { picks, laterWrites } = readFieldNotes(entry)
+  const rejected = picks.flatMap((pick) => pick.rejected)
   const ofRegister = rejected.filter(({ type }) => type === register.id)
-  const isRejected = ({ dot, value }: Written<unknown>): boolean =>
-    hasDot(ofRegister, dot) ||
-    (hasDot(ofRecord, dot) &&
-      hasFieldDot(ofRecord, { ...dot, type: record.id, path: pathOf(asFields(value as Value)['path'] ?? null) }))
-  return concurrent.filter((written) => !isRejected(written))
+  const isRecord = entry.types().includes(record.id)
+  const reported = new Set<Path>()
+  return concurrent.filter(({ dot, value }) => {
+    if (hasDot(ofRegister, dot)) return false
+    if (!isRecord) return true
+    const field = { type: record.id, path: pathOf(asFields(value as Value)['path'] ?? null) }
+    if (reported.has(field.path) || hasFieldDot(rejected, { ...dot, ...field })) return false
+    if (overlapping(laterWrites, field).length > 0) reported.add(field.path)
+    return true
+  })
 }
 
 /** Reports whether a cell of a delta notes a later write. */
 export function isLaterWrite({ type, path, value }: CellWrite): boolean {
   return type === notesTypeId && value !== undefined && isNoteOf('later', path)
-}
-
-/** Reports whether a cell of a delta only notes a repetition, which changes nothing that a reader can see. */
-export function isRepetition({ type, path }: Field): boolean {
-  return type === notesTypeId && isNoteOf('repeated', path)
 }

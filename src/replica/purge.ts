@@ -11,6 +11,7 @@ import { decodeDelta, encodeDelta, type Delta } from '../crdt/delta.ts'
 import type { Dot } from '../crdt/version-vector.ts'
 import { typeOf } from '../crdt/types/all-types.ts'
 import { journalKey, versionsKey } from '../crdt/types/text/text-sidecars.ts'
+import { winsKey } from '../crdt/wins.ts'
 import { purgeKey, purgeType, type Purge } from './purge-record.ts'
 import type { Committed, Replica, WriteOptions } from './replica.ts'
 import { isSystemKey } from '../base/reserved-keys.ts'
@@ -43,7 +44,7 @@ export function beginPurge(
 ): Committed<undefined> {
   return replica.transact(space, options, (change) => {
     // A text may have been deleted earlier, while the log still has its journal and its versions.
-    const keys = isSystemKey(key) ? [key, ...others] : [key, journalKey(key), versionsKey(key), ...others]
+    const keys = isSystemKey(key) ? [key, ...others] : [key, journalKey(key), versionsKey(key), winsKey(key), ...others]
     for (const entryKey of [...keys, ...parts.keys]) change.delete(space.entry(entryKey), typeOf)
     const args = { keys, prefixes: parts.prefixes, upTo: space.vector }
     change.run(space.entry(purgeKey(key)), purgeType, purgeType.operations['begin'] as Operation, args)

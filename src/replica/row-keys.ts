@@ -207,6 +207,7 @@ export const localRowKinds = [
   'retired',
   'ticket',
   'tokens/',
+  'wins/',
 ] as const
 
 type LocalRowKind = (typeof localRowKinds)[number]

@@ -2,6 +2,8 @@
  * The entries of a space. Loads entries on demand, holds the cached ones, and tracks which keys may have rows on disk.
  */
 import { compareUtf8 } from '../base/encoding/bytes.ts'
+import { encodeValue } from '../base/encoding/encode-value.ts'
+import { tryDecodeValue } from '../base/encoding/msgpack.ts'
 import type { RowReader, RowSink } from '../base/row-interfaces.ts'
 import type { OriginId } from '../crdt/version-vector.ts'
 import { DroppedBranches } from './dropped-branches.ts'
@@ -10,8 +12,9 @@ import { StoredEntry, type EntryOwner } from './entry.ts'
 import { EntryTable } from './entry-hash-table.ts'
 import { BloomFilter } from './bloom-filter.ts'
 import type { InternTable } from './intern-table.ts'
+import { localKey } from './row-keys.ts'
 import type { SpaceBase } from './space-base.ts'
-import { isSystemKey } from '../base/reserved-keys.ts'
+import { isSystemKey, winsPrefix } from '../base/reserved-keys.ts'
 import { keyHash, type MerkleTree } from './merkle-tree.ts'
 
 export class Entries implements EntryOwner {
@@ -36,10 +39,12 @@ export class Entries implements EntryOwner {
    * keys. A negative answer is therefore trusted only in two cases:
    *
    * - The key's Merkle leaf was empty when the space was loaded.
-   * - The key is a system key, and `markSystemKeysComplete` has been called.
+   * - The key is a system key other than that of wins, and `markSystemKeysComplete` has been called.
    */
   readonly #keys = new BloomFilter()
   #knowsSystem = false
+  /** How many of `count` are entries of wins, and how many its row says. Undefined until it is first needed. */
+  #wins: { count: number; stored: number } | undefined
   /** The number of pins on each pinned key. */
   readonly #pins = new Map<string, number>()
   #dirty: StoredEntry[] = []
@@ -61,12 +66,31 @@ export class Entries implements EntryOwner {
     this.#tree = tree
   }
 
+  /** The number of entries that is reported. It omits the wins, which outlast deleted entries. */
+  get reportedCount(): number {
+    return Math.max(0, this.count - this.#loadWins().count)
+  }
+
+  /** This has a row of its own, because Skein 0.6 counts wins like other entries. */
+  #loadWins(): { count: number; stored: number } {
+    if (this.#wins !== undefined) return this.#wins
+    const row = this.rows.get(this.#winsRowKey)
+    const stored = Number(row && tryDecodeValue(row)) || 0
+    return (this.#wins = { count: stored, stored })
+  }
+
+  get #winsRowKey(): Uint8Array {
+    return localKey(`wins/${this.number}`)
+  }
+
   get(key: string): StoredEntry {
     let entry = this.#latest
     if (entry?.key !== key) {
       const hash = keyHash(key)
       entry = this.#table.get(key, hash)
       if (entry === undefined) {
+        // A change must not read the disk.
+        if (key.startsWith(winsPrefix)) this.#loadWins()
         entry = new StoredEntry(this, key, hash)
         if (this.#mayHaveRow(key, hash)) entry.read()
         this.#table.add(entry)
@@ -133,7 +157,9 @@ export class Entries implements EntryOwner {
   }
 
   #mayHaveRow(key: string, hash: number): boolean {
-    const isFilterComplete = (this.#knowsSystem && isSystemKey(key)) || this.#tree.wasInitiallyEmpty(hash >>> 16)
+    const isFilterComplete =
+      (this.#knowsSystem && isSystemKey(key) && !key.startsWith(winsPrefix)) ||
+      this.#tree.wasInitiallyEmpty(hash >>> 16)
     return !isFilterComplete || this.#keys.mayHave(hash)
   }
 
@@ -183,6 +209,8 @@ export class Entries implements EntryOwner {
     this.changes++
     if (entry.empty !== wasEmpty) {
       this.count += wasEmpty ? 1 : -1
+      if (this.#wins !== undefined && entry.key.startsWith(winsPrefix))
+        this.#wins.count = Math.max(0, this.#wins.count + (wasEmpty ? 1 : -1))
       if (wasEmpty) this.#keys.add(entry.hash)
     }
     if (entry.dirtyIn === batch) return
@@ -191,7 +219,11 @@ export class Entries implements EntryOwner {
     this.#dirty.push(entry)
   }
 
-  flush(sink: RowSink): void {
+  flush(sink: RowSink, isDeleted: boolean): void {
+    const wins = this.#wins
+    if (isDeleted) sink.del(this.#winsRowKey)
+    else if (wins !== undefined && wins.count !== wins.stored)
+      sink.put(this.#winsRowKey, encodeValue((wins.stored = wins.count)))
     this.droppedBranches.flush(sink)
     for (const entry of this.#dirty) {
       entry.flush(sink)

@@ -513,7 +513,7 @@ export class Space implements SpaceBase {
 
   /** Writes the changed rows. The replica flushes `agents` and `origins` after this. */
   flush(sink: RowSink): void {
-    this.entries.flush(sink)
+    this.entries.flush(sink, this.deleted)
     // Delete the chunks of abandoned snapshot transfers first, because a new transfer reuses their row keys.
     this.#abandoned = this.#abandoned.filter((staging) => !staging.flush(sink))
     this.#finished?.finish(sink)

@@ -373,7 +373,7 @@ export function registerNodeGauges(metrics: Metrics, node: SkeinNode): void {
     measure: (space: Space) => number,
   ): void => metrics.gauge(name, () => [[{}, node.replica.spaces.reduce((sum, space) => sum + measure(space), 0)]])
   total('cells', ({ tree }) => tree.root[4] ?? 0)
-  total('entries', ({ entries }) => entries.count)
+  total('entries', ({ entries }) => entries.reportedCount)
   total('log_bytes', ({ history }) => history.logBytes)
   metrics.gauge('document_rebuilds_total', () => [[{}, node.replica.shared.cache.documentRebuilds]])
   metrics.gauge('document_cache_bytes', () => [[{}, node.replica.shared.cache.pinnedBytes]])

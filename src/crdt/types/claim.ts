@@ -8,25 +8,18 @@
  * for `ttlMs`. The second rule expires a claim that was taken while a clock was ahead.
  *
  * A claim is not a lock across a partition: both sides may acquire it. This is reported as `concurrent` (a double
- * claim), and the losing side gets `stale_fence` at its next renewal. The write that supersedes both leases copies them
- * into a second cell, where they stay until the conflict is decided.
- *
- * Either side may pass the claim on before the merge, so a lease also lists the tenures that preceded it. The list is
- * bounded, and some overlaps are therefore missed: no bounded summary can tell whether a given time lies within one of
- * arbitrarily many intervals.
+ * claim), and the losing side gets `stale_fence` at its next renewal. Every acquisition and renewal is a win, so the
+ * conflict outlasts both leases; see `wins.ts`.
  */
 import { SkeinError } from '../../base/errors.ts'
 import { encodeValue } from '../../base/encoding/encode-value.ts'
-import { asList, asString, isNonNegativeInteger, type Value } from '../../base/encoding/value.ts'
+import { isNonNegativeInteger, type Value } from '../../base/encoding/value.ts'
 import { pathOf, rootPath, sameDot, type Sibling, type Siblings } from '../cell-model-and-merge.ts'
 import { holdsOnly } from '../change-set.ts'
-import type { Cells, Change, CrdtType } from '../crdt-type-interface.ts'
+import type { Cells, Change, CrdtType, Tenure } from '../crdt-type-interface.ts'
 import { hasArgument, integerArgument, keyArgument, type Arguments } from '../type-helpers/argument-validators.ts'
 import { mostRecentFirst, valueOf, type Loser } from '../type-helpers/cell-helpers.ts'
-import { compareDots, type Dot } from '../version-vector.ts'
 import { timeToMs } from '../hybrid-clock.ts'
-import { none } from '../../base/collections/short-lists.ts'
-import { dotsOf, versionOf } from '../entry-version.ts'
 
 export interface ClaimState {
   readonly holder: string | null
@@ -41,37 +34,18 @@ interface Lease {
   readonly until: number
   /** Infinity if the claim was released. */
   readonly ttlMs: number
-  /** When the owner acquired the claim. A release keeps this, and names the owner in `last`. */
+  /** When the owner acquired the claim. */
   readonly since: number
-  readonly last: string | undefined
-  /** When the lease was released, or else when it expires. */
-  readonly ended: number
-  /** The encoded tenures that preceded this one, oldest first. */
-  readonly earlier: readonly Value[]
-  /** The hybrid time up to which `earlier` may be incomplete. A writer that keeps no such list has dropped all. */
-  readonly horizon: number
   readonly sibling: Sibling
 }
 
-/** The time for which one owner held a claim, and the write that shows it. */
-export interface Tenure {
-  readonly owner: string
-  readonly fence: number
-  readonly fromMs: number
-  readonly untilMs: number
-  readonly write: Dot & { readonly time: number }
-}
-
+/** Skein 0.6 kept the evidence of a double claim in this cell. */
 const overlapPath = pathOf('overlap')
-/** Tenures that a claim keeps as evidence. Untuned. */
-const maxOverlapping = 16
-/** Preceding tenures that a lease lists. Each adds about 75 bytes to every write of the claim. Untuned. */
-const maxEarlier = 16
 
 function decodeLease(sibling: Sibling): Lease | undefined {
   const value = valueOf(sibling)
   if (typeof value !== 'object' || value === null) return undefined
-  const { fence, owner, until, ttlMs, since, last, ended, earlier, horizon } = value as Readonly<Record<string, Value>>
+  const { fence, owner, until, ttlMs, since } = value as Readonly<Record<string, Value>>
   if (!isNonNegativeInteger(fence) || !isNonNegativeInteger(until) || (owner !== null && typeof owner !== 'string'))
     return undefined
   return {
@@ -80,147 +54,15 @@ function decodeLease(sibling: Sibling): Lease | undefined {
     until,
     ttlMs: isNonNegativeInteger(ttlMs) ? ttlMs : Infinity,
     since: isNonNegativeInteger(since) ? since : timeToMs(sibling.time),
-    last: asString(last),
-    ended: isNonNegativeInteger(ended) ? ended : until,
-    earlier: asList(earlier).slice(-maxEarlier),
-    horizon: isNonNegativeInteger(horizon) ? horizon : sibling.time,
     sibling,
   }
 }
 
-function leasesOf(cells: Cells): readonly Lease[] {
-  return cells.get(rootPath).flatMap((sibling) => decodeLease(sibling) ?? none)
-}
-
-/** A renewal or a release changes the end of a tenure, but does not make it another one. */
-function nameOf({ fence, fromMs, owner }: Pick<Tenure, 'fence' | 'fromMs' | 'owner'>): string {
-  return `${fence} ${fromMs} ${owner}`
-}
-
-function overlap(a: Tenure, b: Tenure): boolean {
-  return a.owner !== b.owner && a.fromMs < b.untilMs && b.fromMs < a.untilMs
-}
-
-/** Returns the tenures that overlap one of another owner, oldest first, including those that later writes replaced. */
-export function overlappingTenures(cells: Cells, further: readonly Tenure[] = none): readonly Tenure[] {
-  const copied = cells.get(overlapPath).flatMap((sibling) => asList(valueOf(sibling)).flatMap(decodeTenure))
-  if (cells.get(rootPath).length < 2 && copied.length === 0) return none
-  const leases = leasesOf(cells)
-  const tenures = new Map<string, Tenure>()
-  for (const tenure of [...copied, ...leases.flatMap(tenureOf), ...concurrentOverlaps(leases), ...further]) {
-    const first = tenures.get(nameOf(tenure)) ?? tenure
-    tenures.set(nameOf(tenure), { ...first, untilMs: Math.max(first.untilMs, tenure.untilMs) })
-  }
-  const all = [...tenures.values()].sort((a, b) => a.fromMs - b.fromMs || compareDots(a.write, b.write))
-  const overlapping = all.filter((tenure) => all.some((other) => overlap(tenure, other)))
-  if (overlapping.length <= maxOverlapping) return overlapping
-  // The oldest identify the conflict. A decision may have accepted all of those, so the newest pair stays too.
-  const newest = overlapping.at(-1) as Tenure
-  const rival = overlapping.findLast((other) => overlap(newest, other))
-  return overlapping.filter((tenure, index) => index < maxOverlapping - 2 || tenure === rival || tenure === newest)
-}
-
-/**
- * Compares the histories of concurrent leases, and returns the tenures that overlap although neither side had seen the
- * other's. Tenures that followed each other are never compared, since only clock skew can make them overlap.
- */
-function concurrentOverlaps(leases: readonly Lease[]): Tenure[] {
-  if (leases.length < 2) return []
-  const latest = latestTenures(leases)
-  const sides = leases.map((lease) => {
-    const live = tenureOf(lease)
-    // Another side may know that a tenure was renewed or released.
-    const earlier = lease.earlier
-      .flatMap(decodeTenure)
-      .filter((tenure) => tenure.write.time === latest.get(nameOf(tenure))?.write.time)
-    return { live, earlier, names: new Set(earlier.map(nameOf)), horizon: lease.horizon }
-  })
-  type Side = (typeof sides)[number]
-  const unseenBy = ({ names, horizon }: Side, { live, earlier }: Side): Tenure[] => [
-    ...earlier.filter((tenure) => tenure.write.time > horizon && !names.has(nameOf(tenure))),
-    ...live,
-  ]
-  return sides.flatMap((side) =>
-    sides.flatMap((other) => {
-      const rivals = other === side ? none : unseenBy(side, other)
-      return unseenBy(other, side).filter((tenure) => rivals.some((rival) => overlap(tenure, rival)))
-    }),
-  )
-}
-
-/** Returns the tenures that the leases show or list, each as of its last write, by name and in the order of these writes. */
-function latestTenures(leases: readonly Lease[]): Map<string, Tenure> {
-  const all = leases.flatMap((lease) => [...lease.earlier.flatMap(decodeTenure), ...tenureOf(lease)])
-  const latest = new Map<string, Tenure>()
-  for (const tenure of all.sort((a, b) => a.write.time - b.write.time || compareDots(a.write, b.write))) {
-    latest.delete(nameOf(tenure))
-    latest.set(nameOf(tenure), tenure)
-  }
-  return latest
-}
-
-/**
- * Returns the history for a lease that supersedes all present ones. `own` names its tenure, which is not listed. Times of
- * a clock that was far ahead are left out, because they would displace all later tenures.
- */
-function historyBefore(cells: Cells, { time }: Change, own: string | undefined): Pick<Lease, 'earlier' | 'horizon'> {
-  const leases = leasesOf(cells)
-  const tenures = [...latestTenures(leases).values()].filter(
-    (tenure) => nameOf(tenure) !== own && tenure.write.time <= time,
-  )
-  const droppedTime = tenures.at(-maxEarlier - 1)?.write.time ?? 0
-  return {
-    earlier: tenures.slice(-maxEarlier).map(encodeTenure),
-    horizon: leases.reduce((max, { horizon }) => Math.max(max, Math.min(horizon, time)), droppedTime),
-  }
-}
-
-function tenureOf(lease: Lease): Tenure[] {
-  const owner = lease.owner ?? lease.last
-  if (owner === undefined) return []
-  const { origin, seq, time } = lease.sibling
-  return [{ owner, fence: lease.fence, fromMs: lease.since, untilMs: lease.ended, write: { origin, seq, time } }]
-}
-
-function encodeTenure({ owner, fence, fromMs, untilMs, write }: Tenure): Value {
-  return [owner, versionOf(new Map([[write.origin, write.seq]])), write.time, fence, fromMs, untilMs]
-}
-
-function decodeTenure(value: Value): Tenure[] {
-  const [owner, version, ...numbers] = asList(value)
-  const [dot] = dotsOf(asString(version) ?? '') ?? none
-  if (typeof owner !== 'string' || dot === undefined || numbers.length !== 4) return []
-  if (!numbers.every(isNonNegativeInteger)) return []
-  const [time, fence, fromMs, untilMs] = numbers as [number, number, number, number]
-  return [{ owner, fence, fromMs, untilMs, write: { ...dot, time } }]
-}
-
-/**
- * Call this before a write supersedes the leases, so that it does not erase the evidence of a double claim. If the write
- * grants a tenure, that can itself overlap a lease that has lost in the merge while its owner was still at work.
- */
-function keepOverlap(cells: Cells, change: Change, granted?: Tenure): void {
-  if (cells.get(rootPath).length < 2) return
-  const isDisplaced = (lease: Lease): boolean =>
-    lease.owner !== granted?.owner && activeLease(lease, change) !== undefined
-  const tenures = overlappingTenures(
-    cells,
-    granted !== undefined && leasesOf(cells).some(isDisplaced) ? [granted] : none,
-  )
-  if (tenures.length > 0) change.put(overlapPath, tenures.map(encodeTenure))
-}
-
-/**
- * Returns the lease that `owner` can be granted in place of the present holder: its own, if both still hold a lease that
- * is part of the double claim.
- */
+/** Returns the lease that `owner` can be granted in place of the present holder: its own, if both still hold one. */
 function leaseToGrant(cells: Cells, owner: string | undefined): Lease | undefined {
-  const visible = highestLease(cells.get(rootPath))
-  const tenures = overlappingTenures(cells)
-  const isRival = (lease: Lease | undefined): boolean =>
-    tenures.some((tenure) => tenure.owner === lease?.owner && tenure.fence === lease.fence)
-  const own = highestLease(cells.get(rootPath).filter((sibling) => decodeLease(sibling)?.owner === owner))
-  return visible?.owner !== owner && isRival(visible) && isRival(own) ? own : undefined
+  const holder = highestLease(cells.get(rootPath))?.owner ?? null
+  if (holder === null || holder === owner) return undefined
+  return highestLease(cells.get(rootPath).filter((sibling) => decodeLease(sibling)?.owner === owner))
 }
 
 /** Returns the state in which `settleDoubleClaim` leaves a claim. */
@@ -238,10 +80,9 @@ export function settleDoubleClaim(cells: Cells, change: Change, owner: string | 
   const granted = leaseToGrant(cells, owner)
   const visible = highestLease(cells.get(rootPath))
   const others = cells.get(rootPath).filter((sibling) => !sameDot(sibling, visible?.sibling ?? sibling))
-  if (granted !== undefined && visible !== undefined) {
+  if (owner !== undefined && granted !== undefined && visible !== undefined) {
     const { until, ttlMs, since } = granted
-    const history = historyBefore(cells, change, tenureOf(granted).map(nameOf)[0])
-    change.put(rootPath, { fence: visible.fence + 1, owner: granted.owner, until, ttlMs, since, ...history })
+    grant(cells, change, { holder: owner, fence: visible.fence + 1, from: since, until }, ttlMs)
   } else if (others.length > 0) change.remove(rootPath, others)
   if (cells.get(overlapPath).length > 0) change.remove(overlapPath)
 }
@@ -261,27 +102,24 @@ function highestLease(siblings: Siblings): Lease | undefined {
   return best
 }
 
-function write(cells: Cells, change: Change, value: Value, granted?: Tenure): void {
-  const bytes = encodeValue(value)
+function grant(cells: Cells, change: Change, tenure: Tenure, ttlMs: number): void {
+  const { holder: owner, fence, from: since, until } = tenure
+  const bytes = encodeValue({ fence, owner, until, ttlMs, since })
   if (holdsOnly(cells.get(rootPath), bytes)) return
-  keepOverlap(cells, change, granted)
   change.putBytes(rootPath, bytes)
+  change.win(tenure)
 }
 
 function writeHolder(cells: Cells, change: Change, fence: number, owner: string, ttlMs: number): Value {
   const until = Math.floor(change.nowMs) + ttlMs
   const lease = highestLease(cells.get(rootPath))
-  const since = lease?.fence === fence && lease.owner === owner ? lease.since : Math.floor(change.nowMs)
-  const { origin, seq, time } = change
-  const tenure = { owner, fence, fromMs: since, untilMs: until, write: { origin, seq, time } }
-  write(cells, change, { fence, owner, until, ttlMs, since, ...historyBefore(cells, change, nameOf(tenure)) }, tenure)
+  const from = lease?.fence === fence && lease.owner === owner ? lease.since : Math.floor(change.nowMs)
+  grant(cells, change, { holder: owner, fence, from, until }, ttlMs)
   return { holder: owner, fence, until }
 }
 
-function release(cells: Cells, change: Change, { fence, owner, since, until }: Lease): void {
-  const tenure = owner !== null && { since, last: owner, ended: Math.min(until, Math.floor(change.nowMs)) }
-  const history = historyBefore(cells, change, owner === null ? undefined : nameOf({ fence, owner, fromMs: since }))
-  write(cells, change, { fence, owner: null, until: 0, ...tenure, ...history })
+function release(change: Change, { fence }: Lease): void {
+  change.put(rootPath, { fence, owner: null, until: 0 })
 }
 
 function ownerOf(change: Change, args: Arguments): string {
@@ -408,7 +246,7 @@ export const claim: CrdtType<ClaimState> = {
         if (lease === undefined || lease.fence !== fence) throw staleFence(fence, lease)
         if (lease.owner === null) return
         if (lease.owner !== owner) throw staleFence(fence, lease)
-        release(cells, change, lease)
+        release(change, lease)
       },
     },
     /**
@@ -421,7 +259,7 @@ export const claim: CrdtType<ClaimState> = {
         const lease = highestLease(cells.get(rootPath))
         const live = activeLease(lease, change)
         if (live !== undefined) throw claimHeld(live, change.nowMs)
-        keepOverlap(cells, change)
+        if (cells.get(overlapPath).length > 0) change.remove(overlapPath)
         change.remove(rootPath)
       },
     },
@@ -451,6 +289,6 @@ export const claim: CrdtType<ClaimState> = {
   delete(cells, change) {
     const lease = highestLease(cells.get(rootPath))
     if (lease === undefined) change.remove(rootPath)
-    else if (lease.owner !== null || cells.get(rootPath).length > 1) release(cells, change, lease)
+    else if (lease.owner !== null || cells.get(rootPath).length > 1) release(change, lease)
   },
 }

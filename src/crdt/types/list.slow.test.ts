@@ -543,6 +543,7 @@ class Bench implements Cells {
       clear: () => undefined,
       mayHold: () => undefined,
       repeat: () => undefined,
+      win: () => undefined,
     }
     list.operations[name]?.run(this, change, args)
   }

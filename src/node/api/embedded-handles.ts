@@ -7,7 +7,7 @@ import type { AuthoredText, Cells, CrdtType, NamedVersion } from '../../crdt/crd
 import type { ChangeFunction, DocRoot } from '../../crdt/types/doc/automerge-change.ts'
 import { doc, docModule } from '../../crdt/types/doc/doc.ts'
 import { log } from '../../crdt/types/log.ts'
-import { withoutRejected } from '../../crdt/field-notes.ts'
+import { reportedRivals } from '../../crdt/field-notes.ts'
 import { requireType, type TypeName } from '../../crdt/types/all-types.ts'
 import { yjs } from '../../rich-text/libraries.ts'
 import type { ydoc } from '../../crdt/types/text/materialized-text.ts'
@@ -169,7 +169,7 @@ export abstract class EntryAccess implements Access<Embedded> {
       // A record with no live fields reads as undefined, not as an empty object.
       value: stamp === undefined && name === 'record' ? undefined : value,
       exists: stamp !== undefined,
-      concurrent: concurrent.length === 0 ? concurrent : withoutRejected(entry, concurrent),
+      concurrent: concurrent.length === 0 ? concurrent : reportedRivals(entry, concurrent),
       ...this.conflicts(key),
       by: stamp?.by,
       version: stamp?.version ?? '',

@@ -14,7 +14,7 @@ import { pathValue, type SiblingWrite, type TypeId } from '../../crdt/cell-model
 import { SiblingSummary } from '../../crdt/sibling-summary.ts'
 import { written, type Cells, type CrdtType, type Reading, type Written } from '../../crdt/crdt-type-interface.ts'
 import { versionOf } from '../../crdt/entry-version.ts'
-import { withoutRejected } from '../../crdt/field-notes.ts'
+import { reportedRivals } from '../../crdt/field-notes.ts'
 import { typeOf, typeOrUnknown } from '../../crdt/types/all-types.ts'
 import type { CellSibling } from '../../crdt/handles/access-interface.ts'
 
@@ -69,7 +69,7 @@ export function readEntry(
     key: entry.key,
     type: type.name,
     ...(isListed ? listedValue(reading) : { value: requireReadable(reading, type.name, entry.key).value }),
-    concurrent: withoutRejected(entry, reading.concurrent),
+    concurrent: reportedRivals(entry, reading.concurrent),
     ...(roots !== undefined && { roots }),
     ...stamp,
   }

@@ -758,7 +758,7 @@ export class Fleet {
         space: name,
         equal: members.every((member) => member.result === 'equal'),
         root: rootText(tree.root),
-        entries: entries.count,
+        entries: entries.reportedCount,
         members,
       }
     })

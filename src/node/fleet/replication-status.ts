@@ -232,7 +232,13 @@ export class Replication {
         const verdict = isReachable(peer) ? digest && verdictOf(digest, root) : 'unreachable'
         if (verdict !== undefined && verdict !== 'undecided') counts[verdict]++
       }
-      summaries.push({ name: space.name, root, entries: space.entries.count, peers: replicas.length, ...counts })
+      summaries.push({
+        name: space.name,
+        root,
+        entries: space.entries.reportedCount,
+        peers: replicas.length,
+        ...counts,
+      })
     }
     return summaries
       .sort(

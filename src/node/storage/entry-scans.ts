@@ -3,7 +3,7 @@ import { setTimeout as sleep } from 'node:timers/promises'
 import { compareBytes } from '../../base/encoding/bytes.ts'
 import { SkeinError } from '../../base/errors.ts'
 import { limits } from '../../base/limits.ts'
-import { hiddenUnder } from '../../base/reserved-keys.ts'
+import { hiddenUnder, systemPrefix, winsPrefix } from '../../base/reserved-keys.ts'
 import type { Row, RowRange, RowScanner } from '../../base/row-interfaces.ts'
 import { typeOf } from '../../crdt/types/all-types.ts'
 import type { StoredEntry } from '../../replica/entry.ts'
@@ -158,6 +158,11 @@ export class EntryScans {
     caller?: string,
   ): AsyncGenerator<T, void, void> {
     return this.#scan(space, { prefix, after, caller }, read)
+  }
+
+  /** Like `entries`, for the system entries. It skips the wins, of which there may be millions. */
+  system<T>(space: Space, read: (entry: StoredEntry) => T): AsyncGenerator<T, void, void> {
+    return this.#scan(space, { prefix: systemPrefix, after: '', caller: undefined, hidden: winsPrefix }, read)
   }
 
   /**

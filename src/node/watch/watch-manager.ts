@@ -10,7 +10,7 @@ import { timeToMs } from '../../crdt/hybrid-clock.ts'
 import { decodeDelta, type Delta } from '../../crdt/delta.ts'
 import { nodeOf, type Dot, type OriginId } from '../../crdt/version-vector.ts'
 import { notesTypeId, type CrdtType } from '../../crdt/crdt-type-interface.ts'
-import { isRepetition, withoutRejected } from '../../crdt/field-notes.ts'
+import { reportedRivals } from '../../crdt/field-notes.ts'
 import { typeOrUnknown } from '../../crdt/types/all-types.ts'
 import type { StoredEntry } from '../../replica/entry.ts'
 import { emptiedBy, type AppliedDelta } from '../../replica/replica.ts'
@@ -207,8 +207,7 @@ export class Watchers implements NodeHooks {
     const watchers = new Set<Watcher>()
     const interests = this.#interests.get(space)
     if (interests === undefined) return watchers
-    for (const write of writes)
-      if (write.type !== notesTypeId || !isRepetition(write)) interests.find(write.key, watchers)
+    for (const write of writes) interests.find(write.key, watchers)
     for (const { key } of clears) interests.find(key, watchers)
     return watchers
   }
@@ -325,7 +324,7 @@ function matchesKey(key: string, { exact, prefix }: Interest): boolean {
 }
 
 function matchesDelta({ clears, writes }: Delta, interest: Interest): boolean {
-  for (const write of writes) if (matchesKey(write.key, interest) && !isRepetition(write)) return true
+  for (const write of writes) if (matchesKey(write.key, interest)) return true
   for (const { key } of clears) if (matchesKey(key, interest)) return true
   return false
 }
@@ -336,8 +335,7 @@ function changedKeys({ clears, writes }: Delta, interest: Interest): readonly st
   for (const { key } of clears) if (key !== keys.at(-1) && matchesKey(key, interest)) keys = appended(keys, key)
   for (const write of writes) {
     const { key } = write
-    if (key !== keys.at(-1) && matchesKey(key, interest) && (write.type !== notesTypeId || !isRepetition(write)))
-      keys = appended(keys, key)
+    if (key !== keys.at(-1) && matchesKey(key, interest)) keys = appended(keys, key)
   }
   return keys.length > 1 ? [...new Set(keys)] : keys
 }
@@ -358,6 +356,6 @@ function hasConcurrent(entry: StoredEntry, type: CrdtType): boolean {
   const cells = entry.cells(type.id)
   // Two kinds of concurrent writes do not share a cell: those inside a document, and a field beside its subfields.
   if (entry.hasSingleValues && type.mergesWithin !== true && !(type === record && hasNestedFields(cells))) return false
-  if (entry.hasFieldNotes) return withoutRejected(entry, type.read(cells).concurrent).length > 0
+  if (entry.hasFieldNotes) return reportedRivals(entry, type.read(cells).concurrent).length > 0
   return type.isContested?.(cells) ?? type.read(cells).concurrent.length > 0
 }

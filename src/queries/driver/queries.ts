@@ -165,7 +165,7 @@ export class Queries {
     return fieldIndexesOf(space).map(({ index, definition: { prefix, fields } }) => {
       const declaration = { name: indexName({ prefix, fields }), prefix, fields }
       if (index.isReadable) return { ...declaration, state: 'ready' }
-      const total = space.entries.count
+      const total = space.entries.reportedCount
       return {
         ...declaration,
         state: 'building',

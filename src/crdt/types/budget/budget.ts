@@ -496,7 +496,9 @@ export const budget: CrdtType<BudgetState> = {
       parameters: ['amount'],
       run(cells, change, args) {
         amountOf(args)
-        if (cells.empty) create.run(cells, change, args)
+        if (!cells.empty) return
+        create.run(cells, change, args)
+        change.win()
       },
     },
     spend: accountOperation(['amount'], (edit, args) => {
