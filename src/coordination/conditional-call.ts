@@ -2,6 +2,8 @@
 import { anyVersion } from '../base/based-on-validation.ts'
 import { utf8Length } from '../base/encoding/bytes.ts'
 import { SkeinError } from '../base/errors.ts'
+import { limits } from '../base/limits.ts'
+import { isSystemKey } from '../base/reserved-keys.ts'
 import { checkVersion } from '../crdt/based-on.ts'
 import type { Entry } from '../crdt/change-set.ts'
 import type { Held } from '../crdt/handles/with-claim.ts'
@@ -107,11 +109,16 @@ function keysOf(
   const read = operations.length === 0 ? [...awaited] : [...based].filter((key) => !written.has(key))
   let freeBytes = maxKeyBytes
   // A key has a header of up to 3 bytes.
-  const fits = (key: string): boolean => isKey(key) && (freeBytes -= 3 + utf8Length(key)) >= 0
+  const fits = (key: string): boolean => (isKey(key) || isRecordKey(key)) && (freeBytes -= 3 + utf8Length(key)) >= 0
   return {
     keys: { written: [...written].sort().filter(fits), read: read.sort().filter(fits) },
     isComplete: freeBytes >= 0,
   }
+}
+
+/** A decision takes its turn on the system entry that records it. */
+function isRecordKey(key: string): boolean {
+  return isSystemKey(key) && utf8Length(key) <= limits.keyBytes && key.isWellFormed()
 }
 
 /** Reports whether this node already knows that it must reject the write. */

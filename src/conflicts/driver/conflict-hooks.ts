@@ -1,6 +1,6 @@
 /** Attaches conflicts to a node. The code that calls endpoints is loaded only if the node has any. */
 import { SkeinError } from '../../base/errors.ts'
-import { systemPrefix, rescuedPrefix } from '../../base/reserved-keys.ts'
+import { rescuedPrefix } from '../../base/reserved-keys.ts'
 import { warnOfSuperseded } from '../../crdt/handles/schema-validation.ts'
 import type { NodeHooks } from '../../node/hooks.ts'
 import type { SkeinNode } from '../../node/node.ts'
@@ -89,6 +89,7 @@ function conflictHooks(node: SkeinNode, manager: Conflicts, { notifier, worker }
     scans: node.scans,
     firstCatchUp: node.firstCatchUp,
     openSpace: (name) => node.replica.open(node.space(name).name),
+    turnFor: (space, write) => node.turnFor(space, write),
     history: (space, key) => node.history(space, key),
     whenReached: (space, dots, options) => node.whenReached(space, dots, options),
   })
@@ -108,7 +109,7 @@ function conflictHooks(node: SkeinNode, manager: Conflicts, { notifier, worker }
         space.entries.hasSystemRow(key)
         return recordIdOf(key)
       }
-      for await (const id of node.scans.entries(space, systemPrefix, '', readId))
+      for await (const id of node.scans.system(space, readId))
         if (id !== undefined) manager.of(space).revisit(id, node.now())
       if (space.deleted) return
       space.entries.markSystemKeysComplete()

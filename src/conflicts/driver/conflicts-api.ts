@@ -9,6 +9,8 @@ import { limits } from '../../base/limits.ts'
 import { checkOptions } from '../../base/check-options.ts'
 import { timeToMs } from '../../crdt/hybrid-clock.ts'
 import type { Dot } from '../../crdt/version-vector.ts'
+import { copyArguments, writeInTurn } from '../../node/api/conditional-receipt.ts'
+import type { PlannedWrite, WriteTurn } from '../../node/hooks.ts'
 import type { DeclaredSchemas, SchemaPlan } from '../declared-schemas.ts'
 import type { Choice } from '../record/choice.ts'
 import type { Conflict } from '../resolve/evidence.ts'
@@ -63,7 +65,7 @@ import { plainRule, type Severity } from '../rules/rule-interface.ts'
 import { raised } from '../rules/meaning.ts'
 import { raiseConflict, raiseSchema, type RaiseArguments } from '../meaning/raise-conflict.ts'
 import type { DerivedConflict } from '../record/derived-conflict.ts'
-import { conflictNotFound, type Author, type Decisions } from '../resolve/decisions.ts'
+import { conflictNotFound, type Author, type Decisions, type Resolution } from '../resolve/decisions.ts'
 import type { TriageChange } from '../record/triage.ts'
 import type { SpaceConflicts } from '../space-conflicts.ts'
 import { ConflictRecord, recordType, type RecordedDecision } from '../record/conflict-record.ts'
@@ -263,6 +265,7 @@ interface ConflictsHost
   openSpace(name: string): Space
   readonly firstCatchUp: Pick<FirstCatchUp, 'checkWritable'>
   history(space: Space, key: string): Promise<HistoryPage>
+  turnFor(space: Space, write: PlannedWrite): WriteTurn | undefined
 }
 
 export class NodeConflicts {
@@ -361,7 +364,10 @@ export class NodeConflicts {
 
   async #historyAround({ space: name, keys, sides }: Conflict): Promise<readonly ConflictHistoryItem[]> {
     const [space] = this.#spaces(name) as [Space]
-    const disputed = sides.flatMap(({ values }) => values.flatMap(({ dot, original }) => [dot, original?.dot ?? dot]))
+    const disputed = sides.flatMap(({ values, won }) => [
+      ...values.flatMap(({ dot, original }) => [dot, original?.dot ?? dot]),
+      ...(won ? [won.dot] : none),
+    ])
     const all: (HistoryItem & { readonly key: string })[] = []
     for (const key of keys.slice(0, maxHistoryKeys)) {
       const { items } = await this.#node.history(space, key)
@@ -372,11 +378,11 @@ export class NodeConflicts {
     const from = first < 0 ? Math.max(0, all.length - itemsAround) : Math.max(0, first - itemsBefore)
     const items = all.slice(from, from + itemsAround)
     const origins = [...new Set(items.map(({ dot }) => dot.origin))]
-    const contexts = sides.slice(-maxHistorySides).flatMap(({ name: side, values }) => {
+    const contexts = sides.slice(-maxHistorySides).flatMap(({ name: side, values, won }) => {
       const last = values.at(-1)
-      if (last === undefined) return []
       // A later write has seen both sides, unlike the one that collided.
-      const { dot } = last.original ?? last
+      const { dot } = last?.original ?? last ?? won ?? {}
+      if (dot === undefined) return []
       const upTo = new Map(origins.map((origin) => [origin, this.#conflicts.of(space).sawUpTo(dot, origin)]))
       return { side, saw: ({ origin, seq }: Dot): boolean => seq <= (upTo.get(origin) ?? 0) }
     })
@@ -413,14 +419,38 @@ export class NodeConflicts {
    * `version_mismatch` if the conflict has been decided since, if what is in dispute has changed, or if the decision
    * would overwrite a value that was written since.
    *
-   * The result is the state that the conflict is then in. It stays open if the entries still show a reason for it, such
-   * as a field in which the picked side has no value.
+   * A decision is a conditional write: it waits for its turn, so its receipt must be awaited. Of two connected deciders,
+   * the second gets `conflict_closed`.
+   *
+   * The result is the state that the conflict is then in. It stays open only if the choice leaves a rule violated.
    */
   resolve(id: string, options: ResolveOptions): Receipt<'open' | 'closed'> {
+    const given = copyArguments(checkOptions(options, ['revision', 'choice', ...callOptions]))
+    checkDecision(given.revision, given.choice)
+    return writeInTurn(this.turnToDecide(id, given.space), () => this.resolveInTurn(id, given))
+  }
+
+  /** @internal Returns undefined if there is nothing to decide. The turn is on the record, and on the entries. */
+  turnToDecide(id: string, within: string | undefined): WriteTurn | undefined {
+    const node = this.#node
+    for (const space of this.#spaces(within)) {
+      const conflict = this.#conflicts.of(node.replica.read(space)).index.open(checkId(id))
+      if (conflict === undefined) continue
+      const announced = [recordKey(id), ...conflict.keys.slice(0, limits.premises)]
+      return node.turnFor(space, { operations: none, versions: undefined, announced, agent: node.settings.agent })
+    }
+    return undefined
+  }
+
+  /** @internal Does the work of `resolve` at once. */
+  resolveInTurn(
+    id: string,
+    options: ResolveOptions,
+    scope: Pick<Resolution, 'isPartial'> = {},
+  ): Receipt<'open' | 'closed'> {
     const { revision, choice, ...rest } = checkOptions(options, ['revision', 'choice', ...callOptions])
-    checkDecision(revision, choice)
     return this.#write(id, rest, ({ index, decisions }, { agent, reason, nowMs }) => {
-      const committed = decisions.resolve(id, { choice, revision, agent, reason }, nowMs)
+      const committed = decisions.resolve(id, { choice, revision, agent, reason, ...scope }, nowMs)
       return { ...committed, result: index.open(id) === undefined ? 'closed' : 'open' }
     })
   }
@@ -448,29 +478,35 @@ export class NodeConflicts {
       throw new SkeinError('invalid_argument', 'resolve: dismiss requires a reason')
     const problems: BulkResult['problems'][number][] = []
     let [resolved, remaining] = [0, 0]
-    let receipts: Receipt<unknown>[] = []
+    const failures: unknown[] = []
     const leave = ({ space, id }: Conflict, message: string): void => {
       if (++remaining <= maxListedProblems) problems.push({ space, id, message })
     }
-    for await (const conflict of conflicts) {
-      const { id, space, revision, state } = conflict
-      if (state !== 'open') continue
+    // Different sides may have written first in different fields, so that takes one pick after another.
+    const scope = choice.kind === 'keep-first' ? ({ isPartial: true } as const) : {}
+    const decide = async (conflict: Conflict, picksLeft: number): Promise<void> => {
+      const { id, space, revision } = conflict
       try {
-        const receipt = guard(conflict, () =>
-          this.resolve(id, { ...settings, space, revision, choice: choiceFor(conflict, choice) }),
-        )
-        if (receipt.result === 'closed') resolved++
-        else leave(conflict, 'the decision was applied, but the entries still show a conflict')
-        receipts.push(receipt)
+        const options = guard(conflict, () => ({ ...settings, space, revision, choice: choiceFor(conflict, choice) }))
+        const write = (): Receipt<'open' | 'closed'> => guard(conflict, () => this.resolveInTurn(id, options, scope))
+        if ((await writeInTurn(this.turnToDecide(id, space), write)) === 'closed') return void resolved++
+        const rest = scope.isPartial && picksLeft > 1 ? this.get(id, { space }) : undefined
+        if (rest?.state === 'open') return await decide(rest, picksLeft - 1)
+        leave(conflict, 'the decision was applied, but the entries still show a conflict')
       } catch (error) {
-        if (!(error instanceof SkeinError) || error.retryable || error.code === 'closed') throw error
-        if (error.code !== 'conflict_closed' && error.code !== 'not_found') leave(conflict, error.message)
+        if (!(error instanceof SkeinError) || error.retryable || error.code === 'closed') failures.push(error)
+        else if (error.code !== 'conflict_closed' && error.code !== 'not_found') leave(conflict, error.message)
       }
-      if (receipts.length < decisionsPerFlush) continue
-      await Promise.all(receipts.map(({ durable }) => durable))
-      receipts = []
     }
-    await Promise.all(receipts.map(({ durable }) => durable))
+    // The decisions of a batch wait for their turns and for the disk together.
+    const batch: Promise<void>[] = []
+    for await (const conflict of conflicts) {
+      if (conflict.state === 'open') batch.push(decide(conflict, conflict.sides.length))
+      if (batch.length === decisionsPerFlush) await Promise.all(batch.splice(0))
+      if (failures.length > 0) break
+    }
+    await Promise.all(batch)
+    if (failures.length > 0) throw failures[0]
     return { resolved, remaining, problems }
   }
 

@@ -258,6 +258,8 @@ function action<Name extends ConflictAction, Fields extends SchemaFields>(
     response: actionResponse,
     statuses: writeStatuses,
     codes: [...actionCodes, ...codes],
+    turn: (service, caller, { conflict: id, space }) =>
+      name === 'resolve' ? new ConflictService(service).turnToDecide(caller, id, space) : undefined,
     run: (service, caller, { conflict: id, ...args }) => new ConflictService(service).act(caller, name, id, args),
   })
 }

@@ -7,6 +7,7 @@ import { asFields, asList } from '../../base/encoding/value.ts'
 import { SkeinError } from '../../base/errors.ts'
 import { PageItems } from '../../base/page-collector.ts'
 import { checkSettings, type WriteSettings } from '../../crdt/handles/write-settings.ts'
+import type { WriteTurn } from '../../node/hooks.ts'
 import type { AuditLine } from '../../replica/audit-log.ts'
 import type { Choice, EntryOperation } from '../record/choice.ts'
 import type { ConflictEvent } from '../record/conflict-events.ts'
@@ -207,6 +208,18 @@ export class ConflictService {
     return this.#node.conflicts.history(id, { space })
   }
 
+  /** Returns the turn for which a decision must wait. A request that `act` will reject gets none. */
+  turnToDecide(caller: Caller, id: string, within: string | undefined): WriteTurn | undefined {
+    try {
+      const conflict = this.#find(caller, id, within)
+      requirePermissionOnAll(caller, 'resolve', conflict)
+      return this.#node.conflicts.turnToDecide(id, conflict.space)
+    } catch (error) {
+      if (error instanceof SkeinError) return undefined
+      throw error
+    }
+  }
+
   /**
    * Applies an action to a conflict. A proposal requires the `write` or `resolve` permission on all entries involved.
    * All other actions require `resolve`. A correction also requires `write` on the entries that it changes.
@@ -215,9 +228,9 @@ export class ConflictService {
     caller: Caller,
     action: ConflictAction,
     id: string,
-    request: WriteRequest & { readonly space?: string },
+    request: WriteRequest & { readonly space?: string; readonly turn?: WriteTurn },
   ): Promise<ActionResponse> {
-    const { once, wait, timeoutMs, agent: requestedAgent, space: within, ...options } = request
+    const { turn, once, wait, timeoutMs, agent: requestedAgent, space: within, ...options } = request
     const conflict = this.#find(caller, id, within)
     const { space } = conflict
     const permission = action === 'propose' && !hasPermissionOnAll(caller, 'resolve', conflict) ? 'write' : 'resolve'
@@ -240,9 +253,13 @@ export class ConflictService {
       }
     }
     const { conflicts } = this.#node
-    const act = conflicts[action].bind(conflicts) as (id: string, options: object) => Receipt<ActionResponse['result']>
+    const act = conflicts[action === 'resolve' ? 'resolveInTurn' : action].bind(conflicts) as (
+      id: string,
+      options: object,
+    ) => Receipt<ActionResponse['result']>
     const receipt = act(id, { ...withBytes(options), space, ...(agent !== undefined && { agent }) })
     const { version, changed, result } = receipt
+    turn?.end(changed)
     const response = { version, changed, space, ...(result !== undefined && { result }) }
     if (once !== undefined) once.session.retain(once.number, response)
     const durability = await awaitWriteConcern(this.#fleet, space, version, () => receipt.durable, writeConcern)
