@@ -18,6 +18,7 @@ import type { Space } from '../replica/space.ts'
 import { rendezvousRank } from '../base/rendezvous.ts'
 import { ActiveRules } from './active-rules.ts'
 import { schemasType, type PrefixSchema } from './declared-schemas.ts'
+import { spareSteadily } from './detect/steady-disputes.ts'
 import { conflictId } from './record/subject.ts'
 import { keysOf, type Reason } from './rules/finding.ts'
 import { type DerivedConflict, escalationReasonOf } from './record/derived-conflict.ts'
@@ -39,7 +40,6 @@ import { Decisions } from './resolve/decisions.ts'
 import { includesAgent, repeatsOf } from './resolve/escalation-policy.ts'
 import { actionTasks } from './resolve/external-tasks.ts'
 import { EvidenceRecorder } from './resolve/evidence-recorder.ts'
-import { findReplacedRepetitions, removeRepetitions, type ReplacedRepetition } from './resolve/replaced-repetitions.ts'
 import { spareDisputes } from './detect/spare-disputes.ts'
 import { ConflictRetention } from './resolve/retention.ts'
 import {
@@ -81,7 +81,6 @@ export class SpaceConflicts {
   #edits!: EditCollisions
   #editsUsedMs = 0
   readonly #recorder: EvidenceRecorder
-  readonly #replacedRepetitions: ReplacedRepetition[] = []
 
   constructor(config: SpaceConflictsConfig) {
     this.#config = config
@@ -206,6 +205,8 @@ export class SpaceConflicts {
   #spareDisputes(change: ChangeSet): SkeinError | undefined {
     let rejection: SkeinError | undefined
     change.eachChanged((entry, writes, isCleared) => {
+      const steady = isCleared ? undefined : this.index.rows.steadyFields(entry.key)
+      if (steady !== undefined && spareSteadily(change, entry, steady, writes)) return
       const conflict = this.index.beforeWrite(entry.key)
       const error = conflict && spareDisputes(change, this.space, conflict, entry, writes, isCleared)
       rejection ??= error
@@ -244,8 +245,6 @@ export class SpaceConflicts {
     const isSystem = ({ key }: { readonly key: string }): boolean => isSystemKey(key)
     if (delta.writes.some(isSystem) || delta.clears.some(isSystem)) this.#systemChanged(event, nowMs)
     if (this.index.rows.touched.length > 0) this.index.checkTouched(delta)
-    if (!own && this.index.rows.dirty.size > 0)
-      this.#replacedRepetitions.push(...findReplacedRepetitions(this.space, delta))
     this.groups.applied(delta)
     const collisions = own ? undefined : this.#edits.ofRemote(delta, (key) => this.#hasMaxCollisions(key))
     if (collisions === undefined) return
@@ -426,10 +425,6 @@ export class SpaceConflicts {
     const { rows, dependents } = this.index
     const record = (): boolean => this.#recorder.size === 0 || this.#recorder.step(wallMs)
     let isWritable = record()
-    if (this.#replacedRepetitions.length > 0) {
-      const replaced = this.#replacedRepetitions.splice(0, limits.conflictsPerDelta)
-      tryWrite(() => removeRepetitions(this.#config.replica, this.space, replaced, wallMs))
-    }
     dependents.step()
     for (const row of firstItems(rows.dirty, maxRowsPerStep)) {
       try {
@@ -446,10 +441,7 @@ export class SpaceConflicts {
     if (this.#retention.size > 0) isWritable &&= tryWrite(() => this.#retention.step(wallMs)) === undefined
     const editsLeftMs = Math.min(keepEditsMs, this.#editsUsedMs + keepEditsMs - wallMs)
     if (editsLeftMs <= 0) this.#edits.clear()
-    if (
-      rows.dirty.size + dependents.size + this.#replacedRepetitions.length > 0 ||
-      (isWritable && this.#recorder.size + this.#retention.size > 0)
-    )
+    if (rows.dirty.size + dependents.size > 0 || (isWritable && this.#recorder.size + this.#retention.size > 0))
       return 0
     if (!isWritable) return retryMs
     return this.#edits.isEmpty ? Infinity : editsLeftMs

@@ -4,7 +4,7 @@
  */
 import { appended, none } from '../../base/collections/short-lists.ts'
 import { limits } from '../../base/limits.ts'
-import { isSystemKey } from '../../base/reserved-keys.ts'
+import { isReservedKey, isSystemKey } from '../../base/reserved-keys.ts'
 import { hasDot } from '../../crdt/cell-model-and-merge.ts'
 import type { Delta } from '../../crdt/delta.ts'
 import { hiddenRejections } from '../../crdt/field-notes.ts'
@@ -25,6 +25,7 @@ import { Evaluator, type Evaluation } from './evaluator.ts'
 import { Invariants, isReferenced, subjectOf } from './invariants.ts'
 import { ListedReasons } from './listed-reasons.ts'
 import { markDelta } from './mark-changes.ts'
+import { steadyFieldsOf } from './steady-disputes.ts'
 
 /** What the evaluation of a row has changed. */
 export type Transition =
@@ -61,6 +62,7 @@ export class ConflictIndex implements IndexObserver {
   /** Whether the space keeps an index of premises. It does from the first write that names one. */
   #hasPremises: boolean
   #listed!: ListedReasons
+  #rules!: RuleSet
   readonly #labels = new Map<string, ConflictLabel>()
 
   constructor(space: Space, rows: ConflictRows, rules: RuleSet, host: IndexHost) {
@@ -74,6 +76,7 @@ export class ConflictIndex implements IndexObserver {
 
   use(rules: RuleSet): void {
     const space = this.#space
+    this.#rules = rules
     this.invariants = new Invariants(
       space,
       rules.rules,
@@ -92,7 +95,11 @@ export class ConflictIndex implements IndexObserver {
   /** Whether every change has marked its rows, so that a listing misses nothing. */
   get isComplete(): boolean {
     const isMerged = this.#space.snapshotMerge === undefined
-    return this.dependents.size === 0 && isMerged && this.definitions.every((each) => this.#isBuilt(each))
+    return (
+      this.dependents.size + this.rows.inherited.size === 0 &&
+      isMerged &&
+      this.definitions.every((each) => this.#isBuilt(each))
+    )
   }
 
   #isBuilt({ signature }: IndexDefinition): boolean {
@@ -240,7 +247,7 @@ export class ConflictIndex implements IndexObserver {
 
   /** Like `evaluate`, for the checks before and after each write, of which only the first after a change does the work. */
   #check(row: ConflictRow, delta?: Delta): Evaluation {
-    const recent = this.rows.unchecked.has(row) ? undefined : this.#listed.recent(row)
+    const recent = this.rows.unchecked.has(row) || row.hasNewValues ? undefined : this.#listed.recent(row)
     if (recent !== undefined && row.subject[0] === 'entry' && recent.keys.length <= 1) return recent
     const evaluation = this.#evaluator.evaluate(row.subject, ConflictRecord.read(this.#space, row.id))
     this.#noteListed(row, evaluation, delta)
@@ -251,6 +258,7 @@ export class ConflictIndex implements IndexObserver {
     const { subject } = row
     if (this.#awaitsSnapshot(row)) return
     this.rows.unchecked.delete(row)
+    row.hasNewValues = false
     // Without its index, an invariant would seem to be repaired.
     const lacksIndex = ({ rule: { name } }: Reason): boolean =>
       this.invariants.active.some(({ rule, definition }) => rule.name === name && !this.#isBuilt(definition))
@@ -270,13 +278,18 @@ export class ConflictIndex implements IndexObserver {
   refresh(row: ConflictRow, wallMs: number): Transition | undefined {
     if (this.#awaitsSnapshot(row)) return undefined
     this.rows.dirty.delete(row)
-    const { conflict, own, isContested, keys, hasPremises: usesPremises } = this.#check(row)
+    row.steadyFields = undefined
+    const evaluation = this.#check(row)
+    const { conflict, own, isContested, keys, hasPremises: usesPremises } = evaluation
     if (usesPremises && !this.#hasPremises) {
       this.#hasPremises = true
       this.#host.definitionsChanged()
     }
     if (this.#host.hasEnding(row.id)) return undefined
-    const { id, label, sinceMs, signature } = row
+    this.rows.inherited.delete(row)
+    const { id, subject, label, sinceMs, signature } = row
+    if (subject[0] === 'entry' && isContested && !isReservedKey(subject[1]))
+      row.steadyFields = steadyFieldsOf(this.#space.entry(subject[1]), evaluation, this.#rules.rules)
     const named = namedKeys(row)
     row.wasShown &&= own.length > 0
     row.label = conflict && this.#labelOf(conflict)

@@ -16,10 +16,13 @@ import { isUserKey } from '../rules/finding.ts'
 import { guardedKeys } from '../rules/double-claim.ts'
 import type { Severity } from '../rules/rule-interface.ts'
 import { tryDecodeValue } from '../../base/encoding/msgpack.ts'
+import type { SteadyField } from './steady-disputes.ts'
 
 export const conflictRowsName = 'conflict'
 /** Begins the name of an entry's row, which is stored under the entry's key rather than an id that does not compress. */
 const entryMark = '='
+/** The first byte of what Skein 0.6 has listed, which is a list of three items. */
+const inheritedListing = 0x93
 
 /** What listings and metrics need to know about an open conflict. Rows share equal labels. */
 export interface ConflictLabel {
@@ -48,6 +51,10 @@ export interface ConflictRow {
   isListed: boolean
   /** Whether a caller, a target or a resolver may have been given the conflict since it opened. */
   wasShown: boolean
+  /** What the last evaluation found in the subject's entry; see `steady-disputes.ts`. */
+  steadyFields: readonly SteadyField[] | undefined
+  /** Whether steady writes have replaced values since the last evaluation. */
+  hasNewValues: boolean
 }
 
 /** The parts of a stored row that are not kept in memory. Each is encoded, or null. */
@@ -72,7 +79,9 @@ export class ConflictRows {
   readonly dirty: Set<ConflictRow> = new Set()
   /** The rows whose listed reasons may have ended since they were last evaluated. */
   readonly unchecked: Set<ConflictRow> = new Set()
-  /** Those of them in which only the latest delta can have ended a reason. */
+  /** The rows that Skein 0.6 has listed, until the reasons that only it could derive are on record. */
+  readonly inherited: Set<ConflictRow> = new Set()
+  /** Those of `unchecked` in which only the latest delta can have ended a reason. */
   touched: ConflictRow[] = none
 
   constructor(space: Space, replica: Replica, onDirty: () => void) {
@@ -127,6 +136,21 @@ export class ConflictRows {
     for (const row of this.on(key)) this.#setDirty(row)
   }
 
+  /** Returns undefined unless the entry has a row whose last evaluation is still valid, and allows steady writes. */
+  steadyFields(key: string): readonly SteadyField[] | undefined {
+    const row = this.ofEntry(key)
+    return row === undefined || this.dirty.has(row) ? undefined : row.steadyFields
+  }
+
+  /** Notes a change of an entry that has left its own conflict as it was. */
+  changedSteadily(key: string): void {
+    const own = this.ofEntry(key)
+    for (const row of this.on(key)) {
+      if (row === own) row.hasNewValues = true
+      else this.#setDirty(row)
+    }
+  }
+
   rulesChanged(): void {
     for (const row of this.all()) this.dirty.add(row)
     if (this.size > 0) this.#onDirty()
@@ -176,6 +200,7 @@ export class ConflictRows {
     this.#sortedIds = undefined
     this.dirty.delete(row)
     this.unchecked.delete(row)
+    this.inherited.delete(row)
     for (const key of keysOfRow(row)) this.#unlink(key, row)
     this.#replica.putLocal(this.#rowKey(row), undefined)
   }
@@ -194,6 +219,7 @@ export class ConflictRows {
     this.#setDirty(row)
     row.isListed = evidence.listed !== null
     row.wasShown = true
+    if (evidence.listed !== null && evidence.listed[0] === inheritedListing) this.inherited.add(row)
     if (added !== undefined) {
       this.store(row, evidence)
       this.update(row, otherKeys, Number(sinceMs))
@@ -212,6 +238,8 @@ export class ConflictRows {
       signature: 0,
       isListed: false,
       wasShown: false,
+      steadyFields: undefined,
+      hasNewValues: false,
     }
     this.#byId.set(id, row)
     this.#sortedIds = undefined

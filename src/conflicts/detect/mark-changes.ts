@@ -3,46 +3,62 @@
  * mark too much but never too little. Whether a delta or a snapshot brought the change makes no difference to the result.
  */
 import { none } from '../../base/collections/short-lists.ts'
-import { isReservedKey, isSystemKey, taskPrefix } from '../../base/reserved-keys.ts'
+import { isReservedKey, isSystemKey, taskPrefix, winsPrefix } from '../../base/reserved-keys.ts'
 import { hasPremises } from '../../crdt/based-on.ts'
-import { rootPath } from '../../crdt/cell-model-and-merge.ts'
 import { notesTypeId, type Cells } from '../../crdt/crdt-type-interface.ts'
 import type { CellWrite, Delta } from '../../crdt/delta.ts'
 import { isNoteOf } from '../../crdt/entry-notes.ts'
-import { claim } from '../../crdt/types/claim.ts'
+import { isFieldNote, readFieldNotes } from '../../crdt/field-notes.ts'
+import { overlapping } from '../../crdt/field-overlap.ts'
 import { isUncontested, record } from '../../crdt/types/record.ts'
 import { journalType } from '../../crdt/types/text/text-sidecars.ts'
 import { textModule } from '../../crdt/types/text/text.ts'
+import { leavesRacers, racersOf, winsType, wonKey } from '../../crdt/wins.ts'
 import type { StoredEntry } from '../../replica/entry.ts'
 import type { Space } from '../../replica/space.ts'
 import { conflictId } from '../record/subject.ts'
 import type { ConflictRecord } from '../record/conflict-record.ts'
-import { hasNotedDispute } from '../rules/disputes.ts'
 import { ifDisputed, mayBeContested } from '../rules/entry-state.ts'
 import { isUserKey } from '../rules/finding.ts'
+import { areHolders } from '../rules/race.ts'
 import { mayEscalate } from '../rules/task-escalation.ts'
 import type { ConflictRows } from './conflict-rows.ts'
+import { areSteady } from './steady-disputes.ts'
 
 /** Call this after a delta was applied. */
-export function markDelta(rows: ConflictRows, space: Space, { writes, clears }: Delta): void {
+export function markDelta(rows: ConflictRows, space: Space, delta: Delta): void {
+  const { writes, clears } = delta
   for (const { key } of clears) markCell(rows, space.entry(key), undefined)
-  let lastKey: string | undefined
-  for (const write of writes) {
-    const { key } = write
-    const entry = space.entry(key)
-    markCell(rows, entry, write)
-    if (key !== lastKey && entry.hasFieldNotes)
-      markNotes(
-        rows,
-        entry,
-        writes.filter((each) => each.key === key),
-      )
-    lastKey = key
-  }
+  const steady = rows.size === 0 ? undefined : markSteadyWrites(rows, space, delta)
+  for (const write of writes) if (steady?.has(write.key) !== true) markCell(rows, space.entry(write.key), write)
   for (const { key, type, value } of writes) {
     const journal = type === journalType.id && value !== undefined ? ifDisputed(space.entry(key)) : undefined
     if (journal !== undefined) markText(rows, journal)
   }
+}
+
+/** Returns the keys of the entries whose conflicts the delta has left as they were. */
+function markSteadyWrites(rows: ConflictRows, space: Space, delta: Delta): ReadonlySet<string> | undefined {
+  const candidates = delta.writes.filter(({ key }) => rows.steadyFields(key) !== undefined)
+  if (candidates.length === 0) return undefined
+  const keys = new Set<string>()
+  for (const [key, writes] of Map.groupBy(candidates, (write) => write.key)) {
+    const fields = rows.steadyFields(key)
+    if (fields === undefined || !areSteady(space.entry(key), fields, writes, delta)) continue
+    rows.changedSteadily(key)
+    keys.add(key)
+  }
+  return keys
+}
+
+function markWins(rows: ConflictRows, entry: StoredEntry, written: CellWrite | undefined): void {
+  const wins = entry.cells(winsType.id)
+  if ((rows.size === 0 && entry.hasSingleValues) || (written !== undefined && leavesRacers(wins, written))) return
+  const key = wonKey(wins)
+  if (!isUserKey(key)) return
+  rows.changed(key)
+  const racers = racersOf(wins)
+  if (racers.length > 0) rows.mark([areHolders(racers) ? 'claim' : 'entry', key])
 }
 
 function markText(rows: ConflictRows, journal: Cells): void {
@@ -65,7 +81,7 @@ export function markMerged(rows: ConflictRows, entry: StoredEntry): void {
   // `markMergedCells` has examined the changed fields of a large record. Reading them all would take too long.
   markCell(rows, entry, undefined, entry.isChunked)
   if (isSystemKey(key)) return markText(rows, entry.cells(journalType.id))
-  for (const type of key.startsWith(taskPrefix) ? [record.id] : [claim.id, notesTypeId]) {
+  for (const type of key.startsWith(taskPrefix) ? [record.id] : [notesTypeId]) {
     const cells = entry.cells(type)
     for (const [path, siblings] of cells.empty ? none : cells.all())
       for (const { value } of siblings) markValue(rows, entry, { type, path, value }, isReservedKey(key))
@@ -74,21 +90,19 @@ export function markMerged(rows: ConflictRows, entry: StoredEntry): void {
 
 type Written = Pick<CellWrite, 'type' | 'path' | 'value'>
 
-function markNotes(rows: ConflictRows, entry: StoredEntry, writes?: readonly CellWrite[]): void {
-  const { key } = entry
-  if (!isReservedKey(key) && rows.ofEntry(key) === undefined && hasNotedDispute(entry, writes))
-    rows.mark(['entry', key])
-}
-
 function markCell(rows: ConflictRows, entry: StoredEntry, written: CellWrite | undefined, skipsFields = false): void {
   const { key } = entry
   const isReserved = isReservedKey(key)
-  if (isReserved && isSystemKey(key)) return
+  if (isReserved && isSystemKey(key)) return key.startsWith(winsPrefix) ? markWins(rows, entry, written) : undefined
   rows.changed(key)
   if (written !== undefined) markValue(rows, entry, written, isReserved)
   if (isReserved) return
-  if (mayBeContested(entry, written, skipsFields)) rows.mark(['entry', key])
-  else if (written === undefined && entry.hasFieldNotes) markNotes(rows, entry)
+  // The values that a pick has rejected count again if its note is removed, or if what it has kept is.
+  const changesNotes =
+    written === undefined ? entry.hasFieldNotes : written.type === notesTypeId && isFieldNote(written.path)
+  const mayVoidPick =
+    written !== undefined && entry.hasFieldNotes && overlapping(readFieldNotes(entry).picked, written).length > 0
+  if (changesNotes || mayVoidPick || mayBeContested(entry, written, skipsFields)) rows.mark(['entry', key])
 }
 
 function markValue(rows: ConflictRows, entry: StoredEntry, { type, path, value }: Written, isReserved: boolean): void {
@@ -96,8 +110,6 @@ function markValue(rows: ConflictRows, entry: StoredEntry, { type, path, value }
   if (isReserved) {
     const isTask = type === record.id && key.startsWith(taskPrefix)
     if (isTask && mayEscalate(path, value, entry.cells(type))) rows.mark(['entry', key])
-  } else if (type === claim.id) {
-    if (path !== rootPath || entry.cells(type).get(path).length > 1) rows.mark(['claim', key])
   } else if (type === notesTypeId && value !== undefined && isNoteOf('basedOn', path) && hasPremises(value)) {
     rows.mark(['entry', key])
   }
@@ -109,6 +121,6 @@ export function markRecord(rows: ConflictRows, space: Pick<Space, 'id'>, stored:
   if (subject === undefined || conflictId(space.id, subject) !== stored.id) return
   // A decision on an entry also decides the claims that guard it.
   if (subject[0] === 'entry') rows.changed(subject[1])
-  const mayBeOpen = stored.list('found').length + stored.rivalDecisions.length + stored.contradictions.length > 0
+  const mayBeOpen = stored.list('found').length + stored.rivalDecisions.length > 0
   if (mayBeOpen || rows.get(stored.id) !== undefined) rows.mark(subject)
 }

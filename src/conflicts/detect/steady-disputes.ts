@@ -1,0 +1,115 @@
+/**
+ * Recognizes the writes that leave the conflict of an entry as it is, so that they need no evaluation: those of other
+ * fields, and those that replace one later write with the next. Nearly all writes to a disputed entry are of these kinds.
+ */
+import { none } from '../../base/collections/short-lists.ts'
+import { equalBytes } from '../../base/encoding/bytes.ts'
+import { limits } from '../../base/limits.ts'
+import { hasDot, sameDot, type Siblings } from '../../crdt/cell-model-and-merge.ts'
+import { cellKey, type ChangeSet, type Entry } from '../../crdt/change-set.ts'
+import { notesTypeId } from '../../crdt/crdt-type-interface.ts'
+import type { CellWrite } from '../../crdt/delta.ts'
+import { hasEffect, laterNotePath, readFieldNotes } from '../../crdt/field-notes.ts'
+import { overlapping, type Field } from '../../crdt/field-overlap.ts'
+import type { Dot } from '../../crdt/version-vector.ts'
+import type { StoredEntry } from '../../replica/entry.ts'
+import { isShownDispute } from '../record/conflict-record.ts'
+import { isObjectMarker } from '../rules/disputes.ts'
+import { mayBeContested } from '../rules/entry-state.ts'
+import { field } from '../rules/field.ts'
+import type { Dispute, Reason, Witness } from '../rules/finding.ts'
+import { race, rivalDecisions } from '../rules/race.ts'
+import { watches, type ConflictRule } from '../rules/rule-interface.ts'
+import type { Evaluation } from './evaluator.ts'
+
+/** A field that had rival values when its row was last evaluated. */
+export interface SteadyField extends Field {
+  /** Set if its visible value is a later write whose note the next one can take over. */
+  readonly later?: { readonly note: Uint8Array; readonly values: number }
+}
+
+/** Returns undefined if any write may change the conflict. */
+export function steadyFieldsOf(
+  entry: Entry,
+  { all, own, disputes }: Evaluation,
+  rules: readonly ConflictRule[],
+): readonly SteadyField[] | undefined {
+  const isSteady = (reason: Reason): boolean =>
+    reason.rule.kind === race || reason.rule.kind === rivalDecisions || isShownDispute(reason)
+  if (!all.every(isSteady)) return undefined
+  // Such a rule may find something new in the next value, or need that value for its record.
+  const needsValues = (rule: ConflictRule): boolean =>
+    watches(rule, entry.key) && (rule.kind.forbids !== undefined || (rule.kind === field && rule.decides === 'person'))
+  const open = new Set(rules.some(needsValues) ? none : own.map(({ dispute }) => dispute))
+  return disputes.map((dispute) => {
+    const { type, path } = dispute
+    const later = open.has(dispute) ? continuationOf(entry, dispute) : undefined
+    return later === undefined ? { type, path } : { type, path, later }
+  })
+}
+
+function continuationOf(entry: Entry, dispute: Dispute): SteadyField['later'] {
+  const { type, path, shown, hidden, values } = dispute
+  if (shown[0]?.original === undefined || hidden.length > limits.conflictWrites) return undefined
+  const isInCell = (value: Witness): boolean =>
+    value.path === path && value.isRemoved !== true && !isObjectMarker(value)
+  if (!values.every(isInCell) || entry.cells(type).get(path).length !== values.length) return undefined
+  const { picked } = readFieldNotes(entry)
+  const note = entry.cells(notesTypeId).get(laterNotePath(dispute)).at(-1)
+  if (note === undefined || !sameDot(note, shown[0]) || overlapping(picked, dispute).length > 0) return undefined
+  return { note: note.value.slice(), values: values.length }
+}
+
+function continues(write: CellWrite, { path, later }: SteadyField): boolean {
+  return later !== undefined && write.path === path && write.value !== undefined && !isObjectMarker(write)
+}
+
+/** Does the work of `spareDisputes` if the staged writes are steady. Otherwise it changes nothing, and returns false. */
+export function spareSteadily(
+  change: ChangeSet,
+  entry: Entry,
+  fields: readonly SteadyField[],
+  writes: readonly CellWrite[],
+): boolean {
+  const continued: { readonly write: CellWrite; readonly note: Uint8Array; readonly siblings: Siblings }[] = []
+  for (const write of writes) {
+    for (const each of overlapping(fields, write)) {
+      const siblings = entry.cells(write.type).get(write.path)
+      const isWhole = siblings.length === each.later?.values && write.supersedes.length === siblings.length
+      const outlivesAll = siblings.every(({ expires }) => (expires || Infinity) <= (write.expires || Infinity))
+      if (!isWhole || !outlivesAll || !continues(write, each)) return false
+      continued.push({ write, note: each.later.note, siblings })
+    }
+  }
+  // The copies in the notes must not make the transaction too large.
+  if (continued.reduce((sum, { note }) => sum + note.length, change.stagedBytes) > limits.deltaBytes / 2) return false
+  for (const { write, note, siblings } of continued) {
+    change.spare(entry, write.type, write.path, siblings.slice(0, -1))
+    if (hasEffect(write))
+      change.repair(entry, cellKey(notesTypeId, laterNotePath(write)), siblings.slice(-1), note, write.expires)
+  }
+  return true
+}
+
+/** Reports whether the applied `writes` of a delta to this entry were steady. */
+export function areSteady(
+  entry: StoredEntry,
+  fields: readonly SteadyField[],
+  writes: readonly CellWrite[],
+  dot: Dot,
+): boolean {
+  let notesLeft = writes.filter(({ type }) => type === notesTypeId).length
+  const isSteady = (write: CellWrite): boolean => {
+    const [disputed] = overlapping(fields, write)
+    if (disputed === undefined) return !mayBeContested(entry, write)
+    const { later } = disputed
+    const siblings = entry.cells(write.type).get(write.path)
+    if (!continues(write, disputed) || write.supersedes.length !== 1 || siblings.length !== later?.values) return false
+    const note = entry.cells(notesTypeId).get(laterNotePath(write)).at(-1)
+    notesLeft--
+    return (
+      note !== undefined && sameDot(note, dot) && hasDot(siblings.slice(-1), dot) && equalBytes(note.value, later.note)
+    )
+  }
+  return writes.every((write) => write.type === notesTypeId || isSteady(write)) && notesLeft === 0
+}
