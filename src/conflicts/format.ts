@@ -81,8 +81,7 @@ export function writeText(written: DisputedValue): string {
 }
 
 /** Says how a value came to be on its side, unless it simply is the one that collided. */
-export function provenanceText({ agent, original, repeated }: DisputedValue): string | undefined {
-  if (repeated === true) return 'repeats the value that was read'
+export function provenanceText({ agent, original }: DisputedValue): string | undefined {
   if (original === undefined) return undefined
   const collided = original.value === undefined ? '' : `, after ${JSON.stringify(jsonOf(original.value))} had collided`
   return `written later by ${agent}${collided}`

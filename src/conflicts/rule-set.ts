@@ -122,7 +122,7 @@ export const commonRuleSettings = {
 }
 const commonSettings = object(commonRuleSettings)
 
-export const defaultKinds = ['field', 'delete', 'claim', 'stale', 'text', 'meaning'] as const
+export const defaultKinds = ['field', 'delete', 'race', 'claim', 'stale', 'text', 'meaning'] as const
 
 /** The rules that apply beside the declared ones. They report at low severity and never block a write. */
 const defaultRules: readonly ConflictRule[] = defaultKinds.map((name) => ({

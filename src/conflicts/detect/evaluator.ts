@@ -6,9 +6,13 @@ import { isReservedKey, taskPrefix } from '../../base/reserved-keys.ts'
 import { hasDot } from '../../crdt/cell-model-and-merge.ts'
 import { wasCreatedAfter } from '../../crdt/entry-notes.ts'
 import { typeOf } from '../../crdt/types/all-types.ts'
+import { racersOf, winsKey, winsType } from '../../crdt/wins.ts'
 import type { Space } from '../../replica/space.ts'
+import { choiceText } from '../format.ts'
+import type { Choice } from '../record/choice.ts'
 import { conflictId, type Subject } from '../record/subject.ts'
 import {
+  byStrictness,
   collided,
   keysOf,
   valueNameOf,
@@ -23,16 +27,16 @@ import { ConflictRecord, type RecordedDecision } from '../record/conflict-record
 import { isLiveValue } from '../meaning/facts.ts'
 import type { RuleSet } from '../rule-set.ts'
 import { builtInKinds } from '../rules/all-rules.ts'
-import type { RecordedValues } from '../rules/disputes.ts'
 import { doubleClaim, findDoubleClaim, guardedKeys } from '../rules/double-claim.ts'
 import { EntryState } from '../rules/entry-state.ts'
 import { field } from '../rules/field.ts'
 import { isLastWriteWins } from '../rules/last-write-wins.ts'
 import { isBetweenFacts, meaning, meaningSettings } from '../rules/meaning.ts'
-import { watches, type ConflictRule } from '../rules/rule-interface.ts'
+import { race, rivalDecisions, winnerOf } from '../rules/race.ts'
+import { plainRule, watches, type ConflictRule } from '../rules/rule-interface.ts'
 import { stale } from '../rules/stale-premise.ts'
 import { findEscalation } from '../rules/task-escalation.ts'
-import type { ConflictRows } from './conflict-rows.ts'
+import { keyOfSubject, type ConflictRows } from './conflict-rows.ts'
 import type { Invariants } from './invariants.ts'
 
 export interface Evaluation {
@@ -47,6 +51,8 @@ export interface Evaluation {
   readonly own: readonly Reason[]
   /** Its reasons, including the accepted ones. */
   readonly all: readonly Reason[]
+  /** The fields of its entry that have rival values, whether or not a rule compares them. */
+  readonly disputes: readonly Dispute[]
   /** The decisions on record that may concern the subject. */
   readonly decisions: readonly RecordedDecision[]
   /** The stale premises that the record does not have yet. Any write of a premise can hide them. */
@@ -108,9 +114,7 @@ export class Evaluator {
     const guarded = subject[0] === 'claim' ? guardedKeys(subject[1]).map((key) => this.#recordOf(['entry', key])) : none
     const records = [record, ...guarded]
     const isOpen = (reason: Reason): boolean => !records.some((each) => each.accepts(reason))
-    const recorded = [...record.found, ...record.rivalDecisions.flatMap(({ reasons }) => reasons)].filter(
-      (reason) => isRecorded(reason) || reason.rule.kind === stale,
-    )
+    const recorded = record.found.filter((reason) => isRecorded(reason) || reason.rule.kind === stale)
     // Rival values that the record keeps count as values of the entry, so the rules find them as they did before.
     const isKeptDispute = (reason: Reason): boolean =>
       reason.dispute !== undefined && reason.rule.kind.inspect !== undefined
@@ -120,27 +124,45 @@ export class Evaluator {
         ? reason.witnesses.filter(({ key }) => key === subject[1])
         : none
     })
-    const { contradictions } = record
-    const shown = this.#findInState(subject, { kept: keptValues, contradictions })
+    const shown = this.#findInState(subject, keptValues)
     const valid = recorded
       .filter((reason) => !isKeptDispute(reason))
-      .flatMap((reason) => this.#ifStillValid(subject, withDispute(reason, shown.disputes), record))
+      .flatMap((reason) => this.#ifStillValid(subject, withDispute(reason, shown.disputes)))
     const further = shown.reasons.filter(
       (reason) => reason.rule.kind !== stale || !valid.some((other) => includes(other, reason)),
     )
-    const all = [...further, ...valid]
+    const rivals = this.#findRivalDecisions(subject, record)
+    const all = [...further, ...valid, ...rivals]
     return {
-      own: all.filter(isOpen),
+      own: all.filter((reason) => rivals.includes(reason) || isOpen(reason)),
+      disputes: shown.disputes ?? none,
       all,
       decisions: records.flatMap(({ decisions }) => decisions),
       unrecorded: further.filter((reason) => reason.rule.kind === stale && isOpen(reason)),
-      isContested: shown.isContested || all.length + recorded.length + contradictions.length > 0,
+      isContested: shown.isContested || all.length + recorded.length > 0,
       keys: [...new Set([...shown.keys, ...keysOf(all)])],
       hasPremises: shown.hasPremises,
     }
   }
 
-  #findInState(subject: Subject, recorded: RecordedValues): StateFindings {
+  /** The new conflict is as severe as the decided one, and requires a person if that still would. */
+  #findRivalDecisions(subject: Subject, { rivalDecisions: rivals }: ConflictRecord): readonly Reason[] {
+    // The record of a task settles its own concurrent decisions.
+    if (rivals.length === 0 || isReservedKey(subject[1])) return none
+    const decided = rivals.flatMap(({ reasons }) => reasons)
+    const rules = decided.flatMap((reason) =>
+      builtInKinds.includes(reason.rule.kind) ? reason.rule : (this.#ruleInForce(subject, reason) ?? none),
+    )
+    const [{ severity, decides } = rivalDecisions] = rules.sort(byStrictness)
+    const keys = keysOf(decided)
+    const key = keyOfSubject(subject) ?? keys[0] ?? subject[1]
+    const witnesses = rivals.map((decision) =>
+      winnerOf(key, decision, { did: decisionText(decision.choice), keys: none }),
+    )
+    return [{ rule: { ...plainRule(rivalDecisions), severity, decides }, witnesses, keys }]
+  }
+
+  #findInState(subject: Subject, recorded: readonly Witness[]): StateFindings {
     const [kind, key] = subject
     const nothing = { reasons: none, isContested: false, keys: none, hasPremises: false }
     if (kind === 'report') return nothing
@@ -150,7 +172,7 @@ export class Evaluator {
     if (isReservedKey(key)) return nothing
     const rules = this.#rules.rules.filter((rule) => watches(rule, key))
     if (kind === 'claim') {
-      const findings = findDoubleClaim(entry)
+      const findings = findDoubleClaim(key, racersOf(this.#space.entry(winsKey(key)).cells(winsType.id)))
       const reasons = rules.flatMap((rule) => (rule.kind === doubleClaim ? reasonsOf(rule, findings) : none))
       return { ...nothing, reasons, isContested: findings.length > 0, keys: guardedKeys(key) }
     }
@@ -177,26 +199,19 @@ export class Evaluator {
   }
 
   /** Returns a recorded finding under the rule that is now in force, or nothing if that rule or its cause is gone. */
-  #ifStillValid(subject: Subject, reason: Reason, record: ConflictRecord): readonly Reason[] {
+  #ifStillValid(subject: Subject, reason: Reason): readonly Reason[] {
     const { kind } = reason.rule
     if (builtInKinds.includes(kind)) return [reason]
-    const keys = keysOf([reason])
     const rule = this.#ruleInForce(subject, reason)
     if (rule === undefined) return none
     if (
-      (kind === field || kind.hasDeletionSide === true) &&
+      (kind === field || kind === race || kind.hasDeletionSide === true) &&
       isLastWriteWins(this.#rules.lastWriteWins, { key: subject[1] })
     )
       return none
     if (reason.isKept === true || kind === stale) return [{ ...reason, rule }]
-    if (isBetweenFacts(reason)) {
-      // Opposite picks have deleted both facts, which neither decision meant.
-      const hasOppositePicks = record.rivalDecisions.filter(({ choice }) => choice.kind === 'pick').length > 1
-      const isStated = reason.witnesses.every((witness) => isLiveValue(this.#space, witness))
-      return isStated || (hasOppositePicks && !keys.some((key) => this.#space.entry(key).exists))
-        ? [{ ...reason, rule }]
-        : none
-    }
+    if (isBetweenFacts(reason))
+      return reason.witnesses.every((witness) => isLiveValue(this.#space, witness)) ? [{ ...reason, rule }] : none
     if (kind === meaning && meaningSettings(rule).detector === undefined) return none
     // Other types compact or accumulate their writes, so only a deletion shows that one has no effect any more.
     const isLive = (witness: Witness): boolean => {
@@ -207,6 +222,11 @@ export class Evaluator {
     const liveWrites = new Set(reason.witnesses.filter(isLive).map(dotName))
     return liveWrites.size > 1 ? [{ ...reason, rule }] : none
   }
+}
+
+/** The values of a correction can be long, and the decision shows them. */
+function decisionText(choice: Choice): string {
+  return `chose to ${choice.kind === 'write' ? 'correct it' : choiceText(choice)}`
 }
 
 function reasonsOf(rule: ConflictRule, findings: readonly Finding[]): Reason[] {
@@ -220,7 +240,7 @@ function reasonsOf(rule: ConflictRule, findings: readonly Finding[]): Reason[] {
 function withDispute(recorded: Reason, disputes: readonly Dispute[] = none): Reason {
   const { dispute: _, ...reason } = recorded
   // A stale write and the one that it had missed may also have met in a field, which is not what this reason is about.
-  if (reason.rule.kind === stale) return reason
+  if (reason.rule.kind === stale || reason.rule.kind === race) return reason
   const dispute = disputes.find(
     ({ values }) =>
       values.filter((value) => [value, collided(value)].some((each) => hasDot(reason.witnesses, each))).length > 1,

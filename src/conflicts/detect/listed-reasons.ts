@@ -20,6 +20,7 @@ import { builtInKinds } from '../rules/all-rules.ts'
 import { field } from '../rules/field.ts'
 import type { Reason } from '../rules/finding.ts'
 import { isLastWriteWins } from '../rules/last-write-wins.ts'
+import { race } from '../rules/race.ts'
 import type { ConflictRule } from '../rules/rule-interface.ts'
 import { stale } from '../rules/stale-premise.ts'
 import { question } from '../rules/task-escalation.ts'
@@ -31,6 +32,8 @@ const maxRecent = 32
 /** Bytes of a value that a row stores. The log usually has a longer one. Untuned. */
 const maxValueBytes = 256
 const digestDigits = 8
+/** Tells a listing from one of Skein 0.6, which has no such item. */
+const listingFormat = 1
 
 interface Listing {
   readonly decisionTimes: readonly Value[]
@@ -72,7 +75,6 @@ export class ListedReasons {
     const hasOnlyFields = this.recent(row)?.own.every(
       ({ rule, dispute }) => rule.kind === field && dispute !== undefined,
     )
-    // Without one of two opposite picks, the other takes effect.
     const changesPicks = own.some(
       (write) => write.type === notesTypeId && isNoteOf('kept', write.path) && hasEffect(write),
     )
@@ -98,6 +100,7 @@ export class ListedReasons {
       (dispute === undefined ? remaining : overlapping(disputed, dispute)).some(
         (other) => other.rule.name === rule.name && other.rule.kind === rule.kind,
       )
+    if (this.#rows.inherited.has(row)) return before.reasons.filter((reason) => !continues(reason)).map(asInherited)
     return before.reasons.filter((reason, at) => !continues(reason) && this.#isInForce(row, reason, before.bases[at]))
   }
 
@@ -108,12 +111,12 @@ export class ListedReasons {
 
   /** A value that only the record has may count because of any rule. */
   #basisOf({ rule, witnesses }: Reason): string {
-    const isRecorded = witnesses.some(({ absence, note }) => absence === 'removed' && note === undefined)
+    const isRecorded = witnesses.some(({ isRemoved }) => isRemoved)
     return (isRecorded ? undefined : this.#digests.get(rule)) ?? this.#digestOfAll
   }
 
   #isInForce({ subject }: ConflictRow, { rule: { kind }, dispute }: Reason, basis: Value | undefined): boolean {
-    const mayBeDeclared = kind === field || kind.hasDeletionSide === true
+    const mayBeDeclared = kind === field || kind === race || kind.hasDeletionSide === true
     if (mayBeDeclared && isLastWriteWins(this.#lastWriteWins, dispute ?? { key: subject[1] })) return false
     return basis === this.#digestOfAll || [...this.#digests.values()].includes(basis as string)
   }
@@ -129,7 +132,7 @@ export class ListedReasons {
     const decisionTimes = evaluation.decisions.map(({ time }) => time)
     const bases = reasons.map((reason) => this.#basisOf(reason))
     // A copy, because the result is a view of the encoder's buffer.
-    const encoded = encodeValue([decisionTimes, bases, reasonsValue(reasons, maxValueBytes)]).slice()
+    const encoded = encodeValue([decisionTimes, bases, reasonsValue(reasons, maxValueBytes), listingFormat]).slice()
     // A replay evaluates a listed row after each of its deltas, but not for new rules.
     if (before === undefined || !equalBytes(before.encoded, encoded))
       this.#rows.store(
@@ -141,6 +144,15 @@ export class ListedReasons {
     const [oldest = row] = this.#recent.keys()
     if (this.#recent.size > maxRecent) this.#recent.delete(oldest)
   }
+}
+
+/**
+ * Skein 0.6 had other evidence for double claims, equal and repeated values, and opposite decisions. The record keeps what
+ * it had listed, so that an upgrade closes no conflict.
+ */
+function asInherited({ dispute, ...reason }: Reason): Reason {
+  const hasEqualValues = reason.detail?.startsWith('both wrote the same value') === true
+  return { ...reason, ...(dispute && !hasEqualValues && { dispute }), isKept: true }
 }
 
 /** Covers what decides whether a rule finds something, and whether a decision has accepted that. */

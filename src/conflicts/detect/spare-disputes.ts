@@ -10,7 +10,7 @@ import type { ChangeSet, Entry } from '../../crdt/change-set.ts'
 import type { CellWrite } from '../../crdt/delta.ts'
 import { noteInUse } from '../../crdt/entry-notes.ts'
 import { clearFields, hasEffect, noteLaterWrite, readFieldNotes } from '../../crdt/field-notes.ts'
-import { encloses, inField, isSameFieldDot, overlapping } from '../../crdt/field-overlap.ts'
+import { encloses, inField, overlapping } from '../../crdt/field-overlap.ts'
 import { fieldNamesOf } from '../../crdt/type-helpers/cell-helpers.ts'
 import { register } from '../../crdt/types/register.ts'
 import type { Space } from '../../replica/space.ts'
@@ -21,6 +21,7 @@ import { deletion } from '../rules/deletion.ts'
 import { digestOfHidden, isObjectMarker, isSameValue } from '../rules/disputes.ts'
 import { byTime, collided, keysOf, type Dispute, type Reason, type Witness } from '../rules/finding.ts'
 import { meaning } from '../rules/meaning.ts'
+import { race } from '../rules/race.ts'
 
 /** Bytes of values that a write moves into the record of a conflict, for one field. Well below what a finding holds. */
 const maxMovedBytes = 32_768
@@ -46,13 +47,7 @@ export function spareDisputes(
     const own = overlapping(writes, dispute)
     if (own.length === 0 || leavesVisibleValue(dispute, own)) continue
     const outliving = outlivingValues(entry, dispute, own)
-    // Whether a value that an opposite decision has removed counts depends on the visible one, which this write replaces.
-    const isContradicted = (value: Witness): boolean =>
-      value.note !== undefined || conflict.record.contradictions.some((each) => isSameFieldDot(each.value, value))
-    const contradicted = dispute.hidden.filter((value) => value.absence === 'removed' && isContradicted(value))
-    const needsRecord = (reason: Reason): boolean =>
-      outliving.length > 0 || contradicted.some((value) => !isOnRecord(conflict, reason, value))
-    for (const reason of reasonsByDispute.get(dispute)?.filter(needsRecord) ?? none)
+    for (const reason of outliving.length === 0 ? none : (reasonsByDispute.get(dispute) ?? none))
       new ConflictRecordWriter(change, space, conflict.subject, conflict.keys).addFinding({ ...reason, isKept: true })
     spare(change, entry, dispute, own, outliving)
   }
@@ -64,7 +59,7 @@ export function spareDisputes(
   const removedPaths = new Set(Array.from(removed, ({ path }) => path))
   const isEnded = (reason: Reason): boolean =>
     isDeleted
-      ? keysOf([reason]).includes(entry.key)
+      ? reason.rule.kind !== race && keysOf([reason]).includes(entry.key)
       : reason.dispute !== undefined && removedPaths.has(reason.dispute.path)
   // A report is an opinion, which must not block a write.
   const isReport = ({ rule: { kind } }: Reason): boolean => kind === meaning || builtInKinds.includes(kind)
@@ -79,18 +74,6 @@ export function spareDisputes(
   const place = isDeleted ? key : `${fieldNamesOf(reserved.dispute?.path ?? '').join('.')} of ${key}`
   const message = `${place} must not be removed until a person has decided conflict ${conflict.id}`
   return new SkeinError('entry_held', message, { key, conflict: conflict.id })
-}
-
-/** Reports whether the record already keeps a value under the rule of this reason, as well as a new finding would. */
-function isOnRecord({ record }: DerivedConflict, reason: Reason, value: Witness): boolean {
-  const { rule } = reason
-  return record.found.some(
-    (found) =>
-      found.isKept === true &&
-      found.rule.name === rule.name &&
-      found.witnesses.some((each) => isSameFieldDot(each, value)) &&
-      (!record.accepts({ ...found, rule }) || record.accepts({ ...reason, isKept: true })),
-  )
 }
 
 /**
@@ -164,7 +147,7 @@ function spare(
   const covering = shown.filter(
     ({ path }) => hidden.some((value) => encloses(path, value.path)) && !plain.some((write) => write.path === path),
   )
-  const live = [...hidden.filter((value) => value.absence === undefined && !recorded.includes(value)), ...covering]
+  const live = [...hidden.filter((value) => value.isRemoved !== true && !recorded.includes(value)), ...covering]
   const byCell = Map.groupBy(live, ({ path }) => path)
   // A cell without hidden values counts too, because a write that repeats its value must not replace it.
   for (const path of new Set([...byCell.keys(), ...shown.map((value) => value.path)]))
@@ -172,7 +155,7 @@ function spare(
   const own = writes.filter(hasEffect)
   const dropped = new Set(dispute.hidden.slice(hidden.length))
   const spared = dispute.values.filter((value) => !dropped.has(value))
-  // A pick that the visible side has voided stays, or an opposite pick would take effect.
+  // A pick that the visible side has voided stays, or another pick of the field would take effect.
   const { picked } = readFieldNotes(entry)
   const voided = shown.flatMap((value) =>
     inField(picked, collided(value)).flatMap((each) =>

@@ -7,10 +7,9 @@
 import { none } from '../../base/collections/short-lists.ts'
 import { compareUtf8 } from '../../base/encoding/bytes.ts'
 import { limits } from '../../base/limits.ts'
-import { hasDot, noSiblings } from '../../crdt/cell-model-and-merge.ts'
-import { cellKey, type ChangeSet, type Entry } from '../../crdt/change-set.ts'
+import { hasDot } from '../../crdt/cell-model-and-merge.ts'
+import type { Entry } from '../../crdt/change-set.ts'
 import type { CellWrite } from '../../crdt/delta.ts'
-import { typeOf } from '../../crdt/types/all-types.ts'
 import { record } from '../../crdt/types/record.ts'
 import { dotName, plainDot } from '../../crdt/dot-codec.ts'
 import type { DerivedConflict, Side } from '../record/derived-conflict.ts'
@@ -76,21 +75,4 @@ export function isLiveValue(space: Pick<SpaceView, 'entry'>, value: Witness): bo
 /** Returns the keys of the facts that picking a side deletes. */
 export function rivalFactKeys({ reasons, keys }: DerivedConflict, { values }: Side): readonly string[] {
   return reasons.some(isBetweenFacts) ? keys.filter((key) => key !== values[0]?.key) : none
-}
-
-/**
- * Stages a pick between facts. If opposite picks have deleted both, it writes the picked fact back, provided that the
- * record of the conflict has all its values.
- */
-export function stageFactPick(
-  change: ChangeSet,
-  space: Pick<SpaceView, 'entry'>,
-  conflict: DerivedConflict,
-  side: Side,
-): void {
-  const rivals = rivalFactKeys(conflict, side)
-  for (const key of rivals) change.delete(space.entry(key), typeOf)
-  const entry = rivals.length > 0 && side.values[0] !== undefined ? space.entry(side.values[0].key) : undefined
-  if (entry === undefined || entry.types().length > 0 || side.values.some(({ value }) => value === undefined)) return
-  for (const { type, path, value } of side.values) change.repair(entry, cellKey(type, path), noSiblings, value, 0)
 }

@@ -6,7 +6,7 @@
  * | --- | --- |
  * | `head` | the subject, and keys of the entries involved |
  * | `found` | a collision of edits, a stale premise, a report, rescued values, an overwritten receipt, or a reason that a person must still decide |
- * | `decision` | a choice, the conflict as it was then, what the choice accepts and keeps, and the decisions that it follows. Or an ordinary write that has ended the conflict |
+ * | `decision` | a choice, the conflict as it was then, what the choice accepts, and the decisions that it follows. Or an ordinary write that has ended the conflict |
  * | `latest` | the digest of the last choice. It has several values if decisions were concurrent |
  * | others | triage, jobs and verdicts; see `triage.ts`, `job-status.ts` and `verdicts.ts` |
  */
@@ -34,6 +34,7 @@ import { summarizeCells } from '../../crdt/entry-summary.ts'
 import { overlapping, overlaps, type Field } from '../../crdt/field-overlap.ts'
 import { timeToMs } from '../../crdt/hybrid-clock.ts'
 import { fieldNamesOf, valueOfPath } from '../../crdt/type-helpers/cell-helpers.ts'
+import { typeNamed } from '../../crdt/types/all-types.ts'
 import { covers, type Dot, type OriginId, type ReadonlyVector } from '../../crdt/version-vector.ts'
 import type { Space } from '../../replica/space.ts'
 import { conflictId, parseSubject, type Subject } from './subject.ts'
@@ -47,14 +48,11 @@ import {
   witnessOf,
   type Reason,
   type Timed,
-  type Witness,
 } from '../rules/finding.ts'
 import type { DerivedConflict } from './derived-conflict.ts'
 import { dotName, dotValue, parseDots } from '../../crdt/dot-codec.ts'
-import { isSameValue, type Contradiction } from '../rules/disputes.ts'
 import { recordKey } from '../system-keys.ts'
 import { choiceDigest, choiceValue, parseChoice, type Choice } from './choice.ts'
-import { findContradictions, keptName } from './contradictions.ts'
 import { isActionJob, jobNameAt } from './job-names.ts'
 import { parseReasons, reasonsValue } from './reason-codec.ts'
 import { systemTypes } from '../../base/reserved-keys.ts'
@@ -93,8 +91,6 @@ export interface RecordedDecision extends Timed {
   /** Whether `accepted` names the fields in dispute, which a decision of Skein 0.5 does not. */
   readonly namesFields: boolean
   readonly seen: ReadonlyVector
-  /** The disputed values that a read showed after it, by their `keptName`. Skein 0.5 does not record them. */
-  readonly kept: readonly Value[] | undefined
   /** Covers the decisions that its node had. Skein 0.5 does not record them. */
   readonly follows: ReadonlyVector | undefined
   /** For a bound: the excess up to which it is accepted. */
@@ -105,7 +101,6 @@ export interface RecordedDecision extends Timed {
 
 interface NewDecision extends Pick<RecordedDecision, 'choice' | 'reason' | 'revision'> {
   readonly request?: string
-  readonly kept?: readonly Witness[]
 }
 
 export function recordPath(cell: RecordCell, ...names: readonly (string | number)[]): Path {
@@ -126,7 +121,7 @@ export class ConflictRecord {
   #byKind: ReadonlyMap<Value | undefined, readonly (readonly [Path, Siblings])[]> | undefined
   #found: readonly Reason[] | undefined
   #decisions: readonly RecordedDecision[] | undefined
-  #contradictions: readonly Contradiction[] | undefined
+  #rivalDecisions: readonly RecordedDecision[] | undefined
 
   constructor(id: string, cells?: Cells) {
     this.id = id
@@ -191,25 +186,17 @@ export class ConflictRecord {
       .sort(byTime))
   }
 
-  /** The last decisions, if they were concurrent and differ. They accept nothing. */
+  /** The decisions on one incident that differ and had not seen each other, until a further decision has seen both. */
   get rivalDecisions(): readonly RecordedDecision[] {
-    const latest = this.get(recordPath('latest'))
-    const differ = latest.some(({ value }) => !isSameValue(value, latest[0]?.value))
-    return differ ? this.decisions.filter((decision) => hasDot(latest, decision)) : none
-  }
-
-  get contradictions(): readonly Contradiction[] {
-    const { decisions } = this
-    if (decisions.length < 2) return none
-    return (this.#contradictions ??= findContradictions({
-      decisions,
-      hadSeen: (decision, earlier) => this.#hadSeen(decision, earlier),
-      settledBy: ({ reasons, accepted, follows }) =>
-        reasons.filter(isShownDispute).flatMap((reason) => {
-          const isSettled = follows === undefined || accepted.has(acceptanceName({ ...reason, isKept: true }))
-          return (isSettled ? reason.dispute : undefined) ?? none
-        }),
-    }))
+    if (this.#rivalDecisions !== undefined) return this.#rivalDecisions
+    const choices = this.decisions.filter(({ isEnding }) => !isEnding)
+    const knows = (decision: RecordedDecision, other: RecordedDecision): boolean =>
+      decision === other || this.#hadSeen(decision, other)
+    const areRivals = (a: RecordedDecision, b: RecordedDecision): boolean =>
+      !choices.some((each) => knows(each, a) && knows(each, b)) &&
+      a.marks.some((mark) => b.marks.includes(mark)) &&
+      (choiceDigest(a.choice) !== choiceDigest(b.choice) || !isIdempotent(a.choice))
+    return (this.#rivalDecisions = choices.filter((decision) => choices.some((other) => areRivals(decision, other))))
   }
 
   #hadSeen(decision: RecordedDecision, earlier: RecordedDecision): boolean {
@@ -223,36 +210,15 @@ export class ConflictRecord {
   accepts(reason: Reason, decisions: readonly RecordedDecision[] = this.decisions): boolean {
     const { excess, witnesses } = reason
     const name = decisions.length === 0 ? '' : acceptanceName(reason)
-    // The notes of opposite picks outlast a write or an expiry that leaves their field empty.
-    const isEmptied = isShownDispute(reason) && witnesses.every(({ absence }) => absence === 'removed')
-    const endedName = isEmptied ? acceptanceName({ ...reason, isKept: true }) : name
-    const accepts = (decision: RecordedDecision): boolean => {
-      if (!decision.accepted.has(decision.isEnding ? endedName : name)) return false
+    return decisions.some((decision) => {
+      if (!decision.accepted.has(name)) return false
       // The note of a pick says what it has settled. It names the rule only for nodes that cannot read that.
       if (isShownDispute(reason) && (decision.choice.kind === 'pick' || !wasInDispute(reason, decision))) return false
       const unseen = witnesses.filter((each) => !covers(decision.seen, each) && !covers(decision.seen, collided(each)))
       if (excess === undefined) return unseen.length === 0
       // One node can only reduce the excess of a bound. Writes on several nodes may be a new violation.
       return excess <= decision.excess && new Set(unseen.map(({ origin }) => origin)).size < 2
-    }
-    return decisions.some(
-      (decision) =>
-        accepts(decision) && !this.rivalDecisions.includes(decision) && !this.#isSuperseded(decision, reason),
-    )
-  }
-
-  /**
-   * A decision has no effect in a field in which it is contradicted, or in which a decision that has followed it is. That
-   * outlasts `rivalDecisions`, which the decision of any other field ends.
-   */
-  #isSuperseded(decision: RecordedDecision, { dispute }: Reason): boolean {
-    if (dispute === undefined || decision.isEnding) return false
-    const contradicted = this.contradictions.flatMap(({ value, keptBy, givenUpBy }) =>
-      overlaps(value, dispute) ? [keptBy, ...givenUpBy] : none,
-    )
-    return this.decisions.some(
-      (other) => hasDot(contradicted, other) && (other === decision || this.#hadSeen(other, decision)),
-    )
+    })
   }
 
   /**
@@ -266,6 +232,11 @@ export class ConflictRecord {
       this.decisions.filter((decision) => decision.isEnding && decision.time >= time),
     )
   }
+}
+
+/** A correction that two nodes make alike is applied twice if it increments or inserts. */
+function isIdempotent({ operations = none }: Choice): boolean {
+  return operations.every(({ type }) => type === undefined || typeNamed(type)?.overwrites === true)
 }
 
 /** Reports whether a rule has found rival values in the state, as opposed to a report about them. */
@@ -332,7 +303,6 @@ export function parseDecision({ origin, seq, time, agent, value }: Omit<Sibling,
       namesFields: accepted.some((name) => asString(name)?.startsWith('kept ') === true),
       // A value that the decision itself wrote counts as seen.
       seen: new Map([...parseDots(fields['seen']), { origin, seq }].map((dot) => [dot.origin, dot.seq])),
-      kept: fields['kept'] === undefined ? undefined : asList(fields['kept']),
       follows: fields['follows'] === undefined ? undefined : vectorOf(parseDots(fields['follows'])),
       excess: /^\d{1,400}$/.test(excess) ? BigInt(excess) : 0n,
     },
@@ -401,7 +371,7 @@ export class ConflictRecordWriter {
   /** Records a decision, which ends the triage of the conflict and removes the findings that it accepts. */
   addDecision(
     conflict: DerivedConflict,
-    { choice, reason, revision, request, kept = none }: NewDecision,
+    { choice, reason, revision, request }: NewDecision,
     accepted: readonly Reason[],
   ): void {
     this.#putDecision(this.change.time, conflict, accepted, {
@@ -409,7 +379,6 @@ export class ConflictRecordWriter {
       ...(request !== undefined && request !== choiceDigest(choice) && { request }),
       ...(reason !== undefined && { reason }),
       revision,
-      kept: kept.map(keptName),
     })
     this.#endTriage()
     this.put(recordPath('latest'), choiceDigest(choice))

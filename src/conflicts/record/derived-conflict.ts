@@ -6,9 +6,8 @@ import { none } from '../../base/collections/short-lists.ts'
 import { compareUtf8 } from '../../base/encoding/bytes.ts'
 import { digestOf } from '../../base/encoding/value-digest.ts'
 import type { Value } from '../../base/encoding/value.ts'
-import { hasDot } from '../../crdt/cell-model-and-merge.ts'
 import { dotName } from '../../crdt/dot-codec.ts'
-import { overlaps } from '../../crdt/field-overlap.ts'
+import { deedOf, deletedText, isWinner, race, rivalDecisions, spansEntries } from '../rules/race.ts'
 import type { ConflictRecord } from './conflict-record.ts'
 import { isSameValue } from '../rules/disputes.ts'
 import {
@@ -46,9 +45,11 @@ export interface Side {
   readonly agent: string | undefined
   /** Oldest first. */
   readonly values: readonly Witness[]
+  /** Its conditional writes or decisions that have raced, oldest first. */
+  readonly wins: readonly Witness[]
 }
 
-export const deletionSide: Side = { name: 'deletion', agent: undefined, values: none }
+export const deletionSide: Side = { name: 'deletion', agent: undefined, values: none, wins: none }
 
 const writesOfSides = new WeakMap<Side, ReadonlySet<string>>()
 
@@ -175,21 +176,15 @@ export class DerivedConflict {
     return digestOf([...parts, this.record.decisions.map(dotName)]).slice(0, 16)
   }
 
-  /** Whether reads show every change, and only values that conditional writes have repeated are hidden. */
-  get hidesOnlyRepetitions(): boolean {
-    const isRepeated = ({ absence }: Witness): boolean => absence === 'repeated'
-    return this.state === 'open' && this.reasons.every(({ dispute }) => dispute?.hidden.every(isRepeated) === true)
+  /** Whether two concurrent decisions differ. */
+  get isContradictory(): boolean {
+    return this.state === 'open' && this.reasonsOf(rivalDecisions).length > 0
   }
 
-  /** Whether the conflict is open because two concurrent decisions differ. */
-  get isContradictory(): boolean {
-    const { rivalDecisions, contradictions } = this.record
-    if (this.state === 'closed' || rivalDecisions.length + contradictions.length === 0) return false
-    return (
-      contradictions.some(({ value }) => this.disputes.some((dispute) => overlaps(dispute, value))) ||
-      rivalDecisions.some(({ marks }) => this.hasAnyOf(marks)) ||
-      this.witnesses.some((each) => hasDot(rivalDecisions, each))
-    )
+  /** Whether it has a race that no pick repairs, because no field differs or because it spans entries. */
+  get hasUnpickableRace(): boolean {
+    const winners = this.reasons.flatMap(({ rule, witnesses }) => (rule.kind === race ? witnesses : none))
+    return winners.length > 0 && (this.disputes.length === 0 || winners.map(deedOf).some(spansEntries))
   }
 }
 
@@ -211,8 +206,8 @@ function sidesOf({ reasons, witnesses }: DerivedConflict): readonly Side[] {
       const differs = own.some(({ value }) => !isSameValue(value, own[0]?.value))
       if (dispute !== undefined && !differs && hasSeveralAgents) continue
       const hasOrigins = new Set(own.map(({ origin }) => origin)).size > 1
-      // Of a busy field, one agent may have many later writes and repetitions. Picking it keeps the newest.
-      const first = own.filter(({ isLater, absence }) => isLater !== true && absence !== 'repeated')
+      // Of a busy field, one agent may have many later writes. Picking it keeps the newest.
+      const first = own.filter(({ isLater }) => isLater !== true)
       const sharesOrigin =
         dispute !== undefined && new Set(first.map(({ origin, path }) => origin + path)).size < first.length
       // The rivals that writes with `replaces` leave may all have one agent and origin.
@@ -220,7 +215,8 @@ function sidesOf({ reasons, witnesses }: DerivedConflict): readonly Side[] {
       if (sharesOrigin || isAlone || (rule.kind.hasSideForEachWrite === true && own.length > 1))
         splits.set(agent, dotName)
       else if (splits.has(agent) || rule.kind.hasOneSide === true) continue
-      else if (hasOrigins && (dispute !== undefined || !hasSeveralAgents)) splits.set(agent, ({ origin }) => origin)
+      else if (hasOrigins && (dispute !== undefined || !hasSeveralAgents || own.some(isWinner)))
+        splits.set(agent, ({ origin }) => origin)
     }
   }
   const hasFacts = reasons.some(isBetweenFacts)
@@ -228,13 +224,15 @@ function sidesOf({ reasons, witnesses }: DerivedConflict): readonly Side[] {
     const original = collided(each)
     return hasFacts ? each.key : `${original.agent}\u0000${splits.get(original.agent)?.(original) ?? ''}`
   })
-  const sides: Side[] = Array.from(groups.values(), (values) => ({
-    values,
-    last: values.map(collided).sort(byTime).at(-1) as Witness,
-  }))
-    .sort((a, b) => byTime(a.last, b.last))
-    .map(({ values, last: { agent } }) => ({ name: agent, agent, values }))
   const hasDeletion = reasons.some(({ rule }) => rule.kind.hasDeletionSide === true)
+  const sides: Side[] = Array.from(groups.values(), (all) => {
+    const [values, wins] = [all.filter((each) => !isWinner(each)), all.filter(isWinner)]
+    return { values, wins, last: (values.map(collided).sort(byTime).at(-1) ?? wins.at(-1)) as Witness }
+  })
+    // A winner that has only deleted the entry is the side of the deletion.
+    .filter(({ last }) => !(hasDeletion && isWinner(last) && deedOf(last).did === deletedText))
+    .sort((a, b) => byTime(a.last, b.last))
+    .map(({ values, wins, last: { agent } }) => ({ name: agent, agent, values, wins }))
   const named = sides.map((side) => {
     const namesakes = sides.filter(({ name }) => name === side.name)
     const isUnique = namesakes.length === 1 && !(hasDeletion && side.name === deletionSide.name)

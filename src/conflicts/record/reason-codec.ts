@@ -28,12 +28,11 @@ export function reasonsValue(reasons: readonly Reason[], maxValueBytes: number =
     const isLong = (witness.value?.length ?? 0) > Math.min(maxValueBytes, leftBytes / 2)
     const { origin, seq, time, agent, key, type, path, value, omittedBytes } = isLong ? withoutValue(witness) : witness
     if (!fits(witnessOverheadBytes + utf8Length(key) + path.length + (value?.length ?? 0))) return []
-    const { isLater, absence } = witness
+    const { isLater } = witness
     const [original] = witness.original === undefined ? none : encode(witness.original)
     const more = {
       ...(isLater && { isLater }),
       ...(original && { original }),
-      ...(absence === 'repeated' && { absence }),
     }
     const items = [origin, seq, time, agent, key, type, fromBinaryString(path), value ?? omittedBytes]
     return [Object.keys(more).length === 0 ? items : [...items, more]]
@@ -118,12 +117,11 @@ function parseWitness(item: Value | undefined, isOriginal: boolean = false): Wit
   if (!isNonNegativeInteger(type) || type > 255 || !(path instanceof Uint8Array)) return []
   const value = stored instanceof Uint8Array ? stored : undefined
   const omittedBytes = isNonNegativeInteger(stored) ? stored : 0
-  const { isLater, absence, original: encoded } = asFields(more)
+  const { isLater, original: encoded } = asFields(more)
   const [original] = isOriginal ? none : parseWitness(encoded, true)
   const optional: Partial<Witness> = {
     ...(isLater === true && { isLater }),
     ...(original && { original }),
-    ...(absence === 'repeated' && { absence }),
   }
   return [{ ...dot, time, agent, key, type, path: binaryString(path), value, omittedBytes, ...optional }]
 }

@@ -1,11 +1,11 @@
 /** One choice for many conflicts, whose sides differ. */
-import { asList } from '../../base/encoding/value.ts'
 import { SkeinError } from '../../base/errors.ts'
 import { check, integer, listOf, object, oneOf, string, type ValueOf } from '../../base/schema.ts'
 import { listText } from '../../base/text/format.ts'
+import { claim } from '../../crdt/types/claim.ts'
 import type { Choice } from '../record/choice.ts'
 import { deletion } from '../rules/deletion.ts'
-import { field } from '../rules/field.ts'
+import { spansEntries } from '../rules/race.ts'
 import { textOverlap } from '../rules/text.ts'
 import type { Conflict, ConflictSide } from './evidence.ts'
 
@@ -14,7 +14,7 @@ export const bulkChoice = object(
     kind: oneOf(['pick', 'keep-first', 'keep-last', 'keep-both', 'dismiss']),
     'side?': { ...string, description: 'For `pick`: the name of the side, which is an agent or `deletion`.' },
   },
-  '`keep-first` and `keep-last` pick the side that wrote first or last, except in a text or against a deletion. No pick is made that would discard a later write.',
+  '`keep-first` and `keep-last` pick the side that wrote first or last, except in a text, against a deletion, and in a race that spans entries or has no differing field. No pick is made that would discard a later write.',
 )
 
 export interface BulkChoice extends ValueOf<typeof bulkChoice> {}
@@ -42,7 +42,6 @@ export function checkBulkChoice(choice: BulkChoice): void {
  */
 export function choiceFor(conflict: Conflict, { kind, side }: BulkChoice): Choice {
   if (kind === 'keep-both' || kind === 'dismiss') return { kind }
-  if (kind !== 'pick' && hidesOnlyRepetitions(conflict)) return { kind: 'keep-both' }
   const picked = kind === 'pick' ? conflict.sides.find(({ name }) => name === side) : sideByTime(conflict, kind)
   if (picked?.discards === undefined) return { kind: 'pick', side: picked?.name ?? side ?? '' }
   const agents = listText([...new Set(picked.discards.map(({ agent }) => agent))])
@@ -50,17 +49,16 @@ export function choiceFor(conflict: Conflict, { kind, side }: BulkChoice): Choic
   throw new SkeinError('invalid_argument', message)
 }
 
-/** Reports whether each disputed field has one value that was no repetition, which is then both the first and the last. */
-function hidesOnlyRepetitions({ sides, reasons }: Conflict): boolean {
-  const values = sides.flatMap((side) => side.values)
-  const changed = values.filter(({ repeated }) => !repeated).map(({ path }) => JSON.stringify(asList(path)[0]))
-  const isAboutFields = reasons.every(({ kind }) => kind === field.name)
-  return isAboutFields && changed.length < values.length && new Set(changed).size === changed.length
-}
-
-function sideByTime({ sides, reasons }: Conflict, kind: 'keep-first' | 'keep-last'): ConflictSide {
-  const needsJudgement = reasons.some((reason) => reason.kind === textOverlap.name || reason.kind === deletion.name)
+function sideByTime({ sides, reasons, contradictory }: Conflict, kind: 'keep-first' | 'keep-last'): ConflictSide {
+  const needsJudgement =
+    contradictory || reasons.some((reason) => reason.kind === textOverlap.name || reason.kind === deletion.name)
   const picked = sides.filter((each) => each.canPick).at(kind === 'keep-first' ? 0 : -1)
-  if (picked !== undefined && !needsJudgement && !picked.values.some(({ repeated }) => repeated)) return picked
+  const differs = sides.some(({ values }) => values.some(({ type }) => type !== claim.name))
+  if (sides.some(({ won }) => won !== undefined && (!differs || spansEntries(won))))
+    throw new SkeinError(
+      'invalid_argument',
+      `${kind} cannot repair this race; correct its entries, or accept them with keep-both`,
+    )
+  if (picked !== undefined && !needsJudgement) return picked
   throw new SkeinError('invalid_argument', `${kind} does not apply to this conflict; decide it by its id`)
 }

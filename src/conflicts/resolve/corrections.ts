@@ -11,6 +11,7 @@ import { record } from '../../crdt/types/record.ts'
 import { register } from '../../crdt/types/register.ts'
 import type { EntryOperation } from '../record/choice.ts'
 import type { DerivedConflict } from '../record/derived-conflict.ts'
+import { isWinner } from '../rules/race.ts'
 import type { SpaceView } from '../rules/space-view.ts'
 
 type Operation = { readonly op: string } & Fields
@@ -76,7 +77,7 @@ export function correctionOf(
   value: Value,
 ): readonly EntryOperation[] {
   const entry = space.entry(key)
-  const id = entry.types().at(-1) ?? witnesses.find((witness) => witness.key === key)?.type
+  const id = entry.types().at(-1) ?? witnesses.find((witness) => witness.key === key && !isWinner(witness))?.type
   const type: CrdtType = id !== undefined ? typeOrUnknown(id) : value === null || isObject(value) ? record : register
   if (value === null && type !== register) return [{ key, op: 'delete' }]
   const correction = corrections[type.name]

@@ -36,7 +36,7 @@ import { buildEvidence, type Conflict, type EvidenceOptions } from './evidence.t
 import { actionTasks, readCompensation, taskEntry } from './external-tasks.ts'
 import { discardedBy } from './pick.ts'
 import { isCurrent, revisionOf } from './revision.ts'
-import { acceptedReasons, admitChoice, canWriteValue, keptValues, sideOf, stageDecision } from './stage-decision.ts'
+import { acceptedReasons, admitChoice, canWriteValue, sideOf, stageDecision } from './stage-decision.ts'
 
 export interface Resolution {
   readonly choice: Choice
@@ -45,6 +45,8 @@ export interface Resolution {
   readonly reason: string | undefined
   /** The decision comes from a policy, which may decide what requires a human if it names the rule. */
   readonly automatic?: true
+  /** The decision leaves open what its choice does not settle, for the next one. An automatic decision always does. */
+  readonly isPartial?: true
 }
 
 /** Who writes to the record of a conflict, why and when. */
@@ -209,11 +211,12 @@ export class Decisions {
     if (conflict.rule.kind === deletedSpace) resolveRescued(this.#replica, this.#space, id, choice, author)
     return this.#replica.transact(this.#space, author, (change) => {
       const isEscalation = conflict.rule.kind === question
-      if (!isEscalation) stageDecision(change, this.#view, conflict, choice)
+      const isFinal = automatic !== true && resolution.isPartial !== true
+      if (!isEscalation) stageDecision(change, this.#view, conflict, choice, isFinal)
       this.writerOf(change, conflict).addDecision(
         conflict,
-        { choice, reason, revision, request, kept: keptValues(change, this.#view, conflict) },
-        acceptedReasons(conflict, choice),
+        { choice, reason, revision, request },
+        acceptedReasons(conflict, choice, isFinal),
       )
       if (isEscalation) {
         const entry = taskEntry(change, this.#space, conflict.subject[1])

@@ -7,8 +7,8 @@
  * Automatic resolution never overrules a human:
  *
  * - It skips a conflict that is acknowledged, assigned or snoozed.
- * - If a human has decided the incident, or two decisions differ, only the `person` policy acts. It repeats the human's
- *   decision.
+ * - It stops if a human has decided the incident, or if two decisions differ.
+ * - A race that no pick repairs is closed only by a policy that names its rule, or that accepts a proposal.
  * - It never discards a write that was made after the collision had merged.
  * - If a rule requires a human, only a policy that names the rule may resolve its conflicts or change what it watches.
  */
@@ -19,9 +19,9 @@ import type { Proposal, TriageState } from '../record/triage.ts'
 import { byStrictness, type Reason } from '../rules/finding.ts'
 import type { DerivedConflict, Side } from '../record/derived-conflict.ts'
 import { none } from '../../base/collections/short-lists.ts'
+import { race } from '../rules/race.ts'
 import { countEarlierCalls, nextCall, resolverAgent, type ResolverCall } from './resolver-calls.ts'
 import { question } from '../rules/task-escalation.ts'
-import type { RecordedDecision } from '../record/conflict-record.ts'
 import { textOverlap } from '../rules/text.ts'
 import { deletion } from '../rules/deletion.ts'
 import { canPick } from './pick.ts'
@@ -104,25 +104,22 @@ const escalationResolutions: readonly string[] = ['accept', 'person']
 /** A policy that lists rules must list those of all reasons, except more lenient ones that require no person. */
 function applies({ resolution, rules, severities: allowed, prefix }: Policy, conflict: DerivedConflict): boolean {
   if (conflict.rule.kind === question && !escalationResolutions.includes(resolution)) return false
-  const isCovered = ({ rule }: Reason): boolean =>
-    rules?.includes(rule.name) === true ||
-    (rule.decides !== 'person' && (rules === undefined || byStrictness(conflict.rule, rule) < 0))
+  const isCovered = ({ rule }: Reason): boolean => {
+    if (rules?.includes(rule.name) === true) return true
+    if (rule.decides === 'person') return false
+    if (rule.kind === race && conflict.hasUnpickableRace) return rules === undefined && resolution === 'accept'
+    // A race in which fields differ goes with their conflict.
+    return rules === undefined || (rule.kind === race ? rule !== conflict.rule : byStrictness(conflict.rule, rule) < 0)
+  }
   if (!conflict.reasons.every(isCovered) || allowed?.includes(conflict.severity) === false) return false
   return conflict.keys.every((key) => key.startsWith(prefix))
 }
 
-/** Returns the decisions on the present incident, which did not end it or were contradicted. */
-function earlierDecisions(conflict: DerivedConflict): readonly RecordedDecision[] {
-  const { rivalDecisions, decisions } = conflict.record
-  return conflict.isContradictory
-    ? rivalDecisions
-    : decisions.filter(({ marks, isEnding }) => !isEnding && conflict.hasAnyOf(marks))
-}
-
 /** A value that a human's decision wrote counts as that decision, also in a dispute with a write that arrived later. */
 function mayDecide(conflict: DerivedConflict, approvers: readonly string[]): boolean {
-  const writers = conflict.record.decisions.filter((decision) => hasDot(conflict.witnesses, decision))
-  const decisions = [...earlierDecisions(conflict), ...writers]
+  const decisions = conflict.record.decisions.filter(
+    (decision) => hasDot(conflict.witnesses, decision) || (!decision.isEnding && conflict.hasAnyOf(decision.marks)),
+  )
   return !conflict.isContradictory && !decisions.some(({ agent }) => includesAgent(approvers, agent))
 }
 
@@ -139,10 +136,9 @@ function choiceBy(
       return acceptedChoice(policy, triage.proposals)
     case 'keep-first':
     case 'keep-last': {
-      if (conflict.hidesOnlyRepetitions) return { kind: 'keep-both' }
       const side = pickableSides(conflict).at(policy.resolution === 'keep-first' ? 0 : -1)
-      // The time of a write says nothing for a value that it only repeated.
-      return side?.values.some(({ absence }) => absence !== undefined) === true ? undefined : pick(side)
+      // The time of a write says nothing for a value that the entry no longer has.
+      return side?.values.some(({ isRemoved }) => isRemoved) === true ? undefined : pick(side)
     }
     case 'compensate':
       return { kind: 'compensate', action: policy.action as string }
@@ -169,18 +165,13 @@ function unanimousChoice(all: readonly { readonly choice: Choice }[]): Choice | 
   return new Set(all.map(({ choice }) => choiceDigest(choice))).size === 1 ? all.at(-1)?.choice : undefined
 }
 
-/**
- * Returns the choice of the `person` policy, which lets humans win over agents. It repeats the decision of humans that an
- * agent has concurrently contradicted. Otherwise it picks the side that a human wrote, if there is exactly one.
- */
+/** Returns the choice of the `person` policy, which picks the side that a human wrote, if there is exactly one. */
 function humanChoice(conflict: DerivedConflict, approvers: readonly string[]): Choice | undefined {
   const isByHuman = ({ agent = '' }: Pick<Side, 'agent'>): boolean => includesAgent(approvers, agent)
-  const decided = earlierDecisions(conflict).filter(isByHuman)
-  if (decided.length > 0 || conflict.isContradictory) {
-    const choice = conflict.isContradictory ? unanimousChoice(decided) : undefined
-    // Operations were meant for the values at the time of the decision.
-    return choice?.operations === undefined ? choice : undefined
-  }
+  const isDecided = conflict.record.decisions.some(
+    (each) => isByHuman(each) && !each.isEnding && conflict.hasAnyOf(each.marks),
+  )
+  if (isDecided || conflict.isContradictory) return undefined
   const written = pickableSides(conflict).filter(isByHuman)
   return written.length === 1 ? pick(written[0]) : undefined
 }
@@ -191,7 +182,7 @@ function humanChoice(conflict: DerivedConflict, approvers: readonly string[]): C
  */
 function pickableSides(conflict: DerivedConflict): readonly Side[] {
   const needsJudgement = conflict.reasons.some(({ rule: { kind } }) => kind === textOverlap || kind === deletion)
-  return needsJudgement ? none : conflict.sides.filter((side) => canPick(conflict, side))
+  return needsJudgement || conflict.hasUnpickableRace ? none : conflict.sides.filter((side) => canPick(conflict, side))
 }
 
 function pick(side: Side | undefined): Choice | undefined {

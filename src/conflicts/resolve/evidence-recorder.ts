@@ -27,6 +27,7 @@ import { DerivedConflict } from '../record/derived-conflict.ts'
 import { parseReasons, reasonsValue } from '../record/reason-codec.ts'
 import { conflictId, type Subject } from '../record/subject.ts'
 import type { RuleSet } from '../rule-set.ts'
+import { race } from '../rules/race.ts'
 import { recordIdOf, recordKey } from '../system-keys.ts'
 import { guardedKeys } from '../rules/double-claim.ts'
 import { collided, keysOf, type Reason, type Witness } from '../rules/finding.ts'
@@ -182,7 +183,10 @@ export class EvidenceRecorder {
     for (const { reasons: all, write } of endings) {
       if (write?.origin !== change.dot.origin && this.#isTransient(id, write, change.nowMs)) continue
       const kept = (reason: Reason): Reason => ({ ...reason, isKept: true })
-      const reserved = all.filter((reason) => this.#needsPerson(reason))
+      // The wins of a race end only by expiring, which decides nothing.
+      const reserved = all.filter(
+        (reason) => reason.isKept === true || reason.rule.kind === race || this.#needsPerson(reason),
+      )
       add(reserved.map(kept))
       // What a lenient rule has found too stays open with the person's reason.
       const isSame = (a: Reason, b: Reason): boolean =>

@@ -22,9 +22,10 @@ import { fitsInto, valueOfPath, fieldNamesOf } from '../../crdt/type-helpers/cel
 import { claim, claimAfterSettling } from '../../crdt/types/claim.ts'
 import { counter, decodeTotals } from '../../crdt/types/counter.ts'
 import { record } from '../../crdt/types/record.ts'
-import { covers, type Dot } from '../../crdt/version-vector.ts'
+import { covers, nodeOf, type Dot } from '../../crdt/version-vector.ts'
 import { duplicateRisk } from '../../tasks/escalation-choices.ts'
 import { taskView, viewOf, type TaskView } from '../../tasks/task-view.ts'
+import { field } from '../rules/field.ts'
 import {
   byTime,
   cellNameOf,
@@ -44,6 +45,7 @@ import { decisionFields, triageFields, type TriageState } from '../record/triage
 import { conflictVerdict, listVerdicts } from '../record/verdicts.ts'
 import { deletion } from '../rules/deletion.ts'
 import { doubleClaim } from '../rules/double-claim.ts'
+import { deedOf, isWinner, race, rivalDecisions, spansEntries } from '../rules/race.ts'
 import { deciders, safeOutcomes, severities, type RuleKind } from '../rules/rule-interface.ts'
 import type { SpaceView } from '../rules/space-view.ts'
 import { stale } from '../rules/stale-premise.ts'
@@ -69,7 +71,6 @@ const disputedValue = object({
     { 'value?': jsonValue, dot, at: integer },
     'For a later write: the value of this side that had collided.',
   ),
-  'repeated?': { ...boolean, description: 'A conditional write named the value that the field had. No read shows it.' },
 })
 
 export interface DisputedValue extends Serializable<ValueOf<typeof disputedValue>> {}
@@ -87,6 +88,16 @@ export const conflictSide = object({
   'agent?': string,
   'at?': { ...integer, description: 'The time of its newest value that collided.' },
   values: { ...listOf(disputedValue), description: 'Its values that are in dispute.' },
+  'won?': object(
+    {
+      dot,
+      at: integer,
+      did: { ...string, description: 'What it did to the entry, such as `deleted it`.' },
+      keys: { ...listOf(string), description: 'The other entries that the winning transactions of this side wrote.' },
+      'isTruncated?': { ...boolean, description: 'They wrote more entries than `keys` names.' },
+    },
+    'In a race: its last conditional write, or its decision.',
+  ),
   canPick: boolean,
   'discards?': {
     ...listOf(disputedValue),
@@ -137,7 +148,7 @@ export const conflictFields = {
   kind: string,
   description: { ...string, description: 'A description of this kind of conflict.' },
   reasons: { ...listOf(conflictReason), description: 'Everything that is wrong, the strictest rule first.' },
-  summary: { ...string, description: 'What happened, naming the agents and entries involved.' },
+  summary: { ...string, description: 'What happened, in one sentence that names the agents and entries involved.' },
   severity: oneOf(severities),
   safe: oneOf(safeOutcomes, 'How the entries are treated until the conflict is decided.'),
   decides: oneOf(deciders),
@@ -238,10 +249,7 @@ export function buildEvidence(
     kind: rule.kind.name,
     description: rule.kind.description,
     reasons,
-    summary:
-      task === undefined
-        ? [summaryOf(derived, reasons), sinceThen(derived), adviseOnRecurrence(derived) ?? none].flat().join(' ')
-        : `${task.id}: ${task.summary}`,
+    summary: task === undefined ? summaryOf(derived, reasons) : `${task.id}: ${task.summary}`,
     severity,
     safe,
     decides,
@@ -273,7 +281,7 @@ function describeDecisions(space: SpaceView, derived: DerivedConflict, hasDetail
   const isShown = (value: Witness): boolean =>
     (shown ??= new Set(derived.witnesses.map(valueNameOf))).has(valueNameOf(value))
   // A caller's right to read a conflict is checked only for its present keys.
-  const mayRead = ({ key }: Witness): boolean => derived.keys.includes(key)
+  const mayRead = (value: Witness): boolean => !isWinner(value) && derived.keys.includes(value.key)
   return derived.record.decisions.map((decided) => {
     const { choice, agent, reason, time, revision, reasons } = decided
     const made = { dot: plainDot(decided), choice, agent, at: timeToMs(time), reason, revision }
@@ -291,45 +299,79 @@ function escalatedTask(space: Pick<SpaceView, 'entry'> & { readonly name: string
   return task && viewOf(space.name, key, task, () => ({ state: 'ready', waitMs: 0 }))
 }
 
-function adviceOf({ isContradictory, hidesOnlyRepetitions, rule }: DerivedConflict, isRepeated: boolean): string {
-  if (hidesOnlyRepetitions)
-    return 'Reads show every change, and `keep-both` accepts that. Pick a side only if it meant the values that it repeated, because that undoes the changes of the other. An `update` should name only the fields that it means to set.'
-  if (isContradictory) return 'Two concurrent decisions contradict each other. Agree on one, and decide again.'
-  return isRepeated ? 'This conflict keeps recurring. Find and fix its cause.' : rule.kind.advice
+function adviceOf(derived: DerivedConflict, isRepeated: boolean): string {
+  const { kind } = derived.rule
+  const { advice } = kind === field && derived.hasUnpickableRace ? race : kind
+  const recurrence = adviseOnRecurrence(derived)
+  const next =
+    isRepeated && recurrence === undefined ? 'This conflict keeps recurring. Find and fix its cause.' : advice
+  return [sinceThen(derived), next, recurrence ?? none].flat().join(' ')
+}
+
+function disputedNames(reasons: readonly Reason[]): readonly string[] {
+  return [
+    ...new Set(
+      reasons.flatMap(({ dispute }) => (dispute?.type === record.id ? fieldNamesOf(dispute.path).join('.') : none)),
+    ),
+  ]
 }
 
 /** Returns one reason for each rule. It names the disputed fields, or else says what the rule has found. */
 function describeReasons({ reasons }: DerivedConflict): ConflictReason[] {
   return Array.from(Map.groupBy(reasons, ({ rule }) => `${rule.name} ${rule.kind.name}`).values(), (ofRule) => {
     const { name, kind, severity } = (ofRule[0] as Reason).rule
-    const names = new Set(
-      ofRule.flatMap(({ dispute }) => (dispute?.type === record.id ? fieldNamesOf(dispute.path).join('.') : none)),
-    )
-    const isRepeated = ({ dispute }: Reason): boolean =>
-      dispute?.values.filter(({ absence }) => absence !== 'repeated').length === 1
-    const what = ofRule.every(isRepeated) ? 'an update repeated a value that another writer changed' : kind.description
-    const general = names.size === 0 ? what : `${what} (${listText([...names])})`
+    const names = disputedNames(ofRule)
+    const general = names.length === 0 ? kind.description : `${kind.description} (${listText(names)})`
     const descriptions = new Set(ofRule.map(({ detail }) => detail ?? general))
     return { rule: name, kind: kind.name, severity, description: [...descriptions].slice(0, maxPreviews).join('; ') }
   })
 }
 
+/** Says in one sentence what the strictest rule has found, and which other entries the winners of a race have written. */
 function summaryOf(derived: DerivedConflict, [strictest]: readonly ConflictReason[]): string {
-  const { rule, keys, sides, reasons } = derived
-  const description = strictest?.description ?? rule.kind.description
-  const agents = [...new Set(sides.flatMap(({ agent }) => agent ?? none))]
-  const place = listText(derived.subject[0] === 'entry' ? [derived.subject[1]] : keys)
-  if (rule.kind === stale) return `${description}.`
-  if (rule.kind === deletion) return `${listText(agents)} updated ${place} while it was deleted on another node.`
-  if (
-    reasons[0]?.dispute === undefined &&
-    rule.kind.edits === undefined &&
-    rule.kind !== doubleClaim &&
-    rule.kind !== textOverlap
-  )
-    return `${place}: ${description}.`
-  const writers = agents.length === 1 ? `${agents[0] ?? ''}, in ${sides.length} places,` : listText(agents)
-  return `${writers} changed ${place} concurrently: ${description}.`
+  const deeds = derived.witnesses.filter(isWinner).map(deedOf)
+  const others = listText(derived.keys.filter((key) => deeds.some(({ keys }) => keys.includes(key)))) || 'other entries'
+  const finding = findingText(derived, strictest?.description ?? derived.rule.kind.description)
+  return deeds.some(spansEntries) ? `${finding}, in a race whose transactions also wrote ${others}.` : `${finding}.`
+}
+
+function findingText(derived: DerivedConflict, description: string): string {
+  const { rule, keys, subject } = derived
+  const reasons = derived.reasons.filter((reason) => reason.rule.name === rule.name && reason.rule.kind === rule.kind)
+  const witnesses = reasons
+    .flatMap((reason) => reason.witnesses)
+    .map(collided)
+    .sort(byTime)
+  const agents = [...new Set(witnesses.map(({ agent }) => agent))]
+  const nodes = new Set(witnesses.map(({ origin }) => nodeOf(origin))).size
+  const writers = agents.length === 1 && nodes > 1 ? `${listText(agents)}, on ${nodes} nodes,` : listText(agents)
+  const place = listText(subject[0] === 'entry' ? [subject[1]] : keys)
+  const isDispute = reasons[0]?.dispute !== undefined
+  switch (rule.kind) {
+    case stale:
+      return description
+    case deletion:
+      return `${listText(agents)} updated ${place} while it was deleted on another node`
+    case doubleClaim:
+      return `${listText(keysOf(reasons))} had more than one holder: ${writers.replace(/,$/, '')}`
+    case race:
+      return `${place} had more than one winner: ${deedsText(witnesses, writers)}`
+    case rivalDecisions:
+      return `${place} was decided more than once: ${deedsText(witnesses, writers)}`
+  }
+  if (rule.kind === field && isDispute) {
+    const names = disputedNames(reasons)
+    return `${writers} set ${names.length === 0 ? '' : `${listText(names)} of `}${place} to different values`
+  }
+  const isCollision = isDispute || rule.kind.edits !== undefined || rule.kind === textOverlap
+  return isCollision ? `${writers} changed ${place} concurrently: ${description}` : `${place}: ${description}`
+}
+
+function deedsText(winners: readonly Witness[], writers: string): string {
+  const [did, ...others] = new Set(winners.map((winner) => deedOf(winner).did))
+  if (others.length === 0) return `${writers} ${writers.endsWith(',') ? '' : 'each '}${did}`
+  const deeds = [...new Set(winners.map((winner) => `${winner.agent} ${deedOf(winner).did}`))]
+  return deeds.length === 2 ? deeds.join(', and ') : listText(deeds)
 }
 
 function countDropped({ disputes }: DerivedConflict): number {
@@ -341,7 +383,7 @@ function sinceThen(derived: DerivedConflict): string[] {
   const later = new Set(derived.witnesses.flatMap(({ original, agent }) => (original === undefined ? none : agent)))
   const dropped = countDropped(derived)
   const isGone = ({ isKept, witnesses }: Reason): boolean =>
-    isKept === true || witnesses.some(({ absence, note }) => absence === 'removed' && note === undefined)
+    isKept === true || witnesses.some(({ isRemoved }) => isRemoved)
   return [
     ...(later.size > 0 ? [`It has since been written by ${listText([...later])}.`] : none),
     ...(dropped > 0 ? [`At least ${countText(dropped, 'further value')} had to be dropped.`] : none),
@@ -357,19 +399,43 @@ function describeSide(
   side: Side,
   budget: { leftBytes: number },
 ): ConflictSide {
-  const { name, agent } = side
-  const last = side.values.map(collided).sort(byTime).at(-1)
+  const { name } = side
+  const wins =
+    side === deletionSide
+      ? derived.witnesses.filter((each) => isWinner(each) && !derived.sides.some((other) => other.wins.includes(each)))
+      : side.wins
+  const last = side.values.map(collided).sort(byTime).at(-1) ?? wins.at(-1)
   const isPickable = canPick(derived, side)
   const describe = (values: readonly Witness[]): DisputedValue[] =>
     values.slice(-limits.conflictWrites).map((witness) => describeValue(space, witness, budget))
   const discarded = isPickable ? discardedBy(derived, side) : none
   return {
     name,
-    ...(agent !== undefined && last !== undefined && { agent, at: timeToMs(last.time) }),
+    ...(last !== undefined && { agent: last.agent, at: timeToMs(last.time) }),
     values: describe(side.values),
+    ...describeWins(wins, derived),
     canPick: isPickable,
     ...(discarded.length > 0 && { discards: describe(discarded) }),
     ...(isPickable && { result: previewEntries(space, derived, side) }),
+  }
+}
+
+function describeWins(wins: readonly Witness[], derived: DerivedConflict): Pick<ConflictSide, 'won'> {
+  const last = wins.at(-1)
+  if (last === undefined) return {}
+  const deeds = wins.map(deedOf)
+  const all = [...new Set(deeds.flatMap(({ keys }) => keys))]
+  // A caller's right to read a conflict is checked for its keys, of which a record may have fewer.
+  const keys = all.filter((key) => derived.keys.includes(key))
+  const isTruncated = keys.length < all.length || deeds.some((deed) => deed.isTruncated)
+  return {
+    won: {
+      dot: plainDot(last),
+      at: timeToMs(last.time),
+      did: deedOf(last).did,
+      keys,
+      ...(isTruncated && { isTruncated }),
+    },
   }
 }
 
@@ -390,7 +456,6 @@ function describeValue(space: SpaceView, witness: Witness, budget: { leftBytes: 
     at: timeToMs(witness.time),
     agent: witness.agent,
     ...(witness.original && { original: describeOriginal(space, witness.original, budget) }),
-    ...(witness.absence === 'repeated' && { repeated: true }),
   }
 }
 

@@ -1,11 +1,9 @@
 /**
  * A pick keeps one side's values in the disputed fields, and rejects their rivals. It removes only the rivals that hide
  * a kept value. The older ones stay hidden, and a note says that they no longer count. No pick therefore removes the
- * oldest value of a field, and two opposite picks never leave it empty: a read then shows a value that one of them has
- * rejected, which opens the conflict again. The exception is a pick of a value that expires before an older one. After
- * an opposite pick, only the notes have the two values, and the conflict is open with those.
+ * oldest value of a field, and two opposite picks never leave it empty, unless one keeps a value that expires first.
  *
- * A pick writes only a value that the entry does not have: a repetition, or one that an opposite pick has removed.
+ * A pick writes only a value that the record of the conflict has kept in place of the entry.
  */
 import { none } from '../../base/collections/short-lists.ts'
 import { CellMap } from '../../crdt/cell-map.ts'
@@ -18,8 +16,8 @@ import {
   type TypeId,
 } from '../../crdt/cell-model-and-merge.ts'
 import { cellKey, type ChangeSet, type Entry } from '../../crdt/change-set.ts'
-import { notesTypeId, type Cells } from '../../crdt/crdt-type-interface.ts'
-import { clearFields, hiddenRejections, noteLaterWrite, notePick } from '../../crdt/field-notes.ts'
+import type { Cells } from '../../crdt/crdt-type-interface.ts'
+import { clearFields, hiddenRejections, notePick } from '../../crdt/field-notes.ts'
 import { hasFieldDot, inField, overlapping } from '../../crdt/field-overlap.ts'
 import { typeOf } from '../../crdt/types/all-types.ts'
 import { byTime, collided, type Dispute, type Reason, type Witness } from '../rules/finding.ts'
@@ -42,9 +40,8 @@ export interface FieldPick {
 }
 
 /** Returns nothing for a dispute in which the side has no rival, or a value that is no longer known. */
-function pickIn(dispute: Dispute, side: Side): FieldPick[] {
-  const own = dispute.values.filter((value) => isOnSide(side, value))
-  const isLive = ({ absence }: Witness): boolean => absence === undefined
+function pickIn(dispute: Dispute, own: readonly Witness[]): FieldPick[] {
+  const isLive = ({ isRemoved }: Witness): boolean => isRemoved !== true
   const outranks = (a: Witness, b: Witness): boolean => (isLive(a) === isLive(b) ? byTime(a, b) > 0 : isLive(a))
   const kept = own.filter((value) => !collidingWith(own, value).some((other) => outranks(other, value)))
   const written = kept.filter((value) => !isLive(value))
@@ -60,7 +57,12 @@ function pickIn(dispute: Dispute, side: Side): FieldPick[] {
 }
 
 export function fieldPicks({ disputes }: DerivedConflict, side: Side): FieldPick[] {
-  return disputes.flatMap((dispute) => pickIn(dispute, side))
+  return disputes.flatMap((dispute) =>
+    pickIn(
+      dispute,
+      dispute.values.filter((value) => isOnSide(side, value)),
+    ),
+  )
 }
 
 /** Reports whether picking a side would settle anything. */
@@ -86,13 +88,33 @@ export function discardedBy(conflict: DerivedConflict, side: Side): readonly Wit
 /** Stages what a pick does to the values of the conflict's entry. */
 export function stagePick(change: ChangeSet, entry: Entry, conflict: DerivedConflict, side: Side): void {
   if (side === deletionSide) return change.delete(entry, typeOf)
-  for (const { dispute, kept, rejected, written, removed } of fieldPicks(conflict, side)) {
+  stageFieldPicks(change, entry, fieldPicks(conflict, side))
+}
+
+/** Settles these disputes in favour of what a read shows. */
+export function stageVisibleValues(change: ChangeSet, entry: Entry, disputes: readonly Dispute[]): void {
+  const picks = disputes.map((dispute) => ({
+    dispute,
+    kept: dispute.shown,
+    rejected: dispute.hidden,
+    written: none,
+    removed: none,
+  }))
+  stageFieldPicks(
+    change,
+    entry,
+    picks.filter(({ kept }) => kept.length > 0),
+  )
+}
+
+function stageFieldPicks(change: ChangeSet, entry: Entry, picks: readonly FieldPick[]): void {
+  for (const { dispute, kept, rejected, written, removed } of picks) {
     const { type } = dispute
     const expiryOf = (value: Witness): number => siblingOf(entry, value)?.expires ?? 0
     const endOf = (value: Witness): number => expiryOf(value) || Infinity
     const expires = Math.max(...kept.map(endOf))
     // A rival must not become visible when the kept value expires.
-    const outliving = rejected.filter((value) => value.absence === undefined && endOf(value) > expires)
+    const outliving = rejected.filter((value) => value.isRemoved !== true && endOf(value) > expires)
     for (const value of [...removed, ...outliving]) change.removeSibling(entry, type, value.path, value)
     for (const each of written)
       change.repair(entry, cellKey(type, each.path), noSiblings, each.value?.slice(), expiryOf(each))
@@ -100,7 +122,7 @@ export function stagePick(change: ChangeSet, entry: Entry, conflict: DerivedConf
       change,
       entry,
       [dispute],
-      dispute.values.filter((value) => value.absence === undefined),
+      dispute.values.filter((value) => value.isRemoved !== true),
     )
     const asWritten = (value: Witness): Witness => ({ ...value, ...change.dot, time: change.time })
     const note = {
@@ -108,21 +130,14 @@ export function stagePick(change: ChangeSet, entry: Entry, conflict: DerivedConf
       rejected: [...new Set([...rejected, ...rejected.map(collided)])],
     }
     notePick(change, entry, dispute, note, expires === Infinity ? 0 : expires)
-    // An opposite pick rejects the value under its first dot.
-    for (const original of written) {
-      const field = { type, path: original.path, expires: expiryOf(original) }
-      noteLaterWrite(change, entry, field, { original, hidden: '', dropped: 0 })
-    }
   }
 }
 
-/** Returns the sibling that holds a value: its own, or else the note with its copy, which expires when the value would. */
 function siblingOf(entry: Entry, value: Witness): Sibling | undefined {
-  const holder = value.note === undefined ? value : { ...value.note, type: notesTypeId }
   return entry
-    .cells(holder.type)
-    .get(holder.path)
-    .find((sibling) => sameDot(sibling, holder))
+    .cells(value.type)
+    .get(value.path)
+    .find((sibling) => sameDot(sibling, value))
 }
 
 /** Returns the cells of one type as a read would find them after a pick. */

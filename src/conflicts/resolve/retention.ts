@@ -4,13 +4,14 @@
  * leases have long ended. One node does this for the fleet. If two do, both write the same.
  */
 import { firstItems, none } from '../../base/collections/short-lists.ts'
+import { tryDecodeValue } from '../../base/encoding/msgpack.ts'
+import { asFields } from '../../base/encoding/value.ts'
 import { limits } from '../../base/limits.ts'
 import type { ChangeSet } from '../../crdt/change-set.ts'
 import { notesTypeId } from '../../crdt/crdt-type-interface.ts'
 import { listNotes, writeNote } from '../../crdt/entry-notes.ts'
 import { hiddenRejections } from '../../crdt/field-notes.ts'
 import { typeOf } from '../../crdt/types/all-types.ts'
-import { claim, overlappingTenures } from '../../crdt/types/claim.ts'
 import type { Replica } from '../../replica/replica.ts'
 import type { Space } from '../../replica/space.ts'
 import { phaseOf } from '../../tasks/task-state.ts'
@@ -70,9 +71,9 @@ export class ConflictRetention {
   }
 
   #expireClaim(conflict: DerivedConflict, wallMs: number): void {
-    const [kind, key] = conflict.subject
-    if (kind !== 'claim' || conflict.decides === 'person') return
-    const endMs = Math.max(...overlappingTenures(this.#space.entry(key).cells(claim.id)).map(({ untilMs }) => untilMs))
+    if (conflict.subject[0] !== 'claim' || conflict.decides === 'person') return
+    const ends = conflict.witnesses.map(({ value }) => asFields(value && tryDecodeValue(value))['until'])
+    const endMs = Math.max(...ends.map((until) => (typeof until === 'number' ? until : Infinity)))
     if (endMs + limits.claimConflictMs > wallMs || this.#decisions.triage(conflict, wallMs).stage !== 'open') return
     const decision = {
       revision: this.#decisions.revision(conflict),

@@ -62,7 +62,7 @@ export function revisionOf(space: Entries, conflict: DerivedConflict): string {
 
 /** Names the disputed fields that have no value, as in a conflict that awaits a person although its cause is gone. */
 function removedFields(space: Entries, { disputes }: DerivedConflict): readonly string[] {
-  const removed = disputes.flatMap(({ values }) => values.filter(({ absence }) => absence === 'removed'))
+  const removed = disputes.flatMap(({ values }) => values.filter(({ isRemoved }) => isRemoved))
   const cells = new Map(removed.map((value) => [cellNameOf(value), value]))
   return Array.from(cells)
     .slice(0, maxRemovedFields)

@@ -13,17 +13,17 @@ import { pathOf } from '../../crdt/cell-model-and-merge.ts'
 import { cellKey, type ChangeSet, type Entry } from '../../crdt/change-set.ts'
 import type { TypeOperation } from '../../crdt/crdt-type-interface.ts'
 import { noteExistence, removeInUse } from '../../crdt/entry-notes.ts'
-import { clearFields, hiddenAmong, liveValuesOf } from '../../crdt/field-notes.ts'
-import { inField, overlaps, type Field } from '../../crdt/field-overlap.ts'
+import { clearFields } from '../../crdt/field-notes.ts'
+import { overlaps, type Field } from '../../crdt/field-overlap.ts'
 import { rejectUnknownArguments, requireOperation, requireType, typeOf } from '../../crdt/types/all-types.ts'
 import { claim, settleDoubleClaim } from '../../crdt/types/claim.ts'
 import { cellsOfFields, record } from '../../crdt/types/record.ts'
 import { register } from '../../crdt/types/register.ts'
-import { isSameValue } from '../rules/disputes.ts'
-import { cellNameOf, keysOf, type Dispute, type Reason, type Witness } from '../rules/finding.ts'
+import { settleRace, winsKey } from '../../crdt/wins.ts'
+import { rivalFactKeys } from '../meaning/facts.ts'
+import { cellNameOf, keysOf, type Dispute, type Reason } from '../rules/finding.ts'
 import { deletionSide, type DerivedConflict, type Side } from '../record/derived-conflict.ts'
 import { isRecorded } from '../detect/evaluator.ts'
-import { stageFactPick } from '../meaning/facts.ts'
 import { areOperations, conflictChoice, type Choice, type EntryOperation } from '../record/choice.ts'
 import { isShownDispute } from '../record/conflict-record.ts'
 import { checkRescueChoice } from '../record/deleted-space-writes.ts'
@@ -31,11 +31,12 @@ import { deletedSpace } from '../rules/deleted-space.ts'
 import { deletion } from '../rules/deletion.ts'
 import { fieldNamesOf } from '../../crdt/type-helpers/cell-helpers.ts'
 import { doubleClaim } from '../rules/double-claim.ts'
+import { isWinner, race } from '../rules/race.ts'
 import type { SpaceView } from '../rules/space-view.ts'
 import { stale } from '../rules/stale-premise.ts'
 import { question } from '../rules/task-escalation.ts'
 import { correctionOf } from './corrections.ts'
-import { canPick, fieldPicks, stagePick } from './pick.ts'
+import { canPick, fieldPicks, stagePick, stageVisibleValues } from './pick.ts'
 import { keepVersion, settleText } from './text-conflicts.ts'
 
 type NamedView = SpaceView & { readonly name: string }
@@ -185,17 +186,26 @@ export function valueCellOf({
   disputes,
   witnesses,
 }: DerivedConflict): Pick<Dispute, 'key' | 'type' | 'path'> | undefined {
-  const cells = disputes.length > 0 ? disputes : witnesses
+  const cells = disputes.length > 0 ? disputes : witnesses.filter((each) => !isWinner(each))
   const [first] = cells
   if (first === undefined || typeOf(first.type)?.overwrites !== true) return undefined
   return cells.every((cell) => cellNameOf(cell) === cellNameOf(first)) ? first : undefined
 }
 
-/** Adds the writes of a decision to the transaction. */
-export function stageDecision(change: ChangeSet, space: NamedView, conflict: DerivedConflict, choice: Choice): void {
+/** Adds the writes of a decision to the transaction. If it `isFinal`, the other disputed fields keep their visible values. */
+export function stageDecision(
+  change: ChangeSet,
+  space: NamedView,
+  conflict: DerivedConflict,
+  choice: Choice,
+  isFinal: boolean,
+): void {
   const picked = choice.kind === 'pick' ? sideOf(conflict, choice) : undefined
   const [subject, key] = conflict.subject
-  for (const claimKey of keysOf(conflict.reasonsOf(doubleClaim))) {
+  if (conflict.reasonsOf(race).length > 0) settleRace(change, space.entry(winsKey(key)))
+  for (const claimKey of keysOf(conflict.reasons.filter(({ rule }) => rule.kind === doubleClaim))) {
+    settleRace(change, space.entry(winsKey(claimKey)))
+    if (!space.entry(claimKey).types().includes(claim.id)) continue
     const run: TypeOperation['run'] = (cells, own) => settleDoubleClaim(cells, own, picked?.agent)
     change.run(space.entry(claimKey), claim, { parameters: [], run }, {})
   }
@@ -208,7 +218,8 @@ export function stageDecision(change: ChangeSet, space: NamedView, conflict: Der
     if (picked !== deletionSide) keepVersion(change, space, conflict, picked)
   }
   if (picked !== deletionSide) settleText(change, conflict, choice)
-  if (picked !== undefined) stageFactPick(change, space, conflict, picked)
+  for (const rival of picked === undefined ? none : rivalFactKeys(conflict, picked))
+    change.delete(space.entry(rival), typeOf)
   for (const operation of choice.operations ?? none) applyOperation(change, space, operation)
   if (subject === 'entry') removeRivalTypes(change, space.entry(key), choice.operations ?? none)
   const cell = choice.kind === 'write' && choice.operations === undefined ? valueCellOf(conflict) : undefined
@@ -216,17 +227,24 @@ export function stageDecision(change: ChangeSet, space: NamedView, conflict: Der
   // A decision also settles a field by naming the value that it has.
   const entry = subject === 'entry' && choice.kind === 'write' ? space.entry(key) : undefined
   if (entry !== undefined) clearFields(change, entry, change.repeated(entry))
+  if (!isFinal || subject !== 'entry') return
+  const isDecided = decidesField(conflict, choice)
+  stageVisibleValues(
+    change,
+    space.entry(key),
+    conflict.disputes.filter((dispute) => !isDecided(dispute)),
+  )
 }
 
-/** Returns the disputed values that equal what a read shows once a decision is staged, in the fields that a record holds. */
-export function keptValues(change: ChangeSet, space: NamedView, { reasons }: DerivedConflict): readonly Witness[] {
-  return reasons.slice(0, limits.conflictWrites).flatMap(({ dispute }) => {
-    if (dispute === undefined) return none
-    const live = liveValuesOf({ cells: (id) => change.cells(space.entry(dispute.key), { id }) }, dispute)
-    const hidden = new Set(hiddenAmong(live))
-    const shown = live.filter((value) => !hidden.has(value))
-    return dispute.values.filter((each) => inField(shown, each).some(({ value }) => isSameValue(value, each.value)))
-  })
+/** Returns a test of whether a choice says anything about a disputed field. */
+function decidesField(conflict: DerivedConflict, choice: Choice): (dispute: Dispute) => boolean {
+  const side = sideOf(conflict, choice)
+  const picked = new Set(side && fieldPicks(conflict, side).map(({ dispute }) => dispute.path))
+  const targets = choice.operations?.flatMap(targetsOfOperation)
+  return (dispute) => {
+    if (choice.kind === 'pick') return side === deletionSide || picked.has(dispute.path)
+    return targets?.some(({ key, field = dispute }) => key === dispute.key && overlaps(field, dispute)) ?? true
+  }
 }
 
 function writeOf({ key, type, path }: Pick<Dispute, 'key' | 'type' | 'path'>, value: Value): EntryOperation {
@@ -239,34 +257,30 @@ function writeOf({ key, type, path }: Pick<Dispute, 'key' | 'type' | 'path'>, va
  * Returns the reasons that no longer count after a decision. A choice that leaves the entries alone accepts them all. A
  * pick or a write accepts only what no write can end; whatever the state then still shows keeps the conflict open.
  */
-export function acceptedReasons(conflict: DerivedConflict, choice: Choice): readonly Reason[] {
+export function acceptedReasons(conflict: DerivedConflict, choice: Choice, isFinal: boolean): readonly Reason[] {
   const { reasons, rule } = conflict
   // A task is escalated for as long as its own record says so.
   if (rule.kind === question) return none
   const { kind } = choice
-  const side = sideOf(conflict, choice)
-  const picked = new Set(side && fieldPicks(conflict, side).map(({ dispute }) => dispute.path))
-  const targets = choice.operations?.flatMap(targetsOfOperation)
-  const isDecided = (dispute: Dispute): boolean => {
-    if (kind === 'pick') return side === deletionSide || picked.has(dispute.path)
-    return targets?.some(({ key, field = dispute }) => key === dispute.key && overlaps(field, dispute)) ?? true
-  }
+  const isDecided = isFinal ? () => true : decidesField(conflict, choice)
   // Another node may meanwhile have recorded a reason for a person, because an ordinary write has ended it there. A pick
   // or a write may leave an invariant violated.
   const isEnded = ({ dispute, rule: own }: Reason): boolean =>
     dispute === undefined
-      ? own.decides === 'person' && (own.kind.invariant === undefined || (kind !== 'pick' && kind !== 'write'))
+      ? (own.decides === 'person' || own.kind === race) &&
+        (own.kind.invariant === undefined || (kind !== 'pick' && kind !== 'write'))
       : isDecided(dispute)
   const kept = reasons.filter(isEnded).map((reason): Reason => ({ ...reason, isKept: true }))
   if (kind !== 'pick' && kind !== 'write') return [...reasons, ...kept]
   const unsettled = new Set(
-    reasons.flatMap(({ rule: own, dispute }) => (dispute !== undefined && picked.has(dispute.path) ? none : own)),
+    reasons.flatMap(({ rule: own, dispute }) => (dispute !== undefined && isDecided(dispute) ? none : own)),
   )
   const accepted = reasons.filter(
     (reason) =>
       isRecorded(reason) ||
       reason.rule.kind.hasExternalEffects === true ||
-      (kind === 'write' ? reason.rule.kind === stale : isShownDispute(reason) && !unsettled.has(reason.rule)),
+      (reason.rule.kind === stale && (isFinal || kind === 'write')) ||
+      (kind === 'pick' && isShownDispute(reason) && !unsettled.has(reason.rule)),
   )
   return [...accepted, ...kept]
 }

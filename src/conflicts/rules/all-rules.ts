@@ -1,6 +1,7 @@
 /** The registry of rule kinds. To add a kind, write its file and list it here. */
 import { field } from './field.ts'
 import { deletion } from './deletion.ts'
+import { race, rivalDecisions } from './race.ts'
 import { schema } from './schema.ts'
 import { reference } from './reference.ts'
 import { doubleClaim } from './double-claim.ts'
@@ -19,6 +20,7 @@ import { deletedSpace } from './deleted-space.ts'
 export const ruleKinds = [
   field,
   deletion,
+  race,
   doubleClaim,
   stale,
   textOverlap,
@@ -42,4 +44,4 @@ export function ruleKind(name: string): RuleKind | undefined {
 }
 
 /** The kinds of conflict that need no rule, and cannot be declared. A policy can name them. */
-export const builtInKinds: readonly RuleKind[] = [raised, deletedSpace]
+export const builtInKinds: readonly RuleKind[] = [raised, deletedSpace, rivalDecisions]

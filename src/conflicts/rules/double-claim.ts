@@ -1,13 +1,15 @@
 /**
- * The `claim` rule: two agents held one claim at the same time, each on its own side of a partition. Taking a claim
- * that has expired or was released is no conflict. The claim itself keeps the evidence; see `overlappingTenures`.
+ * The `claim` rule: a race for a claim. Two agents held it, and neither knew of the other. Taking a claim that is known
+ * to have expired or to be released is no conflict.
  */
 import { none } from '../../base/collections/short-lists.ts'
 import { encodeValue } from '../../base/encoding/encode-value.ts'
 import { rootPath } from '../../crdt/cell-model-and-merge.ts'
-import type { Entry } from '../../crdt/change-set.ts'
-import { claim, overlappingTenures } from '../../crdt/types/claim.ts'
+import type { Tenure } from '../../crdt/crdt-type-interface.ts'
+import { claim } from '../../crdt/types/claim.ts'
+import type { Win } from '../../crdt/wins.ts'
 import { isUserKey, witnessOf, type Finding } from './finding.ts'
+import { areHolders } from './race.ts'
 import { defineRule } from './rule-interface.ts'
 
 export const doubleClaim = defineRule({
@@ -18,13 +20,14 @@ export const doubleClaim = defineRule({
   hasExternalEffects: true,
 })
 
-export function findDoubleClaim(entry: Entry): readonly Finding[] {
-  const { key } = entry
-  const witnesses = overlappingTenures(entry.cells(claim.id)).map(({ write, owner, fence, fromMs, untilMs }) => {
-    const value = encodeValue({ holder: owner, fence, from: fromMs, until: untilMs })
-    return witnessOf({ key, type: claim.id, path: rootPath }, { ...write, agent: owner, value })
+export function findDoubleClaim(key: string, racers: readonly Win[]): readonly Finding[] {
+  if (!areHolders(racers)) return none
+  const witnesses = racers.map((win) => {
+    const { holder, fence, from, until } = win.tenure as Tenure
+    const value = encodeValue({ holder, fence, from, until })
+    return witnessOf({ key, type: claim.id, path: rootPath }, { ...win, agent: holder, value })
   })
-  return witnesses.length === 0 ? none : [{ witnesses }]
+  return [{ witnesses }]
 }
 
 const guardPatterns = [/^(?:lock|claim|lease)s?[/:](.+)$/s, /^(.+)[/:](?:lock|claim|lease)$/s]

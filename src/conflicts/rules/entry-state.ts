@@ -1,4 +1,4 @@
-/** What the merged state of one entry shows, whatever the rules: rival values, and premises that were stale. */
+/** What the merged state of one entry shows, whatever the rules: rival values, a race, and premises that were stale. */
 import { none } from '../../base/collections/short-lists.ts'
 import { conditionalWrites, type ConditionalWrite, type Premise } from '../../crdt/based-on.ts'
 import { rootPath, sameDot, type TypeId } from '../../crdt/cell-model-and-merge.ts'
@@ -13,11 +13,13 @@ import { register } from '../../crdt/types/register.ts'
 import { text, textModule } from '../../crdt/types/text/text.ts'
 import { journalKey, journalType } from '../../crdt/types/text/text-sidecars.ts'
 import { covers, type OriginId } from '../../crdt/version-vector.ts'
+import { racersOf, winsKey, winsType, type Win } from '../../crdt/wins.ts'
 import type { StoredEntry } from '../../replica/entry.ts'
 import { byTime, isUserKey, withoutValue, witnessOf, type Dispute, type Witness } from './finding.ts'
 import type { LastWriteWins } from './last-write-wins.ts'
 import { isReservedField } from './delta-edits.ts'
-import { disputesOf, type RecordedValues } from './disputes.ts'
+import { disputesOf } from './disputes.ts'
+import { areHolders } from './race.ts'
 
 export interface StalePremise {
   readonly premise: Premise
@@ -32,6 +34,7 @@ export class EntryState {
   readonly lastWriteWins: readonly LastWriteWins[]
   readonly conditionalWrites: readonly ConditionalWrite[]
   readonly disputes: readonly Dispute[]
+  readonly racers: readonly Win[]
   readonly stalePremises: readonly StalePremise[]
   /** The edit journal, if the entry is a text in which edits collide. */
   readonly disputedJournal: Cells | undefined
@@ -40,12 +43,13 @@ export class EntryState {
     entry: Entry,
     entryOf: (key: string) => Entry,
     lastWriteWins: readonly LastWriteWins[],
-    recorded?: RecordedValues,
+    recorded?: readonly Witness[],
   ) {
     this.entry = entry
     this.lastWriteWins = lastWriteWins
     this.conditionalWrites = conditionalWrites(entry)
-    this.disputes = disputesOf(entry, this.conditionalWrites, recorded)
+    this.disputes = disputesOf(entry, recorded)
+    this.racers = racersOf(entryOf(winsKey(entry.key)).cells(winsType.id))
     this.stalePremises =
       entry.types().length === 0
         ? none
@@ -58,6 +62,7 @@ export class EntryState {
     const { entry } = this
     return (
       this.disputes.length + this.stalePremises.length > 0 ||
+      (this.racers.length > 0 && !areHolders(this.racers)) ||
       entry.types().length > 1 ||
       isDeletedAndUpdated(entry) ||
       this.disputedJournal !== undefined

@@ -6,7 +6,6 @@ import type { Premise } from '../../crdt/based-on.ts'
 import type { Path, TypeId } from '../../crdt/cell-model-and-merge.ts'
 import { compareDots, type Dot } from '../../crdt/version-vector.ts'
 import { dotName } from '../../crdt/dot-codec.ts'
-import type { NoteDot } from '../../crdt/field-notes.ts'
 import { severities, type ConflictRule } from './rule-interface.ts'
 
 /** Reports whether an untrusted value can be looked up as the key of an entry. */
@@ -38,12 +37,8 @@ export interface Witness extends Timed {
   readonly isLater?: true
   /** For a later write that a read shows: the value that had collided, which it continues. */
   readonly original?: Witness
-  /** Set if the value is no sibling: it only repeated the one that was there, or it has been removed. */
-  readonly absence?: 'repeated' | 'removed'
-  /** For a repetition that is too long to copy: the write whose value it repeats. */
-  readonly repeats?: Dot
-  /** The note of the entry that holds an absent value, unless the record of the conflict does. */
-  readonly note?: NoteDot
+  /** Set if the entry no longer has the value, and the record of the conflict keeps it. */
+  readonly isRemoved?: true
 }
 
 /** Returns the value by which a witness is in dispute. It stays the same while later writes replace each other. */
@@ -117,7 +112,7 @@ export interface Finding {
 
 export interface Reason extends Finding {
   readonly rule: ConflictRule
-  /** Set if the entries no longer show it, and the record keeps it because a person must decide. */
+  /** Set if the entries no longer show it, and the record keeps it until it is decided. */
   readonly isKept?: true
 }
 

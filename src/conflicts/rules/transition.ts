@@ -86,8 +86,7 @@ function checkSteps(
             .flatMap((value) => (value.path === dispute.path ? (stateIn(value) ?? none) : none))
           return states.some((from, at) => states.slice(at + 1).some((to) => from !== to && !machine.leadsTo(from, to)))
         }
-        // A writer that only repeated the state took no step.
-        const steps = dispute.values.filter(({ absence }) => absence !== 'repeated')
+        const steps = dispute.values
         return isIllegal(steps) || isIllegal(steps.map(collided)) ? [{ witnesses: dispute.values, dispute }] : none
       }),
     forbids: (before, after, rule) => {

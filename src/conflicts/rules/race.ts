@@ -1,0 +1,89 @@
+/**
+ * The `race` rule: two conditional writes of one entry succeeded, and neither had seen the other. Two decisions that
+ * differ are the same thing for a conflict. The witnesses are the winning writes, and none of them is a disputed value.
+ */
+import { none } from '../../base/collections/short-lists.ts'
+import { encodeValue } from '../../base/encoding/encode-value.ts'
+import { tryDecodeValue } from '../../base/encoding/msgpack.ts'
+import { asFields, asList, asString } from '../../base/encoding/value.ts'
+import { listText } from '../../base/text/format.ts'
+import { rootPath } from '../../crdt/cell-model-and-merge.ts'
+import { othersOf, winsType, type Win } from '../../crdt/wins.ts'
+import { isUserKey, witnessOf, type Timed, type Witness } from './finding.ts'
+import { isLastWriteWins } from './last-write-wins.ts'
+import { defineRule } from './rule-interface.ts'
+
+export const race = defineRule({
+  name: 'race',
+  description: 'two conditional writes both won',
+  severity: 'medium',
+  advice:
+    'Check whether work was done twice or an update was lost. Correct or compensate that, or accept the entries as they are.',
+  hasExternalEffects: true,
+  inspect: ({ entry: { key }, racers, lastWriteWins }) => {
+    if (racers.length === 0 || areHolders(racers) || isLastWriteWins(lastWriteWins, { key })) return none
+    const witnesses = racers.map((win) => {
+      const { keys, hasMore } = othersOf(win, racers)
+      return winnerOf(key, win, { did: effectText(win), keys, ...(hasMore && { isTruncated: true }) })
+    })
+    const others = witnesses.flatMap((witness) => deedOf(witness).keys)
+    return [{ witnesses, keys: [...new Set([key, ...others])], heldKeys: [key] }]
+  },
+})
+
+export const rivalDecisions = defineRule({
+  name: 'decisions',
+  description: 'one conflict was decided twice, in different ways',
+  severity: 'medium',
+  advice: 'Both decisions have been applied. Accept the entries as they are, or correct them.',
+  hasExternalEffects: true,
+})
+
+/** Reports whether a race is one for a claim, which is for the `claim` rule to report. */
+export function areHolders(racers: readonly Win[]): boolean {
+  return racers.length > 0 && racers.every(({ tenure }) => tenure !== undefined)
+}
+
+/** What a winner did. */
+export interface Deed {
+  readonly did: string
+  /** The other entries that it wrote. */
+  readonly keys: readonly string[]
+  readonly isTruncated?: true
+}
+
+export const deletedText = 'deleted it'
+
+function effectText({ effect, fields, tenure }: Win): string {
+  if (tenure !== undefined) return 'held it'
+  if (effect === 'deleted') return deletedText
+  return fields.length > 0 ? `changed ${listText(fields, fields.length)}` : `${effect} it`
+}
+
+export function winnerOf(key: string, write: Timed & Pick<Witness, 'agent'>, deed: Deed): Witness {
+  return witnessOf({ key, type: winsType.id, path: rootPath }, { ...write, value: encodeValue(deed) })
+}
+
+export function isWinner({ type }: Witness): boolean {
+  return type === winsType.id
+}
+
+/** A record may have had no room for the deed, or a faulty peer may have written it. */
+export function deedOf({ value }: Witness): Deed {
+  const { did, keys, isTruncated } = asFields(value && tryDecodeValue(value))
+  return {
+    did: asString(did) ?? 'changed it',
+    keys: asList(keys).filter(isUserKey),
+    ...((isTruncated === true || value === undefined) && { isTruncated: true }),
+  }
+}
+
+export function spansEntries({
+  keys,
+  isTruncated,
+}: {
+  readonly keys: readonly string[]
+  readonly isTruncated?: boolean | undefined
+}): boolean {
+  return keys.length > 0 || isTruncated === true
+}
