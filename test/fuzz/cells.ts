@@ -9,6 +9,7 @@ import { Reader, decodeValue, skipValue } from '../../src/base/encoding/msgpack.
 import type { Value } from '../../src/base/encoding/value.ts'
 import { pathValue, type Path, type TypeId } from '../../src/crdt/cell-model-and-merge.ts'
 import { originId } from '../../src/crdt/version-vector.ts'
+import { othersOf, racersOf, winsType, wonKey } from '../../src/crdt/wins.ts'
 import { State } from '../support/crdt/state.test-model.ts'
 import type { Entry } from '../../src/crdt/change-set.ts'
 import { notesTypeId, type Cells, type CrdtType } from '../../src/crdt/crdt-type-interface.ts'
@@ -102,9 +103,9 @@ function readNotes(notes: Cells): unknown {
   })
 }
 
-function readClaim(cells: Cells): unknown {
-  const entry: Entry = { key: 'lock', types: () => [claim.id], cells: () => cells }
-  return [findDoubleClaim(entry), claimAfterSettling(cells, 'agent-a')]
+function readWins(cells: Cells): unknown {
+  const racers = racersOf(cells)
+  return [wonKey(cells), findDoubleClaim('lock', racers), racers.map((win) => othersOf(win, racers))]
 }
 
 const readers: ReadonlyMap<TypeId, (cells: Cells) => unknown> = new Map<TypeId, (cells: Cells) => unknown>([
@@ -112,7 +113,8 @@ const readers: ReadonlyMap<TypeId, (cells: Cells) => unknown> = new Map<TypeId, 
   [purgeType.id, (cells) => purgeType.read(cells)],
   [recordType.id, readRecord],
   [notesTypeId, readNotes],
-  [claim.id, readClaim],
+  [claim.id, (cells) => claimAfterSettling(cells, 'agent-a')],
+  [winsType.id, readWins],
 ])
 
 export function cellsTarget(states: () => readonly State[], types: readonly CrdtType[]): Target {

@@ -51,8 +51,8 @@ export function makeCall(context: CheckerContext, call: Call, then: (ended: Ende
         else tx.run(key, type, op, args)
       }
     })
-    conflicts.of(space).admit(change)
     noteConditionalWrites(change, versions, (key) => space.entry(key))
+    conflicts.of(space).admit(change)
   }
   const commit = (): Committed<void> => replica.transact(space, { nowMs: host.nowMs, agent, reason: undefined }, write)
   /** The oracle for conflicts must see each write, to know which hidden values it has dropped. */

@@ -5,11 +5,11 @@
  * 2. No decision changes a cell that was not in dispute, unless the decider wrote that value explicitly.
  * 3. No decision hides or removes a write that its revision did not cover, deletions included.
  * 4. A conflict that requires a person is never closed by a policy or a resolver, directly or through another conflict.
- * 5. If two agents each read an entry and then write the same field with the version that they read, one is rejected or
- *    there is a conflict.
+ * 5. If two conditional writes changed one entry and neither had seen the other, a race is open until it is decided. No other
+ *    race is listed.
  * 6. Once a rule is withdrawn, it holds no entry and has no open conflict.
  *
- * 13. If a decision keeps a value and a concurrent one gives it up, the conflict is open, however agents go on writing.
+ * 13. If two deciders choose differently between the same values, the conflict is open until a decision has seen both.
  *
  * Promises 7 to 12, about entries that stay in use, are in `conflicts-in-use.test-model.ts`.
  *
@@ -70,8 +70,7 @@ interface Decision extends Write {
   readonly choice: Choice
   readonly keys: readonly string[]
   readonly removed: Reading
-  /** The rules under which the conflict was open, if an agent or a person decided it. */
-  readonly decidedRules: readonly string[]
+  readonly id: string
   /** For a pick: the values of its side. */
   readonly kept: readonly CellValue[]
   /** The rival values that its conflict showed. */
@@ -86,7 +85,8 @@ export class ConflictOracle {
   readonly #report: Reporter
   readonly #writes = new Map<string, Write>()
   readonly #decisions = new Map<string, Omit<Decision, 'delta'> & Dot>()
-  readonly #conditional = new Set<string>()
+  /** The acknowledged conditional writes of each entry. */
+  readonly #winners = new Map<string, Dot[]>()
   /** The deltas that may write values: the writes of applications, and decisions. */
   readonly #authored = new Set<string>()
   /** What each revision of a conflict showed when it was first listed. */
@@ -213,8 +213,9 @@ export class ConflictOracle {
       this.#report.count(`a conditional write, based on ${changed === undefined ? 'the present' : 'an old'} version`)
     if (!this.#isSound) return write()
     const committed = this.#inUse.write(node, operations, [...readings.keys()], this.#canList(node), write)
-    for (const key of readings.keys())
-      if (committed.dot !== undefined) this.#conditional.add(`${key} ${nameOf(committed.dot)}`)
+    for (const { key, op } of operations)
+      if (committed.dot !== undefined && (readings.has(key) || op === 'acquire' || op === 'renew'))
+        this.#winners.set(key, [...(this.#winners.get(key) ?? []), committed.dot])
     if (changed !== undefined)
       this.#report.violate(
         'conditional writes',
@@ -253,11 +254,10 @@ export class ConflictOracle {
     )
     const { keys } = conflict
     const kept = choice.kind === 'pick' ? valuesOfSide(conflict, choice.side) : []
-    const decidedRules = isAutomatic ? [] : conflict.reasons.map(({ rule }) => rule)
-    const isAboutFields = conflict.reasons.every(isAboutRivals)
+    const isAboutFields = conflict.reasons.every((reason) => isAboutRivals(reason) || reason.kind === 'race')
     const outcome = after.filter(({ key, isHidden }) => keys.includes(key) && !isHidden)
     const rivals = isAboutFields ? shownValues(conflict.sides) : []
-    const decision = { seen, choice, keys, removed, kept, disputed: rivals, outcome, reservedRules, decidedRules }
+    const decision = { seen, choice, keys, removed, kept, disputed: rivals, outcome, reservedRules, id }
     this.#decisions.set(nameOf(committed.dot), { ...committed.dot, ...decision })
     this.#report.count(
       `${policy === undefined ? 'an agent' : `a policy to ${policy.resolution}`} decides: ${choice.kind}`,
@@ -271,7 +271,7 @@ export class ConflictOracle {
       this.#report.violate('disputed cells', `${label} changes ${value.id}`)
     }
     if (choice.kind === 'pick' && added.some(isOverwritten)) {
-      this.#report.count('a pick writes a value that was repeated, or removed by another pick')
+      this.#report.count('a pick writes a value that only the record had')
       if (policy?.resolution === 'keep-first' || policy?.resolution === 'keep-last')
         this.#report.violate('discarded writes', `${label} writes a value that it chose by time`)
     }
@@ -322,7 +322,9 @@ export class ConflictOracle {
     if (wasComplete && this.#canList(node)) {
       const still = this.list(node)
       this.#checkPersons(label, reservedRules, listed, still)
-      if (leavesValues(choice) && still.some((each) => each.id === id))
+      const isUnsettled = ({ kind }: ConflictReason): boolean =>
+        leavesValues(choice) || (!isAutomatic && ['field', 'race', 'decisions'].includes(kind))
+      if (still.some((each) => each.id === id && each.reasons.some(isUnsettled)))
         this.#report.violate('conflicts', `${label} leaves the conflict open`)
     }
     return committed
@@ -345,16 +347,9 @@ export class ConflictOracle {
       (rule) => rule.decides === 'person' && decision.reservedRules.includes(rule.name) && !decidesPremise(rule),
     )
     const label = `${node.name} receives a policy's ${JSON.stringify(decision.choice)} on ${decision.keys.join()}, which`
-    // A person's decision is suspended while it is one of the last, and those differ. If the policy came after it, it is no
-    // longer one of them, and closes what the person had decided.
-    const resumed = [...this.#decisions.values()].filter((earlier) => {
-      const isRival = ({ contradictory, decisions }: Conflict): boolean =>
-        contradictory && decisions.some((each) => sameDot(each.dot, earlier))
-      return covers(decision.seen, earlier) && listed.some(isRival)
-    })
     this.#checkPersons(
       label,
-      reserved.map(({ name }) => name).filter((name) => !resumed.some((each) => each.decidedRules.includes(name))),
+      reserved.map(({ name }) => name),
       listed,
       this.list(node),
     )
@@ -413,7 +408,7 @@ export class ConflictOracle {
     for (const { reasons, summary } of conflicts) {
       for (const { rule, kind } of reasons) {
         this.#report.count(`an open conflict of kind ${kind}`)
-        const isBuiltIn = ['question', 'deleted-space', 'raised'].includes(kind)
+        const isBuiltIn = ['question', 'deleted-space', 'raised', 'decisions'].includes(kind)
         if (isBuiltIn || rules.inForce.rules.some(({ name }) => name === rule)) continue
         this.#report.violate(
           'withdrawn rules',
@@ -424,8 +419,9 @@ export class ConflictOracle {
     this.#compare(node, conflicts)
     this.#checkIndex(node, conflicts)
     const live = this.#readAll(node)
-    this.#inUse.check(node, conflicts, live)
-    this.#checkOppositeDecisions(node, conflicts, live)
+    this.#inUse.check(node, conflicts)
+    this.#checkRaces(node, conflicts)
+    this.#checkOppositeDecisions(node, conflicts)
     const byKey = Map.groupBy(live, ({ key }) => key)
     for (const [key, values] of byKey) {
       const isListed = reasonsOfEntry(node, key, conflicts).some(({ kind }) => kind === 'field')
@@ -435,81 +431,70 @@ export class ConflictOracle {
       if (conflict.reasons.some(({ kind }) => kind === 'field')) this.#checkRivals(node, conflict, live)
   }
 
-  /**
-   * Property 13. A decision has no effect if its value is gone although no write that had seen the decision replaced it. A
-   * concurrent decider who was shown the same values, and left another, contradicts it.
-   */
-  #checkOppositeDecisions(node: Observed, listed: readonly Conflict[], live: Reading): void {
-    const { vector } = node.layer.space
-    const decisions = [...this.#decisions.values()].filter((each) => covers(vector, each))
-    for (const decision of decisions) {
-      const { keys, seen, choice, disputed, outcome } = decision
-      const isFollowed = (): boolean =>
-        decisions.some((other) => covers(other.seen, decision) && other.keys.some((key) => keys.includes(key)))
-      if (choice.kind === 'write' || disputed.length === 0 || isFollowed()) continue
-      const rivals = decisions.filter(
-        (other) => other !== decision && !covers(seen, other) && hasSameValues(other.disputed, disputed),
+  /** Property 5. */
+  #checkRaces(node: Observed, listed: readonly Conflict[]): void {
+    const { space, rules } = node.layer
+    if (!rules.set.rules.some(({ name }) => name === 'race')) return
+    for (const [key, dots] of this.#winners) {
+      const writes = dots.flatMap((dot) => (covers(space.vector, dot) ? (this.#writes.get(nameOf(dot)) ?? []) : []))
+      const pairs = pairsOf(writes).filter(([a, b]) => areConcurrent(a, b))
+      const isRace = reasonsOfEntry(node, key, listed).some(({ kind }) => kind === 'race')
+      if (isRace && pairs.length === 0)
+        this.#report.violate('conditional writes', `${node.name} lists a race for ${key} without two winners`)
+      if (
+        isRace ||
+        listed.some(({ keys, reasons }) => keys.includes(key) && reasons.some(({ kind }) => kind === 'claim'))
       )
-      for (const value of choice.kind === 'pick' ? decision.kept : disputed) {
-        if (!has(outcome, value) || !has(disputed, value) || has(live, value) || !isCompared(node, value)) continue
-        // A later pick may have written the value again.
-        if (live.some((other) => isEqual(other, value) && this.#decisions.has(nameOf(other)))) continue
-        const givesUp = (rival: (typeof rivals)[number]): boolean =>
-          rival.outcome.some((other) => collide(other, value)) && !rival.outcome.some((other) => isEqual(other, value))
-        if (!rivals.some(givesUp) || !live.some((other) => collide(other, value))) continue
-        // A removal ends the conflict, also if the field is written again.
-        const isEnded = ({ delta }: Write): boolean =>
-          !this.#decisions.has(nameOf(delta)) &&
-          !covers(seen, delta) &&
-          (delta.clears.some(({ key }) => key === value.key) ||
-            (touches({ delta }, value) &&
-              !delta.writes.some((write) => overlap(write, value) && write.value !== undefined)))
-        const history = [...this.#writes.values()].filter(({ delta }) => covers(vector, delta))
-        if (history.some((write) => isEnded(write) || (covers(write.seen, decision) && touches(write, value)))) continue
-        // A later write has continued the value, and a decider who knew of the rival decision has weighed it again.
-        const isDecidedAgain = (rival: Dot): boolean => {
-          const continues = (other: CellValue): boolean => {
-            const { seen: seenByWriter = new Map() } = this.#writes.get(nameOf(other)) ?? {}
-            return (
-              collide(other, value) &&
-              covers(seenByWriter, value) &&
-              !covers(seenByWriter, rival) &&
-              !has(disputed, other)
-            )
-          }
-          return decisions.some((next) => covers(next.seen, rival) && next.disputed.some(continues))
-        }
-        if (rivals.filter(givesUp).every(isDecidedAgain)) continue
-        this.#report.count('a decision is contradicted, and its value is gone')
-        const isShown = ({ sides, contradictory }: Conflict): boolean =>
-          contradictory && shownValues(sides).some((other) => collide(other, value))
-        if (!listed.some(isShown))
-          this.#report.violate('lasting conflicts', `${node.name}: ${nameOf(decision)} kept ${value.id}, to no effect`)
+        continue
+      const decisions = [...this.#decisions.values()].filter(
+        (each) => each.keys.includes(key) && covers(space.vector, each),
+      )
+      const isChange = ({ delta }: Write): boolean =>
+        [...delta.writes, ...delta.clears].some((each) => each.key === key)
+      for (const [a, b] of pairs.filter((pair) => pair.every(isChange))) {
+        // One holder may renew its claim on two nodes.
+        if (a.delta.agent === b.delta.agent && space.entry(key).types().includes(claim.id)) continue
+        if (decisions.some(({ seen }) => covers(seen, a.delta) && covers(seen, b.delta))) continue
+        this.#report.violate(
+          'conditional writes',
+          `${node.name} lists no race for ${key}, which ${nameOf(a.delta)} and ${nameOf(b.delta)} have won`,
+        )
       }
     }
   }
 
-  /** A `field` conflict has rival values. The entry may have lost one that a decision had kept, or that awaits a person. */
+  /** Property 13. */
+  #checkOppositeDecisions(node: Observed, listed: readonly Conflict[]): void {
+    const decisions = [...this.#decisions.values()].filter((each) => covers(node.layer.space.vector, each))
+    const knows = (decision: (typeof decisions)[number], other: Dot): boolean =>
+      sameDot(decision, other) || covers(decision.seen, other)
+    for (const [a, b] of pairsOf(decisions)) {
+      if (a.id !== b.id || a.disputed.length === 0 || !hasSameValues(a.disputed, b.disputed)) continue
+      if (isDeepStrictEqual(a.choice, b.choice)) continue
+      if (decisions.some((each) => each.id === a.id && knows(each, a) && knows(each, b))) continue
+      this.#report.count('two concurrent decisions differ')
+      if (!listed.some(({ id, contradictory }) => id === a.id && contradictory))
+        this.#report.violate(
+          'lasting conflicts',
+          `${node.name}: the decisions ${nameOf(a)} and ${nameOf(b)} differ, without a conflict`,
+        )
+    }
+  }
+
+  /** A `field` conflict has rival values. The entry may have lost one that awaits a person. */
   #checkRivals(node: Observed, { keys, sides, summary, decides }: Conflict, live: Reading): void {
     const shown = shownValues(sides)
-    const repeats = without(shown, live).filter((value) => this.#inUse.isRepeat(node, value))
     const stored = live.filter(({ key }) => keys.includes(key))
     const areRivals = (a: CellValue, b: CellValue): boolean => (a.key === b.key && a.type !== b.type) || collide(a, b)
-    if (stored.some((a) => [...stored, ...repeats].some((b) => areRivals(a, b)))) return
-    const wasKept = (value: CellValue): boolean =>
-      [...this.#decisions.values()].some(
-        (each) =>
-          has(each.kept, value) || sameDot(each, value) || (leavesValues(each.choice) && has(each.outcome, value)),
-      )
-    const isReopened = without(shown, live).some(wasKept)
+    if (stored.some((a) => stored.some((b) => areRivals(a, b)))) return
     // A write that expires moves the hidden values out of the entry, or they would become visible.
     const isMoved = (value: CellValue): boolean =>
       [...this.#writes.values()].some(({ delta }) =>
         delta.writes.some((write) => write.expires > 0 && overlap(write, value) && hasDot(write.supersedes, value)),
       )
     if (without(shown, live).some(isMoved)) return this.#report.count('a conflict outlasts a write that expires')
-    if ((decides === 'person' || isReopened) && shown.some((a) => shown.some((b) => areRivals(a, b))))
-      return this.#report.count(`a conflict outlasts its values, ${isReopened ? 'after a pick' : 'for a person'}`)
+    if (decides === 'person' && shown.some((a) => shown.some((b) => areRivals(a, b))))
+      return this.#report.count('a conflict outlasts its values, for a person')
     this.#report.violate('conflicts', `${node.name}, ${node.layer.space.name}: no values are rivals, but ${summary}`)
   }
 
@@ -574,14 +559,10 @@ export class ConflictOracle {
   #checkConcurrentValues(node: Observed, values: Reading, isListed: boolean): void {
     for (const [a, b] of pairsOf(values)) {
       if (!collide(a, b) || !isCompared(node, a)) continue
-      const isConditional =
-        a.agent !== b.agent && [a, b].every((each) => this.#conditional.has(`${a.key} ${nameOf(each)}`))
-      if (isConditional)
-        this.#report.count(`two conditional writes of ${isEqual(a, b) ? 'one value' : 'different values'} meet`)
-      if (isListed || (isEqual(a, b) && !isConditional)) continue
+      if (isListed || isEqual(a, b)) continue
       if (this.#isAccepted(node, a, b) || this.#isAccepted(node, b, a)) continue
       const isDecided = [...this.#decisions.values()].some(({ keys }) => keys.includes(a.key))
-      const property = isConditional ? 'conditional writes' : isDecided ? 'later writes' : 'conflicts'
+      const property = isDecided ? 'later writes' : 'conflicts'
       this.#report.violate(property, `${node.name} lists no conflict between ${a.id} and ${b.id}`)
     }
   }
@@ -592,22 +573,16 @@ export class ConflictOracle {
    */
   #isAccepted({ layer }: Observed, hidden: LiveValue, rival: LiveValue): boolean {
     const { seen: seenByRival = new Map() } = this.#writes.get(nameOf(rival)) ?? {}
-    return [...this.#decisions.values()].some(({ choice, keys, seen, kept, ...dot }) => {
+    return [...this.#decisions.values()].some(({ choice, keys, seen, kept, outcome, ...dot }) => {
       // Of two empty objects, neither hides the other.
       const isHidden = hidden.isHidden || isEqual(hidden, rival)
       if (!isHidden || !covers(layer.space.vector, dot) || !keys.includes(hidden.key) || !covers(seen, hidden))
         return false
       // Of several values of the picked side, the newest counts.
-      if (choice.kind === 'pick') return kept.some((value) => value.id !== hidden.id && collide(value, hidden))
-      return leavesValues(choice) && (covers(seen, rival) || covers(seenByRival, hidden))
+      // In the fields about which a choice says nothing, the visible values count.
+      if (!leavesValues(choice)) return [...kept, ...outcome].some((value) => collide(value, hidden))
+      return covers(seen, rival) || covers(seenByRival, hidden)
     })
-  }
-
-  /** Returns the conflict of an entry, open or closed. */
-  #lastOfEntry(node: Observed, key: string): Conflict | undefined {
-    const { layer } = node
-    const conflict = layer.index.read(conflictId(layer.space.id, ['entry', key]))
-    return conflict && layer.decisions.evidence(conflict, node.nowMs())
   }
 
   /** Compares the entries with their history. Call this when all replicas are equal, and no work is pending. */
@@ -645,12 +620,8 @@ export class ConflictOracle {
           (write) => !isPick(write) && touches(write, value) && removes(write, value) && isLater(write),
         )
         if (isChanged || live.some((other) => overlap(other, value))) continue
-        // A pick of an expiring value removes the older one too. The conflict must then be open, or have ended on record.
-        const hasExpiry = concurrent.some((other) => other.removed.some(({ expires }) => expires > 0))
-        const { id, state, sides = [] } = this.#lastOfEntry(node, value.key) ?? {}
-        const wasEnded = (): boolean =>
-          ConflictRecord.read(node.layer.space, id ?? '').decisions.some(({ isEnding }) => isEnding)
-        if (hasExpiry && has(shownValues(sides), removed) && (state === 'open' || wasEnded())) continue
+        // A pick of an expiring value removes the older one too. Property 13 covers that.
+        if (concurrent.some((other) => other.removed.some(({ expires }) => expires > 0))) continue
         violate(`only picks have emptied the field of ${removed.id}`)
       }
     }
@@ -699,7 +670,7 @@ function leavesValues({ kind }: Choice): boolean {
 }
 
 /** Whether the conflict shows a value in this field, or in one that encloses it or lies inside it. */
-function isShown(value: LiveValue, { sides }: Conflict): boolean {
+function isShown(value: Cell, { sides }: Conflict): boolean {
   const names = namesOf(value)
   return sides.some(({ values }) =>
     values.some(({ key, type, path }) => {
@@ -724,6 +695,8 @@ function isDisputed(value: LiveValue, choice: Choice, conflict: Conflict, before
   const hasReason = (kind: string): boolean =>
     conflict.keys.includes(value.key) && conflict.reasons.some((reason) => reason.kind === kind)
   if (value.type === claim.id && hasReason('claim')) return true
+  // Settling a field may remove its hidden values, also those that an earlier pick has rejected.
+  if (!leavesValues(choice) && value.isHidden && !has(after, value) && isShown(fieldOf(value), conflict)) return true
   if (choice.kind !== 'pick') return false
   // A deletion disputes the whole entry.
   if (choice.side === 'deletion')

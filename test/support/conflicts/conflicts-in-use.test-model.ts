@@ -9,8 +9,7 @@
  * 9. It can be decided while its entry is in use. Only a change to what the decider was shown as disputed, or to what the
  *    decision would overwrite, makes a decision stale.
  * 10. Its size is bounded. If hidden values must be dropped, the conflict says how many.
- * 11. A conditional write counts for every field that it names, also if the value is the present one. Two writers who both
- *     only repeat a value do not collide, and a repeated value never hides a changed one in a read.
+ * 11. A conditional write counts for every field that it names, also if the value is the present one.
  * 12. No policy or bulk decision discards a write that was made after the collision had merged. A person who picks the
  *     other side is shown what that discards. Two such writes that are concurrent are a collision of their own.
  */
@@ -40,17 +39,13 @@ import {
   has,
   hasExpired,
   hasSameValues,
-  idOf,
   isAboutRivals,
-  isEqual,
   isOverwritten,
   nameOf,
   namesOf,
   overlap,
   readEntries,
   shownValues,
-  touches,
-  valuesOf,
   valuesOfSide,
   without,
   type Cell,
@@ -120,14 +115,6 @@ interface Decision extends Dot {
   readonly rules: Uint8Array
 }
 
-/** A field that a conditional write named with its present value. */
-interface Repeat extends CellValue {
-  readonly seen: ReadonlyVector
-  readonly present: CellValue
-  /** A known gap: until an expired value is removed, its conflict shows it, and takes the repetition for a change of it. */
-  readonly hasExpiredRival: boolean
-}
-
 /** The reason that agents give for a decision that they make as `resolveAll` does. */
 export const bulkReason: string = 'in bulk'
 /** The documented bound on the hidden values of a field. */
@@ -138,7 +125,6 @@ export class InUseOracle {
   readonly #report: Reporter
   readonly #listings = new WeakMap<Observed, Listing>()
   readonly #decisions: Decision[] = []
-  readonly #repeats: Repeat[] = []
   /** For each application's write, the conflicts on its entries that its node listed. */
   readonly #listedAtWrite = new Map<string, readonly Conflict[]>()
   /** The hidden values that writes have dropped, each with the first write that did. */
@@ -165,10 +151,7 @@ export class InUseOracle {
   ): Committed<void> {
     const keys = [...new Set(operations.map(({ key }) => key))]
     const listed = this.#known.list(node).filter((conflict) => conflict.keys.some((key) => keys.includes(key)))
-    const [before, seen] = [readEntries(node, keys), new Map(node.layer.space.vector)]
-    const visible = keys.flatMap((key) =>
-      valuesOf(node.layer.space.visibleEntry(key, node.replica.wall.now(node.nowMs()))),
-    )
+    const before = readEntries(node, keys)
     this.#operations = operations
     let committed: Committed<void>
     try {
@@ -176,13 +159,10 @@ export class InUseOracle {
     } finally {
       this.#operations = []
     }
-    // A write that left no delta can have reached another node only together with the next one.
-    const { origin } = node.replica
-    const dot = committed.dot ?? { origin, seq: (seen.get(origin) ?? 0) + 1 }
-    const expired = without(before, visible)
+    const { dot } = committed
     for (const operation of operations)
-      if (conditional.includes(operation.key)) this.#noteRepeats(operation, visible, expired, dot, seen)
-    if (committed.dot === undefined) return committed
+      if (conditional.includes(operation.key)) this.#checkNamedFields(node, operation, dot)
+    if (dot === undefined) return committed
     this.#listedAtWrite.set(nameOf(dot), listed)
     if (listed.length > 0 && isListingFinal) this.#checkWrite(node, operations, dot, listed, before)
     return committed
@@ -196,15 +176,17 @@ export class InUseOracle {
     return decides === 'person' && this.#operations.some(removesFrom)
   }
 
-  #noteRepeats(operation: Operation, before: Reading, expired: Reading, dot: Dot, seen: ReadonlyVector): void {
-    // A write that changes when a value expires is no repetition.
-    if (operation.op !== 'set' || operation.ttlMs !== undefined) return
-    for (const leaf of leavesOf(operation)) {
-      const named = { ...leaf, ...dot, id: idOf(leaf, dot) }
-      const present = before.find((value) => !value.isHidden && value.expires === 0 && isEqual(value, named))
-      if (present === undefined || removes(operation, present)) continue
-      this.#report.count('a conditional write repeats a value')
-      this.#repeats.push({ ...named, seen, present, hasExpiredRival: expired.some((rival) => collide(rival, present)) })
+  /** Property 11. A field that is already in dispute may keep the value that it shows. */
+  #checkNamedFields(node: Observed, operation: Operation, dot: Dot | undefined): void {
+    if (operation.op !== 'set') return
+    const after = readEntries(node, [operation.key])
+    for (const leaf of leavesOf(operation).filter(({ bytes }) => bytes !== emptyObject)) {
+      if (after.some((value) => overlap(value, leaf) && dot !== undefined && sameDot(value, dot))) continue
+      if (!this.#known.list(node).some(({ sides }) => shownValues(sides).some((value) => overlap(value, leaf))))
+        this.#report.violate(
+          'repeated values',
+          `${node.name}: a conditional write does not write ${namesOf(leaf).join('.')}`,
+        )
     }
   }
 
@@ -228,8 +210,7 @@ export class InUseOracle {
       if (conflict.keys.some((key) => operations.some((each) => each.key === key && deletes(each, after)))) continue
       // A known gap: a write of an object grants what a `{}` had asked for. That ending must still be recorded.
       const written = after.filter((value) => sameDot(value, dot))
-      const isRepeatedObject = (value: CellValue): boolean => value.bytes === emptyObject && !has(before, value)
-      if (field !== undefined && values.some((value) => isRepeatedObject(value) || isGranted(value, written))) continue
+      if (field !== undefined && values.some((value) => isGranted(value, written))) continue
       this.#report.count(`an ordinary write meets an open conflict of kind ${reason.kind}`)
       if (!stillOpen.has(name)) {
         this.#report.violate('lasting conflicts', `${label} ends the ${reason.rule} conflict: ${conflict.summary}`)
@@ -259,10 +240,10 @@ export class InUseOracle {
       }
       this.#report.count('a write drops hidden values')
       for (const { id, key } of lost) if (!this.#dropped.has(id)) this.#dropped.set(id, { key, by: dot })
-      const { droppedValues = 0, summary = '' } = still.find(({ id }) => id === conflict.id) ?? {}
-      if (droppedValues < conflict.droppedValues + lost.length || !summary.includes(String(droppedValues))) {
+      const { droppedValues = 0, advice = '' } = still.find(({ id }) => id === conflict.id) ?? {}
+      if (droppedValues < conflict.droppedValues + lost.length || !advice.includes(String(droppedValues))) {
         const counts = `drops ${lost.length} values after ${conflict.droppedValues}, and the conflict says ${droppedValues}`
-        this.#report.violate('bounded conflicts', `${label} ${counts}: ${summary}`)
+        this.#report.violate('bounded conflicts', `${label} ${counts}: ${advice}`)
       }
     }
   }
@@ -313,10 +294,7 @@ export class InUseOracle {
     const { space, rules, index, decisions } = node.layer
     const isNew = (dot: Dot): boolean => covers(space.vector, dot) && !covers(last.vector, dot)
     const onSubject = this.#decisions.filter((decision) => decision.id === conflict.id && isNew(decision))
-    // An earlier decision takes effect when a new one ends the contradiction that had suspended it.
-    const takesEffect = (decision: Decision): boolean =>
-      isNew(decision) || (conflict.contradictory && onSubject.length > 0 && covers(space.vector, decision))
-    if (this.#decisions.some((decision) => takesEffect(decision) && decision.grounds.includes(name))) return
+    if (this.#decisions.some((decision) => isNew(decision) && decision.grounds.includes(name))) return
     // A later write has kept a decided deletion open. The decision is on record, and had seen the update that it continues.
     const originals = conflict.sides.flatMap((side) => side.values.map(({ original }) => original?.dot))
     const hadDecided = (decision: Decision): boolean =>
@@ -413,6 +391,7 @@ export class InUseOracle {
         .map(({ name }) => name)
         .sort(),
       conflict.decisions.map(({ dot }) => dot),
+      conflict.sides.flatMap(({ won }) => (won === undefined ? [] : nameOf(won.dot))).sort(),
     ]
     if (!isDeepStrictEqual(outline(shown), outline(now))) return true
     const [before, after] = [shownValues(shown.conflict.sides), shownValues(now.conflict.sides)]
@@ -511,8 +490,8 @@ export class InUseOracle {
       this.#report.violate('discarded writes', `${label}, and was not shown that this discards ${unseen.id}`)
   }
 
-  /** Properties 10 and 11, as far as they must hold in every state. */
-  check(node: Observed, listed: readonly Conflict[], live: Reading): void {
+  /** Property 10, as far as it must hold in every state. */
+  check(node: Observed, listed: readonly Conflict[]): void {
     const { vector } = node.layer.space
     for (const { droppedValues, keys, summary } of listed) {
       const dropped = [...this.#dropped.values()].filter(({ key }) => keys.includes(key))
@@ -523,61 +502,6 @@ export class InUseOracle {
       if (!(droppedValues > 0) && dropped.some(isUndecided))
         this.#report.violate('bounded conflicts', `${node.name} does not say that values were dropped: ${summary}`)
     }
-    const repeats = this.#repeats.filter((repeat) => covers(vector, repeat) && this.#known.isCompared(node, repeat))
-    const grounds = repeats.length === 0 ? [] : listed.flatMap(groundsOf)
-    for (const repeat of repeats) {
-      const areConcurrent = (value: CellValue): boolean => !covers(repeat.seen, value) && !this.#hadSeen(value, repeat)
-      if (repeats.some((other) => isEqual(other, repeat) && areConcurrent(other)))
-        this.#report.count('two repeats of one value meet')
-      for (const changed of live) {
-        if (!collide(changed, repeat) || isEqual(changed, repeat) || !areConcurrent(changed)) continue
-        if (!this.#repeats.some(({ id }) => id === changed.id)) this.#checkRepeat(node, repeat, changed, grounds, live)
-      }
-    }
-  }
-
-  #hadSeen(writer: Dot, dot: Dot): boolean {
-    const seen = this.#known.writes.get(nameOf(writer))?.seen
-    return sameDot(writer, dot) || seen === undefined || covers(seen, dot)
-  }
-
-  #checkRepeat(node: Observed, repeat: Repeat, changed: Reading[number], grounds: Ground[], live: Reading): void {
-    const { vector } = node.layer.space
-    const label = `${node.name}: ${repeat.id} repeats a value, and ${changed.id} changes it concurrently`
-    const isShown = live.some((value) => value.id === repeat.id && !value.isHidden)
-    if (isShown && changed.isHidden && !repeat.hasExpiredRival && this.#hadSeen(changed, repeat.present))
-      this.#report.violate('repeated values', `${label}, but a read shows the repeated one`)
-    const isReplaced = [...this.#known.writes.values()].some(
-      (write) =>
-        covers(write.seen, repeat) &&
-        covers(vector, write.delta) &&
-        !sameDot(write.delta, repeat) &&
-        touches(write, repeat),
-    )
-    const isDecided = this.#decisions.some(
-      (decision) => covers(vector, decision) && decision.keys.includes(repeat.key) && covers(decision.seen, repeat),
-    )
-    // A repeated value does not keep a deleted or expired entry alive, so it does not meet what is written afterwards.
-    const endsEntry = ({ delta }: Write): boolean =>
-      delta.clears.some(({ key }) => key === repeat.key) || (delta.reason === 'expired' && touches({ delta }, repeat))
-    const isDeleted = [...this.#known.writes.values()].some(
-      (write) => covers(vector, write.delta) && covers(write.seen, repeat.present) && endsEntry(write),
-    )
-    if (isReplaced || isDecided || isDeleted || changed.isHidden) return
-    this.#report.count('a repeat meets a concurrent change')
-    if (!grounds.some(({ field, values }) => field !== undefined && values.some((value) => isEqual(value, repeat))))
-      this.#report.violate('repeated values', `${label}, but no conflict shows both`)
-  }
-
-  /** Whether a value that a conflict shows was a repeat. If so, it must have met a concurrent change. */
-  isRepeat(node: Observed, value: CellValue): boolean {
-    const repeat = this.#repeats.find(({ id }) => id === value.id)
-    if (repeat === undefined) return false
-    const isConcurrentChange = (write: Write): boolean =>
-      !covers(repeat.seen, write.delta) && !this.#hadSeen(write.delta, repeat) && touches(write, repeat)
-    if (!repeat.hasExpiredRival && ![...this.#known.writes.values()].some(isConcurrentChange))
-      this.#report.violate('repeated values', `${node.name} disputes ${value.id}, which met no concurrent change`)
-    return true
   }
 
   /**
@@ -649,7 +573,8 @@ function certainGroundsOf(conflict: Conflict): readonly Ground[] {
 }
 
 function groundsOfReason(conflict: Conflict, reason: ConflictReason, shown: readonly CellValue[]): Ground[] {
-  if (reason.kind === 'deleted-space') return []
+  // Properties 5 and 13 say when the last two are open.
+  if (['deleted-space', 'race', 'decisions'].includes(reason.kind)) return []
   if (reason.kind === 'claim') {
     // A double claim is listed by itself, or as a part of the conflict of the entry that the claim guards.
     const values = shown.filter(({ type }) => type === claim.id)

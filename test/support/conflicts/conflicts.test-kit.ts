@@ -282,8 +282,8 @@ export class Site {
     try {
       this.replica.transact(space, { nowMs: this.#history.nowMs, agent, reason: undefined }, (change) => {
         work(change)
-        this.layer.admit(change)
         if (read.length > 0) noteConditionalWrites(change, Object.fromEntries(versions), (key) => space.entry(key))
+        this.layer.admit(change)
       })
       this.step()
       return true

@@ -214,8 +214,8 @@ export class DisputingAgents {
         if (type === undefined) change.delete(space.entry(key), typeOf)
         else change.run(space.entry(key), requireType(type), requireOperation(requireType(type), op), args, ttlMs)
       }
-      node.layer.admit(change)
       if (reads.length > 0) noteConditionalWrites(change, versions, (other) => space.entry(other))
+      node.layer.admit(change)
     }
     return this.#oracle.write(node, operations, new Map(reads.map(({ key, values }) => [key, values])), () =>
       node.replica.transact(space, { nowMs: node.nowMs(), agent, reason: undefined, hidesExpired: true }, work),
