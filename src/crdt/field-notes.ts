@@ -263,13 +263,14 @@ export function updateFieldNotes(change: ChangeSet, entry: Entry, writes: readon
       .filter((sibling) => hasDot(supersedes, sibling))
     return value === undefined && removed.every((sibling) => hasExpired(sibling, change.nowMs))
   }
+  // A later write has already brought the notes of its field up to date.
+  const isLater = (write: CellWrite): boolean =>
+    write.value !== undefined && change.wrote(entry, notesTypeId, laterNotePath(write))
+  const fields = writes.filter((write) => write.type !== notesTypeId && hasEffect(write) && !isExpiry(write))
+  if (fields.every(isLater)) return
   for (const path of readFieldNotes(entry).obsolete.slice(0, Math.max(0, limits.deltaWrites / 2 - change.stagedCells)))
     writeNote(change, entry, path, undefined)
-  clearFields(
-    change,
-    entry,
-    writes.filter((write) => write.type !== notesTypeId && hasEffect(write) && !isExpiry(write)),
-  )
+  clearFields(change, entry, fields)
 }
 
 /** Does the work of `updateFieldNotes` for some fields, but leaves the `spared` values and the notes that hold them. */

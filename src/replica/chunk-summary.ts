@@ -3,7 +3,7 @@
  * expired values and the effect of its deletion are known without reading the cells.
  */
 import { Reader, Writer } from '../base/encoding/msgpack.ts'
-import type { Siblings, SiblingWrite, TypeId } from '../crdt/cell-model-and-merge.ts'
+import type { Sibling, Siblings, SiblingWrite, TypeId } from '../crdt/cell-model-and-merge.ts'
 import { SiblingSummary } from '../crdt/sibling-summary.ts'
 import type { CellPage, NameTables, StoredSibling } from './cell-page.ts'
 import { addDigest, digestSibling, type Sum } from './merkle-tree.ts'
@@ -38,8 +38,8 @@ export class ChunkSummary {
     return summary
   }
 
-  /** Leaves `sizeBytes` to the caller. */
-  addCell(key: string, name: string, siblings: Siblings): this {
+  /** Leaves `sizeBytes` to the caller. For `replace`, `sum` may omit the siblings that are `shared` by both summaries. */
+  addCell(key: string, name: string, siblings: Siblings, shared?: ReadonlySet<Sibling>): this {
     if (siblings.length === 0) return this
     const ofType = this.#ensureType(name.charCodeAt(0))
     ofType.cells++
@@ -49,9 +49,10 @@ export class ChunkSummary {
     const { origin, seq, time, agent } = latest.last as SiblingWrite
     latest.last = { origin, seq, time, agent }
     for (const sibling of siblings) {
+      if (sibling.expires !== 0) this.expiryMs = Math.min(this.expiryMs, sibling.expires)
+      if (shared?.has(sibling) === true) continue
       digestSibling(key, name, sibling)
       addDigest(this.sum, 0, 1)
-      if (sibling.expires !== 0) this.expiryMs = Math.min(this.expiryMs, sibling.expires)
     }
     return this
   }

@@ -270,8 +270,10 @@ export class Chunks {
     const { page, nodes } = this.#descend(name)
     const replaced = page.cell(name, this.#owner)
     const by = Math.sign(siblings.length) - Math.sign(replaced.length)
-    const before = new ChunkSummary().addCell(this.#key, name, replaced)
-    const after = new ChunkSummary().addCell(this.#key, name, siblings)
+    // A write to a disputed field leaves most of its siblings, which need not be hashed again.
+    const isShared = replaced.length > 1 && siblings.length > 1
+    const before = new ChunkSummary().addCell(this.#key, name, replaced, isShared ? new Set(siblings) : undefined)
+    const after = new ChunkSummary().addCell(this.#key, name, siblings, isShared ? new Set(replaced) : undefined)
     before.sizeBytes = page.sizeBytes
     page.setCell(name, siblings, this.#owner)
     after.sizeBytes = page.sizeBytes
