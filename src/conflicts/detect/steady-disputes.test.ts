@@ -1,0 +1,32 @@
+/** What an open conflict costs the writers and readers of its entry. */
+import { expect, test, vi } from 'vitest'
+import { clash, set } from '../../../test/support/conflicts/conflicts.test-kit.ts'
+import { reportedRivals } from '../../crdt/field-notes.ts'
+import { record } from '../../crdt/types/record.ts'
+import { Evaluator } from './evaluator.ts'
+
+test.each(['a', 'other'])('further writes of field %s evaluate nothing on any node', (name) => {
+  const [history, left, right] = clash()
+  set('k', { a: 3 })(left)
+  history.heal()
+  using evaluate = vi.spyOn(Evaluator.prototype, 'evaluate')
+  for (const [at, site] of [left, right, left].entries()) {
+    set('k', { [name]: 10 + at })(site)
+    site.writeBasedOn(['k'], 'k', { [name]: 20 + at })
+    history.exchange()
+  }
+  expect(evaluate).not.toHaveBeenCalled()
+  const sides = [{ values: [{ value: 1 }] }, { values: [{ value: name === 'a' ? 22 : 3, original: { value: 2 } }] }]
+  expect(history.agreed()).toMatchObject([{ state: 'open', sides }])
+})
+
+test('a read reports one hidden value of a field that keeps colliding, and the conflict all', () => {
+  const [history, left, right] = clash()
+  for (let round = 0; round < 5; round++) {
+    for (const site of [left, right]) set('k', { a: `${round} ${site.node}` })(site)
+    history.heal()
+  }
+  const entry = left.space.entry('k')
+  expect(reportedRivals(entry, record.read(entry.cells(record.id)).concurrent)).toHaveLength(1)
+  expect(left.only().sides.flatMap(({ values }) => values)).toHaveLength(7)
+})
