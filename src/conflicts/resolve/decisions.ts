@@ -34,7 +34,7 @@ import { includesAgent, nextPolicyStep, type PolicyStep } from './escalation-pol
 import type { EscalationPolicy } from '../policy-declarations.ts'
 import { buildEvidence, type Conflict, type EvidenceOptions } from './evidence.ts'
 import { actionTasks, readCompensation, taskEntry } from './external-tasks.ts'
-import { discardedBy } from './pick.ts'
+import { canPick, discardedBy } from './pick.ts'
 import { isCurrent, revisionOf } from './revision.ts'
 import { acceptedReasons, admitChoice, canWriteValue, sideOf, stageDecision } from './stage-decision.ts'
 
@@ -167,6 +167,8 @@ export class Decisions {
       kind: 'keep-both',
       ...(typeof choice.side === 'string' && { side: choice.side }),
     })
+    const picked = choice.kind === 'pick' ? sideOf(conflict, choice) : undefined
+    if (picked !== undefined && !canPick(conflict, picked)) this.checkRevision(conflict, seen, { kind: 'write' })
     // A later write of another field may have turned a conflict about one value into one about several.
     if (choice.value !== undefined && !isObject(choice.value) && !canWriteValue(conflict))
       this.checkRevision(conflict, seen, { kind: 'write' })

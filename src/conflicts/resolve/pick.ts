@@ -17,7 +17,7 @@ import {
 } from '../../crdt/cell-model-and-merge.ts'
 import { cellKey, type ChangeSet, type Entry } from '../../crdt/change-set.ts'
 import type { Cells } from '../../crdt/crdt-type-interface.ts'
-import { clearFields, hiddenRejections, notePick } from '../../crdt/field-notes.ts'
+import { clearFields, hiddenAmong, hiddenRejections, notePick } from '../../crdt/field-notes.ts'
 import { hasFieldDot, inField, overlapping } from '../../crdt/field-overlap.ts'
 import { typeOf } from '../../crdt/types/all-types.ts'
 import { byTime, collided, type Dispute, type Reason, type Witness } from '../rules/finding.ts'
@@ -125,9 +125,15 @@ function stageFieldPicks(change: ChangeSet, entry: Entry, picks: readonly FieldP
       dispute.values.filter((value) => value.isRemoved !== true),
     )
     const asWritten = (value: Witness): Witness => ({ ...value, ...change.dot, time: change.time })
+    // An object may have further fields, of other sides. The pick settles them as a read then shows them.
+    const isGone = (value: Witness): boolean => removed.includes(value) || outliving.includes(value)
+    const live = dispute.values.filter((value) => value.isRemoved !== true && !isGone(value))
+    const remaining = [...live, ...written.map(asWritten)]
+    const hidden = new Set(hiddenAmong(remaining))
+    const losers = [...rejected, ...hidden]
     const note = {
-      kept: kept.map((value) => (written.includes(value) ? asWritten(value) : value)),
-      rejected: [...new Set([...rejected, ...rejected.map(collided)])],
+      kept: remaining.filter((value) => !hidden.has(value)),
+      rejected: [...new Set([...losers, ...losers.map(collided)])],
     }
     notePick(change, entry, dispute, note, expires === Infinity ? 0 : expires)
   }

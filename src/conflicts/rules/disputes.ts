@@ -76,9 +76,10 @@ function disputeOf(key: string, field: Field, candidates: readonly Witness[], no
   const picks = [...new Set(overlapping(notes.picked, field).flatMap(({ pick, isKept }) => (isKept ? pick : none)))]
   const isRejected = (value: FieldDot): boolean => picks.some(({ rejected }) => hasFieldDot(rejected, value))
   // Picks have no effect if a read shows what one of them has rejected, as it does once the kept value is removed.
-  const arePicksVoid = shown.flatMap(lineOf).some(isRejected)
+  const isKept = (value: FieldDot): boolean => picks.some(({ kept }) => hasFieldDot(kept, value))
+  const arePicksVoid = shown.some((value) => !isKept(value) && lineOf(value).some(isRejected))
 
-  const counted = live.filter((value) => arePicksVoid || !isRejected(value))
+  const counted = live.filter((value) => arePicksVoid || !hiddenLive.has(value) || !isRejected(value))
   const countedByLine = new Map<string, Witness[]>()
   const namesOfLine = (value: Witness): string[] => lineOf(value).map((each) => `${dotName(each)} ${each.path}`)
   const addToLine = (value: Witness): void => {

@@ -7,7 +7,8 @@
  *    no other agent can end it in any of these ways.
  * 8. It reaches its targets, policies and resolvers within a bounded time, however often its entry changes.
  * 9. It can be decided while its entry is in use. Only a change to what the decider was shown as disputed, or to what the
- *    decision would overwrite, makes a decision stale.
+ *    decision would overwrite, makes a decision stale. So may a later write that changes the sides, or the shape of a
+ *    disputed field.
  * 10. Its size is bounded. If hidden values must be dropped, the conflict says how many.
  * 11. A conditional write counts for every field that it names, also if the value is the present one.
  * 12. No policy or bulk decision discards a write that was made after the collision had merged. A person who picks the
@@ -391,6 +392,7 @@ export class InUseOracle {
         .map(({ name }) => name)
         .sort(),
       conflict.decisions.map(({ dot }) => dot),
+      conflict.sides.map(({ name, canPick }) => `${name} ${canPick}`).sort(),
       conflict.sides.flatMap(({ won }) => (won === undefined ? [] : nameOf(won.dot))).sort(),
     ]
     if (!isDeepStrictEqual(outline(shown), outline(now))) return true
@@ -419,6 +421,9 @@ export class InUseOracle {
       return knew && isVisible && before.every((each) => covers(seen, each)) && !shown.values.some(isDisplaced)
     }
     const added = without(after, before)
+    const changesShape = (value: CellValue): boolean =>
+      before.some((other) => overlap(other, value) && other.path !== value.path)
+    if (added.some(changesShape)) return true
     if (before.some((value) => isGranted(value, without(now.values, shown.values)))) return true
     const isContinued = (value: CellValue): boolean =>
       shown.values.some((live) => live.id === value.id && !live.isHidden) && added.some((each) => overlap(each, value))
