@@ -12,6 +12,7 @@ import { noteInUse } from '../../crdt/entry-notes.ts'
 import { clearFields, hasEffect, noteLaterWrite, readFieldNotes } from '../../crdt/field-notes.ts'
 import { encloses, inField, overlapping } from '../../crdt/field-overlap.ts'
 import { fieldNamesOf } from '../../crdt/type-helpers/cell-helpers.ts'
+import { record } from '../../crdt/types/record.ts'
 import { register } from '../../crdt/types/register.ts'
 import type { Space } from '../../replica/space.ts'
 import { ConflictRecordWriter } from '../record/conflict-record.ts'
@@ -19,12 +20,15 @@ import type { DerivedConflict } from '../record/derived-conflict.ts'
 import { builtInKinds } from '../rules/all-rules.ts'
 import { deletion } from '../rules/deletion.ts'
 import { digestOfHidden, isObjectMarker, isSameValue } from '../rules/disputes.ts'
+import { field } from '../rules/field.ts'
 import { byTime, collided, keysOf, type Dispute, type Reason, type Witness } from '../rules/finding.ts'
 import { meaning } from '../rules/meaning.ts'
 import { race } from '../rules/race.ts'
 
 /** Bytes of values that a write moves into the record of a conflict, for one field. Well below what a finding holds. */
 const maxMovedBytes = 32_768
+/** Hidden values beyond which a field is relieved of them. Each write of a cell copies all its values. Untuned. */
+const maxHiddenInCell = 3
 
 /**
  * A write that deletes the entry or removes a disputed field leaves nothing. If it thereby ends something that a person
@@ -47,9 +51,22 @@ export function spareDisputes(
     const own = overlapping(writes, dispute)
     if (own.length === 0 || leavesVisibleValue(dispute, own)) continue
     const outliving = outlivingValues(entry, dispute, own)
-    for (const reason of outliving.length === 0 ? none : (reasonsByDispute.get(dispute) ?? none))
-      new ConflictRecordWriter(change, space, conflict.subject, conflict.keys).addFinding({ ...reason, isKept: true })
-    spare(change, entry, dispute, own, outliving)
+    const surplus =
+      outliving.length === 0 && reasonsByDispute.get(dispute)?.every(({ rule }) => rule.kind === field) === true
+        ? surplusValues(change, entry, dispute)
+        : none
+    const findings = [
+      ...(outliving.length > 0 ? [dispute.values] : none),
+      ...surplus.map(({ original: _, ...value }) => [value]),
+    ]
+    for (const reason of reasonsByDispute.get(dispute) ?? none) {
+      for (const witnesses of findings)
+        new ConflictRecordWriter(change, space, conflict.subject, conflict.keys).addFinding(
+          { ...reason, witnesses, isKept: true },
+          maxMovedBytes,
+        )
+    }
+    spare(change, entry, dispute, own, [...outliving, ...surplus])
   }
   const [updated] = conflict.reasonsOf(deletion)
   if (!isDeleted && updated !== undefined && writes.some(hasEffect)) {
@@ -132,6 +149,21 @@ function outlivingValues(
   })
 }
 
+/**
+ * Returns the hidden values that the record takes over from a field that keeps colliding: all but the oldest, and those
+ * that will expire. A register keeps its values, because a write with `replaces` may continue any of them.
+ */
+function surplusValues(change: ChangeSet, entry: Entry, { type, path, hidden, values }: Dispute): readonly Witness[] {
+  if (type !== record.id || values.some((value) => value.path !== path)) return none
+  const siblings = entry.cells(type).get(path)
+  if (siblings.length <= maxHiddenInCell + 1 || change.stagedCells > limits.deltaWrites / 4) return none
+  const movable = siblings.filter(({ value, expires }) => expires === 0 && value.length <= maxMovedBytes)
+  let leftBytes = limits.deltaBytes / 8 - change.stagedBytes
+  return hidden
+    .slice(1, limits.conflictWrites)
+    .filter((each) => hasDot(movable, each) && (leftBytes -= each.value?.length ?? 0) > 0)
+}
+
 function spare(
   change: ChangeSet,
   entry: Entry,
@@ -141,7 +173,7 @@ function spare(
 ): void {
   const { type, shown } = dispute
   // The oldest values stay, so that the incident keeps its marks.
-  const hidden = dispute.hidden.slice(0, limits.conflictWrites)
+  const hidden = dispute.hidden.filter(({ isRemoved }, at) => at < limits.conflictWrites || isRemoved)
   // A value that hides the fields inside it stays too, or a write of one more field would end their dispute.
   const plain = writes.filter((write) => write.type === type && write.value !== undefined && !isObjectMarker(write))
   const covering = shown.filter(
@@ -153,7 +185,7 @@ function spare(
   for (const path of new Set([...byCell.keys(), ...shown.map((value) => value.path)]))
     change.spare(entry, type, path, byCell.get(path) ?? none)
   const own = writes.filter(hasEffect)
-  const dropped = new Set(dispute.hidden.slice(hidden.length))
+  const dropped = new Set(dispute.hidden.slice(limits.conflictWrites).filter(({ isRemoved }) => !isRemoved))
   const spared = dispute.values.filter((value) => !dropped.has(value))
   // A pick that the visible side has voided stays, or another pick of the field would take effect.
   const { picked } = readFieldNotes(entry)

@@ -22,11 +22,12 @@ test.each(['a', 'other'])('further writes of field %s evaluate nothing on any no
 
 test('a read reports one hidden value of a field that keeps colliding, and the conflict all', () => {
   const [history, left, right] = clash()
-  for (let round = 0; round < 5; round++) {
+  for (let round = 0; round < 20; round++) {
     for (const site of [left, right]) set('k', { a: `${round} ${site.node}` })(site)
     history.heal()
   }
   const entry = left.space.entry('k')
   expect(reportedRivals(entry, record.read(entry.cells(record.id)).concurrent)).toHaveLength(1)
-  expect(left.only().sides.flatMap(({ values }) => values)).toHaveLength(7)
+  expect(entry.siblings().length).toBeLessThan(12)
+  expect(left.only().sides.flatMap(({ values }) => values)).toHaveLength(22)
 })

@@ -50,14 +50,15 @@ export function steadyFieldsOf(
 
 function continuationOf(entry: Entry, dispute: Dispute): SteadyField['later'] {
   const { type, path, shown, hidden, values } = dispute
-  if (shown[0]?.original === undefined || hidden.length > limits.conflictWrites) return undefined
-  const isInCell = (value: Witness): boolean =>
-    value.path === path && value.isRemoved !== true && !isObjectMarker(value)
-  if (!values.every(isInCell) || entry.cells(type).get(path).length !== values.length) return undefined
+  if (shown[0]?.original === undefined || hidden.slice(limits.conflictWrites).some(({ isRemoved }) => !isRemoved))
+    return undefined
+  const isInCell = (value: Witness): boolean => value.path === path && !isObjectMarker(value)
+  const live = values.filter(({ isRemoved }) => !isRemoved)
+  if (!values.every(isInCell) || entry.cells(type).get(path).length !== live.length) return undefined
   const { picked } = readFieldNotes(entry)
   const note = entry.cells(notesTypeId).get(laterNotePath(dispute)).at(-1)
   if (note === undefined || !sameDot(note, shown[0]) || overlapping(picked, dispute).length > 0) return undefined
-  return { note: note.value.slice(), values: values.length }
+  return { note: note.value.slice(), values: live.length }
 }
 
 function continues(write: CellWrite, { path, later }: SteadyField): boolean {

@@ -363,9 +363,9 @@ export class ConflictRecordWriter {
   }
 
   /** Records a finding that the state cannot show. Nodes that find the same thing write the same cell. */
-  addFinding(reason: Reason): void {
+  addFinding(reason: Reason, maxValueBytes?: number): void {
     const path = findingPath(reason)
-    if (this.record.get(path).length === 0) this.put(path, reasonsValue([reason]))
+    if (this.record.get(path).length === 0) this.put(path, reasonsValue([reason], maxValueBytes))
   }
 
   /** Records a decision, which ends the triage of the conflict and removes the findings that it accepts. */

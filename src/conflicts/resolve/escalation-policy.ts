@@ -24,7 +24,7 @@ import { countEarlierCalls, nextCall, resolverAgent, type ResolverCall } from '.
 import { question } from '../rules/task-escalation.ts'
 import { textOverlap } from '../rules/text.ts'
 import { deletion } from '../rules/deletion.ts'
-import { canPick } from './pick.ts'
+import { canPick, fieldPicks } from './pick.ts'
 import type { EscalationPolicy, Policy } from '../policy-declarations.ts'
 
 export function detectorAgent(name: string): string {
@@ -138,7 +138,7 @@ function choiceBy(
     case 'keep-last': {
       const side = pickableSides(conflict).at(policy.resolution === 'keep-first' ? 0 : -1)
       // The time of a write says nothing for a value that the entry no longer has.
-      return side?.values.some(({ isRemoved }) => isRemoved) === true ? undefined : pick(side)
+      return side && fieldPicks(conflict, side).some(({ written }) => written.length > 0) ? undefined : pick(side)
     }
     case 'compensate':
       return { kind: 'compensate', action: policy.action as string }

@@ -382,8 +382,8 @@ function countDropped({ disputes }: DerivedConflict): number {
 function sinceThen(derived: DerivedConflict): string[] {
   const later = new Set(derived.witnesses.flatMap(({ original, agent }) => (original === undefined ? none : agent)))
   const dropped = countDropped(derived)
-  const isGone = ({ isKept, witnesses }: Reason): boolean =>
-    isKept === true || witnesses.some(({ isRemoved }) => isRemoved)
+  const isGone = ({ isKept, dispute }: Reason): boolean =>
+    isKept === true || dispute?.hidden.every(({ isRemoved }) => isRemoved) === true
   return [
     ...(later.size > 0 ? [`It has since been written by ${listText([...later])}.`] : none),
     ...(dropped > 0 ? [`At least ${countText(dropped, 'further value')} had to be dropped.`] : none),

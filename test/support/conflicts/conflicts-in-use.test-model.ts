@@ -226,16 +226,14 @@ export class InUseOracle {
         )
       const isStale = conflict.reasons.some(({ kind }) => kind === 'stale')
       const hidden = before.filter((value) => value.isHidden && overlap(value, field) && !(isStale && wasPicked(value)))
-      // A write may take a value out of the entry if it expires, or if a pick has rejected that value, provided that the
-      // conflict still shows it.
-      const isExpiring = after.some((value) => sameDot(value, dot) && overlap(value, field) && value.expires > 0)
-      const moved = still.flatMap(({ sides }) => shownValues(sides)).filter((value) => isExpiring || wasPicked(value))
+      // A write may take a value out of the entry, provided that the conflict still shows it.
+      const moved = still.flatMap(({ sides }) => shownValues(sides)).filter((value) => overlap(value, field))
       const lost = without(without(hidden, after), moved).filter((value) => has(values, value) || conflict.isTruncated)
       const left = after.filter((value) => value.isHidden && overlap(value, field))
       if (left.some(({ path }) => left.filter((value) => value.path === path).length > maxHiddenValues))
         this.#report.violate('bounded conflicts', `${label} leaves ${left.length} hidden values in ${field.key}`)
       if (lost.length === 0) continue
-      if (left.length < maxHiddenValues) {
+      if (left.length + without(moved, after).length < maxHiddenValues) {
         this.#report.violate('lasting conflicts', `${label} replaces the hidden value ${lost[0]?.id}`)
         continue
       }
