@@ -24,7 +24,7 @@ for await (const conflict of a.conflicts.list()) {
   // A decision names the revision that it is based on, and fails with `version_mismatch` if the conflict has changed
   // since.
   const choice = { kind: 'pick', side: 'agent-a' } as const
-  a.conflicts.resolve(conflict.id, { revision: conflict.revision, choice, reason: 'r-200 was paid back' })
+  await a.conflicts.resolve(conflict.id, { revision: conflict.revision, choice, reason: 'r-200 was paid back' })
 }
 await a.synced()
 console.log('decided:', b.space('orders').record('refund-7').get().value)
