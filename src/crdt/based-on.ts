@@ -109,7 +109,12 @@ function writeRepeatedValues(change: ChangeSet, entry: Entry): void {
   for (const { type, path } of change.repeated(entry)) {
     const siblings = change.cells(entry, { id: type }).get(path)
     const present = siblings.at(-1)
-    if (present !== undefined && !change.isOwn(present))
+    if (present === undefined || change.isOwn(present)) continue
+    // An update that spreads a large record must still fit into a delta. A concurrent change of the rest simply stays.
+    if (
+      change.stagedBytes + present.value.length < limits.deltaBytes / 4 &&
+      change.stagedCells < limits.deltaWrites / 10
+    )
       change.repair(entry, cellKey(type, path), siblings, present.value.slice(), present.expires)
   }
 }
