@@ -332,7 +332,10 @@ function summaryOf(derived: DerivedConflict, [strictest]: readonly ConflictReaso
   const deeds = derived.witnesses.filter(isWinner).map(deedOf)
   const others = listText(derived.keys.filter((key) => deeds.some(({ keys }) => keys.includes(key)))) || 'other entries'
   const finding = findingText(derived, strictest?.description ?? derived.rule.kind.description)
-  return deeds.some(spansEntries) ? `${finding}, in a race whose transactions also wrote ${others}.` : `${finding}.`
+  const isRace = derived.rule.kind === race
+  if (deeds.some(spansEntries))
+    return `${finding}, in ${isRace ? 'transactions that' : 'a race whose transactions'} also wrote ${others}.`
+  return !isRace && derived.reasonsOf(race).length > 0 ? `${finding}, in a race.` : `${finding}.`
 }
 
 function findingText(derived: DerivedConflict, description: string): string {

@@ -54,7 +54,7 @@ describe.each(syncMethods)('replicas that meet %s', (_how, synchronize) => {
     ['sell the last item', [win(['stock', 'counter', 'incr', { by: -1 }])]],
     ['create a budget', [(site) => void site.write('tokens', requireType('budget'), 'grantOnce', { amount: 5 })]],
     ['create an entry with the longest key', [update({ a: 1 }, 'x'.repeat(limits.keyBytes))]],
-  ])('list one race if both %s', (_what, program) => {
+  ])('[M91] list one race if both %s', (_what, program) => {
     const [history, left, right, third] = begin({ before })
     for (const site of [left, right]) for (const work of program) work(site)
     synchronize(history)
@@ -112,7 +112,7 @@ test('only what differs is disputed, and one pick ends the conflict', () => {
   for (const site of [left, right]) update({ status: 'doing', owner: site.node })(site)
   history.heal()
   expect(third.only()).toMatchObject({
-    summary: 'agent-a and agent-b set owner of k to different values.',
+    summary: 'agent-a and agent-b set owner of k to different values, in a race.',
     reasons: [{ kind: 'field' }, { kind: 'race' }],
   })
   expect([third.pick('agent-a'), third.read('k', record)]).toEqual(['closed', { status: 'doing', owner: left.node }])

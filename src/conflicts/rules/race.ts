@@ -57,7 +57,8 @@ export const deletedText = 'deleted it'
 function effectText({ effect, fields, tenure }: Win): string {
   if (tenure !== undefined) return 'held it'
   if (effect === 'deleted') return deletedText
-  return fields.length > 0 ? `changed ${listText(fields, fields.length)}` : `${effect} it`
+  if (effect === 'created') return 'created it'
+  return fields.length > 0 ? `changed ${listText(fields, fields.length)}` : 'wrote it'
 }
 
 export function winnerOf(key: string, write: Timed & Pick<Witness, 'agent'>, deed: Deed): Witness {
@@ -72,7 +73,7 @@ export function isWinner({ type }: Witness): boolean {
 export function deedOf({ value }: Witness): Deed {
   const { did, keys, isTruncated } = asFields(value && tryDecodeValue(value))
   return {
-    did: asString(did) ?? 'changed it',
+    did: asString(did) ?? 'wrote it',
     keys: asList(keys).filter(isUserKey),
     ...((isTruncated === true || value === undefined) && { isTruncated: true }),
   }
