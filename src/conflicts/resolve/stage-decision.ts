@@ -228,6 +228,8 @@ export function stageDecision(
   const entry = subject === 'entry' && choice.kind === 'write' ? space.entry(key) : undefined
   if (entry !== undefined) clearFields(change, entry, change.repeated(entry))
   if (!isFinal || subject !== 'entry') return
+  // The correction of a race rests on what the decider has read, as an update does.
+  if (choice.kind === 'write' && conflict.reasonsOf(race).length > 0) change.win(key)
   const isDecided = decidesField(conflict, choice)
   stageVisibleValues(
     change,

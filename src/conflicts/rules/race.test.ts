@@ -201,5 +201,15 @@ test('equal corrections are a conflict if they add up', () => {
   history.heal()
   for (const site of [left, right]) site.resolve(site.only().id, { kind: 'write', entries: { stock: -1 } })
   history.heal()
-  expect(left.only().kind).toBe('decisions')
+  expect(left.only().contradictory).toBe(true)
+})
+
+test('a correction races with an update that it had not seen', () => {
+  const [history, left, right] = begin()
+  for (const site of [left, right]) update({ n: 1 })(site)
+  history.heal()
+  expect(left.resolve(left.only().id, { kind: 'write', entries: { k: { n: 2 } } })).toBe('closed')
+  update({ n: 2 })(right)
+  history.heal()
+  expect(left.only().kind).toBe('race')
 })

@@ -252,7 +252,10 @@ export class ConflictOracle {
     const reservedRules = rules.set.rules.flatMap(({ name, decides }) =>
       isAutomatic && decides === 'person' && policy?.rules?.includes(name) !== true ? [name] : [],
     )
-    const { keys } = conflict
+    const { keys, current } = conflict
+    const { key: own = '' } = current[0] ?? {}
+    if (choice.kind === 'write' && !isAutomatic && conflict.reasons.some(({ kind }) => kind === 'race'))
+      this.#winners.set(own, [...(this.#winners.get(own) ?? []), committed.dot])
     const kept = choice.kind === 'pick' ? valuesOfSide(conflict, choice.side) : []
     const isAboutFields = conflict.reasons.every((reason) => isAboutRivals(reason) || reason.kind === 'race')
     const outcome = after.filter(({ key, isHidden }) => keys.includes(key) && !isHidden)
