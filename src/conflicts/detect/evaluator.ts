@@ -145,7 +145,7 @@ export class Evaluator {
     }
   }
 
-  /** The new conflict is as severe as the decided one, and requires a person if that still would. */
+  /** The new conflict is as severe as the decided one, and holds or requires a person if that still would. */
   #findRivalDecisions(subject: Subject, { rivalDecisions: rivals }: ConflictRecord): readonly Reason[] {
     // The record of a task settles its own concurrent decisions.
     if (rivals.length === 0 || isReservedKey(subject[1])) return none
@@ -155,11 +155,14 @@ export class Evaluator {
     )
     const [{ severity, decides } = rivalDecisions] = rules.sort(byStrictness)
     const keys = keysOf(decided)
+    const holding = decided.filter((reason) => this.#ruleInForce(subject, reason)?.safe === 'hold')
+    const heldKeys = [...new Set(holding.flatMap((reason) => reason.heldKeys ?? keysOf([reason])))]
+    const safe = heldKeys.length > 0 ? 'hold' : rivalDecisions.safe
     const key = keyOfSubject(subject) ?? keys[0] ?? subject[1]
     const witnesses = rivals.map((decision) =>
       winnerOf(key, decision, { did: decisionText(decision.choice), keys: none }),
     )
-    return [{ rule: { ...plainRule(rivalDecisions), severity, decides }, witnesses, keys }]
+    return [{ rule: { ...plainRule(rivalDecisions), severity, decides, safe }, witnesses, keys, heldKeys }]
   }
 
   #findInState(subject: Subject, recorded: readonly Witness[]): StateFindings {

@@ -37,6 +37,7 @@ import { fieldNamesOf, valueOfPath } from '../../crdt/type-helpers/cell-helpers.
 import { typeNamed } from '../../crdt/types/all-types.ts'
 import { covers, type Dot, type OriginId, type ReadonlyVector } from '../../crdt/version-vector.ts'
 import type { Space } from '../../replica/space.ts'
+import { deletedSpace } from '../rules/deleted-space.ts'
 import { conflictId, parseSubject, type Subject } from './subject.ts'
 import {
   byTime,
@@ -195,6 +196,7 @@ export class ConflictRecord {
     const areRivals = (a: RecordedDecision, b: RecordedDecision): boolean =>
       !choices.some((each) => knows(each, a) && knows(each, b)) &&
       a.marks.some((mark) => b.marks.includes(mark)) &&
+      !(isAcceptance(a) && isAcceptance(b)) &&
       (choiceDigest(a.choice) !== choiceDigest(b.choice) || !isIdempotent(a.choice))
     return (this.#rivalDecisions = choices.filter((decision) => choices.some((other) => areRivals(decision, other))))
   }
@@ -232,6 +234,11 @@ export class ConflictRecord {
       this.decisions.filter((decision) => decision.isEnding && decision.time >= time),
     )
   }
+}
+
+/** `keep-both` and `dismiss` leave the entries as they are, except that one restores rescued values and the other does not. */
+function isAcceptance({ choice: { kind }, reasons }: RecordedDecision): boolean {
+  return (kind === 'keep-both' || kind === 'dismiss') && reasons[0]?.rule.kind !== deletedSpace
 }
 
 /** A correction that two nodes make alike is applied twice if it increments or inserts. */

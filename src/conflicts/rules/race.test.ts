@@ -213,3 +213,16 @@ test('a correction races with an update that it had not seen', () => {
   history.heal()
   expect(left.only().kind).toBe('race')
 })
+
+test.each([
+  [{ kind: 'dismiss' }, []],
+  [{ kind: 'pick', side: 'agent-a' }, [{ kind: 'decisions', safe: 'hold' }]],
+] as const)('keep-both and a concurrent %j leave the conflicts %j', (choice, open) => {
+  const [history, left, right] = begin({ rule: { rule: 'field', safe: 'hold' } })
+  for (const site of [left, right]) set('k', { a: site.node })(site)
+  history.heal()
+  accept(left)
+  right.resolve(right.only().id, choice, 'checked')
+  history.heal()
+  expect(left.open()).toMatchObject(open)
+})

@@ -380,7 +380,8 @@ export class ConflictOracle {
     if (!this.#canList(node)) return admit()
     const holding = node.layer.rules.set.rules.filter(({ safe }) => safe === 'hold')
     const listed = (): readonly Conflict[] => (holding.length === 0 ? [] : this.list(node))
-    const holds = ({ rule }: ConflictReason): boolean => holding.some(({ name }) => name === rule)
+    const holds = ({ rule }: ConflictReason): boolean =>
+      holding.some(({ name }) => name === rule || rule === 'decisions')
     try {
       admit()
     } catch (error) {
@@ -473,7 +474,7 @@ export class ConflictOracle {
       sameDot(decision, other) || covers(decision.seen, other)
     for (const [a, b] of pairsOf(decisions)) {
       if (a.id !== b.id || a.disputed.length === 0 || !hasSameValues(a.disputed, b.disputed)) continue
-      if (isDeepStrictEqual(a.choice, b.choice)) continue
+      if (isDeepStrictEqual(a.choice, b.choice) || (leavesValues(a.choice) && leavesValues(b.choice))) continue
       if (decisions.some((each) => each.id === a.id && knows(each, a) && knows(each, b))) continue
       this.#report.count('two concurrent decisions differ')
       if (!listed.some(({ id, contradictory }) => id === a.id && contradictory))
