@@ -16,7 +16,7 @@ import { limits } from '../../base/limits.ts'
 import { hasDot } from '../../crdt/cell-model-and-merge.ts'
 import { choiceDigest, type Choice } from '../record/choice.ts'
 import type { Proposal, TriageState } from '../record/triage.ts'
-import { byStrictness, type Reason } from '../rules/finding.ts'
+import { byStrictness, keysOf, type Reason } from '../rules/finding.ts'
 import type { DerivedConflict, Side } from '../record/derived-conflict.ts'
 import { none } from '../../base/collections/short-lists.ts'
 import { race } from '../rules/race.ts'
@@ -112,7 +112,11 @@ function applies({ resolution, rules, severities: allowed, prefix }: Policy, con
     return rules === undefined || (rule.kind === race ? rule !== conflict.rule : byStrictness(conflict.rule, rule) < 0)
   }
   if (!conflict.reasons.every(isCovered) || allowed?.includes(conflict.severity) === false) return false
-  return conflict.keys.every((key) => key.startsWith(prefix))
+  // The other entries that the winners of a race wrote may be anywhere.
+  const keys = conflict.reasons.flatMap((reason) =>
+    reason.rule.kind === race ? conflict.subject[1] : keysOf([reason]),
+  )
+  return (resolution === 'accept' ? conflict.keys : keys).every((key) => key.startsWith(prefix))
 }
 
 /** A value that a human's decision wrote counts as that decision, also in a dispute with a write that arrived later. */
