@@ -243,7 +243,7 @@ function reasonsOf(rule: ConflictRule, findings: readonly Finding[]): Reason[] {
 function withDispute(recorded: Reason, disputes: readonly Dispute[] = none): Reason {
   const { dispute: _, ...reason } = recorded
   // A stale write and the one that it had missed may also have met in a field, which is not what this reason is about.
-  if (reason.rule.kind === stale || reason.rule.kind === race) return reason
+  if (reason.rule.kind === stale || (reason.isKept === true && recorded.dispute === undefined)) return reason
   const dispute = disputes.find(
     ({ values }) =>
       values.filter((value) => [value, collided(value)].some((each) => hasDot(reason.witnesses, each))).length > 1,

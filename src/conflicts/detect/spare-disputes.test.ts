@@ -90,7 +90,8 @@ describe('a later write', () => {
       history.exchange()
     }
     set('k', { a: 'last' })(left)
-    expect(left.siblings('k', record, pathOf(['a']))).toBe(limits.conflictWrites + 1)
+    expect(left.siblings('k', record, pathOf(['a']))).toBe(2)
+    expect(left.only().sides.flatMap(({ values }) => values)).toHaveLength(limits.conflictWrites + 1)
     expect([...left.space.entry('k').cellsFrom(cellKey(notesTypeId, ''))].flat().length).toBeLessThan(
       limits.conflictWrites + 3,
     )
