@@ -64,7 +64,7 @@ def define_space(
     indexes: Sequence[IndexDeclaration] = (),
     rules: Sequence[Rule] | None = None,
     version: int | None = None,
-    disable: Sequence[Literal["field", "delete", "claim", "stale", "text", "meaning"]] | None = None,
+    disable: Sequence[Literal["field", "delete", "race", "claim", "stale", "text", "meaning"]] | None = None,
     last_write_wins: Sequence[str | LastWriteWinsEntries] | None = None,
     approvers: Sequence[str] | None = None,
     due: DueTimes | None = None,

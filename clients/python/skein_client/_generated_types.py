@@ -46,6 +46,7 @@ __all__ = [
     "ConflictProposal",
     "ConflictReason",
     "ConflictSide",
+    "ConflictSideWon",
     "ConflictSnoozed",
     "ConflictStats",
     "ConflictStatsClosedBy",
@@ -105,6 +106,7 @@ __all__ = [
     "QueryRow",
     "Question",
     "QuestionRule",
+    "RaceRule",
     "RaiseResponse",
     "Reached",
     "ReferenceRule",
@@ -180,6 +182,21 @@ DeleteRule = TypedDict(
     },
 )
 """Raises a conflict if one writer deleted what another concurrently updated."""
+
+
+RaceRule = TypedDict(
+    "RaceRule",
+    {
+        "rule": Literal["race"],
+        "prefix": NotRequired[str],
+        "except": NotRequired[list[str]],
+        "severity": NotRequired[Literal["low", "medium", "high", "critical"]],
+        "safe": NotRequired[Literal["keep-both", "hold", "keep-last"]],
+        "decides": NotRequired[Literal["anyone", "agent", "person"]],
+        "name": NotRequired[str],
+    },
+)
+"""Raises a conflict if two conditional writes both won."""
 
 
 ClaimRule = TypedDict(
@@ -403,6 +420,7 @@ QuestionRule = TypedDict(
 Rule = Union[
     FieldRule,
     DeleteRule,
+    RaceRule,
     ClaimRule,
     StaleRule,
     TextRule,
@@ -808,7 +826,7 @@ Policy = TypedDict(
 
 
 class SpaceRules(View):
-    disable: list[Literal["field", "delete", "claim", "stale", "text", "meaning"]] | None
+    disable: list[Literal["field", "delete", "race", "claim", "stale", "text", "meaning"]] | None
     """The default rules that do not apply."""
     last_write_wins: list[str | LastWriteWinsEntries] | None
     """The values in which concurrent writes are no conflict: a field, such as `updatedAt` or `value.updatedAt`, an
@@ -1020,8 +1038,19 @@ class DisputedValue(View):
     """Its author. A later write stays on the side whose value it has replaced."""
     original: DisputedValueOriginal | None
     """For a later write: the value of this side that had collided."""
-    repeated: bool | None
-    """A conditional write named the value that the field had. No read shows it."""
+
+
+class ConflictSideWon(View):
+    """In a race: its last conditional write, or its decision."""
+
+    dot: Dot
+    at: int
+    did: str
+    """What it did to the entry, such as `deleted it`."""
+    keys: list[str]
+    """The other entries that the winning transactions of this side wrote."""
+    is_truncated: bool | None
+    """They wrote more entries than `keys` names."""
 
 
 class EntryState(View):
@@ -1039,6 +1068,8 @@ class ConflictSide(View):
     """The time of its newest value that collided."""
     values: list[DisputedValue]
     """Its values that are in dispute."""
+    won: ConflictSideWon | None
+    """In a race: its last conditional write, or its decision."""
     can_pick: bool
     discards: list[DisputedValue] | None
     """What was written after the collision had merged, and picking this side would undo."""
@@ -1185,7 +1216,7 @@ class Conflict(View):
     reasons: list[ConflictReason]
     """Everything that is wrong, the strictest rule first."""
     summary: str
-    """What happened, naming the agents and entries involved."""
+    """What happened, in one sentence that names the agents and entries involved."""
     severity: Literal["low", "medium", "high", "critical"]
     safe: Literal["keep-both", "hold", "keep-last"]
     """How the entries are treated until the conflict is decided."""
@@ -1252,8 +1283,8 @@ class ConflictPage(View):
 
 
 class BulkChoice(TypedDict):
-    """`keep-first` and `keep-last` pick the side that wrote first or last, except in a text or against a deletion. No
-    pick is made that would discard a later write."""
+    """`keep-first` and `keep-last` pick the side that wrote first or last, except in a text, against a deletion, and in
+    a race that spans entries or has no differing field. No pick is made that would discard a later write."""
 
     kind: Literal["pick", "keep-first", "keep-last", "keep-both", "dismiss"]
     side: NotRequired[str]
