@@ -69,12 +69,18 @@ export class ClientSpace<Schemas extends SpaceSchemas = SpaceSchemas> extends Ha
   }
 
   /** The same space with other settings for writes. The setting `local` also applies to reads of entries. */
-  as({ signal, announce, ...settings }: ClientWriteSettings): ClientSpace<Schemas> {
+  as({ signal, announce, allowRaces, ...settings }: ClientWriteSettings): ClientSpace<Schemas> {
     const { mainSession, settings: before, schemas } = this.access
     return new ClientSpace(
       mainSession,
       this.name,
-      { ...before, ...checkSettings(settings), ...(signal && { signal }), ...(announce && { announce }) },
+      {
+        ...before,
+        ...checkSettings(settings),
+        ...(signal && { signal }),
+        ...(announce && { announce }),
+        ...(allowRaces && { allowRaces }),
+      },
       schemas,
     )
   }

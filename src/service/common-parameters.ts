@@ -137,6 +137,11 @@ export const writeParameters: FieldsOf<WriteRequest> = {
   },
 }
 
+export const allowRaces: Schema<boolean> = {
+  ...boolean,
+  description: "For Skein's own packages: checks `basedOn`, but a second winner is no conflict.",
+}
+
 const versionMeaning = 'Empty for an entry that must not exist, and `*` for one that must.'
 
 /** The precondition of a write to one entry, without premises. */

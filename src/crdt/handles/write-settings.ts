@@ -35,6 +35,11 @@ export interface WriteSettings {
   readonly deadline?: number | undefined
   /** @internal A conditional write does not wait for its turn, because the caller has done that or cannot. */
   readonly skipsTurn?: boolean
+  /**
+   * @internal Two winners are harmless. The write takes its turn and checks `basedOn`, but is stored as a plain write,
+   * without a win or premises. Only a client's `as` accepts it.
+   */
+  readonly allowRaces?: boolean | undefined
 }
 
 const settingNames = ['agent', 'reason', 'durability', 'ttlMs', 'basedOn', 'local', 'allowReserved'] as const

@@ -41,7 +41,7 @@ export interface SessionResponses {
 }
 
 /** The arguments that all writes have in common. */
-export interface WriteRequest extends Omit<WriteSettings, 'basedOn' | 'deadline' | 'skipsTurn'> {
+export interface WriteRequest extends Omit<WriteSettings, 'basedOn' | 'allowRaces' | 'deadline' | 'skipsTurn'> {
   readonly idempotencyKey?: string
   readonly deadline?: number
   /**
@@ -54,7 +54,7 @@ export interface WriteRequest extends Omit<WriteSettings, 'basedOn' | 'deadline'
 }
 
 /** `admit` adds the turn for which a conditional request has waited. */
-type BasedWriteRequest = WriteRequest & { readonly turn?: WriteTurn } & Pick<WriteSettings, 'basedOn'>
+type BasedWriteRequest = WriteRequest & { readonly turn?: WriteTurn } & Pick<WriteSettings, 'basedOn' | 'allowRaces'>
 
 export type TypedOperation = Readonly<Record<string, unknown>> & { readonly type: string; readonly op: string }
 
@@ -240,7 +240,7 @@ export class Writes {
     request: BasedWriteRequest,
     write: (handle: SpaceHandle) => readonly [Receipt<unknown>, Result],
   ): Promise<WriteOutcome<Result>> {
-    const { idempotencyKey, reason, durability, ttlMs, basedOn, local, allowReserved, deadline } = request
+    const { idempotencyKey, reason, durability, ttlMs, basedOn, local, allowReserved, allowRaces, deadline } = request
     const wait = parseWriteConcern(request.wait, request.timeoutMs)
     checkName(space, 'space name', limits.spaceNameBytes)
     for (const key of keys) checkKey(key)
@@ -255,7 +255,7 @@ export class Writes {
     let written: readonly [Receipt<unknown>, Result]
     try {
       written = this.#inSpace(space, request.once, (handle) =>
-        write(handle.withOnly({ ...checkSettings(settings), deadline, skipsTurn: true })),
+        write(handle.withOnly({ ...checkSettings(settings), allowRaces, deadline, skipsTurn: true })),
       )
     } catch (error) {
       // A stream retains its own rejections.

@@ -55,8 +55,8 @@ export function argumentLocations(route: EndpointSpec): ArgumentLocation[] {
   }
   const { names = {}, body = [] } = route
   return Object.entries(properties).flatMap(([argument, schema]): ArgumentLocation[] => {
-    // `once` numbers a write within a stream session, and only Skein's packages, which use the stream, set `allowReserved`.
-    if (argument === 'once' || argument === 'allowReserved') return []
+    // `once` numbers a write within a stream session, and only Skein's packages, which use the stream, set the others.
+    if (argument === 'once' || argument === 'allowReserved' || argument === 'allowRaces') return []
     const locate = (where: ArgumentLocation['in'], name: string): ArgumentLocation => {
       return { argument, in: where, name, schema, isRequired: required.includes(argument) }
     }
