@@ -211,7 +211,11 @@ test(
     await item.put(bob, { ...(await item.get(bob)), read: true })
     await fleet.heal()
     await fleet.converged()
-    expect(authorsOf(await ada.sidesOf((await item.conflict())!))).toEqual({ ada: 'ada', bob: 'bob' })
+    const conflict = (await item.conflict())!
+    expect([conflict.kind, authorsOf(await ada.sidesOf(conflict))]).toEqual(['decisions', {}])
+    expect(authorOf(await item.get())).toBe('ada')
+    const values = node.conflicts.get(id)!.decisions[0]!.values!.filter(({ agent }) => agent === 'bob')
+    expect(authorsOf(await ada.sidesOf({ keys: [item.id], sides: [{ name: 'bob', values }] }))).toEqual({ bob: 'bob' })
   },
 )
 

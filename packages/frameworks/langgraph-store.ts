@@ -187,6 +187,8 @@ export class SkeinStore extends BaseStore {
     const stored = new Map(siblings.map((sibling) => [nameOfValue(sibling), sibling.value]))
     const values: [string, ItemValue | null][] = []
     for (const { name, values: disputed } of sides) {
+      // A side that has only won a race, or made a decision, has nothing to pick.
+      if (disputed.length === 0 && name !== 'deletion') continue
       let picked: unknown = record
       for (const each of disputed) {
         const value = 'value' in each ? each.value : stored.get(nameOfValue(each))

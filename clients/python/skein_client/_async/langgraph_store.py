@@ -132,6 +132,9 @@ class AsyncItems(AsyncMemory):
         stored = {json.dumps([each["path"], each["dot"]]): each["value"] for each in record["siblings"]}
         values: dict[str, dict[str, Value] | None] = {}
         for side in conflict.sides:
+            # A side that has only won a race, or made a decision, has nothing to pick.
+            if not side["values"] and side.name != "deletion":
+                continue
             picked = record["value"]
             for each in side["values"]:
                 value = each.get("value", stored.get(json.dumps([each["path"], each["dot"]]), _ABSENT))
