@@ -99,7 +99,7 @@ export async function prune(space: ClientSpace, thread: string, keep: number, ch
   const stillReferenced = piecesOf(await readThread(space, path))
   for (const batch of batchesOf(due.filter(({ piece }) => !stillReferenced.has(piece)))) {
     const basedOn = Object.fromEntries(batch.map(({ key, version }) => [key, version]))
-    const deletion = space.as({ basedOn }).transact((tx) => {
+    const deletion = space.as({ basedOn, allowRaces: true }).transact((tx) => {
       check(tx)
       for (const { key, piece } of batch) {
         tx.delete(key)

@@ -51,7 +51,7 @@ interface WriteConditions {
   readonly check?: TransactionGuard
   /** Returns the keys of the entries that must exist. It is called before each transaction. */
   readonly requiredKeys?: () => readonly string[]
-  /** The precondition of the last transaction, which writes the entries. */
+  /** The precondition of the last transaction, which writes the entries. Two winners must be harmless. */
   readonly basedOn?: EntryVersions
   /** Keys whose reads with `latest` wait for the last transaction, on any node. */
   readonly announce?: readonly string[]
@@ -116,7 +116,11 @@ export class LongTexts {
     for (const batch of batches) {
       const isLast = batch === batches.at(-1)
       const required = Object.fromEntries((requiredKeys?.() ?? []).map((key) => [key, '*']))
-      const space = this.#space.as({ basedOn: { ...required, ...(isLast && basedOn) }, ...(isLast && settings) })
+      const space = this.#space.as({
+        basedOn: { ...required, ...(isLast && basedOn) },
+        allowRaces: true,
+        ...(isLast && settings),
+      })
       await space.transact((tx) => {
         check?.(tx)
         for (const [digest, piece] of batch) {

@@ -122,7 +122,7 @@ export function memoryFiles(space: ClientSpace): MemoryFiles {
         if (file === undefined) throw missing(path)
         const { at, inserted } = planInsertion(file.value, line, text)
         try {
-          await space.as({ basedOn: file.version }).text(key).insert(at, inserted).durable
+          await space.as({ basedOn: file.version, allowRaces: true }).text(key).insert(at, inserted).durable
           return `The file ${path} has been edited.`
         } catch (error) {
           // Retry after a version mismatch. It means that another agent edited the file first, so the line's offset

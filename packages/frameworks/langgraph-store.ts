@@ -256,7 +256,11 @@ export class SkeinStore extends BaseStore {
     // A put since the read may have given the item another time to live.
     if (value === undefined || value[annotationField] !== memory.annotation) return
     if (!isSafe && shareLeft(memory) >= urgentShare) return
-    const unchanged = this.#space.as({ basedOn: version, ttlMs: ttlMsOf(annotationOf(memory).ttl as number) })
+    const unchanged = this.#space.as({
+      basedOn: version,
+      allowRaces: true,
+      ttlMs: ttlMsOf(annotationOf(memory).ttl as number),
+    })
     await unchanged.record(memory.id).set(value).durable
   }
 
@@ -321,7 +325,13 @@ export class SkeinStore extends BaseStore {
       )
       if (added.length === 0) continue
       const ttl = expires !== undefined && { ttlMs: Math.max(1, expires - Date.now()) }
-      const unchanged = this.#space.as({ basedOn: version, local: true, durability: 'memory', ...ttl })
+      const unchanged = this.#space.as({
+        basedOn: version,
+        allowRaces: true,
+        local: true,
+        durability: 'memory',
+        ...ttl,
+      })
       const fields: Fields = { [embeddingsField]: Object.fromEntries(added) }
       await ignoringFailure(() => unchanged.record(id).set(fields).durable)
     }

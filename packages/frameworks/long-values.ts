@@ -93,7 +93,11 @@ export class LongValues {
     unused = await this.#unused(key, unused)
     if (unused.size === 0) return
     // An upload that this node has seen since has changed the inventory. One that it has not seen survives.
-    const unchanged = this.#space.as({ basedOn: { [inventoryPrefix + key]: inventory.version }, local: true })
+    const unchanged = this.#space.as({
+      basedOn: { [inventoryPrefix + key]: inventory.version },
+      allowRaces: true,
+      local: true,
+    })
     for (const digest of unused) {
       const { value: pieces = [] } = await this.#space.register<readonly string[]>(listKey(key, digest)).get()
       const keys = [...new Set(pieces)].map((piece) => `${listKey(key, digest)}/${piece}`)

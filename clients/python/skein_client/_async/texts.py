@@ -147,8 +147,13 @@ async def transact(
     is_followed: bool = False,
     **settings: Value,
 ) -> None:
-    """`is_followed` declares that a later write will wait for the disk, which makes this one durable too."""
-    settings |= omit_none(basedOn=based_on or None, durability="memory" if is_followed else None)
+    """
+    Two winners of `based_on` must be harmless, because they are no conflict. `is_followed` declares that a later write
+    will wait for the disk, which makes this one durable too.
+    """
+    if based_on:
+        settings |= {"basedOn": based_on, "allowRaces": True}
+    settings |= omit_none(durability="memory" if is_followed else None)
     check_durable(await access.send(access.scope.write_call("transact", operations=operations, **settings)))
 
 

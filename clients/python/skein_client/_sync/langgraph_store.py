@@ -197,7 +197,7 @@ class Items(Memory):
 
     def _set(self, id: str, fields: Mapping[str, Value], **settings: Any) -> None:
         arguments = omit_none(key=id, operation={"type": "record", "op": "set", "fields": fields}, **settings)
-        self._access.send(self._access.scope.write_call("op", **arguments))
+        self._access.send(self._access.scope.write_call("op", allowRaces=True, **arguments))
 
     def _search(self, op: SearchOp, reads: dict[str, types.Memory | None]) -> builtins.list[SearchItem]:
         """A query orders the items, and excludes none. Items that it does not rank come last, the newest first."""
