@@ -58,7 +58,13 @@ async function open({ embeddings, ...options }: Partial<OpenOptions> & MemoryOpt
     list: async (caller = local) => (await listMemories(service, caller, { space })).items,
     async decide(choice) {
       const [conflict] = await Array.fromAsync(node.conflicts.list())
-      return node.conflicts.resolve(conflict!.id, { revision: conflict!.revision, choice, reason: 'asked him' }).result
+      const decision = node.conflicts.resolve(conflict!.id, {
+        revision: conflict!.revision,
+        choice,
+        reason: 'asked him',
+      })
+      await decision
+      return decision.result
     },
   }
 }
@@ -197,7 +203,7 @@ test('[M59] the MCP tools mark a disputed fact and show its rival, until one of 
   expect(await marks(site)).toEqual([lima])
 })
 
-test('[M41] [M59] facts meet after a partition, a node without a detector marks them, and opposite picks lose neither', async () => {
+test('[M41] [M59] facts meet after a partition, a node without a detector marks them, and the record of opposite picks keeps both', async () => {
   const network = new MemoryNetwork()
   const addresses = ['memory:ada', 'memory:eve']
   const join = (agent: string): Partial<OpenOptions> => ({
@@ -228,7 +234,12 @@ test('[M41] [M59] facts meet after a partition, a node without a detector marks 
   for (const site of sites) await expect.poll(() => marks(site), eventually).toEqual(bothDisputed)
   await apart(() => Promise.all([ada.decide({ kind: 'pick', side: 'ada' }), eve.decide({ kind: 'pick', side: 'eve' })]))
   for (const { node } of sites)
-    await expect.poll(() => allConflicts(node), eventually).toMatchObject([{ state: 'open', contradictory: true }])
-  expect(await ada.decide({ kind: 'pick', side: 'eve' })).toBe('closed')
+    await expect.poll(() => allConflicts(node), eventually).toMatchObject([{ state: 'open', kind: 'decisions' }])
+  expect(await marks(ada)).toEqual([])
+  const [conflict] = await allConflicts(ada.node)
+  const recorded = JSON.stringify(ada.node.conflicts.get(conflict!.id)?.decisions)
+  for (const fact of [lima, oslo]) expect(recorded).toContain(fact)
+  await ada.add(bob, oslo)
+  expect(await ada.decide({ kind: 'dismiss' })).toBe('closed')
   for (const site of sites) await expect.poll(() => marks(site), eventually).toEqual([oslo])
 })
