@@ -141,7 +141,16 @@ describe.each([
 
   test('have a conflict if both count to the same number', async () => {
     const count: Change = (value) => ({ n: Number(value['n']) + 1 })
-    expect(await (await race(count, count, { n: 1 })).conflict()).toMatchObject({ rule: 'field' })
+    const item = await race(count, count, { n: 1 })
+    expect(await item.conflict()).toMatchObject({
+      rule: 'field',
+      summary: expect.stringContaining('same value') as string,
+    })
+    await item.resolve({ kind: 'write', value: 3 })
+    expect([await item.get(), await item.conflict()]).toEqual([{ n: 3 }, undefined])
+    const picked = await race(count, count, { n: 1 })
+    await picked.resolve({ kind: 'pick', side: 'ada' })
+    expect([await picked.get(), await picked.conflict()]).toEqual([{ n: 2 }, undefined])
   })
 
   test('keep the item if they each remove one of its two fields', async () => {

@@ -13,14 +13,14 @@ import { asList, type Value } from '../base/encoding/value.ts'
 import { SkeinError } from '../base/errors.ts'
 import { limits } from '../base/limits.ts'
 import { isReservedKey } from '../base/reserved-keys.ts'
-import { hasDot, type Path, type Sibling, type TypeId } from './cell-model-and-merge.ts'
+import { hasDot, sameDot, type Path, type Sibling, type TypeId } from './cell-model-and-merge.ts'
 import { cellKey, type ChangeSet, type Entry } from './change-set.ts'
 import { notesTypeId } from './crdt-type-interface.ts'
 import type { CellWrite } from './delta.ts'
 import { listNotes, notePath, writeNote } from './entry-notes.ts'
 import { summarizeEntry } from './entry-summary.ts'
 import { dotsOf, versionOf } from './entry-version.ts'
-import type { Field } from './field-overlap.ts'
+import type { Field, FieldDot } from './field-overlap.ts'
 import { typeOf } from './types/all-types.ts'
 import { covers, type ReadonlyVector } from './version-vector.ts'
 import { encodeValue } from '../base/encoding/encode-value.ts'
@@ -31,6 +31,8 @@ const maxNotes = 16
 const maxNotedCells = 8
 /** Encoded bytes of the current value that a rejection carries. The caller reads a larger entry itself. */
 const maxReportedBytes = 16_384
+
+type Put = Pick<CellWrite, 'type' | 'path' | 'expires'>
 
 export interface Premise {
   readonly key: string
@@ -104,6 +106,18 @@ export function noteConditionalWrites(
   if (bearer !== undefined) noteWrite(change, entryOf(bearer.key), bearer.puts, premises)
 }
 
+/** Marks the values of a merge write as based on a read, with a note that has no premises. See `merge-write.ts`. */
+export function noteMergeWrite(change: ChangeSet, entry: Entry, puts: readonly Put[]): void {
+  if (puts.length > 0) noteWrite(change, entry, puts, none)
+}
+
+/** Reports whether a merge write has changed this cell to this value. */
+export function isMergedValue(writes: readonly ConditionalWrite[], value: FieldDot): boolean {
+  const mayName = (written: readonly Field[]): boolean =>
+    written.length === maxNotedCells || written.some(({ path }) => path === value.path)
+  return writes.some(({ note, written, premises }) => premises.length === 0 && sameDot(note, value) && mayName(written))
+}
+
 /** A conditional write counts for every field that it names, so it also writes the values that the entry already has. */
 function writeRepeatedValues(change: ChangeSet, entry: Entry): void {
   for (const { type, path } of change.repeated(entry)) {
@@ -122,7 +136,7 @@ function writeRepeatedValues(change: ChangeSet, entry: Entry): void {
 function noteWrite(
   change: ChangeSet,
   entry: Entry,
-  puts: readonly CellWrite[],
+  puts: readonly Put[],
   premises: readonly (readonly [key: string, version: string])[],
 ): void {
   const staged = { cells: (id: TypeId) => change.cells(entry, { id }) }
@@ -132,6 +146,7 @@ function noteWrite(
   const retained = new Set(
     conditionalWrites(staged)
       .filter(isNeeded)
+      .sort((a, b) => Math.sign(a.premises.length) - Math.sign(b.premises.length))
       .slice(1 - maxNotes)
       .map(({ path }) => path),
   )
@@ -148,7 +163,7 @@ export function hasPremises(note: Uint8Array): boolean {
   return note.at(-1) !== 0x90
 }
 
-/** Returns the conditional writes that have premises, oldest first. Skips malformed notes. */
+/** Returns the noted writes that have premises or a live value, oldest first. Skips malformed notes. */
 export function conditionalWrites(entry: Pick<Entry, 'cells'>): ConditionalWrite[] {
   const writes = listNotes(entry.cells(notesTypeId), 'basedOn').flatMap(([path, notes]) =>
     notes.flatMap((note) => {
@@ -156,7 +171,7 @@ export function conditionalWrites(entry: Pick<Entry, 'cells'>): ConditionalWrite
       const written = asList(noted).slice(0, maxNotedCells).flatMap(parseCell)
       const cells = written.filter((cell) => hasDot(entry.cells(cell.type).get(cell.path), note))
       const premises = written.length === 0 ? none : asList(read).slice(0, limits.premises).flatMap(parsePremise)
-      return premises.length === 0 ? [] : [{ path, note, cells, written, premises }]
+      return cells.length + premises.length === 0 ? [] : [{ path, note, cells, written, premises }]
     }),
   )
   return writes.sort((a, b) => a.note.time - b.note.time)

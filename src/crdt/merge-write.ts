@@ -4,6 +4,9 @@
  *
  * The write changes only the fields that differ from the read, and supersedes only values that the read saw. It detects
  * nothing: it leaves the state that a partition would have left, and the `field` and `delete` rules find the conflict.
+ *
+ * It leaves no win, because changes of different fields are meant to merge. It notes the fields that it changed
+ * instead, since two changes of one field to the same value may be a lost increment.
  */
 import { splitBasedOn } from '../base/based-on-validation.ts'
 import { none } from '../base/collections/short-lists.ts'
@@ -11,6 +14,7 @@ import { equalBytes } from '../base/encoding/bytes.ts'
 import { isObject, valueAt, type Fields } from '../base/encoding/value.ts'
 import { SkeinError } from '../base/errors.ts'
 import { isReservedKey } from '../base/reserved-keys.ts'
+import { noteMergeWrite } from './based-on.ts'
 import { hasDot, rootPath, type Path, type Sibling, type Siblings } from './cell-model-and-merge.ts'
 import type { ChangeSet, Entry } from './change-set.ts'
 import type { Cells, Change } from './crdt-type-interface.ts'
@@ -95,7 +99,9 @@ function stageFields(
     // If the value that the read showed is gone, any other of that age is a rival that the read hid.
     return seen.some(({ value }) => isSame(before.get(path), value)) ? seen : seen.filter(isMarker)
   }
+  let expires = 0
   const run = (cells: Cells, edit: Change): undefined => {
+    expires = edit.expires
     // A deleted record is written whole, so that the decision to keep it does not leave a fragment.
     const puts = new Map(isDeleted ? after : changed)
     for (const [path, siblings] of Array.from(cells.all())) {
@@ -110,6 +116,11 @@ function stageFields(
     for (const [path, value] of puts) edit.putBytes(path, value, supersededIn(path, cells.get(path)))
   }
   change.run(entry, record, { parameters: [], run }, {}, ttlMs, typeOf)
+  noteMergeWrite(
+    change,
+    entry,
+    changed.map(([path]) => ({ type: record.id, path, expires })),
+  )
   if (isDeleted) writeNote(change, entry, rootPath, undefined)
 }
 

@@ -363,8 +363,11 @@ function findingText(derived: DerivedConflict, description: string): string {
       return `${place} was decided more than once: ${deedsText(witnesses, writers)}`
   }
   if (rule.kind === field && isDispute) {
-    const names = disputedNames(reasons)
-    return `${writers} set ${names.length === 0 ? '' : `${listText(names)} of `}${place} to different values`
+    // Only a dispute between equal values has a detail.
+    const differing = reasons.filter(({ detail }) => detail === undefined)
+    const names = disputedNames(differing.length > 0 ? differing : reasons)
+    const outcome = differing.length > 0 ? 'different values' : 'the same value, so an update may have been lost'
+    return `${writers} set ${names.length === 0 ? '' : `${listText(names)} of `}${place} to ${outcome}`
   }
   const isCollision = isDispute || rule.kind.edits !== undefined || rule.kind === textOverlap
   return isCollision ? `${writers} changed ${place} concurrently: ${description}` : `${place}: ${description}`

@@ -2,6 +2,7 @@
 import { appended, none } from '../../base/collections/short-lists.ts'
 import { equalBytes } from '../../base/encoding/bytes.ts'
 import { digestOf } from '../../base/encoding/value-digest.ts'
+import { conditionalWrites, isMergedValue } from '../../crdt/based-on.ts'
 import { sameDot, type Path, type Siblings, type TypeId } from '../../crdt/cell-model-and-merge.ts'
 import type { Entry } from '../../crdt/change-set.ts'
 import { dotName } from '../../crdt/dot-codec.ts'
@@ -26,7 +27,7 @@ export function disputesOf(entry: Entry, recorded: readonly Witness[] = none): D
     )
     return Array.from(groupByField([...live, ...ofType])).flatMap(([path, values]) => {
       const dispute = disputeOf(key, { type, path }, values.sort(byTime), notes)
-      return areRivals(dispute.values, notes) ? [dispute] : none
+      return areRivals(entry, dispute.values, notes) ? [dispute] : none
     })
   })
 }
@@ -121,7 +122,7 @@ export function digestOfHidden(hidden: readonly Witness[]): string {
   return digestOf(hidden.map(dotName)).slice(0, 8)
 }
 
-function areRivals(values: readonly Witness[], { laterWrites }: FieldNotes): boolean {
+function areRivals(entry: Entry, values: readonly Witness[], { laterWrites }: FieldNotes): boolean {
   const [first] = values
   // The fields of one object are grouped under a plain value that may no longer count, and do not collide with each other.
   if (first === undefined || !values.some((value) => collidingWith(values, value).some((other) => other !== value)))
@@ -129,7 +130,10 @@ function areRivals(values: readonly Witness[], { laterWrites }: FieldNotes): boo
   // A later write has left a dispute in place, whatever its value. One that a pick has made has left none.
   const leftDispute = (value: Witness): boolean =>
     inField(laterWrites, value).some(({ note, hidden }) => sameDot(note, value) && hidden !== '')
-  return values.some((value) => leftDispute(value) || !isEqual(value, first))
+  if (values.some((value) => leftDispute(value) || !isEqual(value, first))) return true
+  // Merge writes have no race that would report a lost increment.
+  const writes = conditionalWrites(entry)
+  return values.filter((value) => !isObjectMarker(value) && isMergedValue(writes, value)).length > 1
 }
 
 /** Reports whether a read can show only one of two values. */

@@ -5,8 +5,10 @@ import type { Entry } from '../../crdt/change-set.ts'
 import { typeOf } from '../../crdt/types/all-types.ts'
 import { record } from '../../crdt/types/record.ts'
 import { register } from '../../crdt/types/register.ts'
-import { byTime, type Finding } from './finding.ts'
+import { byTime, collided, type Dispute, type Finding } from './finding.ts'
 import { defineRule, fieldNameList, type ConflictRule } from './rule-interface.ts'
+import { fieldNamesOf } from '../../crdt/type-helpers/cell-helpers.ts'
+import { isSameValue } from './disputes.ts'
 import { liveValues } from './entry-state.ts'
 import { isInField, isLastWriteWins } from './last-write-wins.ts'
 
@@ -22,7 +24,7 @@ export const field = defineRule({
   inspect: ({ entry, disputes, lastWriteWins }, rule) => [
     ...disputes
       .filter((dispute) => isCompared(dispute.type, dispute.path, rule) && !isLastWriteWins(lastWriteWins, dispute))
-      .map((dispute) => ({ witnesses: dispute.values, dispute })),
+      .map((dispute) => ({ witnesses: dispute.values, dispute, ...describeEqualValues(dispute) })),
     ...(entry.types().length > 1 &&
     rule.settings['fields'] === undefined &&
     !isLastWriteWins(lastWriteWins, { key: entry.key })
@@ -36,6 +38,14 @@ function isCompared(type: TypeId, path: Path, { settings }: ConflictRule): boole
   return fields === undefined
     ? type === record.id || type === register.id
     : fields.some((name) => isInField(name, type, path))
+}
+
+/** Equal values are in dispute only if both are of merge writes. No pick can then restore what was lost. */
+function describeEqualValues({ key, path, values }: Dispute): Pick<Finding, 'detail'> {
+  const [first, ...others] = values.map(collided)
+  if (!others.every(({ value }) => isSameValue(value, first?.value))) return {}
+  const place = fieldNamesOf(path).join('.') || key
+  return { detail: `both wrote the same value to ${place} based on one version, so an update may have been lost` }
 }
 
 function rivalTypes(entry: Entry): Finding {
