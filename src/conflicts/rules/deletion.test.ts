@@ -194,3 +194,14 @@ test('[M84] an updater can still be picked after another has overwritten its fie
   third.layer.decisions.resolve(id, { choice, revision, agent: 'pia', reason: undefined }, ++history.nowMs)
   expect([third.open(), third.read('k', record)]).toEqual([[], { a: 3, b: 2 }])
 })
+
+test('a value that a pick has rejected is no side of a deletion', () => {
+  const [history, left, right, third] = begin({ before: set('k', { a: 0 }) })
+  remove('k')(third)
+  set('k', { a: 1 })(left)
+  set('k', { a: 2 })(right)
+  left.pullAll(right)
+  left.pick('agent-b')
+  history.heal()
+  expect(left.only().sides.map(({ name }) => name)).toEqual(['agent-b', 'deletion'])
+})

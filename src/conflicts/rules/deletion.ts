@@ -6,7 +6,8 @@ import { none } from '../../base/collections/short-lists.ts'
 import type { TypeId } from '../../crdt/cell-model-and-merge.ts'
 import type { Entry } from '../../crdt/change-set.ts'
 import { isDeletedAndUpdated, notesExistence, readInUse } from '../../crdt/entry-notes.ts'
-import { overlapping, overlaps } from '../../crdt/field-overlap.ts'
+import { hiddenRejections } from '../../crdt/field-notes.ts'
+import { hasFieldDot, overlapping, overlaps } from '../../crdt/field-overlap.ts'
 import { record } from '../../crdt/types/record.ts'
 import { byTime, witnessOf, type Dispute, type Witness } from './finding.ts'
 import { liveValues } from './entry-state.ts'
@@ -51,6 +52,8 @@ function markLaterWrites(entry: Entry, values: readonly Witness[], disputes: rea
 
 /** Of a text or document, whose cells hold edits, returns only the newest edit of each agent. */
 function updatesOf(entry: Entry, type: TypeId): readonly Witness[] {
-  const values = notesExistence(type) ? liveValues(entry, type) : none
+  // A pick has already decided against these, and the next write of their field removes them.
+  const rejected = hiddenRejections(entry)
+  const values = notesExistence(type) ? liveValues(entry, type).filter((value) => !hasFieldDot(rejected, value)) : none
   return type === record.id ? values : [...new Map(values.sort(byTime).map((each) => [each.agent, each])).values()]
 }
