@@ -29,7 +29,7 @@ import {
   type Siblings,
 } from '../../crdt/cell-model-and-merge.ts'
 import { cellKey, holdsOnly, type ChangeSet, type Entry } from '../../crdt/change-set.ts'
-import type { Cells, CrdtType } from '../../crdt/crdt-type-interface.ts'
+import type { Cells, CrdtType, MemoValue } from '../../crdt/crdt-type-interface.ts'
 import { summarizeCells } from '../../crdt/entry-summary.ts'
 import { overlapping, overlaps, type Field } from '../../crdt/field-overlap.ts'
 import { timeToMs } from '../../crdt/hybrid-clock.ts'
@@ -76,6 +76,14 @@ export type RecordCell =
 const maxDecisions = 16
 /** Keys that the head lists. A reason that records a value lists its key too. */
 const maxHeadKeys = 16
+
+/** Each evaluation reads the record, so one of this size stays parsed. Untuned. */
+const minMemoizedBytes = 1024
+
+interface ParsedRecord extends MemoValue {
+  readonly version: number | undefined
+  readonly record: ConflictRecord
+}
 
 export interface RecordedDecision extends Timed {
   readonly choice: Choice
@@ -132,7 +140,16 @@ export class ConflictRecord {
   /** Reads a record. Usually there is none, which the space can tell without reading the disk. */
   static read(space: Pick<Space, 'entry' | 'mayHold'>, id: string): ConflictRecord {
     const key = recordKey(id)
-    return new ConflictRecord(id, space.mayHold(key) ? space.entry(key).cells(recordType.id) : undefined)
+    const entry = space.mayHold(key) ? space.entry(key) : undefined
+    const cells = entry?.cells(recordType.id)
+    if (entry === undefined || cells === undefined || entry.cellBytes < minMemoizedBytes)
+      return new ConflictRecord(id, cells)
+    const { version, memo } = cells
+    const known = memo.value as ParsedRecord | undefined
+    if (known !== undefined && known.version === version) return known.record
+    const parsed: ParsedRecord = { version, record: new ConflictRecord(id, cells), weight: 4 * entry.cellBytes }
+    memo.value = parsed
+    return parsed.record
   }
 
   get exists(): boolean {
