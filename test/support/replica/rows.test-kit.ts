@@ -1,5 +1,5 @@
 /** A sorted map of rows, and an independent check of what they should add up to. */
-import { binaryString, compareBytes, utf8 } from '../../../src/base/encoding/bytes.ts'
+import { binaryString, utf8 } from '../../../src/base/encoding/bytes.ts'
 import { hash128, lanes } from '../../../src/base/encoding/murmur-hash.ts'
 import { Reader } from '../../../src/base/encoding/msgpack.ts'
 import type { Row, RowRange, RowReader, RowScanner, RowSink } from '../../../src/base/row-interfaces.ts'
@@ -31,12 +31,11 @@ export class MapRows implements RowReader, RowSink, RowScanner {
   }
 
   list({ gte, lt }: RowRange): Row[] {
-    const found: Row[] = []
-    for (const [name, value] of this.rows) {
-      const key = Uint8Array.from(name, (unit) => unit.charCodeAt(0))
-      if (compareBytes(key, gte) >= 0 && compareBytes(key, lt) < 0) found.push([key, value])
-    }
-    return found.sort(([a], [b]) => compareBytes(a, b))
+    const [from, to] = [binaryString(gte), binaryString(lt)]
+    const names = [...this.rows.keys()].filter((name) => name >= from && name < to)
+    return names
+      .sort()
+      .map((name) => [Uint8Array.from(name, (unit) => unit.charCodeAt(0)), this.rows.get(name) as Uint8Array])
   }
 
   async *range(range: RowRange): AsyncIterable<readonly Row[]> {
