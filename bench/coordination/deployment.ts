@@ -6,7 +6,7 @@ import { Shaper } from '../convergence/shaper.ts'
 export const hosts: readonly number[] = [0, 1, 2]
 
 /** `rejected` means that the entry has changed since the read. Any other failure is thrown. */
-export type SwapOutcome = 'confirmed' | 'unconfirmed' | 'rejected'
+export type SwapOutcome = 'inTurn' | 'withoutTurn' | 'rejected'
 
 export interface Read {
   /** Undefined if the entry is absent. */

@@ -113,9 +113,9 @@ export async function underFault(
       figure(`failed calls, of ${counted.length}`, 'requests', countOf(counted, 'failed'), { atMost: 0 }),
       figure('of these on the other two hosts', 'requests', countOf(others, 'failed')),
       figure('longest wait', 'ms', longestMs, { atMost: 1000 }),
-      figure(`cards taken twice, of ${cards.length}`, 'entries', duplicates('confirmed', 'unconfirmed')),
-      figure('of these confirmed twice', 'entries', duplicates('confirmed')),
-      figure('unconfirmed writes', 'requests', countOf(cards.flat(), 'unconfirmed')),
+      figure(`cards taken twice, of ${cards.length}`, 'entries', duplicates('inTurn', 'withoutTurn')),
+      figure('of these twice in a turn', 'entries', duplicates('inTurn')),
+      figure('writes without a turn', 'requests', countOf(cards.flat(), 'withoutTurn')),
     ],
     reasons: counted.flatMap(({ reason }) => (reason === undefined ? [] : [`${deployment.name}: ${reason}`])),
   }

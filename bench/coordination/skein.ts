@@ -81,16 +81,16 @@ function entriesOf(space: ClientSpace): Entries {
       const read = await space.record<{ value: number }>(key).get()
       return {
         value: read.value?.value,
-        swap: (value) => outcomeOf(read.update({ value }).then(({ confirmed }) => confirmed)),
+        swap: (value) => outcomeOf(read.update({ value }).then(({ withoutTurn }) => withoutTurn)),
       }
     },
-    create: (key, value) => outcomeOf(ifAbsent.record<{ value: number }>(key).set({ value }).confirmed),
+    create: (key, value) => outcomeOf(ifAbsent.record<{ value: number }>(key).set({ value }).withoutTurn),
   }
 }
 
-async function outcomeOf(isConfirmed: Promise<boolean | undefined>): Promise<SwapOutcome> {
+async function outcomeOf(withoutTurn: Promise<boolean | undefined>): Promise<SwapOutcome> {
   try {
-    return (await isConfirmed) === true ? 'confirmed' : 'unconfirmed'
+    return (await withoutTurn) === false ? 'inTurn' : 'withoutTurn'
   } catch (error) {
     if (error instanceof SkeinError && error.code === 'version_mismatch') return 'rejected'
     throw error

@@ -100,8 +100,8 @@ function sum(values: readonly number[]): number {
   return values.reduce((total, value) => total + value, 0)
 }
 
-function unconfirmedIn(outcomes: readonly (SwapOutcome | undefined)[]): number {
-  return outcomes.filter((outcome) => outcome === 'unconfirmed').length
+function countWithoutTurn(outcomes: readonly (SwapOutcome | undefined)[]): number {
+  return outcomes.filter((outcome) => outcome === 'withoutTurn').length
 }
 
 /** One call at a time, from each host in turn. The figure of the fleet is the mean of the hosts' medians. */
@@ -131,7 +131,7 @@ export async function uncontended(
       away: sum(away) / away.length,
       update: (atHome + sum(away)) / agents.length,
       withRead: sum(agents.map(({ wholes }) => percentile(wholes, 0.5))) / agents.length,
-      unconfirmed: unconfirmedIn(outcomes),
+      withoutTurn: countWithoutTurn(outcomes),
     }
   })
   return [
@@ -141,7 +141,7 @@ export async function uncontended(
     rounds.ratio('get and update', 'withRead', ours, theirs),
     ...rounds.each('update at the home or leader', 'atHome', 'ms'),
     ...rounds.each('update on another host', 'away', 'ms'),
-    rounds.total('unconfirmed updates', 'unconfirmed', ours),
+    rounds.total('updates without a turn', 'withoutTurn', ours),
   ]
 }
 
@@ -173,8 +173,8 @@ export async function hotKey(
     await increment(first, key, Infinity)
     const lost = writes + 1 - ((await first.get(key)).value ?? 0)
     const [homeShare = NaN] = shares
-    const unconfirmed = unconfirmedIn(outcomes.flat())
-    return { rate, homeShare, leastShare: Math.min(...shares), longestMs, lost, unconfirmed }
+    const withoutTurn = countWithoutTurn(outcomes.flat())
+    return { rate, homeShare, leastShare: Math.min(...shares), longestMs, lost, withoutTurn }
   })
   return [
     rounds.figure('hot key: share of the least served host', 'leastShare', '%', ours, { atLeast: 20 }),
@@ -183,7 +183,7 @@ export async function hotKey(
     ...[ours, theirs].map((of) => rounds.figure('hot key: longest wait', 'longestMs', 'ms', of)),
     ...rounds.each('hot key: updates', 'rate', 'ops/s'),
     rounds.total('hot key: lost increments', 'lost', ours),
-    rounds.total('hot key: unconfirmed updates', 'unconfirmed', ours),
+    rounds.total('hot key: updates without a turn', 'withoutTurn', ours),
   ]
 }
 
@@ -203,11 +203,11 @@ export async function oneClient(
     const sentMs = performance.now()
     const rate = (1000 * outcomes.length) / (sentMs - startMs)
     outcomes.push(...(await Promise.all(Array.from({ length: creations }, () => client.create(newKey(), 0)))))
-    return { rate, creationsMs: performance.now() - sentMs, unconfirmed: unconfirmedIn(outcomes) }
+    return { rate, creationsMs: performance.now() - sentMs, withoutTurn: countWithoutTurn(outcomes) }
   })
   return [
     ...rounds.each(`one client: updates of ${agentsOfOneClient} agents`, 'rate', 'ops/s'),
     ...rounds.each(`one client: ${creations.toLocaleString('en')} pipelined creations`, 'creationsMs', 'ms'),
-    rounds.total('one client: unconfirmed writes', 'unconfirmed', ours),
+    rounds.total('one client: writes without a turn', 'withoutTurn', ours),
   ]
 }

@@ -24,7 +24,7 @@ def work(board: Space, me: str) -> None:
     print(f'   {me} (Python) reads "{message}"', flush=True)
 
     card = wait_for_card(board, me)
-    print(f"   {me} takes {card.key}{'' if card.confirmed else ', unconfirmed'}", flush=True)
+    print(f"   {me} takes {card.key}{', without its turn' if card.without_turn else ''}", flush=True)
     board.budget("tokens").spend(100, wait_ms=5_000)
     # A real agent calls its model here.
     title = card.value["title"]

@@ -28,7 +28,7 @@ export async function work(board: Board, me: string): Promise<void> {
   console.log(`   ${me} (TypeScript) reads "${message}"`)
 
   const card = await waitForCard(board, me)
-  console.log(`   ${me} takes ${card.key}${card.confirmed ? '' : ', unconfirmed'}`)
+  console.log(`   ${me} takes ${card.key}${card.withoutTurn ? ', without its turn' : ''}`)
   await board.budget('tokens').spend(100, { waitMs: 5_000 })
   // A real agent calls its model here.
   const { title } = card.value

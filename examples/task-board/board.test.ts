@@ -13,8 +13,8 @@ await test('of three agents on connected nodes, one gets the card', async () => 
     fleet.nodes.map((node, at) => takeCard(node.space('board', definition), `agent-${at}`)),
   )
   const taken = cards.filter((card) => card !== undefined)
-  // On a machine that stalls, a node may go on without an answer. Its write is then not confirmed.
-  if (taken.every(({ confirmed }) => confirmed)) assert.equal(taken.length, 1)
+  // On a machine that stalls, a node may go on without its turn.
+  if (taken.every(({ withoutTurn }) => !withoutTurn)) assert.equal(taken.length, 1)
 })
 
 await test('a card that is taken on both sides of a partition is a conflict, until it is decided', async () => {

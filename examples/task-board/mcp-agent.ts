@@ -28,10 +28,10 @@ async function takeCard() {
     const [card] = (await call<{ rows: { key: string; value: { title: string } }[] }>('query_records', next)).rows
     if (card === undefined) return undefined
     try {
-      // The server bases the write on what this agent has read. Its result has `confirmed` only if that is false.
+      // The server bases the write on what this agent has read. Its result has `withoutTurn` only if that is true.
       const fields = { status: 'doing', owner: me }
-      const { confirmed = true } = await call<{ confirmed?: false }>('set_record', { key: card.key, fields })
-      return { ...card, confirmed }
+      const { withoutTurn = false } = await call<{ withoutTurn?: true }>('set_record', { key: card.key, fields })
+      return { ...card, withoutTurn }
     } catch (error) {
       if ((error as Error).cause !== 'version_mismatch') throw error
     }
@@ -52,7 +52,7 @@ const { items } = await call<{ items: string[] }>('read_log', { key: 'messages',
 console.log(`   ${me} (MCP) reads "${items[0]}"`)
 
 const card = await waitForCard()
-console.log(`   ${me} takes ${card.key}${card.confirmed ? '' : ', unconfirmed'}`)
+console.log(`   ${me} takes ${card.key}${card.withoutTurn ? ', without its turn' : ''}`)
 await call('spend_budget', { budget: 'tokens', amount: 100 })
 const { title } = card.value
 await call('edit_document', { key: 'plan', find: `${title}: open`, replace: `${title}: done by ${me}` })

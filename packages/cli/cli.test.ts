@@ -826,7 +826,7 @@ describe('demo', { tags: 'issue' }, () => {
       '4. Anti-entropy',
       '5. Conflict',
     ])
-    expect(out).toMatch(/ wins$|goes on unconfirmed/m)
+    expect(out).toMatch(/ wins$|goes on without its turn/m)
     expect(out).toMatch(/^ {3}cairo +received .*by anti-entropy/m)
     expect(out).toMatch(/^ {3}The conflict is closed, and every replica has owner = ada/m)
     expect(out).not.toContain('UNEXPECTED')

@@ -57,9 +57,9 @@ export class ClientReceipt<Result = undefined> extends AwaitableWrite<Result> {
     return this.#observe(({ version }) => version)
   }
 
-  /** Only for a conditional write: true if it had its turn, and false if another node may have won too. */
-  get confirmed(): Promise<boolean | undefined> {
-    return this.#observe(({ confirmed }) => confirmed)
+  /** Only for a conditional write: true if it went ahead without its turn. False does not rule out a second winner. */
+  get withoutTurn(): Promise<boolean | undefined> {
+    return this.#observe(({ withoutTurn }) => withoutTurn)
   }
 
   /** The entries of a transaction, each with its version after the write. */

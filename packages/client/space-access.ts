@@ -221,7 +221,7 @@ export class RemoteSpaceAccess implements Access<Remote> {
     const basedOn = settings.basedOn === undefined ? version : { ...versionsOf(settings.basedOn, key), [key]: version }
     const based = new RemoteSpaceAccess(mainSession, space, { ...settings, basedOn }, schemas)
     const receipt = based.run(key, 'record', 'set', args)
-    return { version: await receipt.version, confirmed: await receipt.confirmed }
+    return { version: await receipt.version, withoutTurn: await receipt.withoutTurn }
   }
 
   remove(key: string): ClientReceipt {

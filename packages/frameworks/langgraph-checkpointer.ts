@@ -507,11 +507,11 @@ export class SkeinSaver extends BaseCheckpointSaver {
    */
   async hold<T>(thread: string, work: Work<T>, options?: HoldOptions): Promise<T> {
     const key = `claims/${await keyPath(thread)}`
-    return this.#space.claim(key).hold(async (signal, fence, confirmed) => {
+    return this.#space.claim(key).hold(async (signal, fence, withoutTurn) => {
       const claim = { key, fence }
       this.#claims.set(thread, claim)
       try {
-        return await work(signal, fence, confirmed)
+        return await work(signal, fence, withoutTurn)
       } finally {
         if (this.#claims.get(thread) === claim) this.#claims.delete(thread)
       }

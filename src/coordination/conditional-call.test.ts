@@ -19,7 +19,7 @@ function read(arrived: (nowMs: number) => number): { readonly endedMs: number; r
   const sent: TurnMessage[] = []
   const context = {
     node: self,
-    ranking: { candidates: () => [self], reachesMajority: () => true },
+    ranking: { candidates: () => [self] },
     liveness: { isSilent: () => false, check: () => undefined },
     links: { peer: () => undefined },
     send: (_: NodeId, message: TurnMessage) => sent.push(message),

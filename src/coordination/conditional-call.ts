@@ -24,8 +24,8 @@ export interface LocalHandle {
 
 /** The machine must take a step after each call of a method. */
 export class ConditionalCall {
-  /** False if the write goes on although another node may win too. Valid once `wait` has returned undefined. */
-  isConfirmed = true
+  /** Whether the write goes ahead without its turn. Valid once `wait` has returned undefined. */
+  withoutTurn = false
   readonly #protocol: TurnProtocol
   readonly #space: Space
   readonly #write: PlannedWrite
@@ -51,7 +51,7 @@ export class ConditionalCall {
     const { keys, isComplete } = keysOf(handle, this.#write)
     const earlierKeys = this.#keys
     this.#keys = undefined
-    this.isConfirmed = true
+    this.withoutTurn = false
     if (keys.written.length + keys.read.length === 0) {
       if (earlierKeys !== undefined) tickets.withdraw(earlierKeys)
       return undefined
@@ -61,11 +61,11 @@ export class ConditionalCall {
       return undefined
     }
     this.#keys = keys
-    const isConfirmed = tickets.enter(keys, wake)
+    const withoutTurn = tickets.enter(keys, wake)
     const leftMs = (this.#giveUpAtMs ??= nowMs + maxCallMs) - nowMs
-    this.isConfirmed = isConfirmed === true && isComplete
-    if (isConfirmed === undefined) return leftMs <= 0 ? undefined : leftMs
-    if (isConfirmed || this.#write.awaited === undefined) return undefined
+    this.withoutTurn = withoutTurn !== false || !isComplete
+    if (withoutTurn === undefined) return leftMs <= 0 ? undefined : leftMs
+    if (!withoutTurn || this.#write.awaited === undefined) return undefined
     // A read can wait longer than a write, because it delays no other call once it has given its turn back.
     this.#lateWrites = new LateWrites(tickets.missingOf(keys), nowMs)
     this.end(false)

@@ -26,20 +26,6 @@ export class HomeRanking {
       .map(({ node }) => node)
   }
 
-  /**
-   * Reports whether most of the space's hosts that have not stopped are in contact. Otherwise the rest may have chosen
-   * another home. Diskless nodes count only where there is no host.
-   */
-  reachesMajority(space: Space): boolean {
-    const { node: self, membership } = this.#context
-    const running = [self, ...this.#others(space).filter((node) => membership.member(node)?.state !== 'left')]
-    const hosts = running.filter((node) => !this.#context.isDiskless(node))
-    const voters = hosts.length > 0 ? hosts : running
-    const isInContact = (node: NodeId): boolean =>
-      node === self || (membership.member(node)?.state === 'alive' && !this.#liveness.isSilent(node))
-    return 2 * voters.filter(isInContact).length > voters.length
-  }
-
   /** Reports whether the node is a host of which nothing has been heard since this node started. */
   isUnheard(node: NodeId): boolean {
     return node !== this.#context.node && this.#context.membership.member(node) === undefined

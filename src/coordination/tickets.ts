@@ -37,7 +37,7 @@ type TicketState =
   | {
       readonly kind: 'open'
       readonly sinceMs: number
-      readonly isConfirmed: boolean
+      readonly withoutTurn: boolean
       /** The writes that the grant named, and that had not arrived when the turn began. */
       readonly missing: readonly Dot[]
       isUsed: boolean
@@ -108,12 +108,12 @@ export class Tickets {
   // Calls, which occur between steps.
 
   /**
-   * If the node has the turn, returns whether it is confirmed. The caller must then write synchronously, and call
-   * `wrote`. Otherwise returns undefined, and calls `wake` once the turn has begun or one of the entries has changed.
+   * If the call may go on, returns whether it does so without its turn. The caller must then write synchronously, and
+   * call `wrote`. Otherwise returns undefined, and calls `wake` once it may go on or one of the entries has changed.
    */
   enter(keys: TurnKeys, wake: () => void): boolean | undefined {
     const ticket = this.#byName.get(nameOf(keys)) ?? this.#add(keys)
-    if (ticket.state.kind === 'open') return ticket.state.isConfirmed
+    if (ticket.state.kind === 'open') return ticket.state.withoutTurn
     if (ticket.state.kind === 'noted') this.#enqueue(ticket)
     ticket.sleepers.push(wake)
     this.#due.add(ticket)
@@ -261,7 +261,7 @@ export class Tickets {
       this.#requeue(ticket)
     }
     ticket.waitingSinceMs ??= nowMs
-    if (nowMs - (ticket.blockedSinceMs ??= nowMs) >= maxWaitMs) return this.#open(ticket, false, nowMs)
+    if (nowMs - (ticket.blockedSinceMs ??= nowMs) >= maxWaitMs) return this.#open(ticket, true, nowMs)
     if (state.kind === 'granted') return this.#openIfCaughtUp(ticket, state, nowMs)
     if (state.kind === 'asked') return
     const { node: self, replicaSets, liveness } = this.#context
@@ -286,8 +286,7 @@ export class Tickets {
       return
     }
     for (const dot of awaited) this.#markOverdue(dot, nowMs)
-    const isSound = missing.length === 0 && !grant.isDoubtful && !this.#isStandIn
-    this.#open(ticket, isSound && this.#context.ranking.reachesMajority(this.#space), nowMs)
+    this.#open(ticket, missing.length > 0 || grant.isDoubtful || this.#isStandIn, nowMs)
   }
 
   /**
@@ -302,11 +301,11 @@ export class Tickets {
     if (this.#home?.link) this.#context.links.send(this.#home.node, { kind: 'pull', space: id, after, graft: false })
   }
 
-  #open(ticket: Ticket, isConfirmed: boolean, nowMs: number): void {
+  #open(ticket: Ticket, withoutTurn: boolean, nowMs: number): void {
     const named = ticket.state.kind === 'granted' ? ticket.state.grant.dots : []
     const missing = named.filter((dot) => !covers(this.#space.vector, dot))
     ticket.waitingSinceMs = undefined
-    ticket.state = { kind: 'open', sinceMs: nowMs, isConfirmed, missing, isUsed: false }
+    ticket.state = { kind: 'open', sinceMs: nowMs, withoutTurn, missing, isUsed: false }
     this.#granted.delete(ticket)
     if (ticket.sleepers.length > 0) ticket.keepUntilMs = nowMs + maxHoldMs
     for (const wake of ticket.sleepers.splice(0)) wake()

@@ -96,8 +96,8 @@ export interface WriteTurn {
   wait(): Promise<void> | undefined
   /** Asks for the turn in advance. The request lapses shortly, unless a call of `wait` follows. */
   prepare(): void
-  /** False if the write goes on although another node may win too. Valid once `wait` has returned undefined. */
-  readonly isConfirmed: boolean
+  /** Whether the write goes ahead without its turn. Valid once `wait` has returned undefined. */
+  readonly withoutTurn: boolean
   /** Called after the write, whether or not it succeeded. Further calls are ignored. */
   end(hasWritten: boolean): void
 }

@@ -81,9 +81,9 @@ export const writeResponseFields = {
   version: { ...string, description: 'A causal token of this write.' },
   durable: { ...boolean, description: 'The write is as durable as requested.' },
   changed: { ...boolean, description: 'False if the write changed nothing.' },
-  'confirmed?': {
+  'withoutTurn?': {
     ...boolean,
-    description: 'For a conditional write: false if it went ahead although another node may have won too.',
+    description: 'For a conditional write: true if it went ahead without its turn.',
   },
   'replayed?': {
     ...boolean,

@@ -205,7 +205,7 @@ export async function holdClaim(caller: Caller): Promise<void> {
   const [key, owner] = [caller.random.pick(claims), caller.unique()]
   const held = await caller.do({ f: 'acquire', key, owner }, async (space) => {
     const receipt = space.as({ agent: owner }).claim(key).acquire(claimMs)
-    return { fence: (await receipt).fence, ttlMs: claimMs, owner, confirmed: await receipt.confirmed }
+    return { fence: (await receipt).fence, ttlMs: claimMs, owner, withoutTurn: await receipt.withoutTurn }
   })
   const fence = held?.fence
   if (fence === undefined || !(await caller.think())) return

@@ -17,7 +17,7 @@ export interface Alteration {
   readonly check?: Check
   /** The kind of run that has that check, if it is not a campaign. */
   readonly only?: 'linearizability' | 'outages' | 'endurance'
-  /** Two winners may both be confirmed at any time. A campaign must pass all other checks, except `check`. */
+  /** Two winners may both have a turn at any time. A campaign must pass all other checks, except `check`. */
   readonly breaksTurns?: true
   readonly edits: readonly Edit[]
 }
@@ -327,7 +327,7 @@ export const alterations: Readonly<Record<string, Alteration>> = {
   'required-turn': {
     description: 'fails a write that did not get its turn',
     check: 'no failure',
-    edits: [throwing('before', 'request.turn?.isConfirmed === false', 'peer_unreachable')],
+    edits: [throwing('before', 'request.turn?.withoutTurn === true', 'peer_unreachable')],
   },
   'patient-turn': {
     description: 'waits six seconds for a home that does not answer',
@@ -351,7 +351,7 @@ export const alterations: Readonly<Record<string, Alteration>> = {
     description: 'as failing-turns, and rejects a write that did not get its turn after making it',
     check: 'private entry',
     breaksTurns: true,
-    edits: [...failingTurns, throwing('after', 'request.turn?.isConfirmed === false', 'version_mismatch')],
+    edits: [...failingTurns, throwing('after', 'request.turn?.withoutTurn === true', 'version_mismatch')],
   },
   'false-rejection': {
     description: 'sometimes rejects a conditional write although nothing has changed',

@@ -260,41 +260,48 @@ test('finds a fence that was used twice, and one that is missing at the end', ()
   expect(found([first, ...ends(0)])).toEqual(['fence'])
 })
 
-test('two confirmed holders are accepted only across a partition or a crash, however close together', () => {
-  const take = (node: number, owner: string, confirmed: boolean): Line => [
+test('two holders that had their turns are accepted only across a partition or a crash, however close together', () => {
+  const take = (node: number, owner: string, inTurn: boolean): Line => [
     10,
     5,
     node,
     'ok',
     acquire(owner),
-    { ...held(1), confirmed },
+    { ...held(1), withoutTurn: !inTurn },
   ]
   const both = [take(0, 'x', true), take(1, 'y', true)]
   expect(found(both, connected)).toEqual(['two holders', 'one fence'])
   expect(found(both, separated)).toEqual([])
   expect(found([take(0, 'x', true), take(1, 'y', false)], connected)).toEqual([])
-  // An unconfirmed holder won over the first, and released the claim.
-  const later: Line = [600, 5, 1, 'ok', acquire('z'), { ...held(2), confirmed: true }]
+  // A holder without a turn won over the first, and released the claim.
+  const later: Line = [600, 5, 1, 'ok', acquire('z'), { ...held(2), withoutTurn: false }]
   expect(found([take(0, 'x', true), later], connected)).toEqual(['two holders'])
   expect(found([take(0, 'x', true), take(1, 'y', false), later], connected)).toEqual([])
 })
 
 test('a slow request may get a claim that a later request has got and released meanwhile', () => {
-  const slow = (fence: number): Line => [10, 500, 0, 'ok', acquire('x'), { ...held(fence), confirmed: true }]
-  const quick = (fence: number): Line => [100, 5, 1, 'ok', acquire('y'), { ...held(fence), confirmed: true }]
+  const slow = (fence: number): Line => [10, 500, 0, 'ok', acquire('x'), { ...held(fence), withoutTurn: false }]
+  const quick = (fence: number): Line => [100, 5, 1, 'ok', acquire('y'), { ...held(fence), withoutTurn: false }]
   const releasedAt = (ms: number, fence: number): Line => [ms, 5, 1, 'ok', release('y', fence)]
   expect(found([slow(2), quick(1), releasedAt(200, 1)], connected)).toEqual([])
   expect(found([slow(2), quick(1), releasedAt(600, 1)], connected)).toEqual(['two holders'])
   expect(found([slow(1), quick(2), releasedAt(200, 2)], connected)).toEqual(['two holders'])
 })
 
-test('finds two winners on one version that are on one node, both confirmed, or no conflict', () => {
-  const win = (node: number, to: string, confirmed: boolean): Line => [10, 5, node, 'ok', swap(null, to), { confirmed }]
+test('finds two winners on one version that are on one node, both in turn, or no conflict', () => {
+  const win = (node: number, to: string, inTurn: boolean): Line => [
+    10,
+    5,
+    node,
+    'ok',
+    swap(null, to),
+    { withoutTurn: !inTurn },
+  ]
   const inConflict = endsWith({}, { r: disputed('a', 'b') })
-  const confirmed = [win(0, 'a', true), win(1, 'b', true), ...inConflict]
-  expect(found(confirmed, connected)).toEqual(['one winner'])
-  expect(found(confirmed, separated)).toEqual([])
-  const stalled: Line = [10, 9_000, 1, 'ok', swap(null, 'b'), { confirmed: true }]
+  const inTurn = [win(0, 'a', true), win(1, 'b', true), ...inConflict]
+  expect(found(inTurn, connected)).toEqual(['one winner'])
+  expect(found(inTurn, separated)).toEqual([])
+  const stalled: Line = [10, 9_000, 1, 'ok', swap(null, 'b'), { withoutTurn: false }]
   expect(found([win(0, 'a', true), stalled, ...inConflict], connected)).toEqual([])
   expect(found([win(0, 'a', true), win(1, 'b', false), ...inConflict], connected)).toEqual([])
   expect(found([win(0, 'a', true), win(0, 'b', false), ...inConflict], separated)).toEqual(['one winner'])

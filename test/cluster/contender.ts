@@ -47,7 +47,7 @@ export class Contender {
     const claim = space.as({ agent: owner }).claim(key)
     const held = await this.#do({ f: 'swap', via: 'acquire', key, from: null, to: owner }, async () => {
       const receipt = claim.acquire(claimMs)
-      return { fence: (await receipt).fence, confirmed: await receipt.confirmed }
+      return { fence: (await receipt).fence, withoutTurn: await receipt.withoutTurn }
     })
     const fence = held?.fence
     if (fence === undefined) return
@@ -59,9 +59,9 @@ export class Contender {
 
   async #writeRecord(space: Space, key: string, deletedShare: number): Promise<unknown> {
     const stamp = this.#newStamp()
-    const swap = (via: Swap['via'], from: string | null, send: () => Pick<Receipt, 'confirmed'>): Promise<unknown> =>
+    const swap = (via: Swap['via'], from: string | null, send: () => Pick<Receipt, 'withoutTurn'>): Promise<unknown> =>
       this.#do({ f: 'swap', via, key, from, to: via === 'delete' ? null : stamp }, async () => ({
-        confirmed: await send().confirmed,
+        withoutTurn: await send().withoutTurn,
       }))
     const via = this.#random.pick(['create', 'basedOn', 'transact', 'update', 'update(fn)'] as const)
     if (via === 'create') return swap(via, null, () => space.as({ basedOn: '' }).record(key).set({ stamp }))
@@ -75,15 +75,15 @@ export class Contender {
       case 'transact':
         return swap(via, from, () => based.transact((tx) => void tx.record(key).set({ stamp })))
       case 'update':
-        return swap(via, from, () => ({ confirmed: read.update({ stamp }).then(({ confirmed }) => confirmed) }))
+        return swap(via, from, () => ({ withoutTurn: read.update({ stamp }).then(({ withoutTurn }) => withoutTurn) }))
       case 'update(fn)': {
         // Each attempt is a write of its own. The caller sees no rejection, so only the last one has an outcome.
         let id = 0
-        const { confirmed } = await read.update((value) => {
+        const { withoutTurn } = await read.update((value) => {
           id = this.#invoke({ f: 'swap', via, key, from: stampOf(value), to: stamp })
           return { stamp }
         })
-        return this.#history.end(id, 'ok', { result: { confirmed } })
+        return this.#history.end(id, 'ok', { result: { withoutTurn } })
       }
     }
   }

@@ -27,10 +27,10 @@ export const guarantees = {
     fence: 'On one node fences never decrease, and a new holder gets a higher one.',
   },
   'Of several [conditional writes]': {
-    'one winner': 'Two winners on one version are a conflict, and both confirmed only across a partition or a crash.',
+    'one winner': 'Two winners on one version are a conflict, and both have a turn only across a partition or a crash.',
     'two holders': 'Two agents hold a claim at once only during a fault between their nodes.',
     'one fence': 'Two agents get the same fence only during a fault between their nodes.',
-    linearizable: 'Without faults, the confirmed writes to an entry are linearizable, and cause no conflict.',
+    linearizable: 'Without faults, the writes to an entry that had their turn are linearizable, and cause no conflict.',
     'true rejection': 'A conditional write is rejected only if its entry has changed, and the error has the new value.',
     'no failure': 'No fault of another node fails a conditional write.',
     'bounded wait': 'No fault of another node delays a conditional write by more than two seconds.',

@@ -178,8 +178,8 @@ export interface Result {
   readonly granted?: number
   readonly spent?: number
   readonly overspent?: number
-  /** Whether a conditional write says that it had its turn. */
-  readonly confirmed?: boolean | undefined
+  /** Whether a conditional write says that it went ahead without its turn. A node of 0.6 does not say. */
+  readonly withoutTurn?: boolean | undefined
   /** The value or holder that the rejection of a swap names. */
   readonly found?: string | null
   /** A lower bound for the time that a swap took while its node answered reads promptly. */

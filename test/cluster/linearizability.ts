@@ -125,7 +125,7 @@ class Rounds {
     const accepted: string[] = []
     let endMs = history.nowMs + retryTimeoutMs
     while (accepted.length < histories && findings.anomalies.length === 0) {
-      if (history.nowMs > endMs) return void findings.problems.push('nearly all histories had an unconfirmed write')
+      if (history.nowMs > endMs) return void findings.problems.push('nearly all histories had a write without its turn')
       const all = await this.#run(false)
       findings.anomalies.push(...rejections(all), ...availability(all, findings.count))
       for (const [key, swaps] of byKey(all)) {
@@ -140,8 +140,8 @@ class Rounds {
   async #isAccepted(key: string, swaps: readonly Of<'swap'>[]): Promise<boolean> {
     const { findings, cluster } = this.#context
     // The guarantee has an exception for a node that is slow to answer, which a busy machine can cause.
-    if (swaps.some(({ result }) => result.confirmed === false)) {
-      findings.count('histories with an unconfirmed write')
+    if (swaps.some(({ result }) => result.withoutTurn === true)) {
+      findings.count('histories with a write without its turn')
       return false
     }
     const checked = swaps.filter(mustBeLinearizable)
@@ -162,7 +162,7 @@ class Rounds {
     await cluster.converged({ timeoutMs: convergenceTimeoutMs })
     for await (const conflict of cluster.member(0).handle.conflicts.list({ space })) {
       for (const key of conflict.keys.filter((each) => keys.includes(each)))
-        findings.report('linearizable', `${key} has a conflict, although all its writes were confirmed`)
+        findings.report('linearizable', `${key} has a conflict, although all its writes had their turn`)
     }
   }
 

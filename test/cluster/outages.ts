@@ -24,7 +24,7 @@ const maxDelayedWrites = 3
 const convergenceTimeoutMs = 60_000
 
 interface Outage {
-  /** Whether it is a partition or a crash, across which two winners may both be confirmed. */
+  /** Whether it is a partition or a crash, across which two winners may both have a turn. */
   readonly splits: boolean
   begin(cluster: TestCluster, node: number): unknown
   end(cluster: TestCluster, node: number): unknown

@@ -92,6 +92,6 @@ function codeOf(response: RequestOutcome): unknown {
 function interpret(response: RequestOutcome): readonly [Outcome, Result] {
   if (response.kind !== 'response') return [response.kind === 'refused' ? 'fail' : 'info', {}]
   const { status, body } = response
-  if (status === 200) return ['ok', { confirmed: body['confirmed'] === true }]
+  if (status === 200) return ['ok', { withoutTurn: body['withoutTurn'] as boolean | undefined }]
   return body['state'] === 'unchanged' ? ['fail', { found: stampOf(body['details']) }] : ['info', {}]
 }

@@ -280,10 +280,10 @@ function readResult(work: SharedWork, value: unknown): Result {
   return { granted: granted ?? Number.NaN, spent: spent ?? Number.NaN, overspent: overspent ?? Number.NaN }
 }
 
-function writeResult(work: SharedWork, { result, confirmed }: Readonly<Record<string, unknown>>): Result {
+function writeResult(work: SharedWork, { result, withoutTurn }: Readonly<Record<string, unknown>>): Result {
   if (work.f !== 'acquire' && work.f !== 'renew') return {}
   const { fence, until } = result as { readonly fence: number; readonly until: number }
-  return { fence, ttlMs: claimMs, until, owner: work.owner, confirmed: confirmed === true }
+  return { fence, ttlMs: claimMs, until, owner: work.owner, withoutTurn: withoutTurn as boolean | undefined }
 }
 
 /** Reads everything on every node. */

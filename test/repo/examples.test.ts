@@ -78,11 +78,11 @@ describe('task-board', () => {
   const board = join(folder, 'task-board')
   const read = (path: string): Promise<string> => readFile(join(board, path), 'utf8')
 
-  /** Masks the winners of the races, and which writes were confirmed. */
+  /** Masks the winners of the races, and which writes had their turn. */
   const withoutChance = (story: string): string =>
     story
       .replaceAll(/\w+(?=(?: takes|:) card\/[1-3])|(?<=(?:Design|Build|Test): done by )\w+/g, 'WINNER')
-      .replaceAll(', unconfirmed', '')
+      .replaceAll(', without its turn', '')
 
   /** Runs the story. A stalled node is like a partition, so it is run again if that has spoilt one of the races. */
   async function play(environment: Readonly<Record<string, string>>): ReturnType<typeof run> {
@@ -90,7 +90,7 @@ describe('task-board', () => {
       const result = await run(process.execPath, join(board, 'start.ts'), environment)
       const [connected = ''] = result.output.split(/^3\. /m)
       const taken = connected.match(/(?<= takes )card\/\d/g) ?? []
-      const isSpoilt = connected.includes('unconfirmed') && new Set(taken).size < taken.length
+      const isSpoilt = connected.includes('without its turn') && new Set(taken).size < taken.length
       if (!isSpoilt || tries === 3) return result
     }
   }

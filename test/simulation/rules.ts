@@ -33,7 +33,7 @@ export const rules = {
   tasks: 'An attempt at a task writes nothing once its node knows a later one, and what it writes is atomic.',
   effects: 'Each external effect is recorded or escalated, and with idempotency keys it happened once.',
   presence: 'The presence of agents is never written to disk, and in the end all nodes see the same.',
-  'one winner': 'Of racing conditional writes, exactly one succeeds without faults. Stalls never confirm two.',
+  'one winner': 'Of racing conditional writes, exactly one succeeds without faults. Stalls never give two their turns.',
   'fair turns': 'Under contention on one entry, the agents of every node make progress.',
   'bounded waits': 'No fault elsewhere fails a conditional write. It delays one briefly, about once, and not for ever.',
   'true rejections': 'A conditional write is rejected only if an entry has changed, and the error has its new state.',

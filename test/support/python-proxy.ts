@@ -63,7 +63,7 @@ const handleMembers: Readonly<Record<HandleKind, ReadonlyMap<string, HandleKind>
   other: new Map(),
 }
 const handleProperties = new Set(['conflicts', 'presence'])
-const receiptFields = ['result', 'changed', 'version', 'confirmed', 'entries']
+const receiptFields = ['result', 'changed', 'version', 'withoutTurn', 'entries']
 
 const definitionsAsJson = new WeakMap<object, string>()
 

@@ -102,7 +102,7 @@ export async function startJetStream(dir: string): Promise<Deployment> {
 async function swap(entries: KV, key: string, value: number, previousSeq: number): Promise<SwapOutcome> {
   try {
     await entries.put(key, String(value), { previousSeq })
-    return 'confirmed'
+    return 'inTurn'
   } catch (error) {
     const { StreamWrongLastSequence, StreamWrongLastSequenceUnknown } = JetStreamApiCodes
     const code = error instanceof JetStreamApiError ? error.code : undefined

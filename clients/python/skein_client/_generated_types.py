@@ -526,8 +526,8 @@ class WriteResponse(View):
     """The write is as durable as requested."""
     changed: bool
     """False if the write changed nothing."""
-    confirmed: bool | None
-    """For a conditional write: false if it went ahead although another node may have won too."""
+    without_turn: bool | None
+    """For a conditional write: true if it went ahead without its turn."""
     replayed: bool | None
     """The response was replayed from an earlier request with the same `Idempotency-Key`."""
     reached: Reached | None
@@ -546,8 +546,8 @@ class TransactResponse(View):
     """The write is as durable as requested."""
     changed: bool
     """False if the write changed nothing."""
-    confirmed: bool | None
-    """For a conditional write: false if it went ahead although another node may have won too."""
+    without_turn: bool | None
+    """For a conditional write: true if it went ahead without its turn."""
     replayed: bool | None
     """The response was replayed from an earlier request with the same `Idempotency-Key`."""
     reached: Reached | None
@@ -1311,8 +1311,8 @@ class RaiseResponse(View):
     """The write is as durable as requested."""
     changed: bool
     """False if the write changed nothing."""
-    confirmed: bool | None
-    """For a conditional write: false if it went ahead although another node may have won too."""
+    without_turn: bool | None
+    """For a conditional write: true if it went ahead without its turn."""
     replayed: bool | None
     """The response was replayed from an earlier request with the same `Idempotency-Key`."""
     reached: Reached | None
@@ -1329,8 +1329,8 @@ class ConflictActionResponse(View):
     """The write is as durable as requested."""
     changed: bool
     """False if the write changed nothing."""
-    confirmed: bool | None
-    """For a conditional write: false if it went ahead although another node may have won too."""
+    without_turn: bool | None
+    """For a conditional write: true if it went ahead without its turn."""
     replayed: bool | None
     """The response was replayed from an earlier request with the same `Idempotency-Key`."""
     reached: Reached | None
@@ -1701,8 +1701,8 @@ class ChangeMemoriesResponse(View):
     """The write is as durable as requested."""
     changed: bool
     """False if the write changed nothing."""
-    confirmed: bool | None
-    """For a conditional write: false if it went ahead although another node may have won too."""
+    without_turn: bool | None
+    """For a conditional write: true if it went ahead without its turn."""
     replayed: bool | None
     """The response was replayed from an earlier request with the same `Idempotency-Key`."""
     reached: Reached | None

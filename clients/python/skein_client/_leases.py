@@ -54,8 +54,8 @@ class Hold:
         self.holder: str = acquired["result"]["holder"]
         self.fence: int = acquired["result"]["fence"]
         """The fencing token. Pass it to what the work changes, and to `claim.check` in a transaction."""
-        self.confirmed: bool = acquired.get("confirmed") is True
-        """False if an agent on another node may have acquired the claim too."""
+        self.without_turn: bool = acquired.get("withoutTurn") is True
+        """True if the claim was acquired without its turn. False does not rule out a second holder."""
         self._until = until
         self._loss: str | None = None
 

@@ -66,7 +66,7 @@ class Handles(WithSpace):
         task = self.space.as_(agent="scout", reason="für Ada").record("t/1")
         receipt = task.set({"status": "todo"})
         self.assertEqual(
-            (receipt.changed, receipt.confirmed, task.set({"status": "todo"}).changed), (True, None, False)
+            (receipt.changed, receipt.without_turn, task.set({"status": "todo"}).changed), (True, None, False)
         )
         read = task.get(after=receipt.version)
         self.assertEqual((read.key, read.exists, read.by.agent, read.conflicts), ("t/1", True, "scout", None))
@@ -162,7 +162,7 @@ class Handles(WithSpace):
     def test_update_follows_its_writes_and_retries_its_function(self):
         self.space.record("card/1").set({"status": "todo", "attempts": 5})
         card = self.space.first(prefix="card/", where={"status": "todo"}, select=["status"])
-        self.assertTrue(card.update({"status": "doing"}).update({"status": REMOVE}).confirmed)
+        self.assertIs(card.update({"status": "doing"}).update({"status": REMOVE}).without_turn, False)
         seen = []
 
         def overtaken(value):

@@ -202,9 +202,9 @@ async def outcome_of(call, is_blocking):
         holding = follow(target, [*steps[:-1], [name, arguments[1:]]], is_blocking)
         if is_blocking:
             with holding as hold:
-                return work(None, hold.fence, hold.confirmed)
+                return work(None, hold.fence, hold.without_turn)
         async with holding as hold:
-            return await work(None, hold.fence, hold.confirmed)
+            return await work(None, hold.fence, hold.without_turn)
     result = follow(target, steps, is_blocking)
     if isinstance(result, KINDS["watch"]):
         return result

@@ -73,7 +73,7 @@ async def with_asyncio() -> None:
     assert_type(card, AsyncRow | None)
     try:
         if card:
-            assert_type((await card.update({"status": "doing"})).confirmed, bool | None)
+            assert_type((await card.update({"status": "doing"})).without_turn, bool | None)
     except VersionMismatchError as error:
         assert_type(error.retryable, bool)
     async with connect_async() as client, client.space("shop").claim("lock").hold() as hold:

@@ -14,7 +14,7 @@ import {
   type Command,
 } from '../command.ts'
 import { adviceText, renderResultPage } from '../render-result-page.ts'
-import { applyEntryOperation, localWriteOption, unconfirmedNote } from './entries.ts'
+import { applyEntryOperation, localWriteOption, withoutTurnNote } from './entries.ts'
 
 const space = { name: 'SPACE' } as const
 const budget = { name: 'BUDGET' } as const
@@ -213,15 +213,15 @@ async function applyAndReport(
 ): Promise<CommandResult> {
   const [inSpace = '', key = ''] = call.args
   const response = await applyEntryOperation(call, { type: 'budget', ...operation })
-  const { changed, confirmed } = response
-  const written = { space: inSpace, key, confirmed }
+  const { changed, withoutTurn } = response
+  const written = { space: inSpace, key, withoutTurn }
   const done = typeof outcome === 'string' ? outcome : outcome(changed)
   const value = await read(call.client(), inSpace, key).catch((error: unknown) => {
     if (toErrorReport(error) === undefined) throw error
   })
   // The change has succeeded, and reporting a failed read would invite a retry that applies it twice.
-  if (value === undefined) return { data: written, text: oneLine(done), ...unconfirmedNote(response) }
+  if (value === undefined) return { data: written, text: oneLine(done), ...withoutTurnNote(response) }
   const spendable = value.spendable < value.available ? `, ${value.spendable} of it spendable` : ''
   const text = oneLine(`${done}: ${key} has ${value.available} available${spendable}`)
-  return { data: { ...written, ...value }, text, ...unconfirmedNote(response) }
+  return { data: { ...written, ...value }, text, ...withoutTurnNote(response) }
 }

@@ -417,11 +417,11 @@ export function writeResult(response: WriteOutcome, call: Call): CommandResult {
   return {
     data: response,
     text: call.text('wait') === 'none' ? `${text}, without waiting for the disk` : text,
-    ...unconfirmedNote(response),
+    ...withoutTurnNote(response),
   }
 }
 
-export function unconfirmedNote({ changed, confirmed }: WriteOutcome): Pick<CommandResult, 'note'> {
-  if (!changed || confirmed !== false) return {}
-  return { note: 'not confirmed: some nodes did not answer, so a write on another node may have won too' }
+export function withoutTurnNote({ changed, withoutTurn }: WriteOutcome): Pick<CommandResult, 'note'> {
+  if (!changed || withoutTurn !== true) return {}
+  return { note: 'written without its turn: some nodes did not answer, so a write on another node may have won too' }
 }

@@ -50,26 +50,26 @@ async function race(stage: DemoStage, { nodes }: DemoFleet): Promise<void> {
   await stage.scene('One winner. Three agents take t-1 at the same moment. The nodes can talk, so they take turns.')
   await waitUntilSynced(stage, nodes)
   const takes = await Promise.allSettled(nodeNames.map((name) => take(nodes[name], 't-1')))
-  let confirmedWinners = 0
+  let winnersInTurn = 0
   for (const [at, outcome] of takes.entries()) {
     const name = nodeNames[at] as DemoNodeName
     let text: string
     if (outcome.status === 'fulfilled') {
-      if (outcome.value) confirmedWinners++
-      text = outcome.value ? 'wins' : 'goes on unconfirmed, because a node did not answer in time'
+      if (outcome.value) winnersInTurn++
+      text = outcome.value ? 'wins' : 'goes on without its turn, because a node did not answer in time'
     } else if (outcome.reason instanceof SkeinError && outcome.reason.code === 'version_mismatch') {
       text = `is rejected: ${(outcome.reason.details['value'] as { readonly owner: string }).owner} has taken it`
     } else throw outcome.reason
-    await stage.check(confirmedWinners <= 1, `${actorAt(name)} ${text}`)
+    await stage.check(winnersInTurn <= 1, `${actorAt(name)} ${text}`)
   }
   await waitUntilSynced(stage, nodes)
 }
 
-/** Reads a task, and makes the node's agent its owner on that basis. Returns whether the write was confirmed. */
+/** Reads a task, and makes the node's agent its owner on that basis. Returns whether the write had its turn. */
 async function take(node: SkeinNode, key: string): Promise<boolean> {
   const task = node.space(spaceName).record(key).get()
   await task.update({ owner: node.settings.agent })
-  return task.confirmed === true
+  return task.withoutTurn === false
 }
 
 async function diverge(stage: DemoStage, fleet: DemoFleet): Promise<void> {

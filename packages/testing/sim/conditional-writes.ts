@@ -22,7 +22,7 @@ export function simulateTurn(
   host: Host,
   space: Space,
   planned: PlannedWrite,
-  write: (isConfirmed: boolean) => boolean,
+  write: (withoutTurn: boolean) => boolean,
 ): void {
   const run = host.current as NodeRun
   const call = new ConditionalCall(run.turns, space, planned)
@@ -39,7 +39,7 @@ export function simulateTurn(
     const wake = (): void => context.plan(context.now, resume)
     const leftMs = needsTurn ? host.transact(() => call.wait(handle, context.now, wake)) : undefined
     if (host.current !== run) return
-    if (leftMs === undefined) call.end(write(call.isConfirmed))
+    if (leftMs === undefined) call.end(write(call.withoutTurn))
     else context.plan(context.now + leftMs, resume)
     host.wrote()
   }

@@ -92,12 +92,12 @@ describe.for(['embedded', 'client'])('%s', (kind) => {
     expect(await conflicts()).toEqual([])
   })
 
-  test('[OW1] update keeps every increment, and says that it was confirmed', async () => {
+  test('[OW1] update keeps every increment, and none goes ahead without its turn', async () => {
     const { spaces, conflicts } = await racers()
     const increment = async (space: SpaceHandle): Promise<void> => {
       for (let count = 0; count < 10; count++) {
         const read = await space.record<{ n: number }>('k').update((record) => ({ n: record!.n + 1 }))
-        expect(read.confirmed).toBe(true)
+        expect(read.withoutTurn).toBe(false)
       }
     }
     await Promise.all([...spaces, ...spaces].map(increment))
@@ -119,8 +119,8 @@ test('[OW1] one request creates an entry in a new space over HTTP, and a rejecte
   const create = ({ request }: (typeof servers)[number], space: string, op: string) =>
     request('POST', `/v1/spaces/${space}/entries/k/ops?basedOn=`, { body: { type: 'register', op, value: 1 } })
   const responses = await Promise.all(servers.map((server) => create(server, 'new', 'set')))
-  expect(responses.map(({ body }) => String(body['confirmed'] ?? body['code'])).sort()).toEqual([
-    'true',
+  expect(responses.map(({ body }) => String(body['withoutTurn'] ?? body['code'])).sort()).toEqual([
+    'false',
     'version_mismatch',
     'version_mismatch',
   ])
@@ -208,13 +208,13 @@ test('[OW4] a loser gets the value of the winner', async () => {
   expect(losers.map(({ details }) => details['value'])).toEqual([winner, winner])
 })
 
-test('[OW8] [OW2] nodes that are cut off all win, unconfirmed but for the home, and that is a conflict', async () => {
+test('[OW8] [OW2] nodes that are cut off all win, without a turn but for the home, and that is a conflict', async () => {
   const { fleet, spaces, conflicts } = await threeNodes()
   await fleet.partition([0], [1], [2])
-  const confirmed = await Promise.all(spaces.map((space) => space.claim('c').hold((_signal, _fence, it) => it)))
-  expect(confirmed.filter(Boolean).length).toBeLessThanOrEqual(1)
+  const withoutTurn = await Promise.all(spaces.map((space) => space.claim('c').hold((_signal, _fence, it) => it)))
+  expect(withoutTurn.filter(Boolean).length).toBeGreaterThanOrEqual(2)
   expect(fleet.nodes.map((node) => node.hooksOf(WriteTurns).counts)).toEqual(
-    confirmed.map((it) => ({ confirmed: Number(it), unconfirmed: Number(!it) })),
+    withoutTurn.map((it) => ({ in_turn: Number(!it), without_turn: Number(it) })),
   )
   await Promise.all(
     spaces.map((space, at) =>
@@ -231,7 +231,7 @@ test('[OW8] [OW2] nodes that are cut off all win, unconfirmed but for the home, 
 test('[OW6] with local, a conditional write is applied at once, and every node wins', async () => {
   const { spaces } = await threeNodes()
   const receipts = spaces.map((space) => space.as({ local: true }).claim('c').acquire(60_000))
-  expect(receipts.map(({ result, confirmed }) => [result.fence, confirmed])).toEqual(spaces.map(() => [1, undefined]))
+  expect(receipts.map(({ result, withoutTurn }) => [result.fence, withoutTurn])).toEqual(spaces.map(() => [1, undefined]))
 })
 
 test('[OW6] a receipt has no properties until it is awaited, even on a single node', async () => {
@@ -243,7 +243,7 @@ test('[OW6] a receipt has no properties until it is awaited, even on a single no
   ]) {
     expect(() => receipt.result).toThrow('await this write before reading its result')
     await receipt
-    expect([receipt.changed, receipt.confirmed]).toEqual([true, true])
+    expect([receipt.changed, receipt.withoutTurn]).toEqual([true, false])
   }
 })
 

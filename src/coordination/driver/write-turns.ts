@@ -29,7 +29,7 @@ interface TurnHost {
 
 export class WriteTurns implements NodeHooks {
   /** The conditional writes that have changed the state since the node started, while it had peers. */
-  readonly counts: { confirmed: number; unconfirmed: number } = { confirmed: 0, unconfirmed: 0 }
+  readonly counts: { in_turn: number; without_turn: number } = { in_turn: 0, without_turn: 0 }
   readonly pauses: Set<Promise<void>> = new Set()
   readonly host: TurnHost
   #batch: Promise<void> | undefined
@@ -76,8 +76,8 @@ class CallTurn implements WriteTurn {
     this.#call = new ConditionalCall(turns.host.protocol, space, write)
   }
 
-  get isConfirmed(): boolean {
-    return this.#call.isConfirmed
+  get withoutTurn(): boolean {
+    return this.#call.withoutTurn
   }
 
   wait(): Promise<void> | undefined {
@@ -108,7 +108,7 @@ class CallTurn implements WriteTurn {
   end(hasWritten: boolean): void {
     const { host, counts } = this.#turns
     if (!host.isOpen() || !this.#call.end(hasWritten)) return
-    if (hasWritten) counts[this.isConfirmed ? 'confirmed' : 'unconfirmed']++
+    if (hasWritten) counts[this.withoutTurn ? 'without_turn' : 'in_turn']++
     host.planStep()
   }
 }

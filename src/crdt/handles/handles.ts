@@ -273,8 +273,8 @@ export class AnyClaim<Kind extends HandleResults> extends AnyHandle<Kind, ClaimS
       writer: access.writer(),
       nowMs: () => access.monotonicMs(),
       acquire: async (ttlMs: number) => {
-        const receipt = this.acquire(ttlMs) as PromiseLike<Held> & { readonly confirmed?: boolean | Promise<boolean> }
-        return { ...(await receipt), confirmed: (await receipt.confirmed) === true }
+        const receipt = this.acquire(ttlMs) as PromiseLike<Held> & { readonly withoutTurn?: boolean | Promise<boolean> }
+        return { ...(await receipt), withoutTurn: (await receipt.withoutTurn) === true }
       },
       renew: async (fence: number, ttlMs: number, signal: AbortSignal) =>
         (await new AnyClaim(access.until(signal), key).renew(fence, ttlMs)) as Held,

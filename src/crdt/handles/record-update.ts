@@ -30,8 +30,8 @@ export interface Updatable<Record> {
    * The read follows its own updates: `value` and `version` advance, so it can be updated again.
    */
   update(fields: FieldsToSet<Record> | Updater<Record>): Promise<this>
-  /** After `update`: true if the write had its turn, and false if another node may have won too. */
-  readonly confirmed: boolean | undefined
+  /** After `update`: true if it went ahead without its turn. False does not rule out a second winner. */
+  readonly withoutTurn: boolean | undefined
 }
 
 interface RecordState {
@@ -43,7 +43,7 @@ interface RecordState {
 export interface Updated {
   /** The record's version after the write. */
   readonly version: string
-  readonly confirmed: boolean | undefined
+  readonly withoutTurn: boolean | undefined
 }
 
 export interface RecordAccess {
@@ -74,14 +74,14 @@ class UpdatableRead implements Updatable<unknown> {
   /** Only a live event has it. */
   declare isLarge?: true
   readonly #access: RecordAccess
-  #confirmed: boolean | undefined
+  #withoutTurn: boolean | undefined
 
   constructor(access: RecordAccess) {
     this.#access = access
   }
 
-  get confirmed(): boolean | undefined {
-    return this.#confirmed
+  get withoutTurn(): boolean | undefined {
+    return this.#withoutTurn
   }
 
   /** A getter, so that the method can be destructured together with `value`. */
@@ -96,7 +96,7 @@ class UpdatableRead implements Updatable<unknown> {
   async #write(fields: unknown, { key, value, version }: RecordState = this): Promise<this> {
     const written = this.#access.update(key, setArguments(fields), version)
     const next = withFields(value, fields) as object
-    ;({ version: this.version, confirmed: this.#confirmed } = await written)
+    ;({ version: this.version, withoutTurn: this.#withoutTurn } = await written)
     this.value = Object.keys(next).length === 0 ? undefined : next
     if ('exists' in this) this.exists = this.value !== undefined
     return this

@@ -24,7 +24,7 @@ export interface Held {
 }
 
 interface Acquired extends Held {
-  readonly confirmed: boolean
+  readonly withoutTurn: boolean
 }
 
 /** A claim on an embedded or remote node. Each promise resolves when the change is durable. */
@@ -52,8 +52,8 @@ export interface HoldOptions {
   readonly signal?: AbortSignal
 }
 
-/** `confirmed` is false if the claim was acquired although an agent on another node may have acquired it too. */
-export type Work<T> = (signal: AbortSignal, fence: number, confirmed: boolean) => T | Promise<T>
+/** `withoutTurn` is true if the claim was acquired without its turn. False does not rule out a second holder. */
+export type Work<T> = (signal: AbortSignal, fence: number, withoutTurn: boolean) => T | Promise<T>
 
 /** The running calls of `hold`. The claim cannot exclude those of one agent, to which a second acquisition is a renewal. */
 const runningByScope = new WeakMap<Writer['scope'], Map<string, Holdable>>()
@@ -92,7 +92,7 @@ async function acquireAndRun<T>(claim: Holdable, work: Work<T>, options: HoldOpt
   const first = await acquire()
   // If the response took longer than the TTL, for example because the node was unreachable, the claim may already have
   // expired. Acquire it again in that case.
-  const { holder, fence, confirmed } = claim.nowMs() < requestedMs + ttlMs ? first : await acquire()
+  const { holder, fence, withoutTurn } = claim.nowMs() < requestedMs + ttlMs ? first : await acquire()
   const end = new AbortController()
   const stop = new AbortController()
   let lost: SkeinError | undefined
@@ -162,7 +162,7 @@ async function acquireAndRun<T>(claim: Holdable, work: Work<T>, options: HoldOpt
   scheduleRenewal(requestedMs + ttlMs * renewAfter)
   void watchClaim()
   try {
-    const result = await work(stop.signal, fence, confirmed)
+    const result = await work(stop.signal, fence, withoutTurn)
     checkTime()
     if (lost !== undefined) throw lost
     return result

@@ -39,7 +39,7 @@ export function writeInTurn<Result>(
     try {
       const receipt = write(mayWait)
       turn?.end(receipt.changed)
-      return { receipt, confirmed: mayWait && (turn?.isConfirmed ?? true) }
+      return { receipt, withoutTurn: !mayWait || turn?.withoutTurn === true }
     } catch (error) {
       turn?.end(false)
       if (!(error instanceof NeedsTurn)) throw error
@@ -64,7 +64,7 @@ type PublicMember = Exclude<keyof Receipt, 'dot'>
 /** A promise must not resolve with the receipt itself, which it would await. */
 interface Applied<Result> {
   readonly receipt: Receipt<Result>
-  readonly confirmed: boolean
+  readonly withoutTurn: boolean
 }
 
 /**
@@ -93,8 +93,8 @@ class ConditionalReceipt<Result> extends AwaitableWrite<Result> {
     return this.#require('version').receipt.version
   }
 
-  get confirmed(): boolean {
-    return this.#require('confirmed').confirmed
+  get withoutTurn(): boolean {
+    return this.#require('withoutTurn').withoutTurn
   }
 
   get durable(): Promise<void> {

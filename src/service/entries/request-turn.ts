@@ -66,8 +66,8 @@ class RequestTurn implements WriteTurn {
     this.#write = write
   }
 
-  get isConfirmed(): boolean {
-    return this.#turn?.isConfirmed ?? !this.#node.machine.hasPeers
+  get withoutTurn(): boolean {
+    return this.#turn?.withoutTurn ?? this.#node.machine.hasPeers
   }
 
   wait(): Promise<void> | undefined {

@@ -64,8 +64,8 @@ export interface AppliedWrite {
   /** False if the write changed nothing. */
   readonly changed: boolean
   readonly result?: unknown
-  /** Only for a conditional write: false if it went ahead although another node may have won too. */
-  readonly confirmed?: boolean
+  /** Only for a conditional write: true if it went ahead without its turn. */
+  readonly withoutTurn?: boolean
 }
 
 export interface TransactResult extends Omit<AppliedWrite, 'result'> {
@@ -264,7 +264,7 @@ export class Writes {
     }
     const [receipt, result] = written
     request.turn?.end(receipt.changed)
-    const applied = request.turn === undefined ? result : { ...result, confirmed: request.turn.isConfirmed }
+    const applied = request.turn === undefined ? result : { ...result, withoutTurn: request.turn.withoutTurn }
     once?.session.retain(once.number, applied as unknown as Value)
     // Wait for the write concern on the resulting version, not only on this write's own delta. A write that changed
     // nothing has no delta, but it still waits until the state that it saw is durable.

@@ -96,7 +96,7 @@ function tenuresOf(operations: readonly Operation[], key: string, maxClockSkewMs
 }
 
 /**
- * Two holders, or a fence that was used twice, are never accepted if both acquisitions were confirmed while all nodes
+ * Two holders, or a fence that was used twice, are never accepted if both acquisitions had their turn while all nodes
  * were linked. Otherwise a claim is not a lock. They are then accepted unless both requests were within one time without
  * faults, with enough time between them for the first to spread.
  */
@@ -135,7 +135,7 @@ export function holders(
     /** A renewal takes no turn. Any other taker that had none may have superseded the first holder. */
     const areInTurn = (first: Tenure, second: Tenure, span: Span): boolean => {
       const hadTurn = ({ op, isNew }: Tenure): boolean =>
-        isNew && op.work.f === 'acquire' && op.result.confirmed === true && isWithin(span, op)
+        isNew && op.work.f === 'acquire' && op.result.withoutTurn === false && isWithin(span, op)
       const isRival = (other: Operation): boolean => {
         const tenure = tenures.find(({ op }) => op === other)
         if (tenure === undefined) return other.endMs > span.fromMs
@@ -148,7 +148,7 @@ export function holders(
         // A holder that acquires its own claim again renews it, and takes it from no other holder.
         if (second.owner === first.owner || !second.isNew || second.op.ms < first.op.ms) continue
         const isInTurn = areClose(first.op, second.op) && connected.some((span) => areInTurn(first, second, span))
-        if (isInTurn) count('pairs of confirmed holders')
+        if (isInTurn) count('pairs of holders in turn')
         const isExcused = !isInTurn && (!isKnown(first.op, second.op) || isSuperseded(first, second.op.endMs))
         // A slow request may have been granted after the later one had given the claim back.
         const isOvertaken =

@@ -24,7 +24,7 @@ export const isRejection = ({ reason }: Operation): boolean => reason === 'versi
 
 /**
  * Two writes on one version may both succeed only on different nodes, and must then end as a conflict. One of them must
- * say that it is unconfirmed, unless a partition, a crash or a long stall may have come between them.
+ * say that it had no turn, unless a partition, a crash or a long stall may have come between them.
  */
 export function winners(operations: readonly Operation[], events: readonly Event[], count: Count): Anomaly[] {
   const found: Anomaly[] = []
@@ -40,13 +40,13 @@ export function winners(operations: readonly Operation[], events: readonly Event
         const { key } = first.work
         const report = (why: string): void =>
           void found.push({ check: 'one winner', message: `${key} has two winners ${why}`, evidence: [first, second] })
-        const areConfirmed = first.result.confirmed === true && second.result.confirmed === true
+        const areInTurn = first.result.withoutTurn === false && second.result.withoutTurn === false
         const areLinked = connected.some((span) => isWithin(span, first) && isWithin(span, second))
         if (first.node === second.node) report('on one node')
-        else if (areConfirmed && areLinked && areClose(first, second))
-          report('that are both confirmed, without a partition or a crash')
+        else if (areInTurn && areLinked && areClose(first, second))
+          report('that both had their turn, without a partition or a crash')
         else if (conflicts !== undefined && conflicts[key]?.isOpen !== true) report('and no conflict')
-        else if (areConfirmed) count('two confirmed winners, excused')
+        else if (areInTurn) count('two winners in turn, excused')
       }
     }
   }
@@ -90,8 +90,8 @@ export function availability(operations: readonly Operation[], count: Count): An
   const found: Anomaly[] = []
   for (const op of of(operations, 'swap')) {
     const { node, reason, result } = op
-    const { confirmed, waitedMs = 0 } = result
-    if (confirmed !== undefined) count(confirmed ? 'winners, confirmed' : 'winners, unconfirmed')
+    const { withoutTurn, waitedMs = 0 } = result
+    if (withoutTurn !== undefined) count(withoutTurn ? 'winners, without a turn' : 'winners, in turn')
     if (waitedMs > maxWaitedMs) {
       const message = `node ${node} kept a conditional write waiting for ${waitedMs} ms, while it answered reads`
       found.push({ check: 'bounded wait', message, evidence: [op] })

@@ -306,10 +306,10 @@ async function upgrade(before: Version, home: string, transport: TransportKind):
     maxClockSkewMs: history.wallClockShiftMs,
   })
   run.log(`${stats['operations ok']} operations over HTTP, ${applications.summary}`)
-  const races = ['winners, confirmed', 'winners, unconfirmed'].map((name) => [name, stats[name] ?? 0] as const)
+  const races = ['winners, in turn', 'winners, without a turn'].map((name) => [name, stats[name] ?? 0] as const)
   for (const [name, count] of [...races, ...[...run.writers.counts].sort(([a], [b]) => a.localeCompare(b))])
     print(`${String(count).padStart(16)} ${name}`)
-  if (stats['winners, confirmed'] === undefined) run.problems.push('no conditional write had its turn')
+  if (stats['winners, in turn'] === undefined) run.problems.push('no conditional write had its turn')
   // While a node leaves its fleet, it rejects writes with `busy`.
   const found = anomalies.filter(
     ({ check: name, evidence: [op] }) => !(name === 'no failure' && op?.node === rolledBack && op.reason === 'busy'),

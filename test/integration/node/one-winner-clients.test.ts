@@ -1,4 +1,4 @@
-/** Each conditional call of Python, the CLI and MCP has one winner in a fleet, and says whether it was confirmed. */
+/** Each conditional call of Python, the CLI and MCP has one winner in a fleet, and says whether it had its turn. */
 import { Client as McpClient, StreamableHTTPClientTransport } from '@modelcontextprotocol/client'
 import { expect, test } from 'vitest'
 import { CommandRejectedError } from '../../../packages/cli/command.ts'
@@ -8,16 +8,16 @@ import { runCommand } from '../../support/cli/run-command.ts'
 import { hasPython, python } from '../../support/python.test-kit.ts'
 import { serveNode } from '../../support/service/http/server.test-kit.ts'
 
-/** `unasked` is a write that does not say whether it was confirmed. */
-type Outcome = 'confirmed' | 'unconfirmed' | 'unasked' | 'lost'
+/** `unasked` is a write that does not say whether it had its turn. */
+type Outcome = 'in turn' | 'without turn' | 'unasked' | 'lost'
 
 /** Reads what the call needs, and returns its write. The record `KEY/card` and the text `KEY/text` exist. */
 type ConditionalCall = (key: string, isLocal: boolean) => Promise<() => Promise<Outcome>>
 type Calls = Readonly<Record<string, ConditionalCall>>
 type Connect = (url: string, agent: string, stack: AsyncDisposableStack) => Promise<Calls>
 
-const outcomeOf = (confirmed: unknown): Outcome =>
-  confirmed === true ? 'confirmed' : confirmed === false ? 'unconfirmed' : 'unasked'
+const outcomeOf = (withoutTurn: unknown): Outcome =>
+  withoutTurn === false ? 'in turn' : withoutTurn === true ? 'without turn' : 'unasked'
 
 function lostBy(code: unknown): Outcome {
   expect(['version_mismatch', 'claim_held']).toContain(code)
@@ -29,18 +29,18 @@ const pythonCalls: Connect = async (url, agent, stack) => {
   await run(`
 spaces, mine = (connect().space("s"), connect_async().space("s")), {"owner": "${agent}"}
 take = lambda card: None if "owner" in card else mine
-confirmed = lambda receipt: receipt.confirmed if receipt.changed else "lost"
-taken = lambda card: card.confirmed if card.value["owner"] == mine["owner"] else "lost"`)
+flag = lambda receipt: receipt.without_turn if receipt.changed else "lost"
+taken = lambda card: card.without_turn if card.value["owner"] == mine["owner"] else "lost"`)
   const writes = {
-    update: 'card.update(mine).confirmed',
+    update: 'card.update(mine).without_turn',
     'update with a function': 'taken(space.record(card.key).update(take))',
-    'async update': 'asyncio.run(async_card.update(mine)).confirmed',
+    'async update': 'asyncio.run(async_card.update(mine)).without_turn',
     'async update with a function': 'taken(asyncio.run(async_space.record(card.key).update(take)))',
-    set: 'confirmed(space.as_(based_on="").record(key).set(mine))',
-    delete: 'confirmed(space.as_(based_on=card.version).delete(card.key))',
-    transact: 'confirmed(space.transact(lambda tx: tx.flag(key).enable(), based_on={key: ""}))',
-    claim: 'confirmed(space.claim(key).acquire(600_000))',
-    grant_once: 'confirmed(space.budget(key).grant_once(10))',
+    set: 'flag(space.as_(based_on="").record(key).set(mine))',
+    delete: 'flag(space.as_(based_on=card.version).delete(card.key))',
+    transact: 'flag(space.transact(lambda tx: tx.flag(key).enable(), based_on={key: ""}))',
+    claim: 'flag(space.claim(key).acquire(600_000))',
+    grant_once: 'flag(space.budget(key).grant_once(10))',
   }
   const callOf =
     (write: string): ConditionalCall =>
@@ -69,8 +69,10 @@ const cliCalls: Connect = async (url, agent) => {
         try {
           const { data, text, note } = (await runCommand(words, { client: () => client })) ?? {}
           if (typeof text === 'string' && text.startsWith('nothing granted')) return 'lost'
-          const outcome = outcomeOf((data as { readonly confirmed?: boolean }).confirmed)
-          expect(note).toEqual(outcome === 'unconfirmed' ? expect.stringMatching(/^not confirmed/) : undefined)
+          const outcome = outcomeOf((data as { readonly withoutTurn?: boolean }).withoutTurn)
+          expect(note).toEqual(
+            outcome === 'without turn' ? expect.stringMatching(/^written without its turn/) : undefined,
+          )
           return outcome
         } catch (error) {
           if (!(error instanceof CommandRejectedError)) throw error
@@ -99,8 +101,8 @@ const mcpCalls: Connect = async (url, agent, stack) => {
     async (key) => {
       await call(read, { key: key + suffix })
       return async () => {
-        const { error, confirmed = true } = await call(write, { key: key + suffix, ...input })
-        return error === undefined ? outcomeOf(confirmed) : lostBy(error)
+        const { error, withoutTurn = false } = await call(write, { key: key + suffix, ...input })
+        return error === undefined ? outcomeOf(withoutTurn) : lostBy(error)
       }
     }
   return {
@@ -138,22 +140,22 @@ test.for([
   }
   await create(names.flatMap((name) => [`${name}/0`, `${name}/cut`, `${name}/local`]))
 
-  // The delay makes the writes concurrent. If a stall leaves a write unconfirmed, another round is played.
+  // The delay makes the writes concurrent. If a stall leaves a write without its turn, another round is played.
   await fleet.delay(15)
   for (const name of names) {
     let outcomes = await race(name, '0')
-    for (let round = 1; outcomes.includes('unconfirmed') && round < 100; round++) {
-      expect(outcomes.filter((outcome) => outcome === 'confirmed').length, name).toBeLessThanOrEqual(1)
+    for (let round = 1; outcomes.includes('without turn') && round < 100; round++) {
+      expect(outcomes.filter((outcome) => outcome === 'in turn').length, name).toBeLessThanOrEqual(1)
       await create([`${name}/${round}`])
       outcomes = await race(name, `${round}`)
     }
-    expect(outcomes, name).toEqual(['confirmed', 'lost', 'lost'])
+    expect(outcomes, name).toEqual(['in turn', 'lost', 'lost'])
   }
 
   await fleet.partition([0], [1], [2])
   for (const name of names) {
-    // The home confirms its own writes until it notices the partition.
-    expect(await race(name, 'cut'), name).toEqual([expect.stringMatching(/confirmed/), 'unconfirmed', 'unconfirmed'])
+    // The home still gives itself turns.
+    expect(await race(name, 'cut'), name).toEqual([expect.stringMatching(/turn/), 'without turn', 'without turn'])
     if (surface.hasLocal) expect(await race(name, 'local', true), name).toEqual(['unasked', 'unasked', 'unasked'])
   }
 })

@@ -30,7 +30,7 @@ export interface EndedCall extends Call {
   readonly vector: ReadonlyVector
   /** Undefined if it wrote nothing. */
   readonly dot: Dot | undefined
-  readonly isConfirmed: boolean
+  readonly withoutTurn: boolean
   readonly error: SkeinError | undefined
 }
 
@@ -67,7 +67,7 @@ export function makeCall(context: CheckerContext, call: Call, then: (ended: Ende
       commit,
     )
   }
-  simulateTurn(context, host, space, { operations, versions, agent }, (isConfirmed) => {
+  simulateTurn(context, host, space, { operations, versions, agent }, (withoutTurn) => {
     let dot: Dot | undefined
     let error: SkeinError | undefined
     try {
@@ -76,7 +76,7 @@ export function makeCall(context: CheckerContext, call: Call, then: (ended: Ende
       if (!(thrown instanceof SkeinError)) throw thrown
       error = thrown
     }
-    then({ ...call, startedMs, endedMs: context.now, vector: new Map(space.vector), dot, isConfirmed, error })
+    then({ ...call, startedMs, endedMs: context.now, vector: new Map(space.vector), dot, withoutTurn, error })
     return dot !== undefined
   })
 }

@@ -48,8 +48,8 @@ export class TurnOracle {
   readonly #increments = new Map<number, number>()
   readonly #lastIdleSendMs = new Map<number, number>()
   readonly #slowCalls = new Map<number, number>()
-  /** The nodes that have had no confirmed write since the faults ended. */
-  readonly #unconfirmed = new Set<Host>()
+  /** The nodes that have had no turn since the faults ended. */
+  readonly #awaitingTurn = new Set<Host>()
   /** From this time on, every race must have one winner. */
   readonly #healthyFromMs: number
   #openCalls = 0
@@ -65,17 +65,17 @@ export class TurnOracle {
   /** The agents of a node have started. */
   started(host: Host): void {
     this.#increments.set(host.index, this.#increments.get(host.index) ?? 0)
-    // An old peer that ranks first is never the home, and chaos may leave no majority.
-    const canConfirm = this.#climate !== 'chaos' && this.#climate !== 'old peer'
-    if (canConfirm) this.#unconfirmed.add(host)
+    // An old peer that ranks first is never the home, and chaos may leave the home unreachable.
+    const canHaveTurn = this.#climate !== 'chaos' && this.#climate !== 'old peer'
+    if (canHaveTurn) this.#awaitingTurn.add(host)
   }
 
   get hasMeasuredShares(): boolean {
     return this.#climate === 'calm' && sum(this.#increments.values()) >= incrementsPerNode * this.#increments.size
   }
 
-  awaitsConfirmation(host: Host): boolean {
-    return this.#unconfirmed.has(host)
+  awaitsTurn(host: Host): boolean {
+    return this.#awaitingTurn.has(host)
   }
 
   began(): void {
@@ -89,19 +89,19 @@ export class TurnOracle {
   }
 
   ended(call: EndedCall): void {
-    const { host, dot, error, isConfirmed } = call
+    const { host, dot, error, withoutTurn } = call
     this.#openCalls--
     this.#lastCallMs = call.endedMs
-    this.#count(error?.code ?? (dot === undefined ? 'changed nothing' : isConfirmed ? 'confirmed' : 'unconfirmed'))
+    this.#count(error?.code ?? (dot === undefined ? 'changed nothing' : withoutTurn ? 'without a turn' : 'in turn'))
     this.#checkWait(call)
     if (this.#climate === 'chaos' && !this.#isSound(call)) return
     if (error !== undefined) this.#checkRejection(call)
     if (dot === undefined) return
     this.#checkWinner({ ...call, dot })
     if (writes(call, hotKey)) this.#incremented(host)
-    if (isConfirmed && this.#context.healed) this.#unconfirmed.delete(host)
-    if (!isConfirmed && this.#climate === 'calm' && !this.#context.healed)
-      this.#context.violate('one winner', `${describe(call)} is unconfirmed in a healthy fleet`)
+    if (!withoutTurn && this.#context.healed) this.#awaitingTurn.delete(host)
+    if (withoutTurn && this.#climate === 'calm' && !this.#context.healed)
+      this.#context.violate('one winner', `${describe(call)} had no turn in a healthy fleet`)
   }
 
   /** [OW5] */
@@ -115,8 +115,8 @@ export class TurnOracle {
   }
 
   pendingWork(): string | undefined {
-    const [host] = this.#unconfirmed
-    return host && `the conditional writes of node ${host.index} are still unconfirmed`
+    const [host] = this.#awaitingTurn
+    return host && `the conditional writes of node ${host.index} still have no turn`
   }
 
   quiescent(): void {
@@ -168,22 +168,15 @@ export class TurnOracle {
       for (const other of earlier) {
         if (covers(call.vector, other.dot) || !writes(other, key)) continue
         const isSameVersion = call.versions[key] === other.versions[key]
-        const areConfirmed = isSameVersion && call.isConfirmed && other.isConfirmed
-        if (other.endedMs >= this.#healthyFromMs || (this.#climate === 'stalls' && areConfirmed))
+        const areInTurn = isSameVersion && !call.withoutTurn && !other.withoutTurn
+        if (other.endedMs >= this.#healthyFromMs || (this.#climate === 'stalls' && areInTurn))
           this.#context.violate('one winner', `both ${describe(other)} and ${describe(call)} have won ${key}`)
         if (isSameVersion) rivals.add(other)
       }
       earlier.push(call)
     }
-    if (rivals.size > 0 && process.env['DUP'])
-      console.log(
-        '   dup',
-        describe(call),
-        call.isConfirmed,
-        [...rivals].map((r) => describe(r) + r.isConfirmed),
-      )
     if (rivals.size > 0) this.#count('a second winner')
-    if (call.isConfirmed && [...rivals].some(({ isConfirmed }) => isConfirmed)) this.#count('a second confirmed winner')
+    if (!call.withoutTurn && [...rivals].some(({ withoutTurn }) => !withoutTurn)) this.#count('a second winner in turn')
   }
 
   /** [OW2] The time for which the caller's own process was frozen is not a wait. */

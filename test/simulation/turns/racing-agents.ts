@@ -96,7 +96,7 @@ export function racingAgents(context: CheckerContext): Checker {
 
   /** Writes an entry that no other agent wants, so that any wait is the cost of a fault. */
   const keepProbing = (host: Host): void => {
-    if (context.now >= untilMs && !oracle.awaitsConfirmation(host)) return
+    if (context.now >= untilMs && !oracle.awaitsTurn(host)) return
     const pauseMs = context.now < untilMs && climate !== 'calm' ? Math.ceil(60 * pace * context.hosts.length) : 1_500
     call(host, increment(probePrefix + host.node), 0, () => later(host, pauseMs, () => keepProbing(host)))
   }

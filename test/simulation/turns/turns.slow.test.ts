@@ -26,14 +26,14 @@ test.each([
     calmSeed,
     'version_mismatch',
   ],
-  ['[OW1] twelve distant nodes keep their places in a queue that takes over 2 s', 364, 'confirmed'],
-  ['[OW1] stalls never confirm two winners', 73, 'unconfirmed'],
-  ['[OW2] nodes restart, leave and join', 32, 'confirmed'],
+  ['[OW1] twelve distant nodes keep their places in a queue that takes over 2 s', 364, 'in turn'],
+  ['[OW1] stalls never give two winners their turns', 73, 'without a turn'],
+  ['[OW2] nodes restart, leave and join', 32, 'in turn'],
   ['[OW2] a partition costs one short wait, and soon after it there is one winner again', 42, 'a second winner'],
-  ['[OW2] a one-way partition that cuts off two writers costs under 1 s', 119, 'unconfirmed'],
+  ['[OW2] a one-way partition that cuts off two writers costs under 1 s', 119, 'without a turn'],
   ['[OW2] a home that lacks the feature costs one short wait', oldPeerSeed, 'an uncontended write paid for a fault'],
   ['[OW3] lost and forged messages break no other rule', chaosSeed, 'a second winner'],
-  ['[OW5] a silent node that has been forgotten leaves no timer', 66, 'unconfirmed'],
+  ['[OW5] a silent node that has been forgotten leaves no timer', 66, 'without a turn'],
 ])('%s (seed %i)', (_, seed, event) => {
   const { violation, counts } = runSeed(seed, 0, 'turns', false)
   expect(violation).toBeUndefined()

@@ -33,8 +33,8 @@ class AsyncReceipt(View):
     """Identifies the write and the resulting state of its entry, so it can be the next `based_on`."""
     changed: bool
     """False if the write was a no-op."""
-    confirmed: bool | None
-    """Only for a conditional write: True if it had its turn, and False if another node may have won too."""
+    without_turn: bool | None
+    """Only for a conditional write: True if it went ahead without its turn. False does not rule out a second winner."""
     result: Any
     """The operation's result, if it has one."""
 

@@ -39,8 +39,8 @@ def read_fields(key: str, entry: dict[str, Any] | None, empty: object) -> dict[s
 
 
 class AsyncUpdatable(View):
-    confirmed: bool | None
-    """After `update`: True if the write had its turn, and False if another node may have won too."""
+    without_turn: bool | None
+    """After `update`: True if it went ahead without its turn. False does not rule out a second winner."""
 
     def __init__(self, fields: dict[str, Any], access: AsyncAccess) -> None:
         super().__init__(fields)
@@ -70,7 +70,7 @@ class AsyncUpdatable(View):
         arguments = set_arguments(fields)
         value = with_fields(basis["value"], fields_of(fields)) or None
         receipt = await AsyncAccess(scope.with_settings({"based_on": based_on})).run(key, "record", "set", arguments)
-        self._fields = {**self._fields, "value": value, "version": receipt.version, "confirmed": receipt.confirmed}
+        self._fields = {**self._fields, "value": value, "version": receipt.version, "withoutTurn": receipt.without_turn}
         if "exists" in self:
             self._fields["exists"] = value is not None
         return self
