@@ -1,9 +1,13 @@
 import { expect, test, vi } from 'vitest'
 import { MapRows, commit, openReplica } from '../../test/support/replica/rows.test-kit.ts'
+import type { Delta } from '../crdt/delta.ts'
+import { notePath, writeNote } from '../crdt/entry-notes.ts'
 import { requireOperation } from '../crdt/types/all-types.ts'
 import { log } from '../crdt/types/log.ts'
 import type { NodeId } from '../wire/frame-types.ts'
 import { Home } from './home.ts'
+import type { TurnMessage } from './messages.ts'
+import { rememberMs } from './timing.ts'
 import type { TurnContext } from './turn-context.ts'
 
 test.for([1, 100])('[OW1] a grant requires the plain writes that the home has in an entry of %i chunks', (length) => {
@@ -24,4 +28,62 @@ test.for([1, 100])('[OW1] a grant requires the plain writes that the home has in
   home.ask(asker, { kind: 'ask', space: space.id, id: 1, written: ['k'], read: [], hasMoved: false }, 0)
   home.step(0)
   expect(send.mock.calls).toEqual([[asker, { kind: 'grant', space: space.id, id: 1, dots: [dot], isDoubtful: false }]])
+})
+
+/** The home of a space whose write 1 precedes it. */
+function linkedHome() {
+  const replica = openReplica(new MapRows())
+  const space = replica.open('s')
+  const note = (key: string): unknown =>
+    replica.transact(space, { nowMs: 1_800_000_000_000, agent: 'ada', reason: undefined }, (change) =>
+      writeNote(change, space.entry(key), notePath('basedOn', 1), Uint8Array.of(0)),
+    )
+  note('early')
+  const [origin] = space.vector.keys()
+  const link = {}
+  const sent: TurnMessage[] = []
+  const send = (_: NodeId, message: TurnMessage): unknown => sent.push(message)
+  const context = { node: 'home', send, links: { peer: () => link }, ranking: { candidates: () => ['home'] } }
+  const home = new Home(context as unknown as TurnContext, space)
+  let id = 0
+  return {
+    home,
+    note,
+    remove: (part: 'clears' | 'writes', key: string, seq: number, nowMs: number) =>
+      home.changed({ origin, seq, clears: [], writes: [], [part]: [{ key }] } as unknown as Delta, nowMs),
+    /** Returns the writes that each message of the answer names. */
+    ask: (key: string): unknown => {
+      home.ask(
+        'peer' as NodeId,
+        { kind: 'ask', space: space.id, id: ++id, written: [], read: [key], hasMoved: false },
+        0,
+      )
+      home.step(0)
+      return Object.fromEntries(sent.splice(0).map((it) => [it.kind, 'dots' in it && it.dots.map(({ seq }) => seq)]))
+    },
+  }
+}
+
+test('[OW10] a grant requires the notes of an absent entry, and no unrelated write', () => {
+  const { note, ask } = linkedHome()
+  note('k')
+  note('other')
+  expect(ask('k')).toEqual({ baseline: [1], grant: [2] })
+})
+
+test.for(['clears', 'writes'] as const)('[OW10] a removal in %s is required by key, and later by all', (part) => {
+  const { remove, ask } = linkedHome()
+  remove(part, 'k', 2, 0)
+  remove(part, 'other', 3, rememberMs)
+  expect(ask('k')).toEqual({ baseline: [1], grant: [2] })
+  expect(ask('unrelated')).toEqual({ grant: [] })
+  remove(part, 'other', 4, 2 * rememberMs)
+  expect(ask('k')).toEqual({ baseline: [2], grant: [] })
+})
+
+test('[OW10] every turn follows a snapshot that the home has merged', () => {
+  const { home, note, ask } = linkedHome()
+  note('other')
+  home.changed(undefined, 0)
+  expect(ask('k')).toEqual({ baseline: [2], grant: [] })
 })

@@ -3,22 +3,19 @@
  * judges no write, and stores nothing. Any node serves as the home for a peer that asks it.
  */
 import { SkeinError } from '../base/errors.ts'
-import { summarizeEntry } from '../crdt/entry-summary.ts'
-import { covers, type Dot, type OriginId } from '../crdt/version-vector.ts'
+import type { Delta } from '../crdt/delta.ts'
+import { summarizeCells } from '../crdt/entry-summary.ts'
+import { covers, type Dot, type OriginId, type ReadonlyVector } from '../crdt/version-vector.ts'
 import { lanBroadcast } from '../gossip/plumtree.ts'
 import type { Peer } from '../node/machine/links.ts'
 import type { Space } from '../replica/space.ts'
 import type { NodeId } from '../wire/frame-types.ts'
-import { maxDots, type MessageOf, type TurnKeys } from './messages.ts'
-import { maxWaitMs, probeAfterMs, silenceMs } from './timing.ts'
+import { listDots, maxDots, type MessageOf, type TurnKeys } from './messages.ts'
+import { Removals } from './removals.ts'
+import { maxWaitMs, probeAfterMs, rememberMs, silenceMs } from './timing.ts'
 import type { TurnContext } from './turn-context.ts'
 import { TurnQueue } from './turn-queue.ts'
 
-/**
- * How long the home remembers the last write to an entry. The entry itself shows neither a write that is still on its
- * way, nor a deletion. Untuned: several rounds of anti-entropy.
- */
-const rememberMs = 5_000
 /** The number of keys in the requests of one node, beyond which its requests are ignored. Untuned. */
 const maxKeysPerNode = 100_000
 /** The origins that are remembered for one premise, besides the latest. Untuned. */
@@ -50,7 +47,7 @@ export class Home {
   readonly #space: Space
   readonly #queue = new TurnQueue<Request>()
   readonly #askers = new Map<NodeId, Asker>()
-  /** By key, oldest first. */
+  /** By key, oldest first. Their writes may still be on their way. */
   readonly #lastTurns = new Map<string, LastTurn>()
   /**
    * The newest write of each origin that had the key as a premise, oldest key first. The key's next writer must have them
@@ -66,10 +63,14 @@ export class Home {
   /** The writes that polled peers had, and this node lacks. They may concern any entry. */
   readonly #missing = new Map<Peer, readonly Dot[]>()
   #isPollDue = false
+  #removals: Removals
+  /** The baseline that was last sent on each link. */
+  readonly #baselines = new WeakMap<Peer, ReadonlyVector>()
 
   constructor(context: TurnContext, space: Space) {
     this.#context = context
     this.#space = space
+    this.#removals = new Removals(space.vector)
   }
 
   get isIdle(): boolean {
@@ -106,6 +107,12 @@ export class Home {
       this.#rememberDependent(request, dot, nowMs)
     }
     this.#remove(request)
+  }
+
+  /** The replica has applied a delta, or merged a snapshot, which does not say what was removed. */
+  changed(delta: Delta | undefined, nowMs: number): void {
+    if (delta === undefined) this.#removals = new Removals(this.#space.vector)
+    else this.#removals.applied(delta, nowMs)
   }
 
   /** A peer has answered the poll. */
@@ -181,6 +188,7 @@ export class Home {
     for (const key of request.written) this.#dependents.get(key)?.dots.forEach(require)
     for (const key of [...request.written, ...request.read]) {
       this.#headsOf(key).forEach(require)
+      this.#removals.of(key).forEach(require)
       const last = this.#lastTurns.get(key)
       if (last === undefined) continue
       last.dots.forEach(require)
@@ -189,7 +197,17 @@ export class Home {
     const dots = Array.from(required, ([origin, seq]) => ({ origin, seq }))
     isDoubtful ||= dots.splice(maxDots).length > 0
     request.grantedMs = nowMs
+    this.#sendBaseline(request.node)
     this.#context.send(request.node, { kind: 'grant', space: this.#space.id, id: request.id, dots, isDoubtful })
+  }
+
+  /** The baseline grows with the number of origins, so it is not repeated in each grant. */
+  #sendBaseline(node: NodeId): void {
+    const link = this.#context.links.peer(node)
+    const { baseline } = this.#removals
+    if (link === undefined || this.#baselines.get(link) === baseline) return
+    this.#baselines.set(link, baseline)
+    this.#context.send(node, { kind: 'baseline', space: this.#space.id, dots: listDots(baseline) })
   }
 
   /** The writes of a peer whose link has ended may never arrive. */
@@ -202,10 +220,13 @@ export class Home {
     return [...this.#missing.values()].flat()
   }
 
-  /** Returns the newest writes that this replica has in the entry, unless its rows are corrupt. */
+  /** Returns the newest writes that this replica has in the entry and its notes, unless its rows are corrupt. */
   #headsOf(key: string): Dot[] {
     try {
-      return Array.from(summarizeEntry(this.#space.entry(key)).heads, ([origin, seq]) => ({ origin, seq }) as Dot)
+      const entry = this.#space.entry(key)
+      return entry.storedTypes.flatMap((type) =>
+        Array.from(summarizeCells(type, entry.cells(type)).heads, ([origin, seq]) => ({ origin, seq }) as Dot),
+      )
     } catch (error) {
       if (!(error instanceof SkeinError)) throw error
       this.#context.failed(error)

@@ -1,6 +1,6 @@
 /** The messages with which nodes take turns on entries. A body is the number of its kind, followed by one record. */
 import { limits } from '../base/limits.ts'
-import type { Dot } from '../crdt/version-vector.ts'
+import type { Dot, ReadonlyVector } from '../crdt/version-vector.ts'
 import type { Channel } from '../wire/channels.ts'
 import { bool, listPart, originPart, recordPart, spaceId, textPart, uint, type Part } from '../wire/frame-fields.ts'
 import type { SpaceId } from '../wire/frame-types.ts'
@@ -34,6 +34,8 @@ interface Bodies {
   readonly vector: { readonly space: SpaceId; readonly dots: readonly Dot[] }
   readonly ping: { readonly id: number }
   readonly pong: { readonly id: number }
+  /** Every later grant on this link also requires `dots`, until the next baseline. */
+  readonly baseline: { readonly space: SpaceId; readonly dots: readonly Dot[] }
 }
 
 export type MessageOf<Kind extends keyof Bodies> = Bodies[Kind] & { readonly kind: Kind }
@@ -42,6 +44,11 @@ export type TurnMessage = { [Kind in keyof Bodies]: MessageOf<Kind> }[keyof Bodi
 /** With these limits, every message fits into a channel's frame. */
 export const maxDots = 2_048
 export const maxKeyBytes = 60_000
+
+/** Lists a version vector for a message. If it is too large, the origins that were added first are left out. */
+export function listDots(vector: ReadonlyVector | undefined): Dot[] {
+  return Array.from(vector ?? [], ([origin, seq]) => ({ origin, seq })).slice(-maxDots)
+}
 
 const name = { space: spaceId, id: uint }
 const keys = listPart(textPart(limits.keyBytes, 'bytes of a key'), maxKeyBytes, 'keys')
@@ -57,6 +64,7 @@ const bodies: { readonly [Kind in keyof Bodies]: Part<Bodies[Kind]> } = {
   vector: recordPart({ space: spaceId, dots }),
   ping: recordPart({ id: uint }),
   pong: recordPart({ id: uint }),
+  baseline: recordPart({ space: spaceId, dots }),
 }
 const kinds = Object.keys(bodies) as readonly (keyof Bodies)[]
 

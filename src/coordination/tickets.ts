@@ -93,6 +93,8 @@ export class Tickets {
   readonly #nonHolders = new Set<NodeId>()
   /** The write for which a turn has waited in vain, by origin. */
   readonly #overdue = new Map<OriginId, LateWrite>()
+  /** By link, the part of a home's baseline that this node lacked when it last checked. */
+  readonly #baselines = new WeakMap<Peer, readonly Dot[]>()
   #lastOwnWrite: Dot | undefined
   #pulledMs = -Infinity
 
@@ -167,10 +169,17 @@ export class Tickets {
     if (!isOwn) for (const ticket of this.#granted) this.#due.add(ticket)
   }
 
+  setBaseline(link: Peer, dots: readonly Dot[]): void {
+    this.#baselines.set(link, dots)
+  }
+
   granted(from: NodeId, grant: MessageOf<'grant'>, nowMs: number): void {
     const ticket = this.#byId.get(grant.id)
     if (from !== this.#home?.node || ticket?.state.kind !== 'asked') return
-    ticket.state = { kind: 'granted', sinceMs: nowMs, grant }
+    const { link } = this.#home
+    const baseline = (link && this.#baselines.get(link))?.filter((dot) => !covers(this.#space.vector, dot)) ?? []
+    if (link !== undefined) this.#baselines.set(link, baseline)
+    ticket.state = { kind: 'granted', sinceMs: nowMs, grant: { ...grant, dots: [...baseline, ...grant.dots] } }
     this.#granted.add(ticket)
     this.#due.add(ticket)
   }

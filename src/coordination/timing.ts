@@ -18,5 +18,7 @@ export const maxWaitMs = 2_000
 export const maxCallMs = 30_000
 /** Ends the wait of a read for writes that keep arriving. With `maxWaitMs`, it is below the default timeout of clients. */
 export const maxCatchUpMs = 7_000
+/** How long the home remembers by key the writes that an entry does not show: several rounds of anti-entropy. */
+export const rememberMs = 5_000
 /** How often the timeouts are checked while any is pending. */
 export const tickMs = 10

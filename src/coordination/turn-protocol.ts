@@ -12,7 +12,7 @@ import type { NodeId } from '../wire/frame-types.ts'
 import { HomeRanking } from './home-ranking.ts'
 import { Home } from './home.ts'
 import { Liveness } from './liveness.ts'
-import { maxDots, turnsChannel, type TurnMessage } from './messages.ts'
+import { listDots, turnsChannel, type TurnMessage } from './messages.ts'
 import { Tickets } from './tickets.ts'
 import { probeTimeoutMs, tickMs } from './timing.ts'
 import type { TurnContext } from './turn-context.ts'
@@ -27,7 +27,7 @@ export class TurnProtocol implements Protocol<TurnMessage | undefined> {
   wakeAt: number = Infinity
   /** These are set at the first use, so that a fleet without conditional writes pays nothing in its steps. */
   step?: (input: Input, nowMs: number) => void
-  changed?: (change: ContentChange) => void
+  changed?: (change: ContentChange, nowMs: number) => void
   readonly #machine: ProtocolContext
   readonly #context: TurnContext
   readonly #tickets = new Map<Space, Tickets>()
@@ -83,7 +83,7 @@ export class TurnProtocol implements Protocol<TurnMessage | undefined> {
 
   #activate(): void {
     this.step ??= (input, nowMs) => this.#step(input, this.#clock(nowMs))
-    this.changed ??= (change) => this.#changed(change)
+    this.changed ??= (change, nowMs) => this.#changed(change, nowMs)
   }
 
   /**
@@ -102,10 +102,13 @@ export class TurnProtocol implements Protocol<TurnMessage | undefined> {
     return nowMs - this.#stalledMs
   }
 
-  #changed(change: ContentChange): void {
+  #changed(change: ContentChange, nowMs: number): void {
     const tickets = this.#tickets.get(change.space)
-    if (change.kind === 'applied') return tickets?.changed(change.delta, change.own)
-    if (change.kind === 'merged') return tickets?.changed(undefined, false)
+    if (change.kind !== 'deleted') {
+      const applied = change.kind === 'applied' ? change : undefined
+      this.#homes.get(change.space)?.changed(applied?.delta, nowMs)
+      return tickets?.changed(applied?.delta, applied?.own === true)
+    }
     tickets?.close()
     this.#tickets.delete(change.space)
     this.#homes.delete(change.space)
@@ -126,12 +129,12 @@ export class TurnProtocol implements Protocol<TurnMessage | undefined> {
         return space && this.#tickets.get(space)?.granted(from, message, nowMs)
       case 'refuse':
         return space && this.#tickets.get(space)?.refused(from, message)
-      case 'poll': {
+      case 'poll':
         liveness.reset(from)
         if (space !== undefined) this.#tickets.get(space)?.polledBy(from)
-        const dots = Array.from(space?.vector ?? [], ([origin, seq]) => ({ origin, seq }))
-        return send(from, { kind: 'vector', space: message.space, dots: dots.slice(-maxDots) })
-      }
+        return send(from, { kind: 'vector', space: message.space, dots: listDots(space?.vector) })
+      case 'baseline':
+        return space && this.#tickets.get(space)?.setBaseline(links.peer(from) as Peer, message.dots)
       case 'vector':
         return space && this.#homes.get(space)?.polled(links.peer(from) as Peer, message.dots)
     }

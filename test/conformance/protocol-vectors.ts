@@ -415,6 +415,7 @@ function frames(): Frame[] {
         { kind: 'vector', space: id, dots: [{ origin: a, seq: 3 }] },
         { kind: 'ping', id: 1 },
         { kind: 'pong', id: 1 },
+        { kind: 'baseline', space: id, dots: [{ origin: a, seq: 2 }] },
       ] as const
     ).map((message) => encodeMessage(turnsChannel, message)),
     {

@@ -324,6 +324,7 @@ const turns: Target = {
       { kind: 'vector', space: name.space, dots },
       { kind: 'ping', id: 1 },
       { kind: 'pong', id: 70_000 },
+      { kind: 'baseline', space: name.space, dots },
     ]
     return messages.map((message) => encodeMessage(turnsChannel, message).body)
   },

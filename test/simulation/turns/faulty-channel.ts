@@ -26,7 +26,7 @@ export function spoilChannel({ turns, machine }: NodeRun, chance: Prng, isActive
       { kind: 'release', space, id, dots },
       { kind: 'refuse', space, id, lacksSpace: flag },
       { kind: 'poll', space },
-      { kind: 'vector', space, dots },
+      { kind: flag ? 'vector' : 'baseline', space, dots },
       { kind: 'pong', id },
     ])
   }
