@@ -12,8 +12,11 @@ import type { PlannedWrite, PlannedOperation } from '../node/hooks.ts'
 import type { Space } from '../replica/space.ts'
 import { LateWrites } from './late-writes.ts'
 import { maxKeyBytes, type TurnKeys } from './messages.ts'
-import { maxCallMs, silenceMs } from './timing.ts'
+import { maxCallMs, maxCatchUpMs, silenceMs } from './timing.ts'
 import type { TurnProtocol } from './turn-protocol.ts'
+
+/** The delay that `catching_up` asks clients to leave between attempts. Untuned. */
+const retryAfterMs = 100
 
 /** The space as the calling agent sees it. Its transactions take no turn. */
 export interface LocalHandle {
@@ -31,6 +34,7 @@ export class ConditionalCall {
   readonly #write: PlannedWrite
   /** The keys for which the call has last waited, or has the turn. */
   #keys: TurnKeys | undefined
+  #startedMs: number | undefined
   #giveUpAtMs: number | undefined
   /** What a read still waits for after its turn. */
   #lateWrites: LateWrites | undefined
@@ -44,6 +48,7 @@ export class ConditionalCall {
   /**
    * Returns undefined if the write may go on. The caller must then write synchronously, and call `end`. Otherwise it
    * must call `wait` again after `wake`, or after the returned number of milliseconds. `nowMs` is any monotonic time.
+   * Throws `catching_up`, and ends the call, if the node is still receiving missed writes at the timeout of the write.
    */
   wait(handle: LocalHandle, nowMs: number, wake: () => void): number | undefined {
     if (this.#lateWrites !== undefined) return this.#lateWrites.wait(this.#space.vector, nowMs)
@@ -62,14 +67,33 @@ export class ConditionalCall {
     }
     this.#keys = keys
     const withoutTurn = tickets.enter(keys, wake)
-    const leftMs = (this.#giveUpAtMs ??= nowMs + maxCallMs) - nowMs
     this.withoutTurn = withoutTurn !== false || !isComplete
-    if (withoutTurn === undefined) return leftMs <= 0 ? undefined : leftMs
+    if (withoutTurn === undefined) return this.#pause(keys, nowMs)
     if (!withoutTurn || this.#write.awaited === undefined) return undefined
     // A read can wait longer than a write, because it delays no other call once it has given its turn back.
     this.#lateWrites = new LateWrites(tickets.missingOf(keys), nowMs)
     this.end(false)
     return this.#lateWrites.wait(this.#space.vector, nowMs)
+  }
+
+  /** Returns for how long a call without a turn may sleep, or undefined if it goes on. */
+  #pause(keys: TurnKeys, nowMs: number): number | undefined {
+    const tickets = this.#protocol.ticketsOf(this.#space)
+    const isRead = this.#write.awaited !== undefined
+    const { timeoutMs = isRead ? maxCatchUpMs : maxCallMs } = this.#write
+    const waitedMs = nowMs - (this.#startedMs ??= nowMs)
+    if (tickets.isCatchingUp) this.#giveUpAtMs = undefined
+    // Before the call's first step, the tickets may not have noticed that the writes have arrived.
+    if (tickets.isCatchingUp && waitedMs > 0 && waitedMs >= timeoutMs) {
+      tickets.abandon(keys)
+      this.end(false)
+      if (isRead) return undefined
+      const { name: space } = this.#space
+      const message = `the conditional write was not applied, because this node is still receiving the writes to space ${space} that it missed; retry, or use another node`
+      throw new SkeinError('catching_up', message, { space, retryAfterMs })
+    }
+    const leftMs = (this.#giveUpAtMs ??= nowMs + maxCallMs) - nowMs
+    return leftMs <= 0 ? undefined : Math.min(leftMs, waitedMs < timeoutMs ? timeoutMs - waitedMs : silenceMs)
   }
 
   /** Asks for the turn without waiting for it. */

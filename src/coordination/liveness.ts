@@ -6,7 +6,7 @@ import { isActive } from '../gossip/member-table.ts'
 import type { ProtocolContext } from '../node/machine/protocol.ts'
 import type { NodeId } from '../wire/frame-types.ts'
 import type { TurnMessage } from './messages.ts'
-import { probeAfterMs, probeTimeoutMs } from './timing.ts'
+import { firstLinkTimeoutMs, probeAfterMs, probeTimeoutMs } from './timing.ts'
 
 /** How often a silent peer is pinged while it does not answer at all. Untuned. */
 const repeatMs = 1_000
@@ -84,9 +84,10 @@ export class Liveness {
 
   #dueMs(node: NodeId, { sentMs, isAnswered }: Probe): number {
     if (isAnswered) return sentMs + probeAfterMs
-    if (!this.#silent.has(node)) return sentMs + probeTimeoutMs
-    // A node that was never heard of, or has been forgotten, has no address.
     const { links, membership } = this.#context
+    if (!this.#silent.has(node))
+      return sentMs + (membership.members().next().done === true ? firstLinkTimeoutMs : probeTimeoutMs)
+    // A node that was never heard of, or has been forgotten, has no address.
     return (links.peer(node) ?? membership.member(node)) === undefined ? Infinity : sentMs + repeatMs
   }
 

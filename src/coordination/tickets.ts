@@ -10,6 +10,7 @@ import type { Peer } from '../node/machine/links.ts'
 import type { Space } from '../replica/space.ts'
 import type { NodeId } from '../wire/frame-types.ts'
 import { maxDots, type MessageOf, type TurnKeys } from './messages.ts'
+import { MissedWrites } from './missed-writes.ts'
 import { lingerMs, maxHoldMs, maxWaitMs, probeAfterMs, pullAfterMs, silenceMs } from './timing.ts'
 import type { TurnContext } from './turn-context.ts'
 
@@ -29,7 +30,7 @@ const overdueMs = 5_000
 type TicketState =
   /** One call was rejected. The node asks only if another follows. */
   | { readonly kind: 'noted' }
-  /** It waits for other tickets of this node to end. */
+  /** It waits for other tickets of this node to end, or for the writes that the node has missed. */
   | { readonly kind: 'backlog' }
   | { readonly kind: 'unsent' }
   | { readonly kind: 'asked' }
@@ -97,14 +98,22 @@ export class Tickets {
   readonly #baselines = new WeakMap<Peer, readonly Dot[]>()
   #lastOwnWrite: Dot | undefined
   #pulledMs = -Infinity
+  /** Undefined once this node has caught up since it started. */
+  #missed: MissedWrites | undefined
 
   constructor(context: TurnContext, space: Space) {
     this.#context = context
     this.#space = space
+    this.#missed = new MissedWrites(context.catchUpSteps)
   }
 
   get isIdle(): boolean {
     return this.#byName.size === 0
+  }
+
+  /** Whether the calls are waiting for writes that this node missed before it started. */
+  get isCatchingUp(): boolean {
+    return this.#missed?.areAwaited === true
   }
 
   // Calls, which occur between steps.
@@ -156,6 +165,12 @@ export class Tickets {
   withdraw(keys: TurnKeys): void {
     const ticket = this.#byName.get(nameOf(keys))
     if (ticket !== undefined) this.#keep(ticket, 0)
+  }
+
+  /** A call has stopped waiting before it was woken. The ticket ends, unless other calls enter again. */
+  abandon(keys: TurnKeys): void {
+    const ticket = this.#byName.get(nameOf(keys))
+    if (ticket !== undefined) this.#wake(ticket, 0)
   }
 
   // Inputs.
@@ -214,6 +229,13 @@ export class Tickets {
   }
 
   step(nowMs: number): void {
+    if (this.#missed?.step(this.#space.vector, nowMs) === true) {
+      // Writes that are late because this node was down are no sign of a slow link, or of a blocked queue.
+      this.#overdue.clear()
+      for (const ticket of this.#backlog) ticket.blockedSinceMs = undefined
+    }
+    if (this.#missed?.isCaughtUp(nowMs) === true) this.#missed = undefined
+    this.#admit()
     if (this.#due.size === 0) return
     const candidates = this.#candidates()
     const home = this.#chooseHome(candidates)
@@ -224,17 +246,21 @@ export class Tickets {
         this.#due.delete(ticket)
         longestWaitMs = Math.max(longestWaitMs, nowMs - (ticket.waitingSinceMs ?? nowMs))
       }
-      for (const ticket of this.#backlog) {
-        if (this.#inProgress.size >= maxInProgress) break
-        this.#backlog.delete(ticket)
-        this.#inProgress.add(ticket)
-        this.#requeue(ticket)
-      }
+      this.#admit()
     }
     if (longestWaitMs < probeAfterMs) return
     // Check the possible stand-ins at the same time, so that a node that is cut off waits only once.
     for (const [rank, node] of candidates.entries())
       if (rank < maxSkippedHomes || this.#context.links.peer(node)) this.#context.liveness.check(node, nowMs)
+  }
+
+  #admit(): void {
+    for (const ticket of this.#backlog) {
+      if (this.#inProgress.size >= maxInProgress || this.isCatchingUp) break
+      this.#backlog.delete(ticket)
+      this.#inProgress.add(ticket)
+      this.#requeue(ticket)
+    }
   }
 
   #candidates(): NodeId[] {
@@ -314,10 +340,33 @@ export class Tickets {
     const named = ticket.state.kind === 'granted' ? ticket.state.grant.dots : []
     const missing = named.filter((dot) => !covers(this.#space.vector, dot))
     ticket.waitingSinceMs = undefined
+    if (this.#mustCatchUp(ticket, missing, nowMs)) return this.#postpone(ticket)
     ticket.state = { kind: 'open', sinceMs: nowMs, withoutTurn, missing, isUsed: false }
     this.#granted.delete(ticket)
     if (ticket.sleepers.length > 0) ticket.keepUntilMs = nowMs + maxHoldMs
     for (const wake of ticket.sleepers.splice(0)) wake()
+  }
+
+  /** Decides whether a ticket that is about to open must first wait for the writes that this node has missed. */
+  #mustCatchUp({ state, blockedSinceMs }: Ticket, missing: readonly Dot[], nowMs: number): boolean {
+    if (this.#missed === undefined) return false
+    const { node: self, links, liveness } = this.#context
+    const linked = this.#candidates().filter((node) => links.peer(node) !== undefined)
+    // A grant of its own proves nothing unless a peer has answered. The answers may be queued behind the transfer.
+    const isInformed = this.#home?.node !== self || linked.some((node) => !liveness.isSilent(node))
+    if (state.kind === 'granted' && isInformed && missing.length === 0) {
+      this.#missed.hadTurn(nowMs)
+      return false
+    }
+    if (missing.length > 0) this.#missed.expect(blockedSinceMs ?? nowMs)
+    return linked.length > 0 && this.#missed.wait(missing, nowMs)
+  }
+
+  /** Gives the turn back, so that this node's wait delays no other node. */
+  #postpone(ticket: Ticket): void {
+    this.#release(ticket)
+    this.#inProgress.delete(ticket)
+    this.#enqueue(ticket)
   }
 
   #isOverdue(origin: OriginId, nowMs: number): boolean {

@@ -4,6 +4,8 @@
 export const probeAfterMs = 100
 /** How long the peer then has to answer. Nodes whose round trip is longer do not coordinate. */
 export const probeTimeoutMs = 400
+/** The same on a node that has just started, and has met no peer yet. Its first link takes several round trips. */
+export const firstLinkTimeoutMs = 1_500
 /** The longest wait for a peer that has failed, or for a write that does not arrive. */
 export const silenceMs: number = probeAfterMs + probeTimeoutMs
 /** How long a node that has a turn waits for the writes before it, until it fetches them from the home. */
@@ -14,10 +16,12 @@ export const lingerMs = 50
 export const maxHoldMs = 250
 /** Ends any wait for peers and any turn, whatever the peers claim. */
 export const maxWaitMs = 2_000
-/** Ends the wait of a call on a node that is too busy to use its turns. */
+/** Ends the wait of a call on a node that is too busy to use its turns. It is also the default timeout of a write. */
 export const maxCallMs = 30_000
 /** Ends the wait of a read for writes that keep arriving. With `maxWaitMs`, it is below the default timeout of clients. */
 export const maxCatchUpMs = 7_000
+/** A transfer of missed writes that pauses for this long has stopped. A peer that scans reports every second. */
+export const maxTransferGapMs = 1_500
 /** How long the home remembers by key the writes that an entry does not show: several rounds of anti-entropy. */
 export const rememberMs = 5_000
 /** How often the timeouts are checked while any is pending. */

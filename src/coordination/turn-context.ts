@@ -5,7 +5,10 @@ import type { Liveness } from './liveness.ts'
 import type { TurnMessage } from './messages.ts'
 
 /** What the two roles of the protocol share. */
-export interface TurnContext extends Pick<ProtocolContext, 'node' | 'links' | 'replicaSets' | 'failed'> {
+export interface TurnContext extends Pick<
+  ProtocolContext,
+  'node' | 'links' | 'replicaSets' | 'catchUpSteps' | 'failed'
+> {
   readonly liveness: Liveness
   readonly ranking: HomeRanking
   /** Sends a message at the end of the step. The receiver may be this node. */

@@ -45,7 +45,7 @@ export class TurnProtocol implements Protocol<TurnMessage | undefined> {
   #lastStepMs = Infinity
 
   constructor(machine: ProtocolContext) {
-    const { node, links, replicaSets } = machine
+    const { node, links, replicaSets, catchUpSteps } = machine
     const send = (to: NodeId, message: TurnMessage): void => {
       const queued = this.#outbox.get(to)
       if (queued === undefined) this.#outbox.set(to, [message])
@@ -54,8 +54,9 @@ export class TurnProtocol implements Protocol<TurnMessage | undefined> {
     const liveness = new Liveness(machine, send)
     const ranking = new HomeRanking(machine, liveness)
     const failed = machine.failed.bind(machine)
+    const nextId = (): number => ++this.#lastId
     this.#machine = machine
-    this.#context = { node, links, replicaSets, failed, liveness, ranking, send, nextId: () => ++this.#lastId }
+    this.#context = { node, links, replicaSets, catchUpSteps, failed, liveness, ranking, send, nextId }
   }
 
   /** Returns the tickets of a space. The machine must take a step after any call of their methods. */

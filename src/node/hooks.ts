@@ -85,13 +85,16 @@ export interface PlannedWrite {
   readonly announced?: readonly string[]
   /** Keys on which the call takes a turn as if they were its premises. */
   readonly awaited?: readonly string[]
+  /** For how long the call may wait for writes that the node missed before it started. */
+  readonly timeoutMs?: number
 }
 
 /** The time in which a conditional write may run without racing one on another node. */
 export interface WriteTurn {
   /**
    * Returns a pause after which the caller must call it again, or undefined once the write may go on. The caller must
-   * then write synchronously. It never fails a write, and a caller may abandon it.
+   * then write synchronously. A caller may abandon it. It throws `catching_up` if the node is still receiving missed
+   * writes at the timeout of the write, and the turn has then ended.
    */
   wait(): Promise<void> | undefined
   /** Asks for the turn in advance. The request lapses shortly, unless a call of `wait` follows. */

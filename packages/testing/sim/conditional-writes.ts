@@ -15,7 +15,8 @@ export function extensionOf(type: number): TypeExtension | undefined {
 }
 
 /**
- * Calls `write` in its turn, unless the process ends first. It returns whether it has changed the state.
+ * Calls `write` in its turn, unless the process ends first. It returns whether it has changed the state. The
+ * call has no timeout.
  */
 export function simulateTurn(
   context: Context,
@@ -25,7 +26,7 @@ export function simulateTurn(
   write: (withoutTurn: boolean) => boolean,
 ): void {
   const run = host.current as NodeRun
-  const call = new ConditionalCall(run.turns, space, planned)
+  const call = new ConditionalCall(run.turns, space, { ...planned, timeoutMs: Infinity })
   const handle = localHandle(host, run, space, planned.agent)
   const attempt = (): void => {
     let isWaiting = true

@@ -5,6 +5,7 @@ import { connect } from '../../../packages/client/index.ts'
 import { cluster } from '../../../packages/testing/cluster/index.ts'
 import { serveNode } from '../../../test/support/service/http/server.test-kit.ts'
 import type { SkeinError } from '../../base/errors.ts'
+import { originId } from '../../crdt/version-vector.ts'
 import type { SpaceHandle } from '../../node/api/space-handle.ts'
 import type { SkeinNode } from '../../node/node.ts'
 import { newJoinToken } from '../../node/security/join-token.ts'
@@ -231,7 +232,9 @@ test('[OW8] [OW2] nodes that are cut off all win, without a turn but for the hom
 test('[OW6] with local, a conditional write is applied at once, and every node wins', async () => {
   const { spaces } = await threeNodes()
   const receipts = spaces.map((space) => space.as({ local: true }).claim('c').acquire(60_000))
-  expect(receipts.map(({ result, withoutTurn }) => [result.fence, withoutTurn])).toEqual(spaces.map(() => [1, undefined]))
+  expect(receipts.map(({ result, withoutTurn }) => [result.fence, withoutTurn])).toEqual(
+    spaces.map(() => [1, undefined]),
+  )
 })
 
 test('[OW6] a receipt has no properties until it is awaited, even on a single node', async () => {
@@ -282,4 +285,57 @@ test('[OW7] pipelined writes ask for their turns together, and clients that writ
   expect(expected.mock.invocationCallOrder[keys.length - 2]).toBeLessThan(wrote.mock.invocationCallOrder[0]!)
   const outcomes = await Promise.all([create(0, keys), create(1, keys.toReversed()), create(2, keys)])
   expect(outcomes.flat().filter((outcome) => outcome === 'won')).toHaveLength(keys.length)
+})
+
+test('[OW8] the last host of a fleet has its turns once it has given up the others', async () => {
+  await using fleet = await cluster(2)
+  await fleet.nodes[0].space('s').record('k').set({ n: 0 })
+  await fleet.converged()
+  await fleet.stop(0)
+  await fleet.kill(1)
+  const record = (await fleet.restart(0)).space('s').record('k')
+  expect((await record.get().update({ n: 1 })).withoutTurn).toBe(false)
+})
+
+test('[OW10] [OW11] a restarted node does not win a deleted job, as the home or not, although its link is slow to open', async () => {
+  await using fleet = await cluster(2)
+  // Each node is the home of some of these.
+  const names = Array.from({ length: 12 }, (_, at) => `s${at}`)
+  const spaces = names.map((name) => fleet.nodes[0].space(name))
+  await Promise.all(names.map((name) => fleet.nodes[1].space(name).record('job').set({ status: 'todo' })))
+  await expect.poll(() => spaces.every((space) => space.has('job')), { timeout: 20_000 }).toBe(true)
+  await fleet.converged()
+  const versions = spaces.map((space) => space.version('job'))
+  // After a graceful stop, opening the node would wait for its first link.
+  await fleet.kill(1)
+  await Promise.all(spaces.map((space) => space.delete('job')))
+  await fleet.delay(150)
+  const node = await fleet.restart(1)
+  const outcomes = await race(names, (name, at) =>
+    node.space(name).as({ basedOn: versions[at]! }).record('job').set({ status: 'doing' }),
+  )
+  expect(outcomes).toEqual(names.map(() => 'version_mismatch'))
+})
+
+test('[OW11] while missed writes arrive, a write fails at the timeout of its caller, and close does not wait for it', async () => {
+  const { fleet, spaces } = await threeNodes()
+  const [node] = fleet.nodes
+  const { granted } = Object.getOwnPropertyDescriptors(Tickets.prototype)
+  const dots = [{ origin: originId('f'.repeat(32)), seq: 1 }]
+  using _ = vi.spyOn(Tickets.prototype, 'granted').mockImplementation(function (this: Tickets, from, grant, nowMs) {
+    granted.value?.call(this, from, { ...grant, dots }, nowMs)
+  })
+  const transfer = setInterval(() => node.machine.catchUpProgress.steps++, 10)
+  onTestFinished(() => clearInterval(transfer))
+  const { server, request } = await serve(node)
+  await using client = await connect({ node: server.url, timeoutMs: 1_000 })
+  const [{ body }, outcomes] = await Promise.all([
+    request('POST', '/v1/spaces/s/entries/new/ops?basedOn=&timeout=700', { body: { type: 'flag', op: 'enable' } }),
+    race([client.space('s')], (space) => space.as({ basedOn: '' }).flag('new').enable()),
+  ])
+  expect([body['code'], body['state'], ...outcomes]).toEqual(['catching_up', 'unchanged', 'catching_up'])
+  expect(spaces[0]!.has('new')).toBe(false)
+  const waiting = race([spaces[0]!], (space) => space.claim('c').acquire(1_000))
+  await fleet.stop(0)
+  expect(await waiting).toEqual(['closed'])
 })

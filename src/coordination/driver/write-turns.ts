@@ -52,10 +52,11 @@ export class WriteTurns implements NodeHooks {
 
   /** Lets the calls that have begun finish, as if they had not needed to wait. */
   async closing(): Promise<void> {
-    for (const endMs = performance.now() + maxWaitMs; this.pauses.size > 0 && performance.now() < endMs;) {
-      await Promise.all(this.pauses)
+    const timeout = Promise.withResolvers<'late'>()
+    const timer = setTimeout(timeout.resolve, maxWaitMs, 'late')
+    while (this.pauses.size > 0 && (await Promise.race([timeout.promise, Promise.all(this.pauses)])) !== 'late')
       await nextTurn()
-    }
+    clearTimeout(timer)
   }
 
   stop(): void {

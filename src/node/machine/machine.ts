@@ -179,6 +179,7 @@ export class Machine {
       replicaSets,
       names,
       scan: -1 - this.#protocols.all.length,
+      catchUpSteps: () => this.catchUpProgress.steps,
       isDiskless: (node) => this.isDiskless(node),
       emit: this.#emit,
       failed: (error) => this.#failed(error),

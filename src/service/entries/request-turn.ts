@@ -7,6 +7,13 @@ import type { SkeinNode } from '../../node/node.ts'
 import type { Space } from '../../replica/space.ts'
 import { agentOf, hasPermission, type Caller } from '../auth/authorize.ts'
 import { runInTransaction, type KeyedOperation } from './client-transaction.ts'
+import { defaultTimeoutMs } from './write-concern.ts'
+
+/**
+ * How long a request with a deadline waits for missed writes. Its client repeats it until its own timeout, and may try
+ * another node meanwhile. Untuned.
+ */
+const attemptTimeoutMs = 250
 
 interface TurnArguments {
   readonly space: string
@@ -17,6 +24,7 @@ interface TurnArguments {
   readonly local?: boolean
   readonly allowReserved?: boolean
   readonly deadline?: number
+  readonly timeoutMs?: number
 }
 
 /** Returns undefined if the request is neither conditional nor announced, or asks for the local state. */
@@ -25,14 +33,15 @@ export function turnOf(
   caller: Caller,
   operations: readonly KeyedOperation[],
   request: TurnArguments,
-): WriteTurn | undefined {
+): RequestTurn | undefined {
   const { key, basedOn, announce: announced = [], local } = request
   if (local === true) return undefined
   const isConditional = basedOn !== undefined || operations.some(({ type, op }) => isConditionalOperation(type, op))
   if (!isConditional && announced.length === 0) return undefined
   const versions = basedOn === undefined ? undefined : versionsOf(basedOn, key)
   const agent = agentOf(caller, request.agent) ?? node.settings.agent
-  return new RequestTurn(node, request, { operations, versions, announced, agent })
+  const timeoutMs = request.deadline === undefined ? (request.timeoutMs ?? defaultTimeoutMs) : attemptTimeoutMs
+  return new RequestTurn(node, request, { operations, versions, announced, agent, timeoutMs })
 }
 
 /**
@@ -53,7 +62,12 @@ export async function awaitLatest(node: SkeinNode, caller: Caller, space: string
 const rollback = new Error('the trial is rolled back')
 
 /** Stands for the node's turn, which can be asked for only once the space exists. */
-class RequestTurn implements WriteTurn {
+export class RequestTurn implements WriteTurn {
+  /**
+   * Why the wait has failed. The write throws it, not `wait`, so that a repeated request still gets its stored response
+   * and its session stays in order.
+   */
+  failure: SkeinError | undefined
   readonly #node: SkeinNode
   readonly #request: TurnArguments
   readonly #write: PlannedWrite
@@ -71,11 +85,17 @@ class RequestTurn implements WriteTurn {
   }
 
   wait(): Promise<void> | undefined {
-    if (!this.#node.machine.hasPeers) return undefined
+    if (!this.#node.machine.hasPeers || this.failure !== undefined) return undefined
     const space = this.#node.replica.find(this.#request.space) ?? this.#createSpace()
     if (space !== this.#space) this.#turn = space && this.#node.turnFor(space, this.#write)
     this.#space = space
-    return this.#turn?.wait()
+    try {
+      return this.#turn?.wait()
+    } catch (error) {
+      if (!(error instanceof SkeinError) || error.code !== 'catching_up') throw error
+      this.failure = error
+      return undefined
+    }
   }
 
   /** A request that may never run creates no space. */

@@ -7,7 +7,6 @@ import type { Receipt } from '../../node/api/receipt.ts'
 import { checkKey, checkName, checkSettings, type WriteSettings } from '../../crdt/handles/write-settings.ts'
 import type { SpaceHandle } from '../../node/api/space-handle.ts'
 import type { Transaction } from '../../node/api/transaction.ts'
-import type { WriteTurn } from '../../node/hooks.ts'
 import type { SkeinNode } from '../../node/node.ts'
 import { agentOf, requireWritePermission, redactError, type Caller } from '../auth/authorize.ts'
 import type { FleetView } from '../fleet-view.ts'
@@ -15,6 +14,7 @@ import { isInterim, type DeferredWrites, type ReplayedResponse, type Sessions } 
 import { decodeBinaryArguments, jsonOf } from '../../base/encoding/json.ts'
 import { rejectUnknownArguments } from '../../crdt/types/all-types.ts'
 import { runInTransaction, type KeyedOperation } from './client-transaction.ts'
+import type { RequestTurn } from './request-turn.ts'
 import { versionAfter } from './client-versions-and-etags.ts'
 import { problemOf, type ProblemDetails } from '../problem-details.ts'
 import { Stopwatch } from '../../node/driver/stopwatch.ts'
@@ -54,7 +54,7 @@ export interface WriteRequest extends Omit<WriteSettings, 'basedOn' | 'deadline'
 }
 
 /** `admit` adds the turn for which a conditional request has waited. */
-type BasedWriteRequest = WriteRequest & { readonly turn?: WriteTurn } & Pick<WriteSettings, 'basedOn'>
+type BasedWriteRequest = WriteRequest & { readonly turn?: RequestTurn } & Pick<WriteSettings, 'basedOn'>
 
 export type TypedOperation = Readonly<Record<string, unknown>> & { readonly type: string; readonly op: string }
 
@@ -254,9 +254,10 @@ export class Writes {
     const settings = { agent, reason, durability, ttlMs, basedOn, local, allowReserved } as WriteSettings
     let written: readonly [Receipt<unknown>, Result]
     try {
-      written = this.#inSpace(space, request.once, (handle) =>
-        write(handle.withOnly({ ...checkSettings(settings), deadline, skipsTurn: true })),
-      )
+      written = this.#inSpace(space, request.once, (handle) => {
+        if (request.turn?.failure !== undefined) throw request.turn.failure
+        return write(handle.withOnly({ ...checkSettings(settings), deadline, skipsTurn: true }))
+      })
     } catch (error) {
       // A stream retains its own rejections.
       if (idempotencyKey !== undefined && usesUpKey(error, deadline)) once?.session.reject(once.number, error)

@@ -31,6 +31,8 @@ export interface EndedCall extends Call {
   /** Undefined if it wrote nothing. */
   readonly dot: Dot | undefined
   readonly withoutTurn: boolean
+  /** Whether a bulk transfer into the node advanced during the call. */
+  readonly sawTransfer: boolean
   readonly error: SkeinError | undefined
 }
 
@@ -41,6 +43,7 @@ export function makeCall(context: CheckerContext, call: Call, then: (ended: Ende
   const { replica } = machine
   const agent = `agent-${host.index}`
   const startedMs = context.now
+  const { steps } = machine.catchUpProgress
   const write = (change: ChangeSet): void => {
     // A node that is leaving its fleet accepts no write.
     if ((machine.departure ?? 'none') !== 'none') return
@@ -76,7 +79,9 @@ export function makeCall(context: CheckerContext, call: Call, then: (ended: Ende
       if (!(thrown instanceof SkeinError)) throw thrown
       error = thrown
     }
-    then({ ...call, startedMs, endedMs: context.now, vector: new Map(space.vector), dot, withoutTurn, error })
+    const sawTransfer = machine.catchUpProgress.steps > steps
+    const vector = new Map(space.vector)
+    then({ ...call, startedMs, endedMs: context.now, vector, dot, withoutTurn, sawTransfer, error })
     return dot !== undefined
   })
 }

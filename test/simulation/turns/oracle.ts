@@ -183,6 +183,8 @@ export class TurnOracle {
   #checkWait(call: EndedCall): void {
     const { host, startedMs, endedMs } = call
     if (host.frozenUntil >= startedMs) return
+    // [OW11] Only in chaos does a node miss enough writes to wait for them.
+    if (this.#climate === 'chaos' && call.sawTransfer) return
     const context = this.#context
     const waitedMs = endedMs - startedMs
     const isOneFault = !['calm', 'stalls', 'chaos'].includes(this.#climate)
