@@ -544,8 +544,8 @@ class WriteResponse(View):
     """The write is as durable as requested."""
     changed: bool
     """False if the write changed nothing."""
-    confirmed: bool | None
-    """For a conditional write: false if it went ahead although another node may have won too."""
+    without_turn: bool | None
+    """For a conditional write: true if it went ahead without its turn."""
     replayed: bool | None
     """The response was replayed from an earlier request with the same `Idempotency-Key`."""
     reached: Reached | None
@@ -564,8 +564,8 @@ class TransactResponse(View):
     """The write is as durable as requested."""
     changed: bool
     """False if the write changed nothing."""
-    confirmed: bool | None
-    """For a conditional write: false if it went ahead although another node may have won too."""
+    without_turn: bool | None
+    """For a conditional write: true if it went ahead without its turn."""
     replayed: bool | None
     """The response was replayed from an earlier request with the same `Idempotency-Key`."""
     reached: Reached | None
@@ -1342,8 +1342,8 @@ class RaiseResponse(View):
     """The write is as durable as requested."""
     changed: bool
     """False if the write changed nothing."""
-    confirmed: bool | None
-    """For a conditional write: false if it went ahead although another node may have won too."""
+    without_turn: bool | None
+    """For a conditional write: true if it went ahead without its turn."""
     replayed: bool | None
     """The response was replayed from an earlier request with the same `Idempotency-Key`."""
     reached: Reached | None
@@ -1360,8 +1360,8 @@ class ConflictActionResponse(View):
     """The write is as durable as requested."""
     changed: bool
     """False if the write changed nothing."""
-    confirmed: bool | None
-    """For a conditional write: false if it went ahead although another node may have won too."""
+    without_turn: bool | None
+    """For a conditional write: true if it went ahead without its turn."""
     replayed: bool | None
     """The response was replayed from an earlier request with the same `Idempotency-Key`."""
     reached: Reached | None
@@ -1732,8 +1732,8 @@ class ChangeMemoriesResponse(View):
     """The write is as durable as requested."""
     changed: bool
     """False if the write changed nothing."""
-    confirmed: bool | None
-    """For a conditional write: false if it went ahead although another node may have won too."""
+    without_turn: bool | None
+    """For a conditional write: true if it went ahead without its turn."""
     replayed: bool | None
     """The response was replayed from an earlier request with the same `Idempotency-Key`."""
     reached: Reached | None

@@ -29,7 +29,7 @@ interface TurnHost {
 
 export class WriteTurns implements NodeHooks {
   /** The conditional writes that have changed the state since the node started, while it had peers. */
-  readonly counts: { confirmed: number; unconfirmed: number } = { confirmed: 0, unconfirmed: 0 }
+  readonly counts: { in_turn: number; without_turn: number } = { in_turn: 0, without_turn: 0 }
   readonly pauses: Set<Promise<void>> = new Set()
   readonly host: TurnHost
   #batch: Promise<void> | undefined
@@ -52,10 +52,11 @@ export class WriteTurns implements NodeHooks {
 
   /** Lets the calls that have begun finish, as if they had not needed to wait. */
   async closing(): Promise<void> {
-    for (const endMs = performance.now() + maxWaitMs; this.pauses.size > 0 && performance.now() < endMs;) {
-      await Promise.all(this.pauses)
+    const timeout = Promise.withResolvers<'late'>()
+    const timer = setTimeout(timeout.resolve, maxWaitMs, 'late')
+    while (this.pauses.size > 0 && (await Promise.race([timeout.promise, Promise.all(this.pauses)])) !== 'late')
       await nextTurn()
-    }
+    clearTimeout(timer)
   }
 
   stop(): void {
@@ -76,8 +77,8 @@ class CallTurn implements WriteTurn {
     this.#call = new ConditionalCall(turns.host.protocol, space, write)
   }
 
-  get isConfirmed(): boolean {
-    return this.#call.isConfirmed
+  get withoutTurn(): boolean {
+    return this.#call.withoutTurn
   }
 
   wait(): Promise<void> | undefined {
@@ -108,7 +109,7 @@ class CallTurn implements WriteTurn {
   end(hasWritten: boolean): void {
     const { host, counts } = this.#turns
     if (!host.isOpen() || !this.#call.end(hasWritten)) return
-    if (hasWritten) counts[this.isConfirmed ? 'confirmed' : 'unconfirmed']++
+    if (hasWritten) counts[this.withoutTurn ? 'without_turn' : 'in_turn']++
     host.planStep()
   }
 }
