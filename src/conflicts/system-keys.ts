@@ -1,4 +1,5 @@
 /** The keys of the system entries in which a space keeps its rules, its schemas and the records of conflicts. */
+import { limits } from '../base/limits.ts'
 import { declarationPrefix, systemPrefix } from '../base/reserved-keys.ts'
 
 export const rulesKey: string = `${declarationPrefix}rules`
@@ -12,4 +13,9 @@ export function recordKey(id: string): string {
 /** Returns the id of the conflict whose record is stored under this key, or undefined for any other key. */
 export function recordIdOf(key: string): string | undefined {
   return key.startsWith(recordPrefix) ? key.slice(recordPrefix.length) : undefined
+}
+
+/** Returns the keys on which a decision takes its turn: that of its record, and those of the first entries. */
+export function keysToDecide({ id, keys }: { readonly id: string; readonly keys: readonly string[] }): string[] {
+  return [recordKey(id), ...keys.slice(0, limits.premises)]
 }

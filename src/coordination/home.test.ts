@@ -4,6 +4,7 @@ import type { Delta } from '../crdt/delta.ts'
 import { notePath, writeNote } from '../crdt/entry-notes.ts'
 import { requireOperation } from '../crdt/types/all-types.ts'
 import { log } from '../crdt/types/log.ts'
+import { winsKey } from '../crdt/wins.ts'
 import type { NodeId } from '../wire/frame-types.ts'
 import { Home } from './home.ts'
 import type { TurnMessage } from './messages.ts'
@@ -52,12 +53,8 @@ function linkedHome() {
     remove: (part: 'clears' | 'writes', key: string, seq: number, nowMs: number) =>
       home.changed({ origin, seq, clears: [], writes: [], [part]: [{ key }] } as unknown as Delta, nowMs),
     /** Returns the writes that each message of the answer names. */
-    ask: (key: string): unknown => {
-      home.ask(
-        'peer' as NodeId,
-        { kind: 'ask', space: space.id, id: ++id, written: [], read: [key], hasMoved: false },
-        0,
-      )
+    ask: (key: string, written: string[] = []): unknown => {
+      home.ask('peer' as NodeId, { kind: 'ask', space: space.id, id: ++id, written, read: [key], hasMoved: false }, 0)
       home.step(0)
       return Object.fromEntries(sent.splice(0).map((it) => [it.kind, 'dots' in it && it.dots.map(({ seq }) => seq)]))
     },
@@ -86,4 +83,10 @@ test('[OW10] every turn follows a snapshot that the home has merged', () => {
   note('other')
   home.changed(undefined, 0)
   expect(ask('k')).toEqual({ baseline: [2], grant: [] })
+})
+
+test('[OW10] a grant requires the wins of the entries that it lets a node write', () => {
+  const { note, ask } = linkedHome()
+  note(winsKey('k'))
+  expect(ask('premise', ['k'])).toEqual({ baseline: [1], grant: [2] })
 })

@@ -6,6 +6,7 @@ import { SkeinError } from '../base/errors.ts'
 import type { Delta } from '../crdt/delta.ts'
 import { summarizeCells } from '../crdt/entry-summary.ts'
 import { covers, type Dot, type OriginId, type ReadonlyVector } from '../crdt/version-vector.ts'
+import { winsKey } from '../crdt/wins.ts'
 import { lanBroadcast } from '../gossip/plumtree.ts'
 import type { Peer } from '../node/machine/links.ts'
 import type { Space } from '../replica/space.ts'
@@ -185,7 +186,11 @@ export class Home {
     let isDoubtful = false
     this.#missingDots().forEach(require)
     for (const memory of [this.#lastTurns, this.#dependents]) forgetOld(memory, nowMs)
-    for (const key of request.written) this.#dependents.get(key)?.dots.forEach(require)
+    for (const key of request.written) {
+      this.#dependents.get(key)?.dots.forEach(require)
+      // A write that lacked the last win would be taken for its rival.
+      this.#headsOf(winsKey(key)).forEach(require)
+    }
     for (const key of [...request.written, ...request.read]) {
       this.#headsOf(key).forEach(require)
       this.#removals.of(key).forEach(require)

@@ -69,7 +69,7 @@ import { conflictNotFound, type Author, type Decisions, type Resolution } from '
 import type { TriageChange } from '../record/triage.ts'
 import type { SpaceConflicts } from '../space-conflicts.ts'
 import { ConflictRecord, recordType, type RecordedDecision } from '../record/conflict-record.ts'
-import { recordIdOf, recordKey, recordPrefix } from '../system-keys.ts'
+import { keysToDecide, recordIdOf, recordKey, recordPrefix } from '../system-keys.ts'
 import type { RuleImpact } from '../detect/rule-preview.ts'
 import { firstIndex } from '../../base/collections/binary-search.ts'
 import { firstItems, none } from '../../base/collections/short-lists.ts'
@@ -427,16 +427,16 @@ export class NodeConflicts {
   resolve(id: string, options: ResolveOptions): Receipt<'open' | 'closed'> {
     const given = copyArguments(checkOptions(options, ['revision', 'choice', ...callOptions]))
     checkDecision(given.revision, given.choice)
-    return writeInTurn(this.turnToDecide(id, given.space), () => this.resolveInTurn(id, given))
+    return writeInTurn(this.#turnToDecide(id, given.space), () => this.resolveInTurn(id, given))
   }
 
-  /** @internal Returns undefined if there is nothing to decide. The turn is on the record, and on the entries. */
-  turnToDecide(id: string, within: string | undefined): WriteTurn | undefined {
+  /** Returns undefined if there is nothing to decide. */
+  #turnToDecide(id: string, within: string | undefined): WriteTurn | undefined {
     const node = this.#node
     for (const space of this.#spaces(within)) {
       const conflict = this.#conflicts.of(node.replica.read(space)).index.open(checkId(id))
       if (conflict === undefined) continue
-      const announced = [recordKey(id), ...conflict.keys.slice(0, limits.premises)]
+      const announced = keysToDecide(conflict)
       return node.turnFor(space, { operations: none, versions: undefined, announced, agent: node.settings.agent })
     }
     return undefined
@@ -489,7 +489,7 @@ export class NodeConflicts {
       try {
         const options = guard(conflict, () => ({ ...settings, space, revision, choice: choiceFor(conflict, choice) }))
         const write = (): Receipt<'open' | 'closed'> => guard(conflict, () => this.resolveInTurn(id, options, scope))
-        if ((await writeInTurn(this.turnToDecide(id, space), write)) === 'closed') return void resolved++
+        if ((await writeInTurn(this.#turnToDecide(id, space), write)) === 'closed') return void resolved++
         const rest = scope.isPartial && picksLeft > 1 ? this.get(id, { space }) : undefined
         if (rest?.state === 'open') return await decide(rest, picksLeft - 1)
         leave(conflict, 'the decision was applied, but the entries still show a conflict')

@@ -9,6 +9,7 @@ import { PageItems } from '../../base/page-collector.ts'
 import { checkSettings, type WriteSettings } from '../../crdt/handles/write-settings.ts'
 import type { WriteTurn } from '../../node/hooks.ts'
 import type { AuditLine } from '../../replica/audit-log.ts'
+import { turnOf, type RequestTurn } from '../../service/entries/request-turn.ts'
 import type { Choice, EntryOperation } from '../record/choice.ts'
 import type { ConflictEvent } from '../record/conflict-events.ts'
 import type { Conflict } from '../resolve/evidence.ts'
@@ -42,6 +43,7 @@ import {
   type Caller,
   type Permission,
 } from '../../service/auth/authorize.ts'
+import { keysToDecide } from '../system-keys.ts'
 import { auditText } from '../views.ts'
 import type { FleetView } from '../../service/fleet-view.ts'
 import { decodeBinaryArguments, decodeCursor, encodeCursor } from '../../base/encoding/json.ts'
@@ -213,7 +215,7 @@ export class ConflictService {
     try {
       const conflict = this.#find(caller, id, within)
       requirePermissionOnAll(caller, 'resolve', conflict)
-      return this.#node.conflicts.turnToDecide(id, conflict.space)
+      return turnOf(this.#node, caller, [], { space: conflict.space, announce: keysToDecide(conflict) })
     } catch (error) {
       if (error instanceof SkeinError) return undefined
       throw error
@@ -228,7 +230,7 @@ export class ConflictService {
     caller: Caller,
     action: ConflictAction,
     id: string,
-    request: WriteRequest & { readonly space?: string; readonly turn?: WriteTurn },
+    request: WriteRequest & { readonly space?: string; readonly turn?: RequestTurn },
   ): Promise<ActionResponse> {
     const { turn, once, wait, timeoutMs, agent: requestedAgent, space: within, ...options } = request
     const conflict = this.#find(caller, id, within)
@@ -252,6 +254,7 @@ export class ConflictService {
         replayed: true,
       }
     }
+    if (turn?.failure !== undefined) throw turn.failure
     const { conflicts } = this.#node
     const act = conflicts[action === 'resolve' ? 'resolveInTurn' : action].bind(conflicts) as (
       id: string,
