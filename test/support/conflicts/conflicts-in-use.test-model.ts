@@ -7,8 +7,8 @@
  *    no other agent can end it in any of these ways.
  * 8. It reaches its targets, policies and resolvers within a bounded time, however often its entry changes.
  * 9. It can be decided while its entry is in use. Only a change to what the decider was shown as disputed, or to what the
- *    decision would overwrite, makes a decision stale. So may a later write that changes the sides, or the shape of a
- *    disputed field.
+ *    decision would overwrite, makes a decision stale. So may a later write that changes the sides, the shape of a
+ *    disputed field, or what a stale premise shows.
  * 10. Its size is bounded. If hidden values must be dropped, the conflict says how many.
  * 11. A conditional write counts for every field that it names, also if the value is the present one.
  * 12. No policy or bulk decision discards a write that was made after the collision had merged. A person who picks the
@@ -41,6 +41,7 @@ import {
   hasExpired,
   hasSameValues,
   isAboutRivals,
+  isEqual,
   isOverwritten,
   nameOf,
   namesOf,
@@ -225,7 +226,12 @@ export class InUseOracle {
           ({ id, choice, seen }) => id === conflict.id && choice.kind === 'pick' && covers(seen, value),
         )
       const isStale = conflict.reasons.some(({ kind }) => kind === 'stale')
-      const hidden = before.filter((value) => value.isHidden && overlap(value, field) && !(isStale && wasPicked(value)))
+      // A deletion or a stale write also shows the equal values of a field, of which none is lost.
+      const hasRival = (value: CellValue): boolean =>
+        before.some((other) => collide(other, value) && !isEqual(other, value))
+      const hidden = before.filter(
+        (value) => value.isHidden && hasRival(value) && overlap(value, field) && !(isStale && wasPicked(value)),
+      )
       // A write may take a value out of the entry, provided that the conflict still shows it.
       const moved = still.flatMap(({ sides }) => shownValues(sides)).filter((value) => overlap(value, field))
       const lost = without(without(hidden, after), moved).filter((value) => has(values, value) || conflict.isTruncated)
@@ -403,7 +409,8 @@ export class InUseOracle {
     const isReplaced = (value: CellValue): boolean => has(shown.values, value) && !has(now.values, value)
     if (now.conflict.reasons.some(isInvariant) && before.some(isReplaced)) return true
     if (hasSameValues(before, after)) return false
-    if (now.conflict.reasons.some((reason) => isInvariant(reason) || reason.kind === 'claim')) return true
+    if (now.conflict.reasons.some((reason) => isInvariant(reason) || ['claim', 'stale'].includes(reason.kind)))
+      return true
     // A value that continues a visible one, written by an agent whose node had the whole dispute, is no new side.
     const isLaterWrite = (value: CellValue): boolean => {
       const { seen = new Map() } = this.#known.writes.get(nameOf(value)) ?? {}
