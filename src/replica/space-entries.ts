@@ -43,8 +43,8 @@ export class Entries implements EntryOwner {
    */
   readonly #keys = new BloomFilter()
   #knowsSystem = false
-  /** How many of `count` are entries of wins, and how many its row says. Undefined until it is first needed. */
-  #wins: { count: number; stored: number } | undefined
+  /** How many of `count` are entries of wins, and how many its row says. */
+  readonly #wins = { count: 0, stored: 0 }
   /** The number of pins on each pinned key. */
   readonly #pins = new Map<string, number>()
   #dirty: StoredEntry[] = []
@@ -68,15 +68,14 @@ export class Entries implements EntryOwner {
 
   /** The number of entries that is reported. It omits the wins, which outlast deleted entries. */
   get reportedCount(): number {
-    return Math.max(0, this.count - this.#loadWins().count)
+    return Math.max(0, this.count - this.#wins.count)
   }
 
-  /** This has a row of its own, because Skein 0.6 counts wins like other entries. */
-  #loadWins(): { count: number; stored: number } {
-    if (this.#wins !== undefined) return this.#wins
+  /** Restores the counts of a stored space. That of the wins has its own row, because Skein 0.6 counts them as entries. */
+  loadCounts(count: number): void {
     const row = this.rows.get(this.#winsRowKey)
-    const stored = Number(row && tryDecodeValue(row)) || 0
-    return (this.#wins = { count: stored, stored })
+    this.count = count
+    this.#wins.count = this.#wins.stored = Number(row && tryDecodeValue(row)) || 0
   }
 
   get #winsRowKey(): Uint8Array {
@@ -89,8 +88,6 @@ export class Entries implements EntryOwner {
       const hash = keyHash(key)
       entry = this.#table.get(key, hash)
       if (entry === undefined) {
-        // A change must not read the disk.
-        if (key.startsWith(winsPrefix)) this.#loadWins()
         entry = new StoredEntry(this, key, hash)
         if (this.#mayHaveRow(key, hash)) entry.read()
         this.#table.add(entry)
@@ -209,8 +206,7 @@ export class Entries implements EntryOwner {
     this.changes++
     if (entry.empty !== wasEmpty) {
       this.count += wasEmpty ? 1 : -1
-      if (this.#wins !== undefined && entry.key.startsWith(winsPrefix))
-        this.#wins.count = Math.max(0, this.#wins.count + (wasEmpty ? 1 : -1))
+      if (entry.key.startsWith(winsPrefix)) this.#wins.count = Math.max(0, this.#wins.count + (wasEmpty ? 1 : -1))
       if (wasEmpty) this.#keys.add(entry.hash)
     }
     if (entry.dirtyIn === batch) return
@@ -222,8 +218,7 @@ export class Entries implements EntryOwner {
   flush(sink: RowSink, isDeleted: boolean): void {
     const wins = this.#wins
     if (isDeleted) sink.del(this.#winsRowKey)
-    else if (wins !== undefined && wins.count !== wins.stored)
-      sink.put(this.#winsRowKey, encodeValue((wins.stored = wins.count)))
+    else if (wins.count !== wins.stored) sink.put(this.#winsRowKey, encodeValue((wins.stored = wins.count)))
     this.droppedBranches.flush(sink)
     for (const entry of this.#dirty) {
       entry.flush(sink)

@@ -572,7 +572,7 @@ export class Space implements SpaceBase {
     reader.uint()
     this.hasRow = true
     this.history.lastLocalSeq = reader.uint()
-    this.entries.count = reader.uint()
+    this.entries.loadCounts(reader.uint())
     this.entries.initials.distrust()
     this.tree.load(reader)
     if (!reader.done) {
