@@ -6,6 +6,7 @@ import { none } from '../../base/collections/short-lists.ts'
 import { compareUtf8 } from '../../base/encoding/bytes.ts'
 import { digestOf } from '../../base/encoding/value-digest.ts'
 import type { Value } from '../../base/encoding/value.ts'
+import { hasDot } from '../../crdt/cell-model-and-merge.ts'
 import { dotName } from '../../crdt/dot-codec.ts'
 import { deedOf, deletedText, isWinner, race, rivalDecisions, spansEntries } from '../rules/race.ts'
 import type { ConflictRecord } from './conflict-record.ts'
@@ -178,7 +179,10 @@ export class DerivedConflict {
 
   /** Whether two concurrent decisions differ. */
   get isContradictory(): boolean {
-    return this.state === 'open' && this.reasonsOf(rivalDecisions).length > 0
+    if (this.state === 'closed') return false
+    // They are no reason of their own for a task, whose record escalates it again.
+    const isRival = (witness: Witness): boolean => hasDot(this.record.rivalDecisions, witness)
+    return this.reasonsOf(rivalDecisions).length > 0 || this.witnesses.some(isRival)
   }
 
   /** Whether it has a race that no pick repairs, because no field differs or because it spans entries. */
