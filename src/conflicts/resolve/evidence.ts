@@ -304,7 +304,9 @@ function adviceOf(derived: DerivedConflict, isRepeated: boolean): string {
   const { advice } = kind === field && derived.hasUnpickableRace ? race : kind
   const recurrence = adviseOnRecurrence(derived)
   const next =
-    isRepeated && recurrence === undefined ? 'This conflict keeps recurring. Find and fix its cause.' : advice
+    isRepeated && recurrence === undefined && !derived.isContradictory
+      ? 'This conflict keeps recurring. Find and fix its cause.'
+      : advice
   return [sinceThen(derived), next, recurrence ?? none].flat().join(' ')
 }
 
