@@ -10,6 +10,7 @@ import {
   append,
   assign,
   derive,
+  ifUnchanged,
   incr,
   release,
   remove,
@@ -27,6 +28,8 @@ interface Traits {
   readonly mayBeRejected?: true
   /** The second agent writes again after the contradiction. If its node has found the conflict by then, the entry is held. */
   readonly mayBeHeld?: true
+  /** The pair is harmless if the second agent's node has the writes of the first. */
+  readonly needsPartition?: true
 }
 
 /** The steps of the first agent all happen before those of the second, by the clock. */
@@ -68,6 +71,7 @@ const status = (value: string): Step => order({ status: value })
 const work = workUnder('result', 'job', 'second', 1)
 const noReceipt = unset('order', 'receipt')
 const noOrder = remove('order')
+const take = ifUnchanged(status('taken'))
 const takeOver = [remove('job'), acquire('job')]
 const counting = (from: number): Step[] => Array.from({ length: 10 }, (_, step) => order({ total: from + step }))
 
@@ -225,13 +229,28 @@ const groups: readonly Group[] = [
     ],
   },
   {
-    rules: [{ rule: 'claim' }],
-    contradictions: [['two holders', [acquire('job')], [acquire('job')]]],
-    harmless: [
-      ['different claims', [acquire('job')], [acquire('other job')]],
-      ['released before it was acquired', [acquire('job'), release('job', 1)], [acquire('job')]],
-      ['expired before it was acquired', [acquire('job', 1)], [acquire('job')]],
+    rules: [{ rule: 'race' }],
+    setup: [status('open')],
+    contradictions: [
+      ['two winners write one value', [take], [take]],
+      ['two winners write different fields', [take], [ifUnchanged(order({ total: 9 }))]],
+      ['both winners go on to finish', [take, status('done')], [take, status('done')]],
+      ['both dequeue by deleting', [ifUnchanged(noOrder)], [ifUnchanged(noOrder)]],
     ],
+    harmless: [
+      ['different entries', [take], [ifUnchanged(set('other order', { status: 'taken' }))]],
+      ['a winner and a plain write', [take], [order({ total: 9 })]],
+      ['two plain deletions', [noOrder], [noOrder]],
+    ],
+  },
+  {
+    rules: [{ rule: 'claim' }],
+    contradictions: [
+      ['two holders', [acquire('job')], [acquire('job')]],
+      ['released before it was acquired', [acquire('job'), release('job', 1)], [acquire('job')], { needsPartition: true }],
+      ['expired before it was acquired', [acquire('job', 1)], [acquire('job')], { needsPartition: true }],
+    ],
+    harmless: [['different claims', [acquire('job')], [acquire('other job')]]],
   },
   {
     rules: [{ rule: 'claim' }],

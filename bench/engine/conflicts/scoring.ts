@@ -42,7 +42,8 @@ export function isExpected({ outcome }: Judgement): boolean {
   return outcome !== 'missed' && outcome !== 'duplicate' && outcome !== 'false alarm'
 }
 
-export function judgeScenario(scenario: ConflictScenario, observation: Observation, isPartitioned: boolean): Judgement {
+export function judgeScenario(seeded: ConflictScenario, observation: Observation, isPartitioned: boolean): Judgement {
+  const scenario = seeded.needsPartition && !isPartitioned ? { ...seeded, isContradiction: false } : seeded
   const { conflicts } = observation
   const mayBeHeld = scenario.mayBeHeld === true && !isPartitioned
   const errors = observation.errors.filter(

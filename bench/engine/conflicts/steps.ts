@@ -85,6 +85,12 @@ export const derive = (name: string, source: string): Step =>
     { needsNoVersion },
   )
 
+/** Makes a step conditional on the version of its entry that the agent read. */
+export const ifUnchanged = ({ key: name, write }: Step): Step =>
+  step(name, (space, key, context) => write(space.as({ basedOn: { [key]: context.versions[key]! } }), key, context), {
+    needsNoVersion,
+  })
+
 /** Writes a record as `holder`, on the condition that it still holds `claim` under this fence. */
 export const workUnder = (name: string, claim: string, holder: string, fence: number): Step =>
   step(
