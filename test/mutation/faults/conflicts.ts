@@ -51,15 +51,15 @@ export const conflictFaults: readonly Fault[] = [
   {
     name: "property 4: a policy decides a person's conflict",
     file: 'src/conflicts/resolve/escalation-policy.ts',
-    find: "(rule.decides !== 'person' && (rules === undefined ||",
-    replace: "(rule.name !== '' && (rules === undefined ||",
+    find: "    if (rule.decides === 'person') return false\n",
+    replace: '',
     tests: oracle,
   },
   {
     name: 'property 5: two conditional writes of one value are no conflict',
-    file: 'src/conflicts/rules/disputes.ts',
-    find: 'hasDot(notes, value)).length > 1',
-    replace: 'hasDot(notes, value)).length > 9',
+    file: 'src/crdt/based-on.ts',
+    find: 'if (changed.has(key)) change.win(key)',
+    replace: 'if (!changed.has(key)) change.win(key)',
     tests: oracle,
   },
   {
@@ -120,10 +120,10 @@ export const conflictFaults: readonly Fault[] = [
     tests: oracle,
   },
   {
-    name: 'property 11: a repeated value leaves no note',
+    name: 'property 11: a repeated value is not written',
     file: 'src/crdt/based-on.ts',
-    find: 'if (!isReservedKey(key)) noteRepetitions(',
-    replace: 'if (isReservedKey(key)) noteRepetitions(',
+    find: 'if (!isReservedKey(key)) writeRepeatedValues(',
+    replace: 'if (isReservedKey(key)) writeRepeatedValues(',
     tests: oracle,
   },
   {
@@ -169,13 +169,6 @@ export const conflictFaults: readonly Fault[] = [
     sim: { seeds: 20, work: 'conflicts' },
   },
   {
-    name: 'conflicts: equal values are a conflict',
-    file: 'src/conflicts/rules/disputes.ts',
-    find: 'if (values.some((value) => !isEqual(value, first)))',
-    replace: 'if (values.length > 1)',
-    tests,
-  },
-  {
     name: 'conflicts: a change after the write makes its premise stale',
     file: 'src/conflicts/rules/entry-state.ts',
     find: ' && byTime(value, note) < 0',
@@ -192,7 +185,7 @@ export const conflictFaults: readonly Fault[] = [
   {
     name: 'conflicts: concurrent values that agree are rivals',
     file: 'src/conflicts/rules/disputes.ts',
-    find: 'return values.filter((value) => hasDot(notes, value)).length > 1',
+    find: 'return values.some((value) => leftDispute(value) || !isEqual(value, first))',
     replace: 'return values.length > 1',
     tests: oracle,
   },
@@ -212,17 +205,10 @@ export const conflictFaults: readonly Fault[] = [
   },
   {
     name: 'conflicts: two contradictory decisions close a conflict',
-    file: 'src/conflicts/record/conflict-record.ts',
-    find: ' && !this.rivalDecisions.includes(decision)',
-    replace: '',
+    file: 'src/conflicts/detect/evaluator.ts',
+    find: '[...further, ...valid, ...rivals]',
+    replace: '[...further, ...valid]',
     tests,
-  },
-  {
-    name: 'conflicts: a write after one of two opposite decisions closes the conflict',
-    file: 'src/conflicts/record/conflict-record.ts',
-    find: 'if (decisions.length < 2) return none',
-    replace: 'if (decisions.length < 99) return none',
-    tests: oracle,
   },
   {
     name: 'conflicts: the revision ignores the entries',
@@ -241,8 +227,8 @@ export const conflictFaults: readonly Fault[] = [
   {
     name: 'conflicts: a picked claim holder keeps the duplicated fencing token',
     file: 'src/crdt/types/claim.ts',
-    find: 'fence: visible.fence + 1, owner: granted.owner',
-    replace: 'fence: visible.fence, owner: granted.owner',
+    find: 'fence: visible.fence + 1, from: since',
+    replace: 'fence: visible.fence, from: since',
     tests,
   },
   {

@@ -50,13 +50,6 @@ export const meaningFaults: readonly Fault[] = [
     tests: facts,
   },
   {
-    name: 'meaning: opposite picks delete two facts without a conflict',
-    file: 'src/conflicts/detect/evaluator.ts',
-    find: "choice.kind === 'pick').length > 1",
-    replace: "choice.kind === 'pick').length > 2",
-    tests: facts,
-  },
-  {
     name: 'meaning: a resolver does not get long values',
     file: 'src/conflicts/resolve/evidence.ts',
     find: 'hasFullValues ? maxFullValueBytes : 0',
