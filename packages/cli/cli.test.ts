@@ -502,7 +502,7 @@ test(
     expect(await json(['conflicts', 'ls', '--rule', 'none'], at)).toEqual([])
     expect(await json(['conflicts', 'ls', '--prefix', 't-', '--limit', '1'], at)).toHaveLength(1)
     expect(await json(['conflicts', 'ls', '--overdue'], at)).toEqual([])
-    expect(await succeed(['conflicts', 'stats'], at)).toBe('orders\t2\t0\t0\t0\t7\t\n')
+    expect(await succeed(['conflicts', 'stats'], at)).toBe('orders\t2\t0\t0\t0\t8\t\n')
 
     const { id, revision } = listed.find(({ rule }) => rule === 'effect') as (typeof listed)[number]
     expect(await succeed(['get', 'orders', 'refund-9'], at)).toMatch(

@@ -77,7 +77,7 @@ test('[M9] a decision on one node closes the conflict on all nodes', async () =>
       closed: 1,
       pending: 0,
       rulesVersion: 1,
-      rules: ['field', 'effect', 'delete', 'claim', 'stale', 'text', 'meaning'],
+      rules: ['field', 'effect', 'delete', 'race', 'claim', 'stale', 'text', 'meaning'],
       notEvaluated: [],
     },
   ])
@@ -130,7 +130,7 @@ test('[M9] spaces with equal deltas have different conflicts', async () => {
   }
   const id = idsBySpace.get('us') ?? ''
   const { revision } = left.conflicts.get(id) ?? { revision: '' }
-  left.conflicts.resolve(id, { revision, choice: { kind: 'keep-both' } })
+  await left.conflicts.resolve(id, { revision, choice: { kind: 'keep-both' } })
   const all = await Array.fromAsync(left.conflicts.list({ state: 'all' }))
   expect(all.map(({ space, state }) => [space, state])).toEqual([
     ['eu', 'open'],
@@ -189,7 +189,7 @@ test('[M20] conflicts can be acknowledged, assigned, snoozed and proposed on, an
   left.conflicts.snooze(id, { untilMs: 0 })
   left.conflicts.assign(id, { to: null })
   expect(left.conflicts.get(id)).toMatchObject({ stage: 'proposed', owner: undefined, snoozed: undefined })
-  left.conflicts.resolve(id, { revision, choice: { kind: 'dismiss' }, reason: 'a test' })
+  await left.conflicts.resolve(id, { revision, choice: { kind: 'dismiss' }, reason: 'a test' })
   expect(await count({ stage: 'dismissed' })).toBe(1)
   const rejects = (work: () => unknown, code: string): void => expect(work).toThrow(expect.objectContaining({ code }))
   rejects(() => left.conflicts.ack(id), 'conflict_closed')
@@ -214,7 +214,7 @@ test('[M20] a proposal must be based on the current revision and fit the conflic
 test('[M27] the audit log of each node is complete and intact', async () => {
   const [left, right, { id, revision }] = await clash()
   await until(() => right.conflicts.get(id))
-  right.conflicts.resolve(id, { revision, choice: { kind: 'dismiss' }, agent: 'ada', reason: 'a test' })
+  await right.conflicts.resolve(id, { revision, choice: { kind: 'dismiss' }, agent: 'ada', reason: 'a test' })
   await until(() => (left.conflicts.get(id)?.state === 'closed' ? true : undefined))
   for (const node of [left, right]) {
     const lines = await Array.fromAsync(node.conflicts.audit({ id, space: 's' }))
@@ -237,7 +237,7 @@ test('[M9] open conflicts are counted by rule, with the age of the oldest', asyn
     await until(() => (node.conflicts.counts.byRule().get('field') === 1 ? true : undefined))
     expect(node.conflicts.counts.oldest().get('medium')).toBeGreaterThanOrEqual(raisedAt - 1000)
   }
-  left.conflicts.resolve(id, { revision, choice: { kind: 'dismiss' }, reason: 'a test' })
+  await left.conflicts.resolve(id, { revision, choice: { kind: 'dismiss' }, reason: 'a test' })
   await until(() => (right.conflicts.counts.byRule().size === 0 ? true : undefined))
   expect(left.conflicts.counts.byRule().size).toBe(0)
 })
@@ -255,7 +255,7 @@ test('[M9] listing open conflicts reads no closed ones and includes the latest c
   const [first, second, third] = (await ids()) as [string, string, string]
   for (const id of [first, third]) {
     const { revision = '' } = node.conflicts.get(id) ?? {}
-    node.conflicts.resolve(id, { revision, choice: { kind: 'keep-both' } })
+    await node.conflicts.resolve(id, { revision, choice: { kind: 'keep-both' } })
   }
   using evidence = vi.spyOn(Decisions.prototype, 'evidence')
   expect(await ids()).toEqual([second])
@@ -497,7 +497,7 @@ test('[M9] invalid calls fail with their error codes', async () => {
   node.space('s', defineSpace({ rules: [{ rule: 'claim' }], version: 2 }))
   node.space('s', tasks)
   expect(await node.conflicts.stats()).toMatchObject([
-    { rulesVersion: 2, rules: ['claim', 'field', 'delete', 'stale', 'text', 'meaning'] },
+    { rulesVersion: 2, rules: ['claim', 'field', 'delete', 'race', 'stale', 'text', 'meaning'] },
   ])
 })
 

@@ -68,8 +68,10 @@ test.each(['live', 'reused'])(
     }
     const current = (await conflictsOf(a))[0]?.revision ?? revision
     const pick = { kind: 'pick', side: conflict.sides[0]!.name } as const
-    expect(() => a.conflicts.resolve(id, { revision: current, choice: pick })).toThrow('must be keep-both')
-    a.conflicts.resolve(id, { revision: current, choice: { kind: 'keep-both' } })
+    await expect(async () => a.conflicts.resolve(id, { revision: current, choice: pick })).rejects.toThrow(
+      'must be keep-both',
+    )
+    await a.conflicts.resolve(id, { revision: current, choice: { kind: 'keep-both' } })
     await heal()
     for (const node of nodes) {
       expect(await contentOf(node, 's')).toEqual({ new: { v: 1 }, 'result-2': { answer: 42 }, x: { note: 'unseen' } })
@@ -97,7 +99,7 @@ test('[M45] restoring replaces no later write, and keeps values of any size and 
   await heal()
   const { id, revision } = await commonConflict(nodes, [...large.map(([key]) => key), 'list', 'sum', 'taken', 'typed'])
   b.space('s').counter('sum').incr(4)
-  b.conflicts.resolve(id, { revision, choice: { kind: 'keep-both' } })
+  await b.conflicts.resolve(id, { revision, choice: { kind: 'keep-both' } })
   await heal()
   expect(await contentOf(a, 's')).toEqual({
     ...Object.fromEntries(large),
@@ -126,7 +128,7 @@ test('[M45] rescued writes survive a second deletion that had not seen them, and
   await expect.poll(() => nodes.some(({ replica }) => replica.deletions.unrescued.size > 0), soon).toBe(false)
   await heal()
   const { id, revision } = await commonConflict(nodes, ['late'])
-  a.conflicts.resolve(id, { revision, choice: { kind: 'dismiss' }, reason: 'obsolete' })
+  await a.conflicts.resolve(id, { revision, choice: { kind: 'dismiss' }, reason: 'obsolete' })
   await heal()
   for (const node of nodes) {
     expect(await contentOf(node, 's')).toEqual({})
@@ -175,7 +177,7 @@ test('[M45] an edit of a text is restored with that text, and never into another
     },
     ['free', 'taken'],
   )
-  a.conflicts.resolve(id, { revision, choice: { kind: 'keep-both' } })
+  await a.conflicts.resolve(id, { revision, choice: { kind: 'keep-both' } })
   a.space('s').text('free').insert(0, '>')
   await heal()
   expect(await contentOf(b, 's')).toEqual({ free: `>base${long}`, taken: 'later', 'taken~rescued-1': `base${long}` })
@@ -190,7 +192,7 @@ test('[M45] a purge drops no other rescued value, and after the decision it leav
     ['other', 'secret'],
   )
   await expect(a.space('s').purge('secret')).rejects.toMatchObject({ code: 'entry_held', details: { conflict: id } })
-  a.conflicts.resolve(id, { revision, choice: { kind: 'keep-both' } })
+  await a.conflicts.resolve(id, { revision, choice: { kind: 'keep-both' } })
   await heal()
   await a.space('s').purge('secret')
   for (const node of [a, b]) await expect.poll(() => stores(node, 'a leaked key'), soon).toBe(false)
@@ -263,7 +265,7 @@ test('[M46] a node that crashes after any batch of a rescue loses no write', asy
       interrupted += restarted.replica.deletions.unrescued.size
       await expect.poll(() => rowsOf(copy, oldRows), soon).toEqual([])
       const { id, revision } = await commonConflict([restarted], Object.keys(written))
-      restarted.conflicts.resolve(id, { revision, choice: { kind: 'keep-both' } })
+      await restarted.conflicts.resolve(id, { revision, choice: { kind: 'keep-both' } })
     }
     expect(await contentOf(restarted, 's')).toMatchObject(written)
   }
@@ -280,6 +282,6 @@ test('[M45] spending that the deleter had not seen is reported, and does not bec
   await c.space('s').budget('money').spend(30).reached({ peers: 1 })
   await heal()
   const { id, revision } = await commonConflict(nodes, ['money'])
-  a.conflicts.resolve(id, { revision, choice: { kind: 'keep-both' }, agent: 'pat' })
+  await a.conflicts.resolve(id, { revision, choice: { kind: 'keep-both' }, agent: 'pat' })
   expect(await contentOf(a, 's')).toEqual({})
 })

@@ -121,7 +121,7 @@ test('equal concurrent values are a conflict only with basedOn', async () => {
       await agent.record('plain').set({ n: 6 })
     }),
   )
-  expect(await open()).toEqual([conflict('field', ['conditional'])])
+  expect(await open()).toEqual([conflict('race', ['conditional'])])
   expect([read('conditional'), read('plain')]).toEqual([{ n: 6 }, { n: 6 }])
 })
 

@@ -102,7 +102,7 @@ test('[M22] a policy for one rule waits while another rule reserves the entry fo
   }
   const [{ id, revision, reasons }] = (await conflictsOn(nodes[0], { prefix: 'order' })) as [Conflict]
   expect(reasons[0]).toMatchObject({ rule: 'exclusive' })
-  nodes[0].conflicts.resolve(id, { revision, choice: { kind: 'pick', side: 'ada' }, agent: 'ops' })
+  await nodes[0].conflicts.resolve(id, { revision, choice: { kind: 'pick', side: 'ada' }, agent: 'ops' })
   await expect.poll(() => conflictsOn(nodes[1])).toEqual([])
   expect(bob.record('order').get().value).toEqual({ status: 'shipped' })
 })
@@ -150,7 +150,7 @@ test('[M16] neither a slow resolver nor a stale decision reverts a correction or
   await synced(pair)
   for (const { id, revision, keys, sides } of seen) {
     const choice = { kind: 'pick', side: sides[0]?.name ?? '' } as const
-    expect(() => nodes[0].conflicts.resolve(id, { revision, choice })).toThrow(
+    await expect(async () => nodes[0].conflicts.resolve(id, { revision, choice })).rejects.toThrow(
       expect.objectContaining({ code: keys.includes('deleted') ? 'conflict_closed' : 'version_mismatch' }),
     )
   }
@@ -276,7 +276,8 @@ test('[M16] a pick that is concurrent with a purge does not bring back the purge
   await synced(pair)
   const [{ id, revision }] = (await conflictsOn(nodes[1])) as [Conflict]
   const purged = ada.purge('k')
-  nodes[1].conflicts.resolve(id, { revision, choice: { kind: 'pick', side: 'ada' }, agent: 'bob' })
+  // A decision that waited for its turn could see the purge.
+  nodes[1].conflicts.resolveInTurn(id, { revision, choice: { kind: 'pick', side: 'ada' }, agent: 'bob' })
   await purged
   await expect.poll(() => [ada, bob].map((space) => space.record('k').get().exists)).toEqual([false, false])
   await synced(pair)

@@ -89,7 +89,7 @@ test('[M24] three nodes call a webhook once, signed and with all evidence', asyn
     level: 0,
     dedupKey: expect.stringMatching(/^[0-9a-f]{32}$/) as string,
     url: expect.stringMatching(new RegExp(`^https://skein.example/console/#/conflict/${id}\\?space=\\w+$`)) as string,
-    text: expect.stringMatching(/^[^:]+: agent-a and agent-b changed t-1 concurrently: /) as string,
+    text: expect.stringMatching(/^[^:]+: agent-a and agent-b set status of t-1 to different values\./) as string,
     conflict: {
       id,
       kind: 'field',
@@ -482,7 +482,7 @@ test('[M25] a failed action is escalated', async () => {
     limits: { attempts: 1 },
   })
   const [left, , { id, revision }] = await clash(endpoints)
-  left.conflicts.resolve(id, { revision, choice: { kind: 'compensate', action: 'refund back' } })
+  await left.conflicts.resolve(id, { revision, choice: { kind: 'compensate', action: 'refund back' } })
   const isEscalation = (notice: NotificationBody): boolean =>
     notice.event === 'conflict' && notice.conflict.task?.escalation?.options.includes('repeat') === true
   await until(() => received.find(isEscalation))
@@ -630,7 +630,7 @@ test('[M28] the notification of a missing action has all evidence', async () => 
 test('[M25] a long receipt is truncated at a character boundary', async () => {
   const endpoints = endpointsOf({ actions: { back: () => `x${'\u{1f600}'.repeat(5_000)}` } })
   const [left, , { id, revision }] = await clash(endpoints)
-  left.conflicts.resolve(id, { revision, choice: { kind: 'compensate', action: 'back' }, agent: 'ada' })
+  await left.conflicts.resolve(id, { revision, choice: { kind: 'compensate', action: 'back' }, agent: 'ada' })
   const { receipt } = await until(() => left.conflicts.get(id)?.compensations.find(({ state }) => state === 'done'))
   expect(receipt).toContain('\u{1f600}')
 })
@@ -643,7 +643,7 @@ test('[M25] three nodes run an action once, and all have its receipt', async () 
   const endpoints = endpointsOf({ actions: { 'refund back': { command: [path, done] } } })
   const [left, right, { id, revision }] = await clash(endpoints)
   await until(() => right.conflicts.get(id))
-  right.conflicts.resolve(id, { revision, choice: { kind: 'compensate', action: 'refund back' }, agent: 'ada' })
+  await right.conflicts.resolve(id, { revision, choice: { kind: 'compensate', action: 'refund back' }, agent: 'ada' })
   for (const node of [left, right]) {
     const ran = await until(() => node.conflicts.get(id)?.compensations.find(({ state }) => state === 'done'))
     expect(ran.receipt).toEqual({ receipt: 're_9' })
@@ -675,7 +675,7 @@ test('[M25] an action that a node began before it stopped is repeated under its 
     const [conflict] = await Array.fromAsync(before.conflicts.list())
     return conflict ?? Promise.reject(new Error('no conflict yet'))
   }, 60_000)
-  before.conflicts.resolve(id, { revision, choice: { kind: 'compensate', action: 'refund back' } })
+  await before.conflicts.resolve(id, { revision, choice: { kind: 'compensate', action: 'refund back' } })
   await until(() => keys[0])
   await before.close()
   await using after = await open(() => Promise.resolve('re_9'))

@@ -53,7 +53,7 @@ test('[M40] a report does not reopen a decided conflict, and a later write makes
   const node = await soloNode({ rules: [] })
   writePlans(node)
   const { result: id } = node.conflicts.raise(report)
-  node.conflicts.resolve(id, { revision: node.conflicts.get(id)?.revision ?? '', choice: { kind: 'keep-both' } })
+  await node.conflicts.resolve(id, { revision: node.conflicts.get(id)?.revision ?? '', choice: { kind: 'keep-both' } })
   expect(node.conflicts.raise({ ...report, agent: 'eve' })).toMatchObject({ result: id, changed: false })
   expect(node.conflicts.get(id)?.state).toBe('closed')
   node.space('s').register('deploy').set('Deploy on Thursday.')

@@ -44,7 +44,7 @@ test('[M9] conflicts are listed with their evidence, and read with the history a
 test('[M9] the history around a conflict shows which sides had seen each change', async () => {
   const [left, right, first] = await clash(fleet)
   const { revision, id } = first
-  left.conflicts.resolve(id, { revision, choice: { kind: 'keep-both' } })
+  await left.conflicts.resolve(id, { revision, choice: { kind: 'keep-both' } })
   await until(() => (right.conflicts.get(id)?.state === 'closed' ? true : undefined))
   await using it = await serveNode(left)
   const { history } = (await it.request('GET', pathOf(first))).body as {
@@ -118,7 +118,7 @@ test('[M9] lists of conflicts have filters, and pages in a stable order', async 
     expect((await list(none)).conflicts, none).toEqual([])
   }
   const [first] = all as [Conflict]
-  node.conflicts.resolve(first.id, { revision: first.revision, choice: { kind: 'keep-both' } })
+  await node.conflicts.resolve(first.id, { revision: first.revision, choice: { kind: 'keep-both' } })
   expect((await list('state=closed')).conflicts.map(({ id }) => id)).toEqual([first.id])
   expect((await list('state=open')).conflicts).toHaveLength(4)
   expect((await list('state=all')).conflicts).toHaveLength(5)
@@ -148,7 +148,7 @@ test('conflicts are listed by due time, and stats count who closed them', async 
   await using client = await connect({ node: it.server.url })
   expect((await Array.fromAsync(client.conflicts.list({ sort: 'due' }))).map(({ id }) => id)).toEqual(order)
   const { revision } = all[0] as Conflict
-  node.conflicts.resolve(first, { revision, choice: { kind: 'keep-both' }, agent: 'ann' })
+  await node.conflicts.resolve(first, { revision, choice: { kind: 'keep-both' }, agent: 'ann' })
   expect(await client.conflicts.stats()).toMatchObject([{ closed: 1 }])
   expect(await client.conflicts.stats({ since: 0 })).toMatchObject([{ closedBy: { policy: 0, person: 0, agent: 1 } }])
   const later = await client.conflicts.stats({ since: Date.now() + 60_000 })
@@ -251,7 +251,7 @@ test('[M9] the audit log has pages and can be verified', async () => {
   await using folder = await temporaryDir()
   const [node, , { id, revision }] = await clash(fleet)
   node.conflicts.ack(id, { agent: 'ada', reason: 'looking' })
-  node.conflicts.resolve(id, { revision, choice: { kind: 'dismiss' }, agent: 'eve', reason: 'none' })
+  await node.conflicts.resolve(id, { revision, choice: { kind: 'dismiss' }, agent: 'eve', reason: 'none' })
   const tokens = new TokenStore(folder.path('tokens.json'))
   const { token } = tokens.create({ agent: 'a', grants: [{ space: 's', prefix: '', permissions: ['read'] }] })
   const headers = { authorization: `Bearer ${token}` }

@@ -131,7 +131,7 @@ test.each(
   await heal()
   const { id, revision } = await vi.waitUntil(async () => (await Array.fromAsync(node.conflicts.list()))[0], 20_000)
   if (state === 'open') node.conflicts.ack(id)
-  else expect(node.conflicts.resolve(id, { revision, choice }).result).toBe('closed')
+  else expect(await node.conflicts.resolve(id, { revision, choice })).toBe('closed')
   await heal()
   for (const key of keys) await node.space('s').purge(key)
   await until(() => keys.every((key) => node.space('s').purged(key).done.length === 2) || undefined)

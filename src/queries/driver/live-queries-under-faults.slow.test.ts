@@ -159,7 +159,7 @@ test.each(seeds(1, 30))(
         }, slowPoll)
         await check([...embedded, ...remote], 'before the decision')
         const status = spaceAt(at).record('a/disputed').get().value?.['status'] === 'done' ? 'failed' : 'done'
-        nodeAt(at).conflicts.resolve(conflict.id, {
+        await nodeAt(at).conflicts.resolve(conflict.id, {
           revision: conflict.revision,
           choice: { kind: 'write', value: status },
         })

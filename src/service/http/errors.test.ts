@@ -265,7 +265,7 @@ test('[M12] a write to an entry that a conflict holds is rejected', async () => 
   expect(rejected.body).toMatchObject({ details: { key: 't', conflict: conflict?.id } })
   check(await it.request('DELETE', '/v1/spaces/s/entries/t'), 'entry_held')
   const { id = '', revision = '' } = conflict ?? {}
-  it.node.conflicts.resolve(id, { revision, choice: { kind: 'keep-both' } })
+  await it.node.conflicts.resolve(id, { revision, choice: { kind: 'keep-both' } })
   expect((await it.request('POST', op('t'), { body: { type: 'record', op: 'set', fields: { a: 1 } } })).status).toBe(
     200,
   )
