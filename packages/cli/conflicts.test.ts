@@ -44,7 +44,7 @@ test('resolve --all counts the conflicts, and decides them only with --yes', asy
   expect(await resolveAll('--keep-last')).toMatchObject({ text: 'no conflicts match', ok: true })
 })
 
-test('show has the sides with their results and a stale premise, and resolve says what stays open', async () => {
+test('show has the sides with their results and a stale premise, and resolve corrects both entries', async () => {
   await using ada = await open('ada')
   await using bob = await open('bob', ada.status().addresses)
   await ada.space('s').record('policy').set({ limit: 100 }).reached({ peers: 1 })
@@ -71,14 +71,8 @@ test('show has the sides with their results and a stale premise, and resolve say
       expect.stringMatching(/^premise: policy limit was read as 100, but ada had set it to 10 at /),
     ]),
   )
-  const { text } = await skein('conflicts', 'resolve', id, '--revision', revision, '--pick', 'bob')
-  expect(text).toMatch(/^decided: keep the side of bob\nThe conflict is still open: .*policy/)
-  expect((await skein('conflicts', 'show', id)).text).toMatch(
-    /decided by eve: .*; in dispute then: .*amount = 5 by ada/,
-  )
-  // The command that `show` ends with has the whole revision, and corrects the entry.
-  const command = ((await skein('conflicts', 'show', id)).text as string).split('\n').at(-1) ?? ''
-  const [, next = ''] = / --revision (\S+) --entries '\{"refund": …\}'/.exec(command) ?? []
+  // The command that `show` ends with has the whole revision.
+  expect(lines.at(-1)).toContain(` --revision ${revision} `)
   const correct = (seen: string) =>
     skein(
       'conflicts',
@@ -89,12 +83,13 @@ test('show has the sides with their results and a stale premise, and resolve say
       '--entries',
       '{"refund": {"amount": 10}, "policy": {"hit": 1}}',
     )
-  await expect(correct(next.slice(0, 8))).rejects.toThrow()
-  expect((await correct(next)).data).toMatchObject({ result: 'closed' })
+  await expect(correct(revision.slice(0, 8))).rejects.toThrow()
+  expect((await correct(revision)).data).toMatchObject({ result: 'closed' })
   expect(['refund', 'policy'].map((key) => ada.space('s').record(key).get().value)).toEqual([
     { amount: 10 },
     { limit: 10, hit: 1 },
   ])
+  expect((await skein('conflicts', 'show', id)).text).toMatch(/amount = 5\b[^]*decided by eve: /)
 })
 
 test('show names a later write, the pick that discards it, and a write that ended the conflict', async () => {

@@ -4,8 +4,6 @@ import { History, begin, clash, set, unset, type Site } from '../../test/support
 import { hotFieldEvents } from '../../test/support/conflicts/disputing-agents.test-kit.ts'
 import { Draws, runHistory, runHotHistory } from '../../test/support/conflicts/random-history.test-kit.ts'
 import { coversRareEvents, seeds, sized } from '../../test/support/random-runs.ts'
-import type { TypeId } from '../crdt/cell-model-and-merge.ts'
-import { notesTypeId } from '../crdt/crdt-type-interface.ts'
 import { requireOperation } from '../crdt/types/all-types.ts'
 import { claim } from '../crdt/types/claim.ts'
 import { record } from '../crdt/types/record.ts'
@@ -95,7 +93,7 @@ test('a write of the value that a rival had repeated leaves their conflict open'
   set('k', { state: 'open' })(right)
   right.writeBasedOn(['k'], 'k', { state: 'open' })
   history.heal()
-  const sides = [{ values: [{ repeated: true }] }, { values: [{ original: { value: 'solved' } }] }]
+  const sides = [{ values: [{ value: 'open' }] }, { values: [{ original: { value: 'solved' } }] }]
   expect(history.agreed()).toMatchObject([{ state: 'open', decisions: [], sides }])
 })
 
@@ -152,34 +150,12 @@ test.each([
   left.pick('ann')
   right.pick('bob')
   history.heal()
-  const sides = [{ values: [{ value: 'ann' }] }, { values: [{ value: 'bob' }] }]
-  expect(history.agreed()).toMatchObject([{ state: 'open', contradictory: true, sides }])
-  expect(left.pick('ann')).toBe('closed')
+  const decision = { values: [{ value: 'ann' }, { value: 'bob' }] }
+  expect(history.agreed()).toMatchObject([{ state: 'open', kind: 'decisions', decisions: [decision, decision] }])
+  const value = type === record ? { owner: 'ann' } : 'ann'
+  expect(left.resolve(left.only().id, { kind: 'write', entries: { k: value } })).toBe('closed')
   history.heal()
-  expect(right.read('k', type)).toEqual(type === record ? { owner: 'ann' } : 'ann')
-})
-
-test('a pick that writes a value again, after opposite picks, keeps its expiry', () => {
-  const [history, left, right] = begin()
-  const write = (site: Site, value: string, ttlMs: number): boolean =>
-    site.change(value, (change) =>
-      change.run(site.space.entry('k'), register, requireOperation(register, 'set'), { value }, ttlMs),
-    )
-  const expiriesOf = (type: TypeId): number[] =>
-    [...right.space.entry('k').cells(type).all()].flatMap(([, siblings]) => siblings.map(({ expires }) => expires))
-  write(left, 'ann', 0)
-  history.nowMs += 10
-  write(right, 'bob', 60_000)
-  const expiries = expiriesOf(register.id)
-  history.heal()
-  left.pick('ann')
-  right.pick('bob')
-  history.heal()
-  expect(left.pick('bob')).toBe('closed')
-  history.heal()
-  expect(right.read('k', register)).toBe('bob')
-  expect(expiriesOf(register.id)).toEqual(expiries)
-  expect(expiriesOf(notesTypeId)).not.toContain(0)
+  expect(right.read('k', type)).toEqual(value)
 })
 
 test.each([{}, { city: 'Oslo' }, { city: {} }])(
@@ -196,21 +172,14 @@ test.each([{}, { city: 'Oslo' }, { city: {} }])(
   },
 )
 
-test.each([
-  ['the end of another', unset('k', 'a'), 'closed'],
-  [
-    'a decision on another',
-    (site: Site) => site.resolve(site.only().id, { kind: 'write', operations: [setA] }),
-    'closed',
-  ],
-])('the end of a dispute is recorded after %s field', (_, settle, state) => {
+test('the end of a dispute is recorded after the end of another field', () => {
   const [history, left, right] = begin({ before: set('k', { name: 'x' }) })
   set('k', { a: 1, b: 1 })(left)
   set('k', { a: 2, b: 2 })(right)
   history.heal()
-  settle(left)
+  unset('k', 'a')(left)
   unset('k', 'b')(left)
-  expect(left.all()).toMatchObject([{ state, decisions: [{}, { agent: 'agent-a' }] }])
+  expect(left.all()).toMatchObject([{ state: 'closed', decisions: [{}, { agent: 'agent-a' }] }])
 })
 
 test('the end of a dispute is recorded while an index is being built', () => {
@@ -254,15 +223,14 @@ test("the end of a lenient dispute is recorded although a person's stays open", 
   expect(right.only()).toMatchObject({ rule: 'status', decisions: [{ agent: 'agent-a' }] })
 })
 
-test('a repeated value does not hide a concurrent change after a pick', () => {
+test('a repeated value collides with a concurrent change after a pick', () => {
   const [history, left, right] = clash()
   left.pick('agent-b')
   history.heal()
   set('k', { a: 3 })(left)
   right.writeBasedOn(['k'], 'k', { a: 2 })
   history.heal()
-  expect(left.only().sides.map(({ values }) => values)).toMatchObject([[{ value: 3 }], [{ value: 2, repeated: true }]])
-  expect(left.read('k', record)).toEqual({ a: 3 })
+  expect(left.only().sides.map(({ values }) => values)).toMatchObject([[{ value: 3 }], [{ value: 2 }]])
 })
 
 test('a repeated empty object collides with a concurrent value', () => {
@@ -344,13 +312,6 @@ test('accepting one dispute does not accept another that the decider saw as sett
   expect(left.only().sides.map(({ values }) => values)).toMatchObject([[{ value: 1 }], [{ value: 3 }]])
 })
 
-test('a value that a pick has written again stays in dispute with an older write that had replaced it', () => {
-  // In this history, one agent dismisses that dispute while another picks the older write.
-  const counts = new Map<string, number>()
-  runHistory(new Draws(910_000_267), counts)
-  expect([...counts.keys()]).toContain('a decision is contradicted, and its value is gone')
-})
-
 test('a later write leaves a conflict open that an opposite pick has opened again', () => {
   const [history, left, right, third] = clash()
   set('k', { a: 3 })(third)
@@ -376,7 +337,7 @@ test('the end of a violation is recorded while another index is being built', ()
   expect(left.all()).toMatchObject([{ state: 'closed', decisions: [{ agent: 'agent-a' }] }])
 })
 
-test('the end of a double claim is recorded if it was listed with the entry that it guards', () => {
+test('a double claim stays listed with the entry that it guards after a holder has forgotten it', () => {
   const [, left, right, third] = begin()
   for (const site of [left, right]) {
     set('k', { a: site.number })(site)
@@ -387,7 +348,7 @@ test('the end of a double claim is recorded if it was listed with the entry that
   left.write('lock/k', claim, 'release', { fence: 1 })
   left.write('lock/k', claim, 'forget', {})
   third.pullAll(left)
-  expect(third.all()).toContainEqual(expect.objectContaining({ rule: 'claim', state: 'closed' }))
+  expect(third.only().reasons.map(({ rule }) => rule)).toEqual(['claim', 'field'])
 })
 
 test('the end of a dispute is recorded although a decision arrives while a snapshot is merged', () => {

@@ -77,16 +77,25 @@ const scenarios: readonly Scenario[] = [
     harmless: [remove('memory-1'), set('memory-2', { text: 'corrected' })],
   },
   {
+    rule: { rule: 'race' },
+    title: 'two workers take one job',
+    before: set('job-1', { status: 'open' }),
+    left: (site) => void site.writeBasedOn(['job-1'], 'job-1', { status: 'taken' }),
+    right: (site) => void site.writeBasedOn(['job-1'], 'job-1', { status: 'taken' }),
+    read: [['job-1', record]],
+    harmless: [
+      set('job-1', { status: 'taken' }),
+      (site) => void site.writeBasedOn(['job-2'], 'job-2', { status: 'taken' }),
+    ],
+  },
+  {
     rule: { rule: 'claim' },
     title: 'two agents claim the same task',
     left: (site) => void site.write('task-1', claim, 'acquire', { ttlMs: 60_000 }),
     right: (site) => void site.write('task-1', claim, 'acquire', { ttlMs: 60_000 }),
     choice: { kind: 'pick', side: 'agent-a' },
     read: [['task-1', claim]],
-    harmless: [
-      (site) => void site.write('task-2', claim, 'acquire', { ttlMs: 60_000 }),
-      (site) => void site.write('task-1', claim, 'acquire', { ttlMs: 60_000, owner: 'agent-a' }),
-    ],
+    harmless: [(site) => void site.write('task-2', claim, 'acquire', { ttlMs: 60_000 })],
   },
   {
     rule: { rule: 'exclusive', field: 'status', values: [['done', 'cancelled']] },
@@ -239,8 +248,9 @@ function describeConflict(conflict: Conflict): string[] {
     `  ${severity}; until then ${safe}; ${decides} decides; duplicate risk ${duplicateRisk}`,
     `  rules: ${reasons.map(({ rule }) => rule).join(', ')}`,
   ]
-  for (const { name, values, result } of sides) {
+  for (const { name, values, won, result } of sides) {
     lines.push(`  ${name}:`)
+    if (won !== undefined) lines.push(`    won, and ${won.did}`)
     // The cells of other types have paths that mean nothing to a reader.
     for (const { key, type, path, value } of values)
       lines.push(`    ${key} ${type === 'record' ? JSON.stringify(path) : type} ${JSON.stringify(value)}`)

@@ -66,7 +66,6 @@ describe.each(shapes)('if $title', (shape) => {
   })
 })
 
-// Opposite picks leave a finding for each field. Measured: a third of the time, and 10 times as much if each field reads them all.
 test('deleting a wide entry after opposite picks costs less than the race, the picks and a write together', () => {
   const [, left, right] = begin({ before: set('k', { state: 0 }) })
   const atRace = process.threadCpuUsage()
@@ -82,5 +81,5 @@ test('deleting a wide entry after opposite picks costs less than the race, the p
   const atDeletion = process.threadCpuUsage()
   remove('k')(left)
   expect(process.threadCpuUsage(atDeletion).user).toBeLessThan(ofRace)
-  expect(left.open()).toEqual([])
+  expect(left.only().reasons).toMatchObject([{ kind: 'decisions' }])
 })

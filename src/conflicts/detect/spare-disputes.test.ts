@@ -31,7 +31,8 @@ describe('a later write', () => {
     expect(left.read('k', record)).toEqual({ a })
     expect(history.agreed()).toMatchObject([
       {
-        summary: expect.stringMatching(/^agent-a and agent-b changed .* written by agent-c\.$/) as string,
+        summary: 'agent-a and agent-b set a of k to different values.',
+        advice: expect.stringContaining('written by agent-c.') as string,
         sides: [
           { name: 'agent-a', values: [{ value: 1 }], discards: [{ value: a, agent: 'agent-c' }] },
           { name: 'agent-b', values: [{ value: a, agent: 'agent-c', original: { value: 2 } }] },
@@ -95,9 +96,9 @@ describe('a later write', () => {
     expect([...left.space.entry('k').cellsFrom(cellKey(notesTypeId, ''))].flat().length).toBeLessThan(
       limits.conflictWrites + 3,
     )
-    const { droppedValues, summary, sides } = left.only()
+    const { droppedValues, advice, sides } = left.only()
     expect([droppedValues, sides[0]?.values[0]?.value]).toEqual([101 - limits.conflictWrites, 1])
-    expect(summary).toContain('At least 37 further values')
+    expect(advice).toContain('At least 37 further values')
   })
 
   test.each(['keep-first', 'keep-last'] as const)('[M82] is not undone by %s, as a policy or in bulk', (resolution) => {
@@ -163,78 +164,60 @@ describe('a decision on an older revision', () => {
 describe('a conditional write that names the present value', () => {
   const before = set('k', { status: 'open' })
 
-  test.each(['before', 'after'])('[M83] collides with a change %s it, which a read shows', (order) => {
+  test.each(['before', 'after'])('[M83] collides with a change %s it', (order) => {
     const [history, left, right] = begin({ before })
     if (order === 'before') set('k', { status: 'solved' })(left)
     right.writeBasedOn(['k'], 'k', { status: 'open' })
     if (order === 'after') set('k', { status: 'solved' })(left)
     history.healBySnapshots()
-    expect(right.read('k', record)).toEqual({ status: 'solved' })
+    expect(right.read('k', record)).toEqual({ status: order === 'after' ? 'solved' : 'open' })
     const repeated = left.only().sides.find(({ name }) => name === 'agent-b')
     expect(repeated).toMatchObject({
-      values: [{ value: 'open', repeated: true }],
+      values: [{ value: 'open' }],
       result: [{ value: { status: 'open' } }],
     })
     expect([left.pick('agent-b'), left.read('k', record)]).toEqual(['closed', { status: 'open' }])
   })
 
-  test('[M83] is accepted as it reads by keep-last, if each writer has changed another field', () => {
+  test('[M83] keeps its fields together if it is picked', () => {
     const [history, left, right] = begin({ before: set('k', { a: 0, b: 0 }) })
     left.writeBasedOn(['k'], 'k', { a: 1, b: 0 })
     right.writeBasedOn(['k'], 'k', { a: 0, b: 1 })
     history.heal()
-    const conflict = left.only()
-    expect(conflict.summary).toContain('an update repeated a value that another writer changed (a and b)')
-    expect([conflict.advice, choiceFor(conflict, { kind: 'keep-last' })]).toEqual([
-      expect.stringContaining('keep-both'),
-      { kind: 'keep-both' },
-    ])
-    left.declare([], 2, { policies: [{ name: 'p', resolution: 'keep-last' }] })
-    history.pass(20)
-    expect([right.read('k', record), right.open()]).toEqual([{ a: 1, b: 1 }, []])
+    expect(left.only().summary).toBe('agent-a and agent-b set a and b of k to different values.')
+    expect([left.pick('agent-a'), left.read('k', record)]).toEqual(['closed', { a: 1, b: 0 }])
   })
 
-  test('[M83] does not copy a long value, and still collides with its change', () => {
-    const [body, changed] = ['x'.repeat(100_000), 'y']
+  test('[M83] can be picked however long the value is', () => {
+    const body = 'x'.repeat(100_000)
     const [history, left, right] = begin({ before: set('k', { body }) })
     left.writeBasedOn(['k'], 'k', { body })
-    expect(history.written.at(-1)?.delta.writes.map(({ value }) => value!.length < 100)).toEqual([true])
+    set('k', { body: 'y' })(right)
     history.heal()
-    expect(left.open()).toEqual([])
-    left.writeBasedOn(['k'], 'k', { body })
-    set('k', { body: changed })(right)
-    history.heal()
-    expect(left.only().sides).toMatchObject([{ values: [{ repeated: true }], canPick: false }, { canPick: true }])
+    expect([left.pick('agent-a'), left.read('k', record)]).toEqual(['closed', { body }])
   })
 
-  test('[M83] leaves nothing of a record that was deleted meanwhile', () => {
+  test('[M83] collides with a deletion of the record', () => {
     const [history, left, right] = begin({ before })
     remove('k')(left)
     right.writeBasedOn(['k'], 'k', { status: 'open' })
     history.heal()
-    expect(history.sites.map(({ space }) => space.entry('k').empty)).toEqual([true, true, true])
+    expect(history.agreed()).toMatchObject([{ state: 'open', kind: 'delete' }])
   })
 
-  test('[M83] does not collide with another, nor with a change that has seen it', () => {
-    const [history, left, right, third] = begin({ before })
+  test('[M83] races with another, and no field is in dispute', () => {
+    const [history, left, right] = begin({ before })
     for (const site of [left, right]) site.writeBasedOn(['k'], 'k', { status: 'open' })
     history.heal()
-    set('k', { status: 'solved' })(third)
-    history.heal()
-    expect([history.agreed(), left.events, left.space.entry('k').hasFieldNotes]).toEqual([[], [], false])
+    expect(history.agreed()).toMatchObject([{ reasons: [{ kind: 'race' }], sides: [{ values: [] }, { values: [] }] }])
   })
 
-  test('[M83] does not collide with a later change by a node of 0.5, which leaves its note', () => {
+  test('[M83] does not collide with a change that has seen it', () => {
     const [history, left, right] = begin({ before })
     left.writeBasedOn(['k'], 'k', { status: 'open' })
     history.heal()
-    const entry = right.space.entry('k')
-    const [[note]] = entry.cells(notesTypeId).all() as [[string, unknown]]
-    right.change('old', (change) => {
-      change.run(entry, record, record.operations['set']!, { fields: { status: 'solved' } })
-      change.removeSibling(entry, notesTypeId, note, undefined)
-    })
+    set('k', { status: 'solved' })(right)
     history.heal()
-    expect([left.open(), left.events]).toEqual([[], []])
+    expect([history.agreed(), left.events]).toEqual([[], []])
   })
 })

@@ -87,14 +87,14 @@ describe('sides', () => {
     history.heal()
     expect(sidesOf(left)).toEqual({ 'agent-a': [0, 'a 29'], 'agent-b': [1, 'b 29'] })
     expect(left.only()).toMatchObject({ isTruncated: false, canWriteValue: false })
-    expect(left.only().summary).toMatch(/^agent-a and agent-b changed k concurrently: .* \(a and b\)\.$/)
+    expect(left.only().summary).toBe('agent-a and agent-b set a and b of k to different values.')
   })
 
   test('[M50] an agent that contradicts itself on two nodes is two sides, each of which can be picked', () => {
     const [history, left, right, third] = begin()
     for (const site of [left, right]) site.write('k', record, 'set', { fields: { a: site.number } }, 'ada')
     history.heal()
-    expect(left.only().summary).toMatch(/^ada, in 2 places, changed k concurrently: /)
+    expect(left.only().summary).toBe('ada, on 2 nodes, set a of k to different values.')
     const [again, ...sites] = begin()
     for (const site of sites)
       site.write('k', record, 'set', { fields: { a: site.number } }, site.number < 2 ? 'ada' : 'bob')

@@ -83,7 +83,7 @@ test('[M85] a value that the record keeps for a person can be picked', () => {
   const [history, left, right, third] = seenByThird(forPerson)
   unset('k', 'a')(right)
   history.heal()
-  expect(third.only().summary).toContain('a person must still decide')
+  expect(third.only().advice).toContain('a person must still decide')
   expect(third.pick('agent-b')).toBe('closed')
   history.heal()
   expect([left.read('k', record), left.open()]).toEqual([{ a: 2, title: 't' }, []])
@@ -155,8 +155,8 @@ test('[PU5] a purge removes the record of an ending that another node has writte
 
 test('[M85] the end of a conflict that has opened again after a pick is recorded too', () => {
   const [history, , right, third] = seenByThird()
-  third.pick('agent-b')
-  unset('k', 'a')(right)
+  third.pick('agent-a')
+  set('k', { a: 3 })(right)
   history.heal()
   third.only()
   remove('k')(third)

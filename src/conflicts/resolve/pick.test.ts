@@ -12,6 +12,7 @@ import {
   type Site,
   type Work,
 } from '../../../test/support/conflicts/conflicts.test-kit.ts'
+import type { Value } from '../../base/encoding/value.ts'
 import { limits } from '../../base/limits.ts'
 import { readEntry } from '../../node/api/untyped-entry-read.ts'
 import { pathOf } from '../../crdt/cell-model-and-merge.ts'
@@ -99,25 +100,25 @@ describe.each(scenarios)('$title', ({ type = record, writes, results }) => {
     }
   })
 
-  test('[M57] after opposite picks both values are back, and can be picked again', () => {
+  test('[M57] after opposite picks the decisions show all values, and a correction ends the conflict', () => {
     const [history, left, right, third] = diverged(writes)
     const [first = '', last = ''] = [0, -1].map((at) => third.only().sides.at(at)?.name)
+    const disputed = third.only().sides.flatMap((side) => side.values)
     left.pick(first)
     right.pick(last)
     history.heal()
     expect(history.agreed()).toMatchObject([{ state: 'open', contradictory: true }])
-    const previews = third.only().sides.map(({ name, result }) => [name, result?.[0]?.value])
-    expect(Object.fromEntries(previews)).toEqual({ [first]: results[0], [last]: results.at(-1) })
-    expect(third.pick(first)).toBe('closed')
+    const { id, decisions } = third.only()
+    expect(decisions.map((decision) => new Set(decision.values))).toEqual([new Set(disputed), new Set(disputed)])
+    expect(third.resolve(id, { kind: 'write', entries: { k: results.at(-1) as Value } })).toBe('closed')
     history.heal()
-    expect([left.read('k', type), left.open()]).toEqual([results[0], []])
+    expect([left.read('k', type), left.open()]).toEqual([results.at(-1), []])
   })
 })
 
-test('[M17] a pick leaves a dispute in which its side has no part, and the conflict stays open', () => {
+test('[M17] a pick ends the conflict, and a field in which its side has no part keeps its visible value', () => {
   const [, site] = diverged(fields({ a: 1 }, { a: 2, b: 2 }, { b: 3 }))
-  expect([site.pick('agent-a'), site.read('k', record)]).toEqual(['open', { a: 1, b: 3 }])
-  expect([site.pick('agent-b'), site.read('k', record)]).toEqual(['closed', { a: 1, b: 2 }])
+  expect([site.pick('agent-a'), site.read('k', record)]).toEqual(['closed', { a: 1, b: 3 }])
 })
 
 test.each([
@@ -163,42 +164,32 @@ describe('opposite picks', () => {
     synchronize(history)
     expect([left.read('k', record), history.written.length]).toEqual([{ a: 1, other: 0 }, written])
     expect(left.only()).toMatchObject({
+      kind: 'decisions',
       contradictory: true,
-      sides: [{ values: [{ value: 1 }] }, { values: [{ value: 2 }] }],
+      sides: [{ canPick: false }, { canPick: false }],
     })
-    unset('k', 'a')(left)
+    expect(left.resolve(left.only().id, { kind: 'keep-both' })).toBe('closed')
     history.heal()
     for (const site of history.sites) site.restart()
     history.heal()
-    expect([left.read('k', record), left.open()]).toEqual([{ other: 0 }, []])
+    expect([left.read('k', record), left.open()]).toEqual([{ a: 1, other: 0 }, []])
   })
 
   test.each([
     ['removed the field', unset('k', 'a'), { other: 0 }],
     ['deleted the entry', remove('k'), {}],
-  ])('[M57] open nothing if one of the deciders then %s', (_, later, expected) => {
+  ])('[M57] are a conflict although one of the deciders then %s', (_, later, expected) => {
     const [history, left, right] = crossed()
     later(left)
     history.healBySnapshots()
-    expect([right.read('k', record), right.open()]).toEqual([expected, []])
+    expect([right.read('k', record), right.only().kind]).toEqual([expected, 'decisions'])
   })
 
-  test.each([
-    ['agent-a', 1],
-    ['agent-b', 2],
-  ])('[M57] are settled by a further pick of %s', (side, a) => {
-    const [history, left, , third] = crossed()
-    history.heal()
-    expect(third.pick(side)).toBe('closed')
-    history.heal()
-    expect([left.read('k', record), left.open()]).toEqual([{ a, other: 0 }, []])
-  })
-
-  test('[M57] stay a conflict if they are repeated, or if the field is written', () => {
+  test('[M57] stay a conflict if the next decisions differ too, and if the field is written', () => {
     const [history, left, right, third] = crossed()
     history.heal()
-    left.pick('agent-a')
-    right.pick('agent-b')
+    left.resolve(left.only().id, { kind: 'keep-both' })
+    right.resolve(right.only().id, { kind: 'write', entries: { k: { a: 2, other: 0 } } })
     history.heal()
     set('k', { a: 3 })(third)
     history.heal()
@@ -212,7 +203,8 @@ describe('opposite picks', () => {
     history.pass(10)
     third.isDown = false
     history.heal()
-    expect([left.space.entry('k').exists, right.open()]).toEqual([false, []])
+    expect([left.space.entry('k').exists, right.only().kind]).toEqual([false, 'decisions'])
+    expect(right.only().advice).toContain('Both decisions have been applied')
   })
 })
 

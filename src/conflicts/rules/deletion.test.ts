@@ -16,6 +16,7 @@ import { log } from '../../crdt/types/log.ts'
 import { record } from '../../crdt/types/record.ts'
 import { register } from '../../crdt/types/register.ts'
 import { text } from '../../crdt/types/text/text.ts'
+import { winsKey } from '../../crdt/wins.ts'
 
 const run =
   (type: CrdtType, name: string, args: object): Work =>
@@ -145,13 +146,13 @@ test.each<[string, Work, Work, Work]>([
   }
 })
 
-test('[M51] a deleted entry leaves no note behind', () => {
+test('[M51] a deleted entry leaves only its win behind', () => {
   const [history, left, right] = begin({ before: set('k', { a: 1 }) })
   left.writeBasedOn(['k', 'other'], 'k', { a: 2 })
   history.heal()
   unset('k', 'a')(right)
   history.heal()
-  expect(left.keys()).toEqual([])
+  expect(left.keys()).toEqual([winsKey('k')])
 })
 
 test('[M84] writes with a time to live leave the conflict open, until the entry has expired', () => {

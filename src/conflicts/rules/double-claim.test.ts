@@ -1,4 +1,4 @@
-/** Two agents that held one claim at the same time. */
+/** Two agents that held one claim without knowing of each other. */
 import { describe, expect, test } from 'vitest'
 import {
   begin,
@@ -37,23 +37,24 @@ function heldTwice(key: string = 'job', initial?: InitialState): [History, Site,
 }
 
 describe.each(syncMethods)('replicas that meet %s', (_, synchronize) => {
-  test.each<[string, readonly Work[], number, readonly Work[], number]>([
-    ['expired before the other was acquired', [acquire], 2 * ttlMs, [acquire], 0],
-    ['was released before the other was acquired', [acquire, release], 0, [acquire], 0],
-    ['was renewed', [acquire, renew], 0, [acquire, renew], 1],
-    ['was released after the other was acquired', [acquire], 0, [acquire, release], 1],
-  ])('[M52] compare the tenures if a lease %s', (__, first, pauseMs, second, count) => {
+  test.each<[string, readonly Work[], number, readonly Work[]]>([
+    ['expired before the other was acquired', [acquire], 2 * ttlMs, [acquire]],
+    ['was released before the other was acquired', [acquire, release], 0, [acquire]],
+    ['was renewed', [acquire, renew], 0, [acquire, renew]],
+    ['was released after the other was acquired', [acquire], 0, [acquire, release]],
+    ['has the same owner as the other', [acquire], 0, [run('acquire', { ttlMs, owner: 'agent-a' })]],
+  ])('[M52] find a double claim if a lease %s', (__, first, pauseMs, second) => {
     const [history, left, right] = begin()
     for (const work of first) work(left)
     history.nowMs += pauseMs
     for (const work of second) work(right)
     synchronize(history)
-    expect(history.agreed()).toHaveLength(count)
+    expect(history.agreed()).toMatchObject([{ state: 'open', kind: 'claim', sides: [{}, {}] }])
   })
 
   test.each([
     [1, 0],
-    [0, 16],
+    [0, 20],
     [8, 8],
   ])('[M52] find a double claim although the sides held the claim %i and %i more times', (onLeft, onRight) => {
     const [history, left, right] = begin({ before: holdBriefly(2) })
@@ -61,8 +62,11 @@ describe.each(syncMethods)('replicas that meet %s', (_, synchronize) => {
     holdBriefly(onLeft)(left)
     holdBriefly(onRight)(right)
     synchronize(history)
-    const sides = ['agent-a', 'agent-b'].map((name) => ({ name, values: [{ value: { holder: name, fence: 3 } }] }))
-    expect(history.agreed()).toMatchObject([{ state: 'open', sides }])
+    expect(history.agreed()).toMatchObject([{ state: 'open' }])
+    expect(Object.fromEntries(left.only().sides.map(({ name, values }) => [name, values]))).toMatchObject({
+      'agent-a': [{ value: { holder: 'agent-a', fence: 3 + onLeft } }],
+      'agent-b': [{ value: { holder: 'agent-b', fence: 3 + onRight } }],
+    })
     expect(left.pick('agent-a')).toBe('closed')
     holdBriefly(2)(right)
     synchronize(history)

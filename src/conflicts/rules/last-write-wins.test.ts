@@ -86,14 +86,14 @@ test('[M18] a declaration also ends the conflicts that only their records keep f
   expect(openKeys(left)).toEqual(['leader/2'])
 })
 
-test('[M18] the summary suggests a declaration for a field that collects hidden values', () => {
+test('[M18] the advice suggests a declaration for a field that collects hidden values', () => {
   const [history, left, right] = begin()
   for (let round = 0; round < 8; round++) {
     for (const site of [left, right]) set('host', { seenAt: `${round} ${site.number}` })(site)
     history.heal()
-    if (round === 0) expect(left.only().summary).not.toContain('lastWriteWins')
+    if (round === 0) expect(left.only().advice).not.toContain('lastWriteWins')
   }
-  expect(left.only().summary).toContain('lastWriteWins: ["seenAt"]')
+  expect(left.only().advice).toContain('lastWriteWins: ["seenAt"]')
 })
 
 test('[M18] an item that the rules declare cannot be removed by itself, and additions are limited', () => {
@@ -119,9 +119,9 @@ test('[M7] the stored `lastWriteWins` has only fields, as Skein 0.5 expects', ()
   expect(ruleSetOptionsOf(rules)).toEqual({ lastWriteWins })
 })
 
-test('[M18] the summary suggests a declaration for the values that are decided again and again', () => {
+test('[M18] the advice suggests a declaration for the values that are decided again and again', () => {
   const [history, left, right] = begin()
-  const suggestions = (): string[] => left.open().flatMap(({ summary }) => /declare (.*)\.$/.exec(summary)?.[1] ?? [])
+  const suggestions = (): string[] => left.open().flatMap(({ advice }) => /declare (.*)\.$/.exec(advice)?.[1] ?? [])
   for (let round = 0; round <= limits.repeatedConflicts; round++) {
     expect(suggestions()).toEqual([])
     for (const { id } of left.open()) left.resolve(id, { kind: 'pick', side: 'agent-b' })

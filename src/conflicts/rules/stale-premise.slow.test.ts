@@ -133,12 +133,12 @@ describe.each(syncMethods)('equal values that meet %s', (_, synchronize) => {
     ['both conditional, by two agents', ['n'], 'bob', 1],
     ['both conditional, by one agent name on two nodes', ['n'], 'ada', 1],
     ['one unconditional', [], 'bob', 0],
-  ])('[M53] are rivals only if both built on one read: %s', (__, read, agent, count) => {
+  ])('[M53] are a race only if both built on one read: %s', (__, read, agent, count) => {
     const [history, left, right] = begin({ before: set('n', { count: 1 }) })
     left.writeBasedOn(['n'], 'n', { count: 2 }, 'ada')
     right.writeBasedOn(read, 'n', { count: 2 }, agent)
     synchronize(history)
-    expect(history.agreed().map(({ rule }) => rule)).toEqual(count === 0 ? [] : ['field'])
-    if (count > 0) expect(left.pick(agent === 'ada' ? 'ada#1' : 'ada')).toBe('closed')
+    expect(history.agreed().map(({ rule }) => rule)).toEqual(count === 0 ? [] : ['race'])
+    if (count > 0) expect(left.only().sides).toMatchObject([{ canPick: false }, { canPick: false }])
   })
 })
