@@ -108,8 +108,8 @@ export const conflictFaults: readonly Fault[] = [
   {
     name: 'property 10: a write keeps all hidden values',
     file: 'src/conflicts/detect/spare-disputes.ts',
-    find: 'dispute.hidden.slice(0, limits.conflictWrites)',
-    replace: 'dispute.hidden.slice()',
+    find: 'at < limits.conflictWrites || isRemoved',
+    replace: 'at >= 0 || isRemoved',
     tests: oracle,
   },
   {
@@ -185,8 +185,8 @@ export const conflictFaults: readonly Fault[] = [
   {
     name: 'conflicts: concurrent values that agree are rivals',
     file: 'src/conflicts/rules/disputes.ts',
-    find: 'return values.some((value) => leftDispute(value) || !isEqual(value, first))',
-    replace: 'return values.length > 1',
+    find: 'if (values.some((value) => leftDispute(value) || !isEqual(value, first)))',
+    replace: 'if (values.length > 1)',
     tests: oracle,
   },
   {
