@@ -184,7 +184,7 @@ describe('a conditional write that names the present value', () => {
     left.writeBasedOn(['k'], 'k', { a: 1, b: 0 })
     right.writeBasedOn(['k'], 'k', { a: 0, b: 1 })
     history.heal()
-    expect(left.only().summary).toBe('agent-a and agent-b set a and b of k to different values.')
+    expect(left.only().summary).toMatch(/^agent-a and agent-b set a and b of k to different values.* race/)
     expect([left.pick('agent-a'), left.read('k', record)]).toEqual(['closed', { a: 1, b: 0 }])
   })
 
