@@ -34,7 +34,7 @@ const dayMs = 86_400_000
 const patient = { timeoutMs: 60_000 }
 
 const rules = [
-  ...['field', 'delete', 'claim', 'stale', 'text', 'document', 'question'].map((rule) => ({ rule })),
+  ...['field', 'delete', 'race', 'claim', 'stale', 'text', 'document', 'question'].map((rule) => ({ rule })),
   { rule: 'exclusive', prefix: 'order/', field: 'status', values: [['done', 'cancelled']] },
   { rule: 'transition', prefix: 'order/', field: 'status', steps: { open: ['done', 'cancelled'] } },
   { rule: 'effect', prefix: 'refund/', receipt: 'receipt' },

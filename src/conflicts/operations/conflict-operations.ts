@@ -36,6 +36,7 @@ const actionCodes: readonly ErrorCode[] = [
   'too_many_origins',
   'unsupported_media',
   'busy',
+  'catching_up',
   'store_full',
   'store_failed',
 ]
