@@ -15,17 +15,18 @@ export function extensionOf(type: number): TypeExtension | undefined {
 }
 
 /**
- * Calls `write` in its turn, unless the process ends first. It returns whether it has changed the state.
+ * Calls `write` in its turn, unless the process ends first. It returns whether it has changed the state. The
+ * call has no timeout.
  */
 export function simulateTurn(
   context: Context,
   host: Host,
   space: Space,
   planned: PlannedWrite,
-  write: (isConfirmed: boolean) => boolean,
+  write: (withoutTurn: boolean) => boolean,
 ): void {
   const run = host.current as NodeRun
-  const call = new ConditionalCall(run.turns, space, planned)
+  const call = new ConditionalCall(run.turns, space, { ...planned, timeoutMs: Infinity })
   const handle = localHandle(host, run, space, planned.agent)
   const attempt = (): void => {
     let isWaiting = true
@@ -39,7 +40,7 @@ export function simulateTurn(
     const wake = (): void => context.plan(context.now, resume)
     const leftMs = needsTurn ? host.transact(() => call.wait(handle, context.now, wake)) : undefined
     if (host.current !== run) return
-    if (leftMs === undefined) call.end(write(call.isConfirmed))
+    if (leftMs === undefined) call.end(write(call.withoutTurn))
     else context.plan(context.now + leftMs, resume)
     host.wrote()
   }
