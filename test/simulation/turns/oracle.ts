@@ -9,10 +9,12 @@ import type { Host } from '../../../packages/testing/sim/node-driver.ts'
 import { spaceOf } from '../../../packages/testing/simulated-program.ts'
 import { openConflicts } from '../checkers/conflicts.ts'
 import type { EndedCall } from './calls.ts'
-import { faultsEndMs, hasSlowLink, type Climate } from './scenarios.ts'
+import { hasSlowLink, healthyFromMs, type Climate } from './scenarios.ts'
 
 export const hotKey = 'hot'
 export const probePrefix = 'probe/'
+/** The entries of generated programs. They have all types, expire, and also get plain writes. */
+export const programPrefix = 'program/'
 
 /** The longest wait under any faults, and under a single one. */
 const maxWaitMs = 2_100
@@ -22,8 +24,6 @@ const slowMs = 450
 const maxSlowCalls = 2
 /** How often a node pings a silent peer. */
 const pingIntervalMs = 1_000
-/** How soon after a single fault there is one winner again. */
-const recoveryMs = 1_500
 /** The least share of the increments that a node gets, as a fraction of an equal share. */
 const minShare = 1 / 2
 const incrementsPerNode = 8
@@ -50,7 +50,6 @@ export class TurnOracle {
   readonly #slowCalls = new Map<number, number>()
   /** The nodes that have had no turn since the faults ended. */
   readonly #awaitingTurn = new Set<Host>()
-  /** From this time on, every race must have one winner. */
   readonly #healthyFromMs: number
   #openCalls = 0
   #lastCallMs = -Infinity
@@ -58,8 +57,7 @@ export class TurnOracle {
   constructor(context: CheckerContext, climate: Climate) {
     this.#context = context
     this.#climate = climate
-    if (climate === 'one fault') this.#healthyFromMs = faultsEndMs(context.options.seed) + recoveryMs
-    else this.#healthyFromMs = ['calm', 'bystander', 'old peer'].includes(climate) ? 0 : Infinity
+    this.#healthyFromMs = healthyFromMs(context.options.seed)
   }
 
   /** The agents of a node have started. */
@@ -82,6 +80,12 @@ export class TurnOracle {
     this.#openCalls++
   }
 
+  /** A call that `began` has ended. */
+  returned(): void {
+    this.#openCalls--
+    this.#lastCallMs = this.#context.now
+  }
+
   applied({ delta, own }: AppliedDelta): void {
     if (!own) return
     const dot = { origin: delta.origin, seq: delta.seq }
@@ -90,8 +94,7 @@ export class TurnOracle {
 
   ended(call: EndedCall): void {
     const { host, dot, error, withoutTurn } = call
-    this.#openCalls--
-    this.#lastCallMs = call.endedMs
+    this.returned()
     this.#count(error?.code ?? (dot === undefined ? 'changed nothing' : withoutTurn ? 'without a turn' : 'in turn'))
     this.#checkWait(call)
     if (this.#climate === 'chaos' && !this.#isSound(call)) return
@@ -154,7 +157,8 @@ export class TurnOracle {
     for (const host of context.holders(name)) {
       const { n } = readRecord(host, host.replica?.find(name) as Space, hotKey)
       if (n !== total) context.violate('one winner', `node ${host.index} has kept ${n} of ${total} increments`)
-      const conflict = openConflicts(host, name).find(({ keys }) => keys.some((key) => this.#winners.has(key)))
+      const isGuarded = (key: string): boolean => this.#winners.has(key) && !key.startsWith(programPrefix)
+      const conflict = openConflicts(host, name).find(({ keys }) => keys.some(isGuarded))
       if (conflict !== undefined)
         context.violate('one winner', `node ${host.index} has a conflict (${conflict.kind}) on ${conflict.keys.join()}`)
     }
@@ -208,6 +212,7 @@ export class TurnOracle {
       return context.violate('bounded waits', `${describe(call)} has failed: ${error?.message}`)
     const isClaim = error.code === 'claim_held'
     const key = (isClaim ? keysOf(call)[0] : error.details['key']) as string
+    if (key.startsWith(programPrefix)) return
     const isCause = (dot: Dot): boolean => covers(vector, dot) && (isClaim || !covers(readVector, dot))
     if (!listOf(this.#changes, key).some(isCause))
       return context.violate('true rejections', `${describe(call)} was rejected, although ${key} is unchanged`)

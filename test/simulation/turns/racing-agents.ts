@@ -1,11 +1,21 @@
-/** Agents that race with conditional writes throughout a run. `TurnOracle` judges what they observe. */
+/** Agents that race with conditional writes throughout a run. `TurnOracle` and `RaceOracle` judge what they observe. */
 import { prng } from '../../../src/base/prng.ts'
 import type { PlannedOperation } from '../../../src/node/hooks.ts'
 import type { Checker, CheckerContext } from '../../../packages/testing/sim/checker-interface.ts'
 import type { Host, NodeRun } from '../../../packages/testing/sim/node-driver.ts'
-import { makeCall, type EndedCall } from './calls.ts'
+import { spaceOf } from '../../../packages/testing/simulated-program.ts'
+import {
+  generateProgram,
+  generateWrite,
+  programTypes,
+  type ProgramType,
+  type Step,
+} from '../../support/races/programs.ts'
+import { openConflicts } from '../checkers/conflicts.ts'
+import { agentOf, makeCall, makeDecision, takesTurn, type Call, type EndedCall } from './calls.ts'
 import { ignoreChannel, spoilChannel } from './faulty-channel.ts'
-import { hotKey, probePrefix, readRecord, TurnOracle } from './oracle.ts'
+import { hotKey, probePrefix, programPrefix, readRecord, TurnOracle } from './oracle.ts'
+import { RaceOracle } from './race-oracle.ts'
 import { climateOf, racesFromMs, racesUntilMs } from './scenarios.ts'
 
 /** Returns the operations of a call. Each record that it reads becomes part of the call's `basedOn`. */
@@ -34,11 +44,15 @@ const races: readonly ((round: number, node: number) => Decide)[] = [
   ],
 ]
 
+const programRounds = 10
+const localRounds = 3
+
 export function racingAgents(context: CheckerContext): Checker {
   const { seed, faultsMs } = context.options
   const climate = climateOf(seed)
   const chance = prng(seed).fork(61)
   const oracle = new TurnOracle(context, climate)
+  const raceOracle = new RaceOracle(context, climate)
   const name = context.spaceNames[0] as string
   const [fromMs, untilMs] = climate === 'chaos' ? [0, faultsMs + 1_000] : [racesFromMs, racesUntilMs]
   /** Chaos lasts much longer, and gets about as many calls. */
@@ -60,6 +74,15 @@ export function racingAgents(context: CheckerContext): Checker {
     context.plan(context.now + delayMs, attempt)
   }
 
+  const send = (planned: Call, then?: (ended: EndedCall) => void): void => {
+    if (takesTurn(planned)) oracle.began()
+    makeCall(context, planned, (ended) => {
+      if (takesTurn(planned)) oracle.ended(ended)
+      raceOracle.ended(ended)
+      then?.(ended)
+    })
+  }
+
   /** Reads, thinks, and writes on the basis of the read. */
   const call = (host: Host, decide: Decide, thinkMs: number, then?: (ended: EndedCall) => void): void => {
     const versions: Record<string, string> = {}
@@ -73,13 +96,7 @@ export function racingAgents(context: CheckerContext): Checker {
       return { host, space, operations, versions, readVector: new Map(space.vector) }
     })
     if (planned === undefined || planned.operations.length === 0) return
-    later(host, thinkMs, () => {
-      oracle.began()
-      makeCall(context, planned, (ended) => {
-        oracle.ended(ended)
-        then?.(ended)
-      })
-    })
+    later(host, thinkMs, () => send(planned, then))
   }
 
   /** Calls `update(fn)` on the hot entry again and again, with its backoff. */
@@ -113,6 +130,67 @@ export function racingAgents(context: CheckerContext): Checker {
   }
   context.plan(fromMs, () => race(0))
 
+  const runProgram = (host: Host, type: ProgramType, [step, ...rest]: readonly Step[], isLocal: boolean): void => {
+    if (step === undefined) return
+    const { operations, isBased, ttlMs } = step
+    const planned = host.transact(({ machine }) => {
+      const space = machine.replica.open(name)
+      const versions: Record<string, string> = {}
+      for (const { key, type: own = type } of isBased ? operations : [])
+        versions[key] = spaceOf(host, name)?.[own as ProgramType](key).get().version ?? ''
+      return { host, space, operations, versions, readVector: new Map(space.vector), ttlMs, isLocal }
+    })
+    const goOn = (): void => later(host, chance.pick([0, 0, 30, 400]), () => runProgram(host, type, rest, isLocal))
+    if (planned !== undefined) send(planned, goOn)
+  }
+
+  /** Corrects a record that is in conflict, to a value that no other decider chooses. */
+  const decide = (host: Host, key: string): void => {
+    const space = host.replica?.find(name)
+    const shown = host.transact(() => openConflicts(host, name).find(({ keys }) => keys.includes(key)))
+    if (space === undefined || shown === undefined) return
+    const operations = [{ key, type: 'record', op: 'set', fields: { n: -1 - host.index } }]
+    oracle.began()
+    makeDecision(context, { host, space, shown, choice: { kind: 'write', operations } }, (ended) => {
+      oracle.returned()
+      raceOracle.decided(ended)
+    })
+  }
+
+  const someHosts = (): Host[] => {
+    const all = context.hosts.filter(hasAgents)
+    const first = chance.below(all.length)
+    return [...all.slice(first), ...all.slice(0, first)].slice(0, 2 + chance.below(3))
+  }
+
+  const startPrograms = (round: number, isLocal: boolean): void => {
+    const hosts = someHosts()
+    const type = chance.pick(programTypes)
+    const key = `${programPrefix}${type}/${round}`
+    const creator = chance.pick(hosts)
+    const creation = { operations: [generateWrite(chance, type, key, 'first')], isBased: false }
+    if (chance.chance(0.6)) later(creator, 0, () => runProgram(creator, type, [creation], isLocal))
+    for (const host of hosts)
+      later(host, 150, () => runProgram(host, type, generateProgram(chance, type, key, agentOf(host)), isLocal))
+  }
+
+  const startDispute = (round: number): void => {
+    const key = `dispute/${round}`
+    const isBased = chance.chance(0.5)
+    for (const host of someHosts()) {
+      later(host, 0, () => runProgram(host, 'record', [{ operations: [set(key, host.index)], isBased }], true))
+      later(host, 500, () => decide(host, key))
+    }
+  }
+
+  for (let round = 0; round < programRounds; round++) {
+    const atMs = fromMs + Math.floor((round * (untilMs - fromMs)) / programRounds)
+    context.plan(atMs, () => (round % 3 === 1 ? startDispute(round) : startPrograms(round, false)))
+  }
+  // With `local`, programs collide even in a healthy fleet. They come last, because open conflicts slow the oracles down.
+  for (let round = 0; round < localRounds; round++)
+    context.plan(untilMs - 200, () => startPrograms(programRounds + round, true))
+
   return {
     opened: (host: Host, run: NodeRun) => {
       if (climate === 'chaos') spoilChannel(run, chance.fork(host.index), () => !context.healed)
@@ -125,8 +203,12 @@ export function racingAgents(context: CheckerContext): Checker {
       oracle.started(host)
     },
     applied: (_, __, change) => oracle.applied(change),
+    stepped: (host) => raceOracle.readClock(host),
     sent: (host, _, bytes) => oracle.sent(host, bytes),
     pendingWork: () => oracle.pendingWork(),
-    quiescent: () => oracle.quiescent(),
+    quiescent: () => {
+      oracle.quiescent()
+      raceOracle.quiescent()
+    },
   }
 }

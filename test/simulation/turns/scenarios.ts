@@ -73,8 +73,18 @@ export function turnsScenario(seed: number): Scenario {
   })
 }
 
+/** How soon after a single fault there is one winner again. */
+const recoveryMs = 1_500
+
+/** From this time on, every race must have one winner. */
+export function healthyFromMs(seed: number): number {
+  const climate = climateOf(seed)
+  if (climate === 'one fault') return faultsEndMs(seed) + recoveryMs
+  return ['calm', 'bystander', 'old peer'].includes(climate) ? 0 : Infinity
+}
+
 /** If a fault has closed links, it lasts until the dials that began meanwhile have timed out. */
-export function faultsEndMs(seed: number): number {
+function faultsEndMs(seed: number): number {
   const endOf = (action: Action): number => {
     const hasClosedLinks = 'how' in action && (action.how === 'reset' || action.how === 'power')
     return 'forMs' in action ? action.at + action.forMs + (hasClosedLinks ? dialTimeoutMs : 0) : 0

@@ -5,15 +5,21 @@ import { Tickets } from '../../../src/coordination/tickets.ts'
 import { TurnProtocol } from '../../../src/coordination/turn-protocol.ts'
 import { checkVersion } from '../../../src/crdt/based-on.ts'
 import type { OriginId } from '../../../src/crdt/version-vector.ts'
+import { noteWins } from '../../../src/crdt/wins.ts'
 import type { Space } from '../../../src/replica/space.ts'
+import { runScenario } from '../../../packages/testing/sim/simulation.ts'
 import { runSeed } from '../campaign.test-kit.ts'
-import { climateOf } from './scenarios.ts'
+import { allCheckers } from '../checkers/all-checkers.ts'
+import { racingAgents } from './racing-agents.ts'
+import { climateOf, turnsScenario } from './scenarios.ts'
 
 vi.mock('../../../src/crdt/based-on.ts', { spy: true })
+vi.mock('../../../src/crdt/wins.ts', { spy: true })
 
 afterEach(() => {
   vi.restoreAllMocks()
   vi.mocked(checkVersion).mockReset()
+  vi.mocked(noteWins).mockReset()
 })
 
 const calmSeed = 27
@@ -50,6 +56,21 @@ describe('the simulation finds a planted fault', () => {
       granted.value?.call(this, from, { ...grant, dots: [] }, nowMs)
     })
     expect(brokenRule(calmSeed)).toBe('one winner')
+  })
+
+  test('a conditional write leaves no note', () => {
+    vi.mocked(noteWins).mockReturnValue()
+    // Otherwise the oracle for conflicts would report it first.
+    const checkers = [racingAgents, ...allCheckers]
+    expect(runScenario(turnsScenario(calmSeed), { checkers }).violations[0]?.rule).toBe('listed races')
+  })
+
+  test('a decision takes no turn', () => {
+    const { enter } = Object.getOwnPropertyDescriptors(Tickets.prototype)
+    vi.spyOn(Tickets.prototype, 'enter').mockImplementation(function (this: Tickets, keys, wake) {
+      return keys.written.some((key) => key.startsWith('dispute/')) ? false : enter.value?.call(this, keys, wake)
+    })
+    expect(brokenRule(calmSeed)).toBe('one decider')
   })
 
   test('[OW1] a node loses its place in the queue with each rejection', () => {
