@@ -164,7 +164,9 @@ async function decide(caller: Caller, key: string, conflict: Conflict): Promise<
   const { id, revision, sides } = conflict
   const shown = listedConflictOf(conflict)
   const picks = sides.filter(({ canPick }) => canPick).map(({ name }): CardChoice => ({ kind: 'pick', side: name }))
-  const fields = { [random.pick(shown.values).field]: caller.unique() }
+  // A race may have no disputed field.
+  const field = shown.values.length > 0 ? random.pick(shown.values).field : random.pick(cardFields)
+  const fields = { [field]: caller.unique() }
   const choice = random.pick<CardChoice>([...picks, ...picks, { kind: 'keep-both' }, { kind: 'correct', fields }])
   const correction = { kind: 'write', operations: [{ key, type: 'record', op: 'set', fields }] } as const
   const options = { space: caller.space, revision, choice: choice.kind === 'correct' ? correction : choice }
@@ -248,6 +250,7 @@ export function listedConflictOf(conflict: Conflict): ListedConflict {
     values: sides.flatMap(({ name, values }) =>
       values.map((each) => ({ ...fieldValueOf(each), side: name, dot: JSON.stringify(each.dot) })),
     ),
+    winners: sides.flatMap(({ won }) => (won === undefined ? [] : JSON.stringify(won.dot))),
     current: (current.find(({ key }) => key === cardOf(conflict))?.value ?? {}) as Fields,
     discards: Object.fromEntries(sides.map(({ name, discards = [] }) => [name, discards.map(({ value }) => value)])),
     droppedValues,

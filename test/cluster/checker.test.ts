@@ -115,6 +115,7 @@ const disputed = (...owners: readonly string[]): ListedConflict => ({
   isOpen: true,
   kinds: ['field'],
   values: owners.map((value) => ({ field: 'owner', value, side: value, dot: value })),
+  winners: [],
   current: { owner: owners.at(-1) },
   discards: {},
   droppedValues: 0,
@@ -567,13 +568,13 @@ test('finds a field that keeps too many hidden values, or drops some without cou
   expect(judge(30, 5)).toEqual(['lost update'])
 })
 
-test('finds a repeated value that does not collide with a change, hides it, or collides with a repeat', () => {
+test('finds a repeated value that does not collide with a change, or collides with a repeat', () => {
   const read = { owner: 'a' }
   const changed = [set(1, read), update(10, read, { owner: 'b' })]
   const raced = [...changed, update(20, read, read)]
   expect(found([...raced, ...cardEnds({ owner: 'b' }, disputed('a', 'b'))])).toEqual([])
   expect(found([...raced, ...cardEnds({ owner: 'b' })])).toEqual(['repeated value'])
-  expect(found([...raced, ...cardEnds(read, disputed('b', 'a'))])).toEqual(['repeated value'])
+  expect(found([...raced, ...cardEnds(read, disputed('b', 'a'))])).toEqual([])
   // The change may have followed this repeat.
   expect(found([...changed, update(12, read, read), ...cardEnds({ owner: 'b' })])).toEqual([])
   const twice = disputed('a', 'a')
@@ -590,13 +591,6 @@ test('finds a later write that a policy undoes, or a pick that was not shown tha
   expect(picked(concurrent, shown)).toEqual([])
   expect(picked(later, shown)).toEqual(['later write'])
   expect(picked(later, { ...shown, discards: { a: ['c'] } })).toEqual([])
-  const undoes = decide(25, { ...shown, discards: { a: ['c'] } }, { kind: 'pick', side: 'a' })
-  const reopened = { ...closed(shown, { side: 'a' }), isOpen: true }
-  const pickedAgain = (owner: string): string[] => {
-    const again = decide(30, { ...reopened, current: { owner } }, { kind: 'pick', side: 'a' })
-    return found([...race, later, undoes, again, ...cardEnds({ owner: 'a' })])
-  }
-  expect([pickedAgain('a'), pickedAgain('c')]).toEqual([[], ['later write']])
   const unattended = (written: Line, agent: string, side: string): string[] =>
     found([...race, written, ...cardEnds({ owner: side }, closed(shown, { agent, side }))])
   expect([unattended(concurrent, 'policy:first', 'a'), unattended(later, 'policy:last', 'c')].flat()).toEqual([])

@@ -97,6 +97,8 @@ export interface ListedConflict {
   /** The kinds of its reasons. */
   readonly kinds: readonly string[]
   readonly values: readonly DisputedValue[]
+  /** In a race, the dots of the winning writes. */
+  readonly winners: readonly string[]
   /** The card as a read shows it, if the conflict is open. */
   readonly current: Fields
   /** For each side, the later writes that picking it is said to discard. */

@@ -46,6 +46,11 @@ export function isSettled(op: Operation): boolean {
   return isOk(op) && !op.hasMoved
 }
 
+/** Whether a conflict is only about the values of fields, whose writers may also have raced. */
+export function isAboutFields({ kinds }: ListedConflict): boolean {
+  return kinds.filter((kind) => kind !== 'race').join() === 'field'
+}
+
 export function isHidden({ current }: ListedConflict, { field, value }: FieldValue): boolean {
   return current[field] !== value
 }

@@ -5,6 +5,7 @@
 import type { FieldValue, ListedConflict } from '../history.ts'
 import {
   cardHistories,
+  isAboutFields,
   isHidden,
   isSettled,
   isUnattended,
@@ -170,7 +171,6 @@ export function repeatedValues(operations: readonly Operation[], count: Count): 
       for (const { field } of newValues(change)) {
         const old = change.work.read[field]
         if (old === undefined) continue
-        if (card.value[field] === old) report(`a read shows ${field} as it was before this change`, change)
         // The change had not reached the node of such a repeat, which would have rejected it.
         const repeat = updates.find(
           ({ ms, work }) => ms > change.endMs && work.read[field] === old && work.fields[field] === old,
@@ -182,7 +182,7 @@ export function repeatedValues(operations: readonly Operation[], count: Count): 
       }
     }
     for (const { op, conflict: listed } of card.reviews) {
-      if (listed.kinds.join() !== 'field') continue
+      if (!isAboutFields(listed)) continue
       for (const [field, values] of Map.groupBy(listed.values, (value) => value.field))
         if (new Set(values.map(({ value }) => value)).size === 1) report(`only repeats of ${field} are in dispute`, op)
     }

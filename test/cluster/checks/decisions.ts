@@ -6,6 +6,7 @@ import { isDeepStrictEqual } from 'node:util'
 import type { CardChoice, FieldValue, ListedConflict } from '../history.ts'
 import {
   cardHistories,
+  isAboutFields,
   isHidden,
   isSettled,
   isUnattended,
@@ -24,7 +25,7 @@ export function staleDecisions(operations: readonly Operation[], count: Count): 
       if (op.reason !== 'version_mismatch' || op.hasMoved) continue
       count('decisions that were stale')
       // Picking a deletion overwrites every field. After a removal, a value may have come and gone unseen.
-      if (shown.kinds.join() !== 'field' || removals.some(({ ms }) => ms < op.endMs)) continue
+      if (!isAboutFields(shown) || removals.some(({ ms }) => ms < op.endMs)) continue
       const local = reviews.filter(({ op: { node, run, hasMoved } }) => node === op.node && run === op.run && !hasMoved)
       const before = local.find(({ op: { endMs }, conflict }) => endMs <= op.ms && isDeepStrictEqual(conflict, shown))
       const after = local.find(({ op: { ms } }) => ms >= op.endMs)
@@ -39,10 +40,10 @@ export function staleDecisions(operations: readonly Operation[], count: Count): 
 
 /** Returns the parts of a conflict that a choice rests on. To keep a card as it is overwrites no visible value. */
 function basisOf(choice: CardChoice, conflict: ListedConflict): unknown {
-  const { isOpen, kinds, decisions, values } = conflict
+  const { isOpen, kinds, decisions, winners, values } = conflict
   const isRepeated = (each: FieldValue): boolean => values.some((other) => other !== each && other.value === each.value)
   const basis = values.filter((each) => choice.kind !== 'keep-both' || isHidden(conflict, each) || isRepeated(each))
-  return { isOpen, kinds, decisions, values: basis.map(({ field, dot }) => `${field} ${dot}`).sort() }
+  return { isOpen, kinds, decisions, winners, values: basis.map(({ field, dot }) => `${field} ${dot}`).sort() }
 }
 
 /** Property 12. A write is a later one if a rival value was hidden at its node both before and after it. */
@@ -55,7 +56,6 @@ export function undoneLaterWrites(operations: readonly Operation[], count: Count
       const { shown, choice } = op.work
       if (choice.kind !== 'pick') continue
       for (const { value, write } of laterRivals(card, shown, choice.side)) {
-        if (wasUndoneBefore(card, shown, value)) continue
         count('later writes that a pick undid')
         if (shown.discards[choice.side]?.includes(value) !== true)
           report('a pick undid a later write, which it was shown as a concurrent one', write, op)
@@ -75,16 +75,6 @@ export function undoneLaterWrites(operations: readonly Operation[], count: Count
     }
   }
   return found
-}
-
-/** After opposite picks, a conflict shows a later write that one of them has undone, and was shown that. */
-function wasUndoneBefore({ decisions }: CardHistory, conflict: ListedConflict, value: unknown): boolean {
-  const isVisible = Object.values<unknown>(conflict.current).includes(value)
-  const hasUndone = ({ work: { shown, choice } }: Of<'decide'>): boolean =>
-    choice.kind === 'pick' &&
-    shown.decisions.length < conflict.decisions.length &&
-    shown.discards[choice.side]?.includes(value) === true
-  return !isVisible && decisions.some(hasUndone)
 }
 
 /**
