@@ -231,7 +231,7 @@ export async function listAll(client: SkeinClient, space: string): Promise<Listi
   }
   for (const state of ['open', 'closed'] as const) {
     for await (const conflict of client.conflicts.list({ space, state })) {
-      if (conflict.keys.every(isCompared)) conflicts[cardOf(conflict)] = listedConflictOf(conflict)
+      conflicts[cardOf(conflict)] = listedConflictOf(conflict)
     }
   }
   return { entries, conflicts }

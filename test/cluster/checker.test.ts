@@ -261,6 +261,12 @@ test('finds a fence that was used twice, and one that is missing at the end', ()
   expect(found([first, ...ends(0)])).toEqual(['fence'])
 })
 
+test('finds two holders in a partition that are no conflict', () => {
+  const both = ['x', 'y'].map((owner, node): Line => [10 + node, 5, node, 'ok', acquire(owner), held(1)])
+  expect(found([...both, ...endsWith({})])).toEqual(['two holders', 'one fence'])
+  expect(found([...both, ...endsWith({}, { [readClaim.key]: { ...disputed(), kinds: ['claim'] } })])).toEqual([])
+})
+
 test('two holders that had their turns are accepted only across a partition or a crash, however close together', () => {
   const take = (node: number, owner: string, inTurn: boolean): Line => [
     10,

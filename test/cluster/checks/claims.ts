@@ -3,6 +3,7 @@ import type { Event } from '../history.ts'
 import {
   areClose,
   byKey,
+  finalListing,
   isOk,
   isWithin,
   mayBeDone,
@@ -98,7 +99,7 @@ function tenuresOf(operations: readonly Operation[], key: string, maxClockSkewMs
 /**
  * Two holders, or a fence that was used twice, are never accepted if both acquisitions had their turn while all nodes
  * were linked. Otherwise a claim is not a lock. They are then accepted unless both requests were within one time without
- * faults, with enough time between them for the first to spread.
+ * faults, with enough time between them for the first to spread. In any case, the claim must end in conflict.
  */
 export function holders(
   operations: readonly Operation[],
@@ -109,6 +110,7 @@ export function holders(
   const found: Anomaly[] = []
   const calm = spansOf(events, 'calm')
   const connected = spansOf(events, 'connected')
+  const conflicts = finalListing(operations)?.conflicts
   const isKnown = (first: Operation, second: Operation): boolean =>
     isOk(first) &&
     (first.node === second.node
@@ -118,6 +120,7 @@ export function holders(
         ))
   for (const key of new Set(of(operations, 'acquire').map(({ work }) => work.key))) {
     const tenures = tenuresOf(operations, key, maxClockSkewMs)
+    const isSilent = conflicts !== undefined && conflicts[key]?.isOpen !== true
     const takers = of(operations, 'acquire', 'renew').filter((op) => op.work.key === key && mayBeDone(op))
     /**
      * Reports whether another holder took over the claim when a partition healed, with neither having seen the other
@@ -149,7 +152,11 @@ export function holders(
         if (second.owner === first.owner || !second.isNew || second.op.ms < first.op.ms) continue
         const isInTurn = areClose(first.op, second.op) && connected.some((span) => areInTurn(first, second, span))
         if (isInTurn) count('pairs of holders in turn')
-        const isExcused = !isInTurn && (!isKnown(first.op, second.op) || isSuperseded(first, second.op.endMs))
+        const isRace = !isInTurn && (!isKnown(first.op, second.op) || isSuperseded(first, second.op.endMs))
+        const judge = (check: 'two holders' | 'one fence', what: string): void => {
+          if (isRace && !isSilent) return count(`claims in conflict: ${check}`)
+          found.push({ check, message: isRace ? `${what}, without a conflict` : what, evidence: [first.op, second.op] })
+        }
         // A slow request may have been granted after the later one had given the claim back.
         const isOvertaken =
           second.fence < first.fence &&
@@ -157,19 +164,11 @@ export function holders(
             ({ owner, fence, toMs }) => owner !== second.owner || fence !== second.fence || toMs <= first.op.endMs,
           )
         if (second.op.endMs < first.toMs && !isOvertaken) {
-          count(isExcused ? 'two holders, excused' : 'two holders')
-          if (!isExcused) {
-            const message = `${first.owner} holds ${key} with fence ${first.fence} until ${Math.round(first.toMs)} ms, and ${second.owner} acquires it with ${second.fence}`
-            found.push({ check: 'two holders', message, evidence: [first.op, second.op] })
-          }
+          const held = `${first.owner} holds ${key} with fence ${first.fence} until ${Math.round(first.toMs)} ms`
+          judge('two holders', `${held}, and ${second.owner} acquires it with ${second.fence}`)
         }
-        if (first.fence === second.fence && first.isNew) {
-          count(isExcused ? 'one fence twice, excused' : 'one fence twice')
-          if (!isExcused) {
-            const message = `${first.owner} and ${second.owner} both got fence ${first.fence} of ${key}`
-            found.push({ check: 'one fence', message, evidence: [first.op, second.op] })
-          }
-        }
+        if (first.fence === second.fence && first.isNew)
+          judge('one fence', `${first.owner} and ${second.owner} both got fence ${first.fence} of ${key}`)
       }
     }
   }

@@ -46,7 +46,7 @@ export function winners(operations: readonly Operation[], events: readonly Event
         else if (areInTurn && areLinked && areClose(first, second))
           report('that both had their turn, without a partition or a crash')
         else if (conflicts !== undefined && conflicts[key]?.isOpen !== true) report('and no conflict')
-        else if (areInTurn) count('two winners in turn, excused')
+        else if (areInTurn) count('two winners in turn, in conflict')
       }
     }
   }
