@@ -16,7 +16,7 @@ export interface Alteration {
   /** The check of the `cluster` suite that must detect it. */
   readonly check?: Check
   /** The kind of run that has that check, if it is not a campaign. */
-  readonly only?: 'linearizability' | 'outages' | 'endurance'
+  readonly only?: 'linearizability' | 'races' | 'outages' | 'endurance'
   /** Two winners may both have a turn at any time. A campaign must pass all other checks, except `check`. */
   readonly breaksTurns?: true
   readonly edits: readonly Edit[]
@@ -277,7 +277,7 @@ export const alterations: Readonly<Record<string, Alteration>> = {
   'skipped-repeat': {
     description: 'leaves no trace of an update that repeats a value',
     check: 'repeated value',
-    edits: [{ file: 'src/crdt/based-on.ts', from: 'noteRepetitions(change, entryOf(key))', to: 'void key' }],
+    edits: [{ file: 'src/crdt/based-on.ts', from: 'writeRepeatedValues(change, entryOf(key))', to: 'void key' }],
   },
   'greedy-pick': {
     description: 'lets a pick remove the values of the picked side too',
@@ -323,6 +323,26 @@ export const alterations: Readonly<Record<string, Alteration>> = {
     check: 'linearizable',
     only: 'linearizability',
     edits: [{ file: 'src/coordination/tickets.ts', from: 'const missing = grant.dots', to: 'const missing = []' }],
+  },
+  'unnoted-win': {
+    description: 'leaves no note of a conditional write',
+    check: 'listed race',
+    only: 'races',
+    edits: [{ file: 'src/crdt/wins.ts', from: 'if (won === undefined) return', to: 'return' }],
+  },
+  'kept-win': {
+    description: 'takes the previous winner of an entry for a rival',
+    check: 'true race',
+    only: 'races',
+    edits: [{ file: 'src/crdt/wins.ts', from: 'notes.filter((each) => !hasDot(racers, each))', to: '[]' }],
+  },
+  'hasty-decision': {
+    description: 'decides a conflict without a turn',
+    check: 'one decider',
+    only: 'races',
+    edits: [
+      { file: 'src/conflicts/operations/conflict-operations.ts', from: "name === 'resolve' ? new", to: 'false ? new' },
+    ],
   },
   'required-turn': {
     description: 'fails a write that did not get its turn',

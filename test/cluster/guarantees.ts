@@ -28,8 +28,12 @@ export const guarantees = {
   },
   'Of several [conditional writes]': {
     'one winner': 'Two winners on one version are a conflict, and both have a turn only across a partition or a crash.',
-    'two holders': 'Two agents hold a claim at once only during a fault between their nodes.',
-    'one fence': 'Two agents get the same fence only during a fault between their nodes.',
+    'two holders': 'Two agents hold a claim at once only during a fault between their nodes, and that is a conflict.',
+    'one fence': 'Two agents get the same fence only during a fault between their nodes, and that is a conflict.',
+    'listed race':
+      'Two winners that had not seen each other are a conflict, whatever is written or deleted afterwards.',
+    'true race': 'No race is listed unless there were two such winners.',
+    'one decider': 'Of connected agents that decide one conflict at once, one succeeds, and the conflict stays closed.',
     linearizable: 'Without faults, the writes to an entry that had their turn are linearizable, and cause no conflict.',
     'true rejection': 'A conditional write is rejected only if its entry has changed, and the error has the new value.',
     'no failure': 'No fault of another node fails a conditional write.',
@@ -47,7 +51,7 @@ export const guarantees = {
     escalation: 'A conflict reaches its target, policy or resolver, however often its entry changes.',
     'stale decision': 'A decision is stale only if what it was shown as disputed, or would overwrite, has changed.',
     'hidden values': 'A field keeps 64 hidden values, and its conflict counts those that were dropped.',
-    'repeated value': 'An update that repeats a value collides with a change, never hides one, and not with a repeat.',
+    'repeated value': 'An update that repeats a value collides with a change, and not with a repeat.',
     'equal conflicts': 'At the end, all nodes list the same conflicts, with the same values.',
   },
   'Picking a side changes only what is disputed': {

@@ -8,10 +8,11 @@ import { connect, type SkeinClient } from '../../packages/client/index.ts'
 import { prng } from '../../src/base/prng.ts'
 import { turnMessageLine } from './alterations.ts'
 import { stackOf, type Campaign } from './campaign.ts'
-import { byKey, isOk, of, operationsOf, type Anomaly, type Of } from './checks/operations.ts'
+import { byKey, isOk, of, operationsOf, type Of } from './checks/operations.ts'
 import { availability, isRejection, rejections } from './checks/winners.ts'
 import { TestCluster, type TransportKind } from './cluster.ts'
 import { Contender } from './contender.ts'
+import { Findings } from './findings.ts'
 import { defaultSpace as space, History } from './history.ts'
 import { healthyTimeoutMs } from './http.ts'
 import { Porcupine, type PorcupineResult } from './porcupine.ts'
@@ -75,18 +76,6 @@ export async function checkLinearizability(settings: LinearizabilitySettings): P
   }
   const { anomalies, problems, stats } = findings
   return { anomalies, problems, stats, faults: [] }
-}
-
-class Findings {
-  readonly anomalies: Anomaly[] = []
-  readonly problems: string[] = []
-  readonly stats: Record<string, number> = {}
-
-  readonly count = (name: string, by: number = 1): void => void (this.stats[name] = (this.stats[name] ?? 0) + by)
-
-  report(check: Anomaly['check'], message: string, evidence: Anomaly['evidence'] = []): void {
-    this.anomalies.push({ check, message, evidence })
-  }
 }
 
 interface RoundContext {

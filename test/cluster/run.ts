@@ -20,9 +20,10 @@ import { checkLinearizability } from './linearizability.ts'
 import { hasNetem, namespacesUnavailableReason } from './namespaces.ts'
 import { runOutages } from './outages.ts'
 import { porcupineUnavailableReason } from './porcupine.ts'
+import { checkRaces } from './races.ts'
 import { runOperationsScenario } from './scenario.ts'
 
-const kinds = ['scenario', 'linearizability', 'outages', 'campaign', 'endurance'] as const
+const kinds = ['scenario', 'linearizability', 'races', 'outages', 'campaign', 'endurance'] as const
 const injectable = Object.entries(alterations).filter(([, { check, breaksTurns }]) => check ?? breaksTurns)
 const injectableBugs = injectable.map(([name]) => name)
 
@@ -34,7 +35,7 @@ function describeBug([name, { description, check, only }]: (typeof injectable)[n
 const help = `npm run test:suite -- cluster [options]
 
   --minutes M    the approximate duration (default 2)
-  --only KIND    scenario, linearizability (needs Go), outages (otherwise from 5 minutes on), campaign
+  --only KIND    scenario, linearizability (needs Go), races, outages (otherwise from 5 minutes on), campaign
                  or endurance (otherwise never)
   --nodes N      the number of nodes (default: 3 in the scenario, and also 8 from 5 minutes on; 3 and 5 in campaigns;
                  5 in an endurance run)
@@ -206,6 +207,14 @@ class Runs {
     this.#report(home, result, `--only linearizability --transport ${transport} --seed ${seed} --minutes ${minutes}`)
   }
 
+  async races(count: number, seed: number): Promise<void> {
+    const home = join(this.#dir, `races-${seed}`)
+    const { inject, transport = 'ws' } = this.#settings
+    print(`\nraces, ${count} nodes, over ${transport}, seed ${seed}`)
+    const result = await checkRaces(seed, { count, home, alteration: inject, transport })
+    this.#report(home, result, `--only races --nodes ${count} --transport ${transport} --seed ${seed}`)
+  }
+
   async outages(nodes: number, seed: number): Promise<void> {
     const home = join(this.#dir, `outages-${seed}`)
     const { inject, transport = 'ws' } = this.#settings
@@ -305,6 +314,7 @@ async function main(): Promise<number> {
     }
   }
   if (only === undefined || only === 'linearizability') await runs.linearizability(seed)
+  if (only === undefined || only === 'races') await runs.races(nodes ?? 3, seed)
   if (only === undefined ? minutes >= largeFromMinutes : only === 'outages') await runs.outages(nodes ?? 3, seed)
   if (only === 'endurance') await runs.endurance(nodes ?? 5, seed)
   for (let turn = 0, hasTime = only === undefined || only === 'campaign'; hasTime; turn++) {
