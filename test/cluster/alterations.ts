@@ -269,8 +269,8 @@ export const alterations: Readonly<Record<string, Alteration>> = {
     edits: [
       {
         file: 'src/conflicts/detect/spare-disputes.ts',
-        from: 'dispute.hidden.slice(0, limits.conflictWrites)',
-        to: 'dispute.hidden',
+        from: 'at < limits.conflictWrites || isRemoved',
+        to: 'true',
       },
     ],
   },

@@ -14,7 +14,7 @@ import {
   rivalsOf,
   type CardHistory,
 } from './card-history.ts'
-import { finalListing, isOk, of, type Anomaly, type Count, type Of, type Operation } from './operations.ts'
+import { finalListing, isOk, of, type Anomaly, type Count, type Operation } from './operations.ts'
 
 /** Property 9: a decision is not stale if its node shows the same dispute before and after it. */
 export function staleDecisions(operations: readonly Operation[], count: Count): Anomaly[] {
