@@ -136,8 +136,12 @@ export function racingAgents(context: CheckerContext): Checker {
     const planned = host.transact(({ machine }) => {
       const space = machine.replica.open(name)
       const versions: Record<string, string> = {}
+      const handles: Record<ProgramType, (key: string) => { get(): { version: string } }> | undefined = spaceOf(
+        host,
+        name,
+      )
       for (const { key, type: own = type } of isBased ? operations : [])
-        versions[key] = spaceOf(host, name)?.[own as ProgramType](key).get().version ?? ''
+        versions[key] = handles?.[own as ProgramType](key).get().version ?? ''
       return { host, space, operations, versions, readVector: new Map(space.vector), ttlMs, isLocal }
     })
     const goOn = (): void => later(host, chance.pick([0, 0, 30, 400]), () => runProgram(host, type, rest, isLocal))

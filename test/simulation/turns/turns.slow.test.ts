@@ -10,6 +10,7 @@ import type { Space } from '../../../src/replica/space.ts'
 import { runScenario } from '../../../packages/testing/sim/simulation.ts'
 import { runSeed } from '../campaign.test-kit.ts'
 import { allCheckers } from '../checkers/all-checkers.ts'
+import { hotKey } from './oracle.ts'
 import { racingAgents } from './racing-agents.ts'
 import { climateOf, turnsScenario } from './scenarios.ts'
 
@@ -33,7 +34,7 @@ test.each([
     'version_mismatch',
   ],
   ['[OW1] twelve distant nodes keep their places in a queue that takes over 2 s', 364, 'in turn'],
-  ['[OW1] stalls never give two winners their turns', 73, 'without a turn'],
+  ['[OW1] stalls never give two winners their turns', 55, 'without a turn'],
   ['[OW2] nodes restart, leave and join', 32, 'in turn'],
   ['[OW2] a partition costs one short wait, and soon after it there is one winner again', 42, 'a second winner'],
   ['[OW2] a one-way partition that cuts off two writers costs under 1 s', 119, 'without a turn'],
@@ -112,9 +113,8 @@ describe('the simulation finds a planted fault', () => {
 
   test('[OW4] a write is rejected although its entry is unchanged', async () => {
     const actual = await vi.importActual<{ checkVersion: typeof checkVersion }>('../../../src/crdt/based-on.ts')
-    let calls = 0
     vi.mocked(checkVersion).mockImplementation((entry, version, vector) =>
-      actual.checkVersion(entry, ++calls % 50 === 0 ? '' : version, vector),
+      actual.checkVersion(entry, entry.key === hotKey ? '' : version, vector),
     )
     expect(brokenRule(calmSeed)).toBe('true rejections')
   })
