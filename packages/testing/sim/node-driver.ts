@@ -80,6 +80,7 @@ const replayOrigin = '0'.repeat(32) as OriginId
 
 export type DrivenMachine = Pick<Machine, 'replica' | 'wakeAt' | 'handle' | 'attach'> &
   Partial<Pick<Machine, 'membership' | 'present' | 'replicaSets' | 'announcements' | 'links' | 'hasPeers'>> &
+  Partial<Pick<Machine, 'catchUpProgress'>> &
   Partial<Pick<Machine, 'retired' | 'successors' | 'departure' | 'awaitsDisk' | 'awaitsStore' | 'isReportPending'>>
 
 export interface NodeRun {

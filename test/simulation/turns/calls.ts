@@ -126,7 +126,7 @@ function commitInTurn(
 ): void {
   const { machine } = host.current as NodeRun
   const startedMs = context.now
-  const { steps } = machine.catchUpProgress
+  const steps = machine.catchUpProgress?.steps
   const write = (withoutTurn: boolean): boolean => {
     let dot: Dot | undefined
     let error: SkeinError | undefined
@@ -136,7 +136,7 @@ function commitInTurn(
       if (!(thrown instanceof SkeinError)) throw thrown
       error = thrown
     }
-    const sawTransfer = machine.catchUpProgress.steps > steps
+    const sawTransfer = machine.catchUpProgress?.steps !== steps
     then({ startedMs, endedMs: context.now, vector: new Map(space.vector), dot, withoutTurn, sawTransfer, error })
     return dot !== undefined
   }
