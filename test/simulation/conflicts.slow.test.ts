@@ -18,7 +18,7 @@ test('[M1] the properties of conflicts hold in simulated fleets, with policies a
       'conflict: an ordinary write changes a disputed field',
       'conflict: the end of a conflict of kind field is recorded',
       'conflict: a decision is accepted after a write to a disputed field',
-      'conflict: a repeat meets a concurrent change',
+      'conflict: an open conflict of kind race',
       'conflict: a policy picks after a later write',
     ]),
   )
