@@ -124,6 +124,7 @@ export function digestOfHidden(hidden: readonly Witness[]): string {
 
 function areRivals(entry: Entry, values: readonly Witness[], { laterWrites }: FieldNotes): boolean {
   const [first] = values
+  if (values.every(isObjectMarker)) return false
   // The fields of one object are grouped under a plain value that may no longer count, and do not collide with each other.
   if (first === undefined || !values.some((value) => collidingWith(values, value).some((other) => other !== value)))
     return false
