@@ -25,7 +25,8 @@ import type { Choice } from '../record/choice.ts'
 import { deletionSide, type DerivedConflict } from '../record/derived-conflict.ts'
 import { deletedSpace } from '../rules/deleted-space.ts'
 import { deletion } from '../rules/deletion.ts'
-import { cellNameOf } from '../rules/finding.ts'
+import { cellNameOf, keysOf } from '../rules/finding.ts'
+import { race } from '../rules/race.ts'
 import type { SpaceView } from '../rules/space-view.ts'
 import { question } from '../rules/task-escalation.ts'
 import { fieldPicks } from './pick.ts'
@@ -44,7 +45,10 @@ export function revisionOf(space: Entries, conflict: DerivedConflict): string {
   const { state, keys, signature } = conflict
   if (state === 'closed' || conflict.rule.kind === question || conflict.rule.kind === deletedSpace) return signature
   const entries = keys.map((key) => space.entry(key))
+  const contested = keysOf(conflict.reasons.filter(({ rule }) => rule.kind !== race))
   const holders = entries.map((entry): Value => {
+    // A claim that a winner has merely taken on the side may change hands.
+    if (!contested.includes(entry.key)) return null
     const { fence, holder } = claim.read(entry.cells(claim.id)).value
     return [fence, holder]
   })
