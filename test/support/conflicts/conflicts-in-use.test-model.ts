@@ -319,7 +319,12 @@ export class InUseOracle {
     )
     if (rule === undefined || (field !== undefined && !this.#known.isCompared(node, field))) return
     // New rules may have withdrawn the one for which the record kept these values. Of several, the last may bring back a rule.
+    // A value that a pick has rejected counts only because of the record, although the entry still has it.
+    const wasRejected = this.#decisions.some(
+      ({ id, seen }) => id === conflict.id && values.every((value) => covers(seen, value)),
+    )
     const wasKept =
+      wasRejected ||
       without(values, conflict.decides === 'person' ? readEntries(node, conflict.keys) : last.live).length > 0
     const declarations = last.deltas.filter((delta) => delta.reason === 'rules').length + Number(last.hasMergedSnapshot)
     if ((wasKept || declarations > 1) && !isDeepStrictEqual(last.rules, rules.set.bytes)) return
