@@ -99,6 +99,7 @@ export const historyFields = {
   'reason?': string,
   cleared: boolean,
   'purged?': boolean,
+  'picked?': boolean,
   changes: listOf(object({ type: string, path: anything, 'value?': anything, supersedes: listOf(dot) })),
 }
 

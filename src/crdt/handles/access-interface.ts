@@ -150,5 +150,7 @@ export interface HistoryItem {
   readonly cleared: boolean
   /** Set if the values that this change wrote have since been purged, that is, erased from the history. */
   readonly purged?: true
+  /** Set if the change picked a side of a conflict. It removed rival values, and their fields remain. */
+  readonly picked?: true
   readonly changes: readonly HistoryChange[]
 }

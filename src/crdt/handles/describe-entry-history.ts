@@ -14,6 +14,7 @@ interface HistoryText {
   readonly key?: string
   readonly cleared: boolean
   readonly purged?: boolean
+  readonly picked?: boolean
   readonly changes: readonly HistoryChange[]
 }
 
@@ -82,13 +83,19 @@ const describers: Readonly<Record<string, Describer>> = {
 /** Returns a description of each history item. The items must be sorted from oldest to newest. */
 export function historyTexts(items: readonly HistoryText[]): string[] {
   const lastValues = new Map<string, unknown>()
-  return items.map(({ key = '', cleared, purged, changes }) => {
+  return items.map(({ key = '', cleared, purged, picked, changes }) => {
     const actions: Action[] = []
     if (cleared) actions.push(...describeClear(changes[0]?.type))
     if (purged === true) actions.push(['(purged)'])
     for (const change of changes) {
       const cell = `${change.type} ${nameOf(change.path)} ${key}`
-      actions.push(...(describers[change.type] ?? fieldActions)(change, lastValues.get(cell), changes))
+      actions.push(
+        ...(describers[change.type] ?? (picked === true ? pickActions : fieldActions))(
+          change,
+          lastValues.get(cell),
+          changes,
+        ),
+      )
       lastValues.set(cell, change.value)
     }
     return joinActions(actions)
@@ -108,6 +115,13 @@ function fieldActions({ path, value }: HistoryChange): readonly Action[] {
   const where = path === null ? '' : Array.isArray(path) ? path.join('.') : valueText(path)
   if (value === undefined) return [['removed', where]]
   return [[where === '' ? valueText(value) : `${where} = ${valueText(value)}`]]
+}
+
+/** A pick removes only the rivals of the value that it keeps. */
+function pickActions(change: HistoryChange): readonly Action[] {
+  return fieldActions(change).map(([did, field]) =>
+    field === undefined ? [did] : field === '' ? ['picked a side'] : ['picked a side for', field],
+  )
 }
 
 function removed(before: unknown): Action {

@@ -4,6 +4,7 @@ import { pathValue } from '../../crdt/cell-model-and-merge.ts'
 import { timeToMs } from '../../crdt/hybrid-clock.ts'
 import { notesTypeId } from '../../crdt/crdt-type-interface.ts'
 import { decodeDelta } from '../../crdt/delta.ts'
+import { keptNotePath } from '../../crdt/entry-notes.ts'
 import { typeOf } from '../../crdt/types/all-types.ts'
 import type { HistoryItem } from '../../crdt/handles/access-interface.ts'
 import type { Space } from '../../replica/space.ts'
@@ -77,6 +78,12 @@ function itemOf({ origin, seq, body, isPurged }: LoggedDelta, key: string): Hist
   const writes = delta.writes.filter((write) => write.key === key && write.type !== notesTypeId)
   const cleared = delta.clears.some((clear) => clear.key === key)
   if (writes.length === 0 && !cleared) return undefined
+  const notes = new Set(
+    delta.writes.flatMap((write) =>
+      write.key === key && write.type === notesTypeId && write.value !== undefined ? write.path : [],
+    ),
+  )
+  const isPick = notes.size > 0 && writes.some(({ type, path }) => notes.has(keptNotePath(type, path)))
   return {
     dot: { origin, seq },
     at: timeToMs(delta.time),
@@ -84,6 +91,7 @@ function itemOf({ origin, seq, body, isPurged }: LoggedDelta, key: string): Hist
     reason: delta.reason,
     cleared: cleared && !isPurged,
     ...(isPurged && cleared && { purged: true as const }),
+    ...(isPick && { picked: true as const }),
     changes: writes.map((write) => ({
       type: typeOf(write.type)?.name ?? `unknown ${write.type}`,
       path: pathValue(write.path),
