@@ -37,7 +37,7 @@ import type { Session } from './reconnecting-session.ts'
 
 type SpaceScopedOptions = CallOptions & { readonly space?: string }
 
-const filters = ['space', 'prefix', 'stage', 'rule', 'severity', 'owner', 'overdue', 'for'] as const
+const filters = ['space', 'prefix', 'stage', 'rule', 'group', 'severity', 'owner', 'overdue', 'for'] as const
 
 export class ClientConflicts {
   readonly #session: Session

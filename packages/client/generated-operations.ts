@@ -17,6 +17,7 @@ export const reads: ReadonlySet<unknown> = new Set([
   'checkArbiter',
   'conflict',
   'conflictActions',
+  'conflictGroups',
   'conflictHistory',
   'conflictStats',
   'conflicts',

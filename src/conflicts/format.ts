@@ -18,6 +18,17 @@ export const deciderLabels: Readonly<Record<Conflict['decides'], string>> = {
   person: 'a person must decide',
 }
 
+/**
+ * Reports whether a human should decide the conflict now. A snoozed conflict never qualifies. Any other conflict does
+ * if:
+ * - its rule does not leave the decision to an agent,
+ * - it is overdue, or
+ * - it blocks writes and no policy will decide it.
+ */
+export function needsHumanDecision(conflict: Pick<Conflict, 'decides' | 'overdue' | 'stage' | 'isEscalated'>): boolean {
+  return conflict.stage !== 'snoozed' && (conflict.decides !== 'agent' || conflict.overdue || conflict.isEscalated)
+}
+
 /** Describes a decision or proposal. */
 export function choiceText(choice: Choice): string {
   const { kind, side, value, entries, operations, action = '' } = choice

@@ -1,4 +1,5 @@
 /** The entry point `@skein/core/conflicts`: the presentation of conflicts. It runs in browsers. */
+export type { ConflictGroup } from './driver/conflict-groups.ts'
 export {
   choiceText,
   deciderLabels,
@@ -7,6 +8,7 @@ export {
   fieldText,
   isOrdinaryWrite,
   locationName,
+  needsHumanDecision,
   previewText,
   provenanceText,
   safeOutcomeLabels,

@@ -39,6 +39,7 @@ REPETITION: Final[Mapping[str, Repetition]] = {
     "compensateTask": "same-node",
     "conflict": "read",
     "conflictActions": "read",
+    "conflictGroups": "read",
     "conflictHistory": "read",
     "conflictStats": "read",
     "conflicts": "read",

@@ -505,6 +505,7 @@ class HistoryItem(View):
     reason: str | None
     cleared: bool
     purged: bool | None
+    picked: bool | None
     changes: list[CellChange]
 
 
@@ -1180,6 +1181,8 @@ class Conflict(View):
     rule: str
     """The strictest rule among the reasons."""
     kind: str
+    group: str
+    """Its rules and key prefix, which similar conflicts of the space share."""
     description: str
     """A description of this kind of conflict."""
     reasons: list[ConflictReason]
@@ -1268,6 +1271,7 @@ class ConflictHistoryItem(View):
     reason: str | None
     cleared: bool
     purged: bool | None
+    picked: bool | None
     changes: list[CellChange]
     is_disputed: bool
     seen_by: list[str]

@@ -16,6 +16,7 @@ import { conflictId, type Subject } from '../record/subject.ts'
 import { keysOf, type Reason, type Witness } from '../rules/finding.ts'
 import { DerivedConflict, escalationReasonOf } from '../record/derived-conflict.ts'
 import { ConflictRecord, type RecordedDecision } from '../record/conflict-record.ts'
+import { groupNameOf } from '../record/group-name.ts'
 import type { RuleSet } from '../rule-set.ts'
 import { doubleClaim } from '../rules/double-claim.ts'
 import { doubleEffect } from '../rules/duplicate-effect.ts'
@@ -50,6 +51,9 @@ interface IndexHost {
   /** Reports whether such reasons have yet to be recorded. */
   hasEnding(id: string): boolean
 }
+
+/** Labels include key prefixes, of which a space may have any number. Untuned. */
+const maxSharedLabels = 1024
 
 export class ConflictIndex implements IndexObserver {
   readonly #space: Space
@@ -174,6 +178,13 @@ export class ConflictIndex implements IndexObserver {
     return this.rows.dirty.has(row) ? this.#evaluate(row).conflict !== undefined : row.label !== undefined
   }
 
+  /** Returns the group, severity and keys of a row's open conflict. It reads entries only if they have changed. */
+  outline(row: ConflictRow): { readonly label: ConflictLabel; readonly keys: readonly string[] } | undefined {
+    if (!this.rows.dirty.has(row)) return row.label && { label: row.label, keys: namedKeys(row) }
+    const { conflict } = this.#evaluate(row)
+    return conflict && { label: this.#labelOf(conflict), keys: conflict.keys }
+  }
+
   /** Notes that a caller is given an open conflict, and with it the double claims that are part of it. */
   shown(conflict: DerivedConflict): void {
     const claims = keysOf(conflict.reasonsOf(doubleClaim)).map((key) => conflictId(this.#space.id, ['claim', key]))
@@ -296,12 +307,14 @@ export class ConflictIndex implements IndexObserver {
     const { rule, severity, safe, decides } = conflict
     const label = {
       rule: rule.name,
+      group: groupNameOf(conflict),
       severity,
       isHeld: safe === 'hold',
       needsPerson: decides === 'person',
       escalationReason: escalationReasonOf(conflict),
     }
-    const name = `${label.rule} ${severity} ${safe} ${decides} ${label.escalationReason}`
+    const name = `${label.rule} ${severity} ${safe} ${decides} ${label.group}`
+    if (this.#labels.size >= maxSharedLabels) this.#labels.clear()
     if (!this.#labels.has(name)) this.#labels.set(name, label)
     return this.#labels.get(name) as ConflictLabel
   }

@@ -24,6 +24,7 @@ const entryMark = '='
 /** What listings and metrics need to know about an open conflict. Rows share equal labels. */
 export interface ConflictLabel {
   readonly rule: string
+  readonly group: string
   readonly severity: Severity
   readonly isHeld: boolean
   readonly needsPerson: boolean

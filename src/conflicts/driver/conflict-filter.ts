@@ -1,6 +1,7 @@
 /** The filters for conflicts, and their order by due time. */
 import { compareUtf8 } from '../../base/encoding/bytes.ts'
 import type { Conflict } from '../resolve/evidence.ts'
+import { needsHumanDecision } from '../format.ts'
 import { stages } from '../record/triage.ts'
 import { severities } from '../rules/rule-interface.ts'
 import { check, object, oneOf, string, boolean, type ValueOf } from '../../base/schema.ts'
@@ -9,6 +10,7 @@ export const conflictFilters = {
   'space?': { ...string, description: 'Only this space. The default is all spaces visible to the caller.' },
   'prefix?': { ...string, description: 'Only conflicts involving a key that starts with this prefix.' },
   'rule?': { ...string, description: 'Only conflicts detected by this rule.' },
+  'group?': { ...string, description: 'Only conflicts of this group, such as `field:page/`.' },
   'state?': oneOf(['open', 'closed', 'all'], 'The default is `open`, or `closed` if `stage` implies it.'),
   'stage?': oneOf(stages, 'The exact stage.'),
   'severity?': oneOf(severities),
@@ -19,17 +21,6 @@ export const conflictFilters = {
 }
 const filters = object(conflictFilters)
 export interface ConflictOptions extends ValueOf<typeof filters> {}
-
-/**
- * Reports whether a human should decide the conflict now. A snoozed conflict never qualifies. Any other conflict does
- * if:
- * - its rule does not leave the decision to an agent,
- * - it is overdue, or
- * - it blocks writes and no policy will decide it.
- */
-export function needsHumanDecision(conflict: Pick<Conflict, 'decides' | 'overdue' | 'stage' | 'isEscalated'>): boolean {
-  return conflict.stage !== 'snoozed' && (conflict.decides !== 'agent' || conflict.overdue || conflict.isEscalated)
-}
 
 /** Orders conflicts by due time, earliest first. */
 export function byDueTime(a: DueSortKey, b: DueSortKey): number {
@@ -45,12 +36,13 @@ export function requestedState({ state, stage }: ConflictOptions): NonNullable<C
 /** Checks a filter and turns it into a predicate. */
 export function filterOf(options: ConflictOptions): (conflict: Conflict) => boolean {
   check(filters, options)
-  const { stage, rule, severity, owner, prefix, overdue, for: whom } = options
+  const { stage, rule, group, severity, owner, prefix, overdue, for: whom } = options
   const state = requestedState(options)
   return (conflict) =>
     (state === 'all' || conflict.state === state) &&
     (stage === undefined || conflict.stage === stage) &&
     (rule === undefined || conflict.rule === rule) &&
+    (group === undefined || conflict.group === group) &&
     (severity === undefined || conflict.severity === severity) &&
     (owner === undefined || conflict.owner === owner) &&
     (prefix === undefined || conflict.keys.some((key) => key.startsWith(prefix))) &&

@@ -54,7 +54,9 @@ import type { NodeCore } from '../../node/driver/node-core-interface.ts'
 import type { FirstCatchUp } from '../../node/fleet/first-catch-up.ts'
 import type { EntryScans } from '../../node/storage/entry-scans.ts'
 import type { HistoryPage } from '../../node/api/entry-history.ts'
-import { byDueTime, filterOf, needsHumanDecision, requestedState, type ConflictOptions } from './conflict-filter.ts'
+import { byDueTime, filterOf, requestedState, type ConflictOptions } from './conflict-filter.ts'
+import { needsHumanDecision } from '../format.ts'
+import { GroupTally, type ConflictGroup } from './conflict-groups.ts'
 import { EventReader } from '../../base/async/event-reader.ts'
 import { check, integer, listOf, object, string, type ValueOf } from '../../base/schema.ts'
 import { checkBulkChoice, choiceFor, type BulkChoice, type BulkResult } from '../resolve/bulk-choice.ts'
@@ -233,6 +235,8 @@ const maxHistoryKeys = 8
 const maxHistorySides = 8
 /** Open conflicts read per event loop tick. Untuned: a few milliseconds of work. */
 const conflictsPerTick = 64
+/** Rows of the index that are counted per tick, without reading their entries. Untuned. */
+const rowsPerTick = 4096
 /** How a listing waits for a snapshot merge or an index build, either of which may hide conflicts. Untuned. */
 const completePollMs = 10
 const maxCompleteWaitMs = 30_000
@@ -307,12 +311,61 @@ export class NodeConflicts {
       const from = order === 0 ? after?.id : undefined
       const { index, decisions } = this.#conflicts.of(space)
       for await (const found of this.#ids(space, isOpen, id, from ?? '')) {
-        // The label spares a listing of one severity from reading the conflicts of all others.
-        const row = isOpen && options.severity !== undefined ? index.rows.get(found) : undefined
-        if (row !== undefined && !index.rows.dirty.has(row) && row.label?.severity !== options.severity) continue
+        // The label spares a listing of one severity or group from reading the conflicts of all others.
+        const row = isOpen ? index.rows.get(found) : undefined
+        const label = row === undefined || index.rows.dirty.has(row) ? undefined : row.label
+        const { severity = label?.severity, group = label?.group } = options
+        if (label !== undefined && (label.severity !== severity || label.group !== group)) continue
         const conflict = isOpen ? index.open(found) : index.read(found)
         if (conflict !== undefined) yield decisions.evidence(conflict, this.#node.now())
       }
+    }
+  }
+
+  /**
+   * @internal Yields the groups of the open conflicts that `mayRead` accepts, the most severe first, and then the oldest.
+   * It leaves out the first `skipped` groups.
+   */
+  async *groups(
+    spaces: readonly Space[],
+    mayRead: (conflict: Pick<Conflict, 'space' | 'keys'>) => boolean,
+    skipped: number,
+  ): AsyncGenerator<ConflictGroup, void, void> {
+    const tallies: GroupTally[] = []
+    for (const space of spaces) {
+      await this.#whenComplete(space)
+      if (space.deleted) continue
+      const { index } = this.#conflicts.of(this.#node.replica.read(space))
+      const byName = new Map<string, GroupTally>()
+      let ticks = 0
+      for (const row of Array.from(index.rows.all())) {
+        ticks += 1 / (index.rows.dirty.has(row) ? conflictsPerTick : rowsPerTick)
+        if (ticks >= 1) {
+          ticks = 0
+          await nextTurn()
+          this.#node.checkReadable()
+          if (space.deleted) break
+          this.#node.replica.read(space)
+        }
+        const open = index.outline(row)
+        if (open === undefined || !mayRead({ space: space.name, keys: open.keys })) continue
+        const { group, severity } = open.label
+        if (!byName.has(group)) byName.set(group, new GroupTally(space.name, group))
+        byName.get(group)?.add({ id: row.id, severity, sinceMs: row.sinceMs || this.#node.now() })
+      }
+      for (const tally of byName.values()) tallies.push(tally)
+    }
+    for (const tally of tallies.sort(GroupTally.compare).slice(skipped)) {
+      this.#node.checkReadable()
+      const space = this.#node.replica.find(tally.space)
+      if (space === undefined) continue
+      const { index, decisions } = this.#conflicts.of(this.#node.replica.read(space))
+      const group = tally.describe((id) => {
+        const open = index.open(id)
+        const isShown = open !== undefined && mayRead({ space: space.name, keys: open.keys })
+        return isShown ? decisions.evidence(open, this.#node.now()) : undefined
+      })
+      if (group !== undefined) yield group
     }
   }
 
@@ -432,7 +485,7 @@ export class NodeConflicts {
   async resolveAll(options: ResolveAllOptions): Promise<BulkResult> {
     const { choice, agent, reason, durability, ...filter } = options
     const settings = checkSettings({ agent, reason, durability } as WriteSettings)
-    checkOptions(filter, ['space', 'prefix', 'rule', 'stage', 'severity', 'owner', 'overdue', 'for'])
+    checkOptions(filter, ['space', 'prefix', 'rule', 'group', 'stage', 'severity', 'owner', 'overdue', 'for'])
     return this.resolveEach(this.list(filter), choice, settings)
   }
 

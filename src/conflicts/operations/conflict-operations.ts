@@ -8,6 +8,7 @@ import { bulkChoice, bulkResult } from '../resolve/bulk-choice.ts'
 import { conflictChoice } from '../record/choice.ts'
 import { actionFields, actionResponse, renderedAuditLine, conflictHistory, auditReport } from './conflict-responses.ts'
 import { conflictFilters } from '../driver/conflict-filter.ts'
+import { conflictGroup } from '../driver/conflict-groups.ts'
 import { conflictStats } from '../driver/conflicts-api.ts'
 import { raiseFields } from '../meaning/raise-conflict.ts'
 import { operation, subscription, type SubscriptionSpec } from '../../service/operation.ts'
@@ -70,6 +71,22 @@ export const conflictOperations = [
     async run(service, caller, { conflict: id, limit, cursor, ...filter }) {
       const page = await new ConflictService(service).page(caller, filter, id, { limit, cursor })
       return { conflicts: page.items, cursor: page.cursor }
+    },
+  }),
+  operation({
+    name: 'conflictGroups',
+    http: 'GET /v1/conflicts/groups',
+    summary:
+      'Counts the open conflicts by their rules and key prefix, with examples. The most severe group comes first.',
+    permission: 'checked-inside',
+    repeat: 'read',
+    parameters: object({ 'space?': inSpace, ...paging }),
+    response: object({ groups: listOf(conflictGroup), 'cursor?': string }),
+    codes: ['not_found', 'invalid_token'],
+    isLarge: true,
+    async run(service, caller, { limit, cursor, ...filter }) {
+      const page = await new ConflictService(service).groups(caller, filter, { limit, cursor })
+      return { groups: page.items, cursor: page.cursor }
     },
   }),
   operation({

@@ -26,6 +26,7 @@ import type {
   SpaceRules,
   StatsOptions,
 } from '../driver/conflicts-api.ts'
+import type { ConflictGroup } from '../driver/conflict-groups.ts'
 import { isDeletedSpace } from '../record/deleted-space-writes.ts'
 import { question } from '../rules/task-escalation.ts'
 import type { SkeinNode } from '../../node/node.ts'
@@ -121,6 +122,32 @@ export class ConflictService {
       last = conflict
       if (!matches(conflict) || !hasPermissionOnAll(caller, 'read', conflict)) continue
       page.add(conflict)
+    }
+    return { items: page.items, cursor: undefined }
+  }
+
+  /** Lists the groups of the open conflicts that the caller may read. The cursor is a position, so pages may shift. */
+  async groups(
+    caller: Caller,
+    filter: Pick<ConflictOptions, 'space'>,
+    { limit = 100, cursor }: Paging,
+  ): Promise<Page<ConflictGroup>> {
+    this.#checkListing(caller, filter)
+    this.#node.checkReadable()
+    const listing = ['cg', filter.space ?? null]
+    const [skipped] = cursor === undefined ? [0] : (decodeCursor(cursor, listing, 'number') as [number])
+    const spaces = this.#node.replica.spaces.filter(
+      ({ name }) => name === (filter.space ?? name) && isSpaceVisible(caller, name),
+    )
+    const page = new PageItems<ConflictGroup>(limit)
+    for await (const group of this.#node.conflicts.groups(
+      spaces,
+      (each) => hasPermissionOnKeys(caller, 'read', each),
+      skipped,
+    )) {
+      if (page.isFull) return { items: page.items, cursor: encodeCursor(listing, skipped + page.items.length) }
+      page.add(group)
+      await this.#node.yieldToScheduler(caller.id)
     }
     return { items: page.items, cursor: undefined }
   }
@@ -443,10 +470,18 @@ function spaceNotFound(space: string): SkeinError {
 }
 
 function hasPermissionOnAll(caller: Caller, permission: Permission, conflict: Conflict): boolean {
-  const { space, keys } = conflict
+  const { space } = conflict
   // Deciding a conflict about a deleted space needs the permission on the whole space, because the decision also
   // affects entries that the conflict does not list, and may create new keys.
   if (permission !== 'read' && isDeletedSpace(conflict) && !hasPermission(caller, permission, space)) return false
+  return hasPermissionOnKeys(caller, permission, conflict)
+}
+
+function hasPermissionOnKeys(
+  caller: Caller,
+  permission: Permission,
+  { space, keys }: Pick<Conflict, 'space' | 'keys'>,
+): boolean {
   return keys.length === 0
     ? hasPermission(caller, permission, space)
     : keys.every((key) => hasPermission(caller, permission, space, key))

@@ -40,6 +40,7 @@ import { dotName, plainDot } from '../../crdt/dot-codec.ts'
 import { passage } from '../meaning/passage.ts'
 import { rivalFactKeys } from '../meaning/facts.ts'
 import { loggedWrite, writtenValue } from '../meaning/load-written-values.ts'
+import { groupNameOf } from '../record/group-name.ts'
 import { decisionFields, triageFields, type TriageState } from '../record/triage.ts'
 import { conflictVerdict, listVerdicts } from '../record/verdicts.ts'
 import { deletion } from '../rules/deletion.ts'
@@ -135,6 +136,7 @@ export const conflictFields = {
   id: { ...string, description: 'The same on every node, and for every conflict on the same entry.' },
   rule: { ...string, description: 'The strictest rule among the reasons.' },
   kind: string,
+  group: { ...string, description: 'Its rules and key prefix, which similar conflicts of the space share.' },
   description: { ...string, description: 'A description of this kind of conflict.' },
   reasons: { ...listOf(conflictReason), description: 'Everything that is wrong, the strictest rule first.' },
   summary: { ...string, description: 'What happened, naming the agents and entries involved.' },
@@ -236,6 +238,7 @@ export function buildEvidence(
     id,
     rule: rule.name,
     kind: rule.kind.name,
+    group: groupNameOf(derived),
     description: rule.kind.description,
     reasons,
     summary:

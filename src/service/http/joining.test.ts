@@ -46,6 +46,7 @@ test('[S12] a node that has not joined does not answer that there is nothing', a
   const requests = [
     ['GET', '/v1/backup'],
     ['GET', '/v1/conflicts'],
+    ['GET', '/v1/conflicts/groups'],
     ['GET', '/v1/conflicts/stats'],
     ['GET', '/v1/find?text=x'],
     ['GET', '/v1/spaces'],

@@ -74,6 +74,7 @@ const examples: Record<string, { readonly path: string; readonly init?: TestRequ
   'GET /v1/spaces/{space}/changes': { path: '/v1/spaces/s/changes?since=w0' },
   'GET /v1/watch': { path: '/v1/watch?space=s' },
   'GET /v1/conflicts': { path: '/v1/conflicts?space=s&prefix=t&rule=field&state=all&limit=1&sort=due' },
+  'GET /v1/conflicts/groups': { path: '/v1/conflicts/groups?space=s' },
   'GET /v1/conflicts/stats': { path: '/v1/conflicts/stats?space=s&since=0' },
   'GET /v1/conflicts/actions': { path: '/v1/conflicts/actions' },
   'GET /v1/conflicts/{id}': { path: '/v1/conflicts/{id}' },

@@ -27,6 +27,7 @@ class Filters(TypedDict, total=False):
     prefix: str
     stage: str
     rule: str
+    group: str
     severity: Severity
     owner: str
     overdue: bool
