@@ -47,8 +47,9 @@ export function adviseOnGroup(prefix: string): string {
   return `If those are caches or heartbeats, declare ${declarationText([{ prefix }])}.`
 }
 
-export function isDefaultFieldRule({ rule, severity }: Pick<ConflictLabel, 'rule' | 'severity'>): boolean {
-  return rule === field.name && severity === 'low'
+/** Reports whether that rule is the only reason. With a race as another, `lastWriteWins` would hide two winners. */
+export function isDefaultFieldRule({ group, severity }: Pick<ConflictLabel, 'group' | 'severity'>): boolean {
+  return group.startsWith(`${field.name}:`) && severity === 'low'
 }
 
 /** Returns a sentence if many entries of a space have a conflict under the default `field` rule and share a prefix. */
