@@ -2,6 +2,7 @@
 import { SkeinError } from '../../base/errors.ts'
 import { anyFields, anything, listOf, number, object, oneOf, string, type SchemaFields } from '../../base/schema.ts'
 import { discardsText } from '../format.ts'
+import { bulkChoice } from '../resolve/bulk-choice.ts'
 import { decisionKinds } from '../record/choice.ts'
 import { severities } from '../rules/rule-interface.ts'
 import type { Conflict } from '../resolve/evidence.ts'
@@ -15,7 +16,7 @@ const defaults = { space: undefined }
 
 const decisionFields: SchemaFields = {
   conflict,
-  revision: { ...string, description: 'The one you reviewed' },
+  revision: { ...string, description: 'As reviewed' },
   choice: {
     ...object({
       kind: oneOf(decisionKinds),
@@ -63,6 +64,16 @@ function conflictOutline(conflict: Conflict): object {
   }
 }
 
+/** An item of a listing. It has no revision, because a decision needs the sides, which the outline shows. */
+function conflictLine({ id, space, keys, severity, summary }: Conflict): object {
+  return { id, space, keys, severity, summary }
+}
+
+function listing(conflicts: readonly object[], cursor: string | undefined): object {
+  const note = 'For the sides and `revision` of one, pass its key as `prefix`.'
+  return { conflicts, cursor, ...(conflicts.length > 1 && { note }) }
+}
+
 /** Replaces the conflict in the response to an action with its outline, or with its state once it is closed. */
 const withOutline: NonNullable<OperationTool['complete']> = async (_context, _args, response) => {
   const { conflict: after, ...rest } = response as ResponseOf<'resolve'>
@@ -96,6 +107,18 @@ export const conflictTools: readonly OperationTool[] = [
     defaults,
     complete: withOutline,
   },
+  {
+    name: 'resolve_conflict_group',
+    operation: 'resolveAll',
+    access: 'add',
+    description: 'Decide all open conflicts of a group. `keep-both` accepts the entries as they are.',
+    fields: {
+      group: { ...string, description: 'From list_conflicts, with its `space`' },
+      choice: bulkChoice,
+      reason: string,
+    },
+    isIdempotent: false,
+  },
 ]
 
 export const decisionTools: readonly Tool[] = conflictTools.map(toolOf)
@@ -123,16 +146,31 @@ export const everydayConflictTools: readonly Tool[] = [
   tool({
     name: 'list_conflicts',
     access: 'read',
-    description: 'List conflicts: incompatible concurrent writes.',
+    description: 'List conflicts, one per group.',
     input: object({
       'prefix?': string,
+      'group?': string,
       'limit?': { type: 'integer', minimum: 1, maximum: 100 },
       'cursor?': string,
       'space?': string,
     }),
     async run(context, query) {
-      const { conflicts, cursor } = await context.read('conflicts', { limit: 10, ...query })
-      return { conflicts: conflicts.map(conflictOutline), cursor }
+      const { prefix, group } = query
+      if (prefix !== undefined || group !== undefined) {
+        const { conflicts, cursor } = await context.read('conflicts', { limit: 10, ...query })
+        const isAskedFor = ({ keys }: Conflict): boolean => conflicts.length === 1 || keys.includes(prefix ?? '')
+        return listing(
+          conflicts.map((each) => (isAskedFor(each) ? conflictOutline : conflictLine)(each)),
+          cursor,
+        )
+      }
+      const { groups, cursor } = await context.read('conflictGroups', { limit: 10, ...query })
+      const describe = groups.length === 1 ? conflictOutline : conflictLine
+      const conflicts = groups.map(({ examples: [first], ...similar }) => ({
+        ...(similar.count > 1 && similar),
+        ...describe(first as Conflict),
+      }))
+      return listing(conflicts, cursor)
     },
   }),
   toolOf(resolveTool),

@@ -373,6 +373,25 @@ test('[M40] an agent raises a conflict about entries that contradict each other'
   })
 })
 
+test('an agent lists ten conflicts in few characters, and decides their group', async () => {
+  const [left] = await clash(
+    (name, join) => openNodeWithPlugins({ memory: true, agent: name, listen: 'ws://127.0.0.1:0', join }),
+    ['t-1', ...Array.from({ length: 10 }, (_, at) => `page/${at}`)],
+  )
+  const it = await serveNode(left)
+  open.push(it)
+  const client = await agent(it, { path: '/mcp?tools=records,decide' })
+  const group = { space: 's', group: 'field:page/' }
+  expect(await call(client, 'list_conflicts', {})).toMatchObject({
+    conflicts: [{ keys: ['t-1'] }, { ...group, count: 10 }],
+  })
+  const listed = await call(client, 'list_conflicts', group)
+  expect(listed).toHaveProperty('conflicts.length', 10)
+  expect(JSON.stringify(listed).length).toBeLessThan(3_000)
+  const decision = { ...group, choice: { kind: 'keep-last' }, reason: 'outage' }
+  expect(await call(client, 'resolve_conflict_group', decision)).toMatchObject({ resolved: 10, remaining: 0 })
+})
+
 test('an agent picks a side by the name and the result that the list shows', async () => {
   const [left, right, { id }] = await clash((name, join) =>
     openNodeWithPlugins({ memory: true, agent: name, listen: 'ws://127.0.0.1:0', join }),
