@@ -1,5 +1,5 @@
 /** A conflict as text, for `skein conflicts` and the demo. */
-import { durationText, oneLine, sentence, shellQuote, valueText } from '@skein/core/base'
+import { countText, durationText, oneLine, sentence, shellQuote, valueText } from '@skein/core/base'
 import type { Conflict, ConflictSide, Dot, EntryPreview, PremiseChange } from '@skein/core'
 import {
   choiceText,
@@ -11,6 +11,7 @@ import {
   provenanceText,
   verdictText,
   writeText,
+  type ConflictGroup,
 } from '@skein/core/conflicts'
 import type { ConflictView } from '@skein/core/conflicts/node'
 import { programName } from './program-name.ts'
@@ -112,4 +113,25 @@ export function conflictLines(conflict: ShownConflict, nowMs: number): string[] 
       ? [`${conflict.advice} ${sentence(deciderLabels[conflict.decides])}`, `${programName} ${decide} --reason '…'`]
       : []),
   ].map(oneLine)
+}
+
+/**
+ * Formats a group: all its conflicts if they are few, or else one, and the commands that list and decide them all.
+ * Critical conflicts deserve a decision each, so none is suggested for them.
+ */
+export function groupLines({ space, group, count, choices, examples }: ConflictGroup): string[] {
+  const { severity } = examples[0] as Conflict
+  const isLarge = count > examples.length
+  const filter = `${shellQuote(space)} --group ${shellQuote(group)}`
+  const choice = choices.find((kind) => kind === 'keep-last' || kind === 'keep-both')
+  const verb = choice === 'keep-both' ? 'accept' : 'decide'
+  const lines = [
+    ...examples.slice(0, isLarge ? 1 : count).map(({ id, summary }) => `${short(id)} ${summary}`),
+    ...(isLarge ? [`list all: ${programName} conflicts ls ${filter}`] : []),
+    ...(count > 1 && choice && severity !== 'critical'
+      ? [`${verb} all: ${programName} conflicts resolve --all --space ${filter} --${choice}`]
+      : []),
+  ]
+  const heading = `${countText(count, 'conflict')} in ${space}, ${severity}, group ${group}`
+  return [oneLine(heading), ...lines.map((line) => `  ${oneLine(line)}`)]
 }

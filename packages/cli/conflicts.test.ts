@@ -44,6 +44,21 @@ test('resolve --all counts the conflicts, and decides them only with --yes', asy
   expect(await resolveAll('--keep-last')).toMatchObject({ text: 'no conflicts match', ok: true })
 })
 
+test('conflicts shows groups, and the command that it suggests decides only that group', async () => {
+  const pages = ['a', 'b', 'c', 'd', 'e', 'f'].map((host) => `page/https://${host}.example/`)
+  const [node] = await clash(open, [...pages, 't-1'])
+  const skein = await cliFor(node)
+  const lines = ((await skein('conflicts')).text as string).split('\n')
+  expect(lines.filter((line) => /^\d/.test(line))).toEqual([
+    '1 conflict in s, medium, group field:t-',
+    '6 conflicts in s, low, group field:page/',
+  ])
+  const command = / (conflicts resolve .*) --keep-last$/.exec(lines.at(-1) ?? '')?.[1] ?? ''
+  expect(await skein(...command.split(' '), '--keep-first', '--yes')).toMatchObject({ text: 'decided 6 conflicts' })
+  expect((await skein('conflicts', 'ls')).data).toMatchObject([{ keys: ['t-1'] }])
+  expect(JSON.stringify((await skein('log', 's', pages[0] ?? '')).text)).toContain('picked a side for status')
+})
+
 test('show has the sides with their results and a stale premise, and resolve says what stays open', async () => {
   await using ada = await open('ada')
   await using bob = await open('bob', ada.status().addresses)

@@ -405,7 +405,7 @@ test('[M9] if there are more conflicts than the limit, the most severe ones are 
     conflicts: all.filter(({ severity }) => wanted === undefined || severity === wanted),
   }))
   const idsOf = async (...words: string[]): Promise<unknown> => {
-    const result = await runCommand(['conflicts', ...words], { client: () => client })
+    const result = await runCommand(['conflicts', 'ls', ...words], { client: () => client })
     return (result as { readonly data: typeof all }).data.map(({ id }) => id)
   }
   expect(await idsOf('--limit', '2')).toEqual(['2', '1'])

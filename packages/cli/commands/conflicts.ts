@@ -1,5 +1,5 @@
 /** Commands that list, show and resolve conflicts: concurrent changes that merging alone cannot reconcile. */
-import { countText, limits, oneLine } from '@skein/core/base'
+import { countText, limits, listText, oneLine } from '@skein/core/base'
 import type { BulkChoice, Choice, Conflict, ConflictSide, Dot } from '@skein/core'
 import { dotOf } from '@skein/core/codecs'
 import { choiceText, severities } from '@skein/core/conflicts'
@@ -19,7 +19,7 @@ import type { CommandResult, Call, Cell, Command, Options, Tone } from '../comma
 import { programName } from '../program-name.ts'
 import { agoText, short } from '../terminal.ts'
 import { parseDurationArgument, waitOption } from './entries.ts'
-import { conflictLines, stageText } from '../conflict-text.ts'
+import { conflictLines, groupLines, stageText } from '../conflict-text.ts'
 
 const id = { name: 'ID' } as const
 const spaceOption: Options = { space: { placeholder: 'SPACE', help: 'Search only this space.' } }
@@ -54,6 +54,7 @@ const choiceOptions: Options = {
 const filterOptions: Options = {
   prefix: { placeholder: 'PREFIX', help: 'Only conflicts involving a key that starts with PREFIX.' },
   rule: { placeholder: 'RULE', help: 'Only conflicts detected by this rule.' },
+  group: { placeholder: 'GROUP', help: 'Only conflicts of this group, as `conflicts` names it.' },
   stage: {
     placeholder: 'STAGE',
     help: '`open`, `acknowledged`, `assigned`, `proposed`, `snoozed`, `resolved` or `dismissed`.',
@@ -80,11 +81,14 @@ const listOptions: Options = {
 export const conflictCommands: readonly Command[] = [
   {
     name: 'conflicts',
-    summary: 'list open conflicts (`conflicts ls`)',
+    summary: 'summarize open conflicts, in groups of similar ones',
+    description:
+      'A group has the same rules and key prefix. With one of the options below, or --json, this is `conflicts ls`.',
     args: [{ name: 'SPACE', optional: true }],
     options: listOptions,
     examples: ['skein conflicts'],
-    run: list,
+    run: (call) =>
+      call.json || Object.keys(listOptions).some((name) => call.has(name)) ? list(call) : summarize(call),
   },
   {
     name: 'conflicts ls',
@@ -164,7 +168,7 @@ export const conflictCommands: readonly Command[] = [
     examples: [
       "skein conflicts resolve 7d2f03aa --revision REVISION --pick ada --reason 'asked the bank'",
       `skein conflicts resolve 7d2f03aa --revision REVISION --entries '{"refund/9": {"state": "denied"}, "stock": 0}'`,
-      "skein conflicts resolve --all --space orders --severity low --keep-last --reason 'after the outage' --yes",
+      "skein conflicts resolve --all --space orders --group field:order/ --keep-last --reason 'after the outage' --yes",
     ],
     run: (call) => (call.has('all') ? resolveAll(call) : resolveOne(call)),
   },
@@ -233,10 +237,10 @@ const severityTones: Readonly<Record<Conflict['severity'], Tone>> = {
 }
 
 function parseFilters(call: Call) {
-  const [prefix, rule, stage, severity, owner] = ['prefix', 'rule', 'stage', 'severity', 'owner'].map((name) =>
-    call.text(name),
+  const [prefix, rule, group, stage, severity, owner] = ['prefix', 'rule', 'group', 'stage', 'severity', 'owner'].map(
+    (name) => call.text(name),
   )
-  return { prefix, rule, stage, severity, owner, overdue: call.has('overdue') || undefined }
+  return { prefix, rule, group, stage, severity, owner, overdue: call.has('overdue') || undefined }
 }
 
 async function resolveOne(call: Call): Promise<CommandResult> {
@@ -273,8 +277,12 @@ async function resolveAll(call: Call): Promise<CommandResult> {
   const { resolved, remaining, problems } = result
   const lines = [
     `decided ${countText(resolved, 'conflict')}${remaining === 0 ? '' : `; ${remaining} still open`}`,
-    ...problems.map(({ id, space, message }) => `${short(id)} in ${space}: ${message}`),
+    ...Array.from(
+      Map.groupBy(problems, ({ space, message }) => `in ${space}: ${message}`),
+      ([text, same]) => `${listText(same.map(({ id }) => short(id)))} ${text}`,
+    ),
     ...(remaining > problems.length ? [`and ${remaining - problems.length} more`] : []),
+    ...(remaining > 0 ? [`\`${programName} conflicts\` shows how to decide the rest.`] : []),
   ]
   return { data: result, text: lines.map(oneLine).join('\n'), ok: remaining === 0 }
 }
@@ -295,6 +303,20 @@ async function countMatches(
   const parts = severities.toReversed().flatMap((each) => (counts.has(each) ? `${counts.get(each)} ${each}` : []))
   const text = `--yes would decide ${countText(matching, 'conflict')} (${parts.join(', ')}), as far as --${choice} applies`
   return { data: { matching }, text, ok: false }
+}
+
+/** Untuned: a few screens of text. */
+const maxGroups = 20
+
+async function summarize(call: Call): Promise<CommandResult> {
+  const { groups, cursor } = await call.client().call('conflictGroups', { space: call.args[0], limit: maxGroups })
+  if (groups.length === 0) return { data: groups, text: { columns: [], rows: [], none: 'no conflicts' } }
+  const more = cursor === undefined ? '' : ` More groups exist: \`${programName} conflicts ls\` lists their conflicts.`
+  return {
+    data: groups,
+    text: groups.map((group) => groupLines(group).join('\n')).join('\n\n'),
+    note: `\`${programName} conflicts show ID\` shows the sides of a conflict.${more}`,
+  }
 }
 
 async function list(call: Call): Promise<CommandResult> {
