@@ -32,7 +32,8 @@ export function Confirm({
    * again resends them.
    */
   readonly first?: readonly (readonly [AnyCall['name'], AnyCall['args']])[]
-  readonly done: () => void
+  /** Receives the response to the main operation. */
+  readonly done: (response: unknown) => void
 }): VNode {
   const [reason, setReason] = useState('')
   const change = useWrite()
@@ -40,16 +41,15 @@ export function Confirm({
   const isDisabled = !isReady || change.isBusy || !isLive
   const send = async (): Promise<void> => {
     const trimmedReason = reason.trim()
+    let response: unknown
     for (const [name, operationArgs] of [...first, [operation, args] as const]) {
-      if (
-        (await change.run(name, {
-          ...operationArgs,
-          ...(trimmedReason !== '' && { reason: trimmedReason }),
-        } as never)) === undefined
-      )
-        return
+      response = await change.run(name, {
+        ...operationArgs,
+        ...(trimmedReason !== '' && { reason: trimmedReason }),
+      } as never)
+      if (response === undefined) return
     }
-    done()
+    done(response)
   }
   const press = (): void => {
     if (!isDisabled) withUserName(() => void send())

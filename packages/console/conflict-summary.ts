@@ -1,12 +1,12 @@
 /** Titles and summaries of conflicts, and hooks that load the open ones. See docs/reference/conflicts.md. */
 import { repairApprovalPrompt } from '@skein/core/tasks'
-import { verdictText } from '@skein/core/conflicts'
-import type { Conflict } from '@skein/core'
-import { listText, sentence } from '@skein/core/base'
+import { needsHumanDecision, verdictText, type ConflictGroup } from '@skein/core/conflicts'
+import type { Conflict, ConflictOptions } from '@skein/core'
+import { sentence } from '@skein/core/base'
 import { taskPrefix } from '@skein/core/primitives'
 import { queryNode } from './connection.ts'
 import { useLoaded, type Loaded } from './use-query.ts'
-import { valueText, type Shape } from './components.ts'
+import { count, valueText, type Shape } from './components.ts'
 
 /** Titles of task escalations, by reason. */
 const escalationTitles: Readonly<Record<string, (task: string) => string>> = {
@@ -18,8 +18,8 @@ const escalationTitles: Readonly<Record<string, (task: string) => string>> = {
 }
 
 /** Returns a short title that states the decision needed. */
-export function titleOf({ kind, task, keys, description }: Conflict): string {
-  if (kind !== 'question') return `${listText(keys)}: ${description}`
+export function titleOf({ kind, task, keys, summary }: Conflict): string {
+  if (kind !== 'question') return summary.replace(/\.$/, '')
   // A closed conflict no longer includes its task.
   if (task === undefined) return `${keys[0]?.slice(taskPrefix.length)} was escalated`
   const reason = task.escalation?.reason ?? ''
@@ -27,11 +27,11 @@ export function titleOf({ kind, task, keys, description }: Conflict): string {
   return repairOf(task)?.title ?? escalationTitles[reason]?.(task.id) ?? `${task.id} awaits a decision`
 }
 
-const repairOf = (task: Conflict['task']): ReturnType<typeof repairApprovalPrompt> =>
+export const repairOf = (task: Conflict['task']): ReturnType<typeof repairApprovalPrompt> =>
   task?.escalation?.reason === 'approve' ? repairApprovalPrompt(task) : undefined
 
-/** Returns the part of the summary that the title does not cover. */
-export function detailOf({ kind, summary, description, reasons, sides, task, verdicts }: Conflict): string {
+/** Returns what the title leaves out about a task, or about a conflict that was raised. */
+export function detailOf({ task, verdicts }: Conflict): string {
   if (verdicts !== undefined) return sentence(verdicts.map(verdictText).join('; '))
   const reason = task?.escalation?.reason
   const repair = repairOf(task)
@@ -39,17 +39,8 @@ export function detailOf({ kind, summary, description, reasons, sides, task, ver
   // For an approval, show the task's input, because that is what the user is asked to approve.
   if (task !== undefined && reason === 'approve') return `${task.summary} Input: ${valueText(task.input).slice(0, 200)}`
   if (task !== undefined) return reason === 'ask' ? `Asked by ${task.id}` : task.summary
-  if (kind === 'question') return ''
-  if (summary.includes(` concurrently: ${description}`)) return summary.replace(`: ${description}`, '')
-  const found = reasons[0]?.description
-  if (!summary.endsWith(`: ${found}.`)) return summary
-  const agents = [...new Set(sides.flatMap(({ agent }) => agent ?? []))]
-  return `Written by ${listText(agents)}${found === description ? '' : `: ${found}`}.`
+  return ''
 }
-
-/** Groups the reasons by what they say, since a declared rule often finds the same as a default rule. */
-export const distinctReasons = ({ reasons }: Conflict): ReadonlyMap<string, Conflict['reasons']> =>
-  Map.groupBy(reasons, ({ description }) => description)
 
 /** A conflict due within this time is marked urgent. Untuned. */
 const urgentWithinMs = 15 * 60_000
@@ -63,22 +54,11 @@ export function markOf(conflict: Conflict, nowMs: number): Shape {
   return isUrgent(conflict, nowMs) ? 'danger' : 'ask'
 }
 
-/**
- * Returns the key by which similar conflicts are grouped: space, rule, and key prefix, such as `.skein/task/refund/` or
- * `order-`.
- */
-function similarityKeyOf({ space, rule, keys, task }: Conflict): string {
-  const repair = repairOf(task)
-  if (repair !== undefined) return [space, rule, repair.alike].join('\n')
-  const [, common = ''] = /^(.*[/-])/s.exec(keys[0] ?? '') ?? []
-  return [space, rule, common, task?.escalation?.reason ?? ''].join('\n')
-}
-
 /** An id is unique only within its space. */
 export const conflictIdentity = ({ space, id }: Conflict): string => `${space} ${id}`
 
-/** Maximum number of conflicts in one request. A larger backlog is better handled with the CLI or a policy. */
-export const maxListedConflicts = 500
+/** Conflicts that a screen loads. It counts and decides any number. Untuned. */
+const maxListedConflicts = 500
 
 /**
  * Interval for polling the open conflicts. Watching is not enough, because no event is sent when a conflict becomes
@@ -86,37 +66,74 @@ export const maxListedConflicts = 500
  */
 const everyMs = 60_000
 
-/** An open conflict, with whom it waits for. */
-export type OpenConflict = Conflict & { readonly queue: 'person' | 'others' | 'snoozed' }
+const freshness = { after: [{ do: 'watchConflicts' }], everyMs }
+
+/** A row of the list: one conflict, or a group that is too large to list, with its first conflict. */
+export interface ConflictItem {
+  readonly conflict: Conflict
+  readonly group?: ConflictGroup
+}
+
+export const queues = ['For a person', 'For agents and policies', 'Snoozed'] as const
+
+/** Returns whom an open conflict waits for, as an index into `queues`. */
+export const queueOf = (conflict: Conflict): number =>
+  conflict.stage === 'snoozed' ? 2 : needsHumanDecision(conflict) ? 0 : 1
+
+const byQueue = (a: Conflict, b: Conflict): number => queueOf(a) - queueOf(b) || a.dueAt - b.dueAt
+
+export function groupTitleOf({ group, count: size, space }: ConflictGroup): string {
+  const prefix = group.slice(group.indexOf(':') + 1)
+  return `${count(size, 'similar conflict')}${prefix && ` under ${prefix}`} in ${space}`
+}
 
 export interface OpenConflicts {
-  /** Ordered by queue, those that need a person first, and then by due time. */
-  readonly conflicts: readonly OpenConflict[]
+  readonly groups: readonly ConflictGroup[]
+  /** Ordered by queue, and then by due time. */
+  readonly items: readonly ConflictItem[]
   readonly isTruncated: boolean
 }
 
 /** Loads the open conflicts. The list and the previous/next links of a conflict share it, and so have the same order. */
-export const useOpenConflicts = (): Loaded<OpenConflicts> =>
-  useLoaded('open conflicts', loadOpenConflicts, { after: [{ do: 'watchConflicts' }], everyMs })
+export const useOpenConflicts = (): Loaded<OpenConflicts> => useLoaded('open conflicts', loadOpenConflicts, freshness)
 
-/** Asks for each audience separately, so that a backlog for agents cannot crowd out what needs a person. */
 async function loadOpenConflicts(): Promise<OpenConflicts> {
-  const load = (audience: 'approvers' | 'others') =>
-    queryNode('conflicts', { for: audience, sort: 'due', limit: maxListedConflicts })
-  const [person, others] = await Promise.all([load('approvers'), load('others')])
-  // A conflict that becomes overdue between the two responses is in both.
-  const listed = new Set(person.conflicts.map(conflictIdentity))
-  const rest = others.conflicts.filter((conflict) => !listed.has(conflictIdentity(conflict)))
-  const queued = (queue: OpenConflict['queue']) => (conflict: Conflict) => ({ ...conflict, queue })
-  return {
-    conflicts: [
-      ...person.conflicts.map(queued('person')),
-      ...rest.filter(({ stage }) => stage !== 'snoozed').map(queued('others')),
-      ...rest.filter(({ stage }) => stage === 'snoozed').map(queued('snoozed')),
-    ],
-    isTruncated: person.cursor !== undefined || others.cursor !== undefined,
-  }
+  const { loaded, isTruncated } = await loadPages(async (paging) => {
+    const { groups, cursor } = await queryNode('conflictGroups', paging)
+    return [groups, cursor]
+  })
+  // A group that moves between two requests may be on both pages.
+  const groups = [...new Map(loaded.map((each) => [`${each.space} ${each.group}`, each])).values()]
+  const items = groups.flatMap((group): ConflictItem[] =>
+    group.count > group.examples.length
+      ? [{ conflict: group.examples.toSorted(byQueue)[0] as Conflict, group }]
+      : group.examples.map((conflict) => ({ conflict })),
+  )
+  return { groups, items: items.sort((a, b) => byQueue(a.conflict, b.conflict)), isTruncated }
 }
 
-/** Returns the key of the row that a conflict shares with similar ones. */
-export const groupKeyOf = (conflict: OpenConflict): string => `${conflict.queue}\n${similarityKeyOf(conflict)}`
+/** Loads the conflicts that match a filter, ordered by queue and due time. Without a filter, it sends nothing. */
+export function useConflicts(filter: ConflictOptions | undefined): Loaded<readonly Conflict[]> {
+  const load = async (): Promise<readonly Conflict[]> => {
+    const { loaded } = await loadPages(async (paging) => {
+      const { conflicts, cursor } = await queryNode('conflicts', { ...filter, ...paging })
+      return [conflicts, cursor]
+    })
+    return loaded.sort(byQueue)
+  }
+  return useLoaded(`conflicts ${JSON.stringify(filter)}`, filter && load, freshness)
+}
+
+/** Follows the cursor, because a page also ends at a size in bytes. */
+async function loadPages<Item>(
+  read: (paging: { limit: number; cursor?: string }) => Promise<readonly [readonly Item[], string | undefined]>,
+): Promise<{ loaded: Item[]; isTruncated: boolean }> {
+  const loaded: Item[] = []
+  let cursor: string | undefined
+  do {
+    const [items, next] = await read({ limit: maxListedConflicts - loaded.length, ...(cursor && { cursor }) })
+    loaded.push(...items)
+    cursor = next
+  } while (cursor !== undefined && loaded.length < maxListedConflicts)
+  return { loaded, isTruncated: cursor !== undefined }
+}

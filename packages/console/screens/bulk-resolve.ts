@@ -1,73 +1,161 @@
 /**
- * Decides a group of similar conflicts at once, with one reason. Each decision is sent with the conflict revision that
- * was displayed, so the node rejects it if that is stale.
+ * Decides a group of similar conflicts at once, with one reason. The node decides a group of entries, whatever its size.
+ * Escalated tasks are answered one by one, each at the revision that was displayed.
  */
 import { useSignal } from '@preact/signals'
 import type { VNode } from 'preact'
-import { useState } from 'preact/hooks'
-import type { Conflict } from '@skein/core'
+import { useRef, useState } from 'preact/hooks'
+import type { BulkChoice, BulkResult, Conflict } from '@skein/core'
+import { sentence } from '@skein/core/base'
+import { choiceText, type ConflictGroup } from '@skein/core/conflicts'
 import { agentArgument, isUserPermitted, withUserName } from '../user-name.ts'
 import {
   detailOf,
-  groupKeyOf,
+  groupTitleOf,
+  markOf,
+  repairOf,
   titleOf,
+  useConflicts,
   useOpenConflicts,
-  type OpenConflict,
-  type OpenConflicts,
 } from '../conflict-summary.ts'
-import { TextField, Consequences, RadioOptions } from '../form.ts'
+import { Confirm } from '../confirm-footer.ts'
+import { TextField, Consequences, RadioOptions, type RadioOption } from '../form.ts'
 import { html } from '../html.ts'
 import { useKeys } from '../shortcuts.ts'
-import { connection, write, type Problem } from '../connection.ts'
-import { QueryResult, Empty, Heading, StateLabel, count } from '../components.ts'
+import { connection, nodeNow, write, type Problem } from '../connection.ts'
+import { QueryResult, Heading, StateLabel, StatusIcon, count } from '../components.ts'
 import { go, route, to } from '../route.ts'
 import { useOptions, type DecisionOption } from './decision-form.ts'
 
 export function BulkResolveScreen(): VNode {
+  const { path, query } = route.value
+  const filter = { space: query['space'] ?? '', group: path[0] ?? '' }
+  const members = useConflicts(filter)
   const open = useOpenConflicts()
+  const group = open.value?.groups.find((each) => each.space === filter.space && each.group === filter.group)
+  // The first tasks to load stay on the page. Later responses only show which of them have ended.
+  const [openedAtMs] = useState(Date.now)
+  const isFresh = (members.atMs ?? 0) >= openedAtMs
+  const tasks = useRef<readonly Conflict[]>(undefined)
+  if (isFresh && members.value?.[0]?.task !== undefined) tasks.current ??= members.value
   useKeys({ Escape: { label: 'back to the list', press: () => go(to(['conflicts'])) } })
   return html`<nav class="crumb" aria-label="Path"><a href=${to(['conflicts'])}>Conflicts</a></nav>
-    <${QueryResult} from=${open}
-      >${({ conflicts }: OpenConflicts) => html`<${ConflictGroup} conflicts=${conflicts} />`}<//
+    <${QueryResult} from=${isFresh && open.value ? members : { problem: members.problem ?? open.problem }}>
+      ${(conflicts: readonly Conflict[]) =>
+        tasks.current === undefined
+          ? html`<${DecideEntries} group=${group} conflicts=${conflicts} />`
+          : html`<${DecideTasks} shown=${tasks.current} first=${mostCommonOf(tasks.current)} conflicts=${conflicts} />`}
+    <//>`
+}
+
+const groupOptions = {
+  'keep-last': { key: 'l', label: 'Keep the side that wrote last' },
+  'keep-first': { key: 'f', label: 'Keep the side that wrote first' },
+  'keep-both': { key: 'b', label: 'Accept them as they are', description: 'Nothing is changed or undone' },
+  dismiss: { key: 'x', label: 'Not conflicts', description: 'Requires a reason' },
+} as const
+
+/** Offers the sides that all listed conflicts have, and the choices that the node found to apply. */
+function optionsOf(
+  { choices }: ConflictGroup,
+  conflicts: readonly Conflict[],
+): (RadioOption & { choice: BulkChoice })[] {
+  const pickable = conflicts.map(({ sides }) => sides.flatMap(({ name, canPick }) => (canPick ? name : [])))
+  const shared = (pickable[0] ?? []).filter((name) => pickable.every((names) => names.includes(name)))
+  const picks = shared
+    .sort()
+    .slice(0, 9)
+    .map((side, index) => {
+      const choice = { kind: 'pick', side } as const
+      return { key: `${index + 1}`, label: sentence(choiceText(choice)).slice(0, -1), choice }
+    })
+  return [...picks, ...choices.map((kind) => ({ ...groupOptions[kind], choice: { kind } }))]
+}
+
+function DecideEntries({
+  group,
+  conflicts,
+}: {
+  readonly group: ConflictGroup | undefined
+  readonly conflicts: readonly Conflict[]
+}): VNode {
+  // The key of a pick would not do, because a new conflict may change the shared sides.
+  const [label, setLabel] = useState<string>()
+  const [result, setResult] = useState<BulkResult>()
+  const options = group === undefined ? [] : optionsOf(group, conflicts)
+  const option = options.find((candidate) => candidate.label === label)
+  const choose = (key: string): void => setLabel(options.find((candidate) => candidate.key === key)?.label)
+  useKeys(Object.fromEntries(options.map((each) => [each.key, { label: each.label, press: () => choose(each.key) }])))
+  const outcome =
+    result &&
+    html`<span role="status"
+      >Decided ${count(result.resolved, 'conflict')}${result.remaining > 0 && `; ${result.remaining} still open`}.</span
     >`
+  if (group === undefined)
+    return html`<${Heading} title="No conflict of this group is open" subtitle=${outcome} />
+      <a class="btn" href=${to(['conflicts'])}>Back to the list <kbd>esc</kbd></a>`
+  const done = (response: BulkResult): void => {
+    setResult(response)
+    setLabel(undefined)
+  }
+  const effects = [
+    ['ok', 'All conflicts of the group are decided, also assigned and snoozed ones.'],
+    ...(option?.choice.kind === 'keep-both' || option?.choice.kind === 'dismiss'
+      ? []
+      : [['ok', 'A conflict stays open if this would discard a later write.']]),
+    ...(conflicts.some(({ duplicateRisk }) => duplicateRisk === 'high')
+      ? [['warn', 'External effects are not undone.']]
+      : []),
+  ]
+  return html`<${Heading} title=${groupTitleOf(group)} subtitle=${outcome ?? group.examples[0]?.advice} />
+    <div class="split wide group">
+      <div>
+        <ul class="conflict-list">
+          ${conflicts.map(
+            (conflict) =>
+              html`<li class="row" key=${conflict.id}>
+                <${StatusIcon} is=${markOf(conflict, nodeNow())} />
+                <a href=${to(['conflict', conflict.id], { space: conflict.space })}>${titleOf(conflict)}</a>
+                <p>
+                  ${result?.problems.find(({ id }) => id === conflict.id)?.message ?? (conflict.owner && `Assigned to ${conflict.owner}`)}
+                </p>
+              </li>`,
+          )}
+        </ul>
+        ${group.count > conflicts.length && html`<p class="more">And ${group.count - conflicts.length} more.</p>`}
+      </div>
+      ${
+        isUserPermitted('resolve') &&
+        html`<form class="panel" aria-label="Decide" onSubmit=${(event: Event) => event.preventDefault()}>
+          <h2>Decide all at once</h2>
+          <${RadioOptions} legend="Decision" data=${options} chosen=${option?.key} choose=${choose} />
+          ${option && html`<${Consequences} data=${effects} />`}
+          <${Confirm}
+            submitLabel=${`Decide ${count(group.count, 'conflict')}`}
+            isReady=${option !== undefined}
+            operation="resolveAll"
+            args=${{ space: group.space, group: group.group, choice: option?.choice }}
+            done=${done}
+          />
+        </form>`
+      }
+    </div>`
 }
 
-/**
- * Shows a group of conflicts. The node's first response determines which conflicts are shown, and at which revisions.
- * Later responses are used only to detect which of those conflicts have ended.
- */
-function ConflictGroup({ conflicts }: { readonly conflicts: readonly OpenConflict[] }): VNode {
-  const [shown] = useState(() => {
-    const { path, query } = route.value
-    const first = conflicts.find(({ id, space }) => id === path[0] && space === (query['space'] ?? space))
-    return first === undefined ? [] : conflicts.filter((conflict) => groupKeyOf(conflict) === groupKeyOf(first))
-  })
-  const [first] = shown
-  if (first === undefined)
-    return html`<${Heading} title="No longer open" />
-      <${Empty} title="The conflict was decided, or has ended"
-        ><a class="link" href=${to(['conflicts'])}>Back to the list</a><//
-      >`
-  return html`<${Decide} shown=${shown} first=${mostCommonOf(shown)} conflicts=${conflicts} />`
-}
-
-/** The error of the task's last failed attempt. Empty for a conflict without a task. */
+/** The error of the task's last failed attempt. */
 const errorOf = ({ task }: Conflict): string => task?.attempts.findLast(({ error }) => error !== undefined)?.error ?? ''
 const choicesOf = ({ task }: Conflict): string =>
   JSON.stringify(task?.escalation?.choices.map(({ choice }) => choice) ?? [])
-const variantOf = (conflict: Conflict): string => `${errorOf(conflict)}\n${choicesOf(conflict)}`
+const variantOf = (conflict: Conflict): string =>
+  `${errorOf(conflict)}\n${choicesOf(conflict)}\n${repairOf(conflict.task)?.alike}`
 
-/** Groups the conflicts by their error and their possible decisions, and returns one conflict of the largest group. */
+/** Groups the conflicts by their error, repair and possible decisions, and returns one conflict of the largest group. */
 function mostCommonOf(conflicts: readonly Conflict[]): Conflict {
   const groups = [...Map.groupBy(conflicts, variantOf).values()]
   return groups.toSorted((a, b) => b.length - a.length)[0]?.[0] as Conflict
 }
 
-type Outcome = 'sending' | 'decided' | 'open' | Problem
-
-/** A pick that discards a later write, or writes a value again, is made only on the conflict's own page. */
-const obstacleLabels = { ended: 'no longer open', discards: 'has later writes', writes: 'review it' } as const
-type Obstacle = keyof typeof obstacleLabels
+type Outcome = 'sending' | 'decided' | 'open' | 'ended' | Problem
 
 interface DecideProps {
   readonly shown: readonly Conflict[]
@@ -75,30 +163,19 @@ interface DecideProps {
   readonly conflicts: readonly Conflict[]
 }
 
-function Decide({ shown, first, conflicts }: DecideProps): VNode {
+function DecideTasks({ shown, first, conflicts }: DecideProps): VNode {
   const isTypical = (conflict: Conflict): boolean => variantOf(conflict) === variantOf(first)
   const rows = [...shown.filter((conflict) => !isTypical(conflict)), ...shown.filter(isTypical)]
   const [chosen, setChosen] = useState<readonly string[]>(() => shown.filter(isTypical).map(({ id }) => id))
   const [key, setKey] = useState('')
   const [reason, setReason] = useState('')
   const outcomes = useSignal<Readonly<Record<string, Outcome>>>({})
-  // A group can neither share typed input, such as a receipt, nor pick a side that some of its conflicts lack.
-  const isShared = ({ field, choice: { kind, side } }: DecisionOption): boolean =>
-    field === undefined &&
-    (side === undefined ||
-      (kind === 'pick' && shown.every(({ sides }) => sides.some(({ name, canPick }) => canPick && name === side))))
-  const options = useOptions(first).filter(isShared)
+  // A group cannot share typed input, such as a receipt.
+  const options = useOptions(first).filter(({ field }) => field === undefined)
   const option = options.find((candidate) => candidate.key === key)
   const isBusy = Object.values(outcomes.value).includes('sending')
-  /** Returns why a conflict is left out, if it is. */
-  const obstacleOf = ({ id, sides, contradictory }: Conflict): Obstacle | undefined => {
-    if (!conflicts.some((conflict) => conflict.id === id && conflict.space === first.space)) return 'ended'
-    const side = sides.find(({ name }) => name === option?.choice.side)
-    if (side?.discards !== undefined) return 'discards'
-    return side && (contradictory || side.values.some(({ repeated }) => repeated)) ? 'writes' : undefined
-  }
-  const statusOf = (conflict: Conflict): Outcome | Obstacle | undefined =>
-    outcomes.value[conflict.id] ?? obstacleOf(conflict)
+  const statusOf = ({ id }: Conflict): Outcome | undefined =>
+    outcomes.value[id] ?? (conflicts.some((conflict) => conflict.id === id) ? undefined : 'ended')
   const targets = rows.filter((conflict) => chosen.includes(conflict.id) && statusOf(conflict) === undefined)
   const trimmedReason = reason.trim()
   const canSend =
@@ -129,7 +206,7 @@ function Decide({ shown, first, conflicts }: DecideProps): VNode {
   const atypicalCount = rows.length - shown.filter(isTypical).length
   return html`<${Heading}
       title=${count(shown.length, 'similar conflict')}
-      subtitle=${atypicalCount === 0 ? errorOf(first) : `${count(atypicalCount, 'of them has', 'of them have')} a different error, and ${atypicalCount === 1 ? 'is' : 'are'} not selected.`}
+      subtitle=${atypicalCount === 0 ? errorOf(first) : `${count(atypicalCount, 'of them has', 'of them have')} a different error or question, and ${atypicalCount === 1 ? 'is' : 'are'} not selected.`}
     />
     <div class="split wide">
       <ul class="conflict-list">
@@ -166,12 +243,12 @@ function Decide({ shown, first, conflicts }: DecideProps): VNode {
     </div>`
 }
 
-function OutcomeLabel({ data }: { readonly data: Outcome | Obstacle | undefined }): VNode | null {
+function OutcomeLabel({ data }: { readonly data: Outcome | undefined }): VNode | null {
   if (data === undefined) return null
   if (data === 'sending') return html`<${StateLabel} is="run">sending<//>`
   if (data === 'decided') return html`<${StateLabel} is="ok">decided<//>`
   if (data === 'open') return html`<${StateLabel} is="warn">still open<//>`
   return html`<${StateLabel} is="warn"
-    >${typeof data === 'string' ? obstacleLabels[data] : data.code === 'version_mismatch' ? 'has changed: review it' : data.detail}<//
+    >${data === 'ended' ? 'no longer open' : data.code === 'version_mismatch' ? 'has changed: review it' : data.detail}<//
   >`
 }

@@ -3,10 +3,19 @@ import { useSignal } from '@preact/signals'
 import type { VNode } from 'preact'
 import { useState } from 'preact/hooks'
 import type { Conflict } from '@skein/core'
-import { deciderLabels, safeOutcomeLabels } from '@skein/core/conflicts'
+import { deciderLabels, safeOutcomeLabels, type ConflictGroup } from '@skein/core/conflicts'
 import { isUserPermitted, myName, withUserName } from '../user-name.ts'
 import { useWrite } from '../use-write.ts'
-import { detailOf, conflictIdentity, isUrgent, markOf, titleOf, useOpenConflicts } from '../conflict-summary.ts'
+import {
+  detailOf,
+  conflictIdentity,
+  groupTitleOf,
+  isUrgent,
+  markOf,
+  titleOf,
+  useConflicts,
+  useOpenConflicts,
+} from '../conflict-summary.ts'
 import { html } from '../html.ts'
 import { useKeys } from '../shortcuts.ts'
 import { nodeNow } from '../connection.ts'
@@ -91,7 +100,7 @@ function Ended({ last }: { readonly last: Conflict | undefined }): VNode {
 
 function ConflictDetails({ conflict: stored }: { readonly conflict: Conflict }): VNode {
   const { conflict, isObserving } = useFreshObservation(stored)
-  const { position, previous, next } = useNeighbours(conflict)
+  const { position, group, previous, next } = useNeighbours(conflict)
   const isSnoozing = useSignal(false)
   const { run, problem } = useWrite()
   const { id, space, owner, dueAt, state, decides, safe, task } = conflict
@@ -112,7 +121,8 @@ function ConflictDetails({ conflict: stored }: { readonly conflict: Conflict }):
   })
   return html`
     <div class="crumb">
-      <a href=${to(['conflicts'])}>Conflicts</a>${position && html` <span class="faint">/</span> ${position}`}
+      <a href=${to(['conflicts'])}>Conflicts</a
+      >${group && html` <span class="faint">/</span> <a href=${to(['similar', group.group], { space })}>${groupTitleOf(group)}</a>`}${position && html` <span class="faint">/</span> ${position}`}
       <span class="trailing"
         ><span><kbd>k</kbd> <kbd>j</kbd> previous, next</span><span><kbd>esc</kbd> back</span></span
       >
@@ -130,6 +140,7 @@ function ConflictDetails({ conflict: stored }: { readonly conflict: Conflict }):
       isOpen &&
       html`<div class="conflict-meta">
         <span class=${isUrgent(conflict, nodeNow()) ? 'danger strong' : ''}>due <${Time} relative at=${dueAt} /></span
+        ><span>${task === undefined && `rule “${conflict.rule}”, `}${conflict.severity} severity</span
         ><span>${deciderLabels[decides]}</span
         >${task === undefined && html`<span>${safeOutcomeLabels[safe]}</span>`}<span
           >${owner === undefined ? 'unassigned' : `assigned to ${owner}`}</span
@@ -183,14 +194,19 @@ function useFreshObservation(conflict: Conflict): { readonly conflict: Conflict;
 
 interface Neighbours {
   readonly position: string
+  readonly group: ConflictGroup | undefined
   readonly previous: Conflict | undefined
   readonly next: Conflict | undefined
 }
 
-/** Returns the conflicts before and after this one in the list. */
+/** Returns the conflicts before and after this one in the list, or in its group if the list shows that as one row. */
 function useNeighbours(conflict: Conflict): Neighbours {
-  const { conflicts: open = [], isTruncated } = useOpenConflicts().value ?? {}
+  const { items = [] } = useOpenConflicts().value ?? {}
+  const { space, group: name } = conflict
+  const group = items.find((item) => item.group?.space === space && item.group.group === name)?.group
+  const members = useConflicts(group && { space, group: name }).value
+  const open = group === undefined ? items.map((item) => item.conflict) : (members ?? [])
   const index = open.findIndex((other) => conflictIdentity(other) === conflictIdentity(conflict))
-  const position = index < 0 ? '' : `${index + 1} of ${open.length}${isTruncated ? ' and more' : ''}`
-  return { position, previous: open[index - 1], next: open[index + 1] }
+  const position = index < 0 ? '' : `${index + 1} of ${group?.count ?? open.length}`
+  return { position, group, previous: open[index - 1], next: open[index + 1] }
 }

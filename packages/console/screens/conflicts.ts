@@ -2,183 +2,165 @@
 import { useSignal } from '@preact/signals'
 import type { VNode } from 'preact'
 import type { Conflict } from '@skein/core'
-import type { ResponseOf } from '@skein/core/plugin'
 import { isUserPermitted, myName, withUserName } from '../user-name.ts'
 import { useWrite } from '../use-write.ts'
 import {
   detailOf,
-  distinctReasons,
   isUrgent,
-  groupKeyOf,
+  groupTitleOf,
   conflictIdentity,
   markOf,
-  maxListedConflicts,
+  queueOf,
+  queues,
   titleOf,
+  useConflicts,
   useOpenConflicts,
-  type OpenConflict,
-  type OpenConflicts,
+  type ConflictItem,
 } from '../conflict-summary.ts'
 import { Dialog } from '../dialog.ts'
 import { html } from '../html.ts'
 import { useKeys } from '../shortcuts.ts'
 import { nodeNow } from '../connection.ts'
-import { useHealth, useQuery } from '../use-query.ts'
+import { useHealth } from '../use-query.ts'
 import { QueryResult, TerminalCommand, Empty, Failure, Heading, StatusIcon, Time, count } from '../components.ts'
 import { go, route, to } from '../route.ts'
 
 const tabs = { open: 'Open', mine: 'Mine', closed: 'Decided' } as const
 type Tab = keyof typeof tabs
 
-const queueTitles: Readonly<Record<OpenConflict['queue'], string>> = {
-  person: 'For a person',
-  others: 'For agents and policies',
-  snoozed: 'Snoozed',
-}
-
-const isMine = ({ owner }: Conflict): boolean => owner !== undefined && owner === myName()
-
-const after = [{ do: 'watchConflicts' }]
 const maxClosedRows = 50
 
 export function ConflictsScreen(): VNode {
   const chosen = route.value.query['tab'] ?? ''
   const tab = (Object.hasOwn(tabs, chosen) ? chosen : 'open') as Tab
   const open = useOpenConflicts()
-  const { conflicts = [], isTruncated = false } = open.value ?? {}
-  const total = useHealth(isTruncated).value?.conflicts ?? conflicts.length
-  const mine = conflicts.filter(isMine)
-  const sizes = { open: total, mine: mine.length, closed: 0 }
+  const { groups = [], items = [], isTruncated = false } = open.value ?? {}
+  const listed = groups.reduce((sum, group) => sum + group.count, 0)
+  const total = useHealth(isTruncated).value?.conflicts ?? listed
   return html`<${QueryResult} from=${open}>
-      ${({ conflicts: listed }: OpenConflicts) =>
+      ${() =>
         total === 0
           ? html`<${Heading} title="No open conflicts" />`
-          : html`<${Heading} title=${count(total, 'open conflict')} subtitle=${attentionText(listed)} />`}
+          : html`<${Heading} title=${count(total, 'open conflict')} subtitle=${attentionText(items)} />`}
     <//>
     <nav class="tabs" aria-label="Conflicts">
       ${Object.entries(tabs).map(
         ([name, label]) =>
           html`<a href=${to(['conflicts'], { tab: name })} aria-current=${name === tab ? 'true' : undefined}
-            >${label}${sizes[name as Tab] > 0 && html`<b>${sizes[name as Tab]}</b>`}</a
+            >${label}${name === 'open' && total > 0 && html`<b>${total}</b>`}</a
           >`,
       )}
     </nav>
     ${
       tab === 'closed'
         ? html`<${Closed} />`
-        : open.value &&
-          html`<${List} key=${tab} conflicts=${tab === 'mine' ? mine : conflicts} tab=${tab} />
-            ${isTruncated && html`<p class="more">Only the ${conflicts.length} that are due first were loaded. The CLI lists all.</p>`}`
+        : tab === 'mine'
+          ? html`<${Mine} />`
+          : open.value &&
+            html`<${List} items=${items} tab=${tab} />
+              ${isTruncated && html`<p class="more">Only the ${listed} most severe are shown. The CLI lists all.</p>`}`
     }
     <footer><${TerminalCommand} argv=${['skein', 'conflicts']} /></footer>`
 }
 
-function attentionText(conflicts: readonly OpenConflict[]): string {
-  const waiting = conflicts.filter(({ queue }) => queue === 'person').length
+function attentionText(items: readonly ConflictItem[]): string {
+  if (items.some(({ group }) => group !== undefined)) return 'Open a group of similar conflicts to decide it at once.'
+  const conflicts = items.map(({ conflict }) => conflict)
+  const waiting = conflicts.filter((conflict) => queueOf(conflict) === 0).length
   const urgent = conflicts.filter((conflict) => isUrgent(conflict, nodeNow())).length
   const due = urgent === 0 ? '' : ` ${count(urgent, 'is', 'are')} due within 15 minutes.`
   return `${waiting === 0 ? 'None needs' : count(waiting, 'needs', 'need')} a person.${due}`
 }
 
+const itemsOf = (conflicts: readonly Conflict[]): ConflictItem[] => conflicts.map((conflict) => ({ conflict }))
+
+function Mine(): VNode {
+  return html`<${QueryResult} from=${useConflicts({ owner: myName() ?? '' })}>
+    ${(conflicts: readonly Conflict[]) => html`<${List} items=${itemsOf(conflicts)} tab="mine" />`}
+  <//>`
+}
+
 const closedAt = ({ decisions, raisedAt }: Conflict): number => decisions.at(-1)?.at ?? raisedAt
 
 function Closed(): VNode {
-  const closed = useQuery('conflicts', { state: 'closed', limit: maxListedConflicts }, { after })
+  const closed = useConflicts({ state: 'closed' })
   return html`<${QueryResult} from=${closed}>
-    ${({ conflicts }: ResponseOf<'conflicts'>) => {
+    ${(conflicts: readonly Conflict[]) => {
       const newest = conflicts.toSorted((a, b) => closedAt(b) - closedAt(a)).slice(0, maxClosedRows)
-      return html`<${List} conflicts=${newest} tab="closed" />
+      return html`<${List} items=${itemsOf(newest)} tab="closed" />
         ${conflicts.length > maxClosedRows && html`<p class="more">There are more. <a class="link" href=${to(['audit'], { show: 'decisions' })}>All decisions</a></p>`}`
     }}
   <//>`
 }
 
-/** If more than this many conflicts are similar, the list collapses them into one row. */
-const maxUngrouped = 5
+const linkOf = ({ conflict: { id, space }, group }: ConflictItem): string =>
+  to(group === undefined ? ['conflict', id] : ['similar', group.group], { space })
 
-/** A decided conflict is in no queue, and has a row of its own. */
-type Listed = OpenConflict | (Conflict & { readonly queue?: undefined })
-
-function List({ conflicts, tab }: { readonly conflicts: readonly Listed[]; readonly tab: Tab }): VNode {
+function List({ items: rows, tab }: { readonly items: readonly ConflictItem[]; readonly tab: Tab }): VNode {
   const chosenId = useSignal('')
   const snoozing = useSignal<Conflict | undefined>(undefined)
   const { run, problem } = useWrite()
-  const keyOf = (conflict: Listed): string =>
-    conflict.queue === undefined ? conflictIdentity(conflict) : groupKeyOf(conflict)
-  const groups = Map.groupBy(conflicts, keyOf)
-  const groupOf = (conflict: Listed): readonly Listed[] => groups.get(keyOf(conflict)) ?? []
-  const isCollapsed = (conflict: Listed): boolean => groupOf(conflict).length > maxUngrouped
-  const rows = conflicts.filter((conflict) => !isCollapsed(conflict) || groupOf(conflict)[0] === conflict)
   const index = Math.max(
     0,
-    rows.findIndex((conflict) => conflictIdentity(conflict) === chosenId.value),
+    rows.findIndex(({ conflict }) => conflictIdentity(conflict) === chosenId.value),
   )
   const chosen = rows[index]
   const move = (by: number) => () => {
     const next = Math.max(0, Math.min(rows.length - 1, index + by))
-    chosenId.value = rows[next] === undefined ? '' : conflictIdentity(rows[next])
+    chosenId.value = rows[next] === undefined ? '' : conflictIdentity(rows[next].conflict)
     document.querySelectorAll('.conflict-list > li')[next]?.scrollIntoView({ block: 'nearest' })
   }
-  const open = (conflict: Conflict | undefined): void => {
-    if (conflict === undefined) return
-    go(to([isCollapsed(conflict) ? 'similar' : 'conflict', conflict.id], { space: conflict.space }))
-  }
+  const open = (): void => chosen && go(linkOf(chosen))
   /**
    * Returns a key handler that applies `change` to the selected conflict. If the selected row is a collapsed group, the
    * handler opens the group instead.
    */
   const withChosen = (change: (conflict: Conflict) => void) => (): void => {
-    if (chosen === undefined || isCollapsed(chosen)) open(chosen)
-    else change(chosen)
+    if (chosen === undefined || chosen.group !== undefined) open()
+    else change(chosen.conflict)
   }
   const assign = ({ id, space }: Conflict): void =>
     withUserName(() => void run('assign', { conflict: id, space, to: myName() }))
   useKeys({
     j: { label: 'next', press: move(1) },
     k: { label: 'previous', press: move(-1) },
-    Enter: { label: 'open', press: () => open(chosen) },
+    Enter: { label: 'open', press: open },
     ...(tab !== 'closed' &&
       isUserPermitted('resolve') && {
         a: { label: 'assign to me', press: withChosen(assign) },
         s: { label: 'snooze', press: withChosen((conflict) => (snoozing.value = conflict)) },
       }),
   })
-  if (conflicts.length === 0) return html`<${Empty} title=${empty[tab]} />`
+  if (rows.length === 0) return html`<${Empty} title=${empty[tab]} />`
   return html`${problem && html`<${Failure} problem=${problem} />`}
   ${Array.from(
-    Map.groupBy(rows, ({ queue }) => queue),
+    Map.groupBy(rows, ({ conflict }) => (tab === 'closed' ? undefined : queues[queueOf(conflict)])),
     ([queue, queued]) =>
-      html`<section key=${queue} aria-label=${queue && queueTitles[queue]}>
-        ${queue && html`<div class="section"><h2>${queueTitles[queue]}</h2></div>`}
+      html`<section key=${queue} aria-label=${queue}>
+        ${queue && html`<div class="section"><h2>${queue}</h2></div>`}
         <ul class="conflict-list">
-          ${queued.map((conflict) => html`<${Row} key=${conflictIdentity(conflict)} conflict=${conflict} isChosen=${conflict === chosen} groupSize=${isCollapsed(conflict) ? groupOf(conflict).length : 1} />`)}
+          ${queued.map((item) => html`<${Row} key=${linkOf(item)} item=${item} isChosen=${item === chosen} />`)}
         </ul>
       </section>`,
   )}
   ${snoozing.value !== undefined && html`<${Snooze} conflict=${snoozing.value} close=${() => (snoozing.value = undefined)} />`}`
 }
 
-interface RowProps {
-  readonly conflict: Conflict
-  readonly isChosen: boolean
-  /** The number of conflicts that share this row. */
-  readonly groupSize: number
-}
-
-function Row({ conflict, isChosen, groupSize }: RowProps): VNode {
+function Row({ item, isChosen }: { readonly item: ConflictItem; readonly isChosen: boolean }): VNode {
+  const { conflict, group } = item
   const nowMs = nodeNow()
-  const { id, space, dueAt, snoozed, state, decisions } = conflict
-  const moreReasons = distinctReasons(conflict).size - 1
+  const { dueAt, snoozed, state, decisions } = conflict
   const isClosed = state === 'closed'
   const at = isClosed ? closedAt(conflict) : (snoozed?.untilMs ?? dueAt)
   const assignee = isClosed ? decisions.at(-1)?.agent : conflict.owner
   return html`<li class="row" data-chosen=${isChosen ? '' : undefined}>
     <${StatusIcon} is=${markOf(conflict, nowMs)} />
-    <a class="title" href=${to([groupSize > 1 ? 'similar' : 'conflict', id], { space })}
-      >${groupSize > 1 && `${groupSize} similar, such as: `}${titleOf(conflict)}</a
+    <a class="title" href=${linkOf(item)}>${group ? groupTitleOf(group) : titleOf(conflict)}</a>
+    <span class="assignee ${assignee === undefined ? 'faint' : 'soft'}"
+      >${group ? '' : (assignee ?? 'unassigned')}</span
     >
-    <span class="assignee ${assignee === undefined ? 'faint' : 'soft'}">${assignee ?? 'unassigned'}</span>
     <${Time} relative at=${at} class=${`due ${isUrgent(conflict, nowMs) ? 'danger strong' : 'soft'}`} />
-    <p>${detailOf(conflict)}${moreReasons > 0 && ` ${count(moreReasons, 'more reason')}.`}</p>
+    <p>${group ? `Such as: ${titleOf(conflict)}` : detailOf(conflict)}</p>
   </li>`
 }
 

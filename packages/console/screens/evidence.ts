@@ -7,7 +7,6 @@ import type { Conflict, ConflictHistoryItem, ConflictSide, DisputedValue } from 
 import { discardsText, locationName, provenanceText, totalsText } from '@skein/core/conflicts'
 import { attemptRow } from '@skein/core/tasks'
 import { historyTexts } from '@skein/core/views'
-import { distinctReasons } from '../conflict-summary.ts'
 import { html } from '../html.ts'
 import { useQuery } from '../use-query.ts'
 import { Time, ValueBlock, count, thead, valueText } from '../components.ts'
@@ -34,12 +33,14 @@ export function ConflictEvidence({ conflict }: { readonly conflict: Conflict }):
   </div>`
 }
 
-function Reasons({ conflict }: { readonly conflict: Conflict }): VNode {
-  return html`<ul class="reasons" aria-label="Reasons">
-    ${Array.from(distinctReasons(conflict), ([description, reasons]) => {
-      const rules = reasons.map(({ rule, severity }) => `rule “${rule}”, ${severity}`)
-      return html`<li>${description} <span class="faint">· ${rules.join(' · ')}</span></li>`
-    })}
+/** Lists the reasons that the title does not state. A declared rule often finds the same as a default rule. */
+function Reasons({ conflict: { reasons, summary } }: { readonly conflict: Conflict }): VNode | null {
+  const others = reasons
+    .slice(1)
+    .filter(({ description }) => description !== reasons[0]?.description && !summary.includes(description))
+  if (others.length === 0) return null
+  return html`<ul class="reasons" aria-label="Further reasons">
+    ${Array.from(new Set(others.map(({ description }) => description)), (description) => html`<li>${description}</li>`)}
   </ul>`
 }
 
@@ -119,6 +120,7 @@ function Sides({
   }
   const reasonOf = (side: ConflictSide): string | undefined =>
     items.findLast(({ dot, reason }) => reason !== undefined && hasWritten(side, dot))?.reason
+  const seen = (side: ConflictSide): string | undefined => seenText(side, conflict, items)
   const row = (name: string, cell: (side: ConflictSide) => unknown, isDiffering = false): VNode =>
     html`<tr class=${isDiffering ? 'differs' : ''}>
       <th scope="row">${name}</th>
@@ -137,12 +139,7 @@ function Sides({
         ${Array.from(names, (name) => row(name, (side) => written(side, name), true))}
         ${sides.some(reasonOf) && row('reason', reasonOf)}
         ${row('time', ({ at }) => at !== undefined && html`<${Time} at=${at} />`)}
-        ${row('had seen', (side) => side.agent !== undefined && seenText(side, conflict, items))}
-        ${
-          current.length > 0 &&
-          sides.some(({ result }) => result !== undefined) &&
-          row('if kept', ({ result }) => result && html`<${EntryPreviews} data=${result} current=${current} />`)
-        }
+        ${sides.some(seen) && row('had seen', seen)}
         ${sides.some(discardsText) && row('keeping it', (side) => side.discards && html`<span class="warn">${discardsText(side)}</span>`)}
         ${
           conflict.current.length > 0 &&
@@ -161,19 +158,12 @@ function Sides({
   </div>`
 }
 
-/** Describes what the agent of one side had seen when writing: how many earlier changes, and which other sides. */
-function seenText(side: ConflictSide, { sides }: Conflict, items: readonly ConflictHistoryItem[]): string {
-  if (items.length === 0) return 'unknown: the history has been pruned'
-  const seenItems = items.filter(({ seenBy }) => seenBy.includes(side.name))
-  const others = sides.filter((other) => other !== side && other.agent !== undefined)
-  const isSeen = (other: ConflictSide): boolean => seenItems.some(({ dot }) => hasWritten(other, dot))
-  const numbers = (group: readonly ConflictSide[]): string => group.map((each) => sides.indexOf(each) + 1).join(', ')
-  const [seen, unseen] = [others.filter(isSeen), others.filter((other) => !isSeen(other))]
-  const before = seenItems.filter(({ isDisputed }) => !isDisputed).length
-  const phrases = [before > 0 && count(before, 'earlier change'), seen.length > 0 && `side ${numbers(seen)}`]
-  const text = phrases.filter(Boolean).join(' and ')
-  if (text === '') return 'no other changes'
-  return unseen.length === 0 ? text : `${text}, not side ${numbers(unseen)}`
+/** Names the other sides that the agent of one side had seen when writing. Usually there is none. */
+function seenText(side: ConflictSide, { sides }: Conflict, items: readonly ConflictHistoryItem[]): string | undefined {
+  const isSeen = (other: ConflictSide): boolean =>
+    other !== side && items.some(({ dot, seenBy }) => seenBy.includes(side.name) && hasWritten(other, dot))
+  const numbers = sides.flatMap((other, index) => (isSeen(other) ? index + 1 : []))
+  return numbers.length === 0 ? undefined : `side ${numbers.join(', ')}`
 }
 
 function EscalationEvidence({ conflict }: { readonly conflict: Conflict }): VNode {

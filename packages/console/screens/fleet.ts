@@ -87,27 +87,30 @@ function Spaces({ status: { spaces, spaceCount } }: { readonly status: Replicati
 }
 
 function Conflicts({ total }: { readonly total: number }): VNode {
-  const open = useQuery('conflicts', { sort: 'due', limit: maxRows }, { after: [{ do: 'watchConflicts' }] })
+  const open = useQuery('conflictGroups', { limit: maxRows }, { after: [{ do: 'watchConflicts' }] })
   return html`<section class="row-list" aria-label="Open conflicts">
     <h2>Open conflicts</h2>
     <${QueryResult} from=${open}>
-      ${({ conflicts }: ResponseOf<'conflicts'>) =>
-        conflicts.length === 0
+      ${({ groups }: ResponseOf<'conflictGroups'>) =>
+        groups.length === 0
           ? html`<p class="footnote">None. Concurrent writes that contradict each other are listed here.</p>`
           : html`<ul>
-              ${conflicts.map(conflictRow)}
+              ${groups.map(conflictRow)}
             </ul>`}
     <//>
     ${total > maxRows && html`<a class="link see-all" href=${to(['conflicts'])}>All ${total} open conflicts</a>`}
   </section>`
 }
 
-function conflictRow({ id, space, keys, task, summary }: Conflict): VNode {
-  const href = to(['conflict', id], { space })
+function conflictRow({ group, count: size, examples }: ResponseOf<'conflictGroups'>['groups'][number]): VNode {
+  const { id, space, keys, task, summary } = examples[0] as Conflict
+  const href = to(size > 1 ? ['similar', group] : ['conflict', id], { space })
   return html`<li key=${href}>
     <${StatusIcon} is="ask" />
     <div>
-      <a class="title link row-link" href=${href}>${task?.id ?? listText(keys)}</a>
+      <a class="title link row-link" href=${href}
+        >${task?.id ?? listText(keys)}${size > 1 && ` and ${size - 1} similar`}</a
+      >
       <span class="meta">in ${space}</span>
       <p>${task?.summary ?? summary}</p>
     </div>

@@ -78,14 +78,14 @@ describeInBrowser('conflicts', (stage) => {
     await page.getByRole('link', { name: 'Conflicts 11 open' }).waitFor()
     expect(await page.locator('main h2').allInnerTexts()).toEqual(['For a person', 'For agents and policies'])
     const titles = await page.getByRole('region', { name: 'For a person' }).getByRole('link').allInnerTexts()
-    expect(titles).toEqual([expect.stringMatching(/^order: /)])
+    expect(titles).toEqual([expect.stringMatching(/\border\b/)])
     expect(tab.errors).toEqual([])
   })
 
   test('a page shows every reason, and the record that a choice then leaves', async () => {
     await using tab = await open('order')
     const { page } = tab
-    expect(await page.getByRole('list', { name: 'Reasons' }).getByRole('listitem').count()).toBe(2)
+    expect(await page.getByRole('list', { name: 'Further reasons' }).getByRole('listitem').count()).toBe(1)
     expect(await cells(tab, /^status/)).toEqual(['sent', 'void'])
     const result = async (key: string): Promise<string[]> => {
       await page.keyboard.press(key)
@@ -98,7 +98,7 @@ describeInBrowser('conflicts', (stage) => {
     await page.getByRole('group', { name: 'Result' }).getByText('parcel: 8').waitFor()
     expect(await result('1')).toEqual(['owner: ada', 'parcel: 8', 'status: sent'])
     await page.keyboard.press('Control+Enter')
-    await page.getByText('Decided: order').waitFor()
+    await page.getByText(/^Decided: .*order/).waitFor()
     expect(spaceOf('ada').record('order').get().value).toEqual({ owner: 'ada', parcel: 8, status: 'sent' })
     expect(tab.errors).toEqual([])
   })
@@ -107,8 +107,8 @@ describeInBrowser('conflicts', (stage) => {
     await using tab = await open('draft')
     const { page } = tab
     await page.getByRole('columnheader', { name: '2 the deletion' }).waitFor()
-    expect(await cells(tab, /^if kept/)).toEqual(['status: ready', '(does not exist)'])
     await page.keyboard.press('2')
+    await page.getByRole('group', { name: 'Result' }).getByText('(does not exist)').waitFor()
     await page.getByRole('button', { name: /^Keep the deletion/ }).click()
     await expect.poll(() => spaceOf('ada').record('draft').get().exists).toBe(false)
   })
@@ -146,12 +146,39 @@ describeInBrowser('conflicts', (stage) => {
     const { page } = tab
     await page.getByRole('link', { name: /^6 similar/ }).click()
     await page.getByText('Keep the side of ada').click()
-    await page.getByText('has later writes').waitFor()
     spaceOf('ada').record('card/1').set({ seen: 1 })
-    await page.getByLabel('Reason for all').fill('ada was first')
+    await page.getByLabel('Reason', { exact: true }).fill('ada was first')
     await page.keyboard.press('Control+Enter')
-    await expect.poll(() => page.getByText('decided', { exact: true }).count()).toBe(5)
+    await page.getByText('Decided 5 conflicts; 1 still open.').waitFor()
+    await page.getByText('would discard what cyd wrote').waitFor()
     const owners = cards.map((key) => spaceOf('ada').record(key).get().value?.['owner'])
     expect(owners).toEqual(['ada', 'ada', 'ada', 'ada', 'ada', 'cyd'])
+  })
+
+  test('a group that exceeds one response is listed whole, and the decision panel covers none of four sides', async () => {
+    await fleet.partition([0], [1])
+    for (const agent of ['ada', 'bob'] as const) {
+      for (let at = 0; at < 158; at++) {
+        spaceOf(agent)
+          .record(`page/${at}`)
+          .set({ url: agent.repeat(60) })
+        spaceOf(agent)
+          .as({ agent: `${agent}-2` })
+          .record(`page/${at}`)
+          .set({ owner: agent })
+      }
+    }
+    await fleet.heal()
+    await fleet.converged()
+    await using tab = await open()
+    const { page } = tab
+    await page.setViewportSize({ width: 1360, height: 900 })
+    await page.getByRole('link', { name: /^158 similar/ }).click()
+    await page.locator('.conflict-list a').nth(157).click()
+    await page.getByText('158 of 158').waitFor()
+    const side = await page.getByRole('columnheader', { name: /^4 / }).boundingBox()
+    const panel = await page.getByRole('form', { name: 'Decide' }).boundingBox()
+    expect(side!.x + side!.width).toBeLessThan(panel!.x)
+    expect(tab.errors).toEqual([])
   })
 })

@@ -31,7 +31,7 @@ describeWithFleet('decisions', (stage) => {
   test('a double refund is decided with the keyboard, and the next conflict opens', async () => {
     await using tab = await openTab(stage.browser, `${stage.fleet.urls[0]}#/conflicts`)
     const { page } = tab
-    await page.getByText('refund-4417: one idempotency key has two').waitFor()
+    await page.getByText(/refund-4417.* must have one receipt/).waitFor()
     await page.keyboard.press('Enter')
     await heading(page, 'refund-4417')
     // Nothing is selected, so nothing is sent.

@@ -49,9 +49,9 @@ describeInBrowser('one node', (stage) => {
 
   test('a side of a conflict that had seen all others is shown as such', async () => {
     await using tab = await openTab(stage.browser, `${server.url}/#/conflicts`)
-    await tab.page.getByText('refund-9: one idempotency key has two').click()
+    await tab.page.getByText('must have one receipt').click()
     const row = tab.page.getByRole('row', { name: 'had seen' })
     await row.getByText('side 1', { exact: true }).waitFor()
-    expect(await row.getByRole('cell').allTextContents()).toEqual(['no other changes', 'side 1'])
+    expect(await row.getByRole('cell').allTextContents()).toEqual(['–', 'side 1'])
   })
 })
