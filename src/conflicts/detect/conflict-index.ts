@@ -185,6 +185,25 @@ export class ConflictIndex implements IndexObserver {
     return this.rows.dirty.has(row) ? this.#evaluate(row).conflict !== undefined : row.label !== undefined
   }
 
+  /** Returns the sorted ids of the rows whose conflicts may match, so that a listing need not read the others. */
+  candidateIds({
+    severity,
+    group,
+    prefix,
+  }: Partial<Record<'severity' | 'group' | 'prefix', string | undefined>>): readonly string[] {
+    const { rows } = this
+    if ((severity ?? group ?? prefix) === undefined) return rows.sortedIds
+    return rows.sortedIds.filter((id) => {
+      const row = rows.get(id) as ConflictRow
+      return (
+        rows.dirty.has(row) ||
+        ((severity === undefined || row.label?.severity === severity) &&
+          (group === undefined || row.label?.group === group) &&
+          (prefix === undefined || namedKeys(row).some((key) => key.startsWith(prefix))))
+      )
+    })
+  }
+
   /** Returns the group, severity and keys of a row's open conflict. It reads entries only if they have changed. */
   outline(row: ConflictRow): { readonly label: ConflictLabel; readonly keys: readonly string[] } | undefined {
     if (!this.rows.dirty.has(row)) return row.label && { label: row.label, keys: namedKeys(row) }

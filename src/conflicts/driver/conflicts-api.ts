@@ -313,12 +313,7 @@ export class NodeConflicts {
       if (order < 0) continue
       const from = order === 0 ? after?.id : undefined
       const { index, decisions } = this.#conflicts.of(space)
-      for await (const found of this.#ids(space, isOpen, id, from ?? '')) {
-        // The label spares a listing of one severity or group from reading the conflicts of all others.
-        const row = isOpen ? index.rows.get(found) : undefined
-        const label = row === undefined || index.rows.dirty.has(row) ? undefined : row.label
-        const { severity = label?.severity, group = label?.group } = options
-        if (label !== undefined && (label.severity !== severity || label.group !== group)) continue
+      for await (const found of this.#ids(space, options, id, from ?? '')) {
         const conflict = isOpen ? index.open(found) : index.read(found)
         if (conflict !== undefined) yield decisions.evidence(conflict, this.#node.now())
       }
@@ -928,10 +923,16 @@ export class NodeConflicts {
     for (const watch of this.#watches) watch.close()
   }
 
-  /** Yields in order the ids of the conflicts that may be open and, unless `isOpen` is set, of those with a record. */
-  async *#ids(space: Space, isOpen: boolean, prefix: string, afterId: string): AsyncGenerator<string, void, void> {
+  /** Yields in order the ids of the conflicts that may match: the open ones and, if requested, those with a record. */
+  async *#ids(
+    space: Space,
+    options: ConflictOptions,
+    prefix: string,
+    afterId: string,
+  ): AsyncGenerator<string, void, void> {
     await this.#whenComplete(space)
-    const all = this.#conflicts.of(space).index.rows.sortedIds
+    const isOpen = requestedState(options) === 'open'
+    const all = this.#conflicts.of(space).index.candidateIds(isOpen ? options : {})
     const first = firstIndex(all.length, (at) => (all[at] as string) > afterId && (all[at] as string) >= prefix)
     const end = firstIndex(all.length, (at) => (all[at] as string) > `${prefix}\uffff`)
     let next = first
