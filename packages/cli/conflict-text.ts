@@ -7,9 +7,11 @@ import {
   discardsText,
   earlierDisputeText,
   fieldText,
+  otherEntriesText,
   previewText,
   provenanceText,
   verdictText,
+  wonText,
   writeText,
   type ConflictGroup,
 } from '@skein/core/conflicts'
@@ -45,9 +47,9 @@ function because(reason: string | undefined): string {
 
 /** Formats a side: its disputed values or its versions of a text, and what picking it would leave. */
 function sideLines(side: ConflictSide, index: number, conflict: ShownConflict): string[] {
-  const { name, agent, at, values, result } = side
+  const { name, agent, at, values, won, result } = side
   const discards = discardsText(side)
-  const isOwn = (dot: Dot): boolean => values.some((value) => isSameDot(value.dot, dot))
+  const isOwn = (dot: Dot): boolean => [...values, ...(won ? [won] : [])].some((value) => isSameDot(value.dot, dot))
   const { reason } = conflict.history?.findLast(({ dot }) => isOwn(dot)) ?? {}
   const versions = (conflict.passages ?? []).flatMap(({ sides }) => sides.filter(({ dots }) => dots.some(isOwn)))
   const written = values
@@ -57,7 +59,7 @@ function sideLines(side: ConflictSide, index: number, conflict: ShownConflict): 
     agent === undefined ? ['deleted the entry'] : [...new Set(written), ...versions.map(({ text }) => jsonText(text))]
   const shown = result?.filter(({ exists, value }) => versions.length === 0 || !exists || value !== undefined) ?? []
   return [
-    `side ${index + 1}, ${name}${at === undefined ? '' : ` at ${new Date(at).toISOString()}`}: ${did.join(', ')}${because(reason)}`,
+    `side ${index + 1}, ${name}${at === undefined ? '' : ` at ${new Date(at).toISOString()}`}: ${[wonText(side), did.join(', ')].filter(Boolean).join('; ')}${because(reason)}`,
     ...(shown.length === 0 ? [] : [`--pick ${name} leaves: ${previewsText(shown)}`]),
     ...(discards === undefined ? [] : [`--pick ${name} ${discards}`]),
   ]
@@ -73,10 +75,11 @@ function premiseText({ key, path, read, actual, agent, at }: PremiseChange): str
   return `premise: ${fieldText(key, path)} ${before}, but ${agent} had ${change} at ${new Date(at).toISOString()}`
 }
 
-/** If no side can be picked, the advice is to correct an entry. */
+/** Unless a pick repairs the entries, the advice is to correct one, or to accept a race for a single entry. */
 function exampleChoice({ kind, sides, current: [first] }: Conflict): string {
-  if (sides.some(({ canPick }) => canPick)) return '--pick SIDE'
-  if (first === undefined || kind === 'deleted-space') return '--keep-both'
+  const spansEntries = sides.some(otherEntriesText)
+  if (!spansEntries && sides.some(({ canPick }) => canPick)) return '--pick SIDE'
+  if (first === undefined || kind === 'deleted-space' || (kind === 'race' && !spansEntries)) return '--keep-both'
   return `--entries ${shellQuote(`{${jsonText(first.key)}: …}`)}`
 }
 

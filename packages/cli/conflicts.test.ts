@@ -2,6 +2,8 @@
 import { writeFile } from 'node:fs/promises'
 import { expect, onTestFinished, test } from 'vitest'
 import type { Conflict } from '../../src/conflicts/resolve/evidence.ts'
+import { cluster } from '../testing/cluster/index.ts'
+import { defaultPlugins } from './daemon/plugins.ts'
 import type { SkeinNode } from '../../src/node/node.ts'
 import { clash } from '../../test/support/node/conflicts/clash.test-kit.ts'
 import { openNodeWithPlugins } from '../../test/support/node-with-plugins.ts'
@@ -57,6 +59,30 @@ test('conflicts shows groups, and the command that it suggests decides only that
   expect(await skein(...command.split(' '), '--keep-first', '--yes')).toMatchObject({ text: 'decided 6 conflicts' })
   expect((await skein('conflicts', 'ls')).data).toMatchObject([{ keys: ['t-1'] }])
   expect(JSON.stringify((await skein('log', 's', pages[0] ?? '')).text)).toContain('picked a side for status')
+})
+
+test('races show what each winner did, lead to accepting them, and never to lastWriteWins', async () => {
+  await using fleet = await cluster(2, { node: () => ({ plugins: defaultPlugins() }) })
+  await fleet.nodes[0].space('s').record('start').set({ at: 0 })
+  await fleet.converged()
+  await fleet.partition([0], [1], { mode: 'reset' })
+  for (const [owner, node] of fleet.nodes.entries()) {
+    const create = (_: unknown, at: number) =>
+      node
+        .space('s')
+        .record(`job/${at}`)
+        .update(() => ({ owner: at < 2 ? 0 : owner }))
+    await Promise.all(Array.from({ length: 22 }, create))
+  }
+  await fleet.heal()
+  await fleet.converged()
+  const skein = await cliFor(fleet.nodes[0])
+  const { text } = await skein('conflicts')
+  expect(text).toContain('--group race:job/ --keep-both')
+  expect(text).toContain('--group field+race:job/ --keep-last')
+  expect((await skein('health')).text).not.toContain('lastWriteWins')
+  const [{ id }] = (await skein('conflicts', 'ls', '--group', 'race:job/')).data as [Conflict]
+  expect((await skein('conflicts', 'show', id)).text).toMatch(/^side 2, .*: created it$/m)
 })
 
 test('show has the sides with their results and a stale premise, and resolve says what stays open', async () => {

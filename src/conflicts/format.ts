@@ -1,6 +1,6 @@
 /** Formats conflicts and their decisions for the console, the command line and the audit log. */
 import { asFields, isStringArray } from '../base/encoding/value.ts'
-import { countText, valueText } from '../base/text/format.ts'
+import { countText, listText, valueText } from '../base/text/format.ts'
 import type { Conflict, ConflictSide, DecisionEvidence, DisputedValue, EntryPreview } from './resolve/evidence.ts'
 import type { Choice, EntryOperation } from './record/choice.ts'
 import type { ConflictVerdict } from './record/verdicts.ts'
@@ -96,6 +96,18 @@ export function provenanceText({ agent, original }: DisputedValue): string | und
   if (original === undefined) return undefined
   const collided = original.value === undefined ? '' : `, after ${JSON.stringify(jsonOf(original.value))} had collided`
   return `written later by ${agent}${collided}`
+}
+
+/** Names the other entries that a side's winning transactions wrote, if there are any. No pick undoes those writes. */
+export function otherEntriesText({ won }: ConflictSide): string | undefined {
+  const names = [...(won?.keys ?? []), ...(won?.isTruncated === true ? ['further entries'] : [])]
+  return names.length === 0 ? undefined : listText(names)
+}
+
+/** Says what a side did as a winner of a race. */
+export function wonText(side: ConflictSide): string | undefined {
+  const others = otherEntriesText(side)
+  return side.won && side.won.did + (others === undefined ? '' : `, and also wrote ${others}`)
 }
 
 /** Names the later writes that picking a side would discard, if there are any. */

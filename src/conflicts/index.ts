@@ -9,11 +9,13 @@ export {
   isOrdinaryWrite,
   locationName,
   needsHumanDecision,
+  otherEntriesText,
   previewText,
   provenanceText,
   safeOutcomeLabels,
   totalsText,
   verdictText,
+  wonText,
   writeText,
 } from './format.ts'
 export { severities } from './rules/rule-interface.ts'

@@ -7,7 +7,7 @@ import type { VNode } from 'preact'
 import { useRef, useState } from 'preact/hooks'
 import type { BulkChoice, BulkResult, Conflict } from '@skein/core'
 import { sentence } from '@skein/core/base'
-import { choiceText, type ConflictGroup } from '@skein/core/conflicts'
+import { choiceText, otherEntriesText, type ConflictGroup } from '@skein/core/conflicts'
 import { agentArgument, isUserPermitted, withUserName } from '../user-name.ts'
 import {
   detailOf,
@@ -49,8 +49,8 @@ export function BulkResolveScreen(): VNode {
 }
 
 const groupOptions = {
-  'keep-last': { key: 'l', label: 'Keep the side that wrote last' },
-  'keep-first': { key: 'f', label: 'Keep the side that wrote first' },
+  'keep-last': { key: 'n', label: 'Keep the newest side' },
+  'keep-first': { key: 'o', label: 'Keep the oldest side' },
   'keep-both': { key: 'b', label: 'Accept them as they are', description: 'Nothing is changed or undone' },
   dismiss: { key: 'x', label: 'Not conflicts', description: 'Requires a reason' },
 } as const
@@ -60,7 +60,10 @@ function optionsOf(
   { choices }: ConflictGroup,
   conflicts: readonly Conflict[],
 ): (RadioOption & { choice: BulkChoice })[] {
-  const pickable = conflicts.map(({ sides }) => sides.flatMap(({ name, canPick }) => (canPick ? name : [])))
+  // A pick would close a race between transactions, and leave their other entries wrong.
+  const pickable = conflicts.map(({ sides }) =>
+    sides.some(otherEntriesText) ? [] : sides.flatMap(({ name, canPick }) => (canPick ? name : [])),
+  )
   const shared = (pickable[0] ?? []).filter((name) => pickable.every((names) => names.includes(name)))
   const picks = shared
     .sort()

@@ -7,7 +7,7 @@ import { useSignal } from '@preact/signals'
 import type { VNode } from 'preact'
 import { useEffect, useLayoutEffect, useRef } from 'preact/hooks'
 import type { Choice, Conflict, EntryPreview } from '@skein/core'
-import { choiceText, discardsText, earlierDisputeText, isOrdinaryWrite } from '@skein/core/conflicts'
+import { choiceText, discardsText, earlierDisputeText, isOrdinaryWrite, otherEntriesText } from '@skein/core/conflicts'
 import { isUserPermitted, withUserName } from '../user-name.ts'
 import { useWrite } from '../use-write.ts'
 import { TextField, Consequences, RadioOptions, type RadioOption } from '../form.ts'
@@ -284,7 +284,9 @@ function sideOptions(
       agent === undefined
         ? (['warn', 'The entry is deleted, with the concurrent update.'] as const)
         : (['ok', `What ${name} wrote stays. Only its rival values are removed.`] as const)
-    const effects = [effect, ...externalEffects, ...unblockEffects]
+    const remaining = sides.flatMap((other) => (other.name === name ? [] : (otherEntriesText(other) ?? [])))
+    const warnings = remaining.map((keys) => ['warn', `What another side wrote to ${keys} is not undone.`] as const)
+    const effects = [effect, ...warnings, ...externalEffects, ...unblockEffects]
     return [{ key: `${index + 1}`, label, submitLabel: label, choice: { kind: 'pick', side: name }, effects, result }]
   })
   // Offer each configured compensating action for each side, to undo that side's external effect. The number keys of

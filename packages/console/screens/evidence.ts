@@ -4,7 +4,7 @@
  */
 import type { VNode } from 'preact'
 import type { Conflict, ConflictHistoryItem, ConflictSide, DisputedValue } from '@skein/core'
-import { discardsText, locationName, provenanceText, totalsText } from '@skein/core/conflicts'
+import { discardsText, locationName, otherEntriesText, provenanceText, totalsText } from '@skein/core/conflicts'
 import { attemptRow } from '@skein/core/tasks'
 import { historyTexts } from '@skein/core/views'
 import { html } from '../html.ts'
@@ -86,8 +86,10 @@ function writtenText({ type, value, omittedBytes }: DisputedValue): string {
 
 type Dot = DisputedValue['dot']
 
-const hasWritten = ({ values }: ConflictSide, { origin, seq }: Dot): boolean =>
-  values.some(({ dot, original }) => [dot, original?.dot].some((own) => own?.origin === origin && own.seq === seq))
+const hasWritten = ({ values, won }: ConflictSide, { origin, seq }: Dot): boolean =>
+  [won?.dot, ...values.flatMap(({ dot, original }) => [dot, original?.dot])].some(
+    (own) => own?.origin === origin && own.seq === seq,
+  )
 
 /** The numbered badge of one side of a conflict. The badge of side 1 is filled, and the others are outlined. */
 function Side({ number }: { readonly number: number }): VNode {
@@ -137,6 +139,8 @@ function Sides({
       <tbody>
         ${passages.map((passage) => row('version', (side) => passage.sides.find(({ dots }) => dots.some((dot) => hasWritten(side, dot)))?.text, true))}
         ${Array.from(names, (name) => row(name, (side) => written(side, name), true))}
+        ${sides.some(otherEntriesText) && row('also wrote', otherEntriesText, true)}
+        ${sides.some(({ won }) => won) && row('won, and', ({ won }) => won?.did)}
         ${sides.some(reasonOf) && row('reason', reasonOf)}
         ${row('time', ({ at }) => at !== undefined && html`<${Time} at=${at} />`)}
         ${sides.some(seen) && row('had seen', seen)}
