@@ -40,7 +40,7 @@ function Reasons({ conflict: { reasons, summary } }: { readonly conflict: Confli
     .filter(({ description }) => description !== reasons[0]?.description && !summary.includes(description))
   if (others.length === 0) return null
   return html`<ul class="reasons" aria-label="Further reasons">
-    ${Array.from(new Set(others.map(({ description }) => description)), (description) => html`<li>${description}</li>`)}
+    ${Array.from(new Set(others.map(({ description }) => description)), (description) => html`<li>Also: ${description}</li>`)}
   </ul>`
 }
 
@@ -140,7 +140,7 @@ function Sides({
         ${passages.map((passage) => row('version', (side) => passage.sides.find(({ dots }) => dots.some((dot) => hasWritten(side, dot)))?.text, true))}
         ${Array.from(names, (name) => row(name, (side) => written(side, name), true))}
         ${sides.some(otherEntriesText) && row('also wrote', otherEntriesText, true)}
-        ${sides.some(({ won }) => won) && row('won, and', ({ won }) => won?.did)}
+        ${sides.some(({ won }) => won) && row('as a winner', ({ won }) => won?.did)}
         ${sides.some(reasonOf) && row('reason', reasonOf)}
         ${row('time', ({ at }) => at !== undefined && html`<${Time} at=${at} />`)}
         ${sides.some(seen) && row('had seen', seen)}

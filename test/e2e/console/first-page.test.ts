@@ -42,7 +42,7 @@ describeInBrowser('the first page', (stage) => {
     await page.getByRole('link', { name: 'Tasks' }).waitFor()
     await page.getByRole('link', { name: 'Agents' }).waitFor()
     await conflict.getByRole('link').click()
-    await page.getByRole('heading', { name: /^card\/2/, level: 1 }).waitFor()
+    await page.getByRole('heading', { name: /card\/2/, level: 1 }).waitFor()
     expect(tab.errors).toEqual([])
   })
 

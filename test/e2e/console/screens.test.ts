@@ -60,7 +60,7 @@ describeWithFleet('every screen', (stage) => {
       'budgets',
       'budgets/shop/refunds',
       `node/${stage.fleet.two.id}`,
-      `similar/${conflict?.id}`,
+      `similar/${encodeURIComponent(conflict?.group ?? '')}?space=shop`,
     ]
   })
   /** Opens each route in one tab, as a user does. */
