@@ -335,7 +335,10 @@ function summaryOf(derived: DerivedConflict, [strictest]: readonly ConflictReaso
   const deeds = derived.witnesses.filter(isWinner).map(deedOf)
   const others = listText(derived.keys.filter((key) => deeds.some(({ keys }) => keys.includes(key)))) || 'other entries'
   const finding = findingText(derived, strictest?.description ?? derived.rule.kind.description)
-  return deeds.some(spansEntries) ? `${finding}, in a race whose transactions also wrote ${others}.` : `${finding}.`
+  const isRace = derived.rule.kind === race
+  if (deeds.some(spansEntries))
+    return `${finding}, in ${isRace ? 'transactions that' : 'a race whose transactions'} also wrote ${others}.`
+  return !isRace && derived.reasonsOf(race).length > 0 ? `${finding}, in a race.` : `${finding}.`
 }
 
 function findingText(derived: DerivedConflict, description: string): string {
@@ -385,8 +388,8 @@ function countDropped({ disputes }: DerivedConflict): number {
 function sinceThen(derived: DerivedConflict): string[] {
   const later = new Set(derived.witnesses.flatMap(({ original, agent }) => (original === undefined ? none : agent)))
   const dropped = countDropped(derived)
-  const isGone = ({ isKept, witnesses }: Reason): boolean =>
-    isKept === true || witnesses.some(({ isRemoved }) => isRemoved)
+  const isGone = ({ isKept, dispute }: Reason): boolean =>
+    isKept === true || dispute?.hidden.every(({ isRemoved }) => isRemoved) === true
   return [
     ...(later.size > 0 ? [`It has since been written by ${listText([...later])}.`] : none),
     ...(dropped > 0 ? [`At least ${countText(dropped, 'further value')} had to be dropped.`] : none),

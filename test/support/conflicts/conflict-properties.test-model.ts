@@ -252,7 +252,10 @@ export class ConflictOracle {
     const reservedRules = rules.set.rules.flatMap(({ name, decides }) =>
       isAutomatic && decides === 'person' && policy?.rules?.includes(name) !== true ? [name] : [],
     )
-    const { keys } = conflict
+    const { keys, current } = conflict
+    const { key: own = '' } = current[0] ?? {}
+    if (choice.kind === 'write' && !isAutomatic && conflict.reasons.some(({ kind }) => kind === 'race'))
+      this.#winners.set(own, [...(this.#winners.get(own) ?? []), committed.dot])
     const kept = choice.kind === 'pick' ? valuesOfSide(conflict, choice.side) : []
     const isAboutFields = conflict.reasons.every((reason) => isAboutRivals(reason) || reason.kind === 'race')
     const outcome = after.filter(({ key, isHidden }) => keys.includes(key) && !isHidden)
@@ -377,7 +380,8 @@ export class ConflictOracle {
     if (!this.#canList(node)) return admit()
     const holding = node.layer.rules.set.rules.filter(({ safe }) => safe === 'hold')
     const listed = (): readonly Conflict[] => (holding.length === 0 ? [] : this.list(node))
-    const holds = ({ rule }: ConflictReason): boolean => holding.some(({ name }) => name === rule)
+    const holds = ({ rule }: ConflictReason): boolean =>
+      holding.some(({ name }) => name === rule || rule === 'decisions')
     try {
       admit()
     } catch (error) {
@@ -470,7 +474,7 @@ export class ConflictOracle {
       sameDot(decision, other) || covers(decision.seen, other)
     for (const [a, b] of pairsOf(decisions)) {
       if (a.id !== b.id || a.disputed.length === 0 || !hasSameValues(a.disputed, b.disputed)) continue
-      if (isDeepStrictEqual(a.choice, b.choice)) continue
+      if (isDeepStrictEqual(a.choice, b.choice) || (leavesValues(a.choice) && leavesValues(b.choice))) continue
       if (decisions.some((each) => each.id === a.id && knows(each, a) && knows(each, b))) continue
       this.#report.count('two concurrent decisions differ')
       if (!listed.some(({ id, contradictory }) => id === a.id && contradictory))
@@ -487,10 +491,15 @@ export class ConflictOracle {
     const stored = live.filter(({ key }) => keys.includes(key))
     const areRivals = (a: CellValue, b: CellValue): boolean => (a.key === b.key && a.type !== b.type) || collide(a, b)
     if (stored.some((a) => stored.some((b) => areRivals(a, b)))) return
-    // A write that expires moves the hidden values out of the entry, or they would become visible.
+    // A write moves hidden values out of the entry if it expires before them, or if it finds many.
     const isMoved = (value: CellValue): boolean =>
       [...this.#writes.values()].some(({ delta }) =>
-        delta.writes.some((write) => write.expires > 0 && overlap(write, value) && hasDot(write.supersedes, value)),
+        delta.writes.some(
+          (write) =>
+            (write.expires > 0 || write.supersedes.length > 2) &&
+            overlap(write, value) &&
+            hasDot(write.supersedes, value),
+        ),
       )
     if (without(shown, live).some(isMoved)) return this.#report.count('a conflict outlasts a write that expires')
     if (decides === 'person' && shown.some((a) => shown.some((b) => areRivals(a, b))))

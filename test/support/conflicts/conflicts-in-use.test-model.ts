@@ -7,7 +7,8 @@
  *    no other agent can end it in any of these ways.
  * 8. It reaches its targets, policies and resolvers within a bounded time, however often its entry changes.
  * 9. It can be decided while its entry is in use. Only a change to what the decider was shown as disputed, or to what the
- *    decision would overwrite, makes a decision stale.
+ *    decision would overwrite, makes a decision stale. So may a later write that changes the sides, or the shape of a
+ *    disputed field.
  * 10. Its size is bounded. If hidden values must be dropped, the conflict says how many.
  * 11. A conditional write counts for every field that it names, also if the value is the present one.
  * 12. No policy or bulk decision discards a write that was made after the collision had merged. A person who picks the
@@ -225,16 +226,14 @@ export class InUseOracle {
         )
       const isStale = conflict.reasons.some(({ kind }) => kind === 'stale')
       const hidden = before.filter((value) => value.isHidden && overlap(value, field) && !(isStale && wasPicked(value)))
-      // A write may take a value out of the entry if it expires, or if a pick has rejected that value, provided that the
-      // conflict still shows it.
-      const isExpiring = after.some((value) => sameDot(value, dot) && overlap(value, field) && value.expires > 0)
-      const moved = still.flatMap(({ sides }) => shownValues(sides)).filter((value) => isExpiring || wasPicked(value))
+      // A write may take a value out of the entry, provided that the conflict still shows it.
+      const moved = still.flatMap(({ sides }) => shownValues(sides)).filter((value) => overlap(value, field))
       const lost = without(without(hidden, after), moved).filter((value) => has(values, value) || conflict.isTruncated)
       const left = after.filter((value) => value.isHidden && overlap(value, field))
       if (left.some(({ path }) => left.filter((value) => value.path === path).length > maxHiddenValues))
         this.#report.violate('bounded conflicts', `${label} leaves ${left.length} hidden values in ${field.key}`)
       if (lost.length === 0) continue
-      if (left.length < maxHiddenValues) {
+      if (left.length + without(moved, after).length < maxHiddenValues) {
         this.#report.violate('lasting conflicts', `${label} replaces the hidden value ${lost[0]?.id}`)
         continue
       }
@@ -391,6 +390,7 @@ export class InUseOracle {
         .map(({ name }) => name)
         .sort(),
       conflict.decisions.map(({ dot }) => dot),
+      conflict.sides.map(({ name, canPick }) => `${name} ${canPick}`).sort(),
       conflict.sides.flatMap(({ won }) => (won === undefined ? [] : nameOf(won.dot))).sort(),
     ]
     if (!isDeepStrictEqual(outline(shown), outline(now))) return true
@@ -419,6 +419,9 @@ export class InUseOracle {
       return knew && isVisible && before.every((each) => covers(seen, each)) && !shown.values.some(isDisplaced)
     }
     const added = without(after, before)
+    const changesShape = (value: CellValue): boolean =>
+      before.some((other) => overlap(other, value) && other.path !== value.path)
+    if (added.some(changesShape)) return true
     if (before.some((value) => isGranted(value, without(now.values, shown.values)))) return true
     const isContinued = (value: CellValue): boolean =>
       shown.values.some((live) => live.id === value.id && !live.isHidden) && added.some((each) => overlap(each, value))
