@@ -1,4 +1,5 @@
 /** The entry point `@skein/core/conflicts`: the presentation of conflicts. It runs in browsers. */
+export type { ConflictGroup } from './driver/conflict-groups.ts'
 export {
   choiceText,
   deciderLabels,
@@ -7,11 +8,14 @@ export {
   fieldText,
   isOrdinaryWrite,
   locationName,
+  needsHumanDecision,
+  otherEntriesText,
   previewText,
   provenanceText,
   safeOutcomeLabels,
   totalsText,
   verdictText,
+  wonText,
   writeText,
 } from './format.ts'
 export { severities } from './rules/rule-interface.ts'
