@@ -51,15 +51,19 @@ export function spareDisputes(
     const own = overlapping(writes, dispute)
     if (own.length === 0 || leavesVisibleValue(dispute, own)) continue
     const outliving = outlivingValues(entry, dispute, own)
-    const surplus =
-      outliving.length === 0 && reasonsByDispute.get(dispute)?.every(({ rule }) => rule.kind === field) === true
-        ? surplusValues(change, entry, dispute)
-        : none
+    const reasons = reasonsByDispute.get(dispute) ?? none
+    // In the record, a value would no longer count if an earlier decision had seen it.
+    const canRecord = (value: Witness): boolean =>
+      reasons.every(
+        (reason) =>
+          reason.rule.kind === field && !conflict.record.accepts({ ...reason, witnesses: [value], isKept: true }),
+      )
+    const surplus = outliving.length === 0 ? surplusValues(change, entry, dispute).filter(canRecord) : none
     const findings = [
       ...(outliving.length > 0 ? [dispute.values] : none),
       ...surplus.map(({ original: _, ...value }) => [value]),
     ]
-    for (const reason of reasonsByDispute.get(dispute) ?? none) {
+    for (const reason of reasons) {
       for (const witnesses of findings)
         new ConflictRecordWriter(change, space, conflict.subject, conflict.keys).addFinding(
           { ...reason, witnesses, isKept: true },
