@@ -290,7 +290,13 @@ export class ConflictService {
     const receipt = act(id, { ...withBytes(options), space, ...(agent !== undefined && { agent }) })
     const { version, changed, result } = receipt
     turn?.end(changed)
-    const response = { version, changed, space, ...(result !== undefined && { result }) }
+    const response = {
+      version,
+      changed,
+      space,
+      ...(result !== undefined && { result }),
+      ...(turn && { withoutTurn: turn.withoutTurn }),
+    }
     if (once !== undefined) once.session.retain(once.number, response)
     const durability = await awaitWriteConcern(this.#fleet, space, version, () => receipt.durable, writeConcern)
     // The conflict may have ended while the write was replicated.
