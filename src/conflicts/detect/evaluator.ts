@@ -8,7 +8,6 @@ import { wasCreatedAfter } from '../../crdt/entry-notes.ts'
 import { typeOf } from '../../crdt/types/all-types.ts'
 import { racersOf, winsKey, winsType } from '../../crdt/wins.ts'
 import type { Space } from '../../replica/space.ts'
-import { choiceText } from '../format.ts'
 import type { Choice } from '../record/choice.ts'
 import { conflictId, type Subject } from '../record/subject.ts'
 import {
@@ -21,7 +20,7 @@ import {
   type Reason,
   type Witness,
 } from '../rules/finding.ts'
-import { DerivedConflict } from '../record/derived-conflict.ts'
+import { deletionSide, DerivedConflict } from '../record/derived-conflict.ts'
 import { dotName } from '../../crdt/dot-codec.ts'
 import { ConflictRecord, type RecordedDecision } from '../record/conflict-record.ts'
 import { isLiveValue } from '../meaning/facts.ts'
@@ -227,9 +226,15 @@ export class Evaluator {
   }
 }
 
-/** The values of a correction can be long, and the decision shows them. */
-function decisionText(choice: Choice): string {
-  return `chose to ${choice.kind === 'write' ? 'correct it' : choiceText(choice)}`
+function decisionText({ kind, side, action }: Choice): string {
+  const texts = {
+    pick: side === deletionSide.name ? 'keep the deletion' : `keep the side of ${side}`,
+    write: 'correct it',
+    'keep-both': 'keep it as it is',
+    compensate: `compensate ${side === undefined ? 'the effect' : `the effect of ${side}`} with ${action}`,
+    dismiss: 'dismiss',
+  }
+  return `chose to ${texts[kind]}`
 }
 
 function reasonsOf(rule: ConflictRule, findings: readonly Finding[]): Reason[] {

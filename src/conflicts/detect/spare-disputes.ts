@@ -21,7 +21,7 @@ import { builtInKinds } from '../rules/all-rules.ts'
 import { deletion } from '../rules/deletion.ts'
 import { digestOfHidden, isObjectMarker, isSameValue } from '../rules/disputes.ts'
 import { field } from '../rules/field.ts'
-import { byTime, collided, keysOf, type Dispute, type Reason, type Witness } from '../rules/finding.ts'
+import { byTime, collided, keysOf, witnessOf, type Dispute, type Reason, type Witness } from '../rules/finding.ts'
 import { meaning } from '../rules/meaning.ts'
 import { race } from '../rules/race.ts'
 
@@ -61,7 +61,7 @@ export function spareDisputes(
     const surplus = outliving.length === 0 ? surplusValues(change, entry, dispute).filter(canRecord) : none
     const findings = [
       ...(outliving.length > 0 ? [dispute.values] : none),
-      ...surplus.map(({ original: _, ...value }) => [value]),
+      ...surplus.map((value) => [{ ...witnessOf(value, value), ...(value.isLater && { isLater: true as const }) }]),
     ]
     for (const reason of reasons) {
       for (const witnesses of findings)
