@@ -33,11 +33,14 @@ export function ConflictEvidence({ conflict }: { readonly conflict: Conflict }):
   </div>`
 }
 
-/** Lists the reasons that the title does not state. A declared rule often finds the same as a default rule. */
+/** Lists the reasons that neither the title nor the sides state. A declared rule often finds the same as a default rule. */
 function Reasons({ conflict: { reasons, summary } }: { readonly conflict: Conflict }): VNode | null {
   const others = reasons
     .slice(1)
-    .filter(({ description }) => description !== reasons[0]?.description && !summary.includes(description))
+    .filter(
+      ({ kind, description }) =>
+        kind !== 'race' && description !== reasons[0]?.description && !summary.includes(description),
+    )
   if (others.length === 0) return null
   return html`<ul class="reasons" aria-label="Further reasons">
     ${Array.from(new Set(others.map(({ description }) => description)), (description) => html`<li>Also: ${description}</li>`)}

@@ -119,17 +119,13 @@ describeInBrowser('conflicts', (stage) => {
     expect(await row.getByRole('cell').allInnerTexts()).toEqual(['allowed', expect.stringMatching(/^frozen\sby ada/)])
   })
 
-  test('a decision that leaves the conflict open says so, and the page stays', async () => {
+  test('one pick ends a conflict of three sides', async () => {
     await using tab = await open('plan')
     const { page } = tab
     await page.getByText('Keep the side of ada').click()
     await page.keyboard.press('Control+Enter')
-    await page.getByText('the conflict is still open').waitFor()
-    await expect.poll(() => page.getByRole('row', { name: /^owner/ }).count()).toBe(0)
-    expect(await page.getByRole('radio', { checked: true }).count()).toBe(0)
-    // The earlier decision is still on record, but it is not what ends the conflict.
-    spaceOf('ada').record('plan').delete()
-    await page.getByText('Ended without a decision').waitFor()
+    await page.getByText(/^Decided: .*plan/).waitFor()
+    expect(spaceOf('ada').record('plan').get().value).toMatchObject({ owner: 'ada' })
   })
 
   test('a conflict that a deletion ends says so, and names the author', async () => {
