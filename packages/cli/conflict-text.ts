@@ -13,9 +13,8 @@ import {
   verdictText,
   wonText,
   writeText,
-  type ConflictGroup,
 } from '@skein/core/conflicts'
-import type { ConflictView } from '@skein/core/conflicts/node'
+import type { ConflictGroup, ConflictView } from '@skein/core/conflicts/node'
 import { programName } from './program-name.ts'
 import { short } from './terminal.ts'
 

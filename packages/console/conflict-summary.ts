@@ -1,6 +1,7 @@
 /** Titles and summaries of conflicts, and hooks that load the open ones. See docs/reference/conflicts.md. */
 import { repairApprovalPrompt } from '@skein/core/tasks'
-import { needsHumanDecision, verdictText, type ConflictGroup } from '@skein/core/conflicts'
+import { needsHumanDecision, verdictText } from '@skein/core/conflicts'
+import type { ConflictGroup } from '@skein/core/conflicts/node'
 import type { Conflict, ConflictOptions } from '@skein/core'
 import { sentence } from '@skein/core/base'
 import { taskPrefix } from '@skein/core/primitives'

@@ -1,5 +1,4 @@
 /** The entry point `@skein/core/conflicts`: the presentation of conflicts. It runs in browsers. */
-export type { ConflictGroup } from './driver/conflict-groups.ts'
 export {
   choiceText,
   deciderLabels,

@@ -2,6 +2,7 @@
  * The entry point `@skein/core/conflicts/node`: the parts of conflicts that run in a node, for plugins and the
  * simulator.
  */
+export type { ConflictGroup } from './driver/conflict-groups.ts'
 export type { ActionStatus, ConflictView, StatsOptions } from './driver/conflicts-api.ts'
 export type { FactSource } from './driver/endpoints.ts'
 export { ConflictService, type ActionResponse, type RenderedAuditLine } from './operations/conflict-service.ts'

@@ -7,7 +7,8 @@ import type { VNode } from 'preact'
 import { useRef, useState } from 'preact/hooks'
 import type { BulkChoice, BulkResult, Conflict } from '@skein/core'
 import { sentence } from '@skein/core/base'
-import { choiceText, otherEntriesText, type ConflictGroup } from '@skein/core/conflicts'
+import { choiceText, otherEntriesText } from '@skein/core/conflicts'
+import type { ConflictGroup } from '@skein/core/conflicts/node'
 import { agentArgument, isUserPermitted, withUserName } from '../user-name.ts'
 import {
   detailOf,
