@@ -124,9 +124,12 @@ export function digestOfHidden(hidden: readonly Witness[]): string {
 
 function areRivals(entry: Entry, values: readonly Witness[], { laterWrites }: FieldNotes): boolean {
   const [first] = values
-  if (values.every(isObjectMarker)) return false
+  const isRival = (a: Witness, b: Witness): boolean => a !== b && !(isObjectMarker(a) && isObjectMarker(b))
   // The fields of one object are grouped under a plain value that may no longer count, and do not collide with each other.
-  if (first === undefined || !values.some((value) => collidingWith(values, value).some((other) => other !== value)))
+  if (
+    first === undefined ||
+    !values.some((value) => collidingWith(values, value).some((other) => isRival(value, other)))
+  )
     return false
   // A later write has left a dispute in place, whatever its value. One that a pick has made has left none.
   const leftDispute = (value: Witness): boolean =>
