@@ -221,3 +221,12 @@ describe('a conditional write that names the present value', () => {
     expect([history.agreed(), left.events]).toEqual([[], []])
   })
 })
+
+test('[M84] a write that expires does not end a conflict that has opened again after a pick', () => {
+  const [history, left, right] = clash()
+  left.pick('agent-a')
+  set('k', { a: 3 })(right)
+  history.heal()
+  setExpiring('k', { a: 4 })(left)
+  expect(left.open()).toHaveLength(1)
+})

@@ -50,15 +50,13 @@ export function spareDisputes(
   for (const dispute of conflict.disputes.filter((each) => !removed.has(each))) {
     const own = overlapping(writes, dispute)
     if (own.length === 0 || leavesVisibleValue(dispute, own)) continue
-    const outliving = outlivingValues(entry, dispute, own)
     const reasons = reasonsByDispute.get(dispute) ?? none
-    // In the record, a value would no longer count if an earlier decision had seen it.
-    const canRecord = (value: Witness): boolean =>
-      reasons.every(
-        (reason) =>
-          reason.rule.kind === field && !conflict.record.accepts({ ...reason, witnesses: [value], isKept: true }),
-      )
-    const surplus = outliving.length === 0 ? surplusValues(change, entry, dispute).filter(canRecord) : none
+    // In the record, values would no longer count if an earlier decision had seen them.
+    const canRecord = (...witnesses: readonly Witness[]): boolean =>
+      !reasons.some((reason) => conflict.record.accepts({ ...reason, witnesses, isKept: true }))
+    const outliving = canRecord(...dispute.values) ? outlivingValues(entry, dispute, own) : none
+    const mayRelieve = outliving.length === 0 && reasons.every(({ rule }) => rule.kind === field)
+    const surplus = mayRelieve ? surplusValues(change, entry, dispute).filter((value) => canRecord(value)) : none
     const findings = [
       ...(outliving.length > 0 ? [dispute.values] : none),
       ...surplus.map((value) => [{ ...witnessOf(value, value), ...(value.isLater && { isLater: true as const }) }]),
