@@ -304,7 +304,10 @@ function escalatedTask(space: Pick<SpaceView, 'entry'> & { readonly name: string
 
 function adviceOf(derived: DerivedConflict, isRepeated: boolean): string {
   const { kind } = derived.rule
-  const { advice } = kind === field && derived.hasUnpickableRace ? race : kind
+  const advice =
+    kind === field && derived.hasUnpickableRace
+      ? `A pick would not undo what the loser wrote to other entries. ${race.advice}`
+      : kind.advice
   const recurrence = adviseOnRecurrence(derived)
   const next =
     isRepeated && recurrence === undefined && !derived.isContradictory
@@ -352,7 +355,7 @@ function findingText(derived: DerivedConflict, description: string): string {
     .sort(byTime)
   const agents = [...new Set(witnesses.map(({ agent }) => agent))]
   const nodes = new Set(witnesses.map(({ origin }) => nodeOf(origin))).size
-  const writers = agents.length === 1 && nodes > 1 ? `${listText(agents)}, on ${nodes} nodes,` : listText(agents)
+  const writers = agents.length === 1 && nodes > 1 ? `${listText(agents)}, on ${nodes} nodes,` : listText(agents, 4)
   const place = listText(subject[0] === 'entry' ? [subject[1]] : keys)
   const isDispute = reasons[0]?.dispute !== undefined
   switch (rule.kind) {

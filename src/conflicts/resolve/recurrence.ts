@@ -7,6 +7,7 @@ import type { DerivedConflict } from '../record/derived-conflict.ts'
 import { field } from '../rules/field.ts'
 import { cellNameOf, type Dispute, type Reason } from '../rules/finding.ts'
 import { lastWriteWinsText, type LastWriteWins } from '../rules/last-write-wins.ts'
+import { race } from '../rules/race.ts'
 import { keyPrefixOf } from './notification-batching.ts'
 
 /** Items in one suggestion. Untuned. */
@@ -20,7 +21,7 @@ function declarationText(values: readonly LastWriteWins[]): string {
 
 /** Returns a sentence if a field or register keeps colliding. A value that another rule watches is no heartbeat. */
 export function adviseOnRecurrence({ state, decides, reasons, record: stored }: DerivedConflict): string | undefined {
-  if (state === 'closed' || decides === 'person') return undefined
+  if (state === 'closed' || decides === 'person' || reasons.some(({ rule }) => rule.kind === race)) return undefined
   const disputes = reasons.flatMap(({ rule, dispute }) => (rule.kind === field && dispute ? dispute : []))
   const cellsOf = (some: readonly Reason[]): ReadonlySet<string> =>
     new Set(some.flatMap(({ dispute }) => (dispute ? cellNameOf(dispute) : [])))
