@@ -40,8 +40,10 @@ test('[M65] every value stays until a writer that knew it replaces it, and rival
     history.healBySnapshots()
     for (const site of history.sites) {
       const live = siblingsOf(site.space.entry('k').cells(record.id))
+      // The conflict takes over the hidden values of a field that has many.
+      const disputed = site.open().flatMap(({ sides }) => sides.flatMap(({ values }) => values))
       expect(
-        live.map(({ value }) => value),
+        [...live, ...disputed].map(({ value }) => value),
         `seed ${seed}`,
       ).toEqual(expect.arrayContaining([...unreplaced]))
       const hasRivals = new Set(live.map(({ path }) => JSON.stringify(path))).size < live.length

@@ -1,6 +1,7 @@
 import { expect, test } from 'vitest'
 import { limits } from '../base/limits.ts'
 import { originId } from '../crdt/version-vector.ts'
+import { winsKey } from '../crdt/wins.ts'
 import { purgeKey, purgeType } from './purge-record.ts'
 import { journalKey, versionsKey } from '../crdt/types/text/text-sidecars.ts'
 import { beginPurge } from './purge.ts'
@@ -19,7 +20,7 @@ test('a purge names everything that was seen, however many origins a space has, 
     beginPurge(replica, space, 'k', [], { nowMs: 1_800_000_000_000, agent: 'a', reason: undefined })
     const { purges } = purgeType.read(space.entry(purgeKey('k')).cells(purgeType.id)).value
     expect(purges).toHaveLength(1)
-    expect(purges[0]?.keys).toEqual(['k', journalKey('k'), versionsKey('k')])
+    expect(purges[0]?.keys).toEqual(['k', journalKey('k'), versionsKey('k'), winsKey('k')])
     expect(purges[0]?.upTo).toEqual(seen)
   }
   purge()

@@ -206,7 +206,7 @@ describe('concurrent decisions', () => {
   )
 
   test.each<[Choice, Choice]>([
-    [{ kind: 'keep-both' }, { kind: 'dismiss' }],
+    [{ kind: 'pick', side: 'agent-a' }, { kind: 'dismiss' }],
     [write(3), write(4)],
     [write(3), { kind: 'keep-both' }],
   ])('[M6] %j and %j open the conflict again', (first, second) => {
