@@ -305,7 +305,8 @@ export class ConflictOracle {
           return true
         // To remove a hidden value that the decider has read changes nothing of a later write in its cell.
         if (value.isHidden && has(removed, value) && has(readAt(basis), value)) return true
-        const inCell = (values: Reading): Reading => values.filter((other) => overlap(other, value))
+        const inCell = (values: Reading): Reading =>
+          values.filter((other) => other.id === value.id || (isOverwritten(value) ? collide : overlap)(other, value))
         const [read, found] = [inCell(readAt(basis)), inCell(before)]
         return (
           predates(found, basis) && without(read, found).every((each) => !covers(seen, each) || hasExpired(node, each))

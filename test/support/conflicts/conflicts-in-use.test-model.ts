@@ -8,7 +8,7 @@
  * 8. It reaches its targets, policies and resolvers within a bounded time, however often its entry changes.
  * 9. It can be decided while its entry is in use. Only a change to what the decider was shown as disputed, or to what the
  *    decision would overwrite, makes a decision stale. So may a later write that changes the sides, the shape of a
- *    disputed field, or what a stale premise shows.
+ *    disputed field, or what a stale premise shows, and a reading from a node that was ahead.
  * 10. Its size is bounded. If hidden values must be dropped, the conflict says how many.
  * 11. A conditional write counts for every field that it names, also if the value is the present one.
  * 12. No policy or bulk decision discards a write that was made after the collision had merged. A person who picks the
@@ -377,7 +377,8 @@ export class InUseOracle {
   /** Property 9: call this when a decision on what was `shown` is rejected as stale. */
   checkRejection(node: Observed, choice: Choice, shown: Showing, now: Showing): void {
     this.#report.count('a decision is rejected as stale')
-    if (this.#hasDisputeChanged(shown, now)) return
+    const isBehind = [...shown.vector].some(([origin, seq]) => !covers(now.vector, { origin, seq }))
+    if (isBehind || this.#hasDisputeChanged(shown, now)) return
     if (choice.value !== undefined && !now.conflict.canWriteValue) return
     const isOverwrittenBy = overwrittenBy(choice, shown, now)
     if (!hasSameValues(shown.values.filter(isOverwrittenBy), now.values.filter(isOverwrittenBy))) return
