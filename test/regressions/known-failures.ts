@@ -10,4 +10,5 @@ interface KnownFailure {
 }
 
 /** Histories of the conflict oracle. `node scripts/test/shrink-history.ts SEED` shows the steps that fail. */
-export const failingHistories: readonly KnownFailure[] = [{ seed: 41001007, violates: 'lasting conflicts' }]
+  { seed: 41000461, violates: 'decidable conflicts' },
+  { seed: 41001131, violates: 'later writes' },

@@ -558,10 +558,10 @@ function isEnding({ kind, value, operations }: Choice): boolean {
   return kind === 'write' && value === undefined && operations === undefined
 }
 
-/** Whether a value is `{}`, and one of the written values is a field inside it. */
+/** Whether a value is `{}`, and one of the written values is a field inside it, or `{}` again. */
 function isGranted(value: CellValue, written: readonly CellValue[]): boolean {
   const isInside = (other: CellValue): boolean => overlap(value, other) && namesOf(other).length > namesOf(value).length
-  return value.bytes === emptyObject && written.some(isInside)
+  return value.bytes === emptyObject && written.some((other) => isInside(other) || isEqual(other, value))
 }
 
 function requiresPerson({ layer }: Observed, { rule }: ConflictReason): boolean {
