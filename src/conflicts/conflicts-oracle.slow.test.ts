@@ -24,7 +24,7 @@ const setA = { key: 'k', type: 'record', op: 'set', fields: { a: 3 } }
 test('[M1] [M16] [M17] the properties of conflicts hold in random histories', () => {
   const counts = new Map<string, number>()
   const knownToFail = new Set(failingHistories.map(({ seed }) => seed))
-  for (const seed of seeds(8, 300)) if (!knownToFail.has(seed)) runHistory(new Draws(seed), counts)
+  for (const seed of seeds(9, 300)) if (!knownToFail.has(seed)) runHistory(new Draws(seed), counts)
   if (!coversRareEvents) return
   // A property says nothing unless its premise occurs.
   expect([...counts.keys()]).toEqual(
