@@ -237,7 +237,7 @@ export function rebuild(rows: readonly Row[], remembered?: RunHistory): StoredSt
           break
         case tables.local: {
           const name = latin1(at.rest())
-          if (!/^(?:(?:budget|journal|audit-page|http\/session)\/|audit-chain$)/.test(name))
+          if (!/^(?:(?:budget|journal|audit-page|wins|http\/session)\/|audit-chain$)/.test(name))
             findings.add('rows', `an unexpected row of the node's own: ${name}`)
           break
         }
