@@ -283,7 +283,9 @@ async function upgrade(before: Version, home: string, transport: TransportKind):
     working.push(run.writers.grow())
     await run.untilLarge()
     await run.restart(2, current)
-    await run.replace(rolledBack, before)
+    // Only 0.5 cannot read a directory with large entries.
+    if (before.number.startsWith('0.5.')) await run.replace(rolledBack, before)
+    else await run.restart(rolledBack, before)
     await run.checkMixed(1, 2, 'replaced')
     await run.restart(1, current)
     isOver = true
