@@ -10,8 +10,10 @@ interface KnownFailure {
 }
 
 /** Histories of the conflict oracle. `node scripts/test/shrink-history.ts SEED` shows the steps that fail. */
+export const failingHistories: readonly KnownFailure[] = [
   { seed: 41000461, violates: 'decidable conflicts' },
   { seed: 41000580, violates: 'decidable conflicts' },
   { seed: 41000632, violates: 'discarded writes' },
   { seed: 41001131, violates: 'later writes' },
   { seed: 41001168, violates: 'lasting conflicts' },
+]
