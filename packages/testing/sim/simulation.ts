@@ -278,15 +278,17 @@ export class Simulation implements CheckerContext {
     }
   }
 
-  /** Returns the time to transfer all cells of the largest space three times, which fork recovery may need. */
+  /** Returns the time to transfer and merge all cells of the largest space three times, which fork recovery may need. */
   #transferMs(): number {
     const { syncLimits, latencyMs, syncMs } = this.options
-    if (syncLimits.windowBytes === undefined) return 0
     const siblings = this.hosts.flatMap(
       ({ replica }) => replica?.spaces.map(({ tree }) => tree.root[4] as number) ?? [],
     )
-    const windows = (Math.max(0, ...siblings) * bytesPerCell) / syncLimits.windowBytes
-    return Math.ceil(3 * windows * (2 * latencyMs[1] + syncMs[1]))
+    const cells = Math.max(0, ...siblings)
+    const windows = (cells * bytesPerCell) / (syncLimits.windowBytes ?? Infinity)
+    // Each step of a merge waits for the disk.
+    const steps = cells / (syncLimits.stepCells ?? Infinity)
+    return Math.ceil(3 * (windows * (2 * latencyMs[1] + syncMs[1]) + steps * syncMs[1]))
   }
 
   /** Checks that an idle fleet sends little, however much data it holds. This catches sync sessions that never end. */
