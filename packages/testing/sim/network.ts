@@ -51,6 +51,8 @@ class LinkEnd {
   closed = false
   /** When the send buffer will be empty. */
   leftAt = 0
+  /** The lowest rate at which the bytes that have yet to leave were queued. */
+  queuedRate: number = Infinity
   /** When the last message will arrive at the other end. */
   arrivesAt = 0
   drainPlanned = false
@@ -162,8 +164,9 @@ export class SimNetwork {
     const rate = this.#rate(from.index, to.index)
     const leavesAt =
       Math.max(context.now, end.leftAt) + (rate === Infinity ? 0 : Math.ceil((1000 * bytes.length) / rate))
+    end.queuedRate = end.leftAt > context.now ? Math.min(end.queuedRate, rate) : rate
     end.leftAt = leavesAt
-    if (rate !== Infinity && ((leavesAt - context.now) * rate) / 1000 > maxUnsentBytes) {
+    if (rate !== Infinity && ((leavesAt - context.now) * end.queuedRate) / 1000 > maxUnsentBytes) {
       context.violate('bounds', `node ${from.index} keeps more than ${maxUnsentBytes} bytes unsent on a slow link`)
     }
     this.#scheduleDrained(end)
