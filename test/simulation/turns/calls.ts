@@ -69,9 +69,10 @@ export function makeCall(context: CheckerContext, call: Call, then: (ended: Ende
   const { replica } = machine
   const agent = agentOf(host)
   const settings = ttlMs === undefined ? {} : { ttlMs }
+  const isLeaving = (): boolean => (machine.departure ?? 'none') !== 'none'
   const write = (change: ChangeSet): void => {
     // A node that is leaving its fleet accepts no write.
-    if ((machine.departure ?? 'none') !== 'none') return
+    if (isLeaving()) return
     for (const [key, version] of Object.entries(versions)) checkVersion(space.entry(key), version, space.vector)
     stage(
       { space, change, rejections: [], extensionOf },
@@ -90,7 +91,7 @@ export function makeCall(context: CheckerContext, call: Call, then: (ended: Ende
   /** The oracle for conflicts must see each write, to know which hidden values it has dropped. */
   const commitObserved = (): Committed<void> => {
     const { oracle, node } = observers.get(space) ?? {}
-    if (oracle === undefined || node === undefined) return commit()
+    if (oracle === undefined || node === undefined || isLeaving()) return commit()
     const observed = operations.map(({ key, type, op, ...args }) => ({ key, type, op, args, ...settings }) as Operation)
     return oracle.write(
       node,
