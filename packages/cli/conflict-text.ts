@@ -1,5 +1,5 @@
 /** A conflict as text, for `skein conflicts` and the demo. */
-import { durationText, oneLine, sentence, shellQuote, valueText } from '@skein/core/base'
+import { countText, durationText, oneLine, sentence, shellQuote, valueText } from '@skein/core/base'
 import type { Conflict, ConflictSide, Dot, EntryPreview, PremiseChange } from '@skein/core'
 import {
   choiceText,
@@ -7,12 +7,14 @@ import {
   discardsText,
   earlierDisputeText,
   fieldText,
+  otherEntriesText,
   previewText,
   provenanceText,
   verdictText,
+  wonText,
   writeText,
 } from '@skein/core/conflicts'
-import type { ConflictView } from '@skein/core/conflicts/node'
+import type { ConflictGroup, ConflictView } from '@skein/core/conflicts/node'
 import { programName } from './program-name.ts'
 import { short } from './terminal.ts'
 
@@ -44,9 +46,9 @@ function because(reason: string | undefined): string {
 
 /** Formats a side: its disputed values or its versions of a text, and what picking it would leave. */
 function sideLines(side: ConflictSide, index: number, conflict: ShownConflict): string[] {
-  const { name, agent, at, values, result } = side
+  const { name, agent, at, values, won, result } = side
   const discards = discardsText(side)
-  const isOwn = (dot: Dot): boolean => values.some((value) => isSameDot(value.dot, dot))
+  const isOwn = (dot: Dot): boolean => [...values, ...(won ? [won] : [])].some((value) => isSameDot(value.dot, dot))
   const { reason } = conflict.history?.findLast(({ dot }) => isOwn(dot)) ?? {}
   const versions = (conflict.passages ?? []).flatMap(({ sides }) => sides.filter(({ dots }) => dots.some(isOwn)))
   const written = values
@@ -56,7 +58,7 @@ function sideLines(side: ConflictSide, index: number, conflict: ShownConflict): 
     agent === undefined ? ['deleted the entry'] : [...new Set(written), ...versions.map(({ text }) => jsonText(text))]
   const shown = result?.filter(({ exists, value }) => versions.length === 0 || !exists || value !== undefined) ?? []
   return [
-    `side ${index + 1}, ${name}${at === undefined ? '' : ` at ${new Date(at).toISOString()}`}: ${did.join(', ')}${because(reason)}`,
+    `side ${index + 1}, ${name}${at === undefined ? '' : ` at ${new Date(at).toISOString()}`}: ${[wonText(side), did.join(', ')].filter(Boolean).join('; ')}${because(reason)}`,
     ...(shown.length === 0 ? [] : [`--pick ${name} leaves: ${previewsText(shown)}`]),
     ...(discards === undefined ? [] : [`--pick ${name} ${discards}`]),
   ]
@@ -72,10 +74,11 @@ function premiseText({ key, path, read, actual, agent, at }: PremiseChange): str
   return `premise: ${fieldText(key, path)} ${before}, but ${agent} had ${change} at ${new Date(at).toISOString()}`
 }
 
-/** If no side can be picked, the advice is to correct an entry. */
+/** Unless a pick repairs the entries, the advice is to correct one, or to accept a race for a single entry. */
 function exampleChoice({ kind, sides, current: [first] }: Conflict): string {
-  if (sides.some(({ canPick }) => canPick)) return '--pick SIDE'
-  if (first === undefined || kind === 'deleted-space') return '--keep-both'
+  const spansEntries = sides.some(otherEntriesText)
+  if (!spansEntries && sides.some(({ canPick }) => canPick)) return '--pick SIDE'
+  if (first === undefined || kind === 'deleted-space' || (kind === 'race' && !spansEntries)) return '--keep-both'
   return `--entries ${shellQuote(`{${jsonText(first.key)}: …}`)}`
 }
 
@@ -112,4 +115,25 @@ export function conflictLines(conflict: ShownConflict, nowMs: number): string[] 
       ? [`${conflict.advice} ${sentence(deciderLabels[conflict.decides])}`, `${programName} ${decide} --reason '…'`]
       : []),
   ].map(oneLine)
+}
+
+/**
+ * Formats a group: all its conflicts if they are few, or else one, and the commands that list and decide them all.
+ * Critical conflicts deserve a decision each, so none is suggested for them.
+ */
+export function groupLines({ space, group, count, choices, examples }: ConflictGroup): string[] {
+  const { severity } = examples[0] as Conflict
+  const isLarge = count > examples.length
+  const filter = `${shellQuote(space)} --group ${shellQuote(group)}`
+  const choice = choices.find((kind) => kind === 'keep-last' || kind === 'keep-both')
+  const verb = choice === 'keep-both' ? 'accept' : 'decide'
+  const lines = [
+    ...examples.slice(0, isLarge ? 1 : count).map(({ id, summary }) => `${short(id)} ${summary}`),
+    ...(isLarge ? [`list all: ${programName} conflicts ls ${filter}`] : []),
+    ...(count > 1 && choice && severity !== 'critical'
+      ? [`${verb} all: ${programName} conflicts resolve --all --space ${filter} --${choice}`]
+      : []),
+  ]
+  const heading = `${countText(count, 'conflict')} in ${space}, ${severity}, group ${group}`
+  return [oneLine(heading), ...lines.map((line) => `  ${oneLine(line)}`)]
 }

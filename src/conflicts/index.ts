@@ -7,11 +7,14 @@ export {
   fieldText,
   isOrdinaryWrite,
   locationName,
+  needsHumanDecision,
+  otherEntriesText,
   previewText,
   provenanceText,
   safeOutcomeLabels,
   totalsText,
   verdictText,
+  wonText,
   writeText,
 } from './format.ts'
 export { severities } from './rules/rule-interface.ts'

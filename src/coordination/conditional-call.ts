@@ -2,6 +2,8 @@
 import { anyVersion } from '../base/based-on-validation.ts'
 import { utf8Length } from '../base/encoding/bytes.ts'
 import { SkeinError } from '../base/errors.ts'
+import { limits } from '../base/limits.ts'
+import { isSystemKey } from '../base/reserved-keys.ts'
 import { checkVersion } from '../crdt/based-on.ts'
 import type { Entry } from '../crdt/change-set.ts'
 import type { Held } from '../crdt/handles/with-claim.ts'
@@ -12,8 +14,11 @@ import type { PlannedWrite, PlannedOperation } from '../node/hooks.ts'
 import type { Space } from '../replica/space.ts'
 import { LateWrites } from './late-writes.ts'
 import { maxKeyBytes, type TurnKeys } from './messages.ts'
-import { maxCallMs, silenceMs } from './timing.ts'
+import { maxCallMs, maxCatchUpMs, silenceMs } from './timing.ts'
 import type { TurnProtocol } from './turn-protocol.ts'
+
+/** The delay that `catching_up` asks clients to leave between attempts. Untuned. */
+const retryAfterMs = 100
 
 /** The space as the calling agent sees it. Its transactions take no turn. */
 export interface LocalHandle {
@@ -24,13 +29,14 @@ export interface LocalHandle {
 
 /** The machine must take a step after each call of a method. */
 export class ConditionalCall {
-  /** False if the write goes on although another node may win too. Valid once `wait` has returned undefined. */
-  isConfirmed = true
+  /** Whether the write goes ahead without its turn. Valid once `wait` has returned undefined. */
+  withoutTurn = false
   readonly #protocol: TurnProtocol
   readonly #space: Space
   readonly #write: PlannedWrite
   /** The keys for which the call has last waited, or has the turn. */
   #keys: TurnKeys | undefined
+  #startedMs: number | undefined
   #giveUpAtMs: number | undefined
   /** What a read still waits for after its turn. */
   #lateWrites: LateWrites | undefined
@@ -44,6 +50,7 @@ export class ConditionalCall {
   /**
    * Returns undefined if the write may go on. The caller must then write synchronously, and call `end`. Otherwise it
    * must call `wait` again after `wake`, or after the returned number of milliseconds. `nowMs` is any monotonic time.
+   * Throws `catching_up`, and ends the call, if the node is still receiving missed writes at the timeout of the write.
    */
   wait(handle: LocalHandle, nowMs: number, wake: () => void): number | undefined {
     if (this.#lateWrites !== undefined) return this.#lateWrites.wait(this.#space.vector, nowMs)
@@ -51,7 +58,7 @@ export class ConditionalCall {
     const { keys, isComplete } = keysOf(handle, this.#write)
     const earlierKeys = this.#keys
     this.#keys = undefined
-    this.isConfirmed = true
+    this.withoutTurn = false
     if (keys.written.length + keys.read.length === 0) {
       if (earlierKeys !== undefined) tickets.withdraw(earlierKeys)
       return undefined
@@ -61,15 +68,34 @@ export class ConditionalCall {
       return undefined
     }
     this.#keys = keys
-    const isConfirmed = tickets.enter(keys, wake)
-    const leftMs = (this.#giveUpAtMs ??= nowMs + maxCallMs) - nowMs
-    this.isConfirmed = isConfirmed === true && isComplete
-    if (isConfirmed === undefined) return leftMs <= 0 ? undefined : leftMs
-    if (isConfirmed || this.#write.awaited === undefined) return undefined
+    const withoutTurn = tickets.enter(keys, wake)
+    this.withoutTurn = withoutTurn !== false || !isComplete
+    if (withoutTurn === undefined) return this.#pause(keys, nowMs)
+    if (!withoutTurn || this.#write.awaited === undefined) return undefined
     // A read can wait longer than a write, because it delays no other call once it has given its turn back.
     this.#lateWrites = new LateWrites(tickets.missingOf(keys), nowMs)
     this.end(false)
     return this.#lateWrites.wait(this.#space.vector, nowMs)
+  }
+
+  /** Returns for how long a call without a turn may sleep, or undefined if it goes on. */
+  #pause(keys: TurnKeys, nowMs: number): number | undefined {
+    const tickets = this.#protocol.ticketsOf(this.#space)
+    const isRead = this.#write.awaited !== undefined
+    const { timeoutMs = isRead ? maxCatchUpMs : maxCallMs } = this.#write
+    const waitedMs = nowMs - (this.#startedMs ??= nowMs)
+    if (tickets.isCatchingUp) this.#giveUpAtMs = undefined
+    // Before the call's first step, the tickets may not have noticed that the writes have arrived.
+    if (tickets.isCatchingUp && waitedMs > 0 && waitedMs >= timeoutMs) {
+      tickets.abandon(keys)
+      this.end(false)
+      if (isRead) return undefined
+      const { name: space } = this.#space
+      const message = `the conditional write was not applied, because this node is still receiving the writes to space ${space} that it missed; retry, or use another node`
+      throw new SkeinError('catching_up', message, { space, retryAfterMs })
+    }
+    const leftMs = (this.#giveUpAtMs ??= nowMs + maxCallMs) - nowMs
+    return leftMs <= 0 ? undefined : Math.min(leftMs, waitedMs < timeoutMs ? timeoutMs - waitedMs : silenceMs)
   }
 
   /** Asks for the turn without waiting for it. */
@@ -107,11 +133,16 @@ function keysOf(
   const read = operations.length === 0 ? [...awaited] : [...based].filter((key) => !written.has(key))
   let freeBytes = maxKeyBytes
   // A key has a header of up to 3 bytes.
-  const fits = (key: string): boolean => isKey(key) && (freeBytes -= 3 + utf8Length(key)) >= 0
+  const fits = (key: string): boolean => (isKey(key) || isRecordKey(key)) && (freeBytes -= 3 + utf8Length(key)) >= 0
   return {
     keys: { written: [...written].sort().filter(fits), read: read.sort().filter(fits) },
     isComplete: freeBytes >= 0,
   }
+}
+
+/** A decision takes its turn on the system entry that records it. */
+function isRecordKey(key: string): boolean {
+  return isSystemKey(key) && utf8Length(key) <= limits.keyBytes && key.isWellFormed()
 }
 
 /** Reports whether this node already knows that it must reject the write. */

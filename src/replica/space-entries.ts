@@ -2,6 +2,8 @@
  * The entries of a space. Loads entries on demand, holds the cached ones, and tracks which keys may have rows on disk.
  */
 import { compareUtf8 } from '../base/encoding/bytes.ts'
+import { encodeValue } from '../base/encoding/encode-value.ts'
+import { tryDecodeValue } from '../base/encoding/msgpack.ts'
 import type { RowReader, RowSink } from '../base/row-interfaces.ts'
 import type { OriginId } from '../crdt/version-vector.ts'
 import { DroppedBranches } from './dropped-branches.ts'
@@ -10,8 +12,9 @@ import { StoredEntry, type EntryOwner } from './entry.ts'
 import { EntryTable } from './entry-hash-table.ts'
 import { BloomFilter } from './bloom-filter.ts'
 import type { InternTable } from './intern-table.ts'
+import { localKey } from './row-keys.ts'
 import type { SpaceBase } from './space-base.ts'
-import { isSystemKey } from '../base/reserved-keys.ts'
+import { isSystemKey, winsPrefix } from '../base/reserved-keys.ts'
 import { keyHash, type MerkleTree } from './merkle-tree.ts'
 
 export class Entries implements EntryOwner {
@@ -36,10 +39,12 @@ export class Entries implements EntryOwner {
    * keys. A negative answer is therefore trusted only in two cases:
    *
    * - The key's Merkle leaf was empty when the space was loaded.
-   * - The key is a system key, and `markSystemKeysComplete` has been called.
+   * - The key is a system key other than that of wins, and `markSystemKeysComplete` has been called.
    */
   readonly #keys = new BloomFilter()
   #knowsSystem = false
+  /** How many of `count` are entries of wins, and how many its row says. */
+  readonly #wins = { count: 0, stored: 0 }
   /** The number of pins on each pinned key. */
   readonly #pins = new Map<string, number>()
   #dirty: StoredEntry[] = []
@@ -59,6 +64,22 @@ export class Entries implements EntryOwner {
     this.droppedBranches = new DroppedBranches(this)
     this.#cache = cache
     this.#tree = tree
+  }
+
+  /** The number of entries that is reported. It omits the wins, which outlast deleted entries. */
+  get reportedCount(): number {
+    return Math.max(0, this.count - this.#wins.count)
+  }
+
+  /** Restores the counts of a stored space. That of the wins has its own row, because Skein 0.6 counts them as entries. */
+  loadCounts(count: number): void {
+    const row = this.rows.get(this.#winsRowKey)
+    this.count = count
+    this.#wins.count = this.#wins.stored = Number(row && tryDecodeValue(row)) || 0
+  }
+
+  get #winsRowKey(): Uint8Array {
+    return localKey(`wins/${this.number}`)
   }
 
   get(key: string): StoredEntry {
@@ -133,7 +154,9 @@ export class Entries implements EntryOwner {
   }
 
   #mayHaveRow(key: string, hash: number): boolean {
-    const isFilterComplete = (this.#knowsSystem && isSystemKey(key)) || this.#tree.wasInitiallyEmpty(hash >>> 16)
+    const isFilterComplete =
+      (this.#knowsSystem && isSystemKey(key) && !key.startsWith(winsPrefix)) ||
+      this.#tree.wasInitiallyEmpty(hash >>> 16)
     return !isFilterComplete || this.#keys.mayHave(hash)
   }
 
@@ -183,6 +206,7 @@ export class Entries implements EntryOwner {
     this.changes++
     if (entry.empty !== wasEmpty) {
       this.count += wasEmpty ? 1 : -1
+      if (entry.key.startsWith(winsPrefix)) this.#wins.count = Math.max(0, this.#wins.count + (wasEmpty ? 1 : -1))
       if (wasEmpty) this.#keys.add(entry.hash)
     }
     if (entry.dirtyIn === batch) return
@@ -191,7 +215,10 @@ export class Entries implements EntryOwner {
     this.#dirty.push(entry)
   }
 
-  flush(sink: RowSink): void {
+  flush(sink: RowSink, isDeleted: boolean): void {
+    const wins = this.#wins
+    if (isDeleted) sink.del(this.#winsRowKey)
+    else if (wins.count !== wins.stored) sink.put(this.#winsRowKey, encodeValue((wins.stored = wins.count)))
     this.droppedBranches.flush(sink)
     for (const entry of this.#dirty) {
       entry.flush(sink)

@@ -513,7 +513,7 @@ export class Space implements SpaceBase {
 
   /** Writes the changed rows. The replica flushes `agents` and `origins` after this. */
   flush(sink: RowSink): void {
-    this.entries.flush(sink)
+    this.entries.flush(sink, this.deleted)
     // Delete the chunks of abandoned snapshot transfers first, because a new transfer reuses their row keys.
     this.#abandoned = this.#abandoned.filter((staging) => !staging.flush(sink))
     this.#finished?.finish(sink)
@@ -572,7 +572,7 @@ export class Space implements SpaceBase {
     reader.uint()
     this.hasRow = true
     this.history.lastLocalSeq = reader.uint()
-    this.entries.count = reader.uint()
+    this.entries.loadCounts(reader.uint())
     this.entries.initials.distrust()
     this.tree.load(reader)
     if (!reader.done) {

@@ -205,7 +205,7 @@ export async function holdClaim(caller: Caller): Promise<void> {
   const [key, owner] = [caller.random.pick(claims), caller.unique()]
   const held = await caller.do({ f: 'acquire', key, owner }, async (space) => {
     const receipt = space.as({ agent: owner }).claim(key).acquire(claimMs)
-    return { fence: (await receipt).fence, ttlMs: claimMs, owner, confirmed: await receipt.confirmed }
+    return { fence: (await receipt).fence, ttlMs: claimMs, owner, withoutTurn: await receipt.withoutTurn }
   })
   const fence = held?.fence
   if (fence === undefined || !(await caller.think())) return
@@ -231,7 +231,7 @@ export async function listAll(client: SkeinClient, space: string): Promise<Listi
   }
   for (const state of ['open', 'closed'] as const) {
     for await (const conflict of client.conflicts.list({ space, state })) {
-      if (conflict.keys.every(isCompared)) conflicts[cardOf(conflict)] = listedConflictOf(conflict)
+      conflicts[cardOf(conflict)] = listedConflictOf(conflict)
     }
   }
   return { entries, conflicts }

@@ -16,8 +16,8 @@ export interface Alteration {
   /** The check of the `cluster` suite that must detect it. */
   readonly check?: Check
   /** The kind of run that has that check, if it is not a campaign. */
-  readonly only?: 'linearizability' | 'outages' | 'endurance'
-  /** Two winners may both be confirmed at any time. A campaign must pass all other checks, except `check`. */
+  readonly only?: 'linearizability' | 'races' | 'outages' | 'endurance'
+  /** Two winners may both have a turn at any time. A campaign must pass all other checks, except `check`. */
   readonly breaksTurns?: true
   readonly edits: readonly Edit[]
 }
@@ -269,15 +269,15 @@ export const alterations: Readonly<Record<string, Alteration>> = {
     edits: [
       {
         file: 'src/conflicts/detect/spare-disputes.ts',
-        from: 'dispute.hidden.slice(0, limits.conflictWrites)',
-        to: 'dispute.hidden',
+        from: 'at < limits.conflictWrites || isRemoved',
+        to: 'true',
       },
     ],
   },
   'skipped-repeat': {
     description: 'leaves no trace of an update that repeats a value',
     check: 'repeated value',
-    edits: [{ file: 'src/crdt/based-on.ts', from: 'noteRepetitions(change, entryOf(key))', to: 'void key' }],
+    edits: [{ file: 'src/crdt/based-on.ts', from: 'writeRepeatedValues(change, entryOf(key))', to: 'void key' }],
   },
   'greedy-pick': {
     description: 'lets a pick remove the values of the picked side too',
@@ -324,10 +324,30 @@ export const alterations: Readonly<Record<string, Alteration>> = {
     only: 'linearizability',
     edits: [{ file: 'src/coordination/tickets.ts', from: 'const missing = grant.dots', to: 'const missing = []' }],
   },
+  'unnoted-win': {
+    description: 'leaves no note of a conditional write',
+    check: 'listed race',
+    only: 'races',
+    edits: [{ file: 'src/crdt/wins.ts', from: 'if (won === undefined) return', to: 'return' }],
+  },
+  'kept-win': {
+    description: 'takes the previous winner of an entry for a rival',
+    check: 'true race',
+    only: 'races',
+    edits: [{ file: 'src/crdt/wins.ts', from: 'notes.filter((each) => !hasDot(racers, each))', to: '[]' }],
+  },
+  'hasty-decision': {
+    description: 'decides a conflict without a turn',
+    check: 'one decider',
+    only: 'races',
+    edits: [
+      { file: 'src/conflicts/operations/conflict-operations.ts', from: "name === 'resolve' ? new", to: 'false ? new' },
+    ],
+  },
   'required-turn': {
     description: 'fails a write that did not get its turn',
     check: 'no failure',
-    edits: [throwing('before', 'request.turn?.isConfirmed === false', 'peer_unreachable')],
+    edits: [throwing('before', 'request.turn?.withoutTurn === true', 'peer_unreachable')],
   },
   'patient-turn': {
     description: 'waits six seconds for a home that does not answer',
@@ -351,7 +371,7 @@ export const alterations: Readonly<Record<string, Alteration>> = {
     description: 'as failing-turns, and rejects a write that did not get its turn after making it',
     check: 'private entry',
     breaksTurns: true,
-    edits: [...failingTurns, throwing('after', 'request.turn?.isConfirmed === false', 'version_mismatch')],
+    edits: [...failingTurns, throwing('after', 'request.turn?.withoutTurn === true', 'version_mismatch')],
   },
   'false-rejection': {
     description: 'sometimes rejects a conditional write although nothing has changed',

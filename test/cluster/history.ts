@@ -97,6 +97,8 @@ export interface ListedConflict {
   /** The kinds of its reasons. */
   readonly kinds: readonly string[]
   readonly values: readonly DisputedValue[]
+  /** In a race, the dots of the winning writes. */
+  readonly winners: readonly string[]
   /** The card as a read shows it, if the conflict is open. */
   readonly current: Fields
   /** For each side, the later writes that picking it is said to discard. */
@@ -178,8 +180,8 @@ export interface Result {
   readonly granted?: number
   readonly spent?: number
   readonly overspent?: number
-  /** Whether a conditional write says that it had its turn. */
-  readonly confirmed?: boolean | undefined
+  /** Whether a conditional write says that it went ahead without its turn. A node of 0.6 does not say. */
+  readonly withoutTurn?: boolean | undefined
   /** The value or holder that the rejection of a swap names. */
   readonly found?: string | null
   /** A lower bound for the time that a swap took while its node answered reads promptly. */

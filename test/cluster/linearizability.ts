@@ -8,10 +8,11 @@ import { connect, type SkeinClient } from '../../packages/client/index.ts'
 import { prng } from '../../src/base/prng.ts'
 import { turnMessageLine } from './alterations.ts'
 import { stackOf, type Campaign } from './campaign.ts'
-import { byKey, isOk, of, operationsOf, type Anomaly, type Of } from './checks/operations.ts'
+import { byKey, isOk, of, operationsOf, type Of } from './checks/operations.ts'
 import { availability, isRejection, rejections } from './checks/winners.ts'
 import { TestCluster, type TransportKind } from './cluster.ts'
 import { Contender } from './contender.ts'
+import { Findings } from './findings.ts'
 import { defaultSpace as space, History } from './history.ts'
 import { healthyTimeoutMs } from './http.ts'
 import { Porcupine, type PorcupineResult } from './porcupine.ts'
@@ -77,18 +78,6 @@ export async function checkLinearizability(settings: LinearizabilitySettings): P
   return { anomalies, problems, stats, faults: [] }
 }
 
-class Findings {
-  readonly anomalies: Anomaly[] = []
-  readonly problems: string[] = []
-  readonly stats: Record<string, number> = {}
-
-  readonly count = (name: string, by: number = 1): void => void (this.stats[name] = (this.stats[name] ?? 0) + by)
-
-  report(check: Anomaly['check'], message: string, evidence: Anomaly['evidence'] = []): void {
-    this.anomalies.push({ check, message, evidence })
-  }
-}
-
 interface RoundContext {
   readonly cluster: TestCluster
   readonly history: History
@@ -125,7 +114,7 @@ class Rounds {
     const accepted: string[] = []
     let endMs = history.nowMs + retryTimeoutMs
     while (accepted.length < histories && findings.anomalies.length === 0) {
-      if (history.nowMs > endMs) return void findings.problems.push('nearly all histories had an unconfirmed write')
+      if (history.nowMs > endMs) return void findings.problems.push('nearly all histories had a write without its turn')
       const all = await this.#run(false)
       findings.anomalies.push(...rejections(all), ...availability(all, findings.count))
       for (const [key, swaps] of byKey(all)) {
@@ -140,8 +129,8 @@ class Rounds {
   async #isAccepted(key: string, swaps: readonly Of<'swap'>[]): Promise<boolean> {
     const { findings, cluster } = this.#context
     // The guarantee has an exception for a node that is slow to answer, which a busy machine can cause.
-    if (swaps.some(({ result }) => result.confirmed === false)) {
-      findings.count('histories with an unconfirmed write')
+    if (swaps.some(({ result }) => result.withoutTurn === true)) {
+      findings.count('histories with a write without its turn')
       return false
     }
     const checked = swaps.filter(mustBeLinearizable)
@@ -162,7 +151,7 @@ class Rounds {
     await cluster.converged({ timeoutMs: convergenceTimeoutMs })
     for await (const conflict of cluster.member(0).handle.conflicts.list({ space })) {
       for (const key of conflict.keys.filter((each) => keys.includes(each)))
-        findings.report('linearizable', `${key} has a conflict, although all its writes were confirmed`)
+        findings.report('linearizable', `${key} has a conflict, although all its writes had their turn`)
     }
   }
 

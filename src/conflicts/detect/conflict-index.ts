@@ -4,7 +4,7 @@
  */
 import { appended, none } from '../../base/collections/short-lists.ts'
 import { limits } from '../../base/limits.ts'
-import { isSystemKey } from '../../base/reserved-keys.ts'
+import { isReservedKey, isSystemKey } from '../../base/reserved-keys.ts'
 import { hasDot } from '../../crdt/cell-model-and-merge.ts'
 import type { Delta } from '../../crdt/delta.ts'
 import { hiddenRejections } from '../../crdt/field-notes.ts'
@@ -16,6 +16,7 @@ import { conflictId, type Subject } from '../record/subject.ts'
 import { keysOf, type Reason, type Witness } from '../rules/finding.ts'
 import { DerivedConflict, escalationReasonOf } from '../record/derived-conflict.ts'
 import { ConflictRecord, type RecordedDecision } from '../record/conflict-record.ts'
+import { groupNameOf } from '../record/group-name.ts'
 import type { RuleSet } from '../rule-set.ts'
 import { doubleClaim } from '../rules/double-claim.ts'
 import { doubleEffect } from '../rules/duplicate-effect.ts'
@@ -25,6 +26,7 @@ import { Evaluator, type Evaluation } from './evaluator.ts'
 import { Invariants, isReferenced, subjectOf } from './invariants.ts'
 import { ListedReasons } from './listed-reasons.ts'
 import { markDelta } from './mark-changes.ts'
+import { steadyFieldsOf } from './steady-disputes.ts'
 
 /** What the evaluation of a row has changed. */
 export type Transition =
@@ -51,6 +53,9 @@ interface IndexHost {
   hasEnding(id: string): boolean
 }
 
+/** Labels include key prefixes, of which a space may have any number. Untuned. */
+const maxSharedLabels = 1024
+
 export class ConflictIndex implements IndexObserver {
   readonly #space: Space
   readonly #host: IndexHost
@@ -61,6 +66,7 @@ export class ConflictIndex implements IndexObserver {
   /** Whether the space keeps an index of premises. It does from the first write that names one. */
   #hasPremises: boolean
   #listed!: ListedReasons
+  #rules!: RuleSet
   readonly #labels = new Map<string, ConflictLabel>()
 
   constructor(space: Space, rows: ConflictRows, rules: RuleSet, host: IndexHost) {
@@ -74,6 +80,7 @@ export class ConflictIndex implements IndexObserver {
 
   use(rules: RuleSet): void {
     const space = this.#space
+    this.#rules = rules
     this.invariants = new Invariants(
       space,
       rules.rules,
@@ -92,7 +99,11 @@ export class ConflictIndex implements IndexObserver {
   /** Whether every change has marked its rows, so that a listing misses nothing. */
   get isComplete(): boolean {
     const isMerged = this.#space.snapshotMerge === undefined
-    return this.dependents.size === 0 && isMerged && this.definitions.every((each) => this.#isBuilt(each))
+    return (
+      this.dependents.size + this.rows.inherited.size === 0 &&
+      isMerged &&
+      this.definitions.every((each) => this.#isBuilt(each))
+    )
   }
 
   #isBuilt({ signature }: IndexDefinition): boolean {
@@ -174,6 +185,32 @@ export class ConflictIndex implements IndexObserver {
     return this.rows.dirty.has(row) ? this.#evaluate(row).conflict !== undefined : row.label !== undefined
   }
 
+  /** Returns the sorted ids of the rows whose conflicts may match, so that a listing need not read the others. */
+  candidateIds({
+    severity,
+    group,
+    prefix,
+  }: Partial<Record<'severity' | 'group' | 'prefix', string | undefined>>): readonly string[] {
+    const { rows } = this
+    if ((severity ?? group ?? prefix) === undefined) return rows.sortedIds
+    return rows.sortedIds.filter((id) => {
+      const row = rows.get(id) as ConflictRow
+      return (
+        rows.dirty.has(row) ||
+        ((severity === undefined || row.label?.severity === severity) &&
+          (group === undefined || row.label?.group === group) &&
+          (prefix === undefined || namedKeys(row).some((key) => key.startsWith(prefix))))
+      )
+    })
+  }
+
+  /** Returns the group, severity and keys of a row's open conflict. It reads entries only if they have changed. */
+  outline(row: ConflictRow): { readonly label: ConflictLabel; readonly keys: readonly string[] } | undefined {
+    if (!this.rows.dirty.has(row)) return row.label && { label: row.label, keys: namedKeys(row) }
+    const { conflict } = this.#evaluate(row)
+    return conflict && { label: this.#labelOf(conflict), keys: conflict.keys }
+  }
+
   /** Notes that a caller is given an open conflict, and with it the double claims that are part of it. */
   shown(conflict: DerivedConflict): void {
     const claims = keysOf(conflict.reasonsOf(doubleClaim)).map((key) => conflictId(this.#space.id, ['claim', key]))
@@ -240,7 +277,7 @@ export class ConflictIndex implements IndexObserver {
 
   /** Like `evaluate`, for the checks before and after each write, of which only the first after a change does the work. */
   #check(row: ConflictRow, delta?: Delta): Evaluation {
-    const recent = this.rows.unchecked.has(row) ? undefined : this.#listed.recent(row)
+    const recent = this.rows.unchecked.has(row) || row.hasNewValues ? undefined : this.#listed.recent(row)
     if (recent !== undefined && row.subject[0] === 'entry' && recent.keys.length <= 1) return recent
     const evaluation = this.#evaluator.evaluate(row.subject, ConflictRecord.read(this.#space, row.id))
     this.#noteListed(row, evaluation, delta)
@@ -251,6 +288,7 @@ export class ConflictIndex implements IndexObserver {
     const { subject } = row
     if (this.#awaitsSnapshot(row)) return
     this.rows.unchecked.delete(row)
+    row.hasNewValues = false
     // Without its index, an invariant would seem to be repaired.
     const lacksIndex = ({ rule: { name } }: Reason): boolean =>
       this.invariants.active.some(({ rule, definition }) => rule.name === name && !this.#isBuilt(definition))
@@ -270,13 +308,18 @@ export class ConflictIndex implements IndexObserver {
   refresh(row: ConflictRow, wallMs: number): Transition | undefined {
     if (this.#awaitsSnapshot(row)) return undefined
     this.rows.dirty.delete(row)
-    const { conflict, own, isContested, keys, hasPremises: usesPremises } = this.#check(row)
+    row.steadyFields = undefined
+    const evaluation = this.#check(row)
+    const { conflict, own, isContested, keys, hasPremises: usesPremises } = evaluation
     if (usesPremises && !this.#hasPremises) {
       this.#hasPremises = true
       this.#host.definitionsChanged()
     }
     if (this.#host.hasEnding(row.id)) return undefined
-    const { id, label, sinceMs, signature } = row
+    this.rows.inherited.delete(row)
+    const { id, subject, label, sinceMs, signature } = row
+    if (subject[0] === 'entry' && isContested && !isReservedKey(subject[1]))
+      row.steadyFields = steadyFieldsOf(this.#space.entry(subject[1]), evaluation, this.#rules.rules)
     const named = namedKeys(row)
     row.wasShown &&= own.length > 0
     row.label = conflict && this.#labelOf(conflict)
@@ -296,12 +339,14 @@ export class ConflictIndex implements IndexObserver {
     const { rule, severity, safe, decides } = conflict
     const label = {
       rule: rule.name,
+      group: groupNameOf(conflict),
       severity,
       isHeld: safe === 'hold',
       needsPerson: decides === 'person',
       escalationReason: escalationReasonOf(conflict),
     }
-    const name = `${label.rule} ${severity} ${safe} ${decides} ${label.escalationReason}`
+    const name = `${label.rule} ${severity} ${safe} ${decides} ${label.group}`
+    if (this.#labels.size >= maxSharedLabels) this.#labels.clear()
     if (!this.#labels.has(name)) this.#labels.set(name, label)
     return this.#labels.get(name) as ConflictLabel
   }

@@ -10,8 +10,9 @@ import type { ChangeSet, Entry } from '../../crdt/change-set.ts'
 import type { CellWrite } from '../../crdt/delta.ts'
 import { noteInUse } from '../../crdt/entry-notes.ts'
 import { clearFields, hasEffect, noteLaterWrite, readFieldNotes } from '../../crdt/field-notes.ts'
-import { encloses, inField, isSameFieldDot, overlapping } from '../../crdt/field-overlap.ts'
+import { encloses, inField, overlapping } from '../../crdt/field-overlap.ts'
 import { fieldNamesOf } from '../../crdt/type-helpers/cell-helpers.ts'
+import { record } from '../../crdt/types/record.ts'
 import { register } from '../../crdt/types/register.ts'
 import type { Space } from '../../replica/space.ts'
 import { ConflictRecordWriter } from '../record/conflict-record.ts'
@@ -19,11 +20,15 @@ import type { DerivedConflict } from '../record/derived-conflict.ts'
 import { builtInKinds } from '../rules/all-rules.ts'
 import { deletion } from '../rules/deletion.ts'
 import { digestOfHidden, isObjectMarker, isSameValue } from '../rules/disputes.ts'
-import { byTime, collided, keysOf, type Dispute, type Reason, type Witness } from '../rules/finding.ts'
+import { field } from '../rules/field.ts'
+import { byTime, collided, keysOf, witnessOf, type Dispute, type Reason, type Witness } from '../rules/finding.ts'
 import { meaning } from '../rules/meaning.ts'
+import { race } from '../rules/race.ts'
 
 /** Bytes of values that a write moves into the record of a conflict, for one field. Well below what a finding holds. */
 const maxMovedBytes = 32_768
+/** Hidden values beyond which a field is relieved of them. Each write of a cell copies all its values. Untuned. */
+const maxHiddenInCell = 3
 
 /**
  * A write that deletes the entry or removes a disputed field leaves nothing. If it thereby ends something that a person
@@ -45,16 +50,25 @@ export function spareDisputes(
   for (const dispute of conflict.disputes.filter((each) => !removed.has(each))) {
     const own = overlapping(writes, dispute)
     if (own.length === 0 || leavesVisibleValue(dispute, own)) continue
-    const outliving = outlivingValues(entry, dispute, own)
-    // Whether a value that an opposite decision has removed counts depends on the visible one, which this write replaces.
-    const isContradicted = (value: Witness): boolean =>
-      value.note !== undefined || conflict.record.contradictions.some((each) => isSameFieldDot(each.value, value))
-    const contradicted = dispute.hidden.filter((value) => value.absence === 'removed' && isContradicted(value))
-    const needsRecord = (reason: Reason): boolean =>
-      outliving.length > 0 || contradicted.some((value) => !isOnRecord(conflict, reason, value))
-    for (const reason of reasonsByDispute.get(dispute)?.filter(needsRecord) ?? none)
-      new ConflictRecordWriter(change, space, conflict.subject, conflict.keys).addFinding({ ...reason, isKept: true })
-    spare(change, entry, dispute, own, outliving)
+    const reasons = reasonsByDispute.get(dispute) ?? none
+    // In the record, values would no longer count if an earlier decision had seen them.
+    const canRecord = (...witnesses: readonly Witness[]): boolean =>
+      !reasons.some((reason) => conflict.record.accepts({ ...reason, witnesses, isKept: true }))
+    const outliving = canRecord(...dispute.values) ? outlivingValues(entry, dispute, own) : none
+    const mayRelieve = outliving.length === 0 && reasons.every(({ rule }) => rule.kind === field)
+    const surplus = mayRelieve ? surplusValues(change, entry, dispute).filter((value) => canRecord(value)) : none
+    const findings = [
+      ...(outliving.length > 0 ? [dispute.values] : none),
+      ...surplus.map((value) => [{ ...witnessOf(value, value), ...(value.isLater && { isLater: true as const }) }]),
+    ]
+    for (const reason of reasons) {
+      for (const witnesses of findings)
+        new ConflictRecordWriter(change, space, conflict.subject, conflict.keys).addFinding(
+          { ...reason, witnesses, isKept: true },
+          maxMovedBytes,
+        )
+    }
+    spare(change, entry, dispute, own, [...outliving, ...surplus])
   }
   const [updated] = conflict.reasonsOf(deletion)
   if (!isDeleted && updated !== undefined && writes.some(hasEffect)) {
@@ -64,7 +78,7 @@ export function spareDisputes(
   const removedPaths = new Set(Array.from(removed, ({ path }) => path))
   const isEnded = (reason: Reason): boolean =>
     isDeleted
-      ? keysOf([reason]).includes(entry.key)
+      ? reason.rule.kind !== race && keysOf([reason]).includes(entry.key)
       : reason.dispute !== undefined && removedPaths.has(reason.dispute.path)
   // A report is an opinion, which must not block a write.
   const isReport = ({ rule: { kind } }: Reason): boolean => kind === meaning || builtInKinds.includes(kind)
@@ -79,18 +93,6 @@ export function spareDisputes(
   const place = isDeleted ? key : `${fieldNamesOf(reserved.dispute?.path ?? '').join('.')} of ${key}`
   const message = `${place} must not be removed until a person has decided conflict ${conflict.id}`
   return new SkeinError('entry_held', message, { key, conflict: conflict.id })
-}
-
-/** Reports whether the record already keeps a value under the rule of this reason, as well as a new finding would. */
-function isOnRecord({ record }: DerivedConflict, reason: Reason, value: Witness): boolean {
-  const { rule } = reason
-  return record.found.some(
-    (found) =>
-      found.isKept === true &&
-      found.rule.name === rule.name &&
-      found.witnesses.some((each) => isSameFieldDot(each, value)) &&
-      (!record.accepts({ ...found, rule }) || record.accepts({ ...reason, isKept: true })),
-  )
 }
 
 /**
@@ -149,6 +151,21 @@ function outlivingValues(
   })
 }
 
+/**
+ * Returns the hidden values that the record takes over from a field that keeps colliding: all but the oldest, and those
+ * that will expire. A register keeps its values, because a write with `replaces` may continue any of them.
+ */
+function surplusValues(change: ChangeSet, entry: Entry, { type, path, hidden, values }: Dispute): readonly Witness[] {
+  if (type !== record.id || values.some((value) => value.path !== path)) return none
+  const siblings = entry.cells(type).get(path)
+  if (siblings.length <= maxHiddenInCell + 1 || change.stagedCells > limits.deltaWrites / 4) return none
+  const movable = siblings.filter(({ value, expires }) => expires === 0 && value.length <= maxMovedBytes)
+  let leftBytes = limits.deltaBytes / 8 - change.stagedBytes
+  return hidden
+    .slice(1, limits.conflictWrites)
+    .filter((each) => hasDot(movable, each) && (leftBytes -= each.value?.length ?? 0) > 0)
+}
+
 function spare(
   change: ChangeSet,
   entry: Entry,
@@ -158,21 +175,21 @@ function spare(
 ): void {
   const { type, shown } = dispute
   // The oldest values stay, so that the incident keeps its marks.
-  const hidden = dispute.hidden.slice(0, limits.conflictWrites)
+  const hidden = dispute.hidden.filter(({ isRemoved }, at) => at < limits.conflictWrites || isRemoved)
   // A value that hides the fields inside it stays too, or a write of one more field would end their dispute.
   const plain = writes.filter((write) => write.type === type && write.value !== undefined && !isObjectMarker(write))
   const covering = shown.filter(
     ({ path }) => hidden.some((value) => encloses(path, value.path)) && !plain.some((write) => write.path === path),
   )
-  const live = [...hidden.filter((value) => value.absence === undefined && !recorded.includes(value)), ...covering]
+  const live = [...hidden.filter((value) => value.isRemoved !== true && !recorded.includes(value)), ...covering]
   const byCell = Map.groupBy(live, ({ path }) => path)
   // A cell without hidden values counts too, because a write that repeats its value must not replace it.
   for (const path of new Set([...byCell.keys(), ...shown.map((value) => value.path)]))
     change.spare(entry, type, path, byCell.get(path) ?? none)
   const own = writes.filter(hasEffect)
-  const dropped = new Set(dispute.hidden.slice(hidden.length))
+  const dropped = new Set(dispute.hidden.slice(limits.conflictWrites).filter(({ isRemoved }) => !isRemoved))
   const spared = dispute.values.filter((value) => !dropped.has(value))
-  // A pick that the visible side has voided stays, or an opposite pick would take effect.
+  // A pick that the visible side has voided stays, or another pick of the field would take effect.
   const { picked } = readFieldNotes(entry)
   const voided = shown.flatMap((value) =>
     inField(picked, collided(value)).flatMap((each) =>

@@ -89,7 +89,7 @@ test('[M24] three nodes call a webhook once, signed and with all evidence', asyn
     level: 0,
     dedupKey: expect.stringMatching(/^[0-9a-f]{32}$/) as string,
     url: expect.stringMatching(new RegExp(`^https://skein.example/console/#/conflict/${id}\\?space=\\w+$`)) as string,
-    text: expect.stringMatching(/^[^:]+: agent-a and agent-b changed t-1 concurrently: /) as string,
+    text: expect.stringMatching(/^[^:]+: agent-a and agent-b set status of t-1 to different values\./) as string,
     conflict: {
       id,
       kind: 'field',
@@ -128,29 +128,33 @@ async function whenNotified(nodes: readonly SkeinNode[], round: number): Promise
 /** Longer than the second of two nodes waits for its turn. */
 const turnMs = graceMs + 1_000
 
-test('[M24] each incident on an entry is notified once, and no job is left when the last has ended', async () => {
-  const received: NotificationBody[] = []
-  const { nodes } = await nodePair({
-    rules: [],
-    conflicts: { targets: [{ notify: (notice) => void received.push(notice) }] },
-  })
-  for (const round of [1, 2, 3]) {
-    // The second incident follows a deletion, and the third a decision.
-    if (round === 2) nodes[0].space('s').delete('t')
-    if (round === 3) await nodes[0].conflicts.resolveAll({ choice: { kind: 'keep-last' } })
-    await nodes[0].synced({ peers: 1 })
-    collide(nodes, round)
-    await whenNotified(nodes, round)
-    // No node still waits for its turn, and a job that one has claimed meanwhile has ended.
-    const idleMs = () => Math.min(...nodes.map(({ machine }) => conflictsOf(machine).jobs.wakeAt)) - Date.now()
-    await expect.poll(idleMs, eventually).toBeGreaterThan(turnMs)
-    await whenNotified(nodes, round)
-    expect(received).toHaveLength(round)
-  }
-  expect(new Set(received.map(({ dedupKey }) => dedupKey)).size).toBe(3)
-  nodes[0].space('s').delete('t')
-  await expect.poll(() => nodes.map(({ machine }) => conflictsOf(machine).jobs.size), eventually).toEqual([0, 0])
-})
+test(
+  '[M24] each incident on an entry is notified once, and no job is left when the last has ended',
+  { tags: 'issue' },
+  async () => {
+    const received: NotificationBody[] = []
+    const { nodes } = await nodePair({
+      rules: [],
+      conflicts: { targets: [{ notify: (notice) => void received.push(notice) }] },
+    })
+    for (const round of [1, 2, 3]) {
+      // The second incident follows a deletion, and the third a decision.
+      if (round === 2) nodes[0].space('s').delete('t')
+      if (round === 3) await nodes[0].conflicts.resolveAll({ choice: { kind: 'keep-last' } })
+      await nodes[0].synced({ peers: 1 })
+      collide(nodes, round)
+      await whenNotified(nodes, round)
+      // No node still waits for its turn, and a job that one has claimed meanwhile has ended.
+      const idleMs = () => Math.min(...nodes.map(({ machine }) => conflictsOf(machine).jobs.wakeAt)) - Date.now()
+      await expect.poll(idleMs, eventually).toBeGreaterThan(turnMs)
+      await whenNotified(nodes, round)
+      expect(received).toHaveLength(round)
+    }
+    expect(new Set(received.map(({ dedupKey }) => dedupKey)).size).toBe(3)
+    nodes[0].space('s').delete('t')
+    await expect.poll(() => nodes.map(({ machine }) => conflictsOf(machine).jobs.size), eventually).toEqual([0, 0])
+  },
+)
 
 test('[M24] the end of a slow notification does not disturb that of the next incident', async () => {
   const calls: (() => void)[] = []
@@ -169,7 +173,7 @@ test('[M24] the end of a slow notification does not disturb that of the next inc
   await whenNotified(nodes, 2)
 })
 
-test('[M24] neither a node that joins nor one that restarts repeats a notification', async () => {
+test('[M24] neither a node that joins nor one that restarts repeats a notification', { tags: 'issue' }, async () => {
   const dir = await mkdtemp(join(tmpdir(), 'skein-notified-'))
   onTestFinished(() => rm(dir, { recursive: true }))
   const received: NotificationBody[] = []
@@ -428,7 +432,7 @@ test('[M23] a resolver has one call at a time, and is called again if its propos
   expect(asked).toEqual([expect.not.stringContaining('title'), expect.stringContaining('title')])
 })
 
-test("[M23] a target is notified if the resolver's response is invalid", async () => {
+test("[M23] a target is notified if the resolver's response is invalid", { tags: 'issue' }, async () => {
   for (const nonsense of [undefined, 7, { choice: { kind: 'pick' } }, { choice: { kind: 'dismiss' }, confidence: 7 }]) {
     const received: NotificationBody[] = []
     const endpoints = endpointsOf({
@@ -442,29 +446,33 @@ test("[M23] a target is notified if the resolver's response is invalid", async (
   }
 })
 
-test('[M23] a proposal that does not fit the conflict or is not well-formed text is a failure', async () => {
-  const received: NotificationBody[] = []
-  const responses = [
-    { choice: { kind: 'compensate', action: { any: 1 } } },
-    { choice: { kind: 'dismiss' }, reason: 'half \ud83d' },
-    new Error(`${'x'.repeat(499)}\u{1f600}`),
-  ]
-  for (const response of responses) {
-    const endpoints = endpointsOf({
-      resolvers: {
-        model: () => {
-          if (response instanceof Error) throw response
-          return response as never
+test(
+  '[M23] a proposal that does not fit the conflict or is not well-formed text is a failure',
+  { tags: 'issue' },
+  async () => {
+    const received: NotificationBody[] = []
+    const responses = [
+      { choice: { kind: 'compensate', action: { any: 1 } } },
+      { choice: { kind: 'dismiss' }, reason: 'half \ud83d' },
+      new Error(`${'x'.repeat(499)}\u{1f600}`),
+    ]
+    for (const response of responses) {
+      const endpoints = endpointsOf({
+        resolvers: {
+          model: () => {
+            if (response instanceof Error) throw response
+            return response as never
+          },
         },
-      },
-      targets: [{ notify: (notice) => void received.push(notice) }],
-      limits: { attempts: 1 },
-    })
-    received.length = 0
-    await clash(endpoints, withResolver)
-    await until(() => (received.length > 0 ? received : undefined))
-  }
-})
+        targets: [{ notify: (notice) => void received.push(notice) }],
+        limits: { attempts: 1 },
+      })
+      received.length = 0
+      await clash(endpoints, withResolver)
+      await until(() => (received.length > 0 ? received : undefined))
+    }
+  },
+)
 
 test('[M25] a failed action is escalated', async () => {
   const received: NotificationBody[] = []
@@ -474,7 +482,7 @@ test('[M25] a failed action is escalated', async () => {
     limits: { attempts: 1 },
   })
   const [left, , { id, revision }] = await clash(endpoints)
-  left.conflicts.resolve(id, { revision, choice: { kind: 'compensate', action: 'refund back' } })
+  await left.conflicts.resolve(id, { revision, choice: { kind: 'compensate', action: 'refund back' } })
   const isEscalation = (notice: NotificationBody): boolean =>
     notice.event === 'conflict' && notice.conflict.task?.escalation?.options.includes('repeat') === true
   await until(() => received.find(isEscalation))
@@ -622,7 +630,7 @@ test('[M28] the notification of a missing action has all evidence', async () => 
 test('[M25] a long receipt is truncated at a character boundary', async () => {
   const endpoints = endpointsOf({ actions: { back: () => `x${'\u{1f600}'.repeat(5_000)}` } })
   const [left, , { id, revision }] = await clash(endpoints)
-  left.conflicts.resolve(id, { revision, choice: { kind: 'compensate', action: 'back' }, agent: 'ada' })
+  await left.conflicts.resolve(id, { revision, choice: { kind: 'compensate', action: 'back' }, agent: 'ada' })
   const { receipt } = await until(() => left.conflicts.get(id)?.compensations.find(({ state }) => state === 'done'))
   expect(receipt).toContain('\u{1f600}')
 })
@@ -635,7 +643,7 @@ test('[M25] three nodes run an action once, and all have its receipt', async () 
   const endpoints = endpointsOf({ actions: { 'refund back': { command: [path, done] } } })
   const [left, right, { id, revision }] = await clash(endpoints)
   await until(() => right.conflicts.get(id))
-  right.conflicts.resolve(id, { revision, choice: { kind: 'compensate', action: 'refund back' }, agent: 'ada' })
+  await right.conflicts.resolve(id, { revision, choice: { kind: 'compensate', action: 'refund back' }, agent: 'ada' })
   for (const node of [left, right]) {
     const ran = await until(() => node.conflicts.get(id)?.compensations.find(({ state }) => state === 'done'))
     expect(ran.receipt).toEqual({ receipt: 're_9' })
@@ -667,7 +675,7 @@ test('[M25] an action that a node began before it stopped is repeated under its 
     const [conflict] = await Array.fromAsync(before.conflicts.list())
     return conflict ?? Promise.reject(new Error('no conflict yet'))
   }, 60_000)
-  before.conflicts.resolve(id, { revision, choice: { kind: 'compensate', action: 'refund back' } })
+  await before.conflicts.resolve(id, { revision, choice: { kind: 'compensate', action: 'refund back' } })
   await until(() => keys[0])
   await before.close()
   await using after = await open(() => Promise.resolve('re_9'))

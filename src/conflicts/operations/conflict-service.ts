@@ -7,7 +7,9 @@ import { asFields, asList } from '../../base/encoding/value.ts'
 import { SkeinError } from '../../base/errors.ts'
 import { PageItems } from '../../base/page-collector.ts'
 import { checkSettings, type WriteSettings } from '../../crdt/handles/write-settings.ts'
+import type { WriteTurn } from '../../node/hooks.ts'
 import type { AuditLine } from '../../replica/audit-log.ts'
+import { turnOf, type RequestTurn } from '../../service/entries/request-turn.ts'
 import type { Choice, EntryOperation } from '../record/choice.ts'
 import type { ConflictEvent } from '../record/conflict-events.ts'
 import type { Conflict } from '../resolve/evidence.ts'
@@ -26,6 +28,7 @@ import type {
   SpaceRules,
   StatsOptions,
 } from '../driver/conflicts-api.ts'
+import type { ConflictGroup } from '../driver/conflict-groups.ts'
 import { isDeletedSpace } from '../record/deleted-space-writes.ts'
 import { question } from '../rules/task-escalation.ts'
 import type { SkeinNode } from '../../node/node.ts'
@@ -41,6 +44,7 @@ import {
   type Caller,
   type Permission,
 } from '../../service/auth/authorize.ts'
+import { keysToDecide } from '../system-keys.ts'
 import { auditText } from '../views.ts'
 import type { FleetView } from '../../service/fleet-view.ts'
 import { decodeBinaryArguments, decodeCursor, encodeCursor } from '../../base/encoding/json.ts'
@@ -121,6 +125,32 @@ export class ConflictService {
       last = conflict
       if (!matches(conflict) || !hasPermissionOnAll(caller, 'read', conflict)) continue
       page.add(conflict)
+    }
+    return { items: page.items, cursor: undefined }
+  }
+
+  /** Lists the groups of the open conflicts that the caller may read. The cursor is a position, so pages may shift. */
+  async groups(
+    caller: Caller,
+    filter: Pick<ConflictOptions, 'space'>,
+    { limit = 100, cursor }: Paging,
+  ): Promise<Page<ConflictGroup>> {
+    this.#checkListing(caller, filter)
+    this.#node.checkReadable()
+    const listing = ['cg', filter.space ?? null]
+    const [skipped] = cursor === undefined ? [0] : (decodeCursor(cursor, listing, 'number') as [number])
+    const spaces = this.#node.replica.spaces.filter(
+      ({ name }) => name === (filter.space ?? name) && isSpaceVisible(caller, name),
+    )
+    const page = new PageItems<ConflictGroup>(limit)
+    for await (const group of this.#node.conflicts.groups(
+      spaces,
+      (each) => hasPermissionOnKeys(caller, 'read', each),
+      skipped,
+    )) {
+      if (page.isFull) return { items: page.items, cursor: encodeCursor(listing, skipped + page.items.length) }
+      page.add(group)
+      await this.#node.yieldToScheduler(caller.id)
     }
     return { items: page.items, cursor: undefined }
   }
@@ -207,6 +237,18 @@ export class ConflictService {
     return this.#node.conflicts.history(id, { space })
   }
 
+  /** Returns the turn for which a decision must wait. A request that `act` will reject gets none. */
+  turnToDecide(caller: Caller, id: string, within: string | undefined): WriteTurn | undefined {
+    try {
+      const conflict = this.#find(caller, id, within)
+      requirePermissionOnAll(caller, 'resolve', conflict)
+      return turnOf(this.#node, caller, [], { space: conflict.space, announce: keysToDecide(conflict) })
+    } catch (error) {
+      if (error instanceof SkeinError) return undefined
+      throw error
+    }
+  }
+
   /**
    * Applies an action to a conflict. A proposal requires the `write` or `resolve` permission on all entries involved.
    * All other actions require `resolve`. A correction also requires `write` on the entries that it changes.
@@ -215,9 +257,9 @@ export class ConflictService {
     caller: Caller,
     action: ConflictAction,
     id: string,
-    request: WriteRequest & { readonly space?: string },
+    request: WriteRequest & { readonly space?: string; readonly turn?: RequestTurn },
   ): Promise<ActionResponse> {
-    const { once, wait, timeoutMs, agent: requestedAgent, space: within, ...options } = request
+    const { turn, once, wait, timeoutMs, agent: requestedAgent, space: within, ...options } = request
     const conflict = this.#find(caller, id, within)
     const { space } = conflict
     const permission = action === 'propose' && !hasPermissionOnAll(caller, 'resolve', conflict) ? 'write' : 'resolve'
@@ -239,11 +281,22 @@ export class ConflictService {
         replayed: true,
       }
     }
+    if (turn?.failure !== undefined) throw turn.failure
     const { conflicts } = this.#node
-    const act = conflicts[action].bind(conflicts) as (id: string, options: object) => Receipt<ActionResponse['result']>
+    const act = conflicts[action === 'resolve' ? 'resolveInTurn' : action].bind(conflicts) as (
+      id: string,
+      options: object,
+    ) => Receipt<ActionResponse['result']>
     const receipt = act(id, { ...withBytes(options), space, ...(agent !== undefined && { agent }) })
     const { version, changed, result } = receipt
-    const response = { version, changed, space, ...(result !== undefined && { result }) }
+    turn?.end(changed)
+    const response = {
+      version,
+      changed,
+      space,
+      ...(result !== undefined && { result }),
+      ...(turn && { withoutTurn: turn.withoutTurn }),
+    }
     if (once !== undefined) once.session.retain(once.number, response)
     const durability = await awaitWriteConcern(this.#fleet, space, version, () => receipt.durable, writeConcern)
     // The conflict may have ended while the write was replicated.
@@ -443,10 +496,18 @@ function spaceNotFound(space: string): SkeinError {
 }
 
 function hasPermissionOnAll(caller: Caller, permission: Permission, conflict: Conflict): boolean {
-  const { space, keys } = conflict
+  const { space } = conflict
   // Deciding a conflict about a deleted space needs the permission on the whole space, because the decision also
   // affects entries that the conflict does not list, and may create new keys.
   if (permission !== 'read' && isDeletedSpace(conflict) && !hasPermission(caller, permission, space)) return false
+  return hasPermissionOnKeys(caller, permission, conflict)
+}
+
+function hasPermissionOnKeys(
+  caller: Caller,
+  permission: Permission,
+  { space, keys }: Pick<Conflict, 'space' | 'keys'>,
+): boolean {
   return keys.length === 0
     ? hasPermission(caller, permission, space)
     : keys.every((key) => hasPermission(caller, permission, space, key))

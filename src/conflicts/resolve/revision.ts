@@ -25,7 +25,8 @@ import type { Choice } from '../record/choice.ts'
 import { deletionSide, type DerivedConflict } from '../record/derived-conflict.ts'
 import { deletedSpace } from '../rules/deleted-space.ts'
 import { deletion } from '../rules/deletion.ts'
-import { cellNameOf } from '../rules/finding.ts'
+import { cellNameOf, keysOf } from '../rules/finding.ts'
+import { race } from '../rules/race.ts'
 import type { SpaceView } from '../rules/space-view.ts'
 import { question } from '../rules/task-escalation.ts'
 import { fieldPicks } from './pick.ts'
@@ -44,7 +45,10 @@ export function revisionOf(space: Entries, conflict: DerivedConflict): string {
   const { state, keys, signature } = conflict
   if (state === 'closed' || conflict.rule.kind === question || conflict.rule.kind === deletedSpace) return signature
   const entries = keys.map((key) => space.entry(key))
+  const contested = keysOf(conflict.reasons.filter(({ rule }) => rule.kind !== race))
   const holders = entries.map((entry): Value => {
+    // A claim that a winner has merely taken on the side may change hands.
+    if (!contested.includes(entry.key)) return null
     const { fence, holder } = claim.read(entry.cells(claim.id)).value
     return [fence, holder]
   })
@@ -62,7 +66,7 @@ export function revisionOf(space: Entries, conflict: DerivedConflict): string {
 
 /** Names the disputed fields that have no value, as in a conflict that awaits a person although its cause is gone. */
 function removedFields(space: Entries, { disputes }: DerivedConflict): readonly string[] {
-  const removed = disputes.flatMap(({ values }) => values.filter(({ absence }) => absence === 'removed'))
+  const removed = disputes.flatMap(({ values }) => values.filter(({ isRemoved }) => isRemoved))
   const cells = new Map(removed.map((value) => [cellNameOf(value), value]))
   return Array.from(cells)
     .slice(0, maxRemovedFields)

@@ -5,6 +5,7 @@ import { connect } from '../../../packages/client/index.ts'
 import { cluster } from '../../../packages/testing/cluster/index.ts'
 import { serveNode } from '../../../test/support/service/http/server.test-kit.ts'
 import type { SkeinError } from '../../base/errors.ts'
+import { originId } from '../../crdt/version-vector.ts'
 import type { SpaceHandle } from '../../node/api/space-handle.ts'
 import type { SkeinNode } from '../../node/node.ts'
 import { newJoinToken } from '../../node/security/join-token.ts'
@@ -92,12 +93,12 @@ describe.for(['embedded', 'client'])('%s', (kind) => {
     expect(await conflicts()).toEqual([])
   })
 
-  test('[OW1] update keeps every increment, and says that it was confirmed', async () => {
+  test('[OW1] update keeps every increment, and none goes ahead without its turn', async () => {
     const { spaces, conflicts } = await racers()
     const increment = async (space: SpaceHandle): Promise<void> => {
       for (let count = 0; count < 10; count++) {
         const read = await space.record<{ n: number }>('k').update((record) => ({ n: record!.n + 1 }))
-        expect(read.confirmed).toBe(true)
+        expect(read.withoutTurn).toBe(false)
       }
     }
     await Promise.all([...spaces, ...spaces].map(increment))
@@ -119,8 +120,8 @@ test('[OW1] one request creates an entry in a new space over HTTP, and a rejecte
   const create = ({ request }: (typeof servers)[number], space: string, op: string) =>
     request('POST', `/v1/spaces/${space}/entries/k/ops?basedOn=`, { body: { type: 'register', op, value: 1 } })
   const responses = await Promise.all(servers.map((server) => create(server, 'new', 'set')))
-  expect(responses.map(({ body }) => String(body['confirmed'] ?? body['code'])).sort()).toEqual([
-    'true',
+  expect(responses.map(({ body }) => String(body['withoutTurn'] ?? body['code'])).sort()).toEqual([
+    'false',
     'version_mismatch',
     'version_mismatch',
   ])
@@ -208,13 +209,13 @@ test('[OW4] a loser gets the value of the winner', async () => {
   expect(losers.map(({ details }) => details['value'])).toEqual([winner, winner])
 })
 
-test('[OW8] [OW2] nodes that are cut off all win, unconfirmed but for the home, and that is a conflict', async () => {
+test('[OW8] [OW2] nodes that are cut off all win, without a turn but for the home, and that is a conflict', async () => {
   const { fleet, spaces, conflicts } = await threeNodes()
   await fleet.partition([0], [1], [2])
-  const confirmed = await Promise.all(spaces.map((space) => space.claim('c').hold((_signal, _fence, it) => it)))
-  expect(confirmed.filter(Boolean).length).toBeLessThanOrEqual(1)
+  const withoutTurn = await Promise.all(spaces.map((space) => space.claim('c').hold((_signal, _fence, it) => it)))
+  expect(withoutTurn.filter(Boolean).length).toBeGreaterThanOrEqual(2)
   expect(fleet.nodes.map((node) => node.hooksOf(WriteTurns).counts)).toEqual(
-    confirmed.map((it) => ({ confirmed: Number(it), unconfirmed: Number(!it) })),
+    withoutTurn.map((it) => ({ in_turn: Number(!it), without_turn: Number(it) })),
   )
   await Promise.all(
     spaces.map((space, at) =>
@@ -231,7 +232,9 @@ test('[OW8] [OW2] nodes that are cut off all win, unconfirmed but for the home, 
 test('[OW6] with local, a conditional write is applied at once, and every node wins', async () => {
   const { spaces } = await threeNodes()
   const receipts = spaces.map((space) => space.as({ local: true }).claim('c').acquire(60_000))
-  expect(receipts.map(({ result, confirmed }) => [result.fence, confirmed])).toEqual(spaces.map(() => [1, undefined]))
+  expect(receipts.map(({ result, withoutTurn }) => [result.fence, withoutTurn])).toEqual(
+    spaces.map(() => [1, undefined]),
+  )
 })
 
 test('[OW6] a receipt has no properties until it is awaited, even on a single node', async () => {
@@ -243,7 +246,7 @@ test('[OW6] a receipt has no properties until it is awaited, even on a single no
   ]) {
     expect(() => receipt.result).toThrow('await this write before reading its result')
     await receipt
-    expect([receipt.changed, receipt.confirmed]).toEqual([true, true])
+    expect([receipt.changed, receipt.withoutTurn]).toEqual([true, false])
   }
 })
 
@@ -282,4 +285,57 @@ test('[OW7] pipelined writes ask for their turns together, and clients that writ
   expect(expected.mock.invocationCallOrder[keys.length - 2]).toBeLessThan(wrote.mock.invocationCallOrder[0]!)
   const outcomes = await Promise.all([create(0, keys), create(1, keys.toReversed()), create(2, keys)])
   expect(outcomes.flat().filter((outcome) => outcome === 'won')).toHaveLength(keys.length)
+})
+
+test('[OW8] the last host of a fleet has its turns once it has given up the others', async () => {
+  await using fleet = await cluster(2)
+  await fleet.nodes[0].space('s').record('k').set({ n: 0 })
+  await fleet.converged()
+  await fleet.stop(0)
+  await fleet.kill(1)
+  const record = (await fleet.restart(0)).space('s').record('k')
+  expect((await record.get().update({ n: 1 })).withoutTurn).toBe(false)
+})
+
+test('[OW10] [OW11] a restarted node does not win a deleted job, as the home or not, although its link is slow to open', async () => {
+  await using fleet = await cluster(2)
+  // Each node is the home of some of these.
+  const names = Array.from({ length: 12 }, (_, at) => `s${at}`)
+  const spaces = names.map((name) => fleet.nodes[0].space(name))
+  await Promise.all(names.map((name) => fleet.nodes[1].space(name).record('job').set({ status: 'todo' })))
+  await expect.poll(() => spaces.every((space) => space.has('job')), { timeout: 20_000 }).toBe(true)
+  await fleet.converged()
+  const versions = spaces.map((space) => space.version('job'))
+  // After a graceful stop, opening the node would wait for its first link.
+  await fleet.kill(1)
+  await Promise.all(spaces.map((space) => space.delete('job')))
+  await fleet.delay(150)
+  const node = await fleet.restart(1)
+  const outcomes = await race(names, (name, at) =>
+    node.space(name).as({ basedOn: versions[at]! }).record('job').set({ status: 'doing' }),
+  )
+  expect(outcomes).toEqual(names.map(() => 'version_mismatch'))
+})
+
+test('[OW11] while missed writes arrive, a write fails at the timeout of its caller, and close does not wait for it', async () => {
+  const { fleet, spaces } = await threeNodes()
+  const [node] = fleet.nodes
+  const { granted } = Object.getOwnPropertyDescriptors(Tickets.prototype)
+  const dots = [{ origin: originId('f'.repeat(32)), seq: 1 }]
+  using _ = vi.spyOn(Tickets.prototype, 'granted').mockImplementation(function (this: Tickets, from, grant, nowMs) {
+    granted.value?.call(this, from, { ...grant, dots }, nowMs)
+  })
+  const transfer = setInterval(() => node.machine.catchUpProgress.steps++, 10)
+  onTestFinished(() => clearInterval(transfer))
+  const { server, request } = await serve(node)
+  await using client = await connect({ node: server.url, timeoutMs: 1_000 })
+  const [{ body }, outcomes] = await Promise.all([
+    request('POST', '/v1/spaces/s/entries/new/ops?basedOn=&timeout=700', { body: { type: 'flag', op: 'enable' } }),
+    race([client.space('s')], (space) => space.as({ basedOn: '' }).flag('new').enable()),
+  ])
+  expect([body['code'], body['state'], ...outcomes]).toEqual(['catching_up', 'unchanged', 'catching_up'])
+  expect(spaces[0]!.has('new')).toBe(false)
+  const waiting = race([spaces[0]!], (space) => space.claim('c').acquire(1_000))
+  await fleet.stop(0)
+  expect(await waiting).toEqual(['closed'])
 })

@@ -9,10 +9,12 @@ import type { Host } from '../../../packages/testing/sim/node-driver.ts'
 import { spaceOf } from '../../../packages/testing/simulated-program.ts'
 import { openConflicts } from '../checkers/conflicts.ts'
 import type { EndedCall } from './calls.ts'
-import { faultsEndMs, hasSlowLink, type Climate } from './scenarios.ts'
+import { hasSlowLink, healthyFromMs, type Climate } from './scenarios.ts'
 
 export const hotKey = 'hot'
 export const probePrefix = 'probe/'
+/** The entries of generated programs. They have all types, expire, and also get plain writes. */
+export const programPrefix = 'program/'
 
 /** The longest wait under any faults, and under a single one. */
 const maxWaitMs = 2_100
@@ -22,8 +24,6 @@ const slowMs = 450
 const maxSlowCalls = 2
 /** How often a node pings a silent peer. */
 const pingIntervalMs = 1_000
-/** How soon after a single fault there is one winner again. */
-const recoveryMs = 1_500
 /** The least share of the increments that a node gets, as a fraction of an equal share. */
 const minShare = 1 / 2
 const incrementsPerNode = 8
@@ -48,9 +48,8 @@ export class TurnOracle {
   readonly #increments = new Map<number, number>()
   readonly #lastIdleSendMs = new Map<number, number>()
   readonly #slowCalls = new Map<number, number>()
-  /** The nodes that have had no confirmed write since the faults ended. */
-  readonly #unconfirmed = new Set<Host>()
-  /** From this time on, every race must have one winner. */
+  /** The nodes that have had no turn since the faults ended. */
+  readonly #awaitingTurn = new Set<Host>()
   readonly #healthyFromMs: number
   #openCalls = 0
   #lastCallMs = -Infinity
@@ -58,28 +57,33 @@ export class TurnOracle {
   constructor(context: CheckerContext, climate: Climate) {
     this.#context = context
     this.#climate = climate
-    if (climate === 'one fault') this.#healthyFromMs = faultsEndMs(context.options.seed) + recoveryMs
-    else this.#healthyFromMs = ['calm', 'bystander', 'old peer'].includes(climate) ? 0 : Infinity
+    this.#healthyFromMs = healthyFromMs(context.options.seed)
   }
 
   /** The agents of a node have started. */
   started(host: Host): void {
     this.#increments.set(host.index, this.#increments.get(host.index) ?? 0)
-    // An old peer that ranks first is never the home, and chaos may leave no majority.
-    const canConfirm = this.#climate !== 'chaos' && this.#climate !== 'old peer'
-    if (canConfirm) this.#unconfirmed.add(host)
+    // An old peer that ranks first is never the home, and chaos may leave the home unreachable.
+    const canHaveTurn = this.#climate !== 'chaos' && this.#climate !== 'old peer'
+    if (canHaveTurn) this.#awaitingTurn.add(host)
   }
 
   get hasMeasuredShares(): boolean {
     return this.#climate === 'calm' && sum(this.#increments.values()) >= incrementsPerNode * this.#increments.size
   }
 
-  awaitsConfirmation(host: Host): boolean {
-    return this.#unconfirmed.has(host)
+  awaitsTurn(host: Host): boolean {
+    return this.#awaitingTurn.has(host)
   }
 
   began(): void {
     this.#openCalls++
+  }
+
+  /** A call that `began` has ended. */
+  returned(): void {
+    this.#openCalls--
+    this.#lastCallMs = this.#context.now
   }
 
   applied({ delta, own }: AppliedDelta): void {
@@ -89,19 +93,18 @@ export class TurnOracle {
   }
 
   ended(call: EndedCall): void {
-    const { host, dot, error, isConfirmed } = call
-    this.#openCalls--
-    this.#lastCallMs = call.endedMs
-    this.#count(error?.code ?? (dot === undefined ? 'changed nothing' : isConfirmed ? 'confirmed' : 'unconfirmed'))
+    const { host, dot, error, withoutTurn } = call
+    this.returned()
+    this.#count(error?.code ?? (dot === undefined ? 'changed nothing' : withoutTurn ? 'without a turn' : 'in turn'))
     this.#checkWait(call)
     if (this.#climate === 'chaos' && !this.#isSound(call)) return
     if (error !== undefined) this.#checkRejection(call)
     if (dot === undefined) return
     this.#checkWinner({ ...call, dot })
     if (writes(call, hotKey)) this.#incremented(host)
-    if (isConfirmed && this.#context.healed) this.#unconfirmed.delete(host)
-    if (!isConfirmed && this.#climate === 'calm' && !this.#context.healed)
-      this.#context.violate('one winner', `${describe(call)} is unconfirmed in a healthy fleet`)
+    if (!withoutTurn && this.#context.healed) this.#awaitingTurn.delete(host)
+    if (withoutTurn && this.#climate === 'calm' && !this.#context.healed)
+      this.#context.violate('one winner', `${describe(call)} had no turn in a healthy fleet`)
   }
 
   /** [OW5] */
@@ -115,8 +118,8 @@ export class TurnOracle {
   }
 
   pendingWork(): string | undefined {
-    const [host] = this.#unconfirmed
-    return host && `the conditional writes of node ${host.index} are still unconfirmed`
+    const [host] = this.#awaitingTurn
+    return host && `the conditional writes of node ${host.index} still have no turn`
   }
 
   quiescent(): void {
@@ -154,7 +157,8 @@ export class TurnOracle {
     for (const host of context.holders(name)) {
       const { n } = readRecord(host, host.replica?.find(name) as Space, hotKey)
       if (n !== total) context.violate('one winner', `node ${host.index} has kept ${n} of ${total} increments`)
-      const conflict = openConflicts(host, name).find(({ keys }) => keys.some((key) => this.#winners.has(key)))
+      const isGuarded = (key: string): boolean => this.#winners.has(key) && !key.startsWith(programPrefix)
+      const conflict = openConflicts(host, name).find(({ keys }) => keys.some(isGuarded))
       if (conflict !== undefined)
         context.violate('one winner', `node ${host.index} has a conflict (${conflict.kind}) on ${conflict.keys.join()}`)
     }
@@ -168,28 +172,23 @@ export class TurnOracle {
       for (const other of earlier) {
         if (covers(call.vector, other.dot) || !writes(other, key)) continue
         const isSameVersion = call.versions[key] === other.versions[key]
-        const areConfirmed = isSameVersion && call.isConfirmed && other.isConfirmed
-        if (other.endedMs >= this.#healthyFromMs || (this.#climate === 'stalls' && areConfirmed))
+        const areInTurn = isSameVersion && !call.withoutTurn && !other.withoutTurn
+        if (other.endedMs >= this.#healthyFromMs || (this.#climate === 'stalls' && areInTurn))
           this.#context.violate('one winner', `both ${describe(other)} and ${describe(call)} have won ${key}`)
         if (isSameVersion) rivals.add(other)
       }
       earlier.push(call)
     }
-    if (rivals.size > 0 && process.env['DUP'])
-      console.log(
-        '   dup',
-        describe(call),
-        call.isConfirmed,
-        [...rivals].map((r) => describe(r) + r.isConfirmed),
-      )
     if (rivals.size > 0) this.#count('a second winner')
-    if (call.isConfirmed && [...rivals].some(({ isConfirmed }) => isConfirmed)) this.#count('a second confirmed winner')
+    if (!call.withoutTurn && [...rivals].some(({ withoutTurn }) => !withoutTurn)) this.#count('a second winner in turn')
   }
 
   /** [OW2] The time for which the caller's own process was frozen is not a wait. */
   #checkWait(call: EndedCall): void {
     const { host, startedMs, endedMs } = call
     if (host.frozenUntil >= startedMs) return
+    // [OW11] Only in chaos does a node miss enough writes to wait for them.
+    if (this.#climate === 'chaos' && call.sawTransfer) return
     const context = this.#context
     const waitedMs = endedMs - startedMs
     const isOneFault = !['calm', 'stalls', 'chaos'].includes(this.#climate)
@@ -213,6 +212,7 @@ export class TurnOracle {
       return context.violate('bounded waits', `${describe(call)} has failed: ${error?.message}`)
     const isClaim = error.code === 'claim_held'
     const key = (isClaim ? keysOf(call)[0] : error.details['key']) as string
+    if (key.startsWith(programPrefix)) return
     const isCause = (dot: Dot): boolean => covers(vector, dot) && (isClaim || !covers(readVector, dot))
     if (!listOf(this.#changes, key).some(isCause))
       return context.violate('true rejections', `${describe(call)} was rejected, although ${key} is unchanged`)

@@ -5,15 +5,22 @@ import { Tickets } from '../../../src/coordination/tickets.ts'
 import { TurnProtocol } from '../../../src/coordination/turn-protocol.ts'
 import { checkVersion } from '../../../src/crdt/based-on.ts'
 import type { OriginId } from '../../../src/crdt/version-vector.ts'
+import { noteWins } from '../../../src/crdt/wins.ts'
 import type { Space } from '../../../src/replica/space.ts'
+import { runScenario } from '../../../packages/testing/sim/simulation.ts'
 import { runSeed } from '../campaign.test-kit.ts'
-import { climateOf } from './scenarios.ts'
+import { allCheckers } from '../checkers/all-checkers.ts'
+import { hotKey } from './oracle.ts'
+import { racingAgents } from './racing-agents.ts'
+import { climateOf, turnsScenario } from './scenarios.ts'
 
 vi.mock('../../../src/crdt/based-on.ts', { spy: true })
+vi.mock('../../../src/crdt/wins.ts', { spy: true })
 
 afterEach(() => {
   vi.restoreAllMocks()
   vi.mocked(checkVersion).mockReset()
+  vi.mocked(noteWins).mockReset()
 })
 
 const calmSeed = 27
@@ -26,14 +33,14 @@ test.each([
     calmSeed,
     'version_mismatch',
   ],
-  ['[OW1] twelve distant nodes keep their places in a queue that takes over 2 s', 364, 'confirmed'],
-  ['[OW1] stalls never confirm two winners', 73, 'unconfirmed'],
-  ['[OW2] nodes restart, leave and join', 32, 'confirmed'],
+  ['[OW1] twelve distant nodes keep their places in a queue that takes over 2 s', 364, 'in turn'],
+  ['[OW1] stalls never give two winners their turns', 55, 'without a turn'],
+  ['[OW2] nodes restart, leave and join', 32, 'in turn'],
   ['[OW2] a partition costs one short wait, and soon after it there is one winner again', 42, 'a second winner'],
-  ['[OW2] a one-way partition that cuts off two writers costs under 1 s', 119, 'unconfirmed'],
+  ['[OW2] a one-way partition that cuts off two writers costs under 1 s', 119, 'without a turn'],
   ['[OW2] a home that lacks the feature costs one short wait', oldPeerSeed, 'an uncontended write paid for a fault'],
   ['[OW3] lost and forged messages break no other rule', chaosSeed, 'a second winner'],
-  ['[OW5] a silent node that has been forgotten leaves no timer', 66, 'unconfirmed'],
+  ['[OW5] a silent node that has been forgotten leaves no timer', 66, 'without a turn'],
 ])('%s (seed %i)', (_, seed, event) => {
   const { violation, counts } = runSeed(seed, 0, 'turns', false)
   expect(violation).toBeUndefined()
@@ -50,6 +57,21 @@ describe('the simulation finds a planted fault', () => {
       granted.value?.call(this, from, { ...grant, dots: [] }, nowMs)
     })
     expect(brokenRule(calmSeed)).toBe('one winner')
+  })
+
+  test('a conditional write leaves no note', () => {
+    vi.mocked(noteWins).mockReturnValue()
+    // Otherwise the oracle for conflicts would report it first.
+    const checkers = [racingAgents, ...allCheckers]
+    expect(runScenario(turnsScenario(calmSeed), { checkers }).violations[0]?.rule).toBe('listed races')
+  })
+
+  test('a decision takes no turn', () => {
+    const { enter } = Object.getOwnPropertyDescriptors(Tickets.prototype)
+    vi.spyOn(Tickets.prototype, 'enter').mockImplementation(function (this: Tickets, keys, wake) {
+      return keys.written.some((key) => key.startsWith('dispute/')) ? false : enter.value?.call(this, keys, wake)
+    })
+    expect(brokenRule(calmSeed)).toBe('one decider')
   })
 
   test('[OW1] a node loses its place in the queue with each rejection', () => {
@@ -91,9 +113,8 @@ describe('the simulation finds a planted fault', () => {
 
   test('[OW4] a write is rejected although its entry is unchanged', async () => {
     const actual = await vi.importActual<{ checkVersion: typeof checkVersion }>('../../../src/crdt/based-on.ts')
-    let calls = 0
     vi.mocked(checkVersion).mockImplementation((entry, version, vector) =>
-      actual.checkVersion(entry, ++calls % 50 === 0 ? '' : version, vector),
+      actual.checkVersion(entry, entry.key === hotKey ? '' : version, vector),
     )
     expect(brokenRule(calmSeed)).toBe('true rejections')
   })
