@@ -58,7 +58,9 @@ export class ClientDoc<T = Value> extends AnyDoc<Remote, T> {
       // If the entry has been deleted since it was fetched, the change would wait forever for its dependencies.
       const operation = { type: 'doc', op: 'change', change: access.bytes(bytes) }
       const basedOn = exists && { [key]: anyVersion, ...versionsOf(access.settings.basedOn ?? {}, key) }
-      access.send(write, { do: 'op', key, operation, ...(basedOn && { basedOn }) })
+      // Concurrent changes merge, so the check that the document still exists needs no turn.
+      const condition = basedOn && { basedOn, ...(access.settings.basedOn === undefined && { allowRaces: true }) }
+      access.send(write, { do: 'op', key, operation, ...condition })
       await write.responseTo(0)
     } catch (error) {
       // The node may lack this change, so the next one must neither depend on it nor use its actor.

@@ -68,7 +68,7 @@ export function versionsOf(basedOn: BasedOn, key: string | undefined): EntryVers
 
 /**
  * Returns the keys that `versions` names although no operation of the request writes them. Throws `too_large` if there
- * are more than `limits.premises`.
+ * are more than `limits.transactReads`.
  */
 export function premiseKeys(versions: EntryVersions, operations: readonly { readonly key: string }[]): string[] {
   const written = new Set(operations.map(({ key }) => key))
@@ -78,7 +78,7 @@ export function premiseKeys(versions: EntryVersions, operations: readonly { read
 }
 
 export function checkPremiseCount(count: number): void {
-  if (count <= limits.premises) return
-  const message = `basedOn must name at most ${limits.premises} entries that the transaction does not write`
-  throw new SkeinError('too_large', message, { limit: limits.premises })
+  if (count <= limits.transactReads) return
+  const message = `a transaction must be based on at most ${limits.transactReads} entries that it does not write`
+  throw new SkeinError('too_large', message, { limit: limits.transactReads })
 }

@@ -1,5 +1,4 @@
 /** One call of a conditional write: whether it needs a turn, on which keys, and for how long it waits. */
-import { anyVersion } from '../base/based-on-validation.ts'
 import { utf8Length } from '../base/encoding/bytes.ts'
 import { SkeinError } from '../base/errors.ts'
 import { limits } from '../base/limits.ts'
@@ -20,11 +19,11 @@ import type { TurnProtocol } from './turn-protocol.ts'
 /** The delay that `catching_up` asks clients to leave between attempts. Untuned. */
 const retryAfterMs = 100
 
-/** The space as the calling agent sees it. Its transactions take no turn. */
+/** The space as the calling agent sees it. */
 export interface LocalHandle {
   entry(key: string): Entry
   nowMs(): number
-  transact(work: (tx: Transaction) => void): unknown
+  atomically(work: (tx: Transaction) => void): unknown
 }
 
 /** The machine must take a step after each call of a method. */
@@ -122,15 +121,18 @@ function keysOf(
   handle: LocalHandle,
   { operations, versions = {}, announced = [], awaited = [] }: PlannedWrite,
 ): { readonly keys: TurnKeys; readonly isComplete: boolean } {
-  const based = new Set(Object.keys(versions).filter((key) => versions[key] !== anyVersion))
   const byKey = Map.groupBy(operations, ({ key }) => key)
+  const isFence = ({ type, op }: PlannedOperation): boolean => type === 'claim' && op === 'check'
   // An operation that follows another on its entry cannot be tried alone.
   const isRacing = (operation: PlannedOperation): boolean =>
     isConditionalOperation(operation.type, operation.op) &&
-    (byKey.get(operation.key)?.length !== 1 || canRace(handle, operation))
-  const racing = operations.filter((operation) => based.has(operation.key) || isRacing(operation))
-  const written = new Set([...racing.map(({ key }) => key), ...announced])
-  const read = operations.length === 0 ? [...awaited] : [...based].filter((key) => !written.has(key))
+    (isFence(operation) || byKey.get(operation.key)?.length !== 1 || canRace(handle, operation))
+  const isConditional = Object.keys(versions).length > 0 || operations.some(isRacing)
+  // An entry that is written without being read needs the turn too, because another transaction may have read it.
+  const changed = isConditional ? operations.flatMap((operation) => (isFence(operation) ? [] : operation.key)) : []
+  const written = new Set([...changed, ...announced])
+  const premises = new Set([...Object.keys(versions), ...operations.filter(isFence).map(({ key }) => key), ...awaited])
+  const read = [...premises].filter((key) => !written.has(key))
   let freeBytes = maxKeyBytes
   // A key has a header of up to 3 bytes.
   const fits = (key: string): boolean => (isKey(key) || isRecordKey(key)) && (freeBytes -= 3 + utf8Length(key)) >= 0
@@ -162,7 +164,7 @@ const rollback = new Error('the trial is rolled back')
 function canRace(handle: LocalHandle, operation: PlannedOperation): boolean {
   let isRace = false
   try {
-    handle.transact((tx) => {
+    handle.atomically((tx) => {
       isRace = takesSomething(tx, operation, handle.nowMs())
       throw rollback
     })

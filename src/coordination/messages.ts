@@ -43,7 +43,7 @@ export type TurnMessage = { [Kind in keyof Bodies]: MessageOf<Kind> }[keyof Bodi
 
 /** With these limits, every message fits into a channel's frame. */
 export const maxDots = 2_048
-export const maxKeyBytes = 60_000
+export const maxKeyBytes: number = limits.conditionalKeyBytes
 
 /** Lists a version vector for a message. If it is too large, the origins that were added first are left out. */
 export function listDots(vector: ReadonlyVector | undefined): Dot[] {

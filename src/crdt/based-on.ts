@@ -7,7 +7,7 @@
  */
 import { anyVersion, checkPremiseCount, splitBasedOn, type EntryVersions } from '../base/based-on-validation.ts'
 import { none } from '../base/collections/short-lists.ts'
-import { binaryString, fromBinaryString } from '../base/encoding/bytes.ts'
+import { binaryString, fromBinaryString, utf8Length } from '../base/encoding/bytes.ts'
 import { tryDecodeValue } from '../base/encoding/msgpack.ts'
 import { asList, type Value } from '../base/encoding/value.ts'
 import { SkeinError } from '../base/errors.ts'
@@ -92,18 +92,32 @@ export function noteConditionalWrites(
   for (const key of read) if (!isReservedKey(key)) writeRepeatedValues(change, entryOf(key))
   const changed = new Map<string, readonly CellWrite[]>()
   change.eachChanged(({ key }, writes) => changed.set(key, writes))
-  for (const key of read) if (changed.has(key)) change.win(key)
-  const premises = read
-    .filter((key) => !changed.has(key))
+  const based = Object.keys(versions)
+  for (const key of based) if (changed.has(key)) change.win(key)
+  const unchanged = based.filter((key) => !changed.has(key))
+  checkPremiseCount(unchanged.length)
+  if (based.length > 0) checkKeyBytes([...unchanged, ...changed.keys()])
+  if (changed.size === 0) return
+  const premises = unchanged
+    .filter((key) => versions[key] !== anyVersion)
+    .slice(0, limits.premises)
     .map((key) => [key, versionOf(summarizeEntry(entryOf(key)).heads)] as const)
   if (premises.length === 0) return
-  checkPremiseCount(premises.length)
   const written = Array.from(changed).flatMap(([key, writes]) => {
     const puts = writes.filter(({ type, value }) => value !== undefined && type !== notesTypeId)
     return puts.length > 0 && !isReservedKey(key) ? { key, puts } : none
   })
   const bearer = written.find(({ puts }) => puts.some(({ type }) => typeOf(type)?.overwrites === true)) ?? written[0]
   if (bearer !== undefined) noteWrite(change, entryOf(bearer.key), bearer.puts, premises)
+}
+
+/** More keys would not fit into the request for a turn. */
+function checkKeyBytes(keys: readonly string[]): void {
+  const limit = limits.conditionalKeyBytes
+  const sizeBytes = keys.reduce((sum, key) => sum + 3 + utf8Length(key), 0)
+  if (sizeBytes <= limit) return
+  const message = `the keys of a conditional write must have at most ${limit} bytes, not ${sizeBytes}: split the transaction`
+  throw new SkeinError('too_large', message, { limit, sizeBytes })
 }
 
 /** Marks the values of a merge write as based on a read, with a note that has no premises. See `merge-write.ts`. */

@@ -116,6 +116,6 @@ export function sendsAfterDurable(writes: readonly { readonly type: TypeId }[]):
 
 /** Reports whether only one of several nodes should succeed with the operation, as if it had `basedOn`. */
 export function isConditionalOperation(type: string | undefined, operation: string): boolean {
-  if (type === 'claim') return operation === 'acquire' || operation === 'renew'
+  if (type === 'claim') return operation === 'acquire' || operation === 'renew' || operation === 'check'
   return type === 'budget' && operation === 'grantOnce'
 }

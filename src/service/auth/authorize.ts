@@ -244,7 +244,7 @@ export function authorize(caller: Caller, need: RequiredPermission, args: Readon
     const permission = need === 'any' ? 'read' : need
     if (!isAllowed) throw forbidden(caller, permission, 'the node', { permission })
   } else if (need === 'any') requireSpaceVisible(caller, space)
-  else if (operations?.length === 0) requirePermissionInSpace(caller, need, space)
+  else if (operations?.length === 0) requirePermissionInSpace(caller, need, space, 'read')
   else if (operations !== undefined) for (const write of operations) requireWritePermission(caller, need, space, write)
   else if (key !== undefined)
     requireWritePermission(caller, need, space, { ...(operation?.type === 'budget' && operation), key })

@@ -1,5 +1,5 @@
 /** The turn for which a caller's conditional write waits, or its read of the latest value. */
-import { versionsOf, type BasedOn } from '../../base/based-on-validation.ts'
+import { anyVersion, versionsOf, type BasedOn } from '../../base/based-on-validation.ts'
 import { SkeinError } from '../../base/errors.ts'
 import { isConditionalOperation } from '../../crdt/types/all-types.ts'
 import type { PlannedWrite, WriteTurn } from '../../node/hooks.ts'
@@ -23,6 +23,7 @@ interface TurnArguments {
   readonly agent?: string
   readonly local?: boolean
   readonly allowReserved?: boolean
+  readonly allowRaces?: boolean
   readonly deadline?: number
   readonly timeoutMs?: number
 }
@@ -39,9 +40,14 @@ export function turnOf(
   const isConditional = basedOn !== undefined || operations.some(({ type, op }) => isConditionalOperation(type, op))
   if (!isConditional && announced.length === 0) return undefined
   const versions = basedOn === undefined ? undefined : versionsOf(basedOn, key)
+  const onlyChecksExistence = versions && Object.values(versions).every((version) => version === anyVersion)
+  if (request.allowRaces === true && onlyChecksExistence === true && announced.length === 0) return undefined
   const agent = agentOf(caller, request.agent) ?? node.settings.agent
   const timeoutMs = request.deadline === undefined ? (request.timeoutMs ?? defaultTimeoutMs) : attemptTimeoutMs
-  return new RequestTurn(node, request, { operations, versions, announced, agent, timeoutMs })
+  const mayCreateSpace =
+    operations.length + announced.length > 0 ||
+    Object.keys(versions ?? {}).some((read) => hasPermission(caller, 'write', request.space, read))
+  return new RequestTurn(node, request, { operations, versions, announced, agent, timeoutMs }, mayCreateSpace)
 }
 
 /**
@@ -71,10 +77,12 @@ export class RequestTurn implements WriteTurn {
   readonly #node: SkeinNode
   readonly #request: TurnArguments
   readonly #write: PlannedWrite
+  readonly #mayCreateSpace: boolean
   #space: Space | undefined
   #turn: WriteTurn | undefined
 
-  constructor(node: SkeinNode, request: TurnArguments, write: PlannedWrite) {
+  constructor(node: SkeinNode, request: TurnArguments, write: PlannedWrite, mayCreateSpace: boolean = true) {
+    this.#mayCreateSpace = mayCreateSpace
     this.#node = node
     this.#request = request
     this.#write = write
@@ -113,12 +121,12 @@ export class RequestTurn implements WriteTurn {
     const { replica } = this.#node
     const { operations, versions = {}, agent } = this.#write
     const { allowReserved = false, deadline = Infinity } = this.#request
-    if (this.#node.now() > deadline) return undefined
+    if (!this.#mayCreateSpace || this.#node.now() > deadline) return undefined
     try {
       const handle = this.#node
         .space(this.#request.space)
         .withOnly({ agent, basedOn: versions, allowReserved, skipsTurn: true })
-      handle.transact((tx) => {
+      handle.atomically((tx) => {
         runInTransaction(tx, operations)
         throw rollback
       })
