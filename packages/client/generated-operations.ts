@@ -41,6 +41,7 @@ export const reads: ReadonlySet<unknown> = new Set([
   'memories',
   'peers',
   'prefixes',
+  'preview',
   'purged',
   'query',
   'readText',

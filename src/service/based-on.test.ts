@@ -111,7 +111,7 @@ test.each([
 
 test('a request names a limited number of entries that it does not write', async () => {
   await using it = await serveNode(await openNodeWithPlugins({ memory: true }))
-  const basedOn = Object.fromEntries(Array.from({ length: limits.premises + 1 }, (_, at) => [`read/${at}`, '*']))
+  const basedOn = Object.fromEntries(Array.from({ length: limits.transactReads + 1 }, (_, at) => [`read/${at}`, '*']))
   const { body } = await it.request('POST', '/v1/spaces/s/transact', { body: { operations: [], basedOn } })
   expect(body).toMatchObject({ code: 'too_large' })
 })

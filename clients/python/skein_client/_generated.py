@@ -81,6 +81,7 @@ REPETITION: Final[Mapping[str, Repetition]] = {
     "op": "numbered",
     "peers": "read",
     "prefixes": "read",
+    "preview": "read",
     "propose": "numbered",
     "purge": "never",
     "purged": "read",

@@ -12,7 +12,9 @@ import { agentOf, requireWritePermission, redactError, type Caller } from '../au
 import type { FleetView } from '../fleet-view.ts'
 import { isInterim, type DeferredWrites, type ReplayedResponse, type Sessions } from '../dedup/sessions.ts'
 import { decodeBinaryArguments, jsonOf } from '../../base/encoding/json.ts'
-import { rejectUnknownArguments } from '../../crdt/types/all-types.ts'
+import { rejectUnknownArguments, requireType, type TypeName } from '../../crdt/types/all-types.ts'
+import type { Read } from '../../crdt/handles/access-interface.ts'
+import { checkSize } from '../../node/api/large-entry-pages.ts'
 import { runInTransaction, type KeyedOperation } from './client-transaction.ts'
 import type { RequestTurn } from './request-turn.ts'
 import { versionAfter } from './client-versions-and-etags.ts'
@@ -204,7 +206,8 @@ export class Writes {
     return this.write(caller, space, [key], ['delete'], request, (handle) => {
       if (handle.has(key)) return appliedTo(handle, key, handle.delete(key))
       // A failed precondition takes precedence, so check it with an empty transaction.
-      if (request.basedOn !== undefined) handle.transact(() => undefined, { basedOn: versionsOf(request.basedOn, key) })
+      if (request.basedOn !== undefined)
+        handle.atomically(() => undefined, { basedOn: versionsOf(request.basedOn, key) })
       throw new SkeinError('not_found', `space ${space} has no entry ${key}`, { key })
     })
   }
@@ -216,8 +219,9 @@ export class Writes {
     request: BasedWriteRequest,
   ): Promise<WriteOutcome<TransactResult>> {
     const keys = [...new Set(operations.map(({ key }) => key))]
-    return this.write(caller, space, keys, ['transact', operations], request, (handle) => {
-      const receipt = handle.transact((tx) => runInTransaction(tx, operations))
+    const existed = this.#node.replica.find(space) !== undefined
+    const outcome = this.write(caller, space, keys, ['transact', operations], request, (handle) => {
+      const receipt = handle.atomically((tx) => runInTransaction(tx, operations))
       const applied = {
         version: receipt.version,
         changed: receipt.changed,
@@ -226,6 +230,31 @@ export class Writes {
       }
       return [receipt, applied]
     })
+    // A transaction that only checks its reads needs no space, and its caller may have no right to create one.
+    if (!existed && operations.length === 0) this.#removeSpace(space)
+    return outcome
+  }
+
+  /** Reads an entry as the operations would leave it. Nothing is applied, and no space is left behind. */
+  preview(
+    caller: Caller,
+    target: { readonly space: string; readonly key: string; readonly type: string },
+    operations: readonly KeyedOperation[],
+    { agent, local, allowReserved }: WriteRequest,
+  ): Omit<Read<unknown>, 'conflicts'> {
+    const { space, key } = target
+    const type = requireType(target.type).name as TypeName
+    if (operations.some((operation) => operation.key !== key))
+      throw invalid('operations', `must all have the key ${key}`)
+    const settings = checkSettings({ agent: agentOf(caller, agent), local, allowReserved } as WriteSettings)
+    const existed = this.#node.replica.find(space) !== undefined
+    const read = this.#inSpace(space, undefined, (handle) => {
+      const { access } = handle.withOnly(settings)
+      checkSize(access.entry(checkKey(key)), {})
+      return access.preview(key, type, (tx) => runInTransaction(tx, operations))
+    })
+    if (!existed) this.#removeSpace(space)
+    return read
   }
 
   /**
@@ -360,7 +389,7 @@ function applyAsOneDelta(
     return run(tx, row)
   }
   try {
-    const { result: receipts, version, durable } = handle.transact((tx) => rows.map((row) => runInTime(tx, row)))
+    const { result: receipts, version, durable } = handle.atomically((tx) => rows.map((row) => runInTime(tx, row)))
     return receipts.map(({ result, changed }) => ({
       result,
       changed,
