@@ -4,17 +4,28 @@
  */
 import { limits, SkeinError } from '@skein/core/base'
 import { AwaitableWrite, awaitLocalDurability } from '@skein/core/primitives'
-import { invalidOption } from '@skein/core/handles'
+import {
+  invalidOption,
+  notCommitted,
+  outcomeBeforeCommit,
+  type BufferedWrite,
+  type TransactionRun,
+} from '@skein/core/handles'
 import type { ReachOptions } from '@skein/core'
 import { call } from './typed-requests.ts'
 import type { PendingWrites, WriteResponse } from './pending-writes.ts'
+
+interface Buffered {
+  readonly run: TransactionRun
+  readonly write: BufferedWrite
+}
 
 export class ClientReceipt<Result = undefined> extends AwaitableWrite<Result> {
   readonly #writes: PendingWrites
   readonly #index: number
   readonly #pick: (response: WriteResponse) => unknown
-  /** True for an operation within a transaction, which is durable only with the whole transaction. */
-  readonly #isInTransaction: boolean
+  /** Set for an operation within a transaction, which is durable only with the whole transaction. */
+  readonly #buffered: Buffered | undefined
   #durable: Promise<void> | undefined = undefined
   #isObserved = false
   /** The unhandled rejection that reports a failure which the application has not awaited so far. */
@@ -25,14 +36,14 @@ export class ClientReceipt<Result = undefined> extends AwaitableWrite<Result> {
     writes: PendingWrites,
     index: number = 0,
     pick: (response: WriteResponse) => unknown = resultOf,
-    isInTransaction: boolean = false,
+    buffered?: Buffered,
   ) {
     super()
     this.#writes = writes
     this.#index = index
     this.#pick = pick
-    this.#isInTransaction = isInTransaction
-    if (!isInTransaction) writes.register(this, index)
+    this.#buffered = buffered
+    if (buffered === undefined) writes.register(this, index)
   }
 
   /** The operation's result, if it has one, such as the id of a budget reservation or the fencing token of a claim. */
@@ -41,7 +52,7 @@ export class ClientReceipt<Result = undefined> extends AwaitableWrite<Result> {
   }
 
   protected outcome(): Promise<Result> {
-    return this.#isInTransaction ? Promise.reject(notDurableAlone()) : this.result
+    return this.#buffered?.run.hasEnded === false ? outcomeBeforeCommit(this.#buffered.write) : this.result
   }
 
   /** False if the write changed nothing, and so wrote no delta. */
@@ -69,9 +80,7 @@ export class ClientReceipt<Result = undefined> extends AwaitableWrite<Result> {
 
   /** Resolves once the write has reached its configured durability. */
   get durable(): Promise<void> {
-    return (this.#durable ??= this.#isInTransaction
-      ? Promise.reject(notDurableAlone())
-      : this.#observe(() => undefined))
+    return (this.#durable ??= this.#buffered ? Promise.reject(notDurableAlone()) : this.#observe(() => undefined))
   }
 
   /**
@@ -113,6 +122,8 @@ export class ClientReceipt<Result = undefined> extends AwaitableWrite<Result> {
   }
 
   #observe<T>(select: (response: WriteResponse) => T): Promise<T> {
+    // The function of the transaction would wait for its own commit.
+    if (this.#buffered?.run.hasEnded === false) throw notCommitted(`the outcome of ${this.#buffered.write.op}`)
     this.#isObserved = true
     this.#unhandled?.catch(() => undefined)
     this.#writes.session.unawaited.delete(this)

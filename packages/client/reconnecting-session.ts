@@ -368,9 +368,6 @@ export class Session implements WatchHost {
     if (this.#isClosing) throw new SkeinError('closed', 'the client is closed')
   }
 
-  /** Whether the function of a transaction is running. */
-  isStaging = false
-
   /**
    * Throws `closed` or `busy` if the session cannot accept another request. Unlike `send`, does not check a request's
    * size.

@@ -10,7 +10,7 @@ import type {
 } from '@skein/core/plugin'
 import { base64Of, bytesOf, jsonOf, limits, SkeinError } from '@skein/core/base'
 import { checkOptions, monotonicClock, versionsOf } from '@skein/core/primitives'
-import { checkOperation, invalidOption, type Access, type Updated, type Writer } from '@skein/core/handles'
+import { checkOperation, TransactionGuard, type Access, type Updated, type Writer } from '@skein/core/handles'
 import type {
   AuthoredText,
   CellSibling,
@@ -76,13 +76,21 @@ export class RemoteSpaceAccess implements Access<Remote> {
   readonly space: string
   readonly settings: ClientWriteSettings
   readonly schemas: SpaceSchemas | undefined
+  readonly guard: TransactionGuard
   /**
    * The request fields that all writes through this object share (the space and the write settings), as JSON text
    * without braces.
    */
   readonly #head: string
 
-  constructor(session: Session, space: string, settings: ClientWriteSettings, schemas: SpaceSchemas | undefined) {
+  constructor(
+    session: Session,
+    space: string,
+    settings: ClientWriteSettings,
+    schemas: SpaceSchemas | undefined,
+    guard: TransactionGuard = new TransactionGuard(),
+  ) {
+    this.guard = guard
     this.mainSession = session
     this.space = space
     this.settings = settings
@@ -173,6 +181,7 @@ export class RemoteSpaceAccess implements Access<Remote> {
   }
 
   async readText(key: string, query: TextReadOptions, options: CallOptions = {}): Promise<string | Uint8Array> {
+    this.checkWaiting()
     const { signal } = checkOptions(options, ['signal'])
     const { content } = await call(
       this.session,
@@ -216,10 +225,15 @@ export class RemoteSpaceAccess implements Access<Remote> {
     return this.#write({ do: 'op', operation: { ...args, type, op } }, key)
   }
 
-  async update(key: string, args: Arguments, version: string): Promise<Updated> {
+  async update(key: string, args: Arguments | undefined, version: string): Promise<Updated> {
     const { mainSession, space, settings, schemas } = this
     const basedOn = settings.basedOn === undefined ? version : { ...versionsOf(settings.basedOn, key), [key]: version }
     const based = new RemoteSpaceAccess(mainSession, space, { ...settings, basedOn }, schemas)
+    if (args === undefined) {
+      const check = based.pending()
+      based.send(check, { do: 'transact', operations: [], basedOn: versionsOf(basedOn, key) })
+      return { version, withoutTurn: (await check.responseTo(0)).withoutTurn }
+    }
     const receipt = based.run(key, 'record', 'set', args)
     return { version: await receipt.version, withoutTurn: await receipt.withoutTurn }
   }
@@ -256,9 +270,8 @@ export class RemoteSpaceAccess implements Access<Remote> {
 
   readonly monotonicMs: typeof steadyMs = steadyMs
 
-  /** A write beside a transaction would be applied even if the transaction failed. */
   checkWaiting(): void {
-    if (this.mainSession.isStaging) throw invalidOption('inside transact, every write must go through its argument tx')
+    this.guard.check(this.settings)
   }
 
   bytes(bytes: Uint8Array): string {
@@ -271,6 +284,7 @@ export class RemoteSpaceAccess implements Access<Remote> {
     args: ArgumentsWithoutSpace<Name>,
     signal?: AbortSignal,
   ): Promise<ResponseOf<Name> | undefined> {
+    this.checkWaiting()
     try {
       return await call(
         this.session,
@@ -290,6 +304,7 @@ export class RemoteSpaceAccess implements Access<Remote> {
     args: ArgumentsWithoutSpace<Name>,
     signal?: AbortSignal,
   ): AsyncGenerator<ResponseOf<Name>, void, void> {
+    this.checkWaiting()
     try {
       yield* pages(this.session, name, { space: this.space, ...args, ...this.#local } as never, signal)
     } catch (error) {

@@ -1,6 +1,6 @@
 /** A space over a connection: handles for its entries, transactions, listings and watches. */
 import { limits, SkeinError, type Value } from '@skein/core/base'
-import { checkOptions, versionsOf } from '@skein/core/primitives'
+import { checkOptions } from '@skein/core/primitives'
 import type {
   CountQuery,
   CountResult,
@@ -38,6 +38,7 @@ import {
   type FirstQuery,
   type KeyUnder,
   type SchemaRestrictions,
+  type TransactionGuard,
   type TypedChange,
   type TypedRow,
 } from '@skein/core/handles'
@@ -46,11 +47,11 @@ import { ClientText } from './client-text.ts'
 import { ClientDoc } from './client-doc.ts'
 import { ClientLiveQuery } from './live-query.ts'
 import { ClientPresence } from './presence.ts'
-import { ClientReceipt } from './receipt.ts'
+import type { ClientReceipt } from './receipt.ts'
 import type { Session } from './reconnecting-session.ts'
 import { RemoteSpaceAccess, type ClientWriteSettings } from './space-access.ts'
 import { ClientTasks } from './tasks.ts'
-import { stageOperations, type ClientTransaction } from './transaction.ts'
+import { transact, type ClientTransaction } from './transaction.ts'
 import { ClientWatch } from './watch.ts'
 
 export class ClientSpace<Schemas extends SpaceSchemas = SpaceSchemas> extends Handles<Schemas, Remote> {
@@ -63,14 +64,22 @@ export class ClientSpace<Schemas extends SpaceSchemas = SpaceSchemas> extends Ha
   /** @internal For the clients of plugins. */
   declare readonly access: RemoteSpaceAccess
 
-  constructor(session: Session, name: string, settings: ClientWriteSettings, schemas: SpaceSchemas | undefined) {
-    super(new RemoteSpaceAccess(session, checkName(name, 'space name', limits.spaceNameBytes), settings, schemas))
+  constructor(
+    session: Session,
+    name: string,
+    settings: ClientWriteSettings,
+    schemas: SpaceSchemas | undefined,
+    guard?: TransactionGuard,
+  ) {
+    super(
+      new RemoteSpaceAccess(session, checkName(name, 'space name', limits.spaceNameBytes), settings, schemas, guard),
+    )
     this.name = name
   }
 
   /** The same space with other settings for writes. The setting `local` also applies to reads of entries. */
   as({ signal, announce, allowRaces, ...settings }: ClientWriteSettings): ClientSpace<Schemas> {
-    const { mainSession, settings: before, schemas } = this.access
+    const { mainSession, settings: before, schemas, guard } = this.access
     return new ClientSpace(
       mainSession,
       this.name,
@@ -82,6 +91,7 @@ export class ClientSpace<Schemas extends SpaceSchemas = SpaceSchemas> extends Ha
         ...(allowRaces && { allowRaces }),
       },
       schemas,
+      guard,
     )
   }
 
@@ -109,24 +119,16 @@ export class ClientSpace<Schemas extends SpaceSchemas = SpaceSchemas> extends Ha
   }
 
   /**
-   * Runs `work` as a transaction: everything that it writes through its argument becomes one delta, which is applied,
-   * stored and replicated atomically. `work` must be synchronous and cannot read. If it throws, nothing is sent. The
-   * receipt's `result` holds the result of each operation.
+   * Runs a transaction, and resolves with what `work` returns. All writes that it makes through `tx` are applied, stored
+   * and replicated atomically. If it throws, nothing is written.
+   *
+   * The transaction is conditional on what it reads through `tx`: if any of that has changed, `work` runs again, even if it
+   * threw or wrote nothing. It may be asynchronous, and delays no other caller. One that only writes asks no other node.
    */
-  transact(
-    work: (tx: ClientTransaction<Schemas>) => unknown,
-    settings?: ClientWriteSettings,
-  ): ClientReceipt<readonly unknown[]> {
+  transact<T>(work: (tx: ClientTransaction<Schemas>) => T, settings?: ClientWriteSettings): ClientReceipt<Awaited<T>> {
     if (typeof work !== 'function') throw invalidOption('transact requires a function')
     const { access } = settings === undefined ? this : this.as(settings)
-    const { basedOn } = access.settings
-    // Reject a single version now, as an embedded node does.
-    if (basedOn !== undefined) versionsOf(basedOn, undefined)
-    const write = access.pending()
-    const operations = stageOperations(work, write, access)
-    if (operations.length === 0 && basedOn === undefined) write.endUnchanged()
-    else access.send(write, { do: 'transact', operations })
-    return new ClientReceipt(write, 0, ({ results }) => results ?? [])
+    return transact(access, work) as ClientReceipt<Awaited<T>>
   }
 
   /**

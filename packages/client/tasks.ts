@@ -113,7 +113,7 @@ export class ClientTasks implements TaskQueue<ClientTransaction> {
    * request.
    */
   #staged(write: (tx: ClientTransaction) => unknown): readonly KeyedOperation[] {
-    return stageOperations(write, this.#access.pending(), this.#access)
+    return stageOperations(this.#access, write)
   }
 
   /** Sends a write after the attempt's earlier ones. The node recognizes only the latest write if it is resent. */

@@ -1,83 +1,188 @@
-/** Client transactions: operations are staged here and executed atomically by the node. */
-import type { Arguments, KeyedOperation } from '@skein/core/plugin'
-import { base64Of, fromJson, jsonOf } from '@skein/core/base'
-import { checkOperation, Handles, invalidOption, type Access } from '@skein/core/handles'
-import type { SpaceSchemas } from '@skein/core'
-import type { Remote } from './remote-handles.ts'
+/** A client's transaction. Its reads go to the node at once, and its writes are sent together. See `transaction-run.ts`. */
+import type { Arguments, KeyedOperation, TypeName } from '@skein/core/plugin'
+import { base64Of, fromJson, jsonOf, type SkeinError } from '@skein/core/base'
+import {
+  checkOperation,
+  commitWhenCurrent,
+  Handles,
+  invalidOption,
+  operationOf,
+  rejectListings,
+  TransactionRun,
+  type Access,
+  type BufferedWrite,
+  type Updated,
+} from '@skein/core/handles'
+import { versionsOf } from '@skein/core/primitives'
+import type { CellSibling, Read, SpaceSchemas, TextReadOptions } from '@skein/core'
+import type { CallOptions, ReadOptions, Remote } from './remote-handles.ts'
 import { checkJson, checkSizes } from './check-json.ts'
-import type { PendingWrite } from './pending-writes.ts'
+import type { PendingWrite, WriteResponse } from './pending-writes.ts'
 import { ClientReceipt } from './receipt.ts'
-import type { RemoteSpaceAccess } from './space-access.ts'
+import { RemoteSpaceAccess } from './space-access.ts'
+import { call } from './typed-requests.ts'
 
-/** The `tx` argument that `transact` passes to its function. Its handles can write but cannot read. */
+/** The `tx` argument that `transact` passes to its function. */
 export class ClientTransaction<Schemas extends SpaceSchemas = SpaceSchemas> extends Handles<Schemas, Remote> {
   /** @internal */
-  constructor(access: StagedAccess) {
+  constructor(access: BufferedAccess) {
     super(access)
   }
 }
+rejectListings(ClientTransaction)
 
-/** Runs a transaction's function and returns the operations that it staged. */
-export function stageOperations<Schemas extends SpaceSchemas>(
-  work: (tx: ClientTransaction<Schemas>) => unknown,
-  write: PendingWrite,
-  { mainSession, schemas }: RemoteSpaceAccess,
-): readonly KeyedOperation[] {
-  const access = new StagedAccess(write, schemas)
-  let result: unknown
-  mainSession.isStaging = true
-  try {
-    result = work(new ClientTransaction<Schemas>(access))
-  } finally {
-    access.hasEnded = true
-    mainSession.isStaging = false
+type Work<Schemas extends SpaceSchemas> = (tx: ClientTransaction<Schemas>) => unknown
+
+export function transact<Schemas extends SpaceSchemas>(
+  access: RemoteSpaceAccess,
+  work: Work<Schemas>,
+): ClientReceipt<unknown> {
+  const outcome = access.pending()
+  let latest = startRun(access, work, outcome)
+  const receipt = new ClientReceipt(outcome, 0, () =>
+    latest.result instanceof ClientReceipt ? latest.result.result : latest.result,
+  )
+  if (latest.hasEnded) {
+    // It is sent at once, and so keeps its order among the client's writes.
+    if (latest.failure !== undefined) throw latest.failure.error
+    send(access, latest, outcome)
+    return receipt
   }
-  if (result instanceof Promise) {
-    result.catch(() => undefined)
-    throw invalidOption('the function passed to transact must be synchronous, but it returned a promise')
+  const commit = (run: TransactionRun): Promise<WriteResponse> => {
+    const write = access.pending()
+    send(access, (latest = run), write)
+    return write.responseTo(0)
   }
-  return access.operations
+  commitWhenCurrent(latest, commit).then(
+    (ok) => outcome.settle({ kind: 'ok', ok }),
+    (error: SkeinError | undefined) =>
+      outcome.settle({ kind: 'failed', error: error ?? invalidOption('the function of the transaction failed') }),
+  )
+  return receipt
+}
+
+/** Runs a function that only writes, and returns its operations without sending them. */
+export function stageOperations(access: RemoteSpaceAccess, work: Work<SpaceSchemas>): readonly KeyedOperation[] {
+  const run = startRun(access, work, access.pending())
+  if (!run.hasEnded) throw invalidOption('the function must be synchronous, but it returned a promise')
+  if (run.failure !== undefined) throw run.failure.error
+  return run.writes.map(operationOf)
+}
+
+function startRun<Schemas extends SpaceSchemas>(
+  access: RemoteSpaceAccess,
+  work: Work<Schemas>,
+  outcome: PendingWrite,
+): TransactionRun {
+  const { basedOn } = access.settings
+  return new TransactionRun(
+    (run) => access.guard.during(run, () => work(new ClientTransaction(new BufferedAccess(access, run, outcome)))),
+    basedOn === undefined ? undefined : versionsOf(basedOn, undefined),
+  )
+}
+
+function send(access: RemoteSpaceAccess, run: TransactionRun, write: PendingWrite): void {
+  const basedOn = run.versions()
+  if (run.writes.length === 0 && basedOn === undefined) write.endUnchanged()
+  else access.send(write, { do: 'transact', operations: run.writes.map(operationOf), ...(basedOn && { basedOn }) })
 }
 
 function unsupported(feature: string): never {
-  throw invalidOption(`${feature} is not supported in a client transaction, because the node executes it later`)
+  throw invalidOption(`${feature} cannot be used in a transaction`)
 }
 
-class StagedAccess implements Access<Remote> {
-  readonly operations: KeyedOperation[] = []
-  hasEnded = false
-  readonly #write: PendingWrite
-  readonly #schemas: SpaceSchemas | undefined
+class BufferedAccess implements Access<Remote> {
+  readonly #access: RemoteSpaceAccess
+  readonly #run: TransactionRun
+  readonly #outcome: PendingWrite
+  #unguarded: RemoteSpaceAccess | undefined
 
-  constructor(write: PendingWrite, schemas: SpaceSchemas | undefined) {
-    this.#write = write
-    this.#schemas = schemas
+  constructor(access: RemoteSpaceAccess, run: TransactionRun, outcome: PendingWrite) {
+    this.#access = access
+    this.#run = run
+    this.#outcome = outcome
+  }
+
+  get #reader(): RemoteSpaceAccess {
+    const { mainSession, space, settings, schemas } = this.#access
+    return (this.#unguarded ??= new RemoteSpaceAccess(mainSession, space, settings, schemas))
+  }
+
+  read(key: string, type: TypeName, options?: ReadOptions): Promise<Read<unknown>> {
+    const writes = this.#run.writesTo(key)
+    if (options?.newest !== undefined) this.#run.checkUnwritten(key)
+    return this.#tracked(key, type, options, (read) => (writes.length === 0 ? read : this.#preview(key, type, writes)))
+  }
+
+  newest(key: string, count: number, options?: ReadOptions): Promise<readonly unknown[]> {
+    this.#run.checkUnwritten(key)
+    // The node would answer a request without a count with the whole log.
+    return this.#tracked(key, 'log', { ...options, newest: count ?? 0 }, ({ value }) => value as readonly unknown[])
+  }
+
+  siblings(key: string, type: TypeName, options?: ReadOptions): Promise<CellSibling[]> {
+    this.#run.checkUnwritten(key)
+    return this.#tracked(key, type, options, () => this.#reader.siblings(key, type, options))
+  }
+
+  readText(key: string, query: TextReadOptions, options?: CallOptions): Promise<string | Uint8Array> {
+    if (query.versionName !== undefined) unsupported('versionName')
+    this.#run.checkUnwritten(key)
+    return this.#tracked(key, 'text', options, () => this.#reader.readText(key, query, options))
+  }
+
+  /** Reads the entry and notes its version, which also covers whatever `then` reads of it. */
+  #tracked<T>(
+    key: string,
+    type: TypeName,
+    options: ReadOptions | undefined,
+    then: (read: Read<unknown>) => T | Promise<T>,
+  ): Promise<T> {
+    this.#run.checkReadable(type)
+    const { signal } = this.#access.settings
+    const result = this.#reader.read(key, type, { ...(signal && { signal }), ...options }).then((read) => {
+      this.#run.noteRead(key, read.version)
+      return then(read)
+    })
+    return this.#run.awaitRead(result)
+  }
+
+  async #preview(key: string, type: TypeName, writes: readonly BufferedWrite[]): Promise<Read<unknown>> {
+    const { session, space, settings } = this.#access
+    const { agent, local, allowReserved, signal } = settings
+    const args = { space, type, key, operations: writes.map(operationOf), agent, local, allowReserved }
+    return { value: undefined, by: undefined, ...(await call(session, 'preview', args, signal)) } as Read<unknown>
   }
 
   run(key: string, type: string, op: string, args: Arguments): ClientReceipt<unknown> {
+    const { schemas } = this.#access
     checkJson(args)
     checkSizes(key, type, op, args)
-    if (this.#schemas !== undefined) checkOperation(this.#schemas, key, type, op, args)
+    if (schemas !== undefined) checkOperation(schemas, key, type, op, args)
     // The request is encoded only after the function has returned, which may change its arguments before then.
-    return this.#add({ ...fromJson(JSON.parse(JSON.stringify(jsonOf(args))) as Arguments), key, type, op })
+    return this.#add({ key, type, op, args: fromJson(JSON.parse(JSON.stringify(jsonOf(args))) as Arguments) })
   }
 
   remove(key: string): ClientReceipt {
-    return this.#add({ key, op: 'delete' })
+    return this.#add({ key, type: undefined, op: 'delete', args: {} })
   }
 
-  #add<Result>(operation: KeyedOperation): ClientReceipt<Result> {
-    if (this.hasEnded) throw invalidOption('the transaction has ended, and its handles can no longer be used')
-    const index = this.operations.push(operation) - 1
-    return new ClientReceipt(this.#write, 0, ({ results }) => results?.[index] ?? undefined, true)
+  #add<Result>(write: BufferedWrite): ClientReceipt<Result> {
+    const run = this.#run
+    const index = run.add(write)
+    return new ClientReceipt(this.#outcome, 0, ({ results }) => results?.[index] ?? undefined, { run, write })
+  }
+
+  update(key: string, args: Arguments | undefined, version: string): Promise<Updated> {
+    if (args !== undefined) this.run(key, 'record', 'set', args)
+    return Promise.resolve({ version, withoutTurn: undefined })
+  }
+
+  checkWaiting(method: string): void {
+    if (method !== 'update') unsupported(method)
   }
 
   readonly bytes: typeof base64Of = base64Of
-  readonly read = (): never => unsupported('reading')
-  readonly update = (): never => unsupported('update')
-  readonly newest = (): never => unsupported('reading')
-  readonly siblings = (): never => unsupported('reading')
-  readonly readText = (): never => unsupported('read')
   readonly versions = (): never => unsupported('versions')
   readonly authors = (): never => unsupported('authors')
   readonly history = (): never => unsupported('history')
@@ -85,5 +190,4 @@ class StagedAccess implements Access<Remote> {
   readonly until = (): never => unsupported('hold')
   readonly writer = (): never => unsupported('hold')
   readonly monotonicMs = (): never => unsupported('hold')
-  readonly checkWaiting: typeof unsupported = unsupported
 }

@@ -167,8 +167,8 @@ describe.each(['node', 'client'] as const)('the space of a %s', (host) => {
     await expect(async () => space.transact((tx) => tx.record('task/1').unset('onwer'))).rejects.toThrow(
       'Did you mean owner?',
     )
-    // @ts-expect-error A client's transaction cannot read.
-    await space.transact((tx) => tx.counter('n').get).durable
+    const count: number = await space.transact(async (tx) => (await tx.counter('n').get()).value)
+    expect(count).toBe(0)
     expect(await space.has('n')).toBe(false)
   })
 
