@@ -89,7 +89,7 @@ export async function applyManifests(service: Service, caller: Caller, query: Ap
   const [firstKey = ''] = manifests.keys()
   const basedOn = query.basedOn === undefined ? undefined : { [firstKey]: query.basedOn }
   // Check the precondition now, so that it also applies to a dry run and to a manifest that changes nothing.
-  if (basedOn !== undefined) handle?.transact(() => undefined, { basedOn })
+  if (basedOn !== undefined) handle?.atomically(() => undefined, { basedOn })
   const plansFirst = [...manifests.values()].sort((a, b) => (a.kind === b.kind ? 0 : a.kind === 'plan' ? -1 : 1))
   const { scheduler } = service.node
   const changes: Change[] = []

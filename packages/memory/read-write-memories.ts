@@ -103,7 +103,7 @@ export async function changeMemories(
     if (corrected.length > 0) declareCorrections(service, space)
     // A read is the basis of one change only. If a request changes a memory twice, the last change counts.
     const lastAdded = new Map(added.map((addition) => [addition.id, addition]))
-    const receipt = handle.transact((tx) => ({
+    const receipt = handle.atomically((tx) => ({
       removed: removed.map((id) => {
         const basis = basisOf(reads[id])
         const isSetAgain = basis !== undefined && lastAdded.has(id)

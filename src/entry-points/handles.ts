@@ -50,6 +50,15 @@ export {
   type TextChannel,
   type YjsDoc,
 } from '../crdt/handles/text-binding.ts'
+export { rejectListings, TransactionGuard } from '../crdt/handles/transaction-guard.ts'
+export {
+  commitWhenCurrent,
+  notCommitted,
+  operationOf,
+  outcomeBeforeCommit,
+  TransactionRun,
+  type BufferedWrite,
+} from '../crdt/handles/transaction-run.ts'
 export { checkLimit } from '../crdt/handles/where-filter.ts'
 export {
   checkKey,

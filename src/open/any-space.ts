@@ -1,6 +1,6 @@
 /** The API that the space of an embedded node and the space of a client have in common. */
 import type * as shared from '../crdt/handles/handles.ts'
-import type { HandleResults, HistoryItem, WatchOptions } from '../crdt/handles/access-interface.ts'
+import type { HistoryItem, WatchOptions } from '../crdt/handles/access-interface.ts'
 import type {
   CountQuery,
   CountResult,
@@ -14,7 +14,6 @@ import type {
 import type { KeyUnder, SpaceSchemas, TypedChange } from '../crdt/handles/space-schema-types.ts'
 import type { LiveEvent, LiveQueryOptions } from '../crdt/handles/live-query.ts'
 import type { WriteSettings } from '../crdt/handles/write-settings.ts'
-import type { TypeName } from '../crdt/types/all-types.ts'
 import type { ReachOptions } from '../node/fleet/replication-progress.ts'
 import type { WatchEvent } from '../node/watch/watch.ts'
 import type { EntriesQuery, EntryRow } from '../node/api/space-handle.ts'
@@ -31,11 +30,11 @@ export interface AnySpace<Schemas extends SpaceSchemas = SpaceSchemas> extends P
   readonly name: string
   /** Returns a handle on the same space that applies these settings to all its writes. */
   as(settings: WriteSettings): AnySpace<Schemas>
-  /** Applies the writes of `work` atomically. `work` must be synchronous, and cannot read. */
-  transact(
-    work: (tx: Public<shared.Handles<Schemas, Staged>>) => unknown,
+  /** Applies the writes of `work` atomically, and runs it again if an entry that it has read has changed. */
+  transact<T>(
+    work: (tx: Public<shared.Handles<Schemas, Either>>) => T,
     settings?: WriteSettings,
-  ): AnyReceipt<unknown>
+  ): AnyReceipt<Awaited<T>>
   entries<Prefix extends string = ''>(prefix?: Prefix): AsyncGenerator<EntryRow<Schemas, KeyUnder<Prefix>>, void, void>
   entries<Prefix extends string = ''>(
     query: EntriesQuery<Prefix>,
@@ -64,8 +63,6 @@ type Awaitable<T> = T | Promise<T>
 
 /** Drops the protected members of a class, so that any object with the same public members matches. */
 type Public<Class> = { [Name in keyof Class]: Class[Name] }
-
-type WriteOnly<Handle> = Omit<Handle, 'get' | 'siblings' | 'newest' | 'history' | 'watch' | 'hold'>
 
 /** Awaiting it waits until the write is durable, and gives its result. */
 interface AnyReceipt<Result> extends Pick<Promise<Result>, 'then' | 'catch' | 'finally' | typeof Symbol.toStringTag> {
@@ -108,20 +105,4 @@ interface Either {
   readonly budget: Public<shared.AnyBudget<Either>>
   readonly text: Public<shared.AnyText<Either>>
   readonly doc: Public<shared.AnyDoc<Either, this['of']>>
-}
-
-/** The same inside a transaction. Its handles cannot read, because a client's transaction is executed later. */
-interface Staged extends Omit<HandleResults, TypeName | 'receipt'> {
-  readonly receipt: AnyReceipt<this['of']>
-  readonly register: WriteOnly<shared.AnyRegister<Either, this['of']>>
-  readonly record: Omit<WriteOnly<shared.AnyRecord<Either, this['of']>>, 'update'>
-  readonly counter: WriteOnly<shared.AnyCounter<Either>>
-  readonly set: WriteOnly<shared.AnySet<Either, this['of']>>
-  readonly flag: WriteOnly<shared.AnyFlag<Either>>
-  readonly log: WriteOnly<shared.AnyLog<Either, this['of']>>
-  readonly list: WriteOnly<shared.AnyList<Either, this['of']>>
-  readonly claim: WriteOnly<shared.AnyClaim<Either>>
-  readonly budget: WriteOnly<shared.AnyBudget<Either>>
-  readonly text: WriteOnly<shared.AnyText<Either>>
-  readonly doc: WriteOnly<shared.AnyDoc<Either, this['of']>>
 }

@@ -145,7 +145,7 @@ export class DispatcherDriver {
       has: () => false,
       record: (key) => seen.record(key),
       budget: (key) => seen.budget(key),
-      transact: (work) => this.transact(agent, work),
+      atomically: (work) => this.transact(agent, work),
     }
   }
 

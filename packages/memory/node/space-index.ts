@@ -421,7 +421,7 @@ export class SpaceMemory {
    */
   #write(changes: readonly VectorChange[]): Receipt<void> {
     const { space } = this.#host
-    return space.transact((tx) => {
+    return space.atomically((tx) => {
       for (const { key, text, stored } of changes) {
         if (this.#readRow(space.entry(key)).text !== text) continue
         if (stored === undefined) tx.record(key).unset(vectorField)

@@ -52,7 +52,7 @@ function localHandle(host: Host, { machine: { replica } }: NodeRun, space: Space
   return {
     nowMs,
     entry: (key) => replica.read(space).visibleEntry(key, nowMs()),
-    transact: (work) =>
+    atomically: (work) =>
       replica.transact(space, { nowMs: host.nowMs, agent, reason: undefined }, (change) =>
         stage({ space, change, rejections: [], extensionOf }, work),
       ),

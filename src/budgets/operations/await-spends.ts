@@ -71,7 +71,7 @@ function plainlyHasRights(node: SkeinNode, name: string, byBudget: SpendsByBudge
 function lacksRights(space: SpaceHandle, byBudget: SpendsByBudget): boolean {
   let lacksGrant = false
   try {
-    space.transact((tx) => {
+    space.atomically((tx) => {
       for (const [key, spends] of byBudget) {
         const { granted, spendable, reservations } = tx.budget(key).get().value
         lacksGrant ||= granted === 0

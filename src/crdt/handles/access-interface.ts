@@ -43,8 +43,8 @@ export interface Access<Kind extends HandleResults> {
   history(key: string, ...options: Kind['historyOptions']): Promise<readonly HistoryItem[]>
   watchKey(key: string, options: WatchOptions): Kind['watch']
   run(key: string, type: string, operation: string, args: Arguments): HandleResult<Kind, 'receipt', unknown>
-  /** Runs `set` on a record that has this version. Resolves when the write is durable. */
-  update(key: string, args: Arguments, version: string): Promise<Updated>
+  /** Runs `set` on a record that has this version. Resolves when the write is durable. Without `args`, it only checks. */
+  update(key: string, args: Arguments | undefined, version: string): Promise<Updated>
   remove(key: string): HandleResult<Kind, 'receipt'>
   /** Converts bytes to the form that this kind of space accepts as an operation argument. */
   bytes(bytes: Uint8Array): unknown

@@ -1,9 +1,9 @@
 /** `update`: a write to a record that is based on a read of it. An embedded node and a client share it. */
-import { sleep } from '../../base/async/timers.ts'
 import { isFields, isObject } from '../../base/encoding/value.ts'
 import { SkeinError } from '../../base/errors.ts'
 import { limits } from '../../base/limits.ts'
 import type { Arguments } from '../type-helpers/argument-validators.ts'
+import { commitWhenCurrent, TransactionRun } from './transaction-run.ts'
 import { rejectOptions } from './write-settings.ts'
 
 /** Fields to set. Nested objects are merged field by field, and a field that is undefined is removed. */
@@ -25,7 +25,7 @@ export interface Updatable<Record> {
    * Sets fields on the basis of this read, and resolves when they are durable. Throws `version_mismatch` if the
    * record has changed since. A change on a node that cannot be reached is only revealed by a later merge, as a conflict.
    *
-   * A function receives the whole record, and is called again for as long as the record changes under it.
+   * A function receives the whole record, and is a transaction on it: it runs again if the record has changed.
    *
    * The read follows its own updates: `value` and `version` advance, so it can be updated again.
    */
@@ -48,17 +48,10 @@ export interface Updated {
 
 export interface RecordAccess {
   read(key: string, type: 'record'): Omit<RecordState, 'key'> | PromiseLike<Omit<RecordState, 'key'>>
-  /** Runs `set` on a record that has this version. Resolves when the write is durable. */
-  update(key: string, args: Arguments, version: string): Promise<Updated>
+  /** Runs `set` on a record that has this version. Resolves when the write is durable. Without `args`, it only checks. */
+  update(key: string, args: Arguments | undefined, version: string): Promise<Updated>
   checkWaiting(call: string): void
 }
-
-/** For how long after its first rejection the function form tries again, and the bounds of its pauses. Untuned. */
-const retryTimeoutMs = 30_000
-const initialBackoffMs = 2
-const maxBackoffMs = 500
-/** The node keeps its place in the queue only during short pauses, and the turns of a dozen other nodes may come first. */
-const backoffGrowth = 1.3
 
 /** Returns a copy of a read, a query row or a live event, with the method `update`. */
 export function updatable<State extends RecordState>(access: RecordAccess, state: State): State & Updatable<unknown> {
@@ -102,26 +95,26 @@ class UpdatableRead implements Updatable<unknown> {
     return this
   }
 
-  async #decide(decide: Updater<unknown>): Promise<this> {
-    // A row may lack fields that were not selected, or its whole value. The function must not take them for absent.
-    if (!('exists' in this)) await this.#readAgain()
-    let endMs: number | undefined
-    for (let backoffMs = initialBackoffMs; ; backoffMs = Math.min(backoffGrowth * backoffMs, maxBackoffMs)) {
+  #decide(decide: Updater<unknown>): Promise<this> {
+    let basis: RecordState | undefined
+    const work = async (run: TransactionRun): Promise<unknown> => {
+      // A row may lack fields that were not selected, or its whole value. The function must not take them for absent.
+      if (basis !== undefined || !('exists' in this)) await this.#readAgain()
       // Another update may advance this read while the function runs.
       const { key, value, version } = this
+      basis = { key, value, version }
+      run.noteRead(key, version)
       // The function gets a frozen copy. Changing it in place would write nothing, so that must fail.
-      const fields = await decide(frozenCopy(value))
-      if (fields === undefined) return this
-      try {
-        return await this.#write(fields, { key, value, version })
-      } catch (error) {
-        const isStale = error instanceof SkeinError && error.code === 'version_mismatch' && error.details['key'] === key
-        endMs ??= performance.now() + retryTimeoutMs
-        if (!isStale || performance.now() > endMs) throw error
-      }
-      await sleep(Math.random() * backoffMs)
-      await this.#readAgain()
+      return decide(frozenCopy(value))
     }
+    return commitWhenCurrent(new TransactionRun(work), ({ result }) =>
+      result === undefined ? this.#decline(basis) : this.#write(result, basis),
+    )
+  }
+
+  async #decline({ key, version }: RecordState = this): Promise<this> {
+    this.#withoutTurn = (await this.#access.update(key, undefined, version)).withoutTurn
+    return this
   }
 
   async #readAgain(): Promise<void> {

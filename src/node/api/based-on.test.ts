@@ -111,8 +111,8 @@ test('the number of premises is limited', async () => {
   const space = await openSpace()
   const write = (length: number) =>
     create(space.as({ basedOn: Object.fromEntries(Array.from({ length }, (_, at) => [`read/${at}`, ''])) }))
-  expect(rejectionOf(() => write(limits.premises + 1))?.code).toBe('too_large')
-  expect(rejectionOf(() => write(limits.premises))).toBeUndefined()
+  expect(rejectionOf(() => write(limits.transactReads + 1))?.code).toBe('too_large')
+  expect(rejectionOf(() => write(limits.transactReads))).toBeUndefined()
 })
 
 test('only the version of a read is accepted, and a transaction needs versions by key', async () => {

@@ -7,64 +7,49 @@ import type { ReachOptions } from '../fleet/replication-progress.ts'
 import type { WriteTurn } from '../hooks.ts'
 import type { Receipt } from './receipt.ts'
 
-/** Rolls back a write that must run again in this turn. */
-export class NeedsTurn extends Error {
-  readonly turn: WriteTurn
-
-  constructor(turn: WriteTurn) {
-    super('the write must wait for its turn')
-    this.turn = turn
+/**
+ * Runs `write` in its turn. Throws at once if this node already knows that it must reject the write. `keepArguments` is
+ * called before the write waits, because the caller may then change what it passed.
+ */
+export function applyInTurn<Result>(
+  turn: WriteTurn | undefined,
+  write: () => Receipt<Result>,
+  keepArguments?: () => void,
+): Promise<Applied<Result>> {
+  const pause = turn?.wait()
+  if (pause !== undefined) {
+    keepArguments?.()
+    return pause.then(() => applyInTurn(turn, write))
+  }
+  let receipt: Receipt<Result> | undefined
+  try {
+    receipt = write()
+    return Promise.resolve({ receipt, withoutTurn: turn?.withoutTurn === true })
+  } finally {
+    turn?.end(receipt?.changed === true)
   }
 }
 
-/** A write that has asked for another turn this often goes on without. It may choose its entries at random. Untuned. */
-const maxTurns = 32
-
-/**
- * Runs `write` in its turn. Throws at once if this node already knows that it must reject the write. With `mayWait`,
- * `write` may throw `NeedsTurn`. `keepArguments` is called before the write waits, because the caller may then change
- * what it passed.
- */
+/** Like `applyInTurn`, with a receipt for the caller. */
 export function writeInTurn<Result>(
-  firstTurn: WriteTurn | undefined,
-  write: (mayWait: boolean) => Receipt<Result>,
+  turn: WriteTurn | undefined,
+  write: () => Receipt<Result>,
   keepArguments?: () => void,
 ): Receipt<Result> {
-  let turn = firstTurn
-  let turns = 1
-  const attempt = (): Applied<Result> | Promise<void> => {
-    const pause = turn?.wait()
-    if (pause !== undefined) return pause
-    const mayWait = turns < maxTurns
-    try {
-      const receipt = write(mayWait)
-      turn?.end(receipt.changed)
-      return { receipt, withoutTurn: !mayWait || turn?.withoutTurn === true }
-    } catch (error) {
-      turn?.end(false)
-      if (!(error instanceof NeedsTurn)) throw error
-      ;({ turn } = error)
-      turns++
-      return attempt()
-    }
-  }
-  const finish = async (first: Applied<Result> | Promise<void>): Promise<Applied<Result>> => {
-    let step = first
-    for (; step instanceof Promise; step = attempt()) await step
-    return step
-  }
-  const first = attempt()
-  if (first instanceof Promise) keepArguments?.()
-  const receipt: Pick<Receipt<Result>, PublicMember> = new ConditionalReceipt(finish(first))
+  return conditionalReceipt(applyInTurn(turn, write, keepArguments))
+}
+
+export function conditionalReceipt<Result>(applied: Promise<Applied<Result>>): Receipt<Result> {
+  const receipt: Pick<Receipt<Result>, PublicMember> = new ConditionalReceipt(applied)
   return receipt as Receipt<Result>
 }
 
 type PublicMember = Exclude<keyof Receipt, 'dot'>
 
 /** A promise must not resolve with the receipt itself, which it would await. */
-interface Applied<Result> {
+export interface Applied<Result> {
   readonly receipt: Receipt<Result>
-  readonly withoutTurn: boolean
+  readonly withoutTurn: boolean | undefined
 }
 
 /**
@@ -93,7 +78,7 @@ class ConditionalReceipt<Result> extends AwaitableWrite<Result> {
     return this.#require('version').receipt.version
   }
 
-  get withoutTurn(): boolean {
+  get withoutTurn(): boolean | undefined {
     return this.#require('withoutTurn').withoutTurn
   }
 
@@ -123,11 +108,13 @@ export function copyArguments<T>(args: T): T {
   // A value that exceeds these limits is invalid, and may be cyclic.
   let itemsLeft: number = limits.deltaBytes
   const copy = (value: unknown, depth: number): unknown => {
-    if (depth > 2 * limits.valueDepth || itemsLeft-- < 0) return value
+    if (itemsLeft-- < 0 || typeof value !== 'object' || depth > 2 * limits.valueDepth) return value
     if (value instanceof Uint8Array) return Uint8Array.from(value)
     if (Array.isArray(value)) return value.map((item) => copy(item, depth + 1))
     if (!isFields(value)) return value
-    return Object.fromEntries(Object.entries(value).map(([name, field]) => [name, copy(field, depth + 1)]))
+    const fields: Record<string, unknown> = { ...value }
+    for (const name of Object.keys(fields)) fields[name] = copy(fields[name], depth + 1)
+    return fields
   }
   return copy(args, 0) as T
 }

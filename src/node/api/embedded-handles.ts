@@ -102,7 +102,7 @@ export class DocHandle<T = Value> extends shared.AnyDoc<Embedded, T> {
   override change(change: ChangeFunction<T> | Uint8Array): Receipt {
     if (typeof change !== 'function') return super.change(change)
     // During the first catch-up, this throws rather than show the function an empty document.
-    this.access.cells(this.key, doc)
+    this.access.checkKnown(this.key)
     return this.run('change', { change })
   }
 
@@ -147,6 +147,8 @@ export abstract class EntryAccess implements Access<Embedded> {
   abstract extensionOf(type: TypeId): TypeExtension | undefined
   /** The entry as a read sees it. */
   abstract entry(key: string): Entry
+  /** Throws `catching_up` if the entry is missing here but may exist. */
+  abstract checkKnown(key: string): void
   abstract run(key: string, type: string, operation: string, args: Arguments): Receipt<unknown>
   abstract remove(key: string): Receipt
   /** Wall time in milliseconds. */
@@ -221,8 +223,8 @@ export abstract class EntryAccess implements Access<Embedded> {
     return {}
   }
 
-  update(_key: string, _args: Arguments, _version: string): Promise<Updated> {
-    throw invalidOption('update cannot be used in a transaction: use set, and give transact the setting basedOn')
+  update(_key: string, _args: Arguments | undefined, _version: string): Promise<Updated> {
+    throw unsupportedInTransaction('update')
   }
 
   history(_key: string): Promise<readonly HistoryItem[]> {

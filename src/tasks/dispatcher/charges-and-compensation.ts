@@ -114,7 +114,7 @@ export class Settlement {
   /** Runs `write` in a transaction. Returns false after a `SkeinError`: a retry or another node then makes the write. */
   #write(write: (tx: EntryHandles) => unknown): boolean {
     try {
-      this.#host.space.transact((tx) => void write(tx))
+      this.#host.space.atomically((tx) => void write(tx))
       return true
     } catch (error) {
       if (!(error instanceof SkeinError)) throw error

@@ -59,7 +59,7 @@ export interface WritingSpace<Tx extends EntryHandles> extends EntryHandles {
   readonly agent: string
   has(key: string, type?: string): boolean
   /** Throws a `SkeinError`, and writes nothing, if the node cannot write at present or if `work` throws one. */
-  transact<T>(work: (tx: Tx) => T): AppliedTransaction<T>
+  atomically<T>(work: (tx: Tx) => T): AppliedTransaction<T>
 }
 
 /** What an operation waits for. Each comment states when the driver resumes the operation. */

@@ -229,7 +229,7 @@ export class TaskDispatcher<Tx extends EntryHandles = EntryHandles> {
     const key = requireTaskKey(id)
     if (workflow !== undefined) this.#checkAuthor(space, workflow.id, workflow.attempt)
     if (task.exclusive === true) this.#host.locks()
-    const write = space.transact((tx) => this.#add(tx, key, task, workflow))
+    const write = space.atomically((tx) => this.#add(tx, key, task, workflow))
     yield* waitFor({ kind: 'stored', write })
     return write.result
   }
@@ -258,7 +258,7 @@ export class TaskDispatcher<Tx extends EntryHandles = EntryHandles> {
     this.#isServing = true
     let write: AppliedTransaction<boolean>
     try {
-      write = space.transact((tx) => this.#add(tx, key, task, workflow))
+      write = space.atomically((tx) => this.#add(tx, key, task, workflow))
     } finally {
       this.#isServing = false
     }
@@ -292,7 +292,7 @@ export class TaskDispatcher<Tx extends EntryHandles = EntryHandles> {
   /** Records a heartbeat, which renews the attempt's lease. */
   *heartbeat(space: WritingSpace<Tx>, id: string, attempt: string, note?: Value): DispatcherOperation<void> {
     yield* this.#checkWrite(space, id, attempt)
-    const write = space.transact((tx) => renewAttempt(openTaskEntry(tx, requireTaskKey(id)), attempt, note))
+    const write = space.atomically((tx) => renewAttempt(openTaskEntry(tx, requireTaskKey(id)), attempt, note))
     yield* waitFor({ kind: 'stored', write })
   }
 
@@ -305,7 +305,7 @@ export class TaskDispatcher<Tx extends EntryHandles = EntryHandles> {
     request?: string,
   ): DispatcherOperation<void> {
     yield* this.#checkWrite(space, id, attempt)
-    const write = space.transact((tx) => {
+    const write = space.atomically((tx) => {
       if (writeForAttempt(openTaskEntry(tx, requireTaskKey(id)), attempt, request)) work(tx)
     })
     yield* waitFor({ kind: 'stored', write })
@@ -326,7 +326,7 @@ export class TaskDispatcher<Tx extends EntryHandles = EntryHandles> {
     if (this.#host.read(key)?.settings.effect === undefined) yield* this.#checkLock(key, attempt)
     const writer = { agent: space.agent, nowMs: this.#clocks.wallMs }
     let isWorkSkipped = false
-    const write = space.transact((tx) => {
+    const write = space.atomically((tx) => {
       const entry = openTaskEntry(tx, key)
       const { end, isFirst } = finishAttempt(entry, attempt, outcome, writer)
       balanceCharges(tx, entry, this.#node)
@@ -424,7 +424,7 @@ export class TaskDispatcher<Tx extends EntryHandles = EntryHandles> {
    * side of a partition executes them even if both sides add them.
    */
   *#addRuns(key: string): DispatcherOperation<void> {
-    const write = this.#host.space.transact((tx) =>
+    const write = this.#host.space.atomically((tx) =>
       this.#host.addRuns(openTaskEntry(tx, key), this.exclusive.hasArbiter),
     )
     yield* waitFor({ kind: 'stored', write })
@@ -524,7 +524,7 @@ export class TaskDispatcher<Tx extends EntryHandles = EntryHandles> {
     const unique = attemptIdSuffix(rank, run, this.#attemptCount++)
     try {
       this.rates.prepare(name)
-      const write = space.transact((tx) => {
+      const write = space.atomically((tx) => {
         const begun = beginAttempt(openTaskEntry(tx, key), {
           agent: space.agent,
           nowMs: this.#clocks.wallMs,
@@ -607,7 +607,7 @@ export class TaskDispatcher<Tx extends EntryHandles = EntryHandles> {
     if (this.breakers.requeued(key, taskName(key))) this.index.refresh(taskName(key))
     const end = [{ kind: 'later', at: this.#clocks.wallMs, waitMs: 0 }]
     if (recorded !== undefined)
-      this.#host.space.transact((tx) => openTaskEntry(tx, key).set({ attempts: { [attempt]: { end } } }))
+      this.#host.space.atomically((tx) => openTaskEntry(tx, key).set({ attempts: { [attempt]: { end } } }))
   }
 
   #postpone(key: string, error: SkeinError): void {
@@ -689,7 +689,7 @@ export class TaskDispatcher<Tx extends EntryHandles = EntryHandles> {
     const isTolerant = this.#host.read(key)?.settings.effect !== undefined || isSystemTaskId(idOfTask(key))
     const failure = { key, error: end.error, isTolerant }
     if (!this.breakers.failed(agent, name, this.#clocks.monotonicMs, failure)) return
-    this.#host.space.transact((tx) =>
+    this.#host.space.atomically((tx) =>
       openTaskEntry(tx, key).set({ attempts: { [attempt]: { requestsEscalation: true } } }),
     )
   }
@@ -704,7 +704,9 @@ export class TaskDispatcher<Tx extends EntryHandles = EntryHandles> {
     const lock = yield* this.exclusive.take(key)
     if ('reason' in lock) return
     const { wallMs } = this.#clocks
-    this.#host.space.transact((tx) => takeOver(openTaskEntry(tx, key), lock, this.#node, wallMs, this.#host.generation))
+    this.#host.space.atomically((tx) =>
+      takeOver(openTaskEntry(tx, key), lock, this.#node, wallMs, this.#host.generation),
+    )
     this.#host.ended(key, 'lost')
     yield* this.exclusive.free(key)
   }
@@ -717,7 +719,7 @@ export class TaskDispatcher<Tx extends EntryHandles = EntryHandles> {
     try {
       const task = this.#host.read(key)
       const attempt = expired ?? (task && unfinishedAttempt(task))
-      const write = attempt && this.#host.space.transact((tx) => loseAttempt(openTaskEntry(tx, key), attempt))
+      const write = attempt && this.#host.space.atomically((tx) => loseAttempt(openTaskEntry(tx, key), attempt))
       if (write?.result === true) {
         if (this.#isExclusive(key)) this.#host.start(this.exclusive.free(key))
         return this.#host.ended(key, 'lost')

@@ -354,12 +354,12 @@ export class SpaceTasks {
     const key = requireTaskKey(id)
     const resolved = this.#parts.conflicts?.decide(space, key, choice, reason)
     const writer = { agent: space.agent, nowMs: this.#parts.now() }
-    await (resolved ?? space.transact((tx) => decideTask(openTaskEntry(tx, key), choice, writer, reason)).durable)
+    await (resolved ?? space.atomically((tx) => decideTask(openTaskEntry(tx, key), choice, writer, reason)).durable)
   }
 
   async compensate(space: SpaceHandle, id: string, workflow: string): Promise<string | undefined> {
     const writer = { agent: space.agent, nowMs: this.#parts.now() }
-    const receipt = space.transact((tx) => compensateStep(openTaskEntry(tx, requireTaskKey(id)), workflow, writer))
+    const receipt = space.atomically((tx) => compensateStep(openTaskEntry(tx, requireTaskKey(id)), workflow, writer))
     await receipt.durable
     return receipt.result
   }

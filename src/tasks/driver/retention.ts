@@ -54,7 +54,7 @@ export async function deleteExpiredTasks(
   nowMs: number,
 ): Promise<void> {
   for (let from = 0; from < keys.length; from += deleteBatchSize) {
-    await space.transact((tx) => {
+    await space.atomically((tx) => {
       for (const key of keys.slice(from, from + deleteBatchSize)) {
         const entry = openTaskEntry(tx, key)
         const task = readTask(entry)

@@ -213,7 +213,7 @@ export class DocumentSync {
         // The heads in the message acknowledge the client's changes, whichever way they came. The receipt of an empty
         // transaction covers all that the entry holds now.
         if (this.#clientHasDocument && (this.#mayWrite || this.#wasRejected)) {
-          const receipt = this.#space.transact(() => undefined)
+          const receipt = this.#space.atomically(() => undefined)
           await awaitSaved(this.#space, this.#key, receipt)
         }
         this.#send({ type: 'sync', data })

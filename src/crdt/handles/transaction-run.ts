@@ -1,0 +1,213 @@
+/**
+ * Optimistic transactions, for embedded nodes and clients. A *run* of the application's function notes the version of
+ * each entry that it reads, and buffers its writes. They are then committed as one conditional write. If an entry has
+ * changed meanwhile, the function runs again. No turn is held while it runs.
+ */
+import { AwaitableWrite } from '../../base/async/awaitable-write.ts'
+import { sleep } from '../../base/async/timers.ts'
+import { anyVersion, splitBasedOn, type EntryVersions } from '../../base/based-on-validation.ts'
+import { SkeinError } from '../../base/errors.ts'
+import type { Arguments } from '../type-helpers/argument-validators.ts'
+import { invalidOption } from './write-settings.ts'
+
+/** A transaction fails once it has used up both: the time since its first rejection, and the runs. Untuned. */
+const retryTimeoutMs = 30_000
+const minRuns = 5
+/** The bounds of the pause between two runs. Untuned. */
+const initialBackoffMs = 2
+const maxBackoffMs = 500
+/** The node keeps its place in the queue only during short pauses, and the turns of a dozen other nodes may come first. */
+const backoffGrowth = 1.3
+
+export interface BufferedWrite {
+  readonly key: string
+  /** Undefined for the deletion of the entry. */
+  readonly type: string | undefined
+  readonly op: string
+  readonly args: Arguments
+}
+
+/** Returns the form that a write has in a request. */
+export function operationOf({
+  key,
+  type,
+  op,
+  args,
+}: BufferedWrite): Arguments & { key: string; type?: string; op: string } {
+  return { ...args, key, ...(type !== undefined && { type }), op }
+}
+
+export class TransactionRun {
+  /** Empty if the function has thrown. */
+  writes: BufferedWrite[] = []
+  /** What the function has returned. */
+  result: unknown
+  failure: { readonly error: unknown } | undefined
+  hasEnded = false
+  /** Resolves when the function has ended. Undefined if it was synchronous. */
+  readonly ended: Promise<void> | undefined
+  readonly #work: (run: TransactionRun) => unknown
+  /** The versions that the caller has named. Another run cannot help if one of them is stale. */
+  readonly #named: EntryVersions | undefined
+  #read: Map<string, string> | undefined
+  /** An entry of which the function has seen two states. */
+  #tornKey: string | undefined
+  #pendingReads = 0
+
+  /** Calls `work`, and never throws. */
+  constructor(work: (run: TransactionRun) => unknown, named?: EntryVersions) {
+    this.#work = work
+    this.#named = named
+    try {
+      const result = work(this)
+      if (!isPromise(result)) this.#succeed(result)
+      else this.ended = Promise.resolve(result).then(this.#succeed.bind(this), this.#fail.bind(this))
+    } catch (error) {
+      this.#fail(error)
+    }
+  }
+
+  get hasRead(): boolean {
+    return this.#read !== undefined
+  }
+
+  again(): TransactionRun {
+    return new TransactionRun(this.#work, this.#named)
+  }
+
+  checkOpen(): void {
+    if (this.hasEnded) throw invalidOption('the transaction has ended, and its handles can no longer be used')
+  }
+
+  /** Throws unless the function may read an entry of this type. */
+  checkReadable(type: string): void {
+    this.checkOpen()
+    // Spending takes no turn, and what is left differs between nodes.
+    if (type === 'budget')
+      throw invalidOption('a budget cannot be read in a transaction: spend from it, which fails if too little is left')
+  }
+
+  noteRead(key: string, version: string): void {
+    if (this.hasEnded) return
+    const first = (this.#read ??= new Map<string, string>()).get(key)
+    if (first === undefined) this.#read.set(key, version)
+    else if (!isSameState(first, version)) this.#tornKey = key
+  }
+
+  /** Makes the run fail if its function returns before this read has. Writes that follow the read would be left out. */
+  async awaitRead<T>(read: Promise<T>): Promise<T> {
+    this.#pendingReads++
+    try {
+      return await read
+    } finally {
+      this.#pendingReads--
+    }
+  }
+
+  /** Returns the index of the write. The caller must not change its arguments afterwards. */
+  add(write: BufferedWrite): number {
+    this.checkOpen()
+    return this.writes.push(write) - 1
+  }
+
+  writesTo(key: string): BufferedWrite[] {
+    return this.writes.filter((write) => write.key === key)
+  }
+
+  /** Throws if the run has written the entry. For the reads that cannot show such writes. */
+  checkUnwritten(key: string): void {
+    if (this.writes.some((write) => write.key === key))
+      throw invalidOption(`after a transaction has written ${key}, it must read that entry with get()`)
+  }
+
+  /** Returns the condition of the commit, if it has one. Throws `version_mismatch` if no state can meet it. */
+  versions(): EntryVersions | undefined {
+    if (this.#read === undefined) return this.#named
+    if (this.#tornKey !== undefined) throw changed(this.#tornKey)
+    for (const [key, named] of Object.entries(this.#named ?? {})) {
+      const read = this.#read.get(key)
+      if (read === undefined) continue
+      if (named === anyVersion ? isSameState(read, '') : !isSameState(read, named)) throw changed(key)
+    }
+    return { ...this.#named, ...Object.fromEntries(this.#read) }
+  }
+
+  /** Returns the key of the stale read, if that is why the commit was rejected, and another run may succeed. */
+  staleKey(error: unknown): string | undefined {
+    if (!(error instanceof SkeinError) || error.code !== 'version_mismatch') return undefined
+    const key = String(error.details['key'])
+    const read = this.#read?.get(key)
+    if (read === undefined) return undefined
+    if (this.#named === undefined || !Object.hasOwn(this.#named, key)) return key
+    return this.#named[key] === anyVersion && !isSameState(read, '') ? key : undefined
+  }
+
+  #succeed(result: unknown): void {
+    if (this.#pendingReads > 0) return this.#fail(invalidOption('the function of a transaction must await its reads'))
+    this.result = result
+    this.hasEnded = true
+  }
+
+  #fail(error: unknown): void {
+    this.failure = { error }
+    this.writes = []
+    this.hasEnded = true
+  }
+}
+
+/**
+ * Commits the first run whose reads are current. A run that has thrown or written nothing is committed too, without writes,
+ * so that it never declines because of a stale read. Only `version_mismatch` leads to another run, because it shows that
+ * nothing was applied.
+ */
+export async function commitWhenCurrent<Committed>(
+  first: TransactionRun,
+  commit: (run: TransactionRun) => Promise<Committed>,
+): Promise<Committed> {
+  let endMs: number | undefined
+  for (let run = first, runs = 1; ; run = run.again(), runs++) {
+    if (run.ended !== undefined) await run.ended
+    if (run.failure !== undefined && !run.hasRead) throw run.failure.error
+    try {
+      const committed = await commit(run)
+      if (run.failure === undefined) return committed
+    } catch (error) {
+      const key = run.staleKey(error)
+      if (key === undefined) throw error
+      endMs ??= performance.now() + retryTimeoutMs
+      if (runs >= minRuns && performance.now() > endMs) throw contended(key, runs, error)
+      await sleep(Math.random() * Math.min(initialBackoffMs * backoffGrowth ** (runs - 1), maxBackoffMs))
+      continue
+    }
+    throw run.failure.error
+  }
+}
+
+/** The outcome of awaiting a write while its transaction's function runs. It must not wait for the commit. */
+export function outcomeBeforeCommit({ type, op }: BufferedWrite): Promise<never> {
+  const hasResult = ['claim acquire', 'claim renew', 'budget reserve', 'text undo'].includes(`${type} ${op}`)
+  return hasResult ? Promise.reject(notCommitted(`the result of ${op}`)) : Promise.resolve(undefined as never)
+}
+
+export function notCommitted(subject: string): SkeinError {
+  return invalidOption(`${subject} is known only after the commit: keep the receipt, and await transact first`)
+}
+
+function changed(key: string): SkeinError {
+  return new SkeinError('version_mismatch', `${key} has changed since it was read`, { key })
+}
+
+function contended(key: string, runs: number, cause: unknown): SkeinError {
+  const message = `nothing was written, because an entry changed during each of ${runs} runs of the function, last ${key}: read fewer entries, do slow work beforehand, or hold a claim`
+  return new SkeinError('version_mismatch', message, { key, runs }, cause)
+}
+
+function isSameState(a: string, b: string): boolean {
+  return a === b || splitBasedOn(a).digest === splitBasedOn(b).digest
+}
+
+/** A function that consists of one write returns that write's receipt, and is synchronous all the same. */
+export function isPromise(value: unknown): value is PromiseLike<unknown> {
+  if (typeof value !== 'object' || value === null || value instanceof AwaitableWrite) return false
+  return 'then' in value && typeof value.then === 'function'
+}

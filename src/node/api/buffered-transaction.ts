@@ -1,0 +1,184 @@
+/** An application's transaction on an embedded node. See `transaction-run.ts`. */
+import { AwaitableWrite } from '../../base/async/awaitable-write.ts'
+import { versionsOf, type EntryVersions } from '../../base/based-on-validation.ts'
+import type { TypeId } from '../../crdt/cell-model-and-merge.ts'
+import type { Entry } from '../../crdt/change-set.ts'
+import type { Read } from '../../crdt/handles/access-interface.ts'
+import type { Updated } from '../../crdt/handles/record-update.ts'
+import type { SpaceSchemas } from '../../crdt/handles/space-schema-types.ts'
+import { rejectListings } from '../../crdt/handles/transaction-guard.ts'
+import {
+  commitWhenCurrent,
+  notCommitted,
+  outcomeBeforeCommit,
+  TransactionRun,
+  type BufferedWrite,
+} from '../../crdt/handles/transaction-run.ts'
+import { invalidOption } from '../../crdt/handles/write-settings.ts'
+import type { Arguments } from '../../crdt/type-helpers/argument-validators.ts'
+import { isConditionalOperation, type TypeName } from '../../crdt/types/all-types.ts'
+import { isSystemKey } from '../../base/reserved-keys.ts'
+import type { Space } from '../../replica/space.ts'
+import type { TypeExtension } from '../hooks.ts'
+import { applyInTurn, conditionalReceipt, copyArguments, type Applied } from './conditional-receipt.ts'
+import { EntryAccess, NodeHandles, rejectReadOptions } from './embedded-handles.ts'
+import type { Receipt } from './receipt.ts'
+import type { AccessHost, SpaceAccess } from './space-access.ts'
+import { rejectInTransaction, type Transaction } from './transaction.ts'
+import { entryVersion } from './untyped-entry-read.ts'
+
+class BufferedHandles<Schemas extends SpaceSchemas> extends NodeHandles<Schemas> {}
+rejectListings(BufferedHandles)
+
+export function transact<Schemas extends SpaceSchemas>(
+  access: SpaceAccess<AccessHost>,
+  work: (tx: Transaction<Schemas>) => unknown,
+): Receipt<unknown> {
+  access.checkWaiting()
+  const { basedOn, local } = access.settings
+  let latest: BufferedAccess
+  const first = new TransactionRun(
+    (run) => access.guard.during(run, () => work(new BufferedHandles((latest = new BufferedAccess(access, run))))),
+    basedOn === undefined ? undefined : versionsOf(basedOn, undefined),
+  )
+  const write = (run: TransactionRun, versions: EntryVersions | undefined): Receipt<unknown> =>
+    access.basedOn(versions).atomically((tx) => {
+      latest.staged = run.writes.map((each) => stageWrite(tx, each))
+      return run.result instanceof BufferedReceipt ? run.result.result : run.result
+    })
+  const isConditional = (run: TransactionRun): boolean =>
+    access.takesTurns &&
+    (run.hasRead || basedOn !== undefined || run.writes.some(({ type, op }) => isConditionalOperation(type, op)))
+  const commit = (run: TransactionRun): Promise<Applied<unknown>> => {
+    const versions = run.versions()
+    if (!isConditional(run)) return Promise.resolve({ receipt: write(run, versions), withoutTurn: undefined })
+    return applyInTurn(access.basedOn(versions).turnFor(run.writes, undefined), () => write(run, versions))
+  }
+  if (!first.hasEnded || (first.hasRead && local !== true)) return conditionalReceipt(commitWhenCurrent(first, commit))
+  if (first.failure !== undefined) throw first.failure.error
+  return isConditional(first) ? conditionalReceipt(commit(first)) : write(first, first.versions())
+}
+
+function stageWrite(tx: Transaction, { key, type, op, args }: BufferedWrite): Receipt<unknown> {
+  return type === undefined ? tx.delete(key) : tx.run(key, type, op, args)
+}
+
+class BufferedAccess extends EntryAccess {
+  readonly space: Space
+  /** The receipts of the writes, once the commit has staged them. */
+  staged: readonly Receipt<unknown>[] | undefined
+  readonly #access: SpaceAccess<AccessHost>
+  readonly #run: TransactionRun
+  #unguarded: SpaceAccess<AccessHost> | undefined
+
+  constructor(access: SpaceAccess<AccessHost>, run: TransactionRun) {
+    super()
+    this.space = access.space
+    this.#access = access
+    this.#run = run
+  }
+
+  get #reader(): SpaceAccess<AccessHost> {
+    return (this.#unguarded ??= this.#access.forTrials())
+  }
+
+  entry(key: string): Entry {
+    this.#run.checkOpen()
+    this.#run.checkUnwritten(key)
+    if (isSystemKey(key)) throw invalidOption('the authors and versions of a text cannot be read in a transaction')
+    return this.#noteRead(key)
+  }
+
+  override read(key: string, type: TypeName, ...options: readonly unknown[]): Read<unknown> {
+    rejectReadOptions('get', options)
+    this.#run.checkReadable(type)
+    const writes = this.#run.writesTo(key)
+    if (writes.length === 0) return super.read(key, type)
+    this.#noteRead(key)
+    return this.#reader.preview(key, type, (tx) => writes.forEach((write) => stageWrite(tx, write)))
+  }
+
+  #noteRead(key: string): Entry {
+    const entry = this.#reader.entry(key)
+    this.#run.noteRead(key, entryVersion(entry))
+    return entry
+  }
+
+  checkKnown(key: string): void {
+    this.#access.checkKnown(key)
+  }
+
+  override conflicts(key: string): Pick<Read<unknown>, 'conflicts'> {
+    return this.#access.conflicts(key)
+  }
+
+  run(key: string, type: string, op: string, args: Arguments): Receipt<unknown> {
+    return this.#add({ key, type, op, args: copyArguments(args) })
+  }
+
+  remove(key: string): Receipt {
+    return this.#add({ key, type: undefined, op: 'delete', args: {} }) as Receipt
+  }
+
+  #add(write: BufferedWrite): Receipt<unknown> {
+    return new BufferedReceipt(this, write, this.#run.add(write)) as unknown as Receipt<unknown>
+  }
+
+  override update(key: string, args: Arguments | undefined, version: string): Promise<Updated> {
+    if (args !== undefined) this.run(key, 'record', 'set', args)
+    return Promise.resolve({ version, withoutTurn: undefined })
+  }
+
+  override checkWaiting(call: string): void {
+    if (call !== 'update') super.checkWaiting(call)
+  }
+
+  nowMs(): number {
+    return this.#access.nowMs()
+  }
+
+  extensionOf(type: TypeId): TypeExtension | undefined {
+    return this.#access.extensionOf(type)
+  }
+}
+
+/** The receipt of one write in a transaction. */
+class BufferedReceipt extends AwaitableWrite<unknown> {
+  readonly version = ''
+  readonly #access: BufferedAccess
+  readonly #write: BufferedWrite
+  readonly #index: number
+
+  constructor(access: BufferedAccess, write: BufferedWrite, index: number) {
+    super()
+    this.#access = access
+    this.#write = write
+    this.#index = index
+  }
+
+  get result(): unknown {
+    return this.#staged().result
+  }
+
+  get changed(): boolean {
+    return this.#staged().changed
+  }
+
+  get durable(): Promise<never> {
+    return rejectInTransaction()
+  }
+
+  reached(): Promise<never> {
+    return rejectInTransaction()
+  }
+
+  protected outcome(): Promise<unknown> {
+    return this.#access.staged === undefined ? outcomeBeforeCommit(this.#write) : Promise.resolve(this.result)
+  }
+
+  #staged(): Receipt<unknown> {
+    const receipt = this.#access.staged?.[this.#index]
+    if (receipt === undefined) throw notCommitted(`the outcome of ${this.#write.op}`)
+    return receipt
+  }
+}
