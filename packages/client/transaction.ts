@@ -151,7 +151,8 @@ class BufferedAccess implements Access<Remote> {
     const { session, space, settings } = this.#access
     const { agent, local, allowReserved, signal } = settings
     const args = { space, type, key, operations: writes.map(operationOf), agent, local, allowReserved }
-    return { value: undefined, by: undefined, ...(await call(session, 'preview', args, signal)) } as Read<unknown>
+    const { value, exists, concurrent, by, version } = await call(session, 'preview', args, signal)
+    return { value, exists, concurrent, by, version }
   }
 
   run(key: string, type: string, op: string, args: Arguments): ClientReceipt<unknown> {
