@@ -54,6 +54,17 @@ test("[OW1] a program's claims wait for their turns, so one of three simultaneou
   expect([counts.get('write: made'), counts.get('write: claim_held')]).toEqual([3, 6])
 })
 
+test('a program that reads takes its turn, as a transaction does', () => {
+  const takers = program({
+    write: (space, { node }) => {
+      if (!space.record('card').get().exists) space.record('card').set({ owner: node })
+    },
+  })
+  const actions = [0, 1, 2].map((node) => ({ kind: 'write', at: 3_000, node }) as const)
+  const { counts, violations } = runScenario({ nodes: 3, actions }, { program: takers })
+  expect([violations, counts.get('write: made'), counts.has('conflict: opened')]).toEqual([[], 1, false])
+})
+
 test("a violation from a user's checker keeps its name, and the failing run is shrunk", () => {
   const noRefund = (context: CheckerContext): Checker => ({
     applied: (host, _, { delta: { writes } }) => {

@@ -6,7 +6,10 @@ import {
   checkAll,
   checkDefinition,
   EntryAccess,
+  entryVersion,
+  isConditionalOperation,
   NodeHandles,
+  noteConditionalWrites,
   stage,
   type PlannedOperation,
   type Space,
@@ -22,8 +25,8 @@ export interface ProgramOptions<Schemas extends SpaceSchemas> {
   readonly space?: SpaceDefinition<Schemas>
   /**
    * Called in a transaction for each write of the scenario. It may throw the rejections that applications must expect,
-   * such as `claim_held`; the run then continues without that write. If it takes a claim or creates a budget, it is
-   * called again in its turn, as on a real node.
+   * such as `claim_held`; the run then continues without that write. If it reads, takes a claim or creates a budget, it
+   * is called again in its turn.
    */
   readonly write: (space: Transaction<Schemas>, writer: Writer) => void
 }
@@ -39,13 +42,14 @@ export function program<Schemas extends SpaceSchemas = SpaceSchemas>(options: Pr
     write(change, space, writer, requestRights) {
       const rejections: unknown[] = []
       const operations: PlannedOperation[] = []
+      const read = new Set<string>()
       try {
         stage<void, Schemas>(
           {
             space,
             change,
             rejections,
-            plan: { isBased: false, operations },
+            trace: { read, operations },
             extensionOf,
             checkRecord: (key, args, entry) => definition.jsonSchemas?.checkUnset(key, args, entry),
           },
@@ -55,7 +59,11 @@ export function program<Schemas extends SpaceSchemas = SpaceSchemas>(options: Pr
         for (const key of shortfallsOf(rejections).keys()) requestRights(key)
       }
       if (definition.schemas !== undefined) checkAll(change, definition.schemas)
-      return operations
+      if (read.size === 0)
+        return operations.some(({ type, op }) => isConditionalOperation(type, op)) ? { operations } : undefined
+      const versions = Object.fromEntries(Array.from(read, (key) => [key, entryVersion(space.entry(key))]))
+      noteConditionalWrites(change, versions, (key) => space.entry(key))
+      return { operations: [], announced: [...read, ...operations.map(({ key }) => key)] }
     },
   }
 }
@@ -84,6 +92,8 @@ class ReadOnlyAccess extends EntryAccess {
   extensionOf(type: number): TypeExtension | undefined {
     return extensionOf(type)
   }
+
+  checkKnown(): void {}
 
   nowMs(): number {
     return 0

@@ -1,5 +1,5 @@
 /** The interface of a user-supplied program for the simulated agents, which replaces the default workload. */
-import type { ChangeSet, Committed, PlannedOperation, Space } from '@skein/core/simulator'
+import type { ChangeSet, Committed, PlannedWrite, Space } from '@skein/core/simulator'
 import type { Conflicts } from '@skein/core/conflicts/node'
 import type { RuleSet, SpaceDefinition } from '@skein/core'
 
@@ -31,7 +31,7 @@ export interface Program {
   decide?(conflicts: Conflicts, space: Space, writer: Writer): Committed<unknown> | undefined
   /**
    * Performs one write of the scenario. If the write fails because this node has no escrow rights left for a budget, it
-   * must call `requestRights` with the budget's key. If it returns any conditional operations, the write
+   * must call `requestRights` with the budget's key. If it returns what needs a turn, the write
    * is abandoned, and performed again in its turn.
    */
   write(
@@ -39,5 +39,5 @@ export interface Program {
     space: Space,
     writer: Writer,
     requestRights: (key: string) => void,
-  ): readonly PlannedOperation[] | void
+  ): Pick<PlannedWrite, 'operations' | 'announced'> | void
 }

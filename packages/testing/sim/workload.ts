@@ -114,9 +114,9 @@ export function makeWrite(
           : program.decide?.(conflicts, space, writer)
       const write = (change: ChangeSet): void => {
         if (program !== undefined) {
-          const operations = program.write(change, space, writer, (key) => (exhaustedBudget = key)) ?? []
-          if (!hasTurn && operations.length > 0) {
-            postponed = { needsTurn: { operations, versions: undefined, agent }, space }
+          const planned = program.write(change, space, writer, (key) => (exhaustedBudget = key))
+          if (!hasTurn && planned !== undefined) {
+            postponed = { needsTurn: { ...planned, versions: undefined, agent }, space }
             throw abandoned
           }
           for (const { entry } of change.touched()) summary.push(entry.key)
