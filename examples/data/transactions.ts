@@ -1,45 +1,30 @@
-// The writes of a transaction are applied, stored and replicated atomically.
-import { openNode } from 'skein'
+// A transaction is atomic, and conditional on what it reads. Three nodes try to spend the same 100.
+import type { AnySpace } from 'skein'
+import { cluster } from 'skein/testing'
 
-await using node = await openNode({ memory: true, agent: 'agent-7' })
-const shop = node.space('shop')
-shop.record('order-9').set({ status: 'paid' })
-
-const refund = shop.transact(
-  (tx) => {
-    // Use the handles of `tx`. They read what the transaction has written so far.
-    tx.record('order-9').set({ status: 'refunded' })
-    tx.counter('refunds').incr()
-    tx.log('receipts').append({ order: 'order-9', amount: 40 })
-    return tx.counter('refunds').get().value
-  },
-  { agent: 'refund-bot', reason: 'customer asked' },
-)
-await refund
-console.log('refunds inside:', refund.result, 'and outside:', shop.counter('refunds').get().value)
-console.log('by:', shop.record('order-9').get().by?.agent)
-
-// If the function throws, nothing has changed. It must be synchronous.
-try {
-  shop.transact((tx) => {
-    tx.counter('refunds').incr(100)
-    throw new Error('changed my mind')
+/** The same function works on an embedded node and through a client. */
+function transfer(bank: AnySpace, from: string, to: string, amount: number): Promise<string> {
+  return bank.transact(async (tx) => {
+    const payer = tx.record<{ balance: number }>(from)
+    const payee = tx.record<{ balance: number }>(to)
+    const funds = (await payer.get()).value?.balance ?? 0
+    if (funds < amount) return 'insufficient funds'
+    payer.set({ balance: funds - amount })
+    payee.set({ balance: ((await payee.get()).value?.balance ?? 0) + amount })
+    return 'paid'
   })
-} catch (error) {
-  console.log((error as Error).message, '->', shop.counter('refunds').get().value)
 }
 
-// `as` returns a handle on the same space with other write settings: agent, reason, durability or TTL.
-shop.as({ agent: 'night-shift', reason: 'clean-up' }).delete('order-9')
-const history = await shop.record('order-9').history()
-console.log(history.map(({ agent, reason }) => [agent, reason]))
+await using fleet = await cluster(3, { node: { memory: true, agent: 'teller' } })
+await fleet.nodes[0].space('bank').record('ada').set({ balance: 100 })
+await fleet.converged()
+
+const outcomes = await Promise.all(fleet.nodes.map((node) => transfer(node.space('bank'), 'ada', 'bob', 100)))
+console.log(outcomes.sort())
+
+await fleet.converged()
+console.log('bob has', fleet.nodes[0].space('bank').record('bob').get().value)
 
 // prints:
-// refunds inside: 1 and outside: 1
-// by: refund-bot
-// changed my mind -> 1
-// [
-//   [ 'agent-7', undefined ],
-//   [ 'refund-bot', 'customer asked' ],
-//   [ 'night-shift', 'clean-up' ]
-// ]
+// [ 'insufficient funds', 'insufficient funds', 'paid' ]
+// bob has { balance: 100 }

@@ -190,11 +190,12 @@ test('a transaction is one change, and can have preconditions', async () => {
     (tx) => {
       tx.record('t').set({ status: 'doing' })
       tx.counter('n').incr(2)
-      held = tx.claim('c').acquire(1000).result
+      held = tx.claim('c').acquire(1000)
+      return 'taken'
     },
     { reason: 'taken' },
   )
-  expect(await receipt.result).toMatchObject([null, null, { fence: 1 }])
+  expect(await receipt.result).toBe('taken')
   expect(await held).toMatchObject({ fence: 1 })
   expect((await receipt.entries).map(({ key }) => key)).toEqual(['t', 'n', 'c'])
   const { version } = await space.record('t').get()
@@ -208,7 +209,12 @@ test('a transaction is one change, and can have preconditions', async () => {
   expect((await space.counter('n').get()).value).toBe(3)
   expect(() => space.transact(5 as never)).toThrow('transact requires a function')
   const idle = space.transact(() => undefined)
-  expect([await idle.changed, await idle.version, await idle.result, await idle.reached()]).toEqual([false, '', [], []])
+  expect([await idle.changed, await idle.version, await idle.result, await idle.reached()]).toEqual([
+    false,
+    '',
+    undefined,
+    [],
+  ])
   await idle.durable
   // Otherwise each would write a value derived from a promise.
   const misused: readonly ((tx: ClientTransaction) => unknown)[] = [
@@ -220,10 +226,9 @@ test('a transaction is one change, and can have preconditions', async () => {
   ]
   for (const misuse of misused) {
     const writing = () => space.transact((tx) => [misuse(tx), tx.counter('n').incr()])
-    expect(writing, String(misuse)).toThrow(/not supported in a client transaction/)
+    expect(writing, String(misuse)).toThrow(/must await its reads|cannot be used in a transaction/)
   }
   expect((await space.counter('n').get()).value).toBe(3)
-  expect(() => space.transact(async (tx) => tx.record('t').set({}))).toThrow(/must be synchronous/)
 })
 
 test('values that JSON would silently change are rejected, as are invalid names', async () => {

@@ -582,7 +582,9 @@ function scenariosOfTypeScript(kind: Kind): void {
     await record.set({ tags: ['a'] })
     await expect(record.update((card) => void card?.tags.push('b'))).rejects.toThrow(TypeError)
     expect(() => record.update({ tags: [] } as never)).toThrow('update needs a read')
-    expect(() => ada.transact(() => void record.delete())).toThrow('every write must go through its argument tx')
+    expect(() => ada.transact(() => void record.delete())).toThrow(
+      'every read and write must go through its argument tx',
+    )
     await expect(attempt(() => ada.log('l').newest(undefined as never))).rejects.toThrow('must be a positive integer')
     expect((await record.get()).value).toEqual({ tags: ['a'] })
   })

@@ -6,12 +6,12 @@ test('a transaction reads a budget once, and each operation sees the ones before
   const space = node.space('s')
   space.budget('b').grant(2000)
   const fromMs = process.threadCpuUsage().user
-  const ids = space.transact((tx) => Array.from({ length: 1000 }, () => tx.budget('b').reserve(1).result.id)).result
+  const ids = space.atomically((tx) => Array.from({ length: 1000 }, () => tx.budget('b').reserve(1).result.id)).result
   // Copying the ledger for each operation took seconds.
   expect(process.threadCpuUsage().user - fromMs).toBeLessThan(500_000)
   expect(new Set(ids).size).toBe(1000)
   expect(space.budget('b').get().value).toMatchObject({ held: 1000, available: 1000, spent: 0 })
-  space.transact((tx) => {
+  space.atomically((tx) => {
     const budget = tx.budget('b')
     budget.settle(ids[0] ?? '', 3)
     expect(() => budget.settle(ids[0] ?? '', 3)).toThrow('no open reservation')
@@ -22,7 +22,7 @@ test('a transaction reads a budget once, and each operation sees the ones before
   })
   expect(space.budget('b').get().value).toMatchObject({ held: 1997, spent: 3, available: 0 })
   expect(() =>
-    space.transact((tx) => {
+    space.atomically((tx) => {
       tx.budget('b').refund(ids[2] ?? '')
       throw new Error('changed my mind')
     }),

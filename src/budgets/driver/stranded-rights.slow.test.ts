@@ -65,7 +65,7 @@ test('[FL31] [FL32] two operators reclaim a lost host and a killed job at once, 
   await expect(a.reclaimBudgets({ timeoutMs: 300 })).rejects.toMatchObject({ details: { nodes: [lost.id] } })
   await forget(a, lost)
   await expect.poll(() => money(b).get().value).toMatchObject({ available: 900, spendable: 0, stranded: 1_000 })
-  expect(b.space('shop').transact((tx) => tx.budget('money').get().value.spendable).result).toBe(0)
+  expect(b.space('shop').atomically((tx) => tx.budget('money').get().value.spendable).result).toBe(0)
   expect((await b.reclaimBudgets({ dryRun: true, from: [lost.id] })).budgets).toEqual([
     { space: 'shop', key: 'money', amount: 900, covered: 0, from: [lost.id] },
   ])

@@ -164,10 +164,12 @@ test('[OW1] transactions that take over a claim get different fences', async () 
   await spaces[0]!.as({ agent: 'holder' }).claim('c').acquire(60_000)
   await fleet.converged()
   const takeOver = (space: SpaceHandle) =>
-    space.transact((tx) => {
-      tx.delete('c')
-      return tx.claim('c').acquire(60_000).result.fence
-    })
+    space
+      .transact((tx) => {
+        tx.delete('c')
+        return tx.claim('c').acquire(60_000)
+      })
+      .then(({ fence }) => fence)
   expect((await Promise.all(spaces.map(takeOver))).sort((a, b) => a - b)).toEqual([2, 3, 4])
 })
 

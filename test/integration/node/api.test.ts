@@ -293,7 +293,6 @@ describe('[A3] bad input', () => {
       (s) => s.doc('doc').change(new Uint8Array([0x85, 0x6f, 0x4a, 0x83, 1, 2, 3])),
     ],
     ['a change that is an object', 'invalid_argument', (s) => s.doc('doc').change(untyped({}))],
-    ['an asynchronous transaction', 'invalid_argument', (s) => s.transact(async (tx) => tx.counter('new').incr())],
     ['a transaction in a transaction', 'invalid_argument', (s) => s.transact(() => s.counter('new').incr())],
     ['history inside a transaction', 'invalid_argument', (s) => s.transact((tx) => void tx.counter('n').history())],
     ['a TTL of zero on a handle', 'invalid_argument', (s) => s.as({ ttlMs: 0 })],
@@ -582,31 +581,30 @@ describe('[A5] handles of a transaction', () => {
     const space = node.space('s')
     const seen = space.transact((tx) => {
       tx.counter('n').incr(3)
-      return [tx.counter('n').get().value, space.counter('n').get().value]
+      return [tx.counter('n').get().value, space.as({ local: true }).counter('n').get().value]
     })
-    expect(seen.result).toEqual([3, 0])
+    expect(await seen).toEqual([3, 0])
     expect(space.counter('n').get().value).toBe(3)
   })
 
   test('report whether each write changed anything', async () => {
     await using node = await openNode({ memory: true })
     const space = node.space('s')
-    const changes = (tx: Transaction): boolean[] =>
-      [
-        tx.set('seen').add('a'),
-        tx.set('seen').add('a'),
-        tx.set('seen').remove('b'),
-        tx.record('r').set({ status: 'todo' }),
-        tx.record('r').set({ status: 'todo' }),
-        tx.delete('r'),
-        tx.delete('r'),
-        tx.counter('n').incr(0),
-        tx.text('t').insert(0, 'text'),
-        tx.delete('t'),
-      ].map(({ changed }) => changed)
-    const inside = space.transact(changes).result
+    const changes = (tx: Transaction): { readonly changed: boolean }[] => [
+      tx.set('seen').add('a'),
+      tx.set('seen').add('a'),
+      tx.set('seen').remove('b'),
+      tx.record('r').set({ status: 'todo' }),
+      tx.record('r').set({ status: 'todo' }),
+      tx.delete('r'),
+      tx.delete('r'),
+      tx.counter('n').incr(0),
+      tx.text('t').insert(0, 'text'),
+      tx.delete('t'),
+    ]
+    const inside = space.transact(changes).result.map(({ changed }) => changed)
     expect(inside).toEqual([true, false, false, true, false, true, false, false, true, true])
-    expect(changes(node.space('another'))).toEqual(inside)
+    expect(changes(node.space('another')).map(({ changed }) => changed)).toEqual(inside)
   })
 
   test('have receipts that are not durable by themselves', async () => {

@@ -1,0 +1,184 @@
+// @module-tag alone
+/** Transactions do the same on embedded nodes and through clients. All agents have one name. */
+import { describe, expect, onTestFinished, test, vi } from 'vitest'
+import type { AnySpace } from '../../src/index.ts'
+import { serveNode } from '../../test/support/service/http/server.test-kit.ts'
+import { cluster } from '../testing/index.ts'
+import { connect } from './index.ts'
+
+type Tx = Parameters<Parameters<AnySpace['transact']>[0]>[0]
+
+async function balanceOf(tx: Tx, key: string): Promise<number> {
+  return (await tx.record<{ balance: number }>(key).get()).value?.balance ?? 0
+}
+
+async function pay(tx: Tx, from: string, to: string, amount: number): Promise<void> {
+  const funds = await balanceOf(tx, from)
+  if (funds < amount) throw new Error('insufficient funds')
+  await tx.record(from).set({ balance: funds - amount })
+  tx.record(to).set({ balance: (await balanceOf(tx, to)) + amount })
+}
+
+describe.each(['embedded', 'client'] as const)('%s', (kind) => {
+  async function setUp(size: number) {
+    const stack = new AsyncDisposableStack()
+    onTestFinished(() => stack.disposeAsync())
+    const fleet = stack.use(await cluster(size, { node: { memory: true, agent: 'teller' } }))
+    /** Stands for the other agents on the first node. */
+    const other = fleet.nodes[0].space('bank')
+    await other.record('ada').set({ balance: 100 })
+    await fleet.converged()
+    await fleet.delay(10)
+    const banks: AnySpace[] = []
+    for (const node of fleet.nodes) {
+      const url = kind === 'client' && stack.use(await serveNode(node)).server.url
+      banks.push(url ? stack.use(await connect({ node: url, agent: 'teller' })).space('bank') : node.space('bank'))
+    }
+    const conflicts = async () => {
+      await fleet.converged()
+      return Array.fromAsync(fleet.nodes[0].conflicts.list())
+    }
+    return { fleet, banks, bank: banks[0] as AnySpace, other, conflicts }
+  }
+
+  test('[OW12] connected nodes pay a balance out once', async () => {
+    const { banks, conflicts } = await setUp(3)
+    const payments = banks.map((bank, at) => bank.transact((tx) => pay(tx, 'ada', `payee/${at}`, 100)))
+    const outcomes = await Promise.all(payments.map((paid) => paid.then(() => 'paid', (error: Error) => error.message)))
+    expect(outcomes.sort()).toEqual(['insufficient funds', 'insufficient funds', 'paid'])
+    expect(await conflicts()).toEqual([])
+  })
+
+  test('[OW12] there is no write skew over entries that are absent, and written without being read', async () => {
+    const { banks, conflicts } = await setUp(2)
+    const leave = (bank: AnySpace, at: number) =>
+      bank.transact(async (tx) => {
+        if ((await tx.flag(`away/${1 - at}`).get()).exists) return 'stays'
+        tx.flag(`away/${at}`).enable()
+        return 'leaves'
+      })
+    expect((await Promise.all(banks.map(leave))).sort()).toEqual(['leaves', 'stays'])
+    expect(await conflicts()).toEqual([])
+  })
+
+  test('[OW13] a function that throws or writes nothing has seen what another node has acknowledged', async () => {
+    const { fleet, banks } = await setUp(2)
+    const [a, b] = banks as [AnySpace, AnySpace]
+    await fleet.delay(40)
+    await a.transact((tx) => pay(tx, 'ada', 'bob', 100))
+    await b.transact((tx) => pay(tx, 'bob', 'cyd', 100))
+    expect(await a.transact((tx) => balanceOf(tx, 'cyd'))).toBe(100)
+    await a.record('cyd').update(() => ({ balance: 7 }))
+    expect((await b.record('cyd').update(() => undefined)).value).toEqual({ balance: 7 })
+  })
+
+  test('[OW14] the next holder of a claim sees every write that passed the check of the last fence', async () => {
+    const { fleet, banks } = await setUp(2)
+    const [a, b] = banks as [AnySpace, AnySpace]
+    const { fence } = await a.claim('lock').acquire(60_000)
+    await fleet.converged()
+    await fleet.delay(40)
+    const fenced = a.transact((tx) => void [tx.claim('lock').check(fence), tx.flag('written').enable()])
+    const wasWritten = fenced.then(() => true, () => false)
+    await b.transact((tx) => void [tx.delete('lock'), tx.claim('lock').acquire(60_000)])
+    expect((await b.flag('written').get()).value).toBe(await wasWritten)
+    await expect(async () => a.claim('lock').check(fence)).rejects.toMatchObject({ code: 'stale_fence' })
+  })
+
+  test('both sides of a partition pay, and a conflict names the accounts', async () => {
+    const { fleet, banks, conflicts } = await setUp(2)
+    await fleet.partition([0], [1])
+    await Promise.all(banks.map((bank, at) => bank.transact((tx) => pay(tx, 'ada', `payee/${at}`, 100))))
+    await fleet.heal()
+    const [conflict] = await conflicts()
+    expect(conflict?.keys).toContain('ada')
+    expect(conflict?.sides.flatMap(({ won }) => won?.keys ?? []).sort()).toEqual(['payee/0', 'payee/1'])
+  })
+
+  test('a function that waits holds up no other, and runs again only if a read has changed', async () => {
+    const { banks, bank } = await setUp(2)
+    const model = Promise.withResolvers<void>()
+    const seen: number[] = []
+    const slow = bank.transact(async (tx) => {
+      seen.push(await balanceOf(tx, 'ada'))
+      tx.counter('runs').incr()
+      await model.promise
+    })
+    await expect.poll(() => seen).toEqual([100])
+    for (const each of banks) await each.transact((tx) => pay(tx, 'ada', 'bob', 10))
+    expect(await bank.transact((tx) => balanceOf(tx, 'ada'))).toBe(80)
+    model.resolve()
+    await slow
+    expect(seen).toEqual([100, 80])
+    expect((await bank.counter('runs').get()).value).toBe(1)
+  })
+
+  test('a read sees the writes of its transaction, and an abort applies none of them', async () => {
+    const { bank } = await setUp(1)
+    const aborted = bank.transact(async (tx) => {
+      await pay(tx, 'ada', 'bob', 60)
+      await tx.record<{ balance: number }>('bob').update((bob) => ({ balance: (bob?.balance ?? 0) + 1 }))
+      expect(await balanceOf(tx, 'bob')).toBe(61)
+      tx.delete('bob')
+      expect(await tx.record('bob').get()).toMatchObject({ exists: false, value: undefined })
+      tx.text('note').insert(0, 'paid')
+      expect((await tx.text('note').get()).value).toBe('paid')
+      await pay(tx, 'ada', 'cyd', 60)
+    })
+    await expect(aborted).rejects.toThrow('insufficient funds')
+    expect(await Array.fromAsync(bank.entries())).toMatchObject([{ key: 'ada', value: { balance: 100 } }])
+  })
+
+  test('a run that has seen two states of an entry is repeated, even if the first has returned', async () => {
+    const { bank, other } = await setUp(1)
+    let runs = 0
+    const seen = await bank.transact(async (tx) => {
+      const before = await balanceOf(tx, 'bob')
+      if (++runs === 1) other.record('bob').set({ balance: 5 })
+      const after = await balanceOf(tx, 'bob')
+      other.delete('bob')
+      return [before, after]
+    })
+    expect(seen).toEqual([0, 0])
+  })
+
+  test('retries end in an error, and a stale version that the caller has named is not retried', async () => {
+    const { bank, other } = await setUp(1)
+    const { version } = other.record('ada').get()
+    let runs = 0
+    const now = performance.now.bind(performance)
+    const clock = vi.spyOn(performance, 'now').mockImplementation(() => now() + runs * 8_000)
+    onTestFinished(() => clock.mockRestore())
+    const overtaken = async (tx: Tx): Promise<void> => {
+      await pay(tx, 'ada', 'bob', 1)
+      other.record('ada').set({ runs: ++runs })
+    }
+    await expect(bank.transact(overtaken)).rejects.toThrow('an entry changed during each of 5 runs of the function, last ada')
+    await expect(bank.transact(overtaken, { basedOn: { ada: version } })).rejects.toThrow('ada has changed')
+    expect([runs, other.has('bob')]).toEqual([6, false])
+  })
+
+  test('what a transaction could not check or take back is refused', async () => {
+    const { bank } = await setUp(1)
+    const misuses: readonly (readonly [string, (tx: Tx) => unknown])[] = [
+      ['query cannot be used in a transaction', (tx) => (tx as AnySpace).query({})],
+      ['through its argument tx', () => bank.query({})],
+      ['through its argument tx', () => Array.fromAsync(bank.entries())],
+      ['through its argument tx', () => bank.record('ada').get()],
+      ['through its argument tx', () => bank.as({ reason: 'beside' }).counter('n').incr()],
+      ['through its argument tx', () => bank.transact(() => undefined)],
+      ['a budget cannot be read', (tx) => tx.budget('b').get()],
+      ['known only after the commit', (tx) => tx.claim('c').acquire(60_000)],
+      ['must read that entry with get()', (tx) => tx.record('ada').siblings()],
+    ]
+    for (const [message, misuse] of misuses) {
+      const refused = bank.transact(async (tx) => {
+        await pay(tx, 'ada', 'bob', 1)
+        await misuse(tx)
+      })
+      await expect(refused, String(misuse)).rejects.toThrow(message)
+    }
+    await bank.transact(async () => bank.as({ local: true }).counter('tokens').incr())
+    expect((await Array.fromAsync(bank.entries())).map(({ key }) => key)).toEqual(['ada', 'tokens'])
+  })
+})
