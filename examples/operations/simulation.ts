@@ -24,7 +24,7 @@ const haveReceipts = (context: CheckerContext): Checker => ({
   },
 })
 
-const scenario = generateScenario(2)
+const scenario = generateScenario(5)
 const first = runScenario(scenario, { program: refunds, checkers: [haveReceipts] })
 console.log('violations:', first.violations)
 console.log('the checker saw refunds:', seen > 0)

@@ -1,7 +1,7 @@
 // @module-tag alone
 /** Transactions do the same on embedded nodes and through clients. All agents have one name. */
 import { describe, expect, onTestFinished, test, vi } from 'vitest'
-import type { AnySpace } from '../../src/index.ts'
+import type { AnySpace, SkeinNode } from '../../src/index.ts'
 import { serveNode } from '../../test/support/service/http/server.test-kit.ts'
 import { cluster } from '../testing/index.ts'
 import { connect } from './index.ts'
@@ -24,8 +24,9 @@ describe.each(['embedded', 'client'] as const)('%s', (kind) => {
     const stack = new AsyncDisposableStack()
     onTestFinished(() => stack.disposeAsync())
     const fleet = stack.use(await cluster(size, { node: { memory: true, agent: 'teller' } }))
+    const first = fleet.nodes[0] as SkeinNode
     /** Stands for the other agents on the first node. */
-    const other = fleet.nodes[0].space('bank')
+    const other = first.space('bank')
     await other.record('ada').set({ balance: 100 })
     await fleet.converged()
     await fleet.delay(10)
@@ -36,7 +37,7 @@ describe.each(['embedded', 'client'] as const)('%s', (kind) => {
     }
     const conflicts = async () => {
       await fleet.converged()
-      return Array.fromAsync(fleet.nodes[0].conflicts.list())
+      return Array.fromAsync(first.conflicts.list())
     }
     return { fleet, banks, bank: banks[0] as AnySpace, other, conflicts }
   }
@@ -44,7 +45,14 @@ describe.each(['embedded', 'client'] as const)('%s', (kind) => {
   test('[OW12] connected nodes pay a balance out once', async () => {
     const { banks, conflicts } = await setUp(3)
     const payments = banks.map((bank, at) => bank.transact((tx) => pay(tx, 'ada', `payee/${at}`, 100)))
-    const outcomes = await Promise.all(payments.map((paid) => paid.then(() => 'paid', (error: Error) => error.message)))
+    const outcomes = await Promise.all(
+      payments.map((paid) =>
+        paid.then(
+          () => 'paid',
+          (error: Error) => error.message,
+        ),
+      ),
+    )
     expect(outcomes.sort()).toEqual(['insufficient funds', 'insufficient funds', 'paid'])
     expect(await conflicts()).toEqual([])
   })
@@ -79,7 +87,10 @@ describe.each(['embedded', 'client'] as const)('%s', (kind) => {
     await fleet.converged()
     await fleet.delay(40)
     const fenced = a.transact((tx) => void [tx.claim('lock').check(fence), tx.flag('written').enable()])
-    const wasWritten = fenced.then(() => true, () => false)
+    const wasWritten = fenced.then(
+      () => true,
+      () => false,
+    )
     await b.transact((tx) => void [tx.delete('lock'), tx.claim('lock').acquire(60_000)])
     expect((await b.flag('written').get()).value).toBe(await wasWritten)
     await expect(async () => a.claim('lock').check(fence)).rejects.toMatchObject({ code: 'stale_fence' })
@@ -153,7 +164,9 @@ describe.each(['embedded', 'client'] as const)('%s', (kind) => {
       await pay(tx, 'ada', 'bob', 1)
       other.record('ada').set({ runs: ++runs })
     }
-    await expect(bank.transact(overtaken)).rejects.toThrow('an entry changed during each of 5 runs of the function, last ada')
+    await expect(bank.transact(overtaken)).rejects.toThrow(
+      'an entry changed during each of 5 runs of the function, last ada',
+    )
     await expect(bank.transact(overtaken, { basedOn: { ada: version } })).rejects.toThrow('ada has changed')
     expect([runs, other.has('bob')]).toEqual([6, false])
   })

@@ -103,10 +103,11 @@ export function make(node: SkeinNode, operation: Operation, reason: string, sess
     const receipt =
       parts.length === 1 && only !== undefined
         ? makePart(space, only)
-        : space.transact((transaction) => parts.map((part) => makePart(transaction, part).result ?? null))
+        : space.transact((transaction) => parts.map((part) => makePart(transaction, part)))
     const { result, changed, version, durable } = receipt
     if (operation.hasKey === true) sessionOf(sessions, reason).retain(1, reason)
-    const results = (parts.length === 1 ? [result ?? null] : result) as readonly Value[]
+    const receipts = parts.length === 1 ? [receipt] : (result as readonly (typeof receipt)[])
+    const results = receipts.map((each) => each.result ?? null) as readonly Value[]
     return { outcome: { generation, results, atMs, ...(changed && { dot: version }) }, durable }
   } catch (error) {
     if (!(error instanceof SkeinError)) throw error

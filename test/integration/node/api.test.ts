@@ -57,7 +57,8 @@ describe('[A2] every operation, in memory and on disk', () => {
       record.set({ status: 'old', gone: true })
       record.replace({ status: 'todo', owner: { name: 'a', shift: 1 }, tags: ['x'] })
       record.unset('tags', ['owner', 'shift'])
-      void record.update(() => undefined)
+      // The test may have closed the node before the read is checked.
+      record.update(() => undefined).catch(() => undefined)
     },
     counter: (counter) => {
       counter.incr()
