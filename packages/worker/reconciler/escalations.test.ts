@@ -311,6 +311,29 @@ test('[DR12] a decision still applies when the provider lists the resources in a
   expect(await left()).toEqual(['an operator decided: leave'])
 })
 
+test('a slow plan does not overwrite what a later observation has recorded', async () => {
+  const [listing, response] = [Promise.withResolvers<void>(), Promise.withResolvers<void>()]
+  const sizes = ['old', 'new']
+  const cloud: ResourceAdapter = {
+    async *list() {
+      const size = sizes.shift() ?? ''
+      listing.resolve()
+      if (size === 'old') await response.promise
+      yield { id: 'vm-1', desiredId: 'acme', fields: { size } }
+    },
+  }
+  await using node = await openNode({ memory: true })
+  const space = node.space('cloud')
+  const machines = createWorker(space).reconciler('machine', { adapters: { cloud } })
+  const slow = machines.plan('acme')
+  await listing.promise
+  const later = machines.plan('acme')
+  setImmediate(response.resolve)
+  await Promise.all([slow, later])
+  const { observed } = decodeRecordedState(space.record('.skein/seen/machine/acme').get().value)
+  expect(observed).toMatchObject({ cloud: [{ fields: { size: 'new' } }] })
+})
+
 test('[DR12] an operator can request a repair that the policy skips, but only of the recorded difference', async () => {
   const cloud = new MemoryAdapter(
     { id: 'vm-1', desiredId: 'a', fields: { size: 's' } },

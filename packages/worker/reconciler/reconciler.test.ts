@@ -5,6 +5,8 @@ import { defineSpace } from '../../../src/open/define-space.ts'
 import type { SpaceHandle } from '../../../src/node/api/space-handle.ts'
 import { openNode } from '../../../src/open/open.ts'
 import { createWorker, type ReconcilerOptions, type ResourceAdapter } from '../index.ts'
+import { DriftEscalations } from './escalations.ts'
+import { ResourceStore } from './resource-store.ts'
 import type { ObservedResource } from './resource-types.ts'
 import { nextMillisecond } from '../../../test/support/next-millisecond.ts'
 
@@ -55,10 +57,10 @@ async function setUp({ isIdle = false, ...options }: Partial<ReconcilerOptions> 
     shop,
     access,
     work,
-    /** Waits for two more sweeps. They run one at a time, so both have ended when a third begins. */
+    /** Waits for two more sweeps. Each ends with its escalations, and the first to end may have begun earlier. */
     async sweptTwice(): Promise<void> {
-      using plan = vi.spyOn(access, 'plan')
-      await expect.poll(() => plan.mock.calls.length).toBeGreaterThanOrEqual(3)
+      using escalate = vi.spyOn(DriftEscalations.prototype, 'escalate')
+      await expect.poll(() => escalate.mock.settledResults[2]?.type).toBe('fulfilled')
     },
     async [Symbol.asyncDispose]() {
       stop.abort()
@@ -683,12 +685,14 @@ test('[DR15] approved repairs bypass the repair limit, and a skipped resource is
 
 test('host-local resources are observed without tasks, and a lost one is recreated promptly', async () => {
   await using it = await setUp({ repair: ['missing'], hostStartedMs: 0, everyMs: never })
-  using plan = vi.spyOn(it.access, 'plan')
+  using observe = vi.spyOn(ResourceStore.prototype, 'observe')
   await it.space.record('want/access/t-12').set({ plan: 'team' }).durable
   await expect.poll(() => it.shop.resources.size, soon).toBe(1)
   // The observation that follows the repair must not be the one that finds the loss.
-  const observations = () => plan.mock.settledResults.filter((_, at) => plan.mock.calls[at]?.[0] === 't-12')
-  await expect.poll(() => observations().at(-1), soon).toMatchObject({ value: { differences: [] } })
+  const observations = () => observe.mock.settledResults.filter((_, at) => observe.mock.calls[at]?.[0] === 't-12')
+  const isFound = () =>
+    observations().some((each) => each.type === 'fulfilled' && each.value.resources.get('t-12')?.found.has('shop'))
+  await expect.poll(isFound, soon).toBe(true)
   it.shop.resources.clear()
   await expect.poll(() => it.shop.resources.size, soon).toBe(1)
   expect((await it.space.tasks.list({ name: 'access:look' })).tasks).toEqual([])

@@ -293,7 +293,7 @@ export class Reconciler<Tx extends TaskWriter> {
    */
   readonly #changed = new Map<string, string>()
   #lastSweepDurationMs = 0
-  #sweeping: Promise<unknown> = Promise.resolve()
+  #observing: Promise<unknown> = Promise.resolve()
 
   /** @internal */
   constructor(
@@ -521,8 +521,15 @@ export class Reconciler<Tx extends TaskWriter> {
     else await this.#scheduleObservation(undefined, changes.at(-1)?.[1] ?? '', 0)
   }
 
-  /** Observes all resources, or one, and returns the planned repairs. No external resource is changed. */
-  async plan(id?: string): Promise<Plan> {
+  /**
+   * Observes all resources, or one, and returns the planned repairs. No external resource is changed. If a sweep is
+   * running, the observation follows it.
+   */
+  plan(id?: string): Promise<Plan> {
+    return this.#enqueue(() => this.#planNow(id))
+  }
+
+  async #planNow(id: string | undefined): Promise<Plan> {
     const nowMs = Date.now()
     const { resources, failed } = await this.#resources.observe(id, AbortSignal.timeout(listTimeoutMs))
     const decisions = await this.#escalations.decisions(resources.values())
@@ -675,12 +682,16 @@ export class Reconciler<Tx extends TaskWriter> {
     return { last, earlier }
   }
 
-  /** Runs sweeps one at a time, so that none overwrites what another has recorded. */
+  /** Runs sweeps and plans one at a time, so that none overwrites what another has recorded. */
+  #enqueue(observe: () => Promise<Plan>): Promise<Plan> {
+    const plan = this.#observing.then(observe)
+    this.#observing = plan.catch(() => undefined)
+    return plan
+  }
+
   #sweep(id?: string): Promise<Plan> {
     if (id !== undefined) this.#host.forget()
-    const sweep = this.#sweeping.then(() => this.#sweepNow(id))
-    this.#sweeping = sweep.catch(() => undefined)
-    return sweep
+    return this.#enqueue(() => this.#sweepNow(id))
   }
 
   async #sweepNow(id: string | undefined): Promise<Plan> {
@@ -689,7 +700,7 @@ export class Reconciler<Tx extends TaskWriter> {
     const open = id === undefined ? await this.#escalations.open() : []
     const repairs =
       id === undefined ? await this.#tasks.list({ name: `${this.#name}:repair`, state: 'escalated' }) : undefined
-    const plan = await this.plan(id)
+    const plan = await this.#planNow(id)
     await this.#escalations.withdraw(open, plan.differences)
     await this.#withdrawRepairs(repairs?.tasks ?? [], plan.differences)
     // Schedule a second observation of the new differences. Nothing is removed, restarted or escalated until a second
