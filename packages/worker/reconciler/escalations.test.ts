@@ -22,7 +22,9 @@ class MemoryAdapter implements ResourceAdapter {
   }
 
   async *list(): AsyncGenerator<ObservedResource> {
-    yield* this.resources
+    // A listing of the live array would skip or repeat resources if a test or a repair changed it meanwhile.
+    const snapshot = [...this.resources]
+    yield* snapshot
   }
 
   async update(found: ObservedResource, fields: ObservedResource['fields']): Promise<void> {
