@@ -55,12 +55,10 @@ test('[M16] the policy keep-last never reverts a shipped order', async () => {
     for await (const _ of arrived) break
     await ada.record(key).set({ status: 'shipped' }).reached({ peers: 1 })
   }
-  // Once the policy has decided a later conflict, it has had its turn at the orders.
-  ada.record('later').set({ status: 'packed' })
-  bob.record('later').set({ status: 'labelled' })
-  await expect.poll(() => conflictsOn(nodes[0], { prefix: 'later', stage: 'resolved' })).toHaveLength(1)
-  for (const node of nodes) expect(await conflictsOn(node, { prefix: 'order' })).toEqual([])
+  // Each node decides some of the conflicts, in no particular order.
+  for (const node of nodes) await expect.poll(() => conflictsOn(node, { stage: 'resolved' })).toHaveLength(keys.length)
   await synced(pair)
+  for (const node of nodes) expect(await conflictsOn(node)).toEqual([])
   expect(keys.map((key) => bob.record(key).get().value)).toEqual(keys.map(() => ({ status: 'shipped' })))
 })
 
