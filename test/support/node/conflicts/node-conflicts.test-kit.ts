@@ -62,6 +62,7 @@ export function conflictFleet({ store, transport }: Adapters): ConflictFleet {
       },
     })
     onTestFinished(() => node.close())
+    await node.firstCatchUp.whenJoined(60_000)
     return node
   }
 

@@ -52,6 +52,7 @@ export class Fleet {
     })
     this.#addresses.push(address)
     onTestFinished(() => node.close())
+    await node.firstCatchUp.whenJoined(60_000)
     return node
   }
 
