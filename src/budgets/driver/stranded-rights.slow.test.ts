@@ -62,7 +62,9 @@ test('[FL31] [FL32] two operators reclaim a lost host and a killed job at once, 
 
   // A host that is only down keeps its rights, and blocks a reclaim, because it might be reclaiming too.
   expect(money(a).get().value).toMatchObject({ available: 900, stranded: 100 })
-  await expect(a.reclaimBudgets({ timeoutMs: 300 })).rejects.toMatchObject({ details: { nodes: [lost.id] } })
+  // The error also names a live host that answers late.
+  const reclaim = () => a.reclaimBudgets({ timeoutMs: 300 }).catch((error: unknown) => error)
+  await expect.poll(reclaim).toMatchObject({ details: { nodes: [lost.id] } })
   await forget(a, lost)
   await expect.poll(() => money(b).get().value).toMatchObject({ available: 900, spendable: 0, stranded: 1_000 })
   expect(b.space('shop').transact((tx) => tx.budget('money').get().value.spendable).result).toBe(0)

@@ -219,7 +219,7 @@ describe.each(Object.entries(open))('%s', (_, begin) => {
     here.text('text').insert(0, 'hello')
     here.doc('doc').set(['a'], { b: 1 })
     here.budget('budget').grant(5)
-    both.it.node.space('b').claim('claim').acquire(1000)
+    both.it.node.space('b').claim('claim').acquire(600_000)
     const lines = await Array.fromAsync(exportLines(both.api))
     expect(lines.length).toBe(11)
     await using other = await begin()

@@ -298,6 +298,7 @@ describe('a first catch-up', () => {
     const nodes = await Promise.all([open(), open()])
     await using node = nodes[0]
     await using _other = nodes[1]
+    await expect.poll(() => node.firstCatchUp.obstacle?.reason).toContain('still fetching 1 space')
     await expect(node.synced({ peers: 1, timeoutMs: 2_000 })).rejects.toThrow('still fetching 1 space')
     expect(() => node.space('orders').has('o-1')).toThrow(withCode('catching_up'))
   }, 60_000)
