@@ -550,7 +550,12 @@ export class ConflictOracle {
       )
       for (const [value, keys] of holders) {
         if (keys.length < 2 || (typeof value !== 'string' && typeof value !== 'number')) continue
-        if (listed.some((each) => each.rule === name && keys.every((key) => each.keys.includes(key)))) continue
+        if (
+          listed.some(
+            (each) => each.reasons.some(({ rule }) => rule === name) && keys.every((key) => each.keys.includes(key)),
+          )
+        )
+          continue
         if (this.#acceptances(node).some((decision) => keys.every((key) => decision.keys.includes(key)))) continue
         this.#report.violate(
           'conflicts',
