@@ -160,6 +160,8 @@ describe('entries', () => {
     const other = await run(['claim', 'tasks', 'c', '60', '--agent', 'agent-8'])
     expect(other.code).toBe(1)
     expect(other.err).toMatch(/^claim_held: claim "c" in space "\w+": held by agent-7 for .+\n/)
+    const namesake = await run(['claim', 'tasks', 'c', '60', '--agent', 'agent-7'])
+    expect(namesake.err).toMatch(/^claim_held: .+ another process of this name.+--fence/s)
     expect(await succeed(['claim', 'tasks', 'c', '2m', '--fence', '1', '--agent', 'agent-7'])).toMatch(/fence 1\n$/)
     expect(await succeed(['release', 'tasks', 'c', '1', '--agent', 'agent-7'])).toBe('released\n')
     expect(await json(['claim', 'tasks', 'c', '1s', '--agent', 'agent-8'])).toMatchObject({ fence: 2 })

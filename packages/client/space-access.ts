@@ -10,7 +10,7 @@ import type {
 } from '@skein/core/plugin'
 import { base64Of, bytesOf, jsonOf, limits, SkeinError } from '@skein/core/base'
 import { checkOptions, monotonicClock, versionsOf } from '@skein/core/primitives'
-import { checkOperation, invalidOption, type Access, type Updated, type Writer } from '@skein/core/handles'
+import { checkOperation, invalidOption, type Access, type Updated } from '@skein/core/handles'
 import type {
   AuthoredText,
   CellSibling,
@@ -248,10 +248,6 @@ export class RemoteSpaceAccess implements Access<Remote> {
 
   until(signal: AbortSignal): RemoteSpaceAccess {
     return new RemoteSpaceAccess(this.mainSession, this.space, { ...this.settings, signal }, this.schemas)
-  }
-
-  writer(): Writer {
-    return { scope: this.mainSession, name: JSON.stringify([this.space, this.settings.agent]) }
   }
 
   readonly monotonicMs: typeof steadyMs = steadyMs

@@ -2,7 +2,7 @@
  * The contract of a space: the same agent code gives the same results on an embedded node, through the TypeScript
  * client, and through both Python clients.
  */
-import { afterAll, describe, expect, expectTypeOf, test } from 'vitest'
+import { afterAll, describe, expect, expectTypeOf, test, vi } from 'vitest'
 import { z } from 'zod'
 import type { AnySpace, SkeinNode, SpaceDefinition, SpaceSchemas } from '../../src/index.ts'
 import { defineSpaceForAll, entryTypes, PythonProcess, pythonForms } from '../../test/support/python-proxy.ts'
@@ -219,7 +219,7 @@ function scenarios(kind: Kind): void {
       ada.transact((tx) => void [tx.claim('lock').check(fence), tx.counter('deploys').incr()])
     const { fence } = await lock.acquire(claimMs)
     expect(await lock.renew(fence, claimMs)).toMatchObject({ holder: 'ada', fence })
-    expect(await codeOf(() => bob.claim('lock').acquire(claimMs))).toBe('claim_held')
+    for (const rival of [lock, bob.claim('lock')]) expect(await codeOf(() => rival.acquire(claimMs))).toBe('claim_held')
     expect(await codeOf(() => lock.forget())).toBe('claim_held')
     await deploy(fence)()
     await lock.release(fence)
@@ -623,14 +623,15 @@ function scenariosOfTypeScript(kind: Kind): void {
     expect(await space.claim('deploy').hold(() => 'third')).toBe('third')
   })
 
-  test('a hold that is aborted while it acquires does not release the claim of the next', async () => {
+  test('a hold that is aborted while it acquires gives the claim back', async () => {
     await using it = await setUp()
     const claim = (await it.open('ada')).claim('deploy')
     const abort = new AbortController()
     const aborted = claim.hold(() => 'never', { signal: abort.signal })
     abort.abort()
     await expect(aborted).rejects.toThrow('abort')
-    expect(await claim.hold(async () => (await claim.get()).value.holder)).toBe('ada')
+    const holder = () => claim.hold(async () => (await claim.get()).value.holder)
+    expect(await vi.waitFor(holder, { timeout: 20_000 })).toBe('ada')
   })
 
   test('an unknown option is an error', async () => {

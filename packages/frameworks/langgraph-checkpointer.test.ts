@@ -333,6 +333,7 @@ test('a worker that holds a thread is alone, and writes nothing once it has lost
     const [{ key } = { key: '' }] = await Array.fromAsync(client.space(`graph-${spaces}`).entries('claims/'))
     const claim = client.space(`graph-${spaces}`).claim(key)
     await claim.release((await claim.get()).value.fence).durable
+    await expect(saver.hold('t', () => 1)).rejects.toMatchObject({ code: 'claim_held' })
     const checkpoint = { ...emptyCheckpoint(), id: uuid6(1) }
     await expect(saver.put(at('t'), checkpoint, metadata, {})).rejects.toMatchObject({ code: 'stale_fence' })
   })

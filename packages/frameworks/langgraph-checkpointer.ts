@@ -508,12 +508,14 @@ export class SkeinSaver extends BaseCheckpointSaver {
   async hold<T>(thread: string, work: Work<T>, options?: HoldOptions): Promise<T> {
     const key = `claims/${await keyPath(thread)}`
     return this.#space.claim(key).hold(async (signal, fence, withoutTurn) => {
-      const claim = { key, fence }
-      this.#claims.set(thread, claim)
+      // Writes are fenced by thread, so those of the earlier work would pass under the new fence.
+      if (this.#claims.has(thread))
+        throw new SkeinError('claim_held', `work that has lost ${key} is still running in this process`, { key })
+      this.#claims.set(thread, { key, fence })
       try {
         return await work(signal, fence, withoutTurn)
       } finally {
-        if (this.#claims.get(thread) === claim) this.#claims.delete(thread)
+        this.#claims.delete(thread)
       }
     }, options)
   }

@@ -67,9 +67,9 @@ const rejectedWrites = {
       'Reconsider the write in view of the current state. The details have the `version` of the entry and, unless it is large, its `value`; or the `revision` of the conflict.',
   },
   claim_held: {
-    meaning: 'Another agent, or another call of `hold`, holds the claim, and it has not expired.',
+    meaning: 'The claim is held, perhaps under the name of the caller, and has not expired.',
     retry: true,
-    action: 'Wait until it is released or expires.',
+    action: 'Wait until it is released or expires. Its holder extends it with `renew`, or `skein claim --fence`.',
   },
   stale_fence: {
     meaning: 'Another holder has taken over the claim, or a newer attempt has taken over the task.',

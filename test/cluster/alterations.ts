@@ -142,8 +142,8 @@ export const alterations: Readonly<Record<string, Alteration>> = {
     edits: [
       {
         file: 'src/crdt/types/claim.ts',
-        from: 'const fence = live?.fence ?? (lease?.fence ?? 0) + 1',
-        to: 'const fence = live?.fence ?? lease?.fence ?? 1',
+        from: 'const fence = (lease?.fence ?? 0) + 1',
+        to: 'const fence = lease?.fence ?? 1',
       },
     ],
   },

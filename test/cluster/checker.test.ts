@@ -228,7 +228,7 @@ test('finds a fence that decreases, and one that a node gave to two owners', () 
   const first: Line = [10, 5, 0, 'ok', acquire('x'), held(4)]
   expect(found([first, [6_000, 5, 0, 'ok', acquire('y'), held(5)]])).toEqual([])
   expect(found([first, [6_000, 5, 0, 'ok', acquire('y'), held(4)]])).toContain('fence')
-  expect(found([first, [6_000, 5, 0, 'ok', acquire('x'), held(4)]])).toEqual([])
+  expect(found([first, [6_000, 5, 0, 'ok', acquire('x'), held(4)]])).toEqual(['fence'])
   expect(found([first, [6_000, 5, 0, 'ok', acquire('y'), held(3)]])).toEqual(['fence'])
   expect(found([first, [20, 5, 0, 'ok', readClaim, { fence: 3 }]])).toEqual(['fence'])
 })
@@ -243,7 +243,7 @@ test('two holders at a time are accepted only during a fault', () => {
   expect(found([first, [1_000, 5, 0, 'ok', release('x', 1)], second], calm)).toEqual([])
   expect(found([first, [100, 5, 0, 'ok', acquire('y'), held(2)]])).toEqual(['two holders'])
   // Renewed on a node that had not heard yet of the release elsewhere.
-  const renewed: Line = [300, 5, 1, 'ok', acquire('x'), held(1)]
+  const renewed: Line = [300, 5, 1, 'ok', { f: 'renew', key: 'l', owner: 'x', fence: 1 }, held(1)]
   expect(found([first, [200, 5, 0, 'ok', release('x', 1)], renewed, [600, 5, 1, 'ok', acquire('y'), held(2)]])).toEqual(
     [],
   )

@@ -66,7 +66,7 @@ function conflictHistory(): Known {
   for (const site of [left, right]) acquire(site)
   collect()
   history.heal()
-  for (const site of [left, right]) acquire(site)
+  right.write('lock', claim, 'renew', { fence: 1, ttlMs: 60_000 })
   left.resolve(id, { kind: 'keep-both' })
   set('k', { a: 5 })(right)
   history.heal()

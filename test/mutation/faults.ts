@@ -120,8 +120,8 @@ export const faults: readonly Fault[] = [
   {
     name: 'crdt: a reacquired claim reuses the old fencing token',
     file: 'src/crdt/types/claim.ts',
-    find: 'const fence = live?.fence ?? (lease?.fence ?? 0) + 1',
-    replace: 'const fence = live?.fence ?? lease?.fence ?? 1',
+    find: 'const fence = (lease?.fence ?? 0) + 1',
+    replace: 'const fence = lease?.fence ?? 1',
     tests: crdt,
   },
   {
@@ -384,8 +384,8 @@ export const faults: readonly Fault[] = [
   {
     name: 'sim: a reacquired claim reuses the old fencing token',
     file: 'src/crdt/types/claim.ts',
-    find: 'const fence = live?.fence ?? (lease?.fence ?? 0) + 1',
-    replace: 'const fence = live?.fence ?? lease?.fence ?? 1',
+    find: 'const fence = (lease?.fence ?? 0) + 1',
+    replace: 'const fence = lease?.fence ?? 1',
     tests: fleet,
   },
 ]

@@ -61,8 +61,6 @@ class Core:
         self.own_writes = OwnWrites()
         self.last_event = ClientEvent("disconnected", None, None)
         self.is_closed = False
-        self.holds: dict[tuple[str, str | None, str], object] = {}
-        """The running calls of `hold`, by space, agent and key."""
         self.declared: weakref.WeakKeyDictionary[object, dict[str, tuple[str | None, float]]]
         """By definition and space: the node at which it was last declared, and when."""
         self.declared = weakref.WeakKeyDictionary()
@@ -114,8 +112,6 @@ class Core:
         self._sessions.clear()
         self._lock = Lock()
         self.own_writes.lock = Lock()
-        self.holds = {}
-        # Processes with one name would share their claims.
         if self._has_random_name:
             self.agent = _random_name()
 

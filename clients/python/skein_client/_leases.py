@@ -4,9 +4,8 @@ from __future__ import annotations
 
 import asyncio
 import time
-from collections.abc import Callable, Generator, Mapping
-from contextlib import contextmanager, suppress
-from functools import partial
+from collections.abc import Callable, Mapping
+from contextlib import suppress
 from typing import Any
 
 from ._async import driver
@@ -124,24 +123,3 @@ class ClaimLease(Hold):
                     self._loss = "its client was closed, or its space deleted"
             finally:
                 changes.close()
-
-
-@contextmanager
-def exclusive_hold(scope: Scope, key: str) -> Generator[Callable[[Any], Call | None], None, None]:
-    """
-    Keeps a client's calls of `hold` apart, since to the claim a second acquisition by one agent is a renewal. Yields
-    the `undo` of an acquisition.
-    """
-    holds, name, own = scope.core.holds, (scope.space, scope.agent, key), object()
-    if holds.setdefault(name, own) is not own:
-        raise error_of("claim_held", f"{key} is held by another call of hold by this agent", {"key": key})
-    release = partial(scope.entry_call, key, "claim", "release")
-
-    def undo(acquired: Any) -> Call | None:
-        # The next call of `hold` may have renewed the claim by now.
-        return release({"fence": acquired["result"]["fence"]}) if holds.get(name, own) is own else None
-
-    try:
-        yield undo
-    finally:
-        del holds[name]

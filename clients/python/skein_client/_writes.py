@@ -133,7 +133,7 @@ class ClaimWrites(EntryWrites[W], Generic[W, R]):
     _type = "claim"
 
     def acquire(self, ttl_ms: int) -> R:
-        """Takes the claim, or renews it if this agent has it. Raises `ClaimHeldError` while another agent holds it."""
+        """Takes the claim. Raises `ClaimHeldError` while it is held, even under this agent's name."""
         return cast(R, self._run("acquire", ttlMs=ttl_ms))
 
     def renew(self, fence: int, ttl_ms: int) -> R:

@@ -179,7 +179,7 @@ export const entryCommands: readonly Command[] = [
     name: 'claim',
     summary: 'acquire or renew a claim',
     description:
-      'Prints the fence, a number that increases with each new holder. A claim alone is not a lock: the protected resource should reject any fence lower than the highest it has seen. TIME is 60s by default.',
+      'Prints the fence, a number that increases with each new holder. Keep it to renew or release the claim: without --fence, a claim that is held is refused even to an agent of the same name. A claim alone is not a lock: the protected resource should reject any fence lower than the highest it has seen. TIME is 60s by default.',
     args: [space, key, { name: 'TIME', optional: true }],
     options: {
       fence: { placeholder: 'FENCE', help: 'Renew the claim that you hold with this fence.' },

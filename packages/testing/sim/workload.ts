@@ -29,11 +29,7 @@ import type { ActionOf } from './scenario.ts'
 interface IssuedFence {
   readonly key: string
   readonly fence: number
-  /**
-   * The value that `fence` must exceed. If another agent held the claim before, this is that agent's fencing token. If
-   * the same agent held it, this is the agent's previous token minus one, because an agent may keep its token when it
-   * acquires the claim again.
-   */
+  /** The previous fence, which `fence` must exceed. */
   readonly above: number
 }
 
@@ -122,7 +118,7 @@ export function makeWrite(
           for (const { entry } of change.touched()) summary.push(entry.key)
         } else {
           for (let remaining = action.operations; remaining > 0; remaining--) {
-            operate(change, space, chance, options, agent, summary, fences)
+            operate(change, space, chance, options, summary, fences)
           }
           if (options.largeEntries) maybeEnlarge(change, space, prng(action.chance).fork(2), options, summary)
         }
@@ -213,7 +209,6 @@ function operate(
   space: Space,
   chance: Prng,
   options: SimOptions,
-  agent: string,
   summary: string[],
   fences: IssuedFence[],
 ): void {
@@ -238,9 +233,7 @@ function operate(
   summary.push(`${key} ${operation} ${JSON.stringify(args).slice(0, 80)}${ttlMs > 0 ? ` for ${ttlMs} ms` : ''}`)
   const result = change.run(entry, type, run, args, ttlMs)
   if (typeName === 'claim' && operation === 'acquire') {
-    const before = value as ClaimState
-    const owner = typeof args['owner'] === 'string' ? args['owner'] : agent
-    const above = before.holder === owner ? before.fence - 1 : before.fence
+    const above = (value as ClaimState).fence
     fences.push({ key, fence: (result as { readonly fence: number }).fence, above })
   }
 }

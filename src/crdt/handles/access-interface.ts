@@ -53,8 +53,6 @@ export interface Access<Kind extends HandleResults> {
    * waiting for the node.
    */
   until(signal: AbortSignal): Access<Kind>
-  /** Identifies the space and the agent of writes within this process. */
-  writer(): Writer
   /** Returns a monotonic time in milliseconds that also advances while the host is suspended. */
   monotonicMs(): number
   /**
@@ -62,12 +60,6 @@ export interface Access<Kind extends HandleResults> {
    * for the error message.
    */
   checkWaiting(call: string): void
-}
-
-/** Two handles write to one space as one agent if both fields are equal. */
-export interface Writer {
-  readonly scope: object
-  readonly name: string
 }
 
 export interface Read<T, Other = unknown> {

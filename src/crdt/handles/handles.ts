@@ -225,7 +225,7 @@ export class AnyList<Kind extends HandleResults, T> extends AnyHandle<Kind, read
 export class AnyClaim<Kind extends HandleResults> extends AnyHandle<Kind, ClaimState> {
   protected readonly type = 'claim'
 
-  /** Fails with `claim_held` while another agent holds the claim. It is a conditional write, so it must be awaited. */
+  /** Fails with `claim_held` while the claim is held, even under this agent's name. It must be awaited. */
   acquire(ttlMs: number, ...extra: []): HandleResult<Kind, 'receipt', Held> {
     rejectOptions('acquire', extra)
     return this.run('acquire', { ttlMs })
@@ -268,16 +268,16 @@ export class AnyClaim<Kind extends HandleResults> extends AnyHandle<Kind, ClaimS
   hold<T>(work: Work<T>, options: HoldOptions = {}): Promise<T> {
     const { access, key } = this
     access.checkWaiting('hold')
+    const granted = async (write: unknown) => {
+      const receipt = write as PromiseLike<Held> & { readonly withoutTurn?: boolean | Promise<boolean> }
+      return { ...(await receipt), withoutTurn: (await receipt.withoutTurn) === true }
+    }
     const claim = {
       key,
-      writer: access.writer(),
       nowMs: () => access.monotonicMs(),
-      acquire: async (ttlMs: number) => {
-        const receipt = this.acquire(ttlMs) as PromiseLike<Held> & { readonly withoutTurn?: boolean | Promise<boolean> }
-        return { ...(await receipt), withoutTurn: (await receipt.withoutTurn) === true }
-      },
-      renew: async (fence: number, ttlMs: number, signal: AbortSignal) =>
-        (await new AnyClaim(access.until(signal), key).renew(fence, ttlMs)) as Held,
+      acquire: async (ttlMs: number) => granted(this.acquire(ttlMs)),
+      renew: async (fence: number, ttlMs: number, signal?: AbortSignal) =>
+        granted(new AnyClaim(signal === undefined ? access : access.until(signal), key).renew(fence, ttlMs)),
       release: async (fence: number) => void (await this.release(fence)),
       read: async () => (await (this.get() as Promise<Read<ClaimState>> | Read<ClaimState>)).value,
       changes: (signal: AbortSignal) => this.watch({ signal }) as AsyncIterable<unknown>,

@@ -15,7 +15,6 @@ import { renewAfter, retryAfter, defaultLeaseMs } from '../../base/lease-timing.
 import { checkOptions } from '../../base/check-options.ts'
 import { maxTimerMs } from '../../base/async/awaitable-write.ts'
 import type { Timer } from '../../base/async/timers.ts'
-import type { Writer } from './access-interface.ts'
 
 export interface Held {
   readonly holder: string
@@ -30,11 +29,10 @@ interface Acquired extends Held {
 /** A claim on an embedded or remote node. Each promise resolves when the change is durable. */
 interface Holdable {
   readonly key: string
-  readonly writer: Writer
   /** Returns a monotonic time in milliseconds that also advances while the host is suspended. */
   nowMs(): number
   acquire(ttlMs: number): Promise<Acquired>
-  renew(fence: number, ttlMs: number, signal: AbortSignal): Promise<Held>
+  renew(fence: number, ttlMs: number, signal?: AbortSignal): Promise<Acquired>
   release(fence: number): Promise<void>
   /** Reads the current holder, if any, and the current fence. */
   read(): Promise<{ readonly holder: string | null; readonly fence: number }>
@@ -55,44 +53,24 @@ export interface HoldOptions {
 /** `withoutTurn` is true if the claim was acquired without its turn. False does not rule out a second holder. */
 export type Work<T> = (signal: AbortSignal, fence: number, withoutTurn: boolean) => T | Promise<T>
 
-/** The running calls of `hold`. The claim cannot exclude those of one agent, to which a second acquisition is a renewal. */
-const runningByScope = new WeakMap<Writer['scope'], Map<string, Holdable>>()
-
 /**
- * Resolves with the work's result once the claim is released. Rejects with `claim_held` if another agent or another call
- * holds the claim, and with any error that the work throws. If the claim was lost, it rejects with `stale_fence`,
+ * Resolves with the work's result once the claim is released. Rejects with `claim_held` if the claim is held, under
+ * whatever name, and with any error that the work throws. If the claim was lost, it rejects with `stale_fence`,
  * whatever the work returned.
  */
 export async function hold<T>(claim: Holdable, work: Work<T>, options: HoldOptions = {}): Promise<T> {
-  const { key, writer } = claim
-  const running = runningByScope.get(writer.scope) ?? new Map<string, Holdable>()
-  const id = JSON.stringify([writer.name, key])
-  if (running.has(id))
-    throw new SkeinError('claim_held', `${key} is held by another call of hold by this agent`, { key })
-  runningByScope.set(writer.scope, running.set(id, claim))
-  // An aborted call releases its claim late. By then, the next call may have renewed it.
-  const release = async (fence: number): Promise<void> => {
-    if ((running.get(id) ?? claim) === claim) await claim.release(fence)
-  }
-  try {
-    return await acquireAndRun({ ...claim, release }, work, options)
-  } finally {
-    running.delete(id)
-  }
-}
-
-async function acquireAndRun<T>(claim: Holdable, work: Work<T>, options: HoldOptions): Promise<T> {
   const { ttlMs = defaultLeaseMs, signal } = checkOptions(options, ['ttlMs', 'signal'])
   signal?.throwIfAborted()
   let requestedMs = 0
-  const acquire = (): Promise<Acquired> => {
+  const request = (send: () => Promise<Acquired>): Promise<Acquired> => {
     requestedMs = claim.nowMs()
-    return acquireUnlessAborted(claim, ttlMs, signal)
+    return unlessAborted(claim, send(), signal)
   }
-  const first = await acquire()
+  const first = await request(() => claim.acquire(ttlMs))
   // If the response took longer than the TTL, for example because the node was unreachable, the claim may already have
-  // expired. Acquire it again in that case.
-  const { holder, fence, withoutTurn } = claim.nowMs() < requestedMs + ttlMs ? first : await acquire()
+  // expired.
+  const acquired = claim.nowMs() < requestedMs + ttlMs ? first : await request(() => regain(claim, first, ttlMs))
+  const { holder, fence, withoutTurn } = acquired
   const end = new AbortController()
   const stop = new AbortController()
   let lost: SkeinError | undefined
@@ -133,7 +111,7 @@ async function acquireAndRun<T>(claim: Holdable, work: Work<T>, options: HoldOpt
       scheduleRenewal(requestedMs + ttlMs * renewAfter)
     } catch (error) {
       if (end.signal.aborted) return
-      if (error instanceof SkeinError && error.code === 'stale_fence') lose('another agent acquired it')
+      if (isStaleFence(error)) lose('another agent acquired it')
       // The renewal failed for another reason, such as a full disk or an unreachable node. Retry until the claim
       // expires.
       else scheduleRenewal(claim.nowMs() + ttlMs * retryAfter)
@@ -174,23 +152,34 @@ async function acquireAndRun<T>(claim: Holdable, work: Work<T>, options: HoldOpt
     const released = claim.release(fence).catch((error: unknown) => {
       // Rethrow only `stale_fence`, which reveals that the claim was lost during the work. If the release fails for
       // another reason, the claim simply expires.
-      if (lost === undefined && error instanceof SkeinError && error.code === 'stale_fence') throw error
+      if (lost === undefined && isStaleFence(error)) throw error
     })
     if (lost === undefined) await released
     else released.catch(() => undefined)
   }
 }
 
-/**
- * Acquires the claim, or rejects as soon as the signal aborts. If the request still succeeds after the abort, the claim
- * is released again.
- */
-async function acquireUnlessAborted(
+function isStaleFence(error: unknown): error is SkeinError {
+  return error instanceof SkeinError && error.code === 'stale_fence'
+}
+
+/** Renews a claim that may have expired, or acquires it again if it has had another holder since. */
+async function regain(claim: Holdable, { fence, withoutTurn }: Acquired, ttlMs: number): Promise<Acquired> {
+  try {
+    const renewed = await claim.renew(fence, ttlMs)
+    return { ...renewed, withoutTurn: withoutTurn || renewed.withoutTurn }
+  } catch (error) {
+    if (isStaleFence(error)) return claim.acquire(ttlMs)
+    throw error
+  }
+}
+
+/** Rejects as soon as the signal aborts. If the acquisition still succeeds, the claim is released again. */
+async function unlessAborted(
   claim: Holdable,
-  ttlMs: number,
+  acquisition: Promise<Acquired>,
   signal: AbortSignal | undefined,
 ): Promise<Acquired> {
-  const acquisition = claim.acquire(ttlMs)
   const aborted = Promise.withResolvers<never>()
   const onAbort = (): void => {
     aborted.reject(signal?.reason)

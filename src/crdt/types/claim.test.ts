@@ -102,12 +102,11 @@ describe('acquire', () => {
     expect(() => b.do('acquire', { ttlMs })).toThrow(new RegExp(`held by agent 1 for ${words}$`))
   })
 
-  test('renews a claim that the caller holds, and takes a new fence if the claim has expired', () => {
+  test('is rejected under the name of the holder too, and takes a new fence if the claim has expired', () => {
     const [a] = writers()
     a.do('acquire', { ttlMs: 500 })
     a.nowMs = 1100
-    expect(a.answer('acquire', { ttlMs: 500 })).toEqual({ holder: 'agent 1', fence: 1, until: 1600 })
-    expect(a.do('acquire', { ttlMs: 500 })).toBeUndefined()
+    expect(a.rejection('acquire', { ttlMs: 500 })).toBe('claim_held')
     a.nowMs = 1601
     expect(a.answer('acquire', { ttlMs: 500 })).toEqual({ holder: 'agent 1', fence: 2, until: 2101 })
   })

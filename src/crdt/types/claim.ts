@@ -161,8 +161,10 @@ interface ActiveLease {
   readonly leftMs: number
 }
 
-function claimHeld({ owner, fence, leftMs }: ActiveLease, nowMs: number): SkeinError {
-  const message = `held by ${owner} for ${formatTimeLeft(leftMs)}`
+function claimHeld({ owner, fence, leftMs }: ActiveLease, nowMs: number, caller?: string): SkeinError {
+  const advice =
+    caller === owner ? '; that may be another process of this name, and a holder renews with its fence' : ''
+  const message = `held by ${owner} for ${formatTimeLeft(leftMs)}${advice}`
   return new SkeinError('claim_held', message, { holder: owner, fence, until: nowMs + leftMs })
 }
 
@@ -192,7 +194,7 @@ export const claim: CrdtType<ClaimState> = {
   tracksAge: true,
   dependsOnAbsence: () => true,
   operations: {
-    /** Acquires the claim. If the same owner already holds it, renews it under the same fencing token. */
+    /** Never renews, because an owner's name may be that of several processes. */
     acquire: {
       parameters: ['ttlMs'],
       options: ['owner'],
@@ -201,8 +203,8 @@ export const claim: CrdtType<ClaimState> = {
         const owner = ownerOf(change, args)
         const lease = highestLease(cells.get(rootPath))
         const live = activeLease(lease, change)
-        if (live !== undefined && live.owner !== owner) throw claimHeld(live, change.nowMs)
-        const fence = live?.fence ?? (lease?.fence ?? 0) + 1
+        if (live !== undefined) throw claimHeld(live, change.nowMs, owner)
+        const fence = (lease?.fence ?? 0) + 1
         if (fence > Number.MAX_SAFE_INTEGER) {
           throw new SkeinError('out_of_range', 'the fence would exceed the safe integer range')
         }

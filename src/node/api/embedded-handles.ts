@@ -21,7 +21,6 @@ import type {
   Read,
   TextReadOptions,
   WatchOptions,
-  Writer,
 } from '../../crdt/handles/access-interface.ts'
 import * as shared from '../../crdt/handles/handles.ts'
 import type { Updated } from '../../crdt/handles/record-update.ts'
@@ -239,10 +238,6 @@ export abstract class EntryAccess implements Access<Embedded> {
 
   checkWaiting(call: string): void {
     throw unsupportedInTransaction(call)
-  }
-
-  writer(): Writer {
-    throw unsupportedInTransaction('hold')
   }
 
   monotonicMs(): number {

@@ -24,9 +24,6 @@ export function fences(operations: readonly Operation[]): Anomaly[] {
      * The acknowledged operation with the highest fence that ended before. It is durable, so restarts do not matter.
      */
     const granted = here.filter(({ work }) => work.f !== 'read-claim')
-    const own = of(operations, 'acquire', 'renew').filter(
-      (other) => isOk(other) && other.work.key === here[0]?.work.key,
-    )
     for (const op of here) {
       const fence = op.result.fence ?? 0
       const before = granted.filter(({ endMs }) => endMs < op.ms)
@@ -36,14 +33,7 @@ export function fences(operations: readonly Operation[]): Anomaly[] {
       )
       if (highest === undefined) continue
       const max = highest.result.fence ?? 0
-      const { work } = op
-      // An owner that got the claim from another node renews it here.
-      const isNew =
-        work.f === 'acquire' &&
-        !own.some(
-          (other) =>
-            other !== op && other.ms < op.endMs && other.result.fence === fence && other.work.owner === work.owner,
-        )
+      const isNew = op.work.f === 'acquire'
       if (fence > max || (fence === max && !isNew)) continue
       const message = `${name.split(' ')[0] ?? ''} on node ${op.node}: fence ${fence} ${isNew ? 'is issued' : 'is shown'} after ${max}`
       found.push({ check: 'fence', message, evidence: [highest, op] })
@@ -148,7 +138,7 @@ export function holders(
     }
     for (const first of tenures) {
       for (const second of tenures) {
-        // A holder that acquires its own claim again renews it, and takes it from no other holder.
+        // Each owner is one process, and a renewal takes the claim from no other holder.
         if (second.owner === first.owner || !second.isNew || second.op.ms < first.op.ms) continue
         const isInTurn = areClose(first.op, second.op) && connected.some((span) => areInTurn(first, second, span))
         if (isInTurn) count('pairs of holders in turn')

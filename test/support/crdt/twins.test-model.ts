@@ -385,8 +385,8 @@ const claimed = perEvent((event: Event): { readonly answer: unknown; readonly te
   switch (event.operation) {
     case 'acquire': {
       const held = top && top.holder !== null && top.until >= event.nowMs
-      if (held && top.holder !== owner) return reject('claim_held')
-      const next = held ? top.fence : (top?.fence ?? 0) + 1
+      if (held) return reject('claim_held')
+      const next = (top?.fence ?? 0) + 1
       return write({ fence: next, holder: owner, until, ttlMs }, { fence: next, holder: owner, until })
     }
     case 'renew':
