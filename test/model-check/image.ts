@@ -157,7 +157,8 @@ export function written(
   if (found === undefined) throw new Error(`there is no type ${type}`)
   const time = image.time + 1
   try {
-    const { delta } = image.state.clone().local({ origin, time, nowMs: time, retired }, key, found, name, args)
+    // A claim of 1 ms has expired by the next write.
+    const { delta } = image.state.clone().local({ origin, time, nowMs: 2 * time, retired }, key, found, name, args)
     if (delta === undefined) return undefined
     const entry = entryOf(delta, headOf(image, origin))
     return name === 'incr' ? { ...entry, by: { key, amount: args['by'] as number } } : entry
