@@ -113,7 +113,7 @@ const readers: ReadonlyMap<TypeId, (cells: Cells) => unknown> = new Map<TypeId, 
   [purgeType.id, (cells) => purgeType.read(cells)],
   [recordType.id, readRecord],
   [notesTypeId, readNotes],
-  [claim.id, (cells) => claimAfterSettling(cells, 'agent-a')],
+  [claim.id, (cells) => claimAfterSettling(cells, { agent: 'agent-a', values: [] })],
   [winsType.id, readWins],
 ])
 

@@ -56,6 +56,7 @@ class Hold:
         self.without_turn: bool = acquired.get("withoutTurn") is True
         """True if the claim was acquired without its turn. False does not rule out a second holder."""
         self._until = until
+        self._granted: Mapping[str, Any] = acquired["result"]
         self._loss: str | None = None
 
     @property
@@ -92,12 +93,13 @@ class ClaimLease(Hold):
             requested = lease_clock()
             try:
                 arguments = {"fence": self.fence, "ttlMs": ttl_ms}
-                await driver.request(scope.core, scope.entry_call(self.key, "claim", "renew", arguments))
+                renewed = await driver.request(scope.core, scope.entry_call(self.key, "claim", "renew", arguments))
             except StaleFenceError:
                 self._loss = "another agent acquired it"
             except SkeinError:
                 await asyncio.sleep(ttl_s * _RETRY_AFTER)
             else:
+                self._granted = renewed["result"]
                 # The work may already have seen the claim expire.
                 if not self.is_lost:
                     self._until = requested + ttl_s
@@ -111,15 +113,22 @@ class ClaimLease(Hold):
             session.subscribe(changes)
             try:
                 while not changes.is_over:
-                    claim = (await driver.request(scope.core, scope.call("get", key=self.key, type="claim")))["value"]
+                    read = await driver.request(scope.core, scope.call("get", key=self.key, type="claim"))
+                    claim = read["value"]
                     # Agents that acquire a claim concurrently on different nodes get the same fence.
                     if (claim["holder"], claim["fence"]) != (self.holder, self.fence):
                         self._loss = "it was released" if claim["holder"] is None else f"{claim['holder']} holds it"
                         return
+                    # They may also have the same name. Only the node knows which of them has prevailed.
+                    if read.get("concurrent") or claim["until"] != self._granted["until"]:
+                        check = scope.entry_call(self.key, "claim", "check", {"fence": self.fence})
+                        await driver.request(scope.core, check)
                     await driver.until(changes.changed, lambda: bool(changes.events) or changes.is_over)
                     while changes.take() is not None:
                         pass
                 if changes.error is None:
                     self._loss = "its client was closed, or its space deleted"
+            except StaleFenceError as error:
+                self._loss = str(error)
             finally:
                 changes.close()

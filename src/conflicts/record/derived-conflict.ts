@@ -20,6 +20,7 @@ import {
   type SafeOutcome,
   type Severity,
 } from '../rules/rule-interface.ts'
+import { doubleClaim } from '../rules/double-claim.ts'
 import { isBetweenFacts } from '../rules/meaning.ts'
 import { question } from '../rules/task-escalation.ts'
 import type { Subject } from './subject.ts'
@@ -219,7 +220,10 @@ function sidesOf({ reasons, witnesses }: DerivedConflict): readonly Side[] {
       if (sharesOrigin || isAlone || (rule.kind.hasSideForEachWrite === true && own.length > 1))
         splits.set(agent, dotName)
       else if (splits.has(agent) || rule.kind.hasOneSide === true) continue
-      else if (hasOrigins && (dispute !== undefined || !hasSeveralAgents || own.some(isWinner)))
+      else if (
+        hasOrigins &&
+        (dispute !== undefined || !hasSeveralAgents || own.some(isWinner) || rule.kind === doubleClaim)
+      )
         splits.set(agent, ({ origin }) => origin)
     }
   }

@@ -504,7 +504,7 @@ function previewEntries(space: SpaceView, derived: DerivedConflict, side: Side |
       return { key, exists: true }
     const value =
       type === claim && claims.includes(key)
-        ? claimAfterSettling(entry.cells(id), side?.agent)
+        ? claimAfterSettling(entry.cells(id), side)
         : type.read(side === undefined ? entry.cells(id) : cellsAfterPick(entry, id, derived, side)).value
     return { key, exists: true, value: value as Value }
   })

@@ -206,7 +206,7 @@ export function stageDecision(
   for (const claimKey of keysOf(conflict.reasons.filter(({ rule }) => rule.kind === doubleClaim))) {
     settleRace(change, space.entry(winsKey(claimKey)))
     if (!space.entry(claimKey).types().includes(claim.id)) continue
-    const run: TypeOperation['run'] = (cells, own) => settleDoubleClaim(cells, own, picked?.agent)
+    const run: TypeOperation['run'] = (cells, own) => settleDoubleClaim(cells, own, picked)
     change.run(space.entry(claimKey), claim, { parameters: [], run }, {})
   }
   if (conflict.reasonsOf(deletion).length > 0 && picked !== deletionSide) {

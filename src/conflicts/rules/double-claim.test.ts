@@ -120,6 +120,28 @@ test.each([
   expect(third.open()).toEqual([])
 })
 
+test.each([
+  ['crawler#1', 2, false],
+  ['crawler#2', 1, false],
+  ['crawler#1', 2, true],
+  ['crawler#2', 2, true],
+])(
+  '[M52] of two holders with one name, only the picked %s has fence %i (third holder: %s)',
+  (side, fence, hasThird) => {
+    const [history, left, right, third] = begin()
+    const args = { ttlMs, owner: 'crawler' }
+    for (const site of [left, right]) run('acquire', args)(site)
+    if (hasThird) acquire(third)
+    history.heal()
+    expect(third.pick(side)).toBe('closed')
+    history.heal()
+    const renewed = [left, right].map((site) => site.write('job', claim, 'renew', { ...args, fence }))
+    expect(renewed).toEqual([side === 'crawler#1', side === 'crawler#2'])
+    history.heal()
+    expect(third.open()).toEqual([])
+  },
+)
+
 test('[M52] a renewal does not change the revision, and does not reopen a conflict that was decided meanwhile', () => {
   const [history, left, right] = heldTwice()
   const { revision } = right.only()

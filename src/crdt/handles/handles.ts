@@ -279,7 +279,8 @@ export class AnyClaim<Kind extends HandleResults> extends AnyHandle<Kind, ClaimS
       renew: async (fence: number, ttlMs: number, signal?: AbortSignal) =>
         granted(new AnyClaim(signal === undefined ? access : access.until(signal), key).renew(fence, ttlMs)),
       release: async (fence: number) => void (await this.release(fence)),
-      read: async () => (await (this.get() as Promise<Read<ClaimState>> | Read<ClaimState>)).value,
+      check: async (fence: number) => void (await this.check(fence)),
+      read: async () => this.get() as Promise<Read<ClaimState>> | Read<ClaimState>,
       changes: (signal: AbortSignal) => this.watch({ signal }) as AsyncIterable<unknown>,
     }
     return hold(claim, work, options)

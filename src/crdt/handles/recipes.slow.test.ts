@@ -291,10 +291,10 @@ test('a second line of an entry sees the first, and a long entry is skipped as a
   expect(space.log('short').get().value).toEqual([2])
 })
 
-test('if two agents acquire a claim concurrently, the loser is notified once their nodes connect', async () => {
+test.each(['b', 'a'])('if a and %s acquire a claim concurrently, the loser learns it at the heal', async (agent) => {
   const listen = 'ws://127.0.0.1:0'
   await using a = await openNodeWithPlugins({ memory: true, agent: 'a', listen })
-  await using b = await openNodeWithPlugins({ memory: true, agent: 'b', listen })
+  await using b = await openNodeWithPlugins({ memory: true, agent, listen })
   const stop = new AbortController()
   const held = [a, b].map(async (node) => {
     const claim = node.space('s').claim('c')
@@ -304,10 +304,9 @@ test('if two agents acquire a claim concurrently, the loser is notified once the
   await using _ = await openNodeWithPlugins({ memory: true, listen, join })
   // Both have fence 1, and neither is renewed for minutes.
   expect(await Promise.race(held)).toBe('stale_fence')
-  const { holder } = a.space('s').claim('c').get().value
   stop.abort()
   const kept = 'it did not fail'
-  expect(await Promise.all(held)).toEqual(holder === 'a' ? [kept, 'stale_fence'] : ['stale_fence', kept])
+  expect(await Promise.all(held)).toEqual(a.id > b.id ? [kept, 'stale_fence'] : ['stale_fence', kept])
 })
 
 test('a claim is lost if its node is unreachable for longer than `ttlMs`', async () => {

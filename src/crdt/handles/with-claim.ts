@@ -15,6 +15,8 @@ import { renewAfter, retryAfter, defaultLeaseMs } from '../../base/lease-timing.
 import { checkOptions } from '../../base/check-options.ts'
 import { maxTimerMs } from '../../base/async/awaitable-write.ts'
 import type { Timer } from '../../base/async/timers.ts'
+import type { ClaimState } from '../types/claim.ts'
+import type { Read } from './access-interface.ts'
 
 export interface Held {
   readonly holder: string
@@ -34,8 +36,8 @@ interface Holdable {
   acquire(ttlMs: number): Promise<Acquired>
   renew(fence: number, ttlMs: number, signal?: AbortSignal): Promise<Acquired>
   release(fence: number): Promise<void>
-  /** Reads the current holder, if any, and the current fence. */
-  read(): Promise<{ readonly holder: string | null; readonly fence: number }>
+  check(fence: number): Promise<void>
+  read(): Promise<Read<ClaimState>>
   /** Yields whenever the claim may have changed. */
   changes(signal: AbortSignal): AsyncIterable<unknown>
 }
@@ -71,6 +73,7 @@ export async function hold<T>(claim: Holdable, work: Work<T>, options: HoldOptio
   // expired.
   const acquired = claim.nowMs() < requestedMs + ttlMs ? first : await request(() => regain(claim, first, ttlMs))
   const { holder, fence, withoutTurn } = acquired
+  let granted: Held = acquired
   const end = new AbortController()
   const stop = new AbortController()
   let lost: SkeinError | undefined
@@ -105,7 +108,7 @@ export async function hold<T>(claim: Holdable, work: Work<T>, options: HoldOptio
     if (end.signal.aborted) return
     requestedMs = claim.nowMs()
     try {
-      await claim.renew(fence, ttlMs, end.signal)
+      granted = await claim.renew(fence, ttlMs, end.signal)
       if (end.signal.aborted) return
       armExpiry(requestedMs)
       scheduleRenewal(requestedMs + ttlMs * renewAfter)
@@ -119,12 +122,14 @@ export async function hold<T>(claim: Holdable, work: Work<T>, options: HoldOptio
   }
   const watchClaim = async (): Promise<void> => {
     const check = async (): Promise<void> => {
-      const now = await claim.read()
+      const { value: now, concurrent } = await claim.read()
       if (now.fence !== fence) lose(`the current fence is ${now.fence}`)
       else if (now.holder === null) lose('it was released')
       // Compare the holder too, because agents that acquire the claim concurrently on different nodes get the same
       // fencing token.
       else if (now.holder !== holder) lose(`${now.holder} holds it`)
+      // They may also have the same name. Only the node knows which of them has prevailed.
+      else if (!end.signal.aborted && (concurrent.length > 0 || now.until !== granted.until)) await claim.check(fence)
     }
     try {
       const changes = claim.changes(end.signal)
@@ -132,8 +137,9 @@ export async function hold<T>(claim: Holdable, work: Work<T>, options: HoldOptio
       await check()
       for await (const _change of changes) await check()
       lose('its node was closed, or its space deleted')
-    } catch {
-      // Ignore a failed watch. If the claim is lost, the next renewal detects the loss.
+    } catch (error) {
+      // If the watch has merely failed, the next renewal detects a loss.
+      if (isStaleFence(error)) lose(error.message)
     }
   }
   armExpiry(requestedMs)

@@ -195,6 +195,31 @@ describe('a double claim', () => {
     expect(b.lost).toEqual([])
   })
 
+  test('under one name leaves the fence valid only at the node of the winner, also after a renewal', () => {
+    const [a, b] = writers()
+    const args = { fence: 1, owner: 'crawler' }
+    for (const writer of [a, b]) writer.do('acquire', { ttlMs: 500, owner: 'crawler' })
+    for (const ttlMs of [600, 700]) {
+      meet(a, b)
+      expect(a.rejection('renew', { ...args, ttlMs })).toBe('stale_fence')
+      for (const operation of ['check', 'release']) expect(a.rejection(operation, args)).toBe('stale_fence')
+      b.do('check', args)
+      b.do('renew', { ...args, ttlMs })
+    }
+    b.do('release', args)
+    expect(b.value).toEqual(free(1))
+  })
+
+  test('is not what one holder leaves by renewing at two nodes', () => {
+    const [a, b] = writers()
+    const args = { fence: 1, owner: 'agent 1' }
+    a.do('acquire', { ttlMs: 500 })
+    meet(a, b)
+    for (const writer of [a, b]) writer.do('renew', { ...args, ttlMs: 600 })
+    meet(a, b)
+    for (const writer of [a, b]) expect(writer.rejection('check', args)).toBeUndefined()
+  })
+
   test('is won by the higher fence, even over a higher origin', () => {
     const [a, b] = writers()
     b.do('acquire', { ttlMs: 1 })

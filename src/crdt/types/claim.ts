@@ -10,16 +10,18 @@
  * A claim is not a lock across a partition: both sides may acquire it. This is reported as `concurrent` (a double
  * claim), and the losing side gets `stale_fence` at its next renewal. Every acquisition and renewal is a win, so the
  * conflict outlasts both leases; see `wins.ts`.
+ *
+ * Both sides issue the same fence, perhaps to two processes of one name. Only their nodes tell those apart, so the lease
+ * that prevails is *pinned*: its fence is valid only at the node that last wrote it.
  */
 import { SkeinError } from '../../base/errors.ts'
-import { encodeValue } from '../../base/encoding/encode-value.ts'
-import { isNonNegativeInteger, type Value } from '../../base/encoding/value.ts'
-import { pathOf, rootPath, sameDot, type Sibling, type Siblings } from '../cell-model-and-merge.ts'
-import { holdsOnly } from '../change-set.ts'
-import type { Cells, Change, CrdtType, Tenure } from '../crdt-type-interface.ts'
+import { asString, isNonNegativeInteger, type Value } from '../../base/encoding/value.ts'
+import { hasDot, pathOf, rootPath, sameDot, type Sibling, type Siblings } from '../cell-model-and-merge.ts'
+import type { Cells, Change, CrdtType } from '../crdt-type-interface.ts'
 import { hasArgument, integerArgument, keyArgument, type Arguments } from '../type-helpers/argument-validators.ts'
 import { mostRecentFirst, valueOf, type Loser } from '../type-helpers/cell-helpers.ts'
 import { timeToMs } from '../hybrid-clock.ts'
+import { nodeOf, type OriginId } from '../version-vector.ts'
 
 export interface ClaimState {
   readonly holder: string | null
@@ -36,7 +38,17 @@ interface Lease {
   readonly ttlMs: number
   /** When the owner acquired the claim. */
   readonly since: number
+  /** The node at which the owner acquired the claim. It is stored only by other nodes. */
+  readonly issuer: string
+  /** The only node at which the fence is valid. */
+  readonly pin: string | undefined
   readonly sibling: Sibling
+}
+
+/** The side that a decision favours. */
+interface PickedSide {
+  readonly agent: string | undefined
+  readonly values: readonly { readonly origin: OriginId }[]
 }
 
 /** Skein 0.6 kept the evidence of a double claim in this cell. */
@@ -45,7 +57,7 @@ const overlapPath = pathOf('overlap')
 function decodeLease(sibling: Sibling): Lease | undefined {
   const value = valueOf(sibling)
   if (typeof value !== 'object' || value === null) return undefined
-  const { fence, owner, until, ttlMs, since } = value as Readonly<Record<string, Value>>
+  const { fence, owner, until, ttlMs, since, issuer, pin } = value as Readonly<Record<string, Value>>
   if (!isNonNegativeInteger(fence) || !isNonNegativeInteger(until) || (owner !== null && typeof owner !== 'string'))
     return undefined
   return {
@@ -54,35 +66,61 @@ function decodeLease(sibling: Sibling): Lease | undefined {
     until,
     ttlMs: isNonNegativeInteger(ttlMs) ? ttlMs : Infinity,
     since: isNonNegativeInteger(since) ? since : timeToMs(sibling.time),
+    issuer: asString(issuer) ?? nodeOf(sibling.origin),
+    pin: asString(pin),
     sibling,
   }
 }
 
-/** Returns the lease that `owner` can be granted in place of the present holder: its own, if both still hold one. */
-function leaseToGrant(cells: Cells, owner: string | undefined): Lease | undefined {
-  const holder = highestLease(cells.get(rootPath))?.owner ?? null
-  if (holder === null || holder === owner) return undefined
-  return highestLease(cells.get(rootPath).filter((sibling) => decodeLease(sibling)?.owner === owner))
+function leasesOf(cells: Cells): readonly Lease[] {
+  return cells.get(rootPath).flatMap((sibling) => decodeLease(sibling) ?? [])
+}
+
+/** Returns the leases which show that a second process has the name and the fence of `lease`. */
+function namesakesOf(cells: Cells, { owner, fence, issuer }: Lease): readonly Lease[] {
+  if (owner === null) return []
+  return leasesOf(cells).filter(
+    (other) => other.owner === owner && other.fence === fence && (other.issuer !== issuer || other.pin !== undefined),
+  )
+}
+
+function pinOf(cells: Cells, lease: Lease): string | undefined {
+  return lease.pin ?? (namesakesOf(cells, lease).length > 0 ? nodeOf(lease.sibling.origin) : undefined)
+}
+
+/** Returns the lease that a side can be granted in place of the present holder: its own, if both still hold one. */
+function leaseToGrant(cells: Cells, side: PickedSide | undefined): Lease | undefined {
+  const visible = highestLease(cells.get(rootPath))
+  if (side === undefined || visible === undefined || visible.owner === null) return undefined
+  const nodes = side.values.map(({ origin }) => nodeOf(origin))
+  const named = leasesOf(cells).filter(({ owner }) => owner === side.agent)
+  const own = named.filter(({ issuer, sibling }) => nodes.includes(issuer) || nodes.includes(nodeOf(sibling.origin)))
+  const lease = highestLease((own.length > 0 ? own : named).map(({ sibling }) => sibling))
+  if (lease === undefined || sameDot(lease.sibling, visible.sibling)) return undefined
+  // Every process of this name can read the new fence.
+  const isNameShared = named.some(({ issuer }) => issuer !== lease.issuer)
+  return { ...lease, pin: lease.pin ?? (isNameShared ? nodeOf(lease.sibling.origin) : undefined) }
 }
 
 /** Returns the state in which `settleDoubleClaim` leaves a claim. */
-export function claimAfterSettling(cells: Cells, owner: string | undefined): ClaimState {
-  const granted = leaseToGrant(cells, owner)
+export function claimAfterSettling(cells: Cells, side: PickedSide | undefined): ClaimState {
+  const granted = leaseToGrant(cells, side)
   const state = claim.read(cells).value
   return granted === undefined ? state : { holder: granted.owner, fence: state.fence + 1, until: granted.until }
 }
 
 /**
- * Ends a double claim, in favour of `owner` if one is given. The lease with the highest fence is never just removed, so
+ * Ends a double claim, in favour of `side` if one is given. The lease with the highest fence is never just removed, so
  * two concurrent decisions cannot leave the claim without its fence.
  */
-export function settleDoubleClaim(cells: Cells, change: Change, owner: string | undefined): void {
-  const granted = leaseToGrant(cells, owner)
+export function settleDoubleClaim(cells: Cells, change: Change, side: PickedSide | undefined): void {
+  const granted = leaseToGrant(cells, side)
   const visible = highestLease(cells.get(rootPath))
-  const others = cells.get(rootPath).filter((sibling) => !sameDot(sibling, visible?.sibling ?? sibling))
-  if (owner !== undefined && granted !== undefined && visible !== undefined) {
-    const { until, ttlMs, since } = granted
-    grant(cells, change, { holder: owner, fence: visible.fence + 1, from: since, until }, ttlMs)
+  // The leases of namesakes pin the visible one, until its next renewal supersedes them.
+  const kept = visible === undefined ? [] : [visible, ...namesakesOf(cells, visible)].map(({ sibling }) => sibling)
+  const others = cells.get(rootPath).filter((sibling) => visible !== undefined && !hasDot(kept, sibling))
+  if (side?.agent !== undefined && granted !== undefined && visible !== undefined) {
+    grant(change, side.agent, { ...granted, fence: visible.fence + 1 })
   } else if (others.length > 0) change.remove(rootPath, others)
   if (cells.get(overlapPath).length > 0) change.remove(overlapPath)
 }
@@ -102,20 +140,11 @@ function highestLease(siblings: Siblings): Lease | undefined {
   return best
 }
 
-function grant(cells: Cells, change: Change, tenure: Tenure, ttlMs: number): void {
-  const { holder: owner, fence, from: since, until } = tenure
-  const bytes = encodeValue({ fence, owner, until, ttlMs, since })
-  if (holdsOnly(cells.get(rootPath), bytes)) return
-  change.putBytes(rootPath, bytes)
-  change.win(tenure)
-}
-
-function writeHolder(cells: Cells, change: Change, fence: number, owner: string, ttlMs: number): Value {
-  const until = Math.floor(change.nowMs) + ttlMs
-  const lease = highestLease(cells.get(rootPath))
-  const from = lease?.fence === fence && lease.owner === owner ? lease.since : Math.floor(change.nowMs)
-  grant(cells, change, { holder: owner, fence, from, until }, ttlMs)
-  return { holder: owner, fence, until }
+function grant(change: Change, owner: string, lease: Omit<Lease, 'owner' | 'sibling'>): void {
+  const { fence, until, ttlMs, since, issuer, pin } = lease
+  const nodes = { ...(issuer !== nodeOf(change.origin) && { issuer }), ...(pin !== undefined && { pin }) }
+  change.put(rootPath, { fence, owner, until, ttlMs, since, ...nodes })
+  change.win({ holder: owner, fence, from: since, until })
 }
 
 function release(change: Change, { fence }: Lease): void {
@@ -179,11 +208,14 @@ function staleFence(fence: number, lease: Lease | undefined): SkeinError {
   })
 }
 
-/** Returns the current lease. Throws unless `fence` is the latest and belongs to `owner`. */
-function requireHolder(cells: Cells, fence: number, owner: string): Lease {
+/** Returns the current lease. Throws unless `fence` is the latest, belongs to `owner`, and is valid at this node. */
+function requireHolder(cells: Cells, change: Change, fence: number, owner: string): Lease {
   const lease = highestLease(cells.get(rootPath))
-  if (lease?.fence === fence && lease.owner === owner) return lease
-  throw staleFence(fence, lease)
+  if (lease?.fence !== fence || lease.owner !== owner) throw staleFence(fence, lease)
+  const pin = pinOf(cells, lease)
+  if (pin === undefined || pin === nodeOf(change.origin)) return { ...lease, pin }
+  const message = `fence ${fence} is stale: two processes named ${owner} acquired the claim, and the one at node ${pin} holds it`
+  throw new SkeinError('stale_fence', message, { fence, holder: owner })
 }
 
 export const claim: CrdtType<ClaimState> = {
@@ -208,7 +240,10 @@ export const claim: CrdtType<ClaimState> = {
         if (fence > Number.MAX_SAFE_INTEGER) {
           throw new SkeinError('out_of_range', 'the fence would exceed the safe integer range')
         }
-        return writeHolder(cells, change, fence, owner, ttlMs)
+        const since = Math.floor(change.nowMs)
+        const until = since + ttlMs
+        grant(change, owner, { fence, until, ttlMs, since, issuer: nodeOf(change.origin), pin: undefined })
+        return { holder: owner, fence, until }
       },
     },
     /** An expired claim can be renewed as long as no other owner has acquired it. */
@@ -219,8 +254,11 @@ export const claim: CrdtType<ClaimState> = {
         const fence = integerArgument(args, 'fence', { min: 1 })
         const ttlMs = ttlOf(change, args)
         const owner = ownerOf(change, args)
-        requireHolder(cells, fence, owner)
-        return writeHolder(cells, change, fence, owner, ttlMs)
+        const lease = requireHolder(cells, change, fence, owner)
+        const until = Math.floor(change.nowMs) + ttlMs
+        const isUnchanged = lease.until === until && lease.ttlMs === ttlMs && cells.get(rootPath).length === 1
+        if (!isUnchanged) grant(change, owner, { ...lease, until, ttlMs })
+        return { holder: owner, fence, until }
       },
     },
     /**
@@ -233,7 +271,7 @@ export const claim: CrdtType<ClaimState> = {
       run(cells, change, args) {
         const fence = integerArgument(args, 'fence', { min: 1 })
         const owner = ownerOf(change, args)
-        const lease = requireHolder(cells, fence, owner)
+        const lease = requireHolder(cells, change, fence, owner)
         if (activeLease(lease, change) !== undefined) return
         throw new SkeinError('stale_fence', `fence ${fence} has expired`, { fence, holder: null })
       },
@@ -245,10 +283,8 @@ export const claim: CrdtType<ClaimState> = {
         const fence = integerArgument(args, 'fence', { min: 1 })
         const owner = ownerOf(change, args)
         const lease = highestLease(cells.get(rootPath))
-        if (lease === undefined || lease.fence !== fence) throw staleFence(fence, lease)
-        if (lease.owner === null) return
-        if (lease.owner !== owner) throw staleFence(fence, lease)
-        release(change, lease)
+        if (lease?.fence === fence && lease.owner === null) return
+        release(change, requireHolder(cells, change, fence, owner))
       },
     },
     /**

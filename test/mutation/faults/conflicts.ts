@@ -227,8 +227,8 @@ export const conflictFaults: readonly Fault[] = [
   {
     name: 'conflicts: a picked claim holder keeps the duplicated fencing token',
     file: 'src/crdt/types/claim.ts',
-    find: 'fence: visible.fence + 1, from: since',
-    replace: 'fence: visible.fence, from: since',
+    find: 'fence: visible.fence + 1 }',
+    replace: 'fence: visible.fence }',
     tests,
   },
   {

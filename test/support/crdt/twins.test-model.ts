@@ -6,7 +6,7 @@
 import { compareUtf8, binaryString, compareBytes } from '../../../src/base/encoding/bytes.ts'
 import { encodeValue } from '../../../src/base/encoding/encode-value.ts'
 import { decodeValue } from '../../../src/base/encoding/msgpack.ts'
-import type { OriginId } from '../../../src/crdt/version-vector.ts'
+import { nodeOf, type OriginId } from '../../../src/crdt/version-vector.ts'
 import { isFields } from '../../../src/base/encoding/value.ts'
 import type { TypeName } from '../../../src/crdt/types/all-types.ts'
 
@@ -360,6 +360,9 @@ interface Tenure {
   readonly holder: string | null
   readonly until: number
   readonly ttlMs?: number
+  readonly acquiredAt?: string
+  /** Whether a second process is known to have this name and fence. */
+  readonly isShared?: boolean
 }
 
 const rejected = (code: string): { readonly rejected: string } => ({ rejected: code })
@@ -376,24 +379,33 @@ const claimed = perEvent((event: Event): { readonly answer: unknown; readonly te
     const only = standing.length === 1 ? top : undefined
     const { fence, holder, until, ttlMs } = tenure
     const alike = only?.fence === fence && only.holder === holder && only.until === until && only.ttlMs === ttlMs
-    return { answer, tenure: alike ? undefined : { event, ...tenure } }
+    return { answer, tenure: alike ? undefined : { ...tenure, event } }
   }
   const reject = (code: string): { answer: unknown; tenure: undefined } => ({
     answer: rejected(code),
     tenure: undefined,
   })
+  const node = nodeOf(event.origin)
+  const isShared = standing.some(
+    (each) =>
+      each.fence === fence && each.holder === owner && (each.isShared === true || each.acquiredAt !== top?.acquiredAt),
+  )
+  const isHolder = top?.holder === owner && (!isShared || nodeOf(top.event.origin) === node)
   switch (event.operation) {
     case 'acquire': {
       const held = top && top.holder !== null && top.until >= event.nowMs
       if (held) return reject('claim_held')
       const next = (top?.fence ?? 0) + 1
-      return write({ fence: next, holder: owner, until, ttlMs }, { fence: next, holder: owner, until })
+      return write(
+        { fence: next, holder: owner, until, ttlMs, acquiredAt: node },
+        { fence: next, holder: owner, until },
+      )
     }
     case 'renew':
-      if (top?.fence !== fence || top.holder !== owner) return reject('stale_fence')
-      return write({ fence, holder: owner, until, ttlMs }, { fence, holder: owner, until })
+      if (top?.fence !== fence || !isHolder) return reject('stale_fence')
+      return write({ ...top, until, ttlMs, isShared }, { fence, holder: owner, until })
     case 'release':
-      if (top?.fence !== fence || (top.holder !== null && top.holder !== owner)) return reject('stale_fence')
+      if (top?.fence !== fence || (top.holder !== null && !isHolder)) return reject('stale_fence')
       if (top.holder === null) return { answer: undefined, tenure: undefined }
       return write({ fence, holder: null, until: 0 }, undefined)
     default:
