@@ -58,13 +58,10 @@ test.each([
   expect(await call(client, 'list_tasks', { task: 'review/1' })).toMatchObject({ attempts: [{ by: 'codex' }] })
 })
 
-test.each([
-  ['2025', {}],
-  ['2026', pinned],
-])('[M37] an edit by a client of the %s protocol depends on its quote, or on its read', async (_, options) => {
+test('[M37] an edit depends on its quote, or on the read of its session', async () => {
   const it = await node()
   const plan = it.node.space('docs').as({ agent: 'bob' }).text('plan')
-  const client = await agent(it, { path: '/mcp?tools=docs', options, headers: { 'skein-agent': 'ada' } })
+  const client = await agent(it, { path: '/mcp?tools=docs', options: {}, headers: { 'skein-agent': 'ada' } })
   const edit = (find: string, replace: string, ifUnchanged?: true) =>
     call(client, 'edit_document', { key: 'plan', find, replace, ifUnchanged })
   plan.insert(0, 'Intro. Deploy on Friday.')
@@ -91,15 +88,12 @@ const stale = (message: string, value?: object): object => ({
   details: value === undefined ? { exists: false } : { value },
 })
 
-test.each([
-  ['a session', () => ({ options: {} })],
-  ['a name but no session', (name: string) => ({ headers: { 'skein-agent': name } })],
-])('[M75] the writes of an agent with %s are based on its own reads', async (_, settingsOf) => {
+const namesake = { 'skein-agent': 'crawler' }
+
+test('[M75] the writes of an agent with a session are based on its own reads', async () => {
   const it = await node()
-  const [ada, bob] = [
-    await agent(it, { path: '/mcp?space=board', ...settingsOf('ada') }),
-    await agent(it, { path: '/mcp?space=board', ...settingsOf('bob') }),
-  ]
+  const settings = { path: '/mcp?space=board', options: {}, headers: namesake }
+  const [ada, bob] = [await agent(it, settings), await agent(it, settings)]
   const key = 'card/1'
   const set = (client: Client, fields: object) => call(client, 'set_record', { key, fields })
   const todo = { status: 'todo', due: { day: 1, hour: 9 } }
@@ -144,9 +138,9 @@ test('[M75] a row or a change counts as a read only if it shows the whole record
   expect(await take()).toEqual({ updated: true })
 })
 
-test('[M75] agents with neither a session nor a name pass their versions back', async () => {
+test('[M75] agents without a session pass their versions back, and share no reads by name', async () => {
   const it = await node()
-  const [ada, bob] = [await agent(it), await agent(it)]
+  const [ada, bob] = [await agent(it, { headers: namesake }), await agent(it, { headers: namesake })]
   const key = 'card/1'
   const take = (client: Client, owner: string, basedOn?: string) =>
     call(client, 'set_record', { key, fields: { owner }, basedOn })

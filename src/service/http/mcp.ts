@@ -87,12 +87,8 @@ export class McpRoute {
       ...offer,
       space: (query as { readonly space?: string }).space,
       agentOf: (client = userAgent) => (caller.agent === undefined ? (agent ?? client) : undefined),
-      readsOf: (session) => {
-        if (session !== undefined) return this.#reads.of(caller.id, `session ${session}`)
-        // Without a session, only a name identifies an agent. The name of its client does not: many agents have it.
-        const name = agent ?? caller.agent
-        return name === undefined ? undefined : this.#reads.of(caller.id, `agent ${name}`)
-      },
+      // A name or a token does not identify a reader, because copies of one agent share both.
+      readsOf: (session) => (session === undefined ? undefined : this.#reads.of(caller.id, `session ${session}`)),
       ...this.#operations(() => caller, call.recheck),
     })
     response.statusCode = answer.status

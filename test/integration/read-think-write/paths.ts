@@ -127,17 +127,19 @@ function mcpAccess({ agent, seed, space, nodes, isBlind }: Assignment): Access {
     if (response.isError === true) throw Object.assign(new Error(text), { code: result.error })
     return result
   }
-  type Read = { readonly value?: Fields }
+  // Only an agent without a session gets versions.
+  type Read = { readonly value?: Fields; readonly version?: string }
   return {
     async turn(key, think, random) {
       const read = random.chance(1 / 2)
         ? await call<Read>('get_record', { key })
         : (await call<{ readonly rows: readonly Read[] }>('query_records', { prefix: key })).rows[0]
       let card = read?.value
+      let basedOn = read?.version
       for (let writes = 1 + random.below(2); writes > 0; writes--) {
         const fields = await think(card)
-        if (isBlind) await call('get_record', { key })
-        await call('set_record', { key, fields })
+        if (isBlind) basedOn = (await call<Read>('get_record', { key })).version
+        basedOn = (await call<Read>('set_record', { key, fields, basedOn })).version
         think.acknowledge()
         card = merged(card, fields)
       }
