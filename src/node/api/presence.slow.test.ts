@@ -323,3 +323,15 @@ test('[PR6] a client keeps watching and publishing presence across a restart of 
   later.abort()
   await renewing
 })
+
+test('an agent is present until the last of its processes at a node withdraws', async () => {
+  await using it = await serveNode(await openNodeWithPlugins({ memory: true }))
+  await using first = await connect({ node: it.server.url, agent: 'crawler' })
+  await using second = await connect({ node: it.server.url, agent: 'crawler' })
+  await first.space('s').presence.set('first', { ttlMs: 600_000 })
+  await second.space('s').presence.set('second', { ttlMs: 600_000 })
+  await second.space('s').presence.clear()
+  expect(it.node.space('s').presence.list()).toMatchObject([{ agent: 'crawler', value: 'first' }])
+  await first.space('s').presence.clear()
+  expect(agents(it.node)).toEqual([])
+})
