@@ -516,6 +516,17 @@ test('an agent learns why it gets no task, finds the history of a task by its id
   )
 })
 
+test('two sessions with one name and one request id get different tasks', async () => {
+  const it = await node()
+  const [ada, bob] = [await agent(it, { options: {} }), await agent(it, { options: {} })]
+  const next = (client: Client) => call(client, 'next_task', { names: ['review'], request: 'first' })
+  await call(ada, 'add_task', { task: 'review/1', input: 1 })
+  expect(await next(ada)).toMatchObject({ task: { id: 'review/1' } })
+  await call(ada, 'add_task', { task: 'review/2', input: 2 })
+  expect(await next(bob)).toMatchObject({ task: { id: 'review/2' } })
+  expect(await next(ada)).toMatchObject({ task: { id: 'review/1' } })
+})
+
 test('the tasks of an agent are released when it ends its session', async () => {
   const it = await node()
   const client = await agent(it, { options: {} })

@@ -98,7 +98,7 @@ export function pickFields(names: readonly string[], from: object): ToolInput {
 export const defaultToolSpace = 'fleet'
 /** Maximum time for which a tool waits. Many clients give up on a call after 60 s. */
 export const maxToolWaitMs = 25_000
-export const retryKey: Schema<string> = { ...string, description: 'Reuse it when retrying the call' }
+export const retryKey: Schema<string> = { ...string, description: 'Random. Reuse it for a retry' }
 /** The argument that names the premises of a write to one entry. `ToolContext.write` applies it. */
 export const dependsOn: Schema<readonly string[]> = {
   ...listOf(string),

@@ -1,4 +1,5 @@
 /** What tasks add to every MCP client: a prompt, and the release of its tasks when it disconnects. */
+import { digestOf } from '../../base/encoding/value-digest.ts'
 import { object, string } from '../../base/schema.ts'
 import type { CallOperation, McpExtension, McpSession } from '../../service/mcp/extension.ts'
 import { defaultToolSpace, type ToolInput } from '../../service/mcp/tool.ts'
@@ -25,6 +26,7 @@ export const taskMcp: McpExtension = {
  */
 class AgentTasks implements McpSession {
   readonly #call: CallOperation
+  readonly #id = crypto.randomUUID()
   /** The `finishTask` arguments for each running attempt, by attempt id. */
   readonly #attempts = new Map<unknown, ToolInput>()
 
@@ -34,7 +36,10 @@ class AgentTasks implements McpSession {
 
   /** Forwards a call to the node, and records which tasks are taken and finished. */
   readonly call: CallOperation = async (operation, args, signal) => {
-    const response = await this.#call(operation, args, signal)
+    const { request } = args
+    // Copies of one model choose the same request ids, and would get the same attempt.
+    const scoped = operation === 'nextTask' && typeof request === 'string' && { request: digestOf([this.#id, request]) }
+    const response = await this.#call(operation, { ...args, ...scoped }, signal)
     const { task } = Object(response) as { readonly task?: { readonly id: string; readonly attempt: string } }
     if (operation === 'finishTask') this.#attempts.delete(args['attempt'])
     if (operation === 'nextTask' && task !== undefined) {
