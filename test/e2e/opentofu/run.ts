@@ -250,6 +250,8 @@ let seed = Number(values.seed)
 /** The Park-Miller generator. */
 const random = (): number => (seed = (seed * 48_271) % 2_147_483_647) / 2_147_483_647
 const kills = { tofu: 0, skein: 0 }
+/** Until then, the claims of a killed controller may delay the next apply. */
+let claimedUntilMs = 0
 
 /** Kills `tofu` with its providers, or the node, in the middle of an `apply`. */
 async function killDuringApply(): Promise<void> {
@@ -263,10 +265,12 @@ async function killDuringApply(): Promise<void> {
       0
     return pid > 0
   }
+  const limitMs = (values.aws ? 90_000 : 20_000) + Math.max(0, claimedUntilMs - performance.now())
   // Everything may have been created already.
-  if ((await until('an apply', isApplying, values.aws ? 90_000 : 20_000).catch(() => undefined)) === undefined) return
+  if ((await until('an apply', isApplying, limitMs).catch(() => undefined)) === undefined) return
   await sleep(delayMs)
   kills[victim]++
+  if (victim === 'skein') claimedUntilMs = performance.now() + 30_000
   if (victim === 'skein') {
     await node?.stop('SIGKILL')
     return start()
