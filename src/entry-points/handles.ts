@@ -3,7 +3,7 @@
  * browsers.
  */
 export { dotsOf, versionOf } from '../crdt/entry-version.ts'
-export type { Access, Writer } from '../crdt/handles/access-interface.ts'
+export type { Access } from '../crdt/handles/access-interface.ts'
 export {
   AnyText,
   AnyDoc,

@@ -258,7 +258,7 @@ ERRORS: Final[Mapping[str, ErrorInfo]] = {
     "claim_held": ErrorInfo(
         True,
         "unchanged",
-        "Wait until it is released or expires.",
+        "Wait until it is released or expires. Its holder extends it with `renew`, or `skein claim --fence`.",
     ),
     "stale_fence": ErrorInfo(
         False,

@@ -66,7 +66,7 @@ export async function hold<T>(claim: Holdable, work: Work<T>, options: HoldOptio
   let requestedMs = 0
   const request = (send: () => Promise<Acquired>): Promise<Acquired> => {
     requestedMs = claim.nowMs()
-    return unlessAborted(claim, send(), signal)
+    return acquiredUnlessAborted(claim, send(), signal)
   }
   const first = await request(() => claim.acquire(ttlMs))
   // If the response took longer than the TTL, for example because the node was unreachable, the claim may already have
@@ -181,7 +181,7 @@ async function regain(claim: Holdable, { fence, withoutTurn }: Acquired, ttlMs: 
 }
 
 /** Rejects as soon as the signal aborts. If the acquisition still succeeds, the claim is released again. */
-async function unlessAborted(
+async function acquiredUnlessAborted(
   claim: Holdable,
   acquisition: Promise<Acquired>,
   signal: AbortSignal | undefined,

@@ -12,8 +12,7 @@ from typing import Any, Generic, Literal, TypeVar, overload
 from .._errors import BudgetExceededError, SkeinError, StaleFenceError, invalid
 from .._generated import PAGE_ITEMS
 from .._generated_types import AuthorRun, BudgetValue, HistoryItem, Sibling, TextVersion, WatchEvent
-from .._leases import DEFAULT_LEASE_MS, ClaimLease, Hold, exclusive_hold, lease_clock
-from .._protocol.calls import Call
+from .._leases import DEFAULT_LEASE_MS, ClaimLease, Hold, lease_clock
 from .._results import ClaimState, Read
 from .._scope import check_key, reject_inside_transaction
 from .._values import Value
@@ -168,35 +167,42 @@ class ClaimHandle(
     def hold(self, *, ttl_ms: int = DEFAULT_LEASE_MS) -> Generator[Hold]:
         """
         Acquires the claim for a `with` block, renews it meanwhile, and then releases it. Raises `ClaimHeldError` if
-        another agent or another `hold` of this client has it.
+        it is held, under whatever name.
 
         If the claim is lost, the block raises `StaleFenceError`. With asyncio it is cancelled first. A blocking one
         must check `is_lost` as it works.
         """
-        scope = self._access.scope
-        with exclusive_hold(scope, self.key) as undo:
-            lease = self._acquire_lease(ttl_ms, undo)
-            # The response may have taken longer than the claim lasts.
+        lease = self._request_lease("acquire", ttl_ms)
+        # The response may have taken longer than the claim lasts.
+        if lease.is_lost:
+            lease = self._regain(lease, ttl_ms)
+        interrupt = driver.Interrupt()
+        try:
+            with driver.background(partial(lease.keep, self._access.scope, ttl_ms, interrupt.fire)):
+                yield lease
             if lease.is_lost:
-                lease = self._acquire_lease(ttl_ms, undo)
-            interrupt = driver.Interrupt()
+                raise lease.error()
+        except BaseException as error:
             try:
-                with driver.background(partial(lease.keep, scope, ttl_ms, interrupt.fire)):
-                    yield lease
-                if lease.is_lost:
-                    raise lease.error()
-            except BaseException as error:
-                try:
-                    interrupt.end(error)
-                finally:
-                    self._release_lease(lease, is_failed=True)
-                raise
-            interrupt.end(None)
-            self._release_lease(lease, is_failed=False)
+                interrupt.end(error)
+            finally:
+                self._release_lease(lease, is_failed=True)
+            raise
+        interrupt.end(None)
+        self._release_lease(lease, is_failed=False)
 
-    def _acquire_lease(self, ttl_ms: int, undo: Callable[[Any], Call | None]) -> ClaimLease:
-        call = self._access.scope.entry_call(self.key, "claim", "acquire", {"ttlMs": ttl_ms})
-        call.undo = undo
+    def _regain(self, lease: ClaimLease, ttl_ms: int) -> ClaimLease:
+        try:
+            renewed = self._request_lease("renew", ttl_ms, fence=lease.fence)
+        except StaleFenceError:
+            return self._request_lease("acquire", ttl_ms)
+        renewed.without_turn |= lease.without_turn
+        return renewed
+
+    def _request_lease(self, operation: str, ttl_ms: int, **arguments: int) -> ClaimLease:
+        claim_call = partial(self._access.scope.entry_call, self.key, "claim")
+        call = claim_call(operation, {**arguments, "ttlMs": ttl_ms})
+        call.undo = lambda granted: claim_call("release", {"fence": granted["result"]["fence"]})
         until = lease_clock() + ttl_ms / 1000
         return ClaimLease(self.key, check_durable(self._access.send(call)), until)
 
