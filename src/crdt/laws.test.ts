@@ -171,7 +171,9 @@ describe.each(families)('%s', (_name, members) => {
             const name = event.operation
             const [type] = members
             if (name === 'delete entry') expect(state.clone().delete(again, entryKey, typeOf)).toBeUndefined()
-            else if (members.length === 1 && type && isRepeatable(type)) {
+            else if (members.length === 1 && type && name === 'acquire') {
+              expect(() => state.clone().local(again, entryKey, type, name, event.args)).toThrow('held by')
+            } else if (members.length === 1 && type && isRepeatable(type)) {
               expect(state.clone().local(again, entryKey, type, name, event.args).delta).toBeUndefined()
             }
           },

@@ -13,6 +13,7 @@ import type { ChangeSet } from '../../../src/crdt/change-set.ts'
 import { summarizeEntry } from '../../../src/crdt/entry-summary.ts'
 import { versionOf } from '../../../src/crdt/entry-version.ts'
 import { requireOperation, requireType, typeOf } from '../../../src/crdt/types/all-types.ts'
+import { claim } from '../../../src/crdt/types/claim.ts'
 import { record } from '../../../src/crdt/types/record.ts'
 import type { Prng } from '../../../src/base/prng.ts'
 import type { Committed } from '../../../src/replica/replica.ts'
@@ -197,7 +198,9 @@ export class DisputingAgents {
       return random.below(5) === 0 ? (earlier ?? read) : read
     })
     const updated = reads[0] === undefined || random.below(2) === 0 ? first : withRepeats(first, reads[0], random)
-    return this.#commit(node, pick(random, agents), operations.with(0, updated), reads)
+    const agent = pick(random, agents)
+    const planned = operations.with(0, updated).map((operation) => renewIfHeld(node, agent, operation))
+    return this.#commit(node, agent, planned, reads)
   }
 
   /** Writes as a node does for an application. */
@@ -287,6 +290,13 @@ function someOperation(random: Random): Operation {
     pick<Operation>(random, [setSetting, { key: setting, type: undefined, op: 'delete', args: {} }]),
     { key: `lock/${key}`, type: 'claim', op: 'acquire', args: { ttlMs: 1_000 } },
   ])
+}
+
+function renewIfHeld(node: Observed, agent: string, operation: Operation): Operation {
+  if (operation.op !== 'acquire') return operation
+  const { holder, fence, until } = claim.read(node.layer.space.entry(operation.key).cells(claim.id)).value
+  const isHeld = holder === agent && until >= node.nowMs()
+  return isHeld ? { ...operation, op: 'renew', args: { ...operation.args, fence } } : operation
 }
 
 function laterWriteTo({ sides }: Conflict, random: Random): Operation | undefined {
