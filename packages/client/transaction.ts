@@ -189,6 +189,5 @@ class BufferedAccess implements Access<Remote> {
   readonly history = (): never => unsupported('history')
   readonly watchKey = (): never => unsupported('watch')
   readonly until = (): never => unsupported('hold')
-  readonly writer = (): never => unsupported('hold')
   readonly monotonicMs = (): never => unsupported('hold')
 }

@@ -66,7 +66,7 @@ function conflictHistory(): Known {
   for (const site of [left, right]) acquire(site)
   collect()
   history.heal()
-  for (const site of [left, right]) acquire(site)
+  right.write('lock', claim, 'renew', { fence: 1, ttlMs: 60_000 })
   left.resolve(id, { kind: 'keep-both' })
   set('k', { a: 5 })(right)
   history.heal()
@@ -113,7 +113,7 @@ const readers: ReadonlyMap<TypeId, (cells: Cells) => unknown> = new Map<TypeId, 
   [purgeType.id, (cells) => purgeType.read(cells)],
   [recordType.id, readRecord],
   [notesTypeId, readNotes],
-  [claim.id, (cells) => claimAfterSettling(cells, 'agent-a')],
+  [claim.id, (cells) => claimAfterSettling(cells, { agent: 'agent-a', values: [] })],
   [winsType.id, readWins],
 ])
 
