@@ -5,6 +5,8 @@ import { notePath, writeNote } from '../crdt/entry-notes.ts'
 import { requireOperation } from '../crdt/types/all-types.ts'
 import { log } from '../crdt/types/log.ts'
 import { winsKey } from '../crdt/wins.ts'
+import type { IndexObserver } from '../replica/space-indexes.ts'
+import { termKey } from '../replica/term-keys.ts'
 import type { NodeId } from '../wire/frame-types.ts'
 import { Home } from './home.ts'
 import type { TurnMessage } from './messages.ts'
@@ -48,6 +50,7 @@ function linkedHome() {
   const home = new Home(context as unknown as TurnContext, space)
   let id = 0
   return {
+    space,
     home,
     note,
     remove: (part: 'clears' | 'writes', key: string, seq: number, nowMs: number) =>
@@ -89,4 +92,15 @@ test('[OW10] a grant requires the wins of the entries that it lets a node write'
   const { note, ask } = linkedHome()
   note(winsKey('k'))
   expect(ask('premise', ['k'])).toEqual({ baseline: [1], grant: [2] })
+})
+
+test('[OW1] a grant on a value requires the entries that have it, although the home remembers no turn', () => {
+  const { space, note, ask } = linkedHome()
+  space.indexes.define(
+    [{ signature: 'rule', prefix: '', partOf: () => '', terms: ({ key }) => [{ value: `of/${key}` }] }],
+    { indexed: () => undefined } as unknown as IndexObserver,
+  )
+  note('k')
+  note('other')
+  expect(ask('premise', [termKey('rule', 'of/k')])).toEqual({ baseline: [1], grant: [2] })
 })

@@ -10,6 +10,7 @@ import { winsKey } from '../crdt/wins.ts'
 import { lanBroadcast } from '../gossip/plumtree.ts'
 import type { Peer } from '../node/machine/links.ts'
 import type { Space } from '../replica/space.ts'
+import { holdersOf } from '../replica/term-keys.ts'
 import type { NodeId } from '../wire/frame-types.ts'
 import { listDots, maxDots, type MessageOf, type TurnKeys } from './messages.ts'
 import { Removals } from './removals.ts'
@@ -190,6 +191,7 @@ export class Home {
       this.#dependents.get(key)?.dots.forEach(require)
       // A write that lacked the last win would be taken for its rival.
       this.#headsOf(winsKey(key)).forEach(require)
+      for (const holder of holdersOf(this.#space, key)) this.#headsOf(holder).forEach(require)
     }
     for (const key of [...request.written, ...request.read]) {
       this.#headsOf(key).forEach(require)
