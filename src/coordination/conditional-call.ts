@@ -9,7 +9,7 @@ import type { Held } from '../crdt/handles/with-claim.ts'
 import { isKey } from '../crdt/handles/write-settings.ts'
 import { isConditionalOperation } from '../crdt/types/all-types.ts'
 import type { Transaction } from '../node/api/transaction.ts'
-import type { PlannedWrite, PlannedOperation } from '../node/hooks.ts'
+import type { PlannedWrite, PlannedOperation, RuleKeys } from '../node/hooks.ts'
 import type { Space } from '../replica/space.ts'
 import { LateWrites } from './late-writes.ts'
 import { maxKeyBytes, type TurnKeys } from './messages.ts'
@@ -26,6 +26,9 @@ export interface LocalHandle {
   atomically(work: (tx: Transaction) => void): unknown
 }
 
+/** Returns the keys that rules add to the write in the present state, if any. */
+export type RuleTrial = (handle: LocalHandle) => RuleKeys | undefined
+
 /** The machine must take a step after each call of a method. */
 export class ConditionalCall {
   /** Whether the write goes ahead without its turn. Valid once `wait` has returned undefined. */
@@ -33,6 +36,7 @@ export class ConditionalCall {
   readonly #protocol: TurnProtocol
   readonly #space: Space
   readonly #write: PlannedWrite
+  readonly #ruleTrial: RuleTrial | undefined
   /** The keys for which the call has last waited, or has the turn. */
   #keys: TurnKeys | undefined
   #startedMs: number | undefined
@@ -40,10 +44,11 @@ export class ConditionalCall {
   /** What a read still waits for after its turn. */
   #lateWrites: LateWrites | undefined
 
-  constructor(protocol: TurnProtocol, space: Space, write: PlannedWrite) {
+  constructor(protocol: TurnProtocol, space: Space, write: PlannedWrite, ruleTrial?: RuleTrial) {
     this.#protocol = protocol
     this.#space = space
     this.#write = write
+    this.#ruleTrial = ruleTrial
   }
 
   /**
@@ -54,7 +59,7 @@ export class ConditionalCall {
   wait(handle: LocalHandle, nowMs: number, wake: () => void): number | undefined {
     if (this.#lateWrites !== undefined) return this.#lateWrites.wait(this.#space.vector, nowMs)
     const tickets = this.#protocol.ticketsOf(this.#space)
-    const { keys, isComplete } = keysOf(handle, this.#write)
+    const { keys, isComplete } = keysOf(handle, this.#write, this.#ruleTrial)
     const earlierKeys = this.#keys
     this.#keys = undefined
     this.withoutTurn = false
@@ -63,9 +68,11 @@ export class ConditionalCall {
       return undefined
     }
     if (isStale(handle, this.#space, this.#write)) {
-      tickets.rejected(keys)
+      tickets.rejected(earlierKeys ?? keys)
       return undefined
     }
+    // The keys that rules add depend on the state, which may have changed during the wait.
+    if (earlierKeys !== undefined && !areSame(earlierKeys, keys)) tickets.withdraw(earlierKeys)
     this.#keys = keys
     const withoutTurn = tickets.enter(keys, wake)
     this.withoutTurn = withoutTurn !== false || !isComplete
@@ -99,6 +106,9 @@ export class ConditionalCall {
 
   /** Asks for the turn without waiting for it. */
   prepare(handle: LocalHandle): void {
+    const { written = [], read = [], freeing = [] } = this.#ruleTrial?.(handle) ?? {}
+    // The writes before this one may change these keys, and an unused turn would then delay it.
+    if (written.length + read.length + freeing.length > 0) return
     const { keys } = keysOf(handle, this.#write)
     if (keys.written.length + keys.read.length > 0 && !isStale(handle, this.#space, this.#write))
       this.#protocol.ticketsOf(this.#space).expect(keys)
@@ -120,6 +130,7 @@ export class ConditionalCall {
 function keysOf(
   handle: LocalHandle,
   { operations, versions = {}, announced = [], awaited = [] }: PlannedWrite,
+  ruleTrial?: RuleTrial,
 ): { readonly keys: TurnKeys; readonly isComplete: boolean } {
   const byKey = Map.groupBy(operations, ({ key }) => key)
   const isFence = ({ type, op }: PlannedOperation): boolean => type === 'claim' && op === 'check'
@@ -136,13 +147,25 @@ function keysOf(
   let freeBytes = maxKeyBytes
   // A key has a header of up to 3 bytes.
   const fits = (key: string): boolean => (isKey(key) || isRecordKey(key)) && (freeBytes -= 3 + utf8Length(key)) >= 0
-  return {
-    keys: { written: [...written].sort().filter(fits), read: read.sort().filter(fits) },
-    isComplete: freeBytes >= 0,
-  }
+  const keys = { written: [...written].sort().filter(fits), read: read.sort().filter(fits) }
+  const ruled = isConditional ? ruleTrial?.(handle) : undefined
+  if (ruled === undefined) return { keys, isComplete: freeBytes >= 0 }
+  const named = new Set([...written, ...read])
+  const isNew = (key: string): boolean => named.size < named.add(key).size
+  keys.written.push(...ruled.written.filter(isNew).sort().filter(fits))
+  keys.read.push(...ruled.read.filter(isNew).sort().filter(fits))
+  const isComplete = freeBytes >= 0 && ruled.isChecked
+  keys.read.push(...ruled.freeing.filter(isNew).sort().filter(fits))
+  return { keys, isComplete }
 }
 
-/** A decision takes its turn on the system entry that records it. */
+function areSame(a: TurnKeys, b: TurnKeys): boolean {
+  return (['written', 'read'] as const).every(
+    (kind) => a[kind].length === b[kind].length && a[kind].every((key, at) => key === b[kind][at]),
+  )
+}
+
+/** A decision takes its turn on the system entry that records it, and a rule on the key of a term. */
 function isRecordKey(key: string): boolean {
   return isSystemKey(key) && utf8Length(key) <= limits.keyBytes && key.isWellFormed()
 }

@@ -76,6 +76,12 @@ export interface OnceWrite {
 /** An operation with its arguments as further fields. Without a type, it deletes the entry. */
 export type PlannedOperation = Arguments & { readonly key: string; readonly type?: string; readonly op: string }
 
+/** The part of a transaction that stages planned operations. */
+export interface OperationStager {
+  run(key: string, type: string, op: string, args: Arguments): { readonly result: unknown }
+  delete(key: string): { readonly result: unknown }
+}
+
 /** A write that has `basedOn`, `announce` or a conditional operation, or a read with `latest`. It has not been validated yet. */
 export interface PlannedWrite {
   readonly operations: readonly PlannedOperation[]
@@ -87,6 +93,27 @@ export interface PlannedWrite {
   readonly awaited?: readonly string[]
   /** For how long the call may wait for writes that the node missed before it started. */
   readonly timeoutMs?: number
+  /** Stages some of the operations for a trial, within the limits that apply to their caller. */
+  readonly stage?: (tx: OperationStager, operations: readonly PlannedOperation[]) => unknown
+}
+
+/** The keys that rules across entries add to the turn of a conditional write. */
+export interface RuleKeys {
+  readonly written: readonly string[]
+  readonly read: readonly string[]
+  /**
+   * Premises that only prevent needless rejections: what the write frees for others, and the entries in its way, which
+   * another node may have changed.
+   */
+  readonly freeing: readonly string[]
+  /** False if this node cannot fully check the rules at present. */
+  readonly isChecked: boolean
+}
+
+export interface RuleTurns {
+  concerns(operation: PlannedOperation): boolean
+  /** `change` is a trial of the operations that concern the rules. */
+  keysOf(change: ChangeSet): RuleKeys
 }
 
 /** The time in which a conditional write may run without racing one on another node. */
@@ -147,6 +174,8 @@ export interface NodeHooks {
    * most one component implements this.
    */
   turnFor?(space: Space, write: PlannedWrite): WriteTurn
+  /** Returns undefined unless the space has rules across entries. At most one component implements this. */
+  ruleTurns?(space: Space): RuleTurns | undefined
   /** A local write is about to be applied. The hook may amend it, or throw to reject it. */
   staged?(write: StagedWrite): void
   /** Reports whether `staged` could reject some write to this entry. */

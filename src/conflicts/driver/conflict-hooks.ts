@@ -9,6 +9,7 @@ import type { EntryScans } from '../../node/storage/entry-scans.ts'
 import type { StoredEntry } from '../../replica/entry.ts'
 import type { Space } from '../../replica/space.ts'
 import type { DeclaredSchemas } from '../declared-schemas.ts'
+import { invariantTurns } from '../detect/invariant-turns.ts'
 import { ConflictProtocol, conflictsOf } from '../protocol.ts'
 import { ConflictRecord, recordType } from '../record/conflict-record.ts'
 import { hasRescued, hasUndecidedValues } from '../record/deleted-space-writes.ts'
@@ -144,6 +145,7 @@ function conflictHooks(node: SkeinNode, manager: Conflicts, { notifier, worker }
     checkRecordOperation: (space, key, args, entry) => manager.of(space).rules.schemas.checkUnset(key, args, entry),
     staged: ({ space, change }) => manager.of(space).admit(change),
     mayReject: (space, key) => manager.of(space).mayReject(key),
+    ruleTurns: (space) => invariantTurns(space, manager.of(space).index.invariants.active),
     merged: () => api.merged(),
     conflictsOn: (space, key) => manager.of(space).index.idsOn(key),
     purgedWith: async (space, key) => ({ keys: await recordsAbout(node.scans, space, key) }),

@@ -94,6 +94,8 @@ export interface Invariant extends Omit<IndexDefinition, 'signature'> {
   readonly referencedPrefix?: string
   /** Set if each subject is the key of one entry. A violation is then part of that entry's conflict. */
   readonly isPerEntry?: true
+  /** Set if conditional writes take turns on the terms that they change. Their values must be strings or null. */
+  readonly takesTurns?: true
   /** Returns the error for a local write that must be rejected. It replaces the comparison of degrees. */
   rejects?(before: Entry, after: StagedEntry): SkeinError | undefined
   /** Returns the values that a local write removes from an entry, but that must still count. */

@@ -25,6 +25,7 @@ export const reference = defineRule({
     return {
       prefix,
       referencedPrefix: to,
+      takesTurns: true,
       partOf: partWithFields(field),
       terms: (entry, part) =>
         fieldValues(entry, part, field, 'shown').flatMap(({ value }) => {

@@ -16,6 +16,7 @@ export const unique = defineRule({
     const field = settings['field'] as string
     return {
       prefix,
+      takesTurns: true,
       partOf: partWithFields(field),
       // Index the digest of each value rather than the value. Only equality matters, and a digest bounds the length of
       // the index's row key.

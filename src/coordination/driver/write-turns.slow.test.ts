@@ -9,14 +9,24 @@ import { originId } from '../../crdt/version-vector.ts'
 import type { SpaceHandle } from '../../node/api/space-handle.ts'
 import type { SkeinNode } from '../../node/node.ts'
 import { newJoinToken } from '../../node/security/join-token.ts'
+import { defineSpace } from '../../open/define-space.ts'
 import { openNode } from '../../open/open.ts'
 import { Tickets } from '../tickets.ts'
 import { WriteTurns } from './write-turns.ts'
 
+const withRules = defineSpace({
+  rules: [
+    { rule: 'unique', prefix: 'user/', field: 'mail' },
+    { rule: 'reference', prefix: 'child/', field: 'parent', to: 'parent/' },
+    { rule: 'bound', prefix: 'seats/', together: true, max: 1 },
+  ],
+})
+
 /** Three connected nodes that have the record `k`. */
-async function threeNodes() {
+async function threeNodes(definition?: typeof withRules) {
   const fleet = await cluster(3, { node: { memory: true } })
   onTestFinished(() => fleet.close())
+  if (definition !== undefined) fleet.nodes[0].space('s', definition)
   await fleet.nodes[0].space('s').record('k').set({ n: 0 })
   await fleet.converged()
   await fleet.delay(2)
@@ -79,8 +89,8 @@ const calls: readonly (readonly [name: string, code: string, call: Call])[] = [
 ]
 
 describe.for(['embedded', 'client'])('%s', (kind) => {
-  async function racers() {
-    const { fleet, spaces, conflicts } = await threeNodes()
+  async function racers(definition?: typeof withRules) {
+    const { fleet, spaces, conflicts } = await threeNodes(definition)
     const version = spaces[0]!.version('k')
     if (kind === 'embedded') return { spaces, version, conflicts }
     const clients = await Promise.all(fleet.nodes.map((node, at) => clientOf(node, `agent-${at}`)))
@@ -90,6 +100,50 @@ describe.for(['embedded', 'client'])('%s', (kind) => {
   test.for(calls)('[OW1] one of three nodes wins with %s', async ([, code, call]) => {
     const { spaces, version, conflicts } = await racers()
     expect(await race(spaces, (space, at) => call(space, at, version))).toEqual([code, code, 'won'])
+    expect(await conflicts()).toEqual([])
+  })
+
+  const violation = 'constraint_violation'
+  const create = (space: SpaceHandle, key: string, fields: Record<string, string>) =>
+    space.as({ basedOn: '' }).record(key).set(fields)
+
+  test('[OW1] a unique value has one winner, and can be taken as soon as it has been freed', async () => {
+    const { spaces, conflicts } = await racers(withRules)
+    const takes: ((space: SpaceHandle, at: number) => unknown)[] = [
+      (space, at) => space.record(`user/a${at}`).update(() => ({ mail: 'a' })),
+      (space, at) => create(space, `user/b${at}`, { mail: 'b' }),
+      (space, at) =>
+        space.transact(async (tx) => {
+          await readOf(tx as SpaceHandle)
+          tx.register(`user/c${at}`).set({ mail: 'c' })
+        }),
+    ]
+    for (const take of takes) expect(await race(spaces, take)).toEqual([violation, violation, 'won'])
+    for (const [at, space] of [...spaces, ...spaces].entries()) {
+      await create(space, `user/d${at}`, { mail: 'd' })
+      expect(await conflicts()).toEqual([])
+      await space.record(`user/d${at}`).update(() => ({ mail: `d${at}` }))
+    }
+  })
+
+  test('[OW1] a bound on a sum has one winner', async () => {
+    const { spaces, conflicts } = await racers(withRules)
+    const outcomes = await race(spaces, (space, at) => space.as({ basedOn: '' }).register(`seats/${at}`).set(1))
+    expect(outcomes).toEqual([violation, violation, 'won'])
+    expect(await conflicts()).toEqual([])
+  })
+
+  test('[OW1] either a parent is deleted, or its child is created', async () => {
+    const { spaces, conflicts } = await racers(withRules)
+    for (const [at, space] of spaces.entries()) {
+      await create(space, `parent/${at}`, { name: 'p' })
+      expect(await conflicts()).toEqual([])
+      const rivals = [
+        () => space.as({ basedOn: '*' }).delete(`parent/${at}`),
+        () => create(spaces[(at + 1) % 3]!, `child/${at}`, { parent: `${at}` }),
+      ]
+      expect(await race(rivals, (call) => call())).toEqual([violation, 'won'])
+    }
     expect(await conflicts()).toEqual([])
   })
 

@@ -1,12 +1,13 @@
 /** Makes a node's conditional writes wait for their turns. */
 import type { SpaceHandle } from '../../node/api/space-handle.ts'
 import { nextTurn } from '../../node/driver/group-commit.ts'
-import type { PlannedWrite, NodeHooks, WriteTurn } from '../../node/hooks.ts'
+import type { PlannedWrite, NodeHooks, RuleTurns, WriteTurn } from '../../node/hooks.ts'
 import type { SkeinNode } from '../../node/node.ts'
 import type { Space } from '../../replica/space.ts'
 import { ConditionalCall } from '../conditional-call.ts'
 import { maxWaitMs } from '../timing.ts'
 import { TurnProtocol } from '../turn-protocol.ts'
+import { ruleTrial } from './rule-trial.ts'
 
 export function coordinationHooks(node: SkeinNode): WriteTurns {
   return new WriteTurns({
@@ -14,6 +15,7 @@ export function coordinationHooks(node: SkeinNode): WriteTurns {
     isOpen: node.core.isOpen,
     handleOf: (space, agent) =>
       node.handleOf(space).withOnly({ agent, durability: 'memory', allowReserved: true, skipsTurn: true }),
+    ruleTurns: (space) => node.hooks.find((hooks) => hooks.ruleTurns !== undefined)?.ruleTurns?.(space),
     planStep: () => node.driver.wrote(),
   })
 }
@@ -23,6 +25,7 @@ interface TurnHost {
   readonly isOpen: () => boolean
   /** Returns a handle that writes without a turn. During a first catch-up it fails as the write will, so that does not wait. */
   handleOf(space: Space, agent: string): SpaceHandle
+  ruleTurns(space: Space): RuleTurns | undefined
   /** Makes the machine take a step after the current synchronous work. */
   planStep(): void
 }
@@ -74,7 +77,8 @@ class CallTurn implements WriteTurn {
     this.#turns = turns
     this.#space = space
     this.#agent = write.agent
-    this.#call = new ConditionalCall(turns.host.protocol, space, write)
+    const trial = ruleTrial(write, () => turns.host.ruleTurns(space))
+    this.#call = new ConditionalCall(turns.host.protocol, space, write, trial)
   }
 
   get withoutTurn(): boolean {

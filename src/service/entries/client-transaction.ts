@@ -7,14 +7,13 @@ import { decodeBinaryArguments } from '../../base/encoding/json.ts'
 import { SkeinError } from '../../base/errors.ts'
 import { limits } from '../../base/limits.ts'
 import { rejectUnknownArguments, typeNamed } from '../../crdt/types/all-types.ts'
-import type { Transaction } from '../../node/api/transaction.ts'
-import type { PlannedOperation } from '../../node/hooks.ts'
+import type { OperationStager, PlannedOperation } from '../../node/hooks.ts'
 import { Stopwatch } from '../../node/driver/stopwatch.ts'
 
 export type KeyedOperation = PlannedOperation
 
 /** Returns the result of each operation. Throws `too_large` if they exceed one of the limits. */
-export function runInTransaction(tx: Transaction, operations: readonly KeyedOperation[]): unknown[] {
+export function runInTransaction(tx: OperationStager, operations: readonly KeyedOperation[]): unknown[] {
   checkCost(operations)
   const limit = limits.transactMs
   const stopwatch = new Stopwatch()
@@ -32,7 +31,7 @@ export function runInTransaction(tx: Transaction, operations: readonly KeyedOper
   })
 }
 
-function runOperation(tx: Transaction, operation: KeyedOperation): unknown {
+function runOperation(tx: OperationStager, operation: KeyedOperation): unknown {
   const { key, type, op, ...args } = operation
   if (type === undefined && op !== 'delete')
     throw new SkeinError('invalid_argument', `${key}: type is missing`, { argument: 'type', key })

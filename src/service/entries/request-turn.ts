@@ -47,7 +47,8 @@ export function turnOf(
   const mayCreateSpace =
     operations.length + announced.length > 0 ||
     Object.keys(versions ?? {}).some((read) => hasPermission(caller, 'write', request.space, read))
-  return new RequestTurn(node, request, { operations, versions, announced, agent, timeoutMs }, mayCreateSpace)
+  const write = { operations, versions, announced, agent, timeoutMs, stage: runInTransaction }
+  return new RequestTurn(node, request, write, mayCreateSpace)
 }
 
 /**

@@ -1,0 +1,68 @@
+/** The keys on which conditional writes of different entries take turns, so that together they break no invariant. */
+import type { ChangeSet } from '../../crdt/change-set.ts'
+import type { PlannedOperation, RuleKeys, RuleTurns } from '../../node/hooks.ts'
+import { SecondaryIndex, type IndexTerm } from '../../replica/secondary-index.ts'
+import type { Space } from '../../replica/space.ts'
+import { holdersOf, termKey } from '../../replica/term-keys.ts'
+import { watches } from '../rules/rule-interface.ts'
+import { StagedState, stagedEntries } from './invariant-state.ts'
+import { isReferenced, type ActiveInvariant } from './invariants.ts'
+
+/** The types whose values an invariant can index. */
+const indexedTypes: ReadonlySet<string> = new Set(['record', 'register', 'counter', 'set', 'log'])
+
+/** Returns undefined unless some invariant rejects writes because of other entries. */
+export function invariantTurns(space: Space, all: readonly ActiveInvariant[]): RuleTurns | undefined {
+  const invariants = all.filter(({ invariant }) => invariant.takesTurns === true)
+  if (invariants.length === 0) return undefined
+  return {
+    concerns: ({ key, type }: PlannedOperation) =>
+      (type === undefined || indexedTypes.has(type)) &&
+      invariants.some((active) => watches(active.rule, key) || isReferenced(active, key)),
+    keysOf: (change) =>
+      space.indexes.guarded(() => keysOf(space, invariants, change)) ?? {
+        written: [],
+        read: [],
+        freeing: [],
+        isChecked: false,
+      },
+  }
+}
+
+function keysOf(space: Space, invariants: readonly ActiveInvariant[], change: ChangeSet): RuleKeys {
+  const entries = stagedEntries(change)
+  const written: string[] = []
+  const read: string[] = []
+  const freeing: string[] = []
+  let isChecked = true
+  for (const active of invariants) {
+    const { signature } = active.definition
+    const index = space.indexes.find(signature)
+    if (!(index instanceof SecondaryIndex)) continue
+    const countBefore = written.length + read.length
+    const keyOf = ({ value }: IndexTerm): string => termKey(signature, value as string | null)
+    const take = (key: string): void => {
+      written.push(key)
+      freeing.push(...holdersOf(space, key))
+    }
+    for (const { before, after } of new StagedState(space, index, entries, () => []).changes) {
+      const added = without(after, before)
+      for (const term of [...added, ...without(before, after)]) {
+        const isAdded = added.includes(term)
+        // The children of one parent do not wait for each other.
+        if (active.invariant.referencedPrefix !== undefined) (isAdded ? read : freeing).push(term.value as string)
+        else if (term.amount !== undefined) written.push(keyOf(term))
+        else if (isAdded) take(keyOf(term))
+        else freeing.push(keyOf(term))
+      }
+    }
+    for (const entry of entries.values())
+      if (isReferenced(active, entry.key) && entry.types().length === 0) take(termKey(signature, entry.key))
+    if (written.length + read.length > countBefore) isChecked &&= index.isBuilt && space.snapshotMerge === undefined
+  }
+  return { written, read, freeing, isChecked }
+}
+
+function without(terms: readonly IndexTerm[], others: readonly IndexTerm[]): readonly IndexTerm[] {
+  return terms.filter(({ value, amount }) => !others.some((other) => other.value === value && other.amount === amount))
+}

@@ -1,0 +1,42 @@
+/** Tries a conditional write, and applies nothing, to learn which keys the rules of its space add to its turn. */
+import { SkeinError } from '../../base/errors.ts'
+import { copyArguments } from '../../node/api/conditional-receipt.ts'
+import { changeOf } from '../../node/api/transaction.ts'
+import type { OperationStager, PlannedOperation, PlannedWrite, RuleKeys, RuleTurns } from '../../node/hooks.ts'
+import type { RuleTrial } from '../conditional-call.ts'
+
+const rollback = new Error('the trial is rolled back')
+
+export function ruleTrial(write: PlannedWrite, currentRules: () => RuleTurns | undefined): RuleTrial {
+  /** A copy, because the caller may change its arguments while the write waits. */
+  let operations: readonly PlannedOperation[] | undefined
+  /** Those of the first trial. A call whose keys followed every other write would keep losing its place in the queue. */
+  let freeing: readonly string[] | undefined
+  return (handle) => {
+    const rules = currentRules()
+    if (rules === undefined) return undefined
+    const tried = (operations ??= copyArguments(write.operations.filter((operation) => rules.concerns(operation))))
+    if (tried.length === 0) return undefined
+    const { stage = stageAll } = write
+    let keys: RuleKeys | undefined
+    try {
+      handle.atomically((tx) => {
+        stage(tx, tried)
+        const found = rules.keysOf(changeOf(tx))
+        keys = { ...found, freeing: (freeing ??= found.freeing) }
+        throw rollback
+      })
+    } catch (error) {
+      // The write reports its own failure.
+      if (error !== rollback && !(error instanceof SkeinError)) throw error
+    }
+    return keys
+  }
+}
+
+function stageAll(tx: OperationStager, operations: readonly PlannedOperation[]): void {
+  for (const { key, type, op, ...args } of operations) {
+    if (type === undefined) tx.delete(key)
+    else tx.run(key, type, op, args)
+  }
+}
