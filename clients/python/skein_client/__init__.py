@@ -10,6 +10,7 @@ from ._async.access import (
 )
 from ._async.client import AsyncClient
 from ._async.conflicts import AsyncConflicts
+from ._async.entries import AsyncTransaction
 from ._async.handles import (
     AsyncBudgetHandle,
     AsyncClaimHandle,
@@ -58,10 +59,11 @@ from ._fields import REMOVE
 from ._leases import Hold
 from ._protocol.calls import Stop
 from ._results import Read
-from ._scope import Transaction, WriteSettings
+from ._scope import WriteSettings
 from ._sync.access import ClaimReceipt, Receipt, ReservationReceipt, TransactionReceipt, UndoReceipt
 from ._sync.client import Client
 from ._sync.conflicts import Conflicts
+from ._sync.entries import Transaction
 from ._sync.handles import (
     BudgetHandle,
     ClaimHandle,
@@ -109,6 +111,7 @@ __all__ = [
     "AsyncTask",
     "AsyncTasks",
     "AsyncTextHandle",
+    "AsyncTransaction",
     "AsyncTransactionReceipt",
     "AsyncUndoReceipt",
     "AsyncWatch",

@@ -2,9 +2,7 @@
 
 from __future__ import annotations
 
-import threading
-from collections.abc import Callable, Iterator, Mapping
-from inspect import isasyncgen, iscoroutine, isgenerator
+from collections.abc import Iterator, Mapping
 from typing import Any, Literal, TypedDict
 
 from ._core import Core
@@ -12,20 +10,8 @@ from ._definition import SpaceDefinition
 from ._errors import invalid
 from ._generated import KEY_BYTES, SPACE_NAME_BYTES, VALUE_BYTES, WAIT_MS
 from ._protocol.calls import Call, call_of, row_of
-from ._values import JsonForm, Value, check_size, dumps, json_of, leaves, omit_none
-from ._writes import (
-    BudgetWrites,
-    ClaimWrites,
-    CounterWrites,
-    DocWrites,
-    FlagWrites,
-    ListWrites,
-    LogWrites,
-    RecordWrites,
-    RegisterWrites,
-    SetWrites,
-    TextWrites,
-)
+from ._run import is_guarded
+from ._values import Value, check_size, dumps, json_of, leaves, omit_none
 
 _MAX_ROW_BYTES = 16_384
 """A longer write gains nothing from sharing a request. Untuned."""
@@ -55,14 +41,6 @@ _SETTING_NAMES = {
     "based_on": "basedOn",
     "local": "local",
 }
-
-
-class _Staging(threading.local):
-    is_active = False
-    """Whether this thread is in the function of a transaction."""
-
-
-_staging = _Staging()
 
 
 class Scope:
@@ -99,16 +77,17 @@ class Scope:
 
     def call(self, operation: str, /, **arguments: Any) -> Call:
         """Returns a request about this space. Arguments that are None are omitted."""
+        self.reject_inside_transaction()
         return call_of(operation, omit_none(space=self.space, **arguments))
 
     def write_call(self, operation: str, /, **arguments: Any) -> Call:
         """Returns a write with this scope's settings."""
-        reject_inside_transaction()
+        self.reject_inside_transaction()
         return call_of(operation, {**self._write_fields(), **arguments})
 
     def entry_call(self, key: str, type: str, operation: str, arguments: Mapping[str, Any]) -> Call:
         """Returns a write to one entry."""
-        reject_inside_transaction()
+        self.reject_inside_transaction()
         row = b"%b,%b]" % (dumps([check_key(key), type, operation])[:-1], dumps(arguments))
         self.check(key, type, operation, arguments, may_be_large=len(row) > VALUE_BYTES)
         # A write that depends on the absence of its entry is retried on its own after `catching_up`.
@@ -131,24 +110,13 @@ class Scope:
         if self.definition is not None:
             self.definition.check(key, type, operation, arguments)
 
-    def stage(self, work: Callable[[Transaction], object]) -> list[JsonForm]:
-        """Runs the function of a transaction, and returns its operations."""
-        reject_inside_transaction()
-        if not callable(work):
-            raise invalid("a transaction must be a function, which writes through its argument")
-        staged = _Staged(self)
-        _staging.is_active = True
-        try:
-            result = work(Transaction(staged))
-        finally:
-            _staging.is_active = False
-            staged.has_ended = True
-        if iscoroutine(result):
-            result.close()
-            raise invalid("the function of a transaction must not be a coroutine function: its writes are not awaited")
-        if isgenerator(result) or isasyncgen(result):
-            raise invalid("the function of a transaction must not return a generator, whose writes would never run")
-        return staged.operations
+    def reject_inside_transaction(self) -> None:
+        """A read beside a transaction would not be checked, and a write would be applied by every run."""
+        if is_guarded((self.core, self.space)) and not self.local:
+            raise invalid(
+                "inside transact, every read and write must go through its argument tx; for a call that is no part of "
+                "the transaction, use space.as_(local=True)"
+            )
 
 
 class HasScope:
@@ -163,79 +131,6 @@ class HasScope:
 def scope_of(space: HasScope) -> Scope:
     """`AsyncSpace(scope_of(space))` is the asyncio form of a blocking space, on the same client, and vice versa."""
     return HasScope._scope_of(space)  # pyright: ignore[reportPrivateUsage]
-
-
-class _Staged:
-    def __init__(self, scope: Scope) -> None:
-        self.operations: list[JsonForm] = []
-        self.has_ended = False
-        self._scope = scope
-
-    def run(self, key: str, type: str, operation: str, arguments: Mapping[str, Any]) -> None:
-        encoded = json_of({**arguments, "key": check_key(key), "type": type, "op": operation})
-        self._scope.check(key, type, operation, arguments, may_be_large=True)
-        self._add(encoded)
-
-    def remove(self, key: str) -> None:
-        self._add({"key": check_key(key), "op": "delete"})
-
-    def _add(self, operation: Any) -> None:
-        if self.has_ended:
-            raise invalid("the transaction has ended, and its handles can no longer be used")
-        self.operations.append(JsonForm(operation))
-
-
-class Transaction:
-    """The argument of a transaction's function. Its handles write but cannot read, and are not awaited."""
-
-    def __init__(self, staged: _Staged) -> None:
-        self._staged = staged
-
-    def register(self, key: str) -> RegisterWrites[None]:
-        return RegisterWrites(self._staged, key)
-
-    def record(self, key: str) -> RecordWrites[None]:
-        return RecordWrites(self._staged, key)
-
-    def counter(self, key: str) -> CounterWrites[None]:
-        return CounterWrites(self._staged, key)
-
-    def set(self, key: str) -> SetWrites[None]:
-        return SetWrites(self._staged, key)
-
-    def flag(self, key: str) -> FlagWrites[None]:
-        return FlagWrites(self._staged, key)
-
-    def log(self, key: str) -> LogWrites[None]:
-        return LogWrites(self._staged, key)
-
-    def list(self, key: str) -> ListWrites[None]:
-        return ListWrites(self._staged, key)
-
-    def claim(self, key: str) -> ClaimWrites[None, None]:
-        return ClaimWrites(self._staged, key)
-
-    def budget(self, key: str) -> BudgetWrites[None, None]:
-        return BudgetWrites(self._staged, key)
-
-    def text(self, key: str) -> TextWrites[None, None]:
-        return TextWrites(self._staged, key)
-
-    def doc(self, key: str) -> DocWrites[None]:
-        return DocWrites(self._staged, key)
-
-    def delete(self, key: str) -> None:
-        self._staged.remove(key)
-
-    def run(self, key: str, type: str, operation: str, arguments: Mapping[str, Any]) -> None:
-        """Adds an operation by its name in docs/reference/types.md."""
-        self._staged.run(key, type, operation, arguments)
-
-
-def reject_inside_transaction() -> None:
-    """A write beside a transaction would be applied even if the transaction failed."""
-    if _staging.is_active:
-        raise invalid("inside transact, every write must go through its argument tx")
 
 
 def check_key(key: object) -> str:

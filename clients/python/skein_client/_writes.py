@@ -1,13 +1,13 @@
 """
-The operations of each type. `W` is what a write returns: a receipt, a coroutine that gives one, or in a transaction
-None. `R` is the same for the writes of a type that have a result.
+The operations of each type. `W` is what a write returns: a receipt, or a coroutine that gives one. `R` is the same for
+the writes of a type that have a result.
 """
 
 from __future__ import annotations
 
 from base64 import b64encode
 from collections.abc import Mapping, Sequence
-from typing import TYPE_CHECKING, Any, Generic, Literal, Protocol, TypeVar, cast, overload
+from typing import Any, Generic, Literal, Protocol, TypeVar, cast, overload
 
 from ._errors import invalid
 from ._fields import Fields, fields_of, set_arguments
@@ -36,14 +36,6 @@ class EntryWrites(Generic[W]):
 
     def _run(self, operation: str, **arguments: Any) -> W:
         return self._writer.run(self.key, self._type, operation, arguments)
-
-    if not TYPE_CHECKING:  # A type checker would accept every name.
-
-        def __getattr__(self, name):
-            # Only the handles of a transaction lack `get`.
-            if name == "get":
-                raise AttributeError("a transaction can only write: read before it, and pass the version in based_on")
-            return object.__getattribute__(self, name)
 
 
 class RegisterWrites(EntryWrites[W]):

@@ -86,11 +86,12 @@ class Handles(WithSpace):
         for start in range(0, 10_500, 3_500):
             self.direct.log("long").append(*range(start, start + 3_500))
         self.assertEqual(self.direct.log("long").get().value, [*range(10_500)])
+        self.assertEqual(self.direct.transact(lambda tx: len(tx.log("long").get().value)), 10_500)
 
     def test_bytes_and_objects_that_look_like_them_are_written_back_unchanged(self):
         fields = {"scan": b"\x00\xff", "pages": [b""], "alike": {"$base64": "AP8="}, "more": {"$$base64": b"\x01"}}
         self.space.record("original").set(fields)
-        self.space.transact(lambda tx: tx.record("copy").set(self.space.record("original").get().value))
+        self.space.transact(lambda tx: tx.record("copy").set(tx.record("original").get().value))
         self.assertEqual([entry.value for entry in self.space.entries()], [fields, fields])
         read = self.space.record("copy").update(lambda value: {"scan": value["scan"] + b"\x02"})
         self.assertEqual([read.value["scan"], self.space.read("copy").value["scan"]], [b"\x00\xff\x02"] * 2)
@@ -126,6 +127,7 @@ class Handles(WithSpace):
             tx.log("log").append(item)
             item["n"] = 2
             tx.claim("lock").acquire(60_000)
+            return tx.receipt
 
         receipt = space.transact(work, reason="both")
         self.assertEqual((receipt.result[1]["fence"], [entry.key for entry in receipt.entries]), (1, ["log", "lock"]))
@@ -140,7 +142,8 @@ class Handles(WithSpace):
         self.assertRaisesRegex(InvalidArgumentError, "coroutine", space.transact, awaiting)
         with self.assertRaisesRegex(InvalidArgumentError, "generator"):
             space.transact(lambda tx: (tx.delete(key) for key in ["log"]))
-        self.assertEqual((space.log("log").get().value, space.transact(lambda tx: None).changed), ([{"n": 1}], False))
+        self.assertEqual(space.log("log").get().value, [{"n": 1}])
+        self.assertIs(space.transact(lambda tx: tx.receipt).changed, False)
 
     def test_a_stale_write_is_rejected_with_the_current_value(self):
         space = self.space
@@ -182,8 +185,9 @@ class Handles(WithSpace):
         pauses = []
         # Each attempt takes 2.5 s, of the 30 s after the first rejection.
         clock = SimpleNamespace(monotonic=lambda: 1 + 2.5 * len(pauses))
-        with patch("skein_client._sync.records.time", clock), patch("skein_client._sync.driver.sleep", pauses.append):
-            self.assertRaises(VersionMismatchError, self.direct.record("k").update, overtaken)
+        with patch("skein_client._sync.transactions.time", clock):
+            with patch("skein_client._sync.driver.sleep", pauses.append):
+                self.assertRaisesRegex(VersionMismatchError, "14 runs", self.direct.record("k").update, overtaken)
         self.assertEqual(len(pauses), 13)
         self.assertLess(max(pauses), 0.05)  # `lingerMs` of the node
 
@@ -208,7 +212,6 @@ class Handles(WithSpace):
         self.assertRaisesRegex(InvalidArgumentError, "send a list", space.register("k").set, {"a"})
         self.assertRaisesRegex(InvalidArgumentError, "await it", space.register("k").set, forgotten := asyncio.sleep(0))
         forgotten.close()
-        self.assertRaisesRegex(AttributeError, "only write", space.transact, lambda tx: tx.record("k").get())
         self.assertRaisesRegex(AttributeError, "no attribute 'sett'", getattr, space.record("k"), "sett")
         for each in (client, space, space.record("k")):
             self.assertRaisesRegex(TypeError, "in each process", pickle.dumps, each)

@@ -8,6 +8,7 @@ from typing_extensions import assert_type
 from skein_client import (
     AsyncReceipt,
     AsyncRow,
+    AsyncTransaction,
     Receipt,
     RecordRead,
     Transaction,
@@ -30,9 +31,14 @@ shop = define_space(
 )
 
 
-def pay(tx: Transaction) -> None:
-    assert_type(tx.record("order/1").set(Order(status="paid")), None)
-    assert_type(tx.budget("tokens").reserve(1), None)
+def pay(tx: Transaction) -> int:
+    assert_type(tx.record("order/1").set(Order(status="paid")), Receipt)
+    return tx.counter("paid").get().value
+
+
+async def pay_async(tx: AsyncTransaction) -> int:
+    await tx.record("order/1").set(Order(status="paid"))
+    return (await tx.counter("paid").get()).value
 
 
 def blocking() -> None:
@@ -49,7 +55,8 @@ def blocking() -> None:
         assert_type(space.budget("tokens").reserve(1).id, str)
         assert_type(space.budget("tokens").get().value.available, int)
         assert_type(space.record("total").update(lambda total: {"n": total["n"] + 1 if total else 1}), RecordRead)
-        assert_type(space.transact(pay, based_on={"policy": ""}).entries[0].version, str)
+        assert_type(space.transact(pay, based_on={"policy": ""}), int)
+        assert_type(space.transact(lambda tx: tx.receipt).entries[0].version, str)
         with space.claim("lock").hold() as hold:
             assert_type(hold.fence, int)
         for event in space.watch(prefix="order/"):
@@ -69,6 +76,8 @@ async def with_asyncio() -> None:
     space = (await connect_async()).space("shop")
     assert_type(await space.set("tags").add("a"), AsyncReceipt)
     assert_type((await space.claim("lock").acquire(1_000)).fence, int)
+    assert_type(await space.transact(pay_async), int)
+    await space.transact(lambda tx: tx.counter("n").incr())
     card = await space.first(prefix="card/", where={"status": "todo"}, order_by="priority")
     assert_type(card, AsyncRow | None)
     try:

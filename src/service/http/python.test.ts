@@ -47,7 +47,7 @@ zipfile.ZipFile(f"{sys.argv[1]}/{flit_core.buildapi.build_wheel(sys.argv[1])}").
     expect(err).toMatch(/^Ran [1-9].*\n\nOK$/m)
   }
 
-  test.each(['client', 'tasks', 'effects'])(
+  test.each(['client', 'transactions', 'tasks', 'effects'])(
     'passes its tests, although every third response to a write is lost: %s',
     async (name) => {
       await using it = await serveNode(await openNodeWithPlugins({ memory: true }))

@@ -3,7 +3,7 @@
 from __future__ import annotations
 
 import time
-from collections.abc import AsyncIterator, Mapping
+from collections.abc import AsyncIterator, Callable, Mapping
 from typing import Any, Literal, TypeVar
 
 from .._core import Core
@@ -81,6 +81,7 @@ class AsyncTransactionReceipt(AsyncReceipt):
     """The entries of the transaction, each with its version after it."""
 
 
+T = TypeVar("T")
 R = TypeVar("R", bound=AsyncReceipt)
 
 _RECEIPTS_WITH_RESULT: Mapping[str, type[AsyncReceipt]] = {
@@ -91,9 +92,29 @@ _RECEIPTS_WITH_RESULT: Mapping[str, type[AsyncReceipt]] = {
 }
 
 
+def receipt_class_of(operation: str) -> type[AsyncReceipt]:
+    return _RECEIPTS_WITH_RESULT.get(operation, AsyncReceipt)
+
+
+def receipt_fields(receipt: type[AsyncReceipt], response: dict[str, Any]) -> dict[str, Any]:
+    return {**response["result"], **response} if issubclass(receipt, (Held, Reserved, Undone)) else response
+
+
 class AsyncAccess:
     def __init__(self, scope: Scope) -> None:
         self.scope = scope
+
+    def check_usable(self) -> None:
+        """Raises at once what a coroutine would raise only if it is awaited."""
+        self.scope.reject_inside_transaction()
+
+    def reject_if_buffered(self, feature: str) -> None:
+        """Raises if this belongs to a transaction."""
+
+    def reading(self, read: Callable[[], driver.Pending[T]]) -> driver.Pending[T]:
+        """A transaction fails if its function returns before `read` has, because later writes would be left out."""
+        self.check_usable()
+        return read()
 
     async def send(self, call: Call, stop: Stop | None = None) -> Any:
         # A local read must not wait for a node that is catching up, as a declaration would.
@@ -153,7 +174,7 @@ class AsyncAccess:
 
     def run(self, key: str, type: str, operation: str, arguments: Mapping[str, Any]) -> driver.Pending[AsyncReceipt]:
         call = self.scope.entry_call(key, type, operation, arguments)
-        return self.write(call, _RECEIPTS_WITH_RESULT.get(operation, AsyncReceipt))
+        return self.write(call, receipt_class_of(operation))
 
     def remove(self, key: str) -> driver.Pending[AsyncReceipt]:
         return self._remove(self.scope.write_call("delete", key=check_key(key)))
@@ -166,11 +187,7 @@ class AsyncAccess:
 
     async def write(self, call: Call, receipt: type[R]) -> R:
         response = check_durable(await self.send(call))
-        if "results" in response:
-            response["result"] = response["results"]
-        elif issubclass(receipt, (Held, Reserved, Undone)):
-            response = {**response["result"], **response}
-        return receipt(response, self.scope.core, self.scope.space)
+        return receipt(receipt_fields(receipt, response), self.scope.core, self.scope.space)
 
     async def declare(self, max_age_s: float = _REDECLARE_S) -> None:
         """Stores the definition with the space, unless the client has recently done so at its present node."""

@@ -14,7 +14,7 @@ from .._definition import SpaceDefinition
 from .._errors import NotFoundError, invalid
 from .._protocol.calls import call_of
 from .._protocol.subscriptions import ConflictChanges, Event
-from .._scope import Durability, reject_inside_transaction
+from .._scope import Durability
 from .._values import omit_none
 from . import driver
 from .access import AsyncReceipt, check_durable
@@ -194,7 +194,6 @@ class AsyncConflicts:
         return await driver.request(self._core, call_of(operation, fields))
 
     async def _write(self, operation: str, arguments: Mapping[str, Any]) -> AsyncReceipt:
-        reject_inside_transaction()
         response = check_durable(await self._request(operation, {"agent": self._core.agent, **arguments}))
         return AsyncReceipt(response, self._core, response["space"])
 

@@ -8,7 +8,7 @@ from collections.abc import Awaitable, Callable, Coroutine, Generator
 from contextlib import contextmanager, suppress
 from functools import partial
 from inspect import isawaitable
-from typing import Any, TypeAlias, TypeVar, cast
+from typing import Any, NoReturn, TypeAlias, TypeVar, cast
 
 from .._core import Core
 from .._errors import SkeinError
@@ -94,6 +94,29 @@ def check_functions(*functions: object) -> None:
 async def result_of(result: MaybeAwaitable[T]) -> T:
     """Returns what a function of the application has produced."""
     return cast(T, await result if isawaitable(result) else result)
+
+
+def completed(result: T) -> Pending[T]:
+    """Returns the result of a call that has nothing to wait for. It need not be awaited."""
+    return _Completed(result)
+
+
+class _Completed(Coroutine[Any, Any, T]):
+    def __init__(self, result: T) -> None:
+        self._result = result
+
+    def __await__(self) -> Generator[Any, None, T]:
+        yield from ()
+        return self._result
+
+    def send(self, value: object, /) -> NoReturn:
+        raise StopIteration(self._result)
+
+    def throw(self, error: Any, *_: Any) -> NoReturn:
+        raise error
+
+    def close(self) -> None:
+        pass
 
 
 async def call_function(function: Callable[..., Any], *arguments: object) -> Any:

@@ -14,7 +14,7 @@ from .._generated_types import AuthorRun, BudgetValue, HistoryItem, Sibling, Tex
 from .._leases import DEFAULT_LEASE_MS, ClaimLease, Hold, exclusive_hold, lease_clock
 from .._protocol.calls import Call
 from .._results import ClaimState, Read
-from .._scope import check_key, reject_inside_transaction
+from .._scope import check_key
 from .._values import Value
 from .._writes import (
     BudgetWrites,
@@ -83,6 +83,7 @@ class AsyncHandle(EntryWrites[driver.Pending[AsyncReceipt]], Generic[T]):
 
     def watch(self, *, since: str | None = None, values: bool = False, remote: bool = False) -> AsyncWatch[WatchEvent]:
         """Watches the changes of this entry, from now on or after the event whose token is `since`."""
+        self._access.reject_if_buffered("watch")
         return watch_changes(self._access.scope, key=self.key, since=since, values=values, remote=remote)
 
 
@@ -108,10 +109,9 @@ class AsyncRecordHandle(AsyncHandle[dict[str, Any] | None], RecordWrites[driver.
         Reads the record, and sets the fields that `decide` returns for it. If the record changes in between, it does
         both again. Returns the record as it then is.
         """
-        reject_inside_transaction()
         if not callable(decide):
             raise invalid("update needs a read: pass a function, call it on the result of get(), or use set")
-        return self._update(decide)
+        return self._access.reading(partial(self._update, decide))
 
     async def _update(self, decide: AsyncUpdater) -> AsyncRecordRead:
         read = await self.get()
@@ -172,6 +172,7 @@ class AsyncClaimHandle(
         If the claim is lost, the block raises `StaleFenceError`. With asyncio it is cancelled first. A blocking one
         must check `is_lost` as it works.
         """
+        self._access.reject_if_buffered("hold")
         scope = self._access.scope
         with exclusive_hold(scope, self.key) as undo:
             lease = await self._acquire_lease(ttl_ms, undo)
@@ -222,8 +223,7 @@ class AsyncBudgetHandle(
         """
         Spends, or raises `BudgetExceededError`. It waits a few seconds, or `wait_ms`, for the rights of other nodes.
         """
-        reject_inside_transaction()
-        return _with_rights(partial(super().spend, amount), wait_ms)
+        return self._spend(partial(super().spend, amount), wait_ms)
 
     def reserve(
         self, amount: int, *, ttl_ms: int | None = None, wait_ms: int = 0
@@ -231,8 +231,14 @@ class AsyncBudgetHandle(
         """
         Reserves an amount for a cost that is not known yet. The node refunds it after `ttl_ms`, unless it is settled.
         """
-        reject_inside_transaction()
-        return _with_rights(partial(super().reserve, amount, ttl_ms=ttl_ms), wait_ms)
+        return self._spend(partial(super().reserve, amount, ttl_ms=ttl_ms), wait_ms)
+
+    def _spend(self, write: Callable[[], driver.Pending[T]], wait_ms: int) -> driver.Pending[T]:
+        if wait_ms == 0:
+            return write()
+        self._access.reject_if_buffered("wait_ms")
+        self._access.check_usable()
+        return _with_rights(write, wait_ms)
 
 
 async def _with_rights(write: Callable[[], driver.Pending[T]], wait_ms: int) -> T:

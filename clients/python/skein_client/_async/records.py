@@ -2,31 +2,22 @@
 
 from __future__ import annotations
 
-import random
-import time
 from collections.abc import Callable
 from copy import deepcopy
+from functools import partial
 from typing import Any, Literal
 
 from typing_extensions import Self
 
-from .._errors import VersionMismatchError, invalid
+from .._errors import invalid
 from .._fields import Fields, fields_of, set_arguments, with_fields
 from .._generated_types import QueryRow
 from .._results import LiveLeave, LiveReady, LiveReset, Read
-from .._scope import reject_inside_transaction
+from .._run import Run
 from .._view import View
 from . import driver
-from .access import AsyncAccess
-
-RETRY_TIMEOUT_S = 30.0
-"""For how long after its first rejection the function form of `update` tries again. Untuned, like its backoff."""
-_INITIAL_BACKOFF_S = 0.002
-_MAX_BACKOFF_S = 0.5
-_BACKOFF_GROWTH = 1.3
-"""
-The node keeps its place in the queue only during short pauses, and the turns of a dozen other nodes may come first.
-"""
+from .access import AsyncAccess, AsyncReceipt
+from .transactions import AsyncBufferedAccess, commit_when_current
 
 AsyncUpdater = Callable[[dict[str, Any] | None], driver.MaybeAwaitable[Fields | None]]
 """Receives the record, or None if there is none. Returns the fields to set, or None to write nothing."""
@@ -56,49 +47,77 @@ class AsyncUpdatable(View):
         `VersionMismatchError` if the record has changed since. A change on a node that cannot be reached is only
         revealed by a later merge, as a conflict.
 
-        A function receives the whole record, and is called again for as long as the record changes under it.
+        A function receives the whole record, and is a transaction on it: it runs again if the record has changed.
         """
-        reject_inside_transaction()
-        return self._decide(fields) if callable(fields) else self._write(fields, self._fields)
+        if callable(fields):
+            return self._access.reading(partial(self._decide, fields))
+        self._access.check_usable()
+        return self._write(fields, self._fields)
 
-    async def _write(self, fields: Fields, basis: dict[str, Any]) -> Self:
+    def _write(self, fields: Fields, basis: dict[str, Any]) -> driver.Pending[Self]:
         """`basis` is a state of this read, which another update may have advanced since."""
-        key, scope = basis["key"], self._access.scope
-        premises = scope.settings.get("basedOn", {})
-        others: dict[str, str] = {} if isinstance(premises, str) else premises
-        based_on = {**others, key: basis["version"]}
         arguments = set_arguments(fields)
         value = with_fields(basis["value"], fields_of(fields)) or None
-        receipt = await AsyncAccess(scope.with_settings({"based_on": based_on})).run(key, "record", "set", arguments)
-        self._fields = {**self._fields, "value": value, "version": receipt.version, "withoutTurn": receipt.without_turn}
+        if not isinstance(self._access, AsyncBufferedAccess):
+            return self._send(arguments, value, basis)
+        self._access.add(basis["key"], "record", "set", arguments)
+        return driver.completed(self._advance(value=value))
+
+    async def _send(self, arguments: dict[str, Any], value: object, basis: dict[str, Any]) -> Self:
+        receipt = await self._based_on(basis).run(basis["key"], "record", "set", arguments)
+        return self._advance(value=value, version=receipt.version, withoutTurn=receipt.without_turn)
+
+    async def _decline(self, basis: dict[str, Any]) -> Self:
+        if isinstance(self._access, AsyncBufferedAccess):
+            return self
+        access = self._based_on(basis)
+        receipt = await access.write(access.scope.write_call("transact", operations=[]), AsyncReceipt)
+        return self._advance(withoutTurn=receipt.without_turn)
+
+    def _based_on(self, basis: dict[str, Any]) -> AsyncAccess:
+        scope = self._access.scope
+        premises = scope.settings.get("basedOn", {})
+        others: dict[str, str] = {} if isinstance(premises, str) else premises
+        return AsyncAccess(scope.with_settings({"based_on": {**others, basis["key"]: basis["version"]}}))
+
+    def _advance(self, **fields: object) -> Self:
+        self._fields = {**self._fields, **fields}
         if "exists" in self:
-            self._fields["exists"] = value is not None
+            self._fields["exists"] = self["value"] is not None
         return self
 
     async def _decide(self, decide: AsyncUpdater) -> Self:
-        # A row may lack fields that were not selected, or its whole value. The function must not take them for absent.
-        if "exists" not in self:
-            await self._read_again()
-        end: float | None = None
-        backoff_s = _INITIAL_BACKOFF_S
-        while True:
-            basis: dict[str, Any] = self._fields
+        basis: dict[str, Any] = {}
+        is_overwritten = isinstance(self._access, AsyncBufferedAccess) and self._access.has_written(self["key"])
+
+        async def work(run: Run) -> Fields | None:
+            nonlocal basis
+            # A row may lack fields that were not selected, or its value. The function must not take them for absent.
+            if basis or is_overwritten or "exists" not in self:
+                await self._read_again()
+            basis = self._fields
+            run.note_read(basis["key"], basis["version"])
             argument: Any = deepcopy(basis["value"])
-            fields = await driver.result_of(decide(argument))
+            fields: Fields | None = await driver.result_of(decide(argument))
             written: Any = {} if fields is None else fields_of(fields)
             if with_fields(argument, written) != with_fields(basis["value"], written):
                 raise invalid("the function of update changed its argument, which writes nothing: return the fields")
-            if fields is None:
-                return self
-            try:
-                return await self._write(fields, basis)
-            except VersionMismatchError as error:
-                end = end or time.monotonic() + RETRY_TIMEOUT_S
-                if error.details.get("key") != basis["key"] or time.monotonic() > end:
-                    raise
-            await driver.sleep(random.uniform(0, backoff_s))
-            backoff_s = min(_BACKOFF_GROWTH * backoff_s, _MAX_BACKOFF_S)
-            await self._read_again()
+            return fields
+
+        def start() -> Run:
+            run = Run()
+            with run.running():
+                run.result = work(run)
+            return run
+
+        async def commit(run: Run) -> None:
+            if run.result is None:
+                await self._decline(basis)
+            else:
+                await self._write(run.result, basis)
+
+        await commit_when_current(start(), start, commit)
+        return self
 
     async def _read_again(self) -> None:
         read = read_fields(self["key"], await self._access.get(self["key"], "record"), None)

@@ -16,10 +16,11 @@ from .._core import log
 from .._errors import SkeinError, StaleFenceError
 from .._leases import DEFAULT_LEASE_MS, renew_forever
 from .._protocol.calls import Call, Signal, Stop, call_of
-from .._scope import Scope, Transaction
+from .._scope import Scope
 from .._values import Value, omit_none
 from . import driver
 from .access import AsyncAccess
+from .entries import AsyncTransaction, stage_operations
 
 _POLL_MS = 20_000
 """How long one request of a worker waits for a task. Untuned."""
@@ -46,9 +47,11 @@ class AsyncTask(Attempt):
         """Leaves a note for the next worker, should this one die."""
         await self._send("heartbeatTask", note=note)
 
-    async def write(self, work: Callable[[Transaction], object], *, based_on: Mapping[str, str] | None = None) -> None:
-        """Like `space.transact`, but raises `StaleFenceError` if another worker has taken over the task."""
-        operations = self._access.scope.stage(work)
+    async def write(
+        self, work: Callable[[AsyncTransaction], object], *, based_on: Mapping[str, str] | None = None
+    ) -> None:
+        """Runs a transaction that only writes. Raises `StaleFenceError` if another worker has taken over the task."""
+        operations = await stage_operations(self._access.scope, work)
         async with self._turn():
             await self._send("writeForTask", operations=operations, request=uuid4().hex, **omit_none(basedOn=based_on))
 
@@ -57,14 +60,14 @@ class AsyncTask(Attempt):
         result: Value = None,
         *,
         receipt: str | None = None,
-        write: Callable[[Transaction], object] | None = None,
+        write: Callable[[AsyncTransaction], object] | None = None,
         based_on: Mapping[str, str] | None = None,
     ) -> None:
         """
         Completes the task, atomically with the transaction `write`. For an effect, `receipt` is the provider's id for
         the created resource.
         """
-        operations = None if write is None else self._access.scope.stage(write) or None
+        operations = None if write is None else await stage_operations(self._access.scope, write) or None
         await self._end(result=result, **omit_none(receipt=receipt, operations=operations, basedOn=based_on))
 
     async def found(self, result: Value = None, *, receipt: str | None = None) -> None:

@@ -15,7 +15,7 @@ from .._definition import SpaceDefinition
 from .._errors import NotFoundError, invalid
 from .._protocol.calls import call_of
 from .._protocol.subscriptions import ConflictChanges, Event
-from .._scope import Durability, reject_inside_transaction
+from .._scope import Durability
 from .._values import omit_none
 from . import driver
 from .access import Receipt, check_durable
@@ -195,7 +195,6 @@ class Conflicts:
         return driver.request(self._core, call_of(operation, fields))
 
     def _write(self, operation: str, arguments: Mapping[str, Any]) -> Receipt:
-        reject_inside_transaction()
         response = check_durable(self._request(operation, {"agent": self._core.agent, **arguments}))
         return Receipt(response, self._core, response["space"])
 

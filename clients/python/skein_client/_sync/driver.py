@@ -146,6 +146,10 @@ def result_of(result: T) -> T:
     return result
 
 
+def completed(result: T) -> T:
+    return result
+
+
 def call_function(function: Callable[..., Any], *arguments: object) -> Any:
     return result_of(function(*arguments))
 

@@ -6,44 +6,33 @@ from __future__ import annotations
 import builtins
 from collections.abc import Iterator, Callable, Mapping, Sequence
 from functools import cached_property, partial
-from typing import Any, Literal, overload
+from typing import Any, Literal, TypeVar, overload
 
 from typing_extensions import Unpack
 
 from .. import types
-from .._errors import SkeinError, error_of, invalid
+from .._errors import SkeinError, error_of
 from .._generated import PAGE_ITEMS
-from .._protocol.calls import Call
 from .._protocol.subscriptions import Event, LiveQuery
-from .._scope import HasScope, Scope, Transaction, WriteSettings, check_key
+from .._scope import HasScope, Scope, WriteSettings, check_key
 from .._warnings import warn_of_missing_fields
 from . import driver
-from .access import Access, Receipt, TransactionReceipt
-from .handles import (
-    BudgetHandle,
-    ClaimHandle,
-    CounterHandle,
-    DocHandle,
-    FlagHandle,
-    ListHandle,
-    LogHandle,
-    RecordHandle,
-    RegisterHandle,
-    SetHandle,
-    TextHandle,
-    history_of,
-)
+from .access import Access
+from .entries import Entries, Transaction, run_transaction
+from .handles import history_of
 from .memory import Memory
 from .presence import Presence
 from .records import LiveEvent, LiveRow, QueryPage, Row
 from .tasks import Tasks
 from .watches import Watch, watch_changes
 
+T = TypeVar("T")
+
 Where = Mapping[str, Any]
 """Conditions by field: a value, or a dictionary with `eq`, `ne`, `in`, `gt`, `gte`, `lt`, `lte` or `exists`."""
 
 
-class Space(HasScope):
+class Space(HasScope, Entries):
     """A named set of entries. The first write creates it."""
 
     def __init__(self, scope: Scope) -> None:
@@ -58,41 +47,6 @@ class Space(HasScope):
         """Returns the same space with other settings for writes. `local` also applies to reads of entries."""
         return Space(self._scope.with_settings(settings))
 
-    def register(self, key: str) -> RegisterHandle:
-        return RegisterHandle(self._access, key)
-
-    def record(self, key: str) -> RecordHandle:
-        return RecordHandle(self._access, key)
-
-    def counter(self, key: str) -> CounterHandle:
-        return CounterHandle(self._access, key)
-
-    def set(self, key: str) -> SetHandle:
-        """Returns the handle of a set. To set the fields of a record, use `record(key).set`."""
-        return SetHandle(self._access, key)
-
-    def flag(self, key: str) -> FlagHandle:
-        return FlagHandle(self._access, key)
-
-    def log(self, key: str) -> LogHandle:
-        return LogHandle(self._access, key)
-
-    def list(self, key: str) -> ListHandle:
-        """Returns the handle of a list. To list the entries of the space, use `entries`."""
-        return ListHandle(self._access, key)
-
-    def claim(self, key: str) -> ClaimHandle:
-        return ClaimHandle(self._access, key)
-
-    def budget(self, key: str) -> BudgetHandle:
-        return BudgetHandle(self._access, key)
-
-    def text(self, key: str) -> TextHandle:
-        return TextHandle(self._access, key)
-
-    def doc(self, key: str) -> DocHandle:
-        return DocHandle(self._access, key)
-
     @property
     def tasks(self) -> Tasks:
         return Tasks(self._access)
@@ -105,33 +59,18 @@ class Space(HasScope):
     def memory(self) -> Memory:
         return Memory(self._access)
 
-    def delete(self, key: str) -> driver.Pending[Receipt]:
-        """Deletes an entry, with the values of all types under its key."""
-        return self._access.remove(key)
-
-    def run(self, key: str, type: str, operation: str, arguments: Mapping[str, Any]) -> driver.Pending[Receipt]:
-        """Runs an operation by its name in docs/reference/types.md."""
-        return self._access.run(key, type, operation, arguments)
-
     def transact(
-        self, work: Callable[[Transaction], object], **settings: Unpack[WriteSettings]
-    ) -> driver.Pending[TransactionReceipt]:
+        self, work: Callable[[Transaction], driver.MaybeAwaitable[T]], **settings: Unpack[WriteSettings]
+    ) -> driver.Pending[T]:
         """
-        Applies, stores and replicates atomically what `work` writes through its argument. `work` is a plain function,
-        and cannot read. If it raises, nothing is sent. `based_on` must map keys to versions.
-        """
-        scope = self._scope.with_settings(settings)
-        if isinstance(scope.settings.get("basedOn"), str):
-            raise invalid("based_on must map keys to versions in a transaction, such as {key: version}")
-        operations = scope.stage(work)
-        is_needed = operations or "basedOn" in scope.settings
-        return self._transact(scope.write_call("transact", operations=operations) if is_needed else None)
+        Runs a transaction, and returns what `work` returns. All writes that it makes through its argument are applied,
+        stored and replicated atomically. If it raises, nothing is written.
 
-    def _transact(self, call: Call | None) -> TransactionReceipt:
-        if call is not None:
-            return self._access.write(call, TransactionReceipt)
-        unchanged: dict[str, Any] = {"version": "", "changed": False, "result": [], "entries": []}
-        return TransactionReceipt(unchanged, self._scope.core, self.name)
+        The transaction is conditional on what it reads through its argument: if any of that has changed, `work` runs
+        again, even if it raised or wrote nothing. It delays no other caller. One that only writes asks no other node.
+        """
+        result: driver.Pending[T] = run_transaction(self._scope.with_settings(settings), work)
+        return result
 
     def read(
         self, key: str, type: str | None = None, *, after: str | None = None, timeout_ms: int | None = None

@@ -17,10 +17,11 @@ from .._core import log
 from .._errors import SkeinError, StaleFenceError
 from .._leases import DEFAULT_LEASE_MS, renew_forever
 from .._protocol.calls import Call, Signal, Stop, call_of
-from .._scope import Scope, Transaction
+from .._scope import Scope
 from .._values import Value, omit_none
 from . import driver
 from .access import Access
+from .entries import Transaction, stage_operations
 
 _POLL_MS = 20_000
 """How long one request of a worker waits for a task. Untuned."""
@@ -47,9 +48,11 @@ class Task(Attempt):
         """Leaves a note for the next worker, should this one die."""
         self._send("heartbeatTask", note=note)
 
-    def write(self, work: Callable[[Transaction], object], *, based_on: Mapping[str, str] | None = None) -> None:
-        """Like `space.transact`, but raises `StaleFenceError` if another worker has taken over the task."""
-        operations = self._access.scope.stage(work)
+    def write(
+        self, work: Callable[[Transaction], object], *, based_on: Mapping[str, str] | None = None
+    ) -> None:
+        """Runs a transaction that only writes. Raises `StaleFenceError` if another worker has taken over the task."""
+        operations = stage_operations(self._access.scope, work)
         with self._turn():
             self._send("writeForTask", operations=operations, request=uuid4().hex, **omit_none(basedOn=based_on))
 
@@ -65,7 +68,7 @@ class Task(Attempt):
         Completes the task, atomically with the transaction `write`. For an effect, `receipt` is the provider's id for
         the created resource.
         """
-        operations = None if write is None else self._access.scope.stage(write) or None
+        operations = None if write is None else stage_operations(self._access.scope, write) or None
         self._end(result=result, **omit_none(receipt=receipt, operations=operations, basedOn=based_on))
 
     def found(self, result: Value = None, *, receipt: str | None = None) -> None:
