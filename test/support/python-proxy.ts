@@ -5,12 +5,16 @@
  * The calls that a client makes in one turn of the event loop keep their order: asyncio pipelines them, and the blocking
  * client makes them one after another, in a thread of their own. A signal cancels a coroutine, but not a thread. A call
  * never throws at once, and an invalid handle fails when it is used.
+ *
+ * The function of a transaction must be declared `async` if it reads. Python then calls it back for each run, but cannot
+ * tell whether it uses the outer space. The receipts of its writes are empty.
  */
 import { spawn, type ChildProcessByStdio } from 'node:child_process'
 import { join } from 'node:path'
 import { createInterface } from 'node:readline'
 import type { Readable, Writable } from 'node:stream'
 import { setImmediate as nextTurn } from 'node:timers/promises'
+import { isAsyncFunction } from 'node:util/types'
 import { z } from 'zod'
 import type { connect, SkeinClient } from '../../packages/client/index.ts'
 import { SkeinError, type ErrorCode } from '../../src/base/errors.ts'
@@ -159,8 +163,10 @@ class Connection {
   readonly #python: PythonProcess
   readonly #form: PythonForm
   #batch: Call[] = []
-  /** While the function of a transaction runs: its calls, which Python repeats in a function of its own. */
+  /** While the synchronous function of a transaction runs: its calls, which Python repeats in a function of its own. */
   #staged: Path[] | undefined
+  /** The calls of each running asynchronous transaction, by the id of its `tx`. */
+  readonly #runs = new Map<string, Promise<unknown>[]>()
 
   constructor(python: PythonProcess, form: PythonForm) {
     this.#python = python
@@ -181,24 +187,69 @@ class Connection {
       if (next !== undefined && handleProperties.has(name))
         return this.#handle(next, { root, steps: [...steps, [name]] })
       return (...args: unknown[]) => {
-        const encoded = args.map((arg) => (name === 'transact' ? this.#stage(arg) : this.#encode(arg)))
-        const path = { root, steps: [...steps, [name, encoded] as const] }
         const stop = (args.at(-1) as { readonly signal?: AbortSignal } | undefined)?.signal ?? signal
-        return next === undefined ? this.#resultOf(this.#send(path, stop), stop) : this.#handle(next, path, stop)
+        if (name === 'transact') return this.#transact({ root, steps }, args[0] as Callback, args[1], stop)
+        const encoded = args.map((arg) => this.#encode(arg))
+        const path = { root, steps: [...steps, [name, encoded] as const] }
+        return next === undefined ? this.#resultOf(this.#sendInOrder(path, stop), stop) : this.#handle(next, path, stop)
       }
     }
     return new Proxy({}, { get })
   }
 
-  #stage(work: unknown): unknown {
-    if (typeof work !== 'function') return this.#encode(work)
+  /** What the function returns or throws stays in this process. */
+  #transact({ root, steps }: Path, work: Callback, settings: unknown, signal: AbortSignal | undefined): unknown {
+    let outcome: unknown
+    const run = (id: string): unknown => work(this.#handle('space', { root: id, steps: [] }))
+    const lend: Callback = async (args) => {
+      const [id] = args as [string]
+      await (outcome = this.#awaitRun(id, run))
+      return null
+    }
+    const how = isAsyncFunction(work)
+      ? { id: this.#python.register(lend) }
+      : { calls: this.#stage(() => (outcome = run('tx'))) }
+    const step: Step = ['transact', [{ $: 'transaction', ...how }, this.#encode(settings)]]
+    const answer = this.#send({ root, steps: [...steps, step] }, signal).then(
+      (receipt) => new Receipt((receipt as Receipt).id, { ...(receipt as Receipt).fields, result: outcome }),
+      async (error: unknown) => {
+        if (!(error instanceof SkeinError)) await outcome
+        throw error
+      },
+    )
+    return this.#resultOf(answer, signal)
+  }
+
+  #stage(run: () => unknown): Path[] {
     const calls: Path[] = (this.#staged = [])
     try {
-      Reflect.apply(work, undefined, [this.#handle('space', { root: 'tx', steps: [] })])
+      run()
     } finally {
       this.#staged = undefined
     }
-    return { $: 'transaction', calls }
+    return calls
+  }
+
+  /** A call that fails also fails its run, since the function need not await a write. */
+  async #awaitRun(id: string, run: (id: string) => unknown): Promise<unknown> {
+    const calls: Promise<unknown>[] = []
+    this.#runs.set(id, calls)
+    try {
+      const result = await run(id)
+      await Promise.all(calls)
+      return result
+    } finally {
+      this.#runs.delete(id)
+    }
+  }
+
+  /** A call of a transaction waits for the previous one, which another thread may be making. */
+  #sendInOrder(path: Path, signal: AbortSignal | undefined): Promise<unknown> {
+    const calls = this.#runs.get(path.root)
+    if (calls === undefined) return this.#send(path, signal)
+    const answer = Promise.resolve(calls.at(-1)).then(() => this.#send(path, signal))
+    calls.push(answer)
+    return answer
   }
 
   /** Only its answer tells whether a call is a read, a write, a listing or a watch. The result can act as each. */
@@ -234,7 +285,7 @@ class Connection {
     const { promise, resolve, reject } = Promise.withResolvers<unknown>()
     if (this.#staged !== undefined) {
       this.#staged.push(path)
-      return promise
+      return Promise.resolve()
     }
     const id = this.#python.expect((message) => {
       if ('result' in message) return resolve(this.#decode(message.result))

@@ -74,6 +74,8 @@ def decode(value, is_blocking):
             return partial(call_back if is_blocking else call_back_async, id)
         case {"$": "transaction", "calls": calls}:
             return partial(stage, calls, is_blocking)
+        case {"$": "transaction", "id": id}:
+            return partial(lend if is_blocking else lend_async, id)
     return {name: decode(field, is_blocking) for name, field in value.items()}
 
 
@@ -119,6 +121,20 @@ async def call_back_async(function, *arguments):
 def stage(calls, is_blocking, tx):
     for call in calls:
         follow(tx if call["root"] == "tx" else objects[call["root"]], call["steps"], is_blocking)
+    return tx.receipt
+
+
+def lend(function, tx):
+    """Lets a function of the test make the calls of one run."""
+    objects[id := str(next(numbers))] = tx
+    call_back(function, id)
+    return tx.receipt
+
+
+async def lend_async(function, tx):
+    objects[id := str(next(numbers))] = tx
+    await call_back_async(function, id)
+    return tx.receipt
 
 
 def follow(target, steps, is_blocking):
@@ -218,6 +234,9 @@ async def outcome_of(call, is_blocking):
 async def answer(call, is_blocking):
     try:
         result = await outcome_of(call, is_blocking)
+        is_buffered = isinstance(objects[call["root"]], (skein.Transaction, skein.AsyncTransaction))
+        if is_buffered and isinstance(result, KINDS["receipt"]):
+            result = None
         send(id=call["id"], result=encode_optional(result))
     except skein.SkeinError as error:
         send(id=call["id"], error={"code": error.code, "message": error.message, "details": encode(error.details)})
