@@ -256,6 +256,27 @@ function scenarios(kind: Kind): void {
     expect(await ada.has('yearly')).toBe(true)
   })
 
+  test.each([1, 5])('a transaction that is overtaken by a payment of %i decides again', async (paid) => {
+    await using it = await setUp()
+    const [ada, bob] = [await it.open('ada'), await it.open('bob')]
+    await ada.counter('balance').incr(10)
+    const [hasRead, hasPaid] = [Promise.withResolvers<void>(), Promise.withResolvers<void>()]
+    const declined = new Error('insufficient funds')
+    const payment = ada.transact(async (tx) => {
+      const { value } = await tx.counter('balance').get()
+      hasRead.resolve()
+      await hasPaid.promise
+      if (value < 7) throw declined
+      void tx.counter('balance').incr(-7)
+      return (await tx.counter('balance').get()).value
+    })
+    await hasRead.promise
+    await bob.counter('balance').incr(-paid)
+    hasPaid.resolve()
+    expect(await Promise.resolve(payment).catch((error: unknown) => error)).toBe(paid === 1 ? 2 : declined)
+    expect((await ada.counter('balance').get()).value).toBe(paid === 1 ? 2 : 5)
+  })
+
   test('a transaction is applied as a whole, and only on its premises', async () => {
     await using it = await setUp()
     const ada = await it.open('ada')
