@@ -3,7 +3,7 @@
 from __future__ import annotations
 
 import builtins
-from collections.abc import AsyncIterator, Callable, Mapping, Sequence
+from collections.abc import AsyncIterator, Awaitable, Callable, Mapping, Sequence
 from functools import cached_property, partial
 from typing import Any, Literal, TypeVar, overload
 
@@ -58,9 +58,15 @@ class AsyncSpace(HasScope, AsyncEntries):
     def memory(self) -> AsyncMemory:
         return AsyncMemory(self._access)
 
+    @overload
     def transact(
-        self, work: Callable[[AsyncTransaction], driver.MaybeAwaitable[T]], **settings: Unpack[WriteSettings]
-    ) -> driver.Pending[T]:
+        self, work: Callable[[AsyncTransaction], Awaitable[T]], **settings: Unpack[WriteSettings]
+    ) -> driver.Pending[T]: ...
+    @overload
+    def transact(
+        self, work: Callable[[AsyncTransaction], T], **settings: Unpack[WriteSettings]
+    ) -> driver.Pending[T]: ...
+    def transact(self, work: Callable[[AsyncTransaction], object], **settings: Unpack[WriteSettings]) -> Any:
         """
         Runs a transaction, and returns what `work` returns. All writes that it makes through its argument are applied,
         stored and replicated atomically. If it raises, nothing is written.
@@ -68,8 +74,7 @@ class AsyncSpace(HasScope, AsyncEntries):
         The transaction is conditional on what it reads through its argument: if any of that has changed, `work` runs
         again, even if it raised or wrote nothing. It delays no other caller. One that only writes asks no other node.
         """
-        result: driver.Pending[T] = run_transaction(self._scope.with_settings(settings), work)
-        return result
+        return run_transaction(self._scope.with_settings(settings), work)
 
     async def read(
         self, key: str, type: str | None = None, *, after: str | None = None, timeout_ms: int | None = None
