@@ -29,10 +29,10 @@ const pieceLength = (from: number): number =>
  */
 const maxTransactionCharacters = 250_000
 /**
- * Maximum number of pieces per transaction. Writing a piece takes three operations, and the total must stay below
- * `limits.transactOperations`.
+ * Maximum number of pieces per transaction. A checkpoint's piece adds two keys of up to 160 bytes to the turn. Beyond
+ * `limits.conditionalKeyBytes`, they would displace the announced head of the thread.
  */
-export const maxPiecesPerTransaction = 250
+export const maxPiecesPerTransaction = 150
 /** Maximum number of pieces read concurrently. Untuned, but well below `limits.clientRequests`. */
 const maxConcurrentReads = 64
 /** Maximum number of entries deleted in one transaction. Untuned. */

@@ -25,8 +25,8 @@ FILE_CHARACTERS = 230_000
 """Size of a piece of a base64 file, at one byte per character. Three pieces fit in a transaction."""
 TRANSACTION_BYTES = 700_000
 """Maximum bytes of pieces per transaction. With the entry that refers to them, it stays below `limits.deltaBytes`."""
-PIECES_PER_TRANSACTION = 250
-"""Maximum pieces per transaction. Each takes up to three of its `limits.transactOperations`."""
+PIECES_PER_TRANSACTION = 150
+"""Maximum pieces per transaction. Each adds two keys of up to 160 bytes to its `limits.conditionalKeyBytes`."""
 UNUSED = "~unused-"
 """Precedes the digest in the key that marks a piece for deletion."""
 CACHE_CHARACTERS = 50_000_000
