@@ -5,6 +5,7 @@ A run of a transaction's function notes the version of each entry that it reads,
 
 from __future__ import annotations
 
+import time
 from collections.abc import Generator, Mapping
 from contextlib import contextmanager
 from contextvars import ContextVar
@@ -26,6 +27,7 @@ class Run:
         """What the function has returned."""
         self.failure: Exception | None = None
         self.has_ended = False
+        self.started = time.monotonic()
         self.pending_reads = 0
         self.guarded = guarded
         """Identifies the space whose own handles the function must not use."""
@@ -60,6 +62,10 @@ class Run:
     def note_read(self, key: str, version: str) -> None:
         if not self.has_ended and not _is_same_state(self._read.setdefault(key, version), version):
             self._torn_key = key
+
+    def keys(self) -> dict[str, bool]:
+        """Returns the keys that the run has used, and whether it writes each."""
+        return {**dict.fromkeys(self._read, False), **{write.value["key"]: True for write in self.writes}}
 
     def writes_to(self, key: str) -> list[JsonForm]:
         return [write for write in self.writes if write.value["key"] == key]

@@ -177,19 +177,16 @@ class Handles(WithSpace):
         self.assertRaisesRegex(InvalidArgumentError, "changed its argument", card.update, lambda value: value.clear())
         self.assertRaisesRegex(InvalidArgumentError, "needs a read", self.space.record("card/1").update, {})
 
-    def test_update_pauses_briefly_so_that_its_node_keeps_its_place_and_gives_up_at_its_deadline(self):
+    def test_update_gives_up_after_both_its_time_and_its_runs(self):
         def overtaken(_):
-            self.direct.record("k").set({"owner": uuid4().hex})
+            runs.append(self.direct.record("k").set({"owner": uuid4().hex}))
             return {"owner": "ada"}
 
-        pauses = []
-        # Each attempt takes 2.5 s, of the 30 s after the first rejection.
-        clock = SimpleNamespace(monotonic=lambda: 1 + 2.5 * len(pauses))
-        with patch("skein_client._sync.transactions.time", clock):
-            with patch("skein_client._sync.driver.sleep", pauses.append):
-                self.assertRaisesRegex(VersionMismatchError, "14 runs", self.direct.record("k").update, overtaken)
-        self.assertEqual(len(pauses), 13)
-        self.assertLess(max(pauses), 0.05)  # `lingerMs` of the node
+        clock = SimpleNamespace(monotonic=lambda: run_s * len(runs))
+        for run_s, message in ((2.5, "of 14 runs"), (60, "of 5 runs")):
+            runs = []
+            with patch("skein_client._sync.transactions.time", clock), patch("skein_client._run.time", clock):
+                self.assertRaisesRegex(VersionMismatchError, message, self.direct.record("k").update, overtaken)
 
     def test_a_mistake_deletes_no_entry(self):
         self.assertRaises(InvalidArgumentError, self.direct.text("k").delete, None, None)

@@ -7,6 +7,7 @@ from unittest.mock import Mock, patch
 from uuid import uuid4
 
 from skein_client import InvalidArgumentError, OutcomeUnknownError, VersionMismatchError, connect, connect_async
+from skein_client._async import retry_queue, transactions
 from skein_client._errors import error_of
 
 client = connect(os.environ["LOSSY_NODE"], agent="ada")
@@ -87,6 +88,17 @@ class Blocking(unittest.TestCase):
         self.assertRaises(VersionMismatchError, self.space.transact, work, based_on={"n": ""})
         self.assertEqual((work.call_count, self.space.counter("n").get().value), (2, 1))
 
+    def test_a_rejected_function_that_takes_its_time_holds_up_no_other(self):
+        record = self.space.record("k")
+
+        def overtaken(value):
+            n = value["n"] if value else 0
+            if n < 2:
+                record.update(lambda _: {"n": n + 1})
+            return {"seen": n}
+
+        self.assertEqual(record.update(overtaken).value, {"n": 2, "seen": 2})
+
     def test_a_receipt_is_complete_after_the_commit(self):
         held = self.space.transact(lambda tx: tx.claim("lock").acquire(60_000))
         self.assertEqual((held.fence, held.changed, held.without_turn), (1, True, False))
@@ -137,6 +149,14 @@ class WithAsyncio(unittest.IsolatedAsyncioTestCase):
         self.assertEqual(sorted(await asyncio.gather(*(space.transact(pay) for _ in range(3)))), [False, False, True])
         paid, fees = await space.counter("paid").get(), await space.budget("fees").get()
         self.assertEqual((paid.value, fees.value.spent), (3, 1))
+
+    async def test_rejected_transactions_run_again_one_at_a_time(self):
+        increment = Mock(side_effect=lambda value: {"n": value["n"] + 1 if value else 1})
+        reads = [await self.space.record("k").get() for _ in range(12)]
+        with patch.multiple(transactions, _MAX_RUNS_HOLD_S=600, _MAX_COMMIT_HOLD_S=600, _SLOW_RUN_S=600):
+            await asyncio.gather(*(read.update(increment) for read in reads))
+        self.assertEqual(sorted(read.value["n"] for read in reads), [*range(1, 13)])
+        self.assertEqual((increment.call_count, retry_queue._queues), (23, {}))
 
     async def test_a_plain_function_sees_its_variables_as_they_are_at_the_call(self):
         await asyncio.gather(*[self.space.transact(lambda tx: tx.log("k").append(at)) for at in range(3)])

@@ -104,7 +104,7 @@ def run_transaction(scope: Scope, work: Callable[[AsyncTransaction], object]) ->
         run, access = _start(scope, work, may_read=True)
         return run
 
-    return commit_when_current(first, again, lambda _: access.commit())
+    return commit_when_current(scope, first, again, lambda _: access.commit())
 
 
 async def stage_operations(scope: Scope, work: Callable[[AsyncTransaction], object]) -> list[JsonForm]:

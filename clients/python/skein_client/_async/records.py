@@ -14,6 +14,7 @@ from .._fields import Fields, fields_of, set_arguments, with_fields
 from .._generated_types import QueryRow
 from .._results import LiveLeave, LiveReady, LiveReset, Read
 from .._run import Run
+from .._values import JsonForm
 from .._view import View
 from . import driver
 from .access import AsyncAccess, AsyncReceipt
@@ -96,12 +97,16 @@ class AsyncUpdatable(View):
             if basis or is_overwritten or "exists" not in self:
                 await self._read_again()
             basis = self._fields
-            run.note_read(basis["key"], basis["version"])
+            # An enclosing transaction has noted the read, and runs again as a whole.
+            if not isinstance(self._access, AsyncBufferedAccess):
+                run.note_read(basis["key"], basis["version"])
             argument: Any = deepcopy(basis["value"])
             fields: Fields | None = await driver.result_of(decide(argument))
             written: Any = {} if fields is None else fields_of(fields)
             if with_fields(argument, written) != with_fields(basis["value"], written):
                 raise invalid("the function of update changed its argument, which writes nothing: return the fields")
+            if fields is not None:
+                run.writes.append(JsonForm({"key": basis["key"]}))  # The retry queue needs only the key.
             return fields
 
         def start() -> Run:
@@ -116,7 +121,7 @@ class AsyncUpdatable(View):
             else:
                 await self._write(run.result, basis)
 
-        await commit_when_current(start(), start, commit)
+        await commit_when_current(self._access.scope, start(), start, commit)
         return self
 
     async def _read_again(self) -> None:

@@ -5,30 +5,30 @@ entry has changed meanwhile, the function runs again. `packages/client/transacti
 
 from __future__ import annotations
 
-import random
+import math
 import time
 from collections.abc import Callable, Mapping
 from inspect import isasyncgen, isgenerator
 from typing import Any, NoReturn, TypeVar
 
-from .._errors import NotFoundError, VersionMismatchError, error_of, invalid
+from .._errors import NotFoundError, SkeinError, VersionMismatchError, error_of, invalid
 from .._run import Run, unguarded
 from .._scope import Scope, check_key
 from .._values import JsonForm, json_of, omit_none
 from . import driver
 from .access import AsyncAccess, AsyncReceipt, AsyncTransactionReceipt, check_durable, receipt_class_of, receipt_fields
+from .retry_queue import AsyncRetryPlace
 
 T = TypeVar("T")
 
 _RETRY_TIMEOUT_S = 30.0
 _MIN_RUNS = 5
-"""A transaction fails once it has used up both: the time since its first rejection, and the runs. Untuned."""
-_INITIAL_BACKOFF_S = 0.002
-_MAX_BACKOFF_S = 0.5
-_BACKOFF_GROWTH = 1.3
-"""
-The node keeps its place in the queue only during short pauses, and the turns of a dozen other nodes may come first.
-"""
+"""A transaction fails once it has used up both: the time since its second run began, and the runs. Untuned."""
+_MAX_RUNS_HOLD_S = 0.25
+_MAX_COMMIT_HOLD_S = 2.0
+"""How long a transaction keeps its place in the retry queue: for its runs together, and for each commit. Untuned."""
+_SLOW_RUN_S = 1.0
+"""No other transaction waits for a function whose last run took this long. Untuned."""
 
 
 async def end_run(run: Run) -> None:
@@ -45,35 +45,58 @@ async def end_run(run: Run) -> None:
         raise run.failure
 
 
-async def commit_when_current(run: Run, again: Callable[[], Run], commit: Callable[[Run], driver.Pending[T]]) -> T:
+async def commit_when_current(
+    scope: Scope, run: Run, again: Callable[[], Run], commit: Callable[[Run], driver.Pending[T]]
+) -> T:
     """
     Commits the first run whose reads are current. A run that has raised or written nothing is committed too, without
     writes, so that it never declines because of a stale read. Only `version_mismatch` leads to another run, because it
     shows that nothing was applied.
+
+    There is no backoff. The node keeps a rejected caller's place only briefly, so one that paused would starve.
     """
-    end: float | None = None
-    runs, backoff_s = 1, _INITIAL_BACKOFF_S
-    while True:
-        await end_run(run)
-        try:
-            committed = await commit(run)
-        except VersionMismatchError as error:
-            if (key := run.stale_key(error)) is None:
-                raise
-            end = end or time.monotonic() + _RETRY_TIMEOUT_S
-            if runs >= _MIN_RUNS and time.monotonic() > end:
-                message = (
-                    f"nothing was written, because an entry changed during each of {runs} runs of the function, last "
-                    f"{key}: read fewer entries, do slow work beforehand, or hold a claim"
-                )
-                raise error_of("version_mismatch", message, {"key": key, "runs": runs}) from error
-        else:
-            if run.failure is not None:
-                raise run.failure
-            return committed
-        await driver.sleep(random.uniform(0, backoff_s))
-        runs, backoff_s = runs + 1, min(_BACKOFF_GROWTH * backoff_s, _MAX_BACKOFF_S)
-        run = again()
+    await end_run(run)
+    if not run.has_read:
+        return await commit(run)
+    runs, run_s, hold_s, end = 1, time.monotonic() - run.started, _MAX_RUNS_HOLD_S, math.inf
+    place = AsyncRetryPlace(scope, run)
+    try:
+        if place.is_contended:
+            await place.join()
+        while True:
+            place.leave_after(_MAX_COMMIT_HOLD_S)
+            try:
+                committed = await commit(run)
+                break
+            except VersionMismatchError as error:
+                if (key := run.stale_key(error)) is None:
+                    raise
+                if runs >= _MIN_RUNS and time.monotonic() > end:
+                    raise _contended(key, runs) from error
+            if not place.is_held or hold_s <= 0:
+                place.leave()
+                place, hold_s = AsyncRetryPlace(scope, run), _MAX_RUNS_HOLD_S
+                await place.join()
+            place.leave_after(hold_s if run_s < _SLOW_RUN_S else 0)
+            end = min(end, time.monotonic() + _RETRY_TIMEOUT_S)
+            run = again()
+            await end_run(run)
+            runs, run_s = runs + 1, time.monotonic() - run.started
+            hold_s -= run_s
+            # The losers of a race, which now decline, can have their reads checked together.
+            if place.is_writer and not run.writes:
+                place.leave()
+    finally:
+        place.leave()
+    if run.failure is not None:
+        raise run.failure
+    return committed
+
+
+def _contended(key: str, runs: int) -> SkeinError:
+    problem = f"nothing was written, because an entry changed during each of {runs} runs of the function, last {key}"
+    advice = "read fewer entries, do slow work beforehand, or hold a claim"
+    return error_of("version_mismatch", f"{problem}: {advice}", {"key": key, "runs": runs})
 
 
 class _Uncommitted(dict[str, Any]):

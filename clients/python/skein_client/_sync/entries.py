@@ -105,7 +105,7 @@ def run_transaction(scope: Scope, work: Callable[[Transaction], object]) -> driv
         run, access = _start(scope, work, may_read=True)
         return run
 
-    return commit_when_current(first, again, lambda _: access.commit())
+    return commit_when_current(scope, first, again, lambda _: access.commit())
 
 
 def stage_operations(scope: Scope, work: Callable[[Transaction], object]) -> list[JsonForm]:

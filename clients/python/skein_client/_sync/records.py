@@ -15,6 +15,7 @@ from .._fields import Fields, fields_of, set_arguments, with_fields
 from .._generated_types import QueryRow
 from .._results import LiveLeave, LiveReady, LiveReset, Read
 from .._run import Run
+from .._values import JsonForm
 from .._view import View
 from . import driver
 from .access import Access, Receipt
@@ -97,12 +98,16 @@ class Updatable(View):
             if basis or is_overwritten or "exists" not in self:
                 self._read_again()
             basis = self._fields
-            run.note_read(basis["key"], basis["version"])
+            # An enclosing transaction has noted the read, and runs again as a whole.
+            if not isinstance(self._access, BufferedAccess):
+                run.note_read(basis["key"], basis["version"])
             argument: Any = deepcopy(basis["value"])
             fields: Fields | None = driver.result_of(decide(argument))
             written: Any = {} if fields is None else fields_of(fields)
             if with_fields(argument, written) != with_fields(basis["value"], written):
                 raise invalid("the function of update changed its argument, which writes nothing: return the fields")
+            if fields is not None:
+                run.writes.append(JsonForm({"key": basis["key"]}))  # The retry queue needs only the key.
             return fields
 
         def start() -> Run:
@@ -117,7 +122,7 @@ class Updatable(View):
             else:
                 self._write(run.result, basis)
 
-        commit_when_current(start(), start, commit)
+        commit_when_current(self._access.scope, start(), start, commit)
         return self
 
     def _read_again(self) -> None:
