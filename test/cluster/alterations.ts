@@ -384,7 +384,11 @@ export const alterations: Readonly<Record<string, Alteration>> = {
     only: 'linearizability',
     edits: [
       { file: 'src/service/entries/request-turn.ts', from: 'if (!isConditional &&', to: 'if (false &&' },
-      { file: 'src/coordination/conditional-call.ts', from: 'based.has(operation.key) ||', to: 'true ||' },
+      {
+        file: 'src/coordination/conditional-call.ts',
+        from: 'const isConditional =',
+        to: 'const isConditional = true ||',
+      },
     ],
   },
   'lost-edit': {

@@ -188,7 +188,7 @@ async function usePlainCalls(cluster: TestCluster): Promise<void> {
   for (const member of cluster.members) {
     const plain = member.handle.space(space)
     await plain.record('plain').set({ node: member.index })
-    await plain.as({ basedOn: '*' }).record('plain').set({ exists: true })
+    await plain.as({ basedOn: '*', allowRaces: true }).record('plain').set({ exists: true })
     await plain.transact((tx) => void tx.counter('plain-count').incr(1))
     await member.request('POST', `/v1/spaces/${space}/entries/plain-count/ops`, {
       body: { type: 'counter', op: 'incr', by: 1 },
