@@ -16,7 +16,7 @@ export interface Alteration {
   /** The check of the `cluster` suite that must detect it. */
   readonly check?: Check
   /** The kind of run that has that check, if it is not a campaign. */
-  readonly only?: 'linearizability' | 'races' | 'outages' | 'endurance'
+  readonly only?: 'linearizability' | 'transactions' | 'races' | 'outages' | 'endurance'
   /** Two winners may both have a turn at any time. A campaign must pass all other checks, except `check`. */
   readonly breaksTurns?: true
   readonly edits: readonly Edit[]
@@ -24,6 +24,8 @@ export interface Alteration {
 
 /** What a node with the alteration `logged-turns` logs for each message about turns that it sends. */
 export const turnMessageLine = 'a message about turns'
+/** What a node with the alteration `logged-misses` logs for each call that goes ahead without its turn. */
+export const missedTurnLine = 'a missed turn'
 
 const failingTurns: readonly Edit[] = [
   {
@@ -74,6 +76,16 @@ export const alterations: Readonly<Record<string, Alteration>> = {
         file: 'src/wire/channels.ts',
         from: 'channel.write(bodies, message)',
         to: `if (channel.name === 'turns') console.error('${turnMessageLine}')\nchannel.write(bodies, message)`,
+      },
+    ],
+  },
+  'logged-misses': {
+    description: 'logs each call that goes ahead without its turn, even if it writes nothing',
+    edits: [
+      {
+        file: 'src/coordination/driver/write-turns.ts',
+        from: 'if (hasWritten) counts[',
+        to: `if (this.withoutTurn) console.error('${missedTurnLine}')\nif (hasWritten) counts[`,
       },
     ],
   },
@@ -323,6 +335,12 @@ export const alterations: Readonly<Record<string, Alteration>> = {
     check: 'linearizable',
     only: 'linearizability',
     edits: [{ file: 'src/coordination/tickets.ts', from: 'const missing = grant.dots', to: 'const missing = []' }],
+  },
+  'write-skew': {
+    description: 'takes no turn on the entries that a transaction only reads',
+    check: 'serializable',
+    only: 'transactions',
+    edits: [{ file: 'src/coordination/conditional-call.ts', from: '[...premises]', to: '[]' }],
   },
   'unnoted-win': {
     description: 'leaves no note of a conditional write',

@@ -3,6 +3,7 @@
  * of namespaces, and the test may set any rule on any link.
  */
 import { execFile } from 'node:child_process'
+import { readFileSync } from 'node:fs'
 import { join } from 'node:path'
 import { setTimeout as sleep } from 'node:timers/promises'
 import type { SkeinClient } from '../../packages/client/index.ts'
@@ -159,6 +160,12 @@ export class TestCluster extends Cluster<SkeinClient> {
   /** Describes every exit of a node that the test did not cause. */
   get crashes(): string[] {
     return this.members.flatMap(({ crashes }) => crashes)
+  }
+
+  /** Returns how often the nodes have logged this line. */
+  countLogged(line: string): number {
+    const lines = this.members.flatMap(({ logFile }) => readFileSync(logFile, 'utf8').split('\n'))
+    return lines.filter((each) => each === line).length
   }
 
   /** Runs a command of the current version. */

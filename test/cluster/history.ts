@@ -10,7 +10,7 @@ export const defaultSpace = 'work'
 
 export type Fields = Readonly<Record<string, unknown>>
 
-export type Work = SharedWork | AgentWork | CardWork | NewcomerWork | LastingWork | Swap
+export type Work = SharedWork | AgentWork | CardWork | NewcomerWork | LastingWork | Swap | Transact
 
 /** Work on the sets, counters, registers, claims and budgets that all callers share. */
 export type SharedWork =
@@ -143,6 +143,21 @@ export interface Swap {
   readonly version?: string
 }
 
+/** A transaction on records whose keys begin with `key`. All that it writes has its stamp, which no other has. */
+export interface Transact {
+  readonly f: 'transact'
+  readonly key: string
+  readonly stamp: string
+}
+
+export interface Row {
+  readonly amount: number
+  readonly stamp: string
+}
+
+/** By the rest of their keys. Null stands for an absent record. */
+export type Rows = Readonly<Record<string, Row | null>>
+
 export interface ListedEntry {
   readonly type: string
   readonly value: unknown
@@ -186,6 +201,10 @@ export interface Result {
   readonly found?: string | null
   /** A lower bound for the time that a swap took while its node answered reads promptly. */
   readonly waitedMs?: number
+  /** When the function of a transaction was last called, and what it then read and wrote. */
+  readonly lastRunMs?: number
+  readonly reads?: Rows
+  readonly writes?: Rows
 }
 
 export type Outcome = 'ok' | 'fail' | 'info'

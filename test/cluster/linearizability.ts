@@ -2,7 +2,7 @@
  * Twenty agents contend for a few entries on three nodes, without faults, and Porcupine checks the history of each entry.
  * First they write with `local: true`, which must send no message of the feature and must fail the check.
  */
-import { mkdirSync, readFileSync } from 'node:fs'
+import { mkdirSync } from 'node:fs'
 import { join } from 'node:path'
 import { connect, type SkeinClient } from '../../packages/client/index.ts'
 import { prng } from '../../src/base/prng.ts'
@@ -61,11 +61,12 @@ export async function checkLinearizability(settings: LinearizabilitySettings): P
     const rounds = new Rounds({ cluster, history, contenders, porcupine, findings })
     await usePlainCalls(cluster)
     await rounds.runLocally()
-    const sent = turnMessages(cluster)
+    const sent = cluster.countLogged(turnMessageLine)
     if (sent > 0) findings.report('plain calls', `plain and local calls caused ${sent} messages about turns`)
     await rounds.runInTurns(histories)
-    findings.stats['messages about turns'] = turnMessages(cluster)
-    if (turnMessages(cluster) === 0) findings.problems.push('no message about turns was logged, so none was counted')
+    findings.stats['messages about turns'] = cluster.countLogged(turnMessageLine)
+    if (cluster.countLogged(turnMessageLine) === 0)
+      findings.problems.push('no message about turns was logged, so none was counted')
     findings.problems.push(...cluster.crashes)
   } catch (error) {
     findings.problems.push(`the run ended early: ${stackOf(error)}`)
@@ -198,9 +199,4 @@ async function usePlainCalls(cluster: TestCluster): Promise<void> {
     await Array.fromAsync(plain.entries())
     await plain.delete('plain-count')
   }
-}
-
-function turnMessages({ members }: TestCluster): number {
-  const lines = members.flatMap(({ logFile }) => readFileSync(logFile, 'utf8').split('\n'))
-  return lines.filter((line) => line === turnMessageLine).length
 }

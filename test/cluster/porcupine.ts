@@ -1,8 +1,9 @@
-/** Runs Porcupine, a linearizability checker, on the conditional writes to one entry. The model is in `porcupine/main.go`. */
+/** Runs Porcupine, a linearizability checker, on conditional writes or transactions. The model is in `porcupine/main.go`. */
 import { execFile, spawnSync } from 'node:child_process'
 import { join } from 'node:path'
 import { promisify } from 'node:util'
 import { isOk, type Of } from './checks/operations.ts'
+import type { Rows } from './history.ts'
 
 const run = promisify(execFile)
 
@@ -26,15 +27,14 @@ export class Porcupine {
     return new Porcupine(program)
   }
 
-  /** Every write must have been acknowledged or rejected. An illegal history is drawn in `htmlFile`. */
-  async check(swaps: readonly Of<'swap'>[], htmlFile: string): Promise<PorcupineResult> {
-    const clients = [...new Set(swaps.map(({ client }) => client))]
-    const calls = swaps.map((op) => ({
+  /** Every call must have been acknowledged or rejected. An illegal history is drawn in `htmlFile`. */
+  async check(operations: readonly Of<'swap' | 'transact'>[], htmlFile: string): Promise<PorcupineResult> {
+    const clients = [...new Set(operations.map(({ client }) => client))]
+    const calls = operations.map((op) => ({
       client: clients.indexOf(op.client),
-      beginUs: Math.round(op.ms * 1_000),
+      beginUs: Math.round((op.result.lastRunMs ?? op.ms) * 1_000),
       endUs: Math.round(op.endMs * 1_000),
-      from: op.work.from ?? '',
-      to: op.work.to ?? '',
+      ...accessesOf(op),
       rejected: !isOk(op),
       fence: op.result.fence ?? 0,
     }))
@@ -42,4 +42,11 @@ export class Porcupine {
     checked.child.stdin?.end(JSON.stringify(calls))
     return (await checked).stdout.trim() as PorcupineResult
   }
+}
+
+function accessesOf({ work, result }: Of<'swap' | 'transact'>): Record<'reads' | 'writes', Record<string, string>> {
+  if (work.f === 'swap') return { reads: { [work.key]: work.from ?? '' }, writes: { [work.key]: work.to ?? '' } }
+  const format = (rows: Rows = {}): Record<string, string> =>
+    Object.fromEntries(Object.entries(rows).map(([key, row]) => [key, row ? `${row.amount} by ${row.stamp}` : '']))
+  return { reads: format(result.reads), writes: format(result.writes) }
 }

@@ -1,6 +1,6 @@
 /**
  * npm run test:suite -- cluster: real nodes, a network under the test's control, and black-box checkers. After the
- * operations scenario and two runs on conditional writes, campaigns of random faults follow until the time is up. It
+ * operations scenario and three runs on conditional writes, campaigns of random faults follow until the time is up. It
  * exits with 1 after any finding, and prints the seed, the faults and the few operations that demonstrate it. The
  * directories with histories and logs are kept.
  */
@@ -22,8 +22,9 @@ import { runOutages } from './outages.ts'
 import { porcupineUnavailableReason } from './porcupine.ts'
 import { checkRaces } from './races.ts'
 import { runOperationsScenario } from './scenario.ts'
+import { checkTransactions } from './transactions.ts'
 
-const kinds = ['scenario', 'linearizability', 'races', 'outages', 'campaign', 'endurance'] as const
+const kinds = ['scenario', 'linearizability', 'transactions', 'races', 'outages', 'campaign', 'endurance'] as const
 const injectable = Object.entries(alterations).filter(([, { check, breaksTurns }]) => check ?? breaksTurns)
 const injectableBugs = injectable.map(([name]) => name)
 
@@ -35,8 +36,8 @@ function describeBug([name, { description, check, only }]: (typeof injectable)[n
 const help = `npm run test:suite -- cluster [options]
 
   --minutes M    the approximate duration (default 2)
-  --only KIND    scenario, linearizability (needs Go), races, outages (otherwise from 5 minutes on), campaign
-                 or endurance (otherwise never)
+  --only KIND    scenario, linearizability, transactions (both need Go), races, outages (otherwise from 5 minutes
+                 on), campaign or endurance (otherwise never)
   --nodes N      the number of nodes (default: 3 in the scenario, and also 8 from 5 minutes on; 3 and 5 in campaigns;
                  5 in an endurance run)
   --seed S       the seed of the first run (default 1); later runs count up. Timing still differs from run to run
@@ -207,6 +208,18 @@ class Runs {
     this.#report(home, result, `--only linearizability --transport ${transport} --seed ${seed} --minutes ${minutes}`)
   }
 
+  async transactions(seed: number): Promise<void> {
+    const reason = porcupineUnavailableReason()
+    if (reason !== undefined) return skipPart(`transactions: ${reason}`)
+    if (!hasPython) skipPart(noPythonReason)
+    const home = join(this.#dir, `transactions-${seed}`)
+    const { inject, minutes, transport = 'ws' } = this.#settings
+    print(`\ntransactions, over ${transport}, seed ${seed}`)
+    const histories = Math.ceil(minutes * historiesPerMinute)
+    const result = await checkTransactions({ seed, histories, home, alteration: inject, transport })
+    this.#report(home, result, `--only transactions --transport ${transport} --seed ${seed} --minutes ${minutes}`)
+  }
+
   async races(count: number, seed: number): Promise<void> {
     const home = join(this.#dir, `races-${seed}`)
     const { inject, transport = 'ws' } = this.#settings
@@ -314,6 +327,7 @@ async function main(): Promise<number> {
     }
   }
   if (only === undefined || only === 'linearizability') await runs.linearizability(seed)
+  if (only === undefined || only === 'transactions') await runs.transactions(seed)
   if (only === undefined || only === 'races') await runs.races(nodes ?? 3, seed)
   if (only === undefined ? minutes >= largeFromMinutes : only === 'outages') await runs.outages(nodes ?? 3, seed)
   if (only === 'endurance') await runs.endurance(nodes ?? 5, seed)
