@@ -211,7 +211,7 @@ async function injectFaults({ cluster, history }: Context, isolated: number, sig
 async function checkBooks({ cluster, findings }: Context, transactions: readonly Of<'transact'>[]): Promise<void> {
   const disputed = await keysInConflict(cluster)
   const entries = await Array.fromAsync(cluster.member(0).handle.space(space).entries({ prefix: 'bank-' }))
-  const rows = new Map(entries.map(({ key, value }) => [key, value as unknown as Row]))
+  const rows = new Map<string, Row>(entries.map(({ key, value }) => [key, value as unknown as Row]))
   const isApplied = ({ work }: Of<'transact'>): boolean => rows.has(work.key + work.stamp)
   for (const op of transactions) {
     findings.count(`under faults: ${op.reason ?? 'ok'}`)
