@@ -22,8 +22,10 @@ import type { SpaceHandle } from '@skein/core'
 import {
   agentOf,
   requirePermission,
+  turnOf,
   type Caller,
   type KeyedOperation,
+  type RequestTurn,
   type Service,
   type WriteRequest,
 } from '@skein/core/plugin'
@@ -42,8 +44,8 @@ import { isEqual } from '@skein/worker/drift'
 
 export type ApplyResponse = ValueOf<typeof applied>
 export type ManifestChange = ApplyResponse['changes'][number]
-/** `basedOn` is the version of the record, in a request with one manifest. */
-type ApplyQuery = ValueOf<typeof applyArguments> & { readonly basedOn?: string }
+/** `basedOn` is the version of the record, in a request with one agent's manifest, which has waited for `turn`. */
+type ApplyQuery = ValueOf<typeof applyArguments> & { readonly basedOn?: string; readonly turn?: RequestTurn }
 
 /** The space that a change is written to, and the author and reason to record with the change. */
 export interface Authored extends Pick<WriteRequest, 'agent' | 'reason'> {
@@ -64,6 +66,25 @@ interface Change extends ManifestChange {
   readonly after: Fields
 }
 
+/** Returns the turn for which an agent's manifest with `basedOn` waits. */
+export function turnToApply(
+  { node }: Service,
+  caller: Caller,
+  { name, ...query }: Omit<ApplyQuery, 'manifests'> & { readonly name: string },
+): RequestTurn | undefined {
+  if (query.basedOn === undefined || query.dryRun === true) return undefined
+  const key = desiredKey('agent', name)
+  requirePermission(caller, 'read', query.space, key)
+  requirePermission(caller, 'write', query.space, key)
+  // Without the space there is no plan, so the request will fail.
+  if (node.replica.find(query.space) === undefined) return undefined
+  const operations = [
+    { key, type: 'record', op: 'replace' },
+    { key: revisionsKey('agent', name), type: 'log', op: 'append' },
+  ]
+  return turnOf(node, caller, operations, { ...query, key })
+}
+
 export async function applyManifests(service: Service, caller: Caller, query: ApplyQuery): Promise<ApplyResponse> {
   const { space, from, prune = false, dryRun = false } = query
   const manifests = new Map<string, ParsedManifest>()
@@ -81,7 +102,10 @@ export async function applyManifests(service: Service, caller: Caller, query: Ap
   }
   service.node.firstCatchUp.check(space)
   const handle = service.node.replica.find(space) && service.requireSpace(space)
-  const others = handle === undefined ? [] : await listAgentRecords(handle, caller)
+  if (query.turn?.failure !== undefined) throw query.turn.failure
+  // A request that has a turn must write without awaiting anything.
+  const needsOthers = prune || [...manifests.values()].some(({ kind }) => kind === 'plan')
+  const others = handle === undefined || !needsOthers ? [] : await listAgentRecords(handle, caller)
   // Except in a dry run, nothing is awaited from here until all writes are applied, so no other write can change the
   // records in between.
   const author = authorOf(service, caller, query)
@@ -121,7 +145,7 @@ export async function applyManifests(service: Service, caller: Caller, query: Ap
   // Protect the space from its first manifest on, so that no records can be planted before a controller starts.
   const marker = { key: controllerMarkerKey, type: 'record', op: 'set', fields: controllerMarker }
   const needsMarker = writes.length > 0 && handle?.has(controllerMarkerKey) !== true
-  await writeAll(service, caller, query, needsMarker ? [marker, ...writes] : writes, basedOn)
+  await writeAll(service, caller, query, needsMarker ? [marker, ...writes] : writes, basedOn, query.turn)
   return response
 }
 
@@ -160,9 +184,11 @@ export async function writeAll(
   { space, agent, reason }: Authored,
   operations: readonly KeyedOperation[],
   basedOn?: EntryVersions,
+  turn?: RequestTurn,
 ): Promise<void> {
   const writing = {
     ...(basedOn !== undefined && { basedOn }),
+    ...(turn !== undefined && { turn }),
     allowReserved: true,
     ...(agent !== undefined && { agent }),
     ...(reason !== undefined && { reason }),

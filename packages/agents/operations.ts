@@ -4,7 +4,7 @@ import { fieldChange, revision } from './three-way-merge.ts'
 import { conditionsSchema, phases } from './conditions.ts'
 import { rollout } from './plan-rollout.ts'
 import { causeSchema } from './diagnosis.ts'
-import { applyManifests } from './apply.ts'
+import { applyManifests, turnToApply } from './apply.ts'
 import {
   agentDetails,
   agentHistory,
@@ -168,6 +168,7 @@ export const agentOperations = [
     parameters: object({ ...inSpace, manifest: ownManifest, 'basedOn?': basedOnVersion, ...applying }),
     response: applied,
     codes: applyCodes,
+    turn: (service, caller, query) => turnToApply(service, caller, query),
     run(service, caller, { manifest, name, ...query }) {
       return applyManifests(service, caller, { ...query, manifests: [{ ...Object(manifest), agent: name }] })
     },

@@ -49,6 +49,7 @@ export {
 } from '../service/common-parameters.ts'
 export type { KeyedOperation } from '../service/entries/client-transaction.ts'
 export type { EventHead, EventRow } from '../service/entries/encode-event-rows.ts'
+export { turnOf, type RequestTurn } from '../service/entries/request-turn.ts'
 export type { GroupResponse, GroupRow } from '../service/entries/writes.ts'
 export type {
   AppliedWrite,
