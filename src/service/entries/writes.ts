@@ -12,7 +12,12 @@ import { agentOf, requireWritePermission, redactError, type Caller } from '../au
 import type { FleetView } from '../fleet-view.ts'
 import { isInterim, type DeferredWrites, type ReplayedResponse, type Sessions } from '../dedup/sessions.ts'
 import { decodeBinaryArguments, jsonOf } from '../../base/encoding/json.ts'
-import { rejectUnknownArguments, requireType, type TypeName } from '../../crdt/types/all-types.ts'
+import {
+  isConditionalOperation,
+  rejectUnknownArguments,
+  requireType,
+  type TypeName,
+} from '../../crdt/types/all-types.ts'
 import type { Read } from '../../crdt/handles/access-interface.ts'
 import { checkSize } from '../../node/api/large-entry-pages.ts'
 import { runInTransaction, type KeyedOperation } from './client-transaction.ts'
@@ -151,6 +156,8 @@ export class Writes {
     const run = (on: SpaceHandle | Transaction, [key, type, op, args]: GroupRow): Receipt<unknown> => {
       requireWritePermission(caller, 'write', space, { key, ...(type === 'budget' && { type, op }) })
       rejectUnknownArguments(type, op, args)
+      if (local !== true && isConditionalOperation(type, op))
+        throw invalid('rows', `must not contain ${op} of a ${type}, which needs a turn: send it with op or transact`)
       return on.run(checkKey(key), type, op, decodeBinaryArguments(type, op, args))
     }
     const areNew = rows.every((_, at) => once?.session.hasAnswered(once.number + at) !== true)

@@ -345,6 +345,20 @@ test('[RS1] a resent group applies none of its writes again, not even those that
   expect(['k', 'n'].map((key) => it.node.space('s').counter(key).get().value)).toEqual([0, 1])
 })
 
+test('a group rejects an operation that needs a turn, unless it is local', async () => {
+  await using it = await serveNode(await memory())
+  await using stream = await StreamClient.open(it.server.url)
+  const rows = [
+    ['c', 'claim', 'acquire', { ttlMs: 60_000 }],
+    ['n', 'counter', 'incr', { by: 1 }],
+  ]
+  expect(await stream.request({ do: 'ops', space: 's', rows })).toMatchObject({
+    ok: { others: { 0: { problem: { code: 'invalid_argument' } }, 1: { changed: true } } },
+  })
+  const { ok } = await stream.request({ do: 'ops', space: 's', rows, local: true })
+  expect(ok).toMatchObject({ others: { 0: { result: { fence: 1 } } } })
+})
+
 test('a late frame on an older connection neither takes the session back nor writes', async () => {
   await using it = await serveNode(await memory())
   await using older = await StreamClient.open(it.server.url)
