@@ -121,3 +121,28 @@ test.each(['node', 'client'])(
     expect([space.counter('n').get().value, (await tasks.get('count/1'))?.result]).toEqual([2, 2])
   },
 )
+
+test.each(['node', 'client'])("the function of an attempt's write is that of a transaction: %s", async (kind) => {
+  await using it = await serveNode(await openNodeWithPlugins({ memory: true }))
+  await using client = await connect({ node: it.server.url })
+  const other = it.node.space('s').as({ local: true })
+  const remote = client.space('s')
+  const space = kind === 'node' ? (it.node.space('s') as unknown as typeof remote) : remote
+  const { tasks } = space
+  const { id, attempt } = (await tasks.begin('count/1', { input: null }))!
+  for (const outside of [() => space.counter('n').incr(), () => tasks.add('count/2', { input: null })])
+    await expect(tasks.write(id, attempt, outside)).rejects.toThrow('must go through its argument tx')
+  await tasks.write(id, attempt, (tx) => tx.counter('n').get())
+  const declined = tasks.finish(id, attempt, { result: 1 }, async (tx) => {
+    const { value } = await tx.counter('n').get()
+    if (value === 0) await other.counter('n').incr()
+    throw new Error(`declined at ${value}`)
+  })
+  await expect(declined).rejects.toThrow('declined at 1')
+  await tasks.finish(id, attempt, { result: 2 }, async (tx) => {
+    const { value } = await tx.counter('n').get()
+    if (value === 1) await other.counter('n').incr()
+    await tx.counter('copy').incr(value)
+  })
+  expect([other.counter('copy').get().value, (await tasks.get(id))?.result]).toEqual([2, 2])
+})

@@ -13,11 +13,11 @@ import type {
   TaskView,
 } from '@skein/core'
 import type { BeginOptions } from '@skein/core/tasks'
-import type { CallInput, CallName, KeyedOperation, ResponseOf } from '@skein/core/plugin'
+import type { CallInput, CallName, ResponseOf } from '@skein/core/plugin'
 import { call } from './typed-requests.ts'
 import { checkJson } from './check-json.ts'
 import type { RemoteSpaceAccess } from './space-access.ts'
-import { stageOperations, type ClientTransaction } from './transaction.ts'
+import { transactThrough, type ClientTransaction } from './transaction.ts'
 
 /** The last pending write of each attempt, by the main session of its client. */
 const lastWrites = new WeakMap<object, Map<string, Promise<unknown>>>()
@@ -62,10 +62,8 @@ export class ClientTasks implements TaskQueue<ClientTransaction> {
     request: string = randomId(),
     options: AttemptWriteOptions = {},
   ): Promise<void> {
-    const { basedOn } = checkOptions(options, ['basedOn'])
-    const operations = this.#staged(write)
-    await this.#inTurn(attempt, () =>
-      this.#request('writeForTask', { task: id, attempt, operations, basedOn, request }),
+    await transactThrough(this.#access, write, checkOptions(options, ['basedOn']).basedOn, (operations, basedOn) =>
+      this.#inOrder(attempt, () => this.#request('writeForTask', { task: id, attempt, operations, basedOn, request })),
     )
   }
 
@@ -73,13 +71,13 @@ export class ClientTasks implements TaskQueue<ClientTransaction> {
     id: string,
     attempt: string,
     outcome: Outcome,
-    write?: (tx: ClientTransaction) => unknown,
+    write: (tx: ClientTransaction) => unknown = () => undefined,
     options: AttemptWriteOptions = {},
   ): Promise<void> {
-    const { basedOn } = checkOptions(options, ['basedOn'])
-    const operations = write === undefined ? [] : this.#staged(write)
-    const args = { task: id, attempt, ...outcome, basedOn, ...(operations.length > 0 && { operations }) }
-    await this.#inTurn(attempt, () => this.#request('finishTask', args))
+    await transactThrough(this.#access, write, checkOptions(options, ['basedOn']).basedOn, (operations, basedOn) => {
+      const args = { task: id, attempt, ...outcome, basedOn, ...(operations.length > 0 && { operations }) }
+      return this.#inOrder(attempt, () => this.#request('finishTask', args))
+    })
   }
 
   async decide(id: string, choice: string, reason?: string): Promise<void> {
@@ -108,16 +106,8 @@ export class ClientTasks implements TaskQueue<ClientTransaction> {
     return { ...page, ...(next !== undefined && { next }) }
   }
 
-  /**
-   * Runs a transaction function and returns its operations without sending them, so that they can be included in a task
-   * request.
-   */
-  #staged(write: (tx: ClientTransaction) => unknown): readonly KeyedOperation[] {
-    return stageOperations(this.#access, write)
-  }
-
   /** Sends a write after the attempt's earlier ones. The node recognizes only the latest write if it is resent. */
-  async #inTurn(attempt: string, send: () => Promise<unknown>): Promise<void> {
+  async #inOrder(attempt: string, send: () => Promise<unknown>): Promise<void> {
     const { mainSession } = this.#access
     const writes = lastWrites.get(mainSession) ?? new Map<string, Promise<unknown>>()
     const write = writes.get(attempt)?.then(send, send) ?? send()
@@ -135,6 +125,7 @@ export class ClientTasks implements TaskQueue<ClientTransaction> {
     signal?: AbortSignal,
     isCancelled?: boolean,
   ): Promise<ResponseOf<Name>> {
+    this.#access.checkWaiting()
     const { session, space, settings } = this.#access
     const agent = settings.agent === undefined ? {} : { agent: settings.agent }
     return call(session, name, { space, ...args, ...agent } as never, signal, isCancelled)

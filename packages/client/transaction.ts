@@ -13,7 +13,7 @@ import {
   type BufferedWrite,
   type Updated,
 } from '@skein/core/handles'
-import { versionsOf } from '@skein/core/primitives'
+import { versionsOf, type EntryVersions } from '@skein/core/primitives'
 import type { CellSibling, Read, SpaceSchemas, TextReadOptions } from '@skein/core'
 import type { CallOptions, ReadOptions, Remote } from './remote-handles.ts'
 import { checkJson, checkSizes } from './check-json.ts'
@@ -38,7 +38,7 @@ export function transact<Schemas extends SpaceSchemas>(
   work: Work<Schemas>,
 ): ClientReceipt<unknown> {
   const outcome = access.pending()
-  let latest = startRun(access, work, outcome)
+  let latest = startRun(access, work, outcome, access.settings.basedOn)
   const receipt = new ClientReceipt(outcome, 0, () =>
     latest.result instanceof ClientReceipt ? latest.result.result : latest.result,
   )
@@ -61,20 +61,28 @@ export function transact<Schemas extends SpaceSchemas>(
   return receipt
 }
 
-/** Runs a function that only writes, and returns its operations without sending them. */
-export function stageOperations(access: RemoteSpaceAccess, work: Work<SpaceSchemas>): readonly KeyedOperation[] {
-  const run = startRun(access, work, access.pending())
-  if (!run.hasEnded) throw invalidOption('the function must be synchronous, but it returned a promise')
-  if (run.failure !== undefined) throw run.failure.error
-  return run.writes.map(operationOf)
+/** Like `transact`, but `commit` sends the writes, as part of another request. */
+export function transactThrough(
+  access: RemoteSpaceAccess,
+  work: Work<SpaceSchemas>,
+  basedOn: EntryVersions | undefined,
+  commit: (operations: readonly KeyedOperation[], basedOn: EntryVersions | undefined) => Promise<void>,
+): Promise<void> {
+  access.checkWaiting()
+  return commitWhenCurrent(startRun(access, work, access.pending(), basedOn), async (run) => {
+    if (run.failure === undefined) return commit(run.writes.map(operationOf), run.versions())
+    const check = access.pending()
+    send(access, run, check)
+    await check.responseTo(0)
+  })
 }
 
 function startRun<Schemas extends SpaceSchemas>(
   access: RemoteSpaceAccess,
   work: Work<Schemas>,
   outcome: PendingWrite,
+  basedOn: string | EntryVersions | undefined,
 ): TransactionRun {
-  const { basedOn } = access.settings
   return new TransactionRun(
     (run) => access.guard.during(run, () => work(new ClientTransaction(new BufferedAccess(access, run, outcome)))),
     basedOn === undefined ? undefined : versionsOf(basedOn, undefined),

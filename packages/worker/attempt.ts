@@ -110,6 +110,7 @@ export class Attempt<Input, Result, Tx> implements AsyncDisposable {
 
   /**
    * Writes to the space in one transaction, which fails with `stale_fence` if another attempt has taken over the task.
+   * As in `transact`, the function runs again if an entry that it has read through `tx` has changed.
    */
   async write(write: (tx: Tx) => unknown, options?: AttemptWriteOptions): Promise<void> {
     await this.#whileHeld(() => this.#tasks.write(this.id, this.taken.attempt, write, undefined, options))
@@ -143,7 +144,7 @@ export class Attempt<Input, Result, Tx> implements AsyncDisposable {
 
   /**
    * Completes the task. `write` runs in the same transaction. If another attempt has completed the task, this fails with
-   * `stale_fence` and does not run `write`, although the result of an effect is still recorded.
+   * `stale_fence` and does not apply `write`, although the result of an effect is still recorded.
    */
   async finish(result: Result, write?: (tx: Tx) => unknown, options?: AttemptWriteOptions): Promise<void> {
     const outcome = this.#outcomeOf(result)

@@ -7,6 +7,7 @@ import { serveNode } from '../../../test/support/service/http/server.test-kit.ts
 import type { SkeinError } from '../../base/errors.ts'
 import { originId } from '../../crdt/version-vector.ts'
 import type { SpaceHandle } from '../../node/api/space-handle.ts'
+import type { Transaction } from '../../node/api/transaction.ts'
 import type { SkeinNode } from '../../node/node.ts'
 import { newJoinToken } from '../../node/security/join-token.ts'
 import { openNode } from '../../open/open.ts'
@@ -93,6 +94,33 @@ describe.for(['embedded', 'client'])('%s', (kind) => {
     expect(await conflicts()).toEqual([])
   })
 
+  test("[OW1] one of three nodes wins with a task's write or finish, which may be repeated", async () => {
+    const { spaces, conflicts } = await racers()
+    const workers = await Promise.all(
+      spaces.map(async ({ tasks }, at) => ({ tasks, ...(await tasks.begin(`job/${at}`, { input: null }))! })),
+    )
+    const writes = async (work: (tx: Transaction) => unknown, request: string, options = {}) =>
+      race(workers, ({ tasks, id, attempt }) => tasks.write(id, attempt, work, request, options))
+    const mismatches = ['version_mismatch', 'version_mismatch', 'won']
+    for (let sent = 0; sent < 2; sent++)
+      expect.soft(await writes((tx) => tx.counter('a').incr(), 'a', { basedOn: { a: '' } })).toEqual(mismatches)
+    expect.soft(await writes((tx) => tx.claim('c').acquire(60_000), 'c')).toEqual(['claim_held', 'claim_held', 'won'])
+    const increment = async (tx: Transaction): Promise<void> => {
+      const record = tx.record<{ n: number }>('k')
+      const read = await Promise.resolve(record.get())
+      await record.set({ n: read.value!.n + 1 })
+    }
+    expect.soft(await writes(increment, 'k')).toEqual(['won', 'won', 'won'])
+    for (let sent = 0; sent < 2; sent++) {
+      const finishes = race(workers, ({ tasks, id, attempt }) =>
+        tasks.finish(id, attempt, { result: 1 }, (tx) => tx.counter('b').incr(), { basedOn: { b: '' } }),
+      )
+      expect.soft(await finishes).toEqual(mismatches)
+    }
+    expect(await conflicts()).toEqual([])
+    expect((await readOf(spaces[0]!)).value).toEqual({ n: 3 })
+  })
+
   test('[OW1] update keeps every increment, and none goes ahead without its turn', async () => {
     const { spaces, conflicts } = await racers()
     const increment = async (space: SpaceHandle): Promise<void> => {
@@ -105,6 +133,21 @@ describe.for(['embedded', 'client'])('%s', (kind) => {
     expect(await conflicts()).toEqual([])
     expect((await readOf(spaces[0]!)).value).toEqual({ n: 60 })
   })
+})
+
+test("an attempt's fenced write takes its turn, and neither its repetition nor the finish overtakes it", async () => {
+  const { spaces } = await threeNodes()
+  const wrote = vi.spyOn(Tickets.prototype, 'wrote')
+  onTestFinished(() => wrote.mockRestore())
+  for (const [at, space] of spaces.entries()) {
+    const { id, attempt } = (await space.tasks.begin(`job/${at}`, { input: null }))!
+    const { fence } = await space.claim(`c${at}`).acquire(60_000)
+    const work = (tx: Transaction): unknown => [tx.claim(`c${at}`).check(fence), tx.counter(`n${at}`).incr()]
+    const write = (): Promise<void> => space.tasks.write(id, attempt, work, 'same')
+    await Promise.all([write(), write(), space.tasks.finish(id, attempt, { result: 1 })])
+    expect(space.counter(`n${at}`).get().value).toBe(1)
+    expect(wrote).toHaveBeenLastCalledWith({ written: [`n${at}`], read: [`c${at}`] })
+  }
 })
 
 test('[OW1] a new budget, in a new space, has one creator', async () => {

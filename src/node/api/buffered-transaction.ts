@@ -10,6 +10,7 @@ import { rejectListings } from '../../crdt/handles/transaction-guard.ts'
 import {
   commitWhenCurrent,
   notCommitted,
+  operationOf,
   outcomeBeforeCommit,
   TransactionRun,
   type BufferedWrite,
@@ -19,7 +20,7 @@ import type { Arguments } from '../../crdt/type-helpers/argument-validators.ts'
 import { isConditionalOperation, type TypeName } from '../../crdt/types/all-types.ts'
 import { isSystemKey } from '../../base/reserved-keys.ts'
 import type { Space } from '../../replica/space.ts'
-import type { TypeExtension } from '../hooks.ts'
+import type { PlannedWrite, TypeExtension } from '../hooks.ts'
 import { applyInTurn, conditionalReceipt, copyArguments, type Applied } from './conditional-receipt.ts'
 import { EntryAccess, NodeHandles, rejectReadOptions } from './embedded-handles.ts'
 import type { Receipt } from './receipt.ts'
@@ -57,6 +58,32 @@ export function transact<Schemas extends SpaceSchemas>(
   if (!first.hasEnded || (first.hasRead && local !== true)) return conditionalReceipt(commitWhenCurrent(first, commit))
   if (first.failure !== undefined) throw first.failure.error
   return isConditional(first) ? conditionalReceipt(commit(first)) : write(first, first.versions())
+}
+
+/** The writes of a transaction with their condition, and the function that stages them. */
+export interface PreparedWrites extends Pick<PlannedWrite, 'operations' | 'versions' | 'timeoutMs'> {
+  readonly stage: (tx: Transaction) => unknown
+}
+
+/** Like `transact`, but `commit` applies the writes, as part of one of the node's own transactions. */
+export function transactThrough(
+  access: SpaceAccess<AccessHost>,
+  work: (tx: Transaction) => unknown,
+  named: EntryVersions | undefined,
+  commit: (writes: PreparedWrites) => Promise<void>,
+): Promise<void> {
+  access.checkWaiting()
+  let latest: BufferedAccess
+  const first = new TransactionRun(
+    (run) => access.guard.during(run, () => work(new BufferedHandles((latest = new BufferedAccess(access, run))))),
+    named,
+  )
+  return commitWhenCurrent(first, async (run) => {
+    const versions = run.versions()
+    const stage = (tx: Transaction): unknown => (latest.staged = run.writes.map((each) => stageWrite(tx, each)))
+    if (run.failure === undefined) await commit({ operations: run.writes.map(operationOf), versions, stage })
+    else await transact(access.basedOn(versions), () => undefined)
+  })
 }
 
 function stageWrite(tx: Transaction, { key, type, op, args }: BufferedWrite): Receipt<unknown> {

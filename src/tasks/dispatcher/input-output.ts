@@ -62,6 +62,9 @@ export interface WritingSpace<Tx extends EntryHandles> extends EntryHandles {
   atomically<T>(work: (tx: Tx) => T): AppliedTransaction<T>
 }
 
+/** What `write` and `finish` use. They have no effect before their one transaction, so a driver may start them again. */
+export type AttemptSpace<Tx extends EntryHandles> = Pick<WritingSpace<Tx>, 'agent' | 'atomically'>
+
 /** What an operation waits for. Each comment states when the driver resumes the operation. */
 export type DispatcherOutput =
   /** Resumes when the transaction is on disk. Throws if the store has failed. */

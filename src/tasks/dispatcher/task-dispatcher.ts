@@ -27,6 +27,7 @@ import { entryOfTask, type Attempt, type AttemptEnd, type Task } from '../task-r
 import { confirmationMode, finishAttempt, isOrphan, takenTask, attemptIdSuffix } from '../worker-requests.ts'
 import { waitFor } from './input-output.ts'
 import type {
+  AttemptSpace,
   DispatcherHost,
   EntryHandles,
   DispatcherOperation,
@@ -298,7 +299,7 @@ export class TaskDispatcher<Tx extends EntryHandles = EntryHandles> {
 
   /** Runs a transaction on behalf of an attempt. Retries with the same `request` id are applied only once. */
   *write(
-    space: WritingSpace<Tx>,
+    space: AttemptSpace<Tx>,
     id: string,
     attempt: string,
     work: (tx: Tx) => void,
@@ -312,7 +313,7 @@ export class TaskDispatcher<Tx extends EntryHandles = EntryHandles> {
   }
 
   *finish(
-    space: WritingSpace<Tx>,
+    space: AttemptSpace<Tx>,
     id: string,
     attempt: string,
     outcome: Outcome,
@@ -660,14 +661,14 @@ export class TaskDispatcher<Tx extends EntryHandles = EntryHandles> {
   // Authorizing and ending attempts.
 
   /** Throws `not_permitted` unless the caller is the agent that the record names for the attempt. */
-  #checkAuthor({ agent }: WritingSpace<Tx>, id: string, attempt: string): void {
+  #checkAuthor({ agent }: AttemptSpace<Tx>, id: string, attempt: string): void {
     const by = this.#host.read(requireTaskKey(id))?.attempts.find((candidate) => candidate.id === attempt)?.by
     // A request that names no agent is attributed to the node itself, and is allowed.
     if (by === undefined || by === agent || agent === this.#host.space.agent) return
     throw new SkeinError('not_permitted', `attempt ${attempt} of ${id} belongs to ${by}, not to ${agent}`, { agent })
   }
 
-  *#checkWrite(space: WritingSpace<Tx>, id: string, attempt: string): DispatcherOperation<void> {
+  *#checkWrite(space: AttemptSpace<Tx>, id: string, attempt: string): DispatcherOperation<void> {
     yield* this.current()
     this.#checkAuthor(space, id, attempt)
     yield* this.#checkLock(requireTaskKey(id), attempt)
@@ -678,7 +679,7 @@ export class TaskDispatcher<Tx extends EntryHandles = EntryHandles> {
     if (this.#isExclusive(key)) yield* this.exclusive.check(key, attempt)
   }
 
-  #recordOutcome({ agent }: WritingSpace<Tx>, key: string, attempt: string, end: AttemptEnd, outcome: Outcome): void {
+  #recordOutcome({ agent }: AttemptSpace<Tx>, key: string, attempt: string, end: AttemptEnd, outcome: Outcome): void {
     const name = taskName(key)
     this.#host.ended(key, 'isFound' in outcome && outcome.isFound === true ? 'found' : end.kind)
     const isBreakerClosed = end.kind === 'done' ? this.breakers.succeeded(agent, name) : false

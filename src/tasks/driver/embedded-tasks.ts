@@ -1,11 +1,10 @@
 /** The task queue of a space, for the embedding application or for one of the node's callers. */
-import { checkBasedOn, versionsOf } from '../../base/based-on-validation.ts'
-import { checkOptions } from '../../base/check-options.ts'
 import type { DispatcherOperation } from '../dispatcher/input-output.ts'
 import type { TaskDispatcher } from '../dispatcher/task-dispatcher.ts'
-import type { AttemptWriteOptions, NextOptions, TakenTask, TaskQueue } from '../task-queue-interface.ts'
+import type { NextOptions, TakenTask, TaskQueue } from '../task-queue-interface.ts'
 import type { SpaceHandle } from '../../node/api/space-handle.ts'
-import { forApplication, requireVersions, type Transaction } from '../../node/api/transaction.ts'
+import type { Transaction } from '../../node/api/transaction.ts'
+import { writeAsAttempt } from './attempt-writes.ts'
 import type { SpaceTasks } from './dispatcher-driver.ts'
 
 /**
@@ -54,33 +53,17 @@ export function embeddedTasks(handle: SpaceHandle, withTasks: WithTasks): TaskQu
       onceCaughtUp(() => take(options, (dispatcher) => dispatcher.begin(space, id, task, options))),
     heartbeat: (id, attempt, note) => run((dispatcher) => dispatcher.heartbeat(space, id, attempt, note)),
     write: (id, attempt, work, request, options) =>
-      run((dispatcher) => dispatcher.write(space, id, attempt, restricted(work, options), request)),
-    finish: (id, attempt, outcome, work, options) => {
-      const isPlain = work === undefined && options?.basedOn === undefined
-      return run((dispatcher) =>
-        dispatcher.finish(space, id, attempt, outcome, isPlain ? undefined : restricted(work, options)),
-      )
-    },
+      writeAsAttempt({ caller: handle, space, attempt }, work, options, (target, stage) =>
+        run((dispatcher) => dispatcher.write(target, id, attempt, (tx) => stage?.(tx), request)),
+      ),
+    finish: (id, attempt, outcome, work, options) =>
+      writeAsAttempt({ caller: handle, space, attempt }, work, options, (target, stage) =>
+        run((dispatcher) => dispatcher.finish(target, id, attempt, outcome, stage)),
+      ),
     release: (id, from) => run((dispatcher) => dispatcher.release(id, from)),
     decide: (...decision) => onceCaughtUp(() => withTasks((tasks) => tasks.decide(space, ...decision))),
     compensate: (id, workflow) => withTasks((tasks) => tasks.compensate(space, id, workflow)),
     get: (id, options) => read(() => withTasks((tasks) => tasks.get(id, options)), options?.signal),
     list: (query = {}) => read(() => withTasks((tasks) => tasks.list(query))),
-  }
-}
-
-/**
- * An attempt's own writes share a transaction with the task's record, but must not write such records themselves.
- * `basedOn` is checked only if the writes run, so that the retry of a request that succeeded is not rejected.
- */
-function restricted(
-  work: ((tx: Transaction) => unknown) | undefined,
-  options: AttemptWriteOptions = {},
-): (tx: Transaction) => unknown {
-  const { basedOn } = checkOptions(options, ['basedOn'])
-  const versions = basedOn === undefined ? undefined : versionsOf(checkBasedOn(basedOn), undefined)
-  return (tx) => {
-    if (versions !== undefined) requireVersions(tx, versions)
-    return work?.(forApplication(tx))
   }
 }

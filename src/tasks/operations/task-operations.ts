@@ -35,6 +35,8 @@ import {
 import type { Service } from '../../service/service.ts'
 import { existingTasksOf } from './existing-tasks-lookup.ts'
 import { runInTransaction, type KeyedOperation } from '../../service/entries/client-transaction.ts'
+import { defaultTimeoutMs } from '../../service/entries/write-concern.ts'
+import type { RequestWork } from '../driver/attempt-writes.ts'
 import { keyedOperations } from '../../service/operations/entries.ts'
 import { isSystemTaskId, keyOfTask } from '../../base/reserved-keys.ts'
 
@@ -306,7 +308,7 @@ export const taskOperations = [
       if (spend !== undefined)
         requireWritePermission(caller, 'write', space, { key: spend.budget, type: 'budget', op: 'spend' })
       const tasks = tasksFor(service, caller, { space, agent }, 'work', [task])
-      const writes = operations.length === 0 ? undefined : writesOf(operations)
+      const writes = operations.length === 0 && basedOn === undefined ? undefined : writesOf(operations)
       await tasks.finish(task, attemptId, parseOutcome(rest), writes, { basedOn })
       return { finished: true, version: versionOfTask(service, space, task) }
     },
@@ -323,7 +325,7 @@ export const taskOperations = [
       space: string,
       task,
       attempt,
-      operations: keyedOperations,
+      operations: { ...keyedOperations, minItems: 0 },
       'basedOn?': basedOnVersions,
       'request?': request,
       'agent?': authorship['agent?'],
@@ -538,8 +540,9 @@ function versionOfTask(service: Service, space: string, id: string): string {
   return service.requireSpace(space).version(keyOfTask(id))
 }
 
-function writesOf(operations: readonly KeyedOperation[]): (tx: Transaction) => void {
-  return (tx) => void runInTransaction(tx, operations)
+function writesOf(operations: readonly KeyedOperation[]): RequestWork {
+  const stage = (tx: Transaction): unknown => runInTransaction(tx, operations)
+  return Object.assign(stage, { operations, timeoutMs: defaultTimeoutMs })
 }
 
 // Tracks the tasks that the worker on a connection is running, so that they are soon reassigned when it disconnects.
