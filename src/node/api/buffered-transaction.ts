@@ -61,8 +61,8 @@ export function transact<Schemas extends SpaceSchemas>(
 }
 
 /** The writes of a transaction with their condition, and the function that stages them. */
-export interface PreparedWrites extends Pick<PlannedWrite, 'operations' | 'versions' | 'timeoutMs'> {
-  readonly stage: (tx: Transaction) => unknown
+export interface PreparedWrites extends Omit<PlannedWrite, 'agent'> {
+  readonly work: (tx: Transaction) => unknown
 }
 
 /** Like `transact`, but `commit` applies the writes, as part of one of the node's own transactions. */
@@ -81,7 +81,7 @@ export function transactThrough(
   return commitWhenCurrent(first, async (run) => {
     const versions = run.versions()
     const stage = (tx: Transaction): unknown => (latest.staged = run.writes.map((each) => stageWrite(tx, each)))
-    if (run.failure === undefined) await commit({ operations: run.writes.map(operationOf), versions, stage })
+    if (run.failure === undefined) await commit({ operations: run.writes.map(operationOf), versions, work: stage })
     else await transact(access.basedOn(versions), () => undefined)
   })
 }

@@ -14,7 +14,7 @@ import type { AttemptWriteOptions } from '../task-queue-interface.ts'
 type Work = (tx: Transaction) => unknown
 
 /** The function of a request, which reads nothing, and whose operations are known without running it. */
-export type RequestWork = Work & Pick<PreparedWrites, 'operations' | 'timeoutMs'>
+export type RequestWork = Work & { readonly plan: Omit<PreparedWrites, 'versions' | 'work'> }
 
 /** Runs the dispatcher's `write` or `finish`, which skips `work` for a repeated request. */
 type Dispatch = (space: AttemptSpace<Transaction>, work: Work | undefined) => Promise<void>
@@ -35,7 +35,7 @@ export async function writeAsAttempt(
   const { access } = caller
   const { basedOn } = checkOptions(options ?? {}, ['basedOn'])
   const named = basedOn === undefined ? undefined : versionsOf(checkBasedOn(basedOn), undefined)
-  const commit = ({ stage, ...write }: PreparedWrites): Promise<void> => {
+  const commit = ({ work: stage, ...write }: PreparedWrites): Promise<void> => {
     const { operations, versions } = write
     const restricted: Work = (tx) => {
       if (versions !== undefined) requireVersions(tx, versions)
@@ -49,10 +49,9 @@ export async function writeAsAttempt(
     const start = (): Promise<void> => dispatch(space, work === undefined && !isConditional ? undefined : restricted)
     return lastWrites.get(access.space)?.has(attempt) === true ? inOrder(access.space, attempt, start) : start()
   }
-  if (work === undefined) return commit({ operations: [], versions: named, stage: () => undefined })
-  if (!('operations' in work)) return transactThrough(access, work, named, commit)
-  const { operations, timeoutMs } = work
-  return commit({ operations, versions: named, stage: work, ...(timeoutMs !== undefined && { timeoutMs }) })
+  if (work === undefined) return commit({ operations: [], versions: named, work: () => undefined })
+  if (!('plan' in work)) return transactThrough(access, work, named, commit)
+  return commit({ ...work.plan, versions: named, work })
 }
 
 async function inOrder(space: Space, attempt: string, start: () => Promise<void>): Promise<void> {
