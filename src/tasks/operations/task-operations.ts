@@ -542,7 +542,7 @@ function versionOfTask(service: Service, space: string, id: string): string {
 
 function writesOf(operations: readonly KeyedOperation[]): RequestWork {
   const stage = (tx: Transaction): unknown => runInTransaction(tx, operations)
-  return Object.assign(stage, { plan: { operations, timeoutMs: defaultTimeoutMs } })
+  return Object.assign(stage, { plan: { operations, timeoutMs: defaultTimeoutMs, stage: runInTransaction } })
 }
 
 // Tracks the tasks that the worker on a connection is running, so that they are soon reassigned when it disconnects.
