@@ -37,11 +37,13 @@ export function turnOf(
 ): RequestTurn | undefined {
   const { key, basedOn, announce: announced = [], local } = request
   if (local === true) return undefined
-  const isConditional = basedOn !== undefined || operations.some(({ type, op }) => isConditionalOperation(type, op))
-  if (!isConditional && announced.length === 0) return undefined
   const versions = basedOn === undefined ? undefined : versionsOf(basedOn, key)
-  const onlyChecksExistence = versions && Object.values(versions).every((version) => version === anyVersion)
-  if (request.allowRaces === true && onlyChecksExistence === true && announced.length === 0) return undefined
+  // Skein's own packages check that an entry still exists before they merge into it. That has no winner.
+  const isBased =
+    versions !== undefined &&
+    (request.allowRaces !== true || Object.values(versions).some((version) => version !== anyVersion))
+  const isConditional = isBased || operations.some(({ type, op }) => isConditionalOperation(type, op))
+  if (!isConditional && announced.length === 0) return undefined
   const agent = agentOf(caller, request.agent) ?? node.settings.agent
   const timeoutMs = request.deadline === undefined ? (request.timeoutMs ?? defaultTimeoutMs) : attemptTimeoutMs
   const mayCreateSpace =
