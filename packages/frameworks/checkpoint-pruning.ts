@@ -12,7 +12,7 @@ import {
   readText,
   unlessDeleted,
   unusedMark,
-  type TransactionGuard,
+  type FenceCheck,
 } from './chunked-strings.ts'
 import type { CheckpointRow, SavedState, WritesRow } from './langgraph-checkpointer.ts'
 import { readHeads, type BranchHead } from './thread-head.ts'
@@ -54,7 +54,7 @@ export async function headKeyOf(thread: string): Promise<string> {
  * checkpoint and refer to the piece. Pieces are therefore deleted in two phases. This call only marks them for
  * deletion, and a later call deletes them once every host must have seen the marks.
  */
-export async function prune(space: ClientSpace, thread: string, keep: number, check: TransactionGuard): Promise<void> {
+export async function prune(space: ClientSpace, thread: string, keep: number, check: FenceCheck): Promise<void> {
   const path = await keyPath(thread)
   const parts = `parts/${path}`
   // Read the existing deletion marks before anything else. A piece is deleted below only if its mark still has the

@@ -44,11 +44,11 @@ const maxNameCharacters = 80
 export const unusedMark = '~unused-'
 
 /** A guard that is added to every transaction, and can make it fail. */
-export type TransactionGuard = (tx: ClientTransaction) => void
+export type FenceCheck = (tx: ClientTransaction) => void
 
 /** What can make the transactions of `LongTexts.write` fail. */
 interface WriteConditions {
-  readonly check?: TransactionGuard
+  readonly check?: FenceCheck
   /** Returns the keys of the entries that must exist. It is called before each transaction. */
   readonly requiredKeys?: () => readonly string[]
   /** The precondition of the last transaction, which writes the entries. Two winners must be harmless. */
@@ -182,14 +182,14 @@ function throwDeleted(key: string): never {
 export async function deleteAll(
   space: ClientSpace,
   prefix: string,
-  check: TransactionGuard = () => undefined,
+  check: FenceCheck = () => undefined,
 ): Promise<void> {
   const keys: string[] = []
   for await (const { key } of space.entries(prefix)) keys.push(key)
   await deleteKeys(space, keys, check)
 }
 
-export async function deleteKeys(space: ClientSpace, keys: readonly string[], check: TransactionGuard): Promise<void> {
+export async function deleteKeys(space: ClientSpace, keys: readonly string[], check: FenceCheck): Promise<void> {
   for (let from = 0; from < keys.length; from += maxDeletesPerTransaction) {
     await space.transact((tx) => {
       check(tx)

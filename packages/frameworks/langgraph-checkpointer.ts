@@ -48,7 +48,7 @@ import {
   readText,
   unlessDeleted,
 } from './chunked-strings.ts'
-import type { TransactionGuard, StoredText } from './chunked-strings.ts'
+import type { FenceCheck, StoredText } from './chunked-strings.ts'
 import { headKeyOf, prune } from './checkpoint-pruning.ts'
 import { excerptOf, moveHead, readHeads, setBounded, messageText, type BranchHead } from './thread-head.ts'
 import { beginTurn, type IfBusy, type Turn } from './turn.ts'
@@ -364,7 +364,7 @@ export class SkeinSaver extends BaseCheckpointSaver {
     let isMarked = before !== undefined
     // Fail if another host has deleted the thread, and with it the mark, or has pruned the parent checkpoint.
     const requiredKeys = (): string[] => [...(isMarked ? [mark] : []), ...(before === undefined ? [] : [before.key])]
-    const check: TransactionGuard = (tx) => {
+    const check: FenceCheck = (tx) => {
       this.#checkFence(tx, thread)
       if (!isMarked) tx.list(mark).insert(0, id)
       isMarked = true
@@ -475,7 +475,7 @@ export class SkeinSaver extends BaseCheckpointSaver {
 
   async deleteThread(thread: string): Promise<void> {
     const [path, headKey] = [await keyPath(thread), await headKeyOf(thread)]
-    const check: TransactionGuard = (tx) => this.#checkFence(tx, thread)
+    const check: FenceCheck = (tx) => this.#checkFence(tx, thread)
     await readHeads(this.#space, headKey)
     for (const kind of ['checkpoints', 'writes', 'parts']) {
       await deleteAll(this.#space, `${kind}/${path}`, check)
