@@ -103,6 +103,10 @@ class BufferedAccess implements Access<Remote> {
     this.#outcome = outcome
   }
 
+  get transaction(): TransactionRun {
+    return this.#run
+  }
+
   get #reader(): RemoteSpaceAccess {
     const { mainSession, space, settings, schemas } = this.#access
     return (this.#unguarded ??= new RemoteSpaceAccess(mainSession, space, settings, schemas))

@@ -140,6 +140,38 @@ describe.each(['embedded', 'client'] as const)('%s', (kind) => {
     expect(await Array.fromAsync(bank.entries())).toMatchObject([{ key: 'ada', value: { balance: 100 } }])
   })
 
+  test('an update in a transaction is neither left out nor based on a value that the transaction has replaced', async () => {
+    const { bank, other } = await setUp(1)
+    const ada = (tx: Tx) => tx.record<{ balance: number }>('ada')
+    const charge = (account?: { balance: number }) => ({ balance: (account?.balance ?? 0) - 1 })
+    const misuses: readonly (readonly [string, (tx: Tx) => unknown])[] = [
+      ['must await', (tx) => void Promise.allSettled([ada(tx).update(charge)])],
+      ['must await', async (tx) => void Promise.allSettled([(await ada(tx).get()).update(charge)])],
+      [
+        'await one update before the next',
+        async (tx) => {
+          const reads = [await ada(tx).get(), await ada(tx).get()]
+          await Promise.all(reads.map((read) => read.update(charge)))
+        },
+      ],
+      ['not JSON', async (tx) => void (await ada(tx).get()).update({ balance: new Date() as never })],
+    ]
+    for (const [message, misuse] of misuses) {
+      const refused = async () =>
+        bank.transact((tx) => {
+          tx.record('bob').set({ balance: 1 })
+          return misuse(tx)
+        })
+      await expect(refused, String(misuse)).rejects.toThrow(message)
+    }
+    await bank.transact(async (tx) => {
+      const read = await ada(tx).get()
+      ada(tx).set({ balance: 50 })
+      await read.update(charge)
+    })
+    expect([other.record('ada').get().value, other.has('bob')]).toEqual([{ balance: 49 }, false])
+  })
+
   test('a run that has seen two states of an entry is repeated, even if the first has returned', async () => {
     const { bank, other } = await setUp(1)
     let runs = 0

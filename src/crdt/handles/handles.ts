@@ -114,9 +114,9 @@ export class AnyRecord<Kind extends HandleResults, T> extends AnyHandle<Kind, T 
     this.access.checkWaiting('update')
     if (typeof decide !== 'function')
       throw invalidOption('update needs a read: pass a function, call it on the result of get(), or use set')
-    return Promise.resolve((this as AnyRecord<HandleResults, T>).get() as RecordRead<T>).then((read) =>
-      read.update(decide),
-    )
+    const read = Promise.resolve((this as AnyRecord<HandleResults, T>).get() as RecordRead<T>)
+    const updated = read.then((record) => record.update(decide))
+    return (this.access as unknown as RecordAccess).transaction?.awaitRead(updated) ?? updated
   }
 
   /** Writes the given fields, whatever they hold now, and leaves the others unchanged. Undefined removes a field. */

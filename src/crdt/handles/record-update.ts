@@ -4,7 +4,7 @@ import { SkeinError } from '../../base/errors.ts'
 import { limits } from '../../base/limits.ts'
 import type { Arguments } from '../type-helpers/argument-validators.ts'
 import { commitWhenCurrent, TransactionRun } from './transaction-run.ts'
-import { rejectOptions } from './write-settings.ts'
+import { invalidOption, rejectOptions } from './write-settings.ts'
 
 /** Fields to set. Nested objects are merged field by field, and a field that is undefined is removed. */
 export type FieldsToSet<T> = T extends readonly unknown[] | Uint8Array
@@ -47,6 +47,8 @@ export interface Updated {
 }
 
 export interface RecordAccess {
+  /** Set inside a transaction, where `update` only buffers its write. */
+  readonly transaction?: TransactionRun
   read(key: string, type: 'record'): Omit<RecordState, 'key'> | PromiseLike<Omit<RecordState, 'key'>>
   /** Runs `set` on a record that has this version. Resolves when the write is durable. Without `args`, it only checks. */
   update(key: string, args: Arguments | undefined, version: string): Promise<Updated>
@@ -82,14 +84,37 @@ class UpdatableRead implements Updatable<unknown> {
     return (fields, ...extra) => {
       rejectOptions('update', extra)
       this.#access.checkWaiting('update')
-      return typeof fields === 'function' ? this.#decide(fields as Updater<unknown>) : this.#write(fields)
+      const { transaction } = this.#access
+      if (typeof fields !== 'function') return transaction ? this.#buffer(fields) : this.#write(fields)
+      const decide = fields as Updater<unknown>
+      return transaction ? transaction.awaitRead(this.#decideIn(transaction, decide)) : this.#decide(decide)
     }
+  }
+
+  /** Throws at once, or a transaction that does not await this write would be committed without it. */
+  #buffer(fields: unknown): Promise<this> {
+    void this.#access.update(this.key, setArguments(fields), this.version)
+    return Promise.resolve(this.#advance(withFields(this.value, fields) as object))
+  }
+
+  /** No version protects a read from the writes of its own transaction. */
+  async #decideIn(run: TransactionRun, decide: Updater<unknown>): Promise<this> {
+    const writesBefore = run.writesTo(this.key).length
+    if (writesBefore > 0) await this.#readAgain()
+    const fields = await decide(frozenCopy(this.value))
+    if (run.writesTo(this.key).length > writesBefore)
+      throw invalidOption(`the transaction wrote ${this.key} during an update of it: await one update before the next`)
+    return fields === undefined ? this : this.#buffer(fields)
   }
 
   async #write(fields: unknown, { key, value, version }: RecordState = this): Promise<this> {
     const written = this.#access.update(key, setArguments(fields), version)
     const next = withFields(value, fields) as object
     ;({ version: this.version, withoutTurn: this.#withoutTurn } = await written)
+    return this.#advance(next)
+  }
+
+  #advance(next: object): this {
     this.value = Object.keys(next).length === 0 ? undefined : next
     if ('exists' in this) this.exists = this.value !== undefined
     return this

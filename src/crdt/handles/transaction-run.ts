@@ -143,7 +143,8 @@ export class TransactionRun {
   }
 
   #succeed(result: unknown): void {
-    if (this.#pendingReads > 0) return this.#fail(invalidOption('the function of a transaction must await its reads'))
+    if (this.#pendingReads > 0)
+      return this.#fail(invalidOption('the function of a transaction must await its reads and updates'))
     this.result = result
     this.hasEnded = true
   }

@@ -78,6 +78,10 @@ class BufferedAccess extends EntryAccess {
     this.#run = run
   }
 
+  get transaction(): TransactionRun {
+    return this.#run
+  }
+
   get #reader(): SpaceAccess<AccessHost> {
     return (this.#unguarded ??= this.#access.forTrials())
   }
