@@ -98,16 +98,9 @@ test('a client is told if the entry was deleted while its function ran', async (
   await expect(changing).rejects.toMatchObject({ code: 'version_mismatch' })
 })
 
-test('a change function is part of an embedded transaction, and is rejected in a client transaction', () => {
-  const space = it.node.space('transactions')
-  const failing = (): unknown =>
-    space.transact((tx) => {
-      tx.doc('plan').change((draft) => void (draft['title'] = 'lost'))
-      throw new RangeError('no')
-    })
-  expect(failing).toThrow(RangeError)
-  expect(space.doc('plan').get().exists).toBe(false)
-  // @ts-expect-error A client transaction cannot read.
+test('a change function is rejected in a transaction', () => {
+  expect(() => it.node.space('transactions').transact((tx) => tx.doc('plan').change(() => {}))).toThrow('transaction')
+  // @ts-expect-error It takes only bytes.
   expect(() => client.space('transactions').transact((tx) => tx.doc('plan').change(() => {}))).toThrow('transaction')
 })
 

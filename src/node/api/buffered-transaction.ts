@@ -117,6 +117,9 @@ class BufferedAccess extends EntryAccess {
   }
 
   run(key: string, type: string, op: string, args: Arguments): Receipt<unknown> {
+    // It would run only at the commit, and read the document unchecked.
+    if (type === 'doc' && typeof args['change'] === 'function')
+      throw invalidOption('a change function cannot be used in a transaction: read with get(), and edit by path')
     return this.#add({ key, type, op, args: copyArguments(args) })
   }
 
