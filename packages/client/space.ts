@@ -35,10 +35,10 @@ import {
   rejectOptions,
   updatable,
   type EntryPart,
+  TransactionGuard,
   type FirstQuery,
   type KeyUnder,
   type SchemaRestrictions,
-  type TransactionGuard,
   type TypedChange,
   type TypedRow,
 } from '@skein/core/handles'
@@ -64,22 +64,22 @@ export class ClientSpace<Schemas extends SpaceSchemas = SpaceSchemas> extends Ha
   /** @internal For the clients of plugins. */
   declare readonly access: RemoteSpaceAccess
 
-  constructor(
-    session: Session,
-    name: string,
-    settings: ClientWriteSettings,
-    schemas: SpaceSchemas | undefined,
-    guard?: TransactionGuard,
-  ) {
+  constructor(session: Session, name: string, settings: ClientWriteSettings, schemas: SpaceSchemas | undefined) {
     super(
-      new RemoteSpaceAccess(session, checkName(name, 'space name', limits.spaceNameBytes), settings, schemas, guard),
+      new RemoteSpaceAccess(
+        session,
+        checkName(name, 'space name', limits.spaceNameBytes),
+        settings,
+        schemas,
+        new TransactionGuard(session, name),
+      ),
     )
     this.name = name
   }
 
   /** The same space with other settings for writes. The setting `local` also applies to reads of entries. */
   as({ signal, announce, allowRaces, ...settings }: ClientWriteSettings): ClientSpace<Schemas> {
-    const { mainSession, settings: before, schemas, guard } = this.access
+    const { mainSession, settings: before, schemas } = this.access
     return new ClientSpace(
       mainSession,
       this.name,
@@ -91,7 +91,6 @@ export class ClientSpace<Schemas extends SpaceSchemas = SpaceSchemas> extends Ha
         ...(allowRaces && { allowRaces }),
       },
       schemas,
-      guard,
     )
   }
 

@@ -1,7 +1,7 @@
 // @module-tag alone
 /** Transactions do the same on embedded nodes and through clients. All agents have one name. */
 import { describe, expect, onTestFinished, test, vi } from 'vitest'
-import type { AnySpace, SkeinNode } from '../../src/index.ts'
+import { openNode, type AnySpace, type SkeinNode } from '../../src/index.ts'
 import { serveNode } from '../../test/support/service/http/server.test-kit.ts'
 import { cluster } from '../testing/index.ts'
 import { connect } from './index.ts'
@@ -226,4 +226,12 @@ describe.each(['embedded', 'client'] as const)('%s', (kind) => {
     await bank.transact(async () => bank.as({ local: true }).counter('tokens').incr())
     expect((await Array.fromAsync(bank.entries())).map(({ key }) => key)).toEqual(['ada', 'tokens'])
   })
+})
+
+test('a second handle of a client is refused inside a transaction on its space', async () => {
+  await using it = await serveNode(await openNode({ memory: true }))
+  await using client = await connect({ node: it.server.url })
+  const readBeside = (name: string) => client.space('bank').transact(() => client.space(name).record('ada').get())
+  await expect(readBeside('bank')).rejects.toThrow('through its argument tx')
+  expect(await readBeside('shop')).toMatchObject({ exists: false })
 })

@@ -1,6 +1,7 @@
 /**
  * Rejects the use of a space handle inside the function of its own transaction. Such a read would not be checked, and
- * such a write would be applied by every run. The handles that `as` derives from a handle share its guard.
+ * such a write would be applied by every run. The handles that `as` derives from a handle share its guard, and so
+ * do all handles of one client on a space.
  */
 import type { TransactionRun } from './transaction-run.ts'
 import { invalidOption, type WriteSettings } from './write-settings.ts'
@@ -41,18 +42,28 @@ interface Runtime {
 const asyncHooks = (globalThis as Runtime).process?.getBuiltinModule?.('async_hooks')
 const scopes = new (asyncHooks?.AsyncLocalStorage ?? SynchronousStorage)()
 
+/** Spares programs without transactions the lookup. */
+let isUsed = false
+
 export class TransactionGuard {
-  /** Spares handles without transactions the lookup. */
-  #isUsed = false
+  readonly #owner: object
+  readonly #space: string | undefined
+
+  /** Guards with the same owner and space act as one. */
+  constructor(owner?: object, space?: string) {
+    this.#owner = owner ?? this
+    this.#space = space
+  }
 
   during(run: TransactionRun, work: () => unknown): unknown {
-    this.#isUsed = true
+    isUsed = true
     return scopes.run({ guard: this, run }, work)
   }
 
   check({ local }: WriteSettings): void {
-    const scope = this.#isUsed && local !== true ? scopes.getStore() : undefined
-    if (scope?.guard !== this || scope.run.hasEnded) return
+    const scope = isUsed && local !== true ? scopes.getStore() : undefined
+    if (scope === undefined || scope.run.hasEnded) return
+    if (scope.guard.#owner !== this.#owner || scope.guard.#space !== this.#space) return
     throw invalidOption(
       'inside transact, every read and write must go through its argument tx; for a call that is no part of the transaction, use space.as({ local: true })',
     )
