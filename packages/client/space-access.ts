@@ -151,6 +151,7 @@ export class RemoteSpaceAccess implements Access<Remote> {
   /**
    * Reads an entry that is too large for one response, page by page. This works for the items of a log or a set, and
    * for the siblings of any entry. Each page is consistent by itself, but the entry may change between pages.
+   * The result has the version of the first page, so that a write based on such a torn read is rejected.
    */
   async #getInPages(
     query: ArgumentsWithoutSpace<'get'>,
@@ -159,12 +160,14 @@ export class RemoteSpaceAccess implements Access<Remote> {
   ): Promise<EntryResponse | undefined> {
     const value: unknown[] = []
     const siblings: CellSibling[] = []
+    let first: EntryResponse | undefined
     let last: EntryResponse | undefined
     try {
       const args = { ...query, ...this.#local, space: this.space, limit: limits.pageItems }
       for await (const page of pages(this.session, 'get', args, signal)) {
         if (Array.isArray(page.value)) value.push(...(page.value as readonly unknown[]))
         siblings.push(...(page.siblings ?? []))
+        first ??= page
         last = page
       }
     } catch (error) {
@@ -172,7 +175,7 @@ export class RemoteSpaceAccess implements Access<Remote> {
       // `invalid_argument` means that this type of entry cannot be read in pages, so report the original size error.
       throw error instanceof SkeinError && error.code === 'invalid_argument' ? tooLarge : error
     }
-    return last && { ...last, value, ...(last.siblings && { siblings }) }
+    return first && last && { ...last, version: first.version, value, ...(last.siblings && { siblings }) }
   }
 
   async authors(key: string, options: CallOptions = {}): Promise<readonly AuthoredText[]> {

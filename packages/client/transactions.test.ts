@@ -2,6 +2,8 @@
 /** Transactions do the same on embedded nodes and through clients. All agents have one name. */
 import { describe, expect, onTestFinished, test, vi } from 'vitest'
 import { openNode, type AnySpace, type SkeinNode } from '../../src/index.ts'
+import { limits } from '../../src/base/limits.ts'
+import { Service } from '../../src/service/service.ts'
 import { serveNode } from '../../test/support/service/http/server.test-kit.ts'
 import { cluster } from '../testing/index.ts'
 import { connect } from './index.ts'
@@ -234,4 +236,19 @@ test('a second handle of a client is refused inside a transaction on its space',
   const readBeside = (name: string) => client.space('bank').transact(() => client.space(name).record('ada').get())
   await expect(readBeside('bank')).rejects.toThrow('through its argument tx')
   expect(await readBeside('shop')).toMatchObject({ exists: false })
+})
+
+test('a transaction runs again if a large entry has changed between its pages', async () => {
+  await using it = await serveNode(await openNode({ memory: true }))
+  await using client = await connect({ node: it.server.url })
+  const seen = it.node.space('s').set<number>('seen')
+  for (let from = 1; from <= limits.readCells + 1; from += 1000)
+    seen.add(...Array.from({ length: 1000 }, (_, at) => from + at))
+  const get = Reflect.get(Service.prototype, 'get')
+  const spy = vi.spyOn(Service.prototype, 'get').mockImplementation(function (this: Service, space, key, query) {
+    if (query?.cursor !== undefined) seen.remove(1)
+    return get.call(this, space, key, query)
+  })
+  onTestFinished(() => spy.mockRestore())
+  expect(await client.space('s').transact(async (tx) => (await tx.set('seen').get()).value.includes(1))).toBe(false)
 })
