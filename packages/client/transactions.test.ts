@@ -3,8 +3,9 @@
 import { describe, expect, onTestFinished, test, vi } from 'vitest'
 import { openNode, type AnySpace, type SkeinNode } from '../../src/index.ts'
 import { limits } from '../../src/base/limits.ts'
+import { TokenStore } from '../../src/service/auth/tokens.ts'
 import { Service } from '../../src/service/service.ts'
-import { serveNode } from '../../test/support/service/http/server.test-kit.ts'
+import { serveNode, temporaryDir } from '../../test/support/service/http/server.test-kit.ts'
 import { cluster } from '../testing/index.ts'
 import { connect } from './index.ts'
 
@@ -251,4 +252,55 @@ test('a transaction runs again if a large entry has changed between its pages', 
   })
   onTestFinished(() => spy.mockRestore())
   expect(await client.space('s').transact(async (tx) => (await tx.set('seen').get()).value.includes(1))).toBe(false)
+})
+
+describe('permissions', () => {
+  /** The node has a peer, so that requests take turns. */
+  async function connectWith(...permissions: ('read' | 'write')[]) {
+    const stack = new AsyncDisposableStack()
+    onTestFinished(() => stack.disposeAsync())
+    const tokens = new TokenStore(stack.use(await temporaryDir()).path('tokens.json'))
+    const [node] = stack.use(await cluster(2, { node: { memory: true } })).nodes
+    for (const key of ['own/ada', 'secret']) await node.space('bank').record(key).set({ balance: 100 })
+    const { server } = stack.use(await serveNode(node, { tokens }))
+    const grants = ['bank', 'new'].map((space) => ({ space, prefix: 'own/', permissions }))
+    const { token } = tokens.create({ agent: 'teller', grants })
+    const client = stack.use(await connect({ node: server.url, token }))
+    const preview = (space: string, key: string, written: string = key) => {
+      const operations = [{ key: written, type: 'record', op: 'set', fields: { seen: true } }]
+      return client.call('preview', { space, key, type: 'record', operations })
+    }
+    return { node, client, preview }
+  }
+  const forbidden = { code: 'forbidden' }
+
+  test('a read-only token can check its own reads, and cannot write, announce or create a space', async () => {
+    const { node, client, preview } = await connectWith('read')
+    const bank = client.space('bank')
+    expect(await bank.transact((tx) => balanceOf(tx, 'own/ada'))).toBe(100)
+    await expect(bank.transact((tx) => pay(tx, 'own/ada', 'own/bob', 1))).rejects.toMatchObject(forbidden)
+    await expect(bank.transact(() => undefined, { basedOn: { secret: '' } })).rejects.toMatchObject(forbidden)
+    await expect(bank.transact(() => undefined, { basedOn: {}, announce: ['own/ada'] })).rejects.toMatchObject(
+      forbidden,
+    )
+    await expect(client.space('other').transact(() => undefined, { basedOn: {} })).rejects.toMatchObject(forbidden)
+    await expect(preview('bank', 'own/ada')).rejects.toMatchObject(forbidden)
+    expect(await client.space('new').transact((tx) => balanceOf(tx, 'own/ada'))).toBe(0)
+    expect(node.replica.find('new')).toBeUndefined()
+  })
+
+  test('preview shows nothing to a write-only token', async () => {
+    const { preview } = await connectWith('write')
+    await expect(preview('bank', 'own/ada')).rejects.toMatchObject(forbidden)
+  })
+
+  test('preview shows only the keys of its token, and leaves no write or space behind', async () => {
+    const { node, preview } = await connectWith('read', 'write')
+    expect((await preview('bank', 'own/ada')).value).toEqual({ balance: 100, seen: true })
+    await expect(preview('bank', 'secret', 'own/ada')).rejects.toMatchObject(forbidden)
+    await expect(preview('bank', 'own/ada', 'secret')).rejects.toMatchObject(forbidden)
+    expect((await preview('new', 'own/ada')).value).toEqual({ seen: true })
+    expect(node.space('bank').record('own/ada').get().value).toEqual({ balance: 100 })
+    expect(node.replica.find('new')).toBeUndefined()
+  })
 })
