@@ -5,6 +5,7 @@ import { openNode, type AnySpace, type SkeinNode } from '../../src/index.ts'
 import { limits } from '../../src/base/limits.ts'
 import { TokenStore } from '../../src/service/auth/tokens.ts'
 import { Service } from '../../src/service/service.ts'
+import { startProxy } from '../../test/support/client/proxy.test-kit.ts'
 import { serveNode, temporaryDir } from '../../test/support/service/http/server.test-kit.ts'
 import { cluster } from '../testing/index.ts'
 import { connect } from './index.ts'
@@ -304,3 +305,30 @@ describe('permissions', () => {
     expect(node.replica.find('new')).toBeUndefined()
   })
 })
+
+test.each(['paid', 'outcome_unknown'])(
+  'a commit without a response is applied once, and ends as %s',
+  async (outcome) => {
+    await using it = await serveNode(await openNode({ memory: true }))
+    await using proxy = await startProxy(it.server.port)
+    await using client = await connect({ node: proxy.url })
+    const ada = it.node.space('bank').record('ada')
+    await ada.set({ balance: 100 })
+    const giveUp = new AbortController()
+    let runs = 0
+    const work = async (tx: Tx): Promise<string> => {
+      runs++
+      await pay(tx, 'ada', 'bob', 10)
+      proxy.deaf = true
+      return 'paid'
+    }
+    const ended = client
+      .space('bank')
+      .transact(work, { signal: giveUp.signal })
+      .catch(({ code }: { code: string }) => code)
+    await expect.poll(() => ada.get().value, { timeout: 30_000 }).toEqual({ balance: 90 })
+    if (outcome === 'outcome_unknown') giveUp.abort()
+    proxy.cut()
+    expect([await ended, runs, ada.get().value]).toEqual([outcome, 1, { balance: 90 }])
+  },
+)
