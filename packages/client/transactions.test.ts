@@ -1,8 +1,12 @@
 // @module-tag alone
 /** Transactions do the same on embedded nodes and through clients. All agents have one name. */
 import { describe, expect, onTestFinished, test, vi } from 'vitest'
-import type { AnySpace, SkeinNode } from '../../src/index.ts'
-import { serveNode } from '../../test/support/service/http/server.test-kit.ts'
+import { openNode, type AnySpace, type SkeinNode } from '../../src/index.ts'
+import { limits } from '../../src/base/limits.ts'
+import { TokenStore } from '../../src/service/auth/tokens.ts'
+import { Service } from '../../src/service/service.ts'
+import { startProxy } from '../../test/support/client/proxy.test-kit.ts'
+import { serveNode, temporaryDir } from '../../test/support/service/http/server.test-kit.ts'
 import { cluster } from '../testing/index.ts'
 import { connect } from './index.ts'
 
@@ -140,6 +144,38 @@ describe.each(['embedded', 'client'] as const)('%s', (kind) => {
     expect(await Array.fromAsync(bank.entries())).toMatchObject([{ key: 'ada', value: { balance: 100 } }])
   })
 
+  test('an update in a transaction is neither left out nor based on a value that the transaction has replaced', async () => {
+    const { bank, other } = await setUp(1)
+    const ada = (tx: Tx) => tx.record<{ balance: number }>('ada')
+    const charge = (account?: { balance: number }) => ({ balance: (account?.balance ?? 0) - 1 })
+    const misuses: readonly (readonly [string, (tx: Tx) => unknown])[] = [
+      ['must await', (tx) => void Promise.allSettled([ada(tx).update(charge)])],
+      ['must await', async (tx) => void Promise.allSettled([(await ada(tx).get()).update(charge)])],
+      [
+        'await one update before the next',
+        async (tx) => {
+          const reads = [await ada(tx).get(), await ada(tx).get()]
+          await Promise.all(reads.map((read) => read.update(charge)))
+        },
+      ],
+      ['not JSON', async (tx) => void (await ada(tx).get()).update({ balance: new Date() as never })],
+    ]
+    for (const [message, misuse] of misuses) {
+      const refused = async () =>
+        bank.transact((tx) => {
+          tx.record('bob').set({ balance: 1 })
+          return misuse(tx)
+        })
+      await expect(refused, String(misuse)).rejects.toThrow(message)
+    }
+    await bank.transact(async (tx) => {
+      const read = await ada(tx).get()
+      ada(tx).set({ balance: 50 })
+      await read.update(charge)
+    })
+    expect([other.record('ada').get().value, other.has('bob')]).toEqual([{ balance: 49 }, false])
+  })
+
   test('a run that has seen two states of an entry is repeated, even if the first has returned', async () => {
     const { bank, other } = await setUp(1)
     let runs = 0
@@ -195,3 +231,104 @@ describe.each(['embedded', 'client'] as const)('%s', (kind) => {
     expect((await Array.fromAsync(bank.entries())).map(({ key }) => key)).toEqual(['ada', 'tokens'])
   })
 })
+
+test('a second handle of a client is refused inside a transaction on its space', async () => {
+  await using it = await serveNode(await openNode({ memory: true }))
+  await using client = await connect({ node: it.server.url })
+  const readBeside = (name: string) => client.space('bank').transact(() => client.space(name).record('ada').get())
+  await expect(readBeside('bank')).rejects.toThrow('through its argument tx')
+  expect(await readBeside('shop')).toMatchObject({ exists: false })
+})
+
+test('a transaction runs again if a large entry has changed between its pages', async () => {
+  await using it = await serveNode(await openNode({ memory: true }))
+  await using client = await connect({ node: it.server.url })
+  const seen = it.node.space('s').set<number>('seen')
+  for (let from = 1; from <= limits.readCells + 1; from += 1000)
+    seen.add(...Array.from({ length: 1000 }, (_, at) => from + at))
+  const get = Reflect.get(Service.prototype, 'get')
+  const spy = vi.spyOn(Service.prototype, 'get').mockImplementation(function (this: Service, space, key, query) {
+    if (query?.cursor !== undefined) seen.remove(1)
+    return get.call(this, space, key, query)
+  })
+  onTestFinished(() => spy.mockRestore())
+  expect(await client.space('s').transact(async (tx) => (await tx.set('seen').get()).value.includes(1))).toBe(false)
+})
+
+describe('permissions', () => {
+  /** The node has a peer, so that requests take turns. */
+  async function connectWith(...permissions: ('read' | 'write')[]) {
+    const stack = new AsyncDisposableStack()
+    onTestFinished(() => stack.disposeAsync())
+    const tokens = new TokenStore(stack.use(await temporaryDir()).path('tokens.json'))
+    const [node] = stack.use(await cluster(2, { node: { memory: true } })).nodes
+    for (const key of ['own/ada', 'secret']) await node.space('bank').record(key).set({ balance: 100 })
+    const { server } = stack.use(await serveNode(node, { tokens }))
+    const grants = ['bank', 'new'].map((space) => ({ space, prefix: 'own/', permissions }))
+    const { token } = tokens.create({ agent: 'teller', grants })
+    const client = stack.use(await connect({ node: server.url, token }))
+    const preview = (space: string, key: string, written: string = key) => {
+      const operations = [{ key: written, type: 'record', op: 'set', fields: { seen: true } }]
+      return client.call('preview', { space, key, type: 'record', operations })
+    }
+    return { node, client, preview }
+  }
+  const forbidden = { code: 'forbidden' }
+
+  test('a read-only token can check its own reads, and cannot write, announce or create a space', async () => {
+    const { node, client, preview } = await connectWith('read')
+    const bank = client.space('bank')
+    expect(await bank.transact((tx) => balanceOf(tx, 'own/ada'))).toBe(100)
+    await expect(bank.transact((tx) => pay(tx, 'own/ada', 'own/bob', 1))).rejects.toMatchObject(forbidden)
+    await expect(bank.transact(() => undefined, { basedOn: { secret: '' } })).rejects.toMatchObject(forbidden)
+    await expect(bank.transact(() => undefined, { basedOn: {}, announce: ['own/ada'] })).rejects.toMatchObject(
+      forbidden,
+    )
+    await expect(client.space('other').transact(() => undefined, { basedOn: {} })).rejects.toMatchObject(forbidden)
+    await expect(preview('bank', 'own/ada')).rejects.toMatchObject(forbidden)
+    expect(await client.space('new').transact((tx) => balanceOf(tx, 'own/ada'))).toBe(0)
+    expect(node.replica.find('new')).toBeUndefined()
+  })
+
+  test('preview shows nothing to a write-only token', async () => {
+    const { preview } = await connectWith('write')
+    await expect(preview('bank', 'own/ada')).rejects.toMatchObject(forbidden)
+  })
+
+  test('preview shows only the keys of its token, and leaves no write or space behind', async () => {
+    const { node, preview } = await connectWith('read', 'write')
+    expect((await preview('bank', 'own/ada')).value).toEqual({ balance: 100, seen: true })
+    await expect(preview('bank', 'secret', 'own/ada')).rejects.toMatchObject(forbidden)
+    await expect(preview('bank', 'own/ada', 'secret')).rejects.toMatchObject(forbidden)
+    expect((await preview('new', 'own/ada')).value).toEqual({ seen: true })
+    expect(node.space('bank').record('own/ada').get().value).toEqual({ balance: 100 })
+    expect(node.replica.find('new')).toBeUndefined()
+  })
+})
+
+test.each(['paid', 'outcome_unknown'])(
+  'a commit without a response is applied once, and ends as %s',
+  async (outcome) => {
+    await using it = await serveNode(await openNode({ memory: true }))
+    await using proxy = await startProxy(it.server.port)
+    await using client = await connect({ node: proxy.url })
+    const ada = it.node.space('bank').record('ada')
+    await ada.set({ balance: 100 })
+    const giveUp = new AbortController()
+    let runs = 0
+    const work = async (tx: Tx): Promise<string> => {
+      runs++
+      await pay(tx, 'ada', 'bob', 10)
+      proxy.deaf = true
+      return 'paid'
+    }
+    const ended = client
+      .space('bank')
+      .transact(work, { signal: giveUp.signal })
+      .catch(({ code }: { code: string }) => code)
+    await expect.poll(() => ada.get().value, { timeout: 30_000 }).toEqual({ balance: 90 })
+    if (outcome === 'outcome_unknown') giveUp.abort()
+    proxy.cut()
+    expect([await ended, runs, ada.get().value]).toEqual([outcome, 1, { balance: 90 }])
+  },
+)

@@ -105,6 +105,10 @@ class BufferedAccess extends EntryAccess {
     this.#run = run
   }
 
+  get transaction(): TransactionRun {
+    return this.#run
+  }
+
   get #reader(): SpaceAccess<AccessHost> {
     return (this.#unguarded ??= this.#access.forTrials())
   }
@@ -140,6 +144,9 @@ class BufferedAccess extends EntryAccess {
   }
 
   run(key: string, type: string, op: string, args: Arguments): Receipt<unknown> {
+    // It would run only at the commit, and read the document unchecked.
+    if (type === 'doc' && typeof args['change'] === 'function')
+      throw invalidOption('a change function cannot be used in a transaction: read with get(), and edit by path')
     return this.#add({ key, type, op, args: copyArguments(args) })
   }
 
