@@ -232,12 +232,15 @@ describe.each(['embedded', 'client'] as const)('%s', (kind) => {
   })
 })
 
-test('a second handle of a client is refused inside a transaction on its space', async () => {
+test('a second handle is refused inside a transaction on its space', async () => {
   await using it = await serveNode(await openNode({ memory: true }))
   await using client = await connect({ node: it.server.url })
-  const readBeside = (name: string) => client.space('bank').transact(() => client.space(name).record('ada').get())
-  await expect(readBeside('bank')).rejects.toThrow('through its argument tx')
-  expect(await readBeside('shop')).toMatchObject({ exists: false })
+  const hosts: { space(name: string): AnySpace }[] = [client, it.node]
+  for (const host of hosts) {
+    const readBeside = (name: string) => host.space('bank').transact(async () => host.space(name).record('ada').get())
+    await expect(readBeside('bank')).rejects.toThrow('through its argument tx')
+    expect(await readBeside('shop')).toMatchObject({ exists: false })
+  }
 })
 
 test('a transaction runs again if a large entry has changed between its pages', async () => {

@@ -46,7 +46,7 @@ function mustWait(node: SkeinNode, space: string, spends: readonly KeyedOperatio
   if (node.machine.links.count === 0) return false
   const byBudget = Map.groupBy(spends, ({ key }) => key)
   try {
-    return !plainlyHasRights(node, space, byBudget) && lacksRights(node.space(space), byBudget)
+    return !plainlyHasRights(node, space, byBudget) && lacksRights(node.servedSpace(space), byBudget)
   } catch (error) {
     return isBudgetExceeded(error)
   }

@@ -1,7 +1,7 @@
 /**
  * Rejects the use of a space handle inside the function of its own transaction. Such a read would not be checked, and
- * such a write would be applied by every run. The handles that `as` derives from a handle share its guard, and so
- * do all handles of one client on a space.
+ * such a write would be applied by every run. All handles that an application has on a space, from one node or
+ * client, share a guard.
  */
 import type { TransactionRun } from './transaction-run.ts'
 import { invalidOption, type WriteSettings } from './write-settings.ts'

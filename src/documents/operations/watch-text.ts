@@ -61,7 +61,7 @@ async function* watchText(
   if (!mayCreateSpace && node.replica.find(space) === undefined) {
     throw new SkeinError('not_found', `there is no space ${space} on this node`, { space })
   }
-  const text = node.space(space).text(range.key)
+  const text = node.servedSpace(space).text(range.key)
   await using updates = new UpdateQueue(signal).unref()
   using _subscription = text.subscribe({ update: (update) => updates.add(update), end: (error) => updates.fail(error) })
   yield { update: base64Of(text.asUpdate(clientVector)), stateVector: base64Of(text.stateVector()) }

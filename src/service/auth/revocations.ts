@@ -18,7 +18,7 @@ interface RevocableToken {
 }
 
 export function revoke(node: RevocationHost, revoked: Revoked, nowMs: number): Receipt<unknown> {
-  return node.space(revocationSpace).set(keyOf(revoked)).add(nowMs)
+  return node.servedSpace(revocationSpace).set(keyOf(revoked)).add(nowMs)
 }
 
 /** Throws `catching_up` or `not_held` if the node cannot know, so that a new node does not accept a revoked token. */
@@ -26,7 +26,7 @@ export function isRevoked(node: RevocationHost, { id, caller, issuedMs }: Revoca
   node.held.check(revocationSpace)
   node.firstCatchUp.check(revocationSpace)
   if (node.replica.find(revocationSpace) === undefined) return false
-  const space = node.space(revocationSpace)
+  const space = node.servedSpace(revocationSpace)
   if (id !== undefined && space.has(keyOf({ id }))) return true
   const times = space.read(keyOf({ agent: caller.agent }), 'set')?.value
   return Array.isArray(times) && times.some((revokedMs) => issuedMs <= Number(revokedMs))

@@ -127,7 +127,7 @@ export class RequestTurn implements WriteTurn {
     if (!this.#mayCreateSpace || this.#node.now() > deadline) return undefined
     try {
       const handle = this.#node
-        .space(this.#request.space)
+        .servedSpace(this.#request.space)
         .withOnly({ agent, basedOn: versions, allowReserved, skipsTurn: true })
       handle.atomically((tx) => {
         runInTransaction(tx, operations)

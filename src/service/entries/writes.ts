@@ -152,7 +152,7 @@ export class Writes {
     // Fail the whole request, which the client resends. It would report the failure of a single write as final.
     if (once?.session.hasAnswered(once.number) !== true && local !== true)
       this.#inSpace(space, once, () => this.#node.firstCatchUp.checkWritable(space))
-    const handle = this.#node.space(space).withOnly({ ...checkSettings(settings), deadline, skipsTurn: true })
+    const handle = this.#node.servedSpace(space).withOnly({ ...checkSettings(settings), deadline, skipsTurn: true })
     const run = (on: SpaceHandle | Transaction, [key, type, op, args]: GroupRow): Receipt<unknown> => {
       requireWritePermission(caller, 'write', space, { key, ...(type === 'budget' && { type, op }) })
       rejectUnknownArguments(type, op, args)
@@ -329,7 +329,7 @@ export class Writes {
    */
   #inSpace<T>(name: string, once: WriteRequest['once'], write: (handle: SpaceHandle) => T): T {
     const existed = this.#node.replica.find(name) !== undefined
-    const handle = this.#node.space(name)
+    const handle = this.#node.servedSpace(name)
     try {
       return write(handle)
     } catch (error) {

@@ -123,7 +123,7 @@ const outcomeFields = Object.keys(outcome).map((name) => name.replace(/\?$/, '')
 
 /** The steps of a workflow with their states, as far as the caller may read them. */
 async function progressOf(service: Service, caller: Caller, space: string, steps: readonly string[]) {
-  const { tasks } = service.node.space(space)
+  const { tasks } = service.node.servedSpace(space)
   return Promise.all(
     steps.map(async (id) => {
       const step = hasPermission(caller, 'read', space, keyOfTask(id)) ? await tasks.get(id) : undefined
@@ -160,7 +160,7 @@ function tasksFor(
       keyOfTask(id),
     )
   const by = agentOf(caller, agent)
-  return (isNew ? service.node.space(space) : service.requireSpace(space)).as({
+  return (isNew ? service.node.servedSpace(space) : service.requireSpace(space)).as({
     ...(by !== undefined && { agent: by }),
     ...(reason !== undefined && { reason }),
   }).tasks

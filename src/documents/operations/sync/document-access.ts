@@ -48,7 +48,7 @@ export async function openDocument(
     // The error is retryable, so that the reader's client connects once a writer has created the space.
     throw new SkeinError('replica_behind', `there is no space ${space} on this node yet`, { space })
   }
-  const handle = node.space(space)
+  const handle = node.servedSpace(space)
   return caller.agent === undefined ? handle : handle.as({ agent: caller.agent })
 }
 

@@ -128,7 +128,7 @@ export class DocumentSync {
     rejectReservedKey(checkKey(this.#key))
     requirePermission(caller, 'read', socket.space, this.#key)
     if (this.#mayWrite && this.#clientHasDocument) {
-      const space = host.node.space(socket.space)
+      const space = host.node.servedSpace(socket.space)
       this.#serve(caller.agent === undefined ? space : space.as({ agent: caller.agent }))
     } else if (!this.#isOpening) {
       this.#isOpening = true
