@@ -176,6 +176,16 @@ describe.each(['embedded', 'client'] as const)('%s', (kind) => {
     expect([other.record('ada').get().value, other.has('bob')]).toEqual([{ balance: 49 }, false])
   })
 
+  test('a function that forgets to await its helper applies nothing', async () => {
+    const { bank, other } = await setUp(1)
+    const forgetful = async (tx: Tx): Promise<void> => {
+      tx.counter('payments').incr()
+      pay(tx, 'ada', 'bob', 1).catch(() => undefined)
+    }
+    await expect(bank.transact(forgetful)).rejects.toThrow('must await')
+    expect(other.has('payments')).toBe(false)
+  })
+
   test('a run that has seen two states of an entry is repeated, even if the first has returned', async () => {
     const { bank, other } = await setUp(1)
     let runs = 0

@@ -53,6 +53,7 @@ export class TransactionRun {
   /** An entry of which the function has seen two states. */
   #tornKey: string | undefined
   #pendingReads = 0
+  #isUsedLate = false
 
   /** Calls `work`, and never throws. */
   constructor(work: (run: TransactionRun) => unknown, named?: EntryVersions) {
@@ -76,7 +77,9 @@ export class TransactionRun {
   }
 
   checkOpen(): void {
-    if (this.hasEnded) throw invalidOption('the transaction has ended, and its handles can no longer be used')
+    if (!this.hasEnded) return
+    this.#isUsedLate = true
+    throw invalidOption('the transaction has ended, and its handles can no longer be used')
   }
 
   /** Throws unless the function may read an entry of this type. */
@@ -122,6 +125,7 @@ export class TransactionRun {
 
   /** Returns the condition of the commit, if it has one. Throws `version_mismatch` if no state can meet it. */
   versions(): EntryVersions | undefined {
+    if (this.#isUsedLate && this.failure === undefined) throw notAwaited()
     if (this.#read === undefined) return this.#named
     if (this.#tornKey !== undefined) throw changed(this.#tornKey)
     for (const [key, named] of Object.entries(this.#named ?? {})) {
@@ -143,8 +147,7 @@ export class TransactionRun {
   }
 
   #succeed(result: unknown): void {
-    if (this.#pendingReads > 0)
-      return this.#fail(invalidOption('the function of a transaction must await its reads and updates'))
+    if (this.#pendingReads > 0) return this.#fail(notAwaited())
     this.result = result
     this.hasEnded = true
   }
@@ -192,6 +195,10 @@ export function outcomeBeforeCommit({ type, op }: BufferedWrite): Promise<never>
 
 export function notCommitted(subject: string): SkeinError {
   return invalidOption(`${subject} is known only after the commit: keep the receipt, and await transact first`)
+}
+
+function notAwaited(): SkeinError {
+  return invalidOption('the function of a transaction must await its reads and updates')
 }
 
 function changed(key: string): SkeinError {

@@ -55,7 +55,8 @@ export function transact<Schemas extends SpaceSchemas>(
     if (!isConditional(run)) return Promise.resolve({ receipt: write(run, versions), withoutTurn: undefined })
     return applyInTurn(access.basedOn(versions).turnFor(run.writes, undefined), () => write(run, versions))
   }
-  if (!first.hasEnded || (first.hasRead && local !== true)) return conditionalReceipt(commitWhenCurrent(first, commit))
+  if (!first.hasEnded || (first.hasRead && local !== true))
+    return conditionalReceipt(commitWhenCurrent(first, (run) => afterMicrotasks().then(() => commit(run))))
   if (first.failure !== undefined) throw first.failure.error
   return isConditional(first) ? conditionalReceipt(commit(first)) : write(first, first.versions())
 }
@@ -79,11 +80,17 @@ export function transactThrough(
     named,
   )
   return commitWhenCurrent(first, async (run) => {
+    if (run.hasRead) await afterMicrotasks()
     const versions = run.versions()
     const stage = (tx: Transaction): unknown => (latest.staged = run.writes.map((each) => stageWrite(tx, each)))
     if (run.failure === undefined) await commit({ operations: run.writes.map(operationOf), versions, work: stage })
     else await transact(access.basedOn(versions), () => undefined)
   })
+}
+
+/** Lets a helper that the function has not awaited reach its next write, which then fails the transaction. */
+function afterMicrotasks(): Promise<void> {
+  return new Promise((resolve) => queueMicrotask(() => process.nextTick(resolve)))
 }
 
 function stageWrite(tx: Transaction, { key, type, op, args }: BufferedWrite): Receipt<unknown> {
