@@ -68,8 +68,9 @@ export function transactThrough(
   basedOn: EntryVersions | undefined,
   commit: (operations: readonly KeyedOperation[], basedOn: EntryVersions | undefined) => Promise<void>,
 ): Promise<void> {
-  access.checkWaiting()
-  return commitWhenCurrent(startRun(access, work, access.pending(), basedOn), async (run) => {
+  const outcome = access.pending()
+  outcome.settle({ kind: 'failed', error: invalidOption('the writes of a task have no results: use transact') })
+  return commitWhenCurrent(startRun(access, work, outcome, basedOn), async (run) => {
     if (run.failure === undefined) return commit(run.writes.map(operationOf), run.versions())
     const check = access.pending()
     send(access, run, check)
