@@ -89,12 +89,16 @@ class AsyncUpdatable(View):
 
     async def _decide(self, decide: AsyncUpdater) -> Self:
         basis: dict[str, Any] = {}
-        is_overwritten = isinstance(self._access, AsyncBufferedAccess) and self._access.has_written(self["key"])
+
+        def own_writes() -> int:
+            return self._access.count_writes(self["key"]) if isinstance(self._access, AsyncBufferedAccess) else 0
+
+        writes_before = own_writes()
 
         async def work(run: Run) -> Fields | None:
             nonlocal basis
             # A row may lack fields that were not selected, or its value. The function must not take them for absent.
-            if basis or is_overwritten or "exists" not in self:
+            if basis or writes_before or "exists" not in self:
                 await self._read_again()
             basis = self._fields
             # An enclosing transaction has noted the read, and runs again as a whole.
@@ -116,6 +120,9 @@ class AsyncUpdatable(View):
             return run
 
         async def commit(run: Run) -> None:
+            if own_writes() > writes_before:
+                key = self["key"]
+                raise invalid(f"the transaction wrote {key} during an update of it: await one update before the next")
             if run.result is None:
                 await self._decline(basis)
             else:

@@ -125,8 +125,8 @@ class AsyncBufferedAccess(AsyncAccess):
     def reject_if_buffered(self, feature: str) -> NoReturn:
         raise invalid(f"{feature} cannot be used in a transaction")
 
-    def has_written(self, key: str) -> bool:
-        return bool(self._run.writes_to(key))
+    def count_writes(self, key: str) -> int:
+        return len(self._run.writes_to(key))
 
     def reading(self, read: Callable[[], driver.Pending[T]]) -> driver.Pending[T]:
         self._run.check_open()
