@@ -35,13 +35,15 @@ export const guarantees = {
     'true race': 'No race is listed unless there were two such winners.',
     'one decider': 'Of connected agents that decide one conflict at once, one succeeds, and the conflict stays closed.',
     linearizable: 'Without faults, the writes to an entry that had their turn are linearizable, and cause no conflict.',
-    serializable: 'Without faults, transactions that had their turn are strictly serializable, and cause no conflict.',
-    books: 'An account has the sum of its transfers, or a conflict names it.',
     'true rejection': 'A conditional write is rejected only if its entry has changed, and the error has the new value.',
     'no failure': 'No fault of another node fails a conditional write.',
     'bounded wait': 'No fault of another node delays a conditional write by more than two seconds.',
     'one delay': 'A fault of another node delays about one write of a caller.',
     'plain calls': 'Plain writes, reads and writes with `local` cause no message about turns.',
+  },
+  '[Transactions]': {
+    serializable: 'Without faults, transactions that had their turn are strictly serializable, and cause no conflict.',
+    books: 'An account has the sum of its transfers, or a conflict names it.',
   },
   'A new node is not ready': {
     'new node': "A new node has the fleet's data before it is ready, answers that an entry is absent, or creates one.",

@@ -31,7 +31,7 @@ import { entryVersion } from './untyped-entry-read.ts'
 class BufferedHandles<Schemas extends SpaceSchemas> extends NodeHandles<Schemas> {}
 rejectListings(BufferedHandles)
 
-export function transact<Schemas extends SpaceSchemas>(
+export function transactEmbedded<Schemas extends SpaceSchemas>(
   access: SpaceAccess<AccessHost>,
   work: (tx: Transaction<Schemas>) => unknown,
 ): Receipt<unknown> {
@@ -66,8 +66,8 @@ export interface PreparedWrites extends Omit<PlannedWrite, 'agent'> {
   readonly work: (tx: Transaction) => unknown
 }
 
-/** Like `transact`, but `commit` applies the writes, as part of one of the node's own transactions. */
-export function transactThrough(
+/** Like `transactEmbedded`, but `commit` applies the writes, as part of one of the node's own transactions. */
+export function transactWithin(
   access: SpaceAccess<AccessHost>,
   work: (tx: Transaction) => unknown,
   named: EntryVersions | undefined,
@@ -84,7 +84,7 @@ export function transactThrough(
     const versions = run.versions()
     const stage = (tx: Transaction): unknown => (latest.staged = run.writes.map((each) => stageWrite(tx, each)))
     if (run.failure === undefined) await commit({ operations: run.writes.map(operationOf), versions, work: stage })
-    else await transact(access.basedOn(versions), () => undefined)
+    else await transactEmbedded(access.basedOn(versions), () => undefined)
   })
 }
 

@@ -3,7 +3,7 @@ import { checkBasedOn, versionsOf } from '../../base/based-on-validation.ts'
 import { checkOptions } from '../../base/check-options.ts'
 import { SkeinError } from '../../base/errors.ts'
 import { isConditionalOperation } from '../../crdt/types/all-types.ts'
-import { transactThrough, type PreparedWrites } from '../../node/api/buffered-transaction.ts'
+import { transactWithin, type PreparedWrites } from '../../node/api/buffered-transaction.ts'
 import type { SpaceHandle } from '../../node/api/space-handle.ts'
 import { forApplication, requireVersions, type Transaction } from '../../node/api/transaction.ts'
 import type { WriteTurn } from '../../node/hooks.ts'
@@ -50,7 +50,7 @@ export async function writeAsAttempt(
     return lastWrites.get(access.space)?.has(attempt) === true ? inOrder(access.space, attempt, start) : start()
   }
   if (work === undefined) return commit({ operations: [], versions: named, work: () => undefined })
-  if (!('plan' in work)) return transactThrough(access, work, named, commit)
+  if (!('plan' in work)) return transactWithin(access, work, named, commit)
   return commit({ ...work.plan, versions: named, work })
 }
 
