@@ -10,7 +10,14 @@ import type {
 } from '@skein/core/plugin'
 import { base64Of, bytesOf, jsonOf, limits, SkeinError } from '@skein/core/base'
 import { checkOptions, monotonicClock, versionsOf } from '@skein/core/primitives'
-import { checkOperation, TransactionGuard, type Access, type Updated, type Writer } from '@skein/core/handles'
+import {
+  checkOperation,
+  TransactionGuard,
+  type Access,
+  type RetryScope,
+  type Updated,
+  type Writer,
+} from '@skein/core/handles'
 import type {
   AuthoredText,
   CellSibling,
@@ -262,6 +269,11 @@ export class RemoteSpaceAccess implements Access<Remote> {
 
   until(signal: AbortSignal): RemoteSpaceAccess {
     return new RemoteSpaceAccess(this.mainSession, this.space, { ...this.settings, signal }, this.schemas)
+  }
+
+  /** A local transaction must not wait behind one that waits for other nodes. */
+  get retryScope(): RetryScope {
+    return { owner: this.mainSession, name: `${this.settings.local === true ? 'local' : 'fleet'}/${this.space}` }
   }
 
   writer(): Writer {

@@ -53,7 +53,7 @@ export function transact<Schemas extends SpaceSchemas>(
     send(access, (latest = run), write)
     return write.responseTo(0)
   }
-  commitWhenCurrent(latest, commit).then(
+  commitWhenCurrent(latest, commit, access.retryScope).then(
     (ok) => outcome.settle({ kind: 'ok', ok }),
     (error: SkeinError | undefined) =>
       outcome.settle({ kind: 'failed', error: error ?? invalidOption('the function of the transaction failed') }),

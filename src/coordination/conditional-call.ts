@@ -1,4 +1,5 @@
 /** One call of a conditional write: whether it needs a turn, on which keys, and for how long it waits. */
+import type { TurnKeys } from '../base/collections/turn-queue.ts'
 import { utf8Length } from '../base/encoding/bytes.ts'
 import { SkeinError } from '../base/errors.ts'
 import { limits } from '../base/limits.ts'
@@ -12,7 +13,7 @@ import type { Transaction } from '../node/api/transaction.ts'
 import type { PlannedWrite, PlannedOperation } from '../node/hooks.ts'
 import type { Space } from '../replica/space.ts'
 import { LateWrites } from './late-writes.ts'
-import { maxKeyBytes, type TurnKeys } from './messages.ts'
+import { maxKeyBytes } from './messages.ts'
 import { maxCallMs, maxCatchUpMs, silenceMs } from './timing.ts'
 import type { TurnProtocol } from './turn-protocol.ts'
 

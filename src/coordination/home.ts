@@ -2,6 +2,7 @@
  * The home of one space. It gives the nodes their turns in order, and tells each which writes it must have first. It
  * judges no write, and stores nothing. Any node serves as the home for a peer that asks it.
  */
+import { TurnQueue, type TurnKeys } from '../base/collections/turn-queue.ts'
 import { SkeinError } from '../base/errors.ts'
 import type { Delta } from '../crdt/delta.ts'
 import { summarizeCells } from '../crdt/entry-summary.ts'
@@ -11,11 +12,10 @@ import { lanBroadcast } from '../gossip/plumtree.ts'
 import type { Peer } from '../node/machine/links.ts'
 import type { Space } from '../replica/space.ts'
 import type { NodeId } from '../wire/frame-types.ts'
-import { listDots, maxDots, type MessageOf, type TurnKeys } from './messages.ts'
+import { listDots, maxDots, type MessageOf } from './messages.ts'
 import { Removals } from './removals.ts'
 import { maxWaitMs, probeAfterMs, rememberMs, silenceMs } from './timing.ts'
 import type { TurnContext } from './turn-context.ts'
-import { TurnQueue } from './turn-queue.ts'
 
 /** The number of keys in the requests of one node, beyond which its requests are ignored. Untuned. */
 const maxKeysPerNode = 100_000

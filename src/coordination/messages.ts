@@ -1,17 +1,10 @@
 /** The messages with which nodes take turns on entries. A body is the number of its kind, followed by one record. */
+import type { TurnKeys } from '../base/collections/turn-queue.ts'
 import { limits } from '../base/limits.ts'
 import type { Dot, ReadonlyVector } from '../crdt/version-vector.ts'
 import type { Channel } from '../wire/channels.ts'
 import { bool, listPart, originPart, recordPart, spaceId, textPart, uint, type Part } from '../wire/frame-fields.ts'
 import type { SpaceId } from '../wire/frame-types.ts'
-
-/** The entries of one write. */
-export interface TurnKeys {
-  /** Those that it changes on a condition. No other node has a turn on them meanwhile. */
-  readonly written: readonly string[]
-  /** Its premises, which other turns may also have as premises. */
-  readonly read: readonly string[]
-}
 
 /** Names a request among those that its node has made since it started. */
 interface RequestName {

@@ -3,13 +3,14 @@
  * all local calls on those keys share it. It outlasts a rejected call, so that the retry finds the turn at hand.
  * Otherwise the home's own agents, which need no round trip, would win every race.
  */
+import type { TurnKeys } from '../base/collections/turn-queue.ts'
 import { wireLimits } from '../base/wire-limits.ts'
 import type { Delta } from '../crdt/delta.ts'
 import { covers, type Dot, type OriginId } from '../crdt/version-vector.ts'
 import type { Peer } from '../node/machine/links.ts'
 import type { Space } from '../replica/space.ts'
 import type { NodeId } from '../wire/frame-types.ts'
-import { maxDots, type MessageOf, type TurnKeys } from './messages.ts'
+import { maxDots, type MessageOf } from './messages.ts'
 import { MissedWrites } from './missed-writes.ts'
 import { lingerMs, maxHoldMs, maxWaitMs, probeAfterMs, pullAfterMs, silenceMs } from './timing.ts'
 import type { TurnContext } from './turn-context.ts'

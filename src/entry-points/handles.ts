@@ -69,3 +69,4 @@ export {
   rejectOptions,
 } from '../crdt/handles/write-settings.ts'
 export { changeOnce, type ChangeFunction } from '../crdt/types/doc/automerge-change.ts'
+export type { RetryScope } from '../crdt/handles/retry-queue.ts'

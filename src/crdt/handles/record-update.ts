@@ -3,6 +3,7 @@ import { isFields, isObject } from '../../base/encoding/value.ts'
 import { SkeinError } from '../../base/errors.ts'
 import { limits } from '../../base/limits.ts'
 import type { Arguments } from '../type-helpers/argument-validators.ts'
+import type { RetryScope } from './retry-queue.ts'
 import { commitWhenCurrent, TransactionRun } from './transaction-run.ts'
 import { rejectOptions } from './write-settings.ts'
 
@@ -51,6 +52,8 @@ export interface RecordAccess {
   /** Runs `set` on a record that has this version. Resolves when the write is durable. Without `args`, it only checks. */
   update(key: string, args: Arguments | undefined, version: string): Promise<Updated>
   checkWaiting(call: string): void
+  /** Absent inside a transaction, which runs again as a whole. */
+  readonly retryScope?: RetryScope
 }
 
 /** Returns a copy of a read, a query row or a live event, with the method `update`. */
@@ -105,10 +108,14 @@ class UpdatableRead implements Updatable<unknown> {
       basis = { key, value, version }
       run.noteRead(key, version)
       // The function gets a frozen copy. Changing it in place would write nothing, so that must fail.
-      return decide(frozenCopy(value))
+      const fields = await decide(frozenCopy(value))
+      if (fields !== undefined) run.add({ key, type: 'record', op: 'set', args: { fields } })
+      return fields
     }
-    return commitWhenCurrent(new TransactionRun(work), ({ result }) =>
-      result === undefined ? this.#decline(basis) : this.#write(result, basis),
+    return commitWhenCurrent(
+      new TransactionRun(work),
+      ({ result }) => (result === undefined ? this.#decline(basis) : this.#write(result, basis)),
+      this.#access.retryScope ?? { owner: this, name: '' },
     )
   }
 

@@ -4,20 +4,22 @@
  * changed meanwhile, the function runs again. No turn is held while it runs.
  */
 import { AwaitableWrite } from '../../base/async/awaitable-write.ts'
-import { sleep } from '../../base/async/timers.ts'
+import { afterTick } from '../../base/async/timers.ts'
 import { anyVersion, splitBasedOn, type EntryVersions } from '../../base/based-on-validation.ts'
+import type { TurnKeys } from '../../base/collections/turn-queue.ts'
 import { SkeinError } from '../../base/errors.ts'
 import type { Arguments } from '../type-helpers/argument-validators.ts'
+import { RetryPlace, type RetryScope } from './retry-queue.ts'
 import { invalidOption } from './write-settings.ts'
 
-/** A transaction fails once it has used up both: the time since its first rejection, and the runs. Untuned. */
+/** A transaction fails once it has used up both: the time since its second run began, and the runs. Untuned. */
 const retryTimeoutMs = 30_000
 const minRuns = 5
-/** The bounds of the pause between two runs. Untuned. */
-const initialBackoffMs = 2
-const maxBackoffMs = 500
-/** The node keeps its place in the queue only during short pauses, and the turns of a dozen other nodes may come first. */
-const backoffGrowth = 1.3
+/** How long a transaction keeps its place in the retry queue: for its runs together, and for each commit. Untuned. */
+const maxRunsHoldMs = 250
+const maxCommitHoldMs = 2_000
+/** No other transaction waits for a function whose last run took this long. Untuned. */
+const slowRunMs = 1_000
 
 export interface BufferedWrite {
   readonly key: string
@@ -110,6 +112,11 @@ export class TransactionRun {
     return this.writes.push(write) - 1
   }
 
+  keys(): TurnKeys {
+    const written = new Set(this.writes.map(({ key }) => key))
+    return { written: [...written], read: [...(this.#read?.keys() ?? [])].filter((key) => !written.has(key)) }
+  }
+
   writesTo(key: string): BufferedWrite[] {
     return this.writes.filter((write) => write.key === key)
   }
@@ -159,27 +166,54 @@ export class TransactionRun {
  * Commits the first run whose reads are current. A run that has thrown or written nothing is committed too, without writes,
  * so that it never declines because of a stale read. Only `version_mismatch` leads to another run, because it shows that
  * nothing was applied.
+ *
+ * There is no backoff. The node keeps a rejected caller's place only briefly, so one that paused would starve.
  */
 export async function commitWhenCurrent<Committed>(
   first: TransactionRun,
   commit: (run: TransactionRun) => Promise<Committed>,
+  scope: RetryScope,
 ): Promise<Committed> {
   let endMs: number | undefined
-  for (let run = first, runs = 1; ; run = run.again(), runs++) {
-    if (run.ended !== undefined) await run.ended
-    if (run.failure !== undefined && !run.hasRead) throw run.failure.error
-    try {
-      const committed = await commit(run)
-      if (run.failure === undefined) return committed
-    } catch (error) {
-      const key = run.staleKey(error)
-      if (key === undefined) throw error
-      endMs ??= performance.now() + retryTimeoutMs
-      if (runs >= minRuns && performance.now() > endMs) throw contended(key, runs, error)
-      await sleep(Math.random() * Math.min(initialBackoffMs * backoffGrowth ** (runs - 1), maxBackoffMs))
-      continue
+  let place: RetryPlace | undefined
+  let holdMs = maxRunsHoldMs
+  try {
+    for (let run = first, runs = 1; ; run = run.again(), runs++) {
+      const startMs = performance.now()
+      if (run.ended !== undefined) await run.ended
+      const runMs = performance.now() - startMs
+      if (run.failure !== undefined && !run.hasRead) throw run.failure.error
+      if (runs > 1) holdMs -= runMs
+      else if (run.hasRead) place = RetryPlace.ifContended(scope, run)
+      if (place !== undefined) {
+        await place.reached
+        // The losers of a race, which now decline, can have their reads checked together.
+        if (place.written.length > 0 && run.writes.length === 0) place.leave()
+        else place.leaveAfter(maxCommitHoldMs)
+      }
+      try {
+        const committed = await commit(run)
+        if (run.failure === undefined) return committed
+      } catch (error) {
+        const key = run.staleKey(error)
+        if (key === undefined) throw error
+        if (runs >= minRuns && performance.now() > (endMs ?? Infinity)) throw contended(key, runs, error)
+        if (place?.isHeld !== true || holdMs <= 0) {
+          place?.leave()
+          place = new RetryPlace(scope, run.keys())
+          holdMs = maxRunsHoldMs
+          await place.reached
+        }
+        // The runs of an embedded node need no I/O, and would otherwise block the event loop.
+        await new Promise<void>((resolve) => afterTick(resolve))
+        place.leaveAfter(runMs < slowRunMs ? holdMs : 0)
+        endMs ??= performance.now() + retryTimeoutMs
+        continue
+      }
+      throw run.failure.error
     }
-    throw run.failure.error
+  } finally {
+    place?.leave()
   }
 }
 

@@ -54,7 +54,8 @@ export function transact<Schemas extends SpaceSchemas>(
     if (!isConditional(run)) return Promise.resolve({ receipt: write(run, versions), withoutTurn: undefined })
     return applyInTurn(access.basedOn(versions).turnFor(run.writes, undefined), () => write(run, versions))
   }
-  if (!first.hasEnded || (first.hasRead && local !== true)) return conditionalReceipt(commitWhenCurrent(first, commit))
+  if (!first.hasEnded || (first.hasRead && local !== true))
+    return conditionalReceipt(commitWhenCurrent(first, commit, access.retryScope))
   if (first.failure !== undefined) throw first.failure.error
   return isConditional(first) ? conditionalReceipt(commit(first)) : write(first, first.versions())
 }

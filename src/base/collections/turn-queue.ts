@@ -2,7 +2,14 @@
  * Requests for turns, in the order of their arrival. It is a readers-writer lock on each key. A request joins the queues
  * of all its keys at once and waits only for earlier requests, so there is no deadlock and no starvation.
  */
-import type { TurnKeys } from './messages.ts'
+
+/** The entries of one write. */
+export interface TurnKeys {
+  /** Those that it changes on a condition. No other node has a turn on them meanwhile. */
+  readonly written: readonly string[]
+  /** Its premises, which other turns may also have as premises. */
+  readonly read: readonly string[]
+}
 
 interface KeyQueue<Request> {
   /** Whether each request writes the key. */
@@ -14,6 +21,15 @@ export class TurnQueue<Request extends TurnKeys> {
   readonly #queues = new Map<string, KeyQueue<Request>>()
   /** The requests that were added, or have moved up, since `takeUnblocked`. */
   readonly #moved = new Set<Request>()
+
+  get isEmpty(): boolean {
+    return this.#queues.size === 0
+  }
+
+  /** Reports whether a new request for these keys would have to wait. */
+  wouldBlock({ written, read }: TurnKeys): boolean {
+    return written.some((key) => this.#queues.has(key)) || read.some((key) => (this.#queues.get(key)?.writers ?? 0) > 0)
+  }
 
   add(request: Request): void {
     for (const key of request.written) this.#join(key, request, true)
