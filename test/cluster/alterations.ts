@@ -316,7 +316,9 @@ export const alterations: Readonly<Record<string, Alteration>> = {
     description: 'gives a turn to every node that asks',
     check: 'one winner',
     only: 'outages',
-    edits: [{ file: 'src/coordination/turn-queue.ts', from: 'return queue.writers === 0 ||', to: 'return true ||' }],
+    edits: [
+      { file: 'src/base/collections/turn-queue.ts', from: 'return queue.writers === 0 ||', to: 'return true ||' },
+    ],
   },
   'early-turn': {
     description: "begins a turn before the previous winner's write has arrived",
