@@ -64,6 +64,9 @@ export class Home {
   /** The writes that polled peers had, and this node lacks. They may concern any entry. */
   readonly #missing = new Map<Peer, readonly Dot[]>()
   #isPollDue = false
+  /** When the oldest turn that has ended since the last report of progress was asked for. */
+  #oldestEndedMs = Infinity
+  #reportedMs = -Infinity
   #removals: Removals
   /** The baseline that was last sent on each link. */
   readonly #baselines = new WeakMap<Peer, ReadonlyVector>()
@@ -102,6 +105,7 @@ export class Home {
   release(node: NodeId, { id, dots }: MessageOf<'release'>, nowMs: number): void {
     const request = this.#askers.get(node)?.requests.get(id)
     if (request === undefined) return
+    if (request.grantedMs !== undefined) this.#oldestEndedMs = Math.min(this.#oldestEndedMs, request.askedMs)
     const [dot] = dots
     if (dot !== undefined) {
       this.#remember(request, { dots: [dot], isDoubtful: false, endedMs: nowMs })
@@ -145,6 +149,17 @@ export class Home {
       this.#awaited.delete(node)
       this.#isPollDue = true
     }
+    if (nowMs - this.#reportedMs >= silenceMs) this.#reportProgress(nowMs)
+  }
+
+  /** Keeps the nodes in a long queue from taking it for a fault. Only earlier turns count, so every wait is finite. */
+  #reportProgress(nowMs: number): void {
+    for (const { requests } of this.#askers.values())
+      for (const { node, id, askedMs, grantedMs } of requests.values())
+        if (grantedMs === undefined && askedMs >= this.#oldestEndedMs && nowMs - askedMs >= maxWaitMs / 2)
+          this.#context.send(node, { kind: 'advanced', space: this.#space.id, id })
+    this.#oldestEndedMs = Infinity
+    this.#reportedMs = nowMs
   }
 
   /** Grants every turn that can begin. */

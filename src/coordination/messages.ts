@@ -29,6 +29,8 @@ interface Bodies {
   readonly pong: { readonly id: number }
   /** Every later grant on this link also requires `dots`, until the next baseline. */
   readonly baseline: { readonly space: SpaceId; readonly dots: readonly Dot[] }
+  /** The request still waits, but earlier turns have ended. */
+  readonly advanced: RequestName
 }
 
 export type MessageOf<Kind extends keyof Bodies> = Bodies[Kind] & { readonly kind: Kind }
@@ -58,6 +60,7 @@ const bodies: { readonly [Kind in keyof Bodies]: Part<Bodies[Kind]> } = {
   ping: recordPart({ id: uint }),
   pong: recordPart({ id: uint }),
   baseline: recordPart({ space: spaceId, dots }),
+  advanced: recordPart(name),
 }
 const kinds = Object.keys(bodies) as readonly (keyof Bodies)[]
 

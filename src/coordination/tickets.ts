@@ -53,7 +53,7 @@ interface Ticket {
   state: TicketState
   /** Since when the ticket has been in progress without a turn. */
   waitingSinceMs: number | undefined
-  /** Since when its calls have neither written nor been rejected. A long queue that advances is no fault. */
+  /** Since when its calls have neither written nor been rejected, and its queue has not advanced. */
   blockedSinceMs: number | undefined
   /** Wake the calls that wait. */
   sleepers: (() => void)[]
@@ -198,6 +198,12 @@ export class Tickets {
     ticket.state = { kind: 'granted', sinceMs: nowMs, grant: { ...grant, dots: [...baseline, ...grant.dots] } }
     this.#granted.add(ticket)
     this.#due.add(ticket)
+  }
+
+  /** A long queue that advances is no fault. */
+  advanced(from: NodeId, { id }: MessageOf<'advanced'>): void {
+    const ticket = this.#byId.get(id)
+    if (from === this.#home?.node && ticket?.state.kind === 'asked') ticket.blockedSinceMs = undefined
   }
 
   refused(from: NodeId, { id, lacksSpace }: MessageOf<'refuse'>): void {

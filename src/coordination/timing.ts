@@ -14,7 +14,7 @@ export const pullAfterMs = 50
 export const lingerMs = 50
 /** How long a node keeps a turn for calls that it has woken. */
 export const maxHoldMs = 250
-/** Ends any wait for peers and any turn, whatever the peers claim. */
+/** Ends any turn, and any wait for peers during which the queue does not advance. */
 export const maxWaitMs = 2_000
 /** Ends the wait of a call on a node that is too busy to use its turns. It is also the default timeout of a write. */
 export const maxCallMs = 30_000

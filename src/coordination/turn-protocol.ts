@@ -128,6 +128,8 @@ export class TurnProtocol implements Protocol<TurnMessage | undefined> {
         return space && this.#homes.get(space)?.release(from, message, nowMs)
       case 'grant':
         return space && this.#tickets.get(space)?.granted(from, message, nowMs)
+      case 'advanced':
+        return space && this.#tickets.get(space)?.advanced(from, message)
       case 'refuse':
         return space && this.#tickets.get(space)?.refused(from, message)
       case 'poll':

@@ -416,6 +416,7 @@ function frames(): Frame[] {
         { kind: 'ping', id: 1 },
         { kind: 'pong', id: 1 },
         { kind: 'baseline', space: id, dots: [{ origin: a, seq: 2 }] },
+        { kind: 'advanced', space: id, id: 3 },
       ] as const
     ).map((message) => encodeMessage(turnsChannel, message)),
     {

@@ -325,6 +325,7 @@ const turns: Target = {
       { kind: 'ping', id: 1 },
       { kind: 'pong', id: 70_000 },
       { kind: 'baseline', space: name.space, dots },
+      { kind: 'advanced', ...name },
     ]
     return messages.map((message) => encodeMessage(turnsChannel, message).body)
   },

@@ -1,11 +1,22 @@
 /** Faults of the channel of turns alone, which leave the links and the other protocols intact. */
 import type { Prng } from '../../../src/base/prng.ts'
 import type { TurnMessage } from '../../../src/coordination/messages.ts'
+import { Tickets } from '../../../src/coordination/tickets.ts'
 import type { NodeRun } from '../../../packages/testing/sim/node-driver.ts'
 
 /** A node of 0.5 ignores the channel. */
 export function ignoreChannel({ turns }: NodeRun): void {
   turns.receive = () => undefined
+}
+
+/** Calls `listener` for each report of progress that reaches the node, also from itself. */
+export function observeProgress({ turns }: NodeRun, listener: () => void): void {
+  const ticketsOf = turns.ticketsOf.bind(turns)
+  function advanced(this: Tickets, ...report: Parameters<Tickets['advanced']>): void {
+    listener()
+    Tickets.prototype.advanced.apply(this, report)
+  }
+  turns.ticketsOf = (space) => Object.assign(ticketsOf(space), { advanced })
 }
 
 /** While `isActive`, some messages are lost, and others are followed by a forged one. */

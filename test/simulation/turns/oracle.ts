@@ -47,6 +47,7 @@ export class TurnOracle {
   /** By node index. Until every node has made one increment, no node's further ones are counted. */
   readonly #increments = new Map<number, number>()
   readonly #lastIdleSendMs = new Map<number, number>()
+  readonly #advancedMs = new Map<number, number>()
   readonly #slowCalls = new Map<number, number>()
   /** The nodes that have had no turn since the faults ended. */
   readonly #awaitingTurn = new Set<Host>()
@@ -74,6 +75,11 @@ export class TurnOracle {
 
   awaitsTurn(host: Host): boolean {
     return this.#awaitingTurn.has(host)
+  }
+
+  /** The home has told a node that its queue advances. */
+  advanced({ index }: Host): void {
+    this.#advancedMs.set(index, this.#context.now)
   }
 
   began(): void {
@@ -192,7 +198,8 @@ export class TurnOracle {
     const context = this.#context
     const waitedMs = endedMs - startedMs
     const isOneFault = !['calm', 'stalls', 'chaos'].includes(this.#climate)
-    if (waitedMs > (isOneFault ? maxWaitForOneFaultMs : maxWaitMs))
+    const blockedMs = endedMs - Math.max(startedMs, this.#advancedMs.get(host.index) ?? startedMs)
+    if (isOneFault ? waitedMs > maxWaitForOneFaultMs : blockedMs > maxWaitMs)
       context.violate('bounded waits', `${describe(call)} has waited for ${waitedMs} ms`)
     if (!isOneFault || waitedMs <= slowMs || keysOf(call)[0]?.startsWith(probePrefix) !== true) return
     this.#count('an uncontended write paid for a fault')

@@ -13,7 +13,7 @@ import {
 } from '../../support/races/programs.ts'
 import { openConflicts } from '../checkers/conflicts.ts'
 import { agentOf, makeCall, makeDecision, takesTurn, type Call, type EndedCall } from './calls.ts'
-import { ignoreChannel, spoilChannel } from './faulty-channel.ts'
+import { ignoreChannel, observeProgress, spoilChannel } from './faulty-channel.ts'
 import { hotKey, probePrefix, programPrefix, readRecord, TurnOracle } from './oracle.ts'
 import { RaceOracle } from './race-oracle.ts'
 import { climateOf, racesFromMs, racesUntilMs } from './scenarios.ts'
@@ -197,6 +197,7 @@ export function racingAgents(context: CheckerContext): Checker {
 
   return {
     opened: (host: Host, run: NodeRun) => {
+      observeProgress(run, () => oracle.advanced(host))
       if (climate === 'chaos') spoilChannel(run, chance.fork(host.index), () => !context.healed)
       if (climate === 'old peer' && host.index === 0) ignoreChannel(run)
       if (!hasAgents(host)) return
