@@ -13,6 +13,7 @@ import {
   type Entries,
   type SwapOutcome,
 } from './deployment.ts'
+import type { Bank } from './transfers.ts'
 
 const spaceName = 'bench'
 
@@ -22,6 +23,8 @@ export interface SkeinBenchClient extends Client {
   readonly synced: Entries
   /** Writes with `local: true`. */
   readonly local: Entries
+  readonly space: ClientSpace
+  countConflicts(): Promise<number>
 }
 
 export interface SkeinDeployment extends Deployment {
@@ -63,8 +66,10 @@ export async function startSkein(dir: string): Promise<SkeinDeployment> {
       const space = client.space(spaceName)
       return {
         ...entriesOf(space.as({ durability: 'os' })),
+        space: space.as({ durability: 'os' }),
         synced: entriesOf(space),
         local: entriesOf(space.as({ durability: 'os', local: true })),
+        countConflicts: async () => (await Array.fromAsync(client.conflicts.list())).length,
         [Symbol.asyncDispose]: () => client.close(),
       }
     },
@@ -72,6 +77,29 @@ export async function startSkein(dir: string): Promise<SkeinDeployment> {
   }
   for (const host of hosts) await deployment.start(host)
   return deployment
+}
+
+export async function bankOf(skein: SkeinDeployment): Promise<Bank> {
+  const home = await skein.settled()
+  return {
+    name: skein.name,
+    hasGoals: true,
+    delay: (delayMs) => skein.servers.delay(delayMs),
+    async connect(host) {
+      const client = await skein.connect((home + host) % hosts.length)
+      return {
+        async transact(accounts, decide) {
+          await client.space.transact(async (tx) => {
+            const records = accounts.map((account) => tx.record<{ balance: number }>(account))
+            const reads = await Promise.all(records.map((record) => record.get()))
+            const balances = decide(reads.map(({ value }) => value?.balance ?? 0))
+            for (const [at, balance] of balances.entries()) records[at]?.set({ balance })
+          })
+        },
+        [Symbol.asyncDispose]: () => client[Symbol.asyncDispose](),
+      }
+    },
+  }
 }
 
 function entriesOf(space: ClientSpace): Entries {

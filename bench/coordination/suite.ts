@@ -1,12 +1,14 @@
-/** Conditional writes on three daemons, beside the compare-and-set of JetStream with three replicas. */
+/** Conditional writes on three daemons, beside the compare-and-set of JetStream with three replicas, and Redis. */
 import { installPackages, versions } from '../convergence/competitors/packages.ts'
 import { programVersion } from '../convergence/competitors/program.ts'
 import { endWithSignals, say } from '../convergence/run.ts'
+import { exactly } from '../harness/measure.ts'
 import type { Figure, Outcome, Plan, Suite } from '../harness/scenario.ts'
 import { inFolder } from '../harness/temp-dir.ts'
 import { connectAll, type Deployment } from './deployment.ts'
 import { faults, underFault } from './faults.ts'
-import { startSkein, type SkeinDeployment } from './skein.ts'
+import { bankOf, startSkein, type SkeinDeployment } from './skein.ts'
+import { contendedTransfers, uncontendedTransfers, type Bank } from './transfers.ts'
 import { hotKey, oneClient, uncontended, warmUp } from './updates.ts'
 
 /** One way. The goal is for the time of an uncontended update, relative to that of JetStream. */
@@ -21,8 +23,12 @@ const sizes = {
   quick: { warmUpWrites: 40, latencyRounds: 1, rounds: 1, sliceMs: 200, creations: 100, faultMs: 1_000 },
 } as const
 
-/** The packages of NATS may not be installed, so the compiler must not follow this import. */
+/** The packages of NATS and Redis may not be installed, so the compiler must not follow these imports. */
 const jetStreamAdapter = new URL('../convergence/competitors/nats-compare-and-set.ts', import.meta.url).href
+const redisAdapter = new URL('../convergence/competitors/redis-transactions.ts', import.meta.url).href
+
+/** One way. */
+const transferDelayMs = 30
 
 async function withDeployments(
   measure: (skein: SkeinDeployment, jetStream: Deployment) => Promise<Outcome>,
@@ -92,9 +98,46 @@ async function faulty(skein: Deployment, jetStream: Deployment, { quick, progres
   return { figures, notes: [...reasons].slice(0, 10).map((reason) => `A call failed in ${reason}`) }
 }
 
+async function transfers({ quick, progress }: Plan): Promise<Outcome> {
+  const version = programVersion('redis-server')
+  const missing = version === undefined ? 'redis-server is not installed' : await installPackages(say)
+  if (missing !== undefined) return { figures: [], leftOut: missing }
+  const { startRedisBank } = (await import(redisAdapter)) as {
+    startRedisBank: (stack: AsyncDisposableStack, dir: string) => Promise<Bank>
+  }
+  endWithSignals()
+  return inFolder(async (dir) => {
+    await using stack = new AsyncDisposableStack()
+    const skein = stack.use(await startSkein(dir))
+    const ours = await bankOf(skein)
+    const theirs = await startRedisBank(stack, dir)
+    // WATCH is a state of the connection, so the agents of Redis cannot share one.
+    const sharing = { ...ours, name: 'Skein, one client per host' }
+    const sliceMs = quick ? 1_000 : 4_000
+    const figures: Figure[] = []
+    progress('warming up')
+    for (const bank of [ours, theirs]) await contendedTransfers(bank, sliceMs / 2)
+    for (const delayMs of [0, transferDelayMs]) {
+      for (const bank of [ours, sharing, theirs]) {
+        progress(`${delayMs} ms: contended, ${bank.name}`)
+        await bank.delay(delayMs)
+        const durationMs = sliceMs * (delayMs === 0 ? 1 : 2)
+        figures.push(...atDelay(delayMs, await contendedTransfers(bank, durationMs, bank === sharing)))
+      }
+    }
+    progress('uncontended')
+    for (const bank of [ours, theirs])
+      figures.push(...(await uncontendedTransfers(bank, transferDelayMs, quick ? 3 : 9)))
+    const conflicts = await stack.use(await skein.connect(0)).countConflicts()
+    figures.push({ name: 'conflicts, Skein', unit: 'entries', value: exactly(conflicts), goal: { atMost: 0 } })
+    return { figures, notes: [`redis-server ${version}, ${versions('@redis/client')}.`] }
+  })
+}
+
 export const coordination: Suite = {
   name: 'coordination',
-  description: "conditional writes on three daemons, beside JetStream R3's compare-and-set (needs nats-server)",
+  description:
+    'conditional writes on three daemons, beside JetStream R3 and Redis (needs nats-server and redis-server)',
   scenarios: [
     {
       name: 'healthy',
@@ -105,6 +148,11 @@ export const coordination: Suite = {
       name: 'faults',
       measures: 'three hosts race for ten cards a second, while the home or the leader fails',
       run: (plan) => withDeployments((skein, jetStream) => faulty(skein, jetStream, plan)),
+    },
+    {
+      name: 'transfers',
+      measures: 'transactions beside Redis with WATCH and MULTI, at 0 and 30 ms one way between the hosts',
+      run: transfers,
     },
   ],
 }

@@ -27,7 +27,7 @@ function newKey(): string {
   return `key-${keyCount++}`
 }
 
-/** The retry loop of both systems, with the pauses of `update(fn)`. Returns undefined if it gave up at `endMs`. */
+/** The retry loop of both systems, with exponential backoff. Returns undefined if it gave up at `endMs`. */
 async function increment(entries: Entries, key: string, endMs: number): Promise<SwapOutcome | undefined> {
   for (let backoffMs = 2; performance.now() < endMs; backoffMs = Math.min(1.3 * backoffMs, 500)) {
     const read = await entries.get(key)

@@ -8,7 +8,7 @@ import type { Address, Hub, HubPlace, OpenNode, Place, System } from '../system.
 const channel = 'changes'
 const reconnectMs = 100
 
-function startServer(address: Address, dir: string, options: readonly string[]): Promise<Hub> {
+export function startServer(address: Address, dir: string, options: readonly string[]): Promise<Hub> {
   mkdirSync(dir, { recursive: true })
   const place = ['--bind', address.host, '--port', String(address.port), '--dir', dir]
   return running('redis-server', [...place, '--save', '', ...options], address)
