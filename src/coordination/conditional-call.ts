@@ -1,5 +1,4 @@
 /** One call of a conditional write: whether it needs a turn, on which keys, and for how long it waits. */
-import type { TurnKeys } from '../base/collections/turn-queue.ts'
 import { utf8Length } from '../base/encoding/bytes.ts'
 import { SkeinError } from '../base/errors.ts'
 import { limits } from '../base/limits.ts'
@@ -14,6 +13,7 @@ import type { PlannedWrite, PlannedOperation } from '../node/hooks.ts'
 import type { Space } from '../replica/space.ts'
 import { LateWrites } from './late-writes.ts'
 import { maxKeyBytes } from './messages.ts'
+import type { TicketKeys } from './tickets.ts'
 import { maxCallMs, maxCatchUpMs, silenceMs } from './timing.ts'
 import type { TurnProtocol } from './turn-protocol.ts'
 
@@ -35,7 +35,7 @@ export class ConditionalCall {
   readonly #space: Space
   readonly #write: PlannedWrite
   /** The keys for which the call has last waited, or has the turn. */
-  #keys: TurnKeys | undefined
+  #keys: TicketKeys | undefined
   #startedMs: number | undefined
   #giveUpAtMs: number | undefined
   /** What a read still waits for after its turn. */
@@ -79,7 +79,7 @@ export class ConditionalCall {
   }
 
   /** Returns for how long a call without a turn may sleep, or undefined if it goes on. */
-  #pause(keys: TurnKeys, nowMs: number): number | undefined {
+  #pause(keys: TicketKeys, nowMs: number): number | undefined {
     const tickets = this.#protocol.ticketsOf(this.#space)
     const isRead = this.#write.awaited !== undefined
     const { timeoutMs = isRead ? maxCatchUpMs : maxCallMs } = this.#write
@@ -96,6 +96,20 @@ export class ConditionalCall {
     }
     const leftMs = (this.#giveUpAtMs ??= nowMs + maxCallMs) - nowMs
     return leftMs <= 0 ? undefined : Math.min(leftMs, waitedMs < timeoutMs ? timeoutMs - waitedMs : silenceMs)
+  }
+
+  /** Whether a call on one of its entries is waiting on this node, or has just been rejected. */
+  get isContended(): boolean {
+    const { operations, versions = {} } = this.#write
+    const hasTicket = (key: string): boolean => this.#protocol.hasTicket(this.#space, key)
+    return Object.keys(versions).some(hasTicket) || operations.some(({ key }) => hasTicket(key))
+  }
+
+  /** For a call that has written nothing, and has not called `wait`. Returns whether it was based on an old version. */
+  noteIfStale(handle: LocalHandle): boolean {
+    if (!isStale(handle, this.#space, this.#write)) return false
+    this.#protocol.ticketsOf(this.#space).rejected(keysOf(handle, this.#write).keys)
+    return true
   }
 
   /** Asks for the turn without waiting for it. */
@@ -120,8 +134,8 @@ export class ConditionalCall {
 /** Returns the keys on which another node's write could race with this one, as far as they fit into a request. */
 function keysOf(
   handle: LocalHandle,
-  { operations, versions = {}, announced = [], awaited = [] }: PlannedWrite,
-): { readonly keys: TurnKeys; readonly isComplete: boolean } {
+  { operations, versions = {}, announced = [], awaited = [], caller }: PlannedWrite,
+): { readonly keys: TicketKeys; readonly isComplete: boolean } {
   const byKey = Map.groupBy(operations, ({ key }) => key)
   const isFence = ({ type, op }: PlannedOperation): boolean => type === 'claim' && op === 'check'
   // An operation that follows another on its entry cannot be tried alone.
@@ -138,7 +152,7 @@ function keysOf(
   // A key has a header of up to 3 bytes.
   const fits = (key: string): boolean => (isKey(key) || isRecordKey(key)) && (freeBytes -= 3 + utf8Length(key)) >= 0
   return {
-    keys: { written: [...written].sort().filter(fits), read: read.sort().filter(fits) },
+    keys: { written: [...written].sort().filter(fits), read: read.sort().filter(fits), caller },
     isComplete: freeBytes >= 0,
   }
 }

@@ -52,3 +52,14 @@ test('[OW1] no call in a long queue that advances goes on without its turn', () 
     tickets.wrote(keys)
   }
 })
+
+test('[OW1] a faster client of the same node does not take the turn that is kept for a retry', () => {
+  const { tickets, tick } = ownHome()
+  const slow = { written: ['k'], read: [], caller: 'slow' }
+  const fast = { ...slow, caller: 'fast' }
+  for (const keys of [slow, fast]) tickets.enter(keys, wake)
+  while (tickets.enter(slow, wake) === undefined) tick()
+  tickets.rejected(slow)
+  tick()
+  expect([tickets.enter(fast, wake), tickets.enter(slow, wake)]).toEqual([undefined, false])
+})

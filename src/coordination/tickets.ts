@@ -1,7 +1,7 @@
 /**
  * This node's requests for turns in one space. A *ticket* is the node's place in the home's queue for a set of keys, and
- * all local calls on those keys share it. It outlasts a rejected call, so that the retry finds the turn at hand.
- * Otherwise the home's own agents, which need no round trip, would win every race.
+ * the local calls on those keys share it, unless their callers differ. It outlasts a rejected call, so that the retry
+ * finds the turn at hand. Otherwise the home's own agents, which need no round trip, would win every race.
  */
 import type { TurnKeys } from '../base/collections/turn-queue.ts'
 import { wireLimits } from '../base/wire-limits.ts'
@@ -28,6 +28,11 @@ const maxInProgress = 256
  */
 const overdueMs = 5_000
 
+export interface TicketKeys extends TurnKeys {
+  /** See `PlannedWrite.caller`. */
+  readonly caller?: string | undefined
+}
+
 type TicketState =
   /** One call was rejected. The node asks only if another follows. */
   | { readonly kind: 'noted' }
@@ -47,7 +52,7 @@ type TicketState =
 
 interface Ticket {
   readonly name: string
-  readonly keys: TurnKeys
+  readonly keys: TicketKeys
   /** The id of the request that the home has, if any. */
   id: number | undefined
   state: TicketState
@@ -117,13 +122,17 @@ export class Tickets {
     return this.#missed?.areAwaited === true
   }
 
+  has(key: string): boolean {
+    return this.#byKey.has(key)
+  }
+
   // Calls, which occur between steps.
 
   /**
    * If the call may go on, returns whether it does so without its turn. The caller must then write synchronously, and
    * call `wrote`. Otherwise returns undefined, and calls `wake` once it may go on or one of the entries has changed.
    */
-  enter(keys: TurnKeys, wake: () => void): boolean | undefined {
+  enter(keys: TicketKeys, wake: () => void): boolean | undefined {
     const ticket = this.#byName.get(nameOf(keys)) ?? this.#add(keys)
     if (ticket.state.kind === 'open') return ticket.state.withoutTurn
     if (ticket.state.kind === 'noted') this.#enqueue(ticket)
@@ -133,20 +142,20 @@ export class Tickets {
   }
 
   /** Returns the earlier writes without which the present turn has begun. */
-  missingOf(keys: TurnKeys): readonly Dot[] {
+  missingOf(keys: TicketKeys): readonly Dot[] {
     const state = this.#byName.get(nameOf(keys))?.state
     return state?.kind === 'open' ? state.missing : []
   }
 
   /** A call is likely to follow soon. */
-  expect(keys: TurnKeys): void {
+  expect(keys: TicketKeys): void {
     const ticket = this.#byName.get(nameOf(keys)) ?? this.#add(keys)
     if (ticket.state.kind === 'noted') this.#enqueue(ticket)
     this.#keep(ticket, silenceMs)
   }
 
   /** A call has used the turn, which therefore ends. */
-  wrote(keys: TurnKeys): void {
+  wrote(keys: TicketKeys): void {
     const ticket = this.#byName.get(nameOf(keys))
     if (ticket?.state.kind !== 'open') return
     ticket.state.isUsed = true
@@ -155,7 +164,7 @@ export class Tickets {
   }
 
   /** A call was based on an old version, and its caller may retry. */
-  rejected(keys: TurnKeys): void {
+  rejected(keys: TicketKeys): void {
     const ticket = this.#byName.get(nameOf(keys))
     if (ticket?.state.kind === 'noted') this.#enqueue(ticket)
     if (ticket?.sleepers.length === 0) ticket.blockedSinceMs = undefined
@@ -163,13 +172,13 @@ export class Tickets {
   }
 
   /** A call no longer needs the turn for which it has waited. */
-  withdraw(keys: TurnKeys): void {
+  withdraw(keys: TicketKeys): void {
     const ticket = this.#byName.get(nameOf(keys))
     if (ticket !== undefined) this.#keep(ticket, 0)
   }
 
   /** A call has stopped waiting before it was woken. The ticket ends, unless other calls enter again. */
-  abandon(keys: TurnKeys): void {
+  abandon(keys: TicketKeys): void {
     const ticket = this.#byName.get(nameOf(keys))
     if (ticket !== undefined) this.#wake(ticket, 0)
   }
@@ -316,7 +325,8 @@ export class Tickets {
     const id = (ticket.id = this.#context.nextId())
     this.#byId.set(id, ticket)
     ticket.state = { kind: 'asked' }
-    this.#context.send(home, { kind: 'ask', space: this.#space.id, id, ...ticket.keys, hasMoved: this.#hasMoved })
+    const { written, read } = ticket.keys
+    this.#context.send(home, { kind: 'ask', space: this.#space.id, id, written, read, hasMoved: this.#hasMoved })
     this.#hasMoved = false
   }
 
@@ -420,7 +430,7 @@ export class Tickets {
     ticket.id = undefined
   }
 
-  #add(keys: TurnKeys): Ticket {
+  #add(keys: TicketKeys): Ticket {
     const name = nameOf(keys)
     const state = { kind: 'noted' } as const
     const ticket: Ticket = {
@@ -452,6 +462,6 @@ export class Tickets {
   }
 }
 
-function nameOf({ written, read }: TurnKeys): string {
-  return JSON.stringify([written, read])
+function nameOf({ written, read, caller }: TicketKeys): string {
+  return JSON.stringify([written, read, caller])
 }

@@ -68,6 +68,10 @@ export class TurnProtocol implements Protocol<TurnMessage | undefined> {
     return tickets
   }
 
+  hasTicket(space: Space, key: string): boolean {
+    return this.#tickets.get(space)?.has(key) === true
+  }
+
   /** Gives up all of this node's turns, and wakes the calls that wait. */
   close(): void {
     for (const tickets of this.#tickets.values()) tickets.close()

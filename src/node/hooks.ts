@@ -81,6 +81,11 @@ export interface PlannedWrite {
   readonly operations: readonly PlannedOperation[]
   readonly versions: EntryVersions | undefined
   readonly agent: string
+  /**
+   * The session of a client that may retry after a rejection. It has a place of its own in the queue, even on a node
+   * without peers, because a faster client would otherwise take every turn.
+   */
+  readonly caller?: string | undefined
   /** Keys on which the call takes a turn as if it wrote them on a condition. */
   readonly announced?: readonly string[]
   /** Keys on which the call takes a turn as if they were its premises. */
@@ -143,8 +148,8 @@ export interface NodeHooks {
   /** An operation on a text is about to run outside a transaction. The hook may write first. */
   beforeTextOperation?(space: Space, key: string, operation: string): void
   /**
-   * Returns the turn for which a write must wait on a node that has peers. It may be called within a transaction. At
-   * most one component implements this.
+   * Returns the turn for which a write must wait. It may be called within a transaction. At most one component
+   * implements this.
    */
   turnFor?(space: Space, write: PlannedWrite): WriteTurn
   /** A local write is about to be applied. The hook may amend it, or throw to reject it. */

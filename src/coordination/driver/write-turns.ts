@@ -12,6 +12,7 @@ export function coordinationHooks(node: SkeinNode): WriteTurns {
   return new WriteTurns({
     protocol: node.machine.attach((context) => new TurnProtocol(context)),
     isOpen: node.core.isOpen,
+    hasPeers: () => node.machine.hasPeers,
     handleOf: (space, agent) =>
       node.handleOf(space).withOnly({ agent, durability: 'memory', allowReserved: true, skipsTurn: true }),
     planStep: () => node.driver.wrote(),
@@ -21,6 +22,7 @@ export function coordinationHooks(node: SkeinNode): WriteTurns {
 interface TurnHost {
   readonly protocol: TurnProtocol
   readonly isOpen: () => boolean
+  hasPeers(): boolean
   /** Returns a handle that writes without a turn. During a first catch-up it fails as the write will, so that does not wait. */
   handleOf(space: Space, agent: string): SpaceHandle
   /** Makes the machine take a step after the current synchronous work. */
@@ -69,6 +71,7 @@ class CallTurn implements WriteTurn {
   readonly #space: Space
   readonly #agent: string
   readonly #call: ConditionalCall
+  #isSkipped = false
 
   constructor(turns: WriteTurns, space: Space, write: PlannedWrite) {
     this.#turns = turns
@@ -81,9 +84,16 @@ class CallTurn implements WriteTurn {
     return this.#call.withoutTurn
   }
 
+  /** Without peers, turns only keep a slow client from starving, so an uncontended call needs none. */
+  get #isNeeded(): boolean {
+    return this.#turns.host.hasPeers() || this.#call.isContended
+  }
+
   wait(): Promise<void> | undefined {
     const { host, pauses } = this.#turns
     if (!host.isOpen() || this.#space.deleted) return undefined
+    this.#isSkipped = !this.#isNeeded
+    if (this.#isSkipped) return undefined
     host.planStep()
     const woken = Promise.withResolvers<void>()
     const leftMs = this.#call.wait(host.handleOf(this.#space, this.#agent), performance.now(), woken.resolve)
@@ -101,15 +111,19 @@ class CallTurn implements WriteTurn {
 
   prepare(): void {
     const { host } = this.#turns
-    if (!host.isOpen() || this.#space.deleted) return
+    if (!host.isOpen() || this.#space.deleted || !this.#isNeeded) return
     host.planStep()
     this.#call.prepare(host.handleOf(this.#space, this.#agent))
   }
 
   end(hasWritten: boolean): void {
     const { host, counts } = this.#turns
-    if (!host.isOpen() || !this.#call.end(hasWritten)) return
-    if (hasWritten) counts[this.withoutTurn ? 'without_turn' : 'in_turn']++
+    if (!host.isOpen()) return
+    const mayBeStale = this.#isSkipped && !hasWritten && !this.#space.deleted
+    this.#isSkipped = false
+    if (mayBeStale && this.#call.noteIfStale(host.handleOf(this.#space, this.#agent))) host.planStep()
+    if (!this.#call.end(hasWritten)) return
+    if (hasWritten && host.hasPeers()) counts[this.withoutTurn ? 'without_turn' : 'in_turn']++
     host.planStep()
   }
 }

@@ -34,6 +34,7 @@ export function turnOf(
   caller: Caller,
   operations: readonly KeyedOperation[],
   request: TurnArguments,
+  session?: string,
 ): RequestTurn | undefined {
   const { key, basedOn, announce: announced = [], local } = request
   if (local === true) return undefined
@@ -47,7 +48,8 @@ export function turnOf(
   const mayCreateSpace =
     operations.length + announced.length > 0 ||
     Object.keys(versions ?? {}).some((read) => hasPermission(caller, 'write', request.space, read))
-  return new RequestTurn(node, request, { operations, versions, announced, agent, timeoutMs }, mayCreateSpace)
+  const write = { operations, versions, announced, agent, timeoutMs, caller: versions && session }
+  return new RequestTurn(node, request, write, mayCreateSpace)
 }
 
 /**
@@ -89,13 +91,13 @@ export class RequestTurn implements WriteTurn {
   }
 
   get withoutTurn(): boolean {
-    return this.#turn?.withoutTurn ?? this.#node.machine.hasPeers
+    return this.#node.machine.hasPeers && (this.#turn?.withoutTurn ?? true)
   }
 
   wait(): Promise<void> | undefined {
-    if (!this.#node.machine.hasPeers || this.failure !== undefined) return undefined
+    if (this.failure !== undefined) return undefined
     const space = this.#node.replica.find(this.#request.space) ?? this.#createSpace()
-    if (space !== this.#space) this.#turn = space && this.#node.turnFor(space, this.#write)
+    if (space !== this.#space || this.#turn === undefined) this.#turn = space && this.#node.turnFor(space, this.#write)
     this.#space = space
     try {
       return this.#turn?.wait()
@@ -121,7 +123,7 @@ export class RequestTurn implements WriteTurn {
     const { replica } = this.#node
     const { operations, versions = {}, agent } = this.#write
     const { allowReserved = false, deadline = Infinity } = this.#request
-    if (!this.#mayCreateSpace || this.#node.now() > deadline) return undefined
+    if (!this.#mayCreateSpace || !this.#node.machine.hasPeers || this.#node.now() > deadline) return undefined
     try {
       const handle = this.#node
         .space(this.#request.space)

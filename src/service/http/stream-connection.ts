@@ -291,7 +291,8 @@ export class StreamConnection {
     for (const message of this.#lookahead.after(this.#frames, this.#gated)) {
       const { id: _id, do: name, ownWrites: _ownWrites, ...args } = message
       const operation = registry.operationsByName.get(name)
-      if (operation !== undefined) anticipate(operation, { service, caller: this.#caller }, args)
+      if (operation !== undefined)
+        anticipate(operation, { service, caller: this.#caller, session: this.#session }, args)
     }
   }
 
