@@ -4,7 +4,7 @@ import type { NodeId } from '../wire/frame-types.ts'
 import { Home } from './home.ts'
 import type { TurnMessage } from './messages.ts'
 import { Tickets } from './tickets.ts'
-import { maxWaitMs, tickMs } from './timing.ts'
+import { lingerMs, maxWaitMs, tickMs } from './timing.ts'
 import type { TurnContext } from './turn-context.ts'
 
 /** A node that is its own home. Each message takes one tick. */
@@ -62,4 +62,18 @@ test('[OW1] a faster client of the same node does not take the turn that is kept
   tickets.rejected(slow)
   tick()
   expect([tickets.enter(fast, wake), tickets.enter(slow, wake)]).toEqual([undefined, false])
+})
+
+test('a client that keeps retrying has more time, until it waits with other keys', () => {
+  const { tickets, tick } = ownHome()
+  const retry = { written: ['k'], read: [], caller: 'client' }
+  for (let runs = 0; runs < 2; runs++) {
+    tickets.rejected(retry)
+    for (let ms = 0; ms < 2 * lingerMs; ms += tickMs) tick()
+  }
+  expect(tickets.enter(retry, wake)).toBe(false)
+  const decline = { ...retry, written: [], read: ['k'] }
+  let waitedMs = 0
+  for (; tickets.enter(decline, wake) === undefined; waitedMs += tickMs) tick()
+  expect(waitedMs).toBeLessThan(lingerMs)
 })

@@ -12,7 +12,7 @@ import type { Space } from '../replica/space.ts'
 import type { NodeId } from '../wire/frame-types.ts'
 import { maxDots, type MessageOf } from './messages.ts'
 import { MissedWrites } from './missed-writes.ts'
-import { lingerMs, maxHoldMs, maxWaitMs, probeAfterMs, pullAfterMs, silenceMs } from './timing.ts'
+import { lingerMs, maxHoldMs, maxWaitMs, probeAfterMs, pullAfterMs, silenceMs, tickMs } from './timing.ts'
 import type { TurnContext } from './turn-context.ts'
 
 /** A node that finds this many candidates silent acts as its own home. */
@@ -60,6 +60,8 @@ interface Ticket {
   waitingSinceMs: number | undefined
   /** Since when its calls have neither written nor been rejected, and its queue has not advanced. */
   blockedSinceMs: number | undefined
+  /** Whether a call has been rejected since the last write. */
+  wasRejected: boolean
   /** Wake the calls that wait. */
   sleepers: (() => void)[]
   /** Until when the ticket is kept although no call waits. */
@@ -159,16 +161,20 @@ export class Tickets {
     const ticket = this.#byName.get(nameOf(keys))
     if (ticket?.state.kind !== 'open') return
     ticket.state.isUsed = true
+    ticket.wasRejected = false
     ticket.blockedSinceMs = undefined
     this.#keep(ticket, 0)
   }
 
   /** A call was based on an old version, and its caller may retry. */
   rejected(keys: TicketKeys): void {
-    const ticket = this.#byName.get(nameOf(keys))
-    if (ticket?.state.kind === 'noted') this.#enqueue(ticket)
-    if (ticket?.sleepers.length === 0) ticket.blockedSinceMs = undefined
-    this.#keep(ticket ?? this.#add(keys), lingerMs)
+    const ticket = this.#byName.get(nameOf(keys)) ?? this.#add(keys)
+    if (ticket.state.kind === 'noted' && ticket.wasRejected) this.#enqueue(ticket)
+    if (ticket.sleepers.length === 0) ticket.blockedSinceMs = undefined
+    // A client needs round trips to read again. It gets more time if that delays no call, or once it is known to retry.
+    const isPatient = keys.caller !== undefined && (ticket.wasRejected || ticket.state.kind === 'noted')
+    ticket.wasRejected = true
+    this.#keep(ticket, isPatient ? maxHoldMs : lingerMs)
   }
 
   /** A call no longer needs the turn for which it has waited. */
@@ -270,6 +276,15 @@ export class Tickets {
       if (rank < maxSkippedHomes || this.#context.links.peer(node)) this.#context.liveness.check(node, nowMs)
   }
 
+  /**
+   * Whether the retry for which a ticket is kept is stuck behind another call on its client's stream. That call may be
+   * waiting for this very turn, directly or through other nodes.
+   */
+  #isRetryBlocked({ keys: { caller }, wasRejected }: Ticket): boolean {
+    if (caller === undefined || !wasRejected) return false
+    return this.#inProgress.values().some(({ keys, sleepers }) => keys.caller === caller && sleepers.length > 0)
+  }
+
   #admit(): void {
     for (const ticket of this.#backlog) {
       if (this.#inProgress.size >= maxInProgress || this.isCatchingUp) break
@@ -307,7 +322,8 @@ export class Tickets {
     const { state } = ticket
     if (state.kind === 'noted' || state.kind === 'backlog') return
     if (state.kind === 'open') {
-      if (!state.isUsed && nowMs - state.sinceMs < maxHoldMs) return
+      const holdMs = this.#isRetryBlocked(ticket) ? tickMs : maxHoldMs
+      if (!state.isUsed && nowMs - state.sinceMs < holdMs) return
       ticket.blockedSinceMs = undefined
       this.#requeue(ticket)
     }
@@ -440,6 +456,7 @@ export class Tickets {
       state,
       waitingSinceMs: undefined,
       blockedSinceMs: undefined,
+      wasRejected: false,
       sleepers: [],
       keepUntilMs: 0,
       keepForMs: undefined,

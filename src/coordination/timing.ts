@@ -12,7 +12,7 @@ export const silenceMs: number = probeAfterMs + probeTimeoutMs
 export const pullAfterMs = 50
 /** How long a node keeps its place after a call was rejected, so that the caller's retry need not queue again. */
 export const lingerMs = 50
-/** How long a node keeps a turn for calls that it has woken. */
+/** How long a node keeps a turn for calls that it has woken, and a place for a client that keeps retrying. */
 export const maxHoldMs = 250
 /** Ends any turn, and any wait for peers during which the queue does not advance. */
 export const maxWaitMs = 2_000
