@@ -10,14 +10,7 @@ import type {
 } from '@skein/core/plugin'
 import { base64Of, bytesOf, jsonOf, limits, SkeinError } from '@skein/core/base'
 import { checkOptions, monotonicClock, versionsOf } from '@skein/core/primitives'
-import {
-  checkOperation,
-  TransactionGuard,
-  type Access,
-  type RetryScope,
-  type Updated,
-  type Writer,
-} from '@skein/core/handles'
+import { checkOperation, TransactionGuard, type Access, type RetryScope, type Updated } from '@skein/core/handles'
 import type {
   AuthoredText,
   CellSibling,
@@ -274,10 +267,6 @@ export class RemoteSpaceAccess implements Access<Remote> {
   /** A local transaction must not wait behind one that waits for other nodes. */
   get retryScope(): RetryScope {
     return { owner: this.mainSession, name: `${this.settings.local === true ? 'local' : 'fleet'}/${this.space}` }
-  }
-
-  writer(): Writer {
-    return { scope: this.mainSession, name: JSON.stringify([this.space, this.settings.agent]) }
   }
 
   readonly monotonicMs: typeof steadyMs = steadyMs

@@ -15,7 +15,8 @@ import { renewAfter, retryAfter, defaultLeaseMs } from '../../base/lease-timing.
 import { checkOptions } from '../../base/check-options.ts'
 import { maxTimerMs } from '../../base/async/awaitable-write.ts'
 import type { Timer } from '../../base/async/timers.ts'
-import type { Writer } from './access-interface.ts'
+import type { ClaimState } from '../types/claim.ts'
+import type { Read } from './access-interface.ts'
 
 export interface Held {
   readonly holder: string
@@ -30,14 +31,13 @@ interface Acquired extends Held {
 /** A claim on an embedded or remote node. Each promise resolves when the change is durable. */
 interface Holdable {
   readonly key: string
-  readonly writer: Writer
   /** Returns a monotonic time in milliseconds that also advances while the host is suspended. */
   nowMs(): number
   acquire(ttlMs: number): Promise<Acquired>
-  renew(fence: number, ttlMs: number, signal: AbortSignal): Promise<Held>
+  renew(fence: number, ttlMs: number, signal?: AbortSignal): Promise<Acquired>
   release(fence: number): Promise<void>
-  /** Reads the current holder, if any, and the current fence. */
-  read(): Promise<{ readonly holder: string | null; readonly fence: number }>
+  check(fence: number): Promise<void>
+  read(): Promise<Read<ClaimState>>
   /** Yields whenever the claim may have changed. */
   changes(signal: AbortSignal): AsyncIterable<unknown>
 }
@@ -55,44 +55,25 @@ export interface HoldOptions {
 /** `withoutTurn` is true if the claim was acquired without its turn. False does not rule out a second holder. */
 export type Work<T> = (signal: AbortSignal, fence: number, withoutTurn: boolean) => T | Promise<T>
 
-/** The running calls of `hold`. The claim cannot exclude those of one agent, to which a second acquisition is a renewal. */
-const runningByScope = new WeakMap<Writer['scope'], Map<string, Holdable>>()
-
 /**
- * Resolves with the work's result once the claim is released. Rejects with `claim_held` if another agent or another call
- * holds the claim, and with any error that the work throws. If the claim was lost, it rejects with `stale_fence`,
+ * Resolves with the work's result once the claim is released. Rejects with `claim_held` if the claim is held, under
+ * whatever name, and with any error that the work throws. If the claim was lost, it rejects with `stale_fence`,
  * whatever the work returned.
  */
 export async function hold<T>(claim: Holdable, work: Work<T>, options: HoldOptions = {}): Promise<T> {
-  const { key, writer } = claim
-  const running = runningByScope.get(writer.scope) ?? new Map<string, Holdable>()
-  const id = JSON.stringify([writer.name, key])
-  if (running.has(id))
-    throw new SkeinError('claim_held', `${key} is held by another call of hold by this agent`, { key })
-  runningByScope.set(writer.scope, running.set(id, claim))
-  // An aborted call releases its claim late. By then, the next call may have renewed it.
-  const release = async (fence: number): Promise<void> => {
-    if ((running.get(id) ?? claim) === claim) await claim.release(fence)
-  }
-  try {
-    return await acquireAndRun({ ...claim, release }, work, options)
-  } finally {
-    running.delete(id)
-  }
-}
-
-async function acquireAndRun<T>(claim: Holdable, work: Work<T>, options: HoldOptions): Promise<T> {
   const { ttlMs = defaultLeaseMs, signal } = checkOptions(options, ['ttlMs', 'signal'])
   signal?.throwIfAborted()
   let requestedMs = 0
-  const acquire = (): Promise<Acquired> => {
+  const request = (send: () => Promise<Acquired>): Promise<Acquired> => {
     requestedMs = claim.nowMs()
-    return acquireUnlessAborted(claim, ttlMs, signal)
+    return acquiredUnlessAborted(claim, send(), signal)
   }
-  const first = await acquire()
+  const first = await request(() => claim.acquire(ttlMs))
   // If the response took longer than the TTL, for example because the node was unreachable, the claim may already have
-  // expired. Acquire it again in that case.
-  const { holder, fence, withoutTurn } = claim.nowMs() < requestedMs + ttlMs ? first : await acquire()
+  // expired.
+  const acquired = claim.nowMs() < requestedMs + ttlMs ? first : await request(() => regain(claim, first, ttlMs))
+  const { holder, fence, withoutTurn } = acquired
+  let granted: Held = acquired
   const end = new AbortController()
   const stop = new AbortController()
   let lost: SkeinError | undefined
@@ -127,13 +108,13 @@ async function acquireAndRun<T>(claim: Holdable, work: Work<T>, options: HoldOpt
     if (end.signal.aborted) return
     requestedMs = claim.nowMs()
     try {
-      await claim.renew(fence, ttlMs, end.signal)
+      granted = await claim.renew(fence, ttlMs, end.signal)
       if (end.signal.aborted) return
       armExpiry(requestedMs)
       scheduleRenewal(requestedMs + ttlMs * renewAfter)
     } catch (error) {
       if (end.signal.aborted) return
-      if (error instanceof SkeinError && error.code === 'stale_fence') lose('another agent acquired it')
+      if (isStaleFence(error)) lose('another agent acquired it')
       // The renewal failed for another reason, such as a full disk or an unreachable node. Retry until the claim
       // expires.
       else scheduleRenewal(claim.nowMs() + ttlMs * retryAfter)
@@ -141,12 +122,14 @@ async function acquireAndRun<T>(claim: Holdable, work: Work<T>, options: HoldOpt
   }
   const watchClaim = async (): Promise<void> => {
     const check = async (): Promise<void> => {
-      const now = await claim.read()
+      const { value: now, concurrent } = await claim.read()
       if (now.fence !== fence) lose(`the current fence is ${now.fence}`)
       else if (now.holder === null) lose('it was released')
       // Compare the holder too, because agents that acquire the claim concurrently on different nodes get the same
       // fencing token.
       else if (now.holder !== holder) lose(`${now.holder} holds it`)
+      // They may also have the same name. Only the node knows which of them has prevailed.
+      else if (!end.signal.aborted && (concurrent.length > 0 || now.until !== granted.until)) await claim.check(fence)
     }
     try {
       const changes = claim.changes(end.signal)
@@ -154,8 +137,9 @@ async function acquireAndRun<T>(claim: Holdable, work: Work<T>, options: HoldOpt
       await check()
       for await (const _change of changes) await check()
       lose('its node was closed, or its space deleted')
-    } catch {
-      // Ignore a failed watch. If the claim is lost, the next renewal detects the loss.
+    } catch (error) {
+      // If the watch has merely failed, the next renewal detects a loss.
+      if (isStaleFence(error)) lose(error.message)
     }
   }
   armExpiry(requestedMs)
@@ -174,23 +158,34 @@ async function acquireAndRun<T>(claim: Holdable, work: Work<T>, options: HoldOpt
     const released = claim.release(fence).catch((error: unknown) => {
       // Rethrow only `stale_fence`, which reveals that the claim was lost during the work. If the release fails for
       // another reason, the claim simply expires.
-      if (lost === undefined && error instanceof SkeinError && error.code === 'stale_fence') throw error
+      if (lost === undefined && isStaleFence(error)) throw error
     })
     if (lost === undefined) await released
     else released.catch(() => undefined)
   }
 }
 
-/**
- * Acquires the claim, or rejects as soon as the signal aborts. If the request still succeeds after the abort, the claim
- * is released again.
- */
-async function acquireUnlessAborted(
+function isStaleFence(error: unknown): error is SkeinError {
+  return error instanceof SkeinError && error.code === 'stale_fence'
+}
+
+/** Renews a claim that may have expired, or acquires it again if it has had another holder since. */
+async function regain(claim: Holdable, { fence, withoutTurn }: Acquired, ttlMs: number): Promise<Acquired> {
+  try {
+    const renewed = await claim.renew(fence, ttlMs)
+    return { ...renewed, withoutTurn: withoutTurn || renewed.withoutTurn }
+  } catch (error) {
+    if (isStaleFence(error)) return claim.acquire(ttlMs)
+    throw error
+  }
+}
+
+/** Rejects as soon as the signal aborts. If the acquisition still succeeds, the claim is released again. */
+async function acquiredUnlessAborted(
   claim: Holdable,
-  ttlMs: number,
+  acquisition: Promise<Acquired>,
   signal: AbortSignal | undefined,
 ): Promise<Acquired> {
-  const acquisition = claim.acquire(ttlMs)
   const aborted = Promise.withResolvers<never>()
   const onAbort = (): void => {
     aborted.reject(signal?.reason)

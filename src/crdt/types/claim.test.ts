@@ -102,12 +102,11 @@ describe('acquire', () => {
     expect(() => b.do('acquire', { ttlMs })).toThrow(new RegExp(`held by agent 1 for ${words}$`))
   })
 
-  test('renews a claim that the caller holds, and takes a new fence if the claim has expired', () => {
+  test('is rejected under the name of the holder too, and takes a new fence if the claim has expired', () => {
     const [a] = writers()
     a.do('acquire', { ttlMs: 500 })
     a.nowMs = 1100
-    expect(a.answer('acquire', { ttlMs: 500 })).toEqual({ holder: 'agent 1', fence: 1, until: 1600 })
-    expect(a.do('acquire', { ttlMs: 500 })).toBeUndefined()
+    expect(a.rejection('acquire', { ttlMs: 500 })).toBe('claim_held')
     a.nowMs = 1601
     expect(a.answer('acquire', { ttlMs: 500 })).toEqual({ holder: 'agent 1', fence: 2, until: 2101 })
   })
@@ -194,6 +193,31 @@ describe('a double claim', () => {
     expect(a.rejection('renew', { fence: 1, ttlMs: 5 })).toBe('stale_fence')
     expect(b.rejection('renew', { fence: 1, ttlMs: 5 })).toBeUndefined()
     expect(b.lost).toEqual([])
+  })
+
+  test('under one name leaves the fence valid only at the node of the winner, also after a renewal', () => {
+    const [a, b] = writers()
+    const args = { fence: 1, owner: 'crawler' }
+    for (const writer of [a, b]) writer.do('acquire', { ttlMs: 500, owner: 'crawler' })
+    for (const ttlMs of [600, 700]) {
+      meet(a, b)
+      expect(a.rejection('renew', { ...args, ttlMs })).toBe('stale_fence')
+      for (const operation of ['check', 'release']) expect(a.rejection(operation, args)).toBe('stale_fence')
+      b.do('check', args)
+      b.do('renew', { ...args, ttlMs })
+    }
+    b.do('release', args)
+    expect(b.value).toEqual(free(1))
+  })
+
+  test('is not what one holder leaves by renewing at two nodes', () => {
+    const [a, b] = writers()
+    const args = { fence: 1, owner: 'agent 1' }
+    a.do('acquire', { ttlMs: 500 })
+    meet(a, b)
+    for (const writer of [a, b]) writer.do('renew', { ...args, ttlMs: 600 })
+    meet(a, b)
+    for (const writer of [a, b]) expect(writer.rejection('check', args)).toBeUndefined()
   })
 
   test('is won by the higher fence, even over a higher origin', () => {

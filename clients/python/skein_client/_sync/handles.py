@@ -12,10 +12,9 @@ from typing import Any, Generic, Literal, TypeVar, overload
 from .._errors import BudgetExceededError, SkeinError, StaleFenceError, invalid
 from .._generated import PAGE_ITEMS
 from .._generated_types import AuthorRun, BudgetValue, HistoryItem, Sibling, TextVersion, WatchEvent
-from .._leases import DEFAULT_LEASE_MS, ClaimLease, Hold, exclusive_hold, lease_clock
-from .._protocol.calls import Call
+from .._leases import DEFAULT_LEASE_MS, ClaimLease, Hold, lease_clock
 from .._results import ClaimState, Read
-from .._scope import check_key, reject_inside_transaction
+from .._scope import check_key
 from .._values import Value
 from .._writes import (
     BudgetWrites,
@@ -84,6 +83,7 @@ class Handle(EntryWrites[driver.Pending[Receipt]], Generic[T]):
 
     def watch(self, *, since: str | None = None, values: bool = False, remote: bool = False) -> Watch[WatchEvent]:
         """Watches the changes of this entry, from now on or after the event whose token is `since`."""
+        self._access.reject_if_buffered("watch")
         return watch_changes(self._access.scope, key=self.key, since=since, values=values, remote=remote)
 
 
@@ -109,10 +109,9 @@ class RecordHandle(Handle[dict[str, Any] | None], RecordWrites[driver.Pending[Re
         Reads the record, and sets the fields that `decide` returns for it. If the record changes in between, it does
         both again. Returns the record as it then is.
         """
-        reject_inside_transaction()
         if not callable(decide):
             raise invalid("update needs a read: pass a function, call it on the result of get(), or use set")
-        return self._update(decide)
+        return self._access.reading(partial(self._update, decide))
 
     def _update(self, decide: Updater) -> RecordRead:
         read = self.get()
@@ -168,35 +167,43 @@ class ClaimHandle(
     def hold(self, *, ttl_ms: int = DEFAULT_LEASE_MS) -> Generator[Hold]:
         """
         Acquires the claim for a `with` block, renews it meanwhile, and then releases it. Raises `ClaimHeldError` if
-        another agent or another `hold` of this client has it.
+        it is held, under whatever name.
 
         If the claim is lost, the block raises `StaleFenceError`. With asyncio it is cancelled first. A blocking one
         must check `is_lost` as it works.
         """
-        scope = self._access.scope
-        with exclusive_hold(scope, self.key) as undo:
-            lease = self._acquire_lease(ttl_ms, undo)
-            # The response may have taken longer than the claim lasts.
+        self._access.reject_if_buffered("hold")
+        lease = self._request_lease("acquire", ttl_ms)
+        # The response may have taken longer than the claim lasts.
+        if lease.is_lost:
+            lease = self._regain(lease, ttl_ms)
+        interrupt = driver.Interrupt()
+        try:
+            with driver.background(partial(lease.keep, self._access.scope, ttl_ms, interrupt.fire)):
+                yield lease
             if lease.is_lost:
-                lease = self._acquire_lease(ttl_ms, undo)
-            interrupt = driver.Interrupt()
+                raise lease.error()
+        except BaseException as error:
             try:
-                with driver.background(partial(lease.keep, scope, ttl_ms, interrupt.fire)):
-                    yield lease
-                if lease.is_lost:
-                    raise lease.error()
-            except BaseException as error:
-                try:
-                    interrupt.end(error)
-                finally:
-                    self._release_lease(lease, is_failed=True)
-                raise
-            interrupt.end(None)
-            self._release_lease(lease, is_failed=False)
+                interrupt.end(error)
+            finally:
+                self._release_lease(lease, is_failed=True)
+            raise
+        interrupt.end(None)
+        self._release_lease(lease, is_failed=False)
 
-    def _acquire_lease(self, ttl_ms: int, undo: Callable[[Any], Call | None]) -> ClaimLease:
-        call = self._access.scope.entry_call(self.key, "claim", "acquire", {"ttlMs": ttl_ms})
-        call.undo = undo
+    def _regain(self, lease: ClaimLease, ttl_ms: int) -> ClaimLease:
+        try:
+            renewed = self._request_lease("renew", ttl_ms, fence=lease.fence)
+        except StaleFenceError:
+            return self._request_lease("acquire", ttl_ms)
+        renewed.without_turn |= lease.without_turn
+        return renewed
+
+    def _request_lease(self, operation: str, ttl_ms: int, **arguments: int) -> ClaimLease:
+        claim_call = partial(self._access.scope.entry_call, self.key, "claim")
+        call = claim_call(operation, {**arguments, "ttlMs": ttl_ms})
+        call.undo = lambda granted: claim_call("release", {"fence": granted["result"]["fence"]})
         until = lease_clock() + ttl_ms / 1000
         return ClaimLease(self.key, check_durable(self._access.send(call)), until)
 
@@ -223,8 +230,7 @@ class BudgetHandle(
         """
         Spends, or raises `BudgetExceededError`. It waits a few seconds, or `wait_ms`, for the rights of other nodes.
         """
-        reject_inside_transaction()
-        return _with_rights(partial(super().spend, amount), wait_ms)
+        return self._spend(partial(super().spend, amount), wait_ms)
 
     def reserve(
         self, amount: int, *, ttl_ms: int | None = None, wait_ms: int = 0
@@ -232,8 +238,14 @@ class BudgetHandle(
         """
         Reserves an amount for a cost that is not known yet. The node refunds it after `ttl_ms`, unless it is settled.
         """
-        reject_inside_transaction()
-        return _with_rights(partial(super().reserve, amount, ttl_ms=ttl_ms), wait_ms)
+        return self._spend(partial(super().reserve, amount, ttl_ms=ttl_ms), wait_ms)
+
+    def _spend(self, write: Callable[[], driver.Pending[T]], wait_ms: int) -> driver.Pending[T]:
+        if wait_ms == 0:
+            return write()
+        self._access.reject_if_buffered("wait_ms")
+        self._access.check_usable()
+        return _with_rights(write, wait_ms)
 
 
 def _with_rights(write: Callable[[], driver.Pending[T]], wait_ms: int) -> T:
