@@ -53,7 +53,7 @@ export function transact<Schemas extends SpaceSchemas>(
     send(access, (latest = run), write)
     return write.responseTo(0)
   }
-  commitWhenCurrent(latest, commit).then(
+  commitWhenCurrent(latest, commit, access.retryScope).then(
     (ok) => outcome.settle({ kind: 'ok', ok }),
     (error: SkeinError | undefined) =>
       outcome.settle({ kind: 'failed', error: error ?? invalidOption('the function of the transaction failed') }),
@@ -70,12 +70,16 @@ export function transactThrough(
 ): Promise<void> {
   const outcome = access.pending()
   outcome.settle({ kind: 'failed', error: invalidOption('the writes of a task have no results: use transact') })
-  return commitWhenCurrent(startRun(access, work, outcome, basedOn), async (run) => {
-    if (run.failure === undefined) return commit(run.writes.map(operationOf), run.versions())
-    const check = access.pending()
-    send(access, run, check)
-    await check.responseTo(0)
-  })
+  return commitWhenCurrent(
+    startRun(access, work, outcome, basedOn),
+    async (run) => {
+      if (run.failure === undefined) return commit(run.writes.map(operationOf), run.versions())
+      const check = access.pending()
+      send(access, run, check)
+      await check.responseTo(0)
+    },
+    access.retryScope,
+  )
 }
 
 function startRun<Schemas extends SpaceSchemas>(

@@ -12,7 +12,8 @@ import type { Transaction } from '../node/api/transaction.ts'
 import type { PlannedWrite, PlannedOperation, RuleKeys } from '../node/hooks.ts'
 import type { Space } from '../replica/space.ts'
 import { LateWrites } from './late-writes.ts'
-import { maxKeyBytes, type TurnKeys } from './messages.ts'
+import { maxKeyBytes } from './messages.ts'
+import type { TicketKeys } from './tickets.ts'
 import { maxCallMs, maxCatchUpMs, silenceMs } from './timing.ts'
 import type { TurnProtocol } from './turn-protocol.ts'
 
@@ -38,7 +39,7 @@ export class ConditionalCall {
   readonly #write: PlannedWrite
   readonly #ruleTrial: RuleTrial | undefined
   /** The keys for which the call has last waited, or has the turn. */
-  #keys: TurnKeys | undefined
+  #keys: TicketKeys | undefined
   #startedMs: number | undefined
   #giveUpAtMs: number | undefined
   /** What a read still waits for after its turn. */
@@ -85,7 +86,7 @@ export class ConditionalCall {
   }
 
   /** Returns for how long a call without a turn may sleep, or undefined if it goes on. */
-  #pause(keys: TurnKeys, nowMs: number): number | undefined {
+  #pause(keys: TicketKeys, nowMs: number): number | undefined {
     const tickets = this.#protocol.ticketsOf(this.#space)
     const isRead = this.#write.awaited !== undefined
     const { timeoutMs = isRead ? maxCatchUpMs : maxCallMs } = this.#write
@@ -102,6 +103,20 @@ export class ConditionalCall {
     }
     const leftMs = (this.#giveUpAtMs ??= nowMs + maxCallMs) - nowMs
     return leftMs <= 0 ? undefined : Math.min(leftMs, waitedMs < timeoutMs ? timeoutMs - waitedMs : silenceMs)
+  }
+
+  /** Whether a call on one of its entries is waiting on this node, or has just been rejected. */
+  get isContended(): boolean {
+    const { operations, versions = {} } = this.#write
+    const hasTicket = (key: string): boolean => this.#protocol.hasTicket(this.#space, key)
+    return Object.keys(versions).some(hasTicket) || operations.some(({ key }) => hasTicket(key))
+  }
+
+  /** For a call that has written nothing, and has not called `wait`. Returns whether it was based on an old version. */
+  noteIfStale(handle: LocalHandle): boolean {
+    if (!isStale(handle, this.#space, this.#write)) return false
+    this.#protocol.ticketsOf(this.#space).rejected(keysOf(handle, this.#write, this.#ruleTrial).keys)
+    return true
   }
 
   /** Asks for the turn without waiting for it. */
@@ -129,9 +144,9 @@ export class ConditionalCall {
 /** Returns the keys on which another node's write could race with this one, as far as they fit into a request. */
 function keysOf(
   handle: LocalHandle,
-  { operations, versions = {}, announced = [], awaited = [] }: PlannedWrite,
+  { operations, versions = {}, announced = [], awaited = [], caller }: PlannedWrite,
   ruleTrial?: RuleTrial,
-): { readonly keys: TurnKeys; readonly isComplete: boolean } {
+): { readonly keys: TicketKeys; readonly isComplete: boolean } {
   const byKey = Map.groupBy(operations, ({ key }) => key)
   const isFence = ({ type, op }: PlannedOperation): boolean => type === 'claim' && op === 'check'
   // An operation that follows another on its entry cannot be tried alone.
@@ -147,7 +162,7 @@ function keysOf(
   let freeBytes = maxKeyBytes
   // A key has a header of up to 3 bytes.
   const fits = (key: string): boolean => (isKey(key) || isRecordKey(key)) && (freeBytes -= 3 + utf8Length(key)) >= 0
-  const keys = { written: [...written].sort().filter(fits), read: read.sort().filter(fits) }
+  const keys = { written: [...written].sort().filter(fits), read: read.sort().filter(fits), caller }
   const ruled = isConditional ? ruleTrial?.(handle) : undefined
   if (ruled === undefined) return { keys, isComplete: freeBytes >= 0 }
   const named = new Set([...written, ...read])
@@ -159,7 +174,7 @@ function keysOf(
   return { keys, isComplete }
 }
 
-function areSame(a: TurnKeys, b: TurnKeys): boolean {
+function areSame(a: TicketKeys, b: TicketKeys): boolean {
   return (['written', 'read'] as const).every(
     (kind) => a[kind].length === b[kind].length && a[kind].every((key, at) => key === b[kind][at]),
   )

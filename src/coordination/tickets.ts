@@ -1,17 +1,18 @@
 /**
  * This node's requests for turns in one space. A *ticket* is the node's place in the home's queue for a set of keys, and
- * all local calls on those keys share it. It outlasts a rejected call, so that the retry finds the turn at hand.
- * Otherwise the home's own agents, which need no round trip, would win every race.
+ * the local calls on those keys share it, unless their callers differ. It outlasts a rejected call, so that the retry
+ * finds the turn at hand. Otherwise the home's own agents, which need no round trip, would win every race.
  */
+import type { TurnKeys } from '../base/collections/turn-queue.ts'
 import { wireLimits } from '../base/wire-limits.ts'
 import type { Delta } from '../crdt/delta.ts'
 import { covers, type Dot, type OriginId } from '../crdt/version-vector.ts'
 import type { Peer } from '../node/machine/links.ts'
 import type { Space } from '../replica/space.ts'
 import type { NodeId } from '../wire/frame-types.ts'
-import { maxDots, type MessageOf, type TurnKeys } from './messages.ts'
+import { maxDots, type MessageOf } from './messages.ts'
 import { MissedWrites } from './missed-writes.ts'
-import { lingerMs, maxHoldMs, maxWaitMs, probeAfterMs, pullAfterMs, silenceMs } from './timing.ts'
+import { lingerMs, maxHoldMs, maxWaitMs, probeAfterMs, pullAfterMs, silenceMs, tickMs } from './timing.ts'
 import type { TurnContext } from './turn-context.ts'
 
 /** A node that finds this many candidates silent acts as its own home. */
@@ -26,6 +27,11 @@ const maxInProgress = 256
  * its link is taken to be slow, and no turn waits for it for this long. Untuned.
  */
 const overdueMs = 5_000
+
+export interface TicketKeys extends TurnKeys {
+  /** See `PlannedWrite.caller`. */
+  readonly caller?: string | undefined
+}
 
 type TicketState =
   /** One call was rejected. The node asks only if another follows. */
@@ -46,14 +52,16 @@ type TicketState =
 
 interface Ticket {
   readonly name: string
-  readonly keys: TurnKeys
+  readonly keys: TicketKeys
   /** The id of the request that the home has, if any. */
   id: number | undefined
   state: TicketState
   /** Since when the ticket has been in progress without a turn. */
   waitingSinceMs: number | undefined
-  /** Since when its calls have neither written nor been rejected. A long queue that advances is no fault. */
+  /** Since when its calls have neither written nor been rejected, and its queue has not advanced. */
   blockedSinceMs: number | undefined
+  /** Whether a call has been rejected since the last write. */
+  wasRejected: boolean
   /** Wake the calls that wait. */
   sleepers: (() => void)[]
   /** Until when the ticket is kept although no call waits. */
@@ -116,13 +124,17 @@ export class Tickets {
     return this.#missed?.areAwaited === true
   }
 
+  has(key: string): boolean {
+    return this.#byKey.has(key)
+  }
+
   // Calls, which occur between steps.
 
   /**
    * If the call may go on, returns whether it does so without its turn. The caller must then write synchronously, and
    * call `wrote`. Otherwise returns undefined, and calls `wake` once it may go on or one of the entries has changed.
    */
-  enter(keys: TurnKeys, wake: () => void): boolean | undefined {
+  enter(keys: TicketKeys, wake: () => void): boolean | undefined {
     const ticket = this.#byName.get(nameOf(keys)) ?? this.#add(keys)
     if (ticket.state.kind === 'open') return ticket.state.withoutTurn
     if (ticket.state.kind === 'noted') this.#enqueue(ticket)
@@ -132,43 +144,47 @@ export class Tickets {
   }
 
   /** Returns the earlier writes without which the present turn has begun. */
-  missingOf(keys: TurnKeys): readonly Dot[] {
+  missingOf(keys: TicketKeys): readonly Dot[] {
     const state = this.#byName.get(nameOf(keys))?.state
     return state?.kind === 'open' ? state.missing : []
   }
 
   /** A call is likely to follow soon. */
-  expect(keys: TurnKeys): void {
+  expect(keys: TicketKeys): void {
     const ticket = this.#byName.get(nameOf(keys)) ?? this.#add(keys)
     if (ticket.state.kind === 'noted') this.#enqueue(ticket)
     this.#keep(ticket, silenceMs)
   }
 
   /** A call has used the turn, which therefore ends. */
-  wrote(keys: TurnKeys): void {
+  wrote(keys: TicketKeys): void {
     const ticket = this.#byName.get(nameOf(keys))
     if (ticket?.state.kind !== 'open') return
     ticket.state.isUsed = true
+    ticket.wasRejected = false
     ticket.blockedSinceMs = undefined
     this.#keep(ticket, 0)
   }
 
   /** A call was based on an old version, and its caller may retry. */
-  rejected(keys: TurnKeys): void {
-    const ticket = this.#byName.get(nameOf(keys))
-    if (ticket?.state.kind === 'noted') this.#enqueue(ticket)
-    if (ticket?.sleepers.length === 0) ticket.blockedSinceMs = undefined
-    this.#keep(ticket ?? this.#add(keys), lingerMs)
+  rejected(keys: TicketKeys): void {
+    const ticket = this.#byName.get(nameOf(keys)) ?? this.#add(keys)
+    if (ticket.state.kind === 'noted' && ticket.wasRejected) this.#enqueue(ticket)
+    if (ticket.sleepers.length === 0) ticket.blockedSinceMs = undefined
+    // A client needs round trips to read again. It gets more time if that delays no call, or once it is known to retry.
+    const isPatient = keys.caller !== undefined && (ticket.wasRejected || ticket.state.kind === 'noted')
+    ticket.wasRejected = true
+    this.#keep(ticket, isPatient ? maxHoldMs : lingerMs)
   }
 
   /** A call no longer needs the turn for which it has waited. */
-  withdraw(keys: TurnKeys): void {
+  withdraw(keys: TicketKeys): void {
     const ticket = this.#byName.get(nameOf(keys))
     if (ticket !== undefined) this.#keep(ticket, 0)
   }
 
   /** A call has stopped waiting before it was woken. The ticket ends, unless other calls enter again. */
-  abandon(keys: TurnKeys): void {
+  abandon(keys: TicketKeys): void {
     const ticket = this.#byName.get(nameOf(keys))
     if (ticket !== undefined) this.#wake(ticket, 0)
   }
@@ -197,6 +213,12 @@ export class Tickets {
     ticket.state = { kind: 'granted', sinceMs: nowMs, grant: { ...grant, dots: [...baseline, ...grant.dots] } }
     this.#granted.add(ticket)
     this.#due.add(ticket)
+  }
+
+  /** A long queue that advances is no fault. */
+  advanced(from: NodeId, { id }: MessageOf<'advanced'>): void {
+    const ticket = this.#byId.get(id)
+    if (from === this.#home?.node && ticket?.state.kind === 'asked') ticket.blockedSinceMs = undefined
   }
 
   refused(from: NodeId, { id, lacksSpace }: MessageOf<'refuse'>): void {
@@ -254,6 +276,15 @@ export class Tickets {
       if (rank < maxSkippedHomes || this.#context.links.peer(node)) this.#context.liveness.check(node, nowMs)
   }
 
+  /**
+   * Whether the retry for which a ticket is kept is stuck behind another call on its client's stream. That call may be
+   * waiting for this very turn, directly or through other nodes.
+   */
+  #isRetryBlocked({ keys: { caller }, wasRejected }: Ticket): boolean {
+    if (caller === undefined || !wasRejected) return false
+    return this.#inProgress.values().some(({ keys, sleepers }) => keys.caller === caller && sleepers.length > 0)
+  }
+
   #admit(): void {
     for (const ticket of this.#backlog) {
       if (this.#inProgress.size >= maxInProgress || this.isCatchingUp) break
@@ -291,7 +322,8 @@ export class Tickets {
     const { state } = ticket
     if (state.kind === 'noted' || state.kind === 'backlog') return
     if (state.kind === 'open') {
-      if (!state.isUsed && nowMs - state.sinceMs < maxHoldMs) return
+      const holdMs = this.#isRetryBlocked(ticket) ? tickMs : maxHoldMs
+      if (!state.isUsed && nowMs - state.sinceMs < holdMs) return
       ticket.blockedSinceMs = undefined
       this.#requeue(ticket)
     }
@@ -309,7 +341,8 @@ export class Tickets {
     const id = (ticket.id = this.#context.nextId())
     this.#byId.set(id, ticket)
     ticket.state = { kind: 'asked' }
-    this.#context.send(home, { kind: 'ask', space: this.#space.id, id, ...ticket.keys, hasMoved: this.#hasMoved })
+    const { written, read } = ticket.keys
+    this.#context.send(home, { kind: 'ask', space: this.#space.id, id, written, read, hasMoved: this.#hasMoved })
     this.#hasMoved = false
   }
 
@@ -413,7 +446,7 @@ export class Tickets {
     ticket.id = undefined
   }
 
-  #add(keys: TurnKeys): Ticket {
+  #add(keys: TicketKeys): Ticket {
     const name = nameOf(keys)
     const state = { kind: 'noted' } as const
     const ticket: Ticket = {
@@ -423,6 +456,7 @@ export class Tickets {
       state,
       waitingSinceMs: undefined,
       blockedSinceMs: undefined,
+      wasRejected: false,
       sleepers: [],
       keepUntilMs: 0,
       keepForMs: undefined,
@@ -445,6 +479,6 @@ export class Tickets {
   }
 }
 
-function nameOf({ written, read }: TurnKeys): string {
-  return JSON.stringify([written, read])
+function nameOf({ written, read, caller }: TicketKeys): string {
+  return JSON.stringify([written, read, caller])
 }

@@ -68,6 +68,10 @@ export class TurnProtocol implements Protocol<TurnMessage | undefined> {
     return tickets
   }
 
+  hasTicket(space: Space, key: string): boolean {
+    return this.#tickets.get(space)?.has(key) === true
+  }
+
   /** Gives up all of this node's turns, and wakes the calls that wait. */
   close(): void {
     for (const tickets of this.#tickets.values()) tickets.close()
@@ -128,6 +132,8 @@ export class TurnProtocol implements Protocol<TurnMessage | undefined> {
         return space && this.#homes.get(space)?.release(from, message, nowMs)
       case 'grant':
         return space && this.#tickets.get(space)?.granted(from, message, nowMs)
+      case 'advanced':
+        return space && this.#tickets.get(space)?.advanced(from, message)
       case 'refuse':
         return space && this.#tickets.get(space)?.refused(from, message)
       case 'poll':

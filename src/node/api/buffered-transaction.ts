@@ -56,7 +56,9 @@ export function transactEmbedded<Schemas extends SpaceSchemas>(
     return applyInTurn(access.basedOn(versions).turnFor(run.writes, undefined), () => write(run, versions))
   }
   if (!first.hasEnded || (first.hasRead && local !== true))
-    return conditionalReceipt(commitWhenCurrent(first, (run) => afterMicrotasks().then(() => commit(run))))
+    return conditionalReceipt(
+      commitWhenCurrent(first, (run) => afterMicrotasks().then(() => commit(run)), access.retryScope),
+    )
   if (first.failure !== undefined) throw first.failure.error
   return isConditional(first) ? conditionalReceipt(commit(first)) : write(first, first.versions())
 }
@@ -79,13 +81,17 @@ export function transactWithin(
     (run) => access.guard.during(run, () => work(new BufferedHandles((latest = new BufferedAccess(access, run))))),
     named,
   )
-  return commitWhenCurrent(first, async (run) => {
-    if (run.hasRead) await afterMicrotasks()
-    const versions = run.versions()
-    const stage = (tx: Transaction): unknown => (latest.staged = run.writes.map((each) => stageWrite(tx, each)))
-    if (run.failure === undefined) await commit({ operations: run.writes.map(operationOf), versions, work: stage })
-    else await transactEmbedded(access.basedOn(versions), () => undefined)
-  })
+  return commitWhenCurrent(
+    first,
+    async (run) => {
+      if (run.hasRead) await afterMicrotasks()
+      const versions = run.versions()
+      const stage = (tx: Transaction): unknown => (latest.staged = run.writes.map((each) => stageWrite(tx, each)))
+      if (run.failure === undefined) await commit({ operations: run.writes.map(operationOf), versions, work: stage })
+      else await transactEmbedded(access.basedOn(versions), () => undefined)
+    },
+    access.retryScope,
+  )
 }
 
 /** Lets a helper that the function has not awaited reach its next write, which then fails the transaction. */

@@ -181,7 +181,7 @@ class AsyncBufferedAccess(AsyncAccess):
             return await self.reading(lambda: self.send(self.scope.call(operation, **arguments)))
 
     def _check_unwritten(self, key: str) -> None:
-        if self.has_written(key):
+        if self.count_writes(key):
             raise invalid(f"after a transaction has written {key}, it must read that entry with get()")
 
     def run(self, key: str, type: str, operation: str, arguments: Mapping[str, Any]) -> driver.Pending[AsyncReceipt]:
