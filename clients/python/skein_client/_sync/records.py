@@ -90,12 +90,16 @@ class Updatable(View):
 
     def _decide(self, decide: Updater) -> Self:
         basis: dict[str, Any] = {}
-        is_overwritten = isinstance(self._access, BufferedAccess) and self._access.has_written(self["key"])
+
+        def own_writes() -> int:
+            return self._access.count_writes(self["key"]) if isinstance(self._access, BufferedAccess) else 0
+
+        writes_before = own_writes()
 
         def work(run: Run) -> Fields | None:
             nonlocal basis
             # A row may lack fields that were not selected, or its value. The function must not take them for absent.
-            if basis or is_overwritten or "exists" not in self:
+            if basis or writes_before or "exists" not in self:
                 self._read_again()
             basis = self._fields
             # An enclosing transaction has noted the read, and runs again as a whole.
@@ -117,6 +121,9 @@ class Updatable(View):
             return run
 
         def commit(run: Run) -> None:
+            if own_writes() > writes_before:
+                key = self["key"]
+                raise invalid(f"the transaction wrote {key} during an update of it: await one update before the next")
             if run.result is None:
                 self._decline(basis)
             else:

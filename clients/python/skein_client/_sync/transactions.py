@@ -126,8 +126,8 @@ class BufferedAccess(Access):
     def reject_if_buffered(self, feature: str) -> NoReturn:
         raise invalid(f"{feature} cannot be used in a transaction")
 
-    def has_written(self, key: str) -> bool:
-        return bool(self._run.writes_to(key))
+    def count_writes(self, key: str) -> int:
+        return len(self._run.writes_to(key))
 
     def reading(self, read: Callable[[], driver.Pending[T]]) -> driver.Pending[T]:
         self._run.check_open()
@@ -182,7 +182,7 @@ class BufferedAccess(Access):
             return self.reading(lambda: self.send(self.scope.call(operation, **arguments)))
 
     def _check_unwritten(self, key: str) -> None:
-        if self.has_written(key):
+        if self.count_writes(key):
             raise invalid(f"after a transaction has written {key}, it must read that entry with get()")
 
     def run(self, key: str, type: str, operation: str, arguments: Mapping[str, Any]) -> driver.Pending[Receipt]:
