@@ -69,12 +69,16 @@ export function transactThrough(
   commit: (operations: readonly KeyedOperation[], basedOn: EntryVersions | undefined) => Promise<void>,
 ): Promise<void> {
   access.checkWaiting()
-  return commitWhenCurrent(startRun(access, work, access.pending(), basedOn), async (run) => {
-    if (run.failure === undefined) return commit(run.writes.map(operationOf), run.versions())
-    const check = access.pending()
-    send(access, run, check)
-    await check.responseTo(0)
-  })
+  return commitWhenCurrent(
+    startRun(access, work, access.pending(), basedOn),
+    async (run) => {
+      if (run.failure === undefined) return commit(run.writes.map(operationOf), run.versions())
+      const check = access.pending()
+      send(access, run, check)
+      await check.responseTo(0)
+    },
+    access.retryScope,
+  )
 }
 
 function startRun<Schemas extends SpaceSchemas>(

@@ -282,7 +282,7 @@ export class Tickets {
    */
   #isRetryBlocked({ keys: { caller }, wasRejected }: Ticket): boolean {
     if (caller === undefined || !wasRejected) return false
-    return this.#inProgress.values().some(({ keys, sleepers }) => keys.caller === caller && sleepers.length > 0)
+    return [...this.#inProgress].some(({ keys, sleepers }) => keys.caller === caller && sleepers.length > 0)
   }
 
   #admit(): void {

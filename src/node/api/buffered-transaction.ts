@@ -79,12 +79,16 @@ export function transactThrough(
     (run) => access.guard.during(run, () => work(new BufferedHandles((latest = new BufferedAccess(access, run))))),
     named,
   )
-  return commitWhenCurrent(first, async (run) => {
-    const versions = run.versions()
-    const stage = (tx: Transaction): unknown => (latest.staged = run.writes.map((each) => stageWrite(tx, each)))
-    if (run.failure === undefined) await commit({ operations: run.writes.map(operationOf), versions, work: stage })
-    else await transact(access.basedOn(versions), () => undefined)
-  })
+  return commitWhenCurrent(
+    first,
+    async (run) => {
+      const versions = run.versions()
+      const stage = (tx: Transaction): unknown => (latest.staged = run.writes.map((each) => stageWrite(tx, each)))
+      if (run.failure === undefined) await commit({ operations: run.writes.map(operationOf), versions, work: stage })
+      else await transact(access.basedOn(versions), () => undefined)
+    },
+    access.retryScope,
+  )
 }
 
 function stageWrite(tx: Transaction, { key, type, op, args }: BufferedWrite): Receipt<unknown> {
