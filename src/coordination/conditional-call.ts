@@ -162,7 +162,8 @@ function keysOf(
   let freeBytes = maxKeyBytes
   // A key has a header of up to 3 bytes.
   const fits = (key: string): boolean => (isKey(key) || isRecordKey(key)) && (freeBytes -= 3 + utf8Length(key)) >= 0
-  const keys = { written: [...written].sort().filter(fits), read: read.sort().filter(fits), caller }
+  // A fence must not be the key that is left out.
+  const keys = { read: read.sort().filter(fits), written: [...written].sort().filter(fits), caller }
   const ruled = isConditional ? ruleTrial?.(handle) : undefined
   if (ruled === undefined) return { keys, isComplete: freeBytes >= 0 }
   const named = new Set([...written, ...read])

@@ -139,7 +139,7 @@ class BufferedAccess extends EntryAccess {
     const writes = this.#run.writesTo(key)
     if (writes.length === 0) return super.read(key, type)
     this.#noteRead(key)
-    return this.#reader.preview(key, type, (tx) => writes.forEach((write) => stageWrite(tx, write)))
+    return this.#reader.preview(key, type, (tx) => writes.forEach((write) => void stageWrite(tx, write)))
   }
 
   #noteRead(key: string): Entry {

@@ -6,7 +6,7 @@ import type { Receipt } from '../../node/api/receipt.ts'
 import type { SkeinNode } from '../../node/node.ts'
 import { revocationSpace } from './permissions.ts'
 
-export type RevocationHost = Pick<SkeinNode, 'space' | 'replica' | 'held' | 'firstCatchUp'>
+export type RevocationHost = Pick<SkeinNode, 'servedSpace' | 'replica' | 'held' | 'firstCatchUp'>
 
 /** One token by its `jti` claim, or all tokens that have been issued to an agent so far. */
 type Revoked = { readonly id: string } | { readonly agent: string }
