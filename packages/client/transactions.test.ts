@@ -30,7 +30,7 @@ describe.each(['embedded', 'client'] as const)('%s', (kind) => {
     const fleet = stack.use(await cluster(size, { node: { memory: true, agent: 'teller' } }))
     const first = fleet.nodes[0] as SkeinNode
     /** Stands for the other agents on the first node. */
-    const other = first.space('bank')
+    const other = first.space('bank').as({ local: true })
     await other.record('ada').set({ balance: 100 })
     await fleet.converged()
     await fleet.delay(10)

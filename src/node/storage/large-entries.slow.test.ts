@@ -35,7 +35,7 @@ test('[R50] [R51] with an empty cache and a watcher, a call reads a few rows of 
     newest: () => (space.read('log', 'log', { newest: 10 }), space.flag('read').enable()),
     trim: () => space.log('short items').appendKeeping(2000, ...shortItems(2000, 2040)),
     transaction: () =>
-      space.transact((tx) => {
+      space.atomically((tx) => {
         const log = tx.log('short items')
         for (const value of shortItems(2040, 2042)) log.appendKeeping(2000, value)
         expect(log.newest(3)).toEqual(shortItems(2039, 2042))

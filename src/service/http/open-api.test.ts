@@ -67,6 +67,10 @@ const examples: Record<string, { readonly path: string; readonly init?: TestRequ
     path: '/v1/spaces/s/transact?wait=all',
     init: { body: { operations: [{ key: 'n', ...counter }] } },
   },
+  'POST /v1/spaces/{space}/entries/{key}/preview': {
+    path: '/v1/spaces/s/entries/n/preview?type=counter',
+    init: { body: { operations: [{ key: 'n', ...counter }] } },
+  },
   'GET /v1/spaces/{space}/entries/{key}/history': { path: '/v1/spaces/s/entries/r/history?limit=1' },
   'GET /v1/spaces/{space}/entries/{key}/authors': { path: '/v1/spaces/s/entries/text/authors' },
   'GET /v1/spaces/{space}/entries/{key}/text': { path: '/v1/spaces/s/entries/text/text?format=markdown' },
