@@ -149,11 +149,14 @@ export class Decisions {
     return conflict
   }
 
-  /** Throws `version_mismatch` unless a valid choice that was made on the revision `seen` can still be applied. */
-  checkRevision(conflict: DerivedConflict, seen: string, choice: Choice): void {
+  /**
+   * Throws `version_mismatch` unless a valid choice that was made on the revision `seen` can still be applied. Without a
+   * choice, any change counts.
+   */
+  checkRevision(conflict: DerivedConflict, seen: string, choice?: Choice): void {
     const { id } = conflict
     const revision = this.revision(conflict)
-    if (isCurrent(this.#view, conflict, choice, seen, revision)) return
+    if (choice === undefined ? seen === revision : isCurrent(this.#view, conflict, choice, seen, revision)) return
     const message = `conflict ${id} has changed and is now at revision ${revision}`
     throw new SkeinError('version_mismatch', message, { id, revision })
   }
@@ -168,7 +171,7 @@ export class Decisions {
       ...(typeof choice.side === 'string' && { side: choice.side }),
     })
     const picked = choice.kind === 'pick' ? sideOf(conflict, choice) : undefined
-    if (picked !== undefined && !canPick(conflict, picked)) this.checkRevision(conflict, seen, { kind: 'write' })
+    if (picked !== undefined && !canPick(conflict, picked)) this.checkRevision(conflict, seen)
     // A later write of another field may have turned a conflict about one value into one about several.
     if (choice.value !== undefined && !isObject(choice.value) && !canWriteValue(conflict))
       this.checkRevision(conflict, seen, { kind: 'write' })
