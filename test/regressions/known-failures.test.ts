@@ -6,3 +6,10 @@ import { failingHistories } from './known-failures.ts'
 test.fails.for(failingHistories)('history $seed satisfies $violates', ({ seed, violates }) => {
   expect(() => runHistory(new Draws(seed), new Map())).not.toThrow(`\n[${violates}] `)
 })
+
+test.for([
+  ['a write to a disputed register whose value has expired is a later write', 52000074],
+  ['a pick of a side that has lost its rival is stale', 52001403],
+] as const)('%s (history %i)', ([, seed]) => {
+  expect(() => runHistory(new Draws(seed), new Map())).not.toThrow()
+})

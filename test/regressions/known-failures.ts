@@ -13,9 +13,11 @@ interface KnownFailure {
 export const failingHistories: readonly KnownFailure[] = [
   { seed: 41000461, violates: 'decidable conflicts' },
   { seed: 41000580, violates: 'decidable conflicts' },
-  { seed: 41000632, violates: 'discarded writes' },
   { seed: 41000717, violates: 'lasting conflicts' },
   { seed: 41001131, violates: 'later writes' },
   { seed: 41001168, violates: 'lasting conflicts' },
   { seed: 41001416, violates: 'later writes' },
+  { seed: 52001056, violates: 'lasting conflicts' },
+  { seed: 52001296, violates: 'decidable conflicts' },
+  { seed: 52001872, violates: 'persons' },
 ]

@@ -49,7 +49,7 @@ export function spareDisputes(
   const reasonsByDispute = Map.groupBy(conflict.reasons, ({ dispute }) => dispute)
   for (const dispute of conflict.disputes.filter((each) => !removed.has(each))) {
     const own = overlapping(writes, dispute)
-    if (own.length === 0 || leavesVisibleValue(dispute, own)) continue
+    if (own.length === 0 || leavesVisibleValue(entry, dispute, own)) continue
     const reasons = reasonsByDispute.get(dispute) ?? none
     // In the record, values would no longer count if an earlier decision had seen them.
     const canRecord = (...witnesses: readonly Witness[]): boolean =>
@@ -99,11 +99,13 @@ export function spareDisputes(
  * A write of a register that `replaces` a hidden value, or none, is one more rival, and has itself spared the others.
  * One that equals the visible value, or expires, would leave no rival, so it counts as an ordinary write.
  */
-function leavesVisibleValue({ type, shown }: Dispute, writes: readonly CellWrite[]): boolean {
+function leavesVisibleValue(entry: Entry, { type, shown }: Dispute, writes: readonly CellWrite[]): boolean {
+  // No write replaces a value that has expired.
+  const live = shown.filter((value) => hasDot(entry.cells(type).get(value.path), value))
   const leaves = ({ value, supersedes, expires }: CellWrite): boolean =>
     value !== undefined &&
     expires === 0 &&
-    shown.some((visible) => !hasDot(supersedes, visible) && !isSameValue(visible.value, value))
+    live.some((visible) => !hasDot(supersedes, visible) && !isSameValue(visible.value, value))
   return type === register.id && writes.some(leaves)
 }
 
