@@ -358,8 +358,8 @@ test('later writes: a decision ignores its revision', () => {
   vi.spyOn(Decisions.prototype, 'checkRevision').mockImplementation((conflict, _, choice) => {
     // A choice that no longer fits its conflict would be rejected as invalid, which the agents do not expect.
     if (
-      choice.side !== undefined &&
-      !conflict.sides.some((side) => side.name === choice.side && canPick(conflict, side))
+      choice?.side !== undefined &&
+      !conflict.sides.some((side) => side.name === choice?.side && canPick(conflict, side))
     )
       throw new SkeinError('version_mismatch', 'planted')
   })
