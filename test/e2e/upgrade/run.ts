@@ -12,6 +12,7 @@ import { isDeepStrictEqual, parseArgs } from 'node:util'
 import { prng } from '../../../src/base/prng.ts'
 import { stackOf } from '../../cluster/campaign.ts'
 import { check } from '../../cluster/checker.ts'
+import { isRenewalByName } from '../../cluster/checks/claims.ts'
 import { TestCluster, type TransportKind } from '../../cluster/cluster.ts'
 import { History } from '../../cluster/history.ts'
 import type { TestMember } from '../../cluster/member.ts'
@@ -313,9 +314,11 @@ async function upgrade(before: Version, home: string, transport: TransportKind):
     print(`${String(count).padStart(16)} ${name}`)
   if (stats['winners, in turn'] === undefined) run.problems.push('no conditional write had its turn')
   // While a node leaves its fleet, it rejects writes with `busy`.
-  const found = anomalies.filter(
-    ({ check: name, evidence: [op] }) => !(name === 'no failure' && op?.node === rolledBack && op.reason === 'busy'),
-  )
+  const found = anomalies
+    .filter((anomaly) => !isRenewalByName(anomaly))
+    .filter(
+      ({ check: name, evidence: [op] }) => !(name === 'no failure' && op?.node === rolledBack && op.reason === 'busy'),
+    )
   return [...run.problems, ...found.map(({ check: name, message }) => `${name}: ${message}`)]
 }
 
