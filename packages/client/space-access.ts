@@ -10,7 +10,7 @@ import type {
 } from '@skein/core/plugin'
 import { base64Of, bytesOf, jsonOf, limits, SkeinError } from '@skein/core/base'
 import { checkOptions, monotonicClock, versionsOf } from '@skein/core/primitives'
-import { checkOperation, invalidOption, type Access, type Updated, type Writer } from '@skein/core/handles'
+import { checkOperation, TransactionGuard, type Access, type RetryScope, type Updated } from '@skein/core/handles'
 import type {
   AuthoredText,
   CellSibling,
@@ -76,13 +76,21 @@ export class RemoteSpaceAccess implements Access<Remote> {
   readonly space: string
   readonly settings: ClientWriteSettings
   readonly schemas: SpaceSchemas | undefined
+  readonly guard: TransactionGuard
   /**
    * The request fields that all writes through this object share (the space and the write settings), as JSON text
    * without braces.
    */
   readonly #head: string
 
-  constructor(session: Session, space: string, settings: ClientWriteSettings, schemas: SpaceSchemas | undefined) {
+  constructor(
+    session: Session,
+    space: string,
+    settings: ClientWriteSettings,
+    schemas: SpaceSchemas | undefined,
+    guard: TransactionGuard = new TransactionGuard(),
+  ) {
+    this.guard = guard
     this.mainSession = session
     this.space = space
     this.settings = settings
@@ -143,6 +151,7 @@ export class RemoteSpaceAccess implements Access<Remote> {
   /**
    * Reads an entry that is too large for one response, page by page. This works for the items of a log or a set, and
    * for the siblings of any entry. Each page is consistent by itself, but the entry may change between pages.
+   * The result has the version of the first page, so that a write based on such a torn read is rejected.
    */
   async #getInPages(
     query: ArgumentsWithoutSpace<'get'>,
@@ -151,12 +160,14 @@ export class RemoteSpaceAccess implements Access<Remote> {
   ): Promise<EntryResponse | undefined> {
     const value: unknown[] = []
     const siblings: CellSibling[] = []
+    let first: EntryResponse | undefined
     let last: EntryResponse | undefined
     try {
       const args = { ...query, ...this.#local, space: this.space, limit: limits.pageItems }
       for await (const page of pages(this.session, 'get', args, signal)) {
         if (Array.isArray(page.value)) value.push(...(page.value as readonly unknown[]))
         siblings.push(...(page.siblings ?? []))
+        first ??= page
         last = page
       }
     } catch (error) {
@@ -164,7 +175,7 @@ export class RemoteSpaceAccess implements Access<Remote> {
       // `invalid_argument` means that this type of entry cannot be read in pages, so report the original size error.
       throw error instanceof SkeinError && error.code === 'invalid_argument' ? tooLarge : error
     }
-    return last && { ...last, value, ...(last.siblings && { siblings }) }
+    return first && last && { ...last, version: first.version, value, ...(last.siblings && { siblings }) }
   }
 
   async authors(key: string, options: CallOptions = {}): Promise<readonly AuthoredText[]> {
@@ -173,6 +184,7 @@ export class RemoteSpaceAccess implements Access<Remote> {
   }
 
   async readText(key: string, query: TextReadOptions, options: CallOptions = {}): Promise<string | Uint8Array> {
+    this.checkWaiting()
     const { signal } = checkOptions(options, ['signal'])
     const { content } = await call(
       this.session,
@@ -216,10 +228,15 @@ export class RemoteSpaceAccess implements Access<Remote> {
     return this.#write({ do: 'op', operation: { ...args, type, op } }, key)
   }
 
-  async update(key: string, args: Arguments, version: string): Promise<Updated> {
+  async update(key: string, args: Arguments | undefined, version: string): Promise<Updated> {
     const { mainSession, space, settings, schemas } = this
     const basedOn = settings.basedOn === undefined ? version : { ...versionsOf(settings.basedOn, key), [key]: version }
     const based = new RemoteSpaceAccess(mainSession, space, { ...settings, basedOn }, schemas)
+    if (args === undefined) {
+      const check = based.pending()
+      based.send(check, { do: 'transact', operations: [], basedOn: versionsOf(basedOn, key) })
+      return { version, withoutTurn: (await check.responseTo(0)).withoutTurn }
+    }
     const receipt = based.run(key, 'record', 'set', args)
     return { version: await receipt.version, withoutTurn: await receipt.withoutTurn }
   }
@@ -250,15 +267,15 @@ export class RemoteSpaceAccess implements Access<Remote> {
     return new RemoteSpaceAccess(this.mainSession, this.space, { ...this.settings, signal }, this.schemas)
   }
 
-  writer(): Writer {
-    return { scope: this.mainSession, name: JSON.stringify([this.space, this.settings.agent]) }
+  /** A local transaction must not wait behind one that waits for other nodes. */
+  get retryScope(): RetryScope {
+    return { owner: this.mainSession, name: `${this.settings.local === true ? 'local' : 'fleet'}/${this.space}` }
   }
 
   readonly monotonicMs: typeof steadyMs = steadyMs
 
-  /** A write beside a transaction would be applied even if the transaction failed. */
   checkWaiting(): void {
-    if (this.mainSession.isStaging) throw invalidOption('inside transact, every write must go through its argument tx')
+    this.guard.check(this.settings)
   }
 
   bytes(bytes: Uint8Array): string {
@@ -271,6 +288,7 @@ export class RemoteSpaceAccess implements Access<Remote> {
     args: ArgumentsWithoutSpace<Name>,
     signal?: AbortSignal,
   ): Promise<ResponseOf<Name> | undefined> {
+    this.checkWaiting()
     try {
       return await call(
         this.session,
@@ -290,6 +308,7 @@ export class RemoteSpaceAccess implements Access<Remote> {
     args: ArgumentsWithoutSpace<Name>,
     signal?: AbortSignal,
   ): AsyncGenerator<ResponseOf<Name>, void, void> {
+    this.checkWaiting()
     try {
       yield* pages(this.session, name, { space: this.space, ...args, ...this.#local } as never, signal)
     } catch (error) {

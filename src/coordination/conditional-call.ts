@@ -1,5 +1,4 @@
 /** One call of a conditional write: whether it needs a turn, on which keys, and for how long it waits. */
-import { anyVersion } from '../base/based-on-validation.ts'
 import { utf8Length } from '../base/encoding/bytes.ts'
 import { SkeinError } from '../base/errors.ts'
 import { limits } from '../base/limits.ts'
@@ -10,22 +9,26 @@ import type { Held } from '../crdt/handles/with-claim.ts'
 import { isKey } from '../crdt/handles/write-settings.ts'
 import { isConditionalOperation } from '../crdt/types/all-types.ts'
 import type { Transaction } from '../node/api/transaction.ts'
-import type { PlannedWrite, PlannedOperation } from '../node/hooks.ts'
+import type { PlannedWrite, PlannedOperation, RuleKeys } from '../node/hooks.ts'
 import type { Space } from '../replica/space.ts'
 import { LateWrites } from './late-writes.ts'
-import { maxKeyBytes, type TurnKeys } from './messages.ts'
+import { maxKeyBytes } from './messages.ts'
+import type { TicketKeys } from './tickets.ts'
 import { maxCallMs, maxCatchUpMs, silenceMs } from './timing.ts'
 import type { TurnProtocol } from './turn-protocol.ts'
 
 /** The delay that `catching_up` asks clients to leave between attempts. Untuned. */
 const retryAfterMs = 100
 
-/** The space as the calling agent sees it. Its transactions take no turn. */
+/** The space as the calling agent sees it. */
 export interface LocalHandle {
   entry(key: string): Entry
   nowMs(): number
-  transact(work: (tx: Transaction) => void): unknown
+  atomically(work: (tx: Transaction) => void): unknown
 }
+
+/** Returns the keys that rules add to the write in the present state, if any. */
+export type RuleTrial = (handle: LocalHandle) => RuleKeys | undefined
 
 /** The machine must take a step after each call of a method. */
 export class ConditionalCall {
@@ -34,17 +37,19 @@ export class ConditionalCall {
   readonly #protocol: TurnProtocol
   readonly #space: Space
   readonly #write: PlannedWrite
+  readonly #ruleTrial: RuleTrial | undefined
   /** The keys for which the call has last waited, or has the turn. */
-  #keys: TurnKeys | undefined
+  #keys: TicketKeys | undefined
   #startedMs: number | undefined
   #giveUpAtMs: number | undefined
   /** What a read still waits for after its turn. */
   #lateWrites: LateWrites | undefined
 
-  constructor(protocol: TurnProtocol, space: Space, write: PlannedWrite) {
+  constructor(protocol: TurnProtocol, space: Space, write: PlannedWrite, ruleTrial?: RuleTrial) {
     this.#protocol = protocol
     this.#space = space
     this.#write = write
+    this.#ruleTrial = ruleTrial
   }
 
   /**
@@ -55,7 +60,7 @@ export class ConditionalCall {
   wait(handle: LocalHandle, nowMs: number, wake: () => void): number | undefined {
     if (this.#lateWrites !== undefined) return this.#lateWrites.wait(this.#space.vector, nowMs)
     const tickets = this.#protocol.ticketsOf(this.#space)
-    const { keys, isComplete } = keysOf(handle, this.#write)
+    const { keys, isComplete } = keysOf(handle, this.#write, this.#ruleTrial)
     const earlierKeys = this.#keys
     this.#keys = undefined
     this.withoutTurn = false
@@ -64,9 +69,11 @@ export class ConditionalCall {
       return undefined
     }
     if (isStale(handle, this.#space, this.#write)) {
-      tickets.rejected(keys)
+      tickets.rejected(earlierKeys ?? keys)
       return undefined
     }
+    // The keys that rules add depend on the state, which may have changed during the wait.
+    if (earlierKeys !== undefined && !areSame(earlierKeys, keys)) tickets.withdraw(earlierKeys)
     this.#keys = keys
     const withoutTurn = tickets.enter(keys, wake)
     this.withoutTurn = withoutTurn !== false || !isComplete
@@ -79,7 +86,7 @@ export class ConditionalCall {
   }
 
   /** Returns for how long a call without a turn may sleep, or undefined if it goes on. */
-  #pause(keys: TurnKeys, nowMs: number): number | undefined {
+  #pause(keys: TicketKeys, nowMs: number): number | undefined {
     const tickets = this.#protocol.ticketsOf(this.#space)
     const isRead = this.#write.awaited !== undefined
     const { timeoutMs = isRead ? maxCatchUpMs : maxCallMs } = this.#write
@@ -98,8 +105,25 @@ export class ConditionalCall {
     return leftMs <= 0 ? undefined : Math.min(leftMs, waitedMs < timeoutMs ? timeoutMs - waitedMs : silenceMs)
   }
 
+  /** Whether a call on one of its entries is waiting on this node, or has just been rejected. */
+  get isContended(): boolean {
+    const { operations, versions = {} } = this.#write
+    const hasTicket = (key: string): boolean => this.#protocol.hasTicket(this.#space, key)
+    return Object.keys(versions).some(hasTicket) || operations.some(({ key }) => hasTicket(key))
+  }
+
+  /** For a call that has written nothing, and has not called `wait`. Returns whether it was based on an old version. */
+  noteIfStale(handle: LocalHandle): boolean {
+    if (!isStale(handle, this.#space, this.#write)) return false
+    this.#protocol.ticketsOf(this.#space).rejected(keysOf(handle, this.#write, this.#ruleTrial).keys)
+    return true
+  }
+
   /** Asks for the turn without waiting for it. */
   prepare(handle: LocalHandle): void {
+    const { written = [], read = [], freeing = [] } = this.#ruleTrial?.(handle) ?? {}
+    // The writes before this one may change these keys, and an unused turn would then delay it.
+    if (written.length + read.length + freeing.length > 0) return
     const { keys } = keysOf(handle, this.#write)
     if (keys.written.length + keys.read.length > 0 && !isStale(handle, this.#space, this.#write))
       this.#protocol.ticketsOf(this.#space).expect(keys)
@@ -120,27 +144,44 @@ export class ConditionalCall {
 /** Returns the keys on which another node's write could race with this one, as far as they fit into a request. */
 function keysOf(
   handle: LocalHandle,
-  { operations, versions = {}, announced = [], awaited = [] }: PlannedWrite,
-): { readonly keys: TurnKeys; readonly isComplete: boolean } {
-  const based = new Set(Object.keys(versions).filter((key) => versions[key] !== anyVersion))
+  { operations, versions = {}, announced = [], awaited = [], caller }: PlannedWrite,
+  ruleTrial?: RuleTrial,
+): { readonly keys: TicketKeys; readonly isComplete: boolean } {
   const byKey = Map.groupBy(operations, ({ key }) => key)
+  const isFence = ({ type, op }: PlannedOperation): boolean => type === 'claim' && op === 'check'
   // An operation that follows another on its entry cannot be tried alone.
   const isRacing = (operation: PlannedOperation): boolean =>
     isConditionalOperation(operation.type, operation.op) &&
-    (byKey.get(operation.key)?.length !== 1 || canRace(handle, operation))
-  const racing = operations.filter((operation) => based.has(operation.key) || isRacing(operation))
-  const written = new Set([...racing.map(({ key }) => key), ...announced])
-  const read = operations.length === 0 ? [...awaited] : [...based].filter((key) => !written.has(key))
+    (isFence(operation) || byKey.get(operation.key)?.length !== 1 || canRace(handle, operation))
+  const isConditional = Object.keys(versions).length > 0 || operations.some(isRacing)
+  // An entry that is written without being read needs the turn too, because another transaction may have read it.
+  const changed = isConditional ? operations.flatMap((operation) => (isFence(operation) ? [] : operation.key)) : []
+  const written = new Set([...changed, ...announced])
+  const premises = new Set([...Object.keys(versions), ...operations.filter(isFence).map(({ key }) => key), ...awaited])
+  const read = [...premises].filter((key) => !written.has(key))
   let freeBytes = maxKeyBytes
   // A key has a header of up to 3 bytes.
   const fits = (key: string): boolean => (isKey(key) || isRecordKey(key)) && (freeBytes -= 3 + utf8Length(key)) >= 0
-  return {
-    keys: { written: [...written].sort().filter(fits), read: read.sort().filter(fits) },
-    isComplete: freeBytes >= 0,
-  }
+  // A fence must not be the key that is left out.
+  const keys = { read: read.sort().filter(fits), written: [...written].sort().filter(fits), caller }
+  const ruled = isConditional ? ruleTrial?.(handle) : undefined
+  if (ruled === undefined) return { keys, isComplete: freeBytes >= 0 }
+  const named = new Set([...written, ...read])
+  const isNew = (key: string): boolean => named.size < named.add(key).size
+  keys.written.push(...ruled.written.filter(isNew).sort().filter(fits))
+  keys.read.push(...ruled.read.filter(isNew).sort().filter(fits))
+  const isComplete = freeBytes >= 0 && ruled.isChecked
+  keys.read.push(...ruled.freeing.filter(isNew).sort().filter(fits))
+  return { keys, isComplete }
 }
 
-/** A decision takes its turn on the system entry that records it. */
+function areSame(a: TicketKeys, b: TicketKeys): boolean {
+  return (['written', 'read'] as const).every(
+    (kind) => a[kind].length === b[kind].length && a[kind].every((key, at) => key === b[kind][at]),
+  )
+}
+
+/** A decision takes its turn on the system entry that records it, and a rule on the key of a term. */
 function isRecordKey(key: string): boolean {
   return isSystemKey(key) && utf8Length(key) <= limits.keyBytes && key.isWellFormed()
 }
@@ -162,7 +203,7 @@ const rollback = new Error('the trial is rolled back')
 function canRace(handle: LocalHandle, operation: PlannedOperation): boolean {
   let isRace = false
   try {
-    handle.transact((tx) => {
+    handle.atomically((tx) => {
       isRace = takesSomething(tx, operation, handle.nowMs())
       throw rollback
     })

@@ -2,6 +2,7 @@
  * The home of one space. It gives the nodes their turns in order, and tells each which writes it must have first. It
  * judges no write, and stores nothing. Any node serves as the home for a peer that asks it.
  */
+import { TurnQueue, type TurnKeys } from '../base/collections/turn-queue.ts'
 import { SkeinError } from '../base/errors.ts'
 import type { Delta } from '../crdt/delta.ts'
 import { summarizeCells } from '../crdt/entry-summary.ts'
@@ -10,12 +11,12 @@ import { winsKey } from '../crdt/wins.ts'
 import { lanBroadcast } from '../gossip/plumtree.ts'
 import type { Peer } from '../node/machine/links.ts'
 import type { Space } from '../replica/space.ts'
+import { holdersOf } from '../replica/term-keys.ts'
 import type { NodeId } from '../wire/frame-types.ts'
-import { listDots, maxDots, type MessageOf, type TurnKeys } from './messages.ts'
+import { listDots, maxDots, type MessageOf } from './messages.ts'
 import { Removals } from './removals.ts'
 import { maxWaitMs, probeAfterMs, rememberMs, silenceMs } from './timing.ts'
 import type { TurnContext } from './turn-context.ts'
-import { TurnQueue } from './turn-queue.ts'
 
 /** The number of keys in the requests of one node, beyond which its requests are ignored. Untuned. */
 const maxKeysPerNode = 100_000
@@ -64,6 +65,9 @@ export class Home {
   /** The writes that polled peers had, and this node lacks. They may concern any entry. */
   readonly #missing = new Map<Peer, readonly Dot[]>()
   #isPollDue = false
+  /** When the oldest turn that has ended since the last report of progress was asked for. */
+  #oldestEndedMs = Infinity
+  #reportedMs = -Infinity
   #removals: Removals
   /** The baseline that was last sent on each link. */
   readonly #baselines = new WeakMap<Peer, ReadonlyVector>()
@@ -102,6 +106,7 @@ export class Home {
   release(node: NodeId, { id, dots }: MessageOf<'release'>, nowMs: number): void {
     const request = this.#askers.get(node)?.requests.get(id)
     if (request === undefined) return
+    if (request.grantedMs !== undefined) this.#oldestEndedMs = Math.min(this.#oldestEndedMs, request.askedMs)
     const [dot] = dots
     if (dot !== undefined) {
       this.#remember(request, { dots: [dot], isDoubtful: false, endedMs: nowMs })
@@ -145,6 +150,17 @@ export class Home {
       this.#awaited.delete(node)
       this.#isPollDue = true
     }
+    if (nowMs - this.#reportedMs >= silenceMs) this.#reportProgress(nowMs)
+  }
+
+  /** Keeps the nodes in a long queue from taking it for a fault. Only earlier turns count, so every wait is finite. */
+  #reportProgress(nowMs: number): void {
+    for (const { requests } of this.#askers.values())
+      for (const { node, id, askedMs, grantedMs } of requests.values())
+        if (grantedMs === undefined && askedMs >= this.#oldestEndedMs && nowMs - askedMs >= maxWaitMs / 2)
+          this.#context.send(node, { kind: 'advanced', space: this.#space.id, id })
+    this.#oldestEndedMs = Infinity
+    this.#reportedMs = nowMs
   }
 
   /** Grants every turn that can begin. */
@@ -190,6 +206,7 @@ export class Home {
       this.#dependents.get(key)?.dots.forEach(require)
       // A write that lacked the last win would be taken for its rival.
       this.#headsOf(winsKey(key)).forEach(require)
+      for (const holder of holdersOf(this.#space, key)) this.#headsOf(holder).forEach(require)
     }
     for (const key of [...request.written, ...request.read]) {
       this.#headsOf(key).forEach(require)

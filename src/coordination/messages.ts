@@ -1,17 +1,10 @@
 /** The messages with which nodes take turns on entries. A body is the number of its kind, followed by one record. */
+import type { TurnKeys } from '../base/collections/turn-queue.ts'
 import { limits } from '../base/limits.ts'
 import type { Dot, ReadonlyVector } from '../crdt/version-vector.ts'
 import type { Channel } from '../wire/channels.ts'
 import { bool, listPart, originPart, recordPart, spaceId, textPart, uint, type Part } from '../wire/frame-fields.ts'
 import type { SpaceId } from '../wire/frame-types.ts'
-
-/** The entries of one write. */
-export interface TurnKeys {
-  /** Those that it changes on a condition. No other node has a turn on them meanwhile. */
-  readonly written: readonly string[]
-  /** Its premises, which other turns may also have as premises. */
-  readonly read: readonly string[]
-}
 
 /** Names a request among those that its node has made since it started. */
 interface RequestName {
@@ -36,6 +29,8 @@ interface Bodies {
   readonly pong: { readonly id: number }
   /** Every later grant on this link also requires `dots`, until the next baseline. */
   readonly baseline: { readonly space: SpaceId; readonly dots: readonly Dot[] }
+  /** The request still waits, but earlier turns have ended. */
+  readonly advanced: RequestName
 }
 
 export type MessageOf<Kind extends keyof Bodies> = Bodies[Kind] & { readonly kind: Kind }
@@ -43,7 +38,7 @@ export type TurnMessage = { [Kind in keyof Bodies]: MessageOf<Kind> }[keyof Bodi
 
 /** With these limits, every message fits into a channel's frame. */
 export const maxDots = 2_048
-export const maxKeyBytes = 60_000
+export const maxKeyBytes: number = limits.conditionalKeyBytes
 
 /** Lists a version vector for a message. If it is too large, the origins that were added first are left out. */
 export function listDots(vector: ReadonlyVector | undefined): Dot[] {
@@ -65,6 +60,7 @@ const bodies: { readonly [Kind in keyof Bodies]: Part<Bodies[Kind]> } = {
   ping: recordPart({ id: uint }),
   pong: recordPart({ id: uint }),
   baseline: recordPart({ space: spaceId, dots }),
+  advanced: recordPart(name),
 }
 const kinds = Object.keys(bodies) as readonly (keyof Bodies)[]
 

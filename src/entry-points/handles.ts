@@ -3,7 +3,7 @@
  * browsers.
  */
 export { dotsOf, versionOf } from '../crdt/entry-version.ts'
-export type { Access, Writer } from '../crdt/handles/access-interface.ts'
+export type { Access } from '../crdt/handles/access-interface.ts'
 export {
   AnyText,
   AnyDoc,
@@ -50,6 +50,15 @@ export {
   type TextChannel,
   type YjsDoc,
 } from '../crdt/handles/text-binding.ts'
+export { rejectListings, TransactionGuard } from '../crdt/handles/transaction-guard.ts'
+export {
+  commitWhenCurrent,
+  notCommitted,
+  operationOf,
+  outcomeBeforeCommit,
+  TransactionRun,
+  type BufferedWrite,
+} from '../crdt/handles/transaction-run.ts'
 export { checkLimit } from '../crdt/handles/where-filter.ts'
 export {
   checkKey,
@@ -60,3 +69,4 @@ export {
   rejectOptions,
 } from '../crdt/handles/write-settings.ts'
 export { changeOnce, type ChangeFunction } from '../crdt/types/doc/automerge-change.ts'
+export type { RetryScope } from '../crdt/handles/retry-queue.ts'

@@ -41,6 +41,10 @@ export const guarantees = {
     'one delay': 'A fault of another node delays about one write of a caller.',
     'plain calls': 'Plain writes, reads and writes with `local` cause no message about turns.',
   },
+  '[Transactions]': {
+    serializable: 'Without faults, transactions that had their turn are strictly serializable, and cause no conflict.',
+    books: 'An account has the sum of its transfers, or a conflict names it.',
+  },
   'A new node is not ready': {
     'new node': "A new node has the fleet's data before it is ready, answers that an entry is absent, or creates one.",
   },

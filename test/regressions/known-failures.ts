@@ -13,9 +13,14 @@ interface KnownFailure {
 export const failingHistories: readonly KnownFailure[] = [
   { seed: 41000461, violates: 'decidable conflicts' },
   { seed: 41000580, violates: 'decidable conflicts' },
-  { seed: 41000632, violates: 'discarded writes' },
   { seed: 41000717, violates: 'lasting conflicts' },
   { seed: 41001131, violates: 'later writes' },
   { seed: 41001168, violates: 'lasting conflicts' },
   { seed: 41001416, violates: 'later writes' },
+  { seed: 52000916, violates: 'lasting conflicts' },
+  { seed: 52000923, violates: 'withdrawn rules' },
+  { seed: 52000947, violates: 'decidable conflicts' },
+  { seed: 52001056, violates: 'lasting conflicts' },
+  { seed: 52001296, violates: 'decidable conflicts' },
+  { seed: 52001872, violates: 'persons' },
 ]

@@ -1,19 +1,22 @@
 /** Makes a node's conditional writes wait for their turns. */
 import type { SpaceHandle } from '../../node/api/space-handle.ts'
 import { nextTurn } from '../../node/driver/group-commit.ts'
-import type { PlannedWrite, NodeHooks, WriteTurn } from '../../node/hooks.ts'
+import type { PlannedWrite, NodeHooks, RuleTurns, WriteTurn } from '../../node/hooks.ts'
 import type { SkeinNode } from '../../node/node.ts'
 import type { Space } from '../../replica/space.ts'
 import { ConditionalCall } from '../conditional-call.ts'
 import { maxWaitMs } from '../timing.ts'
 import { TurnProtocol } from '../turn-protocol.ts'
+import { ruleTrial } from './rule-trial.ts'
 
 export function coordinationHooks(node: SkeinNode): WriteTurns {
   return new WriteTurns({
     protocol: node.machine.attach((context) => new TurnProtocol(context)),
     isOpen: node.core.isOpen,
+    hasPeers: () => node.machine.hasPeers,
     handleOf: (space, agent) =>
       node.handleOf(space).withOnly({ agent, durability: 'memory', allowReserved: true, skipsTurn: true }),
+    ruleTurns: (space) => node.hooks.find((hooks) => hooks.ruleTurns !== undefined)?.ruleTurns?.(space),
     planStep: () => node.driver.wrote(),
   })
 }
@@ -21,8 +24,10 @@ export function coordinationHooks(node: SkeinNode): WriteTurns {
 interface TurnHost {
   readonly protocol: TurnProtocol
   readonly isOpen: () => boolean
+  hasPeers(): boolean
   /** Returns a handle that writes without a turn. During a first catch-up it fails as the write will, so that does not wait. */
   handleOf(space: Space, agent: string): SpaceHandle
+  ruleTurns(space: Space): RuleTurns | undefined
   /** Makes the machine take a step after the current synchronous work. */
   planStep(): void
 }
@@ -69,21 +74,30 @@ class CallTurn implements WriteTurn {
   readonly #space: Space
   readonly #agent: string
   readonly #call: ConditionalCall
+  #isSkipped = false
 
   constructor(turns: WriteTurns, space: Space, write: PlannedWrite) {
     this.#turns = turns
     this.#space = space
     this.#agent = write.agent
-    this.#call = new ConditionalCall(turns.host.protocol, space, write)
+    const trial = ruleTrial(write, () => turns.host.ruleTurns(space))
+    this.#call = new ConditionalCall(turns.host.protocol, space, write, trial)
   }
 
   get withoutTurn(): boolean {
     return this.#call.withoutTurn
   }
 
+  /** Without peers, turns only keep a slow client from starving, so an uncontended call needs none. */
+  get #isNeeded(): boolean {
+    return this.#turns.host.hasPeers() || this.#call.isContended
+  }
+
   wait(): Promise<void> | undefined {
     const { host, pauses } = this.#turns
     if (!host.isOpen() || this.#space.deleted) return undefined
+    this.#isSkipped = !this.#isNeeded
+    if (this.#isSkipped) return undefined
     host.planStep()
     const woken = Promise.withResolvers<void>()
     const leftMs = this.#call.wait(host.handleOf(this.#space, this.#agent), performance.now(), woken.resolve)
@@ -101,15 +115,19 @@ class CallTurn implements WriteTurn {
 
   prepare(): void {
     const { host } = this.#turns
-    if (!host.isOpen() || this.#space.deleted) return
+    if (!host.isOpen() || this.#space.deleted || !this.#isNeeded) return
     host.planStep()
     this.#call.prepare(host.handleOf(this.#space, this.#agent))
   }
 
   end(hasWritten: boolean): void {
     const { host, counts } = this.#turns
-    if (!host.isOpen() || !this.#call.end(hasWritten)) return
-    if (hasWritten) counts[this.withoutTurn ? 'without_turn' : 'in_turn']++
+    if (!host.isOpen()) return
+    const mayBeStale = this.#isSkipped && !hasWritten && !this.#space.deleted
+    this.#isSkipped = false
+    if (mayBeStale && this.#call.noteIfStale(host.handleOf(this.#space, this.#agent))) host.planStep()
+    if (!this.#call.end(hasWritten)) return
+    if (hasWritten && host.hasPeers()) counts[this.withoutTurn ? 'without_turn' : 'in_turn']++
     host.planStep()
   }
 }

@@ -114,9 +114,9 @@ export class AnyRecord<Kind extends HandleResults, T> extends AnyHandle<Kind, T 
     this.access.checkWaiting('update')
     if (typeof decide !== 'function')
       throw invalidOption('update needs a read: pass a function, call it on the result of get(), or use set')
-    return Promise.resolve((this as AnyRecord<HandleResults, T>).get() as RecordRead<T>).then((read) =>
-      read.update(decide),
-    )
+    const read = Promise.resolve((this as AnyRecord<HandleResults, T>).get() as RecordRead<T>)
+    const updated = read.then((record) => record.update(decide))
+    return (this.access as unknown as RecordAccess).transaction?.awaitRead(updated) ?? updated
   }
 
   /** Writes the given fields, whatever they hold now, and leaves the others unchanged. Undefined removes a field. */
@@ -225,7 +225,7 @@ export class AnyList<Kind extends HandleResults, T> extends AnyHandle<Kind, read
 export class AnyClaim<Kind extends HandleResults> extends AnyHandle<Kind, ClaimState> {
   protected readonly type = 'claim'
 
-  /** Fails with `claim_held` while another agent holds the claim. It is a conditional write, so it must be awaited. */
+  /** Fails with `claim_held` while the claim is held, even under this agent's name. It must be awaited. */
   acquire(ttlMs: number, ...extra: []): HandleResult<Kind, 'receipt', Held> {
     rejectOptions('acquire', extra)
     return this.run('acquire', { ttlMs })
@@ -268,18 +268,19 @@ export class AnyClaim<Kind extends HandleResults> extends AnyHandle<Kind, ClaimS
   hold<T>(work: Work<T>, options: HoldOptions = {}): Promise<T> {
     const { access, key } = this
     access.checkWaiting('hold')
+    const granted = async (write: unknown) => {
+      const receipt = write as PromiseLike<Held> & { readonly withoutTurn?: boolean | Promise<boolean> }
+      return { ...(await receipt), withoutTurn: (await receipt.withoutTurn) === true }
+    }
     const claim = {
       key,
-      writer: access.writer(),
       nowMs: () => access.monotonicMs(),
-      acquire: async (ttlMs: number) => {
-        const receipt = this.acquire(ttlMs) as PromiseLike<Held> & { readonly withoutTurn?: boolean | Promise<boolean> }
-        return { ...(await receipt), withoutTurn: (await receipt.withoutTurn) === true }
-      },
-      renew: async (fence: number, ttlMs: number, signal: AbortSignal) =>
-        (await new AnyClaim(access.until(signal), key).renew(fence, ttlMs)) as Held,
+      acquire: async (ttlMs: number) => granted(this.acquire(ttlMs)),
+      renew: async (fence: number, ttlMs: number, signal?: AbortSignal) =>
+        granted(new AnyClaim(signal === undefined ? access : access.until(signal), key).renew(fence, ttlMs)),
       release: async (fence: number) => void (await this.release(fence)),
-      read: async () => (await (this.get() as Promise<Read<ClaimState>> | Read<ClaimState>)).value,
+      check: async (fence: number) => void (await this.check(fence)),
+      read: async () => this.get() as Promise<Read<ClaimState>> | Read<ClaimState>,
       changes: (signal: AbortSignal) => this.watch({ signal }) as AsyncIterable<unknown>,
     }
     return hold(claim, work, options)

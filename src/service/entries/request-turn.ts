@@ -1,5 +1,5 @@
 /** The turn for which a caller's conditional write waits, or its read of the latest value. */
-import { versionsOf, type BasedOn } from '../../base/based-on-validation.ts'
+import { anyVersion, versionsOf, type BasedOn } from '../../base/based-on-validation.ts'
 import { SkeinError } from '../../base/errors.ts'
 import { isConditionalOperation } from '../../crdt/types/all-types.ts'
 import type { PlannedWrite, WriteTurn } from '../../node/hooks.ts'
@@ -23,6 +23,7 @@ interface TurnArguments {
   readonly agent?: string
   readonly local?: boolean
   readonly allowReserved?: boolean
+  readonly allowRaces?: boolean
   readonly deadline?: number
   readonly timeoutMs?: number
 }
@@ -33,15 +34,32 @@ export function turnOf(
   caller: Caller,
   operations: readonly KeyedOperation[],
   request: TurnArguments,
+  session?: string,
 ): RequestTurn | undefined {
   const { key, basedOn, announce: announced = [], local } = request
   if (local === true) return undefined
-  const isConditional = basedOn !== undefined || operations.some(({ type, op }) => isConditionalOperation(type, op))
-  if (!isConditional && announced.length === 0) return undefined
   const versions = basedOn === undefined ? undefined : versionsOf(basedOn, key)
+  // Skein's own packages check that an entry still exists before they merge into it. That has no winner.
+  const isBased =
+    versions !== undefined &&
+    (request.allowRaces !== true || Object.values(versions).some((version) => version !== anyVersion))
+  const isConditional = isBased || operations.some(({ type, op }) => isConditionalOperation(type, op))
+  if (!isConditional && announced.length === 0) return undefined
   const agent = agentOf(caller, request.agent) ?? node.settings.agent
   const timeoutMs = request.deadline === undefined ? (request.timeoutMs ?? defaultTimeoutMs) : attemptTimeoutMs
-  return new RequestTurn(node, request, { operations, versions, announced, agent, timeoutMs })
+  const mayCreateSpace =
+    operations.length + announced.length > 0 ||
+    Object.keys(versions ?? {}).some((read) => hasPermission(caller, 'write', request.space, read))
+  const write = {
+    operations,
+    versions,
+    announced,
+    agent,
+    timeoutMs,
+    stage: runInTransaction,
+    caller: versions && session,
+  }
+  return new RequestTurn(node, request, write, mayCreateSpace)
 }
 
 /**
@@ -71,23 +89,25 @@ export class RequestTurn implements WriteTurn {
   readonly #node: SkeinNode
   readonly #request: TurnArguments
   readonly #write: PlannedWrite
+  readonly #mayCreateSpace: boolean
   #space: Space | undefined
   #turn: WriteTurn | undefined
 
-  constructor(node: SkeinNode, request: TurnArguments, write: PlannedWrite) {
+  constructor(node: SkeinNode, request: TurnArguments, write: PlannedWrite, mayCreateSpace: boolean = true) {
+    this.#mayCreateSpace = mayCreateSpace
     this.#node = node
     this.#request = request
     this.#write = write
   }
 
   get withoutTurn(): boolean {
-    return this.#turn?.withoutTurn ?? this.#node.machine.hasPeers
+    return this.#node.machine.hasPeers && (this.#turn?.withoutTurn ?? true)
   }
 
   wait(): Promise<void> | undefined {
-    if (!this.#node.machine.hasPeers || this.failure !== undefined) return undefined
+    if (this.failure !== undefined) return undefined
     const space = this.#node.replica.find(this.#request.space) ?? this.#createSpace()
-    if (space !== this.#space) this.#turn = space && this.#node.turnFor(space, this.#write)
+    if (space !== this.#space || this.#turn === undefined) this.#turn = space && this.#node.turnFor(space, this.#write)
     this.#space = space
     try {
       return this.#turn?.wait()
@@ -113,12 +133,12 @@ export class RequestTurn implements WriteTurn {
     const { replica } = this.#node
     const { operations, versions = {}, agent } = this.#write
     const { allowReserved = false, deadline = Infinity } = this.#request
-    if (this.#node.now() > deadline) return undefined
+    if (!this.#mayCreateSpace || !this.#node.machine.hasPeers || this.#node.now() > deadline) return undefined
     try {
       const handle = this.#node
-        .space(this.#request.space)
+        .servedSpace(this.#request.space)
         .withOnly({ agent, basedOn: versions, allowReserved, skipsTurn: true })
-      handle.transact((tx) => {
+      handle.atomically((tx) => {
         runInTransaction(tx, operations)
         throw rollback
       })

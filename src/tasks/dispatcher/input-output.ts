@@ -59,8 +59,11 @@ export interface WritingSpace<Tx extends EntryHandles> extends EntryHandles {
   readonly agent: string
   has(key: string, type?: string): boolean
   /** Throws a `SkeinError`, and writes nothing, if the node cannot write at present or if `work` throws one. */
-  transact<T>(work: (tx: Tx) => T): AppliedTransaction<T>
+  atomically<T>(work: (tx: Tx) => T): AppliedTransaction<T>
 }
+
+/** What `write` and `finish` use. They have no effect before their one transaction, so a driver may start them again. */
+export type AttemptSpace<Tx extends EntryHandles> = Pick<WritingSpace<Tx>, 'agent' | 'atomically'>
 
 /** What an operation waits for. Each comment states when the driver resumes the operation. */
 export type DispatcherOutput =

@@ -35,6 +35,8 @@ import {
 import type { Service } from '../../service/service.ts'
 import { existingTasksOf } from './existing-tasks-lookup.ts'
 import { runInTransaction, type KeyedOperation } from '../../service/entries/client-transaction.ts'
+import { defaultTimeoutMs } from '../../service/entries/write-concern.ts'
+import type { RequestWork } from '../driver/attempt-writes.ts'
 import { keyedOperations } from '../../service/operations/entries.ts'
 import { isSystemTaskId, keyOfTask } from '../../base/reserved-keys.ts'
 
@@ -121,7 +123,7 @@ const outcomeFields = Object.keys(outcome).map((name) => name.replace(/\?$/, '')
 
 /** The steps of a workflow with their states, as far as the caller may read them. */
 async function progressOf(service: Service, caller: Caller, space: string, steps: readonly string[]) {
-  const { tasks } = service.node.space(space)
+  const { tasks } = service.node.servedSpace(space)
   return Promise.all(
     steps.map(async (id) => {
       const step = hasPermission(caller, 'read', space, keyOfTask(id)) ? await tasks.get(id) : undefined
@@ -158,7 +160,7 @@ function tasksFor(
       keyOfTask(id),
     )
   const by = agentOf(caller, agent)
-  return (isNew ? service.node.space(space) : service.requireSpace(space)).as({
+  return (isNew ? service.node.servedSpace(space) : service.requireSpace(space)).as({
     ...(by !== undefined && { agent: by }),
     ...(reason !== undefined && { reason }),
   }).tasks
@@ -306,7 +308,7 @@ export const taskOperations = [
       if (spend !== undefined)
         requireWritePermission(caller, 'write', space, { key: spend.budget, type: 'budget', op: 'spend' })
       const tasks = tasksFor(service, caller, { space, agent }, 'work', [task])
-      const writes = operations.length === 0 ? undefined : writesOf(operations)
+      const writes = operations.length === 0 && basedOn === undefined ? undefined : writesOf(operations)
       await tasks.finish(task, attemptId, parseOutcome(rest), writes, { basedOn })
       return { finished: true, version: versionOfTask(service, space, task) }
     },
@@ -323,7 +325,7 @@ export const taskOperations = [
       space: string,
       task,
       attempt,
-      operations: keyedOperations,
+      operations: { ...keyedOperations, minItems: 0 },
       'basedOn?': basedOnVersions,
       'request?': request,
       'agent?': authorship['agent?'],
@@ -538,8 +540,9 @@ function versionOfTask(service: Service, space: string, id: string): string {
   return service.requireSpace(space).version(keyOfTask(id))
 }
 
-function writesOf(operations: readonly KeyedOperation[]): (tx: Transaction) => void {
-  return (tx) => void runInTransaction(tx, operations)
+function writesOf(operations: readonly KeyedOperation[]): RequestWork {
+  const stage = (tx: Transaction): unknown => runInTransaction(tx, operations)
+  return Object.assign(stage, { plan: { operations, timeoutMs: defaultTimeoutMs, stage: runInTransaction } })
 }
 
 // Tracks the tasks that the worker on a connection is running, so that they are soon reassigned when it disconnects.

@@ -128,7 +128,7 @@ export class DocumentSync {
     rejectReservedKey(checkKey(this.#key))
     requirePermission(caller, 'read', socket.space, this.#key)
     if (this.#mayWrite && this.#clientHasDocument) {
-      const space = host.node.space(socket.space)
+      const space = host.node.servedSpace(socket.space)
       this.#serve(caller.agent === undefined ? space : space.as({ agent: caller.agent }))
     } else if (!this.#isOpening) {
       this.#isOpening = true
@@ -213,7 +213,7 @@ export class DocumentSync {
         // The heads in the message acknowledge the client's changes, whichever way they came. The receipt of an empty
         // transaction covers all that the entry holds now.
         if (this.#clientHasDocument && (this.#mayWrite || this.#wasRejected)) {
-          const receipt = this.#space.transact(() => undefined)
+          const receipt = this.#space.atomically(() => undefined)
           await awaitSaved(this.#space, this.#key, receipt)
         }
         this.#send({ type: 'sync', data })
