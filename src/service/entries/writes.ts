@@ -158,7 +158,7 @@ export class Writes {
       rejectUnknownArguments(type, op, args)
       if (local !== true && isConditionalOperation(type, op))
         throw invalid('rows', `must not contain ${op} of a ${type}, which needs a turn: send it with op or transact`)
-      return on.run(checkKey(key), type, op, decodeBinaryArguments(type, op, args))
+      return on.run(key, type, op, decodeBinaryArguments(type, op, args))
     }
     const areNew = rows.every((_, at) => once?.session.hasAnswered(once.number + at) !== true)
     const held = this.#node.replica.find(space)
