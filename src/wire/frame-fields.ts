@@ -310,19 +310,30 @@ function fieldsOf<T extends object>(parts: PartsOf<T>): Part<T> & { readonly cou
   }
 }
 
-/** Encodes an object as an array of its properties. Further fields, from a later release, are skipped by readers. */
-export function recordPart<T extends object>(parts: PartsOf<T>): Part<T> {
+/**
+ * Encodes an object as an array of its properties. Further fields, from a later release, are skipped by readers.
+ * `optional` is a last property that is left out if it is undefined, and that earlier releases do not send.
+ */
+export function recordPart<T extends object, Optional extends keyof T = never>(
+  parts: PartsOf<Omit<T, Optional>>,
+  optional?: { readonly name: Optional; readonly part: Part<NonNullable<T[Optional]>> },
+): Part<T> {
   const fields = fieldsOf(parts)
   return {
     write(writer, value) {
-      writer.array(fields.count)
+      const last = (optional && value[optional.name]) ?? undefined
+      writer.array(fields.count + (last === undefined ? 0 : 1))
       fields.write(writer, value)
+      if (last !== undefined) optional?.part.write(writer, last)
     },
     read(reader) {
       const count = reader.array()
       if (count < fields.count) reader.fail('an incomplete record')
-      const value = fields.read(reader)
-      for (let at = fields.count; at < count; at++) reader.at = skipValue(reader.bytes, reader.at)
+      const value = fields.read(reader) as T
+      for (let at = fields.count; at < count; at++) {
+        if (at === fields.count && optional !== undefined) value[optional.name] = optional.part.read(reader)
+        else reader.at = skipValue(reader.bytes, reader.at)
+      }
       return value
     },
   }

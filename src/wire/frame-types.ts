@@ -26,6 +26,8 @@ export interface Hello {
   readonly isDiskless: boolean
   /** Whether the sender echoes a `mark`, and joins `fragment` frames. */
   readonly acceptsPacing?: true
+  /** Whether the sender replicates every space that it hears of, so that a leaf needs no other host. */
+  readonly holdsAll?: true
   /** 16 hexadecimal digits. Nodes of different fleets reject each other. */
   readonly fleet: string
   readonly node: NodeId
@@ -183,8 +185,10 @@ export type MemberState = 'alive' | 'suspect' | 'dead' | 'left'
 
 /** What a member advertises about itself. It raises its incarnation whenever a field changes. */
 export interface MemberInfo {
-  /** Empty if the member cannot be dialled. */
+  /** Empty if the member cannot be dialled. Such a member is a leaf. */
   readonly address: string
+  /** The host that watches this leaf, and relays for it. */
+  readonly host?: NodeId | undefined
   readonly zone: string
   /** The display name, or empty. */
   readonly name: string
@@ -246,6 +250,19 @@ export interface Members {
   readonly members: readonly MemberUpdate[]
   /** Requests the receiver's member list. */
   readonly wantsReply: boolean
+}
+
+/** A hash of the sender's active members. A receiver with another hash starts an exchange of the full lists. */
+export interface MembersDigest {
+  readonly kind: 'members-digest'
+  readonly hash: number
+}
+
+/** Asks a leaf to dial `caller`. The caller sends it to the leaf's host, which passes it on. */
+export interface CallBack {
+  readonly kind: 'call-back'
+  readonly leaf: NodeId
+  readonly caller: NodeId
 }
 
 /** Deltas of one origin with consecutive sequence numbers. */
@@ -640,6 +657,8 @@ export type Frame =
   | PingRequest
   | Nack
   | Members
+  | MembersDigest
+  | CallBack
   | Retired
   | MemberKeysFrame
   | Deltas

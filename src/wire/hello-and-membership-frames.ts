@@ -53,18 +53,21 @@ const state: Part<MemberState> = {
   read: (reader) => memberStates[reader.uint(memberStates.length - 1)] as MemberState,
 }
 
-const update = recordPart<MemberUpdate>({
-  node: nodeId,
-  by: nodeId,
-  incarnation: uint,
-  state,
-  isDiskless: bool,
-  address,
-  zone: textPart(limits.zoneBytes, 'bytes of a zone'),
-  name: nodeName,
-  problem: textPart(codeBytes, 'bytes of a health problem'),
-  release: textPart(codeBytes, 'bytes of a release'),
-})
+const update = recordPart<MemberUpdate, 'host'>(
+  {
+    node: nodeId,
+    by: nodeId,
+    incarnation: uint,
+    state,
+    isDiskless: bool,
+    address,
+    zone: textPart(limits.zoneBytes, 'bytes of a zone'),
+    name: nodeName,
+    problem: textPart(codeBytes, 'bytes of a health problem'),
+    release: textPart(codeBytes, 'bytes of a release'),
+  },
+  { name: 'host', part: nodeId },
+)
 
 const updateList = listPart(update, wireLimits.frameMembers, 'updates')
 
@@ -112,13 +115,15 @@ export const memberFrames: FrameCodecs<
   | 'ping-request'
   | 'nack'
   | 'members'
+  | 'members-digest'
+  | 'call-back'
 > = {
   hello: {
     code: 0x00,
     fields: 7,
     write(writer, frame) {
       writer.number(frame.version)
-      writeFlags(writer, frame.isDiskless, frame.acceptsPacing === true)
+      writeFlags(writer, frame.isDiskless, frame.acceptsPacing === true, frame.holdsAll === true)
       writeId(writer, frame.fleet)
       writeId(writer, frame.node)
       writeId(writer, frame.epoch)
@@ -134,6 +139,7 @@ export const memberFrames: FrameCodecs<
         version,
         isDiskless: (flags & 1) !== 0,
         ...((flags & 2) !== 0 && { acceptsPacing: true }),
+        ...((flags & 4) !== 0 && { holdsAll: true }),
         fleet: readId(reader),
         node: readId(reader) as NodeId,
         epoch: readId(reader),
@@ -180,6 +186,8 @@ export const memberFrames: FrameCodecs<
   'ping-request': frameOf('ping-request', 0x0a, { seq: uint, target: nodeId, address, updates: updateList }),
   nack: frameOf('nack', 0x0b, { seq: uint }),
   members: frameOf('members', 0x0c, { wantsReply: bool, members: updateList }),
+  'members-digest': frameOf('members-digest', 0x16, { hash: uint }),
+  'call-back': frameOf('call-back', 0x17, { leaf: nodeId, caller: nodeId }),
   joining: frameOf('joining', 0x0e, { hasJoined: bool, seeds: nodeIds }),
 }
 

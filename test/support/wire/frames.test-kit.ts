@@ -166,6 +166,8 @@ export const framesOfKind: Kinds = {
     address: text(60),
     updates: updates,
   }),
+  'members-digest': fc.record({ kind: fc.constant('members-digest'), hash: count }),
+  'call-back': fc.record({ kind: fc.constant('call-back'), leaf: node, caller: node }),
   nack: fc.record({ kind: fc.constant('nack'), seq: count }),
   members: fc.record({ kind: fc.constant('members'), members: updates, wantsReply: fc.boolean() }),
   deltas: fc
