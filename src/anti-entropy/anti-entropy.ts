@@ -56,6 +56,8 @@ export class AntiEntropy {
   readonly progress: CatchUpProgress = new CatchUpProgress()
   readonly #context: SyncContext
   readonly #peers = new Map<NodeId, SyncPeer>()
+  /** The peers that are leaves. */
+  readonly #leaves = new Set<NodeId>()
   readonly durability: DurabilityReports
   readonly #scans: Scans
   readonly #storedStates: StoredStates
@@ -110,7 +112,8 @@ export class AntiEntropy {
     this.durability = new DurabilityReports(this.#context, (id) => replica.byId(id))
   }
 
-  linkUp(node: NodeId, nowMs: number): void {
+  linkUp(node: NodeId, nowMs: number, isLeaf: boolean = false): void {
+    if (isLeaf) this.#leaves.add(node)
     if (!this.#peers.has(node)) this.#peers.set(node, new SyncPeer(node, nowMs))
     this.#endDeleted(nowMs)
     for (const receiver of this.#receivers.values())
@@ -150,6 +153,7 @@ export class AntiEntropy {
     }
     for (const sender of this.#senders) if (sender.peer === node) sender.paused = true
     this.#peers.delete(node)
+    this.#leaves.delete(node)
     this.durability.left(peer)
     this.#reapSessions(nowMs)
   }
@@ -283,6 +287,8 @@ export class AntiEntropy {
       if (receiver.outcome === 'done') {
         this.#context.backoff.responded(receiver.peer, space.id)
         if (this.#peers.has(receiver.peer)) this.#sendDigest(receiver.peer, space, space.id)
+        // A snapshot has no deltas that could be relayed, and a leaf has no other peer to compare with.
+        for (const leaf of this.#leaves) this.compare(leaf, space)
       }
       const peer = this.#peers.get(receiver.peer)
       if (receiver.isOnLosingSide && peer !== undefined) this.#requestSnapshot(peer, space, nowMs, 'fork')
@@ -347,7 +353,7 @@ export class AntiEntropy {
    */
   #round(nowMs: number): void {
     const { replica, limits } = this.#context
-    const { roundPeers, quiescentSpaces } = limits
+    const { quiescentSpaces } = limits
     const quiescentMs = limits.quiescentMs * Math.max(1, replica.spaces.length / quiescentSpaces)
     const peers = this.#randomPeers(this.#peers.size)
     const spaces = this.#takeSpacesToExamine()
@@ -358,7 +364,7 @@ export class AntiEntropy {
       const state = spaceFingerprint(space)
       const isDue = (peer: SyncPeer): boolean =>
         peer.spaces.has(id) && !peer.isQuiescent(id, state, nowMs - quiescentMs)
-      for (const { node } of peers.filter(isDue).slice(0, roundPeers)) this.#sendDigest(node, space, id)
+      for (const { node } of this.#takeForRound(peers.filter(isDue))) this.#sendDigest(node, space, id)
     }
     // An interrupted transfer is set aside only once other peers are heard, and a quiescent peer would stay silent.
     for (const [space, { paused, isResumable, isSetAside, peer: sender }] of this.#receivers) {
@@ -366,7 +372,13 @@ export class AntiEntropy {
       const other = peers.find(({ node, spaces: held }) => node !== sender && held.has(space.id))
       if (other !== undefined) this.compare(other.node, space)
     }
-    for (const peer of peers.slice(0, roundPeers)) this.durability.report(peer, spaces, nowMs)
+    for (const peer of this.#takeForRound(peers)) this.durability.report(peer, spaces, nowMs)
+  }
+
+  /** Returns the first `roundPeers` hosts, and as many leaves, so that many leaves do not crowd out the hosts. */
+  #takeForRound(peers: readonly SyncPeer[]): SyncPeer[] {
+    const kinds = Map.groupBy(peers, ({ node }) => this.#leaves.has(node))
+    return [...kinds.values()].flatMap((group) => group.slice(0, this.#context.limits.roundPeers))
   }
 
   /**

@@ -4,6 +4,7 @@
  */
 import type { Prng } from '../base/prng.ts'
 import type { MemberInfo, MemberState, MemberUpdate, NodeId } from '../wire/frame-types.ts'
+import { ringHash } from './neighbour-rings.ts'
 import type { Suspicion } from './suspicion.ts'
 
 /**
@@ -25,11 +26,11 @@ export const emptyMemberInfo: MemberInfo = {
   isDiskless: false,
 }
 
-const infoFields = Object.keys(emptyMemberInfo) as (keyof MemberInfo)[]
+const infoFields = [...Object.keys(emptyMemberInfo), 'host'] as (keyof MemberInfo)[]
 
 /** Copies only the advertised fields of a member or an update. */
-export function memberInfoOf({ address, zone, name, problem, release, isDiskless }: MemberInfo): MemberInfo {
-  return { address, zone, name, problem, release, isDiskless }
+export function memberInfoOf({ address, host, zone, name, problem, release, isDiskless }: MemberInfo): MemberInfo {
+  return { address, host, zone, name, problem, release, isDiskless }
 }
 
 export function hasSameInfo(a: MemberInfo, b: MemberInfo): boolean {
@@ -43,6 +44,10 @@ export interface KnownMember extends Mutable<Member> {
   suspicion: Suspicion | undefined
   /** When this node last sent its full member list to the member. */
   listSentMs: number
+  /** When the member's last link opened, or its last membership frame arrived. */
+  heardMs: number
+  /** Whether this leaf counts as suspect or dead only because its host is gone. Such a verdict is told to no peer. */
+  isOrphan: boolean
   isInProbeOrder: boolean
   /** Whether the member is no longer expected to return. It stays in the table only to outvote stale gossip. */
   isDropped: boolean
@@ -51,6 +56,11 @@ export interface KnownMember extends Mutable<Member> {
 /** A member is active while it is alive or suspect. */
 export function isActive({ state }: Member): boolean {
   return state === 'alive' || state === 'suspect'
+}
+
+/** A leaf is a node without an address. See leaves.ts. */
+export function isLeaf({ address }: Pick<MemberInfo, 'address'>): boolean {
+  return address === ''
 }
 
 export class MemberTable {
@@ -65,6 +75,8 @@ export class MemberTable {
   #probeOrder: KnownMember[] = []
   #nextProbe = 0
   activeCount = 0
+  /** How many of the active members have an address. */
+  activeHosts = 0
 
   constructor(random: Prng) {
     this.#random = random
@@ -96,6 +108,8 @@ export class MemberTable {
       sinceMs: nowMs,
       suspicion: undefined,
       listSentMs: -Infinity,
+      heardMs: -Infinity,
+      isOrphan: false,
       isInProbeOrder: false,
       isDropped: false,
     }
@@ -113,13 +127,24 @@ export class MemberTable {
     const wasActive = isActive(member)
     member.state = state
     member.sinceMs = nowMs
+    if (state === 'alive' || state === 'left') member.isOrphan = false
     if (state === 'suspect') this.suspects.add(member)
     else {
       this.suspects.delete(member)
       member.suspicion = undefined
     }
     if (!wasActive && isActive(member)) this.#activate(member)
-    if (wasActive && !isActive(member)) this.activeCount--
+    if (wasActive && !isActive(member)) this.#count(member, -1)
+  }
+
+  describe(member: KnownMember, info: MemberInfo): void {
+    if (isActive(member)) this.activeHosts += Number(isLeaf(member)) - Number(isLeaf(info))
+    Object.assign(member, memberInfoOf(info))
+  }
+
+  #count(member: KnownMember, change: 1 | -1): void {
+    this.activeCount += change
+    if (!isLeaf(member)) this.activeHosts += change
   }
 
   link(member: KnownMember): void {
@@ -130,17 +155,23 @@ export class MemberTable {
     this.#linked.delete(member)
   }
 
-  /** Reports whether frames can be sent to the member, which requires either an open link or an address to dial. */
-  isReachable(member: KnownMember): boolean {
-    return member.address !== '' || this.#linked.has(member)
+  get linked(): ReadonlySet<KnownMember> {
+    return this.#linked
   }
 
-  /** Returns the next member to probe. Every active member is probed once before any is probed twice. */
-  nextToProbe(): KnownMember | undefined {
+  /** Returns a hash of the active members, and of `self`, that does not depend on their order. */
+  digest(self: Pick<Member, 'node' | 'incarnation' | 'host'>): number {
+    let sum = 0
+    for (const { node, incarnation, host = '' } of [self, ...this.active()]) sum += ringHash(node + host, incarnation)
+    return sum >>> 0
+  }
+
+  /** Returns the next member to probe. Every watched member is probed once before any is probed twice. */
+  nextToProbe(isWatched: (member: KnownMember) => boolean): KnownMember | undefined {
     for (let round = 0; round < 2; round++) {
       while (this.#nextProbe < this.#probeOrder.length) {
         const member = this.#probeOrder[this.#nextProbe++] as KnownMember
-        if (isActive(member)) return member
+        if (isActive(member) && isWatched(member)) return member
       }
       this.#probeOrder = this.#probeOrder.filter((member) => (member.isInProbeOrder = isActive(member)))
       shuffle(this.#probeOrder, this.#random)
@@ -158,11 +189,15 @@ export class MemberTable {
     this.#probeOrder[at] = first
   }
 
-  /** Samples up to `count` distinct members that are active, reachable and accepted by the predicate. */
+  /** Samples up to `count` active hosts that the predicate accepts. Those without a link are taken last. */
   pick(count: number, accepts: (member: KnownMember) => boolean = isActive): KnownMember[] {
-    return this.#sample(count, this.#probeOrder.filter(accepts))
+    const linked = this.#sample(count, [...this.#linked].filter(accepts))
+    if (linked.length === count) return linked
+    const others = this.#probeOrder.filter((member) => !this.#linked.has(member) && accepts(member))
+    return [...linked, ...this.#sample(count - linked.length, others)]
   }
 
+  /** Samples up to `count` active hosts that have a link. */
   pickLinked(count: number): KnownMember[] {
     return this.#sample(count, [...this.#linked])
   }
@@ -188,7 +223,7 @@ export class MemberTable {
 
   /** Inserts the member at a random position among those not yet probed in this round. */
   #activate(member: KnownMember): void {
-    this.activeCount++
+    this.#count(member, 1)
     member.isDropped = false
     if (member.isInProbeOrder) return
     member.isInProbeOrder = true
@@ -200,7 +235,7 @@ export class MemberTable {
   }
 
   #sample(count: number, from: readonly KnownMember[]): KnownMember[] {
-    const candidates = from.filter((member) => isActive(member) && this.isReachable(member))
+    const candidates = from.filter((member) => isActive(member) && !isLeaf(member))
     const size = Math.min(count, candidates.length)
     for (let at = 0; at < size; at++) swap(candidates, at, at + this.#random.below(candidates.length - at))
     candidates.length = size

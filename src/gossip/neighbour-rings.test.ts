@@ -6,7 +6,7 @@ import { NeighbourRings, rings, type RingMember } from './neighbour-rings.ts'
 const other = '00000000000000bb' as SpaceId
 
 function member(index: number, facts: Partial<RingMember> = {}): RingMember {
-  return { node: nodeId(index), zone: '', spaces: new Set([space]), dialable: true, ...facts }
+  return { node: nodeId(index), zone: '', spaces: new Set([space]), ...facts }
 }
 
 function rosterOf(members: readonly RingMember[]): NeighbourRings {

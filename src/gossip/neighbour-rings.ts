@@ -1,5 +1,5 @@
 /**
- * Arranges the live members on hash rings, from which broadcast chooses its neighbours. Each ring orders all members by
+ * Arranges the live hosts on hash rings, from which gossip chooses its neighbours. Each ring orders all hosts by
  * a different hash, and a node's neighbours are its predecessor and successor on each ring. Nodes with the same member
  * list compute the same rings, so they agree on who is whose neighbour without exchanging messages. A failure changes
  * the neighbours of only two nodes per ring. A few random rings together form an expander graph (Law and Siu, 2003;
@@ -18,8 +18,6 @@ export interface RingMember {
    * within the set does not raise the rings' `version`.
    */
   readonly spaces: ReadonlySet<SpaceId> | undefined
-  /** Whether the local node can dial the member, or the member can dial the local node. */
-  readonly dialable: boolean
 }
 
 /**
@@ -27,6 +25,9 @@ export interface RingMember {
  * delta takes one more hop to reach the farthest node, and no fewer copies are sent.
  */
 export const rings = 5
+
+/** Reports whether a host's list has the space. Returns undefined if the list is missing, or too old to tell. */
+type IsListed = (space: SpaceId, spaces: RingMember['spaces']) => boolean | undefined
 
 interface RingEntry {
   readonly member: RingMember
@@ -44,6 +45,40 @@ export class NeighbourRings {
   readonly #walkers = new WeakMap<RingMember, readonly number[]>()
   /** A counter that increases whenever a member is added, changed or removed. */
   version = 0
+  readonly #isListed: IsListed
+
+  constructor(isListed: IsListed = (space, spaces) => spaces?.has(space)) {
+    this.#isListed = isListed
+  }
+
+  /** Reports whether the host is on the rings, and not known to lack the space. */
+  mayHold(node: NodeId, space: SpaceId): boolean {
+    const member = this.get(node)
+    return member !== undefined && this.#replicates(member, space)
+  }
+
+  #replicates({ spaces }: RingMember, space: SpaceId | undefined): boolean {
+    return space === undefined || this.#isListed(space, spaces) !== false
+  }
+
+  /**
+   * Returns the hosts that `self` watches, whatever their spaces: all of them in a fleet of up to `meshMembers`, and
+   * otherwise the nearest in each direction of each ring. It also looks past the hosts that are suspected, so that
+   * it notices the death of a whole neighbourhood, and stays connected meanwhile.
+   */
+  watchedBy(self: RingMember, meshMembers: number, isSuspect: (node: NodeId) => boolean): Set<NodeId> {
+    if (this.size < meshMembers) return new Set(this.#entries.keys())
+    const watched = new Set<NodeId>()
+    for (let ring = 0; ring < rings; ring++) {
+      for (const step of [1, -1] as const) {
+        for (const { node } of this.walk(self, undefined, ring, step)) {
+          watched.add(node)
+          if (!isSuspect(node)) break
+        }
+      }
+    }
+    return watched
+  }
 
   get size(): number {
     return this.#entries.size
@@ -85,7 +120,7 @@ export class NeighbourRings {
   holders(space: SpaceId, self: NodeId, max: number): NodeId[] | undefined {
     const replicas: NodeId[] = []
     for (const { member } of this.#entries.values()) {
-      if (!replicates(member, space) || member.node === self) continue
+      if (!this.#replicates(member, space) || member.node === self) continue
       if (replicas.length === max) return undefined
       replicas.push(member.node)
     }
@@ -94,9 +129,9 @@ export class NeighbourRings {
 
   /**
    * Yields the members that replicate the space, once around a ring from the position of `self`, in the given
-   * direction.
+   * direction. Without a space, yields all members.
    */
-  *walk(self: RingMember, space: SpaceId, ringAt: number, step: 1 | -1): Generator<RingMember> {
+  *walk(self: RingMember, space: SpaceId | undefined, ringAt: number, step: 1 | -1): Generator<RingMember> {
     const ring = this.#rings[ringAt] as readonly RingEntry[]
     let positions = this.#walkers.get(self)
     if (positions === undefined) this.#walkers.set(self, (positions = positionsOf(self.node, self.zone)))
@@ -106,7 +141,7 @@ export class NeighbourRings {
     for (let left = ring.length - (here ? 1 : 0); left > 0; left--) {
       at = (at + ring.length) % ring.length
       const { member } = ring[at] as RingEntry
-      if (replicates(member, space)) yield member
+      if (this.#replicates(member, space)) yield member
       at += step
     }
   }
@@ -123,20 +158,16 @@ export class NeighbourRings {
 }
 
 function isEqual(a: RingMember, b: RingMember): boolean {
-  if (a.zone !== b.zone || a.dialable !== b.dialable) return false
+  if (a.zone !== b.zone) return false
   const [mine, theirs] = [a.spaces, b.spaces]
   if (mine === undefined || theirs === undefined) return mine === theirs
   return mine === theirs || (mine.size === theirs.size && [...mine].every((space) => theirs.has(space)))
 }
 
-function replicates({ spaces }: RingMember, space: SpaceId): boolean {
-  return spaces === undefined || spaces.has(space)
-}
-
 function positionsOf(node: NodeId, zone: string): number[] {
-  const near = hash(zone, 0)
+  const near = ringHash(zone, 0)
   return Array.from({ length: rings }, (_, ring) => {
-    const position = hash(node, ring + 1)
+    const position = ringHash(node, ring + 1)
     // On the zone-grouped rings, a position is 21 bits of the zone's hash followed by 32 bits of the node's hash. A
     // double holds these 53 bits exactly.
     return ring < rings / 2 ? position : (near >>> 11) * 0x1_0000_0000 + position
@@ -144,7 +175,7 @@ function positionsOf(node: NodeId, zone: string): number[] {
 }
 
 /** FNV-1a with MurmurHash3's finalizer. It spreads names evenly and is not secure. */
-function hash(text: string, seed: number): number {
+export function ringHash(text: string, seed: number): number {
   let h = 0x811c9dc5 ^ Math.imul(seed, 0x9e3779b1)
   for (let at = 0; at < text.length; at++) h = Math.imul(h ^ text.charCodeAt(at), 0x01000193)
   h = Math.imul(h ^ (h >>> 16), 0x85ebca6b)

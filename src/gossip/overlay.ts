@@ -59,6 +59,11 @@ export class OverlayView {
    * neighbour by sending an empty IHAVE.
    */
   uninformed = 0
+  /**
+   * The links between a host and a leaf on which the leaf has asked for no pushes, because another host relays this
+   * space. A host lists the leaves here, and a leaf the hosts.
+   */
+  readonly muted: Set<NodeId> = new Set()
   readonly trees: Map<NodeId, BroadcastTree> = new Map()
   readonly pending: Map<OriginId, PendingIHave> = new Map()
   ihaveMs: number = Infinity

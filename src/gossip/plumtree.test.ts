@@ -11,9 +11,9 @@ const other = '00000000000000bb' as SpaceId
 /** A machine with links to members that do not exist. */
 function alone(count: number, spacesOf: (at: number) => SpaceId[] = () => [space]) {
   const roster = new NeighbourRings()
-  const self = { node: nodeId(0), zone: '', spaces: new Set([space, other]), dialable: true }
+  const self = { node: nodeId(0), zone: '', spaces: new Set([space, other]) }
   for (let at = 1; at <= count; at++) {
-    roster.set({ node: nodeId(at), zone: '', spaces: new Set(spacesOf(at)), dialable: true })
+    roster.set({ node: nodeId(at), zone: '', spaces: new Set(spacesOf(at)) })
   }
   const applied = new Map<string, number>()
   const machine = new Broadcast({ self, roster, applied: (of, origin) => applied.get(of + origin) ?? 0 })
@@ -90,7 +90,7 @@ describe('a mesh', () => {
 
   test('a member is connected when it joins the roster, and disconnected when it leaves', () => {
     const { machine, roster } = alone(3)
-    roster.set({ node: nodeId(9), zone: '', spaces: new Set([space]), dialable: true })
+    roster.set({ node: nodeId(9), zone: '', spaces: new Set([space]) })
     expect(machine.handle({ kind: 'roster' }, 1)).toEqual([{ kind: 'connect', node: nodeId(9) }])
     machine.handle({ kind: 'linked', node: nodeId(9) }, 2)
     expect(pushes(machine.handle(local(1), 3))).toContain(nodeId(9))
@@ -198,7 +198,7 @@ describe('trees', () => {
     const [from, second] = machine.neighbours(space) as [NodeId, NodeId]
     const writers = Array.from({ length: maxBroadcastTrees + 10 }, (_, at) => nodeId(1000 + at))
     for (const writer of writers) machine.handle(pushed(writer, 1, from), 1)
-    roster.set({ node: nodeId(70), zone: '', spaces: new Set(), dialable: true })
+    roster.set({ node: nodeId(70), zone: '', spaces: new Set() })
     machine.handle({ kind: 'roster' }, 2)
     const [one, other] = [nodeId(70), nodeId(5)]
     for (const writer of [one, other]) {
@@ -245,7 +245,7 @@ describe('trees', () => {
     expect(pushes(machine.handle(local(1), 1))).not.toContain(guest)
     machine.handle({ kind: 'message', from: guest, frame: { kind: 'ihave', space, dots: [] } }, 2)
     expect(pushes(machine.handle(local(2), 2))).toContain(guest)
-    roster.set({ node: nodeId(500), zone: '', spaces: new Set([space]), dialable: true })
+    roster.set({ node: nodeId(500), zone: '', spaces: new Set([space]) })
     machine.handle({ kind: 'roster' }, 3)
     expect(machine.neighbours(space)).toContain(guest)
     machine.handle({ kind: 'message', from: guest, frame: { kind: 'prune', space, writers: [] } }, 4)

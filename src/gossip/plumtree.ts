@@ -13,6 +13,9 @@
  * delays, then pulls the delta from a peer that announced it, and that peer pushes to it from then on (a graft). In a
  * mesh, each node sends IHAVEs to its neighbours on one ring, so a third node bridges a failed link between two others.
  *
+ * A node without an address is a leaf, and is on no ring. It has one neighbour in each space, normally its host. That
+ * host broadcasts the leaf's deltas as if they were its own, and pushes all others to the leaf.
+ *
  * The caller decides whether a delta is new, serves pulls, and reads the deltas to push. Members that were unreachable
  * catch up through anti-entropy. Send queues are in delta-send-queue.ts.
  */
@@ -79,6 +82,9 @@ interface BroadcastConfig {
   readonly applied: (space: SpaceId, origin: OriginId) => number
   /** Reports whether anti-entropy is in the middle of fetching the space. It then delivers what a pull would. */
   readonly isFetching?: (space: SpaceId) => boolean
+  /** Reports whether the space is so new here that the neighbours may not have listed it yet. */
+  readonly isNew?: (space: SpaceId) => boolean
+  readonly isLeaf?: boolean
   readonly timing?: Partial<BroadcastTiming>
 }
 
@@ -90,6 +96,10 @@ export type BroadcastInput =
   | { readonly kind: 'hold'; readonly space: SpaceId }
   | { readonly kind: 'drop'; readonly space: SpaceId }
   | { readonly kind: 'roster' }
+  /** Links to these hosts are wanted whatever the spaces. `host` is the host of this node, if it is a leaf. */
+  | { readonly kind: 'watched'; readonly nodes: readonly NodeId[]; readonly host: NodeId | undefined }
+  /** The first link to a leaf is up. The caller keeps the set of the leaf's spaces up to date. */
+  | { readonly kind: 'leaf-linked'; readonly node: NodeId; readonly spaces: ReadonlySet<SpaceId> }
   /** A member on the rings started or stopped replicating these spaces. */
   | { readonly kind: 'holders'; readonly spaces: readonly SpaceId[] }
   /** The first link to the node is up, and its hello has arrived. */
@@ -164,9 +174,15 @@ export class Broadcast {
   readonly #roster: NeighbourRings
   readonly #applied: BroadcastConfig['applied']
   readonly #isFetching: BroadcastConfig['isFetching']
+  readonly #isNew: BroadcastConfig['isNew']
+  readonly #isLeaf: boolean
   readonly #timing: BroadcastTiming
   readonly #views = new Map<SpaceId, OverlayView>()
   readonly #links = new Set<NodeId>()
+  /** The linked leaves, with their spaces. */
+  readonly #leaves = new Map<NodeId, ReadonlySet<SpaceId>>()
+  readonly #watched: Pick<OverlayView, 'desiredLinks'> = { desiredLinks: [] }
+  #host: NodeId | undefined
   readonly #failed = new Set<NodeId>()
   /** The nodes to which the caller was asked to maintain a link. */
   readonly #desiredLinks = new Set<NodeId>()
@@ -183,7 +199,9 @@ export class Broadcast {
   /** When the next timer input is due. */
   wakeAt: number = Infinity
 
-  constructor({ self, roster, applied, isFetching, timing }: BroadcastConfig) {
+  constructor({ self, roster, applied, isFetching, isNew, isLeaf = false, timing }: BroadcastConfig) {
+    this.#isNew = isNew
+    this.#isLeaf = isLeaf
     this.#self = self
     this.#roster = roster
     this.#applied = applied
@@ -227,6 +245,13 @@ export class Broadcast {
       case 'roster':
         if (this.#roster.version !== this.#chosenAt) this.#chooseNeighbours()
         break
+      case 'watched':
+        this.#watch(input.nodes, input.host)
+        break
+      case 'leaf-linked':
+        this.#links.add(input.node)
+        this.#leaves.set(input.node, input.spaces)
+        break
       case 'linked':
         this.#linked(input.node)
         break
@@ -258,6 +283,13 @@ export class Broadcast {
 
   // --- neighbours -----------------------------------------------------------------------------------------------
 
+  #watch(nodes: readonly NodeId[], host: NodeId | undefined): void {
+    this.#setDesiredLinks(this.#watched, nodes)
+    if (host === this.#host) return this.#updateLinks()
+    this.#host = host
+    this.#chooseNeighbours()
+  }
+
   #chooseNeighbours(): void {
     this.#chosenAt = this.#roster.version
     for (const node of this.#failed) if (!this.#roster.has(node)) this.#failed.delete(node)
@@ -269,14 +301,17 @@ export class Broadcast {
       const view = this.#views.get(space)
       if (view === undefined) continue
       const desired = new Set<NodeId>()
-      this.#chooseFor(view, desired)
-      this.#setDesiredLinks(view, [...desired])
+      if (this.#isLeaf) this.#chooseRelay(view, desired)
+      else this.#chooseFor(view, desired)
+      // The linked hosts are probably about to list a new space, so do not dial past them yet.
+      const isEarly = (this.#isLeaf || !view.mesh) && this.#isNew?.(space) === true
+      this.#setDesiredLinks(view, isEarly ? [] : [...desired])
       view.deleteDepartedWriters((writer) => writer !== this.#self.node && !this.#roster.has(writer))
     }
     this.#updateLinks()
   }
 
-  #setDesiredLinks(view: OverlayView, nodes: readonly NodeId[]): void {
+  #setDesiredLinks(view: Pick<OverlayView, 'desiredLinks'>, nodes: readonly NodeId[]): void {
     const demand = this.#linkDemand
     for (const node of view.desiredLinks) demand.set(node, (demand.get(node) ?? 0) - 1)
     for (const node of nodes) demand.set(node, (demand.get(node) ?? 0) + 1)
@@ -296,6 +331,28 @@ export class Broadcast {
     }
   }
 
+  /** Chooses the only neighbour of a leaf: its host, or else a linked host that holds the space, or else dials one. */
+  #chooseRelay(view: OverlayView, desired: Set<NodeId>): void {
+    const { space } = view
+    const [before] = view.nodes
+    const relay = [this.#host, before, ...this.#links].find(
+      (node) => node !== undefined && this.#links.has(node) && this.#roster.mayHold(node, space),
+    )
+    if (relay !== before) view.freeSlot(0)
+    if (relay === undefined) return this.#nextOnRing(space, 0, 1, desired, new Set(), desired)
+    desired.add(relay)
+    view.assignSlot(relay)
+    view.chosen = view.linked = view.meshListeners = 1
+    if (view.muted.delete(relay)) this.#send(relay, { kind: 'ihave', space, dots: [] })
+  }
+
+  /** Called on a leaf for each push. Asks the sender to stop, if another host relays the space. */
+  #muteUnlessRelay(view: OverlayView, from: NodeId): void {
+    if (view.linked === 0 || view.slotOf.has(from) || view.muted.has(from)) return
+    view.muted.add(from)
+    this.#send(from, { kind: 'prune', space: view.space, writers: [] })
+  }
+
   #chooseFor(view: OverlayView, desired: Set<NodeId>): void {
     const { space } = view
     const meshPeers = this.#roster.holders(space, this.#self.node, this.#timing.meshMembers - 1)
@@ -311,7 +368,7 @@ export class Broadcast {
     view.nodes.forEach((node, slot) => {
       if (node === undefined || chosen.has(node)) return
       const bit = 1 << slot
-      const hasDeparted = !this.#roster.has(node) || (this.#roster.get(node)?.spaces?.has(space) ?? true) === false
+      const hasDeparted = !this.#roster.mayHold(node, space)
       const isGuest = (view.chosen & bit) === 0
       if (isGuest && !hasDeparted && !view.mesh) return
       if (!hasDeparted && (view.linked & bit) !== 0) this.#send(node, { kind: 'prune', space, writers: [] })
@@ -335,7 +392,7 @@ export class Broadcast {
   }
 
   /**
-   * Walks one hash ring in one direction, and adds the first member that is linked or dialable to `neighbours`. The
+   * Walks one hash ring in one direction, and adds the first member that is not unreachable to `neighbours`. The
    * first few unreachable members that the walk skips are added to `desired`, so that they are still dialled.
    */
   #nextOnRing(
@@ -347,13 +404,13 @@ export class Broadcast {
     desired: Set<NodeId>,
   ): void {
     let skipped = 0
-    for (const { node, dialable } of this.#roster.walk(this.#self, space, ring, step)) {
-      if (this.#links.has(node) || (dialable && !this.#failed.has(node))) {
+    for (const { node } of this.#roster.walk(this.#self, space, ring, step)) {
+      if (this.#links.has(node) || !this.#failed.has(node)) {
         neighbours.add(node)
         if (skipped > 0) uninformed.add(node)
         return
       }
-      if (dialable && skipped < maxFailedRetried) desired.add(node)
+      if (skipped < maxFailedRetried) desired.add(node)
       skipped++
     }
   }
@@ -376,7 +433,7 @@ export class Broadcast {
 
   #linked(node: NodeId): void {
     this.#links.add(node)
-    if (this.#failed.delete(node)) this.#chooseNeighbours()
+    if (this.#failed.delete(node) || this.#isLeaf) this.#chooseNeighbours()
     for (const view of this.#views.values()) {
       const slot = view.slotOf.get(node)
       if (slot === undefined || (view.linked & (1 << slot)) !== 0) continue
@@ -386,8 +443,10 @@ export class Broadcast {
   }
 
   #unlinked(node: NodeId, failed: boolean): void {
-    this.#links.delete(node)
+    const wasLinked = this.#links.delete(node)
+    this.#leaves.delete(node)
     for (const view of this.#views.values()) {
+      view.muted.delete(node)
       const slot = view.slotOf.get(node)
       if (slot === undefined) continue
       const bit = 1 << slot
@@ -397,7 +456,7 @@ export class Broadcast {
     if (failed && this.#roster.has(node) && !this.#failed.has(node)) {
       this.#failed.add(node)
       this.#chooseNeighbours()
-    }
+    } else if (wasLinked && this.#isLeaf) this.#chooseNeighbours()
   }
 
   /**
@@ -426,8 +485,13 @@ export class Broadcast {
       from === undefined ? undefined : cause === 'push' ? this.#acceptGuest(view, from) : view.slotOf.get(from)
     if (slot !== undefined) informed |= 1 << slot
     const pulled = this.#closeGap(view, dot, from, cause)
-    if (cause !== 'catch-up' || pulled) {
-      const own = cause === 'local'
+    if (this.#leaves.size > 0) this.#pushToLeaves(view, dot, sizeBytes, from)
+    if (this.#isLeaf && from !== undefined) return cause === 'push' ? this.#muteUnlessRelay(view, from) : undefined
+    // A leaf's delta has no other way into the fleet. The prunes of its tree may date from another host, so they do not
+    // apply to its first hops.
+    const isEntering = this.#isLeaf || (from !== undefined && this.#leaves.has(from))
+    if (cause !== 'catch-up' || pulled || isEntering) {
+      const own = cause === 'local' || isEntering
       const tree = view.tree(writer)
       if (slot !== undefined && cause === 'push') {
         tree.arrived(slot, hops, this.#now)
@@ -439,7 +503,7 @@ export class Broadcast {
       for (let left = others; left !== 0; left &= left - 1) {
         const bit = left & -left
         const to = 31 - Math.clz32(bit)
-        if (!view.pushes(tree, to, own)) continue
+        if (!isEntering && !view.pushes(tree, to, own)) continue
         informed |= bit
         this.#outputs.push({ kind: 'push', to: view.nodes[to] as NodeId, space, dot, sizeBytes })
       }
@@ -458,9 +522,18 @@ export class Broadcast {
     }
   }
 
+  #pushToLeaves({ space, muted }: OverlayView, dot: Dot, sizeBytes: number, from: NodeId | undefined): void {
+    for (const [to, spaces] of this.#leaves) {
+      if (to !== from && spaces.has(space) && !muted.has(to))
+        this.#outputs.push({ kind: 'push', to, space, dot, sizeBytes })
+    }
+  }
+
   #duplicate({ space, dot, from, hops }: BroadcastInput & { readonly kind: 'duplicate' }): void {
     const view = this.#views.get(space)
     if (view === undefined) return
+    if (this.#isLeaf) return this.#muteUnlessRelay(view, from)
+    if (this.#leaves.has(from)) return
     const writer = writerOf(dot.origin)
     const slot = this.#acceptGuest(view, from)
     if (slot === undefined) return this.#send(from, { kind: 'prune', space, writers: [writer] })
@@ -503,6 +576,7 @@ export class Broadcast {
   }
 
   #receiveIHave(view: OverlayView, dots: readonly Dot[], from: NodeId): void {
+    if (dots.length === 0 && !this.#isLeaf) view.muted.delete(from)
     const slot = dots.length === 0 ? this.#acceptGuest(view, from) : view.slotOf.get(from)
     const count = Math.min(dots.length, wireLimits.ihaveDots)
     for (let at = 0; at < count; at++) {
@@ -525,6 +599,7 @@ export class Broadcast {
   }
 
   #prune(view: OverlayView, writers: readonly NodeId[], from: NodeId): void {
+    if (writers.length === 0 && this.#leaves.has(from)) view.muted.add(from)
     const slot = view.slotOf.get(from)
     if (slot === undefined) return
     if (writers.length === 0) {

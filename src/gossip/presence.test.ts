@@ -31,7 +31,8 @@ class Rooms {
       new Presence({
         self: node,
         members: { member: (other) => this.#member(other), members: () => this.#members(node) },
-        roster: { get: () => undefined },
+        roster: { mayHold: () => true },
+ isLeaf: false,
         peers: () =>
           [...this.nodes.keys()]
             .filter((other) => this.isLinked(node, other))

@@ -7,8 +7,8 @@
  * refreshing its update. The update ends early if the agent's node dies, leaves or restarts. An agent withdraws by
  * publishing an update without a value, which is retained until the previous update would have expired.
  *
- * A node sends its agents' updates to all linked peers that replicate the space. If it lacks a link to some replica, it
- * also forwards the updates that it receives.
+ * A node sends its agents' updates to all linked peers that replicate the space. If it lacks a link to some host, it
+ * also forwards the updates that it receives. A host always forwards those from and to leaves, and a leaf forwards none.
  *
  * Every node periodically resends a sample of the updates that it knows, which also reveals missing links. If peer A
  * resends an outdated update from node B, this node concludes that A has no link to B, and forwards B's updates to A.
@@ -21,7 +21,7 @@
  */
 import { equalBytes } from '../base/encoding/bytes.ts'
 import { limits } from '../base/limits.ts'
-import type { Member } from './member-table.ts'
+import { isActive, isLeaf } from './member-table.ts'
 import type { Membership } from './swim.ts'
 import type { NeighbourRings } from './neighbour-rings.ts'
 import type { NodeId, PresenceFrame, PresenceUpdate, SpaceId } from '../wire/frame-types.ts'
@@ -35,8 +35,9 @@ export const maxTopicPresencesBytes = 2_097_152
 
 interface PresenceConfig {
   readonly self: NodeId
-  readonly members: Pick<Membership, 'member' | 'members'>
-  readonly roster: Pick<NeighbourRings, 'get'>
+  readonly isLeaf: boolean
+  readonly members: Pick<Membership, 'member' | 'members' | 'hasDeparted'>
+  readonly roster: Pick<NeighbourRings, 'mayHold'>
   /**
    * The linked peers, with the spaces that each has announced. `spaces` is undefined until the peer's first
    * announcement.
@@ -250,7 +251,8 @@ export class Presence {
       this.#store(space, { node, agent, version: version + 1, value, untilMs: until, from: undefined }, nowMs)
       return
     }
-    if (node !== from && !isAlive(this.#config.members.member(node))) return
+    // The first update of a new member may overtake the news that it has joined.
+    if (node !== from && this.#config.members.hasDeparted(node)) return
     // Copy the value, or it would keep the whole packet in memory.
     const stored: StoredUpdate = { node, agent, version, value: update.value.slice(), untilMs, from }
     this.#store(space, stored, nowMs)
@@ -347,30 +349,37 @@ export class Presence {
     return [...this.#config.peers()].flatMap(({ node, spaces }) => (spaces?.has(space) === true ? [node] : []))
   }
 
-  /** Reports whether this node has a link to every live member that may replicate the space. */
+  /** Reports whether this node has a link to every live host that may replicate the space. */
   #isMesh(space: SpaceId): boolean {
     const { members, roster } = this.#config
     const linked = new Set(Array.from(this.#config.peers(), ({ node }) => node))
     for (const member of members.members()) {
       const { node } = member
-      if (isAlive(member) && !linked.has(node) && roster.get(node)?.spaces?.has(space) !== false) return false
+      if (isActive(member) && !linked.has(node) && roster.mayHold(node, space)) return false
     }
     return true
+  }
+
+  /** Reports whether a peer depends on this node for an update. */
+  #isFor(to: NodeId, { from, node }: StoredUpdate, isMesh: boolean): boolean {
+    if (from === undefined || this.#unlinkedPairs.has(pairOf(to, node))) return true
+    return !this.#config.isLeaf && (!isMesh || this.#isLeaf(from) || this.#isLeaf(to))
+  }
+
+  #isLeaf(node: NodeId): boolean {
+    const member = this.#config.members.member(node)
+    return member !== undefined && isLeaf(member)
   }
 
   #sendFresh(state: SpaceState, nowMs: number): void {
     if (nowMs < state.sentMs + sendEveryMs) return
     const isMesh = this.#isMesh(state.space)
-    const fresh = [...state.fresh]
-      .flatMap((name) => state.updates.get(name) ?? [])
-      .filter(({ from }) => from === undefined || !isMesh || this.#unlinkedPairs.size > 0)
+    const fresh = [...state.fresh].flatMap((name) => state.updates.get(name) ?? [])
     state.fresh.clear()
     state.sentMs = nowMs
     if (fresh.length === 0) return
     for (const to of this.#peers(state.space)) {
-      const updates = fresh.filter(
-        ({ from, node }) => from === undefined || !isMesh || this.#unlinkedPairs.has(pairOf(to, node)),
-      )
+      const updates = fresh.filter((update) => this.#isFor(to, update, isMesh))
       this.#send(to, state.space, updates, nowMs)
     }
   }
@@ -386,7 +395,7 @@ export class Presence {
       const updates: StoredUpdate[] = []
       for (const [name, update] of stored) {
         // Skip updates that are still queued, because they are about to be sent to all peers anyway.
-        if (!fresh.has(name) && (update.from === undefined || !isMesh)) updates.push(update)
+        if (!fresh.has(name) && this.#isFor(node, update, isMesh)) updates.push(update)
       }
       this.#send(node, space, updates, nowMs)
     }
@@ -455,10 +464,6 @@ function* spread(all: readonly StoredUpdate[], start: number): Generator<StoredU
 
 function pairOf(peer: NodeId, author: NodeId): string {
   return `${peer} ${author}`
-}
-
-function isAlive(member: Member | undefined): boolean {
-  return member?.state === 'alive' || member?.state === 'suspect'
 }
 
 function valueAt({ value, untilMs }: StoredUpdate, nowMs: number): Uint8Array | undefined {

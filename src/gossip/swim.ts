@@ -2,7 +2,7 @@
  * Fleet membership and failure detection: SWIM (Das, Gupta, Motivala, 2002) with Lifeguard (Dadgar, Phillips, Currey,
  * 2017).
  *
- * Each period, a node pings one member, in randomized round-robin order. Without an ack, it asks three other members to
+ * Each period, a node pings one neighbour, in randomized round-robin order. Without an ack, it asks three others to
  * ping the target indirectly. If they get no ack either, the node marks the target suspect. A suspect can refute this
  * by raising its incarnation; the more members confirm the suspicion independently, the less time it has. After that it
  * is declared dead. Membership updates are piggybacked on pings and acks, and while fresh are also gossiped to a few
@@ -20,7 +20,8 @@
  *   periods. The reason is that after a partition heals, each side reports the other as dead although all members are
  *   alive.
  *
- * A member with neither an address nor a link is probed indirectly.
+ * Links are costly to open, so a node probes only its neighbours on the hash rings, as in Rapid, and gossips over the
+ * links that it has. Members without an address are watched by their hosts instead (leaves.ts).
  *
  * A member that is not expected to return is *dropped*: a diskless one that has left or has been dead for a while, and
  * a retired one that is not active. It is then no longer reported as a member, unless it proves to be alive after all.
@@ -31,6 +32,7 @@ import type {
   Ack,
   MemberInfo,
   Members,
+  MembersDigest,
   MemberState,
   MemberUpdate,
   Nack,
@@ -38,10 +40,12 @@ import type {
   Ping,
   PingRequest,
 } from '../wire/frame-types.ts'
+import { checkLeaf, chooseHost, maxMissedProbes } from './leaves.ts'
 import {
   emptyMemberInfo,
   hasSameInfo,
   isActive,
+  isLeaf,
   memberInfoOf,
   MemberTable,
   type KnownMember,
@@ -67,13 +71,15 @@ interface MembershipConfig {
   readonly self: Self
   readonly random: Prng
   readonly timing?: Partial<MembershipTiming>
+  /** Reports whether this node probes a host. By default it probes all. */
+  readonly isNeighbour?: (node: NodeId) => boolean
   /** Reports whether a member is expected to return. Such a member is not forgotten, however long it has been dead. */
   readonly isAwaited?: (node: NodeId) => boolean
   /** Reports whether a member has left the fleet or was forgotten. Send the input `retired` when that becomes true. */
   readonly isRetired?: (node: NodeId) => boolean
 }
 
-export type MembershipFrame = Ping | Ack | PingRequest | Nack | Members
+export type MembershipFrame = Ping | Ack | PingRequest | Nack | Members | MembersDigest
 
 export type MembershipInput =
   | { readonly kind: 'timer' }
@@ -108,6 +114,8 @@ export type MembershipOutput =
   | { readonly kind: 'described'; readonly member: Member }
   /** The member was dropped, was dead for long, or was evicted from a full table. */
   | { readonly kind: 'forgotten'; readonly node: NodeId }
+  /** This node is a leaf, and has chosen another host. */
+  | { readonly kind: 'moved' }
   /** A probe's target acked directly, with this round-trip time. */
   | { readonly kind: 'probed'; readonly node: NodeId; readonly tookMs: number }
 
@@ -140,12 +148,17 @@ export class Membership {
   #self: Self
   readonly #random: Prng
   readonly #timing: MembershipTiming
+  readonly #isNeighbour: (node: NodeId) => boolean
   readonly #isAwaited: (node: NodeId) => boolean
   readonly #isRetired: (node: NodeId) => boolean
   readonly #members: MemberTable
   readonly #pings = new PendingPings()
   readonly #health: LocalHealth
   readonly #piggyback = new PiggybackQueue()
+  /** The updates that this host has yet to pass on to its leaves. */
+  readonly #forLeaves = new Map<NodeId, MemberUpdate>()
+  /** How many probes in a row the host of this leaf has not acked. */
+  #missedProbes = 0
   /** When each regular task is next due. */
   readonly #due = { probeMs: 0, gossipMs: Infinity, exchangeMs: 0, reconnectMs: 0, forgetMs: 0, dropMs: Infinity }
   #lastGossipMs = -Infinity
@@ -160,10 +173,18 @@ export class Membership {
   /** When the next timer input is due. */
   wakeAt = 0
 
-  constructor({ self, random, timing, isAwaited = () => false, isRetired = () => false }: MembershipConfig) {
+  constructor({
+    self,
+    random,
+    timing,
+    isNeighbour = () => true,
+    isAwaited = () => false,
+    isRetired = () => false,
+  }: MembershipConfig) {
     this.#self = self
     this.#random = random
     this.#timing = { ...lanTiming, ...timing }
+    this.#isNeighbour = isNeighbour
     this.#isAwaited = isAwaited
     this.#isRetired = isRetired
     this.#members = new MemberTable(random)
@@ -177,6 +198,17 @@ export class Membership {
 
   get incarnation(): number {
     return this.#incarnation
+  }
+
+  /** The host of this leaf. Undefined on a host, and before the first link. */
+  get host(): NodeId | undefined {
+    return this.#self.host
+  }
+
+  /** Reports whether the node is known to be dead or to have left, even if it has been dropped. */
+  hasDeparted(node: NodeId): boolean {
+    const member = this.#members.get(node)
+    return member !== undefined && !isActive(member)
   }
 
   /** All known members, dead ones included, without this node and without dropped members. */
@@ -227,7 +259,7 @@ export class Membership {
       case 'problem':
         this.#self = { ...this.#self, problem: input.code }
         this.#incarnation++
-        this.#piggyback.add(this.#ownUpdate('alive'))
+        this.#spread(this.#ownUpdate('alive'))
         break
       case 'leave':
         this.#leave()
@@ -260,6 +292,7 @@ export class Membership {
     this.#now = nowMs
     this.#due.probeMs += stallMs
     for (const { suspicion } of this.#members.suspects) suspicion?.postpone(stallMs)
+    for (const member of this.#members.linked) member.heardMs += stallMs
     this.#pings.postponeProbe(stallMs)
     this.#health.stalled(stallMs, nowMs)
   }
@@ -275,13 +308,14 @@ export class Membership {
     for (const member of this.#members.suspects) {
       if (member.suspicion !== undefined) this.#tickSuspicion(member, member.suspicion)
     }
+    this.#attach()
     const due = this.#due
     if (now >= due.probeMs) this.#beginPeriod()
     if (now >= due.exchangeMs) this.#exchange()
     if (now >= due.reconnectMs) this.#revisit()
     if (now >= due.dropMs) this.#dropDeparted()
     if (now >= due.forgetMs) this.#forgetDead()
-    if (!this.#piggyback.empty && due.gossipMs === Infinity) {
+    if ((!this.#piggyback.empty || this.#forLeaves.size > 0) && due.gossipMs === Infinity) {
       due.gossipMs = Math.max(now + this.#timing.coalesceMs, this.#lastGossipMs + this.#timing.gossipMs)
     }
     if (now >= due.gossipMs) this.#gossip()
@@ -304,13 +338,17 @@ export class Membership {
     let pinged = 0
     for (const member of this.#members.suspects) {
       const isDue = member.suspicion?.wantsPing(this.#now, this.#timing) === true
-      if (isDue && pinged++ < maxSuspectPings) this.#ping(member, this.#pings.nextSeq())
+      if (isDue && this.#mayPing(member) && pinged++ < maxSuspectPings) this.#ping(member, this.#pings.nextSeq())
     }
+    this.#watchLeaves()
     if (this.#pings.probe === undefined) this.#probeNext()
   }
 
   #probeNext(): void {
-    const target = this.#members.nextToProbe()
+    // A leaf that has lost its host tries all the others in turn.
+    const isWatched = (member: KnownMember): boolean =>
+      !isLeaf(member) && (isLeaf(this.#self) || this.#isNeighbour(member.node))
+    const target = this.#workingHost ?? this.#members.nextToProbe(isWatched)
     if (target === undefined) return this.#health.add(-1)
     const { periodMs, ackMs } = this.#timing
     const { stretch } = this.#health
@@ -325,29 +363,30 @@ export class Membership {
       endMs: this.#now + periodMs * stretch,
     }
     this.#pings.probe = probe
-    if (this.#members.isReachable(target)) this.#ping(target, probe.seq)
-    else this.#sendPingRequests(probe)
+    this.#ping(target, probe.seq)
   }
 
-  #ping(member: KnownMember, seq: number): void {
-    if (!this.#members.isReachable(member)) return void this.#pingIndirectly(member, seq)
-    this.#send(member.node, { kind: 'ping', seq, updates: this.#updatesFor(member.node) })
+  #ping({ node }: KnownMember, seq: number): void {
+    this.#send(node, { kind: 'ping', seq, updates: this.#updatesFor(node) })
   }
 
+  /** Reports whether to ask a suspect or departed member itself. An attached leaf relies on its host for that. */
+  #mayPing(member: KnownMember): boolean {
+    return this.#members.linked.has(member) || (!isLeaf(member) && this.#workingHost === undefined)
+  }
+
+  /** Asks a few other hosts to ping the probe's target. */
   #sendPingRequests(probe: Probe): void {
+    const { seq, target } = probe
+    const { node, address } = target
     probe.hasSentPingRequests = true
-    for (const helper of this.#pingIndirectly(probe.target, probe.seq)) probe.helpers.add(helper.node)
-  }
-
-  /** Asks a few other members to ping this member indirectly, and returns them. */
-  #pingIndirectly({ node, address }: KnownMember, seq: number): readonly KnownMember[] {
-    const canHelp = (member: KnownMember): boolean => member.state === 'alive' && member.node !== node
-    const helpers = this.#members.pick(this.#timing.helpers, canHelp)
-    for (const helper of helpers) {
+    if (node === this.#self.host) this.#missedProbes++
+    const canHelp = (member: KnownMember): boolean => member.state === 'alive' && member !== target
+    for (const helper of this.#members.pick(this.#timing.helpers, canHelp)) {
+      probe.helpers.add(helper.node)
       const updates = this.#updatesFor(helper.node)
       this.#send(helper.node, { kind: 'ping-request', seq, target: node, address, updates })
     }
-    return helpers
   }
 
   #probeFailed(probe: Probe): void {
@@ -360,10 +399,65 @@ export class Membership {
     if (isActive(target)) this.#suspect(target, target.incarnation, this.#self.node)
   }
 
+  // --- leaves ---------------------------------------------------------------------------------------------------
+
+  /** The host of this leaf, while it is linked and answers. */
+  get #workingHost(): KnownMember | undefined {
+    const host = this.#self.host && this.#members.get(this.#self.host)
+    const isWorking = host !== undefined && isActive(host) && this.#members.linked.has(host)
+    return isWorking && this.#missedProbes < maxMissedProbes ? host : undefined
+  }
+
+  /** Gives a leaf its first host, or moves it to a better one. */
+  #attach(): void {
+    if (!isLeaf(this.#self) || this.#isLeaving) return
+    const before = this.#self.host
+    const host = chooseHost(this.#members, before, this.#missedProbes >= maxMissedProbes)
+    if (host === undefined || host === before) return
+    this.#self = { ...this.#self, host }
+    this.#missedProbes = 0
+    this.#outputs.push({ kind: 'moved' })
+    if (before === undefined) return
+    this.#incarnation++
+    this.#spread(this.#ownUpdate('alive'))
+    // The old host may have failed to pass on some updates.
+    this.#exchangeSoon()
+  }
+
+  #watchLeaves(): void {
+    const { periodMs, exchangeMs } = this.#timing
+    const timing = { periodMs: periodMs * this.#health.stretch, exchangeMs }
+    for (const leaf of this.#members.all()) {
+      if (!isLeaf(leaf) || leaf.state !== 'alive') continue
+      const verdict = checkLeaf(leaf, this.#self, this.#members, this.#now, timing)
+      if (verdict === 'ping') this.#ping(leaf, this.#pings.nextSeq())
+      else if (verdict !== undefined) {
+        leaf.isOrphan = verdict === 'orphaned'
+        this.#suspect(leaf, leaf.incarnation, this.#self.node)
+      }
+    }
+  }
+
+  /** Sends each new update once to the leaves of this host. A leaf that misses one gets it with the next full list. */
+  #relayToLeaves(): void {
+    const updates = [...this.#forLeaves.values()]
+    this.#forLeaves.clear()
+    for (const leaf of this.#members.linked) {
+      if (!isLeaf(leaf) || (leaf.host ?? this.#self.node) !== this.#self.node) continue
+      this.#sendUpdates(
+        leaf.node,
+        updates.filter(({ by }) => by !== leaf.node),
+        false,
+      )
+    }
+  }
+
   // --- frames and links -----------------------------------------------------------------------------------------
 
   #receive(from: NodeId, frame: MembershipFrame): void {
     if (from === this.#self.node) return
+    const sender = this.#members.get(from)
+    if (sender !== undefined) sender.heardMs = this.#now
     switch (frame.kind) {
       case 'ping':
         this.#apply(frame.updates, from)
@@ -379,6 +473,9 @@ export class Membership {
         break
       case 'nack':
         this.#nacked(from, frame.seq)
+        break
+      case 'members-digest':
+        if (frame.hash !== this.#digest) this.#sendList(from, true)
         break
       case 'members': {
         // A node that has just started does not gossip the full member lists that it receives, because the other
@@ -404,6 +501,7 @@ export class Membership {
   }
 
   #acked(from: NodeId, seq: number): void {
+    if (from === this.#self.host) this.#missedProbes = 0
     const probe = this.#pings.endProbe(from, seq)
     if (probe !== undefined) {
       // Report the round-trip time only for a direct ack, not for one that another member relayed.
@@ -424,7 +522,7 @@ export class Membership {
     if (this.#isLeaving) return
     if (target === this.#self.node) return this.#acknowledge(requester, requestSeq)
     const member = this.#members.get(target)
-    if (member === undefined || !this.#members.isReachable(member) || !this.#pings.canRelay) {
+    if (member === undefined || !this.#pings.canRelay) {
       return this.#send(requester, { kind: 'nack', seq: requestSeq })
     }
     const seq = this.#pings.nextSeq()
@@ -442,6 +540,10 @@ export class Membership {
     const member = existing ?? this.#add({ ...emptyMemberInfo, node, address: usable, isDiskless, incarnation: -1 })
     if (member === undefined) return
     this.#members.link(member)
+    member.heardMs = this.#now
+    this.#attach()
+    // A leaf may have missed updates while its link was down, and a host that has restarted knows nothing of it.
+    if (node === this.#self.host && !isNew) this.#exchangeSoon()
     if (!isNew) return
     // Exchange member lists with the new peer. If the peer was presumed dead, always do so, because it may be the first
     // contact with the other side of a partition. Otherwise the exchange is rate-limited, because gossip spreads most
@@ -468,6 +570,9 @@ export class Membership {
     this.#members.unlink(member)
     // Probe the member next, because a closed link may mean that its process died.
     this.#members.probeSoon(member)
+    // Look for a new host at once. The ping opens a link, if there is none to choose from yet.
+    if (node !== this.#self.host || this.#isLeaving) return
+    for (const other of this.#members.pick(1, (host) => host !== member)) this.#ping(other, this.#pings.nextSeq())
   }
 
   // --- membership updates ---------------------------------------------------------------------------------------
@@ -496,7 +601,7 @@ export class Membership {
     const behind = state === 'alive' && isSame ? incarnation > this.#incarnation : incarnation >= this.#incarnation
     if (behind) {
       this.#incarnation = incarnation + 1
-      this.#piggyback.add(this.#ownUpdate('alive'))
+      this.#spread(this.#ownUpdate('alive'))
       if (state !== 'alive') this.#health.add(1)
     }
     if (state === 'alive') return
@@ -521,23 +626,17 @@ export class Membership {
       if (state === 'dead' || state === 'left') return
       const added = this.#add(update)
       if (added === undefined) return
-      if (!isOld) this.#piggyback.add(this.#memberUpdate(added, 'alive', node))
+      if (!isOld) this.#spread(this.#memberUpdate(added, 'alive', node))
       if (state === 'suspect') this.#suspect(added, incarnation, update.by)
       return
     }
     if (incarnation < member.incarnation) return
-    const isPresumedDown = (state === 'suspect' || state === 'dead') && incarnation === member.incarnation
-    if (isPresumedDown && member.state === 'left' && member.isDiskless) {
-      // The sender has missed the departure, and member lists would not tell it either.
-      return this.#send(from, {
-        kind: 'members',
-        members: [this.#memberUpdate(member, 'left', node)],
-        wantsReply: false,
-      })
+    if (incarnation === member.incarnation && hasMissedDeparture(update, member)) {
+      return this.#sendUpdates(from, [this.#memberUpdate(member, member.state, this.#self.node)], false)
     }
     switch (state) {
       case 'alive':
-        if (incarnation > member.incarnation) this.#confirmAlive(member, update, from)
+        if (incarnation > member.incarnation || this.#hasRegainedHost(member)) this.#confirmAlive(member, update, from)
         return
       case 'suspect':
         if (isActive(member) || incarnation > member.incarnation) {
@@ -553,8 +652,12 @@ export class Membership {
         if (member.state === 'left') return
         member.incarnation = incarnation
         this.#setState(member, 'left')
-        this.#piggyback.add(update)
+        this.#spread(update)
     }
+  }
+
+  #hasRegainedHost({ isOrphan, host }: KnownMember): boolean {
+    return isOrphan && host !== undefined && !this.hasDeparted(host)
   }
 
   #deathReported(member: KnownMember, { incarnation, by }: MemberUpdate): void {
@@ -562,7 +665,7 @@ export class Membership {
     const { suspicion } = member
     if (suspicion === undefined) return
     suspicion.confirmDeath()
-    suspicion.updateDeadline(this.size, this.#timing)
+    this.#updateDeadline(member, suspicion)
     if (suspicion.isOldEnoughForDeath(this.#now, this.#timing)) this.#declareDead(member)
   }
 
@@ -571,10 +674,12 @@ export class Membership {
     this.#describe(member, update)
     member.incarnation = update.incarnation
     if (member.state !== 'alive') this.#setState(member, 'alive')
-    this.#piggyback.add(update)
+    this.#spread(update)
     // If a member that was presumed dead has contacted this node, a partition may have healed. Exchange complete member
     // lists with it, to find the rest of the other side.
     if (!wasActive && from === member.node) this.#sendList(from, true, true)
+    // The leaves of a host that has returned were presumed dead with it. A full list shows which of them still run.
+    if (!wasActive && !isLeaf(member)) this.#exchangeSoon()
   }
 
   #suspect(member: KnownMember, incarnation: number, by: NodeId): void {
@@ -588,19 +693,28 @@ export class Membership {
       member.suspicion = suspicion
       this.#setState(member, 'suspect')
     }
-    suspicion.updateDeadline(this.size, this.#timing)
-    this.#piggyback.add(this.#memberUpdate(member, 'suspect', by))
+    this.#updateDeadline(member, suspicion)
+    this.#spread(this.#memberUpdate(member, 'suspect', by))
+  }
+
+  #updateDeadline(member: KnownMember, suspicion: Suspicion): void {
+    // Only its host watches a leaf, and only hosts watch a host, so no other member will confirm the suspicion.
+    suspicion.updateDeadline(isLeaf(member) ? 2 : this.#hostCount, this.#timing)
+  }
+
+  get #hostCount(): number {
+    return this.#members.activeHosts + 1
   }
 
   #tickSuspicion(member: KnownMember, suspicion: Suspicion): void {
     if (this.#now < suspicion.dueMs(this.#timing)) return
     if (suspicion.next(this.#now, this.#timing) === 'declare-dead') this.#declareDead(member)
-    else this.#ping(member, this.#pings.nextSeq())
+    else if (this.#mayPing(member)) this.#ping(member, this.#pings.nextSeq())
   }
 
   #declareDead(member: KnownMember): void {
     this.#setState(member, 'dead')
-    this.#piggyback.add(this.#memberUpdate(member, 'dead', this.#self.node))
+    this.#spread(this.#memberUpdate(member, 'dead', this.#self.node))
   }
 
   #setState(member: KnownMember, state: MemberState): void {
@@ -665,29 +779,41 @@ export class Membership {
 
   #describe(member: KnownMember, update: MemberUpdate): void {
     if (update.incarnation <= member.incarnation || hasSameInfo(member, update)) return
-    Object.assign(member, memberInfoOf(update))
+    this.#members.describe(member, update)
     this.#outputs.push({ kind: 'described', member: snapshot(member) })
   }
 
   // --- dissemination --------------------------------------------------------------------------------------------
 
+  /** Queues an update for gossip. A leaf sends only the updates that it has issued itself, and no verdict of death. */
+  #spread(update: MemberUpdate): void {
+    if (this.#members.get(update.node)?.isOrphan === true) return
+    if (!isLeaf(this.#self)) this.#forLeaves.set(update.node, update)
+    else if (update.by !== this.#self.node || update.state === 'dead') return this.#piggyback.forget(update.node)
+    this.#piggyback.add(update)
+  }
+
   #gossip(): void {
     this.#lastGossipMs = this.#now
     this.#due.gossipMs = Infinity
-    // Prefer members with an open link, which need no dial. Gossip still spreads quickly, because the links form an
-    // expander graph.
+    this.#relayToLeaves()
+    // Gossip over the links spreads quickly, because they form an expander graph.
     const { gossipNodes } = this.#timing
-    const linked = this.#members.pickLinked(gossipNodes)
-    const chosen = linked.length === gossipNodes ? linked : this.#members.pick(gossipNodes)
-    for (const { node } of chosen) {
-      const members = this.#updatesFor(node)
-      if (members.length === 0) break
-      this.#send(node, { kind: 'members', members, wantsReply: false })
-    }
+    const chosen = isLeaf(this.#self) ? this.#members.pickLinked(gossipNodes) : this.#members.pick(gossipNodes)
+    for (const { node } of chosen) this.#sendUpdates(node, this.#updatesFor(node), false)
     if (!this.#piggyback.empty) this.#due.gossipMs = this.#now + this.#timing.gossipMs
   }
 
-  /** Exchanges full member lists with one random member. */
+  get #digest(): number {
+    return this.#members.digest(this.#ownUpdate('alive'))
+  }
+
+  #exchangeSoon(): void {
+    this.#hasExchanged = false
+    this.#due.exchangeMs = Math.min(this.#due.exchangeMs, this.#now + 2 * minListIntervalMs)
+  }
+
+  /** Compares the member list with that of one host. The lists themselves are exchanged only if they differ. */
   #exchange(): void {
     const { exchangeMs } = this.#timing
     const scale = Math.max(1, Math.ceil(Math.log2(this.size / 32)) + 1)
@@ -697,7 +823,8 @@ export class Membership {
     this.#hasExchanged = true
     this.#due.exchangeMs = this.#now + Math.ceil(pauseMs)
     const [partner] = this.#members.pick(1)
-    if (partner !== undefined && !this.#isLeaving) this.#sendList(partner.node, true)
+    if (partner !== undefined && !this.#isLeaving)
+      this.#send(partner.node, { kind: 'members-digest', hash: this.#digest })
   }
 
   /** Pings a random dead member and a random one that left. This is how the two sides of a healed partition find each other. */
@@ -707,7 +834,9 @@ export class Membership {
     // Pick one member from each state separately. If there were a single pick, thousands of members that have left
     // could crowd out the few dead members, which are more likely to come back. Dropped members count as having left.
     // A diskless member that has left is a process that has ended, so it is not looked for.
-    const mayReturn = [...this.#members.all()].filter(({ isDiskless, state }) => !(isDiskless && state === 'left'))
+    const mayReturn = [...this.#members.all()].filter(
+      (member) => !isActive(member) && !(member.isDiskless && member.state === 'left') && this.#mayPing(member),
+    )
     for (const state of ['dead', 'left']) {
       const departed = mayReturn.filter((member) => (member.isDropped ? 'left' : member.state) === state)
       if (departed.length > 0) this.#ping(this.#random.pick(departed), this.#pings.nextSeq())
@@ -730,24 +859,29 @@ export class Membership {
     for (const member of this.#members.all()) {
       const isListed = isComplete || isActive(member) || this.#now - member.sinceMs < this.#timing.departedListedMs
       // Departed diskless members can be very many. The list of a node that joins must not grow with their number.
-      const isOmitted = member !== recipient && !isActive(member) && member.isDiskless
+      const isOmitted = member !== recipient && (member.isOrphan || (!isActive(member) && member.isDiskless))
       if (member.incarnation >= 0 && isListed && !isOmitted) {
         list.push(this.#memberUpdate(member, member.state, member.suspicion?.reporters[0] ?? this.#self.node))
       }
     }
+    this.#sendUpdates(to, list, wantsReply)
+    return true
+  }
+
+  #sendUpdates(to: NodeId, list: readonly MemberUpdate[], wantsReply: boolean): void {
     for (let at = 0; at < list.length; at += maxUpdatesPerFrame) {
       const members = list.slice(at, at + maxUpdatesPerFrame)
       const isLast = at + members.length === list.length
       this.#send(to, { kind: 'members', members, wantsReply: wantsReply && isLast })
     }
-    return true
   }
 
   #leave(): void {
     if (this.#isLeaving) return
     this.#isLeaving = true
     const update = this.#ownUpdate('left')
-    this.#piggyback.add(update)
+    this.#spread(update)
+    this.#relayToLeaves()
     const linked = this.#members.pickLinked(leaveFanout)
     for (const { node } of linked.length > 0 ? linked : this.#members.pick(leaveFanout)) {
       this.#send(node, { kind: 'members', members: [update], wantsReply: false })
@@ -759,8 +893,8 @@ export class Membership {
    * that says so comes first, so that the recipient can refute it (Lifeguard's buddy system).
    */
   #updatesFor(to: NodeId): MemberUpdate[] {
-    const updates = this.#piggyback.take(this.size, to)
     const member = this.#members.get(to)
+    const updates = member !== undefined && isLeaf(member) ? [] : this.#piggyback.take(this.#hostCount, to)
     if (member !== undefined && member.state !== 'alive') {
       const reporters = member.suspicion?.reporters ?? []
       const by = reporters.includes(this.#self.node) ? undefined : reporters[0]
@@ -787,6 +921,15 @@ export class Membership {
 function snapshot(member: KnownMember): Member {
   const { node, incarnation, state, sinceMs } = member
   return { node, ...memberInfoOf(member), incarnation, state, sinceMs }
+}
+
+/**
+ * Reports whether the sender of an update has missed a departure, and must be told. Member lists leave out diskless
+ * members that have departed, and no probe of its own would tell the sender about a leaf.
+ */
+function hasMissedDeparture({ state }: MemberUpdate, member: KnownMember): boolean {
+  if (state === 'alive') return isLeaf(member) && !isActive(member) && !member.isOrphan
+  return state !== 'left' && member.state === 'left' && member.isDiskless
 }
 
 /** Validates an update's semantics. The codec has already checked its shape. */

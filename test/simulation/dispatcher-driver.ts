@@ -121,7 +121,7 @@ export class DispatcherDriver {
   /** Those that this node can ask. */
   get #within(): readonly NodeId[] {
     const { replicaSets: holders } = this.#life.machine
-    return this.#members.filter((member) => holders?.reaches(this.space, member)).map(({ node }) => node)
+    return this.#members.filter((member) => holders?.reaches(member)).map(({ node }) => node)
   }
 
   /** Whether this node has the rights to pay for one task. */

@@ -859,7 +859,7 @@ export class Fleet {
   /** Returns the replicas that are reachable from here; none if the space was deleted. */
   #reachableReplicas(space: Space): readonly ReplicaMember[] {
     if (space.deleted) return []
-    return this.#replicas(space).filter((member) => this.#node.machine.replicaSets.reaches(space, member))
+    return this.#replicas(space).filter((member) => this.#node.machine.replicaSets.reaches(member))
   }
 
   #hasStored(space: Space, node: NodeId, dots: readonly Dot[]): boolean {
@@ -942,9 +942,7 @@ export class Fleet {
         this.#membersMissing(space, dots).filter((node) => {
           const member = machine.membership.member(node)
           if (member?.state === 'left') return false
-          return (
-            isBeyond === (member !== undefined && this.#isAlive(node) && !machine.replicaSets.reaches(space, member))
-          )
+          return isBeyond === (member !== undefined && this.#isAlive(node) && !machine.replicaSets.reaches(member))
         }),
       )
       return [...new Set(nodes)]

@@ -4,6 +4,7 @@
  */
 import { showsFork } from '../../anti-entropy/delta-exchange.ts'
 import { SkeinError } from '../../base/errors.ts'
+import { isLeaf } from '../../gossip/member-table.ts'
 import type { NeighbourRings } from '../../gossip/neighbour-rings.ts'
 import { Broadcast, type BroadcastInput } from '../../gossip/plumtree.ts'
 import type { Membership } from '../../gossip/swim.ts'
@@ -22,6 +23,8 @@ interface DeltaGossipDeps {
   readonly membership: Pick<Membership, 'member'>
   readonly rings: NeighbourRings
   readonly ownSpaces: ReadonlySet<SpaceId>
+  /** See `ReplicaSets.isNew`. */
+  isNew(space: SpaceId): boolean
   /** The lender of this node's writer name, if it must get every local delta first. */
   lender(): NodeId | undefined
   /** A delta from the peer does not continue the local history of its origin. */
@@ -45,7 +48,9 @@ export class DeltaGossip {
     this.#deps = deps
     this.#unpersisted = new UnpersistedDeltas(replica.redo)
     this.broadcast = new Broadcast({
-      self: { node: config.node as NodeId, zone: config.zone, spaces: deps.ownSpaces, dialable: config.address !== '' },
+      self: { node: config.node as NodeId, zone: config.zone, spaces: deps.ownSpaces },
+      isLeaf: isLeaf(config),
+      isNew: (space) => deps.isNew(space),
       roster: deps.rings,
       applied: (space, origin) => replica.byId(space)?.history.reach.get(origin) ?? 0,
       isFetching: (space) => deps.isFetching(space),

@@ -3,12 +3,13 @@
  * retirements, the roster of the stable frontier, and the hash rings from which gossip chooses its neighbours.
  */
 import type { Prng } from '../../base/prng.ts'
-import { isActive, memberInfoOf, type Member } from '../../gossip/member-table.ts'
-import { NeighbourRings } from '../../gossip/neighbour-rings.ts'
+import { isActive, isLeaf, memberInfoOf, type Member } from '../../gossip/member-table.ts'
+import type { NeighbourRings, RingMember } from '../../gossip/neighbour-rings.ts'
+import { lanBroadcast } from '../../gossip/plumtree.ts'
 import { Membership, type MembershipInput } from '../../gossip/swim.ts'
 import { lanTiming } from '../../gossip/swim-timing.ts'
 import type { Replica } from '../../replica/replica.ts'
-import type { Ack, Members, NodeId, Retired } from '../../wire/frame-types.ts'
+import type { Ack, CallBack, Members, NodeId, Retired } from '../../wire/frame-types.ts'
 import { firstRollCallSeq, type DepartureStage, type MachineConfig, type MachineEvent } from './input-output.ts'
 import type { Links, Peer } from './links.ts'
 import { RetiredMembers } from './retired-members.ts'
@@ -21,22 +22,26 @@ const checksPerRetiredList = 12
 interface FleetMembersDeps {
   readonly replica: Replica
   readonly links: Links
+  readonly rings: NeighbourRings
   readonly random: Prng
   /** Converts the monotonic time to the wall-clock time, corrected by the clocks of the peers. */
   fleetTime(nowMs: number): number
   event(event: MachineEvent): void
   /** A member is dead, has left, or was forgotten. */
   departed(node: NodeId, nowMs: number): void
-  ringsChanged(nowMs: number): void
+  /** The rings have changed, or the hosts to which this node keeps a link whatever their spaces. */
+  ringsChanged(neighbours: readonly NodeId[], nowMs: number): void
 }
 
 export class FleetMembers {
   readonly membership: Membership
   readonly retired: RetiredMembers
-  readonly rings: NeighbourRings = new NeighbourRings()
+  readonly rings: NeighbourRings
   readonly #config: MachineConfig
   readonly #deps: FleetMembersDeps
   readonly #self: NodeId
+  readonly #position: RingMember
+  #neighbours: ReadonlySet<NodeId> = new Set()
   #departure: DepartureStage = 'none'
   #checks = 0
 
@@ -47,6 +52,8 @@ export class FleetMembers {
     this.#config = config
     this.#deps = deps
     this.#self = config.node as NodeId
+    this.rings = deps.rings
+    this.#position = { node: this.#self, zone, spaces: undefined }
     this.retired = new RetiredMembers({
       self: this.#self,
       rows: config.rows,
@@ -58,6 +65,8 @@ export class FleetMembers {
     this.membership = new Membership({
       self: { node: this.#self, address, zone, name, problem: '', release, isDiskless: config.isDiskless === true },
       random,
+      // A host that is linked but has not listed its spaces is on no ring yet.
+      isNeighbour: (node) => this.#neighbours.has(node) || !this.rings.has(node),
       isAwaited: (node) => frontier.roster.includes(node),
       isRetired: (node) => this.retired.has(node),
     })
@@ -76,9 +85,10 @@ export class FleetMembers {
   handle(input: MembershipInput, nowMs: number): void {
     const deps = this.#deps
     const { links } = deps
+    const { version } = this.rings
     let changed = false
     for (const output of this.membership.handle(input, nowMs)) {
-      changed ||= output.kind !== 'send' && output.kind !== 'probed'
+      changed ||= output.kind === 'moved' || (output.kind === 'changed' && !isLeaf(output.member))
       switch (output.kind) {
         case 'send':
           links.send(output.to, output.frame, output.address)
@@ -86,7 +96,7 @@ export class FleetMembers {
         case 'changed': {
           const { member, before } = output
           deps.event({ kind: 'member', member, before })
-          this.updateRings(member)
+          this.#updateRings(member)
           if (member.state === 'dead' || member.state === 'left') {
             this.rings.delete(member.node)
             deps.departed(member.node, nowMs)
@@ -98,13 +108,15 @@ export class FleetMembers {
         }
         case 'described':
           links.updateAddress(output.member.node, output.member.address)
-          this.updateRings(output.member)
+          this.#updateRings(output.member)
           deps.event({ kind: 'member-described', member: output.member })
           break
         case 'forgotten':
           this.rings.delete(output.node)
           deps.departed(output.node, nowMs)
           this.#dropped(output.node)
+          break
+        case 'moved':
           break
         case 'probed': {
           const peer = links.peer(output.node)
@@ -114,20 +126,49 @@ export class FleetMembers {
         }
       }
     }
-    if (changed) deps.ringsChanged(nowMs)
+    if (changed || version !== this.rings.version) this.#chooseNeighbours(nowMs)
+  }
+
+  /** Called when a peer has listed its spaces. */
+  listed({ node }: Peer, nowMs: number): void {
+    const member = this.membership.member(node)
+    if (member === undefined || isLeaf(member)) return
+    this.#updateRings(member)
+    this.#chooseNeighbours(nowMs)
   }
 
   /**
-   * Adds or updates a live member on the hash rings. A member that has just connected is skipped until it has announced
+   * A diskless leaf needs no link but the one to its host, unless there are spaces of which that host would not tell it.
+   * A leaf with a disk is a replica that the hosts count on, so it reports to the same neighbours as a host would.
+   */
+  #chooseNeighbours(nowMs: number): void {
+    const { membership } = this
+    const { host } = membership
+    const isJob = host !== undefined && this.#config.isDiskless === true
+    const neighbours =
+      isJob && this.#deps.links.peer(host)?.holdsAll !== false
+        ? new Set<NodeId>()
+        : this.rings.watchedBy(
+            this.#position,
+            lanBroadcast.meshMembers,
+            (node) => membership.member(node)?.state === 'suspect',
+          )
+    if (host !== undefined && !membership.hasDeparted(host)) neighbours.add(host)
+    this.#neighbours = neighbours
+    this.#deps.ringsChanged([...neighbours], nowMs)
+  }
+
+  /**
+   * Adds or updates a live host on the hash rings. A host that has just connected is skipped until it has announced
    * its spaces.
    */
-  updateRings({ node, zone, address, state }: Member): void {
+  #updateRings({ node, zone, address, state }: Member): void {
     if (state === 'dead' || state === 'left') return
+    if (isLeaf({ address })) return this.rings.delete(node)
     const peer = this.#deps.links.peer(node)
     if (peer !== undefined && peer.spaces === undefined) return
-    const dialable = address !== '' || this.#config.address !== ''
     // If there is no link to the member at present, keep the list of spaces that it last announced.
-    this.rings.set({ node, zone, spaces: peer?.spaces ?? this.rings.get(node)?.spaces, dialable })
+    this.rings.set({ node, zone, spaces: peer?.spaces ?? this.rings.get(node)?.spaces })
   }
 
   linkUp(peer: Peer, nowMs: number): void {
@@ -138,7 +179,7 @@ export class FleetMembers {
 
   linkDown({ node, isDiskless }: Peer, nowMs: number): void {
     const member = this.membership.member(node)
-    if (member !== undefined) this.updateRings(member)
+    if (member !== undefined) this.#updateRings(member)
     // A member that was dropped while it was still linked may have sent further reports.
     else if (isDiskless || this.retired.has(node)) this.#deps.replica.frontier.forget(node)
     this.handle({ kind: 'unlinked', node }, nowMs)
@@ -150,9 +191,26 @@ export class FleetMembers {
     for (const node of nodes) {
       const member = this.membership.member(node)
       if (member === undefined || !isActive(member)) continue
-      if (links.peer(node) === undefined) links.connect(node, member.address)
+      if (links.peer(node) === undefined) this.connect(node)
       else links.send(node, { kind: 'ping', seq, updates: [] })
     }
+  }
+
+  /** Opens a link to a live member. A leaf cannot be dialled, so it is asked through its host to dial this node. */
+  connect(node: NodeId): void {
+    const { links } = this.#deps
+    const member = this.membership.member(node)
+    if (member === undefined || !isActive(member) || links.peer(node) !== undefined) return
+    if (!isLeaf(member)) return links.connect(node, member.address)
+    const host = member.host && this.membership.member(member.host)
+    if (host === undefined || isLeaf(this.#config)) return
+    links.send(host.node, { kind: 'call-back', leaf: node, caller: this.#self }, host.address)
+  }
+
+  receiveCallBack(from: NodeId, frame: CallBack): void {
+    if (!isLeaf(this.#config)) {
+      if (frame.caller === from) this.#deps.links.send(frame.leaf, frame)
+    } else if (frame.leaf === this.#self) this.connect(frame.caller)
   }
 
   receiveAck(peer: Peer, frame: Ack, nowMs: number): void {

@@ -39,6 +39,8 @@ export interface MachineConfig extends Omit<ReplicaConfig, 'changed' | 'beforeWr
   readonly hasUniqueName?: boolean
   /** Whether this node keeps its data only in memory, and therefore never returns once its process has ended. */
   readonly isDiskless?: boolean
+  /** Whether `holds` accepts every name. */
+  readonly holdsAll?: boolean
   /** Whether this node rejects every link, because it was restored from a backup and has not been told to join. */
   readonly isDetached?: boolean
   /** The Skein version, advertised to the other members. */

@@ -61,6 +61,8 @@ export interface Peer {
   readonly publicKey: Uint8Array | undefined
   /** Whether the peer keeps its data only in memory. */
   readonly isDiskless: boolean
+  /** See `Hello.holdsAll`. */
+  readonly holdsAll: boolean
   /** Whether the peer itself has announced, on this link, that it is leaving the fleet. */
   isLeaving: boolean
   /** Undefined unless the peer has never joined its fleet. See `Joining.seeds`. */
@@ -82,13 +84,15 @@ export interface Peer {
   readonly pacer: LinkPacer
   readonly fragments: Reassembly
   usedMs: number
+  /** When the link opened, or last carried more than the gossip that every link carries. See `isRequested`. */
+  requestedMs: number
   /** The round-trip time of the last membership probe that the peer acked directly. */
   roundTripMs?: number
 }
 
 interface LinksConfig extends Pick<
   MachineConfig,
-  'fleet' | 'address' | 'join' | 'knownAddresses' | 'random' | 'isDiskless' | 'isDetached' | 'checkMember'
+  'fleet' | 'address' | 'join' | 'knownAddresses' | 'random' | 'isDiskless' | 'holdsAll' | 'isDetached' | 'checkMember'
 > {
   readonly node: NodeId
   epoch(): string
@@ -101,6 +105,9 @@ interface LinksConfig extends Pick<
   wall(nowMs: number): number
   readonly clock: WallClock
   compress(node: NodeId): boolean
+  isAlive(node: NodeId): boolean
+  /** Reports whether state is tied to the present link to this node, so that it must stay open while it is idle. */
+  isPinned(node: NodeId): boolean
 }
 
 interface OpenLink {
@@ -122,8 +129,8 @@ interface Target {
   readonly address: string
   node: NodeId | undefined
   /**
-   * Whether this is a join address. This node keeps a link open to every join address and to every broadcast neighbour
-   * (`neighbour`). Any other address is dialled only once, to deliver the frames in `waiting`.
+   * Whether this is a join address. This node keeps a link open to every neighbour (`neighbour`), and to every join
+   * address that is not resting (see `#isResting`). Any other address is dialled only once, to deliver the frames in `waiting`.
    */
   join: boolean
   neighbour: NodeId | undefined
@@ -136,6 +143,10 @@ interface Target {
   lastError: string | undefined
   /** Whether a node answered at the last attempt, and one end refused the other. */
   isRefused: boolean
+  /** Whether a link has been asked for since the last dial. */
+  isRequested: boolean
+  /** Whether the last dial was skipped because this seed is resting. */
+  isAsleep: boolean
   waiting: Frame[]
 }
 
@@ -149,8 +160,7 @@ const maxRedialMs = 5_000
 /** A link is closed if the peer's hello does not arrive within this time, or if its list of spaces does not follow. */
 const helloTimeoutMs = 5_000
 /**
- * A link that was dialled only to deliver a few frames is closed after this long without use. Untuned: a few SWIM probe
- * periods.
+ * A link to a node that is no neighbour is closed after this long without a request. Untuned.
  */
 const idleMs = 20_000
 /**
@@ -176,6 +186,18 @@ const searchEveryMs = 30_000
 const maxSearches = 8
 /** A link is closed after this long with no traffic in either direction. */
 const stuckMs = 60_000
+
+const requestKinds: ReadonlySet<Frame['kind']> = new Set([
+  'channel',
+  'name',
+  'stored-request',
+  'snapshot-request',
+  'snapshot-sums',
+  'snapshot-blocks',
+  'snapshot-begin',
+  'snapshot-chunk',
+  'snapshot-ack',
+])
 
 const probeCodes: ReadonlySet<unknown> = new Set(
   (['ping', 'ack', 'ping-request', 'nack'] as const).map((kind) => frameCodecs[kind].code),
@@ -240,7 +262,7 @@ export class Links {
   /** Join addresses without a link to a member. */
   get unreachableSeeds(): readonly UnreachableSeed[] {
     return [...this.#targets.values()]
-      .filter(({ join, node }) => join && (node === undefined || !this.#peers.has(node)))
+      .filter(({ join, node }) => join && (node === undefined || !(this.#peers.has(node) || this.#isResting(node))))
       .map(({ address, link, lastError }) => ({
         address,
         reason: lastError ?? (link === undefined ? 'no other node listens at this address' : 'no response yet'),
@@ -372,6 +394,7 @@ export class Links {
         version: protocolVersion,
         isDiskless,
         acceptsPacing: true,
+        ...(this.#config.holdsAll === true && { holdsAll: true }),
         fleet,
         node,
         epoch,
@@ -410,9 +433,11 @@ export class Links {
   }
 
   /** Records activity on a link and returns its peer. Returns undefined if the peer's hello has not arrived yet. */
-  used(link: LinkId, nowMs: number): Peer | undefined {
+  used(link: LinkId, nowMs: number, received?: Frame): Peer | undefined {
     const peer = this.#byLink.get(link)
-    if (peer !== undefined) peer.usedMs = nowMs
+    if (peer === undefined) return undefined
+    peer.usedMs = nowMs
+    if (received !== undefined && isRequested(received)) peer.requestedMs = nowMs
     return peer
   }
 
@@ -484,6 +509,7 @@ export class Links {
       skewMs,
       publicKey: opened.publicKey,
       isDiskless: hello.isDiskless,
+      holdsAll: hello.holdsAll === true,
       isLeaving: false,
       joiningSeeds: undefined,
       answeredRound: 0,
@@ -495,6 +521,7 @@ export class Links {
       pacer: new LinkPacer(hello.acceptsPacing === true, (bytes) => this.outputs.push({ kind: 'send', link, bytes })),
       fragments: new Reassembly(),
       usedMs: nowMs,
+      requestedMs: nowMs,
     }
     if (other !== undefined) this.drop(other.link, nowMs)
     this.#byLink.set(link, peer)
@@ -602,8 +629,12 @@ export class Links {
     for (const target of this.#targets.values()) {
       if (target.link !== undefined || target.atMs > nowMs) continue
       const isLinked = target.node !== undefined && this.#peers.has(target.node)
-      if (isLinked) {
+      const isResting = target.join && !target.isRequested && target.node !== undefined && this.#isResting(target.node)
+      target.isRequested = false
+      target.isAsleep = isResting
+      if (isLinked || isResting) {
         target.atMs = nowMs + maxRedialMs
+        this.#forget(target)
         continue
       }
       target.link = 2 * this.#nextLink++
@@ -650,17 +681,25 @@ export class Links {
         this.fault(link, 'timeout', 'timed out waiting for the list of spaces', nowMs)
         continue
       }
-      const unusedMs = nowMs - peer.usedMs
-      if (unusedMs >= stuckMs) this.drop(link, nowMs)
-      else if (unusedMs >= idleMs && peer.outgoing && !this.#isWanted(link)) this.drop(link, nowMs)
+      const isIdle = nowMs - peer.requestedMs >= idleMs && peer.outgoing && !this.#isWanted(peer.node)
+      if (isIdle || nowMs - peer.usedMs >= stuckMs) this.drop(link, nowMs)
     }
   }
 
-  #isWanted(link: LinkId): boolean {
+  #isWanted(node: NodeId): boolean {
     for (const target of this.#targets.values()) {
-      if (target.link === link && (target.join || target.neighbour !== undefined)) return true
+      if (target.neighbour === node || (target.join && target.node === node && !this.#isResting(node))) return true
     }
-    return false
+    return this.#config.isPinned(node)
+  }
+
+  /**
+   * Reports whether this node can do without a link to a seed, which would otherwise have one to every host. It can
+   * while the seed is alive and is no neighbour, provided that some neighbour is linked.
+   */
+  #isResting(seed: NodeId): boolean {
+    const neighbours = [...this.#targets.values()].flatMap(({ neighbour }) => neighbour ?? [])
+    return this.#config.isAlive(seed) && !neighbours.includes(seed) && neighbours.some((node) => this.#peers.has(node))
   }
 
   /**
@@ -669,7 +708,9 @@ export class Links {
    */
   #targetOf(node: NodeId, address: string): Target {
     const target = this.#target(address)
-    if (target.node !== node) this.#dialAt = undefined
+    if (target.node !== node || target.isAsleep) this.#dialAt = undefined
+    if (target.isAsleep) target.atMs = 0
+    target.isRequested = true
     target.node = node
     return target
   }
@@ -688,6 +729,8 @@ export class Links {
         downMs: undefined,
         lastError: undefined,
         isRefused: false,
+        isRequested: false,
+        isAsleep: false,
         waiting: [],
       }
       this.#targets.set(address, target)
@@ -714,6 +757,7 @@ export class Links {
       for (const bytes of encodePackets(frames)) this.outputs.push({ kind: 'send', link, bytes })
       return
     }
+    if (frames.some(isRequested)) peer.requestedMs = this.#config.now()
     const mustWait = mayWait && this.gate.isClosedTo(peer) && frames.some(isGated)
     const compressed = this.#config.compress(peer.node)
     for (const group of groupByLane(frames, (frame) => peer.pacer.laneOf(frame, mustWait))) {
@@ -748,6 +792,11 @@ export function isProbePacket(packet: Uint8Array): boolean {
   if (!probeCodes.has(packet[1])) return false
   const { frames, fault } = decodePacket(packet)
   return fault === undefined && frames.length === 1 && frames.every(isProbe)
+}
+
+/** Reports whether a frame belongs to a request or a long transfer. Other frames use whichever links there are. */
+function isRequested(frame: Frame): boolean {
+  return requestKinds.has(frame.kind) || (frame.kind === 'deltas' && frame.more)
 }
 
 function versionReason(remote: string, version: number, node: NodeId): string {

@@ -12,6 +12,8 @@ import { assert } from '../../base/assert.ts'
 import { appended, none } from '../../base/collections/short-lists.ts'
 import { isBusy, SkeinError } from '../../base/errors.ts'
 import type { Dot } from '../../crdt/version-vector.ts'
+import { isLeaf } from '../../gossip/member-table.ts'
+import { NeighbourRings } from '../../gossip/neighbour-rings.ts'
 import { Presence, type Present, type PresenceInput } from '../../gossip/presence.ts'
 import type { Membership } from '../../gossip/swim.ts'
 import { Replica, type ReplicaChange } from '../../replica/replica.ts'
@@ -94,15 +96,21 @@ export class Machine {
       wall,
       clock: replica.wall,
       compress: (peer) => config.compress === true && this.#members.isInOtherZone(peer),
+      isAlive: (member) => this.membership.member(member)?.state === 'alive',
+      isPinned: (member) => this.names.borrower?.lender === member,
     }))
     this.#members = new FleetMembers(config, {
       replica,
       links,
+      rings: new NeighbourRings((space, spaces) => this.replicaSets.isListed(space, spaces)),
       random: random.members,
       fleetTime: (nowMs) => replica.wall.now(wall(nowMs)),
       event: (event) => this.#event(event),
       departed: (member, nowMs) => this.#stepPresence({ kind: 'departed', node: member }, nowMs),
-      ringsChanged: (nowMs) => this.#gossip.handle({ kind: 'roster' }, nowMs),
+      ringsChanged: (nodes, nowMs) => {
+        this.#gossip.handle({ kind: 'watched', nodes, host: this.membership.host }, nowMs)
+        this.#gossip.handle({ kind: 'roster' }, nowMs)
+      },
     })
     const { membership, retired, rings } = this.#members
     this.membership = membership
@@ -116,12 +124,10 @@ export class Machine {
       failed: (error) => this.#failed(error),
     })
     this.replicaSets = new ReplicaSets({
-      address: config.address,
       members: membership,
       roster: rings,
       frontier: this.replica.frontier,
       peer: (member) => links.peer(member),
-      neighbours: (space) => this.#gossip.broadcast.neighbours(space),
     })
     this.#gossip = new DeltaGossip(config, {
       replica,
@@ -129,6 +135,7 @@ export class Machine {
       membership,
       rings,
       ownSpaces: this.replicaSets.ownSpaces,
+      isNew: (id) => this.replicaSets.isNew({ id }),
       lender: () => this.names.borrower?.gateway,
       suspectFork: (from, space, origin, nowMs) => this.#sync.suspect(from, space, origin, nowMs),
       isCatchingUp: (peer, space) => this.#sync.isSendingTo(peer, space),
@@ -144,12 +151,19 @@ export class Machine {
       wall,
     })
     this.#syncTargets = { links, frontier: replica.frontier, sender: this.#gossip.sender, emit: this.#emit }
-    this.presence = new Presence({ self: node, members: membership, roster: rings, peers: () => links.peers })
+    this.presence = new Presence({
+      self: node,
+      isLeaf: isLeaf(config),
+      members: membership,
+      roster: rings,
+      peers: () => links.peers,
+    })
     this.names = new WriterNames({
       node,
       isDiskless,
       replica,
       links,
+      connect: (member) => this.#members.connect(member),
       rules: config.lending ?? {},
       hasStakeIn: (origin) => this.#protocols.all.some((protocol) => protocol.hasStakeIn?.(origin) === true),
     })
@@ -181,6 +195,7 @@ export class Machine {
       scan: -1 - this.#protocols.all.length,
       catchUpSteps: () => this.catchUpProgress.steps,
       isDiskless: (node) => this.isDiskless(node),
+      connect: (member) => this.#members.connect(member),
       emit: this.#emit,
       failed: (error) => this.#failed(error),
     })
@@ -286,7 +301,8 @@ export class Machine {
     if (nowMs >= this.#sync.wakeAt) this.#unlessBusy(() => this.#sync.timer(nowMs))
     if (nowMs >= this.presence.wakeAt) this.#stepPresence({ kind: 'timer' }, nowMs)
     if (nowMs >= this.#checkAt) this.#unlessBusy(() => this.#check(nowMs))
-    this.replicaSets.timer(nowMs)
+    const settled = this.replicaSets.timer(nowMs)
+    if (settled.length > 0) this.#gossip.handle({ kind: 'holders', spaces: settled }, nowMs)
     this.#announce(nowMs)
     this.#members.spreadRetirements(nowMs)
     if (this.#hasChanged) this.#sync.changed(nowMs)
@@ -378,7 +394,7 @@ export class Machine {
     this.announcements.linkUp(peer)
     this.#members.linkUp(peer, nowMs)
     this.names.linkUp(peer)
-    this.#sync.linkUp(node, nowMs)
+    this.#sync.linkUp(node, nowMs, isLeaf(peer))
     this.#stepPresence({ kind: 'linked', node, epoch }, nowMs)
   }
 
@@ -411,7 +427,7 @@ export class Machine {
     const { frames, fault } = decodePacket(bytes)
     for (const frame of frames) {
       if (!links.isOpen(link) || this.replica.broken !== undefined) return
-      const peer = links.used(link, nowMs)
+      const peer = links.used(link, nowMs, frame)
       if (frame.kind === 'hello') links.hello(link, frame, nowMs)
       else if (frame.kind === 'reject') {
         this.#event({ kind: 'rejected', code: frame.code, reason: frame.reason })
@@ -462,7 +478,10 @@ export class Machine {
       case 'ping-request':
       case 'nack':
       case 'members':
+      case 'members-digest':
         return this.#members.handle({ kind: 'message', from, frame }, nowMs)
+      case 'call-back':
+        return this.#members.receiveCallBack(from, frame)
       case 'retired':
         return this.#members.receiveRetired(peer, frame, nowMs)
       case 'joining':
@@ -504,13 +523,14 @@ export class Machine {
     const changed = [...added, ...removed]
     if (isFirst) for (const protocol of this.#protocols.all) protocol.peerArrived?.(peer)
     this.#announce(nowMs)
-    const member = this.membership.member(node)
-    if (member !== undefined) {
-      this.#members.updateRings(member)
-      this.#gossip.handle({ kind: 'roster' }, nowMs)
-      if (!isFirst) this.#gossip.handle({ kind: 'holders', spaces: changed }, nowMs)
+    this.#members.listed(peer, nowMs)
+    if (isFirst)
+      this.#gossip.handle(isLeaf(peer) ? { kind: 'leaf-linked', node, spaces } : { kind: 'linked', node }, nowMs)
+    // A first list may equal the one from an earlier link, and yet settle what was in doubt about newer spaces.
+    if (!isLeaf(peer)) {
+      const affected = isFirst ? [...this.replicaSets.ownSpaces].filter((id) => !spaces.has(id)) : changed
+      this.#gossip.handle({ kind: 'holders', spaces: affected }, nowMs)
     }
-    if (isFirst) this.#gossip.handle({ kind: 'linked', node }, nowMs)
     this.replica.frontier.holds(node, spaces, changed)
     this.#sync.holds(node, spaces)
     this.#sync.sendDigests(node, added)

@@ -90,6 +90,11 @@ export class NameBorrower {
     return this.#state === 'requesting' || this.#state === 'catching-up'
   }
 
+  /** The lender, while the link that carried the request is up. */
+  get lender(): NodeId | undefined {
+    return this.#link?.node
+  }
+
   /** The lender, if new deltas must be pushed to it. */
   get gateway(): NodeId | undefined {
     return this.#tentative.length > 0 ? this.#link?.node : undefined

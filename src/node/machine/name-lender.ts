@@ -21,6 +21,7 @@ import {
   type BudgetLedger,
 } from '../../crdt/types/budget/budget-ledger.ts'
 import { isReclaimPending } from '../../crdt/types/budget/budget-reclaim.ts'
+import { isLeaf } from '../../gossip/member-table.ts'
 import type { AppliedDelta, Replica } from '../../replica/replica.ts'
 import type { Space } from '../../replica/space.ts'
 import type { NameFrame, NameRights, NodeId, SpaceId } from '../../wire/frame-types.ts'
@@ -132,7 +133,7 @@ export class NameLender {
     if (previous?.state === 'revoked') strandRights(previous)
     forgetEmptyBudgets(history)
     const isRevocable = this.#abandoned >= this.#config.rules.maxAbandoned && !history.hasUnknownBudgets
-    const hosts = isRevocable ? this.#config.peers().filter(({ isDiskless }) => !isDiskless) : []
+    const hosts = isRevocable ? this.#config.peers().filter((other) => !other.isDiskless && !isLeaf(other)) : []
     const lent: LentName = {
       ...history,
       lease: (previous?.lease ?? 0) + 1,

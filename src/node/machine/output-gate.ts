@@ -80,6 +80,7 @@ export function isGated(frame: Frame): boolean {
     case 'spaces':
     case 'tombstones':
     case 'members':
+    case 'members-digest':
     case 'ping-request':
     case 'nack':
     case 'mark':

@@ -57,6 +57,8 @@ export interface ProtocolContext {
   readonly scan: number
   /** Reports whether a node, which may be this one, keeps its data only in memory. */
   isDiskless(node: NodeId): boolean
+  /** Opens a link to a live member, if there is none. Two leaves cannot have a link. */
+  connect(member: NodeId): void
   /** Returns a count that grows whenever a bulk transfer into this node advances. */
   readonly catchUpSteps: () => number
   /** Adds an output to the current step. A feature declares its events in `ProtocolEvents`. */

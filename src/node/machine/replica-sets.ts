@@ -1,4 +1,5 @@
 /** The replica set of each space, and whether this node can reach its members. */
+import { none } from '../../base/collections/short-lists.ts'
 import type { Membership } from '../../gossip/swim.ts'
 import type { Member } from '../../gossip/member-table.ts'
 import type { NeighbourRings } from '../../gossip/neighbour-rings.ts'
@@ -10,12 +11,10 @@ import type { Peer } from './links.ts'
 export type ReplicaMember = Pick<Member, 'node' | 'address'>
 
 interface ReplicaSetsHost {
-  readonly address: string
   readonly members: Membership
   readonly roster: NeighbourRings
   readonly frontier: Pick<StableFrontier, 'roster' | 'spacesOf'>
   peer(node: NodeId): Peer | undefined
-  neighbours(space: SpaceId): readonly NodeId[]
 }
 
 /**
@@ -31,6 +30,8 @@ export class ReplicaSets {
   readonly #listedByMs = new Map<SpaceId, number>()
   /** When each list of a member's spaces stopped being updated, because its link closed. */
   readonly #closedMs = new WeakMap<ReadonlySet<SpaceId>, number>()
+  /** The spaces that were new at the last call of `timer`, oldest first. */
+  readonly #new = new Set<SpaceId>()
   #lastTimerMs = -Infinity
 
   constructor(host: ReplicaSetsHost) {
@@ -39,11 +40,13 @@ export class ReplicaSets {
 
   announced(space: SpaceId, nowMs: number): void {
     this.ownSpaces.add(space)
+    this.#new.add(space)
     this.#listedByMs.set(space, nowMs + joinsMs)
   }
 
   removed(space: SpaceId): void {
     this.ownSpaces.delete(space)
+    this.#new.delete(space)
     this.#listedByMs.delete(space)
   }
 
@@ -51,8 +54,17 @@ export class ReplicaSets {
     if (spaces !== undefined) this.#closedMs.set(spaces, nowMs)
   }
 
-  timer(nowMs: number): void {
+  /** Returns the spaces that have just stopped being new. */
+  timer(nowMs: number): readonly SpaceId[] {
     this.#lastTimerMs = nowMs
+    if (this.#new.size === 0) return none
+    const settled: SpaceId[] = []
+    for (const id of this.#new) {
+      if (nowMs < (this.#listedByMs.get(id) as number)) break
+      this.#new.delete(id)
+      settled.push(id)
+    }
+    return settled
   }
 
   /** Reports whether the linked peers have been sent the news that this node replicates the space. */
@@ -61,7 +73,7 @@ export class ReplicaSets {
   }
 
   /** Reports whether the space is so new here that the members that will replicate it may not have listed it yet. */
-  isNew({ id }: Space): boolean {
+  isNew({ id }: Pick<Space, 'id'>): boolean {
     return this.#lastTimerMs < (this.#listedByMs.get(id) ?? Infinity)
   }
 
@@ -73,30 +85,27 @@ export class ReplicaSets {
     )
   }
 
-  /**
-   * Reports whether this node has or can expect a link to a member. A member without an address cannot be dialled, so
-   * it must dial this node, which it does if the two are broadcast neighbours.
-   */
-  reaches(space: Space, { node, address }: ReplicaMember): boolean {
-    if (address !== '' || this.#host.peer(node) !== undefined) return true
-    return this.#host.address !== '' && this.#host.neighbours(space.id).includes(node)
+  /** Reports whether this node has a link to a member, or can dial it. */
+  reaches({ node, address }: ReplicaMember): boolean {
+    return address !== '' || this.#host.peer(node) !== undefined
   }
 
   /**
    * Reports whether a member replicates the space. Returns undefined if it has not announced its spaces, or if its link
-   * closed before it could learn of this one. In a large fleet, most members have a link only while they are probed.
+   * closed before it could learn of this one.
    */
   holds({ id }: Pick<Space, 'id'>, node: NodeId): boolean | undefined {
-    return this.#isListed(id, this.#host.peer(node)?.spaces ?? this.#host.roster.get(node)?.spaces)
+    return this.isListed(id, this.#host.peer(node)?.spaces ?? this.#host.roster.get(node)?.spaces)
   }
 
   /** Returns the hosts that may replicate the space, whether or not they are alive. */
   possibleHosts({ id }: Space): NodeId[] {
     const { frontier } = this.#host
-    return frontier.roster.filter((node) => this.#isListed(id, frontier.spacesOf(node)) !== false)
+    return frontier.roster.filter((node) => this.isListed(id, frontier.spacesOf(node)) !== false)
   }
 
-  #isListed(id: SpaceId, spaces: ReadonlySet<SpaceId> | undefined): boolean | undefined {
+  /** Like `holds`, given the member's last list. */
+  isListed(id: SpaceId, spaces: ReadonlySet<SpaceId> | undefined): boolean | undefined {
     if (spaces === undefined) return undefined
     if (spaces.has(id)) return true
     const isOutdated = (this.#closedMs.get(spaces) ?? Infinity) < (this.#listedByMs.get(id) ?? -Infinity)

@@ -6,7 +6,7 @@ import { limits } from '../../base/limits.ts'
 import { LeaseTable, originOfWriterName, type Lease } from '../../crdt/writer-names.ts'
 import type { OriginId } from '../../crdt/version-vector.ts'
 import type { ContentChange, Replica } from '../../replica/replica.ts'
-import type { NameFrame, NodeId } from '../../wire/frame-types.ts'
+import type { NameFrame, NodeId, StoredRequest } from '../../wire/frame-types.ts'
 import { nameFrame } from '../../wire/writer-name-frames.ts'
 import type { Links, Peer } from './links.ts'
 import { NameBorrower } from './name-borrower.ts'
@@ -23,6 +23,7 @@ type KnownLease = Lease & Pick<NameFrame, 'name' | 'lease' | 'holder'>
 interface WriterNamesConfig {
   readonly node: NodeId
   readonly isDiskless: boolean
+  connect(member: NodeId): void
   readonly replica: Replica
   readonly links: Pick<Links, 'gate' | 'peers' | 'sendUngated' | 'isDiallingSeeds' | 'isRefusedBySeed'>
   readonly rules: Partial<LendingRules>
@@ -50,7 +51,12 @@ export class WriterNames {
   constructor(config: WriterNamesConfig) {
     this.#config = config
     const { node, replica, links } = config
-    const common = { node, replica, peers: () => [...links.peers], send: links.sendUngated.bind(links) }
+    const send = (to: NodeId, frame: NameFrame | StoredRequest): void => {
+      // A witness need not be a neighbour. These requests are repeated until it answers.
+      if (frame.kind === 'name' && (frame.step === 'keep' || frame.step === 'revoke')) config.connect(to)
+      links.sendUngated(to, frame)
+    }
+    const common = { node, replica, peers: () => [...links.peers], send }
     if (config.isDiskless) {
       this.borrower = new NameBorrower({
         ...common,

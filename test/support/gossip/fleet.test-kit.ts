@@ -232,7 +232,6 @@ export class Overlays extends Timeline {
       node: nodeId(at + seed * 100_003),
       zone: '',
       spaces: new Set([space]),
-      dialable: true,
     }))
     for (const member of members) this.roster.set(member)
     for (const self of members) {
@@ -332,7 +331,7 @@ export class Overlays extends Timeline {
     const [first] = this.all as [Overlay]
     for (const [origin, seq] of first.applied) overlay.applied.set(origin, seq)
     this.all.push(overlay)
-    this.roster.set({ node: overlay.node, zone: '', spaces: new Set([space]), dialable: true })
+    this.roster.set({ node: overlay.node, zone: '', spaces: new Set([space]) })
     for (const overlay of this.all) this.input(overlay, { kind: 'roster' })
   }
 
