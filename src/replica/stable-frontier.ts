@@ -45,6 +45,12 @@ export class StableFrontier {
   /** The lagging members of each space, as last found by `checkLag`. Cached until a member reports something new. */
   #lagging = new Map<SpaceId, LaggingMembers>()
 
+  /**
+   * Reports whether a member is alive, and too far away in a large fleet to send reports. Its own neighbours keep the
+   * deltas that it lacks, so this node's logs do not wait for it.
+   */
+  isDistant: (node: NodeId) => boolean = () => false
+
   get roster(): readonly NodeId[] {
     return this.#roster
   }
@@ -114,7 +120,9 @@ export class StableFrontier {
   covers(space: SpaceId, { origin, seq }: Dot): boolean {
     // `every` stops at the first member that lacks the dot, which is usually early in the list. The roster lists the
     // oldest members first, and those are the most likely to be long gone.
-    return this.#roster.every((node) => this.storedBy(space, node, origin) >= seq || !this.#waitsFor(node, space))
+    return this.#roster.every(
+      (node) => this.storedBy(space, node, origin) >= seq || !this.#waitsFor(node, space) || this.isDistant(node),
+    )
   }
 
   /**
@@ -149,7 +157,7 @@ export class StableFrontier {
     this.#lagging = results
     for (const id of this.#disks.keys()) if (!results.has(id)) this.#disks.delete(id)
     for (const node of this.#roster) {
-      if (!lagging.has(node)) this.#blockingSince.delete(node)
+      if (!lagging.has(node) || this.isDistant(node)) this.#blockingSince.delete(node)
       else if (!this.#blockingSince.has(node)) this.#blockingSince.set(node, nowMs)
     }
   }

@@ -527,7 +527,7 @@ export class ConflictJobs {
     const fromMs = this.#catchUpSince.has(space) ? this.#catchUpSince.get(space) : nowMs
     if (fromMs === undefined) return true
     const { frontier } = this.#config.replica
-    const awaited = frontier.waitedFor(space.id)
+    const awaited = frontier.waitedFor(space.id).filter((node) => !frontier.isDistant(node))
     const livePeers = this.#config.livePeers(space).filter((node) => awaited.includes(node as NodeId))
     const isCovered = (node: string): boolean => {
       const theirs = frontier.vectorOf(space.id, node as NodeId)

@@ -61,6 +61,11 @@ export class FleetMembers {
       changed: (node, isRetired) => this.#standingChanged(node, isRetired),
     })
     frontier.roster = (config.roster as readonly NodeId[]).filter((node) => !this.retired.has(node))
+    frontier.isDistant = (node) =>
+      !this.isMesh &&
+      !this.#neighbours.has(node) &&
+      deps.links.peer(node) === undefined &&
+      this.membership.member(node)?.state === 'alive'
     for (const node of config.formerDiskless ?? []) frontier.formerDiskless.add(node as NodeId)
     this.membership = new Membership({
       self: { node: this.#self, address, zone, name, problem: '', release, isDiskless: config.isDiskless === true },
@@ -74,6 +79,11 @@ export class FleetMembers {
 
   get departure(): DepartureStage {
     return this.#departure
+  }
+
+  /** Whether the fleet is so small that every host has a link to every other. */
+  get isMesh(): boolean {
+    return this.rings.size < lanBroadcast.meshMembers
   }
 
   isInOtherZone(node: NodeId): boolean {
