@@ -189,7 +189,6 @@ const stuckMs = 60_000
 
 const requestKinds: ReadonlySet<Frame['kind']> = new Set([
   'channel',
-  'name',
   'stored-request',
   'snapshot-request',
   'snapshot-sums',

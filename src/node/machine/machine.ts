@@ -164,6 +164,8 @@ export class Machine {
       replica,
       links,
       connect: (member) => this.#members.connect(member),
+      isActive: (member) => membership.member(member) !== undefined && !membership.hasDeparted(member),
+      relaysTo: (peer) => !isLeaf(config) && (isLeaf(peer) || !this.#members.isMesh),
       rules: config.lending ?? {},
       hasStakeIn: (origin) => this.#protocols.all.some((protocol) => protocol.hasStakeIn?.(origin) === true),
     })

@@ -24,6 +24,9 @@ interface WriterNamesConfig {
   readonly node: NodeId
   readonly isDiskless: boolean
   connect(member: NodeId): void
+  isActive(member: NodeId): boolean
+  /** Reports whether a peer may have no link to the lenders, and so depends on this node for their announcements. */
+  relaysTo(peer: Peer): boolean
   readonly replica: Replica
   readonly links: Pick<Links, 'gate' | 'peers' | 'sendUngated' | 'isDiallingSeeds' | 'isRefusedBySeed'>
   readonly rules: Partial<LendingRules>
@@ -45,6 +48,8 @@ export class WriterNames {
   readonly #lender: NameLender | undefined
   /** The latest lease of each name that a holder or lender has announced. */
   readonly #used = new LeaseTable<KnownLease>(limits.members)
+  /** The announcements of other lenders, by name. A lender announces only the names that have had budget rights. */
+  readonly #relayed = new Map<NodeId, NameFrame>()
   /** The lease that each linked peer has announced for itself. */
   readonly #announced = new WeakMap<Peer, NameFrame>()
 
@@ -103,6 +108,7 @@ export class WriterNames {
         return this.borrower?.granted(peer, frame)
       case 'uses':
         if (frame.holder === from) this.#announced.set(peer, frame)
+        else this.#relay(from, frame)
         return recordIfNewer(this.#used, frame)
       case 'release':
         return this.#lender?.release(from, frame)
@@ -121,6 +127,18 @@ export class WriterNames {
       case 'revoked':
       case 'unknown':
         return (this.borrower ?? this.#lender)?.answered(from, frame)
+    }
+  }
+
+  #relay(from: NodeId, frame: NameFrame): void {
+    const { links } = this.#config
+    const { name, lease } = frame
+    if ((this.#relayed.get(name)?.lease ?? 0) >= lease) return
+    if (this.#relayed.size >= limits.members) this.#relayed.clear()
+    const announcement = nameFrame('uses', frame)
+    this.#relayed.set(name, announcement)
+    for (const peer of links.peers) {
+      if (peer.node !== from && this.#config.relaysTo(peer)) links.sendUngated(peer.node, announcement)
     }
   }
 
@@ -155,6 +173,10 @@ export class WriterNames {
   linkUp(peer: Peer): void {
     this.borrower?.linkUp(peer)
     this.#lender?.linkUp(peer)
+    if (!this.#config.relaysTo(peer)) return
+    for (const frame of this.#relayed.values()) {
+      if (this.#config.isActive(frame.holder)) this.#config.links.sendUngated(peer.node, frame)
+    }
   }
 
   /** Handles the end of a link. `wasResponsive` means that the failure detector did not suspect the peer. */
