@@ -30,9 +30,13 @@ class Rooms {
       node,
       new Presence({
         self: node,
-        members: { member: (other) => this.#member(other), members: () => this.#members(node) },
+        members: {
+          member: (other) => this.#member(other),
+          members: () => this.#members(node),
+          hasDeparted: (other) => this.dead.has(other),
+        },
         roster: { mayHold: () => true },
- isLeaf: false,
+        isLeaf: false,
         peers: () =>
           [...this.nodes.keys()]
             .filter((other) => this.isLinked(node, other))

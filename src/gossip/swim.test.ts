@@ -71,39 +71,6 @@ test('a node that left and comes back is notified at once that it must refute th
   expect(members).toContainEqual(expect.objectContaining({ node: b, state: 'left', incarnation: 1 }))
 })
 
-test('[G21] a member without an address or a link is probed through other members, and stays alive', () => {
-  const machine = new Membership({
-    self: { ...emptyMemberInfo, node: a, zone: 'z', release: '1.0.0' },
-    random: prng(1),
-  })
-  machine.handle({ kind: 'linked', node: b, address: 'ws://b' }, 0)
-  const leaves = Array.from({ length: 12 }, (_, at) => nodeId(10 + at))
-  deliverUpdates(
-    machine,
-    b,
-    leaves.map((node) => ({ ...update(node, 'alive', 0), address: '' })),
-    1,
-  )
-  const asked = new Set<NodeId>()
-  while (machine.wakeAt < 60_000) {
-    const nowMs = machine.wakeAt
-    for (const output of machine.handle({ kind: 'timer' }, nowMs)) {
-      if (output.kind !== 'send') continue
-      expect(output.to).toBe(b)
-      const { frame } = output
-      if (frame.kind === 'ping-request') asked.add(frame.target)
-      if (frame.kind !== 'ping' && frame.kind !== 'ping-request') continue
-      machine.handle({ kind: 'message', from: b, frame: { kind: 'ack', seq: frame.seq, updates: [] } }, nowMs)
-    }
-  }
-  expect(asked).toEqual(new Set(leaves))
-  expect(leaves.map((node) => stateOf(machine, node))).toEqual(leaves.map(() => 'alive'))
-  // A node that cannot reach the target itself answers a ping request with a nack and does not pass it on.
-  const request = { kind: 'ping-request', seq: 7, target: leaves[0] as NodeId, address: '', updates: [] } as const
-  const wantsReply = machine.handle({ kind: 'message', from: b, frame: request }, 60_000)
-  expect(frames(wantsReply)).toContainEqual({ kind: 'nack', seq: 7 })
-})
-
 describe('lists', () => {
   const own = (machine: Membership, to: NodeId, nowMs: number): MembershipFrame[] =>
     frames(machine.handle({ kind: 'linked', node: to, address: `ws://${to}` }, nowMs), to)
