@@ -29,6 +29,7 @@ export class ConflictProtocol implements Protocol {
       ...settings,
       node,
       replica,
+      rank: (space, name) => replicaSets.rank(space, name),
       livePeers: (space) => replicaSets.of(space).map((member) => member.node),
       event: (event) => emit({ kind: 'conflict', event }),
       requestWork: (event) => emit({ kind: 'conflict-work', event }),

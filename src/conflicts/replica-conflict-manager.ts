@@ -22,6 +22,8 @@ export interface ConflictsConfig {
   readonly node: string
   /** Returns the other live members that replicate a space. */
   livePeers(space: Space): readonly string[]
+  /** Returns how many replicas of a space come before this node for the work of this name. */
+  rank(space: Space, name: string): number
   event(event: ConflictEvent): void
   /** The external endpoints that this node can call. */
   readonly capabilities?: ConflictCapabilities | undefined
@@ -118,11 +120,6 @@ export class Conflicts {
     for (const [space, rows] of this.#rows)
       for (const { label, sinceMs } of space.deleted || !isCounted(space.name) ? none : rows.all())
         if (label !== undefined) yield { ...label, sinceMs }
-  }
-
-  /** Returns the other live members that replicate a space. */
-  livePeers(space: Space): readonly string[] {
-    return this.#config.livePeers(space)
   }
 
   #wake(space: Space): void {

@@ -15,7 +15,6 @@ import type { Dot } from '../crdt/version-vector.ts'
 import { purgePrefix, purgeType, type Purge } from '../replica/purge-record.ts'
 import type { AppliedDelta, Committed } from '../replica/replica.ts'
 import type { Space } from '../replica/space.ts'
-import { rendezvousRank } from '../base/rendezvous.ts'
 import { ActiveRules } from './active-rules.ts'
 import { schemasType, type PrefixSchema } from './declared-schemas.ts'
 import { spareSteadily } from './detect/steady-disputes.ts'
@@ -462,8 +461,8 @@ export class SpaceConflicts {
 
   /** Whether this node does the work that one live node must do for the space. */
   get #isInCharge(): boolean {
-    const { node, space } = this.#config
-    return rendezvousRank(node, this.#config.livePeers(space), space.id) === 0
+    const { space } = this.#config
+    return this.#config.rank(space, space.id) === 0
   }
 
   purged(purge: Purge): void {

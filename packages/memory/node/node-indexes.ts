@@ -1,7 +1,6 @@
 /** Holds the indexes of all spaces whose memories this node searches or embeds. */
 import { getHeapStatistics } from 'node:v8'
 import { SkeinError } from '@skein/core/base'
-import { rendezvousRank } from '@skein/core/tasks'
 import { inventoryPrefix, isMemoryId, isMemoryKey, piecesPrefix } from '../storage-layout.ts'
 import { IndexQuota } from '../memory-index.ts'
 import type { AppliedDelta, NodeHooks, Space, StagedWrite } from '@skein/core/plugin'
@@ -61,13 +60,12 @@ export class Memories implements NodeHooks {
     let memory = this.#spaces.get(space)
     if (memory !== undefined) return memory
     const node = this.#node
-    const holders = (): string[] => node.machine.replicaSets.of(space).map((holder) => holder.node)
     memory = new SpaceMemory({
       space: node.handleOf(space),
       embeddings: this.#embeddings,
       quota: this.#quota,
       entries: (prefix, read) => node.scans.entries(space, prefix, '', read),
-      rank: (key) => rendezvousRank(node.id, holders(), key),
+      rank: (key) => node.machine.replicaSets.rank(space, key),
     })
     this.#spaces.set(space, memory)
     return memory

@@ -30,7 +30,7 @@ import { hasDot } from '../../crdt/cell-model-and-merge.ts'
 import type { Space } from '../../replica/space.ts'
 import { addTask } from '../../tasks/task-transitions.ts'
 import { phaseOf } from '../../tasks/task-state.ts'
-import { graceMs, rendezvousRank } from '../../base/rendezvous.ts'
+import { graceMs } from '../../base/rendezvous.ts'
 import type { NodeCore } from '../../node/driver/node-core-interface.ts'
 import type { EntryScans } from '../../node/storage/entry-scans.ts'
 import { NonRetryableError } from '../../egress/call-endpoint.ts'
@@ -120,14 +120,13 @@ export class Detection {
   async #sweep(space: Space): Promise<void> {
     const node = this.#node
     const { groups } = conflictsOf(node.machine).of(space)
-    const replicas = conflictsOf(node.machine).livePeers(space)
     const active = new Map<string, number>()
     const due: PendingGroup[] = []
     const nowMs = performance.now()
     node.checkWritable()
     node.replica.read(space)
     for (const group of groups.all()) {
-      const { turnMs, tasks } = this.#progress.get(group) ?? this.#begin(group, replicas, nowMs)
+      const { turnMs, tasks } = this.#progress.get(group) ?? this.#begin(group, space, nowMs)
       if (tasks.some((task) => isUnfinished(space, task))) active.set(group.rule, (active.get(group.rule) ?? 0) + 1)
       else if (turnMs <= nowMs) due.push(group)
     }
@@ -154,8 +153,8 @@ export class Detection {
     }
   }
 
-  #begin(group: PendingGroup, replicas: readonly string[], nowMs: number): Progress {
-    const progress = { turnMs: nowMs + graceMs * rendezvousRank(this.#node.id, replicas, group.id), tasks: [] }
+  #begin(group: PendingGroup, space: Space, nowMs: number): Progress {
+    const progress = { turnMs: nowMs + graceMs * this.#node.machine.replicaSets.rank(space, group.id), tasks: [] }
     this.#progress.set(group, progress)
     return progress
   }

@@ -18,7 +18,7 @@ import { covers } from '../../crdt/version-vector.ts'
 import type { Replica } from '../../replica/replica.ts'
 import type { Space } from '../../replica/space.ts'
 import { phaseOf } from '../../tasks/task-state.ts'
-import { graceMs, rendezvousRank } from '../../base/rendezvous.ts'
+import { graceMs } from '../../base/rendezvous.ts'
 import type { NodeId } from '../../wire/frame-types.ts'
 import { jobNames } from '../record/job-names.ts'
 import {
@@ -117,6 +117,7 @@ interface ConflictJobsConfig {
   readonly capabilities: ConflictCapabilities
   conflicts(space: Space): { readonly index: ConflictIndex; readonly decisions: Decisions }
   livePeers(space: Space): readonly string[]
+  rank(space: Space, name: string): number
   /** Called when this node has claimed a job. The job may start once `batch`, which records the claim, is durable. */
   begin(job: ConflictJob, batch: number): void
   /** Called when the space has tasks that call a resolver or run a compensating action. */
@@ -503,7 +504,7 @@ export class ConflictJobs {
     const wait = waits.get(name)
     const from = wait?.progress === progress ? wait.sinceMs : nowMs
     waits.set(name, { sinceMs: from, progress })
-    return from + graceMs * rendezvousRank(this.#config.node, this.#config.livePeers(space), rendezvous)
+    return from + graceMs * this.#config.rank(space, rendezvous)
   }
 
   /**

@@ -124,6 +124,7 @@ export class Machine {
       failed: (error) => this.#failed(error),
     })
     this.replicaSets = new ReplicaSets({
+      self: { node, address: config.address, isDiskless },
       members: membership,
       roster: rings,
       frontier: this.replica.frontier,

@@ -1,7 +1,8 @@
 /** The replica set of each space, and whether this node can reach its members. */
 import { none } from '../../base/collections/short-lists.ts'
+import { rendezvousRank } from '../../base/rendezvous.ts'
 import type { Membership } from '../../gossip/swim.ts'
-import type { Member } from '../../gossip/member-table.ts'
+import { isLeaf, type Member } from '../../gossip/member-table.ts'
 import type { NeighbourRings } from '../../gossip/neighbour-rings.ts'
 import type { Space } from '../../replica/space.ts'
 import type { StableFrontier } from '../../replica/stable-frontier.ts'
@@ -11,6 +12,7 @@ import type { Peer } from './links.ts'
 export type ReplicaMember = Pick<Member, 'node' | 'address'>
 
 interface ReplicaSetsHost {
+  readonly self: Pick<Member, 'node' | 'address' | 'isDiskless'>
   readonly members: Membership
   readonly roster: NeighbourRings
   readonly frontier: Pick<StableFrontier, 'roster' | 'spacesOf'>
@@ -83,6 +85,18 @@ export class ReplicaSets {
     return [...this.#host.members.members()].filter(
       ({ node, state }) => state !== 'dead' && state !== 'left' && (isNew || this.holds(space, node) !== false),
     )
+  }
+
+  /**
+   * Returns how many replicas come before this node for the work of this name. Diskless leaves come last, because only
+   * their own hosts know which spaces they hold, and all nodes must agree on who comes first.
+   */
+  rank(space: Space, name: string): number {
+    const { self } = this.#host
+    const isJob = ({ address, isDiskless }: typeof self): boolean => isDiskless && isLeaf({ address })
+    const replicas = this.of(space)
+    const alike = replicas.filter((member) => isJob(member) === isJob(self)).map(({ node }) => node)
+    return (isJob(self) ? replicas.length - alike.length : 0) + rendezvousRank(self.node, alike, name)
   }
 
   /** Reports whether this node has a link to a member, or can dial it. */

@@ -52,8 +52,8 @@ export const resolutionFaults: readonly Fault[] = [
   {
     name: 'resolution: every node acts at once',
     file: 'src/conflicts/resolve/conflict-jobs.ts',
-    find: 'return from + graceMs * rendezvousRank(this.#config.node, this.#config.livePeers(space), rendezvous)',
-    replace: 'return from + 0 * rendezvousRank(this.#config.node, this.#config.livePeers(space), rendezvous)',
+    find: 'return from + graceMs * this.#config.rank(space, rendezvous)',
+    replace: 'return from + 0 * this.#config.rank(space, rendezvous)',
     tests: jobs,
   },
   {

@@ -1,6 +1,7 @@
 /** In-memory replicas with conflict detection, between which a test delivers deltas by hand. */
 import { deepStrictEqual } from 'node:assert'
 import { SkeinError } from '../../../src/base/errors.ts'
+import { rendezvousRank } from '../../../src/base/rendezvous.ts'
 import { cellKey, type ChangeSet } from '../../../src/crdt/change-set.ts'
 import type { OriginId, Vector } from '../../../src/crdt/version-vector.ts'
 import type { Delta } from '../../../src/crdt/delta.ts'
@@ -111,6 +112,12 @@ export class Site {
     const conflicts = new Conflicts({
       replica,
       node: this.node,
+      rank: (_, name) =>
+        rendezvousRank(
+          this.node,
+          history.sites.filter((site) => site !== this && !site.isDown).map(({ node }) => node),
+          name,
+        ),
       livePeers: () => history.sites.filter((site) => site !== this && !site.isDown).map(({ node }) => node),
       event: (event) => this.events.push(event),
       capabilities: history.capabilities,
