@@ -630,6 +630,10 @@ export class Membership {
       if (state === 'suspect') this.#suspect(added, incarnation, update.by)
       return
     }
+    if (from === node && state === 'alive' && incarnation <= member.incarnation && !hasSameInfo(member, update)) {
+      // The member has restarted with other metadata. It raises its incarnation once it sees its old record.
+      return this.#sendUpdates(from, [this.#memberUpdate(member, member.state, this.#self.node)], false)
+    }
     if (incarnation < member.incarnation) return
     if (incarnation === member.incarnation && hasMissedDeparture(update, member)) {
       return this.#sendUpdates(from, [this.#memberUpdate(member, member.state, this.#self.node)], false)
