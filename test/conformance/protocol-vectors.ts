@@ -278,6 +278,13 @@ function frames(): Frame[] {
     { kind: 'members', members: [{ ...member, state: 'dead', by: nodeA }], wantsReply: false },
     { kind: 'members', members: [{ ...member, state: 'left', by: nodeB }], wantsReply: true },
     {
+      kind: 'members',
+      members: [{ ...member, address: '', host: nodeA, state: 'alive', by: nodeB }],
+      wantsReply: false,
+    },
+    { kind: 'members-digest', hash: 0x1234_5678 },
+    { kind: 'call-back', leaf: nodeB, caller: nodeA },
+    {
       kind: 'deltas',
       space: id,
       runs: [

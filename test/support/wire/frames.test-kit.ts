@@ -60,8 +60,9 @@ const statement: fc.Arbitrary<MemberUpdate> = fc
     release: text(10),
     isDiskless: fc.boolean(),
     other: fc.option(node, { nil: undefined }),
+    host: fc.option(node, { nil: undefined }),
   })
-  .map(({ other, ...said }) => ({ ...said, by: other ?? said.node }))
+  .map(({ other, host, ...said }) => ({ ...said, ...(host && { host }), by: other ?? said.node }))
 const updates = fc.array(statement, { maxLength: 4 })
 
 const held: fc.Arbitrary<ReplicatedSpace> = fc
