@@ -16,7 +16,7 @@
 import { spaceFingerprint, SyncPeer } from './peer-state.ts'
 import { DurabilityReports } from './durability-reports.ts'
 import { equalBytes } from '../base/encoding/bytes.ts'
-import { SkeinError } from '../base/errors.ts'
+import { isBusy, SkeinError } from '../base/errors.ts'
 import { limits } from '../base/limits.ts'
 import type { OriginId } from '../crdt/version-vector.ts'
 import type { Row, RowReader } from '../base/row-interfaces.ts'
@@ -208,17 +208,12 @@ export class AntiEntropy {
   /** Handles a page of a scan: entry rows in key order, and the store snapshot that they were read from. */
   page(scan: number, rows: readonly Row[], done: boolean, snapshot: RowReader, nowMs: number): void {
     this.#endDeleted(nowMs)
-    try {
-      this.#scans.page(scan, rows, done, snapshot, nowMs)
-    } catch (error) {
-      if (!(error instanceof SkeinError)) throw error
-      this.#scans.fail(scan, error.message)
-    }
+    this.#scans.page(scan, rows, done, snapshot, nowMs)
     this.#reapSessions(nowMs)
   }
 
-  scanFailed(scan: number, reason: string, nowMs: number): void {
-    this.#scans.fail(scan, reason)
+  scanFailed(scan: number, error: SkeinError, nowMs: number): void {
+    this.#scans.fail(scan, error)
     this.#reapSessions(nowMs)
   }
 
@@ -298,9 +293,9 @@ export class AntiEntropy {
   #startApplier(space: Space): void {
     const { snapshotMerge } = space
     if (snapshotMerge === undefined || this.#appliers.has(space)) return
-    const applier = new SnapshotApplier(this.#context, this.#scans, space, snapshotMerge)
+    const applier = new SnapshotApplier(this.#context, this.#scans, this.#storedStates, space, snapshotMerge)
     this.#appliers.set(space, applier)
-    applier.start(this.#storedStates)
+    applier.start()
   }
 
   get wakeAt(): number {
@@ -432,6 +427,8 @@ export class AntiEntropy {
     try {
       this.#handle(peer, space, frame, nowMs)
     } catch (error) {
+      // The transfer must not go on with a part of its offer missing.
+      if (isBusy(error) && frame.kind === 'snapshot-begin') this.#receivers.get(space)?.end('timeout', nowMs)
       if (!(error instanceof SkeinError) || error.code !== 'malformed') throw error
       this.outputs.push({ kind: 'fault', from, code: error.code, message: error.message })
       peer.exchanges.get(frame.space)?.end('rejected', nowMs)

@@ -33,6 +33,7 @@ interface Session {
   progressed(nowMs: number): void
   /** The local rows are corrupt. */
   failed(reason: string): void
+  interrupted(): void
 }
 
 /** The listed blocks, in order, as one column for each property. */
@@ -106,6 +107,7 @@ export class BlockLister {
       },
       page: (done, nowMs) => this.#onPage(done, nowMs),
       failed: (reason) => session.failed(reason),
+      interrupted: () => session.interrupted(),
     })
   }
 

@@ -7,6 +7,7 @@
  * Entries are always decoded from the snapshot's rows, never taken from the cache, because a scan verifies what is on
  * disk.
  */
+import { isBusy, SkeinError } from '../base/errors.ts'
 import type { Row, RowReader } from '../base/row-interfaces.ts'
 import type { EncodedSibling } from '../crdt/encoded-sibling.ts'
 import type { ReadonlyVector, Vector } from '../crdt/version-vector.ts'
@@ -37,10 +38,12 @@ interface Visitor {
   readonly isPaced?: true
   /** Called if the scan ends early because rows are corrupt. */
   failed(reason: string): void
+  /** Called if the scan ends early because the store was reopened. The rows are intact, and a new scan can read them. */
+  interrupted(): void
 }
 
 /** Receives the rows of a space's Merkle leaves, instead of its entries. */
-interface LeafVisitor extends Pick<Visitor, 'page' | 'failed'> {
+interface LeafVisitor extends Pick<Visitor, 'page' | 'failed' | 'interrupted'> {
   /** The rows are added to these sums. */
   readonly sums: MerkleSums
 }
@@ -101,6 +104,21 @@ export class Scans {
   }
 
   page(scan: number, rows: readonly Row[], isLast: boolean, snapshot: RowReader, nowMs: number): void {
+    // The last page ends the scan before the visitor handles it, and the visitor's own reads may still fail then.
+    const visitor = this.#visitorOf(scan)
+    try {
+      this.#visit(scan, rows, isLast, snapshot, nowMs)
+    } catch (error) {
+      if (!(error instanceof SkeinError)) throw error
+      this.fail(scan, error, visitor)
+    }
+  }
+
+  #visitorOf(scan: number): Visitor | LeafVisitor | undefined {
+    return this.#running.get(scan)?.visitor ?? this.#leafScans.get(scan)
+  }
+
+  #visit(scan: number, rows: readonly Row[], isLast: boolean, snapshot: RowReader, nowMs: number): void {
     const leafVisitor = this.#leafScans.get(scan)
     if (leafVisitor !== undefined) return this.#leafPage(scan, leafVisitor, rows, isLast, nowMs)
     const running = this.#running.get(scan)
@@ -128,7 +146,8 @@ export class Scans {
         left -= stepCost(siblings.length, part.sizeBytes)
         running.rest = end === undefined ? undefined : { entry, from: end }
       } catch (error) {
-        return this.fail(scan, `cannot read an entry: ${error instanceof Error ? error.message : String(error)}`)
+        const message = `cannot read an entry: ${error instanceof Error ? error.message : String(error)}`
+        return this.fail(scan, isBusy(error) ? error : new SkeinError('store_corrupt', message))
       }
       if (running.rest === undefined) page.at++
       visitor.entry(entry, siblings, rest === undefined)
@@ -141,10 +160,10 @@ export class Scans {
     if (visitor.isPaced !== true && this.#running.has(scan)) this.more(scan)
   }
 
-  fail(scan: number, reason: string): void {
-    const visitor = this.#running.get(scan)?.visitor ?? this.#leafScans.get(scan)
+  fail(scan: number, error: SkeinError, visitor: Visitor | LeafVisitor | undefined = this.#visitorOf(scan)): void {
     this.end(scan)
-    visitor?.failed(reason)
+    if (error.code === 'busy') visitor?.interrupted()
+    else visitor?.failed(error.message)
   }
 }
 

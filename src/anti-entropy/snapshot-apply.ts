@@ -3,6 +3,8 @@
  * proceeds in steps of bounded size, one after each batch of rows is stored. A scan of the store supplies the keys of
  * the local entries, unless the comparison before the snapshot has found them.
  */
+import { compareUtf8 } from '../base/encoding/bytes.ts'
+import { SkeinError } from '../base/errors.ts'
 import type { SnapshotMerge } from '../replica/snapshot-merge.ts'
 import type { Space } from '../replica/space.ts'
 import type { StoredStates } from './await-stored-state.ts'
@@ -15,44 +17,62 @@ export class SnapshotApplier {
   readonly #context: SyncContext
   readonly #scans: Scans
   readonly #merge: SnapshotMerge
-  #isStarted = false
+  readonly #storedStates: StoredStates
+  #state: 'starting' | 'running' | 'interrupted' = 'starting'
+  /** The last key that a scan has supplied. After an interruption, the next scan continues behind it. */
+  #lastKey = ''
   #scan = 0
   /** The batch that has the entries of the previous step. */
   #batch = 0
   #isPageRequested = false
 
-  constructor(shared: SyncContext, scans: Scans, space: Space, snapshotMerge: SnapshotMerge) {
+  constructor(
+    shared: SyncContext,
+    scans: Scans,
+    storedStates: StoredStates,
+    space: Space,
+    snapshotMerge: SnapshotMerge,
+  ) {
     this.#context = shared
     this.#scans = scans
+    this.#storedStates = storedStates
     this.space = space
     this.#merge = snapshotMerge
   }
 
-  start(storedStates: StoredStates): void {
+  start(): void {
+    this.#state = 'starting'
     const { ranges, stale } = this.#merge.scope
     if (stale !== undefined) {
       this.#merge.feed(stale.keys(), true)
-      this.#isStarted = true
+      this.#state = 'running'
       this.#batch = this.#context.replica.requestBatch()
       return
     }
-    storedStates.next(this.space, () => {
-      this.#isStarted = true
+    this.#storedStates.next(this.space, () => {
+      this.#state = 'running'
       this.#scan = this.#scans.start(this.space, {
         // Request pages one at a time. Two concurrent requests would return the same page and skip the next one.
         isPaced: true,
         wants: (leaf) => ranges.has(leaf),
-        entry: ({ key }, _, isFirstPart) => {
-          if (isFirstPart) this.#merge.feed([key], false)
+        entry: ({ key }) => {
+          if (compareUtf8(key, this.#lastKey) <= 0) return
+          this.#lastKey = key
+          this.#merge.feed([key], false)
         },
         page: (done, nowMs) => {
           this.#isPageRequested = false
           this.#merge.feed([], done)
           this.step(nowMs)
         },
-        failed: (message) => {
-          const event = { kind: 'integrity', space: this.space, peer: undefined, message, keys: [] } as const
-          this.#context.outputs.push({ kind: 'event', event })
+        interrupted: () => {
+          this.#state = 'interrupted'
+          this.#isPageRequested = false
+        },
+        // The merge can be neither finished nor undone, and no repair can begin before it has ended.
+        failed: (reason) => {
+          const message = `cannot merge a snapshot into space ${this.space.name}: ${reason}`
+          this.#context.replica.fail(new SkeinError('store_corrupt', message, { space: this.space.name }))
         },
       })
       this.#requestPage()
@@ -70,7 +90,8 @@ export class SnapshotApplier {
       this.#scans.end(this.#scan)
       this.done = true
     }
-    if (this.done || !this.#isStarted || replica.storedBatch < this.#batch) return
+    if (this.done || this.#state === 'starting' || replica.storedBatch < this.#batch) return
+    if (this.#state === 'interrupted') return this.start()
     if (this.#merge.wantsKeys) return this.#requestPage()
     const isComplete = this.#merge.advance(limits.stepCells)
     // Deltas may have been waiting for an entry that is now merged.

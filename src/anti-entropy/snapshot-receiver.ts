@@ -234,6 +234,7 @@ export class SnapshotReceiver {
           if (done) this.#onSummed(stored, sums, entries, storedStates)
         },
         failed: (reason) => this.#failCorrupt(reason),
+        interrupted: this.#readInterrupted,
       })
     })
   }
@@ -246,6 +247,7 @@ export class SnapshotReceiver {
       send: (part) => this.#send(part),
       progressed: (nowMs) => this.#progressed(nowMs),
       failed,
+      interrupted: this.#readInterrupted,
     })
     const sums = new MerkleSums()
     const page = (done: boolean, nowMs: number): void => {
@@ -256,7 +258,7 @@ export class SnapshotReceiver {
       this.#local = { vector: stored.vector, root: stored.root, sums, width }
       this.#requestSnapshot(sums.rangeSums(width))
     }
-    this.#scan = this.#scans.startLeaves(this.space, { sums, page, failed })
+    this.#scan = this.#scans.startLeaves(this.space, { sums, page, failed, interrupted: this.#readInterrupted })
   }
 
   /** Handles the peer's sums of the subranges, and starts to list the blocks in those that differ. Throws `malformed`. */
@@ -289,6 +291,15 @@ export class SnapshotReceiver {
   /** Whether both replicas are intact and have equal vectors, but their cells differ. */
   get #isRepair(): boolean {
     return this.#cause === 'repair' && !this.#isCorrupt
+  }
+
+  /** Ends the session because the store was reopened. A later digest starts another. */
+  readonly #readInterrupted = (): void => this.end('timeout', this.progressMs)
+
+  #readFailed(error: unknown): void {
+    if (!(error instanceof SkeinError)) throw error
+    if (error.code === 'busy') this.#readInterrupted()
+    else this.#failCorrupt(error.message)
   }
 
   #failCorrupt(reason: string): void {
@@ -641,6 +652,7 @@ export class SnapshotReceiver {
         this.#context.replica.renewSoon()
       },
       failed: (reason) => this.#failCorrupt(reason),
+      interrupted: this.#readInterrupted,
     })
   }
 
@@ -659,8 +671,7 @@ export class SnapshotReceiver {
     try {
       this.#forks.settled(space, this.peer, recoverFromFork(replica, space, snapshot, this.#context.wall(nowMs)))
     } catch (error) {
-      if (!(error instanceof SkeinError)) throw error
-      return this.#failCorrupt(error.message)
+      return this.#readFailed(error)
     }
     this.#staging = undefined
     this.#state = 'done'
@@ -780,8 +791,7 @@ export class SnapshotReceiver {
       }
       return true
     } catch (error) {
-      if (!(error instanceof SkeinError)) throw error
-      this.#failCorrupt(error.message)
+      this.#readFailed(error)
       return false
     }
   }

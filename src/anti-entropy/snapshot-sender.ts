@@ -8,7 +8,7 @@
  */
 import { concatBytes, equalBytes } from '../base/encoding/bytes.ts'
 import { Writer } from '../base/encoding/msgpack.ts'
-import { SkeinError } from '../base/errors.ts'
+import { isBusy, SkeinError } from '../base/errors.ts'
 import { chainHashBytes } from '../crdt/delta.ts'
 import type { EncodedSibling } from '../crdt/encoded-sibling.ts'
 import { covers, type ReadonlyVector } from '../crdt/version-vector.ts'
@@ -152,6 +152,7 @@ export class SnapshotSender {
         this.#pump()
       },
       failed: (reason) => this.#failIntegrity(reason),
+      interrupted: this.#readInterrupted,
     })
     this.#openScans.push(this.#cellScan)
     if (!isAll) return
@@ -171,7 +172,12 @@ export class SnapshotSender {
 
   continueOffer(nowMs: number): void {
     this.progressMs = nowMs
-    if (this.#offering?.next().done === true) this.#offering = undefined
+    try {
+      if (this.#offering?.next().done === true) this.#offering = undefined
+    } catch (error) {
+      if (!isBusy(error)) throw error
+      this.#readInterrupted()
+    }
   }
 
   *#offerInSteps({ positions, root }: SpaceState, leaves: LeafRanges): Generator<void, void, void> {
@@ -201,6 +207,7 @@ export class SnapshotSender {
         else this.#offer(stored, this.#ranges, sums.within(this.#ranges))
       },
       failed: (reason: string) => this.#failIntegrity(reason),
+      interrupted: this.#readInterrupted,
     }
     // A peer that does not compare may be repairing, and this node may be the corrupt one. So check all rows then.
     const scan =
@@ -361,6 +368,9 @@ export class SnapshotSender {
     for (const chunk of this.#unacked) this.#transmit(chunk)
     this.#pump()
   }
+
+  /** Ends the session because the store was reopened, and no longer has the offered state. The peer asks again. */
+  readonly #readInterrupted = (): void => this.end('lost', this.progressMs)
 
   #failIntegrity(reason: string): void {
     if (this.ended) return

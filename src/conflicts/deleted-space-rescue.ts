@@ -51,8 +51,7 @@ export class DeletedSpaceRescue {
     const scan = (this.#scan ??= this.#next(nowMs))
     if (scan === undefined) return none
     if ('scan' in input && input.scan === this.#scanId && scan.state === 'reading') {
-      if (input.kind === 'page-failed')
-        return this.#retry(scan.space, new SkeinError('store_corrupt', input.reason), nowMs)
+      if (input.kind === 'page-failed') return this.#retry(scan.space, input.error, nowMs)
       scan.state = { values: rescuableValues(scan.space, input.rows, input.snapshot), isLast: input.done }
     }
     if (scan.state === 'reading' || this.#replica.storedBatch < scan.batch) return none

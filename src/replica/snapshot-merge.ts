@@ -425,7 +425,8 @@ export class SnapshotMerge {
       // Even a step that changes no cell must lead to a batch, because other work runs only between batches.
       this.#touch()
     }
-    let localAt = 0
+    // A step that a failed read has interrupted leaves keys that the cursor has passed.
+    let localAt = firstIndex(this.#local.length, (at) => compareUtf8(this.#local[at] as string, this.#cursor) > 0)
     for (; left > 0; left--) {
       if (localAt === this.#local.length && !this.#localDone) break
       const local = this.#local[localAt]

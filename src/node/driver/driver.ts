@@ -346,8 +346,7 @@ export class Driver {
   #scanFailed(scan: number, error: unknown): void {
     if (!(error instanceof SkeinError)) return this.#node.halt(error)
     this.#endScan(scan)
-    const reason = error.message
-    queueMicrotask(() => this.feed({ kind: 'page-failed', scan, reason }))
+    queueMicrotask(() => this.feed({ kind: 'page-failed', scan, error }))
   }
 
   #endScan(number: number): void {

@@ -1,4 +1,5 @@
 /** The state machine's inputs, outputs and events: its entire interface to the driver. */
+import type { SkeinError } from '../../base/errors.ts'
 import type { Prng } from '../../base/prng.ts'
 import type { Space } from '../../replica/space.ts'
 import type { AntiEntropyReport, SessionReport, SyncEvent, SyncLimits } from '../../anti-entropy/outputs-and-limits.ts'
@@ -122,7 +123,7 @@ export type Input =
       /** The store snapshot that the rows come from. */
       readonly snapshot: RowReader
     }
-  | { readonly kind: 'page-failed'; readonly scan: number; readonly reason: string }
+  | { readonly kind: 'page-failed'; readonly scan: number; readonly error: SkeinError }
   /**
    * Returns the outputs that writes to the replica have produced since the last step, so that watchers learn of a write
    * at once. It does nothing else, and ignores the time. The remaining work follows with `local`.

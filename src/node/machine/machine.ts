@@ -223,7 +223,7 @@ export class Machine {
         if (input.scan > 0) this.#sync.page(input.scan, input.rows, input.done, input.snapshot, nowMs)
         break
       case 'page-failed':
-        if (input.scan > 0) this.#sync.scanFailed(input.scan, input.reason, nowMs)
+        if (input.scan > 0) this.#sync.scanFailed(input.scan, input.error, nowMs)
         break
       case 'epoch':
         this.names.renew()
