@@ -108,6 +108,10 @@ export class GroupCommit {
     return this.#fatalError ?? this.#transientError
   }
 
+  get fatalError(): SkeinError | undefined {
+    return this.#fatalError
+  }
+
   /** The operations of the checkpoint that a full disk has rejected, until the store has them. */
   get rejectedOperations(): readonly BatchOperation[] | undefined {
     return this.#rejected?.operations

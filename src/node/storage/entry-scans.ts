@@ -23,7 +23,9 @@ const mergeSilenceMs = 5000
 /** How often the loading of a list may start over, because it was evicted or changed too much. Untuned. */
 const maxLoadRestarts = 3
 
-type ScanHost = Pick<NodeCore, 'replica' | 'store' | 'scheduler' | 'now' | 'checkReadable'>
+interface ScanHost extends Pick<NodeCore, 'replica' | 'store' | 'scheduler' | 'now' | 'checkReadable'> {
+  fatalError(): SkeinError | undefined
+}
 
 export interface ViewOptions {
   /** The caller that the fair scheduler charges for the scans. */
@@ -129,7 +131,7 @@ export class EntryScans {
     check()
     // Wait for any snapshot transfer to finish, because the space's entries are incomplete until then.
     while (space.snapshotMerge !== undefined) {
-      await sleep(mergePollMs)
+      await this.#pauseForMerge()
       check()
     }
     const pause = (): Promise<void> | undefined => {
@@ -139,6 +141,13 @@ export class EntryScans {
     using rows = store.snapshot()
     const entries = new ReadSnapshot(space, rows, prefix, '')
     return await work(new SortedView({ space, prefix, rows, entries, nowMs: this.#nowMs(), pause }))
+  }
+
+  /** Throws if the node has halted, because its merges then never end. */
+  async #pauseForMerge(): Promise<void> {
+    const error = this.#node.fatalError()
+    if (error !== undefined) throw new SkeinError('store_failed', `the node has halted: ${error.message}`, {}, error)
+    await sleep(mergePollMs)
   }
 
   #nowMs(): number {
@@ -188,7 +197,7 @@ export class EntryScans {
     this.#node.checkReadable()
     // Wait for any snapshot transfer to finish, because the space's entries are incomplete until then.
     while (space.snapshotMerge !== undefined && !space.deleted) {
-      await sleep(mergePollMs)
+      await this.#pauseForMerge()
       this.#node.checkReadable()
     }
     if (!space.deleted && !space.entries.initials.mayStartWith(prefix)) {

@@ -16,15 +16,19 @@ const causes: Readonly<Record<string, string>> = { disk: 'state', clock: 'clock'
 export const probeRoutes: readonly Route[] = [
   httpRoute({
     http: 'GET /healthz',
-    summary: 'Returns 200 if the node is open.',
+    summary: 'Returns 200 if the node is open, and 503 if it has halted and must be restarted.',
     open: true,
     permission: 'checked-inside',
     parameters: object({}),
     response: object({ state: string }),
-    codes: ['closed'],
+    codes: ['closed', 'store_failed'],
     respond({ service }) {
       const { state } = service.node.ownStatus()
       if (state === 'closed') throw new SkeinError('closed', 'the node is closed')
+      // The probe needs no token, so the response omits the error's message, which may name spaces and files.
+      const { fatalError } = service.node
+      if (fatalError !== undefined)
+        throw new SkeinError('store_failed', `the node has halted with ${fatalError.code}: see its log, and restart it`)
       return { state }
     },
   }),
