@@ -44,7 +44,8 @@ const everyApplication = {
     action: 'Wait longer, or use the node that wrote them.',
   },
   busy: {
-    meaning: 'Too many writes are waiting for the disk, or a client has too many pending requests.',
+    meaning:
+      'Too many writes are waiting for the disk, the store is being reopened, or a client has too many pending requests.',
     retry: true,
     action: 'Await an earlier write, then retry.',
   },

@@ -2,7 +2,7 @@
 import { firstItems, none } from '../base/collections/short-lists.ts'
 import { tryDecodeValue } from '../base/encoding/msgpack.ts'
 import { asList, type Fields } from '../base/encoding/value.ts'
-import { SkeinError } from '../base/errors.ts'
+import { isBusy, SkeinError } from '../base/errors.ts'
 import { ModuleLoadError } from '../base/lazy-module.ts'
 import { limits } from '../base/limits.ts'
 import { isSystemKey, idOfTask, isPolicyAgent, systemAgent } from '../base/reserved-keys.ts'
@@ -431,7 +431,7 @@ export class SpaceConflicts {
         const transition = this.index.refresh(row, wallMs)
         if (transition !== undefined) this.#report(transition, wallMs)
       } catch (error) {
-        if (!(error instanceof ModuleLoadError)) throw error
+        if (!(error instanceof ModuleLoadError) && !isBusy(error)) throw error
         // Without its mark, the row would count as free of conflicts.
         rows.dirty.add(row)
         return retryMs

@@ -8,7 +8,15 @@ export { EventReader } from '../base/async/event-reader.ts'
 export { monotonicClock } from '../base/async/monotonic-clock.ts'
 export { randomId } from '../base/async/random-id.ts'
 export { runOperation } from '../base/async/run-generator.ts'
-export { afterPromises, afterTick, keepAlive, sleep, unlessAborted, type Timer } from '../base/async/timers.ts'
+export {
+  afterPromises,
+  afterTick,
+  keepAlive,
+  retryWhileBusy,
+  sleep,
+  unlessAborted,
+  type Timer,
+} from '../base/async/timers.ts'
 export { warnOnce } from '../base/async/warn-once.ts'
 export { anyVersion, versionsOf, type EntryVersions } from '../base/based-on-validation.ts'
 export { checkOptions } from '../base/check-options.ts'

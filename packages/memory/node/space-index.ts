@@ -9,6 +9,7 @@
 import type { Authors } from '../trusted-authors.ts'
 import { SkeinError, type Fields } from '@skein/core/base'
 import { monotonicMs, pathOf, record, stampOf, text, type Sibling, type StoredEntry } from '@skein/core/plugin'
+import { retryWhileBusy } from '@skein/core/primitives'
 import { embeddingsField, filePrefix, toIndexedMemory, memoryPrefix, modelEntry } from '../storage-layout.ts'
 import { MemoryIndex, type FoundMemory, type MemoryChange, type IndexQuota } from '../memory-index.ts'
 import { parseSpaceModel, encodeEmbedding, vectorField, decodeEmbedding, type SpaceModel } from '../embedding-codec.ts'
@@ -142,7 +143,7 @@ export class SpaceMemory {
       }
       this.#changedDuringLoad = undefined
     }
-    const loaded = load()
+    const loaded = retryWhileBusy(load)
     // Prevent an unhandled rejection. The next search awaits `loaded`, and reports any failure.
     loaded.catch(() => undefined)
     return loaded

@@ -1,4 +1,5 @@
 /** Timer functions that work in every JavaScript runtime. Only Node.js timers can keep a process alive. */
+import { isBusy } from '../errors.ts'
 
 const { process, setImmediate } = globalThis as Partial<typeof globalThis>
 
@@ -29,6 +30,24 @@ export function sleep(ms: number, signal?: AbortSignal): Promise<void> {
     signal?.addEventListener('abort', end)
     if (signal?.aborted === true) end()
   })
+}
+
+/** The pause before a read is repeated that the store has rejected with `busy`. Untuned. */
+export const busyPauseMs = 50
+
+/**
+ * Runs `work` again for as long as it fails with `busy`. A store that is reopened after a failed write rejects reads
+ * with that code meanwhile, and ends its open scans with it. `work` must be safe to repeat after any of its reads.
+ */
+export async function retryWhileBusy<T>(work: () => Promise<T> | T): Promise<T> {
+  for (;;) {
+    try {
+      return await work()
+    } catch (error) {
+      if (!isBusy(error)) throw error
+    }
+    await sleep(busyPauseMs)
+  }
 }
 
 /** Awaits `work`, but rejects as soon as the signal aborts. The work itself may continue. */

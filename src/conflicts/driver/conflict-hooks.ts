@@ -1,4 +1,5 @@
 /** Attaches conflicts to a node. The code that calls endpoints is loaded only if the node has any. */
+import { retryWhileBusy } from '../../base/async/timers.ts'
 import { SkeinError } from '../../base/errors.ts'
 import { rescuedPrefix } from '../../base/reserved-keys.ts'
 import { warnOfSuperseded } from '../../crdt/handles/schema-validation.ts'
@@ -110,8 +111,10 @@ function conflictHooks(node: SkeinNode, manager: Conflicts, { notifier, worker }
         space.entries.hasSystemRow(key)
         return recordIdOf(key)
       }
-      for await (const id of node.scans.system(space, readId))
-        if (id !== undefined) manager.of(space).revisit(id, node.now())
+      await retryWhileBusy(async () => {
+        for await (const id of node.scans.system(space, readId))
+          if (id !== undefined) manager.of(space).revisit(id, node.now())
+      })
       if (space.deleted) return
       space.entries.markSystemKeysComplete()
       manager.of(space).revisited()

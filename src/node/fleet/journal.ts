@@ -9,6 +9,7 @@
  * All of it is in memory, and bounded. Incidents, and the values that outlast a restart, are also saved in local rows.
  */
 import { createHash } from 'node:crypto'
+import { retryWhileBusy } from '../../base/async/timers.ts'
 import type { Comparison, SessionReport } from '../../anti-entropy/outputs-and-limits.ts'
 import { encodeValue } from '../../base/encoding/encode-value.ts'
 import { tryDecodeValue } from '../../base/encoding/msgpack.ts'
@@ -220,7 +221,7 @@ export class Journal {
   }
 
   async #load(): Promise<void> {
-    const pages = await Array.fromAsync(this.#host.range(prefixRange(localKey(rowPrefix))))
+    const pages = await retryWhileBusy(() => Array.fromAsync(this.#host.range(prefixRange(localKey(rowPrefix)))))
     const rows = pages.flat().map(([, bytes]) => asList(tryDecodeValue(bytes)) as StoredRow)
     const incidents = rows.flatMap((row) => (row[0] === 'incident' ? [row[1]] : []))
     // What this run has observed during the read is newer than what the earlier run saved.

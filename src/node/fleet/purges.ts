@@ -4,6 +4,7 @@
  * the disk, compacts the store's files, and then records in the space that it is done. The node also records completion
  * in a local row, so that a data directory restored from an older backup repeats the purge.
  */
+import { retryWhileBusy } from '../../base/async/timers.ts'
 import { isBusy, SkeinError } from '../../base/errors.ts'
 import { encodeValue } from '../../base/encoding/encode-value.ts'
 import { decodeValue } from '../../base/encoding/msgpack.ts'
@@ -155,7 +156,11 @@ export class Purges implements NodeHooks {
     return new Promise((resolve, reject) => {
       const poll = (): void => {
         if (!this.#node.isOpen()) return end(() => reject(new SkeinError('closed', 'the node is closed')))
-        if (signal?.aborted === true || condition()) end(resolve)
+        try {
+          if (signal?.aborted === true || condition()) end(resolve)
+        } catch (error) {
+          if (!isBusy(error)) end(() => reject(error as Error))
+        }
       }
       const interval = setInterval(poll, pollIntervalMs)
       const timer = timeoutMs > maxTimerMs ? undefined : setTimeout(() => end(resolve), timeoutMs)
@@ -169,7 +174,8 @@ export class Purges implements NodeHooks {
   }
 
   async #scanRecords(space: Space): Promise<void> {
-    this.#enqueue(space, await Array.fromAsync(this.#node.scans.entries(space, purgePrefix, '', ({ key }) => key)))
+    const scan = (): AsyncIterable<string> => this.#node.scans.entries(space, purgePrefix, '', ({ key }) => key)
+    this.#enqueue(space, await retryWhileBusy(() => Array.fromAsync(scan())))
   }
 
   #enqueue(space: Space, records: Iterable<string>): void {

@@ -3,6 +3,7 @@
  * not read when the store was opened, the first scrub runs soon after opening. LevelDB does not verify the checksums of
  * those tables, so a corrupt key would merely appear to be missing.
  */
+import { retryWhileBusy } from '../../base/async/timers.ts'
 import { SkeinError } from '../../base/errors.ts'
 import type { ScrubOptions, ScrubReport, Store } from '../../store/store-interface.ts'
 
@@ -48,7 +49,7 @@ export class Scrubber {
   }
 
   async run(options: ScrubOptions): Promise<ScrubReport> {
-    const report = await this.#store.scrub(options)
+    const report = await retryWhileBusy(() => this.#store.scrub(options))
     // Record the result only if the scrub was complete or found corruption. An incomplete scrub that found nothing does
     // not show that the store is intact.
     if (report.complete || report.corruptions.length > 0)
@@ -62,7 +63,7 @@ export class Scrubber {
       this.#running = this.run({ signal: this.#stop.signal, isGentle: true }).then(
         () => this.#scheduleNext(),
         (error: unknown) => {
-          // The store was closed, or is being reopened after the disk was full.
+          // The store was closed, or its files could not be read.
           if (!(error instanceof SkeinError)) throw error
           this.#scheduleNext()
         },

@@ -1,8 +1,8 @@
 /** Runs the range scans for the secondary indexes of a space in the background; see `replica/space-indexes.ts`. */
+import { retryWhileBusy } from '../../base/async/timers.ts'
 import type { RowScanner } from '../../base/row-interfaces.ts'
 import { SkeinError } from '../../base/errors.ts'
 import type { Replica } from '../../replica/replica.ts'
-import type { IndexScan } from '../../replica/space-indexes.ts'
 import type { Space } from '../../replica/space.ts'
 
 export interface IndexHost {
@@ -37,10 +37,9 @@ export class IndexBuilder {
     this.#running.add(space)
     try {
       while (!space.deleted) {
-        const scan = space.indexes.nextScan()
-        if (scan !== undefined) await this.#scan(space, scan)
+        if (space.indexes.nextScan() !== undefined) await retryWhileBusy(() => this.#scan(space))
         else if (space.indexes.obsolete() === undefined) return
-        else await removeDroppedIndexes(this.#host, space)
+        else await retryWhileBusy(() => removeDroppedIndexes(this.#host, space))
         await this.#host.flush()
       }
     } catch (error) {
@@ -51,7 +50,9 @@ export class IndexBuilder {
     }
   }
 
-  async #scan(space: Space, scan: IndexScan): Promise<void> {
+  async #scan(space: Space): Promise<void> {
+    const scan = space.indexes.nextScan()
+    if (scan === undefined) return
     let count = 0
     for await (const key of this.#host.keys(space, scan.prefix, scan.after)) {
       this.#host.replica.read(space)

@@ -3,7 +3,8 @@
  * token, and the changes since then are replayed from the log. A token encodes a position in the order in which this
  * node applied the deltas of a space; see `#token`.
  */
-import { SkeinError } from '../../base/errors.ts'
+import { busyPauseMs, sleep } from '../../base/async/timers.ts'
+import { isBusy, SkeinError } from '../../base/errors.ts'
 import { limits } from '../../base/limits.ts'
 import { appended, none } from '../../base/collections/short-lists.ts'
 import { timeToMs } from '../../crdt/hybrid-clock.ts'
@@ -153,24 +154,34 @@ export class Watchers implements NodeHooks {
     const mayMatch = keyPrefilter(watcher.prefix)
     const search = { key: watcher.prefix, keys: this.#logKeys }
     let reader: LogMergeReader | undefined
+    let position = from
     for (;;) {
       if (reader?.isSliceExhausted() ?? true) await this.#node.scheduler.enter()
       // The watch ended during the replay. Drop the queued live events, because delivering them would skip the changes
       // that were not replayed.
       if (!this.#watchers.has(watcher)) return queue.drop()
-      reader ??= new LogMergeReader(space.logs.values(), from, until, search)
-      const { first } = reader
-      if (reader.takeGap()) {
-        const token = first === undefined ? currentToken : this.#token(space, first.localSeq - 1, first, true)
-        yield { kind: 'gap', space: space.name, cause: 'pruned', token }
+      try {
+        reader ??= new LogMergeReader(space.logs.values(), position, until, search)
+        const { first } = reader
+        if (reader.takeGap()) {
+          const token = first === undefined ? currentToken : this.#token(space, first.localSeq - 1, first, true)
+          yield { kind: 'gap', space: space.name, cause: 'pruned', token }
+        }
+        const logged = reader.take()
+        if (logged === undefined) return
+        const { origin, seq, localSeq, body } = logged
+        const own = nodeOf(origin) === nodeOf(this.#node.replica.origin)
+        if (!(own && watcher.remote) && mayMatch(body)) {
+          const delta = decodeDelta(origin, seq, body)
+          yield* this.#changes(watcher, { space, delta, localSeq, own, gone: emptiedBy(space, delta) })
+        }
+        position = localSeq
+      } catch (error) {
+        if (!isBusy(error)) throw error
+        // The store is being reopened. A new reader continues after the last delta that was delivered.
+        reader = undefined
+        await sleep(busyPauseMs)
       }
-      const logged = reader.take()
-      if (logged === undefined) return
-      const { origin, seq, localSeq, body } = logged
-      const own = nodeOf(origin) === nodeOf(this.#node.replica.origin)
-      if ((own && watcher.remote) || !mayMatch(body)) continue
-      const delta = decodeDelta(origin, seq, body)
-      yield* this.#changes(watcher, { space, delta, localSeq, own, gone: emptiedBy(space, delta) })
     }
   }
 

@@ -1,4 +1,6 @@
 /** The iterator that `watch` returns for a live query. It builds each event when the reader asks for it. */
+import { busyPauseMs } from '../../base/async/timers.ts'
+import { isBusy } from '../../base/errors.ts'
 import { EventReader } from '../../base/async/event-reader.ts'
 import { restartToken, type LiveEvent } from '../../crdt/handles/live-query.ts'
 import type { QueryRow } from '../../crdt/handles/query.ts'
@@ -75,9 +77,19 @@ export class LiveQuery<Row extends QueryRow = QueryRow> extends EventReader<Live
       const isRow = event !== undefined && 'value' in event
       return (isRow && this.#access ? updatable(this.#access, event) : event) as LiveEvent<Row> | undefined
     } catch (error) {
-      this.fail(error as Error)
+      this.#readFailed(error)
       return undefined
     }
+  }
+
+  /** Ends the query, unless the store is only being reopened. The entry is then examined again after a pause. */
+  #readFailed(error: unknown): void {
+    if (!isBusy(error)) return this.fail(error as Error)
+    this.#turn = 'awaited'
+    setTimeout(() => {
+      this.#turn = 'none'
+      this.wake()
+    }, busyPauseMs)
   }
 
   #build(): LiveEvent | undefined {
@@ -94,7 +106,7 @@ export class LiveQuery<Row extends QueryRow = QueryRow> extends EventReader<Live
         this.#turn = 'none'
         const event = result.examine(result.space.visibleEntry(key, replica.wall.now(this.#node.now())))
         if (event !== undefined) return event
-      } else this.#awaitTurn(key).catch((error: unknown) => this.fail(error as Error))
+      } else this.#awaitTurn(key).catch((error: unknown) => this.#readFailed(error))
     }
     return undefined
   }

@@ -2,6 +2,7 @@
  * Answers queries over the records of a space, and declares its indexes. An index changes how long a query takes, but
  * never its rows, their order or its cursors.
  */
+import { retryWhileBusy } from '../../base/async/timers.ts'
 import { selectsKey } from '../../base/reserved-keys.ts'
 import { utf8Binary } from '../../base/encoding/bytes.ts'
 import { decodeCursor, encodeCursor } from '../../base/encoding/json.ts'
@@ -97,7 +98,7 @@ export class Queries {
     const orderBy = query.orderBy.filter((field) => !fixed.has(field))
     const listing = ['q1', space.name, prefix, order, JSON.stringify(orderBy)]
     const after = cursor === undefined ? undefined : (decodeCursor(cursor, listing, 'string')[0] as string)
-    return this.#node.scans.view(space, prefix, options, async (view) => {
+    return this.#view(space, prefix, options, async (view) => {
       const scan = new QueryScan(view, chooseSource(space, view, query, orderBy), query, schemas)
       const paging = { orderBy, after, isReversed: order === 'desc', count: limit + 1 }
       const matches = await firstMatches(scan, paging)
@@ -120,7 +121,7 @@ export class Queries {
 
   count(space: Space, query: CheckedFilter, options: ViewOptions = {}): Promise<CountResult> {
     this.checkFields(space, query)
-    return this.#node.scans.view(space, query.prefix, options, async (view) => {
+    return this.#view(space, query.prefix, options, async (view) => {
       const scan = new QueryScan(view, chooseSource(space, view, query, undefined), query, this.#node.schemasOf(space))
       let count = 0
       await scan.run((_, read) => {
@@ -133,7 +134,7 @@ export class Queries {
 
   /**
    * Visits every matching record of one snapshot, in any order. Large records come last, each in a step of its
-   * own.
+   * own. If the store is reopened meanwhile, the visits start over.
    */
   each(
     space: Space,
@@ -141,7 +142,7 @@ export class Queries {
     visit: (entry: StoredEntry) => void,
     options: ViewOptions = {},
   ): Promise<QueryPlanReport> {
-    return this.#node.scans.view(space, query.prefix, options, async (view) => {
+    return this.#view(space, query.prefix, options, async (view) => {
       const scan = new QueryScan(view, chooseSource(space, view, query, undefined), query, this.#node.schemasOf(space))
       const large: (() => StoredEntry)[] = []
       await scan.run((_, read) => {
@@ -159,6 +160,11 @@ export class Queries {
       }
       return scan.report
     })
+  }
+
+  /** Runs `work` on a snapshot, and again on a new one if the store is reopened meanwhile. */
+  #view<T>(space: Space, prefix: string, options: ViewOptions, work: (view: SortedView) => Promise<T>): Promise<T> {
+    return retryWhileBusy(() => this.#node.scans.view(space, prefix, options, work))
   }
 
   indexes(space: Space): IndexStatus[] {

@@ -3,9 +3,10 @@
  * outputs of `src/tasks/dispatcher`. All workers that use this node take their tasks here, whether they are embedded or
  * connect through a client, HTTP or the command line.
  */
+import { retryWhileBusy } from '../../base/async/timers.ts'
 import { taskPrefix, idOfTask, isSystemTaskId, keyOfTask, taskName } from '../../base/reserved-keys.ts'
 import { setTimeout as sleep } from 'node:timers/promises'
-import { SkeinError } from '../../base/errors.ts'
+import { isBusy, SkeinError } from '../../base/errors.ts'
 import { limits } from '../../base/limits.ts'
 import { roughSize } from '../../base/encoding/value.ts'
 import type { OriginId } from '../../crdt/version-vector.ts'
@@ -106,6 +107,7 @@ export class SpaceTasks {
   /** Keys of tasks that appeared to be past their retention in the last scan. */
   #deletionCandidates: readonly string[] = []
   #nextDeletionMs = 0
+  #isLoading = false
   /** Recent requests for a task, remembered to deduplicate retries. */
   readonly #requests = new Map<string, Promise<TakenTask | undefined>>()
   /** Workers waiting for a task, and callers waiting for the outcome of one (keyed by the task's key). */
@@ -121,7 +123,7 @@ export class SpaceTasks {
    * the same absence wait for this one sync.
    */
   #lastCatchUp: { readonly absence: number; readonly done: Promise<void> } | undefined
-  readonly #ticker = setInterval(() => this.#tick(), tickMs).unref()
+  readonly #ticker = setInterval(() => this.#unlessBusy(() => this.#tick()), tickMs).unref()
 
   constructor(parts: SpaceTasksParts, of: Space) {
     const space = parts.handleOf(of)
@@ -161,7 +163,7 @@ export class SpaceTasks {
       wake: (waiter) => this.#waits.end(waiter),
       seen: (key, task) => this.#waits.has(key) && endsWait(task) && this.#waits.end(key),
     })
-    this.#loaded = this.#loadUnfinished()
+    this.#loaded = this.#runLoad(() => this.#loadUnfinished())
     this.#loaded.catch(() => undefined)
   }
 
@@ -178,6 +180,11 @@ export class SpaceTasks {
     return rendezvousRank(this.#parts.id, this.#replicaPeers, key)
   }
 
+  #runLoad(load: () => Promise<void>): Promise<void> {
+    this.#isLoading = true
+    return retryWhileBusy(load).finally(() => (this.#isLoading = false))
+  }
+
   async #loadUnfinished(): Promise<void> {
     this.dispatcher.load()
     const unfinished = this.#listing.unfinished((key, task) => {
@@ -186,7 +193,7 @@ export class SpaceTasks {
     })
     // Scan all tasks if the index is not built or cannot be read.
     if (!(await unfinished.catch(() => false))) return this.#load()
-    this.#nextFullScanMs = monotonicMs() + firstFullScanDelayMs
+    this.#nextFullScanMs = Math.min(this.#nextFullScanMs, monotonicMs() + firstFullScanDelayMs)
     this.dispatcher.hasLoaded()
   }
 
@@ -225,14 +232,28 @@ export class SpaceTasks {
 
   /** Notifies the dispatcher that a delta changed these tasks. */
   changed(keys: ReadonlySet<string>): void {
-    this.dispatcher.changed(keys)
+    this.#unlessBusy(() => this.dispatcher.changed(keys))
+  }
+
+  #unlessBusy(work: () => void): void {
+    try {
+      work()
+    } catch (error) {
+      if (!isBusy(error)) throw error
+      this.#reloadSoon()
+    }
+  }
+
+  /** A step that could not read the store may have left tasks out of the dispatcher's queues. A full scan restores them. */
+  #reloadSoon(): void {
+    this.#nextFullScanMs = -Infinity
   }
 
   #tick(): void {
     const nowMs = monotonicMs()
-    if (nowMs > this.#nextFullScanMs) {
+    if (nowMs > this.#nextFullScanMs && !this.#isLoading) {
       this.#nextFullScanMs = nowMs + fullScanIntervalMs
-      this.#load().catch(() => undefined)
+      this.#runLoad(() => this.#load()).catch(() => undefined)
     }
     this.dispatcher.tick()
     if (this.#deletionCandidates.length === 0 || nowMs <= this.#nextDeletionMs) return
@@ -448,11 +469,16 @@ export class SpaceTasks {
   }
 
   #read(key: string): Task | undefined {
-    const entry = this.#space.entry(key)
-    if (this.#lastRead.version !== entry.version) {
-      this.#lastRead = { version: entry.version, task: taskOf(entry) }
+    try {
+      const entry = this.#space.entry(key)
+      if (this.#lastRead.version !== entry.version) {
+        this.#lastRead = { version: entry.version, task: taskOf(entry) }
+      }
+      return this.#lastRead.task
+    } catch (error) {
+      if (isBusy(error)) this.#reloadSoon()
+      throw error
     }
-    return this.#lastRead.task
   }
 
   #clocks(): Clocks {
