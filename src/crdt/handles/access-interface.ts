@@ -60,6 +60,8 @@ export interface Access<Kind extends HandleResults> {
    * for the error message.
    */
   checkWaiting(call: string): void
+  /** On an embedded node, returns a promise if a read of the entry must wait for the first catch-up. */
+  whenKnown?(key: string): Promise<void> | undefined
 }
 
 export interface Read<T, Other = unknown> {

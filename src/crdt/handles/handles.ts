@@ -114,7 +114,8 @@ export class AnyRecord<Kind extends HandleResults, T> extends AnyHandle<Kind, T 
     this.access.checkWaiting('update')
     if (typeof decide !== 'function')
       throw invalidOption('update needs a read: pass a function, call it on the result of get(), or use set')
-    const read = Promise.resolve((this as AnyRecord<HandleResults, T>).get() as RecordRead<T>)
+    const get = (): RecordRead<T> => (this as AnyRecord<HandleResults, T>).get() as RecordRead<T>
+    const read = this.access.whenKnown?.(this.key)?.then(get) ?? Promise.resolve(get())
     const updated = read.then((record) => record.update(decide))
     return (this.access as unknown as RecordAccess).transaction?.awaitRead(updated) ?? updated
   }

@@ -1,4 +1,5 @@
 /** An application's transaction on an embedded node. See `transaction-run.ts`. */
+import { SkeinError } from '../../base/errors.ts'
 import { AwaitableWrite } from '../../base/async/awaitable-write.ts'
 import { versionsOf, type EntryVersions } from '../../base/based-on-validation.ts'
 import type { TypeId } from '../../crdt/cell-model-and-merge.ts'
@@ -55,10 +56,19 @@ export function transactEmbedded<Schemas extends SpaceSchemas>(
     if (!isConditional(run)) return Promise.resolve({ receipt: write(run, versions), withoutTurn: undefined })
     return applyInTurn(access.basedOn(versions).turnFor(run.writes, undefined), () => write(run, versions))
   }
-  if (!first.hasEnded || (first.hasRead && local !== true))
-    return conditionalReceipt(
-      commitWhenCurrent(first, (run) => afterMicrotasks().then(() => commit(run)), access.retryScope),
-    )
+  const commitFrom = (start: TransactionRun): Promise<Applied<unknown>> =>
+    commitWhenCurrent(start, (run) => afterMicrotasks().then(() => commit(run)), access.retryScope)
+  // A function that has read an entry which may not have arrived yet runs again after the first catch-up.
+  const { isCatchingUp } = access
+  const isTooEarly = (error: unknown): boolean =>
+    isCatchingUp && error instanceof SkeinError && error.code === 'catching_up'
+  const onceCaughtUp = async (error: unknown): Promise<Applied<unknown>> => {
+    if (!isTooEarly(error)) throw error
+    await access.caughtUp()
+    return commitFrom(first.again())
+  }
+  if (!first.hasEnded || (first.hasRead && local !== true) || isTooEarly(first.failure?.error))
+    return conditionalReceipt(commitFrom(first).catch(onceCaughtUp))
   if (first.failure !== undefined) throw first.failure.error
   return isConditional(first) ? conditionalReceipt(commit(first)) : write(first, first.versions())
 }

@@ -194,3 +194,19 @@ test('[AE9] [AE33] a node that is restarted during its first catch-up says how f
   await expectJoined(await fleet.start('new', ['seed']))
   expect(freshRequests).toBe(0)
 })
+
+test('a transaction, an update and a history wait for the entry that they read', async () => {
+  await using fleet = await createFleet()
+  const node = await fleet.startStarved('new', ['seed'])
+  // The usual limit of the wait could expire on a busy machine.
+  node.firstCatchUp.wait = () => node.firstCatchUp.whenJoined(60_000)
+  const orders = node.space('orders')
+  const results = Promise.all([
+    orders.transact((tx) => tx.record('o-1').get().exists),
+    orders.transact(async (tx) => tx.record('o-1').get().exists),
+    orders.record('o-1').update(() => undefined),
+    orders.history('o-1'),
+  ])
+  fleet.release('new')
+  expect(await results).toMatchObject([true, true, { value: { status: 'paid' } }, expect.any(Array)])
+})

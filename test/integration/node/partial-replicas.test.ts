@@ -181,7 +181,6 @@ describe('a first catch-up', () => {
       expect(() => orders.has('o-1')).toThrow(withCode('catching_up'))
       expect(() => orders.delete('o-1')).toThrow(withCode('catching_up'))
       expect(() => orders.claim('lock').acquire(1_000)).toThrow(withCode('catching_up'))
-      expect(() => orders.transact((tx) => tx.record('o-1').get())).toThrow(withCode('catching_up'))
       expect(() => orders.transact((tx) => tx.claim('lock').acquire(1_000))).toThrow(withCode('catching_up'))
       expect(() => orders.budget('eur').grantOnce(1)).toThrow(withCode('catching_up'))
       expect(orders.as({ local: true }).record('o-1').get().exists).toBe(false)
