@@ -150,6 +150,12 @@ export interface MemberKeysFrame {
   readonly tokens: readonly PublicKey[]
   readonly rotations: readonly Rotation[]
   readonly members: readonly MemberKey[]
+  /** In an offer: a digest for each bucket of the hosts' vouchers, so that the peer sends only those that differ. */
+  readonly digests?: Uint8Array
+  /** The sender is about to rotate, and asks for the keys of the diskless members, which are not forwarded. */
+  readonly wantsDiskless?: true
+  /** This frame is the response to `wantsDiskless`. */
+  readonly listsDiskless?: true
 }
 
 /** The signature of a join token over the key of a node. */

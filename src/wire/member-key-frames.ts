@@ -4,14 +4,15 @@ import { limits } from '../base/limits.ts'
 import { wireLimits } from '../base/wire-limits.ts'
 import {
   bool,
-  frameOf,
   listPart,
   nodeId,
   readBytes,
+  readFlags,
   recordPart,
   textPart,
   uint,
   writeBytes,
+  writeFlags,
   type FrameCodecs,
   type Part,
 } from './frame-fields.ts'
@@ -46,10 +47,31 @@ const rotation = recordPart<Rotation>({
 
 const member = recordPart<MemberKey>({ ...voucherParts, isDiskless: bool, isConfirmed: bool })
 
+const rotations = listPart(rotation, wireLimits.rotations, 'rotations')
+const members = listPart(member, wireLimits.memberKeys, 'member keys')
+
 export const memberKeyFrames: FrameCodecs<'member-keys'> = {
-  'member-keys': frameOf('member-keys', 0x0d, {
-    tokens,
-    rotations: listPart(rotation, wireLimits.rotations, 'rotations'),
-    members: listPart(member, wireLimits.memberKeys, 'member keys'),
-  }),
+  'member-keys': {
+    code: 0x0d,
+    fields: 5,
+    write(writer, frame) {
+      tokens.write(writer, frame.tokens)
+      rotations.write(writer, frame.rotations)
+      members.write(writer, frame.members)
+      writeFlags(writer, frame.wantsDiskless === true, frame.listsDiskless === true)
+      writer.bin(frame.digests ?? new Uint8Array(0))
+    },
+    read(reader) {
+      const lists = { tokens: tokens.read(reader), rotations: rotations.read(reader), members: members.read(reader) }
+      const flags = reader.done ? 0 : readFlags(reader)
+      const digests = reader.done ? new Uint8Array(0) : reader.bin()
+      return {
+        kind: 'member-keys',
+        ...lists,
+        ...((flags & 1) !== 0 && { wantsDiskless: true }),
+        ...((flags & 2) !== 0 && { listsDiskless: true }),
+        ...(digests.length > 0 && { digests }),
+      }
+    },
+  },
 }

@@ -17,7 +17,7 @@ import type { NodeCore } from '../driver/node-core-interface.ts'
 import type { Peer } from '../machine/links.ts'
 import type { Admission } from '../security/admission.ts'
 import { isMetricsToken, joinTokenName, newJoinToken, parseJoinToken } from '../security/join-token.ts'
-import { nodeOfKey } from '../security/member-keys.ts'
+import { nodeOfKey, voucherText } from '../security/member-keys.ts'
 import type { FirstCatchUp } from './first-catch-up.ts'
 import type { Peers } from './peer-status.ts'
 
@@ -42,7 +42,8 @@ export const joinTokenStatus = object({
   },
   departed: {
     ...namedNodes,
-    description: 'The members that have closed or were retired within the last minute. Their keys are still valid.',
+    description:
+      'The members that have recently closed or were retired, and the jobs of other hosts that a rotation has kept. Their keys are still valid.',
   },
   leftOut: {
     ...namedNodes,
@@ -91,6 +92,16 @@ const gatherMs = 100
 const retrySaveMs = 5_000
 /** The key of a departed member is kept for this long, because a key may arrive before the news of its member. */
 const departedKeyMs = 60_000
+/** Before a rotation, the wait for the keys of diskless members ends once no member has responded for this long. */
+const censusSilenceMs = 2_000
+
+/** The responses to the request for the keys of diskless members, which precedes a rotation. */
+interface Census {
+  /** The members that have yet to respond. */
+  readonly awaited: Set<NodeId>
+  readonly diskless: Set<PublicKey>
+  respondedMs: number
+}
 
 export class JoinTokens {
   /** @internal Why this node is not a member, if it is not. */
@@ -100,6 +111,10 @@ export class JoinTokens {
   /** Since when each key has belonged to a departed member. */
   #departedMs = new Map<PublicKey, number>()
   #unsent: MemberKey[] = []
+  /** The vouchers that the next flush need not send to a peer, because the peer is known to have them. */
+  readonly #heard = new Map<Peer, Set<string>>()
+  /** One for each rotation that this node is making. */
+  readonly #censuses = new Set<Census>()
   #isUnsaved = false
   #flushTimer: NodeJS.Timeout | undefined
 
@@ -188,12 +203,14 @@ export class JoinTokens {
     } = checkOptions(options, ['token', 'agent', 'timeoutMs', 'signal'])
     checkName(agent, 'agent name', limits.agentBytes)
     if (!(timeoutMs >= 0)) throw new SkeinError('invalid_argument', 'timeoutMs must be a non-negative number')
-    signal?.throwIfAborted()
     const admission = this.#admission
+    this.#checkMayRotate(signal)
+    const token = parseJoinToken(text)
+    // A member that is to be evicted is neither warned nor believed. An id may be that of a job which is unknown so far.
+    using census = this.#openCensus(members.map((member) => this.#node.peers.identify(member, members)))
+    if (census.awaited.size > 0) await this.#takeCensus(admission, census)
+    this.#checkMayRotate(signal)
     const { keys, configured, configuredState } = admission
-    if (this.exclusion !== undefined)
-      throw new SkeinError(this.exclusion.isEvicted ? 'evicted' : 'misconfigured', this.exclusion.reason)
-    this.#node.firstCatchUp.checkJoined('cannot replace the join token')
     const listed = keys.frame.members.map(({ key }) => nodeOfKey(key))
     const evicted = [...new Set(members.map((member) => this.#node.peers.identify(member, listed)))]
     check?.(evicted)
@@ -201,7 +218,6 @@ export class JoinTokens {
       const message = `a rotation covers at most ${wireLimits.memberKeys} members and ${wireLimits.retiredMembers} evictions`
       throw new SkeinError('too_large', message)
     }
-    const token = parseJoinToken(text)
     if (keys.knows(token.publicKey) || (token.publicKey === configured.publicKey && configuredState !== 'foreign')) {
       const message = `the fleet has already used the token ${joinTokenName(token.publicKey)}: create a new one`
       throw new SkeinError('invalid_argument', message)
@@ -214,9 +230,10 @@ export class JoinTokens {
       evicted,
       kept: [...kept.values()].filter(({ key }) => !evicted.includes(nodeOfKey(key))),
     })
+    const jobs = new Set([...census.diskless].map(nodeOfKey))
     const isLive = (node: NodeId): boolean => {
       const member = this.#node.machine.membership.member(node)
-      return member !== undefined && isActive(member)
+      return member === undefined ? jobs.has(node) : isActive(member)
     }
     const endMs = performance.now() + timeoutMs
     while (this.#node.isOpen() && this.#pending.some(isLive) && performance.now() < endMs) {
@@ -224,6 +241,50 @@ export class JoinTokens {
       await sleep(pollIntervalMs)
     }
     return this.status()
+  }
+
+  #checkMayRotate(signal: AbortSignal | undefined): void {
+    signal?.throwIfAborted()
+    this.#node.checkReadable()
+    if (this.exclusion !== undefined)
+      throw new SkeinError(this.exclusion.isEvicted ? 'evicted' : 'misconfigured', this.exclusion.reason)
+    this.#node.firstCatchUp.checkJoined('cannot replace the join token')
+  }
+
+  #openCensus(excluded: readonly NodeId[]): Census & Disposable {
+    const { membership, links } = this.#node.machine
+    const listening = [...membership.members()]
+      .filter((member) => isActive(member) && (member.address !== '' || links.peer(member.node)?.outgoing === true))
+      .map(({ node }) => node)
+    const census = {
+      awaited: new Set(listening.filter((node) => !excluded.includes(node))),
+      diskless: new Set<PublicKey>(),
+      respondedMs: performance.now(),
+      [Symbol.dispose]: (): void => void this.#censuses.delete(census),
+    }
+    this.#censuses.add(census)
+    return census
+  }
+
+  /** Asks the members for the keys of their diskless peers, which the rotation would otherwise leave out. */
+  async #takeCensus(admission: Admission, census: Census): Promise<void> {
+    const { machine, driver } = this.#node
+    const asked = new Set<Peer>()
+    const latestMs = performance.now() + defaultTimeoutMs
+    const isOver = (): boolean => performance.now() >= Math.min(census.respondedMs + censusSilenceMs, latestMs)
+    for (const node of census.awaited)
+      driver.feed({ kind: 'discovered', node, address: machine.membership.member(node)?.address ?? '' })
+    while (this.#node.isOpen() && census.awaited.size > 0 && !isOver()) {
+      for (const node of census.awaited) {
+        const peer = machine.links.peer(node)
+        if (peer?.publicKey === undefined || asked.has(peer)) continue
+        asked.add(peer)
+        if (admission.comparesKeys(toHex(peer.publicKey)))
+          this.#sendKeys(peer, admission, { members: [], wantsDiskless: true })
+        else census.awaited.delete(node)
+      }
+      await sleep(pollIntervalMs)
+    }
   }
 
   /** @internal Whether the node was started with a token that its fleet has never had. */
@@ -258,7 +319,10 @@ export class JoinTokens {
     const { links, retired, membership } = this.#node.machine
     const node = nodeOfKey(key)
     if (node === this.#node.id || links.peer(node) !== undefined) return false
-    return retired.has(node) || (isDiskless && (membership.member(node)?.state ?? 'left') === 'left')
+    if (retired.has(node)) return true
+    if (!isDiskless) return false
+    const state = membership.member(node)?.state
+    return state === undefined ? ![...this.#censuses].some(({ diskless }) => diskless.has(key)) : state === 'left'
   }
 
   get #pending(): NodeId[] {
@@ -278,10 +342,18 @@ export class JoinTokens {
   /** @internal Called when a link has come up. */
   linked(peer: Peer): void {
     const { admission } = this.#config
-    if (admission === undefined) return
-    this.#sendState([peer], admission, this.#present)
+    if (admission === undefined || peer.publicKey === undefined) return
+    this.#sendState([peer], admission, admission.missingOn(toHex(peer.publicKey)))
     // Forward a new key at once, so that a rotation on another node does not leave it out.
-    if (this.#unsent.length > 0) this.#flush()
+    if (this.#unsent.length > 0) {
+      this.#noteHeard(
+        peer,
+        this.#unsent.filter(({ isDiskless }) => !isDiskless),
+      )
+      this.#flush()
+    }
+    // A flush also forgets the keys of the jobs that have ended.
+    else if (peer.isDiskless) this.#flushAfter(gatherMs)
   }
 
   /** @internal Handles the frame `member-keys`. */
@@ -291,6 +363,22 @@ export class JoinTokens {
     if (admission === undefined || peer.publicKey === undefined || !admission.isMember(peer.publicKey)) return
     admission.receive(toHex(peer.publicKey), frame)
     this.#closeIfRefused(admission, peer, frame)
+    if (this.#unsent.length > 0) this.#noteHeard(peer, frame.members)
+    if (frame.wantsDiskless === true) {
+      const members = this.#present.filter(({ isDiskless }) => isDiskless)
+      this.#sendKeys(peer, admission, { members, listsDiskless: true })
+    }
+    for (const census of frame.listsDiskless === true ? this.#censuses : []) {
+      if (!census.awaited.delete(peer.node)) continue
+      census.respondedMs = performance.now()
+      for (const { key } of frame.members) census.diskless.add(key)
+    }
+  }
+
+  #noteHeard(peer: Peer, members: readonly MemberKey[]): void {
+    const heard = this.#heard.get(peer) ?? new Set()
+    if (heard.size < wireLimits.memberKeys) for (const member of members) heard.add(voucherText(member))
+    this.#heard.set(peer, heard)
   }
 
   #changed(admission: Admission): void {
@@ -349,8 +437,11 @@ export class JoinTokens {
     const news = this.#unsent.splice(0).slice(-wireLimits.memberKeys)
     // Two nodes that have both forgotten a key would otherwise pass it back and forth.
     const members = news.filter(({ key }) => admission.keys.hasKey(key))
-    const frame = { kind: 'member-keys', tokens: admission.keys.tokens, rotations: [], members } as const
-    if (members.length > 0) this.#send([...this.#node.machine.links.peers], frame)
+    for (const peer of Array.from(this.#node.machine.links.peers)) {
+      const unheard = members.filter((member) => this.#heard.get(peer)?.has(voucherText(member)) !== true)
+      if (unheard.length > 0) this.#sendKeys(peer, admission, { members: unheard })
+    }
+    this.#heard.clear()
   }
 
   /** A node whose disk rejects a rotation obeys it nevertheless, but does not confirm it. */
@@ -374,6 +465,10 @@ export class JoinTokens {
   /** The keys that were left out go too, so that they reach a node that can vouch for them. */
   #sendState(peers: readonly Peer[], { keys }: Admission, members: readonly MemberKey[]): void {
     this.#send(peers, { ...keys.frame, members: [...members, ...this.#leftOut].slice(0, wireLimits.memberKeys) })
+  }
+
+  #sendKeys(peer: Peer, { keys }: Admission, fields: Omit<MemberKeysFrame, 'kind' | 'tokens' | 'rotations'>): void {
+    this.#send([peer], { kind: 'member-keys', tokens: keys.tokens, rotations: [], ...fields })
   }
 
   #send(peers: readonly Peer[], frame: MemberKeysFrame): void {

@@ -32,10 +32,14 @@ function exchange(a: Admission, b: Admission): { refusals: (string | undefined)[
   return { refusals: [mine.value, other.value] as (string | undefined)[], sent }
 }
 
+function firstFrame(from: Admission, to: Admission): MemberKeysFrame {
+  return { ...from.keys.frame, members: [...from.missingOn(keyOf(to)), ...from.keys.leftOut] }
+}
+
 /** Links two nodes for a moment, as a node does, and reports whether the link could carry data. */
 function link(a: Admission, b: Admission): boolean {
   if (exchange(a, b).refusals.some((refusal) => refusal !== undefined)) return false
-  const [ours, theirs] = [a.keys.frame, b.keys.frame]
+  const [ours, theirs] = [firstFrame(a, b), firstFrame(b, a)]
   a.receive(keyOf(b), theirs)
   b.receive(keyOf(a), ours)
   return (a.refusalOf(keyOf(b), theirs) ?? b.refusalOf(keyOf(a), ours)) === undefined

@@ -4,10 +4,11 @@
  *
  * Both ends send three messages, each after the previous one of the peer:
  * 1. its current tokens, and its own vouchers;
- * 2. its rotations and the keys of the hosts, unless the peer is a stranger;
+ * 2. its rotations and digests of the hosts' keys, unless the peer is a stranger;
  * 3. its verdict: why it refuses the peer, or nothing.
  *
  * So a member that was offline learns of evictions before a link carries data, and an evicted node learns of its own.
+ * The keys whose digests differ follow on the link.
  */
 import { createHash } from 'node:crypto'
 import { readFile, rm } from 'node:fs/promises'
@@ -27,6 +28,7 @@ import {
   MemberKeys,
   nodeOfKey,
   vouch,
+  voucherText,
   type RotationRequest,
   type Statements,
 } from './member-keys.ts'
@@ -36,6 +38,9 @@ const fileName = 'member-keys'
 /** The keys in the second message, which must fit into `limits.admissionBytes`. The rest follows on the link. */
 const maxOfferedKeys = 200
 const maxVerdictLength = 400
+/** The hosts' vouchers are compared in this many buckets. Among 256 hosts, one that differs costs about 1 kB. */
+const bucketCount = 32
+const digestBytes = 8
 
 const howToRejoin =
   'start it with the current token, which `skein join-token export` writes on the node that replaced it'
@@ -66,6 +71,8 @@ export class Admission implements LinkAdmission {
   #news: News[] = []
   /** The present and former members with which the last exchange ended in a refusal, and its reason. */
   readonly #refusals = new Map<NodeId, string>()
+  /** What each member offered in its last exchange: its digests, if it sent any, and its tokens. */
+  readonly #offers = new Map<PublicKey, { readonly digests: Uint8Array | undefined; readonly tokens: string }>()
 
   /** A node without `dir` keeps its state in memory. */
   constructor(configured: JoinToken, identity: Identity, dir?: string) {
@@ -149,10 +156,13 @@ export class Admission implements LinkAdmission {
     const theirVouchers = introduction.members.filter(({ key }) => key === peer)
     const known = theirVouchers.find(({ token }) => this.#keys.knows(token))
     const isStranger = !this.#keys.isMember(peer) && (known === undefined || !isValidVoucher(known))
-    const offer = parseFrame(yield this.#encode(isStranger ? { rotations: [], members: [] } : this.#offerFor(peer)))
+    const offer = parseFrame(
+      yield this.#encode(isStranger ? { rotations: [], members: [] } : this.#offerFor(peer, introduction)),
+    )
     if (offer === undefined) return 'the peer sent invalid keys'
     this.receive(peer, { ...offer, members: [...theirVouchers, ...offer.members] })
     let refusal = this.refusalOf(peer, offer)
+    if (refusal === undefined) this.#remember(peer, offer)
     if (refusal !== undefined && isStranger && !this.#keys.isMember(peer))
       refusal = `${this.#nameBoth(peer)} have different join tokens`
     const verdict = yield utf8(refusal ?? '')
@@ -162,12 +172,58 @@ export class Admission implements LinkAdmission {
     return oneLine(new TextDecoder().decode(verdict.subarray(0, maxVerdictLength)))
   }
 
-  #offerFor(peer: PublicKey): Statements {
+  /** A peer with other tokens may learn of a rotation here, and needs the vouchers to judge it and to keep its links. */
+  #offerFor(peer: PublicKey, introduction: MemberKeysFrame): Omit<MemberKeysFrame, 'kind' | 'tokens'> {
     const keys = this.#keys
-    const hosts = keys.members.filter(
-      (member) => !member.isDiskless && member.key !== peer && !this.hasDeparted(member),
+    const hosts = this.#otherHosts(peer)
+    const members = [...keys.vouchersOf(peer), ...(tokensText(introduction) === tokensText(keys) ? [] : hosts)]
+    return { rotations: keys.rotations, members: members.slice(0, maxOfferedKeys), digests: this.#digestsOf(hosts) }
+  }
+
+  /** Returns the vouchers that the two ends of a link compare. Their own would differ whenever one of them is new. */
+  #otherHosts(peer: PublicKey): MemberKey[] {
+    return this.#keys.members.filter(
+      (member) => !member.isDiskless && member.key !== peer && member.key !== this.#self && !this.hasDeparted(member),
     )
-    return { rotations: keys.rotations, members: [...keys.vouchersOf(peer), ...hosts].slice(0, maxOfferedKeys) }
+  }
+
+  /** Each digest covers the rotations too, because a node that adopts those of its peer discards its vouchers. */
+  #digestsOf(hosts: readonly MemberKey[]): Buffer {
+    const rotations = this.#keys.rotations.map(({ token }) => token)
+    const buckets = Array.from({ length: bucketCount }, () => [...rotations])
+    for (const host of hosts) buckets[bucketOf(host.key)]?.push(voucherText(host))
+    return Buffer.from(
+      buckets.map((lines) => checksumOf(lines.sort().join()).slice(0, 2 * digestBytes)).join(''),
+      'hex',
+    )
+  }
+
+  #remember(peer: PublicKey, offer: MemberKeysFrame): void {
+    for (const key of this.#offers.keys()) if (!this.#keys.hasKey(key)) this.#offers.delete(key)
+    const digests = offer.digests && Uint8Array.from(offer.digests.subarray(0, bucketCount * digestBytes))
+    this.#offers.set(peer, { digests, tokens: tokensText(offer) })
+  }
+
+  /** Reports whether a peer has offered digests. One that has not sends all keys unasked, and expects the same. */
+  comparesKeys(peer: PublicKey): boolean {
+    return this.#offers.get(peer)?.digests !== undefined
+  }
+
+  /** Returns the vouchers that a peer may lack, judging by its last exchange with this node. */
+  missingOn(peer: PublicKey): MemberKey[] {
+    const keys = this.#keys
+    const { digests: theirs, tokens } = this.#offers.get(peer) ?? {}
+    if (theirs === undefined) return keys.members.filter((member) => !this.hasDeparted(member))
+    // The peer has missed a rotation, which may have vouchers for diskless members that are linked only to the peer.
+    if (tokens !== tokensText(keys))
+      return keys.members.filter((member) => member.isDiskless || !this.hasDeparted(member))
+    const hosts = this.#otherHosts(peer)
+    const ours = this.#digestsOf(hosts)
+    const differs = ({ key }: MemberKey): boolean => {
+      const at = bucketOf(key) * digestBytes
+      return !ours.subarray(at, at + digestBytes).equals(theirs.subarray(at, at + digestBytes))
+    }
+    return [...keys.vouchersOf(this.#self), ...keys.vouchersOf(peer), ...hosts.filter(differs)]
   }
 
   #encode(statements: Statements): Uint8Array {
@@ -187,7 +243,12 @@ export class Admission implements LinkAdmission {
     // from a peer for which that token vouches.
     const isAdopted = state !== 'replaced' && lacksHistory() && this.#explainsConfigured(peer, frame)
     if (isAdopted) this.#keys = new MemberKeys({ ...frame, members: [] })
-    const members = this.#mergeVouchers(peer, frame, rotations.length > 0 ? before : undefined, isAdopted)
+    const unknown = new Set(frame.members.map(({ key }) => key).filter((key) => !this.#keys.hasKey(key)))
+    // The arrival of a diskless member is no news for the fleet. What a rotation does to it is.
+    const isArrival = ({ key, isDiskless, isConfirmed }: MemberKey): boolean =>
+      isDiskless && isConfirmed && key !== this.#self && unknown.has(key) && this.#keys.isMember(key)
+    const added = this.#mergeVouchers(peer, frame, rotations.length > 0 ? before : undefined, isAdopted)
+    const members = added.filter((member) => !isArrival(member))
     this.#changed({ rotations: isAdopted ? [] : rotations, members: [...members, ...this.#readmit()], isAdopted })
   }
 
@@ -214,7 +275,7 @@ export class Admission implements LinkAdmission {
   #readmit(): readonly MemberKey[] {
     const token = this.currentToken
     if (token === undefined) return []
-    // A diskless member counts as departed until its news arrives, which may be later than its key.
+    // A diskless member that is linked only to other nodes may count as departed here.
     const members = this.#keys.readmissible
       .filter((member) => member.isDiskless || !this.hasDeparted(member))
       .map(({ key, isDiskless }) => ({ ...vouch(token, key), isDiskless, isConfirmed: false }))
@@ -358,6 +419,14 @@ function parseFrame(packet: Uint8Array): MemberKeysFrame | undefined {
   if (packet[1] === compressedCode) return undefined
   const [frame] = decodePacket(packet).frames
   return frame?.kind === 'member-keys' ? frame : undefined
+}
+
+function bucketOf(key: PublicKey): number {
+  return Number.parseInt(key.slice(0, 2), 16) % bucketCount
+}
+
+function tokensText({ tokens }: Pick<MemberKeysFrame, 'tokens'>): string {
+  return tokens.toSorted().join()
 }
 
 function checksumOf(text: string): string {

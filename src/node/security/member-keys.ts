@@ -324,6 +324,11 @@ export function isValidVoucher({ token, key, signature }: Voucher): boolean {
   return isSignedBy(fromHex(token), voucherStatement(key), signature)
 }
 
+/** Identifies a voucher together with its confirmation. */
+export function voucherText({ key, token, isConfirmed }: MemberKey): string {
+  return `${key} ${token} ${Number(isConfirmed)}`
+}
+
 function voucherStatement(key: PublicKey): Uint8Array {
   return utf8(`skein voucher ${key}`)
 }

@@ -100,6 +100,7 @@ test('[K16] the old token admits neither a new identity, nor a link held in rese
   await using reserve = await dialAsRawPeer(addressOf(a), fleet.joinToken)
   await until(() => expect(reserve.received).toEqual(['hello']))
   const evicting = a.peers.evict(evicted.id, wait)
+  await until(() => expect(a.joinToken.status().generation).toBe(1))
   reserve.hello()
   expect(names((await evicting).pending)).toEqual(['node-2'])
 

@@ -140,23 +140,31 @@ export const framesOfKind: Kinds = {
     members: fc.array(fc.record({ node, version: count, isRetired: fc.boolean(), name: text(10) }), { maxLength: 3 }),
     uniqueName: text(10),
   }),
-  'member-keys': fc.record({
-    kind: fc.constant('member-keys'),
-    tokens: fc.array(publicKey, { maxLength: 2 }),
-    rotations: fc.array(
-      fc.record({
-        token: publicKey,
-        generation: fc.nat(),
-        replaces: fc.array(publicKey, { maxLength: 2 }),
-        evicted: fc.array(node, { maxLength: 3 }),
-        agent: text(10),
-        author: fc.record(voucher),
-        signature: bytes(64),
+  'member-keys': fc.record(
+    {
+      kind: fc.constant('member-keys'),
+      tokens: fc.array(publicKey, { maxLength: 2 }),
+      rotations: fc.array(
+        fc.record({
+          token: publicKey,
+          generation: fc.nat(),
+          replaces: fc.array(publicKey, { maxLength: 2 }),
+          evicted: fc.array(node, { maxLength: 3 }),
+          agent: text(10),
+          author: fc.record(voucher),
+          signature: bytes(64),
+        }),
+        { maxLength: 2 },
+      ),
+      members: fc.array(fc.record({ ...voucher, isDiskless: fc.boolean(), isConfirmed: fc.boolean() }), {
+        maxLength: 3,
       }),
-      { maxLength: 2 },
-    ),
-    members: fc.array(fc.record({ ...voucher, isDiskless: fc.boolean(), isConfirmed: fc.boolean() }), { maxLength: 3 }),
-  }),
+      digests: bytes(16),
+      wantsDiskless: fc.constant(true),
+      listsDiskless: fc.constant(true),
+    },
+    { requiredKeys: ['kind', 'tokens', 'rotations', 'members'] },
+  ),
   ping: fc.record({ kind: fc.constant('ping'), seq: count, updates: updates }),
   ack: fc.record({ kind: fc.constant('ack'), seq: count, updates: updates }),
   'ping-request': fc.record({
