@@ -159,7 +159,8 @@ export class JournalWriter implements NodeHooks {
       if (name !== undefined && more.diskless !== true) journal.set(['name', peer], name)
       if (state !== 'alive' && state !== 'suspect') continue
       const missing = spaces.reduce((sum, { missingOnPeer }) => sum + missingOnPeer, 0)
-      journal.set(['node', peer], missing > inFlightDeltas ? missing : 0)
+      // Only linked members report, so what another has not confirmed says nothing about its lag.
+      journal.set(['node', peer], more.linked && missing > inFlightDeltas ? missing : 0)
     }
     for (const [name, at] of journal.all('agent')) {
       const { peer, goneMs } = parseAgentLocation(at)

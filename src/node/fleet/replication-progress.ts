@@ -103,6 +103,8 @@ export interface FleetHealth {
 const reachTimeoutMs = 10_000
 /** The interval for retrying a request without a response: a few round trips. */
 const retryIntervalMs = 300
+/** While enough replicas are linked but have not confirmed, a wait dials one more after each such interval. Untuned. */
+const widenIntervalMs = 1_000
 
 interface FleetHost extends Pick<NodeCore, 'id' | 'machine' | 'now' | 'hasSeeds'> {
   readonly driver: Pick<Driver, 'feed' | 'lastConnectError'>
@@ -214,6 +216,39 @@ export class Fleet {
     return this.#replicas(space).map(({ node }) => node)
   }
 
+  #isLinked(node: NodeId): boolean {
+    return this.#node.machine.links.peer(node) !== undefined
+  }
+
+  /**
+   * Selects the candidates to ask in a wait that began at `startMs`, and needs `count` of them. These are the linked ones.
+   * If they are too few, the number of further ones doubles with each retry, because a member that is dialled may turn out
+   * not to replicate the space. If they are merely slow, it grows slowly, so that an overload does not cause more work.
+   */
+  #nearest(candidates: readonly NodeId[], count: number, startMs: number): NodeId[] {
+    const { id, machine } = this.#node
+    const linked = candidates.filter((node) => this.#isLinked(node))
+    const waitedMs = performance.now() - startMs
+    const shortfall = count - linked.length
+    const extra =
+      shortfall > 0 ? shortfall * 2 ** Math.floor(waitedMs / retryIntervalMs) : Math.floor(waitedMs / widenIntervalMs)
+    if (extra === 0) return linked
+    // Every wait of this node takes the same members, also once they are linked, and other nodes take different ones.
+    const dialable = candidates.filter((node) => (machine.membership.member(node)?.address ?? '') !== '')
+    const order = [...dialable.filter((node) => node > id), ...dialable.filter((node) => node < id)]
+    const further = shortfall > 0 ? order.filter((node) => !linked.includes(node)) : order
+    return [...new Set([...linked, ...further.slice(0, extra)])]
+  }
+
+  /** Selects the replicas to ask in a wait for one copy. Diskless ones are asked if they are linked, but do not count. */
+  #nearestKeepers(space: Space, startMs: number): NodeId[] {
+    const replicas = this.#liveReplicas(space)
+    const hosts = replicas.filter((node) => !this.#node.machine.isDiskless(node))
+    return [
+      ...new Set([...this.linkedHolders(space), ...this.#nearest(hosts.length > 0 ? hosts : replicas, 1, startMs)]),
+    ]
+  }
+
   /** Waits until enough members have stored the dots, and resolves with those members. */
   async reached(space: Space, dots: readonly Dot[], options: ReachOptions = {}): Promise<readonly string[]> {
     const { timeoutMs = reachTimeoutMs, signal } = options
@@ -230,9 +265,11 @@ export class Fleet {
         return this.#reachableReplicas(space).every(({ node }) => this.#hasStored(space, node, dots))
       return progress().reached.length >= peers
     }
+    const startMs = performance.now()
     const request = (): void => {
       const { reached, missing } = progress()
-      this.#node.driver.feed({ kind: 'request-stored', space, vector: dots, except: reached })
+      const asked = typeof peers === 'number' ? this.#nearest(missing, peers - reached.length, startMs) : missing
+      this.#requestStored(space, dots, asked)
       if (peers !== 'all') return
       const undecided = missing.filter((node) => this.#node.machine.replicaSets.holds(space, node) !== true)
       this.#rollCall.ping(undecided, this.#rollCall.roundOf(space))
@@ -302,7 +339,16 @@ export class Fleet {
       const { reached, missing } = this.#progress(space, dots, this.#liveReplicas(space))
       return reached.length > 0 || missing.length === 0
     }
-    await this.#wait(isOver, timeoutMs, undefined, () => this.#requestStored(space, dots))
+    const startMs = performance.now()
+    const request = (): void => this.#requestStored(space, dots, this.#nearestKeepers(space, startMs))
+    await this.#wait(isOver, timeoutMs, undefined, request)
+  }
+
+  /** Waits until the linked replicas have stored the dots, or the timeout expires. */
+  async awaitLinked(space: Space, dots: readonly Dot[], timeoutMs: number): Promise<void> {
+    const missing = (): readonly NodeId[] => this.#progress(space, dots, this.#linkedReplicas(space)).missing
+    const request = (): void => this.#requestStored(space, dots, missing())
+    await this.#wait(() => missing().length === 0, timeoutMs, undefined, request)
   }
 
   /**
@@ -318,8 +364,15 @@ export class Fleet {
     const isDone = (write: SpaceDots): boolean => isKept(write, this.#possibleReplicas(write.space, round))
     const open = (): SpaceDots[] => writes.filter((write) => !isDone(write))
     using requests = new SpaceRequests<SpaceDots>(this.#node.machine.links)
-    const ask = ({ space, dots }: SpaceDots): void => this.#requestStored(space, dots)
-    const end = (): void => this.#rollCall.ping(this.#reachableMembers(), round)
+    const startMs = performance.now()
+    const ask = ({ space, dots }: SpaceDots): void =>
+      this.#requestStored(space, dots, this.#nearestKeepers(space, startMs))
+    const hasLinkedHost = ({ space }: SpaceDots): boolean =>
+      this.#linkedReplicas(space).some((node) => !this.#node.machine.isDiskless(node))
+    // Only a roll call of all members can show that no host replicates a space.
+    const end = (): void => {
+      if (!open().every(hasLinkedHost)) this.#rollCall.ping(this.#reachableMembers(), round)
+    }
     const request = (): void => requests.send({ open, ask, end })
     // Do not ask again after a success: a peer that has confirmed may have left since.
     if (await this.#wait(incrementalEvery(writes, isDone), timeoutMs, undefined, request)) return []
@@ -345,13 +398,15 @@ export class Fleet {
     const unconfirmed = (): Space[] => replica.spaces.filter((space) => !isKept(space))
     const areInitialSpacesKept = incrementalEvery(replica.spaces, isKept)
     using requests = new SpaceRequests<Space>(machine.links)
+    const startMs = performance.now()
     const ask = (space: Space): void => {
-      this.#requestStored(space, [])
-      this.#requestStored(space, required(space))
-      driver.feed({ kind: 'compare', space })
+      const nodes = this.#nearestKeepers(space, startMs)
+      this.#requestStored(space, [], nodes)
+      this.#requestStored(space, required(space), nodes)
+      driver.feed({ kind: 'compare', space, nodes })
     }
     const request = (): void => {
-      driver.feed({ kind: 'ping', nodes: this.#reachableMembers(), seq: round })
+      driver.feed({ kind: 'ping', nodes: this.#nearest(this.#reachableMembers(), 1, startMs), seq: round })
       requests.send({ open: unconfirmed, ask })
     }
     const isDone = (): boolean => witnesses().length > 0 && areInitialSpacesKept() && unconfirmed().length === 0
@@ -368,13 +423,13 @@ export class Fleet {
     throw new SkeinError('replication_timeout', message, { spaces })
   }
 
-  #requestStored(space: Space, dots: readonly Dot[]): void {
-    this.#node.driver.feed({ kind: 'request-stored', space, vector: dots })
+  #requestStored(space: Space, dots: readonly Dot[], nodes?: readonly NodeId[]): void {
+    this.#node.driver.feed({ kind: 'request-stored', space, vector: dots, nodes })
   }
 
   /**
-   * Refreshes this node's knowledge of what its peers have stored, so that the status is accurate right after a write
-   * or a start. Members otherwise report their state only periodically.
+   * Refreshes this node's knowledge of what its linked peers have stored, so that the status is accurate right after a
+   * write or a start. Members otherwise report their state only periodically.
    *
    * A member is queried only if it has not confirmed all of this node's deltas, or has not reported since it was
    * linked. A member that does not respond in time counts as lagging.
@@ -408,8 +463,9 @@ export class Fleet {
     const ask = ({ space, dots }: (typeof open)[number]): void => {
       // First ask the peers for their full version vectors, by sending an empty list of dots. A response about
       // specific dots would say nothing about other origins.
-      if (this.#awaitsReport(space)) this.#requestStored(space, [])
-      if (dots.length > 0) this.#requestStored(space, dots)
+      const nodes = this.#linkedReplicas(space)
+      if (this.#awaitsReport(space)) this.#requestStored(space, [], nodes)
+      if (dots.length > 0) this.#requestStored(space, dots, nodes)
     }
     this.#listeners.add(listener)
     try {
@@ -428,7 +484,7 @@ export class Fleet {
   }
 
   /**
-   * Asks the live replicas of a space for their version vectors, and waits until each has confirmed this node's current
+   * Asks the linked replicas of a space for their version vectors, and waits until each has confirmed this node's current
    * deltas. If the space has not changed meanwhile, it then asks for their digests too. While writes are in flight,
    * digests could not match, and would only start needless delta exchanges. Resolves when the timeout expires.
    */
@@ -437,7 +493,7 @@ export class Fleet {
     const endMs = performance.now() + timeoutMs
     const root = rootText(space.tree.root)
     const dots = this.#unconfirmed(space)
-    const replicas = this.#reachableReplicas(space).map(({ node }) => node)
+    const replicas = this.#linkedReplicas(space)
     const [unconfirmed, uncompared] = [new Set(replicas), new Set(replicas)]
     const listener = (event: MachineEvent): void => {
       if (event.kind !== 'peer-report' || event.report.space !== space) return
@@ -454,18 +510,18 @@ export class Fleet {
       )
     this.#listeners.add(listener)
     try {
-      this.#requestStored(space, [])
-      if (dots.length > 0) this.#requestStored(space, dots)
+      this.#requestStored(space, [], replicas)
+      if (dots.length > 0) this.#requestStored(space, dots, replicas)
       await awaitAll(unconfirmed)
       if (space.deleted || rootText(space.tree.root) !== root) return
-      driver.feed({ kind: 'compare', space })
+      driver.feed({ kind: 'compare', space, nodes: replicas })
       await awaitAll(uncompared)
     } finally {
       this.#listeners.delete(listener)
     }
   }
 
-  /** Returns the newest dot of each origin that some live member has not confirmed as stored. */
+  /** Returns the newest dot of each origin that some linked replica has not confirmed as stored. */
   #unconfirmed(space: Space): Dot[] {
     const { frontier } = this.#node.machine.replica
     const nodes = this.#confirmedReplicas(space)
@@ -474,11 +530,13 @@ export class Fleet {
       .map(([origin, seq]) => ({ origin, seq }))
   }
 
+  /** Returns the linked members that replicate the space, or are about to. */
+  #linkedReplicas(space: Space): NodeId[] {
+    return space.deleted ? [] : this.#liveReplicas(space).filter((node) => this.#isLinked(node))
+  }
+
   #confirmedReplicas(space: Space): NodeId[] {
-    const { machine } = this.#node
-    return this.#reachableReplicas(space)
-      .map(({ node }) => node)
-      .filter((node) => machine.replicaSets.holds(space, node) === true)
+    return this.#linkedReplicas(space).filter((node) => this.#node.machine.replicaSets.holds(space, node) === true)
   }
 
   /** Resolves once a peer has reported its spaces. Before that, there is nothing to be in sync with. */
@@ -584,7 +642,9 @@ export class Fleet {
     }
     this.#listeners.add(onLinkUp)
     try {
-      const ping = (): void => this.#rollCall.ping(members(), round)
+      const startMs = performance.now()
+      const ping = (): void =>
+        this.#rollCall.ping(typeof peers === 'number' ? this.#nearest(members(), peers, startMs) : members(), round)
       const interest: WaitInterest = {
         subject: 'roll call',
         hasAnswered: (node) => this.#rollCall.hasAnswered(node, round),
@@ -667,15 +727,20 @@ export class Fleet {
     }
     using requests = new SpaceRequests<(typeof stages)[number]>(machine.links)
     const asked = new Set<NodeId>()
+    const startMs = performance.now()
     const ask = (stage: (typeof stages)[number]): void => {
       const { space, dots } = stage
       bySpace.set(space, stage)
+      const awaited = new Set(replicasOf(space))
       const replicas = this.#reachableReplicas(space)
-      const open = dots.filter((dot) => replicas.some(({ node }) => !this.#hasStored(space, node, [dot])))
-      this.#requestStored(space, [])
-      if (open.length > 0) this.#requestStored(space, open)
-      driver.feed({ kind: 'compare', space })
-      for (const { node } of replicas) asked.add(node)
+        .map(({ node }) => node)
+        .filter((node) => awaited.has(node) || this.#isLinked(node))
+      const nodes = typeof peers === 'number' ? this.#nearest(replicas, peers, startMs) : replicas
+      const open = dots.filter((dot) => nodes.some((node) => !this.#hasStored(space, node, [dot])))
+      this.#requestStored(space, [], nodes)
+      if (open.length > 0) this.#requestStored(space, open, nodes)
+      driver.feed({ kind: 'compare', space, nodes })
+      for (const node of nodes) asked.add(node)
     }
     const end = (): void => {
       round ??= this.#rollCall.begin()

@@ -1,5 +1,4 @@
-/** Measures how long writes take to reach this node's disk, to arrive from other nodes, and to reach all of them. */
-import { SkeinError } from '../../base/errors.ts'
+/** Measures how long writes take to reach this node's disk, to arrive from other nodes, and to reach its peers. */
 import { timeToMs } from '../../crdt/hybrid-clock.ts'
 import type { Dot } from '../../crdt/version-vector.ts'
 import type { AppliedDelta } from '../../replica/replica.ts'
@@ -17,7 +16,7 @@ export const latencies = object(
 )
 export interface Latencies extends ValueOf<typeof latencies> {}
 
-// A sample of `acknowledged` costs a request to every replica and a disk sync there. These limits are untuned.
+// A sample of `acknowledged` costs a request to every linked replica and a disk sync there. These limits are untuned.
 
 /** Sampling continues for this long after a call of `startSampling`. */
 const samplingMs = 30_000
@@ -27,13 +26,13 @@ const maxSamplesInFlight = 8
 const replicationTimeoutMs = 10_000
 
 interface WriteLatencyHost extends Pick<NodeCore, 'replica' | 'machine' | 'whenStored' | 'now'> {
-  readonly fleet: Pick<Fleet, 'reached'>
+  readonly fleet: Pick<Fleet, 'awaitLinked'>
 }
 
 export class WriteLatency implements NodeHooks {
   /** From a write on another node until it is applied here. Every delta is a sample. Includes clock skew. */
   readonly arrival: LatencySeries = new LatencySeries()
-  /** From a write on this node until every live replica has confirmed that it is on disk. See `startSampling`. */
+  /** From a write on this node until every linked replica has confirmed that it is on disk. See `startSampling`. */
   readonly acknowledged: LatencySeries = new LatencySeries()
   readonly #node: WriteLatencyHost
   readonly #disk = new LatencySeries()
@@ -63,7 +62,8 @@ export class WriteLatency implements NodeHooks {
     const startedMs = performance.now()
     if (startedMs > this.#samplingEndsMs) this.#samplingEndsMs = -Infinity
     else if (startedMs >= this.#nextSampleMs && this.#samplesInFlight < maxSamplesInFlight) {
-      const replicas = this.#node.machine.replicaSets.of(space).length
+      const { replicaSets, links } = this.#node.machine
+      const replicas = replicaSets.of(space).filter(({ node }) => links.peer(node) !== undefined).length
       this.#nextSampleMs = startedMs + gapPerReplicaMs * Math.max(1, replicas)
       if (replicas > 0) void this.#sample(space, dot, this.#node.replica.batch, startedMs)
     }
@@ -75,10 +75,10 @@ export class WriteLatency implements NodeHooks {
       // This method is called while the transaction is still being applied, so wait for that to finish.
       await Promise.resolve()
       await this.#node.whenStored(batch)
-      await this.#node.fleet.reached(space, [dot], { peers: 'alive', timeoutMs: replicationTimeoutMs })
-    } catch (error) {
       // A timeout is recorded as a sample with the full timeout duration.
-      if (!(error instanceof SkeinError) || error.code !== 'replication_timeout') return
+      await this.#node.fleet.awaitLinked(space, [dot], replicationTimeoutMs)
+    } catch {
+      return
     } finally {
       this.#samplesInFlight--
     }

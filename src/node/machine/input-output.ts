@@ -146,17 +146,17 @@ export type Input =
   | { readonly kind: 'leave' }
   | { readonly kind: 'departure'; readonly stage: DepartureStage }
   /**
-   * Ask the live replicas, other than those in `except`, to report when they have stored these dots. Responses arrive as
-   * events, and may be lost.
+   * Ask `nodes`, by default all live replicas, to report when they have stored these dots. Those without a link are
+   * dialled. Responses arrive as events, and may be lost.
    */
   | {
       readonly kind: 'request-stored'
       readonly space: Space
       readonly vector: readonly Dot[]
-      readonly except?: readonly NodeId[]
+      readonly nodes?: readonly NodeId[] | undefined
     }
-  /** Compare the space with the live replicas now. The results arrive as `peer-report` events. */
-  | { readonly kind: 'compare'; readonly space: Space }
+  /** Compare the space with `nodes`, by default all live replicas. The results arrive as `peer-report` events. */
+  | { readonly kind: 'compare'; readonly space: Space; readonly nodes?: readonly NodeId[] }
   /**
    * Ping the linked members among `nodes`, and dial the other live ones. Each ack is reported as a `pong` event. `seq`
    * must be at least `firstRollCallSeq`.

@@ -247,12 +247,13 @@ export class Machine {
         return this.#stepPresence(input.update, nowMs)
       case 'request-stored':
         for (const { node, address } of this.replicaSets.of(input.space)) {
-          if (input.except?.includes(node) === true) continue
+          if (input.nodes?.includes(node) === false) continue
           links.send(node, { kind: 'stored-request', space: input.space.id, vector: input.vector }, address)
         }
         break
       case 'compare':
         for (const { node, address } of this.replicaSets.of(input.space)) {
+          if (input.nodes?.includes(node) === false) continue
           if (links.peer(node) === undefined) links.connect(node, address)
           else this.#sync.compare(node, input.space)
         }
