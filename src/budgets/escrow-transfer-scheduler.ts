@@ -11,7 +11,14 @@ import type { RowRange } from '../base/row-interfaces.ts'
 import { budget } from '../crdt/types/budget/budget.ts'
 import { decodeLedger } from '../crdt/types/budget/budget-ledger.ts'
 import { nodeOf, originId, type OriginId } from '../crdt/version-vector.ts'
-import { transferRights, refundExpired, rightsToRequest, usedBy, type RebalancePlan } from './escrow-transfer.ts'
+import {
+  transferRights,
+  refundExpired,
+  holdersToLink,
+  rightsToRequest,
+  usedBy,
+  type RebalancePlan,
+} from './escrow-transfer.ts'
 import type { ContentChange, Replica } from '../replica/replica.ts'
 import { localKey, prefixRange } from '../replica/row-keys.ts'
 import type { Space } from '../replica/space.ts'
@@ -80,6 +87,8 @@ interface OwnBudget {
   /** True if this node has neither written to the budget nor requested rights in it since the node started. */
   isUnused: boolean
   lastRequest?: RebalancePlan
+  /** A rejected spend, and the members that were dialled for their rights. */
+  awaitsLink?: { readonly needed: number; readonly members: readonly NodeId[] } | undefined
 }
 
 export class BudgetRights implements Protocol<RightsRequest> {
@@ -164,10 +173,16 @@ export class BudgetRights implements Protocol<RightsRequest> {
 
   /**
    * Requests a share of the escrow rights in each budget that this node has not used since it started. The node has no
-   * rights in those budgets, because it gave them away when it last stopped.
+   * rights in those budgets, because it gave them away when it last stopped. Also requests the rights for which the
+   * peer was dialled.
    */
-  peerArrived({ spaces }: Peer): void {
-    for (const { space, key, isUnused } of this.#own.values()) {
+  peerArrived({ node, spaces }: Peer): void {
+    for (const own of this.#own.values()) {
+      const { space, key, isUnused, awaitsLink } = own
+      if (awaitsLink?.members.includes(node) === true) {
+        own.awaitsLink = undefined
+        this.low(space, key, awaitsLink.needed)
+      }
       if (isUnused && spaces?.has(space.id) === true) this.low(space, key, 0)
     }
   }
@@ -266,6 +281,7 @@ export class BudgetRights implements Protocol<RightsRequest> {
       const replicas = context.replicaSets.of(space)
       const isOnDemand = this.#isDiskless && replicas.some(({ node }) => !context.isDiskless(node))
       const lastRequest = this.#own.get(id)?.lastRequest
+      const mayAsk = (writer: NodeId): boolean => links.peer(names.memberOf(writer))?.spaces?.has(space.id) === true
       const plan = rightsToRequest(space, key, {
         me: origin,
         needed,
@@ -273,9 +289,21 @@ export class BudgetRights implements Protocol<RightsRequest> {
         isOnDemand,
         lastRequest,
         peerCount: replicas.length,
-        mayAsk: (writer) => links.peer(names.memberOf(writer))?.spaces?.has(space.id) === true,
+        mayAsk,
         isDiskless: (writer) => context.isDiskless(names.memberOf(writer)),
       })
+      if (needed > (plan?.needed ?? 0)) {
+        const unlinked = new Set(
+          replicas
+            .filter(({ node, address }) => links.peer(node) === undefined && (address !== '' || context.address !== ''))
+            .map(({ node }) => node),
+        )
+        const canLink = (writer: NodeId): boolean => unlinked.has(names.memberOf(writer))
+        const holders = unlinked.size === 0 ? [] : holdersToLink(space, key, { me: origin, needed, mayAsk }, canLink)
+        for (const writer of holders) context.connect(names.memberOf(writer))
+        if (holders.length > 0)
+          this.#track(space, key).awaitsLink = { needed, members: holders.map((writer) => names.memberOf(writer)) }
+      }
       if (plan === undefined) {
         this.#requests.delete(id)
         continue

@@ -52,7 +52,7 @@ interface RightsQuery {
   readonly lastRequest: Usage | undefined
   /** The number of other members that replicate the space. */
   readonly peerCount: number
-  mayAsk(node: NodeId): boolean
+  readonly mayAsk: (node: NodeId) => boolean
   isDiskless(node: NodeId): boolean
 }
 
@@ -112,6 +112,31 @@ export function rightsToRequest(space: Space, key: string, query: RightsQuery): 
   const level = isOnDemand ? reachable + advanceFor(query.lastRequest, usage, share) : Math.max(share, reachable)
   if (holders.length === 0 || level - mine < 1 || !isLow) return undefined
   return { ...usage, level, needed: reachable, holders }
+}
+
+/**
+ * Returns the fewest further nodes that this node must be able to ask in order to spend `needed`. Returns none if those
+ * that `canLink` accepts would not suffice either.
+ */
+export function holdersToLink(
+  space: Space,
+  key: string,
+  { me, needed, mayAsk }: Pick<RightsQuery, 'me' | 'needed' | 'mayAsk'>,
+  canLink: (node: NodeId) => boolean,
+): NodeId[] {
+  let shortfall = needed
+  const others: Holder[] = []
+  for (const [origin, amount] of sumsOf(decodeLedger(space.entry(key).cells(budget.id))).rights) {
+    const node = nodeOf(origin) as NodeId
+    if (origin === me || mayAsk(node)) shortfall -= Number(amount)
+    else if (amount > 0n && canLink(node)) others.push({ node, rights: Number(amount) })
+  }
+  const chosen: NodeId[] = []
+  for (const { node, rights } of others.sort((a, b) => b.rights - a.rights)) {
+    if (shortfall > 0) chosen.push(node)
+    shortfall -= rights
+  }
+  return shortfall > 0 ? [] : chosen
 }
 
 /** Returns the last `budget_exceeded` among the errors for each budget, by key. */
