@@ -42,8 +42,7 @@ export const joinTokenStatus = object({
   },
   departed: {
     ...namedNodes,
-    description:
-      'The members that have recently closed or were retired, and the jobs of other hosts that a rotation has kept. Their keys are still valid.',
+    description: 'The members that have closed or were retired within the last minute. Their keys are still valid.',
   },
   leftOut: {
     ...namedNodes,
@@ -99,6 +98,7 @@ const censusSilenceMs = 2_000
 interface Census {
   /** The members that have yet to respond. */
   readonly awaited: Set<NodeId>
+  /** The keys in the responses. The news of their members may not have arrived yet. */
   readonly diskless: Set<PublicKey>
   respondedMs: number
 }
@@ -230,10 +230,9 @@ export class JoinTokens {
       evicted,
       kept: [...kept.values()].filter(({ key }) => !evicted.includes(nodeOfKey(key))),
     })
-    const jobs = new Set([...census.diskless].map(nodeOfKey))
     const isLive = (node: NodeId): boolean => {
       const member = this.#node.machine.membership.member(node)
-      return member === undefined ? jobs.has(node) : isActive(member)
+      return member !== undefined && isActive(member)
     }
     const endMs = performance.now() + timeoutMs
     while (this.#node.isOpen() && this.#pending.some(isLive) && performance.now() < endMs) {
@@ -365,7 +364,7 @@ export class JoinTokens {
     this.#closeIfRefused(admission, peer, frame)
     if (this.#unsent.length > 0) this.#noteHeard(peer, frame.members)
     if (frame.wantsDiskless === true) {
-      const members = this.#present.filter(({ isDiskless }) => isDiskless)
+      const members = this.#present.filter(({ key, isDiskless }) => isDiskless && admission.hasMet(key))
       this.#sendKeys(peer, admission, { members, listsDiskless: true })
     }
     for (const census of frame.listsDiskless === true ? this.#censuses : []) {

@@ -475,6 +475,21 @@ test('a diskless node that learns of a rotation when it links stays diskless', (
   expect(job.keys.vouchersOf(keyOf(job))).toMatchObject([{ isDiskless: true }])
 })
 
+test('a link carries the keys that differ, and all of them to a peer that offers no digests', () => {
+  const [a, b] = createFleet(2) as [Admission, Admission]
+  const hosts = Array.from({ length: 32 }, (_, at) => at.toString(16).padStart(2, '0').repeat(32))
+  const members = hosts.map((key) => ({ ...vouch(firstToken, key), isDiskless: false, isConfirmed: true }))
+  a.keys.merge({ rotations: [], members })
+  b.keys.merge({ rotations: [], members: [{ ...members[1]!, isConfirmed: false }, ...members.slice(2)] })
+  const { sent } = exchange(a, b)
+  expect(Buffer.concat(sent).length).toBeLessThan(700)
+  expect(a.missingOn(keyOf(b)).map(({ key }) => key)).toEqual([keyOf(a), keyOf(b), hosts[0], hosts[1]])
+
+  const ours = a.exchange(b.identity.publicKey)
+  for (const message of [new Uint8Array(0), sent[0]!, encodePacket([b.keys.frame])]) ours.next(message)
+  expect(a.missingOn(keyOf(b))).toEqual(a.keys.members)
+})
+
 test('[K11] the exchange accepts no compressed packet', () => {
   const [a, b] = [createNode(), createNode()]
   const frame = { ...b.keys.frame, members: Array.from({ length: 40 }, () => b.keys.members).flat() }

@@ -204,6 +204,10 @@ export class Admission implements LinkAdmission {
     this.#offers.set(peer, { digests, tokens: tokensText(offer) })
   }
 
+  hasMet(peer: PublicKey): boolean {
+    return this.#offers.has(peer)
+  }
+
   /** Reports whether a peer has offered digests. One that has not sends all keys unasked, and expects the same. */
   comparesKeys(peer: PublicKey): boolean {
     return this.#offers.get(peer)?.digests !== undefined
@@ -275,7 +279,7 @@ export class Admission implements LinkAdmission {
   #readmit(): readonly MemberKey[] {
     const token = this.currentToken
     if (token === undefined) return []
-    // A diskless member that is linked only to other nodes may count as departed here.
+    // A diskless member counts as departed until its news arrives, which may be later than its key.
     const members = this.#keys.readmissible
       .filter((member) => member.isDiskless || !this.hasDeparted(member))
       .map(({ key, isDiskless }) => ({ ...vouch(token, key), isDiskless, isConfirmed: false }))
