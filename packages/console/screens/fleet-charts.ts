@@ -45,7 +45,7 @@ export function HistoryCharts({ status: { history, nowMs } }: { readonly status:
       axis=${axis}
     />
     <${LagChart}
-      title="Lag from this node to all live peers"
+      title="Lag from this node to linked peers"
       method="until on disk; sampled while watched"
       empty="This node has not written while it was watched."
       lag=${history.acknowledged}

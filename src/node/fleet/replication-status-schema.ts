@@ -97,7 +97,7 @@ const history = object(
     acknowledged: {
       ...latencyHistory,
       description:
-        'From a write here until all live replicas had it on disk. Writes are sampled for 30 s after each request for this status.',
+        'From a write here until all linked replicas had it on disk. Writes are sampled for 30 s after each request for this status.',
     },
     rates: listOf(object({ atMs: number, changes: integer, conflictsOpened: integer, conflictsClosed: integer })),
     outages: listOf(object({ fromMs: number, 'toMs?': number }, 'A period in which a member was unreachable.')),

@@ -56,7 +56,7 @@ describeInBrowser('the Replication page', (stage) => {
       .filter({ hasText: /(Fetched|Sent) \d+ change/ })
       .first()
       .waitFor()
-    await page.getByRole('img', { name: /^Lag from this node to all live peers: median .* samples?$/ }).waitFor()
+    await page.getByRole('img', { name: /^Lag from this node to linked peers: median .* samples?$/ }).waitFor()
     await expectAccessible(page)
     await page.getByRole('region', { name: 'Version vectors' }).getByRole('link', { name: 'node-2' }).click()
     await page.getByText('memory:2').waitFor()
