@@ -101,13 +101,18 @@ function largeCopyWarning(log: Loggers): { readonly plugin: Plugin; finish(node:
   }
 }
 
-/** Syncs with the live members, and keeps trying while the node is catching up. */
+/** Syncs with the job's host, or else with the live members, and keeps trying while the node is catching up. */
 async function sync({ node }: RunningNode): Promise<void> {
   const progress = node.machine.catchUpProgress
   for (;;) {
     const before = progress.steps
     try {
-      return await node.synced({ peers: 'alive', timeoutMs: syncTimeoutMs })
+      node.checkReadable()
+      return await node.fleet.synced(
+        () => node.replica.spaces,
+        { peers: 'alive', timeoutMs: syncTimeoutMs },
+        (member) => !node.fleet.isBehindHost(member),
+      )
     } catch (error) {
       const isTimeout = error instanceof SkeinError && error.code === 'replication_timeout'
       if (!isTimeout || progress.steps === before) throw error

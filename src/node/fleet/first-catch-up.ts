@@ -71,7 +71,7 @@ interface CatchUpHost extends Pick<
   /** Returns why the fleet does not admit this node, if the node knows that it does not. */
   refusal(): string | undefined
   readonly driver: Pick<Driver, 'feed' | 'lastConnectError'>
-  readonly fleet: Pick<Fleet, 'discover' | 'fetch' | 'linkedHolders'>
+  readonly fleet: Pick<Fleet, 'discover' | 'fetch' | 'linkedHolders' | 'isBehindHost'>
   readonly peers: Pick<Peers, 'hasKnownHosts' | 'isMember' | 'nameOf'>
   persist(): void
 }
@@ -231,7 +231,7 @@ export class FirstCatchUp {
       this.#hasCalledRoll = false
       await this.#pollUntil(() => this.#seesFleet || this.#tryFounding(), Infinity)
       if (!this.#node.isOpen()) return
-      await fleet.discover(rollCallTimeoutMs, (node) => !machine.isDiskless(node))
+      await fleet.discover(rollCallTimeoutMs, (node) => !machine.isDiskless(node) && !fleet.isBehindHost(node))
       this.#hasCalledRoll = true
       await this.#pollUntil(() => {
         // A space also gets a source without an announcement, when a holder revives, joins or is retired.

@@ -32,7 +32,7 @@ export interface LeaveReport extends ValueOf<typeof leaveReport> {}
 
 interface LeaveHost extends Pick<NodeCore, 'id' | 'replica' | 'machine' | 'hasSeeds' | 'requestCommit' | 'flush'> {
   readonly driver: Pick<Driver, 'feed'>
-  readonly fleet: Pick<Fleet, 'synced' | 'awaitSuccessors'>
+  readonly fleet: Pick<Fleet, 'synced' | 'awaitSuccessors' | 'isBehindHost'>
   readonly hooks: readonly NodeHooks[]
 }
 
@@ -49,7 +49,11 @@ export async function leaveFleet(node: LeaveHost, options: LeaveOptions): Promis
     node.requestCommit('disk')
     await node.flush()
     await fleet
-      .synced(() => replica.spaces, { ...options, peers: 'alive', timeoutMs: catchUpTimeoutMs })
+      .synced(
+        () => replica.spaces,
+        { ...options, peers: 'alive', timeoutMs: catchUpTimeoutMs },
+        (member) => !fleet.isBehindHost(member),
+      )
       .catch((error: unknown) => {
         if (!(error instanceof SkeinError) || error.code !== 'replication_timeout') throw error
       })

@@ -221,6 +221,17 @@ export class Fleet {
   }
 
   /**
+   * Reports whether this node can start and end without asking a member. A job can, if it has no link to the member, and
+   * its host has joined the fleet and replicates every space.
+   */
+  isBehindHost(node: NodeId): boolean {
+    const { id, machine } = this.#node
+    const host = machine.membership.host && machine.links.peer(machine.membership.host)
+    const isComplete = host?.holdsAll === true && !host.isDiskless && host.joiningSeeds === undefined
+    return isComplete && machine.isDiskless(id as NodeId) && !this.#isLinked(node)
+  }
+
+  /**
    * Selects the candidates to ask in a wait that began at `startMs`, and needs `count` of them. These are the linked ones.
    * If they are too few, the number of further ones doubles with each retry, because a member that is dialled may turn out
    * not to replicate the space. If they are merely slow, it grows slowly, so that an overload does not cause more work.
@@ -552,9 +563,13 @@ export class Fleet {
   /**
    * Resolves once the members have stored everything that this node has now, and this node has everything that the
    * members had. Writes may continue meanwhile. `selectSpaces` is called after the members have announced their current
-   * spaces, so that it can include spaces that this node did not have before.
+   * spaces, so that it can include spaces that this node did not have before. `isAwaited` narrows the live members.
    */
-  async synced(selectSpaces: () => readonly Space[], options: ReachOptions = {}): Promise<void> {
+  async synced(
+    selectSpaces: () => readonly Space[],
+    options: ReachOptions = {},
+    isAwaited: (node: NodeId) => boolean = () => true,
+  ): Promise<void> {
     const { timeoutMs = reachTimeoutMs, signal } = options
     const peers = checkPeers(options.peers)
     checkTimeout(timeoutMs)
@@ -580,12 +595,16 @@ export class Fleet {
     if (this.#node.hasSeeds() && !hasMembers) await this.awaitFirstPeer(options)
 
     const round = this.#rollCall.begin()
-    const members = (): NodeId[] => (peers === 'all' ? this.#allMembers() : this.#reachableMembers())
+    const members = (): NodeId[] => (peers === 'all' ? this.#allMembers() : this.#reachableMembers().filter(isAwaited))
     const silent = await this.#callRoll(round, members, peers, leftMs(), signal)
     if (!isEmpty(silent)) throw explain(silent)
 
     const replicasOf = (space: Space): readonly NodeId[] =>
-      peers === 'all' ? this.#possibleReplicas(space, round) : this.#reachableReplicas(space).map(({ node }) => node)
+      peers === 'all'
+        ? this.#possibleReplicas(space, round)
+        : this.#reachableReplicas(space)
+            .map(({ node }) => node)
+            .filter(isAwaited)
     const lagging = await this.#exchange(selectSpaces(), replicasOf, peers, leftMs(), signal)
     if (!isEmpty(lagging)) throw explain(lagging)
   }
