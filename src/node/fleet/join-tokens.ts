@@ -110,6 +110,8 @@ export class JoinTokens {
   readonly #config: JoinTokensConfig
   /** Since when each key has belonged to a departed member. */
   #departedMs = new Map<PublicKey, number>()
+  /** Saves hashing every key for each new link. */
+  readonly #nodeIds = new WeakMap<MemberKey, NodeId>()
   #unsent: MemberKey[] = []
   /** The vouchers that the next flush need not send to a peer, because the peer is known to have them. */
   readonly #heard = new Map<Peer, Set<string>>()
@@ -314,9 +316,11 @@ export class JoinTokens {
   }
 
   /** A host departs by being retired, and a diskless member by closing or being dropped. */
-  #hasDeparted({ key, isDiskless }: MemberKey): boolean {
+  #hasDeparted(member: MemberKey): boolean {
+    const { key, isDiskless } = member
     const { links, retired, membership } = this.#node.machine
-    const node = nodeOfKey(key)
+    const node = this.#nodeIds.get(member) ?? nodeOfKey(key)
+    this.#nodeIds.set(member, node)
     if (node === this.#node.id || links.peer(node) !== undefined) return false
     if (retired.has(node)) return true
     if (!isDiskless) return false
