@@ -150,13 +150,11 @@ export class FleetView {
 }
 
 function peerView({ address, blocksMs, lastSeenMs, spaces, ...peer }: PeerStatus, host: SkeinNode): PeerView {
-  // A live member without a link gets its writes through others, and does not confirm them to this node.
-  const onPeer = peer.state === 'alive' && !peer.linked ? 0 : sum(spaces, 'missingOnPeer')
   return {
     ...peer,
     address: address === '' ? undefined : address,
     lastSeenAgoMs: lastSeenMs === undefined ? undefined : Math.max(0, host.now() - lastSeenMs),
-    missing: { locally: sum(spaces, 'missingLocally'), onPeer },
+    missing: { locally: sum(spaces, 'missingLocally'), onPeer: sum(spaces, 'missingOnPeer') },
     queueBytes: [...host.machine.links.peers].find((link) => link.node === peer.node)?.queue.heldBytes ?? 0,
     pruning: blocksMs === undefined ? undefined : `blocked for ${durationText(blocksMs)}`,
   }

@@ -38,7 +38,7 @@ export interface ReachOptions {
 
 export interface SpaceLag {
   readonly space: string
-  /** Deltas on this node that the peer has not confirmed as stored. */
+  /** Deltas on this node that the peer has not confirmed as stored. It is 0 for a live peer that is no neighbour. */
   readonly missingOnPeer: number
   /** Deltas stored by the peer that this node is missing. */
   readonly missingLocally: number
@@ -879,9 +879,17 @@ export class Fleet {
     const theirs = this.#node.machine.replica.frontier.vectorOf(space.id, node as NodeId)
     return {
       space: space.name,
-      missingOnPeer: countMissing(space.vector, theirs ?? new Map()),
+      missingOnPeer: this.#reportsElsewhere(node as NodeId) ? 0 : countMissing(space.vector, theirs ?? new Map()),
       missingLocally: theirs === undefined ? 0 : countMissing(theirs, space.vector),
     }
+  }
+
+  /** Reports whether a live member is not meant to have a link to this node, so that its silence shows no lag. */
+  #reportsElsewhere(node: NodeId): boolean {
+    const { id, machine } = this.#node
+    const member = machine.membership.member(node)
+    if (member?.state !== 'alive' || this.#isLinked(node)) return false
+    return (member.host ?? id) !== id || machine.replica.frontier.isDistant(node) || this.isBehindHost(node)
   }
 
   /** Returns the live members that have, or have deleted, a different space with the same name. */
