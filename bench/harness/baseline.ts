@@ -5,7 +5,8 @@
  */
 import { readFileSync, writeFileSync } from 'node:fs'
 import { growth } from '../growth/suite.ts'
-import { scale } from '../replication/scale.ts'
+import { gossip } from '../replication/gossip.ts'
+import { smallFleets } from '../scale/run.ts'
 import type { Suite, Unit } from './scenario.ts'
 import { sync } from '../replication/sync.ts'
 import { countWrites } from '../write-path/counts.ts'
@@ -13,21 +14,22 @@ import { countWrites } from '../write-path/counts.ts'
 const file = new URL('baseline.json', import.meta.url)
 
 /**
- * The cheapest scenarios that cover digests, catch-up from the log, the broadcast tree and an idle fleet: about 15
+ * The cheapest scenarios that cover digests, catch-up from the log, the broadcast tree and small fleets: about 25
  * seconds.
  */
 const chosen: readonly (readonly [suite: Suite, scenario: string])[] = [
   [sync, 'equal replicas'],
   [sync, 'missed writes'],
   [sync, 'pruned writes'],
-  [scale, 'broadcast'],
-  [scale, 'idle'],
+  [gossip, 'broadcast'],
+  [smallFleets, '40 hosts'],
+  [smallFleets, '10 jobs on 3 hosts'],
   [growth, 'rows of a long log'],
   [growth, 'merge of a long log'],
   [growth, 'simulated link'],
 ]
 
-const exact: readonly Unit[] = ['bytes', 'round trips', 'copies', 'frames', 'hops', 'steps']
+const exact: readonly Unit[] = ['bytes', 'round trips', 'copies', 'frames', 'hops', 'links', 'steps']
 
 const writePrefix = 'write path, '
 

@@ -45,6 +45,7 @@ export function number(value: number, unit: Unit): string {
     case 'bytes':
       return `${Number.isInteger(value) ? value.toLocaleString('en') : value.toFixed(1)} bytes`
     case 'hops':
+    case 'links':
     case 'requests':
     case 'copies':
     case 'rounds':

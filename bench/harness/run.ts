@@ -11,7 +11,6 @@ import { headline } from '../convergence/headline.ts'
 import { machine } from './host-info.ts'
 import { meaning } from '../engine/meaning/run.ts'
 import { pairs } from './compare-commits.ts'
-import { svgOf } from './plot.ts'
 import {
   finishRun,
   leftOutOf,
@@ -23,7 +22,8 @@ import {
   type Report,
 } from './report.ts'
 import { queries } from '../engine/queries.ts'
-import { scale } from '../replication/scale.ts'
+import { gossip } from '../replication/gossip.ts'
+import { scale } from '../scale/run.ts'
 import type { Suite } from './scenario.ts'
 import { memory } from '../engine/daemon-memory.ts'
 import { sync } from '../replication/sync.ts'
@@ -35,7 +35,7 @@ const suites: readonly (readonly [suite: Suite, supports: string])[] = [
   [coordination, 'the comparison with JetStream in docs/internals/benchmarks.md, and decisions/one-winner.md'],
   [editors, 'the comparison with Hocuspocus in docs/guide/compare.md, and decisions/documents.md'],
   [sync, 'decisions/catch-up.md, and the baseline'],
-  [scale, 'decisions/broadcast.md and decisions/membership.md, and the baseline'],
+  [gossip, 'decisions/broadcast.md and decisions/membership.md, and the baseline'],
   [growth, 'the sizes in docs/guide/fleet.md, and decisions/catch-up.md'],
 ]
 
@@ -57,6 +57,11 @@ const commands: Readonly<Record<string, Command>> = {
     description: 'fleets of processes, compared with other systems',
     supports: 'docs/guide/compare.md, decisions/hop.md and decisions/client.md',
     run: convergence,
+  },
+  scale: {
+    description: 'complete nodes with a join token: up to 256 hosts and 1,000 jobs, idle, writing and failing',
+    supports: 'the hosts and jobs in docs/guide/fleet.md, decisions/membership.md, and the baseline',
+    run: scale,
   },
   baseline: {
     description: 'compares bytes, round trips, copies, hops and the work of a write with the committed figures',
@@ -98,7 +103,6 @@ Options of the suites:
   --only TEXT    only scenarios whose name contains the text
   --size N       the number of records of the queries suite (default 1000000) and of the memory rule (200000)
   --json FILE    write the figures as JSON
-  --plot FILE    draw the curves as SVG, for suites that have any
   --docs         put the figures into bench/results.md
   --check        exit with 1 if a figure misses its goal
   --help         this
@@ -130,7 +134,6 @@ function parse() {
       only: { type: 'string', default: '' },
       size: { type: 'string' },
       json: { type: 'string' },
-      plot: { type: 'string' },
       docs: { type: 'boolean', default: false },
       check: { type: 'boolean', default: false },
       help: { type: 'boolean', default: false },
@@ -188,9 +191,6 @@ for (const [suite] of suites) {
   if (values.docs) writeInto(new URL('../results.md', import.meta.url), report)
 }
 if (values.json !== undefined) writeFileSync(values.json, `${JSON.stringify(reports, undefined, 2)}\n`)
-if (values.plot !== undefined) {
-  writeFileSync(values.plot, svgOf(reports.flatMap(({ results }) => results.flatMap(({ series = [] }) => series))))
-}
 const short = reports.flatMap(missedGoals)
 process.stdout.write(
   short.length === 0

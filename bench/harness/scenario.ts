@@ -34,6 +34,7 @@ export type Unit =
   | 'nodes'
   | 'frames'
   | 'hops'
+  | 'links'
   | 'requests'
   | 'copies'
   | 'rounds'
@@ -48,19 +49,8 @@ export interface Figure {
   readonly goal?: Goal
 }
 
-/** A curve for the plot, with its goal. */
-export interface Series {
-  readonly name: string
-  /** The label of the x axis. */
-  readonly x: string
-  readonly logarithmic: boolean
-  readonly points: readonly (readonly [x: number, y: number])[]
-  readonly goal?: readonly (readonly [x: number, y: number])[]
-}
-
 export interface Outcome {
   readonly figures: readonly Figure[]
-  readonly series?: readonly Series[]
   /** Facts that a reader needs to interpret the figures: sizes, omissions, constants. */
   readonly notes?: readonly string[]
   /** What could not be measured, and why. The run then exits with 77. */

@@ -1,18 +1,16 @@
 /**
  * A fleet of complete nodes for measurements: the simulator's hosts and network with real state machines, but without
- * its faults and checkers. It inspects the packets to record which node received which delta, over how many hops and
- * how often.
+ * its faults and checkers. It records when each node applies a delta.
  */
 import { register } from '../../src/crdt/types/register.ts'
 import type { Dot, OriginId } from '../../src/crdt/version-vector.ts'
 import { Machine } from '../../src/node/machine/machine.ts'
-import type { Input, MachineConfig, Output } from '../../src/node/machine/input-output.ts'
+import type { MachineConfig } from '../../src/node/machine/input-output.ts'
 import { EventQueue } from '../../src/base/collections/scheduled-event-heap.ts'
 import { Host, type HostContext, type NodeRun } from '../../packages/testing/sim/node-driver.ts'
-import { SimNetwork, type NetworkHost } from '../../packages/testing/sim/network.ts'
+import { SimNetwork } from '../../packages/testing/sim/network.ts'
 import type { SimOptions } from '../../packages/testing/sim/random-options.ts'
 import { prng, type Prng } from '../../src/base/prng.ts'
-import { decodePacket } from '../../src/wire/codec.ts'
 import type { NodeId } from '../../src/wire/frame-types.ts'
 import type { ContentChange } from '../../src/replica/replica.ts'
 
@@ -59,40 +57,12 @@ export interface Track {
   readonly writtenMs: number
   /** When each node applied it. */
   readonly appliedMs: Map<number, number>
-  /** Over how many hops it first reached each node. */
-  readonly hops: Map<number, number>
-  /** How often it was sent. */
-  copies: number
-}
-
-interface Carried {
-  readonly from: number
-  readonly tracks: readonly Track[]
-}
-
-/** Reports the sender of each packet. */
-class Wire extends SimNetwork {
-  noted: ((from: number, bytes: Uint8Array) => void) | undefined
-
-  override send(from: NetworkHost, link: number, bytes: Uint8Array): void {
-    this.noted?.(from.index, bytes)
-    super.send(from, link, bytes)
-  }
-}
-
-class ObservedMachine extends Machine {
-  arrived: ((bytes: Uint8Array) => void) | undefined
-
-  override handle(input: Input, nowMs: number): readonly Output[] {
-    if (input.kind === 'message') this.arrived?.(input.bytes)
-    return super.handle(input, nowMs)
-  }
 }
 
 export class Fleet implements HostContext {
   readonly options: SimOptions
   readonly hosts: readonly Host[]
-  readonly network: Wire
+  readonly network: SimNetwork
   readonly retention: HostContext['retention']
   readonly random: Prng
   readonly counts: Map<string, number> = new Map()
@@ -101,7 +71,6 @@ export class Fleet implements HostContext {
   stepped: (host: Host) => void = () => {}
   readonly #agenda = new EventQueue()
   readonly #tracks = new Map<OriginId, Map<number, Track>>()
-  readonly #carried = new WeakMap<Uint8Array, Carried>()
   #writes = 0
 
   constructor(seed: number, nodes: number) {
@@ -109,7 +78,7 @@ export class Fleet implements HostContext {
     this.retention = this.options.retention
     this.random = prng(seed).fork(11)
     this.hosts = Array.from({ length: nodes }, (_, index) => new Host(this, index))
-    this.network = new Wire(this, this.hosts, seed, this.options.latencyMs)
+    this.network = new SimNetwork(this, this.hosts, seed, this.options.latencyMs)
   }
 
   /** Starts all nodes within this time. Each joins through the first node and the one before it. */
@@ -174,47 +143,12 @@ export class Fleet implements HostContext {
       dot: { origin, seq },
       writtenMs: this.now,
       appliedMs: new Map(),
-      hops: new Map([[host.index, 0]]),
-      copies: 0,
     }
     const tracks = this.#tracks.get(origin)
     if (tracks === undefined) this.#tracks.set(origin, new Map([[seq, track]]))
     else tracks.set(seq, track)
-    this.network.noted = (from, bytes) => this.#note(from, bytes)
     this.write(host, value)
     return track
-  }
-
-  /** Stops following deltas. */
-  forget(): void {
-    this.#tracks.clear()
-    this.network.noted = undefined
-  }
-
-  #note(from: number, bytes: Uint8Array): void {
-    let tracks: Track[] | undefined
-    for (const frame of decodePacket(bytes).frames) {
-      if (frame.kind !== 'deltas') continue
-      for (const { origin, seq, bodies } of frame.runs) {
-        const known = this.#tracks.get(origin)
-        if (known === undefined) continue
-        for (let at = 0; at < bodies.length; at++) {
-          const track = known.get(seq + at)
-          if (track === undefined) continue
-          track.copies++
-          ;(tracks ??= []).push(track)
-        }
-      }
-    }
-    if (tracks !== undefined) this.#carried.set(bytes, { from, tracks })
-  }
-
-  #arrived(at: number, bytes: Uint8Array): void {
-    const carried = this.#carried.get(bytes)
-    if (carried === undefined) return
-    for (const { hops } of carried.tracks) {
-      if (!hops.has(at)) hops.set(at, (hops.get(carried.from) ?? 0) + 1)
-    }
   }
 
   // --- the interface for hosts and the network
@@ -236,10 +170,7 @@ export class Fleet implements HostContext {
   }
 
   makeMachine(config: MachineConfig): Machine {
-    const machine = new ObservedMachine(config)
-    const at = Number(config.address.slice(config.address.lastIndexOf('-') + 1))
-    machine.arrived = (bytes) => this.#arrived(at, bytes)
-    return machine
+    return new Machine(config)
   }
 
   spaceName(): string {

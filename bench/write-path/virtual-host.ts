@@ -8,14 +8,11 @@
  *
  * The same hooks count what the process asks of LevelDB and of the operating system.
  */
-import crypto from 'node:crypto'
+import { fireNextTimer } from '../harness/virtual-time.ts'
 import { subscribe } from 'node:diagnostics_channel'
-import { createRequire, syncBuiltinESMExports } from 'node:module'
+import { createRequire } from 'node:module'
 import { Socket } from 'node:net'
-import os from 'node:os'
 import timers from 'node:timers'
-import timerPromises from 'node:timers/promises'
-import { prng } from '../../src/base/prng.ts'
 
 type Method = (this: unknown, ...args: unknown[]) => unknown
 
@@ -39,95 +36,6 @@ function functionsOf(binding: object): string[] {
     typeof value === 'function' && /^[a-z]/.test(name) ? [name] : [],
   )
 }
-
-// --- time -----------------------------------------------------------------------------------------------------------
-
-const startMs = Date.UTC(2026, 0, 1)
-let nowMs = 0
-const pendingTimers = new Set<VirtualTimer>()
-
-class VirtualTimer {
-  dueMs = 0
-  readonly #run: () => void
-  readonly #delayMs: number
-  readonly #repeats: boolean
-
-  constructor(run: () => void, delayMs: number, repeats: boolean) {
-    this.#run = run
-    this.#delayMs = Math.max(1, Math.trunc(delayMs))
-    this.#repeats = repeats
-    this.refresh()
-  }
-
-  fire(): void {
-    if (this.#repeats) this.refresh()
-    else pendingTimers.delete(this)
-    this.#run()
-  }
-
-  refresh(): this {
-    this.dueMs = nowMs + this.#delayMs
-    pendingTimers.add(this)
-    return this
-  }
-
-  ref(): this {
-    return this
-  }
-
-  unref(): this {
-    return this
-  }
-}
-
-function timerFactory(repeats: boolean) {
-  return (run: (...args: unknown[]) => void, delayMs = 0, ...args: unknown[]) =>
-    new VirtualTimer(() => run(...args), delayMs, repeats)
-}
-
-function clearTimer(timer: VirtualTimer): void {
-  pendingTimers.delete(timer)
-}
-
-function virtualSleep(delayMs = 0, value?: unknown, { signal }: { signal?: AbortSignal } = {}): Promise<unknown> {
-  return new Promise((resolve, reject) => {
-    signal?.throwIfAborted()
-    const abort = (): void => reject(signal?.reason as Error)
-    signal?.addEventListener('abort', abort)
-    timerFactory(false)(() => {
-      signal?.removeEventListener('abort', abort)
-      resolve(value)
-    }, delayMs)
-  })
-}
-
-const virtualTimers = {
-  setTimeout: timerFactory(false),
-  setInterval: timerFactory(true),
-  clearTimeout: clearTimer,
-  clearInterval: clearTimer,
-}
-Object.assign(globalThis, virtualTimers)
-Object.assign(timerPromises, { setTimeout: virtualSleep })
-Date.now = () => startMs + nowMs
-performance.now = () => nowMs
-os.uptime = () => nowMs / 1000
-
-// --- random numbers -------------------------------------------------------------------------------------------------
-
-const random = prng(1)
-
-function fillRandom<View extends ArrayBufferView>(view: View): View {
-  const bytes = new Uint8Array(view.buffer, view.byteOffset, view.byteLength)
-  for (const at of bytes.keys()) bytes[at] = random.below(256)
-  return view
-}
-
-Math.random = () => random.uint32() / 2 ** 32
-Object.assign(crypto, { randomBytes: (size: number) => fillRandom(Buffer.alloc(size)) })
-Object.assign(globalThis.crypto, { getRandomValues: fillRandom })
-
-syncBuiltinESMExports()
 
 // --- the thread pool, and the counters ------------------------------------------------------------------------------
 
@@ -227,14 +135,9 @@ async function settle(): Promise<void> {
 
 /** Moves the clocks forward. Each timer fires at its time, and its work completes before the next one fires. */
 export async function advance(ms: number): Promise<void> {
-  const endMs = nowMs + ms
-  for (;;) {
-    await settle()
-    const [next] = [...pendingTimers].filter(({ dueMs }) => dueMs <= endMs).sort((a, b) => a.dueMs - b.dueMs)
-    nowMs = next?.dueMs ?? endMs
-    if (next === undefined) return
-    next.fire()
-  }
+  const endMs = performance.now() + ms
+  do await settle()
+  while (fireNextTimer(endMs))
 }
 
 /** Moves the clocks forward until this work has ended. */

@@ -3,7 +3,7 @@
  * machine, so it is judged directly.
  *
  * These scenarios run gossip machines alone, in the simulated fleets of their tests. For whole nodes see
- * whole-nodes.ts.
+ * whole-nodes.ts, and for fleets as users run them ../scale.
  */
 import { EventQueue } from '../../src/base/collections/scheduled-event-heap.ts'
 import { prng } from '../../src/base/prng.ts'
@@ -11,8 +11,8 @@ import { Fleet, nodeId, originOf, Overlays, space } from '../../test/support/gos
 import { maxPeerQueueBytes, PeerQueue } from '../../src/gossip/delta-send-queue.ts'
 import type { NodeId } from '../../src/wire/frame-types.ts'
 import { exactly, percentile } from '../harness/measure.ts'
-import type { Figure, Scenario, Series, Spread, Suite } from '../harness/scenario.ts'
-import { idle, lossy, partition, slowNode, wholeFleet } from './whole-nodes.ts'
+import type { Figure, Scenario, Spread, Suite } from '../harness/scenario.ts'
+import { lossy, slowNode } from './whole-nodes.ts'
 
 function spreadOf(values: readonly number[]): Spread {
   return {
@@ -74,8 +74,6 @@ const broadcast: Scenario = {
   measures: `${writers} nodes write at once, round after round; a hop takes 0.2 to 0.8 ms, depending on the pair and on chance. After ${settling} rounds, the hops until the last node has a delta are counted, and the copies of each payload that a node receives.`,
   async run({ quick, progress }) {
     const figures: Figure[] = []
-    const hopPoints: [number, number][] = []
-    const copyPoints: [number, number][] = []
     const floods: string[] = []
     const used = quick ? sizes.filter(({ nodes }) => nodes <= 1000).map((size) => ({ ...size, seeds: 1 })) : sizes
     for (const size of used) {
@@ -99,8 +97,6 @@ const broadcast: Scenario = {
         { name: `copies a node, ${label}`, unit: 'copies', value: copies, goal: { atMost: maxCopies } },
         { name: `notices a node and round, ${label}`, unit: 'frames', value: spreadOf(runs.map((run) => run.notices)) },
       )
-      hopPoints.push([nodes, Math.max(...hops)])
-      copyPoints.push([nodes, copies.median])
       floods.push(
         `${percentile(
           runs.map((run) => run.first),
@@ -108,26 +104,8 @@ const broadcast: Scenario = {
         ).toFixed(1)} at ${label}`,
       )
     }
-    const goals = (of: (size: Size) => number): [number, number][] => used.map((size) => [size.nodes, of(size)])
-    const series: Series[] = [
-      {
-        name: 'hops to all nodes',
-        x: 'nodes',
-        logarithmic: true,
-        points: hopPoints,
-        goal: goals((one) => one.maxHops),
-      },
-      {
-        name: 'payload copies a node',
-        x: 'nodes',
-        logarithmic: true,
-        points: copyPoints,
-        goal: goals((one) => one.maxCopies),
-      },
-    ]
     return {
       figures,
-      series,
       notes: [
         'up to 32 members a full mesh; above that, a tree for each writer over 10 neighbours; all nodes have the same roster, but each has its own view',
         `the first delta of a writer floods its tree, copies a node: ${floods.join(', ')}`,
@@ -140,77 +118,6 @@ const broadcast: Scenario = {
 // --- membership -------------------------------------------------------------------------------------------------
 
 const fleetSize = 100
-/** In one fleet, one after the other. */
-const deaths = 6
-
-/** Kills nodes one after the other, restarts each, and measures when the others notice. */
-function deathsIn(seed: number): { all: number[]; first: number[]; wrong: number; missed: number } {
-  const fleet = new Fleet(seed)
-  const nodes = fleet.startMany(fleetSize)
-  fleet.run(110_000)
-  const all: number[] = []
-  const first: number[] = []
-  let wrong = 0
-  let missed = 0
-  for (let death = 0; death < deaths; death++) {
-    fleet.seen.length = 0
-    const victim = nodes[1 + fleet.random.below(nodes.length - 1)] as NodeId
-    const killedMs = fleet.nowMs
-    fleet.kill(victim)
-    fleet.run(25_000)
-    const dead = fleet.seen.filter(({ state }) => state === 'dead')
-    wrong += dead.filter(({ of }) => of !== victim).length
-    const delays = dead.filter(({ of }) => of === victim).map(({ atMs }) => atMs - killedMs)
-    missed += fleetSize - 1 - delays.length
-    all.push(...delays)
-    first.push(Math.min(...delays))
-    fleet.start(victim)
-    fleet.meet(victim, nodes[0] as NodeId)
-    fleet.run(10_000)
-  }
-  return { all, first, wrong, missed }
-}
-
-const death: Scenario = {
-  name: 'death',
-  measures: `${fleetSize} nodes; one crashes silently. The figure is the time until each of the others declares it dead.`,
-  async run({ quick, progress }) {
-    const seeds = quick ? 4 : 40
-    const runs = Array.from({ length: seeds }, (_, seed) => {
-      progress(`seed ${seed}`)
-      return deathsIn(seed)
-    })
-    const all = runs.flatMap((run) => run.all).map((ms) => ms / 1000)
-    const first = runs.flatMap((run) => run.first).map((ms) => ms / 1000)
-    const sum = (of: (run: (typeof runs)[number]) => number): number => runs.reduce((total, run) => total + of(run), 0)
-    const shares = Array.from({ length: 101 }, (_, at): [number, number] => [percentile(all, at / 100), at])
-    return {
-      figures: [
-        // The median of a few deaths says little, so only full runs have a goal.
-        {
-          name: 'dead for a node, median',
-          unit: 's',
-          value: exactly(percentile(all, 0.5)),
-          ...(quick ? {} : { goal: { atMost: 8 } }),
-        },
-        { name: 'dead for a node, 99 of 100', unit: 's', value: exactly(percentile(all, 0.99)), goal: { atMost: 13 } },
-        { name: 'dead for the first', unit: 's', value: spreadOf(first) },
-        { name: 'others taken for dead', unit: 'nodes', value: exactly(sum((run) => run.wrong)), goal: { atMost: 0 } },
-        {
-          name: 'nodes that never noticed',
-          unit: 'nodes',
-          value: exactly(sum((run) => run.missed)),
-          goal: { atMost: 0 },
-        },
-      ],
-      series: [{ name: 'death known to % of nodes', x: 's', logarithmic: false, points: shares }],
-      notes: [
-        `${deaths * seeds} deaths, each observed by ${fleetSize - 1} nodes`,
-        'no connection breaks at the death, as in a power failure; when one breaks, the node is probed at once',
-      ],
-    }
-  },
-}
 
 function stallsIn(seed: number, rounds: number): { dead: number; suspected: number } {
   const fleet = new Fleet(1000 + seed)
@@ -366,8 +273,8 @@ const slowPeer: Scenario = {
   },
 }
 
-export const scale: Suite = {
-  name: 'scale',
-  description: 'many nodes in virtual time: hops, copies, deaths, stalls, loss, a partition, a slow peer',
-  scenarios: [broadcast, death, stalls, slowPeer, lossy, partition, slowNode, idle, wholeFleet],
+export const gossip: Suite = {
+  name: 'gossip',
+  description: 'the protocols alone, in virtual time: hops, copies, stalls, lost messages, a slow peer',
+  scenarios: [broadcast, stalls, slowPeer, lossy, slowNode],
 }
