@@ -2,7 +2,7 @@
 import { spawn, spawnSync } from 'node:child_process'
 import { once } from 'node:events'
 import { readFileSync, writeFileSync } from 'node:fs'
-import { tmpdir } from 'node:os'
+import { homedir } from 'node:os'
 import { join } from 'node:path'
 import { fileURLToPath } from 'node:url'
 import { parseArgs } from 'node:util'
@@ -70,7 +70,7 @@ function measure(
   const [command = '', ...args] = kind === 'sockets' ? [...inNamespace, ...node] : node
   return inFolder(async (cwd) => {
     const figures: Figure[] = []
-    const env = { NODE_COMPILE_CACHE: join(tmpdir(), 'node-compile-cache'), ...process.env, BENCH_SEED: seed }
+    const env = { NODE_COMPILE_CACHE: join(homedir(), '.cache', 'skein'), ...process.env, BENCH_SEED: seed }
     const child = spawn(command, args, {
       cwd,
       env,
