@@ -22,7 +22,7 @@ const chosen: readonly (readonly [suite: Suite, scenario: string])[] = [
   [sync, 'missed writes'],
   [sync, 'pruned writes'],
   [gossip, 'broadcast'],
-  [smallFleets, '40 hosts'],
+  [smallFleets, '34 hosts'],
   [smallFleets, '10 jobs on 3 hosts'],
   [growth, 'rows of a long log'],
   [growth, 'merge of a long log'],

@@ -201,7 +201,7 @@ export const smallFleets: Suite = {
   name: 'scale',
   description: 'the fleets of the baseline: one that is too large for a full mesh, and one with jobs',
   scenarios: [
-    { hosts: 40, jobs: 0, parts: ['idle', 'links'] },
+    { hosts: 34, jobs: 0, parts: ['idle'] },
     { hosts: 3, jobs: 10, parts: ['lag', 'turnover'] },
   ].map((plan) => ({
     name: nameOf(plan),

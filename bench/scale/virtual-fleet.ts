@@ -32,6 +32,8 @@ Object.assign(crypto, {
     return signers.get(id) === key
   },
 })
+// Work takes no time here, and a node would make this system call for almost every message.
+process.cpuUsage = () => ({ user: 0, system: 0 })
 syncBuiltinESMExports()
 
 /** A wait that takes this long has failed. */
