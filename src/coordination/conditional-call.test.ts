@@ -19,8 +19,8 @@ function read(arrived: (nowMs: number) => number): { readonly endedMs: number; r
   const sent: TurnMessage[] = []
   const context = {
     node: self,
-    ranking: { candidates: () => [self] },
-    liveness: { isSilent: () => false, check: () => undefined },
+    ranking: { of: () => ({ candidates: [self], linked: [], relays: [] }) },
+    liveness: { isSilent: () => false, check: () => undefined, unansweredMs: () => undefined },
     links: { peer: () => undefined },
     send: (_: NodeId, message: TurnMessage) => sent.push(message),
     nextId: () => 1,
@@ -33,7 +33,7 @@ function read(arrived: (nowMs: number) => number): { readonly endedMs: number; r
   for (let nowMs = 0; nowMs < 60_000; nowMs += tickMs) {
     vector.set(origin, Math.floor(arrived(nowMs)))
     if (call.wait({} as LocalHandle, nowMs, () => undefined) === undefined) return { endedMs: nowMs, releasedMs }
-    tickets.timer()
+    tickets.timer(nowMs)
     tickets.step(nowMs)
     for (const message of sent.splice(0)) {
       if (message.kind === 'release') releasedMs = nowMs
@@ -66,8 +66,12 @@ function startedNode(isTransferring: (nowMs: number) => boolean, arrivalMs: numb
   let [nowMs, steps, lastId] = [0, 0, 0]
   const context = {
     node: self,
-    ranking: { candidates: () => [home, self] },
-    liveness: { isSilent: (node: NodeId) => node === home && isHomeSilent, check: () => undefined },
+    ranking: { of: () => ({ candidates: [home, self], linked: [home], relays: [] }) },
+    liveness: {
+      isSilent: (node: NodeId) => node === home && isHomeSilent,
+      check: () => undefined,
+      unansweredMs: () => undefined,
+    },
     links: { peer: (node: NodeId) => (node === home ? link : undefined), send: () => undefined },
     replicaSets: { isAnnounced: () => true },
     send: (to: NodeId, message: TurnMessage) => sent.push([to, message]),
@@ -81,7 +85,7 @@ function startedNode(isTransferring: (nowMs: number) => boolean, arrivalMs: numb
     nowMs += tickMs
     if (isTransferring(nowMs)) steps++
     if (nowMs >= arrivalMs) vector.set(origin, 1)
-    tickets.timer()
+    tickets.timer(nowMs)
     tickets.step(nowMs)
     for (const [to, message] of sent.splice(0)) {
       if (message.kind === 'release') turns.delete(message.id)

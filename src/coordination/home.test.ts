@@ -10,6 +10,7 @@ import { termKey } from '../replica/term-keys.ts'
 import type { NodeId } from '../wire/frame-types.ts'
 import { Home } from './home.ts'
 import type { TurnMessage } from './messages.ts'
+import type { RelayedTurns } from './relayed-turns.ts'
 import { rememberMs } from './timing.ts'
 import type { TurnContext } from './turn-context.ts'
 
@@ -25,9 +26,9 @@ test.for([1, 100])('[OW1] a grant requires the plain writes that the home has in
 
   const [node, asker] = ['a'.repeat(16), 'b'.repeat(16)] as [NodeId, NodeId]
   const send = vi.fn<TurnContext['send']>()
-  const context = { node, send, links: { peer: () => undefined }, ranking: { candidates: () => [node] } }
+  const context = { node, send, links: { peer: () => undefined }, ranking: { of: () => ({ candidates: [node] }) } }
   const space = openReplica(rows).open('s')
-  const home = new Home(context as unknown as TurnContext, space)
+  const home = new Home(context as unknown as TurnContext, space, {} as RelayedTurns)
   home.ask(asker, { kind: 'ask', space: space.id, id: 1, written: ['k'], read: [], hasMoved: false }, 0)
   home.step(0)
   expect(send.mock.calls).toEqual([[asker, { kind: 'grant', space: space.id, id: 1, dots: [dot], isDoubtful: false }]])
@@ -46,8 +47,8 @@ function linkedHome() {
   const link = {}
   const sent: TurnMessage[] = []
   const send = (_: NodeId, message: TurnMessage): unknown => sent.push(message)
-  const context = { node: 'home', send, links: { peer: () => link }, ranking: { candidates: () => ['home'] } }
-  const home = new Home(context as unknown as TurnContext, space)
+  const context = { node: 'home', send, links: { peer: () => link }, ranking: { of: () => ({ candidates: ['home'] }) } }
+  const home = new Home(context as unknown as TurnContext, space, {} as RelayedTurns)
   let id = 0
   return {
     space,

@@ -1,6 +1,7 @@
 /**
  * The home of one space. It gives the nodes their turns in order, and tells each which writes it must have first. It
  * judges no write, and stores nothing. Any node serves as the home for a peer that asks it.
+ * A forwarded request is treated alike, except that it waits in the queue of the next hop instead of this one.
  */
 import { TurnQueue, type TurnKeys } from '../base/collections/turn-queue.ts'
 import { SkeinError } from '../base/errors.ts'
@@ -8,14 +9,15 @@ import type { Delta } from '../crdt/delta.ts'
 import { summarizeCells } from '../crdt/entry-summary.ts'
 import { covers, type Dot, type OriginId, type ReadonlyVector } from '../crdt/version-vector.ts'
 import { winsKey } from '../crdt/wins.ts'
-import { lanBroadcast } from '../gossip/plumtree.ts'
 import type { Peer } from '../node/machine/links.ts'
 import type { Space } from '../replica/space.ts'
 import { holdersOf } from '../replica/term-keys.ts'
 import type { NodeId } from '../wire/frame-types.ts'
+import type { Ranking } from './home-ranking.ts'
 import { listDots, maxDots, type MessageOf } from './messages.ts'
+import type { RelayedTurns } from './relayed-turns.ts'
 import { Removals } from './removals.ts'
-import { maxWaitMs, probeAfterMs, rememberMs, silenceMs } from './timing.ts'
+import { maxWaitMs, orphanedTurnMs, probeAfterMs, rememberMs, silenceMs } from './timing.ts'
 import type { TurnContext } from './turn-context.ts'
 
 /** The number of keys in the requests of one node, beyond which its requests are ignored. Untuned. */
@@ -27,6 +29,10 @@ interface Request extends TurnKeys {
   readonly node: NodeId
   readonly id: number
   readonly askedMs: number
+  /** Whether this node obtains the turn from the home. */
+  readonly isForwarded: boolean
+  /** Whether the asker obtains the turn for another node. */
+  isRelayed: boolean
   grantedMs: number | undefined
 }
 
@@ -48,6 +54,9 @@ export class Home {
   readonly #context: TurnContext
   readonly #space: Space
   readonly #queue = new TurnQueue<Request>()
+  readonly #relayed: RelayedTurns
+  /** The turns whose relay has failed, and when they end. */
+  readonly #orphaned = new Map<Request, number>()
   readonly #askers = new Map<NodeId, Asker>()
   /** By key, oldest first. Their writes may still be on their way. */
   readonly #lastTurns = new Map<string, LastTurn>()
@@ -65,6 +74,8 @@ export class Home {
   /** The writes that polled peers had, and this node lacks. They may concern any entry. */
   readonly #missing = new Map<Peer, readonly Dot[]>()
   #isPollDue = false
+  /** While the ranking is this one, no peer is left to poll. */
+  #polledRanking: Ranking | undefined
   /** When the oldest turn that has ended since the last report of progress was asked for. */
   #oldestEndedMs = Infinity
   #reportedMs = -Infinity
@@ -72,47 +83,57 @@ export class Home {
   /** The baseline that was last sent on each link. */
   readonly #baselines = new WeakMap<Peer, ReadonlyVector>()
 
-  constructor(context: TurnContext, space: Space) {
+  constructor(context: TurnContext, space: Space, relayed: RelayedTurns) {
+    this.#relayed = relayed
     this.#context = context
     this.#space = space
     this.#removals = new Removals(space.vector)
   }
 
   get isIdle(): boolean {
-    return this.#askers.size === 0
+    return this.#askers.size === 0 && this.#orphaned.size === 0
   }
 
-  ask(node: NodeId, { id, written, read, hasMoved }: MessageOf<'ask'>, nowMs: number): void {
+  ask(node: NodeId, message: MessageOf<'ask'> | MessageOf<'forward'>, nowMs: number): void {
+    const { id, written, read } = message
+    const isForwarded = message.kind === 'forward'
     this.#dropIfUnlinked(node, nowMs)
     const asker = this.#askers.get(node) ?? { link: this.#context.links.peer(node), requests: new Map(), keyCount: 0 }
     const keyCount = 1 + written.length + read.length
     if (asker.requests.has(id) || asker.keyCount + keyCount > maxKeysPerNode) return
-    const request = { node, id, written, read, askedMs: nowMs, grantedMs: undefined }
+    const request = { node, id, written, read, askedMs: nowMs, isForwarded, isRelayed: false, grantedMs: undefined }
     this.#askers.set(node, asker)
     asker.requests.set(id, request)
     asker.keyCount += keyCount
+    if (isForwarded)
+      return this.#relayed.add(request, (dots, isDoubtful, atMs) => this.#grant(request, atMs, dots, isDoubtful), nowMs)
     this.#queue.add(request)
-    if (hasMoved) this.pollAgain()
+    // When the home changes, all its askers move at once. One poll serves those that have yet to answer it.
+    const hasAnswered = asker.link === undefined || (this.#polled.has(asker.link) && !this.#awaited.has(node))
+    if (message.hasMoved && hasAnswered) this.pollAgain()
     this.#isPollDue = true
+  }
+
+  markRelayed(node: NodeId, id: number): void {
+    const request = this.#askers.get(node)?.requests.get(id)
+    if (request !== undefined) request.isRelayed = true
   }
 
   /** Some node may have written under another home since the last poll. */
   pollAgain(): void {
     this.#polled = new WeakSet()
+    this.#polledRanking = undefined
     this.#awaited.clear()
     this.#isPollDue = true
   }
 
-  release(node: NodeId, { id, dots }: MessageOf<'release'>, nowMs: number): void {
-    const request = this.#askers.get(node)?.requests.get(id)
+  release(node: NodeId, message: MessageOf<'release'> | MessageOf<'lost'>, nowMs: number): void {
+    const request = this.#askers.get(node)?.requests.get(message.id)
     if (request === undefined) return
-    if (request.grantedMs !== undefined) this.#oldestEndedMs = Math.min(this.#oldestEndedMs, request.askedMs)
-    const [dot] = dots
-    if (dot !== undefined) {
-      this.#remember(request, { dots: [dot], isDoubtful: false, endedMs: nowMs })
-      this.#rememberDependent(request, dot, nowMs)
-    }
+    if (request.grantedMs !== undefined && !request.isForwarded)
+      this.#oldestEndedMs = Math.min(this.#oldestEndedMs, request.askedMs)
     this.#remove(request)
+    this.#end(request, message.kind === 'release' ? message.dots : undefined, nowMs)
   }
 
   /** The replica has applied a delta, or merged a snapshot, which does not say what was removed. */
@@ -148,8 +169,10 @@ export class Home {
       const isExpected = peer === undefined ? !this.#informed.has(node) : this.#polled.has(peer) || !peer.spaces
       if (isExpected && !liveness.isSilent(node) && nowMs - sinceMs < maxWaitMs) continue
       this.#awaited.delete(node)
+      this.#polledRanking = undefined
       this.#isPollDue = true
     }
+    for (const [request, endsMs] of this.#orphaned) if (nowMs >= endsMs) this.#end(request, undefined, nowMs)
     if (nowMs - this.#reportedMs >= silenceMs) this.#reportProgress(nowMs)
   }
 
@@ -157,7 +180,7 @@ export class Home {
   #reportProgress(nowMs: number): void {
     for (const { requests } of this.#askers.values())
       for (const { node, id, askedMs, grantedMs } of requests.values())
-        if (grantedMs === undefined && askedMs >= this.#oldestEndedMs && nowMs - askedMs >= maxWaitMs / 2)
+        if (grantedMs === undefined && askedMs >= this.#oldestEndedMs && nowMs - askedMs >= probeAfterMs)
           this.#context.send(node, { kind: 'advanced', space: this.#space.id, id })
     this.#oldestEndedMs = Infinity
     this.#reportedMs = nowMs
@@ -165,8 +188,9 @@ export class Home {
 
   /** Grants every turn that can begin. */
   step(nowMs: number): void {
-    if (this.#isPollDue) this.#poll(nowMs)
-    if (this.#awaited.size > 0) return
+    // A mere relay must not poll, because its peers would take it for the home.
+    if (this.#isPollDue && !this.#queue.isEmpty) this.#poll(nowMs)
+    if (this.#awaited.size > 0 || this.#relayed.isRecalling) return
     for (const request of this.#queue.takeUnblocked()) if (request.grantedMs === undefined) this.#grant(request, nowMs)
   }
 
@@ -177,15 +201,15 @@ export class Home {
   #poll(nowMs: number): void {
     const { node: self, liveness, ranking, links, send } = this.#context
     this.#isPollDue = false
-    const candidates = ranking.candidates(this.#space)
+    if (this.#polledRanking === ranking.of(this.#space)) return
+    const { candidates, isLarge } = (this.#polledRanking = ranking.of(this.#space))
     this.#informed = new Set(candidates.filter((node) => this.#informed.has(node)))
-    const isMesh = candidates.length <= lanBroadcast.meshMembers
     for (const node of candidates.slice(candidates.indexOf(self) + 1)) {
       if (liveness.isSilent(node) || this.#awaited.has(node)) continue
       const peer = links.peer(node)
       if (peer?.spaces === undefined) {
         // A node that has no link yet may be using another home. In a large space, most never get a link.
-        const isAwaited = peer !== undefined || ((isMesh || ranking.isUnheard(node)) && !this.#informed.has(node))
+        const isAwaited = peer !== undefined || ((!isLarge || ranking.isUnheard(node)) && !this.#informed.has(node))
         if (isAwaited) this.#awaited.set(node, nowMs)
       } else if (peer.spaces.has(this.#space.id) && !this.#polled.has(peer)) {
         this.#polled.add(peer)
@@ -196,11 +220,11 @@ export class Home {
     }
   }
 
-  #grant(request: Request, nowMs: number): void {
+  /** `named` and `isDoubtful` come from the grant that this node has obtained, if the request was forwarded. */
+  #grant(request: Request, nowMs: number, named = this.#missingDots(), isDoubtful = false): void {
     const required = new Map<OriginId, number>()
     const require = ({ origin, seq }: Dot): void => void required.set(origin, Math.max(seq, required.get(origin) ?? 0))
-    let isDoubtful = false
-    this.#missingDots().forEach(require)
+    named.forEach(require)
     for (const memory of [this.#lastTurns, this.#dependents]) forgetOld(memory, nowMs)
     for (const key of request.written) {
       this.#dependents.get(key)?.dots.forEach(require)
@@ -233,7 +257,7 @@ export class Home {
   }
 
   /** The writes of a peer whose link has ended may never arrive. */
-  #missingDots(): Dot[] {
+  #missingDots(): readonly Dot[] {
     for (const [peer, dots] of this.#missing) {
       const missing = dots.filter((dot) => !covers(this.#space.vector, dot))
       if (missing.length > 0 && this.#context.links.peer(peer.node) === peer) this.#missing.set(peer, missing)
@@ -283,8 +307,10 @@ export class Home {
     const { link, requests } = this.#askers.get(node) as Asker
     const isLinked = link === this.#context.links.peer(node)
     for (const request of requests.values()) {
-      if (request.grantedMs !== undefined) this.#remember(request, { dots: [], isDoubtful: true, endedMs: nowMs })
       this.#remove(request)
+      if (request.isRelayed && request.grantedMs !== undefined)
+        this.#orphaned.set(request, request.grantedMs + orphanedTurnMs)
+      else this.#end(request, undefined, nowMs)
       if (isLinked)
         this.#context.send(node, { kind: 'refuse', space: this.#space.id, id: request.id, lacksSpace: false })
     }
@@ -295,7 +321,19 @@ export class Home {
     asker.requests.delete(request.id)
     asker.keyCount -= 1 + request.written.length + request.read.length
     if (asker.requests.size === 0) this.#askers.delete(request.node)
+  }
+
+  /** Passes the turn on. `dots` has the write that was made, if any. It is undefined if the asker has failed. */
+  #end(request: Request, dots: readonly Dot[] | undefined, nowMs: number): void {
+    this.#orphaned.delete(request)
+    if (request.isForwarded) return this.#relayed.end(request, dots, nowMs)
     this.#queue.remove(request)
+    const dot = dots?.[0]
+    if (dot !== undefined) {
+      this.#remember(request, { dots: [dot], isDoubtful: false, endedMs: nowMs })
+      this.#rememberDependent(request, dot, nowMs)
+    } else if (dots === undefined && request.grantedMs !== undefined)
+      this.#remember(request, { dots: [], isDoubtful: true, endedMs: nowMs })
   }
 }
 

@@ -3,6 +3,7 @@
  * slow, is reachable only through others, or lacks this feature. A write cannot wait for any of those.
  */
 import { isActive } from '../gossip/member-table.ts'
+import type { Peer } from '../node/machine/links.ts'
 import type { ProtocolContext } from '../node/machine/protocol.ts'
 import type { NodeId } from '../wire/frame-types.ts'
 import type { TurnMessage } from './messages.ts'
@@ -14,15 +15,21 @@ const repeatMs = 1_000
 interface Probe {
   readonly id: number
   readonly sentMs: number
+  readonly timeoutMs: number
   isAnswered: boolean
 }
 
 export class Liveness {
+  /** Grows whenever the set of silent peers changes. */
+  version = 0
   readonly #context: Pick<ProtocolContext, 'node' | 'links' | 'membership'>
   readonly #send: (to: NodeId, message: TurnMessage) => void
   /** The latest ping to each peer that is being checked, or is silent. */
   readonly #probes = new Map<NodeId, Probe>()
   readonly #silent = new Set<NodeId>()
+  readonly #canRelay = new WeakMap<Peer, boolean>()
+  /** The links on which this node has said that it relays. */
+  readonly #offered = new WeakSet<Peer>()
   #lastId = 0
 
   constructor(
@@ -49,9 +56,20 @@ export class Liveness {
     return this.#silent.has(node)
   }
 
+  /** Returns the age of the latest ping to a peer, unless it has been answered. */
+  unansweredMs(node: NodeId, nowMs: number): number | undefined {
+    const probe = this.#probes.get(node)
+    return probe?.isAnswered === false ? nowMs - probe.sentMs : undefined
+  }
+
+  /** Reports whether the peer accepts `forward`. Returns undefined until it has answered a ping on this link. */
+  canRelay(peer: Peer): boolean | undefined {
+    return this.#canRelay.get(peer)
+  }
+
   /** Pings a peer on which this node is waiting, unless it has just done so. */
-  check(node: NodeId, nowMs: number): void {
-    if (node !== this.#context.node && !this.#probes.has(node)) this.#ping(node, nowMs)
+  check(node: NodeId, nowMs: number, timeoutMs?: number): void {
+    if (node !== this.#context.node && !this.#probes.has(node)) this.#ping(node, nowMs, timeoutMs)
   }
 
   /** The peer has a new link, on which it may answer. */
@@ -59,16 +77,30 @@ export class Liveness {
     if (this.#probes.has(node)) this.#ping(node, nowMs)
   }
 
-  answered(node: NodeId, id: number, nowMs: number): void {
+  pinged(peer: Peer, id: number): void {
+    if (!this.#offered.has(peer)) this.#send(peer.node, { kind: 'relays' })
+    this.#offered.add(peer)
+    this.#send(peer.node, { kind: 'pong', id })
+  }
+
+  offersToRelay(peer: Peer): void {
+    this.#canRelay.set(peer, true)
+  }
+
+  answered(peer: Peer, id: number, nowMs: number): void {
+    const { node } = peer
+    if (!this.#canRelay.has(peer)) this.#canRelay.set(peer, false)
     const probe = this.#probes.get(node)
     if (probe?.id !== id) return
     probe.isAnswered = true
-    if (nowMs - probe.sentMs < probeTimeoutMs) this.#silent.delete(node)
+    if (nowMs - probe.sentMs < probeTimeoutMs && this.#silent.delete(node)) this.version++
   }
 
   /** Gives the peer another chance. */
   reset(node: NodeId): void {
-    if (this.#silent.delete(node)) this.#probes.delete(node)
+    if (!this.#silent.delete(node)) return
+    this.#probes.delete(node)
+    this.version++
   }
 
   timer(nowMs: number): void {
@@ -76,17 +108,20 @@ export class Liveness {
       if (nowMs < this.#dueMs(node, probe)) continue
       if (!this.#silent.has(node)) {
         if (probe.isAnswered) this.#probes.delete(node)
-        else this.#silent.add(node)
+        else {
+          this.#silent.add(node)
+          this.version++
+        }
       } else if (this.#isKnownGone(node)) this.reset(node)
       else this.#ping(node, nowMs)
     }
   }
 
-  #dueMs(node: NodeId, { sentMs, isAnswered }: Probe): number {
+  #dueMs(node: NodeId, { sentMs, timeoutMs, isAnswered }: Probe): number {
     if (isAnswered) return sentMs + probeAfterMs
     const { links, membership } = this.#context
     if (!this.#silent.has(node))
-      return sentMs + (membership.members().next().done === true ? firstLinkTimeoutMs : probeTimeoutMs)
+      return sentMs + (membership.members().next().done === true ? firstLinkTimeoutMs : timeoutMs)
     // A node that was never heard of, or has been forgotten, has no address.
     return (links.peer(node) ?? membership.member(node)) === undefined ? Infinity : sentMs + repeatMs
   }
@@ -96,9 +131,9 @@ export class Liveness {
     return this.#context.links.peer(node) === undefined && member !== undefined && !isActive(member)
   }
 
-  #ping(node: NodeId, nowMs: number): void {
+  #ping(node: NodeId, nowMs: number, timeoutMs: number = probeTimeoutMs): void {
     const id = ++this.#lastId
-    this.#probes.set(node, { id, sentMs: nowMs, isAnswered: false })
+    this.#probes.set(node, { id, sentMs: nowMs, timeoutMs, isAnswered: false })
     this.#send(node, { kind: 'ping', id })
   }
 }

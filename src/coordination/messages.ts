@@ -13,7 +13,7 @@ interface RequestName {
 }
 
 interface Bodies {
-  /** Asks the home for a turn. `hasMoved`: the sender's previous request went to another home, or over another link. */
+  /** Asks the home for a turn. `hasMoved`: the sender's previous request went to another home. */
   readonly ask: RequestName & TurnKeys & { readonly hasMoved: boolean }
   /** The turn begins once the receiver has `dots`. `isDoubtful`: a write may exist that they do not name. */
   readonly grant: RequestName & { readonly dots: readonly Dot[]; readonly isDoubtful: boolean }
@@ -31,6 +31,14 @@ interface Bodies {
   readonly baseline: { readonly space: SpaceId; readonly dots: readonly Dot[] }
   /** The request still waits, but earlier turns have ended. */
   readonly advanced: RequestName
+  /** Asks the receiver to obtain a turn from the home. It is answered like `ask`. */
+  readonly forward: RequestName & TurnKeys
+  /** The sender accepts `forward`. It precedes the first `pong` on a link. */
+  readonly relays: object
+  /** Follows a request that the sender has made for another node, which can outlive the sender. */
+  readonly relayed: RequestName
+  /** Precedes a `release`. The node that had the turn has failed, and may have written. */
+  readonly lost: RequestName
 }
 
 export type MessageOf<Kind extends keyof Bodies> = Bodies[Kind] & { readonly kind: Kind }
@@ -61,6 +69,10 @@ const bodies: { readonly [Kind in keyof Bodies]: Part<Bodies[Kind]> } = {
   pong: recordPart({ id: uint }),
   baseline: recordPart({ space: spaceId, dots }),
   advanced: recordPart(name),
+  forward: recordPart({ ...name, written: keys, read: keys }),
+  relays: recordPart({}),
+  relayed: recordPart(name),
+  lost: recordPart(name),
 }
 const kinds = Object.keys(bodies) as readonly (keyof Bodies)[]
 

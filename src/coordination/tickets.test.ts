@@ -15,22 +15,22 @@ function ownHome() {
   let [nowMs, lastId] = [0, 0]
   const context = {
     node,
-    ranking: { candidates: () => [node] },
-    liveness: { isSilent: () => false, check: () => undefined },
+    ranking: { of: () => ({ candidates: [node], linked: [], relays: [] }) },
+    liveness: { isSilent: () => false, check: () => undefined, unansweredMs: () => undefined },
     links: { peer: () => undefined },
     send: (_: NodeId, message: TurnMessage) => sent.push(message),
     nextId: () => ++lastId,
     catchUpSteps: () => 0,
   } as unknown as TurnContext
   const tickets = new Tickets(context, space)
-  const home = new Home(context, space)
+  const home = new Home(context, space, tickets.relayed)
   const tick = (): void => {
     nowMs += tickMs
     for (const message of sent.splice(0)) {
       if (message.kind === 'ask') home.ask(node, message, nowMs)
       if (message.kind === 'release') home.release(node, message, nowMs)
       if (message.kind === 'grant') tickets.granted(node, message, nowMs)
-      if (message.kind === 'advanced') tickets.advanced(node, message)
+      if (message.kind === 'advanced') tickets.advanced(node, message, nowMs)
     }
     for (const role of [home, tickets]) {
       role.timer(nowMs)

@@ -12,11 +12,11 @@ import type { Space } from '../replica/space.ts'
 import type { NodeId } from '../wire/frame-types.ts'
 import { maxDots, type MessageOf } from './messages.ts'
 import { MissedWrites } from './missed-writes.ts'
+import { RelayedTurns } from './relayed-turns.ts'
+import { Route } from './route.ts'
 import { lingerMs, maxHoldMs, maxWaitMs, probeAfterMs, pullAfterMs, silenceMs, tickMs } from './timing.ts'
 import type { TurnContext } from './turn-context.ts'
 
-/** A node that finds this many candidates silent acts as its own home. */
-const maxSkippedHomes = 3
 /**
  * How many tickets of a space are in progress at once. A burst of writes would otherwise queue so many messages that the
  * timeouts took it for a fault. Untuned.
@@ -76,13 +76,8 @@ interface LateWrite {
   readonly isRepeated: boolean
 }
 
-interface ChosenHome {
-  readonly node: NodeId
-  /** Undefined for this node, and until a link is up. */
-  readonly link: Peer | undefined
-}
-
 export class Tickets {
+  readonly relayed: RelayedTurns
   readonly #context: TurnContext
   readonly #space: Space
   readonly #byName = new Map<string, Ticket>()
@@ -95,11 +90,11 @@ export class Tickets {
   /** The tickets that are kept although no call waits. */
   readonly #lingering = new Set<Ticket>()
   readonly #granted = new Set<Ticket>()
-  #home: ChosenHome | undefined
-  #isStandIn = false
-  #hasMoved = false
-  /** The peers that were taken for holders of this new space, and have said that they are not. */
-  readonly #nonHolders = new Set<NodeId>()
+  readonly #route: Route
+  /** When this node, if it has no address, has last written in a turn. Undefined once a host has answered since. */
+  #wroteMs: number | undefined
+  /** Whether a call has used its turn since the last step. */
+  #hasWritten = false
   /** The write for which a turn has waited in vain, by origin. */
   readonly #overdue = new Map<OriginId, LateWrite>()
   /** By link, the part of a home's baseline that this node lacked when it last checked. */
@@ -112,11 +107,13 @@ export class Tickets {
   constructor(context: TurnContext, space: Space) {
     this.#context = context
     this.#space = space
+    this.#route = new Route(context, space)
+    this.relayed = new RelayedTurns(context, space, this.#route)
     this.#missed = new MissedWrites(context.catchUpSteps)
   }
 
   get isIdle(): boolean {
-    return this.#byName.size === 0
+    return this.#byName.size === 0 && this.relayed.isIdle && this.#wroteMs === undefined
   }
 
   /** Whether the calls are waiting for writes that this node missed before it started. */
@@ -161,6 +158,7 @@ export class Tickets {
     const ticket = this.#byName.get(nameOf(keys))
     if (ticket?.state.kind !== 'open') return
     ticket.state.isUsed = true
+    this.#hasWritten = true
     ticket.wasRejected = false
     ticket.blockedSinceMs = undefined
     this.#keep(ticket, 0)
@@ -205,37 +203,45 @@ export class Tickets {
   }
 
   granted(from: NodeId, grant: MessageOf<'grant'>, nowMs: number): void {
-    const ticket = this.#byId.get(grant.id)
-    if (from !== this.#home?.node || ticket?.state.kind !== 'asked') return
-    const { link } = this.#home
+    if (from !== this.#route.hop?.node) return
+    const { link } = this.#route.hop
     const baseline = (link && this.#baselines.get(link))?.filter((dot) => !covers(this.#space.vector, dot)) ?? []
     if (link !== undefined) this.#baselines.set(link, baseline)
-    ticket.state = { kind: 'granted', sinceMs: nowMs, grant: { ...grant, dots: [...baseline, ...grant.dots] } }
+    const dots = [...baseline, ...grant.dots]
+    this.relayed.granted(grant.id, dots, grant.isDoubtful || this.#route.isStandIn, nowMs)
+    const ticket = this.#byId.get(grant.id)
+    if (ticket?.state.kind !== 'asked') return
+    ticket.state = { kind: 'granted', sinceMs: nowMs, grant: { ...grant, dots } }
     this.#granted.add(ticket)
     this.#due.add(ticket)
   }
 
   /** A long queue that advances is no fault. */
-  advanced(from: NodeId, { id }: MessageOf<'advanced'>): void {
+  advanced(from: NodeId, { id }: MessageOf<'advanced'>, nowMs: number): void {
+    if (from !== this.#route.hop?.node) return
+    this.relayed.advanced(id, nowMs)
     const ticket = this.#byId.get(id)
-    if (from === this.#home?.node && ticket?.state.kind === 'asked') ticket.blockedSinceMs = undefined
+    if (ticket?.state.kind === 'asked') ticket.blockedSinceMs = undefined
   }
 
   refused(from: NodeId, { id, lacksSpace }: MessageOf<'refuse'>): void {
+    if (from !== this.#route.hop?.node) return
+    if (lacksSpace) this.#route.lacksSpace(from)
+    this.relayed.refused(id)
     const ticket = this.#byId.get(id)
-    if (from !== this.#home?.node || ticket === undefined) return
-    if (lacksSpace) this.#nonHolders.add(from)
-    this.#requeue(ticket)
+    if (ticket !== undefined) this.#requeue(ticket)
   }
 
   /** A node acts as the home, and will know only the writes made so far. So no turn from another home may be used. */
   polledBy(node: NodeId): void {
-    if (node !== this.#home?.node) this.requeueAll()
+    this.#route.polledBy(node)
+    if (node !== this.#route.hop?.node) this.requeueAll()
   }
 
   /** Gives up every turn and asks again, because the home may have passed the turns on. */
   requeueAll(): void {
     for (const ticket of this.#byId.values()) this.#requeue(ticket)
+    this.relayed.requeueAll()
   }
 
   /** Gives up all tickets, and wakes their calls. */
@@ -246,8 +252,15 @@ export class Tickets {
     }
   }
 
-  timer(): void {
+  timer(nowMs: number): void {
     for (const ticket of [...this.#inProgress, ...this.#lingering]) this.#due.add(ticket)
+    if (this.relayed.isIdle && this.#wroteMs === undefined) return
+    this.#route.update(() => this.requeueAll())
+    const { longestWaitMs, late } = this.relayed.timer(nowMs)
+    if (longestWaitMs >= probeAfterMs) this.#route.check(nowMs)
+    if (late.length > 0 && nowMs - this.#pulledMs >= pullAfterMs) this.#pull(late, nowMs)
+    // Only its host has this node's write. If that has failed, another must get the write before the turn passes on.
+    if (nowMs - (this.#wroteMs ?? nowMs) >= probeAfterMs && this.#route.check(nowMs)) this.#wroteMs = undefined
   }
 
   step(nowMs: number): void {
@@ -257,23 +270,22 @@ export class Tickets {
       for (const ticket of this.#backlog) ticket.blockedSinceMs = undefined
     }
     if (this.#missed?.isCaughtUp(nowMs) === true) this.#missed = undefined
+    if (this.#hasWritten && this.#context.address === '' && this.#route.hop?.isRelay === true) this.#wroteMs = nowMs
+    this.#hasWritten = false
     this.#admit()
-    if (this.#due.size === 0) return
-    const candidates = this.#candidates()
-    const home = this.#chooseHome(candidates)
+    if (this.#due.size === 0 && this.relayed.isIdle) return
+    this.#route.update(() => this.requeueAll())
+    this.relayed.step(nowMs)
     let longestWaitMs = 0
     while (this.#due.size > 0) {
       for (const ticket of this.#due) {
-        this.#advance(ticket, home, nowMs)
+        this.#advance(ticket, nowMs)
         this.#due.delete(ticket)
         longestWaitMs = Math.max(longestWaitMs, nowMs - (ticket.waitingSinceMs ?? nowMs))
       }
       this.#admit()
     }
-    if (longestWaitMs < probeAfterMs) return
-    // Check the possible stand-ins at the same time, so that a node that is cut off waits only once.
-    for (const [rank, node] of candidates.entries())
-      if (rank < maxSkippedHomes || this.#context.links.peer(node)) this.#context.liveness.check(node, nowMs)
+    if (longestWaitMs >= probeAfterMs) this.#route.check(nowMs)
   }
 
   /**
@@ -294,26 +306,7 @@ export class Tickets {
     }
   }
 
-  #candidates(): NodeId[] {
-    const { ranking, replicaSets } = this.#context
-    for (const node of this.#nonHolders)
-      if (replicaSets.holds(this.#space, node) === true) this.#nonHolders.delete(node)
-    return ranking.candidates(this.#space).filter((node) => !this.#nonHolders.has(node))
-  }
-
-  #chooseHome(candidates: readonly NodeId[]): ChosenHome {
-    const { node: self, liveness, links } = this.#context
-    const node = candidates.slice(0, maxSkippedHomes).find((candidate) => !liveness.isSilent(candidate)) ?? self
-    const peer = links.peer(node)
-    const link = peer?.spaces === undefined ? undefined : peer
-    this.#isStandIn = node !== candidates[0]
-    if (this.#home?.node === node && this.#home.link === link) return this.#home
-    this.requeueAll()
-    this.#hasMoved ||= this.#home !== undefined
-    return (this.#home = { node, link })
-  }
-
-  #advance(ticket: Ticket, home: ChosenHome, nowMs: number): void {
+  #advance(ticket: Ticket, nowMs: number): void {
     if (ticket.keepForMs !== undefined) ticket.keepUntilMs = nowMs + ticket.keepForMs
     ticket.keepForMs = undefined
     if (ticket.sleepers.length === 0 && nowMs >= ticket.keepUntilMs) return this.#remove(ticket)
@@ -331,19 +324,10 @@ export class Tickets {
     if (nowMs - (ticket.blockedSinceMs ??= nowMs) >= maxWaitMs) return this.#open(ticket, true, nowMs)
     if (state.kind === 'granted') return this.#openIfCaughtUp(ticket, state, nowMs)
     if (state.kind === 'asked') return
-    const { node: self, replicaSets, liveness } = this.#context
-    // The home must have heard of a new space before it is asked.
-    if (home.node === self || (home.link && replicaSets.isAnnounced(this.#space))) this.#ask(ticket, home.node)
-    else if (home.link === undefined) liveness.check(home.node, nowMs)
-  }
-
-  #ask(ticket: Ticket, home: NodeId): void {
-    const id = (ticket.id = this.#context.nextId())
-    this.#byId.set(id, ticket)
+    ticket.id = this.#route.ask(ticket.keys, nowMs)
+    if (ticket.id === undefined) return
+    this.#byId.set(ticket.id, ticket)
     ticket.state = { kind: 'asked' }
-    const { written, read } = ticket.keys
-    this.#context.send(home, { kind: 'ask', space: this.#space.id, id, written, read, hasMoved: this.#hasMoved })
-    this.#hasMoved = false
   }
 
   #openIfCaughtUp(ticket: Ticket, { grant, sinceMs }: TicketState & { kind: 'granted' }, nowMs: number): void {
@@ -354,7 +338,7 @@ export class Tickets {
       return
     }
     for (const dot of awaited) this.#markOverdue(dot, nowMs)
-    this.#open(ticket, missing.length > 0 || grant.isDoubtful || this.#isStandIn, nowMs)
+    this.#open(ticket, missing.length > 0 || grant.isDoubtful || this.#route.isStandIn, nowMs)
   }
 
   /**
@@ -366,7 +350,8 @@ export class Tickets {
     const origins = [...new Set([...awaited.map(({ origin }) => origin), ...vector.keys()])]
     const after = origins.slice(0, wireLimits.ihaveDots).map((origin) => ({ origin, seq: vector.get(origin) ?? 0 }))
     this.#pulledMs = nowMs
-    if (this.#home?.link) this.#context.links.send(this.#home.node, { kind: 'pull', space: id, after, graft: false })
+    if (this.#route.hop?.link)
+      this.#context.links.send(this.#route.hop.node, { kind: 'pull', space: id, after, graft: false })
   }
 
   #open(ticket: Ticket, withoutTurn: boolean, nowMs: number): void {
@@ -383,10 +368,10 @@ export class Tickets {
   /** Decides whether a ticket that is about to open must first wait for the writes that this node has missed. */
   #mustCatchUp({ state, blockedSinceMs }: Ticket, missing: readonly Dot[], nowMs: number): boolean {
     if (this.#missed === undefined) return false
-    const { node: self, links, liveness } = this.#context
-    const linked = this.#candidates().filter((node) => links.peer(node) !== undefined)
+    const { node: self, liveness } = this.#context
+    const linked = this.#route.linkedHolders
     // A grant of its own proves nothing unless a peer has answered. The answers may be queued behind the transfer.
-    const isInformed = this.#home?.node !== self || linked.some((node) => !liveness.isSilent(node))
+    const isInformed = this.#route.hop?.node !== self || linked.some((node) => !liveness.isSilent(node))
     if (state.kind === 'granted' && isInformed && missing.length === 0) {
       this.#missed.hadTurn(nowMs)
       return false
@@ -438,9 +423,9 @@ export class Tickets {
 
   #release(ticket: Ticket): void {
     const { id, state } = ticket
-    if (id === undefined || this.#home === undefined) return
+    if (id === undefined || this.#route.hop === undefined) return
     const dots = state.kind === 'open' && state.isUsed && this.#lastOwnWrite ? [this.#lastOwnWrite] : []
-    this.#context.send(this.#home.node, { kind: 'release', space: this.#space.id, id, dots })
+    this.#context.send(this.#route.hop.node, { kind: 'release', space: this.#space.id, id, dots })
     this.#byId.delete(id)
     this.#granted.delete(ticket)
     ticket.id = undefined

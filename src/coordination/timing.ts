@@ -4,6 +4,8 @@
 export const probeAfterMs = 100
 /** How long the peer then has to answer. Nodes whose round trip is longer do not coordinate. */
 export const probeTimeoutMs = 400
+/** The same for a home that must be dialled, in a large space. It has the handshakes of dozens of hosts to answer. */
+export const dialTimeoutMs = 1_000
 /** The same on a node that has just started, and has met no peer yet. Its first link takes several round trips. */
 export const firstLinkTimeoutMs = 1_500
 /** The longest wait for a peer that has failed, or for a write that does not arrive. */
@@ -14,6 +16,8 @@ export const pullAfterMs = 50
 export const lingerMs = 50
 /** How long a node keeps a turn for calls that it has woken, and a place for a client that keeps retrying. */
 export const maxHoldMs = 250
+/** How long a turn lasts whose relay has failed. Its holder needs the time to pass its write to another host. */
+export const orphanedTurnMs = 900
 /** Ends any turn, and any wait for peers during which the queue does not advance. */
 export const maxWaitMs = 2_000
 /** Ends the wait of a call on a node that is too busy to use its turns. It is also the default timeout of a write. */

@@ -8,7 +8,7 @@ import type { Protocol, ProtocolContext } from '../node/machine/protocol.ts'
 import type { ContentChange } from '../replica/replica.ts'
 import type { Space } from '../replica/space.ts'
 import { encodeMessage, type Channel } from '../wire/channels.ts'
-import type { NodeId } from '../wire/frame-types.ts'
+import type { NodeId, SpaceId } from '../wire/frame-types.ts'
 import { HomeRanking } from './home-ranking.ts'
 import { Home } from './home.ts'
 import { Liveness } from './liveness.ts'
@@ -36,6 +36,8 @@ export class TurnProtocol implements Protocol<TurnMessage | undefined> {
   readonly #busy = new Set<Tickets | Home>()
   readonly #outbox = new Map<NodeId, TurnMessage[]>()
   readonly #arrived: NodeId[] = []
+  /** The polls that this node has yet to answer. */
+  readonly #polls = new Map<string, { readonly from: NodeId; readonly id: SpaceId }>()
   #lastId = 0
   /** How far the protocol's clock is behind the machine's. */
   #stalledMs = 0
@@ -45,7 +47,7 @@ export class TurnProtocol implements Protocol<TurnMessage | undefined> {
   #lastStepMs = Infinity
 
   constructor(machine: ProtocolContext) {
-    const { node, links, replicaSets, catchUpSteps } = machine
+    const { node, address, links, replicaSets, catchUpSteps } = machine
     const send = (to: NodeId, message: TurnMessage): void => {
       const queued = this.#outbox.get(to)
       if (queued === undefined) this.#outbox.set(to, [message])
@@ -56,7 +58,7 @@ export class TurnProtocol implements Protocol<TurnMessage | undefined> {
     const failed = machine.failed.bind(machine)
     const nextId = (): number => ++this.#lastId
     this.#machine = machine
-    this.#context = { node, links, replicaSets, catchUpSteps, failed, liveness, ranking, send, nextId }
+    this.#context = { node, address, links, replicaSets, catchUpSteps, failed, liveness, ranking, send, nextId }
   }
 
   /** Returns the tickets of a space. The machine must take a step after any call of their methods. */
@@ -83,7 +85,13 @@ export class TurnProtocol implements Protocol<TurnMessage | undefined> {
 
   receive(peer: Peer, message: TurnMessage | undefined, nowMs: number): void {
     this.#activate()
-    if (message !== undefined) this.#receive(peer.node, message, this.#clock(nowMs))
+    if (message === undefined) return
+    const { liveness } = this.#context
+    const clockMs = this.#clock(nowMs)
+    if (message.kind === 'ping') liveness.pinged(peer, message.id)
+    else if (message.kind === 'pong') liveness.answered(peer, message.id, clockMs)
+    else if (message.kind === 'relays') liveness.offersToRelay(peer)
+    else this.#receive(peer.node, message, clockMs)
   }
 
   #activate(): void {
@@ -115,31 +123,35 @@ export class TurnProtocol implements Protocol<TurnMessage | undefined> {
       return tickets?.changed(applied?.delta, applied?.own === true)
     }
     tickets?.close()
+    for (const role of [tickets, this.#homes.get(change.space)]) if (role !== undefined) this.#busy.delete(role)
     this.#tickets.delete(change.space)
     this.#homes.delete(change.space)
   }
 
   #receive(from: NodeId, message: TurnMessage, nowMs: number): void {
     const { liveness, links, send } = this.#context
-    if (message.kind === 'ping') return send(from, { kind: 'pong', id: message.id })
-    if (message.kind === 'pong') return liveness.answered(from, message.id, nowMs)
+    if (!('space' in message)) return
     const space = this.#machine.replica.byId(message.space)
     switch (message.kind) {
       case 'ask':
+      case 'forward':
         if (space !== undefined) return this.#homeOf(space).ask(from, message, nowMs)
         return send(from, { kind: 'refuse', space: message.space, id: message.id, lacksSpace: true })
+      case 'relayed':
+        return space && this.#homes.get(space)?.markRelayed(from, message.id)
+      case 'lost':
       case 'release':
         return space && this.#homes.get(space)?.release(from, message, nowMs)
       case 'grant':
         return space && this.#tickets.get(space)?.granted(from, message, nowMs)
       case 'advanced':
-        return space && this.#tickets.get(space)?.advanced(from, message)
+        return space && this.#tickets.get(space)?.advanced(from, message, nowMs)
       case 'refuse':
         return space && this.#tickets.get(space)?.refused(from, message)
       case 'poll':
         liveness.reset(from)
         if (space !== undefined) this.#tickets.get(space)?.polledBy(from)
-        return send(from, { kind: 'vector', space: message.space, dots: listDots(space?.vector) })
+        return void this.#polls.set(from + message.space, { from, id: message.space })
       case 'baseline':
         return space && this.#tickets.get(space)?.setBaseline(links.peer(from) as Peer, message.dots)
       case 'vector':
@@ -148,8 +160,9 @@ export class TurnProtocol implements Protocol<TurnMessage | undefined> {
   }
 
   #homeOf(space: Space): Home {
+    const { relayed } = this.ticketsOf(space)
     let home = this.#homes.get(space)
-    if (home === undefined) this.#homes.set(space, (home = new Home(this.#context, space)))
+    if (home === undefined) this.#homes.set(space, (home = new Home(this.#context, space, relayed)))
     this.#busy.add(home)
     return home
   }
@@ -162,6 +175,7 @@ export class TurnProtocol implements Protocol<TurnMessage | undefined> {
       liveness.timer(nowMs)
       for (const role of this.#busy) role.timer(nowMs)
     }
+    this.#answerPolls()
     for (;;) {
       for (const role of this.#busy) role.step(nowMs)
       const own = this.#outbox.get(self)
@@ -176,6 +190,16 @@ export class TurnProtocol implements Protocol<TurnMessage | undefined> {
     if (wasTiming && this.#isTiming && !isTick) return
     this.#tickAt = this.#isTiming ? nowMs + tickMs : liveness.wakeAt
     this.wakeAt = this.#stalledMs + this.#tickAt
+  }
+
+  /** A relay answers for its peers too, so it must first have the writes that they have made under other homes. */
+  #answerPolls(): void {
+    for (const [name, { from, id }] of this.#polls) {
+      const space = this.#machine.replica.byId(id)
+      if (space !== undefined && this.#tickets.get(space)?.relayed.isRecalling === true) continue
+      this.#polls.delete(name)
+      this.#context.send(from, { kind: 'vector', space: id, dots: listDots(space?.vector) })
+    }
   }
 
   /** Only a ping dials its receiver. Any other message is meaningless on a later link. */

@@ -326,6 +326,10 @@ const turns: Target = {
       { kind: 'pong', id: 70_000 },
       { kind: 'baseline', space: name.space, dots },
       { kind: 'advanced', ...name },
+      { kind: 'forward', ...name, written: ['k'], read: ['task-1'] },
+      { kind: 'relays' },
+      { kind: 'relayed', ...name },
+      { kind: 'lost', ...name },
     ]
     return messages.map((message) => encodeMessage(turnsChannel, message).body)
   },

@@ -102,7 +102,10 @@ export class Machine {
       fleetTime: (nowMs) => replica.wall.now(wall(nowMs)),
       event: (event) => this.#event(event),
       departed: (member, nowMs) => this.#stepPresence({ kind: 'departed', node: member }, nowMs),
-      ringsChanged: (nowMs) => this.#gossip.handle({ kind: 'roster' }, nowMs),
+      ringsChanged: (nowMs) => {
+        this.replicaSets.changed()
+        this.#gossip.handle({ kind: 'roster' }, nowMs)
+      },
     })
     const { membership, retired, rings } = this.#members
     this.membership = membership
@@ -375,6 +378,7 @@ export class Machine {
   #linkUp(peer: Peer, nowMs: number): void {
     const { node, epoch } = peer
     this.#event({ kind: 'peer', node, state: 'up' })
+    this.replicaSets.changed()
     this.announcements.linkUp(peer)
     this.#members.linkUp(peer, nowMs)
     this.names.linkUp(peer)
@@ -512,6 +516,7 @@ export class Machine {
     }
     if (isFirst) this.#gossip.handle({ kind: 'linked', node }, nowMs)
     this.replica.frontier.holds(node, spaces, changed)
+    this.replicaSets.changed()
     this.#sync.holds(node, spaces)
     this.#sync.sendDigests(node, added)
     this.#stepPresence({ kind: 'holds', node, spaces: added }, nowMs)

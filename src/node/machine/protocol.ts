@@ -51,7 +51,7 @@ export interface ProtocolContext {
   readonly rows: RowReader
   readonly links: Pick<Links, 'peer' | 'peers' | 'send' | 'sendAll' | 'fault'>
   readonly membership: Pick<Membership, 'member' | 'members'>
-  readonly replicaSets: Pick<ReplicaSets, 'of' | 'holds' | 'isNew' | 'isAnnounced' | 'possibleHosts'>
+  readonly replicaSets: Pick<ReplicaSets, 'of' | 'holds' | 'isNew' | 'isAnnounced' | 'possibleHosts' | 'version'>
   readonly names: Pick<WriterNames, 'memberOf' | 'isBorrower' | 'writesUnder' | 'keepOrigin'>
   /** The protocol's own id for `scan` outputs. It is negative, because anti-entropy numbers its scans from 1. */
   readonly scan: number

@@ -32,9 +32,23 @@ export class ReplicaSets {
   /** When each list of a member's spaces stopped being updated, because its link closed. */
   readonly #closedMs = new WeakMap<ReadonlySet<SpaceId>, number>()
   #lastTimerMs = -Infinity
+  #version = 0
+  #lastRoster: readonly NodeId[] = []
 
   constructor(host: ReplicaSetsHost) {
     this.#host = host
+  }
+
+  /** Grows whenever the roster, a member, a link or a peer's list of spaces changes. */
+  get version(): number {
+    const { roster } = this.#host.frontier
+    if (roster !== this.#lastRoster) this.changed()
+    this.#lastRoster = roster
+    return this.#version
+  }
+
+  changed(): void {
+    this.#version++
   }
 
   announced(space: SpaceId, nowMs: number): void {
@@ -48,6 +62,7 @@ export class ReplicaSets {
   }
 
   linkDown({ spaces }: Peer, nowMs: number): void {
+    this.changed()
     if (spaces !== undefined) this.#closedMs.set(spaces, nowMs)
   }
 

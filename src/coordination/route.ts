@@ -1,0 +1,125 @@
+/**
+ * Where this node sends its requests for turns in one space. A host of a small space asks the home. In a large space, a
+ * host without a link to the home asks a *relay*: a linked host that ranks before it, and so is a step closer. Only a
+ * host without such a peer dials the home. A node without an address always asks a relay, which is its host.
+ */
+import type { TurnKeys } from '../base/collections/turn-queue.ts'
+import type { Peer } from '../node/machine/links.ts'
+import type { Space } from '../replica/space.ts'
+import type { NodeId } from '../wire/frame-types.ts'
+import { dialTimeoutMs, probeTimeoutMs } from './timing.ts'
+import type { TurnContext } from './turn-context.ts'
+
+/** A node that finds this many candidates silent acts as its own home. */
+const maxSkippedHomes = 3
+
+interface Hop {
+  readonly node: NodeId
+  /** Undefined for this node, and until a link is up. */
+  readonly link: Peer | undefined
+  readonly isRelay: boolean
+}
+
+export class Route {
+  /** The node to ask. Undefined until the first `update`. */
+  hop: Hop | undefined
+  /** Whether the hop stands in for a silent home. */
+  isStandIn = false
+  readonly #context: TurnContext
+  readonly #space: Space
+  /** The peers that were taken for holders of this new space, and have said that they are not. */
+  readonly #nonHolders = new Set<NodeId>()
+  /** The home and its stand-ins, the best first. */
+  #homes: NodeId[] = []
+  /** The node that knows of all turns that this node has had, because it has granted them or has polled since. */
+  #informed: NodeId | undefined
+
+  constructor(context: TurnContext, space: Space) {
+    this.#context = context
+    this.#space = space
+  }
+
+  get linkedHolders(): NodeId[] {
+    return this.#context.ranking.of(this.#space).linked.filter((node) => !this.#nonHolders.has(node))
+  }
+
+  lacksSpace(node: NodeId): void {
+    this.#nonHolders.add(node)
+  }
+
+  polledBy(node: NodeId): void {
+    this.#informed = node
+  }
+
+  /** Chooses the hop, and calls `beforeChange` if it differs from the present one. */
+  update(beforeChange: () => void): void {
+    const { node: self, address, liveness, ranking, replicaSets } = this.#context
+    for (const node of this.#nonHolders)
+      if (replicaSets.holds(this.#space, node) === true) this.#nonHolders.delete(node)
+    const { candidates, relays } = ranking.of(this.#space)
+    const first = candidates.slice(0, maxSkippedHomes + this.#nonHolders.size)
+    this.#homes = first.filter((node) => !this.#nonHolders.has(node)).slice(0, maxSkippedHomes)
+    const home = this.#homes.find((node) => !liveness.isSilent(node)) ?? self
+    const relay = address === '' || this.#linkTo(home) === undefined ? this.#chooseRelay(relays) : undefined
+    const node = relay ?? home
+    const link = this.#linkTo(node)
+    const isRelay = relay !== undefined
+    this.isStandIn = !isRelay && home !== this.#homes[0]
+    if (this.hop?.node === node && this.hop.link === link && this.hop.isRelay === isRelay) return
+    beforeChange()
+    this.hop = { node, link, isRelay }
+  }
+
+  /** Sends a request and returns its id. If the hop cannot be asked yet, contacts it and returns undefined. */
+  ask({ written, read }: TurnKeys, nowMs: number): number | undefined {
+    const { node: self, liveness, replicaSets, send, nextId } = this.#context
+    const { node, link, isRelay } = this.hop as Hop
+    if (node !== self) {
+      if (link === undefined || (isRelay && liveness.canRelay(link) !== true)) return void this.#check(node, nowMs)
+      // The hop must have heard of a new space before it is asked.
+      if (!replicaSets.isAnnounced(this.#space)) return undefined
+    }
+    const request = { space: this.#space.id, id: nextId(), written, read }
+    const hasMoved = (this.#informed ?? node) !== node
+    send(node, isRelay ? { kind: 'forward', ...request } : { kind: 'ask', ...request, hasMoved })
+    this.#informed = node
+    return request.id
+  }
+
+  /**
+   * Checks that the hop answers, and returns whether it has just done so. The alternatives are checked before it is found
+   * silent, so that a node that is cut off waits only once. Where they are many, or must be dialled, a long queue is not
+   * reason enough: the hop's answer must be late.
+   */
+  check(nowMs: number): boolean {
+    const { liveness, ranking } = this.#context
+    const { node, isRelay } = this.hop as Hop
+    this.#check(node, nowMs)
+    const unansweredMs = liveness.unansweredMs(node, nowMs)
+    const isLate = (unansweredMs ?? 0) >= probeTimeoutMs / 2
+    if (isLate || ranking.of(this.#space).isMesh)
+      for (const other of [...(isRelay ? [] : this.#homes), ...this.linkedHolders]) this.#check(other, nowMs)
+    return unansweredMs === undefined
+  }
+
+  #check(node: NodeId, nowMs: number): void {
+    const { liveness, ranking, links } = this.#context
+    const isDialDue = links.peer(node) === undefined && ranking.of(this.#space).isLarge
+    liveness.check(node, nowMs, isDialDue ? dialTimeoutMs : probeTimeoutMs)
+  }
+
+  /** Prefers the present relay, because a change costs every request its place in the queue. */
+  #chooseRelay(relays: readonly NodeId[]): NodeId | undefined {
+    const { liveness } = this.#context
+    const usable = relays.filter((node) => {
+      const link = this.#linkTo(node)
+      return link && liveness.canRelay(link) !== false && !liveness.isSilent(node) && !this.#nonHolders.has(node)
+    })
+    return usable.find((node) => node === this.hop?.node) ?? usable[0]
+  }
+
+  #linkTo(node: NodeId): Peer | undefined {
+    const peer = this.#context.links.peer(node)
+    return peer?.spaces === undefined ? undefined : peer
+  }
+}
