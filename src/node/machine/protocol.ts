@@ -51,12 +51,14 @@ export interface ProtocolContext {
   readonly rows: RowReader
   readonly links: Pick<Links, 'peer' | 'peers' | 'send' | 'sendAll' | 'fault'>
   readonly membership: Pick<Membership, 'member' | 'members'>
-  readonly replicaSets: Pick<ReplicaSets, 'of' | 'holds' | 'isNew' | 'isAnnounced' | 'possibleHosts' | 'version'>
+  readonly replicaSets: Pick<ReplicaSets, 'of' | 'holds' | 'isNew' | 'isAnnounced' | 'possibleHosts' | 'rank' | 'version'>
   readonly names: Pick<WriterNames, 'memberOf' | 'isBorrower' | 'writesUnder' | 'keepOrigin'>
   /** The protocol's own id for `scan` outputs. It is negative, because anti-entropy numbers its scans from 1. */
   readonly scan: number
   /** Reports whether a node, which may be this one, keeps its data only in memory. */
   isDiskless(node: NodeId): boolean
+  /** Opens a link to a live member, if there is none. Two leaves cannot have a link. */
+  connect(member: NodeId): void
   /** Returns a count that grows whenever a bulk transfer into this node advances. */
   readonly catchUpSteps: () => number
   /** Adds an output to the current step. A feature declares its events in `ProtocolEvents`. */

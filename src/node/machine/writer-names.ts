@@ -6,7 +6,7 @@ import { limits } from '../../base/limits.ts'
 import { LeaseTable, originOfWriterName, type Lease } from '../../crdt/writer-names.ts'
 import type { OriginId } from '../../crdt/version-vector.ts'
 import type { ContentChange, Replica } from '../../replica/replica.ts'
-import type { NameFrame, NodeId } from '../../wire/frame-types.ts'
+import type { NameFrame, NodeId, StoredRequest } from '../../wire/frame-types.ts'
 import { nameFrame } from '../../wire/writer-name-frames.ts'
 import type { Links, Peer } from './links.ts'
 import { NameBorrower } from './name-borrower.ts'
@@ -23,6 +23,10 @@ type KnownLease = Lease & Pick<NameFrame, 'name' | 'lease' | 'holder'>
 interface WriterNamesConfig {
   readonly node: NodeId
   readonly isDiskless: boolean
+  connect(member: NodeId): void
+  isActive(member: NodeId): boolean
+  /** Reports whether a peer may have no link to the lenders, and so depends on this node for their announcements. */
+  relaysTo(peer: Peer): boolean
   readonly replica: Replica
   readonly links: Pick<Links, 'gate' | 'peers' | 'sendUngated' | 'isDiallingSeeds' | 'isRefusedBySeed'>
   readonly rules: Partial<LendingRules>
@@ -44,13 +48,20 @@ export class WriterNames {
   readonly #lender: NameLender | undefined
   /** The latest lease of each name that a holder or lender has announced. */
   readonly #used = new LeaseTable<KnownLease>(limits.members)
+  /** The announcements of other lenders, by name. A lender announces only the names that have had budget rights. */
+  readonly #relayed = new Map<NodeId, NameFrame>()
   /** The lease that each linked peer has announced for itself. */
   readonly #announced = new WeakMap<Peer, NameFrame>()
 
   constructor(config: WriterNamesConfig) {
     this.#config = config
     const { node, replica, links } = config
-    const common = { node, replica, peers: () => [...links.peers], send: links.sendUngated.bind(links) }
+    const send = (to: NodeId, frame: NameFrame | StoredRequest): void => {
+      // A witness need not be a neighbour. These requests are repeated until it answers.
+      if (frame.kind === 'name' && (frame.step === 'keep' || frame.step === 'revoke')) config.connect(to)
+      links.sendUngated(to, frame)
+    }
+    const common = { node, replica, peers: () => [...links.peers], send }
     if (config.isDiskless) {
       this.borrower = new NameBorrower({
         ...common,
@@ -97,6 +108,7 @@ export class WriterNames {
         return this.borrower?.granted(peer, frame)
       case 'uses':
         if (frame.holder === from) this.#announced.set(peer, frame)
+        else this.#relay(from, frame)
         return recordIfNewer(this.#used, frame)
       case 'release':
         return this.#lender?.release(from, frame)
@@ -115,6 +127,18 @@ export class WriterNames {
       case 'revoked':
       case 'unknown':
         return (this.borrower ?? this.#lender)?.answered(from, frame)
+    }
+  }
+
+  #relay(from: NodeId, frame: NameFrame): void {
+    const { links } = this.#config
+    const { name, lease } = frame
+    if ((this.#relayed.get(name)?.lease ?? 0) >= lease) return
+    if (this.#relayed.size >= limits.members) this.#relayed.clear()
+    const announcement = nameFrame('uses', frame)
+    this.#relayed.set(name, announcement)
+    for (const peer of links.peers) {
+      if (peer.node !== from && this.#config.relaysTo(peer)) links.sendUngated(peer.node, announcement)
     }
   }
 
@@ -149,6 +173,10 @@ export class WriterNames {
   linkUp(peer: Peer): void {
     this.borrower?.linkUp(peer)
     this.#lender?.linkUp(peer)
+    if (!this.#config.relaysTo(peer)) return
+    for (const frame of this.#relayed.values()) {
+      if (this.#config.isActive(frame.holder)) this.#config.links.sendUngated(peer.node, frame)
+    }
   }
 
   /** Handles the end of a link. `wasResponsive` means that the failure detector did not suspect the peer. */

@@ -60,8 +60,9 @@ const statement: fc.Arbitrary<MemberUpdate> = fc
     release: text(10),
     isDiskless: fc.boolean(),
     other: fc.option(node, { nil: undefined }),
+    host: fc.option(node, { nil: undefined }),
   })
-  .map(({ other, ...said }) => ({ ...said, by: other ?? said.node }))
+  .map(({ other, host, ...said }) => ({ ...said, ...(host && { host }), by: other ?? said.node }))
 const updates = fc.array(statement, { maxLength: 4 })
 
 const held: fc.Arbitrary<ReplicatedSpace> = fc
@@ -166,6 +167,8 @@ export const framesOfKind: Kinds = {
     address: text(60),
     updates: updates,
   }),
+  'members-digest': fc.record({ kind: fc.constant('members-digest'), hash: count }),
+  'call-back': fc.record({ kind: fc.constant('call-back'), leaf: node, caller: node }),
   nack: fc.record({ kind: fc.constant('nack'), seq: count }),
   members: fc.record({ kind: fc.constant('members'), members: updates, wantsReply: fc.boolean() }),
   deltas: fc
