@@ -9,6 +9,7 @@ import type { Delta } from '../crdt/delta.ts'
 import { summarizeCells } from '../crdt/entry-summary.ts'
 import { covers, type Dot, type OriginId, type ReadonlyVector } from '../crdt/version-vector.ts'
 import { winsKey } from '../crdt/wins.ts'
+import { isActive } from '../gossip/member-table.ts'
 import type { Peer } from '../node/machine/links.ts'
 import type { Space } from '../replica/space.ts'
 import { holdersOf } from '../replica/term-keys.ts'
@@ -76,6 +77,10 @@ export class Home {
   #isPollDue = false
   /** While the ranking is this one, no peer is left to poll. */
   #polledRanking: Ranking | undefined
+  /** Whether the next poll is the first, or follows a move from another home. */
+  #isTakingOver = true
+  /** No turn begins before this time. See `#awaitLeaves`. */
+  #pausedUntilMs = -Infinity
   /** When the oldest turn that has ended since the last report of progress was asked for. */
   #oldestEndedMs = Infinity
   #reportedMs = -Infinity
@@ -123,6 +128,7 @@ export class Home {
   pollAgain(): void {
     this.#polled = new WeakSet()
     this.#polledRanking = undefined
+    this.#isTakingOver = true
     this.#awaited.clear()
     this.#isPollDue = true
   }
@@ -190,7 +196,7 @@ export class Home {
   step(nowMs: number): void {
     // A mere relay must not poll, because its peers would take it for the home.
     if (this.#isPollDue && !this.#queue.isEmpty) this.#poll(nowMs)
-    if (this.#awaited.size > 0 || this.#relayed.isRecalling) return
+    if (this.#awaited.size > 0 || this.#relayed.isRecalling || nowMs < this.#pausedUntilMs) return
     for (const request of this.#queue.takeUnblocked()) if (request.grantedMs === undefined) this.#grant(request, nowMs)
   }
 
@@ -203,6 +209,8 @@ export class Home {
     this.#isPollDue = false
     if (this.#polledRanking === ranking.of(this.#space)) return
     const { candidates, isLarge } = (this.#polledRanking = ranking.of(this.#space))
+    if (this.#isTakingOver && candidates[0] !== self) this.#awaitLeaves(candidates[0] as NodeId, nowMs)
+    this.#isTakingOver = false
     this.#informed = new Set(candidates.filter((node) => this.#informed.has(node)))
     for (const node of candidates.slice(candidates.indexOf(self) + 1)) {
       if (liveness.isSilent(node) || this.#awaited.has(node)) continue
@@ -218,6 +226,14 @@ export class Home {
         send(node, { kind: 'poll', space: this.#space.id })
       }
     }
+  }
+
+  /** A leaf of the failed home may have had a turn. It cannot be polled, so it gets time to pass its write on. */
+  #awaitLeaves(home: NodeId, nowMs: number): void {
+    const { address, membership } = this.#context
+    if (address === '' || nowMs - this.#pausedUntilMs < rememberMs) return
+    if ([...membership.members()].some((member) => member.host === home && isActive(member)))
+      this.#pausedUntilMs = nowMs + orphanedTurnMs - silenceMs
   }
 
   /** `named` and `isDoubtful` come from the grant that this node has obtained, if the request was forwarded. */

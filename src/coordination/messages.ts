@@ -13,7 +13,7 @@ interface RequestName {
 }
 
 interface Bodies {
-  /** Asks the home for a turn. `hasMoved`: the sender's previous request went to another home. */
+  /** Asks the home for a turn. `hasMoved`: the sender has used another home since the receiver polled it. */
   readonly ask: RequestName & TurnKeys & { readonly hasMoved: boolean }
   /** The turn begins once the receiver has `dots`. `isDoubtful`: a write may exist that they do not name. */
   readonly grant: RequestName & { readonly dots: readonly Dot[]; readonly isDoubtful: boolean }

@@ -31,8 +31,8 @@ export class Route {
   readonly #nonHolders = new Set<NodeId>()
   /** The home and its stand-ins, the best first. */
   #homes: NodeId[] = []
-  /** The node that knows of all turns that this node has had, because it has granted them or has polled since. */
-  #informed: NodeId | undefined
+  /** The node that granted the last turn, and those that have since polled this node or been told of its move. */
+  readonly #informed = new Set<NodeId>()
 
   constructor(context: TurnContext, space: Space) {
     this.#context = context
@@ -47,8 +47,13 @@ export class Route {
     this.#nonHolders.add(node)
   }
 
+  grantedBy(node: NodeId): void {
+    this.#informed.clear()
+    this.#informed.add(node)
+  }
+
   polledBy(node: NodeId): void {
-    this.#informed = node
+    this.#informed.add(node)
   }
 
   /** Chooses the hop, and calls `beforeChange` if it differs from the present one. */
@@ -80,9 +85,9 @@ export class Route {
       if (!replicaSets.isAnnounced(this.#space)) return undefined
     }
     const request = { space: this.#space.id, id: nextId(), written, read }
-    const hasMoved = (this.#informed ?? node) !== node
+    const hasMoved = this.#informed.size > 0 && !this.#informed.has(node)
     send(node, isRelay ? { kind: 'forward', ...request } : { kind: 'ask', ...request, hasMoved })
-    this.#informed = node
+    this.#informed.add(node)
     return request.id
   }
 
@@ -108,14 +113,16 @@ export class Route {
     liveness.check(node, nowMs, isDialDue ? dialTimeoutMs : probeTimeoutMs)
   }
 
-  /** Prefers the present relay, because a change costs every request its place in the queue. */
+  /** Prefers a leaf's own host, and then the present relay, because a change costs every request its place in the queue. */
   #chooseRelay(relays: readonly NodeId[]): NodeId | undefined {
-    const { liveness } = this.#context
+    const { liveness, membership } = this.#context
     const usable = relays.filter((node) => {
       const link = this.#linkTo(node)
       return link && liveness.canRelay(link) !== false && !liveness.isSilent(node) && !this.#nonHolders.has(node)
     })
-    return usable.find((node) => node === this.hop?.node) ?? usable[0]
+    return (
+      usable.find((node) => node === membership.host) ?? usable.find((node) => node === this.hop?.node) ?? usable[0]
+    )
   }
 
   #linkTo(node: NodeId): Peer | undefined {

@@ -204,6 +204,7 @@ export class Tickets {
 
   granted(from: NodeId, grant: MessageOf<'grant'>, nowMs: number): void {
     if (from !== this.#route.hop?.node) return
+    this.#route.grantedBy(from)
     const { link } = this.#route.hop
     const baseline = (link && this.#baselines.get(link))?.filter((dot) => !covers(this.#space.vector, dot)) ?? []
     if (link !== undefined) this.#baselines.set(link, baseline)

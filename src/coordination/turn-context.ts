@@ -7,7 +7,7 @@ import type { TurnMessage } from './messages.ts'
 /** What the two roles of the protocol share. */
 export interface TurnContext extends Pick<
   ProtocolContext,
-  'node' | 'address' | 'links' | 'replicaSets' | 'catchUpSteps' | 'failed'
+  'node' | 'address' | 'links' | 'membership' | 'replicaSets' | 'catchUpSteps' | 'failed'
 > {
   readonly liveness: Liveness
   readonly ranking: HomeRanking

@@ -21,6 +21,8 @@ import type { TurnContext } from './turn-context.ts'
 const maxLatenessMs = 25
 /** A node with peers takes a step about every second, so a longer gap reveals a stall of an idle node. */
 const maxGapMs = 1_200
+/** The link to a home stays open for this long after a request, so that it is dialled at most once in that time. */
+const keepLinkMs = 120_000
 
 export class TurnProtocol implements Protocol<TurnMessage | undefined> {
   readonly channel: Channel<TurnMessage | undefined> = turnsChannel
@@ -38,6 +40,8 @@ export class TurnProtocol implements Protocol<TurnMessage | undefined> {
   readonly #arrived: NodeId[] = []
   /** The polls that this node has yet to answer. */
   readonly #polls = new Map<string, { readonly from: NodeId; readonly id: SpaceId }>()
+  /** When this node last asked a home on each link, by the machine's clock. */
+  readonly #askedMs = new WeakMap<Peer, number>()
   #lastId = 0
   /** How far the protocol's clock is behind the machine's. */
   #stalledMs = 0
@@ -47,7 +51,7 @@ export class TurnProtocol implements Protocol<TurnMessage | undefined> {
   #lastStepMs = Infinity
 
   constructor(machine: ProtocolContext) {
-    const { node, address, links, replicaSets, catchUpSteps } = machine
+    const { node, address, links, membership, replicaSets, catchUpSteps } = machine
     const send = (to: NodeId, message: TurnMessage): void => {
       const queued = this.#outbox.get(to)
       if (queued === undefined) this.#outbox.set(to, [message])
@@ -58,7 +62,19 @@ export class TurnProtocol implements Protocol<TurnMessage | undefined> {
     const failed = machine.failed.bind(machine)
     const nextId = (): number => ++this.#lastId
     this.#machine = machine
-    this.#context = { node, address, links, replicaSets, catchUpSteps, failed, liveness, ranking, send, nextId }
+    this.#context = {
+      node,
+      address,
+      links,
+      membership,
+      replicaSets,
+      catchUpSteps,
+      failed,
+      liveness,
+      ranking,
+      send,
+      nextId,
+    }
   }
 
   /** Returns the tickets of a space. The machine must take a step after any call of their methods. */
@@ -81,6 +97,11 @@ export class TurnProtocol implements Protocol<TurnMessage | undefined> {
 
   peerArrived({ node }: Peer): void {
     if (this.step !== undefined) this.#arrived.push(node)
+  }
+
+  needsLink(node: NodeId, nowMs: number): boolean {
+    const peer = this.#machine.links.peer(node)
+    return peer !== undefined && nowMs - (this.#askedMs.get(peer) ?? -Infinity) < keepLinkMs
   }
 
   receive(peer: Peer, message: TurnMessage | undefined, nowMs: number): void {
@@ -173,6 +194,9 @@ export class TurnProtocol implements Protocol<TurnMessage | undefined> {
     const isTick = input.kind === 'timer' && nowMs >= this.#tickAt
     if (isTick) {
       liveness.timer(nowMs)
+      // Until its writes are confirmed, a job can send neither them nor a request to any host but its lender.
+      const { borrower } = this.#machine.names
+      if (borrower?.gateway !== undefined && liveness.isSilent(borrower.gateway)) borrower.suspectLender()
       for (const role of this.#busy) role.timer(nowMs)
     }
     this.#answerPolls()
@@ -207,6 +231,7 @@ export class TurnProtocol implements Protocol<TurnMessage | undefined> {
     const { links, membership } = this.#machine
     for (const [to, messages] of this.#outbox) {
       const peer = links.peer(to)
+      if (peer !== undefined && messages.some(({ kind }) => kind === 'ask')) this.#askedMs.set(peer, this.#lastStepMs)
       const frames = messages
         .filter(({ kind }) => peer !== undefined || kind === 'ping')
         .map((message) => encodeMessage(turnsChannel, message))

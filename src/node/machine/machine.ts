@@ -97,7 +97,9 @@ export class Machine {
       clock: replica.wall,
       compress: (peer) => config.compress === true && this.#members.isInOtherZone(peer),
       isAlive: (member) => this.membership.member(member)?.state === 'alive',
-      isPinned: (member) => this.names.borrower?.lender === member,
+      isPinned: (member) =>
+        this.names.borrower?.lender === member ||
+        this.#protocols.all.some((protocol) => protocol.needsLink?.(member, this.#lastMs) === true),
     }))
     this.#members = new FleetMembers(config, {
       replica,

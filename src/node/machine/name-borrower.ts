@@ -227,6 +227,12 @@ export class NameBorrower {
     if (peer === this.#link) this.lostLender()
   }
 
+  /** The lender does not answer, and the tentative writes cannot wait for `confirmTimeoutMs`. */
+  suspectLender(): void {
+    if (this.#progressMs !== -Infinity) this.#requestAt = 0
+    this.#progressMs = -Infinity
+  }
+
   /** Called when the link to the lender has ended, or must be assumed to have ended. */
   lostLender(): void {
     if (this.#link === undefined) return
@@ -264,7 +270,7 @@ export class NameBorrower {
     const { announcement } = this
     if (announcement !== undefined) this.#config.send(node, announcement)
     if (this.#state === 'done' && this.#lease?.lender === node) this.#sendRelease(this.#lease)
-    if (this.#link === undefined) this.#requestAt = 0
+    if (this.#link === undefined || this.#progressMs === -Infinity) this.#requestAt = 0
   }
 
   #announce(): void {

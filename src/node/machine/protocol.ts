@@ -36,6 +36,8 @@ export interface Protocol<Message = unknown> {
   step?(input: Input, nowMs: number, wallMs: number): void
   /** A peer has connected, and has listed its spaces. */
   peerArrived?(peer: Peer): void
+  /** Reports whether the link to a node must stay open although it is idle. */
+  needsLink?(node: NodeId, nowMs: number): boolean
   /** The process was suspended for so long that the machine has dropped all links. */
   resumed?(wallMs: number): void
   /** Reports whether this node would lose something if it stopped writing under the origin. */
@@ -50,9 +52,12 @@ export interface ProtocolContext {
   readonly replica: Replica
   readonly rows: RowReader
   readonly links: Pick<Links, 'peer' | 'peers' | 'send' | 'sendAll' | 'fault'>
-  readonly membership: Pick<Membership, 'member' | 'members'>
-  readonly replicaSets: Pick<ReplicaSets, 'of' | 'holds' | 'isNew' | 'isAnnounced' | 'possibleHosts' | 'rank' | 'version'>
-  readonly names: Pick<WriterNames, 'memberOf' | 'isBorrower' | 'writesUnder' | 'keepOrigin'>
+  readonly membership: Pick<Membership, 'member' | 'members' | 'host'>
+  readonly replicaSets: Pick<
+    ReplicaSets,
+    'of' | 'holds' | 'isNew' | 'isAnnounced' | 'possibleHosts' | 'rank' | 'version'
+  >
+  readonly names: Pick<WriterNames, 'memberOf' | 'isBorrower' | 'writesUnder' | 'keepOrigin' | 'borrower'>
   /** The protocol's own id for `scan` outputs. It is negative, because anti-entropy numbers its scans from 1. */
   readonly scan: number
   /** Reports whether a node, which may be this one, keeps its data only in memory. */
