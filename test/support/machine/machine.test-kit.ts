@@ -45,6 +45,9 @@ export class TestCluster {
   /** How many frames a node can handle in one time step. Further messages wait, as in a socket's receive buffer. */
   framesPerTick: number = Infinity
   readonly #inboxes = new Map<number, { handledFrames: number; readonly waiting: (Input & { kind: 'message' })[] }>()
+  /** For how long an incoming link occupies its node, which handles nothing else meanwhile. */
+  handshakeMs = 0
+  readonly #busy = new Map<number, { untilMs: number; readonly waiting: Input[] }>()
   /** Applies to all links, in both directions. */
   slowLink: SlowLink | undefined
   /** The bytes that were sent to each node. */
@@ -139,6 +142,8 @@ export class TestCluster {
         this.#queue.push(...messages.splice(0, pending === -1 ? Infinity : pending))
       }
       this.#queue.push(...this.#later.splice(0))
+      for (const [at, { untilMs, waiting }] of this.#busy)
+        if (untilMs <= this.nowMs) for (const input of waiting.splice(0)) this.#step(at, input)
       for (const [at, inbox] of this.#inboxes) {
         inbox.handledFrames = Math.max(0, inbox.handledFrames - this.framesPerTick)
         this.#deliver(at)
@@ -166,12 +171,16 @@ export class TestCluster {
   }
 
   #run(): void {
-    for (let next = this.#queue.shift(); next !== undefined; next = this.#queue.shift()) this.#step(next.at, next.input)
+    while (this.#queue.length > 0) for (const { at, input } of this.#queue.splice(0)) this.#step(at, input)
   }
 
   #step(at: number, input: Input): void {
     const waits = this.stopped.get(at)
     if (waits !== undefined) return void waits.push(input)
+    const busy = this.#busy.get(at)
+    if (busy !== undefined && busy.untilMs > this.nowMs) return void busy.waiting.push(input)
+    if (input.kind === 'opened' && !input.outgoing && this.handshakeMs > 0)
+      this.#busy.set(at, { untilMs: this.nowMs + this.handshakeMs, waiting: [] })
     if (input.kind !== 'message' || this.framesPerTick === Infinity) return this.#handle(at, input)
     const inbox = this.#inboxes.get(at) ?? { handledFrames: 0, waiting: [] }
     this.#inboxes.set(at, inbox)
