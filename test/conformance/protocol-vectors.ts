@@ -424,6 +424,10 @@ function frames(): Frame[] {
         { kind: 'pong', id: 1 },
         { kind: 'baseline', space: id, dots: [{ origin: a, seq: 2 }] },
         { kind: 'advanced', space: id, id: 3 },
+        { kind: 'forward', space: id, id: 4, written: ['task-1'], read: [] },
+        { kind: 'relays' },
+        { kind: 'relayed', space: id, id: 4 },
+        { kind: 'lost', space: id, id: 4 },
       ] as const
     ).map((message) => encodeMessage(turnsChannel, message)),
     {
