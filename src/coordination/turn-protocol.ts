@@ -8,7 +8,7 @@ import type { Protocol, ProtocolContext } from '../node/machine/protocol.ts'
 import type { ContentChange } from '../replica/replica.ts'
 import type { Space } from '../replica/space.ts'
 import { encodeMessage, type Channel } from '../wire/channels.ts'
-import type { NodeId } from '../wire/frame-types.ts'
+import type { NodeId, SpaceId } from '../wire/frame-types.ts'
 import { HomeRanking } from './home-ranking.ts'
 import { Home } from './home.ts'
 import { Liveness } from './liveness.ts'
@@ -21,6 +21,8 @@ import type { TurnContext } from './turn-context.ts'
 const maxLatenessMs = 25
 /** A node with peers takes a step about every second, so a longer gap reveals a stall of an idle node. */
 const maxGapMs = 1_200
+/** The link to a home stays open for this long after a request, so that it is dialled at most once in that time. */
+const keepLinkMs = 120_000
 
 export class TurnProtocol implements Protocol<TurnMessage | undefined> {
   readonly channel: Channel<TurnMessage | undefined> = turnsChannel
@@ -36,6 +38,10 @@ export class TurnProtocol implements Protocol<TurnMessage | undefined> {
   readonly #busy = new Set<Tickets | Home>()
   readonly #outbox = new Map<NodeId, TurnMessage[]>()
   readonly #arrived: NodeId[] = []
+  /** The polls that this node has yet to answer. */
+  readonly #polls = new Map<string, { readonly from: NodeId; readonly id: SpaceId }>()
+  /** When this node last asked a home on each link, by the machine's clock. */
+  readonly #askedMs = new WeakMap<Peer, number>()
   #lastId = 0
   /** How far the protocol's clock is behind the machine's. */
   #stalledMs = 0
@@ -45,7 +51,7 @@ export class TurnProtocol implements Protocol<TurnMessage | undefined> {
   #lastStepMs = Infinity
 
   constructor(machine: ProtocolContext) {
-    const { node, links, replicaSets, catchUpSteps } = machine
+    const { node, address, links, membership, replicaSets, catchUpSteps } = machine
     const send = (to: NodeId, message: TurnMessage): void => {
       const queued = this.#outbox.get(to)
       if (queued === undefined) this.#outbox.set(to, [message])
@@ -56,7 +62,19 @@ export class TurnProtocol implements Protocol<TurnMessage | undefined> {
     const failed = machine.failed.bind(machine)
     const nextId = (): number => ++this.#lastId
     this.#machine = machine
-    this.#context = { node, links, replicaSets, catchUpSteps, failed, liveness, ranking, send, nextId }
+    this.#context = {
+      node,
+      address,
+      links,
+      membership,
+      replicaSets,
+      catchUpSteps,
+      failed,
+      liveness,
+      ranking,
+      send,
+      nextId,
+    }
   }
 
   /** Returns the tickets of a space. The machine must take a step after any call of their methods. */
@@ -81,9 +99,20 @@ export class TurnProtocol implements Protocol<TurnMessage | undefined> {
     if (this.step !== undefined) this.#arrived.push(node)
   }
 
+  needsLink(node: NodeId, nowMs: number): boolean {
+    const peer = this.#machine.links.peer(node)
+    return peer !== undefined && nowMs - (this.#askedMs.get(peer) ?? -Infinity) < keepLinkMs
+  }
+
   receive(peer: Peer, message: TurnMessage | undefined, nowMs: number): void {
     this.#activate()
-    if (message !== undefined) this.#receive(peer.node, message, this.#clock(nowMs))
+    if (message === undefined) return
+    const { liveness } = this.#context
+    const clockMs = this.#clock(nowMs)
+    if (message.kind === 'ping') liveness.pinged(peer, message.id)
+    else if (message.kind === 'pong') liveness.answered(peer, message.id, clockMs)
+    else if (message.kind === 'relays') liveness.offersToRelay(peer)
+    else this.#receive(peer.node, message, clockMs)
   }
 
   #activate(): void {
@@ -115,31 +144,35 @@ export class TurnProtocol implements Protocol<TurnMessage | undefined> {
       return tickets?.changed(applied?.delta, applied?.own === true)
     }
     tickets?.close()
+    for (const role of [tickets, this.#homes.get(change.space)]) if (role !== undefined) this.#busy.delete(role)
     this.#tickets.delete(change.space)
     this.#homes.delete(change.space)
   }
 
   #receive(from: NodeId, message: TurnMessage, nowMs: number): void {
     const { liveness, links, send } = this.#context
-    if (message.kind === 'ping') return send(from, { kind: 'pong', id: message.id })
-    if (message.kind === 'pong') return liveness.answered(from, message.id, nowMs)
+    if (!('space' in message)) return
     const space = this.#machine.replica.byId(message.space)
     switch (message.kind) {
       case 'ask':
+      case 'forward':
         if (space !== undefined) return this.#homeOf(space).ask(from, message, nowMs)
         return send(from, { kind: 'refuse', space: message.space, id: message.id, lacksSpace: true })
+      case 'relayed':
+        return space && this.#homes.get(space)?.markRelayed(from, message.id)
+      case 'lost':
       case 'release':
         return space && this.#homes.get(space)?.release(from, message, nowMs)
       case 'grant':
         return space && this.#tickets.get(space)?.granted(from, message, nowMs)
       case 'advanced':
-        return space && this.#tickets.get(space)?.advanced(from, message)
+        return space && this.#tickets.get(space)?.advanced(from, message, nowMs)
       case 'refuse':
         return space && this.#tickets.get(space)?.refused(from, message)
       case 'poll':
         liveness.reset(from)
         if (space !== undefined) this.#tickets.get(space)?.polledBy(from)
-        return send(from, { kind: 'vector', space: message.space, dots: listDots(space?.vector) })
+        return void this.#polls.set(from + message.space, { from, id: message.space })
       case 'baseline':
         return space && this.#tickets.get(space)?.setBaseline(links.peer(from) as Peer, message.dots)
       case 'vector':
@@ -148,8 +181,9 @@ export class TurnProtocol implements Protocol<TurnMessage | undefined> {
   }
 
   #homeOf(space: Space): Home {
+    const { relayed } = this.ticketsOf(space)
     let home = this.#homes.get(space)
-    if (home === undefined) this.#homes.set(space, (home = new Home(this.#context, space)))
+    if (home === undefined) this.#homes.set(space, (home = new Home(this.#context, space, relayed)))
     this.#busy.add(home)
     return home
   }
@@ -160,8 +194,12 @@ export class TurnProtocol implements Protocol<TurnMessage | undefined> {
     const isTick = input.kind === 'timer' && nowMs >= this.#tickAt
     if (isTick) {
       liveness.timer(nowMs)
+      // Until its writes are confirmed, a job can send neither them nor a request to any host but its lender.
+      const { borrower } = this.#machine.names
+      if (borrower?.gateway !== undefined && liveness.isSilent(borrower.gateway)) borrower.suspectLender()
       for (const role of this.#busy) role.timer(nowMs)
     }
+    this.#answerPolls()
     for (;;) {
       for (const role of this.#busy) role.step(nowMs)
       const own = this.#outbox.get(self)
@@ -178,11 +216,22 @@ export class TurnProtocol implements Protocol<TurnMessage | undefined> {
     this.wakeAt = this.#stalledMs + this.#tickAt
   }
 
+  /** A relay answers for its peers too, so it must first have the writes that they have made under other homes. */
+  #answerPolls(): void {
+    for (const [name, { from, id }] of this.#polls) {
+      const space = this.#machine.replica.byId(id)
+      if (space !== undefined && this.#tickets.get(space)?.relayed.isRecalling === true) continue
+      this.#polls.delete(name)
+      this.#context.send(from, { kind: 'vector', space: id, dots: listDots(space?.vector) })
+    }
+  }
+
   /** Only a ping dials its receiver. Any other message is meaningless on a later link. */
   #flush(): void {
     const { links, membership } = this.#machine
     for (const [to, messages] of this.#outbox) {
       const peer = links.peer(to)
+      if (peer !== undefined && messages.some(({ kind }) => kind === 'ask')) this.#askedMs.set(peer, this.#lastStepMs)
       const frames = messages
         .filter(({ kind }) => peer !== undefined || kind === 'ping')
         .map((message) => encodeMessage(turnsChannel, message))

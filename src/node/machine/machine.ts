@@ -97,7 +97,9 @@ export class Machine {
       clock: replica.wall,
       compress: (peer) => config.compress === true && this.#members.isInOtherZone(peer),
       isAlive: (member) => this.membership.member(member)?.state === 'alive',
-      isPinned: (member) => this.names.borrower?.lender === member,
+      isPinned: (member) =>
+        this.names.borrower?.lender === member ||
+        this.#protocols.all.some((protocol) => protocol.needsLink?.(member, this.#lastMs) === true),
     }))
     this.#members = new FleetMembers(config, {
       replica,
@@ -108,6 +110,7 @@ export class Machine {
       event: (event) => this.#event(event),
       departed: (member, nowMs) => this.#stepPresence({ kind: 'departed', node: member }, nowMs),
       ringsChanged: (nodes, nowMs) => {
+        this.replicaSets.changed()
         this.#gossip.handle({ kind: 'watched', nodes, host: this.membership.host }, nowMs)
         this.#gossip.handle({ kind: 'roster' }, nowMs)
       },
@@ -395,6 +398,7 @@ export class Machine {
   #linkUp(peer: Peer, nowMs: number): void {
     const { node, epoch } = peer
     this.#event({ kind: 'peer', node, state: 'up' })
+    this.replicaSets.changed()
     this.announcements.linkUp(peer)
     this.#members.linkUp(peer, nowMs)
     this.names.linkUp(peer)
@@ -536,6 +540,7 @@ export class Machine {
       this.#gossip.handle({ kind: 'holders', spaces: affected }, nowMs)
     }
     this.replica.frontier.holds(node, spaces, changed)
+    this.replicaSets.changed()
     this.#sync.holds(node, spaces)
     this.#sync.sendDigests(node, added)
     this.#stepPresence({ kind: 'holds', node, spaces: added }, nowMs)
