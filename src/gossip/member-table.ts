@@ -162,7 +162,8 @@ export class MemberTable {
   /** Returns a hash of the active members, and of `self`, that does not depend on their order. */
   digest(self: Pick<Member, 'node' | 'incarnation' | 'host'>): number {
     let sum = 0
-    for (const { node, incarnation, host = '' } of [self, ...this.active()]) sum += ringHash(node + host, incarnation)
+    for (const { node, incarnation, host = '' } of [self, ...this.active()])
+      sum += ringHash(node + host, Math.max(0, incarnation))
     return sum >>> 0
   }
 

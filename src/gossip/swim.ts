@@ -142,6 +142,8 @@ const listRequestIntervalMs = 5000
 const startupMs = 1000
 /** Minimum interval between two full lists to the same node. */
 const minListIntervalMs = 1000
+/** The size above which member lists are exchanged sparingly. From memberlist. */
+const largeFleetHosts = 32
 const forgetIntervalMs = 60_000
 
 export class Membership {
@@ -475,7 +477,7 @@ export class Membership {
         this.#nacked(from, frame.seq)
         break
       case 'members-digest':
-        if (frame.hash !== this.#digest) this.#sendList(from, true)
+        if (frame.hash !== this.#digest && this.#mayRequestList()) this.#sendList(from, true)
         break
       case 'members': {
         // A node that has just started does not gossip the full member lists that it receives, because the other
@@ -545,6 +547,11 @@ export class Membership {
     // A leaf may have missed updates while its link was down, and a host that has restarted knows nothing of it.
     if (node === this.#self.host && !isNew) this.#exchangeSoon()
     if (!isNew) return
+    // A host that joins greets every other. In a large fleet it would be costly if each of them sent it a list.
+    if (isActive(member) && this.#hostCount > largeFleetHosts) {
+      this.#sendUpdates(node, [this.#ownUpdate('alive')], false)
+      return this.#send(node, { kind: 'members-digest', hash: this.#digest })
+    }
     // Exchange member lists with the new peer. If the peer was presumed dead, always do so, because it may be the first
     // contact with the other side of a partition. Otherwise the exchange is rate-limited, because gossip spreads most
     // of that information anyway.
@@ -820,7 +827,7 @@ export class Membership {
   /** Compares the member list with that of one host. The lists themselves are exchanged only if they differ. */
   #exchange(): void {
     const { exchangeMs } = this.#timing
-    const scale = Math.max(1, Math.ceil(Math.log2(this.size / 32)) + 1)
+    const scale = Math.max(1, Math.ceil(Math.log2(this.size / largeFleetHosts)) + 1)
     // Schedule the second exchange of member lists sooner than the later exchanges. At startup a node knows only a few
     // members, so it gossips each update only a few times, and its updates may not reach the whole fleet.
     const pauseMs = this.#hasExchanged ? exchangeMs * scale : exchangeMs / 10 + this.#random.below(exchangeMs / 3)
