@@ -477,7 +477,9 @@ export class Membership {
         this.#nacked(from, frame.seq)
         break
       case 'members-digest':
-        if (frame.hash !== this.#digest && this.#mayRequestList()) this.#sendList(from, true)
+        if (sender === undefined || frame.hash === this.#digest) break
+        // A host that joins gets a digest from every other at once.
+        if (isLeaf(sender) || this.#mayRequestList()) this.#sendList(from, true)
         break
       case 'members': {
         // A node that has just started does not gossip the full member lists that it receives, because the other

@@ -39,6 +39,18 @@ test('[FL18] a diskless node that has closed holds back no log, and is no longer
   expect(peersOf(await fleet.restart(0))).toEqual([b.id])
 })
 
+test('[G21] a wait for all replicas reaches the jobs of other hosts, and jobs do not wait for each other', async () => {
+  await using fleet = await cluster(2)
+  const [a, b] = fleet.nodes
+  const options = { memory: true, join: a.status().addresses, listen: [] } as const
+  await using job = await openNode(options)
+  await using other = await openNode(options)
+  await expect.poll(() => [peersOf(b).length, peersOf(job).length], { timeout: 60_000 }).toEqual([3, 3])
+  expect(await b.space('s').record('b').set({ n: 1 }).reached(longTimeout)).toEqual(idsOf(a, job, other))
+  expect(await b.fleet.barrier(b.replica.open('s'), longTimeout)).toEqual([])
+  expect(await job.space('s').record('job').set({ n: 1 }).reached(longTimeout)).toEqual(idsOf(a, b))
+})
+
 test('[FL18] `synced` names a diskless node that was killed, until it is dropped', { tags: 'issue' }, async () => {
   const now = Date.now.bind(Date)
   let aheadMs = 0

@@ -280,7 +280,11 @@ export class Fleet {
     const request = (): void => {
       const { reached, missing } = progress()
       const asked = typeof peers === 'number' ? this.#nearest(missing, peers - reached.length, startMs) : missing
-      this.#requestStored(space, dots, asked)
+      this.#requestStored(
+        space,
+        dots,
+        peers === 'alive' ? this.#reachableMembers().filter((node) => asked.includes(node)) : asked,
+      )
       if (peers !== 'all') return
       const undecided = missing.filter((node) => this.#node.machine.replicaSets.holds(space, node) !== true)
       this.#rollCall.ping(undecided, this.#rollCall.roundOf(space))
@@ -751,9 +755,9 @@ export class Fleet {
       const { space, dots } = stage
       bySpace.set(space, stage)
       const awaited = new Set(replicasOf(space))
-      const replicas = this.#reachableReplicas(space)
-        .map(({ node }) => node)
-        .filter((node) => awaited.has(node) || this.#isLinked(node))
+      const replicas = (space.deleted ? [] : this.#liveReplicas(space)).filter(
+        (node) => awaited.has(node) || this.#isLinked(node),
+      )
       const nodes = typeof peers === 'number' ? this.#nearest(replicas, peers, startMs) : replicas
       const open = dots.filter((dot) => nodes.some((node) => !this.#hasStored(space, node, [dot])))
       this.#requestStored(space, [], nodes)
@@ -919,12 +923,23 @@ export class Fleet {
     return this.#node.machine.replicaSets.of(space).sort((a, b) => (a.node < b.node ? -1 : 1))
   }
 
-  /** Returns the roster, the live members, and the diskless members that have not been dropped. */
+  /**
+   * Returns the roster, the live members, and the diskless members that have not been dropped. A leaf leaves out the
+   * diskless leaves, which it can never ask, and which keep nothing for long.
+   */
   #allMembers(): NodeId[] {
     if (this.#closed) throw new SkeinError('closed', 'the node is closed')
     const { membership, replica, disklessMembers } = this.#node.machine
     const live = [...membership.members()].filter(isActive).map(({ node }) => node)
-    return [...new Set([...replica.frontier.roster, ...live, ...disklessMembers])].sort()
+    return [...new Set([...replica.frontier.roster, ...live, ...disklessMembers])]
+      .filter((node) => this.#canLink(node) || !this.#node.machine.isDiskless(node))
+      .sort()
+  }
+
+  /** Reports whether this node can open a link to a running member, by dialling it or by a call-back. */
+  #canLink(node: NodeId): boolean {
+    const { membership } = this.#node.machine
+    return membership.host === undefined || membership.member(node)?.address !== ''
   }
 
   /** Returns the live members that have a link to this node or can be dialled. */
@@ -991,7 +1006,10 @@ export class Fleet {
     // call `#exchange`, which fetches what each member reports having. An earlier report could omit writes that the member
     // made before it received this node's deltas.
     const isStored = (): boolean => unconfirmed().length === 0
-    if (!isStored() && !(await this.#wait(isStored, timeoutMs, signal, () => this.#requestStored(space, dots))))
+    if (
+      !isStored() &&
+      !(await this.#wait(isStored, timeoutMs, signal, () => this.#requestStored(space, dots, holders())))
+    )
       return unconfirmed()
     const leftMs = Math.max(0, endMs - this.#node.now())
     return (await this.#exchange([space], holders, 'all', leftMs, signal)).nodes
@@ -1000,7 +1018,9 @@ export class Fleet {
   /** Returns the members that may replicate the space, and are not both reachable and alive. */
   absentMembers(space: Space): readonly NodeId[] {
     const { membership } = this.#node.machine
-    const present = this.#reachableReplicas(space).filter(({ node }) => membership.member(node)?.state === 'alive')
+    const present = this.#replicas(space).filter(
+      ({ node }) => this.#canLink(node) && membership.member(node)?.state === 'alive',
+    )
     return this.#barrierMembers(space).filter((member) => !present.some(({ node }) => node === member))
   }
 

@@ -269,6 +269,7 @@ export class Machine {
       case 'request-stored':
         for (const { node, address } of this.replicaSets.of(input.space)) {
           if (input.nodes?.includes(node) === false) continue
+          if (input.nodes !== undefined) this.#members.connect(node)
           links.send(node, { kind: 'stored-request', space: input.space.id, vector: input.vector }, address)
         }
         break
