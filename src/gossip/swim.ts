@@ -477,9 +477,7 @@ export class Membership {
         this.#nacked(from, frame.seq)
         break
       case 'members-digest':
-        if (sender === undefined || frame.hash === this.#digest) break
-        // A host that joins gets a digest from every other at once.
-        if (isLeaf(sender) || this.#mayRequestList()) this.#sendList(from, true)
+        if (frame.hash !== this.#digest) this.#sendList(from, true)
         break
       case 'members': {
         // A node that has just started does not gossip the full member lists that it receives, because the other
@@ -549,15 +547,11 @@ export class Membership {
     // A leaf may have missed updates while its link was down, and a host that has restarted knows nothing of it.
     if (node === this.#self.host && !isNew) this.#exchangeSoon()
     if (!isNew) return
-    // A host that joins greets every other. In a large fleet it would be costly if each of them sent it a list.
-    if (isActive(member) && this.#hostCount > largeFleetHosts) {
-      this.#sendUpdates(node, [this.#ownUpdate('alive')], false)
-      return this.#send(node, { kind: 'members-digest', hash: this.#digest })
-    }
     // Exchange member lists with the new peer. If the peer was presumed dead, always do so, because it may be the first
     // contact with the other side of a partition. Otherwise the exchange is rate-limited, because gossip spreads most
-    // of that information anyway.
-    if ((!isActive(member) || this.#mayRequestList()) && this.#sendList(node, true)) return
+    // of that information anyway. A large fleet leaves it to the newcomer to ask, since a newcomer greets every host.
+    const isDue = !isActive(member) || (this.#hostCount <= largeFleetHosts && this.#mayRequestList())
+    if (isDue && this.#sendList(node, true)) return
     const members = [this.#ownUpdate('alive')]
     // No member list was sent, because of a rate limit. If this node lists the peer as dead or departed, still tell the
     // peer, so that it can refute that state.

@@ -40,8 +40,9 @@ test('[FL18] a diskless node that has closed holds back no log, and is no longer
 })
 
 test('[G21] a wait for all replicas reaches the jobs of other hosts, and jobs do not wait for each other', async () => {
-  await using fleet = await cluster(2)
-  const [a, b] = fleet.nodes
+  const host = { memory: true, listen: 'ws://127.0.0.1:0' } as const
+  await using a = await openNode(host)
+  await using b = await openNode({ ...host, join: a.status().addresses })
   const options = { memory: true, join: a.status().addresses, listen: [] } as const
   await using job = await openNode(options)
   await using other = await openNode(options)
