@@ -100,7 +100,7 @@ async function lagsFrom(writers: Members): Promise<(readers: Members) => number>
     write?.lags.set(node, performance.now() - write.atMs)
   }
   await repeat(40, 100, () => fleet.write(pick(writers)))
-  await elapseUntil(() => writes.values().every(({ lags }) => lags.size === fleet.members.length))
+  await elapseUntil(() => [...writes.values()].every(({ lags }) => lags.size === fleet.members.length))
   fleet.onApplied = undefined
   return (readers) => {
     const all = [...writes.values()].flatMap(({ writer, lags }) =>
@@ -277,7 +277,7 @@ const parts: Record<FleetPart, () => Promise<Figure[]>> = {
   async failover() {
     if (plan.hosts === 1) return []
     const jobsOf = (host: VirtualMember): Members =>
-      fleet.jobs.filter(({ port }) => port.links.values().some(({ peer }) => peer === host.port))
+      fleet.jobs.filter(({ port }) => [...port.links].some(({ peer }) => peer === host.port))
     const victim = fleet.hosts.reduce((best, host) => (jobsOf(host).length > jobsOf(best).length ? host : best))
     const orphans = jobsOf(victim)
     const writes = new RunningWrites(() => [pick(orphans), pick(fleet.members)])
