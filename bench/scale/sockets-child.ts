@@ -3,6 +3,7 @@
  * namespace of its own, because it reads the counter of the loopback interface. Its argument is a `FleetPlan`.
  */
 import { readFileSync } from 'node:fs'
+import { performance } from 'node:perf_hooks'
 import { setTimeout as sleep } from 'node:timers/promises'
 import { newJoinToken, openNode } from '../../src/index.ts'
 import {
@@ -18,6 +19,15 @@ import {
 
 const loopbackBytes = (): number => Number(/\blo:\s*(\d+)/.exec(readFileSync('/proc/net/dev', 'utf8'))?.[1])
 
+/** All hosts share one thread here. If the work of several joins piled up, their probes and handshakes would time out. */
+async function untilQuiet(): Promise<void> {
+  for (let tries = 0; tries < 50; tries++) {
+    const start = performance.eventLoopUtilization()
+    await sleep(4 * startIntervalMs)
+    if (performance.eventLoopUtilization(start).utilization < 0.7) return
+  }
+}
+
 const { hosts } = JSON.parse(process.argv[2] ?? '') as FleetPlan
 const joinToken = newJoinToken()
 let join: readonly string[] = []
@@ -26,7 +36,7 @@ for (let index = 0; index < hosts; index++) {
   const node = await openNode({ dir: name, name, agent: `agent-${index}`, joinToken, listen: '127.0.0.1:0', join })
   if (index === 0) join = node.status().addresses
   await node.space(boardSpace).record(`card-${index}`).set(boardCard)
-  await sleep(startIntervalMs)
+  await untilQuiet()
 }
 await sleep(settlingMs)
 const before = { bytes: loopbackBytes(), ms: performance.now() }
