@@ -40,8 +40,8 @@ export class TurnProtocol implements Protocol<TurnMessage | undefined> {
   readonly #arrived: NodeId[] = []
   /** The polls that this node has yet to answer. */
   readonly #polls = new Map<string, { readonly from: NodeId; readonly id: SpaceId }>()
-  /** When this node last asked a home on each link, by the machine's clock. */
-  readonly #askedMs = new WeakMap<Peer, number>()
+  /** When this node last asked or dialled each home, by the machine's clock. */
+  readonly #askedMs = new Map<NodeId, number>()
   #lastId = 0
   /** How far the protocol's clock is behind the machine's. */
   #stalledMs = 0
@@ -100,8 +100,8 @@ export class TurnProtocol implements Protocol<TurnMessage | undefined> {
   }
 
   needsLink(node: NodeId, nowMs: number): boolean {
-    const peer = this.#machine.links.peer(node)
-    return peer !== undefined && nowMs - (this.#askedMs.get(peer) ?? -Infinity) < keepLinkMs
+    for (const [home, askedMs] of this.#askedMs) if (nowMs - askedMs >= keepLinkMs) this.#askedMs.delete(home)
+    return this.#askedMs.has(node)
   }
 
   receive(peer: Peer, message: TurnMessage | undefined, nowMs: number): void {
@@ -231,7 +231,9 @@ export class TurnProtocol implements Protocol<TurnMessage | undefined> {
     const { links, membership } = this.#machine
     for (const [to, messages] of this.#outbox) {
       const peer = links.peer(to)
-      if (peer !== undefined && messages.some(({ kind }) => kind === 'ask')) this.#askedMs.set(peer, this.#lastStepMs)
+      // A call can lose its race before the link that it has dialled is up, and then never asks.
+      const isDialled = peer === undefined && Boolean(membership.member(to)?.address)
+      if (isDialled || messages.some(({ kind }) => kind === 'ask')) this.#askedMs.set(to, this.#lastStepMs)
       const frames = messages
         .filter(({ kind }) => peer !== undefined || kind === 'ping')
         .map((message) => encodeMessage(turnsChannel, message))
