@@ -63,7 +63,7 @@ describe('the simulation finds a planted fault', () => {
     vi.mocked(noteWins).mockReturnValue()
     // Otherwise the oracle for conflicts would report it first.
     const checkers = [racingAgents, ...allCheckers]
-    expect(runScenario(turnsScenario(calmSeed), { checkers }).violations[0]?.rule).toBe('listed races')
+    expect(runScenario(turnsScenario(oldPeerSeed), { checkers }).violations[0]?.rule).toBe('listed races')
   })
 
   test('a decision takes no turn', () => {
