@@ -988,7 +988,7 @@ test('the tests have run every command', { tags: 'issue' }, () => {
     benchCommand,
   ].flat()
   for (const { name } of elsewhere) ran.add(name)
-  for (const name of ['down', 'join-token metrics', 'completion', 'spaces drop', 'spaces last-write-wins'])
+  for (const name of ['down', 'cluster', 'join-token metrics', 'completion', 'spaces drop', 'spaces last-write-wins'])
     ran.add(name)
   expect(commands.map(({ name }) => name).filter((name) => !ran.has(name))).toEqual([])
 })

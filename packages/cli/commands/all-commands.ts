@@ -6,6 +6,7 @@ import { activityCommand } from './activity.ts'
 import { arbiterCommands } from './arbiter.ts'
 import { benchCommand } from '../bench/command.ts'
 import { budgetCommands } from './budgets.ts'
+import { clusterCommand } from './cluster.ts'
 import { completionCommand } from './completion.ts'
 import { configCheckCommand } from '../daemon/config-command.ts'
 import { conflictCommands } from './conflicts.ts'
@@ -62,6 +63,7 @@ export const commands: readonly Command[] = [
   ...tokenCommands,
   ...signedTokenCommands,
   ...demoCommands,
+  clusterCommand,
   doctorCommand,
   configCheckCommand,
   completionCommand('skein', () => commands),
