@@ -105,7 +105,7 @@ describe('manifests and lockfiles', () => {
     // `skein-1.2.3.tgz`, `skein_client-1.2.3-py3-none-any.whl`, `skein_1.2.3_arm64.deb`, `skein:1.2.3` and `version = "1.2.3"`
     const named = tracked.filter((path) => /^(?:README|docs\/(?!internals)|deploy\/|clients\/)/.test(path))
     for (const path of named) {
-      const found = read(path).matchAll(/(?:\bskein(?:[-_]\w+)?[-_:@]|^version = ")(\d+\.\d+\.\d+)/gm)
+      const found = read(path).matchAll(/(?:\bskein(?:[-_]\w+)?(?:[-_:@]|==)|^version = ")(\d+\.\d+\.\d+)/gm)
       versions.push(...[...found].map(([, mentioned]) => [path, mentioned]))
     }
     expect(versions.filter(([, mentioned]) => mentioned !== version)).toEqual([])

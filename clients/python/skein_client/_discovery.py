@@ -16,6 +16,7 @@ from shutil import which
 from subprocess import run
 from urllib.parse import urlsplit
 
+from ._command import find_command, install_advice
 from ._errors import error_of
 
 _DEFAULT_ENTRY = "127.0.0.1-7401"
@@ -45,6 +46,8 @@ def default_address() -> str:
             is_service = directory == _SERVICE_DIR
             start = "systemctl start skein" if is_service else f"skein up --dir {shlex.quote(str(directory))}"
             advice = f"start it with `{start}`, or name another node in SKEIN_NODE"
+            if not is_service and find_command() is None:
+                advice = f"{install_advice()}, then {advice}"
             raise error_of("peer_unreachable", f"the node of {directory} is not running: {advice}")
         time.sleep(0.05)
     return _socket_address(directory)

@@ -1,6 +1,6 @@
 /** The Python client in `clients/python`, installed from its wheel, against a real node. */
 import { execFileSync, spawn } from 'node:child_process'
-import { writeFile } from 'node:fs/promises'
+import { readFile, writeFile } from 'node:fs/promises'
 import { connect, createServer, type AddressInfo } from 'node:net'
 import { join } from 'node:path'
 import { text } from 'node:stream/consumers'
@@ -73,6 +73,17 @@ zipfile.ZipFile(f"{sys.argv[1]}/{flit_core.buildapi.build_wheel(sys.argv[1])}").
     await using it = await serveNode(await openNodeWithPlugins({ memory: true }))
     await expectTestsToPass('conversations', { SKEIN_NODE: it.server.url })
   })
+
+  test('gives pytest a cluster, in which the test of the guide partitions two nodes', async () => {
+    await using folder = await temporaryDir()
+    const command = `#!/bin/sh\nexec '${process.execPath}' '${root}/bin/skein.js' "$@"`
+    await writeFile(folder.path('skein'), command, { mode: 0o755 })
+    const file = join(root, 'examples/testing/test_partition.py')
+    const variables = { ...installed, PATH: folder.dir, HOME: folder.dir }
+    const { code, err, out } = await run(['-m', 'pytest', '-p', 'no:cacheprovider', file], variables)
+    expect(code, err + out).toBe(0)
+    expect(await readFile(join(root, 'docs/guide/cluster-tests.md'), 'utf8')).toContain(await readFile(file, 'utf8'))
+  }, 300_000)
 
   test('keeps the rules of the stream against a scripted node', async () => {
     await expectTestsToPass('protocol')
