@@ -123,7 +123,10 @@ const tasks = {
     summary: 'regenerate source files and reference tables; `site [DIR]` builds the web site instead',
     run: docs,
   },
-  build: { summary: 'bundle the sources, and pack the published packages as dist/*.tgz', run: build },
+  build: {
+    summary: 'bundle the sources, and pack the published packages as dist/*.tgz; `wheels` adds those for Python',
+    run: build,
+  },
   release: {
     summary: 'with --dry-run: build the release artifacts, and install each on a minimal system',
     run: (args) => pass(['scripts/release/run.ts', ...args]),
@@ -413,10 +416,13 @@ async function runCheck(/** @type {(typeof checks)[number]} */ { title, command,
 }
 
 /** Empties dist first, so that a renamed file does not remain in the package. */
-async function build() {
+async function build(/** @type {string[]} */ [target]) {
+  if (target !== undefined && target !== 'wheels')
+    throw new UserError(`unknown argument ${target}; usage: npm run build [-- wheels]`)
   rmSync(at('dist'), { recursive: true, force: true })
   // `npm run check` checks the types. Here the compiler only writes the declarations, in a third of the time.
   const steps = [['tsc', '-p', 'tsconfig.build.json', '--noCheck'], ['scripts/build/packages.mjs']]
+  if (target === 'wheels') steps.push(['scripts/release/wheels.ts'])
   for (const step of steps) {
     const code = await pass(step)
     if (code !== 0) return code

@@ -1,5 +1,5 @@
 # Publishes a version when its tag is pushed. There are no tokens: npm and PyPI must know this workflow as a trusted publisher of the
-# packages. npm knows only packages that exist, so their first version is published by hand, from the folder `release`.
+# packages. npm knows only packages that exist, so their first version is published by hand, from the folder `release/npm`.
 name: release
 
 on:
@@ -27,6 +27,8 @@ jobs:
           node-version: 24
       - name: the tag is the version
         run: test "$GITHUB_REF_NAME" = "v$(jq -r .version package.json)"
+      - name: every package has a published name
+        run: jq -e 'all(.[][]; . != null)' scripts/release/published-names.json
       # npm compares the repository of a package with the one that built it.
       - run: npm pkg set --workspaces --include-workspace-root "repository.url=git+$GITHUB_SERVER_URL/$GITHUB_REPOSITORY.git"
       - run: npm run release -- --dry-run
@@ -54,7 +56,7 @@ jobs:
       - run: npm install --global npm@11
       # Those that were published by hand, or before this job failed, are left out.
       - run: |
-          for package in ./skein-*.tgz; do
+          for package in ./npm/*.tgz; do
             version=$(tar -xzOf "$package" package/package.json | jq -r '.name + "@" + .version')
             [ -n "$(npm view "$version" version 2>/dev/null)" ] || npm publish "$package" --access public --provenance
           done
@@ -69,7 +71,7 @@ jobs:
       - uses: actions/download-artifact@634f93cb2916e3fdff6788551b99b062d0335ce0 # v5.0.0
         with:
           name: release
-      - run: mkdir dist && mv skein_client-* dist
+      - run: mkdir dist && mv ./*.whl ./*.tar.gz dist
       - uses: pypa/gh-action-pypi-publish@ed0c53931b1dc9bd32cbe73a98c7f6766f8a527e # v1.13.0
         with:
           skip-existing: true
@@ -133,6 +135,6 @@ jobs:
           subject-checksums: SHA256SUMS
       - run: |
           sed -i "s,](docs/,]($GITHUB_SERVER_URL/$GITHUB_REPOSITORY/blob/$GITHUB_REF_NAME/docs/,g" notes.md
-          gh release create "$GITHUB_REF_NAME" --repo "$GITHUB_REPOSITORY" --title "Skein ${GITHUB_REF_NAME#v}" --notes-file notes.md skein* SHA256SUMS
+          gh release create "$GITHUB_REF_NAME" --repo "$GITHUB_REPOSITORY" --title "Skein ${GITHUB_REF_NAME#v}" --notes-file notes.md $(awk '{ print $2 }' SHA256SUMS) SHA256SUMS
         env:
           GH_TOKEN: ${{ github.token }}

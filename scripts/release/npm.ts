@@ -2,11 +2,18 @@
 import { execFile } from 'node:child_process'
 import { cp, mkdir, readFile, readdir, writeFile } from 'node:fs/promises'
 import { join } from 'node:path'
+import { promisify } from 'node:util'
 
 export const root: string = join(import.meta.dirname, '../..')
 export const manifest = JSON.parse(await readFile(join(root, 'package.json'), 'utf8')) as {
   readonly version: string
   readonly publishConfig: { readonly engines: { readonly node: string } }
+}
+
+/** The name under which each package is published, by its name in this repository. Null if none has been chosen. */
+export const publishedNames = JSON.parse(await readFile(join(import.meta.dirname, 'published-names.json'), 'utf8')) as {
+  readonly npm: Readonly<Record<string, string | null>>
+  readonly pypi: Readonly<Record<string, string>>
 }
 
 const nodeManifest = JSON.parse(await readFile(join(root, 'scripts/node/package.json'), 'utf8')) as {
@@ -29,6 +36,18 @@ export async function pack(folder: string): Promise<void> {
   if (!output.startsWith('Packed ')) throw new Error(output)
   const tarballs = (await readdir(join(root, 'dist'))).filter((name) => name.endsWith('.tgz'))
   for (const name of tarballs) await cp(join(root, 'dist', name), join(folder, name))
+}
+
+/** After `pack`, writes a tarball of each package under its published name, if it has one. */
+export async function packForRegistry(folder: string, work: string): Promise<void> {
+  await mkdir(folder)
+  for (const [ownName, name] of Object.entries(publishedNames.npm)) {
+    if (name === null) continue
+    await cp(join(root, 'dist/npm', ownName), join(work, ownName), { recursive: true })
+    const file = join(work, ownName, 'package.json')
+    await writeFile(file, JSON.stringify({ ...JSON.parse(await readFile(file, 'utf8')), name }, undefined, 2))
+    await promisify(execFile)('npm', ['pack', join(work, ownName)], { cwd: folder })
+  }
 }
 
 /** Uses the versions from the lockfile, so that npm finds them in its cache. */

@@ -1,19 +1,19 @@
-/** Builds the Python client, and tries its files in new virtual environments. */
-import { readFile, readdir } from 'node:fs/promises'
+/** Builds the Python packages, and tries them in new virtual environments. */
+import { cp, glob, readFile, readdir, writeFile } from 'node:fs/promises'
 import { dirname, join } from 'node:path'
 import { openNode } from '../../src/open/open.ts'
 import { pythonWith, run } from '../../test/conformance/upstream/installed.ts'
 import { serveNode, temporaryDir } from '../../test/support/service/http/server.test-kit.ts'
+import { publishedNames, root } from './npm.ts'
 
-const project = join(import.meta.dirname, '../../clients/python')
-const pyproject = await readFile(join(project, 'pyproject.toml'), 'utf8')
+const pyproject = await readFile(join(root, 'clients/python/pyproject.toml'), 'utf8')
 
 /** The versions of Python that the classifiers name, oldest first. */
 export const supportedPythons: readonly string[] = pyproject.match(/(?<=:: Python :: )3\.\d+/g) ?? []
 
 /** Returns the lowest version that pyproject.toml allows of each package in a list, such as `dependencies`. */
-export function lowestVersions(list: string): string[] {
-  const [line = ''] = new RegExp(`^${list} = .*`, 'm').exec(pyproject) ?? []
+export function lowestVersions(list: string, text: string = pyproject): string[] {
+  const [line = ''] = new RegExp(`^${list} = .*`, 'm').exec(text) ?? []
   return [...line.matchAll(/"([\w-]+)>=([\d.]+)/g)].map(([, name, version]) => `${name}==${version}`)
 }
 
@@ -23,12 +23,60 @@ async function uv(args: readonly string[]): Promise<void> {
   await run(join(tools, 'uv'), args, { env: { UV_SYSTEM_CERTS: '1', UV_PYTHON_DOWNLOADS: 'never' } })
 }
 
-/** Builds the source distribution, and the wheel from that. Returns their paths. */
-export async function buildPython(dir: string): Promise<{ readonly wheel: string; readonly sdist: string }> {
-  await uv(['build', '--no-create-gitignore', '--out-dir', dir, project])
-  const files = (await readdir(dir)).filter((name) => name.startsWith('skein_client-'))
-  const pathOf = (ending: string): string => join(dir, files.find((name) => name.endsWith(ending)) ?? ending)
+/**
+ * The platforms for which both Node.js on PyPI and the LevelDB addon are prebuilt, so that pip rejects any other.
+ * Windows is left out because Python has neither `exec` nor Unix sockets there.
+ */
+const nodePlatforms = [
+  'manylinux_2_28_x86_64',
+  'manylinux_2_28_aarch64',
+  'musllinux_1_2_x86_64',
+  'macosx_13_0_universal2',
+]
+const unusedFiles = /\/(?:\.bin|\.package-lock\.json|prebuilds\/(?:android-.*|win32-.*|linux-arm))$/
+
+/**
+ * Writes the client's wheel and source distribution, and the node's wheel, to `dir`. The node's wheel contains the
+ * `node_modules` of `project`, so it downloads and compiles nothing when it runs. Returns the client's files.
+ */
+export async function buildPython(
+  dir: string,
+  project: string,
+): Promise<{ readonly wheel: string; readonly sdist: string }> {
+  await using work = await temporaryDir()
+  const build = async (source: string, ...options: string[]): Promise<string[]> => {
+    await uv(['build', '--no-create-gitignore', ...options, source])
+    await cp(join(source, 'dist'), dir, { recursive: true })
+    return (await readdir(join(source, 'dist'))).map((name) => join(dir, name))
+  }
+
+  const node = await copyWithPublishedNames('clients/python-node', work.path('node'))
+  const modules = join(node, 'skein_node/node_modules')
+  await cp(join(project, 'node_modules'), modules, { recursive: true, filter: (path) => !unusedFiles.test(path) })
+  for await (const addon of glob('**/*.node', { cwd: modules })) {
+    if (!addon.startsWith('classic-level/prebuilds/'))
+      throw new Error(`${addon} may not run on every platform of the wheel`)
+  }
+  const tag = ['tags', '--remove', `--platform-tag=${nodePlatforms.join('.')}`]
+  await uv(['tool', 'run', 'wheel@0.45.1', ...tag, ...(await build(node, '--wheel'))])
+
+  const files = await build(await copyWithPublishedNames('clients/python', work.path('client')))
+  const pathOf = (ending: string): string => files.find((name) => name.endsWith(ending)) ?? ending
   return { wheel: pathOf('.whl'), sdist: pathOf('.tar.gz') }
+}
+
+/** Copies a project, and renames the packages in its metadata and its messages. The modules keep their names. */
+async function copyWithPublishedNames(source: string, target: string): Promise<string> {
+  await cp(join(root, source), target, { recursive: true, filter: (path) => path !== join(root, source, 'dist') })
+  await cp(join(root, 'LICENSE'), join(target, 'LICENSE'))
+  for await (const file of glob(join(target, '**/*.{py,toml,md}'))) {
+    const text = await readFile(file, 'utf8')
+    await writeFile(
+      file,
+      text.replaceAll(/\bskein-\w+/g, (name) => publishedNames.pypi[name] ?? name),
+    )
+  }
+  return target
 }
 
 export interface Installation {
@@ -38,17 +86,39 @@ export interface Installation {
   readonly packages: readonly string[]
 }
 
-/** Runs smoke.py against a node, and returns the versions that it has used. Rejects if it fails or warns. */
-export async function tryPython({ python, installer, packages }: Installation): Promise<string> {
-  await using venv = await temporaryDir()
-  const installed = venv.path('bin/python')
+/** Creates a virtual environment in `dir`, and returns its interpreter. */
+export async function installInVenv(dir: string, { python, installer, packages }: Installation): Promise<string> {
+  const installed = join(dir, 'bin/python')
   if (installer === 'pip') {
-    await run(python, ['-m', 'venv', venv.dir])
+    await run(python, ['-m', 'venv', dir])
     await run(installed, ['-m', 'pip', 'install', '--no-compile', ...packages])
   } else {
-    await uv(['venv', '--python', python, venv.dir])
+    await uv(['venv', '--python', python, dir])
     await uv(['pip', 'install', '--python', installed, ...packages])
   }
+  return installed
+}
+
+/**
+ * Runs `skein demo`, the pytest of the guide and any further test files, with only a new virtual environment on the
+ * PATH. Returns the summary of pytest.
+ */
+export async function tryPythonNode(installation: Installation, ...tests: string[]): Promise<string> {
+  await using venv = await temporaryDir()
+  await installInVenv(venv.dir, { ...installation, packages: [...installation.packages, 'pytest'] })
+  const variables = [`PATH=${venv.path('bin')}`, `HOME=${venv.dir}`, 'PYTHONDONTWRITEBYTECODE=1']
+  const inVenv = (...words: string[]): Promise<string> =>
+    run('env', ['-i', ...variables, ...words], { cwd: venv.dir, timeout: 600_000 })
+  await inVenv('skein', 'demo', '--fast')
+  const example = join(root, 'examples/testing/test_partition.py')
+  const output = await inVenv('pytest', '-q', '-W', 'error', '-p', 'no:cacheprovider', example, ...tests)
+  return `${(await inVenv('skein', '--version')).trim()}: the demo, and ${output.trim().split('\n').at(-1)}`
+}
+
+/** Runs smoke.py against a node, and returns the versions that it has used. Rejects if it fails or warns. */
+export async function tryPython(installation: Installation): Promise<string> {
+  await using venv = await temporaryDir()
+  const installed = await installInVenv(venv.dir, installation)
   await using it = await serveNode(await openNode({ memory: true }))
   const args = ['-I', '-W', 'error', join(import.meta.dirname, 'smoke.py'), it.server.url]
   const output = (await run(installed, args, { timeout: 120_000 })).trim()

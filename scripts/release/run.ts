@@ -9,8 +9,8 @@ import { tmpdir } from 'node:os'
 import { join } from 'node:path'
 import { promisify } from 'node:util'
 import { buildPackages, ownArchitecture, tryImage } from './debian.ts'
-import { emptyProject, install, manifest, nodeVersion, pack, root } from './npm.ts'
-import { buildPython, tryPython } from './python.ts'
+import { emptyProject, install, manifest, nodeVersion, pack, packForRegistry, root } from './npm.ts'
+import { buildPython, tryPython, tryPythonNode } from './python.ts'
 import { notesOf, shippedOf, type Sbom } from './texts.ts'
 
 const execute = promisify(execFile)
@@ -34,7 +34,7 @@ const installed = join(work, 'project', 'node_modules')
 const tests: readonly (readonly [names: RegExp, shows: string, test: () => Promise<void>])[] = [
   [/\.cdx\.json$/, 'lists every installed package', writeSbom],
   [/^skein-.*\.tgz$/, 'installed in an empty folder: nodes write, restart and connect', smokeTestNpm],
-  [/^skein_client/, 'installed in a new venv: both clients write and watch', smokeTestPython],
+  [/\.(?:whl|tar\.gz)$/, 'installed in a new venv: both clients, the demo and a pytest run', smokeTestPython],
   [
     new RegExp(`^image|_${ownArchitecture}\\.deb$`),
     'installed on a minimal Debian system: a node starts, accepts a write and stops',
@@ -69,6 +69,7 @@ try {
   const sums = files.map(async (name) => `${digest(await readFile(join(release, name)))}  ${name}\n`)
   await writeFile(join(release, 'SHA256SUMS'), (await Promise.all(sums)).join(''))
   await writeFile(join(release, 'notes.md'), notes)
+  await packForRegistry(join(release, 'npm'), work)
   for (const name of [...files, image]) {
     const bytes = name === image ? imageBytes : (await stat(join(release, name))).size
     const [, result = 'built, but this machine has another architecture'] =
@@ -88,9 +89,11 @@ async function smokeTestNpm(): Promise<void> {
 }
 
 async function smokeTestPython(): Promise<void> {
-  for (const file of Object.values(await buildPython(release))) {
+  const { wheel, sdist } = await buildPython(release, join(work, 'project'))
+  for (const file of [wheel, sdist]) {
     await tryPython({ python: 'python3', installer: 'pip', packages: [file] })
   }
+  await tryPythonNode({ python: 'python3', installer: 'pip', packages: ['--find-links', release, `${wheel}[node]`] })
 }
 
 /** The Debian packages and the image contain these packages and Node.js. */

@@ -118,8 +118,8 @@ export const suites: Readonly<Record<string, Suite>> = {
     file: 'test/e2e/opentofu/run.ts',
   },
   'python-wheel': {
-    purpose: 'the wheel with pip and uv, on the oldest and newest Python, with the lowest and newest dependencies',
-    minutes: 2,
+    purpose: 'the wheels with pip and uv, on the oldest and newest Python and dependencies, and without Node.js',
+    minutes: 4,
     file: 'test/e2e/python-wheel/run.ts',
   },
   conformance: {
