@@ -18,8 +18,9 @@ export function libp2pInstallCommand(): string {
   const manifest = readManifest(project)
   const skeinTarball = /^file:(.+\.tgz)$/.exec(skeinSpecifier(manifest))?.[1]
   if (skeinTarball === undefined) {
-    // npm does not record the source of a global package, and the global directory has no manifest.
-    return `npm install ${manifest === undefined ? '--global ' : ''}./${tarball} # in the directory of Skein's tarballs`
+    // A global package, a wheel and a Debian package have no project to add it to, so both packages are installed.
+    const global = manifest === undefined ? `--global --prefix ~/.local ./skein-${ownVersion()}.tgz ` : ''
+    return `npm install ${global}./${tarball} # in the directory of Skein's tarballs`
   }
   // The build writes both tarballs to the same directory.
   const path = join(dirname(resolve(project, skeinTarball)), tarball)

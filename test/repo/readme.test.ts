@@ -36,7 +36,8 @@ function environment(more: Readonly<Record<string, string>> = {}): NodeJS.Proces
   const cache = { npm_config_cache: execFileSync('npm', ['config', 'get', 'cache'], { encoding: 'utf8' }).trim() }
   return {
     ...Object.fromEntries(own),
-    PATH: [join(home, 'npm', 'bin'), ...path].join(delimiter),
+    PATH: [join(home, '.local', 'bin'), ...path].join(delimiter),
+    // The default prefix may belong to root, so a command that is installed there must not be found.
     npm_config_prefix: join(home, 'npm'),
     HOME: home,
     NO_COLOR: '1',
@@ -118,6 +119,7 @@ test('the set-up commands, the programs and the demo of the README work in a fre
   const setUp = blocks.filter(([kind, text]) => kind === 'sh' && /^npm (?:start|install --global)/.test(text))
   expect(setUp).toHaveLength(2)
   await play(setUp, environment())
+  expect(await read('docs/guide/start.md')).toContain(setUp[1]?.[1])
 
   const programs = blocks.filter(([kind]) => kind === 'ts').map(([, text]) => text)
   expect(programs).toContain(await read('examples/data/two-replicas.ts'))
