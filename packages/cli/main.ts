@@ -36,7 +36,10 @@ await runProgram({
     { heading: 'See it work', commands: ['demo'] },
     { heading: 'Run a node on each agent host', commands: ['up', 'down', 'status', 'peers', 'verify', 'ui'] },
     { heading: 'Read, write and resolve conflicts', commands: ['set', 'get', 'ls', 'query', 'watch', 'conflicts'] },
-    { heading: 'Embed a node in an agent', text: "import { openNode } from 'skein'" },
+    {
+      heading: 'Embed a node in an agent',
+      text: "import { openNode } from 'skein' // docs/guide/embedding.md installs it",
+    },
     { heading: 'Measure convergence lag', commands: ['bench'] },
     { heading: 'Test your agents on a cluster', text: "import { cluster } from 'skein/testing'" },
     { heading: 'Built on it', commands: ['tasks', 'budget', 'drift', 'activity'] },

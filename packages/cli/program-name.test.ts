@@ -42,7 +42,11 @@ describe('the program name in hints works from the working directory of the user
     ['another executable, beside a link', { script: '/usr/local/bin/skein-agents' }, 'skein'],
     ['another executable, in the checkout', { name: 'skein-agents' }, 'bin/skein-agents.js'],
     ['installed', { checkout: undefined }, 'skein'],
-    ['installed in a project', { checkout: undefined, environment: { npm_command: 'exec' } }, 'npx skein'],
+    [
+      'installed in a project',
+      { checkout: undefined, cwd: '/app', script: '/app/node_modules/.bin/skein' },
+      'node_modules/.bin/skein',
+    ],
   ]
   test.each(cases)('%s', (_, invocation, program) => {
     expect(programOf({ ...started, ...invocation })).toBe(program)

@@ -3,7 +3,7 @@
  * its PATH.
  */
 import { shellQuote } from '@skein/core/base'
-import { basename, dirname, join, relative, sep } from 'node:path'
+import { basename, dirname, extname, join, relative, sep } from 'node:path'
 
 export { shellQuote as quoted }
 
@@ -21,15 +21,15 @@ export interface Invocation {
 }
 
 export function programOf({ name, script, checkout, cwd, environment, platform }: Invocation): string {
-  // The CLI is on the PATH if it is an installed package, or a checkout that was linked with `npm link` or
-  // `npm install --global`.
-  if (checkout === undefined || /^skein[\w-]*$/.test(basename(script))) {
-    return environment['npm_command'] === 'exec' ? `npx ${name}` : name
-  }
+  // The command of a project is named by its path. In any other directory, npx would download an unrelated package.
+  const isInProject = basename(dirname(script)) === '.bin' || environment['npm_command'] === 'exec'
+  // Otherwise an installed package is on the PATH, and so is a checkout that npm has linked.
+  if (!isInProject && (checkout === undefined || /^skein[\w-]*$/.test(basename(script)))) return name
   // npm changes to the checkout's root to run a script, but the user may have run npm from another directory
   // (`INIT_CWD`). Print a path that works from the user's directory.
   const userDir = cwd === checkout ? (environment['INIT_CWD'] ?? cwd) : cwd
-  const absolutePath = join(checkout, 'bin', `${name}.js`)
+  const absolutePath =
+    checkout === undefined ? join(dirname(script), name + extname(script)) : join(checkout, 'bin', `${name}.js`)
   const relativePath = relative(userDir, absolutePath)
   const path = relativePath.length < absolutePath.length ? relativePath : absolutePath
   if (platform === 'win32') return `node ${/\s/.test(path) ? `"${path}"` : path}`

@@ -78,14 +78,14 @@ export async function playSession(
       if (kind === 'ts') program += block
       if (kind === 'sh') {
         for (const line of block.split('\n')) {
-          const words = wordsOf(line.replace(/^npx /, ''))
+          const words = wordsOf(line.replace(/^node_modules\/\.bin\//, ''))
           const bin = bins.get(words[0])
           if (bin !== undefined && words[1] === 'up') await start(bin, words.slice(2))
         }
       }
       if (kind !== 'console') continue
       for (const [, command = '', output = ''] of block.matchAll(/^\$ (.*)\n((?:(?!\$ ).*\n)*)/gm)) {
-        const words = wordsOf(command.replace(/^npx /, ''))
+        const words = wordsOf(command.replace(/^node_modules\/\.bin\//, ''))
         if (words[0] === 'alias') continue
         if (words[0] === 'cat') {
           await readFile(join(folder, words[1] ?? ''))

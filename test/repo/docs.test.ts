@@ -407,7 +407,9 @@ describe('the documents', () => {
       const lines = blocks.flatMap(([, block = '']) => block.replaceAll(/ \\\n/g, ' ').split(/\n| && /))
       for (const line of lines) {
         const [program = '', ...words] = wordsOf(
-          line.replace(/^(?:\$ )?(?:npx |\S*bin\/(?=skein\.js ))?/, '').replace(/^skein\.js /, 'skein '),
+          line
+            .replace(/^(?:\$ )?(?:node_modules\/\.bin\/|\S*bin\/(?=skein\.js ))?/, '')
+            .replace(/^skein\.js /, 'skein '),
         )
         const table = Object.hasOwn(programs, program) ? programs[program] : undefined
         if (table === undefined || words[0] === '--version') continue

@@ -439,7 +439,7 @@ describe('docs/guide/embedding.md', async () => {
     await using terminals = new Terminals(folder, env)
     const ready = await terminals.up(up)
     expect(ready).toContain('/ip4/127.0.0.1/tcp/')
-    const [write = ''] = /npx skein set .*/.exec(ready) ?? []
+    const [write = ''] = /node_modules\/\.bin\/skein set .*/.exec(ready) ?? []
     expect(await terminals.run(write)).toBe('written\n')
   })
 
