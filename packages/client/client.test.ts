@@ -454,6 +454,22 @@ test('the rules of a definition are declared once, before the next write; an age
   expect(it.node.conflicts.rules('s').version).toBe(2)
 })
 
+test('a reserve that is aborted after the node has applied it is refunded', async () => {
+  await using it = await serveNode(await memory())
+  await using client = await connect({ node: it.server.url })
+  const atNode = it.node.space('s').budget('b')
+  await atNode.grant(100)
+  const stop = new AbortController()
+  const budget = client.space('s').as({ signal: stop.signal }).budget('b')
+  await budget.reserve(1)
+  await using changes = it.node.space('s').watchKey('b')
+  const outcome = errorCode(budget.reserve(10).durable)
+  await changes.next()
+  stop.abort()
+  await client.flush()
+  expect([await outcome, atNode.get().value.held]).toEqual(['aborted', 1])
+})
+
 test('rules are redeclared after the space is deleted, and on another node', async () => {
   const rulesAt = (it: ServedNode): number => it.node.conflicts.rules('s').version
   const orders = defineSpace({ rules: [{ rule: 'field' }], version: 2 })

@@ -745,7 +745,7 @@ function tooLarge({ space, key }: Readonly<Record<string, unknown>>, text: strin
   return typeof space === 'string' && typeof key === 'string' ? withEntryContext(error, 'entry', key, space) : error
 }
 
-function abortedError(signal: AbortSignal): SkeinError {
+export function abortedError(signal: AbortSignal): SkeinError {
   return new SkeinError('aborted', 'the call was aborted', {}, signal.reason)
 }
 

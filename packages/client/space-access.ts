@@ -27,13 +27,14 @@ import { checkJson, checkSizes } from './check-json.ts'
 import { PendingWrite, WriteGroup } from './pending-writes.ts'
 import { ClientReceipt } from './receipt.ts'
 import { call, pages } from './typed-requests.ts'
-import type { Session } from './reconnecting-session.ts'
+import { abortedError, type Session } from './reconnecting-session.ts'
+import type { RequestOutcome } from './request-queue.ts'
 import { ClientWatch } from './watch.ts'
 
 export interface ClientWriteSettings extends WriteSettings {
   /**
    * Aborts the writes. They fail with `aborted` if they were not sent yet, and with `outcome_unknown` if they may have been
-   * applied.
+   * applied. A `reserve` always fails with `aborted`, and its amount is refunded.
    */
   readonly signal?: AbortSignal
   /** @internal For transactions only: keys whose later reads with `latest` wait for the write, on any node. */
@@ -225,7 +226,36 @@ export class RemoteSpaceAccess implements Access<Remote> {
         return session.batch(this.#head, row, (id, write) => new WriteGroup(session, this.space, this.#head, id, write))
     }
     checkSizes(key, type, op, args)
+    if (op === 'reserve' && this.settings.signal?.aborted === false)
+      return this.#reserve(key, args, this.settings.signal)
     return this.#write({ do: 'op', operation: { ...args, type, op } }, key)
+  }
+
+  /** The request outlives an aborted call, because only its response has the id with which to refund the amount. */
+  #reserve(key: string, args: Arguments, signal: AbortSignal): ClientReceipt<unknown> {
+    const { signal: _signal, basedOn, ...settings } = this.settings
+    const detached = new RemoteSpaceAccess(this.mainSession, this.space, settings, undefined)
+    const request = detached.pending()
+    detached.send(request, { do: 'op', key, basedOn, operation: { ...args, type: 'budget', op: 'reserve' } })
+    const response = request.responseTo(0)
+    const write = this.pending()
+    const abort = (): void => {
+      write.settle({ kind: 'failed', error: abortedError(signal) })
+      const refund = response.then(({ result }) =>
+        detached.run(key, 'budget', 'refund', { id: (result as { readonly id: string }).id }),
+      )
+      this.session.unawaited.track(refund.catch(() => undefined))
+    }
+    const settle = (outcome: RequestOutcome): void => {
+      signal.removeEventListener('abort', abort)
+      if (!signal.aborted) write.settle(outcome)
+    }
+    signal.addEventListener('abort', abort)
+    response.then(
+      (ok) => settle({ kind: 'ok', ok }),
+      (error: SkeinError) => settle({ kind: 'failed', error }),
+    )
+    return new ClientReceipt(write)
   }
 
   async update(key: string, args: Arguments | undefined, version: string): Promise<Updated> {

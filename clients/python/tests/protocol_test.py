@@ -217,6 +217,14 @@ class Protocol(unittest.IsolatedAsyncioTestCase):
         await self.node.respond(request, {**WRITTEN, "result": {"holder": "ada", "fence": 7}})
         self.assertEqual((await self.node.take())["operation"], {"type": "claim", "op": "release", "fence": 7})
 
+    async def test_a_cancelled_reserve_is_refunded(self):
+        reserving = start(self.space.budget("tokens").reserve(5))
+        request = await self.node.take()
+        reserving.cancel()
+        await asyncio.wait([reserving])
+        await self.node.respond(request, {**WRITTEN, "result": {"id": "r"}})
+        self.assertEqual((await self.node.take())["operation"], {"type": "budget", "op": "refund", "id": "r"})
+
     async def test_a_task_sends_heartbeats_and_its_cancelled_worker_ends_even_if_it_has_finished(self):
         async def do(task):
             await has_beaten.wait()
