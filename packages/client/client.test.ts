@@ -442,7 +442,8 @@ test('the rules of a definition are declared once, before the next write; an age
     return client.flush()
   }
   await using second = await connect({ node: it.server.url, token: worker.token })
-  expect(await errorCode(declare(second, orders))).toBe('forbidden')
+  await declare(second, orders)
+  expect(it.node.conflicts.rules('s').version).toBe(0)
   await using first = await connect({ node: it.server.url, token: owner.token })
   await declare(first, orders)
   expect(it.node.conflicts.rules('s')).toMatchObject({ version: 2, rules: [{ rule: 'field' }], approvers: ['ada'] })

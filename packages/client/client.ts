@@ -98,8 +98,8 @@ export class SkeinClient implements AsyncDisposable {
   /**
    * Returns a handle to a space, without contacting the node. The first write creates the space. The schemas of `definition`
    * type the handles. Its schemas, rules and indexes are declared at the node unless the space already has them, or has
-   * newer ones. If the node rejects them, that is reported like a failed write that was not awaited. Schemas that the
-   * token may not declare cause only a warning.
+   * newer ones. That needs the `admin` permission: without it, the client warns and continues under the definition in
+   * force. If the node rejects the definition for another reason, the client warns, and `flush` or `close` throws.
    */
   space<Schemas extends SpaceSchemas = SpaceSchemas>(
     name: string,
@@ -135,12 +135,12 @@ export class SkeinClient implements AsyncDisposable {
     ]
     for (const request of requests) {
       this.#session.send({ ...request, space: name, ...agent }, 'idempotent', (outcome) => {
-        const isOfSchemas = request.do === 'declareSchemas'
         if (outcome.kind !== 'failed') {
-          if (isOfSchemas) warnOfSuperseded(name, (outcome.ok as ResponseOf<'declareSchemas'>).superseded)
-        } else if (isOfSchemas && outcome.error.code === 'forbidden') {
-          const message = `space ${name} lacks this program's schemas, and its token may not declare them. Nodes enforce them once a program with the admin permission has opened the space with this definition`
-          warnOnce(message, 'schema_not_declared')
+          if (request.do === 'declareSchemas')
+            warnOfSuperseded(name, (outcome.ok as ResponseOf<'declareSchemas'>).superseded)
+        } else if (outcome.error.code === 'forbidden' && outcome.error.details['permission'] === 'admin') {
+          const message = `space ${name} lacks some of this program's schemas, rules or indexes. They take effect once a program with the admin permission has opened the space with this definition`
+          warnOnce(message, 'definition_not_declared')
         } else return this.#onDeclarationFailed(name, definition, outcome.error)
         this.#session.unawaited.delete(definition)
       })
@@ -159,7 +159,8 @@ export class SkeinClient implements AsyncDisposable {
     }
     this.#declared.delete(name)
     if (error.code === 'catching_up') return this.#declareLater(name, definition)
-    if (!this.#session.unawaited.add(error, error)) void Promise.reject(error)
+    if (!this.#session.unawaited.add(error, error))
+      warnOnce(`the definition of space ${name} was rejected: ${error.message}`, 'definition_rejected')
   }
 
   #declareLater(name: string, definition: Declarations): void {

@@ -166,10 +166,18 @@ test('a token that may not declare gets a warning, unless the schemas are in for
   expect(warnings).toEqual([])
   await bob.space('s', withOwner).record('card/1').set({ status: 'done' })
   await bob.flush()
-  expect([warnings, await allowsOwner(guarded.node, 's')]).toEqual([['schema_not_declared'], false])
+  expect([warnings, await allowsOwner(guarded.node, 's')]).toEqual([['definition_not_declared'], false])
   // Only compiling would reveal that this schema is invalid.
   const schemas = { 'other/': { register: { pattern: 'a{9000}' } } }
   await expect(bob.call('declareSchemas', { space: 's', schemas })).rejects.toMatchObject({ code: 'forbidden' })
+})
+
+test('a rejected definition is a warning and an error of flush, but no unhandled rejection', async () => {
+  const warnings = recordWarnings()
+  it.node.space('edited', defineSpace({ rules: [{ rule: 'unique', field: 'a' }] }))
+  await client.space('edited', defineSpace({ rules: [{ rule: 'unique', field: 'b' }] })).has('k')
+  await expect.poll(() => warnings).toEqual(['definition_rejected'])
+  await expect(client.flush()).rejects.toMatchObject({ code: 'rules_superseded' })
 })
 
 test('a record from before the schema is marked and is a conflict, and can be repaired or deleted', async () => {

@@ -25,7 +25,7 @@ class IndexDeclaration(TypedDict):
 
 
 class SchemaWarning(UserWarning):
-    """Nodes do not enforce a schema of this program, or not all of it."""
+    """Nodes do not enforce a definition of this program, or not all of it."""
 
 
 class SpaceDefinition:

@@ -217,8 +217,11 @@ class AsyncAccess:
         try:
             response = await driver.request(scope.core, call)
         except SkeinError as error:
-            if isinstance(error, ForbiddenError) and operation == "declareSchemas":
-                problem = "lacks this program's schemas, and its token needs the admin permission to declare them"
+            if isinstance(error, ForbiddenError) and error.details.get("permission") == "admin":
+                problem = (
+                    "lacks some of this program's schemas, rules or indexes. They take effect once a program with the "
+                    "admin permission has opened the space with this definition"
+                )
                 return warn(f"space {scope.space} {problem}", SchemaWarning)
             # Newer rules stay in force, so that old and new agents can run side by side.
             if error.code == "rules_superseded" and error.details.get("version", 0) > arguments["version"]:
