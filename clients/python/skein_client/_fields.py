@@ -8,7 +8,7 @@ from typing import Any, Final
 
 from ._errors import error_of, invalid
 from ._generated import VALUE_DEPTH
-from ._values import Model, Value, dump_model, dumps, is_mapping, loads
+from ._values import Model, Value, dumps, is_mapping, loads, stored_form
 
 
 class _Sentinel(enum.Enum):
@@ -22,12 +22,16 @@ Fields = Mapping[str, Value] | Model
 """Fields to set. Nested dictionaries are merged field by field."""
 
 
-def fields_of(fields: object) -> Mapping[str, Value]:
-    if not is_mapping(fields) and isinstance(fields, Model):
-        fields = dump_model(fields)
+def fields_of(fields: object, absent: object = REMOVE) -> Mapping[str, Value]:
+    """Setting a model removes the optional fields that it lacks, so that the record is read back as that model."""
+    fields = _dumped(fields, absent)
     if not is_mapping(fields):
         raise invalid(f"fields must be a dictionary, not {type(fields).__name__}")
     return fields
+
+
+def _dumped(value: Value, absent: object = REMOVE) -> Value:
+    return stored_form(value, absent) if hasattr(value, "model_dump") else value
 
 
 def set_arguments(fields: Fields) -> dict[str, Any]:
@@ -45,12 +49,14 @@ def _without_removed(fields: Mapping[str, Value], path: list[str], unset: list[l
         if field is REMOVE:
             unset.append([*path, name])
         else:
+            field = _dumped(field)
             kept[name] = _without_removed(field, [*path, name], unset) if is_mapping(field) else field
     return kept
 
 
 def with_fields(value: Value, fields: Value) -> Value:
     """Returns what `set(fields)` makes of a value. It shares nothing with `fields`, which the caller may change."""
+    fields = _dumped(fields)
     if not is_mapping(fields):
         fields = loads(dumps(fields))
     if not is_mapping(fields):

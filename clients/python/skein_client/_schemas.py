@@ -11,7 +11,7 @@ from typing import Any
 
 from pydantic import TypeAdapter, ValidationError
 
-from ._values import Value, dumps, is_list, is_mapping, loads
+from ._values import MAX_INTEGER, Value, dumps, is_list, is_mapping, loads
 
 Issue = tuple[list[str], str]
 """A path, and what is wrong there."""
@@ -80,7 +80,22 @@ class Schema:
         elif "properties" in source:
             # A model has no other fields, unless it says so with `extra="allow"`.
             result.setdefault("additionalProperties", False)
-        return result
+        return _as_zod_spells_it(result)
+
+
+def _as_zod_spells_it(schema: dict[str, Any]) -> dict[str, Any]:
+    """Nodes compare schemas by their digest, so another spelling would count as a change of the definition."""
+    branches = schema.get("anyOf", ())
+    types = [each["type"] for each in branches if is_mapping(each) and list(each) == ["type"]]
+    if "type" not in schema and len({each for each in types if isinstance(each, str)}) == len(branches) > 0:
+        del schema["anyOf"]
+        schema["type"] = types
+    if schema.get("type") == "integer":
+        if "exclusiveMinimum" not in schema:
+            schema.setdefault("minimum", -MAX_INTEGER)
+        if "exclusiveMaximum" not in schema:
+            schema.setdefault("maximum", MAX_INTEGER)
+    return schema
 
 
 def _has_validator(core_schema: object) -> bool:

@@ -9,7 +9,7 @@ from collections.abc import Awaitable, Iterable, Iterator, Mapping
 from dataclasses import dataclass
 from datetime import date, time
 from math import isfinite
-from typing import Any, Protocol, TypeAlias, TypeGuard, runtime_checkable
+from typing import Any, Protocol, TypeAlias, TypeGuard, cast, runtime_checkable
 
 from ._errors import SkeinError, error_of, invalid
 from ._generated import VALUE_BYTES, VALUE_DEPTH
@@ -114,7 +114,7 @@ def _json_of(value: Any, levels_left: int, path: list[object]) -> Any:
     if isinstance(value, (bytes, bytearray)):
         return {_BYTES_TAG: b64encode(value).decode()}
     if isinstance(value, Model):
-        return _json_of(dump_model(value), levels_left - 1, path)
+        return _json_of(stored_form(value), levels_left - 1, path)
     raise invalid(f"a value of type {type(value).__name__} cannot be stored; {_advice_for(value)}")
 
 
@@ -143,6 +143,38 @@ def _parts_of(parts: Iterable[tuple[Any, Any]], levels_left: int, path: list[obj
 def dump_model(model: Model) -> Any:
     """Omits computed fields, which the model's schema does not have."""
     return model.model_dump(mode="json", by_alias=True, round_trip=True)
+
+
+def stored_form(model: Model, absent: object = None) -> Any:
+    """
+    Dumps a model without the fields whose value and default are both None. That is how Pydantic spells an optional
+    field, for which the schema of another language may not allow null. Outside lists, `absent` marks them if given.
+    """
+    dumped = dump_model(model)
+    _drop_absent(model, dumped, absent)
+    return dumped
+
+
+def _drop_absent(source: object, dumped: Any, absent: object) -> None:
+    if getattr(source, "__pydantic_root_model__", False):
+        _drop_absent(vars(source)["root"], dumped, absent)
+    elif is_list(source) and is_list(dumped):
+        for item, dumped_item in zip(source, dumped, strict=False):
+            _drop_absent(item, dumped_item, None)
+    elif is_mapping(source) and is_mapping(dumped):
+        for item, dumped_item in zip(source.values(), dumped.values(), strict=False):
+            _drop_absent(item, dumped_item, absent)
+    elif isinstance(dumped, dict):
+        fields = cast("dict[str, Any]", dumped)
+        for name, field in getattr(type(source), "model_fields", {}).items():
+            if (key := field.serialization_alias or name) not in fields:
+                continue
+            if fields[key] is not None or field.default is not None:
+                _drop_absent(getattr(source, name), fields[key], absent)
+            elif absent is None:
+                del fields[key]
+            else:
+                fields[key] = absent
 
 
 def tagged(value: Value) -> Any:

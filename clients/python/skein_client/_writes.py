@@ -55,7 +55,7 @@ class RecordWrites(EntryWrites[W]):
 
     def replace(self, fields: Fields) -> W:
         """Writes the given fields and removes all others. Concurrent writes to other fields are kept."""
-        return self._run("replace", fields=fields_of(fields))
+        return self._run("replace", fields=fields_of(fields, absent=None))
 
     def unset(self, *paths: str | Sequence[str]) -> W:
         """Removes fields. Each is given by its name, or by the path of names to a nested field."""

@@ -350,6 +350,23 @@ class Definitions(WithSpace):
         self.assertRaises(SchemaViolationError, self.direct.log("n-1").append, "one")
         self.assertEqual(Order.model_validate(self.direct.record("o-1").get().value).status, "paid")
 
+    def test_an_optional_field_that_is_none_is_stored_as_absent(self):
+        class Note(BaseModel):
+            text: str | None = Field(None, alias="body")
+
+        class Card(BaseModel):
+            due: int | None
+            note: Note
+            notes: list[Note]
+            owner: Owner | None = None
+
+        card, stored = Card(due=None, note=Note(), notes=[Note()]), {"due": None, "note": {}, "notes": [{}]}
+        record = client.space(self.name, define_space(schema=Card)).record("k")
+        for write in (record.set, record.replace, lambda new: self.assertEqual(record.get().update(new).value, stored)):
+            record.set(Card(due=1, note=Note(body="a"), notes=[], owner=Owner(name="ada")))
+            write(card)
+            self.assertEqual(record.get().value, stored)
+
     def test_a_model_with_a_computed_field_matches_its_own_schema(self):
         class Line(BaseModel):
             net: int
