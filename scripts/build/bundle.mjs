@@ -5,10 +5,12 @@
  * All entry points of a package are bundled together, so each module exists once, and each `import()` still loads its
  * code on demand. The output is not minified: stack traces show the names of the source.
  */
-import { isBuiltin } from 'node:module'
+import { builtinModules, isBuiltin } from 'node:module'
 import { join, relative, sep } from 'node:path'
 import { rolldown } from 'rolldown'
+import { esmExternalRequirePlugin } from 'rolldown/plugins'
 import { tiersByModule, withoutFacades } from './chunks.mjs'
+import { licencesOf } from './licences.mjs'
 import { bundledName, includedPackages, root } from './manifests.mjs'
 
 /**
@@ -51,7 +53,7 @@ export async function bundleScripts(/** @type {string[]} */ entries, /** @type {
     const tiers = hasNode ? tiersByModule(chunks, [...lazyModules]) : new Map()
     await bundler.write({
       dir,
-      plugins: [withoutFacades],
+      plugins: [withoutFacades, clientImportsOwnWs],
       codeSplitting: {
         groups: [{ debugName: 'tiers', name: (id) => tiers.get(id) }],
         includeDependenciesRecursively: false,
@@ -65,6 +67,31 @@ export async function bundleScripts(/** @type {string[]} */ entries, /** @type {
   } finally {
     await bundler.close()
   }
+}
+
+/**
+ * Writes `ws` as an ES module. The original is CommonJS, and its calls of `require` fail in an application that esbuild
+ * has bundled as ESM. Only bundlers get this copy: see `imports` in manifests.mjs.
+ */
+export async function bundleWs(/** @type {string} */ file) {
+  const input = join(root, 'node_modules/ws/wrapper.mjs')
+  await using bundler = await rolldown({
+    input,
+    platform: 'neutral',
+    plugins: [esmExternalRequirePlugin({ external: [...builtinModules] })],
+    // Its optional native addons cannot be bundled.
+    transform: { define: { 'process.env.WS_NO_BUFFER_UTIL': 'true', 'process.env.WS_NO_UTF_8_VALIDATE': 'true' } },
+  })
+  await bundler.write({ file, comments: false, postBanner: `/*! ${licencesOf([input])}*/` })
+}
+
+/** @type {import('rolldown').Plugin} */
+const clientImportsOwnWs = {
+  name: 'client-imports-own-ws',
+  renderChunk: (code, { moduleIds }) =>
+    moduleIds.includes(join(root, 'packages/client/connect-from-node.ts'))
+      ? code.replace('from "ws"', 'from "#ws"')
+      : null,
 }
 
 /** Returns the name of the package that a specifier refers to, or undefined for a path or a module of Node. */

@@ -32,6 +32,9 @@ export const includedPackages = [
   '@oxc-project/runtime',
 ]
 
+/** Bundlers match the condition `module`, and runtimes do not. */
+const imports = { '#ws': { module: './dist/included/ws.js', default: 'ws' } }
+
 const clientExports = {
   '.': './packages/client/index.ts',
   './memory': './packages/memory/client.ts',
@@ -58,6 +61,7 @@ export const publishedPackages = [
       bin: skein.bin,
       dependencies: omit(skein.dependencies, includedPackages),
       ...pick(skein, ['peerDependencies', 'peerDependenciesMeta']),
+      imports,
       exports: compiledExports(skein.exports),
     },
   },
@@ -85,6 +89,7 @@ export const publishedPackages = [
       dependencies: pick(skein.dependencies, ['ws']),
       peerDependencies: { ...pick(skein.peerDependencies, clientPeers), yjs: `^${skein.dependencies.yjs}` },
       peerDependenciesMeta: { ...pick(skein.peerDependenciesMeta, clientPeers), yjs: { optional: true } },
+      imports,
       exports: {
         ...compiledExports(clientExports),
         '.': {

@@ -7,7 +7,7 @@ import { execSync } from 'node:child_process'
 import { cpSync, globSync, mkdirSync, readFileSync, writeFileSync } from 'node:fs'
 import { dirname, join, relative, sep } from 'node:path'
 import { fileURLToPath } from 'node:url'
-import { bundleScripts, packageOf } from './bundle.mjs'
+import { bundleScripts, bundleWs, packageOf } from './bundle.mjs'
 import { bundle as bundleConsole } from './console.mjs'
 import { declarationsFrom } from './declarations.mjs'
 import { licencesOf } from './licences.mjs'
@@ -25,6 +25,7 @@ for (const { readme, files = [], sources, unexported = [], manifest } of publish
   const scripts = await bundleScripts([...sources, ...unexported], join(folder, 'dist'))
   const typePackages = writeDeclarations(sources, folder)
   checkDependencies(manifest, [...scripts.packages, ...typePackages])
+  if (manifest.imports !== undefined) await bundleWs(join(folder, manifest.imports['#ws'].module))
   if (manifest.name === 'skein') await addAssets(join(folder, 'dist'), scripts.modules)
   cpSync(join(root, readme, 'README.md'), join(folder, 'README.md'))
   for (const path of ['LICENSE', ...files]) {

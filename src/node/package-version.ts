@@ -1,11 +1,16 @@
 import { createRequire } from 'node:module'
 
-/** True if this code runs from the sources of a checkout, and false if it runs from the bundle of an installed package. */
-export const isCheckout: boolean = import.meta.url.endsWith('.ts')
+/**
+ * Reports whether this code runs from the sources of a checkout, rather than from an installed package. It is not a
+ * constant, because an application's CommonJS bundle has no `import.meta.url`, and must still load.
+ */
+export function isCheckout(): boolean {
+  return import.meta.url.endsWith('.ts')
+}
 
 /** The root directory of the checkout or of the installed package, whose bundles are in `dist`. */
 export function packageRoot(): URL {
-  return new URL(isCheckout ? '../../' : '../', import.meta.url)
+  return new URL(isCheckout() ? '../../' : '../', import.meta.url)
 }
 
 /** The version of this package. */

@@ -10,7 +10,7 @@ import { isCheckout, ownVersion, packageRoot } from '../node/package-version.ts'
 export function libp2pInstallCommand(): string {
   const root = resolve(fileURLToPath(packageRoot()))
   // `npm start` installs only what a node over ws needs. Every other script installs the rest.
-  if (isCheckout) return `npm run build --prefix ${shellQuote(root)}`
+  if (isCheckout()) return `npm run build --prefix ${shellQuote(root)}`
 
   const tarball = `skein-libp2p-${ownVersion()}.tgz`
   // The package is in PROJECT/node_modules/skein.

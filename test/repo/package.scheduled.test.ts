@@ -8,6 +8,7 @@ import { afterAll, beforeAll, describe, expect, test } from 'vitest'
 import { emptyProject, install, manifest, pack, printed, root } from '../../scripts/release/npm.ts'
 import { newJoinToken, openNode } from '../../src/index.ts'
 import { npmPackages } from '../conformance/upstream/installed.ts'
+import { serveNode } from '../support/service/http/server.test-kit.ts'
 import { Terminals } from '../support/terminals.test-kit.ts'
 
 const { version, publishConfig } = manifest
@@ -255,6 +256,35 @@ test.each([
   for (const old of ['20.20.2', `${major}.${Number(minor) - 1}.0`]) {
     expect(await importUnder(old)).toBe(`Skein requires Node ${oldest} or newer; this is Node ${old}.\n`)
   }
+})
+
+describe.each(['esm', 'cjs'])('a client that esbuild has bundled as %s', (format) => {
+  test.each([
+    ['skein/client', project, "import { createWorker } from 'skein/worker'; import { defineSpace } from 'skein'"],
+    ['skein-client', clientOnly, "import { createWorker } from 'skein-client/worker'; const defineSpace = () => {}"],
+  ])('runs without node_modules: %s', async (name, folder, imports) => {
+    await using it = await serveNode(await openNode({ memory: true }))
+    const program = `${imports}
+      import { connect } from '${name}'
+      connect({ node: '${it.server.url}' }).then(async (client) => {
+        const space = client.space('s', defineSpace({ rules: [{ rule: 'unique', field: 'n' }] }))
+        console.log(await createWorker(space).task('greet', { run: (who) => 'hello ' + who })('ada'))
+        await client.close()
+      })`
+    await writeFile(join(folder, 'app.mjs'), program)
+    const esbuild = join(await npmPackages(['esbuild@0.28.2']), '.bin', 'esbuild')
+    const bundle = join(home, format === 'esm' ? 'app.mjs' : 'app.cjs')
+    await printed(
+      folder,
+      esbuild,
+      'app.mjs',
+      '--bundle',
+      '--platform=node',
+      `--format=${format}`,
+      `--outfile=${bundle}`,
+    )
+    expect(await printed(home, process.execPath, bundle)).toContain('hello ada')
+  })
 })
 
 describe('the bundle', () => {

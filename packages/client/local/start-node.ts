@@ -73,6 +73,7 @@ export async function startNode(node: NodeToStart): Promise<void> {
   if (path === undefined) {
     throw new SkeinError('invalid_argument', `the path ${dir} is too long for a Unix socket`, { dir })
   }
+  const script = nodeScript()
   checkDirectoryFormat(dir)
   await mkdir(dir, { recursive: true, mode: 0o700 }).catch((error: unknown) => {
     throw new SkeinError('store_permission', `cannot create the directory ${dir}`, { dir }, error)
@@ -90,7 +91,7 @@ export async function startNode(node: NodeToStart): Promise<void> {
     if (!tryLockStart(dir, sinceMs)) continue
     // Check again now that the start lock is held: another client may have just started the node and released the lock.
     if (await isListening({ path })) rmSync(startingPath(dir), { force: true })
-    else child = await spawnNode(node, (error) => (failure = error))
+    else child = await spawnNode(script, node, (error) => (failure = error))
   }
 }
 
@@ -128,10 +129,23 @@ function tryLockStart(dir: string, sinceMs: number): boolean {
   return false
 }
 
-async function spawnNode(node: NodeToStart, onFailure: (error: SkeinError) => void): Promise<ChildProcess> {
+/** Returns the script of the node's process, which an application's bundle does not have. */
+function nodeScript(): string {
+  const file = typeof import.meta.url === 'string' ? fileURLToPath(import.meta.resolve('@skein/cli/node-process')) : ''
+  if (existsSync(file)) return file
+  throw new SkeinError(
+    'invalid_argument',
+    'a bundled client cannot start a node: use connect, or keep the package skein out of the bundle',
+  )
+}
+
+async function spawnNode(
+  file: string,
+  node: NodeToStart,
+  onFailure: (error: SkeinError) => void,
+): Promise<ChildProcess> {
   const { dir } = node
   const log = openLog(dir)
-  const file = fileURLToPath(import.meta.resolve('@skein/cli/node-process'))
   // Remove all `SKEIN_` variables, so that the node does not inherit the calling agent's token and name.
   const inherited = Object.entries(process.env).filter(([name]) => !name.startsWith('SKEIN_'))
   const env = {

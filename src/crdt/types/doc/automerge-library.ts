@@ -7,8 +7,6 @@ import { fileURLToPath } from 'node:url'
 import { SkeinError } from '../../../base/errors.ts'
 import type * as Automerge from '@automerge/automerge'
 
-const load = createRequire(import.meta.url)
-
 let loadedAutomerge: typeof Automerge | undefined
 
 let terminationError: SkeinError | undefined
@@ -48,7 +46,7 @@ export function throwIfTerminated(error: unknown): unknown {
 /** Throws `misconfigured` if neither an installed nor the bundled copy can be loaded. */
 export function automerge(): typeof Automerge {
   try {
-    return (loadedAutomerge ??= load(automergePath()) as typeof Automerge)
+    return (loadedAutomerge ??= createRequire(import.meta.url)(automergePath()) as typeof Automerge)
   } catch (cause) {
     throw new SkeinError(
       'misconfigured',
