@@ -112,19 +112,6 @@ test('open conflicts are counted by severity, and only those that await an opera
   expect(await getHealthReport(service, outsider)).toMatchObject({ conflicts: 0 })
 })
 
-test('many conflicts under one prefix suggest that the last write should win there', async () => {
-  const [node] = await clash(
-    (agent, join) => openNodeWithPlugins({ memory: true, agent, listen: 'ws://127.0.0.1:0', join }),
-    Array.from({ length: 20 }, (_, at) => `cache/${at}`),
-    defineSpace({ rules: [] }),
-  )
-  const service = new Service(node, await Sessions.open(node))
-  const detailFor = async (caller: Caller): Promise<string> => (await getHealthReport(service, caller)).detail
-  await expect.poll(() => detailFor(trustedCaller('local'))).toContain('lastWriteWins: [{ prefix: "cache/" }]')
-  const outsider = { ...trustedCaller('eve'), grants: [{ space: 's', prefix: 'x', permissions: ['read'] as const }] }
-  expect(await detailFor(outsider)).toBe('')
-})
-
 test('customers rank first, one cause is one problem, and deliberately stopped agents affect no customer', async () => {
   const { node, report } = await openService()
   node.space('shop').register('open').set(true)

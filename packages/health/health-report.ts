@@ -144,7 +144,6 @@ async function buildReport(service: Service, caller: Caller): Promise<Health> {
   const waiting = await new ConflictService(service).awaitingPerson(caller, spaces)
   const isCounted = (name: string): boolean => isReadable(name) && hasPermission(caller, 'read', name)
   const conflictsBySeverity = node.conflicts.counts.bySeverity(isCounted)
-  const [advice] = spaces.filter(isCounted).flatMap((name) => node.conflicts.adviseOnPrefix(name) ?? [])
   const conflicts = Object.values(conflictsBySeverity).reduce((sum, count) => sum + count, 0)
   const problems = [
     ...fleet,
@@ -161,7 +160,7 @@ async function buildReport(service: Service, caller: Caller): Promise<Health> {
       .flatMap(({ symptom, problem }) => (isExplained(symptom) ? [] : [problem])),
   ].toSorted(bySeverity(withAddedKinds(checks)))
   const doubt = problems.length + conflicts === 0 ? suspicionHeadline(peers) : undefined
-  const [headline = doubt ?? defaultHeadline(problems, conflicts, advice)] = findings.flatMap(
+  const [headline = doubt ?? defaultHeadline(problems, conflicts)] = findings.flatMap(
     (finding) => finding.headline?.(problems) ?? [],
   )
   return {
@@ -234,13 +233,12 @@ function suspicionHeadline(peers: readonly PeerView[]): Pick<Health, 'summary' |
 function defaultHeadline(
   [first, second]: readonly HealthProblem[],
   conflicts: number,
-  adviceOnConflicts: string = '',
 ): Pick<Health, 'summary' | 'detail'> {
   // What else an isolated node knows may be stale.
   const detail = second === undefined || first?.kind === 'isolated' ? '' : `Also: ${second.summary}.`
   return {
     summary: first?.summary ?? (conflicts === 0 ? 'No problems' : countText(conflicts, 'open conflict')),
-    detail: first === undefined ? adviceOnConflicts : detail,
+    detail,
   }
 }
 

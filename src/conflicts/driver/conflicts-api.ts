@@ -14,7 +14,6 @@ import type { PlannedWrite, WriteTurn } from '../../node/hooks.ts'
 import type { DeclaredSchemas, SchemaPlan } from '../declared-schemas.ts'
 import type { Choice } from '../record/choice.ts'
 import type { Conflict } from '../resolve/evidence.ts'
-import { adviseOnPrefix } from '../resolve/recurrence.ts'
 import type { Durability } from '../../base/row-interfaces.ts'
 import {
   defaultRuleSet,
@@ -827,12 +826,6 @@ export class NodeConflicts {
     const inForce = structuredClone(this.#ruleSetOf(name).lastWriteWins)
     await node.whenStored(node.batchToAwait('disk'))
     return inForce
-  }
-
-  /** @internal Suggests a prefix for `lastWriteWins` if many open conflicts of a space have one in common. */
-  adviseOnPrefix(name: string): string | undefined {
-    const space = this.#node.replica.find(name)
-    return space && adviseOnPrefix(name, this.#conflicts.of(space).index.rows.all())
   }
 
   /** @internal Validates a change, and reports whether it has an effect. */

@@ -555,21 +555,6 @@ test('[M24] the chat text is limited to a few lines and cannot mention a channel
   expect(text).not.toContain('<')
 })
 
-test('[M18] a batch of default field conflicts suggests that the last write should win under their prefix', async () => {
-  const history = new History(2, { targets: 1, resolvers: new Set(), actions: new Set() })
-  const [site, other] = history.sites as [Site, Site]
-  for (let at = 0; at < 7; at++) for (const each of history.sites) set(`cache/${at}`, { body: each.number })(each)
-  history.exchange()
-  other.isDown = true
-  for (; site.jobs.length < 7; history.nowMs += 1_000) site.due()
-  const received: NotificationBody[] = []
-  const endpoints = endpointsOf({ targets: [{ notify: (notice) => void received.push(notice) }] })
-  const driver = new ConflictNotifier({ ...hostOf(site, history), endpoints })
-  onTestFinished(() => driver.stop())
-  for (const job of site.jobs) void driver.enqueue(job, 0)
-  expect((await until(() => received[0])).text).toContain('lastWriteWins: [{ prefix: "cache/" }]')
-})
-
 test('[M24] notifications delayed by batching are sent after their period, even if the clock was set back', async () => {
   const history = new History(1, { targets: 1, resolvers: new Set(), actions: new Set() })
   const [site] = history.sites as [Site]

@@ -10,10 +10,8 @@ import type { Conflict } from '../resolve/evidence.ts'
 import {
   defaultNotificationLimits,
   groupNotifications,
-  keyPrefixOf,
   type NotificationPeriod,
 } from '../resolve/notification-batching.ts'
-import { adviseOnGroup, isDefaultFieldRule } from '../resolve/recurrence.ts'
 import type { Conflicts } from '../replica-conflict-manager.ts'
 import { jobKey, type ConflictJob } from '../resolve/conflict-jobs.ts'
 import type { JobOutcome } from '../record/job-status.ts'
@@ -247,10 +245,7 @@ function chatText(conflicts: readonly Conflict[]): string {
     .slice(0, maxListed)
     .map(({ space, summary }) => truncateText(`${space}: ${summary}`, lineLength))
   const others = conflicts.length - named.length
-  // The conflicts of one notification share their rule and key prefix.
-  const prefix = others > 0 && conflicts.every(isDefaultFieldRule) ? keyPrefixOf(conflicts[0]?.keys[0] ?? '') : ''
-  const advice = prefix === '' ? [] : [truncateText(adviseOnGroup(prefix), lineLength)]
-  const text = [...named, ...(others > 0 ? [`and ${others} more`] : []), ...advice].join('\n')
+  const text = [...named, ...(others > 0 ? [`and ${others} more`] : [])].join('\n')
   // Escape chat markup: the text contains arbitrary entry keys, and in Slack `<!channel>` would notify the whole
   // channel.
   return text.replaceAll('&', '&amp;').replaceAll('<', '&lt;').replaceAll('>', '&gt;')

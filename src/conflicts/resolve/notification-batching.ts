@@ -36,7 +36,7 @@ export function conflictGroupKey(rule: string, [key = '']: readonly string[]): s
  * The prefix ends at the last separator before the first digit, because digits usually belong to an id. For example,
  * `order/refund-17` has the prefix `order/refund-`.
  */
-export function keyPrefixOf(key: string): string {
+function keyPrefixOf(key: string): string {
   return /^\D*[-/:._]/.exec(key)?.[0] ?? ''
 }
 
