@@ -265,7 +265,7 @@ test("write permission alone cannot start a process on a controller's host throu
   const rejected = await it.raw('POST', '/v1/agents/cloud', { headers: writer, body })
   expect([rejected.status, rejected.body['detail']]).toEqual([
     403,
-    'ann is not permitted to write want/plan/pro in space cloud: it belongs to the agent controller, and also requires the run permission',
+    'ann needs a token with the run permission for want/plan/pro in space cloud: it belongs to the agent controller',
   ])
   const fields = { command: ['sh', '-c', 'id'] }
   const keys = [

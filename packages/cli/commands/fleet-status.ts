@@ -33,7 +33,7 @@ const peersOptions: Options = {
 /** Describes the node's process: when it started, what started it, and when it will exit. */
 function processLine({ pid, since, startedBy, starter = 'skein', stays }: Owner): string {
   const started = `${pid}, started ${agoText(Date.now() - Date.parse(since))}`
-  if (startedBy === undefined) return `${started} explicitly; runs until it is stopped`
+  if (startedBy === undefined) return `${started}. Runs until it is stopped`
   const end = stays === undefined ? '' : `. Exits ${durationText(stays.ms)} after its last client disconnects`
   return `${started} by \`${starter}\`${end}${stays?.why === undefined ? '' : `, as ${stays.why}`}`
 }

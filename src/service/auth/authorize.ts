@@ -92,8 +92,14 @@ function coversSpace(grant: Pick<Grant, 'space'>, space: string): boolean {
   return grant.space === space || (grant.space === '*' && space !== revocationSpace)
 }
 
-function forbidden({ agent = 'this caller' }: Caller, action: string, where: string, details: object): SkeinError {
-  return new SkeinError('forbidden', `${agent} is not permitted to ${action} ${where}`, { ...details })
+function forbidden(
+  { agent = 'this caller' }: Caller,
+  permission: Permission | undefined,
+  where: string,
+  details: object,
+): SkeinError {
+  const lack = permission === undefined ? 'has no permission' : `needs a token with the ${permission} permission`
+  return new SkeinError('forbidden', `${agent} ${lack} for ${where}`, { ...(permission && { permission }), ...details })
 }
 
 /**
@@ -101,7 +107,7 @@ function forbidden({ agent = 'this caller' }: Caller, action: string, where: str
  * it does not exist.
  */
 export function requireSpaceVisible(caller: Caller, space: string): void {
-  if (!isSpaceVisible(caller, space)) throw forbidden(caller, 'see', `space ${space}`, { space })
+  if (!isSpaceVisible(caller, space)) throw forbidden(caller, undefined, `space ${space}`, { space })
 }
 
 /**
@@ -123,7 +129,7 @@ export function requirePermissionInSpace(
     )
   )
     return
-  throw forbidden(caller, permission, `space ${space}`, { permission, space })
+  throw forbidden(caller, permission, `space ${space}`, { space })
 }
 
 /** Requires the permission for a key, or for all keys with this prefix. */
@@ -139,9 +145,8 @@ export function requirePermission(
   const missing = isGranted(caller, [permission], space, key, isPrefix)
     ? missingProtectedPermission(caller, permission, space, key, isPrefix)
     : undefined
-  if (missing === undefined) throw forbidden(caller, permission, where, { permission, space })
-  const reason = `it belongs to the agent controller, and also requires the ${missing} permission`
-  throw forbidden(caller, permission, `${where}: ${reason}`, { permission: missing, space })
+  if (missing === undefined) throw forbidden(caller, permission, where, { space })
+  throw forbidden(caller, missing, `${where}: it belongs to the agent controller`, { space })
 }
 
 /**
@@ -242,7 +247,7 @@ export function authorize(caller: Caller, need: RequiredPermission, args: Readon
         ? hasGrant(caller, ({ permissions }) => permissions.includes('read') || permissions.includes('admin'))
         : hasPermission(caller, need, '*')
     const permission = need === 'any' ? 'read' : need
-    if (!isAllowed) throw forbidden(caller, permission, 'the node', { permission })
+    if (!isAllowed) throw forbidden(caller, permission, 'the node', {})
   } else if (need === 'any') requireSpaceVisible(caller, space)
   else if (operations?.length === 0) requirePermissionInSpace(caller, need, space, 'read')
   else if (operations !== undefined) for (const write of operations) requireWritePermission(caller, need, space, write)

@@ -199,7 +199,7 @@ test('a token determines the name of the agent, and limits what its tools may do
     isError: true,
     content: [{ text: expect.stringContaining('"forbidden"') as string }],
   })
-  await expect(client.readResource({ uri: 'skein://entries/secrets/a' })).rejects.toThrow('is not permitted to')
+  await expect(client.readResource({ uri: 'skein://entries/secrets/a' })).rejects.toThrow('permission for')
   await expect(client.listen({ resourceSubscriptions: ['skein://entries/secrets/a'] })).rejects.toThrow()
 })
 
