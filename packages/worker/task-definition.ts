@@ -7,8 +7,11 @@ import type { Attempt } from './attempt.ts'
 import { RejectedError, errorText, type Provider } from './effect.ts'
 
 export interface TaskOptions<Input, Result, Tx> {
-  /** Identifies the unit of work. Adding the same key again with the same input has no effect. */
-  readonly key: (input: Input) => string
+  /**
+   * Identifies the unit of work. Adding the same key again with the same input has no effect. By default the key is the
+   * input, which must then be a string or a number.
+   */
+  readonly key?: (input: Input) => string
   /** Performs the work and returns the result. If it throws, the attempt fails with that error. */
   readonly run?: (input: Input, attempt: Attempt<Input, unknown, Tx>) => Result | Promise<Result>
   /**
@@ -50,7 +53,9 @@ export interface Rate {
   readonly perMs: number
 }
 
-export interface EffectOptions<Input, Result, Tx> extends Omit<TaskOptions<Input, Result, Tx>, 'undo'> {
+export interface EffectOptions<Input, Result, Tx> extends Omit<TaskOptions<Input, Result, Tx>, 'undo' | 'key'> {
+  /** Identifies the effect, such as the order that is refunded. It happens once for each key. */
+  readonly key: (input: Input) => string
   /**
    * Marks the task as an external effect, so a lost attempt is not retried blindly. The provider's capabilities
    * determine what happens instead.
@@ -264,7 +269,7 @@ export function checkRate(name: string, rate: Rate): Rate {
 
 export function defineTask<Input, Result, Tx>(name: string, options: AnyOptions<Input, Result, Tx>): TaskDefinition {
   const {
-    key,
+    key = (input: Input): string => inputAsKey(name, input),
     run,
     undo,
     exclusive,
@@ -456,4 +461,13 @@ function newTask(input: unknown, { notBefore, approve, ...rest }: AddOptions = {
     ...(approve === true && { approve }),
     ...(notBefore !== undefined && { notBefore: notBefore.getTime() }),
   }
+}
+
+function inputAsKey(name: string, input: unknown): string {
+  if (typeof input === 'string' || typeof input === 'number') return String(input)
+  const example = `worker.task('${name}', { key: (input) => input.id, run })`
+  throw new SkeinError(
+    'invalid_argument',
+    `a task whose input is not a string or a number must have a key, as in ${example}`,
+  )
 }

@@ -176,3 +176,10 @@ describe.each(Object.entries(open))('%s', (_, begin) => {
     await working
   })
 })
+
+test('the key of a task is its input by default, unless that is an object', async () => {
+  await using fleet = await open['with an embedded node']()
+  const fetchPage = createWorker(fleet.space).task('fetch')
+  expect(await fetchPage.add('https://example.com/a?b')).toBe('fetch/https://example.com/a?b')
+  await expect(fetchPage.add({ url: 'a' })).rejects.toThrow('must have a key')
+})

@@ -106,8 +106,8 @@ export class TaskWorker<Tx extends TaskWriter> {
     name: string,
     options: EffectOptions<Input, Result, Tx>,
   ): Task<Input, EffectResult<Result>, Tx, Result>
-  task<Input, Result = void>(name: string, options: TaskOptions<Input, Result, Tx>): Task<Input, Result, Tx>
-  task<Input, Result>(name: string, options: AnyOptions<Input, Result, Tx>): Task<Input, unknown, Tx> {
+  task<Input, Result = void>(name: string, options?: TaskOptions<Input, Result, Tx>): Task<Input, Result, Tx>
+  task<Input, Result>(name: string, options: AnyOptions<Input, Result, Tx> = {}): Task<Input, unknown, Tx> {
     const definition = defineTask(name, options)
     if (options.rate !== undefined)
       this.#rates.set(name, { ...checkRate(name, options.rate), version: definition.version })
