@@ -2,16 +2,16 @@ import { cluster } from 'skein/testing'
 
 await using fleet = await cluster(2, { node: (index) => ({ memory: true, agent: index === 0 ? 'ada' : 'bob' }) })
 
-/** Each agent reads the task at its own node, and both take it at the same moment. */
+/** Each agent reads the order at its own node, and both take it at the same moment. */
 async function race(key: string): Promise<number> {
   const takes = fleet.nodes.map((node) => node.space('work').record(key).get().update({ owner: node.settings.agent }))
   return (await Promise.allSettled(takes)).filter(({ status }) => status === 'fulfilled').length
 }
 
-console.log('winners while connected:', await race('task-1'))
+console.log('winners while connected:', await race('order-1'))
 
 await fleet.partition([0], [1])
-console.log('winners in a partition:', await race('task-2'))
+console.log('winners in a partition:', await race('order-2'))
 for (const node of fleet.nodes) await node.space('work').counter('tokens').incr(100)
 
 await fleet.heal()
@@ -24,4 +24,4 @@ for await (const { keys, sides } of fleet.nodes[0].conflicts.list())
 // winners while connected: 1
 // winners in a partition: 2
 // tokens: 200
-// conflict: [ 'task-2' ] [ 'ada', 'bob' ]
+// conflict: [ 'order-2' ] [ 'ada', 'bob' ]

@@ -1,38 +1,25 @@
-// The TypeScript agent. It runs unchanged on a client and on an embedded node.
-import { SkeinError, type RecordRow } from 'skein'
-import type { Board, Card } from './board.ts'
+// The TypeScript agent. It takes one task; `worker.work()` would keep taking them.
+import type { ClientSpace } from 'skein/client'
+import { createWorker } from 'skein/worker'
+import type { schemas } from './board.ts'
 
-export async function takeCard(board: Board, me: string): Promise<RecordRow<string, Card> | undefined> {
-  while (true) {
-    const card = await board.first({ prefix: 'card/', where: { status: 'todo' }, orderBy: 'priority' })
-    try {
-      return await card?.update({ status: 'doing', owner: me })
-    } catch (error) {
-      // Another agent has changed the card since the read: look again.
-      if (!(error instanceof SkeinError && error.code === 'version_mismatch')) throw error
-    }
-  }
-}
-
-/** The live query wakes every agent when a card is added, and one of them gets it. */
-async function waitForCard(board: Board, me: string): Promise<RecordRow<string, Card>> {
-  for await (const _event of board.watch({ prefix: 'card/', where: { status: 'todo' }, initial: true })) {
-    const card = await takeCard(board, me)
-    if (card !== undefined) return card
-  }
-  throw new Error('the node has closed')
-}
-
-export async function work(board: Board, me: string): Promise<void> {
+export async function work(board: ClientSpace<typeof schemas>, me: string): Promise<void> {
   const [message] = await board.log('messages').newest(1)
   console.log(`   ${me} (TypeScript) reads "${message}"`)
 
-  const card = await waitForCard(board, me)
-  console.log(`   ${me} takes ${card.key}${card.withoutTurn ? ', without its turn' : ''}`)
+  // If this agent dies before it has finished the task, another one gets it.
+  await using task = await createWorker(board).task<`card/${string}`>('do').next({ waitMs: 25_000 })
+  if (task === undefined) return
+  const card = await board.record(task.input).get()
+  await card.update({ status: 'doing', owner: me })
+  console.log(`   ${me} takes ${card.key}`)
   await board.budget('tokens').spend(100, { waitMs: 5_000 })
   // A real agent calls its model here.
-  const { title } = card.value
-  await board.text('plan').replace(`${title}: open`, `${title}: done by ${me}`)
-  await card.update({ status: 'done' })
-  await board.log('messages').append(`${me}: ${card.key} is ready for review`)
+  const title = card.value?.title
+  // These writes are atomic with the end of the task, so a second attempt never finds half of them.
+  await task.finish(undefined, (tx) => {
+    tx.text('plan').replace(`${title}: open`, `${title}: done by ${me}`)
+    tx.record(task.input).set({ status: 'done' })
+    tx.log('messages').append(`${me}: ${card.key} is ready for review`)
+  })
 }

@@ -1,23 +1,12 @@
 import assert from 'node:assert/strict'
 import { test } from 'node:test'
 import { cluster } from 'skein/testing'
-import { takeCard } from './agent.ts'
-import { addCard, definition } from './board.ts'
+import { addCard, definition, type Board } from './board.ts'
 
-await test('of three agents on connected nodes, one gets the card', async () => {
-  await using fleet = await cluster(3)
-  await addCard(fleet.nodes[0].space('board', definition), 1, 'Design')
-  await fleet.converged()
+const assign = (board: Board, owner: string) =>
+  board.record('card/1').update((card) => (card?.owner ? undefined : { owner }))
 
-  const cards = await Promise.all(
-    fleet.nodes.map((node, at) => takeCard(node.space('board', definition), `agent-${at}`)),
-  )
-  const taken = cards.filter((card) => card !== undefined)
-  // On a machine that stalls, a node may go on without its turn.
-  if (taken.every(({ withoutTurn }) => !withoutTurn)) assert.equal(taken.length, 1)
-})
-
-await test('a card that is taken on both sides of a partition is a conflict, until it is decided', async () => {
+await test('a card that is assigned on both sides of a partition is a conflict, until it is decided', async () => {
   await using fleet = await cluster(3)
   const [a, b, c] = fleet.nodes
   const ada = a.space('board', definition).as({ agent: 'ada' })
@@ -26,8 +15,8 @@ await test('a card that is taken on both sides of a partition is a conflict, unt
   await fleet.converged()
 
   await fleet.partition([0], [1, 2])
-  await takeCard(ada, 'ada')
-  await takeCard(bob, 'bob')
+  await assign(ada, 'ada')
+  await assign(bob, 'bob')
   await fleet.heal()
   await fleet.converged()
 

@@ -2,12 +2,12 @@
 import { defineSpace, type AnySpace } from 'skein'
 import { z } from 'zod'
 
-const schemas = {
+export const schemas = {
   'card/': z.object({
     title: z.string(),
     status: z.enum(['todo', 'doing', 'done']),
     priority: z.number(),
-    owner: z.string().optional(),
+    owner: z.string().nullish(),
   }),
   messages: { log: z.string() },
 }
@@ -18,7 +18,6 @@ export const definition = defineSpace({
   rules: [{ rule: 'field', prefix: 'card/', fields: ['owner'], severity: 'high' }],
 })
 
-export type Card = z.infer<(typeof schemas)['card/']>
 export type Board = AnySpace<typeof schemas>
 
 export async function addCard(board: Board, id: number, title: string): Promise<void> {

@@ -78,22 +78,8 @@ describe('task-board', () => {
   const board = join(folder, 'task-board')
   const read = (path: string): Promise<string> => readFile(join(board, path), 'utf8')
 
-  /** Masks the winners of the races, and which writes had their turn. */
-  const withoutChance = (story: string): string =>
-    story
-      .replaceAll(/\w+(?=(?: takes|:) card\/[1-3])|(?<=(?:Design|Build|Test): done by )\w+/g, 'WINNER')
-      .replaceAll(', without its turn', '')
-
-  /** Runs the story. A stalled node is like a partition, so it is run again if that has spoilt one of the races. */
-  async function play(environment: Readonly<Record<string, string>>): ReturnType<typeof run> {
-    for (let tries = 1; ; tries++) {
-      const result = await run(process.execPath, join(board, 'start.ts'), environment)
-      const [connected = ''] = result.output.split(/^3\. /m)
-      const taken = connected.match(/(?<= takes )card\/\d/g) ?? []
-      const isSpoilt = connected.includes('without its turn') && new Set(taken).size < taken.length
-      if (!isSpoilt || tries === 3) return result
-    }
-  }
+  const play = (environment: Readonly<Record<string, string>>): ReturnType<typeof run> =>
+    run(process.execPath, join(board, 'start.ts'), environment)
 
   test('its cluster test passes', async () => {
     const { code, output } = await run(process.execPath, join(board, 'board.test.ts'), {})
@@ -104,13 +90,7 @@ describe('task-board', () => {
     skip(!hasPython, 'the Python of the tests is not installed')
     const [, story = ''] = /^```text\n([^]*?)^```$/m.exec(await read('README.md')) ?? []
     await using temporary = await temporaryDir()
-    const { output, ...rest } = await play({ ...withPython, TMPDIR: temporary.dir })
-    expect({ ...rest, output: withoutChance(output) }).toEqual({
-      code: 0,
-      output: withoutChance(story),
-      stderrText: '',
-    })
-    expect(output.match(/\w+(?= takes card\/[1-3])/g)?.sort()).toEqual(['ada', 'bob', 'cyd'])
+    expect(await play({ ...withPython, TMPDIR: temporary.dir })).toEqual({ code: 0, output: story, stderrText: '' })
     expect((await readdir(temporary.dir)).filter((name) => name.startsWith('skein'))).toEqual([])
   })
 
@@ -120,14 +100,14 @@ describe('task-board', () => {
     expect(output).toMatch(/bob stays away[^]*conflict in card\/3[^]*Test: done by ada/)
   })
 
-  test('the README and the guide quote its agents', async () => {
-    const agent = await read('agent.ts')
-    const [, takeCard = 'missing'] = /function takeCard.*\n([^]*?)^}$/m.exec(agent) ?? []
-    expect(await read('../../docs/guide/task-board.md')).toContain(takeCard)
-    const [pythonForm = 'missing'] = /^def take_card.*\n(?: .*\n)+/m.exec(await read('agent.py')) ?? []
-    expect(await read('../../docs/guide/task-board.md')).toContain(pythonForm)
-    const [, lines = 'missing'] = /^## Read, think[^]*?^```ts\n([^]*?)\n```$/m.exec(await read('../../README.md')) ?? []
-    for (const line of lines.split('\n')) expect(agent).toContain(line)
+  test('the README quotes the guide, whose code is run', async () => {
+    const guide = await read('../../docs/guide/task-board.md')
+    const [section = ''] = /^## Hand out work[^]*?^## 1\./m.exec(await read('../../README.md')) ?? []
+    const blocks = [...section.matchAll(/^```\w+\n([^]*?)\n```$/gm)]
+    expect(blocks).toHaveLength(3)
+    // The guide passes further arguments to `work`, so that its programs end.
+    for (const line of blocks.flatMap(([, block = '']) => block.split('\n')))
+      expect(guide).toContain(line.replace(/^(?:await )?(.*\.work\(.*)\).*/, '$1'))
   })
 })
 
