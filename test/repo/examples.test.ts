@@ -107,7 +107,7 @@ describe('task-board', () => {
     expect(blocks).toHaveLength(3)
     // The guide passes further arguments to `work`, so that its programs end.
     for (const line of blocks.flatMap(([, block = '']) => block.split('\n')))
-      expect(guide).toContain(line.replace(/^(?:await )?(.*\.work\(.*)\).*/, '$1'))
+      expect(guide).toContain(line.replace(/^(?:await )?(.*\.work\(.*?)\).*/, '$1'))
   })
 })
 
