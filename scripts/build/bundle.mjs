@@ -75,7 +75,7 @@ export async function bundleScripts(/** @type {string[]} */ entries, /** @type {
  */
 export async function bundleWs(/** @type {string} */ file) {
   const input = join(root, 'node_modules/ws/wrapper.mjs')
-  await using bundler = await rolldown({
+  const bundler = await rolldown({
     input,
     platform: 'neutral',
     plugins: [esmExternalRequirePlugin({ external: [...builtinModules] })],
@@ -83,6 +83,7 @@ export async function bundleWs(/** @type {string} */ file) {
     transform: { define: { 'process.env.WS_NO_BUFFER_UTIL': 'true', 'process.env.WS_NO_UTF_8_VALIDATE': 'true' } },
   })
   await bundler.write({ file, comments: false, postBanner: `/*! ${licencesOf([input])}*/` })
+  await bundler.close()
 }
 
 /** @type {import('rolldown').Plugin} */
