@@ -174,7 +174,14 @@ class AsyncAccess:
 
     def run(self, key: str, type: str, operation: str, arguments: Mapping[str, Any]) -> driver.Pending[AsyncReceipt]:
         call = self.scope.entry_call(key, type, operation, arguments)
+        if operation == "reserve":
+            call.undo = lambda reserved: self._refund_call(key, reserved["result"]["id"])
         return self.write(call, receipt_class_of(operation))
+
+    def _refund_call(self, key: str, id: str) -> Call:
+        """Omits the scope's `based_on`, which the reservation itself has made stale."""
+        refund = {"type": "budget", "op": "refund", "id": id}
+        return call_of("op", omit_none(space=self.scope.space, agent=self.scope.agent, key=key, operation=refund))
 
     def remove(self, key: str) -> driver.Pending[AsyncReceipt]:
         return self._remove(self.scope.write_call("delete", key=check_key(key)))
@@ -210,8 +217,11 @@ class AsyncAccess:
         try:
             response = await driver.request(scope.core, call)
         except SkeinError as error:
-            if isinstance(error, ForbiddenError) and operation == "declareSchemas":
-                problem = "lacks this program's schemas, and its token needs the admin permission to declare them"
+            if isinstance(error, ForbiddenError) and error.details.get("permission") == "admin":
+                problem = (
+                    "lacks some of this program's schemas, rules or indexes. They take effect once a program with the "
+                    "admin permission has opened the space with this definition"
+                )
                 return warn(f"space {scope.space} {problem}", SchemaWarning)
             # Newer rules stay in force, so that old and new agents can run side by side.
             if error.code == "rules_superseded" and error.details.get("version", 0) > arguments["version"]:
