@@ -1,6 +1,6 @@
 /**
- * A consistent view of the entries of a space at one instant, for a reader that runs concurrently with writers. It
- * combines a store snapshot with copies of the entries that were not yet stored.
+ * Consistent views of the entries of a space at one instant, for readers that run concurrently with writers. They
+ * combine a store snapshot with copies of the entries that were not yet stored.
  */
 import { assert } from '../base/assert.ts'
 import { compareUtf8 } from '../base/encoding/bytes.ts'
@@ -13,6 +13,54 @@ import type { Space } from './space.ts'
 const rowKeys = new KeyWriter()
 const noCells = new Uint8Array(0)
 
+function readEntry({ entries, number }: Space, rows: RowReader, key: string): StoredEntry {
+  return entries.fromRow(key, rows.get(rowKeys.start(table.entry).short(number).text(key).bytes) ?? noCells, rows)
+}
+
+/**
+ * The view of a query, which reads few entries and ends soon. Opening it copies nothing. Instead, until it is disposed
+ * of, the space shows it each entry that is about to change.
+ */
+export class CopyOnWriteSnapshot implements Disposable {
+  readonly #space: Space
+  readonly #rows: RowReader
+  readonly #prefix: string
+  readonly #storedBatch: number
+  /** The entries that were changed or stored later, as they were before. Undefined if the store snapshot has that state. */
+  readonly #preserved = new Map<string, StoredEntry | undefined>()
+
+  /** `rows` must be a snapshot of the store that was taken just before this call, with no `await` in between. */
+  constructor(space: Space, rows: RowReader, prefix: string) {
+    this.#space = space
+    this.#rows = rows
+    this.#prefix = prefix
+    this.#storedBatch = space.entries.storedBatch
+    space.entries.snapshots = [...space.entries.snapshots, this]
+  }
+
+  preserve(entry: StoredEntry): void {
+    if (!entry.key.startsWith(this.#prefix) || this.#preserved.has(entry.key)) return
+    this.#preserved.set(entry.key, entry.dirtyIn > this.#storedBatch ? entry.copy(this.#rows) : undefined)
+  }
+
+  /** Returns an entry under the prefix, as an object that later writes do not change. */
+  get(key: string): StoredEntry {
+    if (this.#preserved.has(key)) return this.#preserved.get(key) ?? readEntry(this.#space, this.#rows, key)
+    // The entry is still as the view shows it, so it can be read through the cache, for the next query too.
+    const { entries } = this.#space
+    const entry = entries.get(key)
+    const copy = entry.copy(this.#rows)
+    entries.releaseEntry(entry)
+    return copy
+  }
+
+  [Symbol.dispose](): void {
+    const { entries } = this.#space
+    entries.snapshots = entries.snapshots.filter((snapshot) => snapshot !== this)
+  }
+}
+
+/** The view of a listing, which its caller may keep open for any time. It copies at once, and costs writers nothing. */
 export class ReadSnapshot {
   readonly #space: Space
   readonly #rows: RowReader
@@ -23,7 +71,6 @@ export class ReadSnapshot {
   readonly #version: number = nextVersion()
   /** Copies of the entries that had changes not yet on disk when this view was created, sorted by key. */
   readonly unstored: readonly StoredEntry[]
-  readonly #changes: number
   #next = 0
 
   /**
@@ -33,7 +80,6 @@ export class ReadSnapshot {
   constructor(space: Space, rows: RowReader, prefix: string, after: string) {
     this.#space = space
     this.#rows = rows
-    this.#changes = space.entries.changes
     const keys = space.entries.unstored(prefix)
     this.unstored = (after === '' ? keys : keys.filter((key) => compareUtf8(key, after) > 0)).map((key) => {
       const entry = space.entries.cached(key)
@@ -56,28 +102,13 @@ export class ReadSnapshot {
     if (page === undefined) yield* this.#unstoredBefore(undefined)
   }
 
-  /**
-   * Returns an entry that is not among the `unstored` ones, as an object that later writes do not change. `row` is its
-   * row, if the caller has read it.
-   */
-  stored(key: string, row?: Uint8Array): StoredEntry {
-    const { entries, number } = this.#space
-    if (row === undefined && entries.changes === this.#changes) {
-      // The space is still as the view shows it, so the entry can be read through the cache, for the next query too.
-      const entry = entries.get(key)
-      const copy = entry.copy(this.#rows)
-      entries.releaseEntry(entry)
-      return copy
-    }
-    const cached = row === undefined ? this.#unchanged(key) : undefined
-    if (cached !== undefined) return cached.copy(this.#rows)
-    row ??= this.#rows.get(rowKeys.start(table.entry).short(number).text(key).bytes)
-    return entries.fromRow(key, row ?? noCells, this.#rows)
-  }
-
-  /** Like `stored`, for any entry. */
+  /** Returns an entry as an object that later writes do not change. */
   copyOf(key: string): StoredEntry {
-    return this.unstored.find((copy) => copy.key === key) ?? this.stored(key)
+    return (
+      this.unstored.find((copy) => copy.key === key) ??
+      this.#unchanged(key)?.copy(this.#rows) ??
+      readEntry(this.#space, this.#rows, key)
+    )
   }
 
   *#unstoredBefore(key: string | undefined): Generator<StoredEntry, void, void> {

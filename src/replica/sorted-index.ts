@@ -25,6 +25,20 @@ export interface SortedIndexDefinition {
   sortKeys(entry: Entry): readonly string[]
 }
 
+/** A range of binary strings: of entry keys, or of sort keys that are followed by an entry key. */
+export interface SortRange {
+  readonly gte: string
+  readonly lt: string
+}
+
+export interface PostingChange {
+  readonly sortKey: string
+  readonly key: string
+  readonly isPresent: boolean
+  /** Both keys as one binary string. The first reader that needs it fills it in. */
+  position: string | undefined
+}
+
 const keys = new KeyWriter()
 const keyLength = new Uint8Array(2)
 
@@ -33,16 +47,17 @@ export class SortedIndex {
   readonly definition: SortedIndexDefinition
   /** Whether every entry has been indexed. Some of the rows may not be stored yet. */
   isBuilt = false
-  /**
-   * Whether the store has the postings of all entries that it has. A reader finds the others among the unstored
-   * entries.
-   */
+  /** Whether the store has the postings of all entries that it has. A reader finds the others in `unstored`. */
   isReadable = false
   /** What all row keys of the index begin with, as a binary string. */
   readonly rowPrefix: string
+  /** The changes that the store may lack, in order. The array only grows, and is replaced when a batch is stored. */
+  unstored: PostingChange[] = []
+  /** Called with the changes of a stored batch, just before they leave `unstored`. */
+  onStored: ((batch: readonly PostingChange[]) => void) | undefined
   readonly #rowPrefixBytes: Uint8Array
-  /** The changes for the next batch, in order. */
-  #changes: (readonly [sortKey: string, key: string, isPresent: boolean])[] = []
+  /** How many of the unstored changes are in the batch in flight. */
+  #flushed = 0
   /** Whether the index was built when the last batch was taken. */
   #isFlushedBuilt = false
 
@@ -67,14 +82,17 @@ export class SortedIndex {
 
   /** Re-indexes an entry. `before` is the result of `sortKeys` before the entry changed. */
   update(entry: Entry, before: readonly string[]): void {
+    const { key } = entry
     const after = this.sortKeys(entry)
-    for (const sortKey of before) if (!after.includes(sortKey)) this.#changes.push([sortKey, entry.key, false])
-    for (const sortKey of after) if (!before.includes(sortKey)) this.#changes.push([sortKey, entry.key, true])
+    for (const sortKey of before)
+      if (!after.includes(sortKey)) this.unstored.push({ sortKey, key, isPresent: false, position: undefined })
+    for (const sortKey of after)
+      if (!before.includes(sortKey)) this.unstored.push({ sortKey, key, isPresent: true, position: undefined })
   }
 
   flush(sink: RowSink): void {
     const prefix = this.#rowPrefixBytes
-    for (const [sortKey, key, isPresent] of this.#changes) {
+    for (const { sortKey, key, isPresent } of this.unstored) {
       const rowKey = keys.clear().raw(prefix).binary(sortKey).text(key).bytes
       const length = rowKey.length - prefix.length - sortKey.length
       keyLength[0] = length >> 8
@@ -82,12 +100,15 @@ export class SortedIndex {
       if (isPresent) sink.put(rowKey, keyLength)
       else sink.del(rowKey)
     }
-    this.#changes = []
+    this.#flushed = this.unstored.length
     this.#isFlushedBuilt = this.isBuilt
   }
 
   /** Reports that the batch this index was flushed into is stored. */
   stored(): void {
+    this.onStored?.(this.unstored.slice(0, this.#flushed))
+    this.unstored = this.unstored.slice(this.#flushed)
+    this.#flushed = 0
     if (this.#isFlushedBuilt) this.isReadable = true
   }
 }

@@ -27,6 +27,8 @@ export class Entries implements EntryOwner {
   count = 0
   /** Increases whenever an entry changes. */
   changes = 0
+  /** The open snapshots. Each must be shown an entry before a cell of it changes, and before it counts as stored. */
+  snapshots: readonly { preserve(entry: StoredEntry): void }[] = []
   readonly initials: KeyInitials = new KeyInitials()
   readonly droppedBranches: DroppedBranches
   readonly #cache: EntryCache
@@ -197,6 +199,11 @@ export class Entries implements EntryOwner {
     return [...keys].sort(compareUtf8)
   }
 
+  /** The number of the last batch that is stored. */
+  get storedBatch(): number {
+    return this.#cache.storedBatch
+  }
+
   forget(entry: StoredEntry): void {
     this.#table.delete(entry)
     if (this.#latest === entry) this.#latest = undefined
@@ -229,6 +236,7 @@ export class Entries implements EntryOwner {
   }
 
   stored(): void {
+    for (const snapshot of this.snapshots) for (const entry of this.#inFlight) snapshot.preserve(entry)
     for (const entry of this.#inFlight) entry.stored()
     this.#inFlight = []
   }

@@ -225,6 +225,8 @@ export class SpaceIndexes {
 
   /** Call this before a cell changes, and `update` when the change is complete. */
   cellChanging(entry: StoredEntry, cell: string): void {
+    // A query may outlast its index, so this does not depend on the space having one.
+    for (const snapshot of this.#space.entries.snapshots) snapshot.preserve(entry)
     if (this.#indexes.length === 0 || isSystemKey(entry.key)) return
     const changed = this.#changed.get(entry)
     if (changed !== undefined) return void changed.cells?.add(cell)
@@ -242,7 +244,8 @@ export class SpaceIndexes {
 
   /** Like `cellChanging`, for all cells of a page. */
   cellsChanging(entry: StoredEntry, page: CellPage): void {
-    if (this.#indexes.length > 0) for (const cell of page.names()) this.cellChanging(entry, cell)
+    if (this.#indexes.length + this.#space.entries.snapshots.length > 0)
+      for (const cell of page.names()) this.cellChanging(entry, cell)
   }
 
   update(): void {

@@ -7,10 +7,11 @@ import { hiddenUnder, systemPrefix, winsPrefix } from '../../base/reserved-keys.
 import type { Row, RowRange, RowScanner } from '../../base/row-interfaces.ts'
 import { typeOf } from '../../crdt/types/all-types.ts'
 import type { StoredEntry } from '../../replica/entry.ts'
-import { ReadSnapshot } from '../../replica/read-snapshot.ts'
+import { CopyOnWriteSnapshot, ReadSnapshot } from '../../replica/read-snapshot.ts'
 import { KeyWriter, prefixRange, table } from '../../replica/row-keys.ts'
 import type { Space } from '../../replica/space.ts'
 import type { NodeCore } from '../driver/node-core-interface.ts'
+import { PostingCache } from './posting-cache.ts'
 import { SortedView } from './sorted-scan.ts'
 
 /**
@@ -50,6 +51,7 @@ export function isLoaded(entry: StoredEntry): boolean {
 
 export class EntryScans {
   readonly #node: ScanHost
+  readonly #postings = new PostingCache()
 
   constructor(node: ScanHost) {
     this.#node = node
@@ -112,7 +114,8 @@ export class EntryScans {
 
   /**
    * Runs `work` on a snapshot of the entries under a prefix, without their expired values. `work` is called
-   * synchronously when the snapshot is taken, and the view is valid until its promise settles.
+   * synchronously when the snapshot is taken, and must start its scan before it awaits anything. The view is valid
+   * until its promise settles.
    */
   async view<T>(
     space: Space,
@@ -137,8 +140,9 @@ export class EntryScans {
       return scheduler.tryContinue(caller) ? undefined : scheduler.enter(caller).then(check)
     }
     using rows = store.snapshot()
-    const entries = new ReadSnapshot(space, rows, prefix, '')
-    return await work(new SortedView({ space, prefix, rows, entries, nowMs: this.#nowMs(), pause }))
+    using entries = new CopyOnWriteSnapshot(space, rows, prefix)
+    const postings = this.#postings
+    return await work(new SortedView({ space, prefix, rows, entries, postings, nowMs: this.#nowMs(), pause }))
   }
 
   #nowMs(): number {

@@ -1,24 +1,20 @@
 /**
- * Range scans over one snapshot of a space, in the order of the keys or of a sorted index. The store snapshot supplies
- * most rows. Entries with unstored changes replace their stored rows, so a scan sees every write that preceded it.
- * So do entries with expired values, whose place in an index may differ without those.
+ * Range scans over one snapshot of a space, in the order of the keys or of a sorted index. A scan sees every write that
+ * preceded it: the postings of an index include the unstored changes, and in key order, unstored entries replace their
+ * rows. So do entries with expired values, whose place in an index may differ without those.
  */
+import { assert } from '../../base/assert.ts'
 import { binaryString, compareBytes, fromBinaryString, utf8Binary } from '../../base/encoding/bytes.ts'
 import { SkeinError } from '../../base/errors.ts'
-import type { Row, RowRange, RowScanner, ScanRange } from '../../base/row-interfaces.ts'
+import type { Row, RowRange, RowReader, RowScanner } from '../../base/row-interfaces.ts'
 import type { StoredEntry } from '../../replica/entry.ts'
 import { decodeExpiryKey } from '../../replica/expiry-index.ts'
-import type { ReadSnapshot } from '../../replica/read-snapshot.ts'
+import type { CopyOnWriteSnapshot } from '../../replica/read-snapshot.ts'
 import { entryKeyOf, spaceRange, table } from '../../replica/row-keys.ts'
-import { postedKeyOf, type SortedIndex } from '../../replica/sorted-index.ts'
+import type { SortedIndex, SortRange } from '../../replica/sorted-index.ts'
 import type { Space } from '../../replica/space.ts'
 import { hiddenUnder, selectsKey } from '../../base/reserved-keys.ts'
-
-/** A range of binary strings: of entry keys, or of sort keys that are followed by an entry key. */
-export interface SortRange {
-  readonly gte: string
-  readonly lt: string
-}
+import type { PostingCache, SortedPosting } from './posting-cache.ts'
 
 /** No entry key or sort value begins with the byte 0xff, so it ends the range. */
 export function startingWith(head: string): SortRange {
@@ -50,8 +46,9 @@ interface ViewParts {
   readonly space: Space
   /** The view shows only the entries that this prefix selects: see `selectsKey`. */
   readonly prefix: string
-  readonly rows: RowScanner
-  readonly entries: ReadSnapshot
+  readonly rows: RowReader & RowScanner
+  readonly postings: PostingCache
+  readonly entries: CopyOnWriteSnapshot
   /** The view omits the values that have expired by this time of the replica's wall clock. */
   readonly nowMs: number
   /** Returns a promise if other callers must run first. Throws if the scan must end. */
@@ -65,15 +62,15 @@ export class SortedView {
   /** The number of rows under the prefix that the scans have examined. */
   scanned = 0
   readonly #parts: ViewParts
-  /** The entries that differ from their stored rows. Undefined stands for one that has no value left. */
-  readonly #unstored: Map<string, StoredEntry | undefined>
-  /** The expiry rows of the values that have expired, until the first scan has read them. */
-  #expired: RowRange | undefined
+  /** The entries that replace their rows or postings. Undefined stands for one that has no value left. */
+  readonly #unstored = new Map<string, StoredEntry | undefined>()
+  readonly #changes: number
+  readonly #storedBatch: number
 
   constructor(parts: ViewParts) {
     this.#parts = parts
-    this.#unstored = new Map(parts.entries.unstored.map((entry) => [entry.key, entry]))
-    this.#expired = parts.space.expiries.dueRange(parts.nowMs)
+    this.#changes = parts.space.entries.changes
+    this.#storedBatch = parts.space.entries.storedBatch
   }
 
   /** The ranges of the keys that the prefix selects, in ascending order. */
@@ -114,21 +111,28 @@ export class SortedView {
     }
     for (const key of keys) {
       if (!selectsKey(prefix, key)) continue
-      const entry = this.#unstored.get(key) ?? entries.stored(key)
+      const entry = this.#unstored.get(key) ?? entries.get(key)
       while (!entry.isSummarized && !entry.summarize(() => false)) await pause()
       const visible = entry.withoutExpired(nowMs)
       this.#unstored.set(key, visible.exists ? visible : undefined)
       await pause()
     }
-    this.#expired = undefined
   }
 
   async #scan(options: ScanOptions, visit: Visitor): Promise<void> {
-    if (this.#expired !== undefined) await this.#hideExpired(this.#expired)
+    const { space, prefix, rows, entries, nowMs } = this.#parts
     const { index, ranges, isReversed = false, expectedRows } = options
-    const head = index?.rowPrefix ?? binaryString(spaceRange(table.entry, this.#parts.space.number).gte)
+    const { changes, storedBatch } = space.entries
+    assert(changes === this.#changes && storedBatch === this.#storedBatch, 'a scan starts when its view is created')
+    using postings = index && this.#parts.postings.open(index, rows)
+    const expired = space.expiries.dueRange(nowMs)
+    // Unstored entries have neither entry rows nor expiry rows by which the scan could find them.
+    if (index === undefined || expired !== undefined)
+      for (const key of space.entries.unstored(prefix)) this.#unstored.set(key, entries.get(key))
+    if (expired !== undefined) await this.#hideExpired(expired)
+    const head = index?.rowPrefix ?? binaryString(spaceRange(table.entry, space.number).gte)
     const unstored = [...this.#unstored.values()]
-      .filter((entry): entry is StoredEntry => entry?.exists === true && selectsKey(this.#parts.prefix, entry.key))
+      .filter((entry): entry is StoredEntry => entry?.exists === true && selectsKey(prefix, entry.key))
       .flatMap((entry) => {
         const rowKeys = index?.rowKeys(entry) ?? [fromBinaryString(head + utf8Binary(entry.key))]
         return rowKeys.map((rowKey): UnstoredRow => ({ rowKey, entry }))
@@ -138,13 +142,20 @@ export class SortedView {
       const gte = fromBinaryString(head + range.gte)
       const lt = fromBinaryString(head + range.lt)
       const inRange = unstored.filter(({ rowKey }) => compareBytes(rowKey, gte) >= 0 && compareBytes(rowKey, lt) < 0)
-      if (!(await this.#scanRange({ gte, lt, isReversed, expectedRows }, inRange, options, visit))) return
+      const order = { isReversed, expectedRows }
+      const pages = postings?.range({ ...range, ...order }) ?? rows.range({ gte, lt, ...order })
+      if (!(await this.#scanRange(pages, inRange, options, visit))) return
     }
   }
 
   /** `unstored` is a stack: its last row comes first in the scan. Returns false if the visitor ended the scan. */
-  async #scanRange(range: ScanRange, unstored: UnstoredRow[], options: ScanOptions, visit: Visitor): Promise<boolean> {
-    const { rows, pause } = this.#parts
+  async #scanRange(
+    pages: AsyncIterable<readonly (Row | SortedPosting)[]>,
+    unstored: UnstoredRow[],
+    options: ScanOptions,
+    visit: Visitor,
+  ): Promise<boolean> {
+    const { pause } = this.#parts
     const { index, mayMatch, isReversed } = options
     const direction = isReversed === true ? -1 : 1
     const visitUnstored = async (isDue: (rowKey: Uint8Array) => boolean): Promise<boolean> => {
@@ -157,15 +168,18 @@ export class SortedView {
       }
       return true
     }
-    for await (const page of rows.range(range)) {
+    for await (const page of pages) {
+      await pause()
       for (const row of page) {
         const next = unstored.at(-1)
-        if (next !== undefined && direction * compareBytes(next.rowKey, row[0]) <= 0) {
-          if (!(await visitUnstored((rowKey) => direction * compareBytes(rowKey, row[0]) <= 0))) return false
+        if (next !== undefined) {
+          const reached = 'key' in row ? fromBinaryString((index as SortedIndex).rowPrefix + row.position) : row[0]
+          const isDue = (rowKey: Uint8Array): boolean => direction * compareBytes(rowKey, reached) <= 0
+          if (isDue(next.rowKey) && !(await visitUnstored(isDue))) return false
         }
-        if (index === undefined && mayMatch?.(row[1]) === false) {
+        if (!('key' in row) && mayMatch?.(row[1]) === false) {
           if (++this.scanned % rowsPerPause !== 0) continue
-        } else if (!this.#visitStored(row, index !== undefined, visit)) return false
+        } else if (!this.#visitRow(row, visit)) return false
         const paused = pause()
         if (paused !== undefined) await paused
       }
@@ -173,12 +187,12 @@ export class SortedView {
     return visitUnstored(() => true)
   }
 
-  #visitStored(row: Row, isPosting: boolean, visit: Visitor): boolean {
-    const { prefix, entries } = this.#parts
-    const key = isPosting ? postedKeyOf(row) : entryKeyOf(row[0])
+  #visitRow(row: Row | SortedPosting, visit: Visitor): boolean {
+    const { space, prefix, rows, entries } = this.#parts
+    const key = 'key' in row ? row.key : entryKeyOf(row[0])
     if (!selectsKey(prefix, key) || this.#unstored.has(key)) return true
     this.scanned++
-    return visit(key, () => entries.stored(key, isPosting ? undefined : row[1]))
+    return visit(key, () => ('key' in row ? entries.get(key) : space.entries.fromRow(key, row[1], rows)))
   }
 }
 

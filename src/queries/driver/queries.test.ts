@@ -10,13 +10,15 @@ import {
   randomKey,
   randomQuery,
   readPages,
+  writeRandomly,
 } from '../../../test/support/node/queries.test-model.ts'
 import { SkeinError } from '../../base/errors.ts'
 import { limits } from '../../base/limits.ts'
 import { prng } from '../../base/prng.ts'
 import { checkQuery, type Query } from '../../crdt/handles/query.ts'
-import type { StoredEntry } from '../../replica/entry.ts'
+import { StoredEntry } from '../../replica/entry.ts'
 import { table, tableRange } from '../../replica/row-keys.ts'
+import { SortedIndex } from '../../replica/sorted-index.ts'
 import { Entries } from '../../replica/space-entries.ts'
 import { SpaceIndexes } from '../../replica/space-indexes.ts'
 import type { Space } from '../../replica/space.ts'
@@ -77,6 +79,95 @@ test('an index examines only the rows of the page, and a count reads no record',
   expect(await space.count({ prefix: 'order/', where: { at: 5 } })).toEqual({ count: 1, index: null, scanned: 1_000 })
   // The index covers only its prefix.
   expect(await space.count({ where: failed.where })).toMatchObject({ count: 100, index: null })
+})
+
+test('[M70] a query answers from its first moment, although records are written and stored while it waits', async () => {
+  await using node = await openNode({ memory: true, cacheBytes: 2 ** 20 })
+  const space = node.space('shop', defineSpace({ indexes: indexChoices }))
+  const chance = prng(2)
+  for (let round = 0; round < 60; round++) {
+    writeRandomly(chance, space, 10)
+    const query = { ...randomQuery(chance), limit: 100 }
+    const expected = expectedRows(await listRecords(space), query)
+    const resume = Promise.withResolvers<void>()
+    const paused = Promise.withResolvers<void>()
+    const { scheduler } = node
+    const enter = scheduler.enter.bind(scheduler)
+    using _ = vi.spyOn(scheduler, 'tryContinue').mockImplementation((caller) => caller !== 'slow')
+    using __ = vi.spyOn(scheduler, 'enter').mockImplementation((caller) => {
+      if (caller !== 'slow') return enter(caller)
+      paused.resolve()
+      return resume.promise
+    })
+    const page = node.queries.page(node.replica.find('shop') as Space, checkQuery(query), readRow, { caller: 'slow' })
+    await Promise.race([paused.promise, page])
+    for (let step = 0; step < 3; step++) {
+      if (chance.chance(0.3)) await node.flush()
+      else writeRandomly(chance, space, 10)
+    }
+    resume.resolve()
+    expect((await page).rows.map(({ key, value }) => ({ key, value }))).toEqual(expected)
+  }
+  expect(node.replica.find('shop')?.entries.snapshots).toEqual([])
+})
+
+test('a view can read the chunks of a large record that was stored after the view was created', async () => {
+  await using node = await openNode({ memory: true })
+  const space = node.space('shop', defineSpace({ indexes: [byStatus] }))
+  const value = Object.fromEntries(Array.from({ length: 100 }, (_, at) => [`field-${at}`, 'x'.repeat(3_000)]))
+  space.record('order/1').set(value)
+  const stored = node.replica.find('shop') as Space
+  await node.scans.view(stored, 'order/', {}, async (view) => {
+    const reads: (() => StoredEntry)[] = []
+    const everything = { index: stored.indexes.sorted[0], ranges: [{ gte: '', lt: '\xff' }] }
+    await view.scan(everything, (_, read) => reads.push(read) > 0)
+    await node.flush()
+    expect(reads.map((read) => readRow(read(), undefined).value)).toEqual([value])
+  })
+})
+
+test('a query beside 800 unstored records copies only those of its page, and indexes none', async () => {
+  await using node = await openNode({ memory: true })
+  const space = node.space('shop', defineSpace({ indexes: [byStatus] }))
+  addOrders(space, 800)
+  // A checkpoint during the query would have it copy the entries of that batch.
+  const resume = Promise.withResolvers<void>()
+  const write = node.store.write.bind(node.store)
+  vi.spyOn(node.store, 'write').mockImplementation((batch) => resume.promise.then(() => write(batch)))
+  // No background work, which may copy entries too, runs during the query.
+  using _ = vi.spyOn(node.scheduler, 'tryContinue').mockReturnValue(true)
+  using copies = vi.spyOn(StoredEntry.prototype, 'copy')
+  using sortKeys = vi.spyOn(SortedIndex.prototype, 'sortKeys')
+  const first = await space.first({ ...failed, orderBy: 'at' }).finally(resume.resolve)
+  expect([first?.key, copies.mock.calls.length, sortKeys.mock.calls.length]).toEqual(['order/0', 2, 0])
+})
+
+test.each(['asc', 'desc'] as const)('taking records in %s order scans the store once for each page', async (order) => {
+  await using node = await openNode({ memory: true })
+  const space = node.space('shop', defineSpace({ indexes: [byStatus] }))
+  for (let at = 0; at < 1_200; at++) space.record(`order/${at}`).set({ status: 'failed', at })
+  await node.flush()
+  let scans = 0
+  const snapshot = node.store.snapshot.bind(node.store)
+  vi.spyOn(node.store, 'snapshot').mockImplementation(() => {
+    const rows = snapshot()
+    return {
+      ...rows,
+      range(range) {
+        if (range.gte[0] === table.index) scans++
+        return rows.range(range)
+      },
+    }
+  })
+  let taken = 0
+  for (let round = 0; round < 70; round++) {
+    const { rows } = await space.query({ ...failed, orderBy: 'at', order, limit: 20 })
+    for (const { key } of rows) space.record(key).set({ status: 'done' })
+    taken += rows.length
+    if (round % 3 === 0) await node.flush()
+  }
+  // Three scans read a page of the store each, and the fourth finds the end of the range.
+  expect({ taken, scans }).toEqual({ taken: 1_200, scans: 4 })
 })
 
 test('a scan decodes only the rows whose bytes may match, lets other work run, and can be aborted', async () => {

@@ -6,7 +6,8 @@ import { utf8Length } from '../../base/encoding/bytes.ts'
 import { limits } from '../../base/limits.ts'
 import type { Condition } from '../../crdt/handles/where-filter.ts'
 import { encodeSortValue } from '../field-indexes.ts'
-import { startingWith, type SortRange } from '../../node/storage/sorted-scan.ts'
+import type { SortRange } from '../../replica/sorted-index.ts'
+import { startingWith } from '../../node/storage/sorted-scan.ts'
 
 export interface IndexPlan {
   /** What the equalities fix of the sort key. */

@@ -4,7 +4,7 @@ import { join } from 'node:path'
 import { expect, onTestFinished, test, vi } from 'vitest'
 import { prng } from '../../base/prng.ts'
 import { openNode } from '../../open/open.ts'
-import { ReadSnapshot } from '../../replica/read-snapshot.ts'
+import { CopyOnWriteSnapshot } from '../../replica/read-snapshot.ts'
 import type { TaskQuery } from '../task-queue-interface.ts'
 import { SpaceIndexes } from '../../replica/space-indexes.ts'
 import { EntryScans } from '../../node/storage/entry-scans.ts'
@@ -95,7 +95,7 @@ test('listings are the same while the index is being built, and afterwards read 
     result: 1,
   })
   await node.flush()
-  const read = vi.spyOn(ReadSnapshot.prototype, 'stored')
+  const read = vi.spyOn(CopyOnWriteSnapshot.prototype, 'get')
   onTestFinished(() => read.mockRestore())
   expect([await ids({ state: 'done' }), read.mock.calls.length]).toEqual([['mail/250'], 1])
 })

@@ -302,6 +302,20 @@ export const conflictFaults: readonly Fault[] = [
     tests: ['src/queries/driver'],
   },
   {
+    name: 'queries: a page is cached without the batches that were stored while it was read',
+    file: 'src/node/storage/posting-cache.ts',
+    find: 'missed.push(batch)',
+    replace: 'missed.push([])',
+    tests: ['src/node/storage/posting-cache'],
+  },
+  {
+    name: 'queries: a running query sees a later write',
+    file: 'src/replica/space-indexes.ts',
+    find: 'snapshot.preserve(entry)',
+    replace: 'void snapshot',
+    tests: ['src/queries/driver/queries.test'],
+  },
+  {
     name: 'queries: an index is used while it is being built',
     file: 'src/queries/driver/queries.ts',
     find: 'candidates.find(({ index }) => index.isReadable)',
