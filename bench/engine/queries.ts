@@ -3,7 +3,14 @@ import { join } from 'node:path'
 import { Level } from 'level'
 import { cluster } from '../../packages/testing/cluster/index.ts'
 import { assert } from '../../src/base/assert.ts'
-import { defineSpace, openNode, type AnySpace, type SpaceDefinition, type Where } from '../../src/index.ts'
+import {
+  defineSpace,
+  openNode,
+  type AnySpace,
+  type SpaceDefinition,
+  type SpaceHandle,
+  type Where,
+} from '../../src/index.ts'
 import { spaceRange, table } from '../../src/replica/row-keys.ts'
 import { spread } from '../harness/measure.ts'
 import type { Figure, Outcome, Plan, Spread, Suite } from '../harness/scenario.ts'
@@ -241,6 +248,109 @@ async function writesBesideLiveQueries(plan: Plan): Promise<Outcome> {
   return { figures, notes: [...notes, note] }
 }
 
+const board = defineSpace({ indexes: [{ prefix: 'card/', fields: ['status', 'priority'] }] })
+const orders = ['asc', 'desc'] as const
+
+async function firstCard(space: SpaceHandle, order: 'asc' | 'desc' = 'asc'): Promise<string> {
+  const card = await space.first({ prefix: 'card/', where: { status: 'todo' }, orderBy: 'priority', order })
+  assert(card !== undefined, 'the board has an open card')
+  return card.key
+}
+
+async function besideRecentWrites(dir: string): Promise<Outcome> {
+  await using node = await openNode({ dir, durability: 'os' })
+  const space = node.space('board', board)
+  for (let priority = 0; priority < 200; priority++)
+    space.record(`card/open-${priority}`).set({ status: 'todo', priority })
+  let priority = 0
+  const beside = async (prefix: string): Promise<Timing> => {
+    await node.flush()
+    const timings: Timing[] = []
+    for (let number = 1; number <= 800; number++) {
+      space.record(prefix + number).set({ status: 'doing', priority: priority++ })
+      if (number % 10 === 0) timings.push(await timed(1, () => firstCard(space)))
+    }
+    return mean(timings)
+  }
+  const figures = await compare(
+    { rounds: 9, turns: 3, atMost: 2 },
+    ['beside writes to cards', () => beside('card/')],
+    ['beside other writes', () => beside('note/')],
+  )
+  return { figures, notes: ['a query follows every ten of 800 writes, and each write to a card moves it in the index'] }
+}
+
+async function afterFinishedCards(dir: string, { quick, size = quick ? 25_000 : 1_000_000 }: Plan): Promise<Outcome> {
+  const open = (name: string): ReturnType<typeof openNode> => openNode({ dir: join(dir, name), durability: 'os' })
+  const write = (space: SpaceHandle, from: number, count: number, status: string): void => {
+    for (let number = from; number < from + count; number++)
+      space.record(`card/${number}`).set({ status, priority: number % 5 })
+  }
+  {
+    await using node = await open('used')
+    for (let from = 0; from < size; from += writesInBatch) {
+      for (const status of ['todo', 'done']) {
+        write(node.space('board', board), from, writesInBatch, status)
+        await node.flush()
+      }
+    }
+  }
+  await using usedNode = await open('used')
+  await using newNode = await open('new')
+  const used = usedNode.space('board', board)
+  const fresh = newNode.space('board', board)
+  for (const space of [used, fresh]) space.record('card/open').set({ status: 'todo', priority: 2 })
+  await Promise.all([usedNode.flush(), newNode.flush(), firstCard(fresh)])
+  const { wallMs } = await timed(1, () => firstCard(used, 'desc'))
+  const figures: Figure[] = [{ name: 'the first query after a start', unit: 'ms', value: spread([wallMs]) }]
+  const measure = async (name: string, work: (space: SpaceHandle) => Promise<unknown>): Promise<void> => {
+    const compared = await compare(
+      { rounds: 5, turns: 10, atMost: 3 },
+      [`${name}, used board`, () => timed(50, () => work(used))],
+      [`${name}, new board`, () => timed(50, () => work(fresh))],
+    )
+    figures.push(...compared)
+  }
+  for (const order of orders) await measure(`query ${order}`, (space) => firstCard(space, order))
+  for (const space of [used, fresh]) write(space, size, smallSize, 'todo')
+  await Promise.all([usedNode.flush(), newNode.flush()])
+  for (const order of orders) {
+    await measure(`take ${order}`, async (space) => {
+      space.record(await firstCard(space, order)).set({ status: 'done' })
+    })
+  }
+  const notes = [
+    `the used board has ${size.toLocaleString('en')} finished cards, and each board has a node of its own`,
+    'query: one card is open; take: a query and a write work through 10,000 open cards, more than the node caches',
+  ]
+  return { figures, notes }
+}
+
+async function afterFinishedTasks(dir: string, { quick }: Plan): Promise<Outcome> {
+  await using usedNode = await openNode({ dir: join(dir, 'used'), durability: 'os' })
+  await using newNode = await openNode({ dir: join(dir, 'new'), durability: 'os' })
+  const used = usedNode.space('work')
+  const fresh = newNode.space('work')
+  let number = 0
+  const runTask = async ({ tasks }: SpaceHandle): Promise<void> => {
+    await tasks.add(`mail/${number++}`, { input: 1 })
+    const task = await tasks.next(['mail'], { waitMs: 10_000 })
+    assert(task !== undefined, 'a task is ready')
+    await tasks.finish(task.id, task.attempt, { result: 1 })
+  }
+  const size = quick ? 2_000 : 25_000
+  for (let done = 0; done < size; done += 50) await Promise.all(Array.from({ length: 50 }, () => runTask(used)))
+  const measure = (name: string, work: (space: SpaceHandle) => Promise<unknown>): Promise<Figure[]> =>
+    compare(
+      { rounds: 5, turns: 5, atMost: 3 },
+      [`${name}, used queue`, () => timed(10, () => work(used))],
+      [`${name}, new queue`, () => timed(10, () => work(fresh))],
+    )
+  const figures = await measure('add, take and finish', runTask)
+  figures.push(...(await measure('list ready tasks', ({ tasks }) => tasks.list({ state: 'ready' }))))
+  return { figures, notes: [`the used queue has ${size.toLocaleString('en')} finished tasks`] }
+}
+
 export const queries: Suite = {
   name: 'queries',
   description: 'queries by index beside SQLite, scans beside LevelDB, and writes with an index or live queries',
@@ -249,6 +359,22 @@ export const queries: Suite = {
       name: 'reads',
       measures: 'The newest 100 records of one status by a compound index, and a filter that no index serves.',
       run: (plan) => inFolder((dir) => reads(dir, plan)),
+    },
+    {
+      name: 'beside recent writes',
+      measures: 'The first open card of a board by index, while other cards have unstored changes.',
+      run: () => inFolder(besideRecentWrites),
+    },
+    {
+      name: 'after finished cards',
+      measures:
+        'The first open card of a board by index, in both orders, with and without a history of finished cards.',
+      run: (plan) => inFolder((dir) => afterFinishedCards(dir, plan)),
+    },
+    {
+      name: 'after finished tasks',
+      measures: 'Taking and listing tasks, with and without a history of finished tasks.',
+      run: (plan) => inFolder((dir) => afterFinishedTasks(dir, plan)),
     },
     {
       name: 'writes with an index',
