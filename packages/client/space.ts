@@ -95,12 +95,12 @@ export class ClientSpace<Schemas extends SpaceSchemas = SpaceSchemas> extends Ha
   }
 
   override text(key: string, ...extra: []): ClientText {
-    rejectOptions('text', extra)
+    rejectOptions('text(key)', extra)
     return new ClientText(this.access, checkKey(key))
   }
 
   override doc<T = Value>(key: string, ...extra: []): ClientDoc<T> {
-    rejectOptions('doc', extra)
+    rejectOptions('doc(key)', extra)
     return new ClientDoc<T>(this.access, checkKey(key))
   }
 
@@ -174,7 +174,9 @@ export class ClientSpace<Schemas extends SpaceSchemas = SpaceSchemas> extends Ha
    */
   async *entries<Prefix extends string = ''>(
     options: Prefix | EntriesQuery<Prefix> = {},
+    ...extra: []
   ): AsyncGenerator<EntryRead & EntryRow<Schemas, KeyUnder<Prefix>>, void, void> {
+    rejectOptions('entries({ prefix, limit })', extra)
     const query: EntriesQuery = typeof options === 'string' ? { prefix: options } : options
     const { prefix = '', limit, signal } = checkOptions(query, ['prefix', 'limit', 'signal'])
     const maxEntries = checkLimit(limit)
@@ -210,7 +212,9 @@ export class ClientSpace<Schemas extends SpaceSchemas = SpaceSchemas> extends Ha
    */
   async query<Prefix extends string = '', Filtered extends string = never, Selected extends string = never>(
     query: Query<Prefix, Filtered, Selected> & SchemaRestrictions<Schemas, Prefix, Filtered, Selected>,
+    ...extra: []
   ): Promise<QueryPage<TypedRow<Schemas, Prefix, Selected>>> {
+    rejectOptions('query({ prefix, where, orderBy, limit })', extra)
     const page = await this.access.request('query', checkQuery(query), query.signal)
     const large = page?.rows.find(({ isLarge }) => isLarge === true)
     if (large !== undefined) {
@@ -224,14 +228,18 @@ export class ClientSpace<Schemas extends SpaceSchemas = SpaceSchemas> extends Ha
   /** Returns the first row of a query, or undefined if no record matches. */
   async first<Prefix extends string = '', Filtered extends string = never, Selected extends string = never>(
     query: FirstQuery<Prefix, Filtered, Selected> & SchemaRestrictions<Schemas, Prefix, Filtered, Selected>,
+    ...extra: []
   ): Promise<TypedRow<Schemas, Prefix, Selected> | undefined> {
+    rejectOptions('first({ prefix, where, orderBy })', extra)
     return (await this.query(firstRowQuery(query) as never)).rows[0] as never
   }
 
   /** Counts the records that match `where`. */
   async count<Prefix extends string = '', Filtered extends string = never>(
     query?: CountQuery<Prefix, Filtered> & SchemaRestrictions<Schemas, Prefix, Filtered>,
+    ...extra: []
   ): Promise<CountResult> {
+    rejectOptions('count({ prefix, where })', extra)
     const result = await this.access.request('count', checkCountQuery(query ?? {}), query?.signal)
     return result ?? { count: 0, index: null, scanned: 0 }
   }

@@ -5,7 +5,7 @@ import { didYouMean } from './text/suggest.ts'
 /** Rejects unknown options, because they are usually typos. */
 export function checkOptions<T extends object>(options: T, allowed: readonly (keyof T & string)[]): T {
   if (typeof options !== 'object' || options === null)
-    throw new SkeinError('invalid_argument', 'options must be an object')
+    throw new SkeinError('invalid_argument', `options must be an object: pass { ${allowed.join(', ')} }`)
   for (const name of Object.keys(options)) {
     if (!(allowed as readonly string[]).includes(name)) {
       const hint = didYouMean(name, allowed)

@@ -39,6 +39,8 @@ import {
 import { checkKey, invalidOption, rejectCallback, rejectOptions } from './write-settings.ts'
 import type { FieldName, FieldPath, SchemasByType, SchemaValue, SpaceSchemas } from './space-schema-types.ts'
 
+const listingAdvice = 'to list the entries of a space, call entries({ prefix }) or query({ prefix })'
+
 abstract class AnyHandle<Kind extends HandleResults, T, Other = unknown, Watched = T> {
   readonly key: string
   protected readonly access: Access<Kind>
@@ -70,7 +72,7 @@ abstract class AnyHandle<Kind extends HandleResults, T, Other = unknown, Watched
 
   /** Deletes the entry, with the values of all types under its key. */
   delete(...extra: []): HandleResult<Kind, 'receipt'> {
-    rejectOptions('delete', extra)
+    rejectOptions('delete()', extra)
     return this.access.remove(this.key)
   }
 
@@ -83,7 +85,7 @@ export class AnyRegister<Kind extends HandleResults, T> extends AnyHandle<Kind, 
   protected readonly type = 'register'
 
   set(value: T, ...extra: []): HandleResult<Kind, 'receipt'> {
-    rejectOptions('set', extra)
+    rejectOptions('set(value)', extra)
     return this.run('set', { value })
   }
 }
@@ -110,10 +112,12 @@ export class AnyRecord<Kind extends HandleResults, T> extends AnyHandle<Kind, T 
    * again. Resolves with the record as it then is.
    */
   update(decide: Updater<T>, ...extra: []): Promise<RecordRead<T>> {
-    rejectOptions('update', extra)
+    rejectOptions('update(decide)', extra)
     this.access.checkWaiting('update')
     if (typeof decide !== 'function')
-      throw invalidOption('update needs a read: pass a function, call it on the result of get(), or use set')
+      throw invalidOption(
+        'update needs a read: call update((old) => fields) or (await record.get()).update(fields), or set(fields) to write without a condition',
+      )
     const read = Promise.resolve((this as AnyRecord<HandleResults, T>).get() as RecordRead<T>)
     const updated = read.then((record) => record.update(decide))
     return (this.access as unknown as RecordAccess).transaction?.awaitRead(updated) ?? updated
@@ -121,13 +125,13 @@ export class AnyRecord<Kind extends HandleResults, T> extends AnyHandle<Kind, T 
 
   /** Writes the given fields, whatever they hold now, and leaves the others unchanged. Undefined removes a field. */
   set(fields: FieldsToSet<T>, ...extra: []): HandleResult<Kind, 'receipt'> {
-    rejectOptions('set', extra)
+    rejectOptions('set(fields)', extra)
     return this.run('set', setArguments(fields))
   }
 
   /** Writes the given fields and removes all others. Concurrent writes to other fields are kept. */
   replace(fields: T, ...extra: []): HandleResult<Kind, 'receipt'> {
-    rejectOptions('replace', extra)
+    rejectOptions('replace(fields)', extra)
     return this.run('replace', { fields })
   }
 
@@ -141,7 +145,7 @@ export class AnyCounter<Kind extends HandleResults> extends AnyHandle<Kind, numb
   protected readonly type = 'counter'
 
   incr(by: number = 1, ...extra: []): HandleResult<Kind, 'receipt'> {
-    rejectOptions('incr', extra)
+    rejectOptions('incr(by)', extra)
     return this.run('incr', { by })
   }
 }
@@ -175,13 +179,13 @@ export class AnyFlag<Kind extends HandleResults> extends AnyHandle<Kind, boolean
   protected readonly type = 'flag'
 
   enable(...extra: []): HandleResult<Kind, 'receipt'> {
-    rejectOptions('enable', extra)
+    rejectOptions('enable()', extra)
     return this.run('enable', {})
   }
 
   /** Disables the flag. A concurrent enable wins, unless `wins` is `'disable'`. */
   disable(options: { readonly wins?: 'disable' } = {}): HandleResult<Kind, 'receipt'> {
-    return this.run('disable', checkOptions({ ...options }, ['wins']))
+    return this.run('disable', { ...checkOptions(options, ['wins']) })
   }
 }
 
@@ -210,14 +214,16 @@ export class AnyList<Kind extends HandleResults, T> extends AnyHandle<Kind, read
     return this.run('insert', { at, values })
   }
 
-  remove(at: number, count: number = 1, ...extra: []): HandleResult<Kind, 'receipt'> {
-    rejectOptions('remove', extra)
+  /** Removes `count` items from the index `at` on. */
+  remove(at: number, count: number, ...extra: []): HandleResult<Kind, 'receipt'> {
+    rejectOptions('remove(at, count)', extra)
+    if (count === undefined) throw invalidOption('a list removes by position, not by value: call remove(at, count)')
     return this.run('remove', { at, count })
   }
 
   /** `to` is the index of the item after the move. */
   move(from: number, to: number, ...extra: []): HandleResult<Kind, 'receipt'> {
-    rejectOptions('move', extra)
+    rejectOptions('move(from, to)', extra)
     return this.run('move', { from, to })
   }
 }
@@ -227,18 +233,23 @@ export class AnyClaim<Kind extends HandleResults> extends AnyHandle<Kind, ClaimS
 
   /** Fails with `claim_held` while the claim is held, even under this agent's name. It must be awaited. */
   acquire(ttlMs: number, ...extra: []): HandleResult<Kind, 'receipt', Held> {
-    rejectOptions('acquire', extra)
+    rejectOptions('acquire(ttlMs)', extra)
+    if (typeof ttlMs !== 'number') throw invalidOption('acquire takes milliseconds, as in acquire(30_000)')
     return this.run('acquire', { ttlMs })
   }
 
   /** Extends the claim. Fails with `stale_fence` if it was lost. */
   renew(fence: number, ttlMs: number, ...extra: []): HandleResult<Kind, 'receipt', Held> {
-    rejectOptions('renew', extra)
+    rejectOptions('renew(fence, ttlMs)', extra)
+    if (typeof ttlMs !== 'number')
+      throw invalidOption('renew takes the fence and milliseconds, as in renew(fence, 30_000)')
     return this.run('renew', { fence, ttlMs })
   }
 
   release(fence: number, ...extra: []): HandleResult<Kind, 'receipt'> {
-    rejectOptions('release', extra)
+    rejectOptions('release(fence)', extra)
+    if (typeof fence !== 'number')
+      throw invalidOption('release takes the fence that acquire has returned, as in release(held.fence)')
     return this.run('release', { fence })
   }
 
@@ -247,7 +258,7 @@ export class AnyClaim<Kind extends HandleResults> extends AnyHandle<Kind, ClaimS
    * `stale_fence` and writes nothing.
    */
   check(fence: number, ...extra: []): HandleResult<Kind, 'receipt'> {
-    rejectOptions('check', extra)
+    rejectOptions('check(fence)', extra)
     return this.run('check', { fence })
   }
 
@@ -256,7 +267,7 @@ export class AnyClaim<Kind extends HandleResults> extends AnyHandle<Kind, ClaimS
    * is held.
    */
   forget(...extra: []): HandleResult<Kind, 'receipt'> {
-    rejectOptions('forget', extra)
+    rejectOptions('forget()', extra)
     return this.run('forget', {})
   }
 
@@ -268,6 +279,7 @@ export class AnyClaim<Kind extends HandleResults> extends AnyHandle<Kind, ClaimS
   hold<T>(work: Work<T>, options: HoldOptions = {}): Promise<T> {
     const { access, key } = this
     access.checkWaiting('hold')
+    if (typeof work !== 'function') throw invalidOption('hold takes a function, as in hold(work, { ttlMs })')
     const granted = async (write: unknown) => {
       const receipt = write as PromiseLike<Held> & { readonly withoutTurn?: boolean | Promise<boolean> }
       return { ...(await receipt), withoutTurn: (await receipt.withoutTurn) === true }
@@ -309,7 +321,7 @@ export class AnyBudget<Kind extends HandleResults> extends AnyHandle<Kind, Budge
 
   /** Adds to the budget, on every call. */
   grant(amount: number, ...extra: []): HandleResult<Kind, 'receipt'> {
-    rejectOptions('grant', extra)
+    rejectOptions('grant(amount)', extra)
     return this.run('grant', { amount })
   }
 
@@ -319,7 +331,7 @@ export class AnyBudget<Kind extends HandleResults> extends AnyHandle<Kind, Budge
    * once, but each can spend all of it. Any excess is reported as `overspent`.
    */
   grantOnce(amount: number, ...extra: []): HandleResult<Kind, 'receipt'> {
-    rejectOptions('grantOnce', extra)
+    rejectOptions('grantOnce(amount)', extra)
     return this.run('grantOnce', { amount })
   }
 
@@ -355,13 +367,13 @@ export class AnyBudget<Kind extends HandleResults> extends AnyHandle<Kind, Budge
    * taken from the node's unreserved escrow rights.
    */
   settle(id: string, amount: number, ...extra: []): HandleResult<Kind, 'receipt'> {
-    rejectOptions('settle', extra)
+    rejectOptions('settle(id, amount)', extra)
     return this.run('settle', { id, amount })
   }
 
   /** Cancels a reservation without spending. */
   refund(id: string, ...extra: []): HandleResult<Kind, 'receipt'> {
-    rejectOptions('refund', extra)
+    rejectOptions('refund(id)', extra)
     return this.run('refund', { id })
   }
 
@@ -384,19 +396,19 @@ export class AnyBudget<Kind extends HandleResults> extends AnyHandle<Kind, Budge
    * again.
    */
   reimburse(amount: number, ...extra: []): HandleResult<Kind, 'receipt'> {
-    rejectOptions('reimburse', extra)
+    rejectOptions('reimburse(amount)', extra)
     return this.run('reimburse', { amount })
   }
 
   /** Reduces the budget by `amount`, which is taken from the local node's escrow rights. */
   revoke(amount: number, ...extra: []): HandleResult<Kind, 'receipt'> {
-    rejectOptions('revoke', extra)
+    rejectOptions('revoke(amount)', extra)
     return this.run('revoke', { amount })
   }
 
   /** Gives escrow rights to another node. `to` is the `origin` field of that node's status. */
   transfer(to: string, amount: number, ...extra: []): HandleResult<Kind, 'receipt'> {
-    rejectOptions('transfer', extra)
+    rejectOptions('transfer(to, amount)', extra)
     return this.run('transfer', { to, amount })
   }
 }
@@ -405,14 +417,14 @@ export class AnyText<Kind extends HandleResults> extends AnyHandle<Kind, string>
   protected readonly type = 'text'
 
   insert(at: number, text: string, ...extra: []): HandleResult<Kind, 'receipt'> {
-    rejectOptions('insert', extra)
+    rejectOptions('insert(at, text)', extra)
     return this.run('insert', { at, text })
   }
 
   override delete(): HandleResult<Kind, 'receipt'>
   override delete(at: number, count: number): HandleResult<Kind, 'receipt'>
   override delete(...range: readonly [at?: number, count?: number]): HandleResult<Kind, 'receipt'> {
-    rejectOptions('delete', range.slice(2))
+    rejectOptions('delete(at, count)', range.slice(2))
     // Check the argument count rather than the values, so that an accidentally undefined index does not delete the
     // whole document.
     return range.length === 0 ? super.delete() : this.run('delete', { at: range[0], count: range[1] })
@@ -432,7 +444,7 @@ export class AnyText<Kind extends HandleResults> extends AnyHandle<Kind, string>
     options: string | TextReplaceOptions = {},
     ...extra: []
   ): HandleResult<Kind, 'receipt'> {
-    rejectOptions('replace', extra)
+    rejectOptions('replace(find, text, options)', extra)
     const given =
       typeof options === 'string' ? { fragment: options } : checkOptions(options, ['format', 'fragment', 'schema'])
     const defined = Object.entries(given).filter(([, value]) => value !== undefined)
@@ -458,18 +470,18 @@ export class AnyText<Kind extends HandleResults> extends AnyHandle<Kind, string>
 
   /** Saves the whole document under a name. Throws `invalid_operation` if another state has that name. */
   saveVersion(name: string, ...extra: []): HandleResult<Kind, 'receipt'> {
-    rejectOptions('saveVersion', extra)
+    rejectOptions('saveVersion(name)', extra)
     return this.run('saveVersion', { name })
   }
 
   /** Gives the document the content of a version, by an ordinary edit of only what differs. */
   restoreVersion(name: string, ...extra: []): HandleResult<Kind, 'receipt'> {
-    rejectOptions('restoreVersion', extra)
+    rejectOptions('restoreVersion(name)', extra)
     return this.run('restoreVersion', { name })
   }
 
   deleteVersion(name: string, ...extra: []): HandleResult<Kind, 'receipt'> {
-    rejectOptions('deleteVersion', extra)
+    rejectOptions('deleteVersion(name)', extra)
     return this.run('deleteVersion', { name })
   }
 
@@ -478,7 +490,7 @@ export class AnyText<Kind extends HandleResults> extends AnyHandle<Kind, string>
    * before it received anything new. The update is then checked for conflicts with the edits that the client missed.
    */
   update(update: Uint8Array, stateVector?: Uint8Array, ...extra: []): HandleResult<Kind, 'receipt'> {
-    rejectOptions('update', extra)
+    rejectOptions('update(update, stateVector)', extra)
     const known = stateVector && { stateVector: this.access.bytes(stateVector) }
     return this.run('update', { update: this.access.bytes(update), ...known })
   }
@@ -502,22 +514,40 @@ export class AnyDoc<Kind extends HandleResults, T> extends AnyHandle<Kind, T> {
   protected readonly type = 'doc'
 
   set(path: readonly (string | number)[], value: Value, ...extra: []): HandleResult<Kind, 'receipt'> {
-    rejectOptions('set', extra)
+    rejectOptions('set(path, value)', extra)
     return this.run('set', { path, value })
   }
 
   unset(path: readonly (string | number)[], ...extra: []): HandleResult<Kind, 'receipt'> {
-    rejectOptions('unset', extra)
+    rejectOptions('unset(path)', extra)
     return this.run('unset', { path })
   }
 
   /** Applies a change from an Automerge client. */
   change(change: Uint8Array, ...extra: []): HandleResult<Kind, 'receipt'> {
-    rejectOptions('change', extra)
+    rejectOptions('change(change)', extra)
     if (typeof change === 'function') throw invalidOption('a change function cannot be used in a client transaction')
     return this.run('change', { change: this.access.bytes(change) })
   }
 }
+
+/** Makes members throw that a caller may expect of a handle, and that JavaScript would read as undefined. */
+function rejectMembers(
+  { prototype }: { readonly prototype: object },
+  names: readonly PropertyKey[],
+  advice: string,
+): void {
+  const get = (): never => {
+    throw invalidOption(`a handle holds no data: ${advice}`)
+  }
+  for (const name of names) Object.defineProperty(prototype, name, { get })
+}
+rejectMembers(
+  AnyHandle,
+  ['value', 'exists', 'size', 'length'],
+  'read the entry with const { value, exists } = await handle.get()',
+)
+rejectMembers(AnyList, [Symbol.iterator, Symbol.asyncIterator], `read a list with get(); ${listingAdvice}`)
 
 /** Any string. `Key` is inferred as its literal type, unless the caller passes a type argument. */
 type KeyArgument<Key extends string> = Key | (string & {})
@@ -552,7 +582,7 @@ export class Handles<Schemas extends SpaceSchemas, Kind extends HandleResults> i
     key: KeyArgument<Key>,
     ...extra: []
   ): TypedHandle<Kind, Schemas, 'register', Key, T> {
-    rejectOptions('register', extra)
+    rejectOptions('register(key)', extra)
     return new AnyRegister(this.access, checkKey(key))
   }
 
@@ -560,12 +590,12 @@ export class Handles<Schemas extends SpaceSchemas, Kind extends HandleResults> i
     key: KeyArgument<Key>,
     ...extra: []
   ): TypedHandle<Kind, Schemas, 'record', Key, T> {
-    rejectOptions('record', extra)
+    rejectOptions('record(key)', extra)
     return new AnyRecord(this.access, checkKey(key))
   }
 
   counter(key: string, ...extra: []): HandleResult<Kind, 'counter'> {
-    rejectOptions('counter', extra)
+    rejectOptions('counter(key)', extra)
     return new AnyCounter(this.access, checkKey(key))
   }
 
@@ -573,12 +603,15 @@ export class Handles<Schemas extends SpaceSchemas, Kind extends HandleResults> i
     key: KeyArgument<Key>,
     ...extra: []
   ): TypedHandle<Kind, Schemas, 'set', Key, T> {
-    rejectOptions('set', extra)
+    if (extra.length > 0)
+      throw invalidOption(
+        'set(key) returns the handle of a set: to write, call record(key).set(fields), register(key).set(value) or set(key).add(value)',
+      )
     return new AnySet(this.access, checkKey(key))
   }
 
   flag(key: string, ...extra: []): HandleResult<Kind, 'flag'> {
-    rejectOptions('flag', extra)
+    rejectOptions('flag(key)', extra)
     return new AnyFlag(this.access, checkKey(key))
   }
 
@@ -586,7 +619,7 @@ export class Handles<Schemas extends SpaceSchemas, Kind extends HandleResults> i
     key: KeyArgument<Key>,
     ...extra: []
   ): TypedHandle<Kind, Schemas, 'log', Key, T> {
-    rejectOptions('log', extra)
+    rejectOptions('log(key)', extra)
     return new AnyLog(this.access, checkKey(key))
   }
 
@@ -594,38 +627,46 @@ export class Handles<Schemas extends SpaceSchemas, Kind extends HandleResults> i
     key: KeyArgument<Key>,
     ...extra: []
   ): TypedHandle<Kind, Schemas, 'list', Key, T> {
-    rejectOptions('list', extra)
+    rejectOptions('list(key)', extra)
+    if (typeof key !== 'string') throw invalidOption(`list(key) returns the handle of a list: ${listingAdvice}`)
     return new AnyList(this.access, checkKey(key))
   }
 
   claim(key: string, ...extra: []): HandleResult<Kind, 'claim'> {
-    rejectOptions('claim', extra)
+    rejectOptions('claim(key)', extra)
     return new AnyClaim(this.access, checkKey(key))
   }
 
   budget(key: string, ...extra: []): HandleResult<Kind, 'budget'> {
-    rejectOptions('budget', extra)
+    rejectOptions('budget(key)', extra)
     return new AnyBudget(this.access, checkKey(key))
   }
 
   text(key: string, ...extra: []): HandleResult<Kind, 'text'> {
-    rejectOptions('text', extra)
+    rejectOptions('text(key)', extra)
     return new AnyText(this.access, checkKey(key))
   }
 
   doc<T = Value>(key: string, ...extra: []): HandleResult<Kind, 'doc', T> {
-    rejectOptions('doc', extra)
+    rejectOptions('doc(key)', extra)
     return new AnyDoc<Kind, T>(this.access, checkKey(key))
   }
 
   /** Deletes an entry, with the values of all types under its key. */
   delete(key: string, ...extra: []): HandleResult<Kind, 'receipt'> {
-    rejectOptions('delete', extra)
+    rejectOptions('delete(key)', extra)
     return this.access.remove(checkKey(key))
   }
 
   /** Runs an operation given by name, with named arguments. HTTP and the command line write this way. */
-  run(key: string, type: string, operation: string, args: Arguments): HandleResult<Kind, 'receipt', unknown> {
+  run(
+    key: string,
+    type: string,
+    operation: string,
+    args: Arguments,
+    ...extra: []
+  ): HandleResult<Kind, 'receipt', unknown> {
+    if (extra.length > 0) rejectOptions('run(key, type, operation, args)', extra)
     return this.access.run(checkKey(key), type, operation, args)
   }
 }

@@ -85,7 +85,7 @@ class UpdatableRead implements Updatable<unknown> {
   /** A getter, so that the method can be destructured together with `value`. */
   get update(): (fields: unknown, ...extra: []) => Promise<this> {
     return (fields, ...extra) => {
-      rejectOptions('update', extra)
+      rejectOptions('update(fields)', extra)
       this.#access.checkWaiting('update')
       const { transaction } = this.#access
       if (typeof fields !== 'function') return transaction ? this.#buffer(fields) : this.#write(fields)

@@ -42,6 +42,8 @@ export interface WriteSettings {
   readonly allowRaces?: boolean | undefined
 }
 
+const settingsAdvice = 'Settings of a write, such as basedOn or reason, go to space.as({ … })'
+
 const settingNames = ['agent', 'reason', 'durability', 'ttlMs', 'basedOn', 'local', 'allowReserved'] as const
 
 /**
@@ -116,13 +118,15 @@ export function invalidOption(message: string): SkeinError {
  * Throws if a method was passed more arguments than it takes. JavaScript would ignore them, and with them a condition
  * that the caller relies on, as in `set(fields, { basedOn })`.
  */
-export function rejectOptions(method: string, extra: readonly unknown[]): void {
-  if (extra[0] !== undefined)
-    throw invalidOption(`${method} takes no options: pass settings such as basedOn or ttlMs to space.as()`)
+export function rejectOptions(call: string, extra: readonly unknown[]): void {
+  if (extra.length > 0 && extra.some((argument) => argument !== undefined))
+    throw invalidOption(`too many arguments: call ${call}. ${settingsAdvice}`)
 }
 
-/** Throws if the arguments of `watch` include a callback, which would never be called. */
+/** Throws if the arguments of `watch` include a callback, which would never be called, or anything after the options. */
 export function rejectCallback(...args: readonly unknown[]): void {
   if (args.some((argument) => typeof argument === 'function'))
     throw invalidOption('watch takes no callback: iterate over its result with `for await`')
+  if (args[1] !== undefined)
+    throw invalidOption('watch takes one object of options, as in watch({ prefix, values: true })')
 }

@@ -44,7 +44,7 @@ export function documentHooks(node: SkeinNode): readonly NodeHooks[] {
   })
   const spaceMembers = {
     text(this: SpaceHandle, key: string, ...extra: []): TextHandle {
-      rejectOptions('text', extra)
+      rejectOptions('text(key)', extra)
       return new TextHandle(this.access, checkKey(key), documents)
     },
   }

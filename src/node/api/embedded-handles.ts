@@ -98,7 +98,8 @@ export class DocHandle<T = Value> extends shared.AnyDoc<Embedded, T> {
    * Changes the document as Automerge's `change` does: all edits that the function makes to its argument become one
    * change. If it throws, nothing is written. Given bytes instead, applies changes from an Automerge client.
    */
-  override change(change: ChangeFunction<T> | Uint8Array): Receipt {
+  override change(change: ChangeFunction<T> | Uint8Array, ...extra: []): Receipt {
+    rejectOptions('change(change)', extra)
     if (typeof change !== 'function') return super.change(change)
     // During the first catch-up, this throws rather than show the function an empty document.
     this.access.checkKnown(this.key)
@@ -271,12 +272,12 @@ export class NodeHandles<Schemas extends SpaceSchemas> extends shared.Handles<Sc
   }
 
   override text(key: string, ...extra: []): PlainTextHandle {
-    rejectOptions('text', extra)
+    rejectOptions('text(key)', extra)
     return new PlainTextHandle(this.access, checkKey(key))
   }
 
   override doc<T = Value>(key: string, ...extra: []): DocHandle<T> {
-    rejectOptions('doc', extra)
+    rejectOptions('doc(key)', extra)
     return new DocHandle<T>(this.access, checkKey(key))
   }
 }

@@ -17,7 +17,7 @@ import {
 } from '../../crdt/handles/query.ts'
 import { updatable } from '../../crdt/handles/record-update.ts'
 import type { SpaceSchemas } from '../../crdt/handles/space-schema-types.ts'
-import { rejectCallback } from '../../crdt/handles/write-settings.ts'
+import { rejectCallback, rejectOptions } from '../../crdt/handles/write-settings.ts'
 import { SpaceHandle } from '../../node/api/space-handle.ts'
 import type { NodeHooks } from '../../node/hooks.ts'
 import type { SkeinNode } from '../../node/node.ts'
@@ -101,7 +101,8 @@ function spaceMembers(
     return changed
   }
   return {
-    async query(query: Query) {
+    async query(query: Query, ...extra: []) {
+      rejectOptions('query({ prefix, where, orderBy, limit })', extra)
       const { access } = this
       const checked = checkQuery(query)
       access.checkAlive()
@@ -109,10 +110,12 @@ function spaceMembers(
       const page = await queries.page(access.space, checked, readRow, { signal: query.signal })
       return { ...page, rows: page.rows.map((row) => updatable(access, row)) }
     },
-    async first(query: Query) {
+    async first(query: Query, ...extra: []) {
+      rejectOptions('first({ prefix, where, orderBy })', extra)
       return (await this.query(firstRowQuery(query))).rows[0]
     },
-    async count(query?: CountQuery) {
+    async count(query?: CountQuery, ...extra: []) {
+      rejectOptions('count({ prefix, where })', extra)
       const { access } = this
       const checked = checkCountQuery(query ?? {})
       access.checkAlive()
