@@ -25,6 +25,7 @@ import {
   type Siblings,
   type TypeId,
 } from './cell-model-and-merge.ts'
+import { integerArgument } from './type-helpers/argument-validators.ts'
 import type { CellWrite, ClearEntry } from './delta.ts'
 import type { Dot, OriginId } from './version-vector.ts'
 import {
@@ -462,8 +463,8 @@ export class ChangeSet {
   }
 
   /**
-   * Runs one operation. With `ttlMs` above 0, the written values expire. `typeOf` provides type names for error
-   * messages.
+   * Runs one operation. With `ttlMs` above 0, the written values expire. An argument of that name takes precedence.
+   * `typeOf` provides type names for error messages.
    */
   run(
     entry: Entry,
@@ -485,7 +486,9 @@ export class ChangeSet {
     if (ttlMs > 0 && type.expiring !== true) {
       throw new SkeinError('invalid_argument', `ttlMs: a ${type.name} does not expire`, { type: type.name })
     }
-    const expires = ttlMs > 0 ? this.#stamp.nowMs + ttlMs : 0
+    const hasOwnTtl = type.expiring === true && args['ttlMs'] !== undefined
+    const lifeMs = hasOwnTtl ? integerArgument(args, 'ttlMs', { min: 1, max: limits.ttlMs }) : ttlMs
+    const expires = lifeMs > 0 ? this.#stamp.nowMs + lifeMs : 0
     const before = this.#writeCount
     const change = new EntryChange(this, this.#stamp, staged, type, expires)
     try {

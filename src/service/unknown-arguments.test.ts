@@ -9,7 +9,7 @@ const entry = '/v1/spaces/s/entries/card'
 const transact = (operation: object): object => ({ operations: [{ key: 'card', ...operation }] })
 
 test.each([
-  ['ttlMs', 'POST', `${entry}/ops`, { ...set, ttlMs: 1_000 }],
+  ['ttl', 'POST', `${entry}/ops`, { ...set, ttl: 1_000 }],
   ['basedOn', 'POST', `${entry}/ops`, { ...set, basedOn: '' }],
   ['basedOn', 'POST', '/v1/spaces/s/transact', transact({ ...set, basedOn: '' })],
   ['fields', 'POST', '/v1/spaces/s/transact', transact({ op: 'delete', fields: ['owner'] })],

@@ -36,7 +36,15 @@ import {
   type Updatable,
   type Updater,
 } from './record-update.ts'
-import { checkKey, invalidOption, rejectCallback, rejectOptions } from './write-settings.ts'
+import {
+  checkKey,
+  invalidOption,
+  rejectCallback,
+  rejectOptions,
+  rejectTrailingOptions,
+  withExpiry,
+  type ExpiryOptions,
+} from './write-settings.ts'
 import type { FieldName, FieldPath, SchemasByType, SchemaValue, SpaceSchemas } from './space-schema-types.ts'
 
 const listingAdvice = 'to list the entries of a space, call entries({ prefix }) or query({ prefix })'
@@ -84,9 +92,9 @@ abstract class AnyHandle<Kind extends HandleResults, T, Other = unknown, Watched
 export class AnyRegister<Kind extends HandleResults, T> extends AnyHandle<Kind, T | undefined, T> {
   protected readonly type = 'register'
 
-  set(value: T, ...extra: []): HandleResult<Kind, 'receipt'> {
-    rejectOptions('set(value)', extra)
-    return this.run('set', { value })
+  set(value: T, ...options: [options?: ExpiryOptions]): HandleResult<Kind, 'receipt'> {
+    const args = { value }
+    return this.run('set', options.length === 0 ? args : withExpiry('set(value, { ttlMs })', args, options))
   }
 }
 
@@ -124,15 +132,15 @@ export class AnyRecord<Kind extends HandleResults, T> extends AnyHandle<Kind, T 
   }
 
   /** Writes the given fields, whatever they hold now, and leaves the others unchanged. Undefined removes a field. */
-  set(fields: FieldsToSet<T>, ...extra: []): HandleResult<Kind, 'receipt'> {
-    rejectOptions('set(fields)', extra)
-    return this.run('set', setArguments(fields))
+  set(fields: FieldsToSet<T>, ...options: [options?: ExpiryOptions]): HandleResult<Kind, 'receipt'> {
+    const args = setArguments(fields)
+    return this.run('set', options.length === 0 ? args : withExpiry('set(fields, { ttlMs })', args, options))
   }
 
   /** Writes the given fields and removes all others. Concurrent writes to other fields are kept. */
-  replace(fields: T, ...extra: []): HandleResult<Kind, 'receipt'> {
-    rejectOptions('replace(fields)', extra)
-    return this.run('replace', { fields })
+  replace(fields: T, ...options: [options?: ExpiryOptions]): HandleResult<Kind, 'receipt'> {
+    const args = { fields }
+    return this.run('replace', options.length === 0 ? args : withExpiry('replace(fields, { ttlMs })', args, options))
   }
 
   /** Removes fields. Each is given by its name, or by the path of names to a nested field. */
@@ -154,16 +162,19 @@ export class AnySet<Kind extends HandleResults, T> extends AnyHandle<Kind, reado
   protected readonly type = 'set'
 
   add(...values: readonly T[]): HandleResult<Kind, 'receipt'> {
+    if (values.length > 1) rejectTrailingOptions(values)
     return this.run('add', { values })
   }
 
   /** Removes elements. A concurrent add of the same element wins over the removal. */
   remove(...values: readonly T[]): HandleResult<Kind, 'receipt'> {
+    if (values.length > 1) rejectTrailingOptions(values)
     return this.run('remove', { values })
   }
 
   /** Removes elements. The removal wins over concurrent adds. */
   removePermanently(...values: readonly T[]): HandleResult<Kind, 'receipt'> {
+    if (values.length > 1) rejectTrailingOptions(values)
     return this.run('remove', { values, wins: 'remove' })
   }
 
@@ -178,9 +189,8 @@ export class AnySet<Kind extends HandleResults, T> extends AnyHandle<Kind, reado
 export class AnyFlag<Kind extends HandleResults> extends AnyHandle<Kind, boolean> {
   protected readonly type = 'flag'
 
-  enable(...extra: []): HandleResult<Kind, 'receipt'> {
-    rejectOptions('enable()', extra)
-    return this.run('enable', {})
+  enable(...options: [options?: ExpiryOptions]): HandleResult<Kind, 'receipt'> {
+    return this.run('enable', withExpiry('enable({ ttlMs })', {}, options))
   }
 
   /** Disables the flag. A concurrent enable wins, unless `wins` is `'disable'`. */
@@ -193,11 +203,13 @@ export class AnyLog<Kind extends HandleResults, T> extends AnyHandle<Kind, reado
   protected readonly type = 'log'
 
   append(...values: readonly T[]): HandleResult<Kind, 'receipt'> {
+    if (values.length > 1) rejectTrailingOptions(values)
     return this.run('append', { values })
   }
 
   /** Appends and keeps only the newest `keep` items. */
   appendKeeping(keep: number, ...values: readonly T[]): HandleResult<Kind, 'receipt'> {
+    if (values.length > 1) rejectTrailingOptions(values)
     return this.run('append', { values, keep })
   }
 
@@ -211,6 +223,7 @@ export class AnyList<Kind extends HandleResults, T> extends AnyHandle<Kind, read
   protected readonly type = 'list'
 
   insert(at: number, ...values: readonly T[]): HandleResult<Kind, 'receipt'> {
+    if (values.length > 1) rejectTrailingOptions(values)
     return this.run('insert', { at, values })
   }
 

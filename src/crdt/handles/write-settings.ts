@@ -2,6 +2,8 @@
 import { isSystemKey, reservedKeyError } from '../../base/reserved-keys.ts'
 import type { Durability } from '../../base/row-interfaces.ts'
 import { utf8Length } from '../../base/encoding/bytes.ts'
+import { isFields } from '../../base/encoding/value.ts'
+import type { Arguments } from '../type-helpers/argument-validators.ts'
 import { SkeinError } from '../../base/errors.ts'
 import { limits } from '../../base/limits.ts'
 import { checkOptions } from '../../base/check-options.ts'
@@ -121,6 +123,29 @@ export function invalidOption(message: string): SkeinError {
 export function rejectOptions(call: string, extra: readonly unknown[]): void {
   if (extra.length > 0 && extra.some((argument) => argument !== undefined))
     throw invalidOption(`too many arguments: call ${call}. ${settingsAdvice}`)
+}
+
+export type ExpiryOptions = Pick<WriteSettings, 'ttlMs'>
+
+/** Returns the arguments of an operation with the time to live that `options` names. The node checks its range. */
+export function withExpiry(call: string, args: Arguments, options: readonly unknown[]): Arguments {
+  const [given = {}, ...extra] = options
+  rejectOptions(call, extra)
+  if (!isFields(given)) throw invalidOption(`options must be an object: call ${call}`)
+  const { ttlMs, ...others } = given
+  const [unknown] = Object.keys(others)
+  if (unknown !== undefined) throw invalidOption(`${unknown} is not an option: call ${call}. ${settingsAdvice}`)
+  return ttlMs === undefined ? args : { ...args, ttlMs }
+}
+
+/** Throws if the last of several values is evidently an object of options, which would be stored as one more value. */
+export function rejectTrailingOptions(values: readonly unknown[]): void {
+  const last = values.at(-1)
+  const names = isFields(last) ? Object.keys(last) : []
+  if (names.length === 0 || !names.every((name) => ['ttl', 'ttlMs', 'basedOn'].includes(name))) return
+  throw invalidOption(
+    `every argument is a value, so { ${names.join(', ')} } would be stored: pass settings as in space.as({ ttlMs }).set(key).add(value), or write that object in a call of its own`,
+  )
 }
 
 /** Throws if the arguments of `watch` include a callback, which would never be called, or anything after the options. */

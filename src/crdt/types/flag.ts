@@ -16,6 +16,7 @@ export const flag: CrdtType<boolean> = {
   operations: {
     enable: {
       parameters: [],
+      options: ['ttlMs'],
       run(cells, change) {
         add(cells, change, rootPath)
       },

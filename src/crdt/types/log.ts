@@ -180,7 +180,7 @@ export const log: CrdtType<readonly Value[]> = {
   operations: {
     append: {
       parameters: ['values'],
-      options: ['keep'],
+      options: ['keep', 'ttlMs'],
       spread: true,
       run(cells, change, args) {
         const appended = valueArguments(args, 'values')

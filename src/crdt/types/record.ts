@@ -499,7 +499,7 @@ export const record: CrdtType<Fields> = {
   operations: {
     set: {
       parameters: ['fields'],
-      options: ['unset'],
+      options: ['unset', 'ttlMs'],
       run(cells, change, args) {
         const removed = args['unset'] === undefined ? noPaths : listArgument(args, 'unset').map(pathToUnset)
         new RecordEdit(cells, change).set(fieldsArgument(args, 'fields'), removed)
@@ -508,6 +508,7 @@ export const record: CrdtType<Fields> = {
     /** Leaves the record with only these fields, plus any written concurrently. */
     replace: {
       parameters: ['fields'],
+      options: ['ttlMs'],
       run(cells, change, args) {
         new RecordEdit(cells, change).replace(fieldsArgument(args, 'fields'))
       },

@@ -30,7 +30,7 @@ export const register: CrdtType<Value | undefined> = {
   operations: {
     set: {
       parameters: ['value'],
-      options: ['replaces'],
+      options: ['replaces', 'ttlMs'],
       run(cells, change, args) {
         const bytes = valueArgument(args, 'value')
         const siblings = cells.get(rootPath)

@@ -21,6 +21,7 @@ export const set: CrdtType<readonly Value[]> = {
   operations: {
     add: {
       parameters: ['values'],
+      options: ['ttlMs'],
       spread: true,
       run(cells, change, args) {
         for (const element of valueArguments(args, 'values')) add(cells, change, binaryString(element))
