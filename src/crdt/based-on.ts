@@ -65,7 +65,8 @@ export function checkVersion(entry: Entry, expected: string, vector: ReadonlyVec
     const message = `the version of ${key} names writes that this node has not received; retry later`
     throw new SkeinError('replica_behind', message, { key })
   }
-  const problem = exists ? 'has changed since it was read' : 'does not exist'
+  const change = expected === '' ? 'already exists' : 'has changed since it was read'
+  const problem = exists ? change : 'does not exist'
   const details = { key, version: `${versionOf(heads)}~${digest}`, exists, ...reportedValue(entry) }
   throw new SkeinError('version_mismatch', `${key} ${problem}`, details)
 }

@@ -29,6 +29,7 @@ import type {
   WatchOptions,
 } from './access-interface.ts'
 import {
+  createRecord,
   setArguments,
   updatable,
   type FieldsToSet,
@@ -129,6 +130,16 @@ export class AnyRecord<Kind extends HandleResults, T> extends AnyHandle<Kind, T 
     const read = Promise.resolve((this as AnyRecord<HandleResults, T>).get() as RecordRead<T>)
     const updated = read.then((record) => record.update(decide))
     return (this.access as unknown as RecordAccess).transaction?.awaitRead(updated) ?? updated
+  }
+
+  /**
+   * Creates the record, and resolves with it. Throws `version_mismatch` if it exists. It is a conditional write, so of
+   * several callers whose nodes can reach each other, exactly one succeeds.
+   */
+  create(fields: T, ...options: [options?: ExpiryOptions]): Promise<RecordRead<T>> {
+    const args = withExpiry('create(fields, { ttlMs })', { fields }, options)
+    this.access.checkWaiting('update')
+    return createRecord(this.access as unknown as RecordAccess, this.key, args) as Promise<RecordRead<T>>
   }
 
   /** Writes the given fields, whatever they hold now, and leaves the others unchanged. Undefined removes a field. */

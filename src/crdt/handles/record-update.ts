@@ -63,6 +63,28 @@ export function updatable<State extends RecordState>(access: RecordAccess, state
   return Object.assign(new UpdatableRead(access), state)
 }
 
+/** Runs `set` on a record that must not exist. Resolves with a read of the new record. */
+export function createRecord(access: RecordAccess, key: string, args: Arguments): Promise<Updatable<unknown>> {
+  const { fields } = setArguments(args['fields'])
+  const value = withFields(undefined, fields)
+  // A record without fields does not exist, so every caller would succeed.
+  if (!isFields(fields) || Object.keys(value as object).length === 0)
+    throw invalidOption("create needs at least one field, as in create({ status: 'new' })")
+  const write = async (): Promise<Updatable<unknown>> => {
+    const { version, withoutTurn } = await access.update(key, args, '')
+    return Object.assign(new UpdatableRead(access, withoutTurn), { key, value, version, exists: true, concurrent: [] })
+  }
+  const { transaction } = access
+  if (transaction === undefined) return write()
+  const writeIfAbsent = async (): Promise<Updatable<unknown>> => {
+    const writesBefore = transaction.writesTo(key).length
+    const read = await access.read(key, 'record')
+    if (read.value === undefined && transaction.writesTo(key).length === writesBefore) return write()
+    throw new SkeinError('version_mismatch', `${key} already exists`, { key, exists: true })
+  }
+  return transaction.awaitRead(writeIfAbsent())
+}
+
 class UpdatableRead implements Updatable<unknown> {
   declare key: string
   declare value: unknown
@@ -74,7 +96,8 @@ class UpdatableRead implements Updatable<unknown> {
   readonly #access: RecordAccess
   #withoutTurn: boolean | undefined
 
-  constructor(access: RecordAccess) {
+  constructor(access: RecordAccess, withoutTurn?: boolean) {
+    this.#withoutTurn = withoutTurn
     this.#access = access
   }
 
