@@ -233,6 +233,11 @@ export class AnyLog<Kind extends HandleResults, T> extends AnyHandle<Kind, reado
 export class AnyList<Kind extends HandleResults, T> extends AnyHandle<Kind, readonly T[]> {
   protected readonly type = 'list'
 
+  append(...values: readonly T[]): HandleResult<Kind, 'receipt'> {
+    if (values.length > 1) rejectTrailingOptions(values)
+    return this.run('append', { values })
+  }
+
   insert(at: number, ...values: readonly T[]): HandleResult<Kind, 'receipt'> {
     if (values.length > 1) rejectTrailingOptions(values)
     return this.run('insert', { at, values })
@@ -439,6 +444,12 @@ export class AnyBudget<Kind extends HandleResults> extends AnyHandle<Kind, Budge
 
 export class AnyText<Kind extends HandleResults> extends AnyHandle<Kind, string> {
   protected readonly type = 'text'
+
+  /** Adds to the end of the text, whichever editor wrote it. */
+  append(text: string, ...extra: []): HandleResult<Kind, 'receipt'> {
+    rejectOptions('append(text)', extra)
+    return this.run('replace', { find: '', text })
+  }
 
   insert(at: number, text: string, ...extra: []): HandleResult<Kind, 'receipt'> {
     rejectOptions('insert(at, text)', extra)

@@ -153,6 +153,7 @@ export function checkOperation(
       return checkValue(schema, key, type, value)
     case 'set.add':
     case 'log.append':
+    case 'list.append':
     case 'list.insert':
       return checkValue(schema, key, type, values)
   }

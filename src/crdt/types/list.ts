@@ -668,6 +668,24 @@ function removeOrphans({ orphans }: SortedItems, change: Change): void {
   }
 }
 
+function insertItems(sorted: SortedItems, change: Change, at: number, inserted: readonly Uint8Array[]): void {
+  if (inserted.length === 0) return
+  const { origin, seq } = change
+  const indices = inserted.map(() => change.nextIndex())
+  const first = positionBetween(...gap(sorted.items, at), { origin, seq, index: indices[0] as number })
+  const parent = first.slice(0, -1)
+  const { side } = first.at(-1) as PositionStep
+  // Steps on the left side sort in descending order, so reverse the values to keep them in the given order. The
+  // cells are written in the order of their paths, which the store handles fastest.
+  for (const [nth, value] of (side === left ? inserted.toReversed() : inserted).entries()) {
+    const id = { origin, seq, index: indices[nth] as number }
+    const tail = tailOf(id)
+    change.putBytes(valueHead + tail, value, noSiblings)
+    change.putBytes(positionHead + tail, encodePosition([...parent, { side, ...id }], id), noSiblings)
+  }
+  removeOrphans(sorted, change)
+}
+
 export const list: CrdtType<readonly Value[]> = {
   id: 7,
   name: 'list',
@@ -680,24 +698,16 @@ export const list: CrdtType<readonly Value[]> = {
       spread: true,
       run(cells, change, args) {
         const sorted = SortedItems.toEdit(cells)
-        const { items } = sorted
-        const at = indexArgument(args, 'at', items.length, items.length)
-        const inserted = valueArguments(args, 'values')
-        if (inserted.length === 0) return
-        const { origin, seq } = change
-        const indices = inserted.map(() => change.nextIndex())
-        const first = positionBetween(...gap(items, at), { origin, seq, index: indices[0] as number })
-        const parent = first.slice(0, -1)
-        const { side } = first.at(-1) as PositionStep
-        // Steps on the left side sort in descending order, so reverse the values to keep them in the given order. The
-        // cells are written in the order of their paths, which the store handles fastest.
-        for (const [nth, value] of (side === left ? inserted.toReversed() : inserted).entries()) {
-          const id = { origin, seq, index: indices[nth] as number }
-          const tail = tailOf(id)
-          change.putBytes(valueHead + tail, value, noSiblings)
-          change.putBytes(positionHead + tail, encodePosition([...parent, { side, ...id }], id), noSiblings)
-        }
-        removeOrphans(sorted, change)
+        const { length } = sorted.items
+        insertItems(sorted, change, indexArgument(args, 'at', length, length), valueArguments(args, 'values'))
+      },
+    },
+    append: {
+      parameters: ['values'],
+      spread: true,
+      run(cells, change, args) {
+        const sorted = SortedItems.toEdit(cells)
+        insertItems(sorted, change, sorted.items.length, valueArguments(args, 'values'))
       },
     },
     remove: {
