@@ -51,7 +51,7 @@ const steadyMs: () => number = monotonicClock(() => Date.now())
 const maxRowCharacters = 16_384
 
 /** The unpaged operations that accept the argument `local`. */
-const readsOfEntries: ReadonlySet<CallName> = new Set(['get', 'query', 'count'])
+const readsOfEntries: ReadonlySet<CallName> = new Set(['get', 'hasElement', 'query', 'count'])
 
 const emptyBudget = { granted: 0, spent: 0, held: 0, revoked: 0, available: 0, spendable: 0, stranded: 0, overspent: 0 }
 
@@ -123,6 +123,19 @@ export class RemoteSpaceAccess implements Access<Remote> {
     if (typeof count !== 'number')
       throw new SkeinError('invalid_argument', 'newest must be a positive integer', { argument: 'newest' })
     return (await this.read(key, 'log', { ...options, newest: count })).value as readonly unknown[]
+  }
+
+  async hasElement(key: string, value: unknown, options?: ReadOptions): Promise<boolean> {
+    return (await this.findElement({ key, value }, options)).has
+  }
+
+  async findElement(
+    query: ArgumentsWithoutSpace<'hasElement'>,
+    options: ReadOptions = {},
+  ): Promise<ResponseOf<'hasElement'>> {
+    const { signal, after, timeoutMs } = checkOptions(options, ['signal', 'after', 'timeoutMs'])
+    checkJson({ value: query.value })
+    return (await this.request('hasElement', { ...query, after, timeoutMs }, signal)) ?? { has: false, version: '' }
   }
 
   async siblings(key: string, type: string, options?: ReadOptions): Promise<CellSibling[]> {

@@ -137,6 +137,20 @@ class BufferedAccess implements Access<Remote> {
     return this.#tracked(key, 'log', { ...options, newest: count ?? 0 }, ({ value }) => value as readonly unknown[])
   }
 
+  hasElement(key: string, value: unknown, options?: ReadOptions): Promise<boolean> {
+    this.#run.checkOpen()
+    const { agent, allowReserved, signal } = this.#access.settings
+    const operations = this.#run.writesTo(key).map(operationOf)
+    const query = { key, value, ...(operations.length > 0 && { operations, agent, allowReserved }) }
+    const found = this.#reader
+      .findElement(query, { ...(signal && { signal }), ...options })
+      .then(({ has, version }) => {
+        this.#run.noteRead(key, version)
+        return has
+      })
+    return this.#run.awaitRead(found)
+  }
+
   siblings(key: string, type: TypeName, options?: ReadOptions): Promise<CellSibling[]> {
     this.#run.checkUnwritten(key)
     return this.#tracked(key, type, options, () => this.#reader.siblings(key, type, options))

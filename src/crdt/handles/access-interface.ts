@@ -32,6 +32,7 @@ export interface Access<Kind extends HandleResults> {
   read(key: string, type: TypeName, ...options: Kind['readOptions']): HandleResult<Kind, 'read', Read<unknown>>
   /** Reads the last `count` items of a log. */
   newest(key: string, count: number, ...options: Kind['readOptions']): HandleResult<Kind, 'read', readonly unknown[]>
+  hasElement(key: string, value: unknown, ...options: Kind['readOptions']): HandleResult<Kind, 'read', boolean>
   siblings(key: string, type: TypeName, ...options: Kind['readOptions']): HandleResult<Kind, 'read', CellSibling[]>
   authors(key: string, ...options: Kind['historyOptions']): HandleResult<Kind, 'read', readonly AuthoredText[]>
   readText(

@@ -172,6 +172,12 @@ export class AnyCounter<Kind extends HandleResults> extends AnyHandle<Kind, numb
 export class AnySet<Kind extends HandleResults, T> extends AnyHandle<Kind, readonly T[]> {
   protected readonly type = 'set'
 
+  /** Reports whether the value is an element, without reading the others. */
+  has(value: T, ...options: Kind['readOptions']): HandleResult<Kind, 'read', boolean> {
+    if (value === undefined) throw invalidOption('has takes the element to look for: call has(value)')
+    return this.access.hasElement(this.key, value, ...options)
+  }
+
   add(...values: readonly T[]): HandleResult<Kind, 'receipt'> {
     if (values.length > 1) rejectTrailingOptions(values)
     return this.run('add', { values })

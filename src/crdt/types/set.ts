@@ -6,10 +6,14 @@
  */
 import { binaryString } from '../../base/encoding/bytes.ts'
 import type { Value } from '../../base/encoding/value.ts'
-import type { CrdtType } from '../crdt-type-interface.ts'
-import { choiceArgument, valueArguments } from '../type-helpers/argument-validators.ts'
+import type { Cells, CrdtType } from '../crdt-type-interface.ts'
+import { choiceArgument, valueArgument, valueArguments } from '../type-helpers/argument-validators.ts'
 import { add, findNegative, drop, exists, forbid } from '../type-helpers/element-existence.ts'
 import { valueOfPath } from '../type-helpers/cell-helpers.ts'
+
+export function isElement(cells: Cells, value: unknown): boolean {
+  return exists(cells.get(binaryString(valueArgument({ value }, 'value'))))
+}
 
 export const set: CrdtType<readonly Value[]> = {
   id: 4,

@@ -142,6 +142,15 @@ class BufferedAccess extends EntryAccess {
     return this.#reader.preview(key, type, (tx) => writes.forEach((write) => void stageWrite(tx, write)))
   }
 
+  override hasElement(key: string, value: unknown, ...options: readonly unknown[]): boolean {
+    rejectReadOptions('has', options)
+    this.#run.checkOpen()
+    const writes = this.#run.writesTo(key)
+    if (writes.length === 0) return super.hasElement(key, value)
+    this.#noteRead(key)
+    return this.#reader.previewElement(key, value, (tx) => writes.forEach((write) => void stageWrite(tx, write)))
+  }
+
   #noteRead(key: string): Entry {
     const entry = this.#reader.entry(key)
     this.#run.noteRead(key, entryVersion(entry))

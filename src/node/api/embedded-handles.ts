@@ -13,6 +13,7 @@ import { yjs } from '../../rich-text/libraries.ts'
 import type { ydoc } from '../../crdt/types/text/materialized-text.ts'
 import { text, textModule } from '../../crdt/types/text/text.ts'
 import { journalKey, journalType, versionsKey, versionsType } from '../../crdt/types/text/text-sidecars.ts'
+import { isElement, set } from '../../crdt/types/set.ts'
 import type { Entry } from '../../crdt/change-set.ts'
 import type {
   Access,
@@ -189,6 +190,13 @@ export abstract class EntryAccess implements Access<Embedded> {
     rejectReadOptions('newest', options)
     checkType(key, this.entry(key).types(), log)
     return newestOf(log, this.cells(key, log), count) as readonly unknown[]
+  }
+
+  hasElement(key: string, value: unknown, ...options: readonly unknown[]): boolean {
+    rejectReadOptions('has', options)
+    const entry = this.entry(key)
+    checkType(key, entry.types(), set)
+    return isElement(entry.cells(set.id), value)
   }
 
   siblings(key: string, type: string, ...options: readonly unknown[]): CellSibling[] {

@@ -63,6 +63,11 @@ export interface WriteRequest extends Omit<WriteSettings, 'basedOn' | 'allowRace
 /** `admit` adds the turn for which a conditional request has waited. */
 type BasedWriteRequest = WriteRequest & { readonly turn?: RequestTurn } & Pick<WriteSettings, 'basedOn' | 'allowRaces'>
 
+interface PreviewTarget {
+  readonly space: string
+  readonly key: string
+}
+
 export type TypedOperation = Readonly<Record<string, unknown>> & { readonly type: string; readonly op: string }
 
 /** The part of the response that is known as soon as the write has been applied. */
@@ -242,24 +247,45 @@ export class Writes {
     return outcome
   }
 
+  /** Reports whether a set would have an element after the operations. Nothing is applied. */
+  previewElement(
+    caller: Caller,
+    target: PreviewTarget,
+    value: unknown,
+    operations: readonly KeyedOperation[],
+    request: WriteRequest,
+  ): boolean {
+    return this.#trial(caller, target, operations, request, ({ access }) =>
+      access.previewElement(target.key, value, (tx) => runInTransaction(tx, operations)),
+    )
+  }
+
   /** Reads an entry as the operations would leave it. Nothing is applied, and no space is left behind. */
   preview(
     caller: Caller,
-    target: { readonly space: string; readonly key: string; readonly type: string },
+    target: PreviewTarget & { readonly type: string },
+    operations: readonly KeyedOperation[],
+    request: WriteRequest,
+  ): Omit<Read<unknown>, 'conflicts'> {
+    const type = requireType(target.type).name as TypeName
+    return this.#trial(caller, target, operations, request, ({ access }) => {
+      checkSize(access.entry(checkKey(target.key)), {})
+      return access.preview(target.key, type, (tx) => runInTransaction(tx, operations))
+    })
+  }
+
+  #trial<T>(
+    caller: Caller,
+    { space, key }: PreviewTarget,
     operations: readonly KeyedOperation[],
     { agent, local, allowReserved }: WriteRequest,
-  ): Omit<Read<unknown>, 'conflicts'> {
-    const { space, key } = target
-    const type = requireType(target.type).name as TypeName
+    run: (handle: SpaceHandle) => T,
+  ): T {
     if (operations.some((operation) => operation.key !== key))
       throw invalid('operations', `must all have the key ${key}`)
     const settings = checkSettings({ agent: agentOf(caller, agent), local, allowReserved } as WriteSettings)
     const existed = this.#node.replica.find(space) !== undefined
-    const read = this.#inSpace(space, undefined, (handle) => {
-      const { access } = handle.withOnly(settings)
-      checkSize(access.entry(checkKey(key)), {})
-      return access.preview(key, type, (tx) => runInTransaction(tx, operations))
-    })
+    const read = this.#inSpace(space, undefined, (handle) => run(handle.withOnly(settings)))
     if (!existed) this.#removeSpace(space)
     return read
   }
