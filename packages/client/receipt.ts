@@ -52,7 +52,7 @@ export class ClientReceipt<Result = undefined> extends AwaitableWrite<Result> {
   }
 
   protected outcome(): Promise<Result> {
-    return this.#buffered?.run.hasEnded === false ? outcomeBeforeCommit(this.#buffered.write) : this.result
+    return this.#buffered?.run.hasEnded === false ? outcomeBeforeCommit(this.#buffered.write, this) : this.result
   }
 
   /** False if the write changed nothing, and so wrote no delta. */

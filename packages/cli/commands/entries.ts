@@ -161,15 +161,9 @@ export const entryCommands: readonly Command[] = [
       const by = parseIntegerArgument(call.args[2] ?? '1', 'BY')
       const response = await applyEntryOperation(call, { type: 'counter', op: 'incr', by })
       const result = writeResult(response, call)
-      try {
-        const { value } = await call.client().call('get', { ...entryOf(call), type: 'counter' })
-        return { ...result, data: { ...response, value }, text: valueText(value) }
-      } catch (error) {
-        // Ignore an error in reading the new total, for example if the caller lacks read permission. The increment has
-        // succeeded, and reporting an error would invite a retry that increments twice.
-        if (toErrorReport(error) === undefined) throw error
-        return result
-      }
+      // A caller that may not read the counter gets no total.
+      const { result: value } = response
+      return value === undefined ? result : { ...result, data: { ...response, value }, text: valueText(value) }
     },
   },
   valuesCommand('add', 'set', 'add elements to a set', 'skein add tasks t-42-tags urgent billing'),

@@ -163,7 +163,8 @@ export class AnyRecord<Kind extends HandleResults, T> extends AnyHandle<Kind, T 
 export class AnyCounter<Kind extends HandleResults> extends AnyHandle<Kind, number> {
   protected readonly type = 'counter'
 
-  incr(by: number = 1, ...extra: []): HandleResult<Kind, 'receipt'> {
+  /** Adds to the counter. The result is the new total on this node, which a caller on another node may get too. */
+  incr(by: number = 1, ...extra: []): HandleResult<Kind, 'receipt', number> {
     rejectOptions('incr(by)', extra)
     return this.run('incr', { by })
   }

@@ -155,7 +155,7 @@ export class TransactionRun {
 
   #succeed(result: unknown): void {
     if (this.#pendingReads > 0) return this.#fail(notAwaited())
-    this.result = result
+    this.result = result instanceof PendingTotal ? result.receipt : result
     this.hasEnded = true
   }
 
@@ -221,8 +221,22 @@ export async function commitWhenCurrent<Committed>(
   }
 }
 
+/** Stands for the result of `incr` before the commit. The function may ignore or return it, but not calculate with it. */
+class PendingTotal {
+  readonly receipt: object
+
+  constructor(receipt: object) {
+    this.receipt = receipt
+  }
+
+  [Symbol.toPrimitive](): never {
+    throw invalidOption('in a transaction, incr does not know the total: read it with tx.counter(key).get()')
+  }
+}
+
 /** The outcome of awaiting a write while its transaction's function runs. It must not wait for the commit. */
-export function outcomeBeforeCommit({ type, op }: BufferedWrite): Promise<never> {
+export function outcomeBeforeCommit({ type, op }: BufferedWrite, receipt: object): Promise<never> {
+  if (type === 'counter') return Promise.resolve(new PendingTotal(receipt) as never)
   const hasResult = ['claim acquire', 'claim renew', 'budget reserve', 'text undo'].includes(`${type} ${op}`)
   return hasResult ? Promise.reject(notCommitted(`the result of ${op}`)) : Promise.resolve(undefined as never)
 }

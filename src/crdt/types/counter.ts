@@ -143,15 +143,16 @@ export const counter: CrdtType<number> = {
       parameters: ['by'],
       run(cells, change, args) {
         const by = integerArgument(args, 'by')
-        if (by === 0) return
         const { origin } = change
         const byOrigin = collect(cells, origin)
         const sum = sumOf(byOrigin) + by
+        if (by === 0) return sum
         const own = byOrigin.get(origin)
         const plus = (own?.plus ?? 0) + (by > 0 ? by : 0)
         const minus = (own?.minus ?? 0) + (by < 0 ? -by : 0)
         if (plus > max || minus > max || !Number.isSafeInteger(sum)) throw overflow(by)
         change.putBytes(counterPath(origin), encode(plus, minus))
+        return sum
       },
     },
   },

@@ -229,7 +229,7 @@ class BufferedReceipt extends AwaitableWrite<unknown> {
   }
 
   protected outcome(): Promise<unknown> {
-    return this.#access.staged === undefined ? outcomeBeforeCommit(this.#write) : Promise.resolve(this.result)
+    return this.#access.staged === undefined ? outcomeBeforeCommit(this.#write, this) : Promise.resolve(this.result)
   }
 
   #staged(): Receipt<unknown> {

@@ -8,7 +8,7 @@ import { checkKey, checkName, checkSettings, type WriteSettings } from '../../cr
 import type { SpaceHandle } from '../../node/api/space-handle.ts'
 import type { Transaction } from '../../node/api/transaction.ts'
 import type { SkeinNode } from '../../node/node.ts'
-import { agentOf, requireWritePermission, redactError, type Caller } from '../auth/authorize.ts'
+import { agentOf, hasPermission, requireWritePermission, redactError, type Caller } from '../auth/authorize.ts'
 import type { FleetView } from '../fleet-view.ts'
 import { isInterim, type DeferredWrites, type ReplayedResponse, type Sessions } from '../dedup/sessions.ts'
 import { decodeBinaryArguments, jsonOf } from '../../base/encoding/json.ts'
@@ -119,7 +119,7 @@ export class Writes {
     return this.write(caller, space, [key], ['op', operation], request, (handle) => {
       const { type, op, ...args } = operation
       rejectUnknownArguments(type, op, args)
-      return appliedTo(handle, key, handle.run(key, type, op, decodeBinaryArguments(type, op, args)))
+      return appliedTo(caller, handle, key, handle.run(key, type, op, decodeBinaryArguments(type, op, args)))
     })
   }
 
@@ -185,7 +185,7 @@ export class Writes {
           stored.add(replay.durable())
           continue
         }
-        const [receipt, applied] = appliedTo(handle, row[0], combined?.[at] ?? run(handle, row))
+        const [receipt, applied] = appliedTo(caller, handle, row[0], combined?.[at] ?? run(handle, row))
         once?.session.retain(once.number + at, applied as unknown as Value)
         stored.add(receipt.durable)
         others[at] = applied
@@ -216,7 +216,7 @@ export class Writes {
 
   remove(caller: Caller, space: string, key: string, request: BasedWriteRequest): Promise<WriteOutcome> {
     return this.write(caller, space, [key], ['delete'], request, (handle) => {
-      if (handle.has(key)) return appliedTo(handle, key, handle.delete(key))
+      if (handle.has(key)) return appliedTo(caller, handle, key, handle.delete(key))
       // A failed precondition takes precedence, so check it with an empty transaction.
       if (request.basedOn !== undefined)
         handle.atomically(() => undefined, { basedOn: versionsOf(request.basedOn, key) })
@@ -237,7 +237,7 @@ export class Writes {
       const applied = {
         version: receipt.version,
         changed: receipt.changed,
-        results: receipt.result.map((result) => result ?? null),
+        results: operations.map(({ key }, at) => visibleResult(caller, space, key, receipt.result[at]) ?? null),
         entries: keys.map((key) => ({ key, version: handle.version(key) })),
       }
       return [receipt, applied]
@@ -434,10 +434,20 @@ function applyAsOneDelta(
   }
 }
 
-function appliedTo<R extends Written>(handle: SpaceHandle, key: string, receipt: R): readonly [R, AppliedWrite] {
-  const { result } = receipt
+function appliedTo<R extends Written>(
+  caller: Caller,
+  handle: SpaceHandle,
+  key: string,
+  receipt: R,
+): readonly [R, AppliedWrite] {
+  const result = receipt.result === undefined ? undefined : visibleResult(caller, handle.name, key, receipt.result)
   const version = versionAfter(handle.version(key), receipt.version)
   return [receipt, { version, changed: receipt.changed, ...(result !== undefined && { result }) }]
+}
+
+/** The only result that is a number is the total of a counter, which is for a caller that may read it. */
+function visibleResult(caller: Caller, space: string, key: string, result: unknown): unknown {
+  return typeof result === 'number' && !hasPermission(caller, 'read', space, key) ? undefined : result
 }
 
 // Write groups: several independent single-entry writes that a client sends as one request, and that get one response.
