@@ -180,7 +180,6 @@ export type { NewTask } from './tasks/task-spec.ts'
 export type { Held, HoldOptions, Work } from './crdt/handles/with-claim.ts'
 export type {
   CountQuery,
-  CountResult,
   IndexDeclaration,
   IndexStatus,
   Query,

@@ -48,7 +48,6 @@ export type {
   WatchOptions as ClientWatchOptions,
   Where,
   CountQuery,
-  CountResult,
   IndexDeclaration,
   IndexStatus,
   Query,

@@ -50,11 +50,7 @@ describe.each(['node', 'client'] as const)('the space of a %s', (host) => {
     const second = await space.query({ ...query, cursor: first.cursor })
     expectTypeOf(second.rows[0]?.value.status).toEqualTypeOf<'open' | 'failed' | undefined>()
     expect([second.rows.map(({ key }) => key), second.cursor]).toEqual([['order/1'], undefined])
-    expect(await space.count({ prefix: 'order/', where: { 'owner.shift': { lt: 2 } } })).toEqual({
-      count: 2,
-      index: null,
-      scanned: 5,
-    })
+    expect(await space.count({ prefix: 'order/', where: { 'owner.shift': { lt: 2 } } })).toBe(2)
     await expect(space.query({ ...query, order: 'asc', cursor: first.cursor })).rejects.toMatchObject({
       code: 'invalid_token',
     })

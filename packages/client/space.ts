@@ -3,7 +3,6 @@ import { limits, SkeinError, type Value } from '@skein/core/base'
 import { checkOptions } from '@skein/core/primitives'
 import type {
   CountQuery,
-  CountResult,
   EntriesQuery,
   EntryRead,
   EntryRow,
@@ -33,6 +32,7 @@ import {
   partsOf,
   rejectCallback,
   rejectOptions,
+  reportedCount,
   updatable,
   type EntryPart,
   TransactionGuard,
@@ -238,10 +238,10 @@ export class ClientSpace<Schemas extends SpaceSchemas = SpaceSchemas> extends Ha
   async count<Prefix extends string = '', Filtered extends string = never>(
     query?: CountQuery<Prefix, Filtered> & SchemaRestrictions<Schemas, Prefix, Filtered>,
     ...extra: []
-  ): Promise<CountResult> {
+  ): Promise<number> {
     rejectOptions('count({ prefix, where })', extra)
     const result = await this.access.request('count', checkCountQuery(query ?? {}), query?.signal)
-    return result ?? { count: 0, index: null, scanned: 0 }
+    return result === undefined ? 0 : reportedCount(result)
   }
 
   /**

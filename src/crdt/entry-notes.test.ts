@@ -162,7 +162,7 @@ test('no read shows an entry that has only notes', async () => {
     ])
     expect(await Array.fromAsync(space.entries(), ({ key }) => key)).toEqual(['a/real'])
     expect((await space.query({})).rows).toHaveLength(1)
-    expect(await space.count()).toMatchObject({ count: 1 })
+    expect(await space.count()).toBe(1)
     expect((await listPrefixes(space, {})).prefixes).toEqual([{ prefix: 'a/', entries: 1 }])
   }
   await expectHidden()

@@ -36,6 +36,7 @@ export {
   checkIndex,
   checkQuery,
   firstRowQuery,
+  reportedCount,
   type FirstQuery,
   type SchemaRestrictions,
   type TypedRow,

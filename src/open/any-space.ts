@@ -3,7 +3,6 @@ import type * as shared from '../crdt/handles/handles.ts'
 import type { HistoryItem, WatchOptions } from '../crdt/handles/access-interface.ts'
 import type {
   CountQuery,
-  CountResult,
   FirstQuery,
   Query,
   QueryPage,
@@ -47,7 +46,7 @@ export interface AnySpace<Schemas extends SpaceSchemas = SpaceSchemas> extends P
   ): Promise<TypedRow<Schemas, Prefix, Selected> | undefined>
   count<Prefix extends string = '', Filtered extends string = never>(
     query?: CountQuery<Prefix, Filtered> & SchemaRestrictions<Schemas, Prefix, Filtered>,
-  ): Promise<CountResult>
+  ): Promise<number>
   watch<Prefix extends string = '', Filtered extends string = never, Selected extends string = never>(
     options: LiveQueryOptions<Prefix, Filtered, Selected> & SchemaRestrictions<Schemas, Prefix, Filtered, Selected>,
   ): AnyLiveQuery<TypedRow<Schemas, Prefix, Selected>>

@@ -127,7 +127,7 @@ describe("Skein's records appear only under a prefix that names them", () => {
         ['.skein/', tasks],
       ] as const
       const checks = expected.map(async ([prefix, all]) => {
-        const [listed, ascending, descending, { count }] = await Promise.all([
+        const [listed, ascending, descending, count] = await Promise.all([
           Array.fromAsync(space.entries(prefix)),
           space.query({ prefix }),
           space.query({ prefix, order: 'desc' }),

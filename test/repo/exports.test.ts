@@ -70,7 +70,6 @@ test('[A1] the exported names are the reviewed ones', async () => {
     'ConnectionHandlers',
     'Corruption',
     'CountQuery',
-    'CountResult',
     'CounterHandle',
     'Decider',
     'DecisionEvidence',

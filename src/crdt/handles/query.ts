@@ -1,4 +1,5 @@
 /** The queries and index declarations that an embedded node and a client share: their types and their validation. */
+import { warnOnce } from '../../base/async/warn-once.ts'
 import { checkOptions } from '../../base/check-options.ts'
 import { isObject, valueAt } from '../../base/encoding/value.ts'
 import { limits } from '../../base/limits.ts'
@@ -154,6 +155,13 @@ const defaultLimit = 100
 export function checkCountQuery(input: object): CheckedFilter {
   const { prefix = '', where = {} } = checkOptions(input as CountQuery, ['prefix', 'where', 'signal'])
   return { prefix: checkPrefix(prefix), where: checkWhere(where) }
+}
+
+/** Returns the number, and warns of fields that may be misspelt, which a number cannot show. */
+export function reportedCount({ count, missingFields = [] }: CountResult): number {
+  for (const field of missingFields)
+    warnOnce(`no examined record has the field ${field}; check its spelling`, 'missing_field')
+  return count
 }
 
 /** Validates the options of `query`. */

@@ -69,7 +69,8 @@ test.each([
 
   expire()
   const where = { rank: { gt: 0 } }
-  expect(await space.count({ where })).toMatchObject({ count: 1, index: isIndexed ? '(rank)' : null })
+  expect(await space.count({ where })).toBe(1)
+  expect(await space.query({ where })).toMatchObject({ index: isIndexed ? '(rank)' : null })
   const { rows } = await space.query({ orderBy: ['rank'] })
   expect(rows.map(({ key, value }) => [key, value])).toEqual([
     ['unranked', { name: 'ada' }],

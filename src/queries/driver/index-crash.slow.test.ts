@@ -7,7 +7,7 @@ import { tmpdir } from 'node:os'
 import { join } from 'node:path'
 import { createInterface } from 'node:readline'
 import { expect, onTestFinished, test } from 'vitest'
-import { expectedRows, listRecords, readPages } from '../../../test/support/node/queries.test-model.ts'
+import { countWithPlan, expectedRows, listRecords, readPages } from '../../../test/support/node/queries.test-model.ts'
 import { seeds } from '../../../test/support/random-runs.ts'
 import { prng } from '../../base/prng.ts'
 import type { Where } from '../../crdt/handles/where-filter.ts'
@@ -74,7 +74,10 @@ test(
       // These counts come from the index rows alone, so they include any row whose record is gone.
       const everything: readonly Where[] = [{ status: { gte: '' } }, { n: { gte: -1e9 } }]
       for (const where of everything)
-        expect(await space.count({ where })).toMatchObject({ count: listed.length, scanned: listed.length })
+        expect(await countWithPlan(node, space, { where })).toMatchObject({
+          count: listed.length,
+          scanned: listed.length,
+        })
     }
   },
 )

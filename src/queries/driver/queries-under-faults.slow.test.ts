@@ -42,7 +42,7 @@ async function checkQueries(chance: Prng, space: SpaceHandle, count: number): Pr
       isStable = hasSameRecords && space.status().root === root && space.status().logBytes === logBytes
       if (!isStable) continue
       const expected = expectedRows(records, query)
-      expect({ rows, count: counted.count }, JSON.stringify({ query, index })).toEqual({
+      expect({ rows, count: counted }, JSON.stringify({ query, index })).toEqual({
         rows: expected,
         count: expected.length,
       })

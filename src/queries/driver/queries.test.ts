@@ -3,6 +3,7 @@ import { tmpdir } from 'node:os'
 import { join } from 'node:path'
 import { expect, onTestFinished, test, vi } from 'vitest'
 import {
+  countWithPlan,
   expectedRows,
   indexChoices,
   listRecords,
@@ -56,7 +57,7 @@ test.each([0, indexChoices.length])('[M70] with %i indexes, queries equal a filt
     const counting = space.count({ prefix: query.prefix ?? '', where: query.where ?? {} })
     const { rows } = await readPages(space, query)
     const expected = expectedRows(await listRecords(space), query)
-    expect([rows, (await counting).count], JSON.stringify(query)).toEqual([expected, expected.length])
+    expect([rows, await counting], JSON.stringify(query)).toEqual([expected, expected.length])
   }
 })
 
@@ -73,10 +74,14 @@ test('an index examines only the rows of the page, and a count reads no record',
     scanned: 3,
   })
   const range = { prefix: 'order/', where: { status: 'failed', at: { gt: 100, lte: 200 } } }
-  expect(await space.count(range)).toEqual({ count: 10, index, scanned: 10 })
-  expect(await space.count({ prefix: 'order/', where: { at: 5 } })).toEqual({ count: 1, index: null, scanned: 1_000 })
+  expect(await countWithPlan(node, space, range)).toEqual({ count: 10, index, scanned: 10 })
+  expect(await countWithPlan(node, space, { prefix: 'order/', where: { at: 5 } })).toEqual({
+    count: 1,
+    index: null,
+    scanned: 1_000,
+  })
   // The index covers only its prefix.
-  expect(await space.count({ where: failed.where })).toMatchObject({ count: 100, index: null })
+  expect(await countWithPlan(node, space, { where: failed.where })).toMatchObject({ count: 100, index: null })
 })
 
 test('a scan decodes only the rows whose bytes may match, lets other work run, and can be aborted', async () => {
@@ -86,7 +91,7 @@ test('a scan decodes only the rows whose bytes may match, lets other work run, a
   await node.flush()
   const decoded = vi.spyOn(Entries.prototype, 'fromRow')
   onTestFinished(() => decoded.mockRestore())
-  expect(await space.count(failed)).toMatchObject({ count: 100 })
+  expect(await space.count(failed)).toBe(100)
   // The first match is decoded once more, to see that it has the field.
   expect(decoded).toHaveBeenCalledTimes(101)
 
@@ -120,11 +125,11 @@ test('[M70] a new index reports its progress, gives no partial answer, and resum
   }
   await using node = await open()
   const space = node.space('shop')
-  const [[resumed], counted] = await Promise.all([space.indexes(), space.count(failed)])
+  const [[resumed], counted] = await Promise.all([space.indexes(), countWithPlan(node, space, failed)])
   expect(resumed?.indexed).toBeGreaterThan(0)
   expect(counted).toMatchObject({ count: 400, index: null, building: 'order/(status,at)' })
   await expect
-    .poll(() => space.count(failed), slowPoll)
+    .poll(() => countWithPlan(node, space, failed), slowPoll)
     .toEqual({ count: 400, index: 'order/(status,at)', scanned: 400 })
   // A cursor does not depend on the plan.
   expect((await space.query({ ...failed, orderBy: 'at', limit: 1, cursor })).rows[0]?.key).toBe('order/10')
@@ -142,8 +147,10 @@ test('a corrupt index row fails one query, and the index is rebuilt', async () =
   }
   vi.spyOn(node.store, 'snapshot').mockReturnValueOnce({ ...node.store.snapshot(), range })
   await expect(space.count(failed)).rejects.toMatchObject({ code: 'store_corrupt' })
-  expect(await space.count(failed)).toMatchObject({ count: 10, index: null })
-  await expect.poll(() => space.count(failed), slowPoll).toMatchObject({ count: 10, index: 'order/(status,at)' })
+  expect(await countWithPlan(node, space, failed)).toMatchObject({ count: 10, index: null })
+  await expect
+    .poll(() => countWithPlan(node, space, failed), slowPoll)
+    .toMatchObject({ count: 10, index: 'order/(status,at)' })
 })
 
 test('a purge removes the values of a record from its indexes', async () => {
@@ -199,8 +206,10 @@ test('[M70] an index is rebuilt if writes have bypassed it', async () => {
   }
   await using node = await open()
   const space = node.space('shop')
-  expect(await space.count(failed)).toMatchObject({ count: 2 })
-  await expect.poll(() => space.count(failed), slowPoll).toEqual({ count: 2, index: 'order/(status,at)', scanned: 2 })
+  expect(await space.count(failed)).toBe(2)
+  await expect
+    .poll(() => countWithPlan(node, space, failed), slowPoll)
+    .toEqual({ count: 2, index: 'order/(status,at)', scanned: 2 })
 })
 
 test('records in several chunks are indexed and scanned, and a page of large rows ends early with a cursor', async () => {
@@ -215,7 +224,7 @@ test('records in several chunks are indexed and scanned, and a page of large row
     expect((await space.query(query)).rows).toHaveLength(2)
     expect((await readPages(space, query)).rows.map(({ value }) => value['at'])).toEqual([0, 1, 2])
   }
-  expect(await space.count({ prefix: 'order/', where: { status: 'new' } })).toMatchObject({ scanned: 0 })
+  expect(await countWithPlan(node, space, { prefix: 'order/', where: { status: 'new' } })).toMatchObject({ scanned: 0 })
 })
 
 test('a space has a limited number of indexes', async () => {
@@ -228,7 +237,7 @@ test('a space has a limited number of indexes', async () => {
 test('a result names the fields that no examined record has', async () => {
   await using node = await openNode({ memory: true })
   const space = node.space('shop', defineSpace({ indexes: [byStatus] }))
-  expect(await space.count({ where: { stauts: 'failed' } })).not.toHaveProperty('missingFields')
+  expect(await countWithPlan(node, space, { where: { stauts: 'failed' } })).not.toHaveProperty('missingFields')
   addOrders(space, 100)
   space.record('order/55').set({ owner: { name: 'ann' } })
   space.register('order/register').set({ stauts: 'failed' })
@@ -239,7 +248,13 @@ test('a result names the fields that no examined record has', async () => {
   expect(await missing({ ...failed, orderBy: 'ta', select: ['at', 'note'] })).toEqual(['ta', 'note'])
   // One record has the fields, although it does not match.
   expect(await missing({ where: { 'owner.name': 'bob' }, select: ['owner'] })).toBeUndefined()
-  expect(await space.count({ where: { stauts: 'failed' } })).toMatchObject({ count: 0, missingFields: ['stauts'] })
+  expect(await countWithPlan(node, space, { where: { stauts: 'failed' } })).toMatchObject({
+    count: 0,
+    missingFields: ['stauts'],
+  })
+  using warn = vi.spyOn(process, 'emitWarning').mockReturnValue()
+  expect(await space.count({ where: { stauts: 'failed' } })).toBe(0)
+  expect(warn.mock.lastCall?.[0]).toContain('the field stauts')
 })
 
 test('a selected field stays whole if a part of it is selected too', async () => {
@@ -270,7 +285,7 @@ test('a filter loads only the chunks of a large record that it needs, and a sele
   expect(await rows({ where, orderBy: 'items', select: ['items.item-9-5'] })).toEqual([{ items: { 'item-9-5': 5 } }])
   expect(await rows({ where })).toEqual(['too large'])
   const filter = vi.spyOn(RecordFilter.prototype, 'matches')
-  expect((await space.count({ where })).count).toBe(1)
+  expect(await space.count({ where })).toBe(1)
   expect(filter.mock.calls.map(([entry]) => (entry as StoredEntry).weight < 20 * chunkBytes)).toEqual([true])
   filter.mockRestore()
   expect(await rows({ where, select: ['items'] })).toEqual(['too large'])

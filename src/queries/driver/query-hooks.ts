@@ -5,8 +5,8 @@ import {
   checkIndex,
   checkQuery,
   firstRowQuery,
+  reportedCount,
   type CountQuery,
-  type CountResult,
   type FirstQuery,
   type IndexDeclaration,
   type IndexStatus,
@@ -53,7 +53,7 @@ declare module '../../node/api/space-handle.ts' {
     /** Counts the records that match `where`. */
     count<Prefix extends string = '', Filtered extends string = never>(
       query?: CountQuery<Prefix, Filtered> & SchemaRestrictions<Schemas, Prefix, Filtered>,
-    ): Promise<CountResult>
+    ): Promise<number>
     /**
      * Starts a live query over the records that match `where`. It delivers the current rows if `initial` is set, then
      * `ready`, and then an `enter`, `update` or `leave` event whenever the result changes.
@@ -120,7 +120,7 @@ function spaceMembers(
       const checked = checkCountQuery(query ?? {})
       access.checkAlive()
       if (access.isCatchingUp) await access.caughtUp(query?.signal)
-      return queries.count(access.space, checked, { signal: query?.signal })
+      return reportedCount(await queries.count(access.space, checked, { signal: query?.signal }))
     },
     watch(options: CountQuery = {}, ...extra: []) {
       rejectCallback(options, ...extra)

@@ -3,7 +3,17 @@
  * with. It shares no code with the query engine.
  */
 import type { Prng } from '../../../src/base/prng.ts'
-import type { AnySpace, IndexDeclaration, Query, QueryRow, SpaceHandle, Value, Where } from '../../../src/index.ts'
+import { checkCountQuery, type CountQuery, type CountResult } from '../../../src/crdt/handles/query.ts'
+import type {
+  AnySpace,
+  IndexDeclaration,
+  Query,
+  QueryRow,
+  SkeinNode,
+  SpaceHandle,
+  Value,
+  Where,
+} from '../../../src/index.ts'
 
 type Fields = Row['value']
 type Scalar = string | number | boolean | null
@@ -175,4 +185,9 @@ function compareForOrder(a: Value | undefined, b: Value | undefined): number {
   const types = ['undefined', 'null', 'boolean', 'number', 'string', 'object']
   if (typeOf(a) !== typeOf(b)) return types.indexOf(typeOf(a)) - types.indexOf(typeOf(b))
   return a === undefined || typeof a === 'object' ? 0 : compareSameType(a, b, long.length)
+}
+
+/** Counts as `space.count` does, and also tells how. */
+export async function countWithPlan(node: SkeinNode, space: SpaceHandle, query: CountQuery): Promise<CountResult> {
+  return node.queries.count(space.access.space, checkCountQuery(query), { signal: query.signal })
 }
