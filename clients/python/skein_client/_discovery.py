@@ -12,8 +12,6 @@ import socket
 import time
 from contextlib import suppress
 from pathlib import Path
-from shutil import which
-from subprocess import run
 from urllib.parse import urlsplit
 
 from ._errors import error_of
@@ -30,15 +28,6 @@ def default_address() -> str:
     Returns the socket of the node that the `skein` command uses here. If that node is down, waits briefly and raises
     `peer_unreachable`: no other node takes its place.
     """
-    # Only the command knows the node of a git repository.
-    if command := which("skein"):
-        process = run([command, "status", "--json"], capture_output=True, text=True, check=False)
-        with suppress(ValueError):
-            response = json.loads(process.stdout)
-            if "message" in response:
-                raise error_of("peer_unreachable", str(response["message"]))
-            if address := response.get("process", {}).get("address"):
-                return str(address)
     deadline = time.monotonic() + _WAIT_S
     while not _is_serving(directory := _default_dir()):
         if time.monotonic() >= deadline:
