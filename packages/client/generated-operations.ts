@@ -30,6 +30,7 @@ export const reads: ReadonlySet<unknown> = new Set([
   'exportJoinToken',
   'find',
   'get',
+  'hasElement',
   'health',
   'history',
   'indexes',

@@ -43,7 +43,6 @@ const typeSources: Readonly<Record<string, string>> = {
 
   QueryPage: 'query',
   QueryRow: 'query.rows',
-  CountResponse: 'count',
   IndexStatus: 'indexes.indexes',
 
   SpacePage: 'spaces',
@@ -133,6 +132,10 @@ const pythonKeywords: ReadonlySet<string> = new Set(
   nonlocal not or pass raise return try while with yield`.split(/\s+/),
 )
 
+/** The results that may be empty or negative, and so must not be true merely because they are there. */
+const outcomeNames =
+  /(?:Page|Response|Report|Search|Changes|Stats|Impact|Verified)$|^(?:BudgetValue|EntryState|PurgeStatus|Reached|RemovedMemory|SpaceVerdict|TextContent|Visibility)$/
+
 const lineWidth = 120
 
 export async function pythonTypes(): Promise<GeneratedFile[]> {
@@ -204,7 +207,7 @@ from typing import Any, Literal, Union
 
 from typing_extensions import NotRequired, TypedDict
 
-from ._view import View
+from ._view import Outcome, View
 
 __all__ = [
 ${names.join('')}]
@@ -253,7 +256,7 @@ ${[...this.#definitions.values()].join('\n\n\n')}
       return [`    ${attributeOf(key)}: ${type}${isOptional ? ' | None' : ''}`, ...docstring(shape.description)]
     })
     const heading = description === undefined ? [] : [...docstring(description), '']
-    return [`class ${name}(View):`, ...heading, ...lines].join('\n')
+    return [`class ${name}(${outcomeNames.test(name) ? 'Outcome' : 'View'}):`, ...heading, ...lines].join('\n')
   }
 
   #typedDict(name: string, { description, properties = {}, required = [] }: Shape): string {

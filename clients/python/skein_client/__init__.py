@@ -3,6 +3,7 @@
 from . import types
 from ._async.access import (
     AsyncClaimReceipt,
+    AsyncCounterReceipt,
     AsyncReceipt,
     AsyncReservationReceipt,
     AsyncTransactionReceipt,
@@ -60,7 +61,7 @@ from ._leases import Hold
 from ._protocol.calls import Stop
 from ._results import Read
 from ._scope import WriteSettings
-from ._sync.access import ClaimReceipt, Receipt, ReservationReceipt, TransactionReceipt, UndoReceipt
+from ._sync.access import ClaimReceipt, CounterReceipt, Receipt, ReservationReceipt, TransactionReceipt, UndoReceipt
 from ._sync.client import Client
 from ._sync.conflicts import Conflicts
 from ._sync.entries import Transaction
@@ -91,6 +92,7 @@ __all__ = [
     "AsyncClient",
     "AsyncConflicts",
     "AsyncCounterHandle",
+    "AsyncCounterReceipt",
     "AsyncDocHandle",
     "AsyncFlagHandle",
     "AsyncListHandle",
@@ -127,6 +129,7 @@ __all__ = [
     "Conflicts",
     "ConstraintViolationError",
     "CounterHandle",
+    "CounterReceipt",
     "DocHandle",
     "EntryHeldError",
     "FlagHandle",

@@ -64,6 +64,7 @@ REPETITION: Final[Mapping[str, Repetition]] = {
     "find": "read",
     "forget": "never",
     "get": "read",
+    "hasElement": "read",
     "health": "read",
     "heartbeatTask": "idempotent",
     "history": "read",

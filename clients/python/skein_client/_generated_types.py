@@ -5,7 +5,7 @@ from typing import Any, Literal, Union
 
 from typing_extensions import NotRequired, TypedDict
 
-from ._view import View
+from ._view import Outcome, View
 
 __all__ = [
     "ActionStatus",
@@ -51,7 +51,6 @@ __all__ = [
     "ConflictStats",
     "ConflictStatsClosedBy",
     "ConflictVerdict",
-    "CountResponse",
     "DecideTaskResponse",
     "DeclareResponse",
     "DeleteRule",
@@ -488,7 +487,7 @@ class Entry(View):
     """In a listing: the value is omitted because the entry is too large. Read it in pages."""
 
 
-class EntryPage(View):
+class EntryPage(Outcome):
     """A page of entries."""
 
     entries: list[Entry]
@@ -502,7 +501,7 @@ class ChildPrefix(View):
     """`entries` is a lower bound."""
 
 
-class PrefixPage(View):
+class PrefixPage(Outcome):
     prefixes: list[ChildPrefix]
     entries: int
     """The number of entries with no further delimiter in their key. Sum it over all pages."""
@@ -527,18 +526,18 @@ class HistoryItem(View):
     changes: list[CellChange]
 
 
-class HistoryPage(View):
+class HistoryPage(Outcome):
     items: list[HistoryItem]
     cursor: str | None
 
 
-class Reached(View):
+class Reached(Outcome):
     met: bool
     reached: list[str]
     missing: list[str]
 
 
-class WriteResponse(View):
+class WriteResponse(Outcome):
     version: str
     """A causal token of this write."""
     durable: bool
@@ -558,7 +557,7 @@ class EntryVersion(View):
     version: str
 
 
-class TransactResponse(View):
+class TransactResponse(Outcome):
     version: str
     """A causal token of this write."""
     durable: bool
@@ -620,7 +619,7 @@ class AuthorRun(View):
     agent: str | None
 
 
-class TextContent(View):
+class TextContent(Outcome):
     content: str
     """A Yjs update is in base64."""
     version: str | None
@@ -635,7 +634,7 @@ class TextVersion(View):
     is_incomplete: bool | None
 
 
-class DocChanges(View):
+class DocChanges(Outcome):
     changes: str
     """Automerge chunks, in base64."""
     is_whole: bool
@@ -649,7 +648,7 @@ class Presence(View):
     left_ms: float
 
 
-class PurgeStatus(View):
+class PurgeStatus(Outcome):
     """The nodes that have executed the purge, and the live nodes that have not confirmed it yet."""
 
     done: list[str]
@@ -670,7 +669,7 @@ class Refill(View):
     time_zone: str
 
 
-class BudgetValue(View):
+class BudgetValue(Outcome):
     granted: int
     spent: int
     held: int
@@ -709,7 +708,7 @@ class BudgetReportWaiting(View):
     summary: str
 
 
-class BudgetReport(View):
+class BudgetReport(Outcome):
     space: str
     key: str
     value: BudgetValue
@@ -735,22 +734,10 @@ class QueryRow(View):
     """`value` is empty because it is too large. Use `select`, or select less."""
 
 
-class QueryPage(View):
+class QueryPage(Outcome):
     rows: list[QueryRow]
     cursor: str | None
     """Where the next page begins. Absent on the last page."""
-    index: str | None
-    """The index that was used, or null if the query scanned the entries under its prefix."""
-    scanned: int
-    """The number of entries or index rows that were examined."""
-    building: str | None
-    """An index that suits the query better, but is still being built."""
-    missing_fields: list[str] | None
-    """The fields that the query names, but that no schema lists and no examined record has. They may be misspelt."""
-
-
-class CountResponse(View):
-    count: int
     index: str | None
     """The index that was used, or null if the query scanned the entries under its prefix."""
     scanned: int
@@ -783,7 +770,7 @@ class SpaceStatus(View):
     """The Merkle root. Replicas with equal roots have equal content."""
 
 
-class SpacePage(View):
+class SpacePage(Outcome):
     spaces: list[SpaceStatus]
     cursor: str | None
 
@@ -867,7 +854,7 @@ class SpaceSchemas(View):
     """The version of each prefix."""
 
 
-class RuleImpact(View):
+class RuleImpact(Outcome):
     rule: str
     flagged: int
     """The number of existing entries that would be in a conflict under this rule."""
@@ -875,7 +862,7 @@ class RuleImpact(View):
     """How many of them would reject writes until their conflict is decided."""
 
 
-class DeclareResponse(View):
+class DeclareResponse(Outcome):
     created: bool
     name: str
     generation: int
@@ -1054,7 +1041,7 @@ class ConflictSideWon(View):
     """They wrote more entries than `keys` names."""
 
 
-class EntryState(View):
+class EntryState(Outcome):
     key: str
     exists: bool
     value: Any
@@ -1280,7 +1267,7 @@ class Conflict(View):
     overdue: bool
 
 
-class ConflictPage(View):
+class ConflictPage(Outcome):
     conflicts: list[Conflict]
     cursor: str | None
 
@@ -1316,7 +1303,7 @@ class ConflictStatsClosedBy(View):
     agent: int
 
 
-class ConflictStats(View):
+class ConflictStats(Outcome):
     space: str
     open: int
     closed: int
@@ -1339,7 +1326,7 @@ class ActionStatus(View):
     """This node can run it."""
 
 
-class RaiseResponse(View):
+class RaiseResponse(Outcome):
     version: str
     """A causal token of this write."""
     durable: bool
@@ -1357,7 +1344,7 @@ class RaiseResponse(View):
     """The id of the conflict."""
 
 
-class ConflictActionResponse(View):
+class ConflictActionResponse(Outcome):
     version: str
     """A causal token of this write."""
     durable: bool
@@ -1381,7 +1368,7 @@ class ResolveAllResponseProblem(View):
     message: str
 
 
-class ResolveAllResponse(View):
+class ResolveAllResponse(Outcome):
     resolved: int
     """The number of conflicts that were decided and are closed."""
     remaining: int
@@ -1421,7 +1408,7 @@ class AuditLine(View):
     """The agent's action, as a phrase."""
 
 
-class AuditPage(View):
+class AuditPage(Outcome):
     lines: list[AuditLine]
     after: int | None
     """The `after` value for the next page."""
@@ -1434,7 +1421,7 @@ class AuditReportBroken(View):
     reason: str
 
 
-class AuditReport(View):
+class AuditReport(Outcome):
     """Store `last` elsewhere to be able to prove later that no earlier line was changed."""
 
     node: str
@@ -1505,7 +1492,7 @@ class Breaker(View):
     left_ms: int | None
 
 
-class TaskPage(View):
+class TaskPage(Outcome):
     """A page. It may be empty and still have a cursor."""
 
     tasks: list[Task]
@@ -1602,7 +1589,7 @@ class Schedule(TypedDict):
     """Which missed runs to make up for: `last` by default."""
 
 
-class AddTaskResponse(View):
+class AddTaskResponse(Outcome):
     task: str
     """The task name and key, such as `review/40`."""
     added: bool
@@ -1611,7 +1598,7 @@ class AddTaskResponse(View):
     """The version of the task's entry after the write, for `after`."""
 
 
-class DecideTaskResponse(View):
+class DecideTaskResponse(Outcome):
     decided: bool
     effect: str | None
     """What the decision does."""
@@ -1665,14 +1652,14 @@ class Memory(View):
     """Relevance to the query. Comparable only within one response."""
 
 
-class MemoryPage(View):
+class MemoryPage(Outcome):
     """A page. It may be empty and still have a cursor."""
 
     memories: list[Memory]
     cursor: str | None
 
 
-class MemorySearch(View):
+class MemorySearch(Outcome):
     """Best match first."""
 
     memories: list[Memory]
@@ -1716,7 +1703,7 @@ class StoredMemory(View):
     """If `reads` has the id: the version for the next write to it."""
 
 
-class RemovedMemory(View):
+class RemovedMemory(Outcome):
     id: str
     """The entry key of the memory, used to correct or remove it."""
     was_there: bool
@@ -1724,12 +1711,12 @@ class RemovedMemory(View):
     """If `reads` has the id: the version for the next write to it."""
 
 
-class MemoryChanges(View):
+class MemoryChanges(Outcome):
     memories: list[StoredMemory]
     removed: list[RemovedMemory]
 
 
-class ChangeMemoriesResponse(View):
+class ChangeMemoriesResponse(Outcome):
     version: str
     """A causal token of this write."""
     durable: bool
@@ -1796,7 +1783,7 @@ class NodeStatusLastScrub(View):
     damages: int
 
 
-class NodeStatusVerified(View):
+class NodeStatusVerified(Outcome):
     """The most recent comparison of all spaces with all peers; see `GET /v1/verify`."""
 
     at_ms: int
@@ -1920,7 +1907,7 @@ class NodeStatus(View):
     arbiter: NodeStatusArbiter | None
 
 
-class Visibility(View):
+class Visibility(Outcome):
     here: bool
     reached: list[str]
     missing: list[str]
@@ -1936,7 +1923,7 @@ class SpaceVerdictPeer(View):
     """The keys that are known to differ."""
 
 
-class SpaceVerdict(View):
+class SpaceVerdict(Outcome):
     space: str
     root: str
     peers: list[SpaceVerdictPeer]

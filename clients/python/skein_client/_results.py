@@ -1,9 +1,10 @@
 """The results for which the node has no schema. `_generated_types.py` has the others."""
 
+from collections.abc import Iterator
 from typing import Any, Generic, Literal, TypeVar
 
 from ._generated_types import Attribution, ConcurrentValue, Presence
-from ._view import View
+from ._view import Outcome, View
 
 __all__ = [
     "ClaimState",
@@ -25,7 +26,7 @@ T = TypeVar("T")
 
 
 class Read(View, Generic[T]):
-    """The state of an entry."""
+    """The state of an entry. Truth, `==`, `in`, `len`, `[]` and iteration are those of its `value`."""
 
     key: str
     value: T
@@ -40,8 +41,32 @@ class Read(View, Generic[T]):
     version: str
     """Pass it as `based_on` to a write that depends on this read. Empty if the entry does not exist."""
 
+    def __bool__(self) -> bool:
+        return bool(self.value)
 
-class ClaimState(View):
+    def __eq__(self, other: object) -> bool:
+        if isinstance(other, View) and "exists" in other._fields:
+            other = other._fields["value"]
+        return bool(self._fields["value"] == other)
+
+    def __contains__(self, item: object) -> bool:
+        return item in self._fields["value"]
+
+    def __len__(self) -> int:
+        return len(self._fields["value"])
+
+    def __getitem__(self, at: str | int | slice) -> Any:
+        return self._fields["value"][at]
+
+    def __iter__(self) -> Iterator[Any]:
+        # `dict(read)` would take the name of each field for a pair.
+        if isinstance(self.value, dict):
+            raise TypeError("a read of fields is not iterable: use its value")
+        items: Iterator[Any] = iter(self._fields["value"])
+        return items
+
+
+class ClaimState(Outcome):
     holder: str | None
     fence: int
     until: int
@@ -58,7 +83,7 @@ class Reserved(View):
     id: str
 
 
-class Undone(View):
+class Undone(Outcome):
     edits: int
 
 
@@ -91,7 +116,7 @@ class ConflictGap(View):
     change: Literal["gap"]
 
 
-class PresenceSnapshot(View):
+class PresenceSnapshot(Outcome):
     kind: Literal["snapshot"]
     present: list[Presence]
 

@@ -8,14 +8,16 @@ from functools import cache
 from types import UnionType
 from typing import TYPE_CHECKING, Any, Union, get_args, get_origin, get_type_hints
 
+from ._guidance import Opaque
+
 _Convert = Callable[[Any], Any]
 
 
-class View:
+class View(Opaque):
     """
     A response whose fields are attributes in snake case. One that the node has omitted is None.
 
-    `view["isLarge"]` is the field as the node has sent it, which also works for the fields of a newer node.
+    It is true, so that `if` tells it from None. `to_dict()` also has the fields of a newer node.
     """
 
     def __init__(self, fields: dict[str, Any]) -> None:
@@ -25,14 +27,14 @@ class View:
         """Returns the fields under the names of the HTTP API."""
         return {name: field.to_dict() if isinstance(field, View) else field for name, field in self._fields.items()}
 
-    def __getitem__(self, name: str) -> Any:
-        return self._fields[name]
+    def _advice(self) -> str:
+        return f"use one of its attributes ({', '.join(_attributes_of(self))})"
 
-    def __contains__(self, name: str) -> bool:
-        return name in self._fields
+    def __bool__(self) -> bool:
+        return True
 
     def __eq__(self, other: object) -> bool:
-        return isinstance(other, View) and self._fields == other._fields
+        return self._fields == other._fields if isinstance(other, View) else super().__eq__(other)
 
     def __repr__(self) -> str:
         attributes = _attributes_of(self).items()
@@ -42,18 +44,26 @@ class View:
     def __dir__(self) -> list[str]:
         return [*super().__dir__(), *_attributes_of(self)]
 
-    # Type checkers would accept any attribute if they saw this method.
+    # Type checkers would accept any attribute if they saw these methods.
     if not TYPE_CHECKING:
-        # Otherwise a loop over a page would call `__getitem__` with 0.
-        __iter__ = None
+
+        def __getitem__(self, name):
+            raise self._misuse("is not subscriptable")
 
         def __getattr__(self, name):
             attribute = _attributes_of(self).get(name)
             if attribute is None:
-                raise AttributeError(f"{type(self).__name__} has no attribute {name!r}", name=name, obj=self)
+                return super().__getattr__(name)
             field, convert = attribute
             value = self._fields.get(field)
             return value if value is None or convert is None else convert(value)
+
+
+class Outcome(View):
+    """A response that `if` could be expected to ask a question, such as whether a check has passed. That raises."""
+
+    def __bool__(self) -> bool:
+        return Opaque.__bool__(self)
 
 
 def _attributes_of(view: object) -> dict[str, tuple[str, _Convert | None]]:

@@ -11,6 +11,7 @@ from typing import Any, Generic, Literal, Protocol, TypeVar, cast, overload
 
 from ._errors import invalid
 from ._fields import Fields, fields_of, set_arguments
+from ._guidance import Opaque
 from ._values import Value, omit_none
 
 W = TypeVar("W")
@@ -23,12 +24,15 @@ class Writer(Protocol[W_co]):
     def remove(self, key: str) -> W_co: ...
 
 
-class EntryWrites(Generic[W]):
+class EntryWrites(Opaque, Generic[W]):
     _type: str
 
     def __init__(self, writer: Writer[W], key: str) -> None:
         self._writer = writer
         self.key = key
+
+    def _advice(self) -> str:
+        return "a handle holds no data, so read the entry with get()"
 
     def delete(self) -> W:
         """Deletes the entry, with the values of all types under its key."""
@@ -41,39 +45,40 @@ class EntryWrites(Generic[W]):
 class RegisterWrites(EntryWrites[W]):
     _type = "register"
 
-    def set(self, value: Value) -> W:
+    def set(self, value: Value, *, ttl_ms: int | None = None) -> W:
         """Replaces the value as a whole."""
-        return self._run("set", value=value)
+        return self._run("set", value=value, **omit_none(ttlMs=ttl_ms))
 
 
 class RecordWrites(EntryWrites[W]):
     _type = "record"
 
-    def set(self, fields: Fields) -> W:
+    def set(self, fields: Fields, *, ttl_ms: int | None = None) -> W:
         """Writes the given fields, whatever they hold now, and leaves the others. `REMOVE` removes a field."""
-        return self._run("set", **set_arguments(fields))
+        return self._run("set", **set_arguments(fields), **omit_none(ttlMs=ttl_ms))
 
-    def replace(self, fields: Fields) -> W:
+    def replace(self, fields: Fields, *, ttl_ms: int | None = None) -> W:
         """Writes the given fields and removes all others. Concurrent writes to other fields are kept."""
-        return self._run("replace", fields=fields_of(fields))
+        return self._run("replace", fields=fields_of(fields), **omit_none(ttlMs=ttl_ms))
 
     def unset(self, *paths: str | Sequence[str]) -> W:
         """Removes fields. Each is given by its name, or by the path of names to a nested field."""
         return self._run("unset", paths=paths)
 
 
-class CounterWrites(EntryWrites[W]):
+class CounterWrites(EntryWrites[W], Generic[W, R]):
     _type = "counter"
 
-    def incr(self, by: int = 1) -> W:
-        return self._run("incr", by=by)
+    def incr(self, by: int = 1) -> R:
+        """Adds an amount, which may be negative. Returns the new total on this node, which is not a unique number."""
+        return cast(R, self._run("incr", by=by))
 
 
 class SetWrites(EntryWrites[W]):
     _type = "set"
 
-    def add(self, *values: Value) -> W:
-        return self._run("add", values=values)
+    def add(self, *values: Value, ttl_ms: int | None = None) -> W:
+        return self._run("add", values=values, **omit_none(ttlMs=ttl_ms))
 
     def remove(self, *values: Value) -> W:
         """Removes elements. A concurrent add of the same element wins over the removal."""
@@ -87,8 +92,8 @@ class SetWrites(EntryWrites[W]):
 class FlagWrites(EntryWrites[W]):
     _type = "flag"
 
-    def enable(self) -> W:
-        return self._run("enable")
+    def enable(self, *, ttl_ms: int | None = None) -> W:
+        return self._run("enable", **omit_none(ttlMs=ttl_ms))
 
     def disable(self, *, wins: Literal["disable"] | None = None) -> W:
         """Disables the flag. A concurrent enable wins, unless `wins` is "disable"."""
@@ -98,8 +103,8 @@ class FlagWrites(EntryWrites[W]):
 class LogWrites(EntryWrites[W]):
     _type = "log"
 
-    def append(self, *values: Value) -> W:
-        return self._run("append", values=values)
+    def append(self, *values: Value, ttl_ms: int | None = None) -> W:
+        return self._run("append", values=values, **omit_none(ttlMs=ttl_ms))
 
     def append_keeping(self, keep: int, *values: Value) -> W:
         """Appends, and keeps only about the newest `keep` items."""
@@ -109,10 +114,16 @@ class LogWrites(EntryWrites[W]):
 class ListWrites(EntryWrites[W]):
     _type = "list"
 
+    def _advice(self) -> str:
+        return f"{super()._advice()}; to list the entries of a space, call entries(prefix) or query(prefix)"
+
+    def append(self, *values: Value) -> W:
+        return self._run("append", values=values)
+
     def insert(self, at: int, *values: Value) -> W:
         return self._run("insert", at=at, values=values)
 
-    def remove(self, at: int, count: int = 1) -> W:
+    def remove(self, at: int, count: int) -> W:
         """Removes `count` items from the index `at` on."""
         return self._run("remove", at=at, count=count)
 
@@ -192,6 +203,10 @@ class BudgetWrites(EntryWrites[W], Generic[W, R]):
 
 class TextWrites(EntryWrites[W], Generic[W, R]):
     _type = "text"
+
+    def append(self, text: str) -> W:
+        """Adds to the end of the text, whichever editor wrote it."""
+        return self._run("replace", find="", text=text)
 
     def insert(self, at: int, text: str) -> W:
         """Positions count UTF-16 code units, so an emoji counts twice."""

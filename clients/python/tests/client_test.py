@@ -74,7 +74,6 @@ class Handles(WithSpace):
         self.assertEqual([sibling.value for sibling in task.siblings()], ["todo"])
         self.assertEqual([pickle.loads(pickle.dumps(read)), copy.deepcopy(read)], [read, read])
         self.assertRaises(AttributeError, getattr, read, "vlaue")
-        self.assertRaisesRegex(TypeError, "not iterable", list, self.space.query())
         with self.assertRaises(ReplicationTimeoutError):
             receipt.reached(peers=1, timeout_ms=0)
         self.assertIn(self.name, client.space_names())
@@ -236,7 +235,7 @@ class Handles(WithSpace):
 
     def test_indexes_and_the_warning_of_a_misspelt_field(self):
         jobs = self.direct
-        self.assertEqual((jobs.query().rows, jobs.count().count, jobs.indexes(), jobs.first()), ([], 0, [], None))
+        self.assertEqual((jobs.query().rows, jobs.count(), jobs.indexes(), jobs.first()), ([], 0, [], None))
         self.assertTrue(jobs.create_index(fields=["at"]))
         for at in range(3):
             jobs.record(f"job/{at}").set({"status": "failed", "at": at})

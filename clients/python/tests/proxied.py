@@ -175,7 +175,7 @@ attribute_names = {}
 
 
 def encode(value):
-    if value is None or isinstance(value, (str, int, float)):
+    if value is None or type(value) in (str, int, float, bool):
         return value
     if isinstance(value, bytes):
         return {"$": "bytes", "base64": b64encode(value).decode()}
@@ -197,7 +197,7 @@ def encode_optional(value):
 def attributes_of(result):
     """Reads a result as a program would. None stands for undefined, unless the node has sent null."""
     if type(result) not in attribute_names:
-        public = (name for name in dir(result) if not name.startswith("_"))
+        public = (name for name in dir(result) if not name.startswith("_") and not hasattr(int, name))
         attribute_names[type(result)] = [name for name in public if not callable(getattr(result, name))]
     fields = {camel_case(name): getattr(result, name) for name in attribute_names[type(result)]}
     sent = result.to_dict() if hasattr(result, "to_dict") and fields.get("exists") is not False else {}

@@ -44,7 +44,9 @@ async def pay_async(tx: AsyncTransaction) -> int:
 def blocking() -> None:
     with connect(agent="ada") as client:
         space = client.space("shop", shop).as_(reason="a test", ttl_ms=1_000)
-        assert_type(space.counter("n").incr(), Receipt)
+        assert_type(space.counter("n").incr() + space.count(), int)
+        assert_type(space.set("tags").has("a"), bool)
+        assert_type([entry.key for entry in space.entries()], list[str])
         assert_type(space.counter("n").get().value, int)
         assert_type(space.flag("on").get().value, bool)
         assert_type(space.text("plan").get().value, str)

@@ -74,6 +74,11 @@ zipfile.ZipFile(f"{sys.argv[1]}/{flit_core.buildapi.build_wheel(sys.argv[1])}").
     await expectTestsToPass('conversations', { SKEIN_NODE: it.server.url })
   })
 
+  test('gives no wrong answer to a condition, and points from a wrong call to the right one', async () => {
+    await using it = await serveNode(await openNodeWithPlugins({ memory: true }))
+    await expectTestsToPass('results', { SKEIN_NODE: it.server.url })
+  })
+
   test('keeps the rules of the stream against a scripted node', async () => {
     await expectTestsToPass('protocol')
   })

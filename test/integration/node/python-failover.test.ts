@@ -171,7 +171,7 @@ while client.node != "${second.ready.node}": time.sleep(0.01)`)
       null,
     ])
     expect(await run('next(space.as_(local=True).watch(initial=True)).kind')).toBe('ready')
-    expect(await run('space.counter("n").incr()')).toMatchObject({ changed: true })
+    expect(await run('space.counter("n").incr().changed')).toBe(true)
 
     await using _returned = await daemon(['--dir', folder.path('first'), ...joining(second)])
     await expect.poll(() => run(`[${reads.join(', ')}]`)).toEqual([{ status: 'paid' }, 'ready', 1])
@@ -231,7 +231,7 @@ async def write():
     await new Promise<void>((resolve) => nat.listen(0, '127.0.0.1', resolve))
     using run = python({ SKEIN_NODE: `http://127.0.0.1:${(nat.address() as AddressInfo).port},${it.server.url}` })
     // With a second address, the client gives up a silent connection long before its timeout.
-    expect(await run('connect().space("s").counter("n").incr()')).toMatchObject({ changed: true })
+    expect(await run('connect().space("s").counter("n").incr().changed')).toBe(true)
     expect(it.node.space('s').counter('n').get().value).toBe(1)
   })
 
@@ -240,7 +240,7 @@ async def write():
     using run = python({ SKEIN_NODE: it.server.url })
     await run('space = connect().space("s")')
     using _clock = vi.spyOn(it.node, 'now').mockImplementation(() => Date.now() + 60_000)
-    expect(await run('space.counter("n").incr()')).toMatchObject({ changed: true })
+    expect(await run('space.counter("n").incr().changed')).toBe(true)
     expect(it.node.space('s').counter('n').get().value).toBe(1)
   })
 

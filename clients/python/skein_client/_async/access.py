@@ -6,6 +6,8 @@ import time
 from collections.abc import AsyncIterator, Callable, Mapping
 from typing import Any, Literal, TypeVar
 
+from typing_extensions import Self
+
 from .._core import Core
 from .._definition import SchemaWarning
 from .._errors import ForbiddenError, NotFoundError, SkeinError, error_of
@@ -14,8 +16,8 @@ from .._generated_types import EntryVersion
 from .._protocol.calls import Call, Stop, call_of
 from .._results import Held, Reserved, Undone
 from .._scope import Scope, check_key
-from .._values import omit_none
-from .._view import View
+from .._values import JsonForm, Value, json_of, omit_none
+from .._view import Outcome
 from .._warnings import warn
 from . import driver
 
@@ -26,7 +28,7 @@ _REDECLARE_S = 1.0
 """A definition is declared again if a space is opened after this time, because it may have been deleted meanwhile."""
 
 
-class AsyncReceipt(View):
+class AsyncReceipt(Outcome):
     """The outcome of a write, which is durable."""
 
     version: str
@@ -44,7 +46,7 @@ class AsyncReceipt(View):
         self._space = space
 
     def __reduce__(self) -> tuple[Any, ...]:
-        return View, (self._fields,)
+        return Outcome, (self._fields,)
 
     async def reached(self, *, peers: Peers = "all", timeout_ms: int = 10_000) -> list[str]:
         """Waits until the peers have stored the write, and returns their ids. Raises `ReplicationTimeoutError`."""
@@ -62,12 +64,28 @@ class AsyncReceipt(View):
         return []
 
 
+class AsyncCounterReceipt(int, AsyncReceipt):
+    """The new total of a counter, which also has the attributes of a receipt."""
+
+    def __new__(cls, fields: dict[str, Any], core: Core, space: str) -> Self:
+        return super().__new__(cls, fields["result"])
+
+    def __reduce__(self) -> tuple[Any, ...]:
+        return int, (int(self),)
+
+
 class AsyncClaimReceipt(AsyncReceipt, Held):
     result: Held
+
+    def __bool__(self) -> bool:
+        return self.fence > 0
 
 
 class AsyncReservationReceipt(AsyncReceipt, Reserved):
     result: Reserved
+
+    def __bool__(self) -> bool:
+        return bool(self.id)
 
 
 class AsyncUndoReceipt(AsyncReceipt, Undone):
@@ -160,6 +178,10 @@ class AsyncAccess:
                 raise
             return await self._get_in_pages(query, error)
 
+    async def has_element(self, key: str, value: Value) -> bool:
+        found = await self.find("hasElement", key=key, value=JsonForm(json_of(value)), local=self.scope.local)
+        return bool(found and found["has"])
+
     async def _get_in_pages(self, query: Mapping[str, Any], too_large: SkeinError) -> dict[str, Any] | None:
         try:
             pages = [page async for page in self.pages("get", **query, limit=PAGE_ITEMS)]
@@ -174,7 +196,13 @@ class AsyncAccess:
 
     def run(self, key: str, type: str, operation: str, arguments: Mapping[str, Any]) -> driver.Pending[AsyncReceipt]:
         call = self.scope.entry_call(key, type, operation, arguments)
-        return self.write(call, receipt_class_of(operation))
+        return self._count(call) if type == "counter" else self.write(call, receipt_class_of(operation))
+
+    async def _count(self, call: Call) -> AsyncReceipt:
+        response = check_durable(await self.send(call))
+        # A caller that may not read the counter gets no total.
+        receipt = AsyncCounterReceipt if "result" in response else AsyncReceipt
+        return receipt(response, self.scope.core, self.scope.space)
 
     def remove(self, key: str) -> driver.Pending[AsyncReceipt]:
         return self._remove(self.scope.write_call("delete", key=check_key(key)))

@@ -13,6 +13,7 @@ from .. import types
 from .._core import Core
 from .._definition import SpaceDefinition
 from .._errors import NotFoundError, ReplicationTimeoutError, invalid
+from .._guidance import Guided
 from .._protocol.calls import call_of
 from .._scope import Scope
 from .._values import omit_none
@@ -23,7 +24,7 @@ from .memory import AsyncMemory
 from .space import AsyncSpace
 
 
-class AsyncClient:
+class AsyncClient(Guided):
     """A client for one or more nodes of a fleet. Any number of threads and event loops may use it."""
 
     def __init__(self, core: Core) -> None:

@@ -12,12 +12,14 @@ from .. import types
 from .._core import Core
 from .._definition import SpaceDefinition
 from .._errors import NotFoundError, invalid
+from .._guidance import Guided
 from .._protocol.calls import call_of
 from .._protocol.subscriptions import ConflictChanges, Event
 from .._scope import Durability
 from .._values import omit_none
 from . import driver
 from .access import AsyncReceipt, check_durable
+from .listings import listing
 from .watches import AsyncWatch
 
 Severity = Literal["low", "medium", "high", "critical"]
@@ -49,10 +51,11 @@ class BulkOptions(Filters, Attribution):
     pass
 
 
-class AsyncConflicts:
+class AsyncConflicts(Guided):
     def __init__(self, core: Core) -> None:
         self._core = core
 
+    @listing
     async def list(
         self,
         space: str | None = None,
@@ -93,6 +96,7 @@ class AsyncConflicts:
         response = await self._request("conflictActions", {})
         return [types.ActionStatus(action) for action in response["actions"]]
 
+    @listing
     async def audit(
         self, space: str | None = None, *, id: str | None = None, after: int = 0
     ) -> AsyncIterator[types.AuditLine]:

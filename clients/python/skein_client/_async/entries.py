@@ -6,6 +6,7 @@ from collections.abc import Callable, Mapping
 from typing import TYPE_CHECKING, Any
 
 from .._errors import invalid
+from .._guidance import Guided
 from .._run import Run
 from .._scope import Scope
 from .._values import JsonForm
@@ -27,7 +28,7 @@ from .handles import (
 from .transactions import AsyncBufferedAccess, commit_when_current, end_run
 
 
-class AsyncEntries:
+class AsyncEntries(Guided):
     _access: AsyncAccess
 
     def register(self, key: str) -> AsyncRegisterHandle:
@@ -40,7 +41,7 @@ class AsyncEntries:
         return AsyncCounterHandle(self._access, key)
 
     def set(self, key: str) -> AsyncSetHandle:
-        """Returns the handle of a set. To set the fields of a record, use `record(key).set`."""
+        """Returns the handle of a set. To write, use `record(key).set(fields)` or `register(key).set(value)`."""
         return AsyncSetHandle(self._access, key)
 
     def flag(self, key: str) -> AsyncFlagHandle:

@@ -9,6 +9,7 @@ from functools import partial
 from typing import Any, Generic, Literal, TypeVar, overload
 
 from .._errors import BudgetExceededError, SkeinError, StaleFenceError, invalid
+from .._fields import Fields
 from .._generated import PAGE_ITEMS
 from .._generated_types import AuthorRun, BudgetValue, HistoryItem, Sibling, TextVersion, WatchEvent
 from .._leases import DEFAULT_LEASE_MS, ClaimLease, Hold, lease_clock
@@ -33,13 +34,14 @@ from . import driver
 from .access import (
     AsyncAccess,
     AsyncClaimReceipt,
+    AsyncCounterReceipt,
     AsyncReceipt,
     AsyncReservationReceipt,
     AsyncUndoReceipt,
     check_durable,
 )
 from .blocks import block
-from .records import AsyncRecordRead, AsyncUpdater, read_fields
+from .records import AsyncRecordRead, AsyncUpdater, create_record, read_fields
 from .watches import AsyncWatch, watch_changes
 
 T = TypeVar("T")
@@ -103,13 +105,23 @@ class AsyncRecordHandle(AsyncHandle[dict[str, Any] | None], RecordWrites[driver.
         entry = await self._access.get(self.key, self._type, after=after, timeoutMs=timeout_ms)
         return AsyncRecordRead(read_fields(self.key, entry, None), self._access)
 
+    def create(self, fields: Fields, *, ttl_ms: int | None = None) -> driver.Pending[AsyncRecordRead]:
+        """
+        Creates the record, and returns it. Raises `VersionMismatchError` if it exists. Of several callers whose nodes
+        can reach each other, exactly one succeeds.
+        """
+        return self._access.reading(partial(create_record, self._access, self.key, fields, ttl_ms))
+
     def update(self, decide: AsyncUpdater) -> driver.Pending[AsyncRecordRead]:
         """
         Reads the record, and sets the fields that `decide` returns for it. If the record changes in between, it does
         both again. Returns the record as it then is.
         """
         if not callable(decide):
-            raise invalid("update needs a read: pass a function, call it on the result of get(), or use set")
+            raise invalid(
+                "update needs a read: call update(lambda old: fields) or get().update(fields), or set(fields) to write "
+                "without a condition"
+            )
         return self._access.reading(partial(self._update, decide))
 
     async def _update(self, decide: AsyncUpdater) -> AsyncRecordRead:
@@ -117,7 +129,9 @@ class AsyncRecordHandle(AsyncHandle[dict[str, Any] | None], RecordWrites[driver.
         return await read.update(decide)
 
 
-class AsyncCounterHandle(AsyncHandle[int], CounterWrites[driver.Pending[AsyncReceipt]]):
+class AsyncCounterHandle(
+    AsyncHandle[int], CounterWrites[driver.Pending[AsyncReceipt], driver.Pending[AsyncCounterReceipt]]
+):
     """The sum of all increments."""
 
     def _value_of(self, stored: Any) -> Any:
@@ -138,6 +152,13 @@ class AsyncItemsHandle(AsyncHandle[list[Any]]):
 
 class AsyncSetHandle(AsyncItemsHandle, SetWrites[driver.Pending[AsyncReceipt]]):
     """Distinct values, compared by content. They are read as a list, because they need not be hashable."""
+
+    def _advice(self) -> str:
+        return f"{super()._advice()}, or call has(value)"
+
+    async def has(self, value: Value) -> bool:
+        """Reports whether the value is an element, without reading the others."""
+        return await self._access.has_element(self.key, value)
 
 
 class AsyncListHandle(AsyncItemsHandle, ListWrites[driver.Pending[AsyncReceipt]]):

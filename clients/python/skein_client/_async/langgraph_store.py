@@ -133,10 +133,10 @@ class AsyncItems(AsyncMemory):
         values: dict[str, dict[str, Value] | None] = {}
         for side in conflict.sides:
             # A side that has only won a race, or made a decision, has nothing to pick.
-            if not side["values"] and side.name != "deletion":
+            if not side.values and side.name != "deletion":
                 continue
             picked = record["value"]
-            for each in side["values"]:
+            for each in side.to_dict()["values"]:
                 value = each.get("value", stored.get(json.dumps([each["path"], each["dot"]]), _ABSENT))
                 if is_list(each["path"]) and value is not _ABSENT:
                     picked = _with_field(picked, each["path"], value)

@@ -8,16 +8,18 @@ from itertools import islice
 from typing import Any
 
 from .. import types
+from .._guidance import Guided
 from .._memory_ids import id_of
 from .._remembered_reads import SOLE_READER, Read, Reader, RememberedReads
 from .._values import Value, check_size, dumps, leaves, loads, omit_none
 from .access import AsyncAccess, check_durable
+from .listings import listing
 
 FACTS_PER_TRANSACTION = 200
 """Maximum facts per transaction. At 4,000 bytes each, it stays below `limits.deltaBytes`."""
 
 
-class AsyncMemory:
+class AsyncMemory(Guided):
     """
     The memory of a space. The object remembers what it has read, and bases its next `set` or `remove` of a value on
     that. Give each concurrent agent its own.
@@ -74,6 +76,7 @@ class AsyncMemory:
         response = await self._access.find("searchMemories", query=query, about=about, limit=limit)
         return [types.Memory(memory) for memory in response["memories"]] if response else []
 
+    @listing
     async def list(
         self, about: str | None = None, *, key: str | None = None, exact: bool = False
     ) -> AsyncIterator[types.Memory]:

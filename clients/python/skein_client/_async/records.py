@@ -2,19 +2,19 @@
 
 from __future__ import annotations
 
-from collections.abc import Callable
+from collections.abc import Callable, Iterator
 from copy import deepcopy
 from functools import partial
 from typing import Any, Literal
 
 from typing_extensions import Self
 
-from .._errors import invalid
+from .._errors import error_of, invalid
 from .._fields import Fields, fields_of, set_arguments, with_fields
 from .._generated_types import QueryRow
 from .._results import LiveLeave, LiveReady, LiveReset, Read
 from .._run import Run
-from .._values import JsonForm
+from .._values import JsonForm, omit_none
 from .._view import View
 from . import driver
 from .access import AsyncAccess, AsyncReceipt
@@ -40,7 +40,7 @@ class AsyncUpdatable(View):
 
     def __reduce__(self) -> tuple[Any, ...]:
         """A copy or a pickle has the data, but not the client."""
-        return Read if "exists" in self else QueryRow, (self._fields,)
+        return Read if "exists" in self._fields else QueryRow, (self._fields,)
 
     def update(self, fields: Fields | AsyncUpdater) -> driver.Pending[Self]:
         """
@@ -55,9 +55,9 @@ class AsyncUpdatable(View):
         self._access.check_usable()
         return self._write(fields, self._fields)
 
-    def _write(self, fields: Fields, basis: dict[str, Any]) -> driver.Pending[Self]:
+    def _write(self, fields: Fields, basis: dict[str, Any], ttl_ms: int | None = None) -> driver.Pending[Self]:
         """`basis` is a state of this read, which another update may have advanced since."""
-        arguments = set_arguments(fields)
+        arguments = {**set_arguments(fields), **omit_none(ttlMs=ttl_ms)}
         value = with_fields(basis["value"], fields_of(fields)) or None
         if not isinstance(self._access, AsyncBufferedAccess):
             return self._send(arguments, value, basis)
@@ -81,24 +81,25 @@ class AsyncUpdatable(View):
         others: dict[str, str] = {} if isinstance(premises, str) else premises
         return AsyncAccess(scope.with_settings({"based_on": {**others, basis["key"]: basis["version"]}}))
 
-    def _advance(self, **fields: object) -> Self:
+    def _advance(self, **fields: Any) -> Self:
         self._fields = {**self._fields, **fields}
-        if "exists" in self:
-            self._fields["exists"] = self["value"] is not None
+        if "exists" in self._fields:
+            self._fields["exists"] = self._fields["value"] is not None
         return self
 
     async def _decide(self, decide: AsyncUpdater) -> Self:
+        key = self._fields["key"]
         basis: dict[str, Any] = {}
 
         def own_writes() -> int:
-            return self._access.count_writes(self["key"]) if isinstance(self._access, AsyncBufferedAccess) else 0
+            return self._access.count_writes(key) if isinstance(self._access, AsyncBufferedAccess) else 0
 
         writes_before = own_writes()
 
         async def work(run: Run) -> Fields | None:
             nonlocal basis
             # A row may lack fields that were not selected, or its value. The function must not take them for absent.
-            if basis or writes_before or "exists" not in self:
+            if basis or writes_before or "exists" not in self._fields:
                 await self._read_again()
             basis = self._fields
             # An enclosing transaction has noted the read, and runs again as a whole.
@@ -121,7 +122,6 @@ class AsyncUpdatable(View):
 
         async def commit(run: Run) -> None:
             if own_writes() > writes_before:
-                key = self["key"]
                 raise invalid(f"the transaction wrote {key} during an update of it: await one update before the next")
             if run.result is None:
                 await self._decline(basis)
@@ -132,17 +132,36 @@ class AsyncUpdatable(View):
         return self
 
     async def _read_again(self) -> None:
-        read = read_fields(self["key"], await self._access.get(self["key"], "record"), None)
+        key = self._fields["key"]
+        read = read_fields(key, await self._access.get(key, "record"), None)
         row = {name: field for name, field in self._fields.items() if name != "isLarge"}
-        self._fields = read if "exists" in self else {**row, "value": read["value"], "version": read["version"]}
+        self._fields = read if "exists" in row else {**row, "value": read["value"], "version": read["version"]}
 
 
 class AsyncRecordRead(AsyncUpdatable, Read[dict[str, Any] | None]):
     """The state of a record. `value` is None if it does not exist, and `update` then creates it."""
 
 
+async def create_record(access: AsyncAccess, key: str, fields: Fields, ttl_ms: int | None) -> AsyncRecordRead:
+    # A record without fields does not exist, so every caller would succeed.
+    if not set_arguments(fields)["fields"]:
+        raise invalid('create needs at least one field, as in create({"status": "new"})')
+    if isinstance(access, AsyncBufferedAccess):
+        writes_before = access.count_writes(key)
+        if await access.get(key, "record") or access.count_writes(key) > writes_before:
+            raise error_of("version_mismatch", f"{key} already exists", {"key": key, "exists": True})
+    absent = read_fields(key, None, None)
+    return await AsyncRecordRead(absent, access)._write(fields, absent, ttl_ms)  # pyright: ignore[reportPrivateUsage]
+
+
 class AsyncRow(AsyncUpdatable, QueryRow):
-    """A record that matches a query."""
+    """A record that matches a query. `in` and `[]` are those of its `value`."""
+
+    def __contains__(self, field: str) -> bool:
+        return field in self.value
+
+    def __getitem__(self, field: str) -> Any:
+        return self.value[field]
 
 
 class AsyncLiveRow(AsyncRow):
@@ -157,6 +176,8 @@ AsyncLiveEvent = AsyncLiveRow | LiveLeave | LiveReady | LiveReset
 
 
 class AsyncQueryPage(View):
+    """It acts as the list of its `rows`, unless more rows follow, which `len` or a loop would leave out unnoticed."""
+
     cursor: str | None
     """Set if there are more rows. Pass it to the same query."""
     index: str | None
@@ -168,9 +189,30 @@ class AsyncQueryPage(View):
     missing_fields: list[str] | None
     """The fields that the query names, but that no examined record has."""
 
-    def __init__(self, fields: dict[str, Any], access: AsyncAccess) -> None:
+    def __init__(self, fields: dict[str, Any], access: AsyncAccess, limit: int | None) -> None:
         super().__init__(fields)
+        self._limit = limit
         self.rows = [AsyncRow(row, access) for row in fields["rows"]]
+
+    def _advice(self) -> str:
+        return "use its rows, and pass its cursor to the same query for the next page"
+
+    def _all_rows(self) -> list[AsyncRow]:
+        if self.cursor is not None and len(self.rows) != self._limit:
+            raise self._misuse(f"has only the first {len(self.rows)} rows")
+        return self.rows
+
+    def __bool__(self) -> bool:
+        return bool(self.rows or self._all_rows())
+
+    def __len__(self) -> int:
+        return len(self._all_rows())
+
+    def __iter__(self) -> Iterator[AsyncRow]:
+        return iter(self._all_rows())
+
+    def __getitem__(self, at: int) -> AsyncRow:
+        return self._all_rows()[at]
 
     def __repr__(self) -> str:
         return f"{super().__repr__()[:-1]}, rows={self.rows!r})"

@@ -19,6 +19,7 @@ from . import driver
 from .access import AsyncAccess
 from .entries import AsyncEntries, AsyncTransaction, run_transaction
 from .handles import history_of
+from .listings import listing
 from .memory import AsyncMemory
 from .presence import AsyncPresence
 from .records import AsyncLiveEvent, AsyncLiveRow, AsyncQueryPage, AsyncRow
@@ -95,6 +96,7 @@ class AsyncSpace(HasScope, AsyncEntries):
         """Returns all changes of an entry that remain in the node's log, oldest first."""
         return await history_of(self._access, key)
 
+    @listing
     async def entries(self, prefix: str = "", *, limit: int | None = None) -> AsyncIterator[types.Entry]:
         """Yields the entries under a prefix in key order, page by page. To select records by fields, use `query`."""
         count = 0
@@ -121,7 +123,7 @@ class AsyncSpace(HasScope, AsyncEntries):
         fields = [order_by] if isinstance(order_by, str) else order_by
         query = {"prefix": prefix, "where": where, "orderBy": fields, "order": order, "select": select}
         page = await self._access.find("query", **query, limit=limit, cursor=cursor, local=self._scope.local)
-        result = AsyncQueryPage(page or {"rows": [], "index": None, "scanned": 0}, self._access)
+        result = AsyncQueryPage(page or {"rows": [], "index": None, "scanned": 0}, self._access, limit)
         for row in result.rows:
             if row.is_large:
                 message = f"the row of {row.key} is too large for a response: select less"
@@ -142,12 +144,13 @@ class AsyncSpace(HasScope, AsyncEntries):
         page = await self.query(prefix, where=where, order_by=order_by, order=order, select=select, limit=1)
         return page.rows[0] if page.rows else None
 
-    async def count(self, prefix: str = "", *, where: Where | None = None) -> types.CountResponse:
+    async def count(self, prefix: str = "", *, where: Where | None = None) -> int:
         """Counts the records that match `where`."""
         response = await self._access.find("count", prefix=prefix, where=where, local=self._scope.local)
-        result = types.CountResponse(response or {"count": 0, "index": None, "scanned": 0})
-        warn_of_missing_fields(result.missing_fields)
-        return result
+        if response is None:
+            return 0
+        warn_of_missing_fields(response.get("missingFields"))
+        return int(response["count"])
 
     async def create_index(self, fields: Sequence[str], *, prefix: str = "") -> bool:
         """Declares an index, which every node builds in the background. Returns False if it existed."""

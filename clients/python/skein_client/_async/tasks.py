@@ -14,6 +14,7 @@ from .. import types
 from .._attempts import Attempt, Later, RejectedError, Unknown, outcome_of
 from .._core import log
 from .._errors import SkeinError, StaleFenceError
+from .._guidance import Guided
 from .._leases import DEFAULT_LEASE_MS, renew_forever
 from .._protocol.calls import Call, Signal, Stop, call_of
 from .._scope import Scope
@@ -21,12 +22,13 @@ from .._values import Value, omit_none
 from . import driver
 from .access import AsyncAccess
 from .entries import AsyncTransaction, stage_operations
+from .listings import listing
 
 _POLL_MS = 20_000
 """How long one request of a worker waits for a task. Untuned."""
 
 
-class AsyncTask(Attempt):
+class AsyncTask(Attempt, Guided):
     """
     A task that this worker has taken. Inside a `with` block, heartbeats renew its lease. An exception fails the
     attempt. If the block ends without an exception or a call of `finish`, the task is done with the result None. If
@@ -146,7 +148,7 @@ class AsyncTask(Attempt):
 AsyncHandler = Callable[[AsyncTask], driver.MaybeAwaitable[Value]]
 
 
-class AsyncTasks:
+class AsyncTasks(Guided):
     """The task queue of a space."""
 
     def __init__(self, access: AsyncAccess) -> None:
@@ -179,6 +181,7 @@ class AsyncTasks:
         response = await self._access.find("task", task=task, waitMs=wait_ms)
         return None if response is None else types.TaskDetails(response)
 
+    @listing
     async def list(self, *, name: str | None = None, state: str | None = None) -> AsyncIterator[types.Task]:
         """Yields tasks, for example those in the state `escalated`."""
         async for page in self._access.pages("listTasks", name=name, state=state):

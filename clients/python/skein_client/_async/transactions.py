@@ -157,7 +157,10 @@ class AsyncBufferedAccess(AsyncAccess):
 
     async def request(self, operation: str, /, **arguments: Any) -> Any:
         if operation == "get":
-            return await self._get_tracked(arguments)
+            return await self._get_tracked(operation, arguments)
+        if operation == "hasElement":
+            writes = self._run.writes_to(arguments["key"]) or None
+            return await self._get_tracked(operation, {**arguments, "operations": writes, "agent": self.scope.agent})
         if operation != "readText":
             self.reject_if_buffered(operation)
         if arguments["versionName"] is not None:
@@ -166,10 +169,10 @@ class AsyncBufferedAccess(AsyncAccess):
         await self.get(arguments["key"], "text")
         return await self._fetch(operation, **arguments)
 
-    async def _get_tracked(self, arguments: Mapping[str, Any]) -> Any:
+    async def _get_tracked(self, operation: str, arguments: Mapping[str, Any]) -> Any:
         """Each page of a large entry is a read, so pages of different states make the function run again."""
         try:
-            entry = await self._fetch("get", **arguments)
+            entry = await self._fetch(operation, **arguments)
         except NotFoundError:
             self._run.note_read(arguments["key"], "")
             raise

@@ -7,6 +7,8 @@ import time
 from collections.abc import Iterator, Callable, Mapping
 from typing import Any, Literal, TypeVar
 
+from typing_extensions import Self
+
 from .._core import Core
 from .._definition import SchemaWarning
 from .._errors import ForbiddenError, NotFoundError, SkeinError, error_of
@@ -15,8 +17,8 @@ from .._generated_types import EntryVersion
 from .._protocol.calls import Call, Stop, call_of
 from .._results import Held, Reserved, Undone
 from .._scope import Scope, check_key
-from .._values import omit_none
-from .._view import View
+from .._values import JsonForm, Value, json_of, omit_none
+from .._view import Outcome
 from .._warnings import warn
 from . import driver
 
@@ -27,7 +29,7 @@ _REDECLARE_S = 1.0
 """A definition is declared again if a space is opened after this time, because it may have been deleted meanwhile."""
 
 
-class Receipt(View):
+class Receipt(Outcome):
     """The outcome of a write, which is durable."""
 
     version: str
@@ -45,7 +47,7 @@ class Receipt(View):
         self._space = space
 
     def __reduce__(self) -> tuple[Any, ...]:
-        return View, (self._fields,)
+        return Outcome, (self._fields,)
 
     def reached(self, *, peers: Peers = "all", timeout_ms: int = 10_000) -> list[str]:
         """Waits until the peers have stored the write, and returns their ids. Raises `ReplicationTimeoutError`."""
@@ -63,12 +65,28 @@ class Receipt(View):
         return []
 
 
+class CounterReceipt(int, Receipt):
+    """The new total of a counter, which also has the attributes of a receipt."""
+
+    def __new__(cls, fields: dict[str, Any], core: Core, space: str) -> Self:
+        return super().__new__(cls, fields["result"])
+
+    def __reduce__(self) -> tuple[Any, ...]:
+        return int, (int(self),)
+
+
 class ClaimReceipt(Receipt, Held):
     result: Held
+
+    def __bool__(self) -> bool:
+        return self.fence > 0
 
 
 class ReservationReceipt(Receipt, Reserved):
     result: Reserved
+
+    def __bool__(self) -> bool:
+        return bool(self.id)
 
 
 class UndoReceipt(Receipt, Undone):
@@ -161,6 +179,10 @@ class Access:
                 raise
             return self._get_in_pages(query, error)
 
+    def has_element(self, key: str, value: Value) -> bool:
+        found = self.find("hasElement", key=key, value=JsonForm(json_of(value)), local=self.scope.local)
+        return bool(found and found["has"])
+
     def _get_in_pages(self, query: Mapping[str, Any], too_large: SkeinError) -> dict[str, Any] | None:
         try:
             pages = [page for page in self.pages("get", **query, limit=PAGE_ITEMS)]
@@ -175,7 +197,13 @@ class Access:
 
     def run(self, key: str, type: str, operation: str, arguments: Mapping[str, Any]) -> driver.Pending[Receipt]:
         call = self.scope.entry_call(key, type, operation, arguments)
-        return self.write(call, receipt_class_of(operation))
+        return self._count(call) if type == "counter" else self.write(call, receipt_class_of(operation))
+
+    def _count(self, call: Call) -> Receipt:
+        response = check_durable(self.send(call))
+        # A caller that may not read the counter gets no total.
+        receipt = CounterReceipt if "result" in response else Receipt
+        return receipt(response, self.scope.core, self.scope.space)
 
     def remove(self, key: str) -> driver.Pending[Receipt]:
         return self._remove(self.scope.write_call("delete", key=check_key(key)))

@@ -9,19 +9,23 @@ from functools import wraps
 from typing import Any, Generic, ParamSpec, TypeVar
 
 from .._errors import invalid
+from .._guidance import Opaque
 from .._warnings import warn
 
 P = ParamSpec("P")
 T = TypeVar("T")
 
 
-class Block(Generic[T]):
+class Block(Opaque, Generic[T]):
     """Warns if it is never entered, because its caller would take a lease for held that was never requested."""
 
     def __init__(self, name: str, manager: AbstractContextManager[T]) -> None:
         self._name = name
         self._manager = manager
         self._is_entered = False
+
+    def _advice(self) -> str:
+        return "use it in a `with` statement"
 
     def __enter__(self) -> T:
         self._is_entered = True

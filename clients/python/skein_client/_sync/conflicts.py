@@ -13,12 +13,14 @@ from .. import types
 from .._core import Core
 from .._definition import SpaceDefinition
 from .._errors import NotFoundError, invalid
+from .._guidance import Guided
 from .._protocol.calls import call_of
 from .._protocol.subscriptions import ConflictChanges, Event
 from .._scope import Durability
 from .._values import omit_none
 from . import driver
 from .access import Receipt, check_durable
+from .listings import listing
 from .watches import Watch
 
 Severity = Literal["low", "medium", "high", "critical"]
@@ -50,10 +52,11 @@ class BulkOptions(Filters, Attribution):
     pass
 
 
-class Conflicts:
+class Conflicts(Guided):
     def __init__(self, core: Core) -> None:
         self._core = core
 
+    @listing
     def list(
         self,
         space: str | None = None,
@@ -94,6 +97,7 @@ class Conflicts:
         response = self._request("conflictActions", {})
         return [types.ActionStatus(action) for action in response["actions"]]
 
+    @listing
     def audit(
         self, space: str | None = None, *, id: str | None = None, after: int = 0
     ) -> Iterator[types.AuditLine]:

@@ -7,6 +7,7 @@ from collections.abc import Callable, Mapping
 from typing import TYPE_CHECKING, Any
 
 from .._errors import invalid
+from .._guidance import Guided
 from .._run import Run
 from .._scope import Scope
 from .._values import JsonForm
@@ -28,7 +29,7 @@ from .handles import (
 from .transactions import BufferedAccess, commit_when_current, end_run
 
 
-class Entries:
+class Entries(Guided):
     _access: Access
 
     def register(self, key: str) -> RegisterHandle:
@@ -41,7 +42,7 @@ class Entries:
         return CounterHandle(self._access, key)
 
     def set(self, key: str) -> SetHandle:
-        """Returns the handle of a set. To set the fields of a record, use `record(key).set`."""
+        """Returns the handle of a set. To write, use `record(key).set(fields)` or `register(key).set(value)`."""
         return SetHandle(self._access, key)
 
     def flag(self, key: str) -> FlagHandle:

@@ -10,6 +10,7 @@ from functools import partial
 from typing import Any, Generic, Literal, TypeVar, overload
 
 from .._errors import BudgetExceededError, SkeinError, StaleFenceError, invalid
+from .._fields import Fields
 from .._generated import PAGE_ITEMS
 from .._generated_types import AuthorRun, BudgetValue, HistoryItem, Sibling, TextVersion, WatchEvent
 from .._leases import DEFAULT_LEASE_MS, ClaimLease, Hold, lease_clock
@@ -34,13 +35,14 @@ from . import driver
 from .access import (
     Access,
     ClaimReceipt,
+    CounterReceipt,
     Receipt,
     ReservationReceipt,
     UndoReceipt,
     check_durable,
 )
 from .blocks import block
-from .records import RecordRead, Updater, read_fields
+from .records import RecordRead, Updater, create_record, read_fields
 from .watches import Watch, watch_changes
 
 T = TypeVar("T")
@@ -104,13 +106,23 @@ class RecordHandle(Handle[dict[str, Any] | None], RecordWrites[driver.Pending[Re
         entry = self._access.get(self.key, self._type, after=after, timeoutMs=timeout_ms)
         return RecordRead(read_fields(self.key, entry, None), self._access)
 
+    def create(self, fields: Fields, *, ttl_ms: int | None = None) -> driver.Pending[RecordRead]:
+        """
+        Creates the record, and returns it. Raises `VersionMismatchError` if it exists. Of several callers whose nodes
+        can reach each other, exactly one succeeds.
+        """
+        return self._access.reading(partial(create_record, self._access, self.key, fields, ttl_ms))
+
     def update(self, decide: Updater) -> driver.Pending[RecordRead]:
         """
         Reads the record, and sets the fields that `decide` returns for it. If the record changes in between, it does
         both again. Returns the record as it then is.
         """
         if not callable(decide):
-            raise invalid("update needs a read: pass a function, call it on the result of get(), or use set")
+            raise invalid(
+                "update needs a read: call update(lambda old: fields) or get().update(fields), or set(fields) to write "
+                "without a condition"
+            )
         return self._access.reading(partial(self._update, decide))
 
     def _update(self, decide: Updater) -> RecordRead:
@@ -118,7 +130,9 @@ class RecordHandle(Handle[dict[str, Any] | None], RecordWrites[driver.Pending[Re
         return read.update(decide)
 
 
-class CounterHandle(Handle[int], CounterWrites[driver.Pending[Receipt]]):
+class CounterHandle(
+    Handle[int], CounterWrites[driver.Pending[Receipt], driver.Pending[CounterReceipt]]
+):
     """The sum of all increments."""
 
     def _value_of(self, stored: Any) -> Any:
@@ -139,6 +153,13 @@ class ItemsHandle(Handle[list[Any]]):
 
 class SetHandle(ItemsHandle, SetWrites[driver.Pending[Receipt]]):
     """Distinct values, compared by content. They are read as a list, because they need not be hashable."""
+
+    def _advice(self) -> str:
+        return f"{super()._advice()}, or call has(value)"
+
+    def has(self, value: Value) -> bool:
+        """Reports whether the value is an element, without reading the others."""
+        return self._access.has_element(self.key, value)
 
 
 class ListHandle(ItemsHandle, ListWrites[driver.Pending[Receipt]]):

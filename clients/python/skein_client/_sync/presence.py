@@ -10,6 +10,7 @@ from functools import partial
 
 from .. import types
 from .._errors import SkeinError
+from .._guidance import Guided
 from .._leases import DEFAULT_LEASE_MS, renew_forever
 from .._protocol.calls import Call, call_of
 from .._protocol.subscriptions import Event, PresenceChanges
@@ -20,7 +21,7 @@ from .blocks import block
 from .watches import Watch
 
 
-class Presence:
+class Presence(Guided):
     def __init__(self, access: Access) -> None:
         self._access = access
 

@@ -3,19 +3,19 @@
 
 from __future__ import annotations
 
-from collections.abc import Callable
+from collections.abc import Callable, Iterator
 from copy import deepcopy
 from functools import partial
 from typing import Any, Literal
 
 from typing_extensions import Self
 
-from .._errors import invalid
+from .._errors import error_of, invalid
 from .._fields import Fields, fields_of, set_arguments, with_fields
 from .._generated_types import QueryRow
 from .._results import LiveLeave, LiveReady, LiveReset, Read
 from .._run import Run
-from .._values import JsonForm
+from .._values import JsonForm, omit_none
 from .._view import View
 from . import driver
 from .access import Access, Receipt
@@ -41,7 +41,7 @@ class Updatable(View):
 
     def __reduce__(self) -> tuple[Any, ...]:
         """A copy or a pickle has the data, but not the client."""
-        return Read if "exists" in self else QueryRow, (self._fields,)
+        return Read if "exists" in self._fields else QueryRow, (self._fields,)
 
     def update(self, fields: Fields | Updater) -> driver.Pending[Self]:
         """
@@ -56,9 +56,9 @@ class Updatable(View):
         self._access.check_usable()
         return self._write(fields, self._fields)
 
-    def _write(self, fields: Fields, basis: dict[str, Any]) -> driver.Pending[Self]:
+    def _write(self, fields: Fields, basis: dict[str, Any], ttl_ms: int | None = None) -> driver.Pending[Self]:
         """`basis` is a state of this read, which another update may have advanced since."""
-        arguments = set_arguments(fields)
+        arguments = {**set_arguments(fields), **omit_none(ttlMs=ttl_ms)}
         value = with_fields(basis["value"], fields_of(fields)) or None
         if not isinstance(self._access, BufferedAccess):
             return self._send(arguments, value, basis)
@@ -82,24 +82,25 @@ class Updatable(View):
         others: dict[str, str] = {} if isinstance(premises, str) else premises
         return Access(scope.with_settings({"based_on": {**others, basis["key"]: basis["version"]}}))
 
-    def _advance(self, **fields: object) -> Self:
+    def _advance(self, **fields: Any) -> Self:
         self._fields = {**self._fields, **fields}
-        if "exists" in self:
-            self._fields["exists"] = self["value"] is not None
+        if "exists" in self._fields:
+            self._fields["exists"] = self._fields["value"] is not None
         return self
 
     def _decide(self, decide: Updater) -> Self:
+        key = self._fields["key"]
         basis: dict[str, Any] = {}
 
         def own_writes() -> int:
-            return self._access.count_writes(self["key"]) if isinstance(self._access, BufferedAccess) else 0
+            return self._access.count_writes(key) if isinstance(self._access, BufferedAccess) else 0
 
         writes_before = own_writes()
 
         def work(run: Run) -> Fields | None:
             nonlocal basis
             # A row may lack fields that were not selected, or its value. The function must not take them for absent.
-            if basis or writes_before or "exists" not in self:
+            if basis or writes_before or "exists" not in self._fields:
                 self._read_again()
             basis = self._fields
             # An enclosing transaction has noted the read, and runs again as a whole.
@@ -122,7 +123,6 @@ class Updatable(View):
 
         def commit(run: Run) -> None:
             if own_writes() > writes_before:
-                key = self["key"]
                 raise invalid(f"the transaction wrote {key} during an update of it: await one update before the next")
             if run.result is None:
                 self._decline(basis)
@@ -133,17 +133,36 @@ class Updatable(View):
         return self
 
     def _read_again(self) -> None:
-        read = read_fields(self["key"], self._access.get(self["key"], "record"), None)
+        key = self._fields["key"]
+        read = read_fields(key, self._access.get(key, "record"), None)
         row = {name: field for name, field in self._fields.items() if name != "isLarge"}
-        self._fields = read if "exists" in self else {**row, "value": read["value"], "version": read["version"]}
+        self._fields = read if "exists" in row else {**row, "value": read["value"], "version": read["version"]}
 
 
 class RecordRead(Updatable, Read[dict[str, Any] | None]):
     """The state of a record. `value` is None if it does not exist, and `update` then creates it."""
 
 
+def create_record(access: Access, key: str, fields: Fields, ttl_ms: int | None) -> RecordRead:
+    # A record without fields does not exist, so every caller would succeed.
+    if not set_arguments(fields)["fields"]:
+        raise invalid('create needs at least one field, as in create({"status": "new"})')
+    if isinstance(access, BufferedAccess):
+        writes_before = access.count_writes(key)
+        if access.get(key, "record") or access.count_writes(key) > writes_before:
+            raise error_of("version_mismatch", f"{key} already exists", {"key": key, "exists": True})
+    absent = read_fields(key, None, None)
+    return RecordRead(absent, access)._write(fields, absent, ttl_ms)  # pyright: ignore[reportPrivateUsage]
+
+
 class Row(Updatable, QueryRow):
-    """A record that matches a query."""
+    """A record that matches a query. `in` and `[]` are those of its `value`."""
+
+    def __contains__(self, field: str) -> bool:
+        return field in self.value
+
+    def __getitem__(self, field: str) -> Any:
+        return self.value[field]
 
 
 class LiveRow(Row):
@@ -158,6 +177,8 @@ LiveEvent = LiveRow | LiveLeave | LiveReady | LiveReset
 
 
 class QueryPage(View):
+    """It acts as the list of its `rows`, unless more rows follow, which `len` or a loop would leave out unnoticed."""
+
     cursor: str | None
     """Set if there are more rows. Pass it to the same query."""
     index: str | None
@@ -169,9 +190,30 @@ class QueryPage(View):
     missing_fields: list[str] | None
     """The fields that the query names, but that no examined record has."""
 
-    def __init__(self, fields: dict[str, Any], access: Access) -> None:
+    def __init__(self, fields: dict[str, Any], access: Access, limit: int | None) -> None:
         super().__init__(fields)
+        self._limit = limit
         self.rows = [Row(row, access) for row in fields["rows"]]
+
+    def _advice(self) -> str:
+        return "use its rows, and pass its cursor to the same query for the next page"
+
+    def _all_rows(self) -> list[Row]:
+        if self.cursor is not None and len(self.rows) != self._limit:
+            raise self._misuse(f"has only the first {len(self.rows)} rows")
+        return self.rows
+
+    def __bool__(self) -> bool:
+        return bool(self.rows or self._all_rows())
+
+    def __len__(self) -> int:
+        return len(self._all_rows())
+
+    def __iter__(self) -> Iterator[Row]:
+        return iter(self._all_rows())
+
+    def __getitem__(self, at: int) -> Row:
+        return self._all_rows()[at]
 
     def __repr__(self) -> str:
         return f"{super().__repr__()[:-1]}, rows={self.rows!r})"

@@ -15,6 +15,7 @@ from .. import types
 from .._attempts import Attempt, Later, RejectedError, Unknown, outcome_of
 from .._core import log
 from .._errors import SkeinError, StaleFenceError
+from .._guidance import Guided
 from .._leases import DEFAULT_LEASE_MS, renew_forever
 from .._protocol.calls import Call, Signal, Stop, call_of
 from .._scope import Scope
@@ -22,12 +23,13 @@ from .._values import Value, omit_none
 from . import driver
 from .access import Access
 from .entries import Transaction, stage_operations
+from .listings import listing
 
 _POLL_MS = 20_000
 """How long one request of a worker waits for a task. Untuned."""
 
 
-class Task(Attempt):
+class Task(Attempt, Guided):
     """
     A task that this worker has taken. Inside a `with` block, heartbeats renew its lease. An exception fails the
     attempt. If the block ends without an exception or a call of `finish`, the task is done with the result None. If
@@ -147,7 +149,7 @@ class Task(Attempt):
 Handler = Callable[[Task], driver.MaybeAwaitable[Value]]
 
 
-class Tasks:
+class Tasks(Guided):
     """The task queue of a space."""
 
     def __init__(self, access: Access) -> None:
@@ -180,6 +182,7 @@ class Tasks:
         response = self._access.find("task", task=task, waitMs=wait_ms)
         return None if response is None else types.TaskDetails(response)
 
+    @listing
     def list(self, *, name: str | None = None, state: str | None = None) -> Iterator[types.Task]:
         """Yields tasks, for example those in the state `escalated`."""
         for page in self._access.pages("listTasks", name=name, state=state):

@@ -158,7 +158,10 @@ class BufferedAccess(Access):
 
     def request(self, operation: str, /, **arguments: Any) -> Any:
         if operation == "get":
-            return self._get_tracked(arguments)
+            return self._get_tracked(operation, arguments)
+        if operation == "hasElement":
+            writes = self._run.writes_to(arguments["key"]) or None
+            return self._get_tracked(operation, {**arguments, "operations": writes, "agent": self.scope.agent})
         if operation != "readText":
             self.reject_if_buffered(operation)
         if arguments["versionName"] is not None:
@@ -167,10 +170,10 @@ class BufferedAccess(Access):
         self.get(arguments["key"], "text")
         return self._fetch(operation, **arguments)
 
-    def _get_tracked(self, arguments: Mapping[str, Any]) -> Any:
+    def _get_tracked(self, operation: str, arguments: Mapping[str, Any]) -> Any:
         """Each page of a large entry is a read, so pages of different states make the function run again."""
         try:
-            entry = self._fetch("get", **arguments)
+            entry = self._fetch(operation, **arguments)
         except NotFoundError:
             self._run.note_read(arguments["key"], "")
             raise

@@ -12,6 +12,7 @@ from typing_extensions import Self
 from .._core import Core
 from .._errors import SkeinError, UnavailableError, error_of
 from .._generated_types import EntryChanged, WatchEvent, WatchGap
+from .._guidance import Guided
 from .._protocol.calls import call_of
 from .._protocol.subscriptions import Changes, Event, Subscription
 from .._scope import Scope
@@ -24,7 +25,7 @@ _VALUE_RETRY_S = 0.25
 """The pause before the value of an event is requested again from a node that could not serve it. Untuned."""
 
 
-class Watch(Generic[E]):
+class Watch(Guided, Generic[E]):
     """
     An iterator of events, which resumes after a lost connection. It starts at the call, and ends with `close`, with its
     `with` block, with its client, or when nothing refers to it any more.
