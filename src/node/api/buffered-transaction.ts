@@ -17,7 +17,7 @@ import {
 } from '../../crdt/handles/transaction-run.ts'
 import { invalidOption } from '../../crdt/handles/write-settings.ts'
 import type { Arguments } from '../../crdt/type-helpers/argument-validators.ts'
-import { isConditionalOperation, type TypeName } from '../../crdt/types/all-types.ts'
+import { isConditionalOperation, rejectUnknownArguments, typeNamed, type TypeName } from '../../crdt/types/all-types.ts'
 import { isSystemKey } from '../../base/reserved-keys.ts'
 import type { Space } from '../../replica/space.ts'
 import type { PlannedWrite, TypeExtension } from '../hooks.ts'
@@ -166,6 +166,8 @@ class BufferedAccess extends EntryAccess {
   }
 
   run(key: string, type: string, op: string, args: Arguments): Receipt<unknown> {
+    // A plugin checks the arguments of its own types.
+    if (typeNamed(type) !== undefined) rejectUnknownArguments(type, op, args)
     // It would run only at the commit, and read the document unchecked.
     if (type === 'doc' && typeof args['change'] === 'function')
       throw invalidOption('a change function cannot be used in a transaction: read with get(), and edit by path')

@@ -119,7 +119,7 @@ export class Writes {
     return this.write(caller, space, [key], ['op', operation], request, (handle) => {
       const { type, op, ...args } = operation
       rejectUnknownArguments(type, op, args)
-      return appliedTo(caller, handle, key, handle.run(key, type, op, decodeBinaryArguments(type, op, args)))
+      return appliedTo(caller, handle, key, handle.access.run(key, type, op, decodeBinaryArguments(type, op, args)))
     })
   }
 
@@ -163,7 +163,9 @@ export class Writes {
       rejectUnknownArguments(type, op, args)
       if (local !== true && isConditionalOperation(type, op))
         throw invalid('rows', `must not contain ${op} of a ${type}, which needs a turn: send it with op or transact`)
-      return on.run(key, type, op, decodeBinaryArguments(type, op, args))
+      const decoded = decodeBinaryArguments(type, op, args)
+      // The handle would check the arguments again.
+      return on === handle ? handle.access.run(checkKey(key), type, op, decoded) : on.run(key, type, op, decoded)
     }
     const areNew = rows.every((_, at) => once?.session.hasAnswered(once.number + at) !== true)
     const held = this.#node.replica.find(space)

@@ -1,4 +1,5 @@
 /** The task queue of a space, for the embedding application or for one of the node's callers. */
+import { checkOptions } from '../../base/check-options.ts'
 import type { DispatcherOperation } from '../dispatcher/input-output.ts'
 import type { TaskDispatcher } from '../dispatcher/task-dispatcher.ts'
 import type { NextOptions, TakenTask, TaskQueue } from '../task-queue-interface.ts'
@@ -12,6 +13,8 @@ import type { SpaceTasks } from './dispatcher-driver.ts'
  * replaces the space's `SpaceTasks` object.
  */
 type WithTasks = <T>(use: (tasks: SpaceTasks) => Promise<T>) => Promise<T>
+
+const takeOptions = ['leaseMs', 'versions', 'request', 'isRemote'] as const
 
 /**
  * Returns a task queue that runs its operations on this node, with the settings of `handle`.
@@ -36,8 +39,12 @@ export function embeddedTasks(handle: SpaceHandle, withTasks: WithTasks): TaskQu
     return onceCaughtUp(operation, signal)
   }
   return {
-    add: (id, task, options = {}) => onceCaughtUp(() => run((dispatcher) => dispatcher.add(space, id, task, options))),
+    add(id, task, options = {}) {
+      checkOptions(options, ['for'])
+      return onceCaughtUp(() => run((dispatcher) => dispatcher.add(space, id, task, options)))
+    },
     async next(names, options = {}) {
+      checkOptions(options, ['waitMs', 'id', 'signal', ...takeOptions])
       access.checkNotEvicted()
       const next = (left: NextOptions): Promise<TakenTask | undefined> =>
         take(left, (dispatcher) => dispatcher.next(space, names, left))
@@ -49,8 +56,10 @@ export function embeddedTasks(handle: SpaceHandle, withTasks: WithTasks): TaskQu
       if (access.isCatchingUp) return undefined
       return next({ ...options, waitMs: Math.max(0, Math.floor(endMs - performance.now())) })
     },
-    begin: (id, task, options = {}) =>
-      onceCaughtUp(() => take(options, (dispatcher) => dispatcher.begin(space, id, task, options))),
+    begin(id, task, options = {}) {
+      checkOptions(options, ['for', ...takeOptions])
+      return onceCaughtUp(() => take(options, (dispatcher) => dispatcher.begin(space, id, task, options)))
+    },
     heartbeat: (id, attempt, note) => run((dispatcher) => dispatcher.heartbeat(space, id, attempt, note)),
     write: (id, attempt, work, request, options) =>
       writeAsAttempt({ caller: handle, space, attempt }, work, options, (target, stage) =>
@@ -63,7 +72,13 @@ export function embeddedTasks(handle: SpaceHandle, withTasks: WithTasks): TaskQu
     release: (id, from) => run((dispatcher) => dispatcher.release(id, from)),
     decide: (...decision) => onceCaughtUp(() => withTasks((tasks) => tasks.decide(space, ...decision))),
     compensate: (id, workflow) => withTasks((tasks) => tasks.compensate(space, id, workflow)),
-    get: (id, options) => read(() => withTasks((tasks) => tasks.get(id, options)), options?.signal),
-    list: (query = {}) => read(() => withTasks((tasks) => tasks.list(query))),
+    get(id, options = {}) {
+      checkOptions(options, ['waitMs', 'signal'])
+      return read(() => withTasks((tasks) => tasks.get(id, options)), options.signal)
+    },
+    list(query = {}) {
+      checkOptions(query, ['name', 'state', 'kind', 'by', 'limit', 'order', 'after'])
+      return read(() => withTasks((tasks) => tasks.list(query)))
+    },
   }
 }
