@@ -22,7 +22,7 @@ const plan = space.list<string>('plan')
 plan.insert(0, 'collect', 'check', 'pay')
 plan.insert(2, 'ask') // before position 2
 plan.move(0, 3) // it is at position 3 afterwards
-plan.remove(0)
+plan.remove(0, 1)
 console.log('list:', plan.get().value)
 
 // prints:

@@ -132,7 +132,7 @@ describe('entries', () => {
       const { code, err } = await run(argv)
       expect(code).toBe(1)
       expect(err.split('\n').slice(0, 3)).toEqual([
-        'version_mismatch: region has changed since it was read',
+        `version_mismatch: region ${argv.at(-1) === '' ? 'already exists' : 'has changed since it was read'}`,
         'current value: eu-2',
         `current version: ${current}`,
       ])

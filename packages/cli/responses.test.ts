@@ -462,7 +462,7 @@ test('the log of an entry describes each change, for all types', async () => {
   expect(await changesOf('log')).toEqual(['appended 1, {"x":1}', 'removed 1, appended 3'])
   space.list('list').insert(0, 'a', 'b')
   space.list('list').move(0, 1)
-  space.list('list').remove(0)
+  space.list('list').remove(0, 1)
   expect(await changesOf('list')).toEqual(['inserted a, b', 'moved an item', 'removed b'])
   space.claim('claim').acquire(1000)
   space.claim('claim').release(1)

@@ -122,11 +122,17 @@ test.each([
 })
 
 test('after its write, a command does not read from another node', async () => {
-  await skein(['incr', 's', 'own', '100'], before(down))
   const node = await readyNode((request, response) =>
     request.url?.endsWith('/op') === true ? response.end('{"changed":true,"durable":true}') : response.destroy(),
   )
-  expect(await skein(['incr', 's', 'own'], before(node))).toEqual({ code: 0, out: 'written\n', err: '' })
+  const client = new Client({
+    node: [node, await readyNode((_request, response) => response.end('{}'))],
+    token: undefined,
+    agent: undefined,
+  })
+  const entry = { space: 's', key: 'own' }
+  await client.call('op', { ...entry, operation: { type: 'counter', op: 'incr', by: 1 } })
+  await expect(client.call('get', entry)).rejects.toBeInstanceOf(UnreachableError)
 })
 
 test.each(['leave', 'backup file', 'spaces drop s', 'log --audit', 'budget revoke s eur 1'])(

@@ -107,7 +107,7 @@ test('every type reads the same as on an embedded node, both empty and written',
   remote.log('log').appendKeeping(2, 3)
   remote.list('list').insert(0, 'a', 'b', 'c')
   remote.list('list').move(0, 2)
-  remote.list('list').remove(0)
+  remote.list('list').remove(0, 1)
   const { fence } = await remote.claim('claim').acquire(60_000).result
   remote.claim('claim').renew(fence, 60_000)
   remote.budget('budget').grant(10)

@@ -152,7 +152,7 @@ function scenarios(kind: Kind): void {
       log.appendKeeping(10, 3),
       list.insert(0, 'a', 'b', 'c'),
       list.move(0, 2),
-      list.remove(0),
+      list.remove(0, 1),
       text.insert(0, '🧶 is open!'),
       text.delete(10, 1),
       text.replace('open', 'done'),
@@ -283,7 +283,7 @@ function scenarios(kind: Kind): void {
     await ada.record('card/1').set({ status: 'todo' })
     const basedOn = { 'card/1': (await ada.record('card/1').get()).version }
     const finish = () => ada.transact((tx) => void [tx.counter('done').incr(), tx.delete('card/1')], { basedOn })
-    const invalid = () => ada.transact((tx) => void [tx.counter('done').incr(), tx.list('empty').remove(0)])
+    const invalid = () => ada.transact((tx) => void [tx.counter('done').incr(), tx.list('empty').remove(0, 1)])
     expect(await codeOf(invalid)).toBe('out_of_range')
     await finish()
     expect(await codeOf(finish)).toBe('version_mismatch')
@@ -294,13 +294,13 @@ function scenarios(kind: Kind): void {
   test('a query filters, sorts, selects and continues', async () => {
     await using it = await setUp()
     const ada = await it.open('ada')
-    expect([(await ada.query({})).rows, (await ada.count()).count]).toEqual([[], 0])
+    expect([(await ada.query({})).rows, await ada.count()]).toEqual([[], 0])
     for (const at of [0, 1, 2, 3]) await ada.record(`job/${at}`).set({ status: 'failed', at })
     const query = { prefix: 'job/', where: { at: { gt: 0 } }, orderBy: 'at', order: 'desc', select: ['at'] } as const
     const { rows, cursor = '' } = await ada.query({ ...query, limit: 1 })
     expect(rows.map(({ key, value }) => [key, value])).toEqual([['job/3', { at: 3 }]])
     expect(keysOf((await ada.query({ ...query, cursor })).rows)).toEqual(['job/2', 'job/1'])
-    expect((await ada.count({ where: { at: { in: [1, 3, 5] } } })).count).toBe(2)
+    expect(await ada.count({ where: { at: { in: [1, 3, 5] } } })).toBe(2)
     expect((await ada.query({ where: { stauts: 'failed' } })).missingFields).toEqual(['stauts'])
   })
 
@@ -484,6 +484,83 @@ function scenarios(kind: Kind): void {
     expect((await record.get()).value).toEqual({ n: 2 })
   })
 
+  test('create has one winner, and never changes a record that exists', async () => {
+    await using it = await setUp()
+    const ada = await it.open('ada')
+    const codes = await Promise.all([1, 2, 3].map((by) => codeOf(() => ada.record('page').create({ by }))))
+    expect(codes.toSorted((a, b) => String(a).localeCompare(String(b)))).toEqual([
+      'no error',
+      'version_mismatch',
+      'version_mismatch',
+    ])
+    await expect(ada.record('page').create({ by: 4 })).rejects.toThrow('page already exists')
+    const createIn = (key: string) => ada.transact(async (tx) => void (await tx.record(key).create({ by: 5 })))
+    await expect(createIn('page')).rejects.toThrow('page already exists')
+    expect((await ada.record('page').get()).value).toEqual({ by: codes.indexOf('no error') + 1 })
+    await createIn('other')
+    expect((await ada.record('other').get()).value).toEqual({ by: 5 })
+    await ada.delete('page')
+    const created = await ada.record('page').create({ by: 6 })
+    expect(await created.update({ done: true })).toMatchObject({ exists: true, value: { by: 6, done: true } })
+    expect(await codeOf(() => ada.record('empty').create({}))).toBe('invalid_argument')
+  })
+
+  test('a time to live belongs to its own write, also in a transaction', async () => {
+    await using it = await setUp()
+    const ada = await it.open('ada')
+    const options = { ttlMs: claimMs }
+    await ada.record('a').create({ n: 1 }, options)
+    await ada.record('b').replace({ n: 1 }, options)
+    await ada.register('c').set(1, options)
+    await ada.flag('d').enable(options)
+    await ada.transact((tx) => void [tx.record('e').set({ n: 1 }, options), tx.record('f').set({ n: 1 })])
+    const handles = [
+      ada.record('a'),
+      ada.record('b'),
+      ada.register('c'),
+      ada.flag('d'),
+      ada.record('e'),
+      ada.record('f'),
+    ]
+    const expiring = handles.map(async (handle) => (await handle.siblings()).map(({ expires }) => expires > 0))
+    expect((await Promise.all(expiring)).flat()).toEqual([true, true, true, true, true, false])
+    expect(await codeOf(() => ada.register('c').set(2, { ttlMs: 0 }))).toBe('invalid_argument')
+  })
+
+  test('has compares by content, and in a transaction is a read that sees its writes', async () => {
+    await using it = await setUp()
+    const [ada, bob] = [await it.open('ada'), await it.open('bob')]
+    const seen = ada.set('seen')
+    expect(await seen.has('a')).toBe(false)
+    const elements = [null, Uint8Array.of(1), { a: 1, b: 2 }, 'gone']
+    await seen.add(...elements)
+    await seen.removePermanently('gone')
+    const answers = [...elements, { b: 2, a: 1 }].map(async (value) => seen.has(value))
+    expect(await Promise.all(answers)).toEqual([true, true, true, false, true])
+    const runs: boolean[][] = []
+    await ada.transact(async (tx) => {
+      const hasRival = await tx.set('new').has('rival')
+      await tx.set('new').add('own')
+      runs.push([hasRival, await tx.set('new').has('own')])
+      if (!hasRival) await bob.as({ local: true }).set('new').add('rival')
+    })
+    expect(runs).toEqual([
+      [false, true],
+      [true, true],
+    ])
+    await ada.counter('n').incr()
+    expect(await codeOf(() => ada.set('n').has(1))).toBe('type_mismatch')
+  })
+
+  test('append adds to the end, and incr returns the total', async () => {
+    await using it = await setUp()
+    const ada = await it.open('ada')
+    const [list, text, counter] = [ada.list('l'), ada.text('t'), ada.counter('n')]
+    await Promise.all([list.append(1, 2), list.append(3), text.append('😀\n'), text.append('b')])
+    expect([(await list.get()).value, (await text.get()).value]).toEqual([[1, 2, 3], '😀\nb'])
+    expect(await Promise.all([counter.incr(), counter.incr(0), counter.incr(-1)])).toEqual([1, 1, 0])
+  })
+
   test('the function form writes nothing if it returns nothing or throws', async () => {
     await using it = await setUp()
     const record = (await it.open('ada')).record<{ tags: string[] }>('card/1')
@@ -657,6 +734,31 @@ function scenariosOfTypeScript(kind: Kind): void {
     expect(await vi.waitFor(holder, { timeout: 20_000 })).toBe('ada')
   })
 
+  test('a wrong guess is answered with the right call', async () => {
+    await using it = await setUp()
+    const ada = await it.open('ada')
+    const guesses: [object, string, unknown[], string][] = [
+      [ada, 'set', ['k', 1], 'register(key).set(value)'],
+      [ada, 'list', [{ prefix: 'k' }], 'entries({ prefix })'],
+      [ada, 'count', ['k'], '{ prefix, where'],
+      [ada.record('k'), 'set', [{ a: 1 }, { ttl: 5 }], 'set(fields, { ttlMs })'],
+      [ada.record('k'), 'set', ['a', 1], 'set(fields, { ttlMs })'],
+      [ada.set('k'), 'add', ['a', { ttlMs: 5 }], 'space.as({ ttlMs })'],
+      [ada.list('k'), 'remove', [3], 'remove(at, count)'],
+      [ada.claim('k'), 'acquire', [{ ttl: 5 }], 'acquire(30_000)'],
+      [ada.claim('k'), 'hold', [{ ttlMs: 5 }], 'hold(work, { ttlMs })'],
+    ]
+    for (const [target, method, args, advice] of guesses)
+      await expect(
+        attempt(() => Reflect.apply(Reflect.get(target, method) as () => unknown, target, args)),
+      ).rejects.toThrow(advice)
+    expect(() => void Reflect.get(ada.set('k'), 'size')).toThrow('get()')
+    await expect(ada.transact(async (tx) => (await tx.counter('k').incr()) > 5)).rejects.toThrow(
+      'tx.counter(key).get()',
+    )
+    expect(await ada.transact(async (tx) => tx.counter('k').incr())).toBe(1)
+  })
+
   test('an unknown option is an error', async () => {
     await using it = await setUp()
     const ada = await it.open('ada')
@@ -685,6 +787,17 @@ function scenariosOfTypeScript(kind: Kind): void {
       [record, 'history'],
       [record, 'watch'],
       [record, 'set', { status: 'done' }],
+      [record, 'create', { status: 'done' }],
+      [ada, 'entries', 'card/'],
+      [ada, 'run', 'f', 'flag', 'enable'],
+      [Reflect.get(ada, 'tasks') as object, 'next', ['job']],
+      [Reflect.get(ada, 'tasks') as object, 'list'],
+      [ada, 'query', {}],
+      [ada, 'first', {}],
+      [ada, 'count', {}],
+      [ada, 'watch', {}],
+      [ada.set('s'), 'has', 1],
+      [ada.text('t'), 'append', 'x'],
       [record, 'replace', { status: 'done' }],
       [record, 'unset', 'status'],
       [record, 'delete'],

@@ -288,6 +288,13 @@ describe('permissions', () => {
   }
   const forbidden = { code: 'forbidden' }
 
+  test('incr and has tell nothing to a token that may only write', async () => {
+    const bank = (await connectWith('write')).client.space('bank')
+    expect(await bank.counter('own/n').incr()).toBeUndefined()
+    expect(await bank.transact((tx) => tx.counter('own/n').incr())).toBeUndefined()
+    await expect(bank.set('own/seen').has(1)).rejects.toMatchObject(forbidden)
+  })
+
   test('a read-only token can check its own reads, and cannot write, announce or create a space', async () => {
     const { node, client, preview } = await connectWith('read')
     const bank = client.space('bank')

@@ -123,7 +123,7 @@ test('a transaction is one delta, and returns the results of its operations', as
       ],
     },
   })
-  expect(done).toMatchObject({ status: 200, body: { results: [null, { fence: 1 }, null] } })
+  expect(done).toMatchObject({ status: 200, body: { results: [2, { fence: 1 }, null] } })
   expect(done.body['entries']).toHaveLength(3)
   const list = await request('GET', '/v1/spaces/tasks/entries')
   expect((list.body['entries'] as { key: string }[]).map(({ key }) => key)).toEqual(['count', 'lock', 'tags'])

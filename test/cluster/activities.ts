@@ -102,7 +102,7 @@ function send(space: Space, key: string, call: Call): { readonly changed: Promis
     case 'log':
       return space.log(key).append(call.value)
     case 'list':
-      return call.op === 'insert' ? space.list(key).insert(call.at, call.value) : space.list(key).remove(call.at)
+      return call.op === 'insert' ? space.list(key).insert(call.at, call.value) : space.list(key).remove(call.at, 1)
     case 'text':
       return space.text(key).insert(call.at, call.value)
     case 'doc':
@@ -188,7 +188,7 @@ export function transfer(caller: Caller): Promise<unknown> {
     const receipt = space.transact((tx) => {
       tx.counter(key).incr(-amount)
       tx.counter(to).incr(amount)
-      if (isInvalid) tx.list('empty').remove(0)
+      if (isInvalid) tx.list('empty').remove(0, 1)
     })
     return noResult(receipt)
   })

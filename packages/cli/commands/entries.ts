@@ -8,7 +8,6 @@ import {
   countOption,
   fieldsOf,
   integerOption,
-  toErrorReport,
   parseValue,
   parseIntegerArgument,
   rejectWithout,

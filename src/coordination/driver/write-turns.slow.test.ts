@@ -80,6 +80,7 @@ const calls: readonly (readonly [name: string, code: string, call: Call])[] = [
   ],
   ['create-if-absent', 'version_mismatch', (space, at) => space.as({ basedOn: '' }).register('new').set(at)],
   ['a deletion', 'version_mismatch', (space, _at, basedOn) => space.as({ basedOn }).delete('k')],
+  ['create', 'version_mismatch', (space) => space.record('new').create({ n: 1 })],
   ['acquire', 'claim_held', (space) => space.claim('c').acquire(60_000)],
   ['acquire in a transaction', 'claim_held', (space) => space.transact((tx) => void tx.claim('c').acquire(60_000))],
   [

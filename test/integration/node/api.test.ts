@@ -84,7 +84,7 @@ describe('[A2] every operation, in memory and on disk', () => {
     list: (list) => {
       list.insert(0, 'a', 'b', 'c')
       list.move(0, 2)
-      list.remove(0)
+      list.remove(0, 1)
     },
     claim: (claim) => {
       claim.forget()
@@ -787,7 +787,7 @@ describe('[A8] durability', () => {
     {
       await using node = await openNode({ dir: folder.path, durability })
       const { durable, changed, version, result } = node.space('s').counter('n').incr()
-      expect({ changed, result }).toEqual({ changed: true, result: undefined })
+      expect({ changed, result }).toEqual({ changed: true, result: 1 })
       expect(version).not.toBe('')
       await durable
       expect(node.space('s').counter('n').incr(0)).toMatchObject({ changed: false, version: '' })
