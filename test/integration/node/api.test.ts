@@ -44,7 +44,11 @@ describe('[A2] every operation, in memory and on disk', () => {
     const prototype = Object.getPrototypeOf(handle) as object
     if (prototype === Object.prototype) return []
     // `run` is internal. `hold` is composed of the operations, and has its own tests.
-    const own = Object.getOwnPropertyNames(prototype).filter((name) => !['constructor', 'run', 'hold'].includes(name))
+    const own = Object.getOwnPropertyNames(prototype).filter(
+      (name) =>
+        !['constructor', 'run', 'hold'].includes(name) &&
+        typeof Object.getOwnPropertyDescriptor(prototype, name)?.value === 'function',
+    )
     return [...new Set([...own, ...methodsOf(prototype)])].sort()
   }
 
@@ -54,6 +58,7 @@ describe('[A2] every operation, in memory and on disk', () => {
       register.set({ any: ['value', 1, null, true, new Uint8Array([1, 2])] })
     },
     record: (record) => {
+      void record.create({ status: 'new' })
       record.set({ status: 'old', gone: true })
       record.replace({ status: 'todo', owner: { name: 'a', shift: 1 }, tags: ['x'] })
       record.unset('tags', ['owner', 'shift'])
@@ -69,6 +74,7 @@ describe('[A2] every operation, in memory and on disk', () => {
       set.add('a', 'b', { c: 1 })
       set.remove('a')
       set.removePermanently('b')
+      expect([set.has('b'), set.has({ c: 1 })]).toEqual([false, true])
     },
     flag: (flag) => {
       flag.enable()
@@ -82,7 +88,8 @@ describe('[A2] every operation, in memory and on disk', () => {
       expect(log.newest(1)).toEqual(['three'])
     },
     list: (list) => {
-      list.insert(0, 'a', 'b', 'c')
+      list.insert(0, 'a', 'b')
+      list.append('c')
       list.move(0, 2)
       list.remove(0, 1)
     },
@@ -104,7 +111,8 @@ describe('[A2] every operation, in memory and on disk', () => {
       budget.refill({ amount: 0, every: '0 0 1 * *' })
     },
     text: (text) => {
-      text.insert(0, 'hello there')
+      text.insert(0, 'hello')
+      text.append(' there')
       text.delete(0, 6)
       text.replace('there', 'world')
       const client = new Y.Doc()
