@@ -891,6 +891,8 @@ test.runIf(hasPython).each(pythonForms)('the %s Python client has every method o
 function methodsOf(handle: object): string[] {
   const prototype = Object.getPrototypeOf(handle) as object
   if (prototype === Object.prototype) return []
-  const own = Object.getOwnPropertyNames(prototype).filter((name) => name !== 'constructor')
+  // The last four only throw, as any unknown attribute does in Python.
+  const ignored = ['constructor', 'value', 'exists', 'size', 'length']
+  const own = Object.getOwnPropertyNames(prototype).filter((name) => !ignored.includes(name))
   return [...new Set([...own, ...methodsOf(prototype)])]
 }
