@@ -121,7 +121,8 @@ export function invalidOption(message: string): SkeinError {
  * that the caller relies on, as in `set(fields, { basedOn })`.
  */
 export function rejectOptions(call: string, extra: readonly unknown[]): void {
-  if (extra.length > 0 && extra.some((argument) => argument !== undefined))
+  if (extra.length === 0) return
+  if (extra.some((argument) => argument !== undefined))
     throw invalidOption(`too many arguments: call ${call}. ${settingsAdvice}`)
 }
 
