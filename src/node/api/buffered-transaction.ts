@@ -18,7 +18,7 @@ import {
 } from '../../crdt/handles/transaction-run.ts'
 import { invalidOption } from '../../crdt/handles/write-settings.ts'
 import type { Arguments } from '../../crdt/type-helpers/argument-validators.ts'
-import { isConditionalOperation, type TypeName } from '../../crdt/types/all-types.ts'
+import { isConditionalOperation, rejectUnknownArguments, typeNamed, type TypeName } from '../../crdt/types/all-types.ts'
 import { isSystemKey } from '../../base/reserved-keys.ts'
 import type { Space } from '../../replica/space.ts'
 import type { PlannedWrite, TypeExtension } from '../hooks.ts'
@@ -152,6 +152,15 @@ class BufferedAccess extends EntryAccess {
     return this.#reader.preview(key, type, (tx) => writes.forEach((write) => void stageWrite(tx, write)))
   }
 
+  override hasElement(key: string, value: unknown, ...options: readonly unknown[]): boolean {
+    rejectReadOptions('has', options)
+    this.#run.checkOpen()
+    const writes = this.#run.writesTo(key)
+    if (writes.length === 0) return super.hasElement(key, value)
+    this.#noteRead(key)
+    return this.#reader.previewElement(key, value, (tx) => writes.forEach((write) => void stageWrite(tx, write)))
+  }
+
   #noteRead(key: string): Entry {
     const entry = this.#reader.entry(key)
     this.#run.noteRead(key, entryVersion(entry))
@@ -167,6 +176,8 @@ class BufferedAccess extends EntryAccess {
   }
 
   run(key: string, type: string, op: string, args: Arguments): Receipt<unknown> {
+    // A plugin checks the arguments of its own types.
+    if (typeNamed(type) !== undefined) rejectUnknownArguments(type, op, args)
     // It would run only at the commit, and read the document unchecked.
     if (type === 'doc' && typeof args['change'] === 'function')
       throw invalidOption('a change function cannot be used in a transaction: read with get(), and edit by path')
@@ -230,7 +241,7 @@ class BufferedReceipt extends AwaitableWrite<unknown> {
   }
 
   protected outcome(): Promise<unknown> {
-    return this.#access.staged === undefined ? outcomeBeforeCommit(this.#write) : Promise.resolve(this.result)
+    return this.#access.staged === undefined ? outcomeBeforeCommit(this.#write, this) : Promise.resolve(this.result)
   }
 
   #staged(): Receipt<unknown> {

@@ -13,6 +13,7 @@ import { yjs } from '../../rich-text/libraries.ts'
 import type { ydoc } from '../../crdt/types/text/materialized-text.ts'
 import { text, textModule } from '../../crdt/types/text/text.ts'
 import { journalKey, journalType, versionsKey, versionsType } from '../../crdt/types/text/text-sidecars.ts'
+import { isElement, set } from '../../crdt/types/set.ts'
 import type { Entry } from '../../crdt/change-set.ts'
 import type {
   Access,
@@ -98,7 +99,8 @@ export class DocHandle<T = Value> extends shared.AnyDoc<Embedded, T> {
    * Changes the document as Automerge's `change` does: all edits that the function makes to its argument become one
    * change. If it throws, nothing is written. Given bytes instead, applies changes from an Automerge client.
    */
-  override change(change: ChangeFunction<T> | Uint8Array): Receipt {
+  override change(change: ChangeFunction<T> | Uint8Array, ...extra: []): Receipt {
+    rejectOptions('change(change)', extra)
     if (typeof change !== 'function') return super.change(change)
     // During the first catch-up, this throws rather than show the function an empty document.
     this.access.checkKnown(this.key)
@@ -190,6 +192,13 @@ export abstract class EntryAccess implements Access<Embedded> {
     return newestOf(log, this.cells(key, log), count) as readonly unknown[]
   }
 
+  hasElement(key: string, value: unknown, ...options: readonly unknown[]): boolean {
+    rejectReadOptions('has', options)
+    const entry = this.entry(key)
+    checkType(key, entry.types(), set)
+    return isElement(entry.cells(set.id), value)
+  }
+
   siblings(key: string, type: string, ...options: readonly unknown[]): CellSibling[] {
     rejectReadOptions('siblings', options)
     return siblingsOf(this.cells(key, requireType(type)))
@@ -271,12 +280,12 @@ export class NodeHandles<Schemas extends SpaceSchemas> extends shared.Handles<Sc
   }
 
   override text(key: string, ...extra: []): PlainTextHandle {
-    rejectOptions('text', extra)
+    rejectOptions('text(key)', extra)
     return new PlainTextHandle(this.access, checkKey(key))
   }
 
   override doc<T = Value>(key: string, ...extra: []): DocHandle<T> {
-    rejectOptions('doc', extra)
+    rejectOptions('doc(key)', extra)
     return new DocHandle<T>(this.access, checkKey(key))
   }
 }

@@ -8,7 +8,7 @@ import { checkKey, checkName, checkSettings, type WriteSettings } from '../../cr
 import type { SpaceHandle } from '../../node/api/space-handle.ts'
 import type { Transaction } from '../../node/api/transaction.ts'
 import type { SkeinNode } from '../../node/node.ts'
-import { agentOf, requireWritePermission, redactError, type Caller } from '../auth/authorize.ts'
+import { agentOf, hasPermission, requireWritePermission, redactError, type Caller } from '../auth/authorize.ts'
 import type { FleetView } from '../fleet-view.ts'
 import { isInterim, type DeferredWrites, type ReplayedResponse, type Sessions } from '../dedup/sessions.ts'
 import { decodeBinaryArguments, jsonOf } from '../../base/encoding/json.ts'
@@ -63,6 +63,11 @@ export interface WriteRequest extends Omit<WriteSettings, 'basedOn' | 'allowRace
 /** `admit` adds the turn for which a conditional request has waited. */
 type BasedWriteRequest = WriteRequest & { readonly turn?: RequestTurn } & Pick<WriteSettings, 'basedOn' | 'allowRaces'>
 
+interface PreviewTarget {
+  readonly space: string
+  readonly key: string
+}
+
 export type TypedOperation = Readonly<Record<string, unknown>> & { readonly type: string; readonly op: string }
 
 /** The part of the response that is known as soon as the write has been applied. */
@@ -114,7 +119,7 @@ export class Writes {
     return this.write(caller, space, [key], ['op', operation], request, (handle) => {
       const { type, op, ...args } = operation
       rejectUnknownArguments(type, op, args)
-      return appliedTo(handle, key, handle.run(key, type, op, decodeBinaryArguments(type, op, args)))
+      return appliedTo(caller, handle, key, handle.access.run(key, type, op, decodeBinaryArguments(type, op, args)))
     })
   }
 
@@ -158,7 +163,9 @@ export class Writes {
       rejectUnknownArguments(type, op, args)
       if (local !== true && isConditionalOperation(type, op))
         throw invalid('rows', `must not contain ${op} of a ${type}, which needs a turn: send it with op or transact`)
-      return on.run(key, type, op, decodeBinaryArguments(type, op, args))
+      const decoded = decodeBinaryArguments(type, op, args)
+      // The handle would check the arguments again.
+      return on === handle ? handle.access.run(checkKey(key), type, op, decoded) : on.run(key, type, op, decoded)
     }
     const areNew = rows.every((_, at) => once?.session.hasAnswered(once.number + at) !== true)
     const held = this.#node.replica.find(space)
@@ -180,7 +187,7 @@ export class Writes {
           stored.add(replay.durable())
           continue
         }
-        const [receipt, applied] = appliedTo(handle, row[0], combined?.[at] ?? run(handle, row))
+        const [receipt, applied] = appliedTo(caller, handle, row[0], combined?.[at] ?? run(handle, row))
         once?.session.retain(once.number + at, applied as unknown as Value)
         stored.add(receipt.durable)
         others[at] = applied
@@ -211,7 +218,7 @@ export class Writes {
 
   remove(caller: Caller, space: string, key: string, request: BasedWriteRequest): Promise<WriteOutcome> {
     return this.write(caller, space, [key], ['delete'], request, (handle) => {
-      if (handle.has(key)) return appliedTo(handle, key, handle.delete(key))
+      if (handle.has(key)) return appliedTo(caller, handle, key, handle.delete(key))
       // A failed precondition takes precedence, so check it with an empty transaction.
       if (request.basedOn !== undefined)
         handle.atomically(() => undefined, { basedOn: versionsOf(request.basedOn, key) })
@@ -232,7 +239,7 @@ export class Writes {
       const applied = {
         version: receipt.version,
         changed: receipt.changed,
-        results: receipt.result.map((result) => result ?? null),
+        results: operations.map(({ key }, at) => visibleResult(caller, space, key, receipt.result[at]) ?? null),
         entries: keys.map((key) => ({ key, version: handle.version(key) })),
       }
       return [receipt, applied]
@@ -242,24 +249,45 @@ export class Writes {
     return outcome
   }
 
+  /** Reports whether a set would have an element after the operations. Nothing is applied. */
+  previewElement(
+    caller: Caller,
+    target: PreviewTarget,
+    value: unknown,
+    operations: readonly KeyedOperation[],
+    request: WriteRequest,
+  ): boolean {
+    return this.#trial(caller, target, operations, request, ({ access }) =>
+      access.previewElement(target.key, value, (tx) => runInTransaction(tx, operations)),
+    )
+  }
+
   /** Reads an entry as the operations would leave it. Nothing is applied, and no space is left behind. */
   preview(
     caller: Caller,
-    target: { readonly space: string; readonly key: string; readonly type: string },
+    target: PreviewTarget & { readonly type: string },
+    operations: readonly KeyedOperation[],
+    request: WriteRequest,
+  ): Omit<Read<unknown>, 'conflicts'> {
+    const type = requireType(target.type).name as TypeName
+    return this.#trial(caller, target, operations, request, ({ access }) => {
+      checkSize(access.entry(checkKey(target.key)), {})
+      return access.preview(target.key, type, (tx) => runInTransaction(tx, operations))
+    })
+  }
+
+  #trial<T>(
+    caller: Caller,
+    { space, key }: PreviewTarget,
     operations: readonly KeyedOperation[],
     { agent, local, allowReserved }: WriteRequest,
-  ): Omit<Read<unknown>, 'conflicts'> {
-    const { space, key } = target
-    const type = requireType(target.type).name as TypeName
+    run: (handle: SpaceHandle) => T,
+  ): T {
     if (operations.some((operation) => operation.key !== key))
       throw invalid('operations', `must all have the key ${key}`)
     const settings = checkSettings({ agent: agentOf(caller, agent), local, allowReserved } as WriteSettings)
     const existed = this.#node.replica.find(space) !== undefined
-    const read = this.#inSpace(space, undefined, (handle) => {
-      const { access } = handle.withOnly(settings)
-      checkSize(access.entry(checkKey(key)), {})
-      return access.preview(key, type, (tx) => runInTransaction(tx, operations))
-    })
+    const read = this.#inSpace(space, undefined, (handle) => run(handle.withOnly(settings)))
     if (!existed) this.#removeSpace(space)
     return read
   }
@@ -408,10 +436,20 @@ function applyAsOneDelta(
   }
 }
 
-function appliedTo<R extends Written>(handle: SpaceHandle, key: string, receipt: R): readonly [R, AppliedWrite] {
-  const { result } = receipt
+function appliedTo<R extends Written>(
+  caller: Caller,
+  handle: SpaceHandle,
+  key: string,
+  receipt: R,
+): readonly [R, AppliedWrite] {
+  const result = receipt.result === undefined ? undefined : visibleResult(caller, handle.name, key, receipt.result)
   const version = versionAfter(handle.version(key), receipt.version)
   return [receipt, { version, changed: receipt.changed, ...(result !== undefined && { result }) }]
+}
+
+/** The only result that is a number is the total of a counter, which is for a caller that may read it. */
+function visibleResult(caller: Caller, space: string, key: string, result: unknown): unknown {
+  return typeof result === 'number' && !hasPermission(caller, 'read', space, key) ? undefined : result
 }
 
 // Write groups: several independent single-entry writes that a client sends as one request, and that get one response.

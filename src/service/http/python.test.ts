@@ -85,6 +85,11 @@ zipfile.ZipFile(f"{sys.argv[1]}/{flit_core.buildapi.build_wheel(sys.argv[1])}").
     expect(await readFile(join(root, 'docs/guide/cluster-tests.md'), 'utf8')).toContain(await readFile(file, 'utf8'))
   }, 300_000)
 
+  test('gives no wrong answer to a condition, and points from a wrong call to the right one', async () => {
+    await using it = await serveNode(await openNodeWithPlugins({ memory: true }))
+    await expectTestsToPass('results', { SKEIN_NODE: it.server.url })
+  })
+
   test('keeps the rules of the stream against a scripted node', async () => {
     await expectTestsToPass('protocol')
   })
