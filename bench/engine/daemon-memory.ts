@@ -11,7 +11,7 @@ import { inFolder } from '../harness/temp-dir.ts'
 
 /** The documented rule, in MB. Change both together. */
 const emptyRuleMb = 110
-const loadedRuleMb = (records: number): number => 300 + (200 * records) / 1_000_000
+const loadedRuleMb = (records: number): number => 335 + (200 * records) / 1_000_000
 
 const writesPerBatch = 500
 /** The memory of an empty node is read this long after it is ready, when its start has settled. */

@@ -2,6 +2,7 @@
  * A single node process of the cluster kit, for what `cluster()` cannot do: links without a proxy, nodes that join
  * later, another build, or a probe inside the process. It does not outlive this process.
  */
+import { daemonHeapOptions } from '../../packages/client/local/start-node.ts'
 import { fileURLToPath } from 'node:url'
 import { ProcessMember, type Launcher, type ProcessNodeOptions } from '../../packages/testing/cluster/process-member.ts'
 import { Reaper } from '../../packages/testing/cluster/reaper.ts'
@@ -55,6 +56,10 @@ export class Daemon extends ProcessMember implements AsyncDisposable {
   protected override launcher(): Launcher {
     const { program = skeinProgram, probe, environment = {} } = this.#options
     const preload = probe === undefined ? [] : ['--import', probe.href]
-    return { command: [process.execPath, ...preload, program], environment, hasChannel: probe !== undefined }
+    return {
+      command: [process.execPath, ...daemonHeapOptions, ...preload, program],
+      environment,
+      hasChannel: probe !== undefined,
+    }
   }
 }

@@ -13,6 +13,7 @@ import {
   type Launcher,
   type ProcessMemberConfig,
 } from '../../packages/testing/cluster/process-member.ts'
+import { daemonHeapOptions } from '../../packages/client/local/start-node.ts'
 import { healthyTimeoutMs, httpRequest, type HttpEndpoint, type RequestOutcome } from './http.ts'
 
 export const currentProgram: string = fileURLToPath(new URL('../../packages/cli/main.ts', import.meta.url))
@@ -121,6 +122,7 @@ export class TestMember extends ProcessMember {
     const preload = (file: string): string[] => ['--import', new URL(file, import.meta.url).href]
     const isInstalled = !this.program.endsWith('.ts')
     const allArgs = [
+      ...daemonHeapOptions,
       ...(isInstalled ? [] : preload('../support/resolve-sources.ts')),
       ...(this.alteration === undefined ? [] : preload('altered.ts')),
       ...(hasAdjustableClock ? preload('clock.ts') : []),

@@ -11,6 +11,7 @@ import { parse } from 'yaml'
 import { variableOf, settingNames } from '../../packages/cli/config.ts'
 import { temporaryDir } from '../support/service/http/server.test-kit.ts'
 import { notesOf, shippedOf } from '../../scripts/release/texts.ts'
+import { daemonHeapOptions } from '../../packages/client/local/start-node.ts'
 import { openOrConnect } from '../../packages/client/local/open-or-connect.ts'
 
 const root = join(import.meta.dirname, '../..')
@@ -152,6 +153,10 @@ test('the data directory is a subdirectory of the mount point, so that it can be
   const unit = read('deploy/skein.service')
   const state = /^StateDirectory=(.+)$/m.exec(unit)?.[1]
   expect(/^Environment=SKEIN_DIR=(.+)$/m.exec(unit)?.[1]).toBe(`/var/lib/${state}/node`)
+})
+
+test.for(['skein', 'skein-agents'])('the packaged %s limits its heap as a background node does', (name) => {
+  expect(read(`deploy/debian/usr/bin/${name}`)).toContain(`/node ${daemonHeapOptions.join(' ')} `)
 })
 
 test('systemd accepts the unit, if systemd is installed', ({ skip }) => {

@@ -47,7 +47,7 @@ persistence:
   # The default is the cluster's default class. Use block storage or a local disk, not NFS.
   storageClass: ''
 
-# A node needs 110 MB when empty. Under load it needs 300 MB, plus 200 MB per million records, plus its open documents
+# A node needs 110 MB when empty. Under load it needs 335 MB, plus 200 MB per million records, plus its open documents
 # (docs/reference/operations.md). The request covers a million records.
 resources:
   requests: { cpu: 100m, memory: 512Mi }

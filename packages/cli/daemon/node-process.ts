@@ -4,6 +4,7 @@
  * after its last client leaves, or after 12 hours if tasks are pending.
  */
 import { copyFileSync, existsSync, rmSync, statSync, truncateSync, writeFileSync } from 'node:fs'
+import { flushCompileCache } from 'node:module'
 import { buffer } from 'node:stream/consumers'
 import { setTimeout as sleep } from 'node:timers/promises'
 import { deserialize } from 'node:v8'
@@ -25,7 +26,6 @@ import {
 import { openLog } from '../telemetry/log.ts'
 import { optionHashes, type NodeToStart } from '@skein/client/background-node'
 import { start, stop, pollUntilStop, type RunningNode } from './up.ts'
-import { limitHeapGrowth, releaseStartupMemory } from './v8-heap.ts'
 
 /**
  * How long the background node keeps running after its last client leaves. The default is long enough for a user to
@@ -99,7 +99,8 @@ async function run(request: NodeToStart, starter: string | undefined): Promise<v
   const { node, http: server } = running
   rmSync(startingPath(dir), { force: true })
   log.node.info({ dir, http: server?.url, listen: running.listen }, 'ready')
-  releaseStartupMemory()
+  // Node.js otherwise holds the cached code of every module until the process exits.
+  flushCompileCache()
   const fixedIdleTimeout = idleMs === undefined ? undefined : { ms: idleMs }
   let idleTimeout: IdleTimeout | undefined
   let nextCountMs = 0
@@ -142,7 +143,6 @@ function rotateLog(path: string): void {
 const [, , dir = '', starter] = process.argv
 try {
   const node = deserialize(await buffer(process.stdin)) as NodeToStart
-  limitHeapGrowth()
   await run(node, starter)
   process.exit(0)
 } catch (error) {

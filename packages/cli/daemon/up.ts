@@ -6,6 +6,7 @@
  */
 import { countText, SkeinError, sizeText } from '@skein/core/base'
 import { existsSync, rmSync, writeFileSync } from 'node:fs'
+import { flushCompileCache } from 'node:module'
 import { resolve } from 'node:path'
 import { setTimeout as sleep } from 'node:timers/promises'
 import {
@@ -59,7 +60,6 @@ import { checkDirectoryFormat } from '@skein/core/format-version'
 import { embeddingsOf, type ConfigValues, type ResolvedConfig } from '../config.ts'
 import { formatConfigProblem, hasNewJoinToken, resolveSettings } from './resolve-settings.ts'
 import { openingLines } from '../terminal.ts'
-import { limitHeapGrowth, releaseStartupMemory } from './v8-heap.ts'
 
 /**
  * Time allowed for a graceful shutdown before it is forced. Untuned; enough to write a full batch to a slow disk and
@@ -102,7 +102,6 @@ export async function up(
   { settings, plugins = [], startCompanion }: UpOptions = {},
 ): Promise<CommandResult | undefined> {
   const startedMs = performance.now()
-  limitHeapGrowth()
   const { config, errors, warnings } = settings ?? (await resolveSettings(call))
   if (errors.length > 0) {
     throw new UsageError(
@@ -147,7 +146,8 @@ export async function up(
       ? JSON.stringify({ node: node.id, ...facts, socket: server?.socketPath })
       : readyText(call.program, running, config, readyMs),
   )
-  releaseStartupMemory()
+  // Node.js otherwise holds the cached code of every module until the process exits.
+  flushCompileCache()
   const companion = startCompanion?.(running)
   let failed: SkeinError | undefined
   let hasLeft = false

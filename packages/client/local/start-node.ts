@@ -128,6 +128,12 @@ function tryLockStart(dir: string, sinceMs: number): boolean {
   return false
 }
 
+/**
+ * The options of Node.js for a daemon. On a host with ample memory, V8 would otherwise let the young generation grow to
+ * 130 MB, and the old one to four times its live data. The commands in deploy/debian/usr/bin pass the same options.
+ */
+export const daemonHeapOptions: readonly string[] = ['--max-semi-space-size=16', '--heap-growing-percent=30']
+
 async function spawnNode(node: NodeToStart, onFailure: (error: SkeinError) => void): Promise<ChildProcess> {
   const { dir } = node
   const log = openLog(dir)
@@ -142,7 +148,7 @@ async function spawnNode(node: NodeToStart, onFailure: (error: SkeinError) => vo
   }
   const [, script = 'an application', command = ''] = process.argv
   const starter = /^skein(\.js)?$/.test(basename(script)) ? `skein ${command}` : basename(script)
-  const child = spawn(process.execPath, [file, dir, starter], {
+  const child = spawn(process.execPath, [...daemonHeapOptions, file, dir, starter], {
     cwd: dir,
     detached: true,
     windowsHide: true,

@@ -30,7 +30,7 @@ export interface NodeLimits {
 
 const megabyte = 1e6
 const ruleEmptyBytes = 110 * megabyte
-const rulePeakBytes = 300 * megabyte
+const rulePeakBytes = 335 * megabyte
 const bytesPerRecord = 200
 const bytesPerSpace = 30_000
 /** A log may be this much longer while a peer is unreachable, and a store does not shrink at once afterwards. */
