@@ -266,6 +266,17 @@ export function runBuilt(): void {
   process.env['NODE_OPTIONS'] = `${process.env['NODE_OPTIONS'] ?? ''} --import ${hooks}`.trim()
 }
 
+/** Like `runBuilt`, but the daemons of later scenarios run from the sources again. */
+export async function whileBuilt<T>(isBuilt: boolean, work: () => Promise<T>): Promise<T> {
+  const nodeOptions = process.env['NODE_OPTIONS'] ?? ''
+  try {
+    if (isBuilt) runBuilt()
+    return await work()
+  } finally {
+    process.env['NODE_OPTIONS'] = nodeOptions
+  }
+}
+
 export function say(text: string): void {
   process.stderr.write(text)
 }

@@ -1,4 +1,4 @@
-/** Three daemons, used through `skein/client` on their Unix sockets. Like those of JetStream, their links have no TLS. */
+/** Three daemons, used through `skein/client` on their Unix sockets. Without a join token, their links have no TLS. */
 import { join } from 'node:path'
 import { connect, SkeinError, type ClientSpace } from '../../packages/client/index.ts'
 import { rendezvousWeight } from '../../src/base/rendezvous.ts'
@@ -31,7 +31,7 @@ export interface SkeinDeployment extends Deployment {
   connect(host: number): Promise<SkeinBenchClient>
 }
 
-export async function startSkein(dir: string): Promise<SkeinDeployment> {
+export async function startSkein(dir: string, joinToken?: string): Promise<SkeinDeployment> {
   const servers = await Servers.open()
   const daemons: Daemon[] = []
   const addressOf = (host: number): string => `ws://127.0.0.1:${servers.shaper.ports[host]}`
@@ -45,6 +45,7 @@ export async function startSkein(dir: string): Promise<SkeinDeployment> {
         listen: `127.0.0.1:${servers.ports[host]}`,
         advertise: addressOf(host),
         join: seeds.map(addressOf),
+        ...(joinToken !== undefined && { joinToken }),
       })
       daemons[host] = daemon
       // `start` spawns the process at once, so the shaper knows it before it dials.

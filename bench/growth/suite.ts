@@ -5,12 +5,23 @@ import { longLogJoin } from './long-log-join.ts'
 import { longLogRows, longLogs } from './long-logs.ts'
 import { scrapes } from './scrapes.ts'
 import { simulatedLink } from './slow-link.ts'
-import { tail } from './tail.ts'
+import { burstTail, tail } from './tail.ts'
 import { transferSteps } from './transfer-steps.ts'
 import { whatFits } from './what-fits.ts'
 
 export const growth: Suite = {
   name: 'growth',
   description: 'how the cost of calls and joins grows with long logs, large spaces and many spaces',
-  scenarios: [longLogJoin, transferSteps, firstJoin, longLogs, longLogRows, scrapes, simulatedLink, tail, whatFits],
+  scenarios: [
+    longLogJoin,
+    transferSteps,
+    firstJoin,
+    longLogs,
+    longLogRows,
+    scrapes,
+    simulatedLink,
+    tail,
+    burstTail,
+    whatFits,
+  ],
 }

@@ -1,6 +1,7 @@
 /** `npm run bench` runs the named suites, prints the figures, and reports missed goals. Without a name, it lists them. */
 import { writeFileSync } from 'node:fs'
 import { parseArgs } from 'node:util'
+import { agentStep } from '../step/suite.ts'
 import { baseline } from './baseline.ts'
 import { benchConflicts } from '../engine/conflicts/run.ts'
 import { convergence } from '../convergence/run.ts'
@@ -30,6 +31,7 @@ import { sync } from '../replication/sync.ts'
 
 /** Each suite is listed with the decision or published claim that rests on its figures. One that has none is deleted. */
 const suites: readonly (readonly [suite: Suite, supports: string])[] = [
+  [agentStep, 'where an agent waits less than with Redis or NATS, and where longer, in bench/results.md'],
   [memory, 'the memory rule in docs/reference/operations.md, and decisions/light-node.md'],
   [queries, 'the comparison with SQLite in docs/guide/compare.md, and decisions/indexes.md'],
   [coordination, 'the comparison with JetStream in docs/internals/benchmarks.md, and decisions/one-winner.md'],

@@ -1,7 +1,7 @@
 /** A key-value bucket of JetStream with three replicas, for the coordination suite. The client has its default timeouts. */
 import { spawn } from 'node:child_process'
 import { once } from 'node:events'
-import { mkdirSync } from 'node:fs'
+import { mkdirSync, writeFileSync } from 'node:fs'
 import { join } from 'node:path'
 import { JetStreamApiCodes, JetStreamApiError, jetstream, jetstreamManager } from '@nats-io/jetstream'
 import { Kvm, type KV } from '@nats-io/kv'
@@ -35,7 +35,14 @@ function spawnServer(args: readonly string[]): Server {
   return { pid: child.pid, stop: () => end('SIGTERM'), [Symbol.asyncDispose]: () => end('SIGKILL') }
 }
 
-export async function startJetStream(dir: string): Promise<Deployment> {
+interface JetStreamDeployment extends Deployment {
+  /** Opens the bucket for direct gets, which any replica may answer. */
+  openBucket(stack: AsyncDisposableStack, host: number): Promise<KV>
+}
+
+export async function startJetStream(dir: string, isSynced = false): Promise<JetStreamDeployment> {
+  const config = join(dir, 'nats.conf')
+  writeFileSync(config, isSynced ? 'jetstream { sync_interval: always }\n' : 'jetstream {}\n')
   const servers = await Servers.open()
   const clientPorts = await freePorts()
   const routeOf = (host: number): string => `127.0.0.1:${servers.shaper.ports[host]}`
@@ -47,13 +54,14 @@ export async function startJetStream(dir: string): Promise<Deployment> {
       maxReconnectAttempts: -1,
       reconnectTimeWait: 100,
     })
-  const deployment: Deployment = {
+  const deployment: JetStreamDeployment = {
     name: 'JetStream',
     servers,
     async start(host) {
       const home = join(dir, `nats-${host}`)
       mkdirSync(home, { recursive: true })
       const flags = {
+        config,
         name: String(host),
         store_dir: home,
         log: join(home, 'log'),
@@ -76,6 +84,10 @@ export async function startJetStream(dir: string): Promise<Deployment> {
         if (!cluster?.leader || followers.length < hosts.length - 1) throw new Error('a replica is behind')
         return Number(cluster.leader)
       })
+    },
+    async openBucket(stack, host) {
+      const connection = stack.adopt(await connectFrom(host), (opened) => opened.close())
+      return new Kvm(connection).open(bucket, { allow_direct: true })
     },
     async connect(host) {
       const connection = await connectFrom(host)
