@@ -52,7 +52,7 @@ interface Command {
 const commands: Readonly<Record<string, Command>> = {
   headline: {
     description: 'lag against write rate of the default setup, beside replicated Redis and JetStream',
-    supports: 'the plot in the README, and the summary in docs/internals/benchmarks.md',
+    supports: 'the plot and the summary in docs/internals/benchmarks.md',
     run: headline,
   },
   convergence: {

@@ -75,7 +75,7 @@ const taskBoard = 'docs/guide/task-board.md'
 
 describe('generated tables', () => {
   const tables: readonly [path: string, name: string, make: () => Promise<string> | string][] = [
-    ['README.md', 'lag', lagRows],
+    ['README.md', 'step', stepRows],
     ['docs/guide/compare.md', 'lag', lagRows],
     ['docs/reference/errors.md', 'errors', errorRows],
     ['docs/reference/limits.md', 'limits', () => limitRows('src/base/limits.ts')],
@@ -121,6 +121,22 @@ describe('generated tables', () => {
     const quoted = rows.filter((row) => /^\| (?:Skein, (?:default|embedded) \||Redis|JetStream)/.test(row))
     expect(quoted).toHaveLength(4)
     return `${[heading, rule, ...quoted].join('\n')}\n`
+  }
+
+  /** Quotes the run that `npm run bench -- step --docs` has published. */
+  async function stepRows(): Promise<string> {
+    const [figures] = /<!-- figures: step -->.*?<!-- end of/s.exec(await read('bench/results.md')) ?? []
+    if (figures === undefined) return 'Not measured yet: run `npm run bench -- step --docs`, and then `npm run docs`.\n'
+    const medianOf = (name: string): string =>
+      new RegExp(`^\\| ${name} \\| ([\\d.]+) ms`, 'm').exec(figures)?.[1] ?? '–'
+    const rows = [...figures.matchAll(/^\| 0 ms, awaited: ([^|]+) \| [\d.]+ ms/gm)].map(([, setup]) => {
+      const cells = [0, 2, 30].map((ms) =>
+        ['awaited', 'pipelined'].map((style) => medianOf(`${ms} ms, ${style}: ${setup}`)).join(' / '),
+      )
+      return `| ${setup} | ${cells.join(' | ')} |\n`
+    })
+    expect(rows.length).toBeGreaterThan(1)
+    return `| Round trip between hosts | 0 ms | 2 ms | 30 ms |\n| --- | ---: | ---: | ---: |\n${rows.join('')}`
   }
 
   function layerRows(): string {
@@ -337,7 +353,7 @@ describe('the documents', () => {
     await using folder = await mkdtempDisposable(join(tmpdir(), 'skein-site-'))
     for (const name of ['guide', 'reference']) await mkdir(join(folder.path, name))
     site.buildEnd({ outDir: folder.path })
-    expect(await readFile(join(folder.path, 'llms.txt'), 'utf8')).toMatch(/takeCard[^]*^- \[Run a fleet\]/m)
+    expect(await readFile(join(folder.path, 'llms.txt'), 'utf8')).toMatch(/createWorker[^]*^- \[Run a fleet\]/m)
   })
 
   test('published pages link only to published pages', async () => {

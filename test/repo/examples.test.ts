@@ -99,16 +99,6 @@ describe('task-board', () => {
     expect(rest).toEqual({ code: 0, stderrText: '' })
     expect(output).toMatch(/bob stays away[^]*conflict in card\/3[^]*Test: done by ada/)
   })
-
-  test('the README quotes the guide, whose code is run', async () => {
-    const guide = await read('../../docs/guide/task-board.md')
-    const [section = ''] = /^## Hand out work[^]*?^## 1\./m.exec(await read('../../README.md')) ?? []
-    const blocks = [...section.matchAll(/^```\w+\n([^]*?)\n```$/gm)]
-    expect(blocks).toHaveLength(3)
-    // The guide passes further arguments to `work`, so that its programs end.
-    for (const line of blocks.flatMap(([, block = '']) => block.split('\n')))
-      expect(guide).toContain(line.replace(/^(?:await )?(.*\.work\(.*?)\).*/, '$1'))
-  })
 })
 
 test.for(inPython)('python/%s prints the output in its last comment', async (name, { skip }) => {

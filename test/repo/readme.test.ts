@@ -1,5 +1,5 @@
 /**
- * Runs every block of the README, and of the examples that it links to, as a new user would: in a fresh clone, with an
+ * Runs every block of the README, and of two examples, as a new user would: in a fresh clone, with an
  * empty home directory.
  */
 import { execFileSync, spawnSync } from 'node:child_process'
@@ -123,7 +123,7 @@ test('the set-up commands, the programs and the demo of the README work in a fre
 
   const programs = blocks.filter(([kind]) => kind === 'ts').map(([, text]) => text)
   expect(programs).toContain(await read('examples/data/two-replicas.ts'))
-  expect(programs).toContain(await read('examples/testing/partition.test.ts'))
+  expect(await read('docs/guide/cluster-tests.md')).toContain(await read('examples/testing/partition.test.ts'))
   await using terminals = new Terminals(clone, environment())
   const [, command = 'false'] = /^Run it in the clone with `(.*)`/m.exec(page) ?? []
   expect(await terminals.run(`${command} && echo succeeded`)).toContain(`${promisedBy(programs[0])}succeeded`)
@@ -133,7 +133,7 @@ test('the set-up commands, the programs and the demo of the README work in a fre
 }, 900_000)
 
 test.each([
-  ['README.md', 2],
+  ['README.md', 1],
   ['docs/guide/cluster-tests.md', 1],
 ])('the programs of %s run in a project that `npm init -y` has made', async (path, count) => {
   await using project = await temporaryDir()
