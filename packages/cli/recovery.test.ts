@@ -13,7 +13,7 @@ const root = join(import.meta.dirname, '../..')
 const slowPoll = { timeout: 60_000, interval: 250 }
 
 async function guideBlocks(): Promise<readonly string[]> {
-  const guide = await readFile(join(root, 'docs/guide/fleet.md'), 'utf8')
+  const guide = await readFile(join(root, 'docs/guide/maintenance.md'), 'utf8')
   const section = guide.slice(guide.indexOf('## Back up and restore'), guide.indexOf('## Replace a host'))
   return [...section.matchAll(/```sh\n(.*?)```/gs)].map(([, block = '']) => block)
 }

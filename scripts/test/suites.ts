@@ -49,7 +49,7 @@ export const suites: Readonly<Record<string, Suite>> = {
     explore: (seed) => [`--inputs 3000 --seed ${seed}`],
   },
   cluster: {
-    purpose: 'agents that never rest, on real processes under faults: every guarantee of the README holds',
+    purpose: 'agents that never rest, on real processes under faults: every documented guarantee holds',
     minutes: 2,
     file: 'test/cluster/run.ts',
     explore: (seed) => ['ws', 'libp2p'].map((name) => `--only campaign --transport ${name} --minutes 1 --seed ${seed}`),

@@ -686,16 +686,16 @@ test('finds memory and disk that do not follow the data', () => {
   expect([over(disk), over(disk, () => ({ liveBytes: 20 * megabyte }))]).toEqual([['disk'], []])
 })
 
-test("every row of the README's table of guarantees names its checks, and has an injected bug for one of them", () => {
-  const readme = readFileSync(new URL('../../README.md', import.meta.url), 'utf8')
-  const table = /^\| Guarantee \|.*\n.*\n((?:\|.*\n)+)/m.exec(readme)?.[1] ?? ''
+test('every documented guarantee names its checks, and has an injected bug for one of them', () => {
+  const page = readFileSync(new URL('../../docs/reference/guarantees.md', import.meta.url), 'utf8')
   const starts = Object.keys(guarantees)
-  const rows = table.trimEnd().split('\n')
-  expect(rows.map((row) => starts.find((start) => row.startsWith(`| ${start}`)) ?? row)).toEqual(starts)
+  // The section of a guarantee opens with it, in bold.
+  const sections = page.split(/^## .*\n\n/m).filter((section) => section.startsWith('**'))
+  expect(sections.map((text) => starts.find((start) => text.startsWith(`**${start}`)) ?? text)).toEqual(starts)
   for (const [at, checks] of Object.values(guarantees).entries()) {
-    const links = rows[at]?.split(' | ')[2]?.split(', ') ?? ['no column of checks']
-    for (const link of links) {
-      const [, name = link, file = ''] = /^\[(.*)\]\((.*)\)/.exec(link) ?? []
+    const [, mentions = 'no line of checks'] = /^Checks: (.*)\.$/m.exec(sections[at] ?? '') ?? []
+    for (const mention of mentions.split(', ')) {
+      const [, name = mention, file = ''] = /^`(.*)` in `(.*)`$/.exec(mention) ?? []
       expect(Object.keys(checks)).toContain(name)
       expect(readFileSync(new URL(`../../${file}`, import.meta.url), 'utf8'), file).toContain(`'${name}'`)
     }

@@ -1,6 +1,6 @@
 /**
- * The README's table of guarantees, row by row, with the checks that judge each. `checker.test.ts` fails if the two
- * differ, or if a row has no injected bug.
+ * The promises of docs/reference/guarantees.md, by their first words, with the checks that judge each.
+ * `checker.test.ts` fails if the two differ, or if a promise has no injected bug.
  */
 
 export const guarantees = {
@@ -26,7 +26,7 @@ export const guarantees = {
     register: 'A read with a token returns the value of that token, or a newer one.',
     fence: 'On one node fences never decrease, and a new holder gets a higher one.',
   },
-  'Of several [conditional writes]': {
+  'Of several conditional writes': {
     'one winner': 'Two winners on one version are a conflict, and both have a turn only across a partition or a crash.',
     'two holders': 'Two agents hold a claim at once only during a fault between their nodes, and that is a conflict.',
     'one fence': 'Two agents get the same fence only during a fault between their nodes, and that is a conflict.',
@@ -41,7 +41,7 @@ export const guarantees = {
     'one delay': 'A fault of another node delays about one write of a caller.',
     'plain calls': 'Plain writes, reads and writes with `local` cause no message about turns.',
   },
-  '[Transactions]': {
+  'Transactions that read are serializable': {
     serializable: 'Without faults, transactions that had their turn are strictly serializable, and cause no conflict.',
     books: 'An account has the sum of its transfers, or a conflict names it.',
   },
@@ -62,13 +62,13 @@ export const guarantees = {
     pick: 'A decision discards only values that the decider was shown as disputed, and as losing.',
     'later write': 'A pick undoes a later write only if it was shown that, and a policy or bulk decision never does.',
   },
-  'A [budget]': {
+  'A budget is not overspent': {
     budget: 'A budget is never overspent.',
     'final budget': 'Every node counts each grant and each spending once.',
   },
 } as const
 
-/** What the docs promise beyond that table, which only an endurance run puts at risk. */
+/** What the docs promise besides, which only an endurance run puts at risk. */
 const enduranceChecks = {
   task: 'An acknowledged task ends as escalated, or as done with a result that a worker reported.',
   members: 'After the faults, every roster has the present hosts, and none that has left or was removed.',

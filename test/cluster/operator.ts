@@ -1,4 +1,4 @@
-/** The operator of an endurance run, who takes hosts out of the fleet as docs/guide/fleet.md says, and adds new ones. */
+/** The operator of an endurance run, who takes hosts out of the fleet as docs/guide/maintenance.md says, and adds new ones. */
 import { writeFileSync } from 'node:fs'
 import { Agent } from 'node:http'
 import { setTimeout as sleep } from 'node:timers/promises'

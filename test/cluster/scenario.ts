@@ -268,7 +268,7 @@ async function killOnceReplicated(context: StepContext, node: number): Promise<v
   })
 }
 
-/** Waits as docs/guide/fleet.md says, before the next node: until the command line reports that it works. */
+/** Waits as docs/guide/maintenance.md says, before the next node: until the command line reports that it works. */
 async function awaitHealthy({ cluster, problems }: StepContext, node: number): Promise<void> {
   const untilMs = performance.now() + propagationTimeoutMs
   for (;;) {

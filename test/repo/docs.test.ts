@@ -394,7 +394,7 @@ describe('the documents', () => {
     }
   })
 
-  test.each(sample(['guide/fleet', 'reference/mcp', 'guide/memory', 'guide/troubleshooting'], 1))(
+  test.each(sample(['guide/fleet', 'guide/maintenance', 'reference/mcp', 'guide/memory', 'guide/troubleshooting'], 1))(
     'the commands in docs/%s.md succeed on a single node',
     async (guide) => {
       // That section needs a second node. packages/cli/recovery.test.ts runs it.

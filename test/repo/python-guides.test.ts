@@ -1,14 +1,14 @@
 // @module-tag issue
 /** Runs the Python blocks of each page as one program, and compares its output with the comments of its `print` calls. */
 import { execFile } from 'node:child_process'
+import { writeFile } from 'node:fs/promises'
 import { promisify } from 'node:util'
 import { describe, expect, test } from 'vitest'
-import { cluster } from '../../packages/testing/cluster/index.ts'
-import { defineSpace } from '../../src/open/define-space.ts'
 import type { SkeinNode } from '../../src/node/node.ts'
+import { binPath } from '../support/cli/cli.test-kit.ts'
 import { openNodeWithPlugins } from '../support/node-with-plugins.ts'
 import { hasPython, pythonCommand, pythonEnvironment } from '../support/python.test-kit.ts'
-import { serveNode } from '../support/service/http/server.test-kit.ts'
+import { serveNode, temporaryDir } from '../support/service/http/server.test-kit.ts'
 import { read } from './files.ts'
 
 async function expectOutputOf(page: string, node: SkeinNode): Promise<void> {
@@ -35,20 +35,14 @@ describe.runIf(hasPython)('the Python of a page prints what it shows', () => {
     await expectOutputOf('docs/guide/start.md', node)
   })
 
-  test('docs/guide/conflicts.md, after its partition', async () => {
-    const shop = defineSpace({
-      version: 1,
-      rules: [{ rule: 'exclusive', prefix: 'order/', field: 'status', values: [['shipped', 'cancelled']] }],
-      lastWriteWins: ['updatedAt', { key: 'leader' }, { prefix: 'cache/' }],
-    })
-    await using fleet = await cluster(2)
-    const [a, b] = fleet.nodes
-    const [ada, cyd] = [a.space('shop', shop).as({ agent: 'ada' }), b.space('shop', shop).as({ agent: 'cyd' })]
-    await fleet.partition([0], [1])
-    await ada.record('order/7').set({ status: 'shipped', parcel: 'P-1', updatedAt: 1 })
-    await cyd.record('order/7').set({ status: 'cancelled', note: 'by phone', updatedAt: 2 })
-    await fleet.heal()
-    await fleet.converged()
-    await expectOutputOf('docs/guide/conflicts.md', b)
+  test('the partition test of docs/guide/task-board.md passes', async () => {
+    await using folder = await temporaryDir()
+    const [program = ''] = /^def test_[^]*?(?=^```$)/m.exec(read('docs/guide/task-board.md')) ?? []
+    await writeFile(folder.path('test_board.py'), program)
+    await writeFile(folder.path('skein'), `#!/bin/sh\nexec '${process.execPath}' '${binPath}' "$@"\n`, { mode: 0o700 })
+    const env = { ...pythonEnvironment, HOME: folder.dir, PATH: `${folder.dir}:${pythonEnvironment['PATH']}` }
+    const pytest = ['-m', 'pytest', '-p', 'skein_client.testing', 'test_board.py']
+    const { stdout } = await promisify(execFile)(pythonCommand, pytest, { env, cwd: folder.dir })
+    expect(stdout).toContain('1 passed')
   })
 })

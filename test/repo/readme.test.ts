@@ -123,7 +123,6 @@ test('the set-up commands, the programs and the demo of the README work in a fre
 
   const programs = blocks.filter(([kind]) => kind === 'ts').map(([, text]) => text)
   expect(programs).toContain(await read('examples/data/two-replicas.ts'))
-  expect(await read('docs/guide/cluster-tests.md')).toContain(await read('examples/testing/partition.test.ts'))
   await using terminals = new Terminals(clone, environment())
   const [, command = 'false'] = /^Run it in the clone with `(.*)`/m.exec(page) ?? []
   expect(await terminals.run(`${command} && echo succeeded`)).toContain(`${promisedBy(programs[0])}succeeded`)

@@ -1,4 +1,4 @@
-/** Ten scenarios whose outcome a reader of docs/guide/conflicts.md must be able to predict. */
+/** Ten scenarios whose outcome a reader of the guide and the reference on conflicts must be able to predict. */
 import { expect, onTestFinished, test } from 'vitest'
 import { cluster } from '../../../packages/testing/cluster/index.ts'
 import { defineSpace, type SpaceDefinition } from '../../open/define-space.ts'

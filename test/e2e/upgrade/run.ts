@@ -107,7 +107,7 @@ class Upgrade {
     return runCommand(this.#versions[index] as Version, [...args, '--node', this.#cluster.member(index).url ?? ''])
   }
 
-  /** Restarts one node with this version, following the steps in docs/guide/fleet.md. */
+  /** Restarts one node with this version, following the steps in docs/guide/maintenance.md. */
   async restart(index: number, version: Version): Promise<void> {
     const member = this.#cluster.member(index)
     await this.#cluster.stop(index)
