@@ -37,9 +37,15 @@ for (const [size, options] of [
     expect(dialsOf(fleet).length).toBeLessThan(size / 4)
     expect(fleet.race(fleet.hosts)).toMatchObject(oneWinner)
 
-    // The pause is longer than an idle link stays open.
+    // No host dials a second time, although the pause is longer than an idle link stays open.
+    const diallers = dialsOf(fleet)
     fleet.idle(30_000)
     expect(fleet.race(fleet.hosts)).toMatchObject(oneWinner)
+    fleet.advanceMs(500, 2)
+    diallers.push(...dialsOf(fleet))
+    expect(diallers).toEqual([...new Set(diallers)])
+
+    fleet.idle(0)
     using rankings = vi.spyOn(ReplicaSets.prototype, 'possibleHosts')
     using polls = vi.spyOn(Home.prototype, 'polled')
     expectAllIncrements(fleet, others.slice(-12))

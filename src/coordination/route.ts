@@ -80,7 +80,10 @@ export class Route {
     const { node: self, liveness, replicaSets, send, nextId } = this.#context
     const { node, link, isRelay } = this.hop as Hop
     if (node !== self) {
-      if (link === undefined || (isRelay && liveness.canRelay(link) !== true)) return void this.#check(node, nowMs)
+      if (link === undefined || (isRelay && liveness.canRelay(link) !== true)) {
+        this.#check(node, nowMs)
+        return undefined
+      }
       // The hop must have heard of a new space before it is asked.
       if (!replicaSets.isAnnounced(this.#space)) return undefined
     }
