@@ -32,6 +32,8 @@ export class MemberKeys {
   #tokens = new Map<PublicKey, ReadonlySet<NodeId>>()
   /** The vouchers of the current tokens, by the key of their node. */
   readonly #members = new Map<PublicKey, MemberKey[]>()
+  /** Caches `members`, which every handshake reads several times. */
+  #admitted: readonly MemberKey[] | undefined
   /** The last voucher of each former member that a rotation has neither kept nor evicted. */
   readonly #leftOut = new Map<PublicKey, MemberKey>()
 
@@ -78,8 +80,8 @@ export class MemberKeys {
   }
 
   /** The vouchers of all members. */
-  get members(): MemberKey[] {
-    return [...this.#members.keys()].flatMap((key) => this.vouchersOf(key))
+  get members(): readonly MemberKey[] {
+    return (this.#admitted ??= [...this.#members.values()].flat().filter((voucher) => this.#admits(voucher)))
   }
 
   get leftOut(): MemberKey[] {
@@ -146,6 +148,7 @@ export class MemberKeys {
   }
 
   forget(key: PublicKey): void {
+    this.#admitted = undefined
     this.#members.delete(key)
     this.#leftOut.delete(key)
   }
@@ -157,14 +160,17 @@ export class MemberKeys {
   merge({ rotations, members }: Statements, isFromMember: boolean = true): Statements {
     const accepted = this.#mergeRotations(rotations, isFromMember)
     const added: MemberKey[] = []
-    let room = this.#room
+    let room: number | undefined
     for (const member of members) {
       if (!this.#tokens.has(member.token)) continue
       const before = this.#members.get(member.key)?.find(({ token }) => token === member.token)
       if (before !== undefined) {
         if (member.isConfirmed && !before.isConfirmed) added.push(this.#put({ ...before, isConfirmed: true }))
       } else if (!isValidVoucher(member)) break
-      else if (room-- > 0) added.push(this.#put(member))
+      else {
+        room ??= this.#room
+        if (room-- > 0) added.push(this.#put(member))
+      }
     }
     return { rotations: accepted, members: added }
   }
@@ -243,6 +249,7 @@ export class MemberKeys {
    * token that has ended must never be a candidate again, because the rotation that ended it may be forgotten first.
    */
   #deriveTokens(candidates: readonly PublicKey[]): void {
+    this.#admitted = undefined
     this.#tokens = new Map(this.#rotations.size === 0 ? [[candidates[0] ?? '', new Set()]] : [])
     for (const { token, author } of this.rotations) {
       if (!candidates.includes(token) || this.#isReplaced(token)) continue
@@ -283,6 +290,7 @@ export class MemberKeys {
   }
 
   #put(member: MemberKey): MemberKey {
+    this.#admitted = undefined
     const others = this.#members.get(member.key)?.filter(({ token }) => token !== member.token) ?? []
     this.#members.set(member.key, [...others, member])
     this.#leftOut.delete(member.key)
