@@ -226,12 +226,12 @@ export class FirstCatchUp {
   }
 
   async #join(): Promise<void> {
-    const { fleet, machine } = this.#node
+    const { fleet } = this.#node
     while (this.#node.isOpen()) {
       this.#hasCalledRoll = false
       await this.#pollUntil(() => this.#seesFleet || this.#tryFounding(), Infinity)
       if (!this.#node.isOpen()) return
-      await fleet.discover(rollCallTimeoutMs, (node) => !machine.isDiskless(node) && !fleet.isBehindHost(node))
+      await fleet.discover(rollCallTimeoutMs, (node) => this.#mustAsk(node))
       this.#hasCalledRoll = true
       await this.#pollUntil(() => {
         // A space also gets a source without an announcement, when a holder revives, joins or is retired.
@@ -240,6 +240,17 @@ export class FirstCatchUp {
       }, Infinity)
       if (this.#node.isOpen() && !this.#isDiscovering) return this.#joined()
     }
+  }
+
+  /**
+   * Reports whether a joining node needs a member's list of spaces. In a large fleet it dials no one for that, if a
+   * linked host has all spaces.
+   */
+  #mustAsk(node: NodeId): boolean {
+    const { fleet, machine } = this.#node
+    if (machine.isDiskless(node) || fleet.isBehindHost(node)) return false
+    const hasAll = (peer: Peer): boolean => peer.holdsAll && !peer.isDiskless && peer.joiningSeeds === undefined
+    return machine.isMesh || machine.links.peer(node) !== undefined || ![...machine.links.peers].some(hasAll)
   }
 
   #joined(): void {

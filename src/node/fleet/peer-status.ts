@@ -515,7 +515,11 @@ export class Peers {
   }
 
   /** @internal Called when the membership protocol changes a member's state. */
-  memberChanged({ node, state }: Member): void {
+  memberChanged({ node, state, isDiskless }: Member): void {
+    const { machine } = this.#node
+    // Most members of a large fleet never get a link to this node. A wait for all replicas must still miss them.
+    const isUnmet = state === 'alive' && !machine.isMesh && !isDiskless && !this.#records.has(node)
+    if (isUnmet && !machine.retired.has(node)) this.#enrol(node, true)
     if (state === 'alive' || state === 'left') this.#suspectedMs.delete(node)
     else if (!this.#suspectedMs.has(node)) {
       // The protocol drops long-dead members without an event, so remove their times here.
@@ -564,7 +568,7 @@ export class Peers {
   #save(): void {
     this.#savedMs = this.#node.now()
     this.#isDirty = false
-    const row = new TextEncoder().encode(JSON.stringify([...this.#records.values()]))
+    const row = (): Uint8Array => new TextEncoder().encode(JSON.stringify([...this.#records.values()]))
     this.#node.replica.putLocal(peersKey, row)
     this.#node.requestCommit('os')
   }

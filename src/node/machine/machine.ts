@@ -663,6 +663,11 @@ export class Machine {
     return this.replica.frontier.roster.length > 0 || this.membership.members().next().done !== true
   }
 
+  /** See `FleetMembers.isMesh`. */
+  get isMesh(): boolean {
+    return this.#members.isMesh
+  }
+
   get departure(): DepartureStage {
     return this.#members.departure
   }
