@@ -340,7 +340,9 @@ export class Membership {
     let pinged = 0
     for (const member of this.#members.suspects) {
       const isDue = member.suspicion?.wantsPing(this.#now, this.#timing) === true
-      if (isDue && this.#mayPing(member) && pinged++ < maxSuspectPings) this.#ping(member, this.#pings.nextSeq())
+      // A distant suspect gets only the last ping, or a rumour about a live host would make the whole fleet dial it.
+      if (isDue && this.#isNeighbour(member.node) && this.#mayPing(member) && pinged++ < maxSuspectPings)
+        this.#ping(member, this.#pings.nextSeq())
     }
     this.#watchLeaves()
     if (this.#pings.probe === undefined) this.#probeNext()
