@@ -106,8 +106,6 @@ interface Census {
 export class JoinTokens {
   /** @internal Why this node is not a member, if it is not. */
   exclusion: Admission['exclusion']
-  /** A node id is a hash of the key, and each handshake needs those of all members. */
-  readonly #nodeIds = new WeakMap<MemberKey, NodeId>()
   readonly #node: JoinTokensHost
   readonly #config: JoinTokensConfig
   /** Since when each key has belonged to a departed member. */
