@@ -122,7 +122,7 @@ const many = 1_100
 async function expectToJoin({ join, space }: Setup): Promise<void> {
   const peer = await join()
   await peer.firstCatchUp.whenJoined(60_000)
-  expect((await peer.space('s').count()).count).toBe(many)
+  expect(await peer.space('s').count()).toBe(many)
   expect(peer.space('s').status().root).toBe(space.status().root)
 }
 
@@ -157,7 +157,7 @@ const operations: Record<string, (setup: Setup) => Promise<unknown>> = {
     store.failsAt = (id) => id === table.entry
     await space.createIndex({ prefix: 'k', fields: ['n'] })
     await expect.poll(() => space.indexes()).toMatchObject([{ state: 'ready' }])
-    expect((await space.count({ prefix: 'k', where: { n: 7 } })).count).toBe(1)
+    expect(await space.count({ prefix: 'k', where: { n: 7 } })).toBe(1)
   },
   async 'the removal of an index'({ node, space, store }) {
     await space.createIndex({ prefix: 'k', fields: ['n'] })
