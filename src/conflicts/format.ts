@@ -98,19 +98,19 @@ export function provenanceText({ agent, original }: DisputedValue): string | und
   return `written later by ${agent}${collided}`
 }
 
-/** Names the other entries that a side's winning transactions wrote, if there are any. No pick undoes those writes. */
+/** Names the other entries that the transactions of a side wrote, if there are any. No pick undoes those writes. */
 export function otherEntriesText({ won }: ConflictSide): string | undefined {
   const names = [...(won?.keys ?? []), ...(won?.isTruncated === true ? ['further entries'] : [])]
   return names.length === 0 ? undefined : listText(names)
 }
 
-/** Says what a side did as a winner of a race. */
+/** Says what an agent did with its conditional write, if another succeeded concurrently. */
 export function wonText(side: ConflictSide): string | undefined {
   const others = otherEntriesText(side)
   return side.won && side.won.did + (others === undefined ? '' : `, and also wrote ${others}`)
 }
 
-/** Names the later writes that picking a side would discard, if there are any. */
+/** Names the values that were written after the collision and that this pick would discard, if there are any. */
 export function discardsText({ discards = [] }: ConflictSide): string | undefined {
   if (discards.length === 0) return undefined
   const writes = discards.map((value) => `${writeText(value)} by ${value.agent}`)

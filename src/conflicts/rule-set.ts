@@ -189,7 +189,7 @@ export function declareRules(declared: unknown, version: unknown = 1, options: R
   check(ruleSetOptions, options)
   const { disable = none, lastWriteWins = none } = options
   checkLastWriteWins(lastWriteWins, 'lastWriteWins')
-  // Skein 0.5 would leave all of `lastWriteWins` out of the rules that it reports if that had anything but fields.
+  // Fields and entries are stored apart. Rule sets are compared by their bytes, so this must match what 0.6 stores.
   const fields = lastWriteWins.filter((value) => typeof value === 'string')
   const entries = lastWriteWins.filter((value) => typeof value !== 'string')
   const implied = [...defaultKinds, question.name, schemaKind.name, ...builtInKinds.map(({ name }) => name)]

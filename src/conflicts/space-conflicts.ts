@@ -117,7 +117,7 @@ export class SpaceConflicts {
     return rows.dirty.size + this.#recorder.size + Number(!isComplete)
   }
 
-  /** Call this at startup for a row with endings that were not recorded. */
+  /** Call this at startup for each row that `ConflictRows.load` returns. */
   resumeEndings(row: ConflictRow): void {
     this.#recorder.resume(row)
   }
@@ -239,7 +239,7 @@ export class SpaceConflicts {
     const { delta, own, fault } = event
     if (fault !== undefined) return
     this.index.applied(delta)
-    // This comes before a decision in the delta is reported, which evaluates its row without knowing the author.
+    // Check now, while the delta's author is known. Reporting a decision below evaluates the same rows without it.
     if (this.index.rows.touched.length > 0) this.index.checkTouched(delta)
     const isSystem = ({ key }: { readonly key: string }): boolean => isSystemKey(key)
     if (delta.writes.some(isSystem) || delta.clears.some(isSystem)) this.#systemChanged(event, nowMs)
@@ -342,7 +342,7 @@ export class SpaceConflicts {
     const [cell] = asList(valueOfPath(write.path))
     const { value } = write
     const [decision] = cell === 'decision' && value !== undefined ? parseDecision({ ...delta, value }) : none
-    // Several nodes record the same ending.
+    // Every node that sees a write close the conflict records that. Report only the first.
     if (decision?.isEnding === true && ConflictRecord.read(this.space, id).get(write.path).length > 1) return
     if (decision !== undefined) return this.#decided(id, decision, own, nowMs)
     const triage = triageEventOf(write)

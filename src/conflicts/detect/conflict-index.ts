@@ -47,9 +47,9 @@ interface IndexHost {
   wake(): void
   /** Called for a finding that must be recorded, because later writes may hide it. */
   found(subject: Subject, reason: Reason): void
-  /** Called for reasons that have ended without a decision, with the delta that ended them if it is known. */
+  /** Called when a problem has disappeared without a decision. `delta` is the change that removed it, if that is known. */
   ended(subject: Subject, reasons: readonly Reason[], delta: Delta | undefined): void
-  /** Reports whether such reasons have yet to be recorded. */
+  /** Reports whether something that was passed to `ended` has yet to be written to the conflict's record. */
   hasEnding(id: string): boolean
 }
 
@@ -116,7 +116,10 @@ export class ConflictIndex implements IndexObserver {
       if (value !== undefined) this.valueArrived(key, delta.time)
   }
 
-  /** Looks for reasons that the latest change has ended. `delta` is undefined for a snapshot, which must wait for `refresh`. */
+  /**
+   * Checks at once whether the latest delta has removed the cause of a conflict, so that its author can be recorded.
+   * After a snapshot, `delta` is undefined, and the check is left to `refresh`.
+   */
   checkTouched(delta: Delta | undefined): void {
     const { touched, unchecked } = this.rows
     this.rows.touched = none
@@ -138,7 +141,7 @@ export class ConflictIndex implements IndexObserver {
     return row !== undefined && this.#mayBeOpen(row) ? this.#check(row).conflict : undefined
   }
 
-  /** Notes that an entry has a new value, which makes it a stale premise of later writes that had not read it. */
+  /** Notes that an entry has a new value. A newer write that was based on the entry may turn out to have missed it. */
   valueArrived(key: string, time: number): void {
     if (!this.#hasPremises || isSystemKey(key)) return
     this.dependents.valueArrived(key, time)
@@ -268,7 +271,7 @@ export class ConflictIndex implements IndexObserver {
     return row.label !== undefined || this.rows.dirty.has(row)
   }
 
-  /** Whatever a caller is shown counts as listed. */
+  /** Evaluates a row for a caller, and remembers the result, so that a conflict which was shown cannot vanish unrecorded. */
   #evaluate(row: ConflictRow): Evaluation {
     const evaluation = this.#evaluator.evaluate(row.subject, ConflictRecord.read(this.#space, row.id))
     if (this.rows.dirty.has(row)) this.#noteListed(row, evaluation, undefined)
@@ -299,7 +302,7 @@ export class ConflictIndex implements IndexObserver {
     if (ended.length + evaluation.unrecorded.length > 0) this.#host.wake()
   }
 
-  /** A snapshot that is partly merged may lack the decision that explains why a listed reason is gone. */
+  /** A partly merged snapshot may have removed the colliding values, and not yet brought the decision that explains why. */
   #awaitsSnapshot(row: ConflictRow): boolean {
     return row.isListed && this.#space.snapshotMerge !== undefined
   }

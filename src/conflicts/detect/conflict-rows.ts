@@ -1,9 +1,11 @@
 /**
- * The local index of a space's conflicts. It has a row for each subject that is contested or may be: a change adds the
- * row in the batch that stores the change, and the evaluation that follows removes it if it finds nothing. The rows are
- * therefore complete after a crash. They do not depend on the rules, so new rules need only evaluate them again.
+ * The local index of a space's conflicts. It has a row for everything that may have a conflict, which usually is an
+ * entry. A change adds the row in the batch that stores the change, and the evaluation that follows removes it if it
+ * finds nothing. The rows are therefore complete after a crash. They do not depend on the rules, so new rules need only
+ * evaluate them again.
  *
- * A stored row is `[sinceMs, otherKeys, subject, listed, endings]`. The subject of an entry's row is in its key instead.
+ * A stored row is `[sinceMs, otherKeys, subject, listed, endings]`. The subject of an entry's row is in its key
+ * instead.
  */
 import { appended, none } from '../../base/collections/short-lists.ts'
 import { encodeValue } from '../../base/encoding/encode-value.ts'
@@ -52,9 +54,12 @@ export interface ConflictRow {
   isListed: boolean
   /** Whether a caller, a target or a resolver may have been given the conflict since it opened. */
   wasShown: boolean
-  /** What the last evaluation found in the subject's entry; see `steady-disputes.ts`. */
+  /**
+   * The fields that had concurrent values at the last evaluation. With them, most writes need none; see
+   * `steady-disputes.ts`.
+   */
   steadyFields: readonly SteadyField[] | undefined
-  /** Whether steady writes have replaced values since the last evaluation. */
+  /** Whether writes that needed no evaluation have replaced values since the last one. */
   hasNewValues: boolean
 }
 
@@ -62,7 +67,7 @@ export interface ConflictRow {
 interface Evidence {
   /** The reasons of the last evaluation; see `listed-reasons.ts`. */
   readonly listed: Uint8Array | null
-  /** Those that have ended, and are not on record yet; see `evidence-recorder.ts`. */
+  /** What has disappeared without a decision, until the conflict's record says so; see `evidence-recorder.ts`. */
   readonly endings: Uint8Array | null
 }
 
@@ -78,11 +83,14 @@ export class ConflictRows {
   #sortedIds: readonly string[] | undefined
   /** The rows that must be evaluated again. */
   readonly dirty: Set<ConflictRow> = new Set()
-  /** The rows whose listed reasons may have ended since they were last evaluated. */
+  /** The rows that had an open conflict at their last evaluation, and whose entries have changed since. */
   readonly unchecked: Set<ConflictRow> = new Set()
-  /** The rows that Skein 0.6 has listed, until the reasons that only it could derive are on record. */
+  /** The rows that Skein 0.6 stored. Each stays here until what only 0.6 could detect is copied to the conflict's record. */
   readonly inherited: Set<ConflictRow> = new Set()
-  /** Those of `unchecked` in which only the latest delta can have ended a reason. */
+  /**
+   * The rows of `unchecked` that only the latest delta has changed. If a conflict of theirs is gone, that delta removed
+   * it.
+   */
   touched: ConflictRow[] = none
 
   constructor(space: Space, replica: Replica, onDirty: () => void) {
@@ -206,7 +214,10 @@ export class ConflictRows {
     this.#replica.putLocal(this.#rowKey(row), undefined)
   }
 
-  /** Loads one row when the node starts. `name` is the part of its key that follows the space. Returns it if it has endings. */
+  /**
+   * Loads one row when the node starts. `name` is the part of its key that follows the space. Returns the row if the
+   * node stopped before it could record how a conflict had ended.
+   */
   load(name: string, value: Uint8Array): ConflictRow | undefined {
     const items = asList(tryDecodeValue(value))
     const [sinceMs = 0, keys, stored] = items

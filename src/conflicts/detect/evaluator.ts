@@ -1,4 +1,4 @@
-/** Derives the conflict about a subject from the entries, the rules and the conflict's record. It changes nothing. */
+/** Derives one conflict from the entries, the rules and the conflict's record. It changes nothing. */
 import { none } from '../../base/collections/short-lists.ts'
 import { compareUtf8 } from '../../base/encoding/bytes.ts'
 import { limits } from '../../base/limits.ts'
@@ -41,14 +41,14 @@ import type { Invariants } from './invariants.ts'
 export interface Evaluation {
   /** Undefined unless the conflict is open. */
   readonly conflict: DerivedConflict | undefined
-  /** Whether the subject needs a row, because other rules or the end of a decision could open a conflict. */
+  /** Whether the index must keep the row, because a conflict could open without a write, as when the rules change. */
   readonly isContested: boolean
   /** The entries on which the result depends. */
   readonly keys: readonly string[]
   readonly hasPremises: boolean
-  /** The subject's reasons that no decision has accepted, even if they are part of another conflict. */
+  /** What is wrong and has not been accepted by a decision, even if it is shown as part of another conflict. */
   readonly own: readonly Reason[]
-  /** Its reasons, including the accepted ones. */
+  /** Everything that is wrong, including what decisions have accepted. */
   readonly all: readonly Reason[]
   /** The fields of its entry that have rival values, whether or not a rule compares them. */
   readonly disputes: readonly Dispute[]
@@ -114,7 +114,8 @@ export class Evaluator {
     const records = [record, ...guarded]
     const isOpen = (reason: Reason): boolean => !records.some((each) => each.accepts(reason))
     const recorded = record.found.filter((reason) => isRecorded(reason) || reason.rule.kind === stale)
-    // Rival values that the record keeps count as values of the entry, so the rules find them as they did before.
+    // A write may have moved hidden values from the entry to the record. Pass them to the rules as if the entry still
+    // had them.
     const isKeptDispute = (reason: Reason): boolean =>
       reason.dispute !== undefined && reason.rule.kind.inspect !== undefined
     const keptValues = recorded.filter(isKeptDispute).flatMap((reason) => {
@@ -144,7 +145,10 @@ export class Evaluator {
     }
   }
 
-  /** The new conflict is as severe as the decided one, and holds or requires a person if that still would. */
+  /**
+   * Reports decisions that contradict each other. That is as severe as the conflict which they decided. It blocks
+   * writes or requires a person if the rules of that conflict still do.
+   */
   #findRivalDecisions(subject: Subject, { rivalDecisions: rivals }: ConflictRecord): readonly Reason[] {
     // The record of a task settles its own concurrent decisions.
     if (rivals.length === 0 || isReservedKey(subject[1])) return none
@@ -242,12 +246,14 @@ function reasonsOf(rule: ConflictRule, findings: readonly Finding[]): Reason[] {
 }
 
 /**
- * A pick can settle a report about rival values, whether or not a `field` rule flags them too. Only the state can show
- * a dispute, whatever a peer has recorded.
+ * Links a recorded finding to the field in which its values compete, if there is one. A decider can then settle it with
+ * a pick, even if no `field` rule applies. The link is always derived from the entry, because a peer may record
+ * anything.
  */
 function withDispute(recorded: Reason, disputes: readonly Dispute[] = none): Reason {
   const { dispute: _, ...reason } = recorded
-  // A stale write and the one that it had missed may also have met in a field, which is not what this reason is about.
+  // A stale write may also share a field with the write that it missed. Picking a value there would not make it less
+  // stale.
   if (reason.rule.kind === stale || (reason.isKept === true && recorded.dispute === undefined)) return reason
   const dispute = disputes.find(
     ({ values }) =>
@@ -256,7 +262,7 @@ function withDispute(recorded: Reason, disputes: readonly Dispute[] = none): Rea
   return { ...reason, ...(dispute && { dispute }) }
 }
 
-/** Reports whether one reason is of the same rule as another, and has all its witnesses. */
+/** Reports whether `reason` makes `other` redundant: it has the same rule, and cites at least the same values. */
 function includes(reason: Reason, other: Reason): boolean {
   const names = new Set(reason.witnesses.map(valueNameOf))
   const recordable = other.witnesses.slice(-limits.conflictWrites)

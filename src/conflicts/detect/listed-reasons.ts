@@ -1,7 +1,8 @@
 /**
- * Notices when a conflict loses a reason without a decision: because its entry was deleted, a value has expired, an
- * invariant was repaired, or a node that had not seen the collision has withdrawn its side. The state shows nothing
- * then, so each row stores the reasons that were last found.
+ * Notices when the cause of a conflict disappears without a decision. The entry may be deleted, a value may expire, or
+ * a writer that never saw the collision may remove its own value. The state then shows no trace of the conflict. Each
+ * row therefore stores the result of its last evaluation, called its listing, to compare the next one with. See
+ * `histories/endings.txt`.
  */
 import { none } from '../../base/collections/short-lists.ts'
 import { equalBytes } from '../../base/encoding/bytes.ts'
@@ -65,8 +66,8 @@ export class ListedReasons {
   }
 
   /**
-   * Reports whether a delta is sure to end no reason of a row, because it only adds later writes to its disputes. A hot
-   * key is then evaluated once for many deltas.
+   * Reports whether a delta only overwrites visible values, and its writer knew of the conflict. Such a delta cannot
+   * close the conflict, so a hot key is evaluated once for many of them.
    */
   survives(row: ConflictRow, { writes, clears }: Delta): boolean {
     const own = writes.filter(({ key }) => key === row.subject[1])
@@ -81,7 +82,10 @@ export class ListedReasons {
     return puts.length > 0 && clears.length === 0 && isLater && hasOnlyFields === true && !changesPicks
   }
 
-  /** Remembers the reasons of an evaluation, and returns those that have ended since the last, unless with their rules. */
+  /**
+   * Stores the result of an evaluation, and returns what the previous one had found and this one has not. It leaves out
+   * what a decision or a change of the rules explains.
+   */
   replace(row: ConflictRow, evaluation: Evaluation): readonly Reason[] {
     const { own, all, decisions } = evaluation
     const before = this.#recent.get(row)?.listing ?? this.#read(row)
@@ -90,7 +94,7 @@ export class ListedReasons {
     if (reasons.length > 0) this.#remember(row, evaluation, reasons, before)
     else this.forget(row)
     if (before === undefined) return none
-    // A new decision explains only the end of the reasons that its author had seen.
+    // A new decision explains only the disappearance of what its author was shown.
     const decided = decisions.flatMap((each) => (before.decisionTimes.includes(each.time) ? none : each.reasons))
     const remaining = decided.length === 0 ? own : [...all, ...decided]
     const disputed = remaining.flatMap((each) =>
@@ -109,7 +113,10 @@ export class ListedReasons {
     if (row.isListed) this.#rows.store(row, { listed: null })
   }
 
-  /** A value that only the record has may count because of any rule. */
+  /**
+   * Returns a digest of the rules whose change would explain that this finding is gone. That is normally its own rule.
+   * But a value that only the record holds may have been copied there for any rule, so then it is all of them.
+   */
   #basisOf({ rule, witnesses }: Reason): string {
     const isRecorded = witnesses.some(({ isRemoved }) => isRemoved)
     return (isRecorded ? undefined : this.#digests.get(rule)) ?? this.#digestOfAll
@@ -133,7 +140,8 @@ export class ListedReasons {
     const bases = reasons.map((reason) => this.#basisOf(reason))
     // A copy, because the result is a view of the encoder's buffer.
     const encoded = encodeValue([decisionTimes, bases, reasonsValue(reasons, maxValueBytes), listingFormat]).slice()
-    // A replay evaluates a listed row after each of its deltas, but not for new rules.
+    // After a crash, replaying the deltas computes this listing again, unless it is the first or the rules have
+    // changed.
     if (before === undefined || !equalBytes(before.encoded, encoded))
       this.#rows.store(
         row,
@@ -160,7 +168,10 @@ function digestOfRule({ kind, name, prefix, except, settings, decides }: Conflic
   return digestOf([kind.name, name, prefix, except, settings, decides]).slice(0, digestDigits)
 }
 
-/** A task has its own record of how its escalation ended. The other exceptions are in the record of the conflict. */
+/**
+ * Reports whether a finding could disappear without a trace. An escalation cannot, because its task records the
+ * outcome. The other exceptions are already stored in the record of the conflict.
+ */
 function canEnd({ rule: { kind }, isKept }: Reason): boolean {
   return isKept !== true && kind !== question && kind !== stale && !builtInKinds.includes(kind)
 }

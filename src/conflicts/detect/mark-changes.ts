@@ -1,6 +1,7 @@
 /**
- * Marks the subjects that a change may have put in dispute. These tests run on every write, so they are cheap, and may
- * mark too much but never too little. Whether a delta or a snapshot brought the change makes no difference to the result.
+ * Flags the rows of the index that a change may have given a conflict, so that they are evaluated. These tests run on
+ * every write, so they are cheap, and may flag too much but never too little. Whether a delta or a snapshot brought the
+ * change makes no difference to the result.
  */
 import { none } from '../../base/collections/short-lists.ts'
 import { isReservedKey, isSystemKey, taskPrefix, winsPrefix } from '../../base/reserved-keys.ts'

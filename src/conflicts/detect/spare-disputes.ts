@@ -1,6 +1,7 @@
 /**
- * Keeps an ordinary write from ending the conflict of its entry. The write replaces what a read shows, and leaves the
- * hidden values, which its author has not read. It notes that it came after the collision, and what it has replaced.
+ * Keeps an ordinary write from closing the conflict of its entry. A write normally replaces all values of a field. If
+ * Ann's 1 is hidden behind Bob's 2, writing 3 would thus discard a value that the writer never read. Here the write is
+ * changed to replace only the 2, and leaves a note that the 3 stands in for it. See `histories/later-writes.txt`.
  */
 import { none } from '../../base/collections/short-lists.ts'
 import { SkeinError } from '../../base/errors.ts'
@@ -27,12 +28,15 @@ import { race } from '../rules/race.ts'
 
 /** Bytes of values that a write moves into the record of a conflict, for one field. Well below what a finding holds. */
 const maxMovedBytes = 32_768
-/** Hidden values beyond which a field is relieved of them. Each write of a cell copies all its values. Untuned. */
+/**
+ * With more hidden values than this, some move to the record, because each write of a cell copies all its values.
+ * Untuned.
+ */
 const maxHiddenInCell = 3
 
 /**
- * A write that deletes the entry or removes a disputed field leaves nothing. If it thereby ends something that a person
- * must decide, this returns the error with which to reject it.
+ * Changes the staged writes of an entry so that its hidden values survive. Deleting the entry or removing a field still
+ * removes them. If only a person may decide about those values, this returns the error with which to reject the write.
  */
 export function spareDisputes(
   change: ChangeSet,
@@ -51,7 +55,8 @@ export function spareDisputes(
     const own = overlapping(writes, dispute)
     if (own.length === 0 || leavesVisibleValue(entry, dispute, own)) continue
     const reasons = reasonsByDispute.get(dispute) ?? none
-    // In the record, values would no longer count if an earlier decision had seen them.
+    // Do not move a value to the record if an earlier decision covers it. It would count as accepted there, and be
+    // lost.
     const canRecord = (...witnesses: readonly Witness[]): boolean =>
       !reasons.some((reason) => conflict.record.accepts({ ...reason, witnesses, isKept: true }))
     const outliving = canRecord(...dispute.values) ? outlivingValues(entry, dispute, own) : none
@@ -96,8 +101,8 @@ export function spareDisputes(
 }
 
 /**
- * A write of a register that `replaces` a hidden value, or none, is one more rival, and has itself spared the others.
- * One that equals the visible value, or expires, would leave no rival, so it counts as an ordinary write.
+ * Reports whether a write of a register used `replaces` to leave the visible value in place. It then competes with that
+ * value, and needs no change. A write that equals the visible value, or that expires, is treated as an ordinary one.
  */
 function leavesVisibleValue(entry: Entry, { type, shown }: Dispute, writes: readonly CellWrite[]): boolean {
   // No write replaces a value that has expired.
@@ -154,8 +159,8 @@ function outlivingValues(
 }
 
 /**
- * Returns the hidden values that the record takes over from a field that keeps colliding: all but the oldest, and those
- * that will expire. A register keeps its values, because a write with `replaces` may continue any of them.
+ * Returns the hidden values to move to the record from a field that keeps colliding. The oldest stays in the entry, and
+ * so do those that will expire. A register keeps all its values, because a write with `replaces` may name any of them.
  */
 function surplusValues(change: ChangeSet, entry: Entry, { type, path, hidden, values }: Dispute): readonly Witness[] {
   if (type !== record.id || values.some((value) => value.path !== path)) return none
@@ -176,9 +181,10 @@ function spare(
   recorded: readonly Witness[],
 ): void {
   const { type, shown } = dispute
-  // The oldest values stay, so that the incident keeps its marks.
+  // If there are too many values, keep the oldest. Acknowledgements and notifications recognize the conflict by them.
   const hidden = dispute.hidden.filter(({ isRemoved }, at) => at < limits.conflictWrites || isRemoved)
-  // A value that hides the fields inside it stays too, or a write of one more field would end their dispute.
+  // A plain value such as `to: "home"` may hide the fields of a concurrent object, such as `to.city`. Keep it too, or
+  // writing `to.zip` would remove it and close the conflict.
   const plain = writes.filter((write) => write.type === type && write.value !== undefined && !isObjectMarker(write))
   const covering = shown.filter(
     ({ path }) => hidden.some((value) => encloses(path, value.path)) && !plain.some((write) => write.path === path),
@@ -191,7 +197,8 @@ function spare(
   const own = writes.filter(hasEffect)
   const dropped = new Set(dispute.hidden.slice(limits.conflictWrites).filter(({ isRemoved }) => !isRemoved))
   const spared = dispute.values.filter((value) => !dropped.has(value))
-  // A pick that the visible side has voided stays, or another pick of the field would take effect.
+  // If the visible value is one that a pick has rejected, all picks of the field are ignored (see `disputeOf`). Keep
+  // the note of that pick, or the others would take effect again.
   const { picked } = readFieldNotes(entry)
   const voided = shown.flatMap((value) =>
     inField(picked, collided(value)).flatMap((each) =>

@@ -1,6 +1,7 @@
 /**
- * Recognizes the writes that leave the conflict of an entry as it is, so that they need no evaluation: those of other
- * fields, and those that replace one later write with the next. Nearly all writes to a disputed entry are of these kinds.
+ * A fast path for entries with an open conflict. A write is *steady* if it leaves the conflict as it is, and so needs
+ * no evaluation. Nearly all writes are: they change another field, or overwrite a value that was itself written after
+ * the collision.
  */
 import { none } from '../../base/collections/short-lists.ts'
 import { equalBytes } from '../../base/encoding/bytes.ts'
@@ -24,7 +25,7 @@ import type { Evaluation } from './evaluator.ts'
 
 /** A field that had rival values when its row was last evaluated. */
 export interface SteadyField extends Field {
-  /** Set if its visible value is a later write whose note the next one can take over. */
+  /** Set if the visible value was written after the collision. The next write can copy its note unchanged. */
   readonly later?: { readonly note: Uint8Array; readonly values: number }
 }
 

@@ -124,7 +124,7 @@ export interface ConflictHistoryItem extends HistoryItem {
   readonly key: string
   /** True if this change wrote one of the disputed values. */
   readonly isDisputed: boolean
-  /** The names of the sides that had seen this change when they wrote their newest disputed value. */
+  /** The sides that knew of this change when they last wrote one of the colliding values. */
   readonly seenBy: readonly string[]
 }
 
@@ -428,7 +428,8 @@ export class NodeConflicts {
     const origins = [...new Set(items.map(({ dot }) => dot.origin))]
     const contexts = sides.slice(-maxHistorySides).flatMap(({ name: side, values, won }) => {
       const last = values.at(-1)
-      // A later write has seen both sides, unlike the one that collided.
+      // Use the write that collided. One that overwrote it after the merge had seen everything, and would explain
+      // nothing.
       const { dot } = last?.original ?? last ?? won ?? {}
       if (dot === undefined) return []
       const upTo = new Map(origins.map((origin) => [origin, this.#conflicts.of(space).sawUpTo(dot, origin)]))

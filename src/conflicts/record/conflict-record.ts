@@ -74,7 +74,7 @@ export type RecordCell =
 
 /** Decisions that a record keeps. The audit log has the older ones. Untuned. */
 const maxDecisions = 16
-/** Keys that the head lists. A reason that records a value lists its key too. */
+/** Keys that the head lists. Further keys are not lost, because each recorded value is stored with its own. */
 const maxHeadKeys = 16
 
 /** Each evaluation reads the record, so one of this size stays parsed. Untuned. */
@@ -95,16 +95,19 @@ export interface RecordedDecision extends Timed {
   /** The conflict as it was decided. */
   readonly reasons: readonly Reason[]
   readonly marks: readonly Value[]
-  /** The findings that no longer count, by their `acceptanceName`, as far as `seen` covers their values. */
+  /** What the decision has accepted, by `acceptanceName`. That holds only for the values that `seen` covers. */
   readonly accepted: ReadonlySet<Value>
   /** Whether `accepted` names the fields in dispute, which a decision of Skein 0.5 does not. */
   readonly namesFields: boolean
   readonly seen: ReadonlyVector
-  /** Covers the decisions that its node had. Skein 0.5 does not record them. */
+  /** A version vector that covers the earlier decisions which the decider's node had. Skein 0.5 did not record it. */
   readonly follows: ReadonlyVector | undefined
   /** For a bound: the excess up to which it is accepted. */
   readonly excess: bigint
-  /** Set if it stands for an ordinary write by `agent`, which has ended the reasons. Its choice is a bare `write`. */
+  /**
+   * Set if no agent decided: an ordinary write by `agent` removed the cause. The choice is then a `write` without a
+   * value.
+   */
   readonly isEnding: boolean
 }
 
@@ -119,7 +122,7 @@ export function recordPath(cell: RecordCell, ...names: readonly (string | number
 /** A decision on a lenient rule does not accept the same values under a rule of that name that requires a person. */
 function acceptanceName({ rule, mark = '', isKept, dispute }: Reason): string {
   const name = `${rule.name} ${rule.decides === 'person'} ${mark}`
-  // The disputes of an entry end one by one.
+  // The name includes the field, because one field of an entry can be settled while another stays open.
   return isKept === true ? `kept ${digestOf(fieldNamesOf(dispute?.path ?? rootPath)).slice(0, 8)} ${name}` : name
 }
 
@@ -188,7 +191,7 @@ export class ConflictRecord {
     return (this.#found ??= this.list('found').flatMap(([, siblings]) => parseReasons(newestValue(siblings))))
   }
 
-  /** Returns the paths of the findings that keep disputed values of any of these fields. */
+  /** Returns the cells of this record that hold copies of values of these fields. */
   keptIn(fields: readonly Field[]): readonly Path[] {
     if (fields.length === 0) return none
     return this.list('found').flatMap(([path, siblings]) => {
@@ -204,7 +207,10 @@ export class ConflictRecord {
       .sort(byTime))
   }
 
-  /** The decisions on one incident that differ and had not seen each other, until a further decision has seen both. */
+  /**
+   * The decisions that contradict each other: they are about some of the same writes, they differ, and neither decider
+   * knew of the other. A further decision that has seen both settles them. See `histories/decisions.txt`.
+   */
   get rivalDecisions(): readonly RecordedDecision[] {
     if (this.#rivalDecisions !== undefined) return this.#rivalDecisions
     const choices = this.decisions.filter(({ isEnding }) => !isEnding)
@@ -231,7 +237,8 @@ export class ConflictRecord {
     const name = decisions.length === 0 ? '' : acceptanceName(reason)
     return decisions.some((decision) => {
       if (!decision.accepted.has(name)) return false
-      // The note of a pick says what it has settled. It names the rule only for nodes that cannot read that.
+      // A pick takes effect through its note in the entry, which a concurrent write can cancel. The record must not go
+      // on accepting the values then.
       if (isShownDispute(reason) && (decision.choice.kind === 'pick' || !wasInDispute(reason, decision))) return false
       const unseen = witnesses.filter((each) => !covers(decision.seen, each) && !covers(decision.seen, collided(each)))
       if (excess === undefined) return unseen.length === 0
@@ -241,8 +248,8 @@ export class ConflictRecord {
   }
 
   /**
-   * Reports whether it is on record that a write has ended this reason. An earlier decision may have been undone, and so
-   * may an ending that was recorded before the write's `time`.
+   * Reports whether the record already says that an ordinary write has removed this problem. Only what was recorded for
+   * `time` or later counts, because the problem may have come back since anything earlier.
    */
   hasEnded(reason: Reason, time = 0): boolean {
     const witnesses = reason.witnesses.map((value) => witnessOf(value, value))
@@ -269,8 +276,8 @@ export function isShownDispute({ rule, dispute, isKept }: Reason): boolean {
 }
 
 /**
- * Reports whether a decider was shown the field of a reason as disputed. It may have had the values and yet no dispute,
- * because of a pick that a concurrent write has voided since.
+ * Reports whether the decider was shown this field as part of the conflict. Having its values is not enough: an earlier
+ * pick may have settled the field at the time, and been cancelled by a concurrent write since.
  */
 function wasInDispute(reason: Reason, { accepted, namesFields, reasons }: RecordedDecision): boolean {
   return (
@@ -280,7 +287,10 @@ function wasInDispute(reason: Reason, { accepted, namesFields, reasons }: Record
   )
 }
 
-/** Each node that has seen a write end the conflict records that in the same cell, with the values that it had listed. */
+/**
+ * Every node that sees a write close a conflict records that, in the same cell. This drops the copies that name no
+ * further value, so that users see the event once.
+ */
 function withoutRepeatedEndings(decisions: readonly RecordedDecision[]): readonly RecordedDecision[] {
   if (decisions.length < 2) return decisions
   const namesOf = ({ reasons }: RecordedDecision): readonly string[] =>
@@ -392,7 +402,10 @@ export class ConflictRecordWriter {
     if (this.record.get(path).length === 0) this.put(path, reasonsValue([reason], maxValueBytes))
   }
 
-  /** Records a decision, which ends the triage of the conflict and removes the findings that it accepts. */
+  /**
+   * Records a decision. It clears any acknowledgement, assignment or snooze, and deletes the stored findings that it
+   * accepts.
+   */
   addDecision(
     conflict: DerivedConflict,
     { choice, reason, revision, request }: NewDecision,
@@ -408,7 +421,7 @@ export class ConflictRecordWriter {
     this.put(recordPath('latest'), choiceDigest(choice))
   }
 
-  /** Records that the write of `agent` at `time` has ended these reasons. `isClosed` if the conflict has no others. */
+  /** Records that an ordinary write by `agent` has removed the problems in `ended`. `isClosed` says that none is left. */
   addEnding(
     ended: DerivedConflict,
     { agent, time, reason }: Pick<RecordedDecision, 'agent' | 'time'> & { readonly reason: string },
@@ -424,7 +437,8 @@ export class ConflictRecordWriter {
     const values = accepted.flatMap(({ witnesses }) => [...witnesses, ...witnesses.map(collided)])
     const seen = vectorOf(values)
     const follows = vectorOf(record.decisions)
-    // An ending is recorded late, when the node may have the values of a further dispute.
+    // A decision covers all that its node has from these origins. The effect of an ordinary write is recorded some time
+    // after it, when newer values may have collided, so it covers only the values that it names.
     if (fields['endedBy'] === undefined)
       for (const origin of seen.keys()) seen.set(origin, this.#space.vector.get(origin) ?? 0)
     const excess = accepted.reduce((max, { excess: next = 0n }) => (next > max ? next : max), 0n)

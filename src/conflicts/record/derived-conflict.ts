@@ -38,8 +38,9 @@ import {
 } from '../rules/finding.ts'
 
 /**
- * An agent with its disputed values and the later writes that continue them, or the deletion of the entry, which leaves
- * neither a value nor an author.
+ * One of the parties that a decider can pick. Usually it is an agent with the values that it wrote. If one of those is
+ * overwritten while the conflict is open, the new value takes its place, whoever wrote it. The deletion of the entry is
+ * also a party, but has neither a value nor an author.
  */
 export interface Side {
   /** The agent's name. If one agent is on several sides, a number follows it. */
@@ -61,7 +62,7 @@ export function isOnSide(side: Side, value: Witness): boolean {
   return writesOfSides.get(side)?.has(valueNameOf(value)) === true
 }
 
-/** Marks that identify an incident. One that still has any of them is the same incident. Untuned. */
+/** How many of the colliding writes are named to recognize a conflict again. One match is enough. Untuned. */
 const maxMarks = 16
 
 /** A conflict as the state shows it or, once it is closed, as its last decision recorded it. */
@@ -141,12 +142,18 @@ export class DerivedConflict {
     return this.#allMarks.slice(0, maxMarks)
   }
 
-  /** Reports whether something that was recorded with these marks is about the present incident. */
+  /**
+   * All conflicts on an entry share one id. This reports whether something that was recorded with these marks is about
+   * the present conflict, rather than an earlier one.
+   */
   hasAnyOf(marks: readonly Value[]): boolean {
     return this.#allMarks.some((mark) => marks.includes(mark))
   }
 
-  /** Identifies the incident for triage and jobs, which hold for as long as `isIncident` is true of it. */
+  /**
+   * Names this occurrence of the conflict. An acknowledgement or a notification stores the names, and applies for as
+   * long as `isIncident` recognizes them.
+   */
   get incident(): readonly string[] {
     return [...this.marks, ...this.#anchors]
   }
@@ -156,8 +163,9 @@ export class DerivedConflict {
   }
 
   /**
-   * Writes can replace every value of a violation without ending it. Its end is recorded as a decision unless the rules
-   * change, so the last decision and the rules identify it.
+   * A further name for a conflict that its values cannot identify. A sum may stay out of bounds although every value in
+   * it has been overwritten. Such a conflict ends only with a recorded decision or with new rules, so it is the same
+   * one while neither has changed.
    */
   get #anchors(): readonly string[] {
     if (!this.reasons.some(({ rule: { kind } }) => kind.invariant !== undefined || kind.isAboutWholeEntry === true))
@@ -166,13 +174,17 @@ export class DerivedConflict {
     return [`rules ${this.#rulesVersion} after ${last === undefined ? 'none' : dotName(last)}`]
   }
 
-  /** Changes with the rules and values in dispute and with each decision, but not with later writes. */
+  /**
+   * A digest of the rules, the writes that collided and the decisions so far. Overwriting a visible value leaves it the
+   * same.
+   */
   get signature(): string {
     const rules = this.reasons.map(({ rule }) => rule.name)
     const disputed = this.reasons.flatMap((reason) =>
       reason.rule.kind.isAboutWholeEntry === true ? (reason.detail ?? '') : marksOf(reason),
     )
-    // Recording stale premises changes their order and their number. Otherwise this is the signature that 0.5 computes.
+    // Stale premises are sorted, because recording them changes their order and number. The rest must stay unsorted:
+    // signatures are stored, and compared with those of earlier releases.
     const hasPremises = this.reasons.some(({ premise }) => premise !== undefined)
     const parts = hasPremises ? [[...new Set(rules)], [...new Set(disputed)].sort()] : [rules, [...new Set(disputed)]]
     return digestOf([...parts, this.record.decisions.map(dotName)]).slice(0, 16)
@@ -181,12 +193,16 @@ export class DerivedConflict {
   /** Whether two concurrent decisions differ. */
   get isContradictory(): boolean {
     if (this.state === 'closed') return false
-    // They are no reason of their own for a task, whose record escalates it again.
+    // Contradicting decisions on a task escalate that task again, so they appear among the values that its conflict
+    // cites.
     const isRival = (witness: Witness): boolean => hasDot(this.record.rivalDecisions, witness)
     return this.reasonsOf(rivalDecisions).length > 0 || this.witnesses.some(isRival)
   }
 
-  /** Whether it has a race that no pick repairs, because no field differs or because it spans entries. */
+  /**
+   * Whether two conditional writes both won, and a pick cannot repair that: no field differs, or they wrote other
+   * entries too.
+   */
   get hasUnpickableRace(): boolean {
     const winners = this.reasons.flatMap(({ rule, witnesses }) => (rule.kind === race ? witnesses : none))
     return winners.length > 0 && (this.disputes.length === 0 || winners.map(deedOf).some(spansEntries))
@@ -211,7 +227,8 @@ function sidesOf({ reasons, witnesses }: DerivedConflict): readonly Side[] {
       const differs = own.some(({ value }) => !isSameValue(value, own[0]?.value))
       if (dispute !== undefined && !differs && hasSeveralAgents) continue
       const hasOrigins = new Set(own.map(({ origin }) => origin)).size > 1
-      // Of a busy field, one agent may have many later writes. Picking it keeps the newest.
+      // An agent that keeps writing a busy field after the collision does not contradict itself. Picking it keeps the
+      // newest value.
       const first = own.filter(({ isLater }) => isLater !== true)
       const sharesOrigin =
         dispute !== undefined && new Set(first.map(({ origin, path }) => origin + path)).size < first.length
@@ -237,7 +254,7 @@ function sidesOf({ reasons, witnesses }: DerivedConflict): readonly Side[] {
     const [values, wins] = [all.filter((each) => !isWinner(each)), all.filter(isWinner)]
     return { values, wins, last: (values.map(collided).sort(byTime).at(-1) ?? wins.at(-1)) as Witness }
   })
-    // A winner that has only deleted the entry is the side of the deletion.
+    // A conditional deletion is already listed as `deletionSide`, so its author is not listed again.
     .filter(({ last }) => !(hasDeletion && isWinner(last) && deedOf(last).did === deletedText))
     .sort((a, b) => byTime(a.last, b.last))
     .map(({ values, wins, last: { agent } }) => ({ name: agent, agent, values, wins }))

@@ -11,16 +11,16 @@ import { deciders, plainRule, safeOutcomes, severities, type ConflictRule } from
 
 /** Bytes of keys, paths and values that one cell of a record holds: half of `limits.valueBytes`. */
 const maxEvidenceBytes = 131_072
-/** Upper bound on the encoded size of a witness without its key, path and value. */
+/** Upper bound on the encoded size of a cited value, apart from its key, path and content. */
 const witnessOverheadBytes = 400
-/** Keys that a reason records beside those of its witnesses. */
+/** How many of the entries involved are stored by key. Each cited value also has its own key. */
 const maxFurtherKeys = 16
 /** Origins that the version of a premise records. It only serves to show what was read. */
 const maxPremiseOrigins = 16
 /** The hidden values of a field, and the visible one. */
 const maxWitnesses = limits.conflictWrites + 1
 
-/** Encodes as much of the evidence as fits into one cell. It has at least one witness. */
+/** Encodes as much of the evidence as fits into one cell, which is at least one value. */
 export function reasonsValue(reasons: readonly Reason[], maxValueBytes: number = limits.conflictValueBytes): Value {
   let leftBytes = maxEvidenceBytes
   const fits = (sizeBytes: number): boolean => (leftBytes -= sizeBytes) >= 0

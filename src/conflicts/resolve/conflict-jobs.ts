@@ -599,7 +599,10 @@ export class ConflictJobs {
     return jobStatus?.state === 'taken' && jobStatus.node === this.#config.node && this.#inProgress.has(jobKey(job))
   }
 
-  /** Returns undefined if the incident of the job is over. The status of that name then belongs to a later one. */
+  /**
+   * Returns undefined if the conflict has closed and reopened since the job began. The stored status is then another
+   * job's.
+   */
   #readStatus(space: Space, { id, name, about }: ConflictJob): JobStatus | undefined {
     const conflict = this.#config.conflicts(space).index.read(id)
     return conflict === undefined || (about !== undefined && !conflict.isIncident(about))

@@ -172,7 +172,8 @@ export class Decisions {
     })
     const picked = choice.kind === 'pick' ? sideOf(conflict, choice) : undefined
     if (picked !== undefined && !canPick(conflict, picked)) this.checkRevision(conflict, seen)
-    // A later write of another field may have turned a conflict about one value into one about several.
+    // The caller sent one bare value, but a second field may have joined the conflict since. Report that as a stale
+    // revision.
     if (choice.value !== undefined && !isObject(choice.value) && !canWriteValue(conflict))
       this.checkRevision(conflict, seen, { kind: 'write' })
     const admitted = admitChoice(this.#view, conflict, choice)

@@ -101,14 +101,17 @@ export function repeatsOf({ rule, record, state }: DerivedConflict): number {
 /** The only kinds of automatic resolution that may decide a task escalation. */
 const escalationResolutions: readonly string[] = ['accept', 'person']
 
-/** A policy that lists rules must list those of all reasons, except more lenient ones that require no person. */
+/**
+ * Reports whether a policy may decide a conflict. If the policy lists rules, it must list every rule that has found
+ * something. It may omit those that are more lenient than the strictest, unless they require a person.
+ */
 function applies({ resolution, rules, severities: allowed, prefix }: Policy, conflict: DerivedConflict): boolean {
   if (conflict.rule.kind === question && !escalationResolutions.includes(resolution)) return false
   const isCovered = ({ rule }: Reason): boolean => {
     if (rules?.includes(rule.name) === true) return true
     if (rule.decides === 'person') return false
     if (rule.kind === race && conflict.hasUnpickableRace) return rules === undefined && resolution === 'accept'
-    // A race in which fields differ goes with their conflict.
+    // If the two winners wrote different values, the policy for those values also decides the race.
     return rules === undefined || (rule.kind === race ? rule !== conflict.rule : byStrictness(conflict.rule, rule) < 0)
   }
   if (!conflict.reasons.every(isCovered) || allowed?.includes(conflict.severity) === false) return false
@@ -119,7 +122,10 @@ function applies({ resolution, rules, severities: allowed, prefix }: Policy, con
   return (resolution === 'accept' ? conflict.keys : keys).every((key) => key.startsWith(prefix))
 }
 
-/** A value that a human's decision wrote counts as that decision, also in a dispute with a write that arrived later. */
+/**
+ * Reports whether a policy can decide without overruling a person. It cannot if an approver has already decided about
+ * these writes, or if one of the colliding values was written by an approver's decision.
+ */
 function mayDecide(conflict: DerivedConflict, approvers: readonly string[]): boolean {
   const decisions = conflict.record.decisions.filter(
     (decision) => hasDot(conflict.witnesses, decision) || (!decision.isEnding && conflict.hasAnyOf(decision.marks)),
@@ -141,7 +147,7 @@ function choiceBy(
     case 'keep-first':
     case 'keep-last': {
       const side = pickableSides(conflict).at(policy.resolution === 'keep-first' ? 0 : -1)
-      // The time of a write says nothing for a value that the entry no longer has.
+      // Do not bring back a value that the entry no longer has merely because it was written first or last.
       return side && fieldPicks(conflict, side).some(({ written }) => written.length > 0) ? undefined : pick(side)
     }
     case 'compensate':

@@ -1,6 +1,7 @@
 /**
- * Writes to the records of conflicts what this node has seen and the entries cannot show, or soon may not: collisions of
- * edits, stale premises, and reasons that have ended without a decision. Every node that sees the same writes the same cells.
+ * Saves evidence that the entries cannot show, or soon may not, in the replicated records of conflicts. That is
+ * colliding edits of a document, writes that were based on outdated reads, and conflicts whose cause has disappeared
+ * without a decision. Nodes that see the same thing write the same cells.
  */
 import { firstItems, none } from '../../base/collections/short-lists.ts'
 import { encodeValue } from '../../base/encoding/encode-value.ts'
@@ -34,7 +35,7 @@ import { collided, keysOf, type Reason, type Witness } from '../rules/finding.ts
 import { ruleView } from '../rules/space-view.ts'
 import { tryWrite } from './conflict-jobs.ts'
 
-/** The write that ended a reason. It is unknown if a snapshot brought the change. */
+/** The write that removed the cause of a conflict. It is unknown if a snapshot brought the change. */
 interface EndingWrite extends Pick<Delta, 'agent' | 'time' | 'reason'> {
   readonly origin: string
 }
@@ -79,7 +80,7 @@ export class EvidenceRecorder {
     return this.#queue.get(id)?.findings.size ?? 0
   }
 
-  /** Reports whether the end of a reason has yet to be recorded. Until then it is unknown whether the conflict has ended. */
+  /** Reports whether a cause has disappeared and that is not recorded yet. Recording it may still keep the conflict open. */
   hasEnding(id: string): boolean {
     const endings = this.#queue.get(id)?.endings ?? none
     if (endings.length === 0) return false
@@ -93,16 +94,16 @@ export class EvidenceRecorder {
 
   ended(subject: Subject, reasons: readonly Reason[], write: EndingWrite | undefined): void {
     const { endings } = this.#of(subject)
-    // Endings without a known write would take the same cell of the record.
+    // The record has one cell for each time of a write, so combine those with the same time, or with none.
     const earlier = endings.find((each) => each.write?.time === write?.time)
     if (earlier === undefined) endings.push({ reasons, write })
     else earlier.reasons = [...earlier.reasons, ...reasons]
-    // The row has forgotten these reasons, and the node may crash before it can write their record.
+    // Store the queue in the row. This is now the only copy, and the node may crash before it writes the record.
     const row = this.#index.rows.get(conflictId(this.#space.id, subject))
     if (row !== undefined) this.#index.rows.store(row, { endings: encodeValue(endings.map(endingValue)) })
   }
 
-  /** Takes up the endings that an earlier run of the node has left in a row. */
+  /** Queues again what the node had not yet recorded when it stopped. */
   resume(row: ConflictRow): void {
     const stored = this.#index.rows.evidenceOf(row).endings
     if (stored !== null) this.#of(row.subject).endings.push(...asList(tryDecodeValue(stored)).map(parseEnding))
@@ -125,7 +126,7 @@ export class EvidenceRecorder {
     }
   }
 
-  /** The evaluation of a row waits for its endings. */
+  /** Removes a conflict from the queue, and requests the evaluation that `hasEnding` has held back. */
   #done(id: string): void {
     const row = this.#queue.get(id)?.endings.length === 0 ? undefined : this.#index.rows.get(id)
     this.#queue.delete(id)
@@ -183,12 +184,13 @@ export class EvidenceRecorder {
     for (const { reasons: all, write } of endings) {
       if (write?.origin !== change.dot.origin && this.#isTransient(id, write, change.nowMs)) continue
       const kept = (reason: Reason): Reason => ({ ...reason, isKept: true })
-      // The wins of a race end only by expiring, which decides nothing.
+      // Some problems stay open although the entries no longer show them: those that a person must decide, and races.
+      // The evidence of a race disappears only by expiring, which repairs nothing.
       const reserved = all.filter(
         (reason) => reason.isKept === true || reason.rule.kind === race || this.#needsPerson(reason),
       )
       add(reserved.map(kept))
-      // What a lenient rule has found too stays open with the person's reason.
+      // If a lenient rule has found the same problem as one that stays open, do not record it as ended.
       const isSame = (a: Reason, b: Reason): boolean =>
         a.dispute === undefined ? a.rule.kind === b.rule.kind : a.dispute.path === b.dispute?.path
       const reasons = all.filter((reason) => !reserved.some((other) => isSame(reason, other)))

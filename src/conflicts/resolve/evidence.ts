@@ -278,7 +278,10 @@ export function buildEvidence(
   }
 }
 
-/** All conflicts on an entry have one id, so a decision may have been about other values than the sides show. */
+/**
+ * All conflicts on an entry have one id. An earlier decision may thus concern other values, which are then listed with
+ * it.
+ */
 function describeDecisions(space: SpaceView, derived: DerivedConflict, hasDetails: boolean): DecisionEvidence[] {
   let shown: ReadonlySet<string> | undefined
   const isShown = (value: Witness): boolean =>
@@ -290,7 +293,7 @@ function describeDecisions(space: SpaceView, derived: DerivedConflict, hasDetail
     const made = { dot: plainDot(decided), choice, agent, at: timeToMs(time), reason, revision }
     const earlier = hasDetails ? reasons.flatMap(({ witnesses }) => witnesses.filter(mayRead)) : none
     if (earlier.every(isShown)) return made
-    // A cut by time would leave only the side that wrote last.
+    // Order by field before truncating. Ordered by time, the values that remain might all be of one writer.
     const byField = [...Map.groupBy(distinctWitnesses(earlier), cellNameOf).values()].flat()
     const values = byField.slice(0, maxDecidedValues).map((value) => describeValue(space, value, { leftBytes: 0 }))
     return { ...made, values, ...(byField.length > maxDecidedValues && { isTruncated: true }) }
@@ -371,7 +374,7 @@ function findingText(derived: DerivedConflict, description: string): string {
       return `${place} was decided more than once: ${deedsText(witnesses, writers)}`
   }
   if (rule.kind === field && isDispute) {
-    // Only a dispute between equal values has a detail.
+    // The `field` rule sets `detail` only if the values are equal.
     const differing = reasons.filter(({ detail }) => detail === undefined)
     const names = disputedNames(differing.length > 0 ? differing : reasons)
     const outcome = differing.length > 0 ? 'different values' : 'the same value, so an update may have been lost'

@@ -1,9 +1,11 @@
 /**
- * A pick keeps one side's values in the disputed fields, and rejects their rivals. It removes only the rivals that hide
- * a kept value. The older ones stay hidden, and a note says that they no longer count. No pick therefore removes the
- * oldest value of a field, and two opposite picks never leave it empty, unless one keeps a value that expires first.
+ * A pick keeps the values of one side, and rejects those that compete with them. It removes a rejected value only if
+ * that would hide a kept one. An older value stays hidden in the entry, and a note says that it no longer counts.
  *
- * A pick writes only a value that the record of the conflict has kept in place of the entry.
+ * The oldest value of a field thus survives, so two opposite picks in a partition do not leave the field empty, unless
+ * one of them keeps a value that expires first. See `histories/picks.txt`.
+ *
+ * A pick writes no value, except to bring one back that had been moved to the record of the conflict.
  */
 import { none } from '../../base/collections/short-lists.ts'
 import { CellMap } from '../../crdt/cell-map.ts'
@@ -28,18 +30,21 @@ import { doubleClaim } from '../rules/double-claim.ts'
 import { isBetweenFacts } from '../rules/meaning.ts'
 import { textOverlap } from '../rules/text.ts'
 
-/** What picking a side does to one dispute. */
+/** What a pick does to one field. */
 export interface FieldPick {
   readonly dispute: Dispute
   readonly kept: readonly Witness[]
   readonly rejected: readonly Witness[]
   /** The kept values that the entry does not have. */
   readonly written: readonly Witness[]
-  /** The rejected values that the entry has, and that would hide a kept one or be rivals of a written one. */
+  /** The rejected values to remove from the entry, because they would hide a kept value or compete with a restored one. */
   readonly removed: readonly Witness[]
 }
 
-/** Returns nothing for a dispute in which the side has no rival, or a value that is no longer known. */
+/**
+ * Plans to keep the values `own` in one field. Returns nothing if no value competes with them, or if their content is
+ * lost.
+ */
 function pickIn(dispute: Dispute, own: readonly Witness[]): FieldPick[] {
   const isLive = ({ isRemoved }: Witness): boolean => isRemoved !== true
   const outranks = (a: Witness, b: Witness): boolean => (isLive(a) === isLive(b) ? byTime(a, b) > 0 : isLive(a))
@@ -125,7 +130,8 @@ function stageFieldPicks(change: ChangeSet, entry: Entry, picks: readonly FieldP
       dispute.values.filter((value) => value.isRemoved !== true),
     )
     const asWritten = (value: Witness): Witness => ({ ...value, ...change.dot, time: change.time })
-    // An object may have further fields, of other sides. The pick settles them as a read then shows them.
+    // Other agents may have written further fields of the same object. Those that a read shows after the pick count as
+    // kept, and the others as rejected.
     const isGone = (value: Witness): boolean => removed.includes(value) || outliving.includes(value)
     const live = dispute.values.filter((value) => value.isRemoved !== true && !isGone(value))
     const remaining = [...live, ...written.map(asWritten)]

@@ -1,7 +1,7 @@
 /**
- * Ends what would otherwise accumulate: the records of conflicts that closed long ago with the values that their picks left
- * hidden, and conflicts over claims whose
- * leases have long ended. One node does this for the fleet. If two do, both write the same.
+ * Removes what would otherwise accumulate. It deletes the records of conflicts that closed long ago, together with the
+ * rejected values that are still hidden in their entries. It also dismisses conflicts over claims whose leases have
+ * long ended. One node does this for the fleet. If two do, both write the same.
  */
 import { firstItems, none } from '../../base/collections/short-lists.ts'
 import { tryDecodeValue } from '../../base/encoding/msgpack.ts'

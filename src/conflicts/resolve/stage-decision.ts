@@ -228,7 +228,8 @@ export function stageDecision(
   const entry = subject === 'entry' && choice.kind === 'write' ? space.entry(key) : undefined
   if (entry !== undefined) clearFields(change, entry, change.repeated(entry))
   if (!isFinal || subject !== 'entry') return
-  // The correction of a race rests on what the decider has read, as an update does.
+  // The decider computed this correction from what it read. Treat it as a conditional write, so that a concurrent
+  // update is reported.
   if (choice.kind === 'write' && conflict.reasonsOf(race).length > 0) change.win(key)
   const isDecided = decidesField(conflict, choice)
   stageVisibleValues(
@@ -256,8 +257,9 @@ function writeOf({ key, type, path }: Pick<Dispute, 'key' | 'type' | 'path'>, va
 }
 
 /**
- * Returns the reasons that no longer count after a decision. A choice that leaves the entries alone accepts them all. A
- * pick or a write accepts only what no write can end; whatever the state then still shows keeps the conflict open.
+ * Returns what a decision accepts, so that it no longer keeps the conflict open. A choice that leaves the entries alone
+ * accepts everything. A pick or a correction accepts only what no write can repair, such as an effect that happened
+ * twice. If a rule still finds something in the changed entries, the conflict stays open.
  */
 export function acceptedReasons(conflict: DerivedConflict, choice: Choice, isFinal: boolean): readonly Reason[] {
   const { reasons, rule } = conflict
@@ -265,8 +267,9 @@ export function acceptedReasons(conflict: DerivedConflict, choice: Choice, isFin
   if (rule.kind === question) return none
   const { kind } = choice
   const isDecided = isFinal ? () => true : decidesField(conflict, choice)
-  // Another node may meanwhile have recorded a reason for a person, because an ordinary write has ended it there. A pick
-  // or a write may leave an invariant violated.
+  // Another node may concurrently have copied the problem to the record, to keep it open after a write removed its
+  // cause. Accept such copies too. The exception is an invariant after a pick or a correction, which may still be
+  // violated.
   const isEnded = ({ dispute, rule: own }: Reason): boolean =>
     dispute === undefined
       ? (own.decides === 'person' || own.kind === race) &&

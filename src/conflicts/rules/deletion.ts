@@ -33,8 +33,9 @@ export const deletion = defineRule({
 })
 
 /**
- * A write that came after the collision stays on the side of an update, unless its field has sides of its own. Each
- * update keeps the cell that is noted for it, so that no side vanishes while a decider thinks.
+ * Attributes each value that was written after the deletion had merged to one of the original updaters. If Bob's update
+ * survived the deletion and Cyd overwrites it, a decider can thus still pick Bob. A field with concurrent values of its
+ * own is left as `disputes.ts` has attributed it.
  */
 function markLaterWrites(entry: Entry, values: readonly Witness[], disputes: readonly Dispute[]): readonly Witness[] {
   const inUse = readInUse(entry)

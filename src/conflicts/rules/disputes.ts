@@ -1,4 +1,8 @@
-/** Finds the fields of an entry that have rival values: from its siblings, its notes, and what its conflict has recorded. */
+/**
+ * Finds the fields of an entry that have concurrent values, of which a read shows only one. The values come from the
+ * entry itself, and from copies in the record of its conflict. The entry's notes (`crdt/field-notes.ts`) say which of
+ * them a pick has rejected, and which were written after the collision.
+ */
 import { appended, none } from '../../base/collections/short-lists.ts'
 import { equalBytes } from '../../base/encoding/bytes.ts'
 import { digestOf } from '../../base/encoding/value-digest.ts'
@@ -14,7 +18,7 @@ import { register } from '../../crdt/types/register.ts'
 import { isReservedField } from './delta-edits.ts'
 import { byTime, witnessOf, type Dispute, type Witness } from './finding.ts'
 
-/** `recorded` are the disputed values that the record of the conflict keeps, in case that the entry no longer has them. */
+/** `recorded` are the copies in the record of the conflict. They count even if the entry no longer has those values. */
 export function disputesOf(entry: Entry, recorded: readonly Witness[] = none): Dispute[] {
   const { key } = entry
   const notes = readFieldNotes(entry)
@@ -65,7 +69,16 @@ function groupByField(values: readonly Witness[]): ReadonlyMap<Path, Witness[]> 
   })
 }
 
-/** `candidates` are the live values of a field, and the copies of values that may count too. */
+/**
+ * Works out which values of one field still compete. `candidates` are its live values and the recorded copies.
+ *
+ * 1. A hidden value is left out if a pick has rejected it; see `histories/picks.txt`.
+ * 2. A copy is added, unless the same value or one that has overwritten it is counted already.
+ * 3. A value that was written after the collision is linked to the one that it replaced; see
+ *    `histories/later-writes.txt`.
+ *
+ * The *line* of a value is that value together with the one that it stands in for.
+ */
 function disputeOf(key: string, field: Field, candidates: readonly Witness[], notes: FieldNotes): Dispute {
   const live = candidates.filter(({ isRemoved }) => isRemoved !== true)
   const hiddenLive = new Set(hiddenAmong(live))
@@ -76,7 +89,8 @@ function disputeOf(key: string, field: Field, candidates: readonly Witness[], no
 
   const picks = [...new Set(overlapping(notes.picked, field).flatMap(({ pick, isKept }) => (isKept ? pick : none)))]
   const isRejected = (value: FieldDot): boolean => picks.some(({ rejected }) => hasFieldDot(rejected, value))
-  // Picks have no effect if a read shows what one of them has rejected, as it does once the kept value is removed.
+  // If the value that a pick has kept is removed, a rejected one becomes visible again. The picks of this field are
+  // then ignored, so that all of its values count.
   const isKept = (value: FieldDot): boolean => picks.some(({ kept }) => hasFieldDot(kept, value))
   const arePicksVoid = shown.some((value) => !isKept(value) && lineOf(value).some(isRejected))
 
@@ -86,8 +100,8 @@ function disputeOf(key: string, field: Field, candidates: readonly Witness[], no
   const addToLine = (value: Witness): void => {
     for (const name of namesOfLine(value)) countedByLine.set(name, appended(countedByLine.get(name) ?? none, value))
   }
-  // Of two writes that continue one value, the older cannot have replaced the newer. Times do not show that a write has
-  // replaced its own original, whose writer's clock may have been far ahead.
+  // A copy is redundant if a counted value is the same, is its original, or has replaced it. Dots are compared first,
+  // because the first writer's clock may have been far ahead. Times decide only between two overwrites of one value.
   const standsFor = (value: Witness, copy: Witness): boolean =>
     hasFieldDot(lineOf(copy), value) || hasFieldDot(lineOf(value), copy) || byTime(value, copy) > 0
   const copies = candidates.filter(({ isRemoved }) => isRemoved)
@@ -104,7 +118,8 @@ function disputeOf(key: string, field: Field, candidates: readonly Witness[], no
   const annotate = (value: Witness): Witness => {
     const later = laterWriteOf(value)
     if (later === undefined) return value
-    // Against a value that it had not seen, a later write has collided itself.
+    // A write stands in for the value that it replaced only while the hidden values are those that its node had. If
+    // another has arrived since, the write has collided with that one in its own right.
     const original = later.hidden === digest ? later.original : undefined
     return { ...value, isLater: true, ...(original && { original: { ...original, key } }) }
   }
@@ -131,11 +146,13 @@ function areRivals(entry: Entry, values: readonly Witness[], { laterWrites }: Fi
     !values.some((value) => collidingWith(values, value).some((other) => isRival(value, other)))
   )
     return false
-  // A later write has left a dispute in place, whatever its value. One that a pick has made has left none.
+  // Equal values are normally no conflict. But overwriting the visible value must not close an open conflict, even with
+  // a value that equals the hidden one. A note with an empty `hidden` comes from a pick of 0.6, which did close it.
   const leftDispute = (value: Witness): boolean =>
     inField(laterWrites, value).some(({ note, hidden }) => sameDot(note, value) && hidden !== '')
   if (values.some((value) => leftDispute(value) || !isEqual(value, first))) return true
-  // Merge writes have no race that would report a lost increment.
+  // Two writers may both read 1 and write 2, which loses an increment. The `race` rule does not see merge writes, so
+  // their equal values are reported here.
   const writes = conditionalWrites(entry)
   return values.filter((value) => !isObjectMarker(value) && isMergedValue(writes, value)).length > 1
 }

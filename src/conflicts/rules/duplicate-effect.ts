@@ -71,7 +71,8 @@ export const doubleEffect = defineRule({
           remaining.some((other) => other.digest === digest && isSameKey(other.idempotencyKey, idempotencyKey))
         const lasting = receiptsIn(before, '').filter(({ expires }) => expires === 0)
         if (lasting.every(remains)) return none
-        // A receipt that is written again is kept too, so that its first write, which a decision may cover, stands for it.
+        // Also copy a receipt that is overwritten with the same value. A decision may have accepted its first write,
+        // and the repetition must not look like a new effect.
         const isLive = ({ witness }: EffectReceipt): boolean =>
           remaining.some((other) => sameDot(other.witness, witness))
         return lasting

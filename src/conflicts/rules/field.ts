@@ -40,7 +40,7 @@ function isCompared(type: TypeId, path: Path, { settings }: ConflictRule): boole
     : fields.some((name) => isInField(name, type, path))
 }
 
-/** Equal values are in dispute only if both are of merge writes. No pick can then restore what was lost. */
+/** Explains a conflict between equal values, which only two merge writes can cause. Picking one would change nothing. */
 function describeEqualValues({ key, path, values }: Dispute): Pick<Finding, 'detail'> {
   const [first, ...others] = values.map(collided)
   if (!others.every(({ value }) => isSameValue(value, first?.value))) return {}

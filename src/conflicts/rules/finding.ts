@@ -1,4 +1,4 @@
-/** What rules report: the values that are in dispute, and what is wrong with them. */
+/** What a rule reports: a finding says what is wrong, and cites the values that show it. */
 import type { Value } from '../../base/encoding/value.ts'
 import { limits } from '../../base/limits.ts'
 import { isSystemKey } from '../../base/reserved-keys.ts'
@@ -23,7 +23,7 @@ export function byTime(a: Timed, b: Timed): number {
   return a.time - b.time || compareDots(a, b)
 }
 
-/** One value that is in dispute, with the write that made it. */
+/** A value that a finding cites, with who wrote it, when and where. A race cites a description of each winning write. */
 export interface Witness extends Timed {
   readonly agent: string
   readonly key: string
@@ -33,15 +33,18 @@ export interface Witness extends Timed {
   readonly value: Uint8Array | undefined
   /** The size of a value that was too long to record, otherwise 0. */
   readonly omittedBytes: number
-  /** Set if its node had the collision when it was written. */
+  /** Set if the value was written after its node had already merged the colliding writes. */
   readonly isLater?: true
-  /** For a later write that a read shows: the value that had collided, which it continues. */
+  /**
+   * The value that this one stands in for. If Ann's 1 collides with Bob's 2, and Cyd then overwrites the visible 2 with
+   * 3, the `original` of 3 is Bob's 2.
+   */
   readonly original?: Witness
   /** Set if the entry no longer has the value, and the record of the conflict keeps it. */
   readonly isRemoved?: true
 }
 
-/** Returns the value by which a witness is in dispute. It stays the same while later writes replace each other. */
+/** Returns the value that first collided, which stays the same however often it has been overwritten since. */
 export function collided(witness: Witness): Witness {
   return witness.original ?? witness
 }
@@ -57,13 +60,13 @@ export function withoutValue(witness: Witness): Witness {
   return { ...witness, value: undefined, omittedBytes: witness.value?.length ?? witness.omittedBytes }
 }
 
-/** Returns the witnesses without duplicates, oldest first. */
+/** Returns the values without duplicates, oldest first. */
 export function distinctWitnesses(witnesses: readonly Witness[]): Witness[] {
   const byName = new Map<string, Witness>()
   for (const witness of witnesses) {
     const name = valueNameOf(witness)
     const known = byName.get(name)
-    // Only the witness of a dispute says whether it is a later write.
+    // Several rules may cite one value, and only some of them set `isLater` and `original`. Keep what any has set.
     byName.set(name, known === undefined ? witness : { ...witness, ...known })
   }
   return [...byName.values()].sort((a, b) => byTime(a, b) || (cellNameOf(a) < cellNameOf(b) ? -1 : 1))
@@ -87,14 +90,14 @@ export interface Dispute {
   /** Those of the values that a read shows, and the others. */
   readonly shown: readonly Witness[]
   readonly hidden: readonly Witness[]
-  /** A lower bound on the hidden values for which writes had no room. */
+  /** At least so many hidden values were discarded, because the field had more than it may keep. */
   readonly dropped: number
 }
 
 /** One thing that a rule has found. A decision can accept it, and it then no longer counts. */
 export interface Finding {
   readonly witnesses: readonly Witness[]
-  /** The entries involved. The default is those of the witnesses. */
+  /** The entries involved. The default is those of the cited values. */
   readonly keys?: readonly string[]
   /** The entries that the rule holds, if it holds any. The default is all that are involved. */
   readonly heldKeys?: readonly string[]
@@ -106,7 +109,10 @@ export interface Finding {
   readonly excess?: bigint
   /** For a stale premise: the entry that was read, and its version. */
   readonly premise?: Premise
-  /** Identifies the incident for acknowledgements and notifications. The default is the dots of the witnesses. */
+  /**
+   * A name by which an acknowledgement or a notification recognizes this finding again. The default is the dots of the
+   * cited values.
+   */
   readonly mark?: string
 }
 

@@ -1,6 +1,7 @@
 /**
- * The `race` rule: two conditional writes of one entry succeeded, and neither had seen the other. Two decisions that
- * differ are the same thing for a conflict. The witnesses are the winning writes, and none of them is a disputed value.
+ * The `race` rule: two conditional writes of one entry succeeded, and neither had seen the other. The finding describes
+ * what each writer did instead of citing its values, which may be equal or long overwritten. Two different decisions on
+ * one conflict are reported in the same form. See `histories/races.txt`.
  */
 import { none } from '../../base/collections/short-lists.ts'
 import { encodeValue } from '../../base/encoding/encode-value.ts'
@@ -69,7 +70,7 @@ export function isWinner({ type }: Witness): boolean {
   return type === winsType.id
 }
 
-/** A record may have had no room for the deed, or a faulty peer may have written it. */
+/** Decodes what a winner did. The description may be missing for lack of room, or be malformed by a faulty peer. */
 export function deedOf({ value }: Witness): Deed {
   const { did, keys, isTruncated } = asFields(value && tryDecodeValue(value))
   return {

@@ -73,7 +73,7 @@ export interface RuleKind<Name extends string = string, Settings extends SchemaF
   readonly hasOneSide?: true
   /** Set if the deletion of the entry is a side. */
   readonly hasDeletionSide?: true
-  /** Set if the witnesses are whatever values the entry has at the moment, so that replacing one changes no finding. */
+  /** Set if the rule cites whatever values the entry has at the moment. Overwriting one leaves the problem the same. */
   readonly isAboutWholeEntry?: true
   /** The settings specific to this kind, in addition to those common to all rules. */
   readonly settings: Settings
@@ -127,10 +127,7 @@ export interface EditComparison {
   collide(a: ConcurrentEdit, b: ConcurrentEdit): boolean
 }
 
-/**
- * The interface of a rule that compares concurrent edits of a text or document. `touches` lists the places that a delta
- * changed, and `collide` judges two concurrent changes to one place.
- */
+/** Joins the parts that identify a place in a document into a `Touch.bucket`. */
 export function bucketOf(...parts: readonly string[]): string {
   return parts.join('\u0000')
 }

@@ -64,7 +64,7 @@ const endPath = pathOf('end')
 /** Fields of a task's record that change often and never cause an escalation. */
 const harmless = ['start', 'beat', 'note', 'written', 'priority', 'notBefore', 'after'].map((name) => pathOf(name))
 
-/** Returns the reason for the conflict of an escalated task. Its witnesses are the writes that caused the escalation. */
+/** Reports a task that is escalated, and cites the writes that caused the escalation. */
 export function findEscalation(entry: Entry, rules: readonly ConflictRule[]): readonly Reason[] {
   const { key } = entry
   const { task, escalation } = readEscalation(entry) ?? {}

@@ -1,4 +1,4 @@
-/** Describes the edits of a text as the witnesses of a conflict. */
+/** Describes the edits of a text as values that a conflict can show: what each inserted, and how much it deleted. */
 import { encodeValue } from '../../base/encoding/encode-value.ts'
 import { limits } from '../../base/limits.ts'
 import { rootPath } from '../../crdt/cell-model-and-merge.ts'
