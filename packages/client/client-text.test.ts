@@ -50,9 +50,9 @@ describe.each(['embedded', 'client'])('a Y.Doc that is bound (%s)', (kind) => {
       textOf(binding).insert(0, 'last words')
     }
     expect(it.stored.get().value).toBe('last words')
-    await using witness = await it.text.bind(new Y.Doc())
+    await using bystander = await it.text.bind(new Y.Doc())
     it.stored.replace('last', 'later')
-    await expect.poll(() => textOf(witness).toJSON()).toBe('later words')
+    await expect.poll(() => textOf(bystander).toJSON()).toBe('later words')
     expect(textOf({ doc }).toJSON()).toBe('last words')
   })
 

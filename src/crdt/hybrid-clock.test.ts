@@ -9,19 +9,19 @@ test('[C4.11] times grow within a millisecond and when the wall clock goes back 
   expect(timeToMs(times[5] as number)).toBe(1001)
 })
 
-test('[C4.11] the next time is after a witnessed one, including its counter', () => {
+test('[C4.11] the next time is after an observed one, including its counter', () => {
   const clock = new HybridClock()
   clock.next(1000)
   const other = 1000 * ticksPerMs + 77
-  clock.witness(other, 1000)
+  clock.observe(other, 1000)
   expect(clock.next(1000)).toBe(other + 1)
-  clock.witness(500, 1000)
+  clock.observe(500, 1000)
   expect(clock.next(1000)).toBe(other + 2)
 })
 
 test('[C4.12] a runaway clock cannot push the local one beyond the bound', () => {
   const clock = new HybridClock()
-  clock.witness(Number.MAX_SAFE_INTEGER, 1000)
+  clock.observe(Number.MAX_SAFE_INTEGER, 1000)
   expect(clock.last).toBe((1000 + maxAheadMs) * ticksPerMs)
   expect(clock.peek(1000)).toBe(clock.next(1000))
 })

@@ -48,7 +48,7 @@ export class HybridClock {
 
   /**
    * Returns a timestamp for a local event. It is greater than every timestamp that this clock has returned or adopted
-   * through `witness`.
+   * through `observe`.
    */
   next(nowMs: number): number {
     return (this.#last = this.peek(nowMs))
@@ -59,7 +59,7 @@ export class HybridClock {
    * cap keeps one node with a wrong clock from moving the whole fleet's clocks forward. It does not affect whether the
    * peer's delta is applied.
    */
-  witness(time: number, nowMs: number): void {
+  observe(time: number, nowMs: number): void {
     const bound = (Math.floor(nowMs) + maxAheadMs) * ticksPerMs
     const clamped = Math.min(time, bound, maxWall)
     if (clamped > this.#last) this.#last = clamped
@@ -71,6 +71,6 @@ export class HybridClock {
    * wrong, and adopting it would misdate every later write.
    */
   resume(time: number, nowMs: number): void {
-    if (timeToMs(time) <= nowMs + maxResumeAheadMs) this.witness(time, Infinity)
+    if (timeToMs(time) <= nowMs + maxResumeAheadMs) this.observe(time, Infinity)
   }
 }

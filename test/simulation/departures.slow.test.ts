@@ -93,7 +93,7 @@ describe('the simulator finds the injected bug that', () => {
   test('a host leaves without a roll call', () => {
     for (const [name, roundAt] of [
       ['of', 2],
-      ['witnesses', 0],
+      ['announcers', 0],
     ] as const) {
       const original = Reflect.get(Successors.prototype, name) as (...args: unknown[]) => NodeId[]
       vi.spyOn(Successors.prototype, name).mockImplementation(function (this: Successors, ...args: unknown[]) {

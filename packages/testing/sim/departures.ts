@@ -68,7 +68,7 @@ export function simulateLeave(context: Context, host: Host, { forMs, wipes, chan
   awaitSuccessors(announce)
 }
 
-/** Reports whether the node has a witness and a successor for each space, and asks its peers for what is missing. */
+/** Reports whether the node has a peer to announce its retirement and a successor for each space, and asks its peers for what is missing. */
 function isConfirmed(host: Host, { machine }: NodeRun, round: number): boolean {
   const { replica, successors, membership } = machine
   if (successors === undefined || membership === undefined) return false
@@ -80,7 +80,7 @@ function isConfirmed(host: Host, { machine }: NodeRun, round: number): boolean {
     host.ask({ kind: 'request-stored', space, vector: dots })
     return true
   })
-  return unconfirmed.length === 0 && successors.witnesses(round).length > 0
+  return unconfirmed.length === 0 && successors.announcers(round).length > 0
 }
 
 /** Checks what `leave` promises: the node's directory can be deleted, even if all diskless nodes end at the same time. */

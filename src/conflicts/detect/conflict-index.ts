@@ -13,7 +13,7 @@ import type { IndexDefinition, SecondaryIndex, TermsChange } from '../../replica
 import type { IndexObserver } from '../../replica/space-indexes.ts'
 import type { Space } from '../../replica/space.ts'
 import { conflictId, type Subject } from '../record/subject.ts'
-import { keysOf, type Reason, type Witness } from '../rules/finding.ts'
+import { keysOf, type Reason, type CitedValue } from '../rules/finding.ts'
 import { DerivedConflict, escalationReasonOf } from '../record/derived-conflict.ts'
 import { ConflictRecord, type RecordedDecision } from '../record/conflict-record.ts'
 import { groupNameOf } from '../record/group-name.ts'
@@ -240,12 +240,12 @@ export class ConflictIndex implements IndexObserver {
   needsRecord(subject: Subject, id: string): boolean {
     const { reasons = none } = this.#evaluator.evaluate(subject, new ConflictRecord(id)).conflict ?? {}
     // Receipts that only the record holds end with it.
-    const isLive = (witness: Witness): boolean => {
-      const entry = this.#space.entry(witness.key)
-      const isRejected = hiddenRejections(entry).some((value) => isSameFieldDot(value, witness))
-      return !isRejected && hasDot(entry.cells(witness.type).get(witness.path), witness)
+    const isLive = (citedValue: CitedValue): boolean => {
+      const entry = this.#space.entry(citedValue.key)
+      const isRejected = hiddenRejections(entry).some((value) => isSameFieldDot(value, citedValue))
+      return !isRejected && hasDot(entry.cells(citedValue.type).get(citedValue.path), citedValue)
     }
-    return reasons.some(({ rule, witnesses }) => rule.kind !== doubleEffect || witnesses.filter(isLive).length > 1)
+    return reasons.some(({ rule, cited }) => rule.kind !== doubleEffect || cited.filter(isLive).length > 1)
   }
 
   /** Returns the sorted ids of the open conflicts that involve an entry. */

@@ -12,7 +12,7 @@ import { summarizeEntry } from '../../crdt/entry-summary.ts'
 import { doc } from '../../crdt/types/doc/doc.ts'
 import { text } from '../../crdt/types/text/text.ts'
 import type { Dot, OriginId } from '../../crdt/version-vector.ts'
-import { byTime, witnessOf, type Reason, type Witness } from '../rules/finding.ts'
+import { byTime, cite, type Reason, type CitedValue } from '../rules/finding.ts'
 import { liveWrites } from '../meaning/load-written-values.ts'
 import { Edits } from '../rules/delta-edits.ts'
 import {
@@ -88,7 +88,7 @@ export class EditCollisions {
       .slice(-limits.conflictCandidates)
       .filter((other) => !isSeen(other) && comparison.collide(other, edit))
       .slice(-maxCollisionsPerTouch)
-      .map((other) => ({ rule, witnesses: [other, edit].sort(byTime).map(editWitness) }))
+      .map((other) => ({ rule, cited: [other, edit].sort(byTime).map(citeEdit) }))
   }
 
   #readLog([origin, from]: Unseen): void {
@@ -147,6 +147,6 @@ function touchesOf(edits: Edits, rule: ConflictRule): readonly Touch[] {
   }
 }
 
-function editWitness(edit: ConcurrentEdit): Witness {
-  return witnessOf(edit.touch, { ...edit, value: edit.touch.value })
+function citeEdit(edit: ConcurrentEdit): CitedValue {
+  return cite(edit.touch, { ...edit, value: edit.touch.value })
 }

@@ -18,7 +18,7 @@ import {
   type Dispute,
   type Finding,
   type Reason,
-  type Witness,
+  type CitedValue,
 } from '../rules/finding.ts'
 import { deletionSide, DerivedConflict } from '../record/derived-conflict.ts'
 import { dotName } from '../../crdt/dot-codec.ts'
@@ -121,7 +121,7 @@ export class Evaluator {
     const keptValues = recorded.filter(isKeptDispute).flatMap((reason) => {
       const rule = this.#ruleInForce(subject, reason)
       return rule !== undefined && isOpen({ ...reason, rule })
-        ? reason.witnesses.filter(({ key }) => key === subject[1])
+        ? reason.cited.filter(({ key }) => key === subject[1])
         : none
     })
     const shown = this.#findInState(subject, keptValues)
@@ -162,13 +162,11 @@ export class Evaluator {
     const heldKeys = [...new Set(holding.flatMap((reason) => reason.heldKeys ?? keysOf([reason])))]
     const safe = heldKeys.length > 0 ? 'hold' : rivalDecisions.safe
     const key = keyOfSubject(subject) ?? keys[0] ?? subject[1]
-    const witnesses = rivals.map((decision) =>
-      winnerOf(key, decision, { did: decisionText(decision.choice), keys: none }),
-    )
-    return [{ rule: { ...plainRule(rivalDecisions), severity, decides, safe }, witnesses, keys, heldKeys }]
+    const cited = rivals.map((decision) => winnerOf(key, decision, { did: decisionText(decision.choice), keys: none }))
+    return [{ rule: { ...plainRule(rivalDecisions), severity, decides, safe }, cited, keys, heldKeys }]
   }
 
-  #findInState(subject: Subject, recorded: readonly Witness[]): StateFindings {
+  #findInState(subject: Subject, recorded: readonly CitedValue[]): StateFindings {
     const [kind, key] = subject
     const nothing = { reasons: none, isContested: false, keys: none, hasPremises: false }
     if (kind === 'report') return nothing
@@ -217,15 +215,15 @@ export class Evaluator {
       return none
     if (reason.isKept === true || kind === stale) return [{ ...reason, rule }]
     if (isBetweenFacts(reason))
-      return reason.witnesses.every((witness) => isLiveValue(this.#space, witness)) ? [{ ...reason, rule }] : none
+      return reason.cited.every((citedValue) => isLiveValue(this.#space, citedValue)) ? [{ ...reason, rule }] : none
     if (kind === meaning && meaningSettings(rule).detector === undefined) return none
     // Other types compact or accumulate their writes, so only a deletion shows that one has no effect any more.
-    const isLive = (witness: Witness): boolean => {
-      if (typeOf(witness.type)?.overwrites === true) return isLiveValue(this.#space, witness)
-      const entry = this.#space.entry(witness.key)
-      return !entry.cells(witness.type).empty && !wasCreatedAfter(entry, witness.time)
+    const isLive = (citedValue: CitedValue): boolean => {
+      if (typeOf(citedValue.type)?.overwrites === true) return isLiveValue(this.#space, citedValue)
+      const entry = this.#space.entry(citedValue.key)
+      return !entry.cells(citedValue.type).empty && !wasCreatedAfter(entry, citedValue.time)
     }
-    const liveWrites = new Set(reason.witnesses.filter(isLive).map(dotName))
+    const liveWrites = new Set(reason.cited.filter(isLive).map(dotName))
     return liveWrites.size > 1 ? [{ ...reason, rule }] : none
   }
 }
@@ -257,16 +255,16 @@ function withDispute(recorded: Reason, disputes: readonly Dispute[] = none): Rea
   if (reason.rule.kind === stale || (reason.isKept === true && recorded.dispute === undefined)) return reason
   const dispute = disputes.find(
     ({ values }) =>
-      values.filter((value) => [value, collided(value)].some((each) => hasDot(reason.witnesses, each))).length > 1,
+      values.filter((value) => [value, collided(value)].some((each) => hasDot(reason.cited, each))).length > 1,
   )
   return { ...reason, ...(dispute && { dispute }) }
 }
 
 /** Reports whether `reason` makes `other` redundant: it has the same rule, and cites at least the same values. */
 function includes(reason: Reason, other: Reason): boolean {
-  const names = new Set(reason.witnesses.map(valueNameOf))
-  const recordable = other.witnesses.slice(-limits.conflictWrites)
-  return reason.rule.name === other.rule.name && recordable.every((witness) => names.has(valueNameOf(witness)))
+  const names = new Set(reason.cited.map(valueNameOf))
+  const recordable = other.cited.slice(-limits.conflictWrites)
+  return reason.rule.name === other.rule.name && recordable.every((citedValue) => names.has(valueNameOf(citedValue)))
 }
 
 /** Reports whether a reason comes from the conflict's record, because the state of the entries cannot show it. */

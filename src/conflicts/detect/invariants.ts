@@ -7,7 +7,7 @@ import type { ChangeSet } from '../../crdt/change-set.ts'
 import type { IndexDefinition, SecondaryIndex, TermsChange } from '../../replica/secondary-index.ts'
 import type { Space } from '../../replica/space.ts'
 import { conflictId, type Subject } from '../record/subject.ts'
-import { distinctWitnesses, isUserKey, type Reason, type Witness } from '../rules/finding.ts'
+import { distinctCited, isUserKey, type Reason, type CitedValue } from '../rules/finding.ts'
 import { ConflictRecord, ConflictRecordWriter, recordType } from '../record/conflict-record.ts'
 import type {
   IndexedState,
@@ -81,8 +81,8 @@ export class Invariants {
         const violation = about && active.invariant.violation(about, this.#stateOf(active))
         if (violation === undefined) return undefined
         const { keys, excess, message: detail } = violation
-        const witnesses = distinctWitnesses(violation.witnesses())
-        return { rule: active.rule, witnesses, keys, detail, ...(excess !== undefined && { excess }) }
+        const cited = distinctCited(violation.cited())
+        return { rule: active.rule, cited, keys, detail, ...(excess !== undefined && { excess }) }
       }
       return this.#space.indexes.guarded(reason) ?? none
     })
@@ -93,14 +93,14 @@ export class Invariants {
     return committedState(this.#space, this.#indexOf(active.definition), erased)
   }
 
-  #erased(active: ActiveInvariant, about: ViolationKey, change: ChangeSet | undefined): readonly Witness[] {
+  #erased(active: ActiveInvariant, about: ViolationKey, change: ChangeSet | undefined): readonly CitedValue[] {
     const space = this.#space
     const id = conflictId(space.id, subjectOf(active, about))
     const { found } =
       change === undefined
         ? ConflictRecord.read(space, id)
         : new ConflictRecord(id, change.cells(space.entry(recordKey(id)), recordType))
-    return found.flatMap(({ rule, witnesses }) => (rule.name === active.rule.name ? witnesses : none))
+    return found.flatMap(({ rule, cited }) => (rule.name === active.rule.name ? cited : none))
   }
 
   /** Adds the receipts that a transaction overwrites or deletes to the records of their conflicts. */
@@ -108,10 +108,9 @@ export class Invariants {
     const { rule, invariant } = active
     for (const entry of entries.values()) {
       const erased = watches(rule, entry.key) ? invariant.erased?.(this.#space.entry(entry.key), entry) : undefined
-      for (const { about, witness } of erased ?? none) {
+      for (const { about, citedValue } of erased ?? none) {
         const writer = new ConflictRecordWriter(change, this.#space, subjectOf(active, about), [entry.key])
-        if (writer.record.list('found').length < limits.conflictWrites)
-          writer.addFinding({ rule, witnesses: [witness] })
+        if (writer.record.list('found').length < limits.conflictWrites) writer.addFinding({ rule, cited: [citedValue] })
       }
     }
   }

@@ -17,7 +17,7 @@ test('a dispute between equal values outlasts the upgrade, and ends with the pic
   const values = liveValues(left.space.entry('k'), record.id).filter((value) => value.path === path)
   const dispute = { key: 'k', type: record.id, path, values, shown: [], hidden: [], dropped: 0 }
   const detail = 'both wrote the same value to n based on one version, so an update may have been lost'
-  const listed = encodeValue([[], [''], reasonsValue([{ rule: plainRule(field), witnesses: values, dispute, detail }])])
+  const listed = encodeValue([[], [''], reasonsValue([{ rule: plainRule(field), cited: values, dispute, detail }])])
   const { rows } = left.layer.index
   for (const row of rows.all()) rows.store(row, { listed })
   left.restart()

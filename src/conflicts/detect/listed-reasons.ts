@@ -117,8 +117,8 @@ export class ListedReasons {
    * Returns a digest of the rules whose change would explain that this finding is gone. That is normally its own rule.
    * But a value that only the record holds may have been copied there for any rule, so then it is all of them.
    */
-  #basisOf({ rule, witnesses }: Reason): string {
-    const isRecorded = witnesses.some(({ isRemoved }) => isRemoved)
+  #basisOf({ rule, cited }: Reason): string {
+    const isRecorded = cited.some(({ isRemoved }) => isRemoved)
     return (isRecorded ? undefined : this.#digests.get(rule)) ?? this.#digestOfAll
   }
 

@@ -22,7 +22,7 @@ import { builtInKinds } from '../rules/all-rules.ts'
 import { deletion } from '../rules/deletion.ts'
 import { digestOfHidden, isObjectMarker, isSameValue } from '../rules/disputes.ts'
 import { field } from '../rules/field.ts'
-import { byTime, collided, keysOf, witnessOf, type Dispute, type Reason, type Witness } from '../rules/finding.ts'
+import { byTime, collided, keysOf, cite, type Dispute, type Reason, type CitedValue } from '../rules/finding.ts'
 import { meaning } from '../rules/meaning.ts'
 import { race } from '../rules/race.ts'
 
@@ -57,19 +57,19 @@ export function spareDisputes(
     const reasons = reasonsByDispute.get(dispute) ?? none
     // Do not move a value to the record if an earlier decision covers it. It would count as accepted there, and be
     // lost.
-    const canRecord = (...witnesses: readonly Witness[]): boolean =>
-      !reasons.some((reason) => conflict.record.accepts({ ...reason, witnesses, isKept: true }))
+    const canRecord = (...cited: readonly CitedValue[]): boolean =>
+      !reasons.some((reason) => conflict.record.accepts({ ...reason, cited, isKept: true }))
     const outliving = canRecord(...dispute.values) ? outlivingValues(entry, dispute, own) : none
     const mayRelieve = outliving.length === 0 && reasons.every(({ rule }) => rule.kind === field)
     const surplus = mayRelieve ? surplusValues(change, entry, dispute).filter((value) => canRecord(value)) : none
     const findings = [
       ...(outliving.length > 0 ? [dispute.values] : none),
-      ...surplus.map((value) => [{ ...witnessOf(value, value), ...(value.isLater && { isLater: true as const }) }]),
+      ...surplus.map((value) => [{ ...cite(value, value), ...(value.isLater && { isLater: true as const }) }]),
     ]
     for (const reason of reasons) {
-      for (const witnesses of findings)
+      for (const cited of findings)
         new ConflictRecordWriter(change, space, conflict.subject, conflict.keys).addFinding(
-          { ...reason, witnesses, isKept: true },
+          { ...reason, cited, isKept: true },
           maxMovedBytes,
         )
     }
@@ -77,7 +77,7 @@ export function spareDisputes(
   }
   const [updated] = conflict.reasonsOf(deletion)
   if (!isDeleted && updated !== undefined && writes.some(hasEffect)) {
-    const newestOfEach = new Map(updated.witnesses.toSorted(byTime).map((update) => [update.agent, update]))
+    const newestOfEach = new Map(updated.cited.toSorted(byTime).map((update) => [update.agent, update]))
     noteInUse(change, entry, [...newestOfEach.values()].sort(byTime))
   }
   const removedPaths = new Set(Array.from(removed, ({ path }) => path))
@@ -139,7 +139,7 @@ function outlivingValues(
   entry: Entry,
   { type, hidden, values }: Dispute,
   writes: readonly CellWrite[],
-): readonly Witness[] {
+): readonly CitedValue[] {
   const sizes = values.map(({ value }) => value?.length ?? 0)
   if (Math.max(...sizes) > limits.conflictValueBytes || sizes.reduce((sum, size) => sum + size) > maxMovedBytes)
     return none
@@ -162,7 +162,11 @@ function outlivingValues(
  * Returns the hidden values to move to the record from a field that keeps colliding. The oldest stays in the entry, and
  * so do those that will expire. A register keeps all its values, because a write with `replaces` may name any of them.
  */
-function surplusValues(change: ChangeSet, entry: Entry, { type, path, hidden, values }: Dispute): readonly Witness[] {
+function surplusValues(
+  change: ChangeSet,
+  entry: Entry,
+  { type, path, hidden, values }: Dispute,
+): readonly CitedValue[] {
   if (type !== record.id || values.some((value) => value.path !== path)) return none
   const siblings = entry.cells(type).get(path)
   if (siblings.length <= maxHiddenInCell + 1 || change.stagedCells > limits.deltaWrites / 4) return none
@@ -178,7 +182,7 @@ function spare(
   entry: Entry,
   dispute: Dispute,
   writes: readonly CellWrite[],
-  recorded: readonly Witness[],
+  recorded: readonly CitedValue[],
 ): void {
   const { type, shown } = dispute
   // If there are too many values, keep the oldest. Acknowledgements and notifications recognize the conflict by them.

@@ -18,7 +18,7 @@ import { isShownDispute } from '../record/conflict-record.ts'
 import { isObjectMarker } from '../rules/disputes.ts'
 import { mayBeContested } from '../rules/entry-state.ts'
 import { field } from '../rules/field.ts'
-import type { Dispute, Reason, Witness } from '../rules/finding.ts'
+import type { Dispute, Reason, CitedValue } from '../rules/finding.ts'
 import { race, rivalDecisions } from '../rules/race.ts'
 import { watches, type ConflictRule } from '../rules/rule-interface.ts'
 import type { Evaluation } from './evaluator.ts'
@@ -53,7 +53,7 @@ function continuationOf(entry: Entry, dispute: Dispute): SteadyField['later'] {
   const { type, path, shown, hidden, values } = dispute
   if (shown[0]?.original === undefined || hidden.slice(limits.conflictWrites).some(({ isRemoved }) => !isRemoved))
     return undefined
-  const isInCell = (value: Witness): boolean => value.path === path && !isObjectMarker(value)
+  const isInCell = (value: CitedValue): boolean => value.path === path && !isObjectMarker(value)
   const live = values.filter(({ isRemoved }) => !isRemoved)
   if (!values.every(isInCell) || entry.cells(type).get(path).length !== live.length) return undefined
   const { picked } = readFieldNotes(entry)

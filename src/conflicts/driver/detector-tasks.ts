@@ -220,9 +220,9 @@ export class Detection {
    * further write to a passage or a fact, so any open report with a write from each of the two sides also counts.
    */
   #isReported(space: Space, rule: ConflictRule, { id, sides }: CandidatePair): boolean {
-    const coversPair = ({ rule: { name }, witnesses }: Reason): boolean =>
+    const coversPair = ({ rule: { name }, cited }: Reason): boolean =>
       name === rule.name &&
-      sides.every(({ key, dots }) => witnesses.some((witness) => witness.key === key && hasDot(dots, witness)))
+      sides.every(({ key, dots }) => cited.some((citedValue) => citedValue.key === key && hasDot(dots, citedValue)))
     const keys = sides.map(({ key }) => key)
     if (isReported(space, rule, id, keys)) return true
     const hasSeveralWrites = sides.some(({ dots }) => dots.length > 1)
@@ -258,7 +258,7 @@ export class Detection {
     // The pair no longer exists, because one of its writes was overwritten while the task waited. There is nothing to
     // score.
     if (pair === undefined) return null
-    const { sides, merged, witnesses } = pair
+    const { sides, merged, cited } = pair
     const about = { event: 'detect', detector, space: space.name, rule: rule.name } as const
     const { score, model, reason } = checkResponse(
       await callDetector({ ...about, sides, ...(merged !== undefined && { merged }) }),
@@ -266,14 +266,14 @@ export class Detection {
     const result = { score, ...(model !== undefined && { model: truncateText(model, limits.ruleNameLength) }) }
     if (score < meaningSettings(rule).threshold) return result
     // A fact that was removed or purged during the call must not reappear in the record of a conflict.
-    if (witnesses?.some((witness) => !isLiveValue(space, witness))) return result
+    if (cited?.some((citedValue) => !isLiveValue(space, citedValue))) return result
     const verdict = { ...result, ...(reason !== undefined && { reason: truncateText(reason, limits.reasonBytes / 4) }) }
     const dots = sides.flatMap((side) => side.dots)
     const report = {
       rule,
       keys,
       dots,
-      witnesses,
+      cited,
       agent: detectorAgent(detector),
       verdict,
     }

@@ -2,7 +2,7 @@
 import { expect, test } from 'vitest'
 import { cluster } from '../../../packages/testing/cluster/index.ts'
 import { limits } from '../../base/limits.ts'
-import { witnessOf } from '../rules/finding.ts'
+import { cite } from '../rules/finding.ts'
 import { ConflictRecordWriter } from '../record/conflict-record.ts'
 import { raised } from '../rules/meaning.ts'
 import { plainRule } from '../rules/rule-interface.ts'
@@ -39,11 +39,11 @@ test('a recorded finding that claims to have concurrent values offers no pick', 
   node.replica.transact(space, { nowMs: Date.now(), agent: 'eve', reason: undefined }, (change) => {
     const cell = { key: 'k', type: register.id, path: rootPath }
     const values = ['ada', 'bob'].map((agent, at) =>
-      witnessOf(cell, { ...change.dot, seq: 100 + at, time: 1, agent, value: Uint8Array.of(at) }),
+      cite(cell, { ...change.dot, seq: 100 + at, time: 1, agent, value: Uint8Array.of(at) }),
     )
     const finding = {
       rule: plainRule(raised),
-      witnesses: values,
+      cited: values,
       dispute: { shown: [], hidden: [], dropped: 0, ...cell, values },
     }
     new ConflictRecordWriter(change, space, ['entry', 'k'], ['k']).addFinding(finding)

@@ -22,7 +22,7 @@ import { meaningSettings, type MeaningSettings } from '../rules/meaning.ts'
 import type { ConflictRule } from '../rules/rule-interface.ts'
 import type * as EditedPassages from './edited-passages.ts'
 import { liveWrites } from './load-written-values.ts'
-import type { Timed, Witness } from '../rules/finding.ts'
+import type { Timed, CitedValue } from '../rules/finding.ts'
 import { reportedId } from './raise-conflict.ts'
 
 const editedPassages: () => typeof EditedPassages = lazyModule(() => import.meta.resolve('./edited-passages.ts'))
@@ -52,7 +52,7 @@ export interface CandidatePair {
   /** The hybrid logical clock time of the newest write in the pair. */
   readonly time: number
   /** For two facts: the values that make them up. */
-  readonly witnesses?: readonly Witness[]
+  readonly cited?: readonly CitedValue[]
 }
 
 /** A live write to a register, record or log. */

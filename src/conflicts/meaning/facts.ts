@@ -15,7 +15,7 @@ import { dotName, plainDot } from '../../crdt/dot-codec.ts'
 import type { DerivedConflict, Side } from '../record/derived-conflict.ts'
 import { fieldNamesOf } from '../../crdt/type-helpers/cell-helpers.ts'
 import { liveValues } from '../rules/entry-state.ts'
-import { byTime, type Witness } from '../rules/finding.ts'
+import { byTime, type CitedValue } from '../rules/finding.ts'
 import { isBetweenFacts } from '../rules/meaning.ts'
 import type { SpaceView } from '../rules/space-view.ts'
 import type { CandidatePair, DetectorSide } from './candidate-pairs.ts'
@@ -37,7 +37,7 @@ export function isFactCell({ fields }: FactFormat, { type, path }: Pick<CellWrit
 interface Fact {
   readonly side: DetectorSide
   /** Oldest first. */
-  readonly values: readonly Witness[]
+  readonly values: readonly CitedValue[]
   readonly time: number
 }
 
@@ -65,10 +65,10 @@ export function pairOfFacts(
     .sort((a, b) => a.time - b.time || compareUtf8(a.side.key, b.side.key))
   if (older === undefined || newer === undefined) return undefined
   const id = reportedId(space, rule, [older.side.key, newer.side.key], [...older.side.dots, ...newer.side.dots])
-  return { id, sides: [older.side, newer.side], time: newer.time, witnesses: [...older.values, ...newer.values] }
+  return { id, sides: [older.side, newer.side], time: newer.time, cited: [...older.values, ...newer.values] }
 }
 
-export function isLiveValue(space: Pick<SpaceView, 'entry'>, value: Witness): boolean {
+export function isLiveValue(space: Pick<SpaceView, 'entry'>, value: CitedValue): boolean {
   return hasDot(space.entry(value.key).cells(value.type).get(value.path), value)
 }
 

@@ -5,7 +5,7 @@ import type { Update } from '../../crdt/types/text/yjs-check.ts'
 import { UnitRanges, editedRanges } from '../../crdt/types/text/yjs-id-ranges.ts'
 import type { EditRanges } from '../../crdt/types/text/yjs-revert.ts'
 import type { Timed } from '../rules/finding.ts'
-import { textUpdatesOf } from '../rules/text-witnesses.ts'
+import { textUpdatesOf } from '../rules/cited-edits.ts'
 
 export interface TextEdit extends Timed, EditRanges {
   readonly agent: string

@@ -8,7 +8,7 @@ import { text } from '../../crdt/types/text/text.ts'
 import { isEdit } from '../rules/document.ts'
 import { rebuildDeltas, type LiveCell } from '../rules/delta-edits.ts'
 import type { SpaceView } from '../rules/space-view.ts'
-import { byTime, cellNameOf, type Witness } from '../rules/finding.ts'
+import { byTime, cellNameOf, type CitedValue } from '../rules/finding.ts'
 
 export type WriteSource = Pick<SpaceView, 'entry' | 'delta'>
 
@@ -51,13 +51,13 @@ export function writeAt(source: WriteSource, dot: Dot, keys: readonly string[]):
 export function loggedWrite(
   source: WriteSource,
   dot: Dot,
-  cell: Pick<Witness, 'key' | 'type' | 'path'>,
+  cell: Pick<CitedValue, 'key' | 'type' | 'path'>,
 ): CellWrite | undefined {
   return source.delta(dot)?.writes.find((write) => cellNameOf(write) === cellNameOf(cell))
 }
 
-/** Returns the value of a witness from its entry or the log, if either still has it. */
-export function writtenValue(source: WriteSource, witness: Witness): Uint8Array | undefined {
-  const live = source.entry(witness.key).cells(witness.type).get(witness.path)
-  return (live.find((sibling) => sameDot(sibling, witness)) ?? loggedWrite(source, witness, witness))?.value
+/** Returns the content of a cited value from its entry or the log, if either still has it. */
+export function writtenValue(source: WriteSource, citedValue: CitedValue): Uint8Array | undefined {
+  const live = source.entry(citedValue.key).cells(citedValue.type).get(citedValue.path)
+  return (live.find((sibling) => sameDot(sibling, citedValue)) ?? loggedWrite(source, citedValue, citedValue))?.value
 }

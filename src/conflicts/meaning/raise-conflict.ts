@@ -15,8 +15,8 @@ import type { Dot } from '../../crdt/version-vector.ts'
 import type { Committed, Replica } from '../../replica/replica.ts'
 import type { Space } from '../../replica/space.ts'
 import { conflictId, type Subject } from '../record/subject.ts'
-import { witnessOf, type Reason, type Witness } from '../rules/finding.ts'
-import { textWitnesses } from '../rules/text.ts'
+import { cite, type Reason, type CitedValue } from '../rules/finding.ts'
+import { citedEdits } from '../rules/text.ts'
 import { dotName, plainDot } from '../../crdt/dot-codec.ts'
 import { ConflictRecord, ConflictRecordWriter, findingPath } from '../record/conflict-record.ts'
 import { addVerdict, takesVerdict, type VerdictInput } from '../record/verdicts.ts'
@@ -33,7 +33,7 @@ export interface ContradictionReport {
   /** The writes that contradict each other. The default is the newest live writes of each entry. */
   readonly dots: readonly Dot[] | undefined
   /** The values in dispute. The default is everything that `dots` wrote to the entries. */
-  readonly witnesses?: readonly Witness[] | undefined
+  readonly cited?: readonly CitedValue[] | undefined
   readonly agent: string
   readonly verdict: VerdictInput
 }
@@ -50,7 +50,7 @@ function subjectOfReport(report: string, keys: readonly string[]): Subject {
 /** Reports whether a report is on record, open or decided. */
 export function isReported(space: Space, rule: ConflictRule, report: string, keys: readonly string[]): boolean {
   const record = ConflictRecord.read(space, conflictId(space.id, subjectOfReport(report, keys)))
-  const reason = { rule, mark: report, witnesses: none }
+  const reason = { rule, mark: report, cited: none }
   return record.get(findingPath(reason)).length > 0 || record.accepts(reason)
 }
 
@@ -88,37 +88,37 @@ function reasonOf(space: Space, report: ContradictionReport): Reason & { readonl
   const perEntry = limits.conflictWrites / limits.raisedKeys
   const dots = report.dots ?? keys.flatMap((key) => liveWrites(space.entry(key)).slice(-perEntry).map(plainDot))
   const mark = reportedId(space.id, rule.name, keys, dots)
-  if (report.witnesses !== undefined) return { rule, keys, witnesses: report.witnesses, mark }
-  const byWrite = dots.map((dot) => witnessesAt(ruleView(space), dot, keys))
-  const untouched = keys.find((key) => !byWrite.flat().some((witness) => witness.key === key))
+  if (report.cited !== undefined) return { rule, keys, cited: report.cited, mark }
+  const byWrite = dots.map((dot) => citeWrite(ruleView(space), dot, keys))
+  const untouched = keys.find((key) => !byWrite.flat().some((citedValue) => citedValue.key === key))
   if (untouched !== undefined) {
     const problem = report.dots === undefined ? 'does not exist' : 'must be changed by one of the dots'
     throw new SkeinError('not_found', `raise: entry ${untouched} ${problem}`, { key: untouched })
   }
   // The record keeps a limited number of values, so each write gets an equal share.
-  const witnesses = byWrite.flatMap((all) => all.slice(0, Math.max(1, Math.floor(limits.conflictWrites / dots.length))))
-  return { rule, keys, witnesses, mark }
+  const cited = byWrite.flatMap((all) => all.slice(0, Math.max(1, Math.floor(limits.conflictWrites / dots.length))))
+  return { rule, keys, cited, mark }
 }
 
-function witnessesAt(source: WriteSource, dot: Dot, keys: readonly string[]): readonly Witness[] {
+function citeWrite(source: WriteSource, dot: Dot, keys: readonly string[]): readonly CitedValue[] {
   const delta = writeAt(source, dot, keys)
-  const witnesses = delta === undefined ? none : keys.flatMap((key) => changesOf(delta, key))
-  if (witnesses.length > 0) return witnesses
+  const cited = delta === undefined ? none : keys.flatMap((key) => changesOf(delta, key))
+  if (cited.length > 0) return cited
   // Use the same error whether the dot is unknown or wrote to other entries, so that the caller learns nothing about
   // writes to other entries.
   const message = `raise: ${dotName(dot)} must be a write to one of the entries, and must still be known to this node`
   throw new SkeinError('not_found', message, { dot: dotName(dot) })
 }
 
-function changesOf(delta: Delta, key: string): readonly Witness[] {
+function changesOf(delta: Delta, key: string): readonly CitedValue[] {
   const writes = delta.writes.filter(
     (write) => write.key === key && write.type !== notesTypeId && !isReservedField(write),
   )
-  if (writes.some(({ type }) => type === text.id)) return [textWitnesses().textWitness(key, delta)]
+  if (writes.some(({ type }) => type === text.id)) return [citedEdits().citeTextEdit(key, delta)]
   const deletions = writes.length > 0 ? none : delta.clears.filter((clear) => clear.key === key)
   return [
-    ...writes.map((write) => witnessOf(write, { ...delta, value: write.value })),
-    ...deletions.map(({ type }) => witnessOf({ key, type, path: rootPath }, { ...delta, value: undefined })),
+    ...writes.map((write) => cite(write, { ...delta, value: write.value })),
+    ...deletions.map(({ type }) => cite({ key, type, path: rootPath }, { ...delta, value: undefined })),
   ]
 }
 

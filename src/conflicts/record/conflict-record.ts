@@ -42,11 +42,11 @@ import { conflictId, parseSubject, type Subject } from './subject.ts'
 import {
   byTime,
   collided,
-  distinctWitnesses,
+  distinctCited,
   isUserKey,
   keysOf,
   valueNameOf,
-  witnessOf,
+  cite,
   type Reason,
   type Timed,
 } from '../rules/finding.ts'
@@ -233,14 +233,14 @@ export class ConflictRecord {
 
   /** Reports whether a decision has accepted a finding, which then opens no conflict. */
   accepts(reason: Reason, decisions: readonly RecordedDecision[] = this.decisions): boolean {
-    const { excess, witnesses } = reason
+    const { excess, cited } = reason
     const name = decisions.length === 0 ? '' : acceptanceName(reason)
     return decisions.some((decision) => {
       if (!decision.accepted.has(name)) return false
       // A pick takes effect through its note in the entry, which a concurrent write can cancel. The record must not go
       // on accepting the values then.
       if (isShownDispute(reason) && (decision.choice.kind === 'pick' || !wasInDispute(reason, decision))) return false
-      const unseen = witnesses.filter((each) => !covers(decision.seen, each) && !covers(decision.seen, collided(each)))
+      const unseen = cited.filter((each) => !covers(decision.seen, each) && !covers(decision.seen, collided(each)))
       if (excess === undefined) return unseen.length === 0
       // One node can only reduce the excess of a bound. Writes on several nodes may be a new violation.
       return excess <= decision.excess && new Set(unseen.map(({ origin }) => origin)).size < 2
@@ -252,9 +252,9 @@ export class ConflictRecord {
    * `time` or later counts, because the problem may have come back since anything earlier.
    */
   hasEnded(reason: Reason, time = 0): boolean {
-    const witnesses = reason.witnesses.map((value) => witnessOf(value, value))
+    const cited = reason.cited.map((value) => cite(value, value))
     return this.accepts(
-      { ...reason, witnesses, isKept: true },
+      { ...reason, cited, isKept: true },
       this.decisions.filter((decision) => decision.isEnding && decision.time >= time),
     )
   }
@@ -294,7 +294,7 @@ function wasInDispute(reason: Reason, { accepted, namesFields, reasons }: Record
 function withoutRepeatedEndings(decisions: readonly RecordedDecision[]): readonly RecordedDecision[] {
   if (decisions.length < 2) return decisions
   const namesOf = ({ reasons }: RecordedDecision): readonly string[] =>
-    reasons.flatMap(({ rule, witnesses }) => witnesses.map((value) => `${rule.name} ${valueNameOf(collided(value))}`))
+    reasons.flatMap(({ rule, cited }) => cited.map((value) => `${rule.name} ${valueNameOf(collided(value))}`))
   const named = decisions.map((decision) => ({ decision, names: new Set(namesOf(decision)) }))
   const known = new Set<string>()
   return named
@@ -434,7 +434,7 @@ export class ConflictRecordWriter {
 
   #putDecision(time: number, conflict: DerivedConflict, accepted: readonly Reason[], fields: Fields): void {
     const { record } = this
-    const values = accepted.flatMap(({ witnesses }) => [...witnesses, ...witnesses.map(collided)])
+    const values = accepted.flatMap(({ cited }) => [...cited, ...cited.map(collided)])
     const seen = vectorOf(values)
     const follows = vectorOf(record.decisions)
     // A decision covers all that its node has from these origins. The effect of an ordinary write is recorded some time
@@ -471,8 +471,8 @@ export class ConflictRecordWriter {
   }
 }
 
-export function findingPath({ rule, mark, witnesses, dispute, isKept }: Reason): Path {
-  const names = distinctWitnesses(witnesses).map((each) => [dotName(each), each.key])
+export function findingPath({ rule, mark, cited, dispute, isKept }: Reason): Path {
+  const names = distinctCited(cited).map((each) => [dotName(each), each.key])
   if (isKept === true) return recordPath('found', digestOf([rule.name, names, fieldNamesOf(dispute?.path ?? rootPath)]))
   return recordPath('found', mark ?? digestOf([rule.name, names]))
 }

@@ -37,7 +37,7 @@ import type { Choice } from './choice.ts'
 import { deletedSpace } from '../rules/deleted-space.ts'
 import { notesTypeId } from '../../crdt/crdt-type-interface.ts'
 import { conflictId, type Subject } from './subject.ts'
-import { byTime, withoutValue, witnessOf } from '../rules/finding.ts'
+import { byTime, withoutValue, cite } from '../rules/finding.ts'
 import { ConflictRecordWriter } from './conflict-record.ts'
 import { plainRule } from '../rules/rule-interface.ts'
 
@@ -132,11 +132,11 @@ export function rescue(replica: Replica, deleted: Space, values: readonly Rescue
         change.repair(entry, cellKey(systemTypes.rescued, pathTo(rescued, 'value')), noSiblings, value, 0)
       }
       const write = { ...change.dot, time: change.time, agent }
-      const witnesses = fresh.map(({ key, name, value }) => {
-        const witness = witnessOf({ key, type: name.charCodeAt(0), path: name.slice(1) }, { ...write, value })
-        return documentTypes.includes(witness.type) ? withoutValue(witness) : witness
+      const cited = fresh.map(({ key, name, value }) => {
+        const citedValue = cite({ key, type: name.charCodeAt(0), path: name.slice(1) }, { ...write, value })
+        return documentTypes.includes(citedValue.type) ? withoutValue(citedValue) : citedValue
       })
-      new ConflictRecordWriter(change, space, subject, none).addFinding({ rule: plainRule(deletedSpace), witnesses })
+      new ConflictRecordWriter(change, space, subject, none).addFinding({ rule: plainRule(deletedSpace), cited })
     })
   }
 }

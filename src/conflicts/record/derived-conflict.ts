@@ -26,8 +26,8 @@ import { question } from '../rules/task-escalation.ts'
 import type { Subject } from './subject.ts'
 import {
   byTime,
-  type Witness,
-  distinctWitnesses,
+  type CitedValue,
+  distinctCited,
   cellNameOf,
   type Dispute,
   type Reason,
@@ -47,9 +47,9 @@ export interface Side {
   readonly name: string
   readonly agent: string | undefined
   /** Oldest first. */
-  readonly values: readonly Witness[]
+  readonly values: readonly CitedValue[]
   /** Its conditional writes or decisions that have raced, oldest first. */
-  readonly wins: readonly Witness[]
+  readonly wins: readonly CitedValue[]
 }
 
 export const deletionSide: Side = { name: 'deletion', agent: undefined, values: none, wins: none }
@@ -57,7 +57,7 @@ export const deletionSide: Side = { name: 'deletion', agent: undefined, values: 
 const writesOfSides = new WeakMap<Side, ReadonlySet<string>>()
 
 /** Reports whether a value is one of a side's, in constant time. */
-export function isOnSide(side: Side, value: Witness): boolean {
+export function isOnSide(side: Side, value: CitedValue): boolean {
   if (!writesOfSides.has(side)) writesOfSides.set(side, new Set(side.values.map(valueNameOf)))
   return writesOfSides.get(side)?.has(valueNameOf(value)) === true
 }
@@ -76,7 +76,7 @@ export class DerivedConflict {
   readonly keys: readonly string[]
   /** The version of the rules under which an open conflict was found. */
   readonly #rulesVersion: number
-  #witnesses: readonly Witness[] | undefined
+  #cited: readonly CitedValue[] | undefined
   #disputes: readonly Dispute[] | undefined
   #sides: readonly Side[] | undefined
 
@@ -118,8 +118,8 @@ export class DerivedConflict {
     return this.reasons.filter(({ rule, isKept }) => rule.kind === kind && isKept !== true)
   }
 
-  get witnesses(): readonly Witness[] {
-    return (this.#witnesses ??= distinctWitnesses(this.reasons.flatMap(({ witnesses }) => witnesses)))
+  get cited(): readonly CitedValue[] {
+    return (this.#cited ??= distinctCited(this.reasons.flatMap(({ cited }) => cited)))
   }
 
   get disputes(): readonly Dispute[] {
@@ -195,8 +195,8 @@ export class DerivedConflict {
     if (this.state === 'closed') return false
     // Contradicting decisions on a task escalate that task again, so they appear among the values that its conflict
     // cites.
-    const isRival = (witness: Witness): boolean => hasDot(this.record.rivalDecisions, witness)
-    return this.reasonsOf(rivalDecisions).length > 0 || this.witnesses.some(isRival)
+    const isRival = (citedValue: CitedValue): boolean => hasDot(this.record.rivalDecisions, citedValue)
+    return this.reasonsOf(rivalDecisions).length > 0 || this.cited.some(isRival)
   }
 
   /**
@@ -204,24 +204,24 @@ export class DerivedConflict {
    * entries too.
    */
   get hasUnpickableRace(): boolean {
-    const winners = this.reasons.flatMap(({ rule, witnesses }) => (rule.kind === race ? witnesses : none))
+    const winners = this.reasons.flatMap(({ rule, cited }) => (rule.kind === race ? cited : none))
     return winners.length > 0 && (this.disputes.length === 0 || winners.map(deedOf).some(spansEntries))
   }
 }
 
-function marksOf({ mark, witnesses }: Reason): readonly string[] {
-  return mark === undefined ? witnesses.map(collided).sort(byTime).map(dotName) : [mark]
+function marksOf({ mark, cited }: Reason): readonly string[] {
+  return mark === undefined ? cited.map(collided).sort(byTime).map(dotName) : [mark]
 }
 
 /**
  * Groups the disputed values by agent. An agent that contradicts itself, such as one name that is used on two nodes, is
  * split by origin, and if necessary by write. Each of two facts is one side, whoever wrote it.
  */
-function sidesOf({ reasons, witnesses }: DerivedConflict): readonly Side[] {
-  const asCollided = (value: Witness): Witness => ({ ...value, ...value.original })
-  const splits = new Map<string, (witness: Witness) => string>()
-  const hasSeveralAgents = new Set(witnesses.map((each) => collided(each).agent)).size > 1
-  for (const { rule, dispute, witnesses: values } of reasons) {
+function sidesOf({ reasons, cited }: DerivedConflict): readonly Side[] {
+  const asCollided = (value: CitedValue): CitedValue => ({ ...value, ...value.original })
+  const splits = new Map<string, (citedValue: CitedValue) => string>()
+  const hasSeveralAgents = new Set(cited.map((each) => collided(each).agent)).size > 1
+  for (const { rule, dispute, cited: values } of reasons) {
     for (const [agent, own] of Map.groupBy(values.map(asCollided), (value) => value.agent)) {
       // Copies of one value are no contradiction.
       const differs = own.some(({ value }) => !isSameValue(value, own[0]?.value))
@@ -245,14 +245,14 @@ function sidesOf({ reasons, witnesses }: DerivedConflict): readonly Side[] {
     }
   }
   const hasFacts = reasons.some(isBetweenFacts)
-  const groups = Map.groupBy(witnesses, (each) => {
+  const groups = Map.groupBy(cited, (each) => {
     const original = collided(each)
     return hasFacts ? each.key : `${original.agent}\u0000${splits.get(original.agent)?.(original) ?? ''}`
   })
   const hasDeletion = reasons.some(({ rule }) => rule.kind.hasDeletionSide === true)
   const sides: Side[] = Array.from(groups.values(), (all) => {
     const [values, wins] = [all.filter((each) => !isWinner(each)), all.filter(isWinner)]
-    return { values, wins, last: (values.map(collided).sort(byTime).at(-1) ?? wins.at(-1)) as Witness }
+    return { values, wins, last: (values.map(collided).sort(byTime).at(-1) ?? wins.at(-1)) as CitedValue }
   })
     // A conditional deletion is already listed as `deletionSide`, so its author is not listed again.
     .filter(({ last }) => !(hasDeletion && isWinner(last) && deedOf(last).did === deletedText))

@@ -4,7 +4,7 @@ import { encodeValue } from '../../base/encoding/encode-value.ts'
 import { binaryString, fromBinaryString, utf8Length } from '../../base/encoding/bytes.ts'
 import { asFields, asList, isNonNegativeInteger, type Value } from '../../base/encoding/value.ts'
 import { limits } from '../../base/limits.ts'
-import { isUserKey, keysOf, withoutValue, type Reason, type Witness } from '../rules/finding.ts'
+import { isUserKey, keysOf, withoutValue, type Reason, type CitedValue } from '../rules/finding.ts'
 import { dotOf, parseDots } from '../../crdt/dot-codec.ts'
 import { builtInKinds, ruleKinds } from '../rules/all-rules.ts'
 import { deciders, plainRule, safeOutcomes, severities, type ConflictRule } from '../rules/rule-interface.ts'
@@ -12,24 +12,26 @@ import { deciders, plainRule, safeOutcomes, severities, type ConflictRule } from
 /** Bytes of keys, paths and values that one cell of a record holds: half of `limits.valueBytes`. */
 const maxEvidenceBytes = 131_072
 /** Upper bound on the encoded size of a cited value, apart from its key, path and content. */
-const witnessOverheadBytes = 400
+const citedOverheadBytes = 400
 /** How many of the entries involved are stored by key. Each cited value also has its own key. */
 const maxFurtherKeys = 16
 /** Origins that the version of a premise records. It only serves to show what was read. */
 const maxPremiseOrigins = 16
 /** The hidden values of a field, and the visible one. */
-const maxWitnesses = limits.conflictWrites + 1
+const maxCited = limits.conflictWrites + 1
 
 /** Encodes as much of the evidence as fits into one cell, which is at least one value. */
 export function reasonsValue(reasons: readonly Reason[], maxValueBytes: number = limits.conflictValueBytes): Value {
   let leftBytes = maxEvidenceBytes
   const fits = (sizeBytes: number): boolean => (leftBytes -= sizeBytes) >= 0
-  const encode = (witness: Witness): Value[] => {
-    const isLong = (witness.value?.length ?? 0) > Math.min(maxValueBytes, leftBytes / 2)
-    const { origin, seq, time, agent, key, type, path, value, omittedBytes } = isLong ? withoutValue(witness) : witness
-    if (!fits(witnessOverheadBytes + utf8Length(key) + path.length + (value?.length ?? 0))) return []
-    const { isLater } = witness
-    const [original] = witness.original === undefined ? none : encode(witness.original)
+  const encode = (citedValue: CitedValue): Value[] => {
+    const isLong = (citedValue.value?.length ?? 0) > Math.min(maxValueBytes, leftBytes / 2)
+    const { origin, seq, time, agent, key, type, path, value, omittedBytes } = isLong
+      ? withoutValue(citedValue)
+      : citedValue
+    if (!fits(citedOverheadBytes + utf8Length(key) + path.length + (value?.length ?? 0))) return []
+    const { isLater } = citedValue
+    const [original] = citedValue.original === undefined ? none : encode(citedValue.original)
     const more = {
       ...(isLater && { isLater }),
       ...(original && { original }),
@@ -42,8 +44,8 @@ export function reasonsValue(reasons: readonly Reason[], maxValueBytes: number =
     const keys = keysOf([reason]).slice(0, maxFurtherKeys)
     const read = premise && [premise.key, Array.from(premise.read).slice(0, maxPremiseOrigins)]
     const sizeBytes = utf8Length(keys.join('') + (detail ?? '')) + (read === undefined ? 0 : encodeValue(read).length)
-    if (!fits(witnessOverheadBytes + sizeBytes)) return []
-    const witnesses = reason.witnesses.slice(-maxWitnesses).flatMap(encode)
+    if (!fits(citedOverheadBytes + sizeBytes)) return []
+    const cited = reason.cited.slice(-maxCited).flatMap(encode)
     const { name, kind, severity, safe, decides } = rule
     const optional = {
       ...(detail && { detail }),
@@ -54,7 +56,8 @@ export function reasonsValue(reasons: readonly Reason[], maxValueBytes: number =
       ...(heldKeys && { heldKeys }),
       ...(isKept && { isKept }),
     }
-    return [{ rule: name, kind: kind.name, severity, safe, decides, keys, witnesses, ...optional }]
+    // The stored name of `cited` is part of the frozen format.
+    return [{ rule: name, kind: kind.name, severity, safe, decides, keys, witnesses: cited, ...optional }]
   })
 }
 
@@ -71,16 +74,16 @@ export function parseReasons(value: Value | undefined): Reason[] {
       safe: safeOutcomes.find((safe) => safe === fields['safe']) ?? kind.safe,
       decides: deciders.find((decider) => decider === fields['decides']) ?? kind.decides,
     }
-    const witnesses = asList(fields['witnesses']).flatMap((witness) => parseWitness(witness))
+    const cited = asList(fields['witnesses']).flatMap((citedValue) => parseCited(citedValue))
     const [premise, read] = asList(fields['premise'])
     return [
       {
         rule,
-        witnesses,
-        keys: [...new Set([...asList(fields['keys']).filter(isUserKey), ...witnesses.map(({ key }) => key)])],
+        cited,
+        keys: [...new Set([...asList(fields['keys']).filter(isUserKey), ...cited.map(({ key }) => key)])],
         ...(typeof detail === 'string' && { detail }),
         ...(typeof mark === 'string' && { mark }),
-        ...(fields['isDispute'] === true && recordedDispute(witnesses, fields['dropped'])),
+        ...(fields['isDispute'] === true && recordedDispute(cited, fields['dropped'])),
         ...(isUserKey(premise) && {
           premise: { key: premise, read: new Map(parseDots(read).map(({ origin, seq }) => [origin, seq])) },
         }),
@@ -92,7 +95,7 @@ export function parseReasons(value: Value | undefined): Reason[] {
 }
 
 /** The record does not say which of the values a read showed. */
-function recordedDispute(values: readonly Witness[], dropped: Value | undefined): Pick<Reason, 'dispute'> {
+function recordedDispute(values: readonly CitedValue[], dropped: Value | undefined): Pick<Reason, 'dispute'> {
   // The path of a field sorts before those inside it.
   const [outermost] = values.toSorted((a, b) => (a.path < b.path ? -1 : 1))
   if (outermost === undefined) return {}
@@ -110,7 +113,7 @@ function recordedDispute(values: readonly Witness[], dropped: Value | undefined)
   }
 }
 
-function parseWitness(item: Value | undefined, isOriginal: boolean = false): Witness[] {
+function parseCited(item: Value | undefined, isOriginal: boolean = false): CitedValue[] {
   const [origin, seq, time, agent, key, type, path, stored, more] = asList(item)
   const dot = dotOf(origin, seq)
   if (dot === undefined || !isNonNegativeInteger(time) || typeof agent !== 'string' || !isUserKey(key)) return []
@@ -118,8 +121,8 @@ function parseWitness(item: Value | undefined, isOriginal: boolean = false): Wit
   const value = stored instanceof Uint8Array ? stored : undefined
   const omittedBytes = isNonNegativeInteger(stored) ? stored : 0
   const { isLater, original: encoded } = asFields(more)
-  const [original] = isOriginal ? none : parseWitness(encoded, true)
-  const optional: Partial<Witness> = {
+  const [original] = isOriginal ? none : parseCited(encoded, true)
+  const optional: Partial<CitedValue> = {
     ...(isLater === true && { isLater }),
     ...(original && { original }),
   }

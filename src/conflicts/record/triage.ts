@@ -138,7 +138,7 @@ function listProposals(conflict: DerivedConflict, isCurrent: TriageInputs['isCur
       const hasSameValues = (): boolean =>
         choice.operations === undefined &&
         attributed.value['signature'] === conflict.signature &&
-        !conflict.witnesses.some(({ isLater }) => isLater)
+        !conflict.cited.some(({ isLater }) => isLater)
       const holds = (): boolean => isCurrent(choice, revision) || (!revision.includes('.') && hasSameValues())
       return [
         {

@@ -304,7 +304,7 @@ export class ConflictJobs {
     const { index, decisions } = this.#config.conflicts(space)
     const conflict = index.read(id)
     if (conflict === undefined) return undefined
-    if (!this.#isCurrent(space, timeToMs(conflict.witnesses.at(-1)?.time ?? 0), nowMs)) return nowMs + tickMs
+    if (!this.#isCurrent(space, timeToMs(conflict.cited.at(-1)?.time ?? 0), nowMs)) return nowMs + tickMs
     const revision = decisions.revision(conflict)
     const triage = decisions.triage(conflict, wallMs, revision)
     const step = decisions.step(conflict, triage)

@@ -72,12 +72,12 @@ function setLeaves(value: Value, path: readonly string[]): readonly Operation[] 
 /** Returns the operations that give an entry of the conflict a corrected value. `null` deletes all but a register. */
 export function correctionOf(
   space: Pick<SpaceView, 'entry'>,
-  { witnesses }: DerivedConflict,
+  { cited }: DerivedConflict,
   key: string,
   value: Value,
 ): readonly EntryOperation[] {
   const entry = space.entry(key)
-  const id = entry.types().at(-1) ?? witnesses.find((witness) => witness.key === key && !isWinner(witness))?.type
+  const id = entry.types().at(-1) ?? cited.find((citedValue) => citedValue.key === key && !isWinner(citedValue))?.type
   const type: CrdtType = id !== undefined ? typeOrUnknown(id) : value === null || isObject(value) ? record : register
   if (value === null && type !== register) return [{ key, op: 'delete' }]
   const correction = corrections[type.name]

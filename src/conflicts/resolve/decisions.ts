@@ -7,7 +7,7 @@ import { timeToMs } from '../../crdt/hybrid-clock.ts'
 import type { Committed, Replica, WriteOptions } from '../../replica/replica.ts'
 import type { Space } from '../../replica/space.ts'
 import { decideTask } from '../../tasks/decisions.ts'
-import type { Witness } from '../rules/finding.ts'
+import type { CitedValue } from '../rules/finding.ts'
 import { deletionSide, type DerivedConflict } from '../record/derived-conflict.ts'
 import type { ConflictIndex } from '../detect/conflict-index.ts'
 import { spareDisputes } from '../detect/spare-disputes.ts'
@@ -86,9 +86,8 @@ export class Decisions {
 
   /** Returns what operators and agents are doing about a conflict, and when it is due. */
   triage(conflict: DerivedConflict, nowMs: number, revision: string = this.revision(conflict)): TriageState {
-    const { id, state, witnesses, record: stored } = conflict
-    const raisedAt =
-      state === 'open' ? this.#index.rows.get(id)?.sinceMs || nowMs : timeToMs(witnesses.at(-1)?.time ?? 0)
+    const { id, state, cited, record: stored } = conflict
+    const raisedAt = state === 'open' ? this.#index.rows.get(id)?.sinceMs || nowMs : timeToMs(cited.at(-1)?.time ?? 0)
     const triage = readTriageState(conflict, {
       isCurrent: (choice, seen) => isCurrent(this.#view, conflict, choice, seen, revision),
       raisedAt: Math.floor(raisedAt),
@@ -133,12 +132,12 @@ export class Decisions {
     return this.#rules.set.rules.some((rule) => {
       if (rule.decides !== 'person' || except.includes(rule.name)) return false
       const { invariant } = this.#index.invariants.active.find((active) => active.rule === rule) ?? {}
-      const reads = ({ key, type, path }: Witness): boolean =>
+      const reads = ({ key, type, path }: CitedValue): boolean =>
         watches(rule, key) &&
         (invariant?.partOf(cellKey(type, path)) !== undefined || rule.kind.readsCell?.(type, path, rule) === true)
       const readsAny =
         rule.kind === textOverlap || rule.kind.readsCell !== undefined || (invariant ?? rule.kind.edits) !== undefined
-      return isWholeEntry ? readsAny && conflict.keys.some((key) => watches(rule, key)) : conflict.witnesses.some(reads)
+      return isWholeEntry ? readsAny && conflict.keys.some((key) => watches(rule, key)) : conflict.cited.some(reads)
     })
   }
 

@@ -128,7 +128,7 @@ function applies({ resolution, rules, severities: allowed, prefix }: Policy, con
  */
 function mayDecide(conflict: DerivedConflict, approvers: readonly string[]): boolean {
   const decisions = conflict.record.decisions.filter(
-    (decision) => hasDot(conflict.witnesses, decision) || (!decision.isEnding && conflict.hasAnyOf(decision.marks)),
+    (decision) => hasDot(conflict.cited, decision) || (!decision.isEnding && conflict.hasAnyOf(decision.marks)),
   )
   return !conflict.isContradictory && !decisions.some(({ agent }) => includesAgent(approvers, agent))
 }

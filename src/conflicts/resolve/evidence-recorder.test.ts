@@ -263,7 +263,7 @@ test.each([
   third.step()
   history.exchange()
   const { decisions } = ConflictRecord.read(left.space, left.recordIds()[0] as string)
-  const values = decisions.flatMap(({ reasons }) => reasons.flatMap(({ witnesses }) => witnesses))
+  const values = decisions.flatMap(({ reasons }) => reasons.flatMap(({ cited }) => cited))
   expect(new Set(values.map(({ value }) => value?.[0]))).toEqual(new Set([1, 2, 3, 4]))
 })
 

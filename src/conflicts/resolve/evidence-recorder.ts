@@ -31,7 +31,7 @@ import type { RuleSet } from '../rule-set.ts'
 import { race } from '../rules/race.ts'
 import { recordIdOf, recordKey } from '../system-keys.ts'
 import { guardedKeys } from '../rules/double-claim.ts'
-import { collided, keysOf, type Reason, type Witness } from '../rules/finding.ts'
+import { collided, keysOf, type Reason, type CitedValue } from '../rules/finding.ts'
 import { ruleView } from '../rules/space-view.ts'
 import { tryWrite } from './conflict-jobs.ts'
 
@@ -157,11 +157,11 @@ export class EvidenceRecorder {
   /** A record that was written concurrently with a purge survives it, as when an entry is deleted and then purged. */
   #purgeRecordsAgain(nowMs: number): void {
     for (const [name, { keys, upTo }] of firstItems(this.#purges, limits.conflictsPerDelta)) {
-      const isPurged = (value: Witness): boolean => keys.includes(value.key) && covers(upTo, collided(value))
+      const isPurged = (value: CitedValue): boolean => keys.includes(value.key) && covers(upTo, collided(value))
       for (const id of keys.flatMap((key) => recordIdOf(key) ?? none)) {
         const { found, decisions } = ConflictRecord.read(this.#space, id)
         const reasons = [...found, ...decisions.flatMap((decision) => decision.reasons)]
-        if (reasons.some(({ witnesses }) => witnesses.some(isPurged)))
+        if (reasons.some(({ cited }) => cited.some(isPurged)))
           beginPurge(this.#replica, this.#space, recordKey(id), none, { nowMs, agent: systemAgent, reason: 'purged' })
       }
       this.#purges.delete(name)
@@ -241,12 +241,12 @@ export class EvidenceRecorder {
   /** Takes the values that were not remembered from the entries or the log. */
   #withValues(reason: Reason): Reason {
     const view = ruleView(this.#space)
-    const withValue = (witness: Witness): Witness => {
-      const isKnown = witness.value !== undefined || typeOf(witness.type)?.isDocument === true
-      const value = isKnown ? undefined : writtenValue(view, witness)
-      return value === undefined ? witness : { ...witness, value, omittedBytes: 0 }
+    const withValue = (citedValue: CitedValue): CitedValue => {
+      const isKnown = citedValue.value !== undefined || typeOf(citedValue.type)?.isDocument === true
+      const value = isKnown ? undefined : writtenValue(view, citedValue)
+      return value === undefined ? citedValue : { ...citedValue, value, omittedBytes: 0 }
     }
-    return { ...reason, witnesses: reason.witnesses.map(withValue) }
+    return { ...reason, cited: reason.cited.map(withValue) }
   }
 }
 

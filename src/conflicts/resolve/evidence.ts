@@ -30,11 +30,11 @@ import {
   byTime,
   cellNameOf,
   collided,
-  distinctWitnesses,
+  distinctCited,
   keysOf,
   valueNameOf,
   type Reason,
-  type Witness,
+  type CitedValue,
 } from '../rules/finding.ts'
 import { deletionSide, type DerivedConflict, type Side, escalationReasonOf } from '../record/derived-conflict.ts'
 import { dotName, plainDot } from '../../crdt/dot-codec.ts'
@@ -284,17 +284,17 @@ export function buildEvidence(
  */
 function describeDecisions(space: SpaceView, derived: DerivedConflict, hasDetails: boolean): DecisionEvidence[] {
   let shown: ReadonlySet<string> | undefined
-  const isShown = (value: Witness): boolean =>
-    (shown ??= new Set(derived.witnesses.map(valueNameOf))).has(valueNameOf(value))
+  const isShown = (value: CitedValue): boolean =>
+    (shown ??= new Set(derived.cited.map(valueNameOf))).has(valueNameOf(value))
   // A caller's right to read a conflict is checked only for its present keys.
-  const mayRead = (value: Witness): boolean => !isWinner(value) && derived.keys.includes(value.key)
+  const mayRead = (value: CitedValue): boolean => !isWinner(value) && derived.keys.includes(value.key)
   return derived.record.decisions.map((decided) => {
     const { choice, agent, reason, time, revision, reasons } = decided
     const made = { dot: plainDot(decided), choice, agent, at: timeToMs(time), reason, revision }
-    const earlier = hasDetails ? reasons.flatMap(({ witnesses }) => witnesses.filter(mayRead)) : none
+    const earlier = hasDetails ? reasons.flatMap(({ cited }) => cited.filter(mayRead)) : none
     if (earlier.every(isShown)) return made
     // Order by field before truncating. Ordered by time, the values that remain might all be of one writer.
-    const byField = [...Map.groupBy(distinctWitnesses(earlier), cellNameOf).values()].flat()
+    const byField = [...Map.groupBy(distinctCited(earlier), cellNameOf).values()].flat()
     const values = byField.slice(0, maxDecidedValues).map((value) => describeValue(space, value, { leftBytes: 0 }))
     return { ...made, values, ...(byField.length > maxDecidedValues && { isTruncated: true }) }
   })
@@ -340,7 +340,7 @@ function describeReasons({ reasons }: DerivedConflict): ConflictReason[] {
 
 /** Says in one sentence what the strictest rule has found, and which other entries the winners of a race have written. */
 function summaryOf(derived: DerivedConflict, [strictest]: readonly ConflictReason[]): string {
-  const deeds = derived.witnesses.filter(isWinner).map(deedOf)
+  const deeds = derived.cited.filter(isWinner).map(deedOf)
   const others = listText(derived.keys.filter((key) => deeds.some(({ keys }) => keys.includes(key)))) || 'other entries'
   const finding = findingText(derived, strictest?.description ?? derived.rule.kind.description)
   const isRace = derived.rule.kind === race
@@ -352,12 +352,12 @@ function summaryOf(derived: DerivedConflict, [strictest]: readonly ConflictReaso
 function findingText(derived: DerivedConflict, description: string): string {
   const { rule, keys, subject } = derived
   const reasons = derived.reasons.filter((reason) => reason.rule.name === rule.name && reason.rule.kind === rule.kind)
-  const witnesses = reasons
-    .flatMap((reason) => reason.witnesses)
+  const cited = reasons
+    .flatMap((reason) => reason.cited)
     .map(collided)
     .sort(byTime)
-  const agents = [...new Set(witnesses.map(({ agent }) => agent))]
-  const nodes = new Set(witnesses.map(({ origin }) => nodeOf(origin))).size
+  const agents = [...new Set(cited.map(({ agent }) => agent))]
+  const nodes = new Set(cited.map(({ origin }) => nodeOf(origin))).size
   const writers = agents.length === 1 && nodes > 1 ? `${listText(agents)}, on ${nodes} nodes,` : listText(agents, 4)
   const place = listText(subject[0] === 'entry' ? [subject[1]] : keys)
   const isDispute = reasons[0]?.dispute !== undefined
@@ -369,9 +369,9 @@ function findingText(derived: DerivedConflict, description: string): string {
     case doubleClaim:
       return `${listText(keysOf(reasons))} had more than one holder: ${writers.replace(/,$/, '')}`
     case race:
-      return `${place} had more than one winner: ${deedsText(witnesses, writers)}`
+      return `${place} had more than one winner: ${deedsText(cited, writers)}`
     case rivalDecisions:
-      return `${place} was decided more than once: ${deedsText(witnesses, writers)}`
+      return `${place} was decided more than once: ${deedsText(cited, writers)}`
   }
   if (rule.kind === field && isDispute) {
     // The `field` rule sets `detail` only if the values are equal.
@@ -384,7 +384,7 @@ function findingText(derived: DerivedConflict, description: string): string {
   return isCollision ? `${writers} changed ${place} concurrently: ${description}` : `${place}: ${description}`
 }
 
-function deedsText(winners: readonly Witness[], writers: string): string {
+function deedsText(winners: readonly CitedValue[], writers: string): string {
   const [did, ...others] = new Set(winners.map((winner) => deedOf(winner).did))
   if (others.length === 0) return `${writers} ${writers.endsWith(',') ? '' : 'each '}${did}`
   const deeds = [...new Set(winners.map((winner) => `${winner.agent} ${deedOf(winner).did}`))]
@@ -397,7 +397,7 @@ function countDropped({ disputes }: DerivedConflict): number {
 
 /** Returns sentences about what has happened since the collision. */
 function sinceThen(derived: DerivedConflict): string[] {
-  const later = new Set(derived.witnesses.flatMap(({ original, agent }) => (original === undefined ? none : agent)))
+  const later = new Set(derived.cited.flatMap(({ original, agent }) => (original === undefined ? none : agent)))
   const dropped = countDropped(derived)
   const isGone = ({ isKept, dispute }: Reason): boolean =>
     isKept === true || dispute?.hidden.every(({ isRemoved }) => isRemoved) === true
@@ -419,12 +419,12 @@ function describeSide(
   const { name } = side
   const wins =
     side === deletionSide
-      ? derived.witnesses.filter((each) => isWinner(each) && !derived.sides.some((other) => other.wins.includes(each)))
+      ? derived.cited.filter((each) => isWinner(each) && !derived.sides.some((other) => other.wins.includes(each)))
       : side.wins
   const last = side.values.map(collided).sort(byTime).at(-1) ?? wins.at(-1)
   const isPickable = canPick(derived, side)
-  const describe = (values: readonly Witness[]): DisputedValue[] =>
-    values.slice(-limits.conflictWrites).map((witness) => describeValue(space, witness, budget))
+  const describe = (values: readonly CitedValue[]): DisputedValue[] =>
+    values.slice(-limits.conflictWrites).map((citedValue) => describeValue(space, citedValue, budget))
   const discarded = isPickable ? discardedBy(derived, side) : none
   return {
     name,
@@ -437,7 +437,7 @@ function describeSide(
   }
 }
 
-function describeWins(wins: readonly Witness[], derived: DerivedConflict): Pick<ConflictSide, 'won'> {
+function describeWins(wins: readonly CitedValue[], derived: DerivedConflict): Pick<ConflictSide, 'won'> {
   const last = wins.at(-1)
   if (last === undefined) return {}
   const deeds = wins.map(deedOf)
@@ -456,35 +456,35 @@ function describeWins(wins: readonly Witness[], derived: DerivedConflict): Pick<
   }
 }
 
-function describeValue(space: SpaceView, witness: Witness, budget: { leftBytes: number }): DisputedValue {
-  const sizeBytes = witness.value?.length ?? witness.omittedBytes
+function describeValue(space: SpaceView, citedValue: CitedValue, budget: { leftBytes: number }): DisputedValue {
+  const sizeBytes = citedValue.value?.length ?? citedValue.omittedBytes
   const isLong = sizeBytes > limits.conflictValueBytes
-  const isFull = isLong && sizeBytes <= budget.leftBytes && typeOf(witness.type)?.isDocument !== true
+  const isFull = isLong && sizeBytes <= budget.leftBytes && typeOf(citedValue.type)?.isDocument !== true
   if (isFull) budget.leftBytes -= sizeBytes
-  const bytes = isFull ? (witness.value ?? writtenValue(space, witness)) : isLong ? undefined : witness.value
-  const value = bytes && readableValue(witness.type, bytes)
+  const bytes = isFull ? (citedValue.value ?? writtenValue(space, citedValue)) : isLong ? undefined : citedValue.value
+  const value = bytes && readableValue(citedValue.type, bytes)
   return {
-    key: witness.key,
-    type: typeOf(witness.type)?.name ?? `unknown ${witness.type}`,
-    path: valueOfPath(witness.path) ?? null,
+    key: citedValue.key,
+    type: typeOf(citedValue.type)?.name ?? `unknown ${citedValue.type}`,
+    path: valueOfPath(citedValue.path) ?? null,
     ...(value !== undefined && { value }),
     omittedBytes: bytes === undefined ? sizeBytes : 0,
-    dot: plainDot(witness),
-    at: timeToMs(witness.time),
-    agent: witness.agent,
-    ...(witness.original && { original: describeOriginal(space, witness.original, budget) }),
+    dot: plainDot(citedValue),
+    at: timeToMs(citedValue.time),
+    agent: citedValue.agent,
+    ...(citedValue.original && { original: describeOriginal(space, citedValue.original, budget) }),
   }
 }
 
 /** The cell of a counter holds the running totals of one node. */
-function readableValue(type: Witness['type'], bytes: Uint8Array): Value | undefined {
+function readableValue(type: CitedValue['type'], bytes: Uint8Array): Value | undefined {
   const totals = type === counter.id ? decodeTotals(bytes) : undefined
   return totals === undefined ? tryDecodeValue(bytes) : { added: totals.plus, subtracted: totals.minus }
 }
 
 function describeOriginal(
   space: SpaceView,
-  original: Witness,
+  original: CitedValue,
   budget: { leftBytes: number },
 ): NonNullable<DisputedValue['original']> {
   const { value, at } = describeValue(space, original, budget)
@@ -516,26 +516,26 @@ function previewEntries(space: SpaceView, derived: DerivedConflict, side: Side |
 function describePremises(space: SpaceView, derived: DerivedConflict): PremiseChange[] {
   // Each rule that applies finds the same premise, and so does each write that was based on it.
   const shown = new Set<string>()
-  const changes = derived.reasons.flatMap(({ premise, witnesses }) =>
-    witnesses.flatMap((witness) => {
-      const name = `${dotName(witness)} ${cellNameOf(witness)}`
-      if (witness.key !== premise?.key || shown.has(name)) return none
+  const changes = derived.reasons.flatMap(({ premise, cited }) =>
+    cited.flatMap((citedValue) => {
+      const name = `${dotName(citedValue)} ${cellNameOf(citedValue)}`
+      if (citedValue.key !== premise?.key || shown.has(name)) return none
       shown.add(name)
-      const { key, path, value: actual, at } = describeValue(space, witness, { leftBytes: 0 })
-      const bytes = valueThatWasRead(space, witness, premise)
+      const { key, path, value: actual, at } = describeValue(space, citedValue, { leftBytes: 0 })
+      const bytes = valueThatWasRead(space, citedValue, premise)
       const read =
         bytes !== undefined && bytes.length <= limits.conflictValueBytes
-          ? readableValue(witness.type, bytes)
+          ? readableValue(citedValue.type, bytes)
           : undefined
       const values = { ...(read !== undefined && { read }), ...(actual !== undefined && { actual }) }
-      return [{ key, path, ...values, agent: witness.agent, at }]
+      return [{ key, path, ...values, agent: citedValue.agent, at }]
     }),
   )
   return changes.slice(0, limits.conflictWrites)
 }
 
 /** Returns the value that the cell of `missed` had in the version that was read, if the entry or the log still has it. */
-function valueThatWasRead(space: SpaceView, missed: Witness, { read }: Premise): Uint8Array | undefined {
+function valueThatWasRead(space: SpaceView, missed: CitedValue, { read }: Premise): Uint8Array | undefined {
   if (typeOf(missed.type)?.isDocument === true) return undefined
   const live = space.entry(missed.key).cells(missed.type).get(missed.path)
   const dots: Dot[] = [...live.toReversed(), missed]

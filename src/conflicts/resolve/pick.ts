@@ -22,7 +22,7 @@ import type { Cells } from '../../crdt/crdt-type-interface.ts'
 import { clearFields, hiddenAmong, hiddenRejections, notePick } from '../../crdt/field-notes.ts'
 import { hasFieldDot, inField, overlapping } from '../../crdt/field-overlap.ts'
 import { typeOf } from '../../crdt/types/all-types.ts'
-import { byTime, collided, type Dispute, type Reason, type Witness } from '../rules/finding.ts'
+import { byTime, collided, type Dispute, type Reason, type CitedValue } from '../rules/finding.ts'
 import { deletionSide, isOnSide, type DerivedConflict, type Side } from '../record/derived-conflict.ts'
 import { deletion } from '../rules/deletion.ts'
 import { collidingWith } from '../rules/disputes.ts'
@@ -33,27 +33,27 @@ import { textOverlap } from '../rules/text.ts'
 /** What a pick does to one field. */
 export interface FieldPick {
   readonly dispute: Dispute
-  readonly kept: readonly Witness[]
-  readonly rejected: readonly Witness[]
+  readonly kept: readonly CitedValue[]
+  readonly rejected: readonly CitedValue[]
   /** The kept values that the entry does not have. */
-  readonly written: readonly Witness[]
+  readonly written: readonly CitedValue[]
   /** The rejected values to remove from the entry, because they would hide a kept value or compete with a restored one. */
-  readonly removed: readonly Witness[]
+  readonly removed: readonly CitedValue[]
 }
 
 /**
  * Plans to keep the values `own` in one field. Returns nothing if no value competes with them, or if their content is
  * lost.
  */
-function pickIn(dispute: Dispute, own: readonly Witness[]): FieldPick[] {
-  const isLive = ({ isRemoved }: Witness): boolean => isRemoved !== true
-  const outranks = (a: Witness, b: Witness): boolean => (isLive(a) === isLive(b) ? byTime(a, b) > 0 : isLive(a))
+function pickIn(dispute: Dispute, own: readonly CitedValue[]): FieldPick[] {
+  const isLive = ({ isRemoved }: CitedValue): boolean => isRemoved !== true
+  const outranks = (a: CitedValue, b: CitedValue): boolean => (isLive(a) === isLive(b) ? byTime(a, b) > 0 : isLive(a))
   const kept = own.filter((value) => !collidingWith(own, value).some((other) => outranks(other, value)))
   const written = kept.filter((value) => !isLive(value))
   const rejected = dispute.values.filter(
     (value) => !inField(kept, value).includes(value) && collidingWith(kept, value).length > 0,
   )
-  const mustYieldTo = (value: Witness, other: Witness): boolean => !isLive(other) || byTime(other, value) < 0
+  const mustYieldTo = (value: CitedValue, other: CitedValue): boolean => !isLive(other) || byTime(other, value) < 0
   const removed = rejected.filter(
     (value) => isLive(value) && collidingWith(kept, value).some((other) => mustYieldTo(value, other)),
   )
@@ -73,7 +73,7 @@ export function fieldPicks({ disputes }: DerivedConflict, side: Side): FieldPick
 /** Reports whether picking a side would settle anything. */
 export function canPick(conflict: DerivedConflict, side: Side): boolean {
   if (conflict.state === 'closed') return false
-  const hasOwnValue = ({ witnesses }: Reason): boolean => witnesses.some((each) => isOnSide(side, each))
+  const hasOwnValue = ({ cited }: Reason): boolean => cited.some((each) => isOnSide(side, each))
   const pickable = [deletion, doubleClaim, textOverlap].flatMap((kind) => conflict.reasonsOf(kind))
   // If only the record has the deletion, the entry has been deleted or created again since.
   if (side === deletionSide) return conflict.reasonsOf(deletion).length > 0
@@ -82,10 +82,10 @@ export function canPick(conflict: DerivedConflict, side: Side): boolean {
 }
 
 /** Returns the values that picking a side would remove although they were written after the collision had merged. */
-export function discardedBy(conflict: DerivedConflict, side: Side): readonly Witness[] {
+export function discardedBy(conflict: DerivedConflict, side: Side): readonly CitedValue[] {
   const removed =
     side === deletionSide
-      ? (conflict.reasonsOf(deletion)[0]?.witnesses ?? none)
+      ? (conflict.reasonsOf(deletion)[0]?.cited ?? none)
       : fieldPicks(conflict, side).flatMap((pick) => pick.removed)
   return removed.filter(({ isLater }) => isLater)
 }
@@ -115,8 +115,8 @@ export function stageVisibleValues(change: ChangeSet, entry: Entry, disputes: re
 function stageFieldPicks(change: ChangeSet, entry: Entry, picks: readonly FieldPick[]): void {
   for (const { dispute, kept, rejected, written, removed } of picks) {
     const { type } = dispute
-    const expiryOf = (value: Witness): number => siblingOf(entry, value)?.expires ?? 0
-    const endOf = (value: Witness): number => expiryOf(value) || Infinity
+    const expiryOf = (value: CitedValue): number => siblingOf(entry, value)?.expires ?? 0
+    const endOf = (value: CitedValue): number => expiryOf(value) || Infinity
     const expires = Math.max(...kept.map(endOf))
     // A rival must not become visible when the kept value expires.
     const outliving = rejected.filter((value) => value.isRemoved !== true && endOf(value) > expires)
@@ -129,10 +129,10 @@ function stageFieldPicks(change: ChangeSet, entry: Entry, picks: readonly FieldP
       [dispute],
       dispute.values.filter((value) => value.isRemoved !== true),
     )
-    const asWritten = (value: Witness): Witness => ({ ...value, ...change.dot, time: change.time })
+    const asWritten = (value: CitedValue): CitedValue => ({ ...value, ...change.dot, time: change.time })
     // Other agents may have written further fields of the same object. Those that a read shows after the pick count as
     // kept, and the others as rejected.
-    const isGone = (value: Witness): boolean => removed.includes(value) || outliving.includes(value)
+    const isGone = (value: CitedValue): boolean => removed.includes(value) || outliving.includes(value)
     const live = dispute.values.filter((value) => value.isRemoved !== true && !isGone(value))
     const remaining = [...live, ...written.map(asWritten)]
     const hidden = new Set(hiddenAmong(remaining))
@@ -145,7 +145,7 @@ function stageFieldPicks(change: ChangeSet, entry: Entry, picks: readonly FieldP
   }
 }
 
-function siblingOf(entry: Entry, value: Witness): Sibling | undefined {
+function siblingOf(entry: Entry, value: CitedValue): Sibling | undefined {
   return entry
     .cells(value.type)
     .get(value.path)

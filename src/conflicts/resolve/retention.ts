@@ -72,7 +72,7 @@ export class ConflictRetention {
 
   #expireClaim(conflict: DerivedConflict, wallMs: number): void {
     if (conflict.subject[0] !== 'claim' || conflict.decides === 'person') return
-    const ends = conflict.witnesses.map(({ value }) => asFields(value && tryDecodeValue(value))['until'])
+    const ends = conflict.cited.map(({ value }) => asFields(value && tryDecodeValue(value))['until'])
     const endMs = Math.max(...ends.map((until) => (typeof until === 'number' ? until : Infinity)))
     if (endMs + limits.claimConflictMs > wallMs || this.#decisions.triage(conflict, wallMs).stage !== 'open') return
     const decision = {

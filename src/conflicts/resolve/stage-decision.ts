@@ -182,11 +182,8 @@ export function canWriteValue(conflict: DerivedConflict): boolean {
 }
 
 /** Returns the one field or register that is in dispute, if there is just one. */
-export function valueCellOf({
-  disputes,
-  witnesses,
-}: DerivedConflict): Pick<Dispute, 'key' | 'type' | 'path'> | undefined {
-  const cells = disputes.length > 0 ? disputes : witnesses.filter((each) => !isWinner(each))
+export function valueCellOf({ disputes, cited }: DerivedConflict): Pick<Dispute, 'key' | 'type' | 'path'> | undefined {
+  const cells = disputes.length > 0 ? disputes : cited.filter((each) => !isWinner(each))
   const [first] = cells
   if (first === undefined || typeOf(first.type)?.overwrites !== true) return undefined
   return cells.every((cell) => cellNameOf(cell) === cellNameOf(first)) ? first : undefined

@@ -17,7 +17,7 @@ const textVersions: () => typeof TextVersions = lazyModule(() => import.meta.res
 export function passagesOfConflict(space: SpaceView, conflict: DerivedConflict): Passage[] {
   return conflict.keys.flatMap((key) => {
     const isDisputed = key === disputedKey(conflict)
-    if (!isDisputed && !conflict.witnesses.some((witness) => witness.key === key && witness.type === text.id))
+    if (!isDisputed && !conflict.cited.some((citedValue) => citedValue.key === key && citedValue.type === text.id))
       return none
     try {
       return textVersions().passagesInText(space, conflict, key, isDisputed)
@@ -42,5 +42,5 @@ export function settleText(change: ChangeSet, conflict: DerivedConflict, choice:
 }
 
 function disputedKey(conflict: DerivedConflict): string | undefined {
-  return conflict.reasonsOf(textOverlap)[0]?.witnesses[0]?.key
+  return conflict.reasonsOf(textOverlap)[0]?.cited[0]?.key
 }

@@ -42,9 +42,9 @@ export function passagesInText(
   isDisputed: boolean,
 ): Passage[] {
   if (isDisputed) return new TextDispute(space, conflict, key).describe()
-  const edits = conflict.witnesses
-    .filter((witness) => witness.key === key && witness.type === text.id)
-    .flatMap((witness) => writeAt(space, witness, [key]) ?? none)
+  const edits = conflict.cited
+    .filter((citedValue) => citedValue.key === key && citedValue.type === text.id)
+    .flatMap((citedValue) => writeAt(space, citedValue, [key]) ?? none)
     .flatMap((delta) => editOfDelta(key, delta) ?? none)
   return edits.length === 0 ? [] : describeEdits(space.entry(key), edits, deletedContent(space, key))
 }
@@ -174,16 +174,16 @@ class TextDispute {
   }
 
   describe(): Passage[] {
-    const { witnesses } = this.#conflict
+    const { cited } = this.#conflict
     const stranded = this.stranded().map(({ agent, characters }): Passage => {
-      const dots = witnesses.filter((witness) => witness.agent === agent).map(plainDot)
+      const dots = cited.filter((citedValue) => citedValue.agent === agent).map(plainDot)
       return {
         key: this.text.key,
         merged: '',
         sides: [{ agent, dots, text: characters, inserted: characters, deleted: '' }],
       }
     })
-    return [...this.passages.map((passage) => passage.describe((edit) => hasDot(witnesses, edit))), ...stranded]
+    return [...this.passages.map((passage) => passage.describe((edit) => hasDot(cited, edit))), ...stranded]
   }
 
   /** Returns the vanished text that is in no version of a passage, as when the journal no longer has its block. */

@@ -18,14 +18,14 @@ import { fixedPoint, fromFixedPoint, sumOfTerms } from '../../replica/secondary-
 import { isField } from '../../crdt/type-helpers/cell-helpers.ts'
 import type { IndexedState, Invariant, ViolationKey } from './invariant-interface.ts'
 import { defineRule, fieldName, invalidSetting, nonEmptyStringList, type ConflictRule } from './rule-interface.ts'
-import { byTime, isUserKey, type Witness } from './finding.ts'
+import { byTime, isUserKey, type CitedValue } from './finding.ts'
 import { liveValues } from './entry-state.ts'
 
 /**
  * Entries named by one conflict of a `bound` rule, which limits the sum of the values under a key prefix. The conflict
  * names the most recently changed entries, and blocks writes to those entries. Untuned.
  */
-const maxBoundWitnesses = 16
+const maxNamedEntries = 16
 
 interface Settings {
   readonly keys?: readonly string[]
@@ -72,14 +72,14 @@ function boundInvariant({ prefix, settings }: ConflictRule): Invariant {
       .members(null)
       .flatMap(({ key }) => valuesOf(state.entry(key)))
       .sort((a, b) => byTime(b, a))
-    return [...new Set(newestFirst.map(({ key }) => key))].slice(0, maxBoundWitnesses)
+    return [...new Set(newestFirst.map(({ key }) => key))].slice(0, maxNamedEntries)
   }
   const sumOf = (subject: ViolationKey, state: IndexedState): bigint | undefined => {
     if (together) return state.sum(null)
     const amounts = involvedKeys(subject, state).flatMap((key) => readAmount(state.entry(key), field) ?? none)
     return amounts.length === 0 && !isShared ? undefined : amounts.reduce((sum, next) => sum + fixedPoint(next), 0n)
   }
-  const valuesOf = (entry: Entry): readonly Witness[] =>
+  const valuesOf = (entry: Entry): readonly CitedValue[] =>
     [counter.id, register.id, record.id]
       .flatMap((type) => liveValues(entry, type))
       .filter(({ type, path }) => isCounted(type, path))
@@ -113,7 +113,7 @@ function boundInvariant({ prefix, settings }: ConflictRule): Invariant {
         keys: involved,
         ...(together && { prefix }),
         message: `${subjectText} must be ${limit}, not ${fromFixedPoint(sum)}`,
-        witnesses: () => involved.flatMap((key) => valuesOf(state.entry(key))),
+        cited: () => involved.flatMap((key) => valuesOf(state.entry(key))),
       }
     },
   }

@@ -9,7 +9,7 @@ import { isDeletedAndUpdated, notesExistence, readInUse } from '../../crdt/entry
 import { hiddenRejections } from '../../crdt/field-notes.ts'
 import { hasFieldDot, overlapping, overlaps } from '../../crdt/field-overlap.ts'
 import { record } from '../../crdt/types/record.ts'
-import { byTime, witnessOf, type Dispute, type Witness } from './finding.ts'
+import { byTime, cite, type Dispute, type CitedValue } from './finding.ts'
 import { liveValues } from './entry-state.ts'
 import { isLastWriteWins } from './last-write-wins.ts'
 import { defineRule } from './rule-interface.ts'
@@ -27,8 +27,8 @@ export const deletion = defineRule({
   readsCell: notesExistence,
   inspect: ({ entry, disputes, lastWriteWins }) => {
     if (isLastWriteWins(lastWriteWins, { key: entry.key })) return none
-    const witnesses = isDeletedAndUpdated(entry) ? entry.types().flatMap((type) => updatesOf(entry, type)) : none
-    return witnesses.length === 0 ? none : [{ witnesses: markLaterWrites(entry, witnesses, disputes) }]
+    const cited = isDeletedAndUpdated(entry) ? entry.types().flatMap((type) => updatesOf(entry, type)) : none
+    return cited.length === 0 ? none : [{ cited: markLaterWrites(entry, cited, disputes) }]
   },
 })
 
@@ -37,7 +37,11 @@ export const deletion = defineRule({
  * survived the deletion and Cyd overwrites it, a decider can thus still pick Bob. A field with concurrent values of its
  * own is left as `disputes.ts` has attributed it.
  */
-function markLaterWrites(entry: Entry, values: readonly Witness[], disputes: readonly Dispute[]): readonly Witness[] {
+function markLaterWrites(
+  entry: Entry,
+  values: readonly CitedValue[],
+  disputes: readonly Dispute[],
+): readonly CitedValue[] {
   const inUse = readInUse(entry)
   if (inUse === undefined) return values
   return values.map((value) => {
@@ -47,12 +51,12 @@ function markLaterWrites(entry: Entry, values: readonly Witness[], disputes: rea
       inUse.updates.find(({ agent }) => agent === value.agent) ??
       inUse.updates.at(-1)
     const hasSide = update === undefined || overlapping(disputes, value).length > 0
-    return { ...value, isLater: true, ...(!hasSide && { original: witnessOf(value, { ...update, value: undefined }) }) }
+    return { ...value, isLater: true, ...(!hasSide && { original: cite(value, { ...update, value: undefined }) }) }
   })
 }
 
 /** Of a text or document, whose cells hold edits, returns only the newest edit of each agent. */
-function updatesOf(entry: Entry, type: TypeId): readonly Witness[] {
+function updatesOf(entry: Entry, type: TypeId): readonly CitedValue[] {
   // A pick has already decided against these, and the next write of their field removes them.
   const rejected = hiddenRejections(entry)
   const values = notesExistence(type) ? liveValues(entry, type).filter((value) => !hasFieldDot(rejected, value)) : none

@@ -16,18 +16,18 @@ import { fieldNamesOf } from '../../crdt/type-helpers/cell-helpers.ts'
 import { contestedCells, record } from '../../crdt/types/record.ts'
 import { register } from '../../crdt/types/register.ts'
 import { isReservedField } from './delta-edits.ts'
-import { byTime, witnessOf, type Dispute, type Witness } from './finding.ts'
+import { byTime, cite, type Dispute, type CitedValue } from './finding.ts'
 
 /** `recorded` are the copies in the record of the conflict. They count even if the entry no longer has those values. */
-export function disputesOf(entry: Entry, recorded: readonly Witness[] = none): Dispute[] {
+export function disputesOf(entry: Entry, recorded: readonly CitedValue[] = none): Dispute[] {
   const { key } = entry
   const notes = readFieldNotes(entry)
-  const copies = recorded.map((value): Witness => ({ ...value, isRemoved: true }))
+  const copies = recorded.map((value): CitedValue => ({ ...value, isRemoved: true }))
   return [record.id, register.id].flatMap((type) => {
     const ofType = copies.filter((value) => value.type === type)
     if (ofType.length === 0 && !entry.types().includes(type)) return none
     const live = candidateCells(entry, type, ofType).flatMap(([path, siblings]) =>
-      isReservedField({ type, path }) ? none : siblings.map((sibling) => witnessOf({ key, type, path }, sibling)),
+      isReservedField({ type, path }) ? none : siblings.map((sibling) => cite({ key, type, path }, sibling)),
     )
     return Array.from(groupByField([...live, ...ofType])).flatMap(([path, values]) => {
       const dispute = disputeOf(key, { type, path }, values.sort(byTime), notes)
@@ -39,7 +39,7 @@ export function disputesOf(entry: Entry, recorded: readonly Witness[] = none): D
 function candidateCells(
   entry: Entry,
   type: TypeId,
-  copies: readonly Witness[],
+  copies: readonly CitedValue[],
 ): readonly (readonly [Path, Siblings])[] {
   const cells = entry.cells(type)
   if (type !== record.id) return [...cells.all()]
@@ -51,7 +51,7 @@ function candidateCells(
 }
 
 /** Groups values by their cell. Those of a nested field join the outermost field that also holds a plain value. */
-function groupByField(values: readonly Witness[]): ReadonlyMap<Path, Witness[]> {
+function groupByField(values: readonly CitedValue[]): ReadonlyMap<Path, CitedValue[]> {
   const nameOf = (names: readonly string[]): string => JSON.stringify(names)
   const hasNested = values.some(({ path }) => fieldNamesOf(path).length > 1)
   const plain = new Map(
@@ -79,13 +79,13 @@ function groupByField(values: readonly Witness[]): ReadonlyMap<Path, Witness[]> 
  *
  * The *line* of a value is that value together with the one that it stands in for.
  */
-function disputeOf(key: string, field: Field, candidates: readonly Witness[], notes: FieldNotes): Dispute {
+function disputeOf(key: string, field: Field, candidates: readonly CitedValue[], notes: FieldNotes): Dispute {
   const live = candidates.filter(({ isRemoved }) => isRemoved !== true)
   const hiddenLive = new Set(hiddenAmong(live))
   const shown = live.filter((value) => !hiddenLive.has(value))
-  const laterWriteOf = (value: Witness): FieldNotes['laterWrites'][number] | undefined =>
+  const laterWriteOf = (value: CitedValue): FieldNotes['laterWrites'][number] | undefined =>
     inField(notes.laterWrites, value).find(({ note }) => sameDot(note, value))
-  const lineOf = (value: Witness): FieldDot[] => [value, value.original ?? laterWriteOf(value)?.original ?? value]
+  const lineOf = (value: CitedValue): FieldDot[] => [value, value.original ?? laterWriteOf(value)?.original ?? value]
 
   const picks = [...new Set(overlapping(notes.picked, field).flatMap(({ pick, isKept }) => (isKept ? pick : none)))]
   const isRejected = (value: FieldDot): boolean => picks.some(({ rejected }) => hasFieldDot(rejected, value))
@@ -95,14 +95,14 @@ function disputeOf(key: string, field: Field, candidates: readonly Witness[], no
   const arePicksVoid = shown.some((value) => !isKept(value) && lineOf(value).some(isRejected))
 
   const counted = live.filter((value) => arePicksVoid || !hiddenLive.has(value) || !isRejected(value))
-  const countedByLine = new Map<string, Witness[]>()
-  const namesOfLine = (value: Witness): string[] => lineOf(value).map((each) => `${dotName(each)} ${each.path}`)
-  const addToLine = (value: Witness): void => {
+  const countedByLine = new Map<string, CitedValue[]>()
+  const namesOfLine = (value: CitedValue): string[] => lineOf(value).map((each) => `${dotName(each)} ${each.path}`)
+  const addToLine = (value: CitedValue): void => {
     for (const name of namesOfLine(value)) countedByLine.set(name, appended(countedByLine.get(name) ?? none, value))
   }
   // A copy is redundant if a counted value is the same, is its original, or has replaced it. Dots are compared first,
   // because the first writer's clock may have been far ahead. Times decide only between two overwrites of one value.
-  const standsFor = (value: Witness, copy: Witness): boolean =>
+  const standsFor = (value: CitedValue, copy: CitedValue): boolean =>
     hasFieldDot(lineOf(copy), value) || hasFieldDot(lineOf(value), copy) || byTime(value, copy) > 0
   const copies = candidates.filter(({ isRemoved }) => isRemoved)
   if (copies.length > 0) for (const value of counted) addToLine(value)
@@ -115,7 +115,7 @@ function disputeOf(key: string, field: Field, candidates: readonly Witness[], no
 
   const hidden = counted.filter((value) => value.isRemoved === true || hiddenLive.has(value)).sort(byTime)
   const digest = notes.laterWrites.length === 0 ? '' : digestOfHidden(hidden)
-  const annotate = (value: Witness): Witness => {
+  const annotate = (value: CitedValue): CitedValue => {
     const later = laterWriteOf(value)
     if (later === undefined) return value
     // A write stands in for the value that it replaced only while the hidden values are those that its node had. If
@@ -133,13 +133,13 @@ function disputeOf(key: string, field: Field, candidates: readonly Witness[], no
   }
 }
 
-export function digestOfHidden(hidden: readonly Witness[]): string {
+export function digestOfHidden(hidden: readonly CitedValue[]): string {
   return digestOf(hidden.map(dotName)).slice(0, 8)
 }
 
-function areRivals(entry: Entry, values: readonly Witness[], { laterWrites }: FieldNotes): boolean {
+function areRivals(entry: Entry, values: readonly CitedValue[], { laterWrites }: FieldNotes): boolean {
   const [first] = values
-  const isRival = (a: Witness, b: Witness): boolean => a !== b && !(isObjectMarker(a) && isObjectMarker(b))
+  const isRival = (a: CitedValue, b: CitedValue): boolean => a !== b && !(isObjectMarker(a) && isObjectMarker(b))
   // The fields of one object are grouped under a plain value that may no longer count, and do not collide with each other.
   if (
     first === undefined ||
@@ -148,7 +148,7 @@ function areRivals(entry: Entry, values: readonly Witness[], { laterWrites }: Fi
     return false
   // Equal values are normally no conflict. But overwriting the visible value must not close an open conflict, even with
   // a value that equals the hidden one. A note with an empty `hidden` comes from a pick of 0.6, which did close it.
-  const leftDispute = (value: Witness): boolean =>
+  const leftDispute = (value: CitedValue): boolean =>
     inField(laterWrites, value).some(({ note, hidden }) => sameDot(note, value) && hidden !== '')
   if (values.some((value) => leftDispute(value) || !isEqual(value, first))) return true
   // Two writers may both read 1 and write 2, which loses an increment. The `race` rule does not see merge writes, so
@@ -158,17 +158,18 @@ function areRivals(entry: Entry, values: readonly Witness[], { laterWrites }: Fi
 }
 
 /** Reports whether a read can show only one of two values. */
-export function collides(a: Witness, b: Witness): boolean {
-  const hides = (outer: Witness, inner: Witness): boolean => !isObjectMarker(outer) && encloses(outer.path, inner.path)
+export function collides(a: CitedValue, b: CitedValue): boolean {
+  const hides = (outer: CitedValue, inner: CitedValue): boolean =>
+    !isObjectMarker(outer) && encloses(outer.path, inner.path)
   return a.path === b.path || hides(a, b) || hides(b, a)
 }
 
 /** Searches like `overlapping`. */
-export function collidingWith(values: readonly Witness[], value: Witness): readonly Witness[] {
+export function collidingWith(values: readonly CitedValue[], value: CitedValue): readonly CitedValue[] {
   return overlapping(values, value).filter((other) => collides(other, value))
 }
 
-function isEqual(a: Witness, b: Witness): boolean {
+function isEqual(a: CitedValue, b: CitedValue): boolean {
   return a.path === b.path && isSameValue(a.value, b.value)
 }
 
@@ -177,6 +178,6 @@ export function isSameValue(a: Uint8Array | undefined, b: Uint8Array | undefined
 }
 
 /** Reports whether a value of a record is `{}`, which only marks its field as an object. */
-export function isObjectMarker({ type, value }: Pick<Witness, 'type' | 'value'>): boolean {
+export function isObjectMarker({ type, value }: Pick<CitedValue, 'type' | 'value'>): boolean {
   return type === record.id && value?.length === 1 && value[0] === 0x80
 }

@@ -8,7 +8,7 @@ import { rootPath } from '../../crdt/cell-model-and-merge.ts'
 import type { Tenure } from '../../crdt/crdt-type-interface.ts'
 import { claim } from '../../crdt/types/claim.ts'
 import type { Win } from '../../crdt/wins.ts'
-import { isUserKey, witnessOf, type Finding } from './finding.ts'
+import { isUserKey, cite, type Finding } from './finding.ts'
 import { areHolders } from './race.ts'
 import { defineRule } from './rule-interface.ts'
 
@@ -22,12 +22,12 @@ export const doubleClaim = defineRule({
 
 export function findDoubleClaim(key: string, racers: readonly Win[]): readonly Finding[] {
   if (!areHolders(racers)) return none
-  const witnesses = racers.map((win) => {
+  const cited = racers.map((win) => {
     const { holder, fence, from, until } = win.tenure as Tenure
     const value = encodeValue({ holder, fence, from, until })
-    return witnessOf({ key, type: claim.id, path: rootPath }, { ...win, agent: holder, value })
+    return cite({ key, type: claim.id, path: rootPath }, { ...win, agent: holder, value })
   })
-  return [{ witnesses }]
+  return [{ cited }]
 }
 
 const guardPatterns = [/^(?:lock|claim|lease)s?[/:](.+)$/s, /^(.+)[/:](?:lock|claim|lease)$/s]

@@ -12,13 +12,13 @@ import type { Value } from '../../base/encoding/value.ts'
 import { compareSiblings, sameDot } from '../../crdt/cell-model-and-merge.ts'
 import type { Entry } from '../../crdt/change-set.ts'
 import { record } from '../../crdt/types/record.ts'
-import { distinctWitnesses, keysOf, type Witness } from './finding.ts'
+import { distinctCited, keysOf, type CitedValue } from './finding.ts'
 import { defineRule, fieldName } from './rule-interface.ts'
 import { nestable } from './delta-edits.ts'
 import {
   fieldInCell,
   fieldValues,
-  fieldWitness,
+  citeField,
   partWithFields,
   valueExcerpt,
   type FieldValue,
@@ -27,7 +27,7 @@ import {
 interface EffectReceipt {
   readonly idempotencyKey: Value
   readonly digest: string
-  readonly witness: Witness
+  readonly citedValue: CitedValue
   readonly expires: number
 }
 
@@ -46,7 +46,7 @@ export const doubleEffect = defineRule({
   },
   invariant: ({ prefix, settings }) => {
     const { receipt: receiptField, key: keyField } = settings as { readonly receipt: string; readonly key?: string }
-    const digestIn = ({ value = new Uint8Array(0), omittedBytes, ...cell }: Witness): string => {
+    const digestIn = ({ value = new Uint8Array(0), omittedBytes, ...cell }: CitedValue): string => {
       if (omittedBytes > 0) return String(omittedBytes)
       const receipt = cell.type === record.id ? tryDecodeValue(value) : fieldInCell(cell, value, receiptField)
       return digestOf(nestable(receipt ?? null))
@@ -54,9 +54,11 @@ export const doubleEffect = defineRule({
     const receiptsIn = (entry: Entry, part: string): readonly EffectReceipt[] =>
       fieldValues(entry, part, receiptField, 'all').flatMap((found) => {
         const key = keyField === undefined ? entry.key : idempotencyKeyOf(entry, found, keyField)
-        const witness = fieldWitness(entry.key, found)
+        const citedValue = citeField(entry.key, found)
         const { expires } = found.sibling
-        return key === null ? none : [{ idempotencyKey: nestable(key), digest: digestIn(witness), witness, expires }]
+        return key === null
+          ? none
+          : [{ idempotencyKey: nestable(key), digest: digestIn(citedValue), citedValue, expires }]
       })
     return {
       prefix,
@@ -73,11 +75,11 @@ export const doubleEffect = defineRule({
         if (lasting.every(remains)) return none
         // Also copy a receipt that is overwritten with the same value. A decision may have accepted its first write,
         // and the repetition must not look like a new effect.
-        const isLive = ({ witness }: EffectReceipt): boolean =>
-          remaining.some((other) => sameDot(other.witness, witness))
+        const isLive = ({ citedValue }: EffectReceipt): boolean =>
+          remaining.some((other) => sameDot(other.citedValue, citedValue))
         return lasting
           .filter((receipt) => !remains(receipt) || !isLive(receipt))
-          .map(({ idempotencyKey, witness }) => ({ about: [idempotencyKey], witness }))
+          .map(({ idempotencyKey, citedValue }) => ({ about: [idempotencyKey], citedValue }))
       },
       violation: (about, state) => {
         const [idempotencyKey = null] = about
@@ -86,15 +88,15 @@ export const doubleEffect = defineRule({
           .flatMap(({ key, part }) => receiptsIn(state.entry(key), part))
           .filter((receipt) => isSameKey(receipt.idempotencyKey, idempotencyKey))
         // The first write of each receipt stands for it, so that repeating a receipt does not reopen a conflict.
-        const all = distinctWitnesses([...state.erased(about), ...live.map(({ witness }) => witness)])
-        const witnesses = Array.from(Map.groupBy(all, digestIn).values(), ([first]) => first as Witness)
-        const degree = witnesses.length
+        const all = distinctCited([...state.erased(about), ...live.map(({ citedValue }) => citedValue)])
+        const cited = Array.from(Map.groupBy(all, digestIn).values(), ([first]) => first as CitedValue)
+        const degree = cited.length
         if (degree < 2) return undefined
         return {
           degree,
-          keys: keysOf([{ witnesses: all }]),
+          keys: keysOf([{ cited: all }]),
           message: `${valueExcerpt(idempotencyKey)} must have one receipt, but has ${degree}`,
-          witnesses: () => witnesses,
+          cited: () => cited,
         }
       },
     }

@@ -15,7 +15,7 @@ import { journalKey, journalType } from '../../crdt/types/text/text-sidecars.ts'
 import { covers, type OriginId } from '../../crdt/version-vector.ts'
 import { racersOf, winsKey, winsType, type Win } from '../../crdt/wins.ts'
 import type { StoredEntry } from '../../replica/entry.ts'
-import { byTime, isUserKey, withoutValue, witnessOf, type Dispute, type Witness } from './finding.ts'
+import { byTime, isUserKey, withoutValue, cite, type Dispute, type CitedValue } from './finding.ts'
 import type { LastWriteWins } from './last-write-wins.ts'
 import { isReservedField } from './delta-edits.ts'
 import { disputesOf } from './disputes.ts'
@@ -24,9 +24,9 @@ import { areHolders } from './race.ts'
 export interface StalePremise {
   readonly premise: Premise
   /** The cells of the write that was based on the premise, with its values unless they have been overwritten. */
-  readonly written: readonly Witness[]
+  readonly written: readonly CitedValue[]
   /** The values of the premise that are older than the write, but that its author had not read. */
-  readonly missed: readonly Witness[]
+  readonly missed: readonly CitedValue[]
 }
 
 export class EntryState {
@@ -43,7 +43,7 @@ export class EntryState {
     entry: Entry,
     entryOf: (key: string) => Entry,
     lastWriteWins: readonly LastWriteWins[],
-    recorded?: readonly Witness[],
+    recorded?: readonly CitedValue[],
   ) {
     this.entry = entry
     this.lastWriteWins = lastWriteWins
@@ -97,13 +97,12 @@ export function mayBeContested(entry: StoredEntry, changed?: CellWrite, skipsFie
 }
 
 /** Returns the live values of one type, in path order. Of the encoded edits of a document it gives only the size. */
-export function liveValues(entry: Entry, type: TypeId): Witness[] {
+export function liveValues(entry: Entry, type: TypeId): CitedValue[] {
   const { key } = entry
-  const readable = (witness: Witness): Witness => (typeOf(type)?.isDocument === true ? withoutValue(witness) : witness)
+  const readable = (citedValue: CitedValue): CitedValue =>
+    typeOf(type)?.isDocument === true ? withoutValue(citedValue) : citedValue
   return Array.from(entry.cells(type).all()).flatMap(([path, siblings]) =>
-    isReservedField({ type, path })
-      ? none
-      : siblings.map((sibling) => readable(witnessOf({ key, type, path }, sibling))),
+    isReservedField({ type, path }) ? none : siblings.map((sibling) => readable(cite({ key, type, path }, sibling))),
   )
 }
 
@@ -133,8 +132,8 @@ function stalePremisesOf(
         .cells(cell.type)
         .get(cell.path)
         .find((each) => sameDot(each, note))
-      const witness = witnessOf({ ...cell, key: entry.key }, live ?? note)
-      return live === undefined ? { ...witness, value: undefined } : witness
+      const citedValue = cite({ ...cell, key: entry.key }, live ?? note)
+      return live === undefined ? { ...citedValue, value: undefined } : citedValue
     })
     return [{ premise, written, missed }]
   })

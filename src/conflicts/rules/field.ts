@@ -24,7 +24,7 @@ export const field = defineRule({
   inspect: ({ entry, disputes, lastWriteWins }, rule) => [
     ...disputes
       .filter((dispute) => isCompared(dispute.type, dispute.path, rule) && !isLastWriteWins(lastWriteWins, dispute))
-      .map((dispute) => ({ witnesses: dispute.values, dispute, ...describeEqualValues(dispute) })),
+      .map((dispute) => ({ cited: dispute.values, dispute, ...describeEqualValues(dispute) })),
     ...(entry.types().length > 1 &&
     rule.settings['fields'] === undefined &&
     !isLastWriteWins(lastWriteWins, { key: entry.key })
@@ -51,7 +51,7 @@ function describeEqualValues({ key, path, values }: Dispute): Pick<Finding, 'det
 function rivalTypes(entry: Entry): Finding {
   const names = entry.types().map((type) => typeOf(type)?.name ?? `type ${type}`)
   return {
-    witnesses: entry.types().flatMap((type) => liveValues(entry, type).sort(byTime).slice(-1)),
+    cited: entry.types().flatMap((type) => liveValues(entry, type).sort(byTime).slice(-1)),
     keys: [entry.key],
     detail: `it was created both as ${names.join(' and as ')}, so no side can be picked`,
   }

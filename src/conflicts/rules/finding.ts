@@ -24,7 +24,7 @@ export function byTime(a: Timed, b: Timed): number {
 }
 
 /** A value that a finding cites, with who wrote it, when and where. A race cites a description of each winning write. */
-export interface Witness extends Timed {
+export interface CitedValue extends Timed {
   readonly agent: string
   readonly key: string
   readonly type: TypeId
@@ -39,44 +39,44 @@ export interface Witness extends Timed {
    * The value that this one stands in for. If Ann's 1 collides with Bob's 2, and Cyd then overwrites the visible 2 with
    * 3, the `original` of 3 is Bob's 2.
    */
-  readonly original?: Witness
+  readonly original?: CitedValue
   /** Set if the entry no longer has the value, and the record of the conflict keeps it. */
   readonly isRemoved?: true
 }
 
 /** Returns the value that first collided, which stays the same however often it has been overwritten since. */
-export function collided(witness: Witness): Witness {
-  return witness.original ?? witness
+export function collided(citedValue: CitedValue): CitedValue {
+  return citedValue.original ?? citedValue
 }
 
-export function witnessOf(
-  { key, type, path }: Pick<Witness, 'key' | 'type' | 'path'>,
-  { origin, seq, time, agent, value }: Timed & Pick<Witness, 'agent' | 'value'>,
-): Witness {
+export function cite(
+  { key, type, path }: Pick<CitedValue, 'key' | 'type' | 'path'>,
+  { origin, seq, time, agent, value }: Timed & Pick<CitedValue, 'agent' | 'value'>,
+): CitedValue {
   return { origin, seq, time, agent, key, type, path, value, omittedBytes: 0 }
 }
 
-export function withoutValue(witness: Witness): Witness {
-  return { ...witness, value: undefined, omittedBytes: witness.value?.length ?? witness.omittedBytes }
+export function withoutValue(citedValue: CitedValue): CitedValue {
+  return { ...citedValue, value: undefined, omittedBytes: citedValue.value?.length ?? citedValue.omittedBytes }
 }
 
 /** Returns the values without duplicates, oldest first. */
-export function distinctWitnesses(witnesses: readonly Witness[]): Witness[] {
-  const byName = new Map<string, Witness>()
-  for (const witness of witnesses) {
-    const name = valueNameOf(witness)
+export function distinctCited(cited: readonly CitedValue[]): CitedValue[] {
+  const byName = new Map<string, CitedValue>()
+  for (const citedValue of cited) {
+    const name = valueNameOf(citedValue)
     const known = byName.get(name)
     // Several rules may cite one value, and only some of them set `isLater` and `original`. Keep what any has set.
-    byName.set(name, known === undefined ? witness : { ...witness, ...known })
+    byName.set(name, known === undefined ? citedValue : { ...citedValue, ...known })
   }
   return [...byName.values()].sort((a, b) => byTime(a, b) || (cellNameOf(a) < cellNameOf(b) ? -1 : 1))
 }
 
-export function valueNameOf(witness: Witness): string {
-  return `${dotName(witness)} ${cellNameOf(witness)}`
+export function valueNameOf(citedValue: CitedValue): string {
+  return `${dotName(citedValue)} ${cellNameOf(citedValue)}`
 }
 
-export function cellNameOf({ key, type, path }: Pick<Witness, 'key' | 'type' | 'path'>): string {
+export function cellNameOf({ key, type, path }: Pick<CitedValue, 'key' | 'type' | 'path'>): string {
   return `${key}\u0000${type}\u0000${path}`
 }
 
@@ -86,17 +86,17 @@ export interface Dispute {
   readonly type: TypeId
   readonly path: Path
   /** Oldest first. */
-  readonly values: readonly Witness[]
+  readonly values: readonly CitedValue[]
   /** Those of the values that a read shows, and the others. */
-  readonly shown: readonly Witness[]
-  readonly hidden: readonly Witness[]
+  readonly shown: readonly CitedValue[]
+  readonly hidden: readonly CitedValue[]
   /** At least so many hidden values were discarded, because the field had more than it may keep. */
   readonly dropped: number
 }
 
 /** One thing that a rule has found. A decision can accept it, and it then no longer counts. */
 export interface Finding {
-  readonly witnesses: readonly Witness[]
+  readonly cited: readonly CitedValue[]
   /** The entries involved. The default is those of the cited values. */
   readonly keys?: readonly string[]
   /** The entries that the rule holds, if it holds any. The default is all that are involved. */
@@ -123,7 +123,7 @@ export interface Reason extends Finding {
 }
 
 export function keysOf(reasons: readonly Finding[]): readonly string[] {
-  return [...new Set(reasons.flatMap(({ keys, witnesses }) => keys ?? witnesses.map(({ key }) => key)))].sort()
+  return [...new Set(reasons.flatMap(({ keys, cited }) => keys ?? cited.map(({ key }) => key)))].sort()
 }
 
 /** Orders rules from the strictest to the most lenient: by who decides, then by whether they hold, then by severity. */

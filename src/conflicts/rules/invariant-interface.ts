@@ -19,7 +19,7 @@ import { register } from '../../crdt/types/register.ts'
 import { set } from '../../crdt/types/set.ts'
 import type { IndexDefinition, IndexTerm, TermsChange } from '../../replica/secondary-index.ts'
 import type { LiveCell } from './delta-edits.ts'
-import { witnessOf, type Witness } from './finding.ts'
+import { cite, type CitedValue } from './finding.ts'
 
 /** What one violation is about, such as a duplicated value. */
 export type ViolationKey = readonly Value[]
@@ -46,7 +46,7 @@ export interface IndexedState {
    */
   sum(value: Value): bigint | undefined
   /** Returns what `Invariant.erased` has reported about this subject. */
-  erased(about: ViolationKey): readonly Witness[]
+  erased(about: ViolationKey): readonly CitedValue[]
 }
 
 /** An entry as a transaction would leave it. */
@@ -71,7 +71,7 @@ export interface InvariantViolation {
   /** What must hold and does not, as a clause. */
   readonly message: string
   /** Returns the values that violate the invariant. */
-  witnesses(): readonly Witness[]
+  cited(): readonly CitedValue[]
 }
 
 export interface Invariant extends Omit<IndexDefinition, 'signature'> {
@@ -99,7 +99,7 @@ export interface Invariant extends Omit<IndexDefinition, 'signature'> {
   /** Returns the error for a local write that must be rejected. It replaces the comparison of degrees. */
   rejects?(before: Entry, after: StagedEntry): SkeinError | undefined
   /** Returns the values that a local write removes from an entry, but that must still count. */
-  erased?(before: Entry, after: Entry): readonly { readonly about: ViolationKey; readonly witness: Witness }[]
+  erased?(before: Entry, after: Entry): readonly { readonly about: ViolationKey; readonly citedValue: CitedValue }[]
 }
 
 /** A top-level field of a record, or of an object in a register, a log or a set. */
@@ -153,8 +153,8 @@ export function fieldValues(entry: Entry, part: string, field: string, which: 's
   })
 }
 
-export function fieldWitness(key: string, { type, path, sibling }: FieldValue): Witness {
-  return witnessOf({ key, type, path }, sibling)
+export function citeField(key: string, { type, path, sibling }: FieldValue): CitedValue {
+  return cite({ key, type, path }, sibling)
 }
 
 /** Shortens a value for an error message. */

@@ -10,7 +10,7 @@ import { asFields, asList, asString } from '../../base/encoding/value.ts'
 import { listText } from '../../base/text/format.ts'
 import { rootPath } from '../../crdt/cell-model-and-merge.ts'
 import { othersOf, winsType, type Win } from '../../crdt/wins.ts'
-import { isUserKey, witnessOf, type Timed, type Witness } from './finding.ts'
+import { isUserKey, cite, type Timed, type CitedValue } from './finding.ts'
 import { isLastWriteWins } from './last-write-wins.ts'
 import { defineRule } from './rule-interface.ts'
 
@@ -23,12 +23,12 @@ export const race = defineRule({
   hasExternalEffects: true,
   inspect: ({ entry: { key }, racers, lastWriteWins }) => {
     if (racers.length === 0 || areHolders(racers) || isLastWriteWins(lastWriteWins, { key })) return none
-    const witnesses = racers.map((win) => {
+    const cited = racers.map((win) => {
       const { keys, hasMore } = othersOf(win, racers)
       return winnerOf(key, win, { did: effectText(win), keys, ...(hasMore && { isTruncated: true }) })
     })
-    const others = witnesses.flatMap((witness) => deedOf(witness).keys)
-    return [{ witnesses, keys: [...new Set([key, ...others])], heldKeys: [key] }]
+    const others = cited.flatMap((citedValue) => deedOf(citedValue).keys)
+    return [{ cited, keys: [...new Set([key, ...others])], heldKeys: [key] }]
   },
 })
 
@@ -62,16 +62,16 @@ function effectText({ effect, fields, tenure }: Win): string {
   return fields.length > 0 ? `changed ${listText(fields, fields.length)}` : 'wrote it'
 }
 
-export function winnerOf(key: string, write: Timed & Pick<Witness, 'agent'>, deed: Deed): Witness {
-  return witnessOf({ key, type: winsType.id, path: rootPath }, { ...write, value: encodeValue(deed) })
+export function winnerOf(key: string, write: Timed & Pick<CitedValue, 'agent'>, deed: Deed): CitedValue {
+  return cite({ key, type: winsType.id, path: rootPath }, { ...write, value: encodeValue(deed) })
 }
 
-export function isWinner({ type }: Witness): boolean {
+export function isWinner({ type }: CitedValue): boolean {
   return type === winsType.id
 }
 
 /** Decodes what a winner did. The description may be missing for lack of room, or be malformed by a faulty peer. */
-export function deedOf({ value }: Witness): Deed {
+export function deedOf({ value }: CitedValue): Deed {
   const { did, keys, isTruncated } = asFields(value && tryDecodeValue(value))
   return {
     did: asString(did) ?? 'wrote it',

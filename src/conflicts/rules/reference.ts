@@ -3,7 +3,7 @@ import { limits } from '../../base/limits.ts'
 import { string } from '../../base/schema.ts'
 import { none } from '../../base/collections/short-lists.ts'
 import type { Value } from '../../base/encoding/value.ts'
-import { fieldValues, fieldWitness, partWithFields, partsWithValue, valueExcerpt } from './invariant-interface.ts'
+import { fieldValues, citeField, partWithFields, partsWithValue, valueExcerpt } from './invariant-interface.ts'
 import { defineRule, fieldName } from './rule-interface.ts'
 import { isUserKey } from './finding.ts'
 
@@ -38,16 +38,16 @@ export const reference = defineRule({
         if (isUserKey(parent) && state.entry(parent).types().length > 0) return undefined
         if (!isUserKey(child)) return undefined
         const entry = state.entry(child)
-        const witnesses = partsWithValue(entry, parent, state)
+        const cited = partsWithValue(entry, parent, state)
           .flatMap((part) => fieldValues(entry, part, field, 'shown'))
           .filter(({ value }) => parentOf(value) === parent)
-          .map((fieldValue) => fieldWitness(child, fieldValue))
-        if (witnesses.length === 0) return undefined
+          .map((fieldValue) => citeField(child, fieldValue))
+        if (cited.length === 0) return undefined
         return {
-          degree: witnesses.length,
+          degree: cited.length,
           keys: [child, parent],
           message: `${field} of ${child} must refer to an entry that exists, not to ${valueExcerpt(parent)}`,
-          witnesses: () => witnesses,
+          cited: () => cited,
         }
       },
     }

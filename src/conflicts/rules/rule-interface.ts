@@ -9,7 +9,7 @@ import { isReservedKey } from '../../base/reserved-keys.ts'
 import { listOf, string, type Schema, type SchemaFields } from '../../base/schema.ts'
 import type { Path, TypeId } from '../../crdt/cell-model-and-merge.ts'
 import type { Entry } from '../../crdt/change-set.ts'
-import type { Finding, Timed, Witness } from './finding.ts'
+import type { Finding, Timed, CitedValue } from './finding.ts'
 import type { EntryState } from './entry-state.ts'
 import type { Invariant } from './invariant-interface.ts'
 import type { JsonSchema } from './json-schema-subset.ts'
@@ -108,7 +108,7 @@ export function defineRule<Name extends string, Settings extends SchemaFields = 
 }
 
 /** What one delta did to one place. */
-export interface Touch extends Pick<Witness, 'key' | 'type' | 'path' | 'value'> {
+export interface Touch extends Pick<CitedValue, 'key' | 'type' | 'path' | 'value'> {
   /** Identifies the place. Two touches are compared only if their buckets are equal. */
   readonly bucket: string
   /** Data that the rule attaches in `touches` for its own use. */

@@ -123,7 +123,7 @@ function invariantOf(prefix: string, schemas: TypeSchemas): Invariant {
         degree: 1,
         keys: [key],
         message: `the record must match its schema (${recordViolation(state.entry(key), ofRecords)})`,
-        witnesses: () => {
+        cited: () => {
           const all = liveValues(state.entry(key), record.id)
           const named = all.filter(({ path }) => ofRecords?.names.has(fieldNamesOf(path)[0] as string))
           return named.length > 0 ? named : all

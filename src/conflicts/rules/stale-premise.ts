@@ -16,7 +16,7 @@ export const stale = defineRule({
     stalePremises.map(({ premise, written, missed }) => {
       const others = listText([...new Set(missed.map(({ agent }) => agent))])
       return {
-        witnesses: [...written, ...missed],
+        cited: [...written, ...missed],
         heldKeys: [key],
         premise,
         detail: `${written[0]?.agent} wrote ${key} based on a version of ${premise.key} that ${others} had already changed`,

@@ -16,7 +16,7 @@ import {
 import { oneOf } from '../../base/schema.ts'
 import { pathOf, type Path } from '../../crdt/cell-model-and-merge.ts'
 import type { Entry } from '../../crdt/change-set.ts'
-import { witnessOf, type Reason } from './finding.ts'
+import { cite, type Reason } from './finding.ts'
 import { record } from '../../crdt/types/record.ts'
 import { parseTask, type Task } from '../../tasks/task-record.ts'
 import { phaseOf, type Escalation } from '../../tasks/task-state.ts'
@@ -69,11 +69,11 @@ export function findEscalation(entry: Entry, rules: readonly ConflictRule[]): re
   const { key } = entry
   const { task, escalation } = readEscalation(entry) ?? {}
   if (task === undefined || escalation === undefined) return none
-  const witnesses = evidencePaths(task, escalation).flatMap((path) =>
-    Array.from(entry.cells(record.id).get(path), (sibling) => witnessOf({ key, type: record.id, path }, sibling)),
+  const cited = evidencePaths(task, escalation).flatMap((path) =>
+    Array.from(entry.cells(record.id).get(path), (sibling) => cite({ key, type: record.id, path }, sibling)),
   )
   const { reason, fence } = escalation
-  return [{ rule: escalationRuleFor(key, reason, rules), witnesses, keys: [key], mark: `${reason} ${fence}` }]
+  return [{ rule: escalationRuleFor(key, reason, rules), cited, keys: [key], mark: `${reason} ${fence}` }]
 }
 
 export function readEscalation(entry: Entry): { readonly task: Task; readonly escalation: Escalation } | undefined {

@@ -6,9 +6,9 @@
 import { none } from '../../base/collections/short-lists.ts'
 import { lazyModule } from '../../base/lazy-module.ts'
 import { defineRule } from './rule-interface.ts'
-import type * as TextWitnesses from './text-witnesses.ts'
+import type * as CitedEdits from './cited-edits.ts'
 
-export const textWitnesses: () => typeof TextWitnesses = lazyModule(() => import.meta.resolve('./text-witnesses.ts'))
+export const citedEdits: () => typeof CitedEdits = lazyModule(() => import.meta.resolve('./cited-edits.ts'))
 
 export const textOverlap = defineRule({
   name: 'text',
@@ -16,5 +16,5 @@ export const textOverlap = defineRule({
   severity: 'low',
   advice: 'Keep one version of the passage, or correct the merged one.',
   inspect: ({ entry, disputedJournal }) =>
-    disputedJournal === undefined ? none : [{ witnesses: textWitnesses().disputedWrites(entry.key, disputedJournal) }],
+    disputedJournal === undefined ? none : [{ cited: citedEdits().disputedWrites(entry.key, disputedJournal) }],
 })

@@ -10,7 +10,7 @@ import { listOf, mapOf, string } from '../../base/schema.ts'
 import { newest, pathOf, rootPath, type Path, type TypeId } from '../../crdt/cell-model-and-merge.ts'
 import { record } from '../../crdt/types/record.ts'
 import { register } from '../../crdt/types/register.ts'
-import { byTime, collided, type Witness } from './finding.ts'
+import { byTime, collided, type CitedValue } from './finding.ts'
 import { defineRule, fieldName, type ConflictRule, type RuleKind } from './rule-interface.ts'
 import { isField } from '../../crdt/type-helpers/cell-helpers.ts'
 import { valueExcerpt } from './invariant-interface.ts'
@@ -80,14 +80,14 @@ function checkSteps(
       disputes.flatMap((dispute) => {
         if (!isStateCell(dispute.type, dispute.path, rule)) return none
         const machine = machineOf(rule)
-        const isIllegal = (values: readonly Witness[]): boolean => {
+        const isIllegal = (values: readonly CitedValue[]): boolean => {
           const states = values
             .toSorted(byTime)
             .flatMap((value) => (value.path === dispute.path ? (stateIn(value) ?? none) : none))
           return states.some((from, at) => states.slice(at + 1).some((to) => from !== to && !machine.leadsTo(from, to)))
         }
         const steps = dispute.values
-        return isIllegal(steps) || isIllegal(steps.map(collided)) ? [{ witnesses: dispute.values, dispute }] : none
+        return isIllegal(steps) || isIllegal(steps.map(collided)) ? [{ cited: dispute.values, dispute }] : none
       }),
     forbids: (before, after, rule) => {
       const name = rule.settings['field'] as string | undefined
@@ -107,6 +107,6 @@ function isStateCell(type: TypeId, path: Path, { settings }: ConflictRule): bool
   return name === undefined ? type === register.id : type === record.id && isField(path, name)
 }
 
-function stateIn(written: Pick<Witness, 'value'> | undefined): string | undefined {
+function stateIn(written: Pick<CitedValue, 'value'> | undefined): string | undefined {
   return asString(written?.value && tryDecodeValue(written.value))
 }

@@ -3,7 +3,7 @@
  */
 import { digestOf } from '../../base/encoding/value-digest.ts'
 import { nestable } from './delta-edits.ts'
-import { fieldValues, partWithFields, valueExcerpt, fieldWitness } from './invariant-interface.ts'
+import { fieldValues, partWithFields, valueExcerpt, citeField } from './invariant-interface.ts'
 import { defineRule, fieldName } from './rule-interface.ts'
 
 export const unique = defineRule({
@@ -39,11 +39,11 @@ export const unique = defineRule({
           degree: state.count(digest),
           keys,
           message: `${field} must be unique, but ${keys[0]} and ${keys[1]} both have ${valueExcerpt(value)}`,
-          witnesses: () =>
+          cited: () =>
             members.flatMap(({ key, part }) =>
               fieldValues(state.entry(key), part, field, 'shown')
                 .filter((fieldValue) => digestOf([nestable(fieldValue.value)]) === digest)
-                .map((fieldValue) => fieldWitness(key, fieldValue)),
+                .map((fieldValue) => citeField(key, fieldValue)),
             ),
         }
       },

@@ -396,14 +396,14 @@ export class Fleet {
 
   /**
    * Waits until this node could disappear without a loss, and resolves with the peers that confirmed it. That takes a
-   * successor for each space, and a witness of the retirement (see `Successors`).
+   * successor for each space, and a peer that will announce the retirement (see `Successors`).
    */
   async awaitSuccessors(options: Pick<ReachOptions, 'timeoutMs' | 'signal'>): Promise<string[]> {
     const { timeoutMs = reachTimeoutMs, signal } = options
     const { machine, driver } = this.#node
     const { replica, successors } = machine
     const round = this.#rollCall.begin()
-    const witnesses = (): NodeId[] => successors.witnesses(round)
+    const announcers = (): NodeId[] => successors.announcers(round)
     // Until the node is sealed, writes continue, and its successors can only be expected to have the present ones.
     const initialDots = new Map(replica.spaces.map((space) => [space, dotsOf(space)]))
     const required = (space: Space): Dot[] =>
@@ -424,14 +424,14 @@ export class Fleet {
       driver.feed({ kind: 'ping', nodes: this.#nearest(this.#reachableMembers(), 1, startMs), seq: round })
       requests.send({ open: unconfirmed, ask })
     }
-    const isDone = (): boolean => witnesses().length > 0 && areInitialSpacesKept() && unconfirmed().length === 0
+    const isDone = (): boolean => announcers().length > 0 && areInitialSpacesKept() && unconfirmed().length === 0
     if (await this.#wait(isDone, timeoutMs, signal, request)) {
       const confirmed = replica.spaces.flatMap(keepers)
-      return [...new Set(confirmed.length > 0 ? confirmed : witnesses())].sort()
+      return [...new Set(confirmed.length > 0 ? confirmed : announcers())].sort()
     }
     const spaces = unconfirmed().map(({ name }) => name)
     const reason =
-      witnesses().length === 0
+      announcers().length === 0
         ? 'no host that stays in the fleet responded'
         : `no other host confirmed that it has all of ${listText(spaces)}`
     const message = `could not leave within ${timeoutMs} ms: ${reason}. This node is still a member: keep its data`

@@ -37,7 +37,7 @@ export class Successors {
    * Returns the peers that stay, and will tell the absent hosts of this node's retirement. A diskless node cannot be
    * relied on for that, so it counts only if there are no other hosts.
    */
-  witnesses(round: number): NodeId[] {
+  announcers(round: number): NodeId[] {
     const isOnlyHost = this.#host.roster().length === 0
     return this.#staying(round)
       .filter((peer) => isOnlyHost || !peer.isDiskless)

@@ -61,7 +61,7 @@ test('[K20] a node that has dated its own writes in 2109 recovers, and one whose
 
 test('[K21] every replica audits the deletion of a space with its origin, also if it learns of it from a third node', async () => {
   await using fleet = await cluster(3)
-  const [deleter, witness] = fleet.nodes
+  const [deleter, bystander] = fleet.nodes
   await deleter.space('orders').register('o1').set('paid').durable
   await fleet.converged()
   await fleet.stop(2)
@@ -73,10 +73,10 @@ test('[K21] every replica audits the deletion of a space with its origin, also i
       expect(lines).toMatchObject([{ ...line, details: { node: deleter.id, reportedBy } }])
     })
   await audited(deleter, null)
-  await audited(witness, deleter.id)
+  await audited(bystander, deleter.id)
   for (const index of [0, 1]) await fleet.stop(index)
   await fleet.restart(1)
-  await audited(await fleet.restart(2), witness.id)
+  await audited(await fleet.restart(2), bystander.id)
 })
 
 test('a node opens although it learns of the deletion of a space while it is still scanning that space', async () => {

@@ -45,7 +45,7 @@ export const conflictFaults: readonly Fault[] = [
     name: 'property 3: a decision accepts values that it had not seen',
     file: 'src/conflicts/record/conflict-record.ts',
     find: 'return unseen.length === 0',
-    replace: 'return unseen.length < witnesses.length',
+    replace: 'return unseen.length < cited.length',
     tests: oracle,
   },
   {

@@ -72,7 +72,7 @@ export class Replica {
   #note(delta: Delta, event: Event | undefined, worldMs: number): void {
     this.deltas.push(delta)
     if (event !== undefined) this.known.add(event)
-    this.clock.witness(delta.time, this.nowMs(worldMs))
+    this.clock.observe(delta.time, this.nowMs(worldMs))
   }
 
   merge(other: Replica, events: ReadonlyMap<Delta, Event>, worldMs: number): void {

@@ -33,7 +33,7 @@ test.for([
   ['an agent removes', 'an editor inserts'],
   ['an editor inserts', 'an editor removes'],
   ['an editor removes', 'an editor inserts'],
-])('a conflict shows the word if %s, %s, and a witness moves to another node', async (steps) => {
+])('a conflict shows the word if %s, %s, and a bystander moves to another node', async (steps) => {
   await using stack = new AsyncDisposableStack()
   const { fleet, urls } = stack.use(await serveTwo())
   const [first] = fleet.nodes
@@ -42,8 +42,8 @@ test.for([
   bodyOf(base).insert(0, [paragraph({ insert: 'kept' }), paragraph({ insert: 'doomed' })])
   await text.update(Y.encodeStateAsUpdate(base))
   await fleet.converged()
-  const witness = stack.use(connectEditor('yjs', urls[0]))
-  await until(() => expect(witness.isSaved && witness.isSynced).toBe(true))
+  const bystander = stack.use(connectEditor('yjs', urls[0]))
+  await until(() => expect(bystander.isSaved && bystander.isSynced).toBe(true))
   stack.use(vi.spyOn(limits, 'burstMs', 'get').mockReturnValue(3_600_000 as never))
 
   for (const step of steps) {
@@ -52,14 +52,14 @@ test.for([
         ? body.delete(1, 1)
         : ((body.get(1) as Y.XmlElement).get(0) as Y.XmlText).insert(0, 'precious '),
     )
-    const before = Y.snapshot(witness.doc)
+    const before = Y.snapshot(bystander.doc)
     if (step.startsWith('an agent')) await text.update(update)
     else stack.use(await connectBare(urls[0], '/v1/yjs/docs/notes')).socket.send(message(0, 2, update))
-    await until(() => expect(Y.equalSnapshots(Y.snapshot(witness.doc), before)).toBe(false))
+    await until(() => expect(Y.equalSnapshots(Y.snapshot(bystander.doc), before)).toBe(false))
   }
-  witness.unplug()
+  bystander.unplug()
   await fleet.converged()
-  const moved = stack.use(connectEditor('hocuspocus', urls[1], { resume: witness }))
+  const moved = stack.use(connectEditor('hocuspocus', urls[1], { resume: bystander }))
   await until(() => expect(moved.isSaved).toBe(true))
   await fleet.converged()
   first.rooms.closing()

@@ -20,19 +20,19 @@ import {
 import { Edits } from './delta-edits.ts'
 import { parseYjsUpdates } from './describe-document-edit.ts'
 import { isEdit } from './document.ts'
-import { byTime, witnessOf, type Timed, type Witness } from './finding.ts'
+import { byTime, cite, type Timed, type CitedValue } from './finding.ts'
 
 /** A conflict lists this many of the first and of the last writes of each writer. Its passages show all. */
 const listedWrites = 4
 
 /** An open conflict is evaluated after every write to its text, and describing a record means decoding its content. */
-const described = new WeakMap<TextCollisions, { readonly revision: number; readonly witnesses: Witness[] }>()
+const described = new WeakMap<TextCollisions, { readonly revision: number; readonly cited: CitedValue[] }>()
 
-export function disputedWrites(key: string, journal: Cells): Witness[] {
+export function disputedWrites(key: string, journal: Cells): CitedValue[] {
   const { collisions } = EditJournal.of(journal)
   const known = described.get(collisions)
-  if (known?.revision === collisions.revision) return known.witnesses
-  const describe = (records: readonly EditRecord[]): Witness => {
+  if (known?.revision === collisions.revision) return known.cited
+  const describe = (records: readonly EditRecord[]): CitedValue => {
     const last = records.at(-1) as EditRecord
     const inserted = records.flatMap((record) => record.inserted)
     const saved = records.flatMap((record) => decodeStructs(savedContent(journal, record)))
@@ -40,17 +40,17 @@ export function disputedWrites(key: string, journal: Cells): Witness[] {
       records.flatMap((record) => record.deleted),
       inserted,
     )
-    return editWitness(key, last, charactersIn(structsWithin(saved, new UnitRanges(inserted))), deleted)
+    return citeEdit(key, last, charactersIn(structsWithin(saved, new UnitRanges(inserted))), deleted)
   }
   const byWriter = Map.groupBy(collisions.disputed, ({ source, agent }) => `${source} ${agent}`)
-  const witnesses = [...byWriter.values()]
+  const cited = [...byWriter.values()]
     .flatMap((records) => {
       const writes = [...Map.groupBy(records.sort(byTime), ({ seq }) => seq).values()]
       return writes.filter((_, at) => at < listedWrites || at >= writes.length - listedWrites).map(describe)
     })
     .sort(byTime)
-  described.set(collisions, { revision: collisions.revision, witnesses })
-  return witnesses
+  described.set(collisions, { revision: collisions.revision, cited })
+  return cited
 }
 
 /** Returns the edits that a delta made to a text. */
@@ -59,20 +59,20 @@ export function textUpdatesOf(key: string, delta: Delta): Update[] {
 }
 
 /** Describes what a delta did to a text. */
-export function textWitness(key: string, delta: Delta): Witness {
+export function citeTextEdit(key: string, delta: Delta): CitedValue {
   const updates = textUpdatesOf(key, delta)
   const structs = updates.flatMap(({ sections }) => sections.flatMap((section) => section.structs))
-  return editWitness(key, delta, structs.map((struct) => struct.text).join(''), editedRanges(updates).removed)
+  return citeEdit(key, delta, structs.map((struct) => struct.text).join(''), editedRanges(updates).removed)
 }
 
-function editWitness(
+function citeEdit(
   key: string,
-  edit: Timed & Pick<Witness, 'agent'>,
+  edit: Timed & Pick<CitedValue, 'agent'>,
   characters: string,
   deleted: readonly UnitRange[],
-): Witness {
+): CitedValue {
   // Truncation may split a surrogate pair, and a lone surrogate cannot be stored.
   const inserted = characters.slice(0, limits.conflictValueBytes / 4).toWellFormed()
   const value = encodeValue({ inserted, deleted: Math.min(countUnits(deleted), Number.MAX_SAFE_INTEGER) })
-  return witnessOf({ key, type: text.id, path: rootPath }, { ...edit, value })
+  return cite({ key, type: text.id, path: rootPath }, { ...edit, value })
 }
