@@ -569,7 +569,7 @@ export class SnapshotMerge {
 /**
  * Writes the chunks of an incoming snapshot to temporary rows, until the snapshot is committed. A header row stores an
  * upper bound on the number of chunks, so that they can be deleted if the transfer is abandoned, and the offer with which
- * the transfer can continue after a restart. Skein 0.5 ignores the offer, and abandons the transfer.
+ * the transfer can continue after a restart.
  */
 export class SnapshotStaging {
   readonly #space: number

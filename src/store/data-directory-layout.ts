@@ -103,10 +103,10 @@ export async function inspectDirectory(dir: string): Promise<'new' | 'ours'> {
 
 /** Writes the `format` file atomically. Until that file exists, the directory counts as new. */
 export async function createFormat(dir: string): Promise<void> {
-  await writeFormat(dir, formatText(firstFormatVersion, new Date().toISOString()))
+  await writeFormat(dir, formatText(formatVersion, new Date().toISOString()))
 }
 
-/** Raises the directory to the current version of the format, which earlier releases refuse. */
+/** Raises the directory to the current version of the format, so that a release which cannot read that refuses it. */
 export async function raiseFormat(dir: string): Promise<void> {
   const text = await readFile(join(dir, names.format), 'utf8')
   if (parseFormatVersion(text) !== formatVersion) await writeFormat(dir, withFormatVersion(text, formatVersion))

@@ -14,10 +14,8 @@ import { SkeinError } from '../base/errors.ts'
  * versions from 3 on; see "Compatibility" in docs/internals/storage.md.
  */
 export const formatVersion = 4
-/** A directory has this version until it needs a later one, so that the previous release can still open it. */
+/** The oldest version that this release reads. Opening such a directory for writing raises it to `formatVersion`. */
 export const firstFormatVersion = 3
-/** The table whose rows need version 4: the branches of large entries. */
-export const tableOfVersion4 = 0x13
 export const formatFile = 'format'
 export const product = 'skein'
 const checkSeed = 0x736b6569 // "skei"
@@ -63,8 +61,8 @@ export function formatText(version: number, created: string): string {
 }
 
 /**
- * Returns the content of a `format` file with another version. With `firstFormatVersion`, that is the content with
- * which the store was created, and which identifies it.
+ * Returns the content of a `format` file with another version. With `firstFormatVersion`, the result identifies
+ * the store, because it stays the same when the version is raised.
  */
 export function withFormatVersion(text: string, version: number): string {
   const body = text.slice(0, text.lastIndexOf(',"check":"')).replace(/"version":\d+/, `"version":${version}`)

@@ -6,7 +6,6 @@ import { assert } from '../base/assert.ts'
 import { SkeinError } from '../base/errors.ts'
 import { checksum32, checksumView, hash128, lanes } from '../base/encoding/murmur-hash.ts'
 import type { Level } from 'level'
-import { tableOfVersion4 } from './format-version.ts'
 import { assertUserKey } from './memory-store.ts'
 import type { Batch, BatchOperation } from './store-interface.ts'
 
@@ -130,8 +129,6 @@ export class LevelBatch implements Batch {
   count = 0
   sizeBytes = 0
   spent = false
-  /** Whether the batch has a row that the first version of the format does not allow. */
-  needsLatestFormat = false
 
   constructor(arena: Arena, database: () => Database, redoPosition: number) {
     this.redoPosition = redoPosition
@@ -156,7 +153,6 @@ export class LevelBatch implements Batch {
     bytes[end + 3] = check >>> 24
     this.#end(start, key.length, stored, check)
     this.sizeBytes += value.length
-    if (key[0] === tableOfVersion4) this.needsLatestFormat = true
     this.#native?._put(key, this.#arena.viewOf(from, stored))
   }
 

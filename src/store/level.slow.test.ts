@@ -22,7 +22,7 @@ import { afterAll, beforeAll, describe, expect, onTestFinished, test, vi } from 
 import { SkeinError } from '../base/errors.ts'
 import { prng } from '../base/prng.ts'
 import { crc32c, maskCrc } from './crc32c.ts'
-import { formatText, formatVersion, tableOfVersion4 } from './format-version.ts'
+import { formatText, formatVersion } from './format-version.ts'
 import { listLevelFiles, readLevelLog, snappyDecode, verifyLevelFiles } from './level-files.ts'
 import { openLevelStore, type LevelStore, type LevelStoreOptions } from './level.ts'
 import { readMark } from './high-water-mark.ts'
@@ -271,20 +271,6 @@ describe('the data directory', () => {
     onTestFinished(() => opening.mockRestore())
     expect(await codeOf(() => openLevelStore({ dir }))).toBe('store_locked')
     expect((await stat(lock)).ino).toBe(ino)
-  })
-
-  test('two stores in one process that raise their format at once both keep their hash chain', async () => {
-    const dirs = [freshDir(), freshDir()] as const
-    {
-      await using first = await openLevelStore({ dir: dirs[0] })
-      await using second = await openLevelStore({ dir: dirs[1] })
-      await commit(second, [[bytes(1), bytes(1)]])
-      await Promise.all([first, second].map((store) => commit(store, [[bytes(tableOfVersion4), bytes(2)]])))
-    }
-    for (const dir of dirs) {
-      await using store = await openLevelStore({ dir })
-      expect(store.opening.found).toBe('clean')
-    }
   })
 
   test('a newer format, a foreign directory and a path below a file are rejected', async () => {

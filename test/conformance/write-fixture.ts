@@ -220,7 +220,7 @@ async function addSnapshots(replica: Replica, checkpoint: () => Promise<void>): 
 }
 
 /** Omits LevelDB's diagnostic logs, which are about the machine. */
-export function packDirectory(dir: string): PackedDirectory {
+function packDirectory(dir: string): PackedDirectory {
   const paths = readdirSync(dir, { recursive: true, encoding: 'utf8' })
   const kept = paths.filter((path) => statSync(join(dir, path)).isFile() && !/\bLOG(?:\.old)?$/.test(path))
   return Object.fromEntries(kept.map((path) => [path.replaceAll(sep, '/'), readFileSync(join(dir, path), 'base64')]))

@@ -1,12 +1,12 @@
 /** Large entries on real nodes: what their calls read, the rows that their deletion leaves, and the format version. */
-import { cpSync, readFileSync } from 'node:fs'
+import { cpSync, readFileSync, writeFileSync } from 'node:fs'
 import { join } from 'node:path'
 import { expect, test, vi } from 'vitest'
 import { temporaryDir } from '../../../test/support/service/http/server.test-kit.ts'
 import { openNode } from '../../open/open.ts'
 import { table, tableRange } from '../../replica/row-keys.ts'
 import { Space } from '../../replica/space.ts'
-import { parseFormatVersion, tableOfVersion4 } from '../../store/format-version.ts'
+import { parseFormatVersion, withFormatVersion } from '../../store/format-version.ts'
 import type { SkeinNode } from '../node.ts'
 
 /** Enough for 80 chunks or more. */
@@ -118,21 +118,16 @@ test('[R51] the rows of a deleted entry are removed after a restart, and before 
   await expect.poll(() => rowsAtCompaction, { timeout: 60_000 }).toEqual([0])
 })
 
-test('[R52] a directory has the format of 0.5 until it has a branch, and its redo log outlives the change', async () => {
+test('[R52] a directory in the format of 0.5 is raised when it is opened, and its redo log outlives the change', async () => {
   await using folder = await temporaryDir()
   const dir = folder.path('data')
-  const version = (): unknown => parseFormatVersion(readFileSync(join(dir, 'format'), 'utf8'))
   await using node = await openNode({ dir })
   const space = node.space('s')
-  await space.set('k').add(...values.slice(0, 50))
-  await node.flush()
-  expect(version()).toBe(3)
-  await space.set('k').add(...values)
-  await node.flush()
-  expect([version(), tableOfVersion4]).toEqual([4, table.branch])
-
   await space.register('tail').set('in the redo log').durable
   cpSync(dir, folder.path('crashed'), { recursive: true })
+  const file = join(folder.path('crashed'), 'format')
+  writeFileSync(file, withFormatVersion(readFileSync(file, 'utf8'), 3))
   await using restarted = await openNode({ dir: folder.path('crashed') })
+  expect(parseFormatVersion(readFileSync(file, 'utf8'))).toBe(4)
   expect(restarted.space('s').register('tail').get().value).toBe('in the redo log')
 })

@@ -1,7 +1,5 @@
 /** The responses that sessions retain are limited in bytes, both in memory and when loaded. */
 import { expect, test, vi } from 'vitest'
-import { localKey } from '../../replica/row-keys.ts'
-import { decodeValue } from '../../base/encoding/msgpack.ts'
 import { SkeinError } from '../../base/errors.ts'
 import { limits } from '../../base/limits.ts'
 import { openNode } from '../../open/open.ts'
@@ -142,18 +140,4 @@ test('a rejection that quotes a long and malformed argument is retained in short
   await node.flush()
   const loaded = (await Sessions.open(node)).open('token:a', 'session-1')
   expect(() => loaded.replay(1)).toThrow(/^\ufffda{1,9999}…$/)
-})
-
-test('after a rollback, 0.5 does not take a stored rejection for the response of a successful write', async () => {
-  await using node = await openNode({ memory: true })
-  const session = (await Sessions.open(node)).open('token:a', 'session-1')
-  session.reject(1, new SkeinError('claim_held', 'another agent holds the claim'))
-  session.retain(2, 'done')
-  await node.flush()
-  const rows = (await Array.fromAsync(node.localRows(localKey('http/session/')))).flat()
-  // 0.5 reads each item after the first four as the number of a write, followed by its response.
-  const responses = new Map(
-    rows.flatMap(([, bytes]) => (decodeValue(bytes) as unknown as [number, unknown][]).slice(4)),
-  )
-  expect([responses.has(1), responses.get(2)]).toEqual([false, 'done'])
 })

@@ -80,7 +80,7 @@ type StoredRow = readonly [
   ...responses: StoredResponse[],
 ]
 
-/** The number of a rejection is negated. After a rollback, 0.5 would otherwise replay it as a success. */
+/** The number of a rejection is negated. */
 type StoredResponse =
   | readonly [number: number, response: Value]
   | readonly [negatedNumber: number, response: null, code: string, message: string, detailsJson: string]

@@ -153,13 +153,6 @@ class Application {
     return this.#writing
   }
 
-  /** Resolves when all writes are confirmed and all attempts have ended. */
-  async drain(): Promise<void> {
-    await this.stopWriting()
-    this.#closed.abort()
-    await this.#working
-  }
-
   /** Stops abruptly. Unconfirmed writes and running attempts are abandoned. */
   async close(): Promise<void> {
     this.#lastWrite.abort()
@@ -234,11 +227,6 @@ export class Applications {
     if (application === undefined || application.version === next) return
     this.#running.delete(index)
     await Promise.all([application.close(), index === 0 ? this.#agents.at(-1)?.close() : undefined])
-  }
-
-  /** Lets the application on this node end its work, because a node that leaves hands over no open reservation. */
-  async drain({ index }: TestMember): Promise<void> {
-    await this.#running.get(index)?.drain()
   }
 
   /** Starts an application of this version on the node, unless one is running there. */

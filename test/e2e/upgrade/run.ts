@@ -1,6 +1,6 @@
 /**
  * npm run test:suite -- upgrade: upgrades a fleet of the previous version node by node, while applications of both
- * versions are running. One node is rolled back and upgraded again, first in place and then with an empty directory.
+ * versions are running. One node is rolled back and upgraded again, before and after it has large entries.
  * Exits with 1 after any finding.
  */
 import assert from 'node:assert/strict'
@@ -25,10 +25,9 @@ import { fill, readState } from './sample-data.ts'
 import { current, previousReleaseCommit, runCommand, versionAt, type CommandResult, type Version } from './versions.ts'
 import { Writers, largeBytes } from './writers.ts'
 import { skippedExitCode } from '../../support/exit-codes.ts'
-import { packDirectory, writeFixture } from '../../conformance/write-fixture.ts'
+import { writeFixture } from '../../conformance/write-fixture.ts'
 
 const nodes = 3
-const rolledBack = 1
 const propagationMs = 40_000
 /** How long the applications work between two steps. */
 const stepPauseMs = 1_000
@@ -129,27 +128,6 @@ class Upgrade {
     const snapshots = `${await snapshotsReceived(member)} snapshots`
     this.log(`node ${index} runs ${version.number}, with ${snapshots}. Its application resumed after ${resumedMs} ms`)
     await sleep(stepPauseMs)
-  }
-
-  /** Rolls back a node whose directory the previous version cannot read, following docs/guide/fleet.md. */
-  async replace(index: number, version: Version): Promise<void> {
-    const member = this.#cluster.member(index)
-    await this.#cluster.stop(index)
-    const before = packDirectory(member.dataDir)
-    const { code, output } = await runCommand(version, ['up', '--json', '--dir', member.dataDir])
-    assert.ok(code !== 0 && output.includes('store_newer'), `${version.number} did not refuse the directory: ${output}`)
-    assert.ok(isDeepStrictEqual(packDirectory(member.dataDir), before), 'a refusal has changed the directory')
-    this.log(`${version.number} refuses the directory of node ${index}, and leaves it unchanged`)
-    await this.restart(index, current)
-    await this.#applications.drain(member)
-    const left = await this.#skein(index, 'leave', '--timeout', '60s')
-    assert.equal(left.code, 0, left.output)
-    await this.#cluster.stop(index)
-    // The node stops by itself.
-    if (member.failure?.message.includes('exited with 0 ') === true) member.failure = undefined
-    member.loseDisk()
-    await this.restart(index, version)
-    assert.ok((await snapshotsReceived(member)) > 0, 'the empty node has received no snapshot')
   }
 
   /** Checks that every other node accepts a write while `stopped` is down. */
@@ -284,10 +262,8 @@ async function upgrade(before: Version, home: string, transport: TransportKind):
     working.push(run.writers.grow())
     await run.untilLarge()
     await run.restart(2, current)
-    // Only 0.5 cannot read a directory with large entries.
-    if (before.number.startsWith('0.5.')) await run.replace(rolledBack, before)
-    else await run.restart(rolledBack, before)
-    await run.checkMixed(1, 2, 'replaced')
+    await run.restart(1, before)
+    await run.checkMixed(1, 2, 'large')
     await run.restart(1, current)
     isOver = true
     await Promise.all(working)
@@ -313,12 +289,7 @@ async function upgrade(before: Version, home: string, transport: TransportKind):
   for (const [name, count] of [...races, ...[...run.writers.counts].sort(([a], [b]) => a.localeCompare(b))])
     print(`${String(count).padStart(16)} ${name}`)
   if (stats['winners, in turn'] === undefined) run.problems.push('no conditional write had its turn')
-  // While a node leaves its fleet, it rejects writes with `busy`.
-  const found = anomalies
-    .filter((anomaly) => !isRenewalByName(anomaly))
-    .filter(
-      ({ check: name, evidence: [op] }) => !(name === 'no failure' && op?.node === rolledBack && op.reason === 'busy'),
-    )
+  const found = anomalies.filter((anomaly) => !isRenewalByName(anomaly))
   return [...run.problems, ...found.map(({ check: name, message }) => `${name}: ${message}`)]
 }
 
