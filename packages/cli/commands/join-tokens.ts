@@ -116,9 +116,7 @@ async function rotateArguments(call: Call): Promise<{ readonly token?: string; r
 }
 
 function formatStatus(status: JoinTokenStatus): CommandResult {
-  const { tokens, generation, confirmed, pending, departed, evicted, configured } = status
-  // A node of version 0.5 reports neither.
-  const { exposed = [], leftOut = [] } = status as Partial<JoinTokenStatus>
+  const { tokens, generation, confirmed, pending, departed, evicted, configured, exposed, leftOut } = status
   const list = (label: string, nodes: JoinTokenStatus['confirmed']): string[] =>
     nodes.map(({ node, name }) => oneLine(`${label.padEnd(10)} ${node}  ${name}`))
   const total = confirmed.length + pending.length + leftOut.length

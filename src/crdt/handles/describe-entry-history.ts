@@ -161,8 +161,7 @@ function accountOf(value: unknown): Readonly<Record<string, number>> {
 }
 
 function transferredTo(to: unknown, total: unknown): Readonly<Record<string, number>> {
-  // A node of 0.5 sends bytes as `{ base64 }`.
-  const { $base64, base64 = $base64 ?? '' } = to as { readonly $base64?: string; readonly base64?: string }
+  const { $base64: base64 = '' } = to as { readonly $base64?: string }
   const node = Array.from(atob(base64), (byte) => byte.charCodeAt(0).toString(16).padStart(2, '0')).join('')
   return { [`given to ${node.slice(0, 16)}:`]: Number(total ?? 0) }
 }

@@ -71,7 +71,7 @@ export function checkSize(entry: StoredEntry, query: EntryQuery): void {
 
 /**
  * The position after which the next page begins: the path of a cell, or a number of items. Writes shift that number, so
- * it counts only without a bookmark, and on a node of 0.5.
+ * it counts only without a bookmark.
  */
 export type EntryPagePosition = readonly [pathOrCount: Path | number, ...bookmark: Bookmark | readonly []]
 
