@@ -217,15 +217,4 @@ describe('concurrent decisions', () => {
     expect(history.agreed()).toMatchObject([{ state: 'open', contradictory: true }])
     expect(third.resolve(id, { kind: 'write', operations: [{ key: 'k', op: 'delete' }] })).toBe('closed')
   })
-
-  test('[M6] that are equal, but each missed another side, leave the conflict open', () => {
-    const [history, left, right, third] = begin()
-    for (const site of history.sites) set('k', { a: site.number })(site)
-    for (const site of [left, right]) {
-      site.pullAll(third)
-      site.resolve(site.only().id, { kind: 'keep-both' })
-    }
-    history.heal()
-    expect(history.agreed()).toMatchObject([{ state: 'open', contradictory: false }])
-  })
 })

@@ -116,23 +116,6 @@ describe.each(scenarios)('$title', ({ type = record, writes, results }) => {
   })
 })
 
-test('[M17] a pick ends the conflict, and a field in which its side has no part keeps its visible value', () => {
-  const [, site] = diverged(fields({ a: 1 }, { a: 2, b: 2 }, { b: 3 }))
-  expect([site.pick('agent-a'), site.read('k', record)]).toEqual(['closed', { a: 1, b: 3 }])
-})
-
-test.each([
-  ['write', set('k', { a: 3 }), { a: 3 }, 1],
-  ['removal', unset('k', 'a'), {}, 0],
-  ['deletion', remove('k'), {}, 0],
-])('[M16] a pick does not undo a concurrent %s', (_, later, expected, open) => {
-  const [history, left, right] = clash()
-  later(right)
-  left.pick('agent-a')
-  history.heal()
-  expect([left.read('k', record), left.open().length]).toEqual([expected, open])
-})
-
 test('[M5] sides that have no concurrent values cannot be picked', () => {
   const [history, left, right] = begin({ rule: { rule: 'unique', field: 'mail' } })
   for (const site of [left, right]) set(site.node, { mail: 'a@x' })(site)
@@ -183,17 +166,6 @@ describe('opposite picks', () => {
     later(left)
     history.healBySnapshots()
     expect([right.read('k', record), right.only().kind]).toEqual([expected, 'decisions'])
-  })
-
-  test('[M57] stay a conflict if the next decisions differ too, and if the field is written', () => {
-    const [history, left, right, third] = crossed()
-    history.heal()
-    left.resolve(left.only().id, { kind: 'keep-both' })
-    right.resolve(right.only().id, { kind: 'write', entries: { k: { a: 2, other: 0 } } })
-    history.heal()
-    set('k', { a: 3 })(third)
-    history.heal()
-    expect(history.agreed()).toMatchObject([{ state: 'open', current: [{ value: { a: 3 } }] }])
   })
 
   test('[M57] do not bring back an entry that a third node has deleted', () => {

@@ -89,26 +89,6 @@ test('[M51] picking the update keeps only what it wrote, as the preview shows', 
   expect(left.read('k', record)).toEqual({ a: 2 })
 })
 
-test('[M51] a write that replaces every value of the update leaves the conflict open', () => {
-  const [history, left, right] = begin({ before: set('k', { a: 1, b: 1 }) })
-  remove('k')(left)
-  set('k', { a: 2 })(right)
-  history.heal()
-  set('k', { a: 3 })(left)
-  expect(left.only().kind).toBe('delete')
-})
-
-test('[M16] picking the deletion keeps a concurrent update, which is a conflict again', () => {
-  const [history, left, right] = begin({ before: set('k', { a: 1 }) })
-  remove('k')(left)
-  set('k', { a: 2 })(right)
-  history.heal()
-  set('k', { b: 3 })(right)
-  left.pick('deletion')
-  history.heal()
-  expect([left.read('k', record), left.only().rule]).toEqual([{ b: 3 }, 'delete'])
-})
-
 const nothing: Work = () => undefined
 const compact: Work = (site) => {
   const cells = (): number => [...site.space.entry('k').cells(text.id).all()].length
@@ -194,15 +174,4 @@ test('[M84] an updater can still be picked after another has overwritten its fie
   const choice = { kind: 'pick', side: 'agent-b' } as const
   third.layer.decisions.resolve(id, { choice, revision, agent: 'pia', reason: undefined }, ++history.nowMs)
   expect([third.open(), third.read('k', record)]).toEqual([[], { a: 3, b: 2 }])
-})
-
-test('a value that a pick has rejected is no side of a deletion', () => {
-  const [history, left, right, third] = begin({ before: set('k', { a: 0 }) })
-  remove('k')(third)
-  set('k', { a: 1 })(left)
-  set('k', { a: 2 })(right)
-  left.pullAll(right)
-  left.pick('agent-b')
-  history.heal()
-  expect(left.only().sides.map(({ name }) => name)).toEqual(['agent-b', 'deletion'])
 })

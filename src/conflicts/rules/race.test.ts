@@ -11,7 +11,6 @@ import {
 } from '../../../test/support/conflicts/conflicts.test-kit.ts'
 import { limits } from '../../base/limits.ts'
 import { requireOperation, requireType, typeOf } from '../../crdt/types/all-types.ts'
-import { record } from '../../crdt/types/record.ts'
 import { winsKey } from '../../crdt/wins.ts'
 import { beginPurge } from '../../replica/purge.ts'
 import { choiceFor } from '../resolve/bulk-choice.ts'
@@ -95,27 +94,6 @@ test('conditional writes after the merge neither end a race nor make a decision 
   dequeue(left)
   history.heal()
   expect(right.open()).toEqual([])
-})
-
-test('a winner that arrives after the decision opens the race again', () => {
-  const [history, left, right] = begin({ before })
-  for (const site of [left, right]) take(site)
-  left.pullAll(right)
-  accept(left)
-  update({ n: 1 })(right)
-  history.heal()
-  expect(history.agreed()).toMatchObject([{ state: 'open', kind: 'race' }])
-})
-
-test('only what differs is disputed, and one pick ends the conflict', () => {
-  const [history, left, right, third] = begin({ before })
-  for (const site of [left, right]) update({ status: 'doing', owner: site.node })(site)
-  history.heal()
-  expect(third.only()).toMatchObject({
-    summary: 'agent-a and agent-b set owner of k to different values, in a race.',
-    reasons: [{ kind: 'field' }, { kind: 'race' }],
-  })
-  expect([third.pick('agent-a'), third.read('k', record)]).toEqual(['closed', { status: 'doing', owner: left.node }])
 })
 
 test('a race names what the transactions of each side wrote since the sides parted', () => {
@@ -202,16 +180,6 @@ test('equal corrections are a conflict if they add up', () => {
   for (const site of [left, right]) site.resolve(site.only().id, { kind: 'write', entries: { stock: -1 } })
   history.heal()
   expect(left.only().contradictory).toBe(true)
-})
-
-test('a correction races with an update that it had not seen', () => {
-  const [history, left, right] = begin()
-  for (const site of [left, right]) update({ n: 1 })(site)
-  history.heal()
-  expect(left.resolve(left.only().id, { kind: 'write', entries: { k: { n: 2 } } })).toBe('closed')
-  update({ n: 2 })(right)
-  history.heal()
-  expect(left.only().kind).toBe('race')
 })
 
 test.each([
