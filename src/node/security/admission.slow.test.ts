@@ -206,19 +206,19 @@ test.for(['rotation', 'eviction'])(
   '[K25] a host that joined unknown to the author is readmitted only after a rotation: %s',
   (kind) => {
     const author = new Admission(firstToken, ephemeralIdentity())
-    const [relay, witness, third] = createFleet(3) as Fleet3
+    const [relay, bystander, third] = createFleet(3) as Fleet3
     link(author, relay)
     const [unknown, stale] = [createNode(), createNode()]
-    link(witness, unknown)
+    link(bystander, unknown)
     const evicted = kind === 'eviction' ? [nodeOfKey(keyOf(third))] : []
     const kept = author.keys.members.filter(({ key }) => !evicted.includes(nodeOfKey(key)))
     author.rotate({ token: createToken(), agent: 'ann', kept, evicted })
     // The author never meets the only member that knows the host.
-    for (const peer of [author, witness, author, author, witness]) {
+    for (const peer of [author, bystander, author, author, bystander]) {
       link(relay, peer)
       expect(link(peer, stale)).toBe(false)
     }
-    expect([link(witness, unknown), link(author, unknown)]).toEqual([kind === 'rotation', kind === 'rotation'])
+    expect([link(bystander, unknown), link(author, unknown)]).toEqual([kind === 'rotation', kind === 'rotation'])
     expect(author.keys.leftOut.map(({ key }) => key)).toEqual(kind === 'rotation' ? [] : [keyOf(unknown)])
   },
 )

@@ -60,7 +60,6 @@ class Application {
   confirmed = 0
   readonly #client: SkeinClient
   readonly #closed = new AbortController()
-  readonly #working: Promise<void>
   readonly #writing: Promise<void>
   readonly #lastWrite = new AbortController()
 
@@ -111,7 +110,7 @@ class Application {
     const failed = (error: unknown): void => {
       if (!signal.aborted) this.errors.push(String(error))
     }
-    this.#working = worker.work({ concurrency: 4, signal }).catch(failed)
+    void worker.work({ concurrency: 4, signal }).catch(failed)
     this.#writing = this.#write([(order) => refund.add(order), (order) => mail.add(order)]).catch(failed)
   }
 

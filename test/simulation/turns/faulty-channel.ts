@@ -4,7 +4,7 @@ import type { TurnMessage } from '../../../src/coordination/messages.ts'
 import { Tickets } from '../../../src/coordination/tickets.ts'
 import type { NodeRun } from '../../../packages/testing/sim/node-driver.ts'
 
-/** A node of 0.5 ignores the channel. */
+/** A node without the feature ignores the channel. */
 export function ignoreChannel({ turns }: NodeRun): void {
   turns.receive = () => undefined
 }

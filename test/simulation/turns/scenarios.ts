@@ -11,7 +11,7 @@ import type { Action, Scenario } from '../../../packages/testing/sim/scenario.ts
  * - `bystander`: the last node, which has no agents and is never the home, freezes for a while.
  * - `restarts`: a rolling restart. Diskless nodes return as new members, and so do hosts that have left the fleet.
  * - `one fault`: a crash, a freeze, a slow or one-way link, or a partition.
- * - `old peer`: node 0 lacks the feature, as in 0.5.
+ * - `old peer`: node 0 lacks the feature, and so never answers.
  * - `chaos`: the faults of an ordinary seed, and the messages of the channel are also lost and forged.
  */
 const climates = [
