@@ -1,4 +1,5 @@
 /** One call of a conditional write: whether it needs a turn, on which keys, and for how long it waits. */
+import { dryRun } from '../base/dry-run.ts'
 import { utf8Length } from '../base/encoding/bytes.ts'
 import { SkeinError } from '../base/errors.ts'
 import { limits } from '../base/limits.ts'
@@ -197,23 +198,15 @@ function isStale(handle: LocalHandle, { vector }: Space, { versions = {} }: Plan
   }
 }
 
-const rollback = new Error('the trial is rolled back')
-
 /** Tries the operation, and writes nothing. One that fails here needs no turn, unless it is about to succeed. */
 function canRace(handle: LocalHandle, operation: PlannedOperation): boolean {
-  let isRace = false
   try {
-    handle.atomically((tx) => {
-      isRace = takesSomething(tx, operation, handle.nowMs())
-      throw rollback
-    })
+    return dryRun(handle, (tx) => takesSomething(tx, operation, handle.nowMs()))
   } catch (error) {
-    if (error === rollback) return isRace
     if (!(error instanceof SkeinError)) throw error
     // The write itself reads the clock again, and may find the claim expired.
     return error.code === 'claim_held' && Number(error.details['until']) - handle.nowMs() < silenceMs
   }
-  return isRace
 }
 
 /** A holder that renews its claim in good time takes nothing, since every other node still rejects an acquisition. */

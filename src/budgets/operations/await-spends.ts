@@ -2,6 +2,7 @@
  * Lets a request wait for the escrow rights that its spends need. Rights are spread over the nodes and move on demand,
  * so a spend would otherwise often fail once although the fleet has enough.
  */
+import { dryRun } from '../../base/dry-run.ts'
 import { isNonNegativeInteger } from '../../base/encoding/value.ts'
 import { rightsBackoff } from '../../crdt/handles/await-escrow-rights.ts'
 import { isKey } from '../../crdt/handles/write-settings.ts'
@@ -16,8 +17,6 @@ import type { Gate, ServiceHooks } from '../../service/service.ts'
 
 /** How long a request waits for rights that reachable nodes hold. Untuned: several requests to a busy host. */
 const rightsTimeoutMs = 5_000
-
-const rollback = new Error('the trial spends are rolled back')
 
 const isSpend = (type: unknown, op: unknown): boolean =>
   type === 'budget' && (op === 'spend' || op === 'reserve' || op === 'settle')
@@ -70,25 +69,20 @@ function plainlyHasRights(node: SkeinNode, name: string, byBudget: SpendsByBudge
  */
 function lacksRights(space: SpaceHandle, byBudget: SpendsByBudget): boolean {
   let lacksGrant = false
-  try {
-    space.atomically((tx) => {
-      for (const [key, spends] of byBudget) {
-        const { granted, spendable, reservations } = tx.budget(key).get().value
-        lacksGrant ||= granted === 0
-        let total = 0
-        for (const { op, amount, id } of spends) {
-          if (!isNonNegativeInteger(amount)) continue
-          const reserved = op === 'settle' ? (reservations[String(id)]?.amount ?? amount) : 0
-          const needed = Math.max(0, amount - reserved)
-          // A spend that the reachable nodes cannot cover fails without waiting.
-          if (total + needed <= spendable) total += needed
-        }
-        if (total > 0) tx.budget(key).spend(total)
+  dryRun(space, (tx) => {
+    for (const [key, spends] of byBudget) {
+      const { granted, spendable, reservations } = tx.budget(key).get().value
+      lacksGrant ||= granted === 0
+      let total = 0
+      for (const { op, amount, id } of spends) {
+        if (!isNonNegativeInteger(amount)) continue
+        const reserved = op === 'settle' ? (reservations[String(id)]?.amount ?? amount) : 0
+        const needed = Math.max(0, amount - reserved)
+        // A spend that the reachable nodes cannot cover fails without waiting.
+        if (total + needed <= spendable) total += needed
       }
-      throw rollback
-    })
-  } catch (error) {
-    if (error !== rollback) throw error
-  }
+      if (total > 0) tx.budget(key).spend(total)
+    }
+  })
   return lacksGrant
 }

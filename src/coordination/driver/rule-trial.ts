@@ -1,11 +1,10 @@
 /** Tries a conditional write, and applies nothing, to learn which keys the rules of its space add to its turn. */
+import { dryRun } from '../../base/dry-run.ts'
 import { SkeinError } from '../../base/errors.ts'
 import { copyArguments } from '../../node/api/conditional-receipt.ts'
 import { changeOf } from '../../node/api/transaction.ts'
 import type { OperationStager, PlannedOperation, PlannedWrite, RuleKeys, RuleTurns } from '../../node/hooks.ts'
 import type { RuleTrial } from '../conditional-call.ts'
-
-const rollback = new Error('the trial is rolled back')
 
 export function ruleTrial(write: PlannedWrite, currentRules: () => RuleTurns | undefined): RuleTrial {
   /** A copy, because the caller may change its arguments while the write waits. */
@@ -18,19 +17,17 @@ export function ruleTrial(write: PlannedWrite, currentRules: () => RuleTurns | u
     const tried = (operations ??= copyArguments(write.operations.filter((operation) => rules.concerns(operation))))
     if (tried.length === 0) return undefined
     const { stage = stageAll } = write
-    let keys: RuleKeys | undefined
     try {
-      handle.atomically((tx) => {
+      return dryRun(handle, (tx) => {
         stage(tx, tried)
         const found = rules.keysOf(changeOf(tx))
-        keys = { ...found, freeing: (freeing ??= found.freeing) }
-        throw rollback
+        return { ...found, freeing: (freeing ??= found.freeing) }
       })
     } catch (error) {
       // The write reports its own failure.
-      if (error !== rollback && !(error instanceof SkeinError)) throw error
+      if (!(error instanceof SkeinError)) throw error
+      return undefined
     }
-    return keys
   }
 }
 

@@ -1,4 +1,5 @@
 /** The turn for which a caller's conditional write waits, or its read of the latest value. */
+import { dryRun } from '../../base/dry-run.ts'
 import { anyVersion, versionsOf, type BasedOn } from '../../base/based-on-validation.ts'
 import { SkeinError } from '../../base/errors.ts'
 import { isConditionalOperation } from '../../crdt/types/all-types.ts'
@@ -77,8 +78,6 @@ export async function awaitLatest(node: SkeinNode, caller: Caller, space: string
   }
 }
 
-const rollback = new Error('the trial is rolled back')
-
 /** Stands for the node's turn, which can be asked for only once the space exists. */
 export class RequestTurn implements WriteTurn {
   /**
@@ -138,12 +137,9 @@ export class RequestTurn implements WriteTurn {
       const handle = this.#node
         .servedSpace(this.#request.space)
         .withOnly({ agent, basedOn: versions, allowReserved, skipsTurn: true })
-      handle.atomically((tx) => {
-        runInTransaction(tx, operations)
-        throw rollback
-      })
+      dryRun(handle, (tx) => runInTransaction(tx, operations))
+      return replica.find(this.#request.space)
     } catch (error) {
-      if (error === rollback) return replica.find(this.#request.space)
       if (!(error instanceof SkeinError)) throw error
     }
     const space = replica.find(this.#request.space)
