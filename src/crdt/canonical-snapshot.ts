@@ -3,9 +3,9 @@
  * identical bytes.
  */
 import { assert } from '../base/assert.ts'
-import { binaryString, compareUtf8, utf8Length } from '../base/encoding/bytes.ts'
+import { compareUtf8, utf8Length } from '../base/encoding/bytes.ts'
 import { Reader, Writer } from '../base/encoding/msgpack.ts'
-import type { Path, Sibling, Siblings, TypeId } from './cell-model-and-merge.ts'
+import type { Path, Siblings, TypeId } from './cell-model-and-merge.ts'
 import { compareCells, type EncodedSibling } from './encoded-sibling.ts'
 import { covers, readOrigin, writeOrigin, type OriginId, type ReadonlyVector, type Vector } from './version-vector.ts'
 
@@ -155,18 +155,6 @@ export function encodeSnapshot(
     }
   }
   return writer.finish(vector).slice()
-}
-
-/** Like `readSnapshot`, but with each sibling's path as a string and its value as a view into `bytes`. */
-export function decodeSnapshot(
-  bytes: Uint8Array,
-  vector: Vector,
-  visit: (key: string, type: TypeId, path: Path, sibling: Sibling) => void,
-): void {
-  readSnapshot(bytes, vector, ({ key, type, origin, seq, time, agent, expires, ...at }) => {
-    const value = bytes.subarray(at.valueFrom, at.valueTo)
-    visit(key, type, binaryString(bytes, at.pathFrom, at.pathTo), { origin, seq, time, agent, value, expires })
-  })
 }
 
 /**

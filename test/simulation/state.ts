@@ -1,6 +1,6 @@
 /** A whole space as a plain vector and cells in memory: the reference for everything faster (the replica's rows, the tree, the sync). */
 import { assert } from '../../src/base/assert.ts'
-import { compareUtf8, equalBytes } from '../../src/base/encoding/bytes.ts'
+import { binaryString, compareUtf8, equalBytes } from '../../src/base/encoding/bytes.ts'
 import { Reader } from '../../src/base/encoding/msgpack.ts'
 import { cellKey } from '../../src/crdt/change-set.ts'
 import { voidReason, type Delta } from '../../src/crdt/delta.ts'
@@ -10,10 +10,11 @@ import {
   noSiblings,
   writeCell,
   type Path,
+  type Sibling,
   type Siblings,
   type TypeId,
 } from '../../src/crdt/cell-model-and-merge.ts'
-import { decodeSnapshot, encodeSnapshot } from '../../src/crdt/canonical-snapshot.ts'
+import { encodeSnapshot, readSnapshot } from '../../src/crdt/canonical-snapshot.ts'
 
 export class State {
   readonly vector: Vector = new Map()
@@ -105,4 +106,16 @@ export class State {
 export function setCell(cells: Map<string, Siblings>, name: string, siblings: Siblings): void {
   if (siblings.length === 0) cells.delete(name)
   else cells.set(name, siblings)
+}
+
+/** Like `readSnapshot`, but with each sibling's path as a string and its value as a view into `bytes`. */
+export function decodeSnapshot(
+  bytes: Uint8Array,
+  vector: Vector,
+  visit: (key: string, type: TypeId, path: Path, sibling: Sibling) => void,
+): void {
+  readSnapshot(bytes, vector, ({ key, type, origin, seq, time, agent, expires, ...at }) => {
+    const value = bytes.subarray(at.valueFrom, at.valueTo)
+    visit(key, type, binaryString(bytes, at.pathFrom, at.pathTo), { origin, seq, time, agent, value, expires })
+  })
 }

@@ -22,7 +22,16 @@ import { builtInKinds } from '../rules/all-rules.ts'
 import { deletion } from '../rules/deletion.ts'
 import { digestOfHidden, isObjectMarker, isSameValue } from '../rules/disputes.ts'
 import { field } from '../rules/field.ts'
-import { byTime, collided, keysOf, cite, type Dispute, type Reason, type CitedValue } from '../rules/finding.ts'
+import {
+  siblingOf,
+  byTime,
+  collided,
+  keysOf,
+  cite,
+  type Dispute,
+  type Reason,
+  type CitedValue,
+} from '../rules/finding.ts'
 import { meaning } from '../rules/meaning.ts'
 import { race } from '../rules/race.ts'
 
@@ -137,7 +146,7 @@ function isRemoved(change: ChangeSet, entry: Entry, dispute: Dispute, writes: re
  */
 function outlivingValues(
   entry: Entry,
-  { type, hidden, values }: Dispute,
+  { hidden, values }: Dispute,
   writes: readonly CellWrite[],
 ): readonly CitedValue[] {
   const sizes = values.map(({ value }) => value?.length ?? 0)
@@ -145,10 +154,7 @@ function outlivingValues(
     return none
   return hidden.filter((value) => {
     const [write] = inField(writes, value)
-    const sibling = entry
-      .cells(type)
-      .get(value.path)
-      .find((each) => sameDot(each, value))
+    const sibling = siblingOf(entry, value)
     return (
       write?.value !== undefined &&
       write.expires > 0 &&

@@ -22,7 +22,7 @@ import type { Cells } from '../../crdt/crdt-type-interface.ts'
 import { clearFields, hiddenAmong, hiddenRejections, notePick } from '../../crdt/field-notes.ts'
 import { hasFieldDot, inField, overlapping } from '../../crdt/field-overlap.ts'
 import { typeOf } from '../../crdt/types/all-types.ts'
-import { byTime, collided, type Dispute, type Reason, type CitedValue } from '../rules/finding.ts'
+import { siblingOf, byTime, collided, type Dispute, type Reason, type CitedValue } from '../rules/finding.ts'
 import { deletionSide, isOnSide, type DerivedConflict, type Side } from '../record/derived-conflict.ts'
 import { deletion } from '../rules/deletion.ts'
 import { collidingWith } from '../rules/disputes.ts'
@@ -143,13 +143,6 @@ function stageFieldPicks(change: ChangeSet, entry: Entry, picks: readonly FieldP
     }
     notePick(change, entry, dispute, note, expires === Infinity ? 0 : expires)
   }
-}
-
-function siblingOf(entry: Entry, value: CitedValue): Sibling | undefined {
-  return entry
-    .cells(value.type)
-    .get(value.path)
-    .find((sibling) => sameDot(sibling, value))
 }
 
 /** Returns the cells of one type as a read would find them after a pick. */

@@ -1,7 +1,7 @@
 /** What the merged state of one entry shows, whatever the rules: rival values, a race, and premises that were stale. */
 import { none } from '../../base/collections/short-lists.ts'
 import { conditionalWrites, type ConditionalWrite, type Premise } from '../../crdt/based-on.ts'
-import { rootPath, sameDot, type TypeId } from '../../crdt/cell-model-and-merge.ts'
+import { rootPath, type TypeId } from '../../crdt/cell-model-and-merge.ts'
 import type { Entry } from '../../crdt/change-set.ts'
 import { notesTypeId, type Cells } from '../../crdt/crdt-type-interface.ts'
 import type { CellWrite } from '../../crdt/delta.ts'
@@ -15,7 +15,7 @@ import { journalKey, journalType } from '../../crdt/types/text/text-sidecars.ts'
 import { covers, type OriginId } from '../../crdt/version-vector.ts'
 import { racersOf, winsKey, winsType, type Win } from '../../crdt/wins.ts'
 import type { StoredEntry } from '../../replica/entry.ts'
-import { byTime, isUserKey, withoutValue, cite, type Dispute, type CitedValue } from './finding.ts'
+import { siblingOf, byTime, isUserKey, withoutValue, cite, type Dispute, type CitedValue } from './finding.ts'
 import type { LastWriteWins } from './last-write-wins.ts'
 import { isReservedField } from './delta-edits.ts'
 import { disputesOf } from './disputes.ts'
@@ -128,10 +128,7 @@ function stalePremisesOf(
       .filter((value) => !covers(premise.read, value) && byTime(value, note) < 0)
     if (missed.length === 0) return none
     const written = cells.map((cell) => {
-      const live = entry
-        .cells(cell.type)
-        .get(cell.path)
-        .find((each) => sameDot(each, note))
+      const live = siblingOf(entry, { ...note, ...cell })
       const citedValue = cite({ ...cell, key: entry.key }, live ?? note)
       return live === undefined ? { ...citedValue, value: undefined } : citedValue
     })

@@ -3,7 +3,8 @@ import type { Value } from '../../base/encoding/value.ts'
 import { limits } from '../../base/limits.ts'
 import { isSystemKey } from '../../base/reserved-keys.ts'
 import type { Premise } from '../../crdt/based-on.ts'
-import type { Path, TypeId } from '../../crdt/cell-model-and-merge.ts'
+import { sameDot, type Path, type Sibling, type TypeId } from '../../crdt/cell-model-and-merge.ts'
+import type { Entry } from '../../crdt/change-set.ts'
 import { compareDots, type Dot } from '../../crdt/version-vector.ts'
 import { dotName } from '../../crdt/dot-codec.ts'
 import { severities, type ConflictRule } from './rule-interface.ts'
@@ -54,6 +55,12 @@ export function cite(
   { origin, seq, time, agent, value }: Timed & Pick<CitedValue, 'agent' | 'value'>,
 ): CitedValue {
   return { origin, seq, time, agent, key, type, path, value, omittedBytes: 0 }
+}
+
+/** Returns a value as the entry stores it, or undefined if the entry no longer has it. */
+export function siblingOf(entry: Entry, value: Dot & Pick<CitedValue, 'type' | 'path'>): Sibling | undefined {
+  const siblings = entry.cells(value.type).get(value.path)
+  return siblings.find((sibling) => sameDot(sibling, value))
 }
 
 export function withoutValue(citedValue: CitedValue): CitedValue {

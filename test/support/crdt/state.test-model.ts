@@ -9,7 +9,8 @@ import { joinVector, type Dot, type OriginId } from '../../../src/crdt/version-v
 import { State as ReadState, setCell } from '../../simulation/state.ts'
 import type { Cells, CrdtType } from '../../../src/crdt/crdt-type-interface.ts'
 
-export { decodeSnapshot, encodeSnapshot } from '../../../src/crdt/canonical-snapshot.ts'
+export { decodeSnapshot } from '../../simulation/state.ts'
+export { encodeSnapshot } from '../../../src/crdt/canonical-snapshot.ts'
 
 class PlainEntry implements Entry {
   readonly key: string

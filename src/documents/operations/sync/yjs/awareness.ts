@@ -8,7 +8,7 @@
 import { createHash } from 'node:crypto'
 import { outdatedTimeout } from 'y-protocols/awareness'
 import { randomId } from '../../../../base/async/random-id.ts'
-import { asFields, tryParseJson, type Value } from '../../../../base/encoding/value.ts'
+import { asFields, isNonNegativeInteger, tryParseJson, type Value } from '../../../../base/encoding/value.ts'
 import { SkeinError } from '../../../../base/errors.ts'
 import { limits } from '../../../../base/limits.ts'
 import type { SkeinNode } from '../../../../node/node.ts'
@@ -195,7 +195,13 @@ class AwarenessRoom {
       return
     }
     const { clock, json, agent, session } = asFields(value)
-    if (!isCounter(client) || !isCounter(clock) || typeof agent !== 'string' || typeof session !== 'string') return
+    if (
+      !isNonNegativeInteger(client) ||
+      !isNonNegativeInteger(clock) ||
+      typeof agent !== 'string' ||
+      typeof session !== 'string'
+    )
+      return
     if (typeof json !== 'string' || tryParseJson(json) === undefined) return
     const isReturn = known?.json === absent && clock === known.clock
     if (known !== undefined && (known.agent !== agent || (clock <= known.clock && !isReturn))) return
@@ -267,8 +273,4 @@ class AwarenessRoom {
 /** The rule of y-protocols: a higher clock wins, and so does a departure at the same clock. */
 function supersedes(entry: AwarenessEntry, known: AwarenessEntry): boolean {
   return entry.clock > known.clock || (entry.clock === known.clock && entry.json === absent && known.json !== absent)
-}
-
-function isCounter(value: unknown): value is number {
-  return Number.isSafeInteger(value) && (value as number) >= 0
 }
