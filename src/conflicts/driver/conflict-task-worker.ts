@@ -193,7 +193,6 @@ export class ConflictTaskWorker {
   /** The resolver gets the present evidence. Its proposal is recorded even if it has become stale during the call. */
   async #callResolver(space: Space, { name, endpoint }: Callee, id: string, key: string): Promise<null> {
     const asked = this.#conflictOfCall(space, id, name, key) as DerivedConflict
-    const { signature } = asked
     const passages = passagesOfConflict(ruleView(space), asked)
     const conflict = await this.#view(space, asked)
     const body: ResolverBody = { event: 'resolve', resolver: name, conflict, passages }
@@ -202,7 +201,7 @@ export class ConflictTaskWorker {
     const { choice, confidence, reason } = parseResolverResponse(response)
     if (this.#conflictOfCall(space, id, name, key) === undefined) return null
     const admitted = admitChoice(ruleView(space), asked, choice)
-    const proposal = { choice: admitted, revision: conflict.revision, signature, confidence }
+    const proposal = { choice: admitted, revision: conflict.revision, confidence }
     this.#recordOutcome(
       space,
       id,

@@ -610,7 +610,7 @@ export class NodeConflicts {
     }
     return this.#updateTriage(id, rest, (conflict, decisions) => {
       const admitted = decisions.admitChoice(conflict, choice, revision)
-      return { kind: 'proposed', choice: admitted, revision, signature: conflict.signature, confidence }
+      return { kind: 'proposed', choice: admitted, revision, confidence }
     })
   }
 

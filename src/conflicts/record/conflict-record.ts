@@ -237,8 +237,8 @@ export class ConflictRecord {
     const name = decisions.length === 0 ? '' : acceptanceName(reason)
     return decisions.some((decision) => {
       if (!decision.accepted.has(name)) return false
-      // A pick takes effect through its note in the entry, which a concurrent write can cancel. The record must not go
-      // on accepting the values then.
+      // A pick takes effect through its note in the entry, which a concurrent write can cancel. Earlier releases
+      // also listed its rule as accepted, which must be ignored.
       if (isShownDispute(reason) && (decision.choice.kind === 'pick' || !wasInDispute(reason, decision))) return false
       const unseen = cited.filter((each) => !covers(decision.seen, each) && !covers(decision.seen, collided(each)))
       if (excess === undefined) return unseen.length === 0

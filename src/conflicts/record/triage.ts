@@ -134,7 +134,7 @@ function listProposals(conflict: DerivedConflict, isCurrent: TriageInputs['isCur
       if (attributed === undefined || choice === undefined) return []
       const { confidence } = attributed.value
       const revision = asString(attributed.value['revision']) ?? ''
-      // A revision of 0.5 has no parts. Its proposal holds while the disputed values are the same.
+      // A proposal that 0.5 stored has a revision without parts. It holds while the disputed values are the same.
       const hasSameValues = (): boolean =>
         choice.operations === undefined &&
         attributed.value['signature'] === conflict.signature &&
@@ -207,8 +207,8 @@ export function readTriageState(
   }
 }
 
-/** `revision` and `signature` are those of the conflict as the proposer saw it. */
-export type ProposalInput = Pick<Proposal, 'choice' | 'revision' | 'confidence'> & { readonly signature: string }
+/** `revision` is that of the conflict as the proposer saw it. */
+export type ProposalInput = Pick<Proposal, 'choice' | 'revision' | 'confidence'>
 
 export type TriageChange =
   | { readonly kind: 'acknowledged' }
@@ -251,7 +251,7 @@ export function stageTriage(
     throw new SkeinError('too_large', `a conflict may have at most ${limit} proposals: decide it instead`, { limit })
   for (const [path, siblings] of proposals.length < limit ? none : conflict.record.list('proposed'))
     if (!siblings.some((sibling) => hasDot(current, sibling))) writer.remove(path)
-  const { choice, revision, signature, confidence } = change
-  const proposal = { ...choiceValue(choice), revision, signature, ...(confidence !== undefined && { confidence }) }
+  const { choice, revision, confidence } = change
+  const proposal = { ...choiceValue(choice), revision, ...(confidence !== undefined && { confidence }) }
   writer.put(recordPath('proposed', writer.change.time), { ...proposal, ...why })
 }

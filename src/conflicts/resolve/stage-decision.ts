@@ -25,7 +25,6 @@ import { cellNameOf, keysOf, type Dispute, type Reason } from '../rules/finding.
 import { deletionSide, type DerivedConflict, type Side } from '../record/derived-conflict.ts'
 import { isRecorded } from '../detect/evaluator.ts'
 import { areOperations, conflictChoice, type Choice, type EntryOperation } from '../record/choice.ts'
-import { isShownDispute } from '../record/conflict-record.ts'
 import { checkRescueChoice } from '../record/deleted-space-writes.ts'
 import { deletedSpace } from '../rules/deleted-space.ts'
 import { deletion } from '../rules/deletion.ts'
@@ -274,15 +273,11 @@ export function acceptedReasons(conflict: DerivedConflict, choice: Choice, isFin
       : isDecided(dispute)
   const kept = reasons.filter(isEnded).map((reason): Reason => ({ ...reason, isKept: true }))
   if (kind !== 'pick' && kind !== 'write') return [...reasons, ...kept]
-  const unsettled = new Set(
-    reasons.flatMap(({ rule: own, dispute }) => (dispute !== undefined && isDecided(dispute) ? none : own)),
-  )
   const accepted = reasons.filter(
     (reason) =>
       isRecorded(reason) ||
       reason.rule.kind.hasExternalEffects === true ||
-      (reason.rule.kind === stale && (isFinal || kind === 'write')) ||
-      (kind === 'pick' && isShownDispute(reason) && !unsettled.has(reason.rule)),
+      (reason.rule.kind === stale && (isFinal || kind === 'write')),
   )
   return [...accepted, ...kept]
 }

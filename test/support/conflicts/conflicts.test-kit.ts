@@ -200,7 +200,7 @@ export class Site {
         job.kind === 'run' || (now !== undefined && isCallWanted(now, { resolver: name, key }))
       if (!isWanted(asked)) continue
       // `outcome` may write, as agents do during a call.
-      const seen = asked && { revision: this.layer.decisions.revision(asked), signature: asked.signature }
+      const seen = asked && { revision: this.layer.decisions.revision(asked) }
       const response = outcome(job)
       done.push(job)
       const isSuccess = response.kind === 'done' || response.kind === 'proposed'
@@ -428,10 +428,7 @@ export class Site {
     const { decisions } = this.layer
     const { dot } = decisions.changeTriage(
       id,
-      (conflict) =>
-        change.kind === 'proposed'
-          ? { ...change, revision: decisions.revision(conflict), signature: conflict.signature }
-          : change,
+      (conflict) => (change.kind === 'proposed' ? { ...change, revision: decisions.revision(conflict) } : change),
       { agent, reason, nowMs: ++this.#history.nowMs },
     )
     this.step()

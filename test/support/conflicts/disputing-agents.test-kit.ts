@@ -257,8 +257,7 @@ export class DisputingAgents {
     this.last = `${agent} ${what} on ${isCurrent ? '' : 'an earlier reading of '}"${shown.summary}"`
     const author = { agent, reason, nowMs: node.nowMs() }
     if (!isProposal) return decisions.resolve(id, { ...author, choice, revision }, author.nowMs)
-    const signature = index.open(id)?.signature ?? ''
-    return decisions.changeTriage(id, () => ({ kind: 'proposed', choice, revision, signature, confidence: 1 }), author)
+    return decisions.changeTriage(id, () => ({ kind: 'proposed', choice, revision, confidence: 1 }), author)
   }
 }
 
