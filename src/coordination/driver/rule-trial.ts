@@ -3,7 +3,7 @@ import { dryRun } from '../../base/dry-run.ts'
 import { SkeinError } from '../../base/errors.ts'
 import { copyArguments } from '../../node/api/conditional-receipt.ts'
 import { changeOf } from '../../node/api/transaction.ts'
-import type { OperationStager, PlannedOperation, PlannedWrite, RuleKeys, RuleTurns } from '../../node/hooks.ts'
+import type { OperationStager, PlannedOperation, PlannedWrite, RuleTurns } from '../../node/hooks.ts'
 import type { RuleTrial } from '../conditional-call.ts'
 
 export function ruleTrial(write: PlannedWrite, currentRules: () => RuleTurns | undefined): RuleTrial {

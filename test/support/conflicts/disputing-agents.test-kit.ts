@@ -245,7 +245,7 @@ export class DisputingAgents {
   }
 
   #decide(node: Observed, shown: Conflict, random: Random): Committed<unknown> {
-    const { decisions, index } = node.layer
+    const { decisions } = node.layer
     const { id, revision } = shown
     const isCurrent = this.#oracle.list(node).includes(shown)
     const isProposal = isCurrent && random.below(4) === 0
