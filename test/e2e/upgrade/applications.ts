@@ -60,7 +60,6 @@ class Application {
   confirmed = 0
   readonly #client: SkeinClient
   readonly #closed = new AbortController()
-  readonly #working: Promise<void>
   readonly #writing: Promise<void>
   readonly #lastWrite = new AbortController()
 
@@ -111,7 +110,7 @@ class Application {
     const failed = (error: unknown): void => {
       if (!signal.aborted) this.errors.push(String(error))
     }
-    this.#working = worker.work({ concurrency: 4, signal }).catch(failed)
+    void worker.work({ concurrency: 4, signal }).catch(failed)
     this.#writing = this.#write([(order) => refund.add(order), (order) => mail.add(order)]).catch(failed)
   }
 
@@ -151,13 +150,6 @@ class Application {
   stopWriting(): Promise<void> {
     this.#lastWrite.abort()
     return this.#writing
-  }
-
-  /** Resolves when all writes are confirmed and all attempts have ended. */
-  async drain(): Promise<void> {
-    await this.stopWriting()
-    this.#closed.abort()
-    await this.#working
   }
 
   /** Stops abruptly. Unconfirmed writes and running attempts are abandoned. */
@@ -234,11 +226,6 @@ export class Applications {
     if (application === undefined || application.version === next) return
     this.#running.delete(index)
     await Promise.all([application.close(), index === 0 ? this.#agents.at(-1)?.close() : undefined])
-  }
-
-  /** Lets the application on this node end its work, because a node that leaves hands over no open reservation. */
-  async drain({ index }: TestMember): Promise<void> {
-    await this.#running.get(index)?.drain()
   }
 
   /** Starts an application of this version on the node, unless one is running there. */
