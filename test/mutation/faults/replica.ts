@@ -210,8 +210,8 @@ export const replicaFaults: readonly Fault[] = [
   {
     name: 'sim stable frontier: a member is left out',
     file: 'src/replica/stable-frontier.ts',
-    find: 'return this.#roster.every((node) => this.storedBy(',
-    replace: 'return this.#roster.slice(1).every((node) => this.storedBy(',
+    find: 'return this.#roster.every(',
+    replace: 'return this.#roster.slice(1).every(',
     sim: { seeds: 300 },
   },
   {
