@@ -7,7 +7,7 @@ import type { TurnKeys } from '../base/collections/turn-queue.ts'
 import type { Peer } from '../node/machine/links.ts'
 import type { Space } from '../replica/space.ts'
 import type { NodeId } from '../wire/frame-types.ts'
-import { dialTimeoutMs, probeTimeoutMs } from './timing.ts'
+import { homeDialTimeoutMs, probeTimeoutMs } from './timing.ts'
 import type { TurnContext } from './turn-context.ts'
 
 /** A node that finds this many candidates silent acts as its own home. */
@@ -113,7 +113,7 @@ export class Route {
   #check(node: NodeId, nowMs: number): void {
     const { liveness, ranking, links } = this.#context
     const isDialDue = links.peer(node) === undefined && ranking.of(this.#space).isLarge
-    liveness.check(node, nowMs, isDialDue ? dialTimeoutMs : probeTimeoutMs)
+    liveness.check(node, nowMs, isDialDue ? homeDialTimeoutMs : probeTimeoutMs)
   }
 
   /** Prefers a leaf's own host, and then the present relay, because a change costs every request its place in the queue. */

@@ -5,7 +5,7 @@ export const probeAfterMs = 100
 /** How long the peer then has to answer. Nodes whose round trip is longer do not coordinate. */
 export const probeTimeoutMs = 400
 /** The same for a home that must be dialled, in a large space. It has the handshakes of dozens of hosts to answer. */
-export const dialTimeoutMs = 1_000
+export const homeDialTimeoutMs = 1_000
 /** The same on a node that has just started, and has met no peer yet. Its first link takes several round trips. */
 export const firstLinkTimeoutMs = 1_500
 /** The longest wait for a peer that has failed, or for a write that does not arrive. */

@@ -20,7 +20,11 @@ const suspectAfterPeriods = 4
  * Chooses a leaf's host among its links. The leaf stays with `current` while that answers, unless it is diskless and a
  * host with a disk is linked, which is likely to run for longer.
  */
-export function chooseHost(members: MemberTable, current: NodeId | undefined, isSilent: boolean): NodeId | undefined {
+export function chooseLeafHost(
+  members: MemberTable,
+  current: NodeId | undefined,
+  isSilent: boolean,
+): NodeId | undefined {
   const usable = [...members.linked].filter((member) => {
     if (member.node === current) return isActive(member) && !isSilent
     return member.state === 'alive' && !isLeaf(member)

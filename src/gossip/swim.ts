@@ -40,7 +40,7 @@ import type {
   Ping,
   PingRequest,
 } from '../wire/frame-types.ts'
-import { checkLeaf, chooseHost, maxMissedProbes } from './leaves.ts'
+import { checkLeaf, chooseLeafHost, maxMissedProbes } from './leaves.ts'
 import {
   emptyMemberInfo,
   hasSameInfo,
@@ -416,7 +416,7 @@ export class Membership {
   #attach(): void {
     if (!isLeaf(this.#self) || this.#isLeaving) return
     const before = this.#self.host
-    const host = chooseHost(this.#members, before, this.#missedProbes >= maxMissedProbes)
+    const host = chooseLeafHost(this.#members, before, this.#missedProbes >= maxMissedProbes)
     if (host === undefined || host === before) return
     this.#self = { ...this.#self, host }
     this.#missedProbes = 0
