@@ -5,8 +5,10 @@ import { rules } from './rules.ts'
 import { shrink } from '../../packages/testing/sim/shrink.ts'
 import { describe, type Scenario } from '../../packages/testing/sim/scenario.ts'
 import { allCheckers } from './checkers/all-checkers.ts'
+import { memberLists } from './checkers/member-lists.ts'
 import { disputes, lastingConflicts } from './disputes.ts'
 import { simulatedEffects } from './effects.ts'
+import { fleetScenario } from './fleets.ts'
 import { program } from './jobs.ts'
 import { tickets, withCopies } from './tickets.ts'
 import { racingAgents } from './turns/racing-agents.ts'
@@ -32,8 +34,9 @@ const twiceEvery = 50
 /**
  * The work of the agents: a mix of all writes, tasks, or tasks that only one side of a partition may do. With `tickets`, nodes also shut down cleanly and continue
  * under their last origin. With `conflicts`, agents share a few records under changing rules and policies. With `turns`, they race with conditional writes.
+ * `fleet` and `fleet-turns` are `mixed` and `turns` with leaves, and in some seeds with more than 32 hosts.
  */
-export type Work = 'mixed' | 'tasks' | 'exclusive' | 'tickets' | 'conflicts' | 'turns'
+export type Work = 'mixed' | 'tasks' | 'exclusive' | 'tickets' | 'conflicts' | 'turns' | 'fleet' | 'fleet-turns'
 
 export const settingsFor: Readonly<Record<Work, RunSettings>> = {
   mixed: { checkers: allCheckers },
@@ -42,10 +45,13 @@ export const settingsFor: Readonly<Record<Work, RunSettings>> = {
   tickets: { checkers: [...allCheckers, tickets] },
   conflicts: { program: disputes, checkers: [...allCheckers, lastingConflicts] },
   turns: { checkers: [...allCheckers, racingAgents] },
+  fleet: { checkers: [...allCheckers, memberLists] },
+  'fleet-turns': { checkers: [...allCheckers, racingAgents, memberLists] },
 }
 
 export function scenarioFor(work: Work, seed: number, corruptionRate: number = 0): Scenario {
-  if (work === 'turns') return turnsScenario(seed)
+  if (work === 'turns' || work === 'fleet-turns') return turnsScenario(seed, work === 'fleet-turns')
+  if (work === 'fleet') return fleetScenario(seed, corruptionRate)
   const scenario = generateScenario(seed, corruptionRate)
   return work === 'tickets' ? withCopies(scenario) : scenario
 }

@@ -87,6 +87,8 @@ async function main(args: readonly string[]): Promise<number> {
       tickets: flag,
       conflicts: flag,
       turns: flag,
+      fleet: flag,
+      'fleet-turns': flag,
       first: flag,
       help: flag,
     }

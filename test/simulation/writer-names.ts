@@ -1,11 +1,12 @@
 /**
- * Simulates three hosts and a stream of diskless jobs that reuse writer names. Jobs close, are killed, or freeze and
+ * Simulates three hosts and a stream of diskless leaves that reuse writer names. These jobs close, are killed, or freeze and
  * wake up to write. Meanwhile hosts stop, crash and are restored from backups, and the network partitions and loses messages.
  *
  * The checks follow from the user's promises, and know nothing of leases:
  * - `one dot`: no two different writes reach other nodes under the same dot.
  * - `confirmed`: a write that a host confirmed to its job is on all hosts in the end, and is counted exactly once.
  * - `budget`: the jobs together never spend more than was granted, even if they tell no one.
+ * - `members`: in the end, no host lists a job that has ended.
  */
 import { binaryString } from '../../src/base/encoding/bytes.ts'
 import { EventQueue } from '../../src/base/collections/scheduled-event-heap.ts'
@@ -26,6 +27,7 @@ import type { NodeId } from '../../src/wire/frame-types.ts'
 import { SimNetwork } from '../../packages/testing/sim/network.ts'
 import { Host, type HostContext, type NodeRun } from '../../packages/testing/sim/node-driver.ts'
 import { randomOptions, type SimOptions } from '../../packages/testing/sim/random-options.ts'
+import { findWrongMember } from './checkers/member-lists.ts'
 
 const hostCount = 3
 /** The number of jobs that run at a time. */
@@ -91,7 +93,8 @@ class JobFleet implements HostContext {
       upgrades: false,
       opensLazily: false,
     }
-    this.options = { ...drawn, ...calm, nodes, holders: [all], latencyMs: [1, 30], syncMs: [1, 10], syncLimits: {} }
+    const fleet = { nodes, holders: [all], leaves: all.slice(hostCount) }
+    this.options = { ...drawn, ...calm, ...fleet, latencyMs: [1, 30], syncMs: [1, 10], syncLimits: {} }
     this.retention = drawn.retention
     this.#chance = prng(seed).fork(90)
     this.#spendChance = seed % 2 === 0 ? 0.2 : 0.7
@@ -239,6 +242,8 @@ class JobFleet implements HostContext {
 
   #check(): void {
     const spaces = this.#hosts.map(({ replica }) => replica?.find(spaceName) as Space)
+    const wrongMember = findWrongMember(this.#nodes.filter(({ up }) => up))
+    if (wrongMember !== undefined) this.violate('members', wrongMember)
     const has = (space: Space, key: string): boolean => !space.entry(key).empty
     for (const space of spaces) {
       const isEqual = space.tree.root.join() === spaces[0]?.tree.root.join()
@@ -273,9 +278,10 @@ class JobFleet implements HostContext {
   // The context of the simulated nodes.
 
   makeMachine(config: MachineConfig): Machine {
-    const hosts = this.#hosts.map(({ address }) => address)
-    const isDiskless = !hosts.includes(config.address)
-    return new Machine({ ...config, isDiskless, join: hosts, lending, ...(isDiskless && { continuity: undefined }) })
+    const isDiskless = config.address === ''
+    // Some jobs are given all hosts. The others know one, and must dial the witnesses of their leases.
+    const join = isDiskless && this.#chance.chance(0.5) ? config.join : this.#hosts.map(({ address }) => address)
+    return new Machine({ ...config, isDiskless, join, lending, ...(isDiskless && { continuity: undefined }) })
   }
 
   /** Records which hosts have confirmed a job's writes, as `receipt.reached` would report it. */

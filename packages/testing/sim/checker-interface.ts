@@ -6,6 +6,7 @@ import type { ConflictJob } from '@skein/core/conflicts/node'
 import type { Host, NodeRun } from './node-driver.ts'
 import type { Ledger } from './acknowledged-writes.ts'
 import type { SimOptions } from './random-options.ts'
+import type { Action } from './scenario.ts'
 
 export interface Violation {
   readonly rule: string
@@ -18,6 +19,7 @@ export interface Violation {
 export interface CheckerContext {
   readonly now: number
   readonly options: SimOptions
+  readonly actions: readonly Action[]
   readonly hosts: readonly Host[]
   readonly ledger: Ledger
   readonly spaceNames: readonly string[]

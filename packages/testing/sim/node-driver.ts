@@ -143,7 +143,7 @@ export class Host implements NetworkHost {
   constructor(context: HostContext, index: number) {
     this.#context = context
     this.index = index
-    this.address = `sim://node-${index}`
+    this.address = this.isLeaf ? '' : `sim://node-${index}`
     const { options } = context
     this.durability = options.durability[index] ?? 'disk'
     this.offsetMs = options.skewMs[index] ?? 0
@@ -157,6 +157,10 @@ export class Host implements NetworkHost {
 
   get isDiskless(): boolean {
     return this.#context.options.diskless.includes(this.index)
+  }
+
+  get isLeaf(): boolean {
+    return this.#context.options.leaves.includes(this.index)
   }
 
   get up(): boolean {
@@ -229,6 +233,7 @@ export class Host implements NetworkHost {
       isDiskless: this.isDiskless,
       random: prng(this.#chance.uint32()),
       holds: (name) => this.#holds(name),
+      holdsAll: options.holders.every((holders) => holders.includes(this.index)),
     })
     const capabilities = options.rules && options.notifies ? notifierCapabilities : undefined
     const rights = machine.attach((core) => new BudgetRights(core))
@@ -823,14 +828,15 @@ export class Host implements NetworkHost {
 }
 
 /**
- * Returns the addresses of a node's seeds: node 0, the node with the preceding index, and a node that is never lost.
- * The third seed ensures that no node stays isolated.
+ * Returns the addresses of a node's seeds. A host joins the first host, the preceding one, and one that is never lost,
+ * which ensures that it does not stay isolated. A leaf joins a single host, unless that one will be lost.
  */
-function seedAddresses(index: number, { nodes, lost }: SimOptions): string[] {
-  const survivor = Array.from({ length: nodes }, (_, node) => node).find((node) =>
-    lost.every((lostNode) => lostNode.node !== node),
-  )
-  const seeds = new Set([0, (index + nodes - 1) % nodes, survivor ?? 0])
+function seedAddresses(index: number, { nodes, lost, leaves }: SimOptions): string[] {
+  const hosts = Array.from({ length: nodes }, (_, node) => node).filter((node) => !leaves.includes(node))
+  const survives = (host: number): boolean => lost.every(({ node }) => node !== host)
+  const hostAt = (at: number): number => hosts.at(at % hosts.length) ?? 0
+  const chosen = leaves.includes(index) ? [hostAt(index)] : [hostAt(0), hostAt(hosts.indexOf(index) - 1)]
+  const seeds = new Set([...chosen, [chosen[0] as number, ...hosts].find(survives) ?? 0])
   seeds.delete(index)
   return [...seeds].map((node) => `sim://node-${node}`)
 }

@@ -73,6 +73,8 @@ export interface SimOptions {
   readonly presence: boolean
   /** The nodes that lose all data when their process ends, and start again as new nodes. */
   readonly diskless: readonly number[]
+  /** The nodes without an address. Each joins one host, and some host must replicate each of its spaces. */
+  readonly leaves: readonly number[]
 }
 
 const documents = types.filter((type) => type.isDocument === true).map(({ name }) => name)
@@ -164,6 +166,7 @@ export function randomOptions(seed: number, corruptionRate: number = 0): SimOpti
     presence: prng(seed).fork(27).chance(0.15),
     largeEntries: prng(seed).fork(119).chance(0.2),
     diskless: [],
+    leaves: [],
   }
   // Give a crash many chances to hit a snapshot transfer. These limits make nodes always use snapshots, stage them as
   // rows, split them into many chunks, and apply them one entry at a time.

@@ -78,6 +78,7 @@ function defaultOptions(nodes: number, faultsMs: number): SimOptions {
     notifies: false,
     presence: false,
     diskless: [],
+    leaves: [],
   }
 }
 
@@ -109,12 +110,13 @@ function completeAction(action: ActionSpec, index: number, { seed, faultsMs }: S
   } as Action
 }
 
-function checkNodes({ options: { nodes, holders, lost }, actions }: Scenario): void {
+function checkNodes({ options: { nodes, holders, lost, leaves }, actions }: Scenario): void {
   const check = (node: number | undefined, where: string): void => {
     if (node === undefined || (Number.isInteger(node) && node >= 0 && node < nodes)) return
     throw invalidScenario(`${where} names node ${node}, but the nodes are 0 to ${nodes - 1}`)
   }
   for (const node of holders.flat()) check(node, 'holders')
+  for (const node of leaves) check(node, 'leaves')
   for (const { node } of lost) check(node, 'lost')
   for (const action of actions) {
     const where = `the ${action.kind} at ${action.at} ms`

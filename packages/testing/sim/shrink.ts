@@ -87,12 +87,15 @@ function removeActions(best: () => Scenario, fails: (candidate: Scenario) => boo
   }
 }
 
-/** Returns the scenario without one node, or undefined if a space would be left with fewer than two replicas. */
+/** Returns the scenario without one node, or undefined if a space would be left with one replica, or with no host. */
 function withoutNode({ options, actions }: Scenario, removed: number): Scenario | undefined {
   const renumbered = (node: number): number => (node > removed ? node - 1 : node)
   const omitRemoved = <T>(list: readonly T[]): T[] => list.filter((_, node) => node !== removed)
-  const holders = options.holders.map((nodes) => nodes.filter((node) => node !== removed).map(renumbered))
-  if (holders.some((nodes) => nodes.length < 2)) return undefined
+  const kept = (nodes: readonly number[]): number[] => nodes.filter((node) => node !== removed).map(renumbered)
+  const holders = options.holders.map(kept)
+  const leaves = kept(options.leaves)
+  const unreachable = [...leaves, ...kept(options.lost.map(({ node }) => node))]
+  if (holders.some((nodes) => nodes.length < 2 || nodes.every((node) => unreachable.includes(node)))) return undefined
   const remaining = actions.flatMap((action): Action[] => {
     const nodeFields = Object.entries(action).flatMap(([name, node]) =>
       ['node', 'from', 'to'].includes(name) && typeof node === 'number' ? [[name, node] as const] : [],
@@ -107,6 +110,8 @@ function withoutNode({ options, actions }: Scenario, removed: number): Scenario 
     ...options,
     nodes: options.nodes - 1,
     holders,
+    leaves,
+    diskless: kept(options.diskless),
     durability: omitRemoved(options.durability),
     skewMs: omitRemoved(options.skewMs),
     driftPpm: omitRemoved(options.driftPpm),

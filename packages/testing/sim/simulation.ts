@@ -96,6 +96,7 @@ export interface RunSettings {
 
 export class Simulation implements CheckerContext {
   readonly options: SimOptions
+  readonly actions: readonly Action[]
   readonly hosts: readonly Host[]
   readonly network: SimNetwork
   readonly ledger: Ledger = new Ledger()
@@ -109,7 +110,6 @@ export class Simulation implements CheckerContext {
   lostAt = 0
   corrupt = false
   retention: { readonly retentionMs: number; readonly retentionBytes: number }
-  readonly #scenario: Scenario
   readonly #settings: RunSettings
   readonly #agenda = new EventQueue()
   /** The nodes that are not permanently lost, which must converge. */
@@ -125,7 +125,7 @@ export class Simulation implements CheckerContext {
   readonly #snapshotCrashChance: Prng
 
   constructor(scenario: Scenario, settings: RunSettings = {}) {
-    this.#scenario = scenario
+    this.actions = scenario.actions
     this.#settings = settings
     const { program } = settings
     const rules = (program?.rules ?? program?.schemas) !== undefined
@@ -144,7 +144,7 @@ export class Simulation implements CheckerContext {
   run(): Outcome {
     const start = prng(this.options.seed).fork(7)
     for (const host of this.hosts) this.plan(start.below(500), () => host.start())
-    for (const action of this.#scenario.actions) this.plan(action.at, () => this.#act(action))
+    for (const action of this.actions) this.plan(action.at, () => this.#act(action))
     this.#runUntil(this.options.faultsMs)
     this.#heal()
     this.#converge('after healing')
@@ -489,7 +489,7 @@ export class Simulation implements CheckerContext {
     // nodes may have independently created a space of the same name, which the deletion would not reach. That case is
     // not tested here.
     const others = this.hosts.filter(
-      (other, at) => other !== host && this.#scenario.options.holders[index]?.includes(at) === true,
+      (other, at) => other !== host && this.options.holders[index]?.includes(at) === true,
     )
     const isKnown = ({ node, replica }: Host): boolean =>
       node !== undefined && space.replicaSet.has(node) && replica?.find(name)?.replicaSet.has(host.node ?? '') !== false

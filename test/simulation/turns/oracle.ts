@@ -58,7 +58,7 @@ export class TurnOracle {
   constructor(context: CheckerContext, climate: Climate) {
     this.#context = context
     this.#climate = climate
-    this.#healthyFromMs = healthyFromMs(context.options.seed)
+    this.#healthyFromMs = healthyFromMs(climate, context.actions)
   }
 
   /** The agents of a node have started. */
@@ -204,7 +204,7 @@ export class TurnOracle {
     if (!isOneFault || waitedMs <= slowMs || keysOf(call)[0]?.startsWith(probePrefix) !== true) return
     this.#count('an uncontended write paid for a fault')
     // Each restart is a fault, and so is each time that a slow link falls behind again.
-    if (this.#climate === 'restarts' || hasSlowLink(context.options.seed)) return
+    if (this.#climate === 'restarts' || hasSlowLink(context.actions)) return
     if (addOne(this.#slowCalls, host.index) > maxSlowCalls)
       context.violate('bounded waits', `node ${host.index} has paid for one fault more than ${maxSlowCalls} times`)
   }

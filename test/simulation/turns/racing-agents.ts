@@ -46,6 +46,8 @@ const races: readonly ((round: number, node: number) => Decide)[] = [
 
 const programRounds = 10
 const localRounds = 3
+/** In a larger fleet, only the last nodes have agents. They include the leaves. */
+const maxRacingNodes = 12
 
 export function racingAgents(context: CheckerContext): Checker {
   const { seed, faultsMs } = context.options
@@ -61,7 +63,7 @@ export function racingAgents(context: CheckerContext): Checker {
   const hotPauseMs = climate === 'calm' ? 2 : Math.ceil(chance.pick([20, 100]) * pace * context.hosts.length)
   const idleNode = climate === 'old peer' ? 0 : climate === 'bystander' ? context.hosts.length - 1 : undefined
   const hasAgents = ({ index }: Host): boolean =>
-    context.options.holders[0]?.includes(index) === true && index !== idleNode
+    context.options.holders[0]?.includes(index) === true && index !== idleNode && index >= context.hosts.length - maxRacingNodes
 
   /** Runs `work` after a delay, unless the process ends. After a freeze, it may run before the machine's next step. */
   const later = (host: Host, delayMs: number, work: () => void): void => {

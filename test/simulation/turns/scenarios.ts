@@ -4,6 +4,7 @@ import { dialTimeoutMs } from '../../../packages/testing/sim/network.ts'
 import { generateScenario } from '../../../packages/testing/sim/random-options.ts'
 import { completeScenario, type ActionSpec } from '../../../packages/testing/sim/scenario-defaults.ts'
 import type { Action, Scenario } from '../../../packages/testing/sim/scenario.ts'
+import { fleetScenario, growFleet } from '../fleets.ts'
 
 /**
  * - `calm`: no faults.
@@ -37,9 +38,10 @@ export const racesUntilMs = 8_000
 
 const faultsMs = racesUntilMs + 3_000
 
-export function turnsScenario(seed: number): Scenario {
+/** With `isGrown`, the fleet has leaves, and may be large. */
+export function turnsScenario(seed: number, isGrown: boolean = false): Scenario {
   const climate = climateOf(seed)
-  if (climate === 'chaos') return generateScenario(seed)
+  if (climate === 'chaos') return isGrown ? fleetScenario(seed) : generateScenario(seed)
   const chance = prng(seed).fork(60)
   const nodes = chance.chance(0.8) ? 3 + chance.below(2) + Number(climate === 'bystander') : 8 + chance.below(5)
   const all = Array.from({ length: nodes }, (_, node) => node)
@@ -53,6 +55,9 @@ export function turnsScenario(seed: number): Scenario {
   ]
   const latencyMs = chance.pick(climate === 'calm' ? [...latencies, [30, 50] as const, [80, 100] as const] : latencies)
   const diskless = chance.chance(0.3) ? all.filter((node) => node >= 2 && chance.chance(0.5)) : []
+  const small = { nodes, holders: [holders], diskless, leaves: [] }
+  const fleet = isGrown ? growFleet(seed, small) : small
+  const members = Array.from({ length: fleet.nodes }, (_, node) => node)
   // A space that is opened lazily is created by the first race.
   const plainFromMs = opensLazily ? racesFromMs : 0
   const plainWrites = Array.from({ length: 10 }, (): ActionSpec => {
@@ -60,16 +65,15 @@ export function turnsScenario(seed: number): Scenario {
   })
   return completeScenario({
     seed,
-    nodes,
-    holders: [holders],
-    diskless: climate === 'bystander' ? [nodes - 1] : diskless,
+    ...fleet,
+    ...(climate === 'bystander' && { diskless: [fleet.nodes - 1] }),
     types: ['counter', 'set'],
     opensLazily,
     latencyMs,
-    skewMs: all.map(() => chance.below(chance.pick([1, 30, 300]))),
+    skewMs: members.map(() => chance.below(chance.pick([1, 30, 300]))),
     syncMs: [1, chance.pick([2, 10])],
     faultsMs,
-    actions: [...plainWrites, ...faultsOf(climate, all, chance)],
+    actions: [...plainWrites, ...faultsOf(climate, members, chance)],
   })
 }
 
@@ -77,23 +81,22 @@ export function turnsScenario(seed: number): Scenario {
 const recoveryMs = 1_500
 
 /** From this time on, every race must have one winner. */
-export function healthyFromMs(seed: number): number {
-  const climate = climateOf(seed)
-  if (climate === 'one fault') return faultsEndMs(seed) + recoveryMs
+export function healthyFromMs(climate: Climate, actions: readonly Action[]): number {
+  if (climate === 'one fault') return faultsEndMs(actions) + recoveryMs
   return ['calm', 'bystander', 'old peer'].includes(climate) ? 0 : Infinity
 }
 
 /** If a fault has closed links, it lasts until the dials that began meanwhile have timed out. */
-function faultsEndMs(seed: number): number {
+function faultsEndMs(actions: readonly Action[]): number {
   const endOf = (action: Action): number => {
     const hasClosedLinks = 'how' in action && (action.how === 'reset' || action.how === 'power')
     return 'forMs' in action ? action.at + action.forMs + (hasClosedLinks ? dialTimeoutMs : 0) : 0
   }
-  return Math.max(...turnsScenario(seed).actions.map(endOf))
+  return Math.max(...actions.map(endOf))
 }
 
-export function hasSlowLink(seed: number): boolean {
-  return turnsScenario(seed).actions.some(({ kind }) => kind === 'slow-link')
+export function hasSlowLink(actions: readonly Action[]): boolean {
+  return actions.some(({ kind }) => kind === 'slow-link')
 }
 
 function faultsOf(climate: Climate, all: readonly number[], chance: Prng): ActionSpec[] {

@@ -1,0 +1,52 @@
+/** Scenarios with leaves, and with more hosts than a full mesh can have. */
+import { prng } from '../../src/base/prng.ts'
+import { generateActions, randomOptions, type SimOptions } from '../../packages/testing/sim/random-options.ts'
+import type { Action, Scenario } from '../../packages/testing/sim/scenario.ts'
+
+/** One seed in this many has a large fleet, which costs as much as all the others together. */
+const largeEvery = 10
+/** Every node applies and checks every write, so a large fleet gets fewer. */
+const maxLargeWrites = 40
+
+type Fleet = Pick<SimOptions, 'nodes' | 'holders' | 'diskless' | 'leaves'>
+
+/** Adds two to five leaves to the hosts. In some seeds, it first adds hosts until there are 34 to 40. */
+export function growFleet(seed: number, small: Fleet): Fleet {
+  const chance = prng(seed).fork(143)
+  const hosts = seed % largeEvery === 1 ? 34 + chance.below(7) : small.nodes
+  const nodes = hosts + 2 + chance.below(4)
+  const added = Array.from({ length: nodes - small.nodes }, (_, at) => small.nodes + at)
+  const leaves = added.filter((node) => node >= hosts)
+  const holders = small.holders.map((replicas) => {
+    const share = replicas.length === small.nodes ? 1 : chance.pick([0.3, 0.9])
+    return [...replicas, ...added.filter((node) => node === hosts || chance.chance(share))]
+  })
+  return { nodes, holders, leaves, diskless: [...small.diskless, ...leaves.filter(() => chance.chance(0.6))] }
+}
+
+/** The circumstances of an ordinary seed, in a grown fleet. Writes and faults are drawn for all of its nodes. */
+export function fleetScenario(seed: number, corruptionRate: number = 0): Scenario {
+  const small = randomOptions(seed, corruptionRate)
+  const fleet = growFleet(seed, small)
+  const isLarge = fleet.nodes - fleet.leaves.length > small.nodes
+  const repeated = <T>(values: readonly T[]): T[] =>
+    Array.from({ length: fleet.nodes }, (_, node) => values[node % values.length] as T)
+  const options: SimOptions = {
+    ...small,
+    ...fleet,
+    durability: repeated(small.durability),
+    skewMs: repeated(small.skewMs),
+    driftPpm: repeated(small.driftPpm),
+    presence: small.presence || seed % 3 === 0,
+    ...(isLarge && { writes: Math.min(small.writes, maxLargeWrites), largeEntries: false }),
+  }
+  const isPossible = (action: Action): boolean => !disksOf(action).some((node) => fleet.diskless.includes(node))
+  return { options, actions: generateActions(options).filter(isPossible) }
+}
+
+/** Returns the nodes that must have a disk for the action to happen. */
+function disksOf(action: Action): number[] {
+  if (action.kind === 'clone' || action.kind === 'twin') return [action.from, action.to]
+  const needsDisk = ['backup', 'restore', 'vanish', 'unreadable', 'disk-full', 'disk-slow'].includes(action.kind)
+  return needsDisk && 'node' in action ? [action.node] : []
+}
