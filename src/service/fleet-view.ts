@@ -57,8 +57,8 @@ export class FleetView {
   }
 
   /**
-   * Lists the peers. If this node does not know which deltas a peer has stored, it first asks that peer, and waits
-   * briefly for the response.
+   * Lists the peers. If this node does not know which deltas a linked peer has stored, it first asks that peer, and
+   * waits briefly for the response.
    */
   async peers(): Promise<readonly PeerView[]> {
     await this.#node.fleet.confirm(confirmTimeoutMs)
