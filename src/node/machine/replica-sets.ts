@@ -35,9 +35,23 @@ export class ReplicaSets {
   /** The spaces that were new at the last call of `timer`, oldest first. */
   readonly #new = new Set<SpaceId>()
   #lastTimerMs = -Infinity
+  #version = 0
+  #lastRoster: readonly NodeId[] = []
 
   constructor(host: ReplicaSetsHost) {
     this.#host = host
+  }
+
+  /** Grows whenever the roster, a member, a link or a peer's list of spaces changes. */
+  get version(): number {
+    const { roster } = this.#host.frontier
+    if (roster !== this.#lastRoster) this.changed()
+    this.#lastRoster = roster
+    return this.#version
+  }
+
+  changed(): void {
+    this.#version++
   }
 
   announced(space: SpaceId, nowMs: number): void {
@@ -53,6 +67,7 @@ export class ReplicaSets {
   }
 
   linkDown({ spaces }: Peer, nowMs: number): void {
+    this.changed()
     if (spaces !== undefined) this.#closedMs.set(spaces, nowMs)
   }
 
