@@ -42,7 +42,8 @@ export function checkLeaf(
   nowMs: number,
   { periodMs, exchangeMs }: Pick<MembershipTiming, 'periodMs' | 'exchangeMs'>,
 ): 'ping' | 'suspect' | 'orphaned' | undefined {
-  const host = leaf.host && members.get(leaf.host)
+  const named = leaf.host && members.get(leaf.host)
+  const host = named !== undefined && isLeaf(named) ? undefined : named
   if (host !== undefined && isActive(host)) return undefined
   const silentMs = nowMs - Math.max(leaf.heardMs, leaf.sinceMs)
   if (leaf.host === self.node || members.linked.has(leaf)) {

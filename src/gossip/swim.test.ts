@@ -513,6 +513,46 @@ describe('one member', () => {
   })
 })
 
+describe('[G7] a peer that lists a departed member as alive is told, although no list would name the member', () => {
+  const job = { address: '', isDiskless: true, host: b }
+
+  test.each([
+    ['a job that had moved', job, 1, 10],
+    ['a diskless host', { isDiskless: true }, 0, 10],
+    ['a host that left long ago', {}, 0, 2 * lanTiming.departedListedMs],
+  ])('%s', (_, info, incarnation, nowMs) => {
+    const machine = alone([b])
+    const stale = { ...update(c, 'alive', 0), ...info }
+    deliverUpdates(machine, b, [stale, { ...stale, state: 'left', incarnation }], 1)
+    const [answer] = frames(deliverUpdates(machine, b, [stale], nowMs), b)
+    expect(answer).toMatchObject({ kind: 'members', members: [{ node: c, state: 'left', incarnation }] })
+  })
+})
+
+describe('[G21] the record of a leaf', () => {
+  const leaf = { ...update(c, 'alive', 0), address: '' }
+
+  test('regains the host that a node of 0.6 has left out', () => {
+    const machine = alone([b])
+    deliverUpdates(machine, b, [leaf, { ...leaf, host: b }, leaf], 1)
+    expect(machine.member(c)?.host).toBe(b)
+  })
+
+  test('is not refuted when a node of 0.6 returns it without the host', () => {
+    const machine = new Membership({ self: leaf, random: prng(1) })
+    machine.handle({ kind: 'linked', node: b, address: 'ws://b' }, 0)
+    deliverUpdates(machine, b, [leaf], 1)
+    expect([machine.host, machine.incarnation]).toEqual([b, 0])
+  })
+
+  test('does not stay alive for ever by naming a leaf as its host', () => {
+    const machine = alone([])
+    deliverUpdates(machine, b, [{ ...leaf, host: c }], 1)
+    pass(machine, 120_000)
+    expect(stateOf(machine, c)).toBe('dead')
+  })
+})
+
 describe('hostile input', () => {
   test('[G8] ping requests cannot make it ping an unknown node, or send more pings than the limit', () => {
     const machine = alone([b, c])

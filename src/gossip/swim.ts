@@ -603,7 +603,7 @@ export class Membership {
   #applyToSelf(update: MemberUpdate, from: NodeId): void {
     if (this.#isLeaving) return
     const { state, incarnation, by } = update
-    const isSame = hasSameInfo(update, this.#self)
+    const isSame = hasSameInfo({ ...update, host: update.host ?? this.#self.host }, this.#self)
     // Decide whether this node must raise its incarnation, since peers accept a correction only with a higher
     // incarnation than the one they know. There are two reasons to raise it. Either the update says that this node is
     // not alive, or the update is left over from an earlier run and has a higher incarnation or different metadata.
@@ -639,14 +639,14 @@ export class Membership {
       if (state === 'suspect') this.#suspect(added, incarnation, update.by)
       return
     }
-    if (from === node && state === 'alive' && incarnation <= member.incarnation && !hasSameInfo(member, update)) {
-      // The member has restarted with other metadata. It raises its incarnation once it sees its old record.
+    // A release that does not know the field `host` passes the record of a leaf on without it.
+    if (incarnation === member.incarnation) member.host ??= update.host
+    // A member that has restarted with other metadata raises its incarnation once it sees its old record.
+    const hasRestarted = from === node && state === 'alive' && !hasSameInfo(member, update)
+    if (incarnation <= member.incarnation && (hasRestarted || this.#hasMissedDeparture(update, member))) {
       return this.#sendUpdates(from, [this.#memberUpdate(member, member.state, this.#self.node)], false)
     }
     if (incarnation < member.incarnation) return
-    if (incarnation === member.incarnation && hasMissedDeparture(update, member)) {
-      return this.#sendUpdates(from, [this.#memberUpdate(member, member.state, this.#self.node)], false)
-    }
     switch (state) {
       case 'alive':
         if (incarnation > member.incarnation || this.#hasRegainedHost(member)) this.#confirmAlive(member, update, from)
@@ -667,6 +667,16 @@ export class Membership {
         this.#setState(member, 'left')
         this.#spread(update)
     }
+  }
+
+  /**
+   * Reports whether the sender of an old update has missed a departure, and must be told. It may never probe the member
+   * itself, and member lists leave out those that were diskless or departed long ago.
+   */
+  #hasMissedDeparture({ state, incarnation }: MemberUpdate, member: KnownMember): boolean {
+    if (isActive(member) || (member.isOrphan && incarnation === member.incarnation)) return false
+    if (state !== 'alive') return state !== 'left' && member.state === 'left' && member.isDiskless
+    return isLeaf(member) || member.isDiskless || this.#now - member.sinceMs >= this.#timing.departedListedMs
   }
 
   #hasRegainedHost({ isOrphan, host }: KnownMember): boolean {
@@ -934,15 +944,6 @@ export class Membership {
 function snapshot(member: KnownMember): Member {
   const { node, incarnation, state, sinceMs } = member
   return { node, ...memberInfoOf(member), incarnation, state, sinceMs }
-}
-
-/**
- * Reports whether the sender of an update has missed a departure, and must be told. Member lists leave out diskless
- * members that have departed, and no probe of its own would tell the sender about a leaf.
- */
-function hasMissedDeparture({ state }: MemberUpdate, member: KnownMember): boolean {
-  if (state === 'alive') return isLeaf(member) && !isActive(member) && !member.isOrphan
-  return state !== 'left' && member.state === 'left' && member.isDiskless
 }
 
 /** Validates an update's semantics. The codec has already checked its shape. */
