@@ -120,6 +120,15 @@ describe('presence', () => {
     expect([...rooms.nodes.values()].map(({ wakeAt }) => wakeAt)).toEqual([Infinity, Infinity, Infinity])
   })
 
+  test('[PR1] the presence of a node that never turns out to be a member ends', () => {
+    const rooms = new Rooms(3)
+    const updates = [{ node: id(9), agent: 'ann', version: 1, leftMs: 600_000, value: encodeValue(1) }]
+    rooms.feed(id(0), { kind: 'message', from: id(1), frame: { kind: 'presence', space, updates } })
+    expect(rooms.seen(0)).toEqual(['ann@9 1'])
+    rooms.pass(11_000)
+    expect([0, 1, 2].flatMap((at) => rooms.seen(at))).toEqual([])
+  })
+
   test('[PR1] a repeated presence stays without an event, and a withdrawn one does not come back', () => {
     const rooms = new Rooms(3)
     rooms.set(0, 'ann', 1, 6_000)

@@ -156,6 +156,8 @@ export class Presence {
   #sweptMs = -Infinity
   #repeatAt = Infinity
   #repeats = 0
+  /** The nodes that had presence at the last repetition, but were no members. */
+  #strangers = new Set<NodeId>()
 
   constructor(config: PresenceConfig) {
     this.#config = config
@@ -328,6 +330,18 @@ export class Presence {
     }
   }
 
+  /** Forgets the presence of nodes that are still no members after a whole interval. No departure would ever end it. */
+  #forgetStrangers(): void {
+    const { self, members } = this.#config
+    const before = this.#strangers
+    this.#strangers = new Set()
+    this.#forget(({ node }) => {
+      if (node === self || members.member(node) !== undefined) return false
+      this.#strangers.add(node)
+      return before.has(node)
+    })
+  }
+
   #sweep(nowMs: number): void {
     if (nowMs < this.#expiresAt || nowMs < this.#sweptMs + sweepEveryMs) return
     this.#sweptMs = nowMs
@@ -408,6 +422,7 @@ export class Presence {
    * - the peer's own updates, because the peer may have restarted.
    */
   #repeat(nowMs: number): void {
+    this.#forgetStrangers()
     this.#repeatAt = this.#agentUsage.count + this.#topicUsage.count === 0 ? Infinity : nowMs + repeatEveryMs
     for (const [pair, untilMs] of this.#unlinkedPairs) if (untilMs <= nowMs) this.#unlinkedPairs.delete(pair)
     for (const { space, updates } of this.#spaces.values()) {
@@ -419,7 +434,7 @@ export class Presence {
       const chosen: StoredUpdate[] = []
       for (const update of spread(all, 37 * this.#repeats)) {
         if ((left -= update.value.length + updateOverheadBytes) < 0) break
-        chosen.push(update)
+        if (!this.#strangers.has(update.node)) chosen.push(update)
       }
       this.#send(to, space, chosen, nowMs, true)
     }

@@ -21,14 +21,14 @@ export const gossipFaults: readonly Fault[] = [
   {
     name: 'sim gossip: a refutation from a member that was declared dead is ignored',
     file: 'src/gossip/swim.ts',
-    find: 'if (incarnation > member.incarnation) this.#confirmAlive(member, update, from)',
+    find: 'if (incarnation > member.incarnation || this.#hasRegainedHost(member)) this.#confirmAlive(member, update, from)',
     replace: 'if (incarnation > member.incarnation && isActive(member)) this.#confirmAlive(member, update, from)',
     sim: { seeds: 300 },
   },
   {
     name: 'presence: relayed updates about a dead node are accepted',
     file: 'src/gossip/presence.ts',
-    find: '    if (node !== from && !isAlive(this.#config.members.member(node))) return\n',
+    find: '    if (node !== from && this.#config.members.hasDeparted(node)) return\n',
     replace: '',
     tests: presence,
   },
