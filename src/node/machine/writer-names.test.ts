@@ -1,10 +1,12 @@
 import { expect, test } from 'vitest'
 import { set, TestCluster, valueAt, write } from '../../../test/support/machine/machine.test-kit.ts'
+import { limits } from '../../base/limits.ts'
 import { budget } from '../../crdt/types/budget/budget.ts'
 import { poolOrigin, rightsOf } from '../../crdt/types/budget/budget-ledger.ts'
 import { abandonReclaim, claimReclaim } from '../../crdt/types/budget/budget-reclaim.ts'
 import type { Space } from '../../replica/space.ts'
 import type { NodeId } from '../../wire/frame-types.ts'
+import { nameFrame } from '../../wire/writer-name-frames.ts'
 import type { Machine } from './machine.ts'
 
 /** Two hosts, whose leases are revocable from the start. Host 0 is the lender of every job. */
@@ -300,4 +302,16 @@ test('a job that joins after many others gets a snapshot instead of their deltas
   expect(jobs.originOf(next)).toBe(origin)
   set(jobs, next, 'result', 'last')
   expect(jobs.valuesAtHosts('result')).toEqual(['last', 'last'])
+})
+
+test('[G8] a flood of invented names does not make a host pass on an announcement twice', { tags: 'issue' }, () => {
+  const cluster = new Jobs()
+  cluster.start()
+  const holder = 'f'.repeat(16) as NodeId
+  const announce = (at: number): void =>
+    cluster.send(1, 0, [nameFrame('uses', { name: `${at}`.padStart(16, 'a') as NodeId, lease: 1, holder })])
+  for (let at = 0; at <= limits.members; at++) announce(at)
+  const before = cluster.receivedBytes.get(2)
+  announce(0)
+  expect(cluster.receivedBytes.get(2)).toBe(before)
 })

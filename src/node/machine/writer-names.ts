@@ -134,7 +134,12 @@ export class WriterNames {
     const { links } = this.#config
     const { name, lease } = frame
     if ((this.#relayed.get(name)?.lease ?? 0) >= lease) return
-    if (this.#relayed.size >= limits.members) this.#relayed.clear()
+    // An announcement that is forgotten could circulate for ever, so only one for a live holder may displace others.
+    const isFull = (): boolean => this.#relayed.size >= limits.members && !this.#relayed.has(name)
+    if (isFull() && this.#config.isActive(frame.holder)) {
+      for (const [other, { holder }] of this.#relayed) if (!this.#config.isActive(holder)) this.#relayed.delete(other)
+    }
+    if (isFull()) return
     const announcement = nameFrame('uses', frame)
     this.#relayed.set(name, announcement)
     for (const peer of links.peers) {
