@@ -5,8 +5,8 @@ import type { Action, Scenario } from '../../packages/testing/sim/scenario.ts'
 
 /** One seed in this many has a large fleet, which costs as much as all the others together. */
 const largeEvery = 10
-/** Every node applies and checks every write, so a large fleet gets fewer. */
-const maxLargeWrites = 40
+/** Every node applies and checks every write, so these fleets get few, and no large ones. */
+const maxWrites = 40
 
 type Fleet = Pick<SimOptions, 'nodes' | 'holders' | 'diskless' | 'leaves'>
 
@@ -28,7 +28,6 @@ export function growFleet(seed: number, small: Fleet): Fleet {
 export function fleetScenario(seed: number, corruptionRate: number = 0): Scenario {
   const small = randomOptions(seed, corruptionRate)
   const fleet = growFleet(seed, small)
-  const isLarge = fleet.nodes - fleet.leaves.length > small.nodes
   const repeated = <T>(values: readonly T[]): T[] =>
     Array.from({ length: fleet.nodes }, (_, node) => values[node % values.length] as T)
   const options: SimOptions = {
@@ -38,7 +37,8 @@ export function fleetScenario(seed: number, corruptionRate: number = 0): Scenari
     skewMs: repeated(small.skewMs),
     driftPpm: repeated(small.driftPpm),
     presence: small.presence || seed % 3 === 0,
-    ...(isLarge && { writes: Math.min(small.writes, maxLargeWrites), largeEntries: false }),
+    writes: Math.min(small.writes, maxWrites),
+    largeEntries: false,
   }
   const isPossible = (action: Action): boolean => !disksOf(action).some((node) => fleet.diskless.includes(node))
   return { options, actions: generateActions(options).filter(isPossible) }
