@@ -26,7 +26,7 @@ export class RaceOracle {
   constructor(context: CheckerContext, climate: Climate) {
     this.#context = context
     this.#climate = climate
-    this.#healthyFromMs = healthyFromMs(context.options.seed)
+    this.#healthyFromMs = healthyFromMs(climate, context.actions)
   }
 
   readClock(host: Host): void {

@@ -46,24 +46,24 @@ const races: readonly ((round: number, node: number) => Decide)[] = [
 
 const programRounds = 10
 const localRounds = 3
-/** In a larger fleet, only the last nodes have agents. They include the leaves. */
-const maxRacingNodes = 12
 
 export function racingAgents(context: CheckerContext): Checker {
-  const { seed, faultsMs } = context.options
+  const { seed, faultsMs, holders, leaves } = context.options
   const climate = climateOf(seed)
   const chance = prng(seed).fork(61)
   const oracle = new TurnOracle(context, climate)
   const raceOracle = new RaceOracle(context, climate)
   const name = context.spaceNames[0] as string
   const [fromMs, untilMs] = climate === 'chaos' ? [0, faultsMs + 1_000] : [racesFromMs, racesUntilMs]
-  /** Chaos lasts much longer, and gets about as many calls. */
-  const pace = climate === 'chaos' ? (2 * untilMs) / (racesUntilMs - racesFromMs) : 1
+  /** Chaos lasts much longer, and gets about as many calls. A fleet with leaves gets fewer, because each costs more. */
+  const pace = (climate === 'chaos' ? (2 * untilMs) / (racesUntilMs - racesFromMs) : 1) * (leaves.length > 0 ? 3 : 1)
   /** In a healthy fleet, the agents on the hot entry never pause, so they stop sooner. */
   const hotPauseMs = climate === 'calm' ? 2 : Math.ceil(chance.pick([20, 100]) * pace * context.hosts.length)
   const idleNode = climate === 'old peer' ? 0 : climate === 'bystander' ? context.hosts.length - 1 : undefined
-  const hasAgents = ({ index }: Host): boolean =>
-    context.options.holders[0]?.includes(index) === true && index !== idleNode && index >= context.hosts.length - maxRacingNodes
+  const racers = (holders[0] ?? []).filter((index) => index !== idleNode)
+  // A fleet with leaves has many nodes, so only its first two hosts and its last three nodes have agents.
+  if (leaves.length > 0) racers.splice(2, racers.length - 5)
+  const hasAgents = ({ index }: Host): boolean => racers.includes(index)
 
   /** Runs `work` after a delay, unless the process ends. After a freeze, it may run before the machine's next step. */
   const later = (host: Host, delayMs: number, work: () => void): void => {
