@@ -31,6 +31,8 @@ export const suites: Readonly<Record<string, Suite>> = {
         '--seeds 100 --mixed',
         '--seeds 40 --conflicts',
         '--seeds 40 --turns',
+        '--seeds 40 --fleet',
+        '--seeds 10 --fleet-turns',
         '--seeds 40 --corruption',
         '--seeds 40 --tasks',
         '--seeds 20 --exclusive',

@@ -4,7 +4,7 @@ import { generateActions, randomOptions, type SimOptions } from '../../packages/
 import type { Action, Scenario } from '../../packages/testing/sim/scenario.ts'
 
 /** One seed in this many has a large fleet, which costs as much as all the others together. */
-const largeEvery = 10
+const largeEvery = 11
 /** Every node applies and checks every write, so these fleets get few, and no large ones. */
 const maxWrites = 40
 
@@ -13,7 +13,7 @@ type Fleet = Pick<SimOptions, 'nodes' | 'holders' | 'diskless' | 'leaves'>
 /** Adds two to five leaves to the hosts. In some seeds, it first adds hosts until there are 34 to 40. */
 export function growFleet(seed: number, small: Fleet): Fleet {
   const chance = prng(seed).fork(143)
-  const hosts = seed % largeEvery === 1 ? 34 + chance.below(7) : small.nodes
+  const hosts = seed % largeEvery === 2 ? 34 + chance.below(7) : small.nodes
   const nodes = hosts + 2 + chance.below(4)
   const added = Array.from({ length: nodes - small.nodes }, (_, at) => small.nodes + at)
   const leaves = added.filter((node) => node >= hosts)

@@ -24,7 +24,8 @@ import type { WorkerMessage } from './worker-process.ts'
 
 const help = `npm run test:suite -- simulation [options]
 
-Without a workload, it runs --mixed, --conflicts and --turns. With --seed, --shrink or --corruption, only --mixed.
+Without a workload, it runs --mixed, --conflicts and --turns, then --fleet with a twentieth of the seeds of --mixed,
+and --fleet-turns with a fortieth. With --seed, --shrink or --corruption, only --mixed.
 
   --seeds N     how many of each workload (2000 of --mixed, 500 of the others)
   --from N      the first (1)
@@ -36,6 +37,8 @@ Without a workload, it runs --mixed, --conflicts and --turns. With --seed, --shr
   --tickets     nodes shut down cleanly and resume their origin, while directories are copied and restored
   --conflicts   the agents share a few records, and decide their conflicts under changing rules and policies
   --turns       the agents race with conditional writes, in healthy fleets and under faults
+  --fleet       --mixed with leaves, and with 34 to 40 hosts in every eleventh seed
+  --fleet-turns --turns in such fleets
   --corruption  rows are also corrupted, in some of the seeds
   --first       ends at the first seed that fails, and looks for no shorter scenario
   --workers N   processes side by side (2)
@@ -51,7 +54,9 @@ const enoughForMarks = 1_000
 const maxReported = 3
 const seedsAtOnce = 10
 /** Replication, and the two promises that rest on it. */
-const defaultWorkloads: readonly Work[] = ['mixed', 'conflicts', 'turns']
+const defaultWorkloads: readonly Work[] = ['mixed', 'conflicts', 'turns', 'fleet', 'fleet-turns']
+/** Unless it is named, a costly workload runs one seed for this many of `mixed`. */
+const thinning: Partial<Record<Work, number>> = { fleet: 20, 'fleet-turns': 40 }
 
 interface Settings {
   readonly seeds: number
@@ -120,8 +125,10 @@ async function main(args: readonly string[]): Promise<number> {
   const endsAtFirst = values['first'] === true
   let exitCode = 0
   for (const workload of named.length === 0 && corruptionRate === 0 ? defaultWorkloads : [work]) {
+    const oneIn = named.length === 0 ? thinning[workload] : undefined
+    const seeds = whole('seeds', workload === 'mixed' || oneIn !== undefined ? 2000 : 500)
     const code = await campaign({
-      seeds: whole('seeds', workload === 'mixed' ? 2000 : 500),
+      seeds: Math.ceil(seeds / (oneIn ?? 1)),
       from: whole('from', 1),
       corruptionRate,
       work: workload,
