@@ -159,11 +159,11 @@ export class MemberTable {
     return this.#linked
   }
 
-  /** Returns a hash of the active members, and of `self`, that does not depend on their order. */
-  digest(self: Pick<Member, 'node' | 'incarnation' | 'host'>): number {
+  /** Returns a hash of the records of the active members, and of `self`, that does not depend on their order. */
+  digest(self: MemberUpdate): number {
     let sum = 0
-    for (const { node, incarnation, host = '' } of [self, ...this.active()])
-      sum += ringHash(node + host, Math.max(0, incarnation))
+    for (const member of [self, ...this.active()])
+      sum += ringHash(member.node + infoFields.map((field) => member[field]).join(), member.incarnation)
     return sum >>> 0
   }
 
