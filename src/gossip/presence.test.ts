@@ -129,6 +129,16 @@ describe('presence', () => {
     expect([0, 1, 2].flatMap((at) => rooms.seen(at))).toEqual([])
   })
 
+  test('[PR1] a copy that arrives after the presence has expired is not taken for news', () => {
+    const rooms = new Rooms(3)
+    const updates = [{ node: id(2), agent: 'ann', version: 1, leftMs: 30, value: encodeValue(1) }]
+    for (let copies = 0; copies < 2; copies++) {
+      rooms.feed(id(0), { kind: 'message', from: id(1), frame: { kind: 'presence', space, updates } })
+      rooms.pass(400)
+    }
+    expect(rooms.events).toEqual(['0: ann@2 1', '0: ann@2 gone'])
+  })
+
   test('[PR1] a repeated presence stays without an event, and a withdrawn one does not come back', () => {
     const rooms = new Rooms(3)
     rooms.set(0, 'ann', 1, 6_000)

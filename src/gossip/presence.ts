@@ -103,6 +103,8 @@ interface SpaceState {
 const sendEveryMs = 100
 /** Minimum interval between sweeps for expired updates. */
 const sweepEveryMs = 250
+/** How long copies of an expired update may still arrive. Untuned. */
+const ignoreExpiredMs = 10_000
 /** At this interval, up to `repeatBytes` of updates are resent to one peer of each space. Untuned. */
 const repeatEveryMs = 5_000
 const repeatBytes = 8_192
@@ -156,6 +158,11 @@ export class Presence {
   #sweptMs = -Infinity
   #repeatAt = Infinity
   #repeats = 0
+  /**
+   * Until when copies of each expired update are ignored, oldest first. An update does not age on the wire, so without
+   * this its last milliseconds could circulate for ever.
+   */
+  readonly #expired = new Map<string, number>()
   /** The nodes that had presence at the last repetition, but were no members. */
   #strangers = new Set<NodeId>()
 
@@ -245,6 +252,7 @@ export class Presence {
         this.#unlinkedPairs.set(pairOf(from, node), nowMs + forwardMs)
       return
     }
+    if (nowMs < (this.#expired.get(updateKey(space, update)) ?? -Infinity)) return
     const untilMs = nowMs + leftMs
     if (node === this.#config.self) {
       if (version >= maxVersion) return
@@ -314,11 +322,11 @@ export class Presence {
     return state
   }
 
-  #forget(matches: (update: StoredUpdate) => boolean, only?: SpaceId): void {
+  #forget(matches: (update: StoredUpdate, space: SpaceId) => boolean, only?: SpaceId): void {
     for (const [space, { updates, fresh }] of this.#spaces) {
       if (only !== undefined && space !== only) continue
       for (const [name, update] of updates) {
-        if (!matches(update)) continue
+        if (!matches(update, space)) continue
         updates.delete(name)
         fresh.delete(name)
         const usage = this.#usageOf(update.agent)
@@ -345,7 +353,15 @@ export class Presence {
   #sweep(nowMs: number): void {
     if (nowMs < this.#expiresAt || nowMs < this.#sweptMs + sweepEveryMs) return
     this.#sweptMs = nowMs
-    this.#forget(({ untilMs }) => untilMs <= nowMs)
+    for (const [key, untilMs] of this.#expired) {
+      if (untilMs > nowMs && this.#expired.size <= limits.presences) break
+      this.#expired.delete(key)
+    }
+    this.#forget((update, space) => {
+      if (update.untilMs > nowMs) return false
+      this.#expired.set(updateKey(space, update), nowMs + ignoreExpiredMs)
+      return true
+    })
     this.#expiresAt = Infinity
     for (const { updates } of this.#spaces.values()) {
       for (const { untilMs } of updates.values()) this.#expiresAt = Math.min(this.#expiresAt, untilMs)
@@ -475,6 +491,10 @@ function* spread(all: readonly StoredUpdate[], start: number): Generator<StoredU
   for (let first = 0; first < step; first++) {
     for (let at = first; at < all.length; at += step) yield all[(start + at) % all.length] as StoredUpdate
   }
+}
+
+function updateKey(space: SpaceId, { node, agent, version }: Omit<PresenceUpdate, 'leftMs'>): string {
+  return `${space} ${version} ${presenceKey(node, agent)}`
 }
 
 function pairOf(peer: NodeId, author: NodeId): string {
