@@ -545,6 +545,13 @@ describe('[G21] the record of a leaf', () => {
     expect([machine.host, machine.incarnation]).toEqual([b, 0])
   })
 
+  test('is shown to the member when it connects with an address', () => {
+    const machine = alone([b])
+    deliverUpdates(machine, b, [leaf], 1)
+    const [list] = frames(machine.handle({ kind: 'linked', node: c, address: 'ws://c' }, 2), c)
+    expect(list).toMatchObject({ wantsReply: true, members: [{ node: a }, { node: c, address: '' }] })
+  })
+
   test('does not stay alive for ever by naming a leaf as its host', () => {
     const machine = alone([])
     deliverUpdates(machine, b, [{ ...leaf, host: c }], 1)

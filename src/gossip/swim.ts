@@ -546,6 +546,8 @@ export class Membership {
     this.#attach()
     // A leaf may have missed updates while its link was down, and a host that has restarted knows nothing of it.
     if (node === this.#self.host && !isNew) this.#exchangeSoon()
+    // A host that is still listed as a leaf would never be chosen for the exchange that corrects its record.
+    if (member.address !== usable && this.#sendList(node, true)) return
     if (!isNew) return
     // Exchange member lists with the new peer. If the peer was presumed dead, always do so, because it may be the first
     // contact with the other side of a partition. Otherwise the exchange is rate-limited, because gossip spreads most
