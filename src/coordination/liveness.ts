@@ -2,7 +2,7 @@
  * Finds the peers that do not answer in time. Membership takes seconds for its verdict, and calls a peer alive that is
  * slow, is reachable only through others, or lacks this feature. A write cannot wait for any of those.
  */
-import { isActive } from '../gossip/member-table.ts'
+import { isActive, isLeaf } from '../gossip/member-table.ts'
 import type { Peer } from '../node/machine/links.ts'
 import type { ProtocolContext } from '../node/machine/protocol.ts'
 import type { NodeId } from '../wire/frame-types.ts'
@@ -126,9 +126,10 @@ export class Liveness {
     return (links.peer(node) ?? membership.member(node)) === undefined ? Infinity : sentMs + repeatMs
   }
 
+  /** A leaf without a link counts as gone, because no ping can reach it. */
   #isKnownGone(node: NodeId): boolean {
     const member = this.#context.membership.member(node)
-    return this.#context.links.peer(node) === undefined && member !== undefined && !isActive(member)
+    return this.#context.links.peer(node) === undefined && member !== undefined && (!isActive(member) || isLeaf(member))
   }
 
   #ping(node: NodeId, nowMs: number, timeoutMs: number = probeTimeoutMs): void {
