@@ -5,6 +5,7 @@ import type { AppliedDelta, MachineEvent, Space } from '@skein/core/simulator'
 import type { ConflictJob } from '@skein/core/conflicts/node'
 import type { Host, NodeRun } from './node-driver.ts'
 import type { Ledger } from './acknowledged-writes.ts'
+import type { SimNetwork } from './network.ts'
 import type { SimOptions } from './random-options.ts'
 import type { Action } from './scenario.ts'
 
@@ -21,6 +22,7 @@ export interface CheckerContext {
   readonly options: SimOptions
   readonly actions: readonly Action[]
   readonly hosts: readonly Host[]
+  readonly network: Pick<SimNetwork, 'backlogUntil'>
   readonly ledger: Ledger
   readonly spaceNames: readonly string[]
   holders(space: string): readonly Host[]

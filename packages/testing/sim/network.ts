@@ -82,6 +82,8 @@ export class SimNetwork {
   readonly #byAddress: ReadonlyMap<string, NetworkHost>
   readonly #links: Map<LinkId, LinkEnd>[]
   readonly #messageFaults: { readonly action: ActionOf<'netem'>; readonly until: number }[] = []
+  /** When the last message leaves that was queued on a slow link. That can be long after the fault has ended. */
+  backlogUntil = 0
   readonly #slow: { readonly action: ActionOf<'slow-link'>; readonly until: number }[] = []
   readonly #partitions: { readonly action: ActionOf<'partition'>; readonly since: number; readonly until: number }[] =
     []
@@ -166,6 +168,7 @@ export class SimNetwork {
       Math.max(context.now, end.leftAt) + (rate === Infinity ? 0 : Math.ceil((1000 * bytes.length) / rate))
     end.queuedRate = end.leftAt > context.now ? Math.min(end.queuedRate, rate) : rate
     end.leftAt = leavesAt
+    if (rate !== Infinity) this.backlogUntil = Math.max(this.backlogUntil, leavesAt)
     if (rate !== Infinity && ((leavesAt - context.now) * end.queuedRate) / 1000 > maxUnsentBytes) {
       context.violate('bounds', `node ${from.index} keeps more than ${maxUnsentBytes} bytes unsent on a slow link`)
     }

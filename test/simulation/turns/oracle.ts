@@ -51,14 +51,12 @@ export class TurnOracle {
   readonly #slowCalls = new Map<number, number>()
   /** The nodes that have had no turn since the faults ended. */
   readonly #awaitingTurn = new Set<Host>()
-  readonly #healthyFromMs: number
   #openCalls = 0
   #lastCallMs = -Infinity
 
   constructor(context: CheckerContext, climate: Climate) {
     this.#context = context
     this.#climate = climate
-    this.#healthyFromMs = healthyFromMs(climate, context.actions)
   }
 
   /** The agents of a node have started. */
@@ -179,7 +177,7 @@ export class TurnOracle {
         if (covers(call.vector, other.dot) || !writes(other, key)) continue
         const isSameVersion = call.versions[key] === other.versions[key]
         const areInTurn = isSameVersion && !call.withoutTurn && !other.withoutTurn
-        if (other.endedMs >= this.#healthyFromMs || (this.#climate === 'stalls' && areInTurn))
+        if (other.endedMs >= healthyFromMs(this.#climate, this.#context) || (this.#climate === 'stalls' && areInTurn))
           this.#context.violate('one winner', `both ${describe(other)} and ${describe(call)} have won ${key}`)
         if (isSameVersion) rivals.add(other)
       }

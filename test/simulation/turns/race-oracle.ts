@@ -19,14 +19,12 @@ export class RaceOracle {
   readonly #keys = new Set<string>()
   readonly #winners: (EndedCall & Winner)[] = []
   readonly #decisions: EndedDecision[] = []
-  readonly #healthyFromMs: number
   #minOffsetMs = Infinity
   #maxOffsetMs = -Infinity
 
   constructor(context: CheckerContext, climate: Climate) {
     this.#context = context
     this.#climate = climate
-    this.#healthyFromMs = healthyFromMs(climate, context.actions)
   }
 
   readClock(host: Host): void {
@@ -49,7 +47,7 @@ export class RaceOracle {
     for (const other of this.#decisions.filter((each) => each.shown.id === shown.id)) {
       const isRival = areConcurrent(other, decision) || other.shown.revision === shown.revision
       const areInTurn = this.#climate === 'stalls' && !other.withoutTurn && !decision.withoutTurn
-      if (!isRival || (other.endedMs < this.#healthyFromMs && !areInTurn)) continue
+      if (!isRival || (other.endedMs < healthyFromMs(this.#climate, this.#context) && !areInTurn)) continue
       const message = `nodes ${other.host.index} and ${host.index} have both decided ${shown.keys.join()}`
       this.#context.violate('one decider', message)
     }
@@ -94,6 +92,9 @@ export class RaceOracle {
       const isListed = conflict?.state === 'open' && conflict.reasons.some(({ kind }) => kind === 'decisions')
       if (isListed) this.#context.count('races: two decisions')
       if (isListed === last.length > 1) continue
+      // [M57] Each side of a partition may have decided an incident of its own. Their corrections are then the conflict.
+      const agents = last.flatMap(({ shown }) => [...new Set(shown.sides.map(({ agent }) => agent))])
+      if (!isListed && conflict?.state === 'open' && new Set(agents).size === agents.length) continue
       const message = `${made[0]?.shown.keys.join()} has ${last.length} last decisions, and ${isListed ? 'a' : 'no'} race of decisions`
       this.#context.violate(isListed ? 'true races' : 'listed races', message)
     }

@@ -1,5 +1,6 @@
 /** The fleets and faults in which agents race with conditional writes. Each climate has promises of its own. */
 import { prng, type Prng } from '../../../src/base/prng.ts'
+import type { CheckerContext } from '../../../packages/testing/sim/checker-interface.ts'
 import { dialTimeoutMs } from '../../../packages/testing/sim/network.ts'
 import { generateScenario } from '../../../packages/testing/sim/random-options.ts'
 import { completeScenario, type ActionSpec } from '../../../packages/testing/sim/scenario-defaults.ts'
@@ -81,8 +82,8 @@ export function turnsScenario(seed: number, isGrown: boolean = false): Scenario 
 const recoveryMs = 1_500
 
 /** From this time on, every race must have one winner. */
-export function healthyFromMs(climate: Climate, actions: readonly Action[]): number {
-  if (climate === 'one fault') return faultsEndMs(actions) + recoveryMs
+export function healthyFromMs(climate: Climate, { actions, network }: CheckerContext): number {
+  if (climate === 'one fault') return Math.max(faultsEndMs(actions), network.backlogUntil) + recoveryMs
   return ['calm', 'bystander', 'old peer'].includes(climate) ? 0 : Infinity
 }
 
