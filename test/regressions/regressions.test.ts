@@ -23,7 +23,8 @@ test('a failed campaign is recorded as its failing seeds or files', () => {
 })
 
 test.for(regressions)('$run: $cause', { timeout: suiteTimeoutMs }, async ({ run }) => {
-  const [, seed, corruption, work = 'mixed'] = /^simulation --seed (\d+)( --corruption)?(?: --([\w-]+))?$/.exec(run) ?? []
+  const [, seed, corruption, work = 'mixed'] =
+    /^simulation --seed (\d+)( --corruption)?(?: --([\w-]+))?$/.exec(run) ?? []
   if (seed === undefined) {
     const [suite = '', ...args] = run.split(' ')
     expect((await runSuite(suite, args)).code).toBe(0)

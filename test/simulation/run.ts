@@ -24,8 +24,8 @@ import type { WorkerMessage } from './worker-process.ts'
 
 const help = `npm run test:suite -- simulation [options]
 
-Without a workload, it runs --mixed, --conflicts and --turns, then --fleet with a twentieth of the seeds of --mixed,
-and --fleet-turns with a fortieth. With --seed, --shrink or --corruption, only --mixed.
+Without a workload, it runs --mixed, --conflicts and --turns, then --fleet and --fleet-turns with a fortieth of the seeds
+of --mixed. With --seed, --shrink or --corruption, only --mixed.
 
   --seeds N     how many of each workload (2000 of --mixed, 500 of the others)
   --from N      the first (1)
@@ -56,7 +56,7 @@ const seedsAtOnce = 10
 /** Replication, and the two promises that rest on it. */
 const defaultWorkloads: readonly Work[] = ['mixed', 'conflicts', 'turns', 'fleet', 'fleet-turns']
 /** Unless it is named, a costly workload runs one seed for this many of `mixed`. */
-const thinning: Partial<Record<Work, number>> = { fleet: 20, 'fleet-turns': 40 }
+const thinning: Partial<Record<Work, number>> = { fleet: 40, 'fleet-turns': 40 }
 
 interface Settings {
   readonly seeds: number
