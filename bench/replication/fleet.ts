@@ -48,6 +48,7 @@ function optionsOf(seed: number, nodes: number): SimOptions {
     notifies: false,
     presence: false,
     diskless: [],
+    leaves: [],
   }
 }
 
