@@ -5,7 +5,9 @@ import type { AppliedDelta, MachineEvent, Space } from '@skein/core/simulator'
 import type { ConflictJob } from '@skein/core/conflicts/node'
 import type { Host, NodeRun } from './node-driver.ts'
 import type { Ledger } from './acknowledged-writes.ts'
+import type { SimNetwork } from './network.ts'
 import type { SimOptions } from './random-options.ts'
+import type { Action } from './scenario.ts'
 
 export interface Violation {
   readonly rule: string
@@ -18,7 +20,9 @@ export interface Violation {
 export interface CheckerContext {
   readonly now: number
   readonly options: SimOptions
+  readonly actions: readonly Action[]
   readonly hosts: readonly Host[]
+  readonly network: Pick<SimNetwork, 'backlogUntil'>
   readonly ledger: Ledger
   readonly spaceNames: readonly string[]
   holders(space: string): readonly Host[]
