@@ -32,13 +32,13 @@ import { sync } from '../replication/sync.ts'
 /** Each suite is listed with the decision or published claim that rests on its figures. One that has none is deleted. */
 const suites: readonly (readonly [suite: Suite, supports: string])[] = [
   [agentStep, 'where an agent waits less than with Redis or NATS, and where longer, in bench/results.md'],
-  [memory, 'the memory rule in docs/reference/operations.md, and decisions/light-node.md'],
-  [queries, 'the comparison with SQLite in docs/guide/compare.md, and decisions/indexes.md'],
+  [memory, 'the memory rule in docs/reference/operations.md, and decisions/node.md#start-and-memory'],
+  [queries, 'the comparison with SQLite in docs/guide/compare.md, and decisions/queries.md#indexes'],
   [coordination, 'the comparison with JetStream in docs/internals/benchmarks.md, and decisions/one-winner.md'],
   [editors, 'the comparison with Hocuspocus in docs/guide/compare.md, and decisions/documents.md'],
-  [sync, 'decisions/catch-up.md, and the baseline'],
-  [gossip, 'decisions/broadcast.md and decisions/membership.md, and the baseline'],
-  [growth, 'the sizes in docs/guide/fleet.md, and decisions/catch-up.md'],
+  [sync, 'decisions/sync.md#snapshots, and the baseline'],
+  [gossip, 'decisions/gossip.md, and the baseline'],
+  [growth, 'the sizes in docs/guide/fleet.md, and decisions/sync.md#snapshots'],
 ]
 
 interface Command {
@@ -57,12 +57,12 @@ const commands: Readonly<Record<string, Command>> = {
   },
   convergence: {
     description: 'fleets of processes, compared with other systems',
-    supports: 'docs/guide/compare.md, decisions/hop.md and decisions/client.md',
+    supports: 'docs/guide/compare.md, decisions/node.md#the-write-path and decisions/client.md',
     run: convergence,
   },
   scale: {
     description: 'complete nodes with a join token: up to 256 hosts and 1,000 jobs, idle, writing and failing',
-    supports: 'the hosts and jobs in docs/guide/fleet.md, decisions/membership.md, and the baseline',
+    supports: 'the hosts and jobs in docs/guide/fleet.md, decisions/gossip.md#membership, and the baseline',
     run: scale,
   },
   baseline: {

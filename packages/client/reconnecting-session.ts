@@ -90,7 +90,7 @@ const eagerFlushRequests = 32
 /**
  * How long a batch of writes may keep growing while the previous batch awaits its response, as in Nagle's algorithm.
  * Batches thus grow when the node falls behind, which lowers its cost per write. A lone write never waits. The limit
- * bounds the added delay if the node is distant or its disk is stuck. See docs/internals/decisions/wake-ups.md.
+ * bounds the added delay if the node is distant or its disk is stuck. See docs/internals/decisions/client.md#batches.
  */
 const maxHoldMs = 10
 /** Maximum size of one request. It leaves room in the frame for the control message that identifies the session. */

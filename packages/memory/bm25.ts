@@ -68,7 +68,10 @@ const sibilantPlural = /(?:ss|x|z|ch|sh)es$/
 const plural = /[^su]s$/
 const doubledConsonant = /([bdgmnprt])\1$/
 
-/** English words that occur in any question. Dropping them from queries raises recall; see decisions/recall.md. */
+/**
+ * English words that occur in any question. Dropping them from queries raises recall; see
+ * decisions/queries.md#memory-search.
+ */
 export const stopWords: ReadonlySet<string> = new Set(
   `a an and are as at be been but by did do does for from had has have he her him his how i in is it its me my of on or our she so that the their them they this
   to was we were what when where which who whom whose why will with would you your`.split(/\s+/),

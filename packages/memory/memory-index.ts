@@ -55,7 +55,7 @@ const wordCandidates = 50
 const minDiversityScore = 0.01
 /**
  * Bonus for a text whose subject the query names, equal to the score of a very rare word. See
- * docs/internals/decisions/recall.md for the measurements.
+ * docs/internals/decisions/queries.md#memory-search.
  */
 const subjectBonus = 8
 /** Maximum number of words of a subject's name that are matched against a query. Further words are ignored. Untuned. */

@@ -11,7 +11,7 @@
  *
  * This is a pure state machine. Its inputs are frames, link changes, scan pages and the time. It appends its decisions
  * to `outputs` in the order in which they must be executed, and the caller drains that list. See
- * docs/internals/decisions/anti-entropy.md for the rationale.
+ * docs/internals/decisions/sync.md#four-steps for the rationale.
  */
 import { spaceFingerprint, SyncPeer } from './peer-state.ts'
 import { DurabilityReports } from './durability-reports.ts'

@@ -1,6 +1,6 @@
 /**
  * What a receiver needs to continue a snapshot transfer after a cut or a restart. See
- * docs/internals/decisions/catch-up.md.
+ * docs/internals/decisions/sync.md#snapshots.
  */
 import { Reader, Writer } from '../base/encoding/msgpack.ts'
 import { SkeinError } from '../base/errors.ts'

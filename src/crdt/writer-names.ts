@@ -3,7 +3,7 @@
  * an origin of its own. It leases a name, and continues the history of the name's previous holder.
  *
  * This file has the state machine of a lease and the rules for choosing a name. Each name has one *lender*, a host that
- * keeps its leases in memory, in a `LeaseTable`. See docs/internals/decisions/writer-names.md.
+ * keeps its leases in memory, in a `LeaseTable`. See docs/internals/decisions/fleet.md#writer-names.
  */
 import { SkeinError } from '../base/errors.ts'
 import { originId, type OriginId } from './version-vector.ts'

@@ -4,7 +4,7 @@
  * of the cells below it. An operation therefore reads and rewrites only the chunks that it touches and the branches
  * above them. Nodes are loaded on demand, and unloaded again beyond `maxLoadedBytes`.
  *
- * See docs/internals/decisions/large-entries.md.
+ * See docs/internals/decisions/node.md#large-entries.
  */
 import { assert } from '../base/assert.ts'
 import { Reader, Writer } from '../base/encoding/msgpack.ts'

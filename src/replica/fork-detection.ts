@@ -1,7 +1,7 @@
 /**
  * Fork detection. A fork is two histories under one origin, which arises when the memory of a running node is cloned or
  * a peer lies. These functions compare what two replicas know about an origin and decide on an action, without side
- * effects. The rules are 10 to 15 in docs/internals/decisions/sync.md, and test/model-check verifies them.
+ * effects. The rules are in docs/internals/decisions/sync.md#forks, and test/model-check verifies them.
  */
 import { compareBytes, equalBytes } from '../base/encoding/bytes.ts'
 import { chainHashBytes } from '../crdt/delta.ts'

@@ -5,7 +5,8 @@
  * ones, and each upper level is a sum of leaves.
  *
  * Only non-empty leaves have a row, and only leaves that have been used are in memory. A sum of digests detects
- * accidental differences, but not cells that a writer crafts to collide; see docs/internals/decisions/digest.md.
+ * accidental differences, but not cells that a writer crafts to collide; see
+ * docs/internals/decisions/cells.md#digests-and-the-merkle-tree.
  */
 import { checksum32, hash128, lanes } from '../base/encoding/murmur-hash.ts'
 import { Reader, Writer } from '../base/encoding/msgpack.ts'

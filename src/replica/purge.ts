@@ -5,7 +5,7 @@
  * 2. Each node erases the values from its own log, by replacing each affected delta with a redacted copy. The copy
  *    keeps the delta's chain hash, so the log's hash chain can still be checked.
  *
- * See docs/internals/decisions/purge.md.
+ * See docs/internals/decisions/node.md#purging.
  */
 import { decodeDelta, encodeDelta, type Delta } from '../crdt/delta.ts'
 import type { Dot } from '../crdt/version-vector.ts'

@@ -1,5 +1,6 @@
 /**
- * A local secondary index, which finds the entries that have a given value. See docs/internals/decisions/indexes.md.
+ * A local secondary index, which finds the entries that have a given value. See
+ * docs/internals/decisions/queries.md#indexes.
  *
  * An entry is indexed as a whole or in parts. A *term* is a value under which a part is indexed, with an optional
  * amount to be summed. A *posting* is the row that links one value to one part. Each row key begins with the table, the

@@ -1,7 +1,7 @@
 /**
  * Converts a chunk of a snapshot into this node's row encoding. Most entries that a new node receives can then be
  * stored as they are, and the others are decoded from the same rows and merged cell by cell. See
- * docs/internals/decisions/catch-up.md.
+ * docs/internals/decisions/sync.md#snapshots.
  */
 import { Writer } from '../base/encoding/msgpack.ts'
 import { readSnapshot } from '../crdt/canonical-snapshot.ts'

@@ -1,6 +1,6 @@
 /**
  * Reads a text in a chosen format, and edits it by quoting its Markdown. The quote is the edit's precondition, and only
- * the blocks that it touches are parsed again. See docs/internals/decisions/versions-and-markdown.md.
+ * the blocks that it touches are parsed again. See docs/internals/decisions/documents.md#versions-and-markdown.
  */
 import type * as Y from 'yjs'
 import { limits } from '../base/limits.ts'

@@ -31,7 +31,8 @@ const marker = 0xa5
 const headerBytes = 20
 /**
  * While syncs take less than this on average, they run on the main thread. Handing one to the thread pool and back adds
- * 0.1 to 0.2 ms, and doubles its processor time (docs/internals/decisions/hop.md). A slower disk must not block reads.
+ * 0.1 to 0.2 ms, and doubles its processor time (docs/internals/decisions/node.md#the-write-path). A slower disk must
+ * not block reads.
  */
 const maxBlockingSyncMs = 2
 

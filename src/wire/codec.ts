@@ -76,7 +76,7 @@ export function encodeFrame(into: Writer, frame: Frame): void {
 interface PacketOptions {
   /**
    * Whether to compress large packets. Use it on links where bandwidth is more expensive than processor time
-   * (docs/internals/decisions/compression.md).
+   * (docs/internals/decisions/gossip.md#compression).
    */
   readonly compressed?: boolean
 }

@@ -15,7 +15,7 @@ import { wireLimits } from '../base/wire-limits.ts'
 
 export const compressedCode = 0x3f
 
-/** Smaller packets are not worth compressing. Measured: see docs/internals/decisions/compression.md. */
+/** Smaller packets are not worth compressing. See docs/internals/decisions/gossip.md#compression. */
 const minCompressBytes = 512
 /** The DEFLATE compression level. Higher levels save about 5% more bytes and take twice as long. */
 const level = 1

@@ -2,7 +2,7 @@
  * npm run test:suite -- fuzz: feeds every decoder mutations of valid input and checks its contract: only the allowed
  * errors, no hang, no memory out of proportion to the input, and exact round trips. It exits with 1 after any finding,
  * and prints the command that replays it.
- * The search is guided by V8's block coverage through node:inspector. docs/internals/decisions/fuzzing.md explains why
+ * The search is guided by V8's block coverage through node:inspector. docs/internals/testing.md#fuzzing explains why
  * no third-party fuzzer is used.
  */
 import { createHash } from 'node:crypto'

@@ -1,6 +1,6 @@
 /**
- * A model of leaving (docs/internals/decisions/leaving.md), which tries every order of steps and frames. Every host
- * may leave at any time, and has its disk deleted afterwards. Meanwhile a job writes to one of them, and a host is
+ * A model of leaving (docs/internals/decisions/fleet.md#leaving), which tries every order of steps and frames. Every
+ * host may leave at any time, and has its disk deleted afterwards. Meanwhile a job writes to one of them, and a host is
  * killed, gives up leaving, or has its link reset. Any step may be delayed for ever, which covers frozen processes.
  *
  * The promise: a write that was ever stored, and so may have been acknowledged, is on a disk that still exists.

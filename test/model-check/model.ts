@@ -2,7 +2,7 @@
  * A small model of the replication protocol: two or three nodes with a memory and a disk each, and every way in which a
  * delta, a snapshot or an acknowledgement can travel between them. Each function is one atomic step of one node. It
  * gets the old state of the node (and of its peer), and returns the new one. explore.ts tries all orders of steps, and
- * docs/internals/decisions/sync.md has the results. The model is also the oracle of the simulator: a real machine must
+ * docs/internals/decisions/sync.md has the rules. The model is also the oracle of the simulator: a real machine must
  * never reach a state that the model cannot reach.
  *
  * Not in the model: timers, flow control, the encoding of frames, sketches, membership, conflicts, and the repair of

@@ -1,8 +1,8 @@
 /**
- * A model of a revocable lease on a writer name (docs/internals/decisions/writer-names.md), which tries every order of
- * steps. A job holds the name, and its lender may give the name to a second job. A second host is the witness. Any step
- * may be delayed for ever, so the first job may be killed, or be frozen and wake up at any point. Links end at each side
- * separately, and both hosts restart.
+ * A model of a revocable lease on a writer name (docs/internals/decisions/fleet.md#writer-names), which tries every
+ * order of steps. A job holds the name, and its lender may give the name to a second job. A second host is the witness.
+ * Any step may be delayed for ever, so the first job may be killed, or be frozen and wake up at any point. Links end at
+ * each side separately, and both hosts restart.
  *
  * No two different writes may reach the hosts under one sequence number, and a confirmed write must be on a host. A
  * budget right that was transferred to the name must not be spent by both jobs. The lender and the witness use the real

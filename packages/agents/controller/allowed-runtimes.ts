@@ -1,7 +1,7 @@
 /**
  * Restricts a host to the runtimes that its own configuration lists under `agents.allow`. Manifests and desired state
  * are replicated, so every member of the fleet can write them; the configuration file is not. See
- * docs/internals/decisions/tenants.md.
+ * docs/internals/decisions/security.md#managed-agents.
  */
 import { asFields, isObject, type Fields, type Value } from '@skein/core/base'
 import type { ResourceAdapter } from '@skein/worker'

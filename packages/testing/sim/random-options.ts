@@ -186,7 +186,7 @@ function drawLost(chance: Prng, nodes: number, holders: readonly (readonly numbe
 /**
  * Returns the log retention for a run. A run that clones a running node always gets long retention. The clone causes a
  * fork, and nodes need the log to detect a fork reliably. Once every log has pruned the start of the fork, nodes detect
- * the fork only where their cells differ. See the section "Open" in docs/internals/decisions/sync.md.
+ * the fork only where their cells differ. See docs/internals/decisions/sync.md#known-limitations.
  */
 function retentionFor(isCloned: boolean, retention: SimOptions['retention']): SimOptions['retention'] {
   return isCloned ? { retentionMs: 86_400_000, retentionBytes: 64 << 20 } : retention

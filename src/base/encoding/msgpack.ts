@@ -12,7 +12,7 @@
  * property.
  *
  * Values are encoded by msgpackr, in encode-value.ts. `Writer` builds the deltas, frames and rows around encoded values.
- * docs/internals/decisions/codec.md explains why msgpackr does not decode.
+ * docs/internals/decisions/cells.md#one-canonical-encoding explains why msgpackr does not decode.
  */
 import { assert } from '../assert.ts'
 import { binaryString, compareUtf8, interned, isAscii } from './bytes.ts'

@@ -1,7 +1,7 @@
 /**
  * MurmurHash3 x86_128 (Austin Appleby, public domain), used to hash cells, chains and rows. It is fast in plain
  * JavaScript. It detects accidental corruption but does not resist crafted collisions; see
- * docs/internals/decisions/digest.md.
+ * docs/internals/decisions/cells.md#digests-and-the-merkle-tree.
  */
 
 /** The result of hash128: four words, valid until the next call. */

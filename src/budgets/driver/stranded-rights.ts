@@ -1,4 +1,4 @@
-/** Finds the budget rights of nodes that are gone, and reclaims them. See docs/internals/decisions/budget.md. */
+/** Finds the budget rights of nodes that are gone, and reclaims them. See docs/internals/decisions/tasks.md#budgets. */
 import { isReservedKey } from '../../base/reserved-keys.ts'
 import { SkeinError } from '../../base/errors.ts'
 import { boolean, integer, listOf, object, string, type ValueOf } from '../../base/schema.ts'

@@ -20,8 +20,8 @@
  *   all their descendants.
  *
  * The second rule keeps concurrent insertions from interleaving, whether they are typed forwards, backwards or mixed
- * (docs/internals/decisions/list.md). A run of items from one writer forms one branch, and a concurrent writer cannot
- * enter that branch, because no writer can insert below a step that it has not seen.
+ * (docs/internals/decisions/cells.md#lists). A run of items from one writer forms one branch, and a concurrent writer
+ * cannot enter that branch, because no writer can insert below a step that it has not seen.
  *
  * Positions are not rebalanced: insertions that converge on one point from alternating sides add one step each.
  */

@@ -9,7 +9,7 @@
  *   insertion names the insertion as deleted in its next sync. Only the two original edits show that it was not deliberate.
  *
  * An update that the room cannot vouch for is not relayed, but written like any other, and forwarded if that succeeds.
- * See docs/internals/decisions/editors.md.
+ * See docs/internals/decisions/documents.md#editors.
  */
 import { SkeinError } from '../../base/errors.ts'
 import { limits } from '../../base/limits.ts'

@@ -1,7 +1,7 @@
 /**
  * Tracks whether this node has joined its fleet, and which spaces it is fetching for the first time. Until then, a
  * missing entry may simply not have arrived, so the node must not report it as absent. See
- * docs/internals/decisions/joining.md.
+ * docs/internals/decisions/fleet.md#joining.
  *
  * A node with seeds joins in two phases, neither of which has a time limit:
  * 1. Discovery: the node does not know which spaces exist. The phase ends when a member that has joined has announced

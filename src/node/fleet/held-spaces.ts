@@ -1,6 +1,6 @@
 /**
  * Decides which spaces this node holds, names the holders of the others, and drops a space from this node. See
- * docs/internals/decisions/partial-replicas.md.
+ * docs/internals/decisions/fleet.md#partial-replicas.
  */
 import { setTimeout as sleep } from 'node:timers/promises'
 import { asFields, tryParseJson } from '../../base/encoding/value.ts'

@@ -6,7 +6,7 @@
  * 3. Fetch what the peers have, and let each feature hand over what only this node may use.
  * 4. Stop accepting deltas, and wait until a host that stays has stored everything that this node has.
  *
- * If a step fails, the node is an ordinary member again. See docs/internals/decisions/leaving.md.
+ * If a step fails, the node is an ordinary member again. See docs/internals/decisions/fleet.md#leaving.
  */
 import { SkeinError } from '../../base/errors.ts'
 import { listOf, object, string, type ValueOf } from '../../base/schema.ts'

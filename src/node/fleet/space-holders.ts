@@ -1,7 +1,7 @@
 /**
  * Knows which hosts hold which spaces, so that a space is not lost unnoticed. A host's list of spaces is gone with its
  * link, so this node stores the holders of every space that it does not have on its own disk. A full replica stores
- * nothing. See docs/internals/decisions/partial-replicas.md.
+ * nothing. See docs/internals/decisions/fleet.md#partial-replicas.
  */
 import { asFields, asList, tryParseJson } from '../../base/encoding/value.ts'
 import { SkeinError } from '../../base/errors.ts'

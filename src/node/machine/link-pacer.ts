@@ -1,7 +1,7 @@
 /**
  * Keeps bulk data from delaying everything else on a link. Deltas and snapshots that exceed the link's congestion window
  * wait here, in one queue for each space, and leave in fragments, for which the spaces take turns. Small pushes to other
- * spaces, and all frames that belong to no space, overtake them. See docs/internals/decisions/pacing.md.
+ * spaces, and all frames that belong to no space, overtake them. See docs/internals/decisions/gossip.md#pacing.
  */
 import { concatBytes } from '../../base/encoding/bytes.ts'
 import { limits } from '../../base/limits.ts'

@@ -4,7 +4,7 @@
  *
  * The state is a last-writer-wins map from node id to `MemberStanding`. Every node stores it, sends all of it on each
  * new link, and forwards each change. Retirement never proves that a process has stopped, so a running node that finds
- * itself retired overrides the record, as it would refute a suspicion. See docs/internals/decisions/leaving.md.
+ * itself retired overrides the record, as it would refute a suspicion. See docs/internals/decisions/fleet.md#leaving.
  */
 import type { RowReader } from '../../base/row-interfaces.ts'
 import { maxAheadMs } from '../../crdt/hybrid-clock.ts'

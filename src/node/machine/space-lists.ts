@@ -1,6 +1,6 @@
 /**
  * Keeps each end of a link informed of the spaces that the other replicates. A node sends its whole list when the link
- * opens, and then only the changes. See docs/internals/decisions/many-spaces.md.
+ * opens, and then only the changes. See docs/internals/decisions/gossip.md#many-spaces.
  */
 import { limits } from '../../base/limits.ts'
 import type { Replica } from '../../replica/replica.ts'

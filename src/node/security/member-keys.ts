@@ -6,7 +6,8 @@
  * member that it keeps. No secret is ever sent, and an eviction is a rotation that leaves a node without a voucher.
  *
  * A node accepts a rotation only from an author that it takes for a member. An evicted node can therefore deceive a member
- * that has not heard of the eviction, but cannot reach the others through it. See docs/internals/decisions/admission.md.
+ * that has not heard of the eviction, but cannot reach the others through it. See
+ * docs/internals/decisions/security.md#admission.
  */
 import { fromHex, toHex, utf8 } from '../../base/encoding/bytes.ts'
 import { limits } from '../../base/limits.ts'

@@ -2,7 +2,7 @@
  * The result of one live query, as its reader knows it. The node stores no events. It stores a digest of each row that
  * the reader holds, and the keys that may have changed. When the reader asks for an event, the next such key is read
  * from the replica and compared with its digest. Events are therefore exact whatever caused the change, and a slow
- * reader costs at most one key per row. See docs/internals/decisions/live-queries.md.
+ * reader costs at most one key per row. See docs/internals/decisions/queries.md#live-queries.
  */
 import { hash } from 'node:crypto'
 import { jsonOf } from '../../base/encoding/json.ts'

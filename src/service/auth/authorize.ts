@@ -271,7 +271,7 @@ export function agentOf(caller: Caller, requested: string | undefined): string |
 
 // Determines which entries belong to an agent controller. A controller acts on its records with its own credentials, so
 // a caller that could forge one could start processes, take a customer's agent or move money. See
-// docs/internals/decisions/tenants.md.
+// docs/internals/decisions/security.md#managed-agents.
 
 /**
  * The prefixes of agents' data in a controller's space. Every other key belongs to the controller, so a new kind of

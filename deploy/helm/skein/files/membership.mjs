@@ -1,5 +1,6 @@
 /**
- * Keeps the members of the fleet equal to the pods of the StatefulSet. See docs/internals/decisions/kubernetes.md.
+ * Keeps the members of the fleet equal to the pods of the StatefulSet. See
+ * docs/internals/decisions/fleet.md#kubernetes.
  *
  *   pre-stop   the preStop hook: runs `skein leave` if this pod's volume will not be used again
  *   janitor    runs beside every node: forgets pods that a scale-down removed before they could leave

@@ -1,5 +1,5 @@
 /**
- * Reclaims the escrow rights of origins that are gone. See docs/internals/decisions/budget.md.
+ * Reclaims the escrow rights of origins that are gone. See docs/internals/decisions/tasks.md#budgets.
  *
  * Rights move in two steps of one delta: from each origin to the *pool*, and from the pool to the reclaiming origin. Both
  * are ordinary transfer cells. Concurrent writes to a transfer cell merge to their maximum, so an origin

@@ -172,7 +172,7 @@ export class MaterializedText extends MaterializedDocument<TextCell> {
 
   /**
    * Spaces out the snapshots of a long document that is typed key by key. Every snapshot stays in the log, and they would
-   * otherwise take more of it than the keys. See docs/internals/decisions/documents.md for the measurements.
+   * otherwise take more of it than the keys. See docs/internals/decisions/documents.md#storage.
    */
   protected override snapshotRatio(cellCount: number): number {
     return cellCount > 4 * this.minCells ? 4 : 1

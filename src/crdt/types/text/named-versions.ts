@@ -1,7 +1,7 @@
 /**
  * The named versions of a text. Each is the whole document as one Yjs update, stored in a sidecar of the text. The path
  * of each part is `[name, state, digest, count, index]`, so a version is complete when `count` cells agree on the rest.
- * A faulty peer may write anything to these cells. See docs/internals/decisions/versions-and-markdown.md.
+ * A faulty peer may write anything to these cells. See docs/internals/decisions/documents.md#versions-and-markdown.
  */
 import type * as Y from 'yjs'
 import { concatBytes, utf8 } from '../../../base/encoding/bytes.ts'

@@ -1,7 +1,7 @@
 /**
  * The edit journal of a text: a record of each recent edit, with the blocks that it changed, what its writer had seen,
  * and its content. Compaction drops all of that and the log is pruned, but conflicts and undo need it. See
- * docs/internals/decisions/coediting.md.
+ * docs/internals/decisions/documents.md#the-edit-journal.
  *
  * The journal is a system entry that is written in the same delta as the edit. Its cells are:
  *
