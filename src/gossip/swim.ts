@@ -40,7 +40,7 @@ import type {
   Ping,
   PingRequest,
 } from '../wire/frame-types.ts'
-import { checkLeaf, chooseHost, maxMissedProbes } from './leaves.ts'
+import { checkLeaf, chooseLeafHost, maxMissedProbes } from './leaves.ts'
 import {
   emptyMemberInfo,
   hasSameInfo,
@@ -340,7 +340,9 @@ export class Membership {
     let pinged = 0
     for (const member of this.#members.suspects) {
       const isDue = member.suspicion?.wantsPing(this.#now, this.#timing) === true
-      if (isDue && this.#mayPing(member) && pinged++ < maxSuspectPings) this.#ping(member, this.#pings.nextSeq())
+      // A distant suspect gets only the last ping, or a rumour about a live host would make the whole fleet dial it.
+      if (isDue && this.#isNeighbour(member.node) && this.#mayPing(member) && pinged++ < maxSuspectPings)
+        this.#ping(member, this.#pings.nextSeq())
     }
     this.#watchLeaves()
     if (this.#pings.probe === undefined) this.#probeNext()
@@ -414,7 +416,7 @@ export class Membership {
   #attach(): void {
     if (!isLeaf(this.#self) || this.#isLeaving) return
     const before = this.#self.host
-    const host = chooseHost(this.#members, before, this.#missedProbes >= maxMissedProbes)
+    const host = chooseLeafHost(this.#members, before, this.#missedProbes >= maxMissedProbes)
     if (host === undefined || host === before) return
     this.#self = { ...this.#self, host }
     this.#missedProbes = 0

@@ -1,6 +1,7 @@
 /**
- * Keeps an ordinary write from ending the conflict of its entry. The write replaces what a read shows, and leaves the
- * hidden values, which its author has not read. It notes that it came after the collision, and what it has replaced.
+ * Keeps an ordinary write from closing the conflict of its entry. A write normally replaces all values of a field. If
+ * Ann's 1 is hidden behind Bob's 2, writing 3 would thus discard a value that the writer never read. Here the write is
+ * changed to replace only the 2, and leaves a note that the 3 stands in for it. See `histories/later-writes.txt`.
  */
 import { none } from '../../base/collections/short-lists.ts'
 import { SkeinError } from '../../base/errors.ts'
@@ -21,18 +22,30 @@ import { builtInKinds } from '../rules/all-rules.ts'
 import { deletion } from '../rules/deletion.ts'
 import { digestOfHidden, isObjectMarker, isSameValue } from '../rules/disputes.ts'
 import { field } from '../rules/field.ts'
-import { byTime, collided, keysOf, witnessOf, type Dispute, type Reason, type Witness } from '../rules/finding.ts'
+import {
+  siblingOf,
+  byTime,
+  collided,
+  keysOf,
+  cite,
+  type Dispute,
+  type Reason,
+  type CitedValue,
+} from '../rules/finding.ts'
 import { meaning } from '../rules/meaning.ts'
 import { race } from '../rules/race.ts'
 
 /** Bytes of values that a write moves into the record of a conflict, for one field. Well below what a finding holds. */
 const maxMovedBytes = 32_768
-/** Hidden values beyond which a field is relieved of them. Each write of a cell copies all its values. Untuned. */
+/**
+ * With more hidden values than this, some move to the record, because each write of a cell copies all its values.
+ * Untuned.
+ */
 const maxHiddenInCell = 3
 
 /**
- * A write that deletes the entry or removes a disputed field leaves nothing. If it thereby ends something that a person
- * must decide, this returns the error with which to reject it.
+ * Changes the staged writes of an entry so that its hidden values survive. Deleting the entry or removing a field still
+ * removes them. If only a person may decide about those values, this returns the error with which to reject the write.
  */
 export function spareDisputes(
   change: ChangeSet,
@@ -51,20 +64,21 @@ export function spareDisputes(
     const own = overlapping(writes, dispute)
     if (own.length === 0 || leavesVisibleValue(entry, dispute, own)) continue
     const reasons = reasonsByDispute.get(dispute) ?? none
-    // In the record, values would no longer count if an earlier decision had seen them.
-    const canRecord = (...witnesses: readonly Witness[]): boolean =>
-      !reasons.some((reason) => conflict.record.accepts({ ...reason, witnesses, isKept: true }))
+    // Do not move a value to the record if an earlier decision covers it. It would count as accepted there, and be
+    // lost.
+    const canRecord = (...cited: readonly CitedValue[]): boolean =>
+      !reasons.some((reason) => conflict.record.accepts({ ...reason, cited, isKept: true }))
     const outliving = canRecord(...dispute.values) ? outlivingValues(entry, dispute, own) : none
     const mayRelieve = outliving.length === 0 && reasons.every(({ rule }) => rule.kind === field)
     const surplus = mayRelieve ? surplusValues(change, entry, dispute).filter((value) => canRecord(value)) : none
     const findings = [
       ...(outliving.length > 0 ? [dispute.values] : none),
-      ...surplus.map((value) => [{ ...witnessOf(value, value), ...(value.isLater && { isLater: true as const }) }]),
+      ...surplus.map((value) => [{ ...cite(value, value), ...(value.isLater && { isLater: true as const }) }]),
     ]
     for (const reason of reasons) {
-      for (const witnesses of findings)
+      for (const cited of findings)
         new ConflictRecordWriter(change, space, conflict.subject, conflict.keys).addFinding(
-          { ...reason, witnesses, isKept: true },
+          { ...reason, cited, isKept: true },
           maxMovedBytes,
         )
     }
@@ -72,7 +86,7 @@ export function spareDisputes(
   }
   const [updated] = conflict.reasonsOf(deletion)
   if (!isDeleted && updated !== undefined && writes.some(hasEffect)) {
-    const newestOfEach = new Map(updated.witnesses.toSorted(byTime).map((update) => [update.agent, update]))
+    const newestOfEach = new Map(updated.cited.toSorted(byTime).map((update) => [update.agent, update]))
     noteInUse(change, entry, [...newestOfEach.values()].sort(byTime))
   }
   const removedPaths = new Set(Array.from(removed, ({ path }) => path))
@@ -96,8 +110,8 @@ export function spareDisputes(
 }
 
 /**
- * A write of a register that `replaces` a hidden value, or none, is one more rival, and has itself spared the others.
- * One that equals the visible value, or expires, would leave no rival, so it counts as an ordinary write.
+ * Reports whether a write of a register used `replaces` to leave the visible value in place. It then competes with that
+ * value, and needs no change. A write that equals the visible value, or that expires, is treated as an ordinary one.
  */
 function leavesVisibleValue(entry: Entry, { type, shown }: Dispute, writes: readonly CellWrite[]): boolean {
   // No write replaces a value that has expired.
@@ -132,18 +146,15 @@ function isRemoved(change: ChangeSet, entry: Entry, dispute: Dispute, writes: re
  */
 function outlivingValues(
   entry: Entry,
-  { type, hidden, values }: Dispute,
+  { hidden, values }: Dispute,
   writes: readonly CellWrite[],
-): readonly Witness[] {
+): readonly CitedValue[] {
   const sizes = values.map(({ value }) => value?.length ?? 0)
   if (Math.max(...sizes) > limits.conflictValueBytes || sizes.reduce((sum, size) => sum + size) > maxMovedBytes)
     return none
   return hidden.filter((value) => {
     const [write] = inField(writes, value)
-    const sibling = entry
-      .cells(type)
-      .get(value.path)
-      .find((each) => sameDot(each, value))
+    const sibling = siblingOf(entry, value)
     return (
       write?.value !== undefined &&
       write.expires > 0 &&
@@ -154,10 +165,14 @@ function outlivingValues(
 }
 
 /**
- * Returns the hidden values that the record takes over from a field that keeps colliding: all but the oldest, and those
- * that will expire. A register keeps its values, because a write with `replaces` may continue any of them.
+ * Returns the hidden values to move to the record from a field that keeps colliding. The oldest stays in the entry, and
+ * so do those that will expire. A register keeps all its values, because a write with `replaces` may name any of them.
  */
-function surplusValues(change: ChangeSet, entry: Entry, { type, path, hidden, values }: Dispute): readonly Witness[] {
+function surplusValues(
+  change: ChangeSet,
+  entry: Entry,
+  { type, path, hidden, values }: Dispute,
+): readonly CitedValue[] {
   if (type !== record.id || values.some((value) => value.path !== path)) return none
   const siblings = entry.cells(type).get(path)
   if (siblings.length <= maxHiddenInCell + 1 || change.stagedCells > limits.deltaWrites / 4) return none
@@ -173,12 +188,13 @@ function spare(
   entry: Entry,
   dispute: Dispute,
   writes: readonly CellWrite[],
-  recorded: readonly Witness[],
+  recorded: readonly CitedValue[],
 ): void {
   const { type, shown } = dispute
-  // The oldest values stay, so that the incident keeps its marks.
+  // If there are too many values, keep the oldest. Acknowledgements and notifications recognize the conflict by them.
   const hidden = dispute.hidden.filter(({ isRemoved }, at) => at < limits.conflictWrites || isRemoved)
-  // A value that hides the fields inside it stays too, or a write of one more field would end their dispute.
+  // A plain value such as `to: "home"` may hide the fields of a concurrent object, such as `to.city`. Keep it too, or
+  // writing `to.zip` would remove it and close the conflict.
   const plain = writes.filter((write) => write.type === type && write.value !== undefined && !isObjectMarker(write))
   const covering = shown.filter(
     ({ path }) => hidden.some((value) => encloses(path, value.path)) && !plain.some((write) => write.path === path),
@@ -191,7 +207,8 @@ function spare(
   const own = writes.filter(hasEffect)
   const dropped = new Set(dispute.hidden.slice(limits.conflictWrites).filter(({ isRemoved }) => !isRemoved))
   const spared = dispute.values.filter((value) => !dropped.has(value))
-  // A pick that the visible side has voided stays, or another pick of the field would take effect.
+  // If the visible value is one that a pick has rejected, all picks of the field are ignored (see `disputeOf`). Keep
+  // the note of that pick, or the others would take effect again.
   const { picked } = readFieldNotes(entry)
   const voided = shown.flatMap((value) =>
     inField(picked, collided(value)).flatMap((each) =>

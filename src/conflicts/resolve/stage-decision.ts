@@ -25,7 +25,6 @@ import { cellNameOf, keysOf, type Dispute, type Reason } from '../rules/finding.
 import { deletionSide, type DerivedConflict, type Side } from '../record/derived-conflict.ts'
 import { isRecorded } from '../detect/evaluator.ts'
 import { areOperations, conflictChoice, type Choice, type EntryOperation } from '../record/choice.ts'
-import { isShownDispute } from '../record/conflict-record.ts'
 import { checkRescueChoice } from '../record/deleted-space-writes.ts'
 import { deletedSpace } from '../rules/deleted-space.ts'
 import { deletion } from '../rules/deletion.ts'
@@ -182,11 +181,8 @@ export function canWriteValue(conflict: DerivedConflict): boolean {
 }
 
 /** Returns the one field or register that is in dispute, if there is just one. */
-export function valueCellOf({
-  disputes,
-  witnesses,
-}: DerivedConflict): Pick<Dispute, 'key' | 'type' | 'path'> | undefined {
-  const cells = disputes.length > 0 ? disputes : witnesses.filter((each) => !isWinner(each))
+export function valueCellOf({ disputes, cited }: DerivedConflict): Pick<Dispute, 'key' | 'type' | 'path'> | undefined {
+  const cells = disputes.length > 0 ? disputes : cited.filter((each) => !isWinner(each))
   const [first] = cells
   if (first === undefined || typeOf(first.type)?.overwrites !== true) return undefined
   return cells.every((cell) => cellNameOf(cell) === cellNameOf(first)) ? first : undefined
@@ -228,7 +224,8 @@ export function stageDecision(
   const entry = subject === 'entry' && choice.kind === 'write' ? space.entry(key) : undefined
   if (entry !== undefined) clearFields(change, entry, change.repeated(entry))
   if (!isFinal || subject !== 'entry') return
-  // The correction of a race rests on what the decider has read, as an update does.
+  // The decider computed this correction from what it read. Treat it as a conditional write, so that a concurrent
+  // update is reported.
   if (choice.kind === 'write' && conflict.reasonsOf(race).length > 0) change.win(key)
   const isDecided = decidesField(conflict, choice)
   stageVisibleValues(
@@ -256,8 +253,9 @@ function writeOf({ key, type, path }: Pick<Dispute, 'key' | 'type' | 'path'>, va
 }
 
 /**
- * Returns the reasons that no longer count after a decision. A choice that leaves the entries alone accepts them all. A
- * pick or a write accepts only what no write can end; whatever the state then still shows keeps the conflict open.
+ * Returns what a decision accepts, so that it no longer keeps the conflict open. A choice that leaves the entries alone
+ * accepts everything. A pick or a correction accepts only what no write can repair, such as an effect that happened
+ * twice. If a rule still finds something in the changed entries, the conflict stays open.
  */
 export function acceptedReasons(conflict: DerivedConflict, choice: Choice, isFinal: boolean): readonly Reason[] {
   const { reasons, rule } = conflict
@@ -265,8 +263,9 @@ export function acceptedReasons(conflict: DerivedConflict, choice: Choice, isFin
   if (rule.kind === question) return none
   const { kind } = choice
   const isDecided = isFinal ? () => true : decidesField(conflict, choice)
-  // Another node may meanwhile have recorded a reason for a person, because an ordinary write has ended it there. A pick
-  // or a write may leave an invariant violated.
+  // Another node may concurrently have copied the problem to the record, to keep it open after a write removed its
+  // cause. Accept such copies too. The exception is an invariant after a pick or a correction, which may still be
+  // violated.
   const isEnded = ({ dispute, rule: own }: Reason): boolean =>
     dispute === undefined
       ? (own.decides === 'person' || own.kind === race) &&
@@ -274,15 +273,11 @@ export function acceptedReasons(conflict: DerivedConflict, choice: Choice, isFin
       : isDecided(dispute)
   const kept = reasons.filter(isEnded).map((reason): Reason => ({ ...reason, isKept: true }))
   if (kind !== 'pick' && kind !== 'write') return [...reasons, ...kept]
-  const unsettled = new Set(
-    reasons.flatMap(({ rule: own, dispute }) => (dispute !== undefined && isDecided(dispute) ? none : own)),
-  )
   const accepted = reasons.filter(
     (reason) =>
       isRecorded(reason) ||
       reason.rule.kind.hasExternalEffects === true ||
-      (reason.rule.kind === stale && (isFinal || kind === 'write')) ||
-      (kind === 'pick' && isShownDispute(reason) && !unsettled.has(reason.rule)),
+      (reason.rule.kind === stale && (isFinal || kind === 'write')),
   )
   return [...accepted, ...kept]
 }

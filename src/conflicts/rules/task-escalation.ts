@@ -16,7 +16,7 @@ import {
 import { oneOf } from '../../base/schema.ts'
 import { pathOf, type Path } from '../../crdt/cell-model-and-merge.ts'
 import type { Entry } from '../../crdt/change-set.ts'
-import { witnessOf, type Reason } from './finding.ts'
+import { cite, type Reason } from './finding.ts'
 import { record } from '../../crdt/types/record.ts'
 import { parseTask, type Task } from '../../tasks/task-record.ts'
 import { phaseOf, type Escalation } from '../../tasks/task-state.ts'
@@ -64,16 +64,16 @@ const endPath = pathOf('end')
 /** Fields of a task's record that change often and never cause an escalation. */
 const harmless = ['start', 'beat', 'note', 'written', 'priority', 'notBefore', 'after'].map((name) => pathOf(name))
 
-/** Returns the reason for the conflict of an escalated task. Its witnesses are the writes that caused the escalation. */
+/** Reports a task that is escalated, and cites the writes that caused the escalation. */
 export function findEscalation(entry: Entry, rules: readonly ConflictRule[]): readonly Reason[] {
   const { key } = entry
   const { task, escalation } = readEscalation(entry) ?? {}
   if (task === undefined || escalation === undefined) return none
-  const witnesses = evidencePaths(task, escalation).flatMap((path) =>
-    Array.from(entry.cells(record.id).get(path), (sibling) => witnessOf({ key, type: record.id, path }, sibling)),
+  const cited = evidencePaths(task, escalation).flatMap((path) =>
+    Array.from(entry.cells(record.id).get(path), (sibling) => cite({ key, type: record.id, path }, sibling)),
   )
   const { reason, fence } = escalation
-  return [{ rule: escalationRuleFor(key, reason, rules), witnesses, keys: [key], mark: `${reason} ${fence}` }]
+  return [{ rule: escalationRuleFor(key, reason, rules), cited, keys: [key], mark: `${reason} ${fence}` }]
 }
 
 export function readEscalation(entry: Entry): { readonly task: Task; readonly escalation: Escalation } | undefined {
