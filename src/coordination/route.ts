@@ -7,7 +7,7 @@ import type { TurnKeys } from '../base/collections/turn-queue.ts'
 import type { Peer } from '../node/machine/links.ts'
 import type { Space } from '../replica/space.ts'
 import type { NodeId } from '../wire/frame-types.ts'
-import { dialTimeoutMs, probeTimeoutMs } from './timing.ts'
+import { homeDialTimeoutMs, probeTimeoutMs } from './timing.ts'
 import type { TurnContext } from './turn-context.ts'
 
 /** A node that finds this many candidates silent acts as its own home. */
@@ -80,7 +80,10 @@ export class Route {
     const { node: self, liveness, replicaSets, send, nextId } = this.#context
     const { node, link, isRelay } = this.hop as Hop
     if (node !== self) {
-      if (link === undefined || (isRelay && liveness.canRelay(link) !== true)) return void this.#check(node, nowMs)
+      if (link === undefined || (isRelay && liveness.canRelay(link) !== true)) {
+        this.#check(node, nowMs)
+        return undefined
+      }
       // The hop must have heard of a new space before it is asked.
       if (!replicaSets.isAnnounced(this.#space)) return undefined
     }
@@ -110,7 +113,7 @@ export class Route {
   #check(node: NodeId, nowMs: number): void {
     const { liveness, ranking, links } = this.#context
     const isDialDue = links.peer(node) === undefined && ranking.of(this.#space).isLarge
-    liveness.check(node, nowMs, isDialDue ? dialTimeoutMs : probeTimeoutMs)
+    liveness.check(node, nowMs, isDialDue ? homeDialTimeoutMs : probeTimeoutMs)
   }
 
   /** Prefers a leaf's own host, and then the present relay, because a change costs every request its place in the queue. */

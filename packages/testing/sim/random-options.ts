@@ -73,6 +73,8 @@ export interface SimOptions {
   readonly presence: boolean
   /** The nodes that lose all data when their process ends, and start again as new nodes. */
   readonly diskless: readonly number[]
+  /** The nodes without an address. Each joins one host, and some host must replicate each of its spaces. */
+  readonly leaves: readonly number[]
 }
 
 const documents = types.filter((type) => type.isDocument === true).map(({ name }) => name)
@@ -164,6 +166,7 @@ export function randomOptions(seed: number, corruptionRate: number = 0): SimOpti
     presence: prng(seed).fork(27).chance(0.15),
     largeEntries: prng(seed).fork(119).chance(0.2),
     diskless: [],
+    leaves: [],
   }
   // Give a crash many chances to hit a snapshot transfer. These limits make nodes always use snapshots, stage them as
   // rows, split them into many chunks, and apply them one entry at a time.
@@ -186,7 +189,7 @@ function drawLost(chance: Prng, nodes: number, holders: readonly (readonly numbe
 /**
  * Returns the log retention for a run. A run that clones a running node always gets long retention. The clone causes a
  * fork, and nodes need the log to detect a fork reliably. Once every log has pruned the start of the fork, nodes detect
- * the fork only where their cells differ. See the section "Open" in docs/internals/decisions/sync.md.
+ * the fork only where their cells differ. See docs/internals/decisions/sync.md#known-limitations.
  */
 function retentionFor(isCloned: boolean, retention: SimOptions['retention']): SimOptions['retention'] {
   return isCloned ? { retentionMs: 86_400_000, retentionBytes: 64 << 20 } : retention

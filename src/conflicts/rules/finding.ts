@@ -1,9 +1,10 @@
-/** What rules report: the values that are in dispute, and what is wrong with them. */
+/** What a rule reports: a finding says what is wrong, and cites the values that show it. */
 import type { Value } from '../../base/encoding/value.ts'
 import { limits } from '../../base/limits.ts'
 import { isSystemKey } from '../../base/reserved-keys.ts'
 import type { Premise } from '../../crdt/based-on.ts'
-import type { Path, TypeId } from '../../crdt/cell-model-and-merge.ts'
+import { sameDot, type Path, type Sibling, type TypeId } from '../../crdt/cell-model-and-merge.ts'
+import type { Entry } from '../../crdt/change-set.ts'
 import { compareDots, type Dot } from '../../crdt/version-vector.ts'
 import { dotName } from '../../crdt/dot-codec.ts'
 import { severities, type ConflictRule } from './rule-interface.ts'
@@ -23,8 +24,8 @@ export function byTime(a: Timed, b: Timed): number {
   return a.time - b.time || compareDots(a, b)
 }
 
-/** One value that is in dispute, with the write that made it. */
-export interface Witness extends Timed {
+/** A value that a finding cites, with who wrote it, when and where. A race cites a description of each winning write. */
+export interface CitedValue extends Timed {
   readonly agent: string
   readonly key: string
   readonly type: TypeId
@@ -33,47 +34,56 @@ export interface Witness extends Timed {
   readonly value: Uint8Array | undefined
   /** The size of a value that was too long to record, otherwise 0. */
   readonly omittedBytes: number
-  /** Set if its node had the collision when it was written. */
+  /** Set if the value was written after its node had already merged the colliding writes. */
   readonly isLater?: true
-  /** For a later write that a read shows: the value that had collided, which it continues. */
-  readonly original?: Witness
+  /**
+   * The value that this one stands in for. If Ann's 1 collides with Bob's 2, and Cyd then overwrites the visible 2 with
+   * 3, the `original` of 3 is Bob's 2.
+   */
+  readonly original?: CitedValue
   /** Set if the entry no longer has the value, and the record of the conflict keeps it. */
   readonly isRemoved?: true
 }
 
-/** Returns the value by which a witness is in dispute. It stays the same while later writes replace each other. */
-export function collided(witness: Witness): Witness {
-  return witness.original ?? witness
+/** Returns the value that first collided, which stays the same however often it has been overwritten since. */
+export function collided(citedValue: CitedValue): CitedValue {
+  return citedValue.original ?? citedValue
 }
 
-export function witnessOf(
-  { key, type, path }: Pick<Witness, 'key' | 'type' | 'path'>,
-  { origin, seq, time, agent, value }: Timed & Pick<Witness, 'agent' | 'value'>,
-): Witness {
+export function cite(
+  { key, type, path }: Pick<CitedValue, 'key' | 'type' | 'path'>,
+  { origin, seq, time, agent, value }: Timed & Pick<CitedValue, 'agent' | 'value'>,
+): CitedValue {
   return { origin, seq, time, agent, key, type, path, value, omittedBytes: 0 }
 }
 
-export function withoutValue(witness: Witness): Witness {
-  return { ...witness, value: undefined, omittedBytes: witness.value?.length ?? witness.omittedBytes }
+/** Returns a value as the entry stores it, or undefined if the entry no longer has it. */
+export function siblingOf(entry: Entry, value: Dot & Pick<CitedValue, 'type' | 'path'>): Sibling | undefined {
+  const siblings = entry.cells(value.type).get(value.path)
+  return siblings.find((sibling) => sameDot(sibling, value))
 }
 
-/** Returns the witnesses without duplicates, oldest first. */
-export function distinctWitnesses(witnesses: readonly Witness[]): Witness[] {
-  const byName = new Map<string, Witness>()
-  for (const witness of witnesses) {
-    const name = valueNameOf(witness)
+export function withoutValue(citedValue: CitedValue): CitedValue {
+  return { ...citedValue, value: undefined, omittedBytes: citedValue.value?.length ?? citedValue.omittedBytes }
+}
+
+/** Returns the values without duplicates, oldest first. */
+export function distinctCited(cited: readonly CitedValue[]): CitedValue[] {
+  const byName = new Map<string, CitedValue>()
+  for (const citedValue of cited) {
+    const name = valueNameOf(citedValue)
     const known = byName.get(name)
-    // Only the witness of a dispute says whether it is a later write.
-    byName.set(name, known === undefined ? witness : { ...witness, ...known })
+    // Several rules may cite one value, and only some of them set `isLater` and `original`. Keep what any has set.
+    byName.set(name, known === undefined ? citedValue : { ...citedValue, ...known })
   }
   return [...byName.values()].sort((a, b) => byTime(a, b) || (cellNameOf(a) < cellNameOf(b) ? -1 : 1))
 }
 
-export function valueNameOf(witness: Witness): string {
-  return `${dotName(witness)} ${cellNameOf(witness)}`
+export function valueNameOf(citedValue: CitedValue): string {
+  return `${dotName(citedValue)} ${cellNameOf(citedValue)}`
 }
 
-export function cellNameOf({ key, type, path }: Pick<Witness, 'key' | 'type' | 'path'>): string {
+export function cellNameOf({ key, type, path }: Pick<CitedValue, 'key' | 'type' | 'path'>): string {
   return `${key}\u0000${type}\u0000${path}`
 }
 
@@ -83,18 +93,18 @@ export interface Dispute {
   readonly type: TypeId
   readonly path: Path
   /** Oldest first. */
-  readonly values: readonly Witness[]
+  readonly values: readonly CitedValue[]
   /** Those of the values that a read shows, and the others. */
-  readonly shown: readonly Witness[]
-  readonly hidden: readonly Witness[]
-  /** A lower bound on the hidden values for which writes had no room. */
+  readonly shown: readonly CitedValue[]
+  readonly hidden: readonly CitedValue[]
+  /** At least so many hidden values were discarded, because the field had more than it may keep. */
   readonly dropped: number
 }
 
 /** One thing that a rule has found. A decision can accept it, and it then no longer counts. */
 export interface Finding {
-  readonly witnesses: readonly Witness[]
-  /** The entries involved. The default is those of the witnesses. */
+  readonly cited: readonly CitedValue[]
+  /** The entries involved. The default is those of the cited values. */
   readonly keys?: readonly string[]
   /** The entries that the rule holds, if it holds any. The default is all that are involved. */
   readonly heldKeys?: readonly string[]
@@ -106,7 +116,10 @@ export interface Finding {
   readonly excess?: bigint
   /** For a stale premise: the entry that was read, and its version. */
   readonly premise?: Premise
-  /** Identifies the incident for acknowledgements and notifications. The default is the dots of the witnesses. */
+  /**
+   * A name by which an acknowledgement or a notification recognizes this finding again. The default is the dots of the
+   * cited values.
+   */
   readonly mark?: string
 }
 
@@ -117,7 +130,7 @@ export interface Reason extends Finding {
 }
 
 export function keysOf(reasons: readonly Finding[]): readonly string[] {
-  return [...new Set(reasons.flatMap(({ keys, witnesses }) => keys ?? witnesses.map(({ key }) => key)))].sort()
+  return [...new Set(reasons.flatMap(({ keys, cited }) => keys ?? cited.map(({ key }) => key)))].sort()
 }
 
 /** Orders rules from the strictest to the most lenient: by who decides, then by whether they hold, then by severity. */

@@ -9,7 +9,7 @@ import { isReservedKey } from '../../base/reserved-keys.ts'
 import { listOf, string, type Schema, type SchemaFields } from '../../base/schema.ts'
 import type { Path, TypeId } from '../../crdt/cell-model-and-merge.ts'
 import type { Entry } from '../../crdt/change-set.ts'
-import type { Finding, Timed, Witness } from './finding.ts'
+import type { Finding, Timed, CitedValue } from './finding.ts'
 import type { EntryState } from './entry-state.ts'
 import type { Invariant } from './invariant-interface.ts'
 import type { JsonSchema } from './json-schema-subset.ts'
@@ -73,7 +73,7 @@ export interface RuleKind<Name extends string = string, Settings extends SchemaF
   readonly hasOneSide?: true
   /** Set if the deletion of the entry is a side. */
   readonly hasDeletionSide?: true
-  /** Set if the witnesses are whatever values the entry has at the moment, so that replacing one changes no finding. */
+  /** Set if the rule cites whatever values the entry has at the moment. Overwriting one leaves the problem the same. */
   readonly isAboutWholeEntry?: true
   /** The settings specific to this kind, in addition to those common to all rules. */
   readonly settings: Settings
@@ -108,7 +108,7 @@ export function defineRule<Name extends string, Settings extends SchemaFields = 
 }
 
 /** What one delta did to one place. */
-export interface Touch extends Pick<Witness, 'key' | 'type' | 'path' | 'value'> {
+export interface Touch extends Pick<CitedValue, 'key' | 'type' | 'path' | 'value'> {
   /** Identifies the place. Two touches are compared only if their buckets are equal. */
   readonly bucket: string
   /** Data that the rule attaches in `touches` for its own use. */
@@ -127,10 +127,7 @@ export interface EditComparison {
   collide(a: ConcurrentEdit, b: ConcurrentEdit): boolean
 }
 
-/**
- * The interface of a rule that compares concurrent edits of a text or document. `touches` lists the places that a delta
- * changed, and `collide` judges two concurrent changes to one place.
- */
+/** Joins the parts that identify a place in a document into a `Touch.bucket`. */
 export function bucketOf(...parts: readonly string[]): string {
   return parts.join('\u0000')
 }
