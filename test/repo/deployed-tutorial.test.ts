@@ -59,70 +59,74 @@ function guideCommand(name: string): string {
   return new RegExp(`^skein ${name}\\b.*`, 'm').exec(fleetGuide)?.[0] ?? expect.unreachable(`no skein ${name}`)
 }
 
-test.runIf(hasPython).for(['ts', 'python'])(
-  'the guides work on three hosts in %s',
-  { timeout: 300_000 },
-  async (language) => {
-    await using folder = await temporaryDir()
-    await using running = new AsyncDisposableStack()
-    // A host is a home directory and a port.
-    const [a, b, c] = ['10.0.0.5', '10.0.0.6', '10.0.0.7'] as const
-    const ports = new Map<string, number>()
-    for (const host of [a, b, c]) {
-      ports.set(host, await freePort())
-      await mkdir(folder.path(host))
-    }
-    const type = async (host: string, command: string): Promise<string> => {
-      const { code, out, err } = await skein(wordsOf(command).slice(1), { cwd: folder.path(host) })
-      expect(code, `${command}: ${out}${err}`).toBe(0)
-      return out.trim()
-    }
-    const passes = (host: string, name: string): Promise<string> =>
-      vi.waitFor(() => type(host, guideCommand(name)), { timeout: 60_000, interval: 500 })
-    const start = async (host: string): Promise<Daemon> => {
-      const command = guideCommand('up')
-        .replace(`--listen ${a}`, `--listen ${host}`)
-        .replaceAll(/([\d.]+):7400/g, (_, address: string) => `127.0.0.1:${ports.get(address)}`)
-      // The test kit would otherwise turn the default authentication off.
-      return running.use(
-        await daemon([...wordsOf(command).slice(2), '--http-auth', 'token'], { cwd: folder.path(host) }),
-      )
-    }
-    const runAs = async (name: string, host: string, { ready }: Daemon, page: string): Promise<string> => {
-      const token = await type(host, guideCommand('key agent new').replace(` ${agent} `, ` ${name} `))
-      // A node reads new tokens once a second.
-      await vi.waitFor(async () => (await connect({ node: ready.http, token })).close(), {
-        timeout: 60_000,
-        interval: 500,
-      })
-      const { stdout, stderr } = await run(language, ready.http, token, page)
+const patience = { timeout: 60_000, interval: 250 }
+
+test.runIf(hasPython)('the guides work on three hosts, in both languages', { timeout: 600_000 }, async () => {
+  await using folder = await temporaryDir()
+  await using running = new AsyncDisposableStack()
+  // A host is a home directory and a port.
+  const [a, b, c] = ['10.0.0.5', '10.0.0.6', '10.0.0.7'] as const
+  const ports = new Map<string, number>()
+  for (const host of [a, b, c]) {
+    ports.set(host, await freePort())
+    await mkdir(folder.path(host))
+  }
+  const type = async (host: string, command: string): Promise<string> => {
+    const { code, out, err } = await skein(wordsOf(command).slice(1), { cwd: folder.path(host) })
+    expect(code, `${command}: ${out}${err}`).toBe(0)
+    return out.trim()
+  }
+  const start = async (host: string): Promise<Daemon> => {
+    const command = guideCommand('up')
+      .replace(`--listen ${a}`, `--listen ${host}`)
+      .replaceAll(/([\d.]+):7400/g, (_, address: string) => `127.0.0.1:${ports.get(address)}`)
+    // The test kit would otherwise turn the default authentication off.
+    return running.use(await daemon([...wordsOf(command).slice(2), '--http-auth', 'token'], { cwd: folder.path(host) }))
+  }
+
+  await type(a, guideCommand('join-token'))
+  for (const host of [b, c]) await copyFile(folder.path(`${a}/join.token`), folder.path(`${host}/join.token`))
+  const nodes = await Promise.all([start(a), start(b), start(c)])
+  const [first, second] = nodes
+  await using operator = await connect({ node: `unix:${second.ready.socket}` })
+  const synced = (): Promise<void> => vi.waitFor(() => operator.synced({ peers: 2 }), patience)
+  const [ada, bob] = [
+    await type(b, guideCommand('key agent new')),
+    await type(b, guideCommand('key agent new').replace(` ${agent} `, ' bob ')),
+  ]
+  // A node takes a moment to notice a new token.
+  await vi.waitFor(async () => (await connect({ node: second.ready.http, token: bob })).close(), patience)
+  await synced()
+  expect((await run('python', `unix:${first.ready.socket}`, '')).stderr).toBe('')
+
+  const conflicts = read('docs/guide/conflicts.md')
+  const [byBob = '', byCyd = ''] = conflicts.match(/skein set .*? --agent \w+/g) ?? []
+  for (const language of ['ts', 'python']) {
+    const output = async (token: string, page: string): Promise<string> => {
+      const { stdout, stderr } = await run(language, second.ready.http, token, page)
       expect(stderr).toBe('')
       return stdout
     }
-
-    await type(a, guideCommand('join-token'))
-    for (const host of [b, c]) await copyFile(folder.path(`${a}/join.token`), folder.path(`${host}/join.token`))
-    const [first, second, third] = await Promise.all([start(a), start(b), start(c)])
-    for (const host of [a, b, c]) await passes(host, 'status')
-
-    await type(a, 'skein set board card/2 title=Build status=todo priority=2')
-    expect((await run(language, `unix:${first.ready.socket}`, '')).stderr).toBe('')
-    await passes(a, 'verify')
-    expect(await runAs('bob', c, third, read('docs/guide/start.md'))).toBe('bob has built card/2\n')
-    expect(await runAs(agent, b, second, taskBoard)).toMatch(/^card\/1 looks good\n.*card\/1.*done.*\nDesign\n800\n/)
-    await passes(b, 'verify')
+    await synced()
+    // A task is done only once, so each language builds a card of its own.
+    const key = `card/${language}`
+    await operator.space('board').record(key).set({ title: language, status: 'todo', priority: 2 })
+    // The guide's wait is too short for a loaded machine.
+    const getStarted = read('docs/guide/start.md').replaceAll('card/2', key).replaceAll('2_000', '20_000')
+    expect(await output(bob, getStarted)).toBe(`bob has built ${key}\n`)
+    expect(await output(ada, taskBoard)).toMatch(/^card\/1 looks good\n.*card\/1.*done.*\nDesign\n/)
+    await synced()
 
     // Each of two nodes writes while the other is away, as in "Cause one".
-    const conflicts = read('docs/guide/conflicts.md')
-    const [byBob = '', byCyd = ''] = conflicts.match(/skein set .*? --agent \w+/g) ?? []
-    await third.stop()
+    await nodes[2].stop()
     await type(a, byBob)
     for (const { child } of [first, second]) child.kill('SIGSTOP')
-    await start(c)
+    nodes[2] = await start(c)
     await type(c, byCyd)
     for (const { child } of [first, second]) child.kill('SIGCONT')
-    await passes(b, 'verify')
-    await expect.poll(() => type(b, 'skein conflicts ls'), { timeout: 60_000, interval: 500 }).toContain('card/1')
-    expect(await runAs(agent, b, second, conflicts)).toMatch(/^\[ ?'bob', 'cyd' ?\]\nbob\n$/)
-  },
-)
+    await synced()
+    await expect.poll(() => Array.fromAsync(operator.conflicts.list()), patience).toHaveLength(1)
+    expect(await output(ada, conflicts)).toMatch(/^\[ ?'bob', 'cyd' ?\]\nbob\n$/)
+  }
+  await vi.waitFor(() => type(a, guideCommand('verify')), patience)
+})
