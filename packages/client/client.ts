@@ -14,6 +14,7 @@ import { ClientConflicts, declarationOf } from './client-conflicts.ts'
 import { OwnWrites } from './own-writes.ts'
 import { HolderRouter } from './holder-router.ts'
 import type { CallOptions } from './remote-handles.ts'
+import type { DefinitionState } from './space-access.ts'
 import { ClientSpace } from './space.ts'
 import { checkDefinition, warnOfSuperseded } from '@skein/core/handles'
 
@@ -62,12 +63,17 @@ const declarationRetryMs = 1_000
 /** The parts of a space's definition that are stored with the space. */
 type Declarations = Pick<SpaceDefinition, 'jsonSchemas' | 'rules' | 'indexes'>
 
+interface Declaration extends Declarations, DefinitionState {}
+
+/** The errors that blame a definition, rather than the state of the node or the token. */
+const rejectionCodes: ReadonlySet<string> = new Set(['rules_superseded', 'invalid_argument', 'too_large'])
+
 export class SkeinClient implements AsyncDisposable {
   /** Lists, watches and resolves the conflicts that merging could not reconcile. */
   readonly conflicts: ClientConflicts
   readonly #session: Session
   readonly #agent: string | undefined
-  readonly #declared = new Map<string, { readonly definition: Declarations; readonly atMs: number }>()
+  readonly #declared = new Map<string, { readonly definition: Declaration; readonly atMs: number }>()
   /** The node to which the rules in `#declared` were sent. */
   #declaredNode: string | undefined = undefined
   /** Whether a declaration has failed for want of a node. */
@@ -99,7 +105,7 @@ export class SkeinClient implements AsyncDisposable {
    * Returns a handle to a space, without contacting the node. The first write creates the space. The schemas of `definition`
    * type the handles. Its schemas, rules and indexes are declared at the node unless the space already has them, or has
    * newer ones. That needs the `admin` permission: without it, the client warns and continues under the definition in
-   * force. If the node rejects the definition for another reason, the client warns, and `flush` or `close` throws.
+   * force. If the node rejects the definition itself, the calls of the handle fail with that error.
    */
   space<Schemas extends SpaceSchemas = SpaceSchemas>(
     name: string,
@@ -107,9 +113,17 @@ export class SkeinClient implements AsyncDisposable {
   ): ClientSpace<Schemas> {
     if (definition !== undefined) checkDefinition(definition)
     const settings = this.#agent === undefined ? {} : { agent: this.#agent }
-    const space = new ClientSpace<Schemas>(this.#session, name, settings, definition?.schemas)
-    if (definition !== undefined && Object.keys(definition).length > 0) this.#declare(name, definition)
+    const isEmpty = definition === undefined || Object.keys(definition).length === 0
+    const declaration = isEmpty ? undefined : this.#declarationOf(name, definition)
+    const space = new ClientSpace<Schemas>(this.#session, name, settings, definition?.schemas, declaration)
+    if (declaration !== undefined) this.#declare(name, declaration)
     return space
+  }
+
+  #declarationOf(name: string, definition: Declarations): Declaration {
+    const previous = this.#declared.get(name)?.definition
+    const isSame = (['jsonSchemas', 'rules', 'indexes'] as const).every((part) => previous?.[part] === definition[part])
+    return previous !== undefined && isSame ? previous : { ...definition, rejection: undefined }
   }
 
   /**
@@ -117,14 +131,12 @@ export class SkeinClient implements AsyncDisposable {
    * rules are skipped for `redeclareIntervalMs`. After that, the rules are sent again, because the space may have been
    * deleted meanwhile. Declaring unchanged rules has no effect.
    */
-  #declare(name: string, definition: Declarations): void {
+  #declare(name: string, definition: Declaration): void {
     const { jsonSchemas, rules, indexes } = definition
     const previous = this.#declared.get(name)
     const nowMs = Date.now()
-    const isSame = (['jsonSchemas', 'rules', 'indexes'] as const).every(
-      (part) => previous?.definition[part] === definition[part],
-    )
-    if (previous !== undefined && isSame && nowMs < previous.atMs + redeclareIntervalMs) return
+    const isSame = previous?.definition === definition
+    if (isSame && nowMs < previous.atMs + redeclareIntervalMs) return
     this.#declared.set(name, { definition, atMs: nowMs })
     const agent = this.#agent === undefined ? {} : { agent: this.#agent }
     const schemas = jsonSchemas && Object.fromEntries(jsonSchemas.all.map(({ prefix, types }) => [prefix, types]))
@@ -134,7 +146,7 @@ export class SkeinClient implements AsyncDisposable {
       ...(indexes ?? []).map((index) => ({ do: 'createIndex', ...index })),
     ]
     for (const request of requests) {
-      this.#session.send({ ...request, space: name, ...agent }, 'idempotent', (outcome) => {
+      const sent = this.#session.send({ ...request, space: name, ...agent }, 'idempotent', (outcome) => {
         if (outcome.kind !== 'failed') {
           if (request.do === 'declareSchemas')
             warnOfSuperseded(name, (outcome.ok as ResponseOf<'declareSchemas'>).superseded)
@@ -144,10 +156,11 @@ export class SkeinClient implements AsyncDisposable {
         } else return this.#onDeclarationFailed(name, definition, outcome.error)
         this.#session.unawaited.delete(definition)
       })
+      if (!isSame) this.#session.holdBehind(sent, name)
     }
   }
 
-  #onDeclarationFailed(name: string, definition: Declarations, error: SkeinError): void {
+  #onDeclarationFailed(name: string, definition: Declaration, error: SkeinError): void {
     const { rules } = definition
     // Newer rules stay in force, as on an embedded node, so that old and new agents can run side by side.
     if (error.code === 'rules_superseded' && Number(error.details['version']) > (rules?.version ?? 0)) return
@@ -159,11 +172,16 @@ export class SkeinClient implements AsyncDisposable {
     }
     this.#declared.delete(name)
     if (error.code === 'catching_up') return this.#declareLater(name, definition)
+    if (rejectionCodes.has(error.code)) {
+      if (definition.rejection !== undefined) return
+      definition.rejection = error
+      if (this.#session.failHeld(name, error)) return
+    }
     if (!this.#session.unawaited.add(error, error))
       warnOnce(`the definition of space ${name} was rejected: ${error.message}`, 'definition_rejected')
   }
 
-  #declareLater(name: string, definition: Declarations): void {
+  #declareLater(name: string, definition: Declaration): void {
     const retry = (): void => {
       if (this.state === 'closed' || this.#declared.has(name)) return
       try {

@@ -172,12 +172,27 @@ test('a token that may not declare gets a warning, unless the schemas are in for
   await expect(bob.call('declareSchemas', { space: 's', schemas })).rejects.toMatchObject({ code: 'forbidden' })
 })
 
-test('a rejected definition is a warning and an error of flush, but no unhandled rejection', async () => {
-  const warnings = recordWarnings()
-  it.node.space('edited', defineSpace({ rules: [{ rule: 'unique', field: 'a' }] }))
-  await client.space('edited', defineSpace({ rules: [{ rule: 'unique', field: 'b' }] })).has('k')
-  await expect.poll(() => warnings).toEqual(['definition_rejected'])
-  await expect(client.flush()).rejects.toMatchObject({ code: 'rules_superseded' })
+test('the calls of a handle whose definition is rejected fail, and write nothing', async () => {
+  const uniqueBy = (field: string, version = 1) => defineSpace({ rules: [{ rule: 'unique', field }], version })
+  const superseded = { code: 'rules_superseded' }
+  it.node.space('edited', uniqueBy('a'))
+  const space = client.space('edited', uniqueBy('b'))
+  const register = space.as({ reason: 'test' }).register('k')
+  const write = async (): Promise<unknown> => register.set(1)
+  // The first round is queued before the node responds.
+  for (let round = 0; round < 2; round++) {
+    const calls = [write(), register.get(), client.space('unrelated').has('k')]
+    expect(await Promise.allSettled(calls)).toMatchObject([
+      { reason: superseded },
+      { reason: superseded },
+      { value: false },
+    ])
+  }
+  expect(await client.space('edited').has('k')).toBe(false)
+  await client.flush()
+  client.space('edited', uniqueBy('c'))
+  await expect(client.flush()).rejects.toMatchObject(superseded)
+  await client.space('edited', uniqueBy('b', 2)).register('k').set(1)
 })
 
 test('a record from before the schema is marked and is a conflict, and can be repaired or deleted', async () => {

@@ -416,6 +416,18 @@ export class Session implements WatchHost {
     return request
   }
 
+  /** Holds the later calls for a space back until the node has responded to this request. */
+  holdBehind({ id }: Request, space: string): void {
+    this.#requests.gates.set(id, space)
+  }
+
+  /** Fails the calls that are held back for a space, and reports whether there were any. */
+  failHeld(space: string, error: SkeinError): boolean {
+    const held = this.#requests.takeAll((request) => request.space === space && !request.wasSent)
+    for (const request of held) fail(request, error)
+    return held.length > 0
+  }
+
   /**
    * Queues a single-entry write, given as the JSON text `row`. It shares one request with adjacent writes that have the
    * same `head` (the JSON of their space and settings). The caller creates a new group, so that a bundle

@@ -97,6 +97,11 @@ export class Requests {
   #previousGroup: WriteGroup | undefined
   /** The requests that were sent over this connection and await a response, including abandoned ones, by id. */
   readonly #inFlight = new Map<number, Request>()
+  /**
+   * The spaces of the declarations that have yet to get their first response, by request id. While one is in flight, no
+   * other call for its space is sent, so that none runs under the old definition if the new one is rejected.
+   */
+  readonly gates: Map<number, string> = new Map()
   /** The number of outstanding requests. Each write in a batch counts as one request. */
   #size = 0
   #characters = 0
@@ -296,7 +301,7 @@ export class Requests {
       if ((this.#unsent[this.#next]?.write ?? 0) > lastWrite && !this.#promoteResend(lastWrite)) break
       const request = this.#unsent[this.#next] as Request
       const exceedsFrame = frame.length + request.text.length > limits.clientFrameCharacters
-      if (exceedsFrame && frame !== '') break
+      if ((exceedsFrame && frame !== '') || (this.gates.size > 0 && this.#isGated(request))) break
       this.#next++
       if (!this.#all.has(request.id)) continue
       frame += frame === '' ? `[${textOf(request)}` : `,${textOf(request)}`
@@ -308,6 +313,10 @@ export class Requests {
       this.#next = 0
     }
     return frame === '' ? '' : `${frame}]`
+  }
+
+  #isGated({ id, space }: Request): boolean {
+    return !this.gates.has(id) && [...this.gates].some(([gate, gated]) => gated === space && this.#inFlight.has(gate))
   }
 
   /**
@@ -338,6 +347,7 @@ export class Requests {
     const request = this.#all.get(id)
     if (request === undefined) return undefined
     this.#all.delete(id)
+    if (this.gates.size > 0) this.gates.delete(id)
     this.#size -= request.weight.requests
     this.#characters -= request.weight.characters
     if (request.write !== undefined && isDurable) this.#unconfirmed.delete(request.write)
@@ -348,6 +358,8 @@ export class Requests {
   requeue(ids: Iterable<number> = this.#inFlight.keys()): void {
     for (const id of ids) {
       this.#inFlight.delete(id)
+      // A node that is catching up may postpone a declaration for long, and accepts plain writes meanwhile.
+      this.gates.delete(id)
       const request = this.#all.get(id)
       if (request !== undefined) request.wasSent = request.isRepeated
     }

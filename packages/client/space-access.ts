@@ -71,6 +71,12 @@ const emptyValue: Readonly<Record<TypeName, () => unknown>> = {
   doc: () => ({}),
 }
 
+/** Shared by the handles of a space that were opened with one definition. */
+export interface DefinitionState {
+  /** Why the node has rejected the definition. The calls of the handles fail with this error. */
+  rejection: SkeinError | undefined
+}
+
 export class RemoteSpaceAccess implements Access<Remote> {
   /** The session of the client's main node. */
   readonly mainSession: Session
@@ -78,6 +84,7 @@ export class RemoteSpaceAccess implements Access<Remote> {
   readonly settings: ClientWriteSettings
   readonly schemas: SpaceSchemas | undefined
   readonly guard: TransactionGuard
+  readonly definitionState: DefinitionState | undefined
   /**
    * The request fields that all writes through this object share (the space and the write settings), as JSON text
    * without braces.
@@ -90,7 +97,9 @@ export class RemoteSpaceAccess implements Access<Remote> {
     settings: ClientWriteSettings,
     schemas: SpaceSchemas | undefined,
     guard: TransactionGuard = new TransactionGuard(),
+    definitionState?: DefinitionState,
   ) {
+    this.definitionState = definitionState
     this.guard = guard
     this.mainSession = session
     this.space = space
@@ -102,6 +111,7 @@ export class RemoteSpaceAccess implements Access<Remote> {
 
   /** The session for the next request: that of a holder, if the main node does not hold the space. */
   get session(): Session {
+    if (this.definitionState?.rejection !== undefined) throw this.definitionState.rejection
     return this.mainSession.router?.sessionFor(this.space) ?? this.mainSession
   }
 
@@ -257,7 +267,7 @@ export class RemoteSpaceAccess implements Access<Remote> {
       const refund = response.then(({ result }) =>
         detached.run(key, 'budget', 'refund', { id: (result as { readonly id: string }).id }),
       )
-      this.session.unawaited.track(refund.catch(() => undefined))
+      this.mainSession.unawaited.track(refund.catch(() => undefined))
     }
     const settle = (outcome: RequestOutcome): void => {
       signal.removeEventListener('abort', abort)
@@ -307,7 +317,8 @@ export class RemoteSpaceAccess implements Access<Remote> {
   }
 
   until(signal: AbortSignal): RemoteSpaceAccess {
-    return new RemoteSpaceAccess(this.mainSession, this.space, { ...this.settings, signal }, this.schemas)
+    const { mainSession, space, settings, schemas, definitionState } = this
+    return new RemoteSpaceAccess(mainSession, space, { ...settings, signal }, schemas, undefined, definitionState)
   }
 
   /** A local transaction must not wait behind one that waits for other nodes. */

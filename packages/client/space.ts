@@ -49,7 +49,7 @@ import { ClientLiveQuery } from './live-query.ts'
 import { ClientPresence } from './presence.ts'
 import type { ClientReceipt } from './receipt.ts'
 import type { Session } from './reconnecting-session.ts'
-import { RemoteSpaceAccess, type ClientWriteSettings } from './space-access.ts'
+import { RemoteSpaceAccess, type ClientWriteSettings, type DefinitionState } from './space-access.ts'
 import { ClientTasks } from './tasks.ts'
 import { transact, type ClientTransaction } from './transaction.ts'
 import { ClientWatch } from './watch.ts'
@@ -64,7 +64,13 @@ export class ClientSpace<Schemas extends SpaceSchemas = SpaceSchemas> extends Ha
   /** @internal For the clients of plugins. */
   declare readonly access: RemoteSpaceAccess
 
-  constructor(session: Session, name: string, settings: ClientWriteSettings, schemas: SpaceSchemas | undefined) {
+  constructor(
+    session: Session,
+    name: string,
+    settings: ClientWriteSettings,
+    schemas: SpaceSchemas | undefined,
+    definitionState?: DefinitionState,
+  ) {
     super(
       new RemoteSpaceAccess(
         session,
@@ -72,6 +78,7 @@ export class ClientSpace<Schemas extends SpaceSchemas = SpaceSchemas> extends Ha
         settings,
         schemas,
         new TransactionGuard(session, name),
+        definitionState,
       ),
     )
     this.name = name
@@ -79,7 +86,7 @@ export class ClientSpace<Schemas extends SpaceSchemas = SpaceSchemas> extends Ha
 
   /** The same space with other settings for writes. The setting `local` also applies to reads of entries. */
   as({ signal, announce, allowRaces, ...settings }: ClientWriteSettings): ClientSpace<Schemas> {
-    const { mainSession, settings: before, schemas } = this.access
+    const { mainSession, settings: before, schemas, definitionState } = this.access
     return new ClientSpace(
       mainSession,
       this.name,
@@ -91,6 +98,7 @@ export class ClientSpace<Schemas extends SpaceSchemas = SpaceSchemas> extends Ha
         ...(allowRaces && { allowRaces }),
       },
       schemas,
+      definitionState,
     )
   }
 
