@@ -7,7 +7,7 @@
  * for that space to the holder directly. If the holder fails, its requests return to the main session, and start over.
  */
 import { asFields, asList, type SkeinError } from '@skein/core/base'
-import type { Session } from './reconnecting-session.ts'
+import type { Session, SessionRouter } from './reconnecting-session.ts'
 import type { NewRequest, Request, RequestOutcome } from './request-queue.ts'
 
 /** How long a rejected request waits for the connections to the other nodes. Untuned. */
@@ -19,7 +19,7 @@ interface Route {
   isDirect: boolean
 }
 
-export class HolderRouter {
+export class HolderRouter implements SessionRouter {
   readonly #main: Session
   readonly #openOthers: () => readonly Session[]
   #others: readonly Session[] | undefined

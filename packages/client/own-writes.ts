@@ -4,8 +4,7 @@
  * it has those writes.
  */
 import { dotsOf, versionOf } from '@skein/core/handles'
-import type { GroupResponse } from '@skein/core/plugin'
-import type { WriteResponse } from './pending-writes.ts'
+import type { GroupResponse, WriteOutcome } from '@skein/core/plugin'
 import type { Request } from './request-queue.ts'
 
 /** The client forgets the spaces to which it wrote least recently, whose writes have had the most time to replicate. */
@@ -100,9 +99,7 @@ export class OwnWrites {
  */
 function acknowledgedWritesOf(response: unknown, id: number): readonly AcknowledgedWrite[] {
   const { others } = (response ?? {}) as Partial<GroupResponse>
-  const outcomes = (
-    others === undefined ? [response ?? {}] : Object.values(others)
-  ) as readonly Partial<WriteResponse>[]
+  const outcomes = (others === undefined ? [response ?? {}] : Object.values(others)) as readonly Partial<WriteOutcome>[]
   return outcomes
     .slice(
       Math.max(

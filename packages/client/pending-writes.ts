@@ -3,16 +3,11 @@
  * single-entry writes. Each write has a receipt, which reads its outcome from here.
  */
 import type { SkeinError } from '@skein/core/base'
-import type { GroupResponse, TransactResult, WriteOutcome } from '@skein/core/plugin'
+import type { GroupResponse } from '@skein/core/plugin'
 import { errorOf } from './stream-connection.ts'
-import { ClientReceipt } from './receipt.ts'
+import { ClientReceipt, type WriteResponse } from './receipt.ts'
 import type { NewRequest, RequestOutcome } from './request-queue.ts'
 import type { Session } from './reconnecting-session.ts'
-
-export interface WriteResponse extends WriteOutcome, Partial<Pick<TransactResult, 'results' | 'entries'>> {
-  /** For an action on a conflict: the space of that conflict. */
-  readonly space?: string
-}
 
 /** The response to a write that changed nothing. */
 const unchanged: WriteResponse = { version: '', durable: true, changed: false }

@@ -12,8 +12,22 @@ import {
   type TransactionRun,
 } from '@skein/core/handles'
 import type { ReachOptions } from '@skein/core'
+import type { TransactResult, WriteOutcome } from '@skein/core/plugin'
 import { call } from './typed-requests.ts'
-import type { PendingWrites, WriteResponse } from './pending-writes.ts'
+import type { Session } from './reconnecting-session.ts'
+
+export interface WriteResponse extends WriteOutcome, Partial<Pick<TransactResult, 'results' | 'entries'>> {
+  /** For an action on a conflict: the space of that conflict. */
+  readonly space?: string
+}
+
+/** The request that carries a receipt's write, possibly among others. The index says which write is meant. */
+interface CarryingRequest {
+  readonly session: Session
+  readonly space: string
+  register(receipt: ClientReceipt<unknown>, index: number): void
+  responseTo(index: number): Promise<WriteResponse>
+}
 
 interface Buffered {
   readonly run: TransactionRun
@@ -21,7 +35,7 @@ interface Buffered {
 }
 
 export class ClientReceipt<Result = undefined> extends AwaitableWrite<Result> {
-  readonly #writes: PendingWrites
+  readonly #writes: CarryingRequest
   readonly #index: number
   readonly #pick: (response: WriteResponse) => unknown
   /** Set for an operation within a transaction, which is durable only with the whole transaction. */
@@ -33,7 +47,7 @@ export class ClientReceipt<Result = undefined> extends AwaitableWrite<Result> {
 
   /** @internal */
   constructor(
-    writes: PendingWrites,
+    writes: CarryingRequest,
     index: number = 0,
     pick: (response: WriteResponse) => unknown = resultOf,
     buffered?: Buffered,

@@ -30,15 +30,13 @@ import {
   isBoundToNode,
   Requests,
   type NewRequest,
+  type QueuedGroup,
   type RequestOutcome,
   type Request,
   type RequestKind,
 } from './request-queue.ts'
 import { NodeRotation, type ResolveAddress, type StreamAddress } from './node-rotation.ts'
 import type { OwnWrites } from './own-writes.ts'
-import type { WriteGroup } from './pending-writes.ts'
-import type { ClientReceipt } from './receipt.ts'
-import type { HolderRouter } from './holder-router.ts'
 import type { WatchHost, WatchListener } from './reconnecting-watch.ts'
 import type { EntryChanged, OriginId } from '@skein/core'
 import type { EventHead, EventRow } from '@skein/core/plugin'
@@ -47,6 +45,17 @@ export type ClientEvent =
   | { readonly kind: 'connected'; readonly node: string }
   /** The connection was lost, or a dial has failed. Requests keep waiting, and the client dials again. */
   | { readonly kind: 'disconnected'; readonly error: SkeinError }
+
+/** Moves requests between the sessions of one client. `HolderRouter` implements it, and documents the methods. */
+export interface SessionRouter {
+  sessionFor(space: string): Session
+  holderOf(space: string): Session | undefined
+  holders(): Promise<readonly Session[]>
+  follow(from: Session, error: SkeinError, use: (holder: Session | undefined) => void): void
+  forward(from: Session, request: Request, error: SkeinError): void
+  withdraw(holder: Session, requests: readonly Request[]): void
+  close(timeoutMs: number): Promise<void>
+}
 
 export interface SessionOptions {
   readonly dial: Dial
@@ -98,7 +107,7 @@ const maxRequestBytes = limits.requestBytes - 512
 
 export class Session implements WatchHost {
   /** Set if the client has other nodes, to which requests can follow a `not_held` error. */
-  router: HolderRouter | undefined = undefined
+  router: SessionRouter | undefined = undefined
   /** The client's main session. The failures below are shared with it. */
   readonly main: Session
   readonly unawaited: UnawaitedFailures
@@ -421,7 +430,7 @@ export class Session implements WatchHost {
    * same `head` (the JSON of their space and settings). The caller creates a new group, so that a bundle
    * without such writes, like the console, has no code for them.
    */
-  batch(head: string, row: string, createGroup: (id: number, write: number) => WriteGroup): ClientReceipt<unknown> {
+  batch<Receipt>(head: string, row: string, createGroup: (id: number, write: number) => QueuedGroup<Receipt>): Receipt {
     this.#checkOpen()
     const receipt = this.#requests.batch(head, row, createGroup)
     this.#sendSoon(!this.#requests.isBatching)

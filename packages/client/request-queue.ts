@@ -6,8 +6,6 @@
  * A request is encoded immediately, so later changes to its arguments have no effect.
  */
 import { limits, SkeinError } from '@skein/core/base'
-import type { WriteGroup } from './pending-writes.ts'
-import type { ClientReceipt } from './receipt.ts'
 
 type Settle = (outcome: RequestOutcome) => void
 
@@ -63,6 +61,17 @@ export interface Request extends NewRequest {
   extraMs: number
 }
 
+/** A group of writes that the queue fills, and then sends as one request. */
+export interface QueuedGroup<Receipt = unknown> {
+  readonly id: number
+  /** Only writes with the same head may share a group. */
+  readonly head: string
+  readonly count: number
+  readonly characters: number
+  add(row: string): Receipt
+  request(id: number): NewRequest
+}
+
 /**
  * Determines what happens to a request when its connection is lost. A `read` and an `idempotent` change are resent to
  * any node. A `write` is resent only to the node that it was first sent to, which alone can recognize it. No node can
@@ -92,9 +101,9 @@ export class Requests {
   /**
    * The batch of writes that is currently being filled. It is queued as one request before any other request is queued.
    */
-  #group: WriteGroup | undefined
+  #group: QueuedGroup | undefined
   /** The batch that was queued most recently. */
-  #previousGroup: WriteGroup | undefined
+  #previousGroup: QueuedGroup | undefined
   /** The requests that were sent over this connection and await a response, including abandoned ones, by id. */
   readonly #inFlight = new Map<number, Request>()
   /** The number of outstanding requests. Each write in a batch counts as one request. */
@@ -222,15 +231,15 @@ export class Requests {
     return queued
   }
 
-  /** Adds a write to the current group, or to a new one created by `createGroup`. */
-  batch(head: string, row: string, createGroup: (id: number, write: number) => WriteGroup): ClientReceipt<unknown> {
+  /** Adds a write to the current group, or to a new one created by `createGroup`. All groups must be of one class. */
+  batch<Receipt>(head: string, row: string, createGroup: (id: number, write: number) => QueuedGroup<Receipt>): Receipt {
     this.check()
     if (this.#group?.head !== head || this.#group.characters + row.length > maxGroupCharacters) this.endGroup()
     const write = ++this.#lastWrite
     const group = (this.#group ??= createGroup(this.nextId(), write))
     this.#size++
     this.#characters += row.length
-    const receipt = group.add(row)
+    const receipt = group.add(row) as Receipt
     if (group.count === maxGroupWrites) this.endGroup()
     return receipt
   }
