@@ -9,7 +9,7 @@
 import { none } from '../base/collections/short-lists.ts'
 import type { Delta } from '../crdt/delta.ts'
 import { covers, type Dot, type OriginId, type Seen } from '../crdt/version-vector.ts'
-import type { DeltaSource } from './replica.ts'
+import type { NodeId } from '../wire/frame-types.ts'
 
 /** Bytes of deltas in the causal buffer. Untuned. */
 const maxCausalBufferBytes = 4_194_304
@@ -19,6 +19,15 @@ const maxCausalBufferBytes = 4_194_304
  * order traffic in a busy fleet. Untuned.
  */
 export const maxCausalBufferDeltas = 10_000
+
+/** How a delta arrived. */
+export interface DeltaSource {
+  readonly cause: 'push' | 'catch-up'
+  /** Absent if the delta was replayed on this node, as from the redo log. */
+  readonly from?: NodeId
+  /** The number of hops that a pushed delta took. */
+  readonly hops?: number
+}
 
 export interface BufferedDelta {
   readonly delta: Delta

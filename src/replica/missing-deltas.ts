@@ -6,7 +6,7 @@ import type { OriginId, ReadonlyVector } from '../crdt/version-vector.ts'
 import type { Run } from '../wire/frame-types.ts'
 import { insertSorted } from '../base/collections/binary-search.ts'
 import type { OriginLog } from './origin-delta-log.ts'
-import type { Space } from './space.ts'
+import type { History } from './space-causal-state.ts'
 
 interface MissingDeltas {
   readonly runs: readonly Run[]
@@ -26,10 +26,14 @@ interface LogCursor {
   localSeq: number
 }
 
-export function missingDeltas(space: Space, theirs: ReadonlyVector, maxBytes: number): MissingDeltas {
+export function missingDeltas(
+  space: { readonly history: History },
+  theirs: ReadonlyVector,
+  maxBytes: number,
+): MissingDeltas {
   /** One cursor per log, in descending apply order, so that `pop` returns the log with the next delta to send. */
   const sources: LogCursor[] = []
-  for (const log of space.logs.values()) {
+  for (const log of space.history.logs.values()) {
     const peerSeq = theirs.get(log.origin) ?? 0
     if (log.seq <= peerSeq) continue
     if (peerSeq + 1 >= (space.history.unpersistedFrom.get(log.origin) ?? Infinity)) continue

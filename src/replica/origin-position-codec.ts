@@ -7,18 +7,18 @@ import type { Dot } from '../crdt/version-vector.ts'
 import type { Head } from '../wire/frame-types.ts'
 import { Context } from './causal-context.ts'
 import type { Position } from './origin-delta-log.ts'
-import type { Space } from './space.ts'
+import type { SpaceBase } from './space-base.ts'
 
 /**
  * Converts a position to its wire form. Its causal context is encoded as a difference from `before`, the causal context
  * of the previous head in the same frame.
  */
-export function headOf({ origins }: Space, { context, ...position }: Position, before: Context | undefined): Head {
+export function headOf({ origins }: SpaceBase, { context, ...position }: Position, before: Context | undefined): Head {
   const changes = (before ?? Context.none).changesTo(context)
   return { ...position, context: changes.map(([number, seq]): Dot => ({ origin: origins.nameOf(number), seq })) }
 }
 
-export function positionsOf({ origins }: Space, frames: readonly (readonly Head[])[]): Position[] {
+export function positionsOf({ origins }: SpaceBase, frames: readonly (readonly Head[])[]): Position[] {
   return frames.flatMap((heads) => {
     let { none: context } = Context
     return heads.map(({ context: changes, ...head }): Position => {

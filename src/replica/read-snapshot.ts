@@ -8,12 +8,17 @@ import type { Row, RowReader } from '../base/row-interfaces.ts'
 import { nextVersion } from '../crdt/change-set.ts'
 import type { StoredEntry } from './entry.ts'
 import { KeyWriter, entryKeyOf, table } from './row-keys.ts'
-import type { Space } from './space.ts'
+import type { SpaceBase } from './space-base.ts'
+import type { Entries } from './space-entries.ts'
+
+interface ReadableSpace extends SpaceBase {
+  readonly entries: Entries
+}
 
 const rowKeys = new KeyWriter()
 const noCells = new Uint8Array(0)
 
-function readEntry({ entries, number }: Space, rows: RowReader, key: string): StoredEntry {
+function readEntry({ entries, number }: ReadableSpace, rows: RowReader, key: string): StoredEntry {
   return entries.fromRow(key, rows.get(rowKeys.start(table.entry).short(number).text(key).bytes) ?? noCells, rows)
 }
 
@@ -22,7 +27,7 @@ function readEntry({ entries, number }: Space, rows: RowReader, key: string): St
  * of, the space shows it each entry that is about to change.
  */
 export class CopyOnWriteSnapshot implements Disposable {
-  readonly #space: Space
+  readonly #space: ReadableSpace
   readonly #rows: RowReader
   readonly #prefix: string
   readonly #storedBatch: number
@@ -30,7 +35,7 @@ export class CopyOnWriteSnapshot implements Disposable {
   readonly #preserved = new Map<string, StoredEntry | undefined>()
 
   /** `rows` must be a snapshot of the store that was taken just before this call, with no `await` in between. */
-  constructor(space: Space, rows: RowReader, prefix: string) {
+  constructor(space: ReadableSpace, rows: RowReader, prefix: string) {
     this.#space = space
     this.#rows = rows
     this.#prefix = prefix
@@ -62,7 +67,7 @@ export class CopyOnWriteSnapshot implements Disposable {
 
 /** The view of a listing, which its caller may keep open for any time. It copies at once, and costs writers nothing. */
 export class ReadSnapshot {
-  readonly #space: Space
+  readonly #space: ReadableSpace
   readonly #rows: RowReader
   /**
    * The in-memory version number at the creation of this view. A cached entry with a higher number was changed or
@@ -77,7 +82,7 @@ export class ReadSnapshot {
    * `rows` must be a snapshot of the store that was taken just before this call, with no `await` in between. The view
    * lists the keys that begin with `prefix` and sort after `after`.
    */
-  constructor(space: Space, rows: RowReader, prefix: string, after: string) {
+  constructor(space: ReadableSpace, rows: RowReader, prefix: string, after: string) {
     this.#space = space
     this.#rows = rows
     const keys = space.entries.unstored(prefix)

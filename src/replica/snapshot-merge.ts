@@ -35,10 +35,12 @@ import { readMergeStep, type MergePosition, type StagedRows } from './entry-merg
 import type { Position } from './origin-delta-log.ts'
 import { KeyWriter, table } from './row-keys.ts'
 import { rowsOfChunk, type SnapshotRow } from './snapshot-rows.ts'
-import type { Space } from './space.ts'
+import type { CellPage } from './cell-page.ts'
+import type { SpaceBase } from './space-base.ts'
+import type { Entries } from './space-entries.ts'
 import { StaleCells } from './stale-cells.ts'
 import { stepCost } from './step-cost.ts'
-import { leafCount, leafOf, type Sum } from './merkle-tree.ts'
+import { leafCount, leafOf, type MerkleTree, type Sum } from './merkle-tree.ts'
 
 export type EntryCells = ReadonlyMap<string, Siblings>
 
@@ -195,9 +197,19 @@ interface UnfinishedEntry extends MergePosition {
   readonly hasChanged: boolean
 }
 
+/** What a merge needs of the space that it changes. */
+interface MergeTarget extends SpaceBase {
+  readonly entries: Entries
+  readonly tree: MerkleTree
+  mergeCells(entry: StoredEntry, theirs: EntryCells, merge: MergeRule): boolean
+  copyEntry(entry: StoredEntry, page: CellPage, joins: JoinVectors): void
+  reportMerged(entry: StoredEntry): void
+  touch(): void
+}
+
 /** A committed snapshot that is being merged into the entries. */
 export class SnapshotMerge {
-  readonly #owner: Space
+  readonly #owner: MergeTarget
   readonly #commit: SnapshotCommit
   readonly #merge: MergeRule
   #remainingSum: Sum | undefined
@@ -237,7 +249,7 @@ export class SnapshotMerge {
   #local: string[] = []
   #localDone = false
 
-  constructor(owner: Space, commit: SnapshotCommit, isNew: boolean) {
+  constructor(owner: MergeTarget, commit: SnapshotCommit, isNew: boolean) {
     this.#owner = owner
     this.#commit = commit
     this.#isNew = isNew
@@ -535,7 +547,7 @@ export class SnapshotMerge {
   }
 
   /** Loads the commit record when the replica opens. The progress row is then passed to `resume`. */
-  static load(owner: Space, bytes: Uint8Array): SnapshotMerge {
+  static load(owner: MergeTarget, bytes: Uint8Array): SnapshotMerge {
     const reader = new Reader(bytes)
     const readVector = (): Vector => {
       const vector: Vector = new Map()

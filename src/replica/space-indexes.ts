@@ -18,7 +18,10 @@ import type { StoredEntry } from './entry.ts'
 import { prefixRange } from './row-keys.ts'
 import { SecondaryIndex, indexKey, type IndexDefinition, type TermsChange } from './secondary-index.ts'
 import { SortedIndex, type SortedIndexDefinition } from './sorted-index.ts'
-import type { Space, SpaceDeps } from './space.ts'
+import type { MerkleTree } from './merkle-tree.ts'
+import type { SnapshotMerge } from './snapshot-merge.ts'
+import type { SpaceBase } from './space-base.ts'
+import type { Entries } from './space-entries.ts'
 import type { CellPage, StoredSibling } from './cell-page.ts'
 import { isSystemKey } from '../base/reserved-keys.ts'
 
@@ -85,9 +88,21 @@ interface ChangedEntry {
   readonly sortKeys: readonly (readonly string[])[]
 }
 
+/** What the indexes need of their space. */
+interface IndexedSpace extends SpaceBase {
+  readonly entries: Entries
+  readonly tree: MerkleTree
+  readonly snapshotMerge: SnapshotMerge | undefined
+  readonly deleted: boolean
+  entry(key: string): StoredEntry
+  mayHold(key: string): boolean
+  featureIndexes(): readonly SortedIndexDefinition[]
+  touch(): void
+}
+
 export class SpaceIndexes {
-  readonly #space: Space
-  readonly #deps: Pick<SpaceDeps, 'declarationKeys' | 'indexSources'>
+  readonly #space: IndexedSpace
+  readonly #declarationKeys: readonly string[]
   #isLoaded = false
   /** The definitions that were passed to `define`. */
   #observed: readonly AnyDefinition[] = none
@@ -105,8 +120,8 @@ export class SpaceIndexes {
   /** The indexes that were flushed into the last batch. */
   #inFlight: readonly AnyIndex[] = none
 
-  constructor(space: Space, deps: SpaceDeps) {
-    this.#deps = deps
+  constructor(space: IndexedSpace, declarationKeys: readonly string[]) {
+    this.#declarationKeys = declarationKeys
     this.#space = space
   }
 
@@ -145,11 +160,11 @@ export class SpaceIndexes {
    */
   refresh(): void {
     const space = this.#space
-    const definitions = [...this.#observed, ...this.#deps.indexSources.flatMap((source) => source(space))]
+    const definitions = [...this.#observed, ...space.featureIndexes()]
     if (!this.#isLoaded) this.#load(definitions)
     this.#isLoaded = true
     // In a space that has only declarations, a new index needs no scan.
-    const declarations = this.#deps.declarationKeys.filter((key) => space.mayHold(key) && space.entry(key).exists)
+    const declarations = this.#declarationKeys.filter((key) => space.mayHold(key) && space.entry(key).exists)
     const isEmpty = space.entries.count <= declarations.length && space.snapshotMerge === undefined
     const before = this.#indexes
     this.#use(definitions.map((definition) => this.find(definition.signature) ?? this.#create(definition, isEmpty)))

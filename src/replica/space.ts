@@ -149,7 +149,7 @@ export class Space implements SpaceBase {
 
   constructor(deps: SpaceDeps, { number, name, generation }: SpaceIdentity) {
     this.#deps = deps
-    this.indexes = new SpaceIndexes(this, deps)
+    this.indexes = new SpaceIndexes(this, deps.declarationKeys)
     this.number = number
     this.name = name
     this.generation = generation
@@ -195,6 +195,11 @@ export class Space implements SpaceBase {
    */
   mayHold(key: string): boolean {
     return this.snapshotMerge !== undefined || this.entries.mayHold(key)
+  }
+
+  /** Returns the sorted indexes that the node's features need in this space. */
+  featureIndexes(): readonly SortedIndexDefinition[] {
+    return this.#deps.indexSources.flatMap((source) => source(this))
   }
 
   /** Reads every row that applying this delta will need, so that a corrupt row throws before anything changes. */

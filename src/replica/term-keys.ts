@@ -2,7 +2,7 @@
 import { none } from '../base/collections/short-lists.ts'
 import { systemPrefix } from '../base/reserved-keys.ts'
 import { SecondaryIndex } from './secondary-index.ts'
-import type { Space } from './space.ts'
+import type { SpaceIndexes } from './space-indexes.ts'
 
 const termPrefix = `${systemPrefix}term/`
 /** Bounds the entries that one grant loads. Untuned. */
@@ -14,7 +14,7 @@ export function termKey(signature: string, value: string | null): string {
 }
 
 /** Returns the keys of the most recently changed entries that have the value. Returns none for any other kind of key. */
-export function holdersOf({ indexes }: Space, key: string): readonly string[] {
+export function holdersOf({ indexes }: { readonly indexes: SpaceIndexes }, key: string): readonly string[] {
   if (!key.startsWith(termPrefix)) return none
   const [signature = '', ...rest] = key.slice(termPrefix.length).split('/')
   const index = indexes.find(signature)
