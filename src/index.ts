@@ -12,7 +12,7 @@ export type { NodeStatus } from './node/status.ts'
 export type { SkeinNode } from './node/node.ts'
 export type { LastScrub } from './node/storage/scrubber.ts'
 export type { BatchRange, Corruption, OpeningReport, ScrubReport } from './store/store-interface.ts'
-export type { Retention } from './replica/log-pruning.ts'
+export type { Retention } from './replica/pruning/log-pruning.ts'
 
 // Spaces and their schemas
 export { defineSpace, type SpaceDefinition } from './open/define-space.ts'

@@ -11,7 +11,7 @@ import {
   type SpaceHandle,
   type Where,
 } from '../../src/index.ts'
-import { spaceRange, table } from '../../src/replica/row-keys.ts'
+import { spaceRange, table } from '../../src/replica/rows/row-keys.ts'
 import { spread } from '../harness/measure.ts'
 import type { Figure, Outcome, Plan, Spread, Suite } from '../harness/scenario.ts'
 import { inFolder } from '../harness/temp-dir.ts'

@@ -10,7 +10,7 @@ import type { Path, Siblings, TypeId } from '../../src/crdt/cell-model-and-merge
 import { encodeSnapshot } from '../../src/crdt/canonical-snapshot.ts'
 import { register } from '../../src/crdt/types/register.ts'
 import { Replica } from '../../src/replica/replica.ts'
-import { spaceRange, table, tableRange, tablesToOpen } from '../../src/replica/row-keys.ts'
+import { spaceRange, table, tableRange, tablesToOpen } from '../../src/replica/rows/row-keys.ts'
 import type { Space } from '../../src/replica/space.ts'
 import { decodePacket, encodePackets } from '../../src/wire/codec.ts'
 import type { NodeId } from '../../src/wire/frame-types.ts'

@@ -6,7 +6,7 @@
  * passes the vector and root of that instant to a callback. The callback can take a store snapshot and scan it. This
  * works even under continuous writes.
  */
-import type { SpaceState } from '../replica/snapshot-merge.ts'
+import type { SpaceState } from '../replica/snapshots/snapshot-merge.ts'
 import type { Replica } from '../replica/replica.ts'
 import type { Space } from '../replica/space.ts'
 

@@ -16,7 +16,7 @@
 import { equalBytes } from '../base/encoding/bytes.ts'
 import { limits } from '../base/limits.ts'
 import { covers, type Dot, type OriginId, type ReadonlyVector, type Vector } from '../crdt/version-vector.ts'
-import { missingDeltas } from '../replica/missing-deltas.ts'
+import { missingDeltas } from '../replica/log/missing-deltas.ts'
 import type { ReceiveOutcome } from '../replica/replica.ts'
 import type { Space } from '../replica/space.ts'
 import { originHashHex } from '../wire/short-ids.ts'

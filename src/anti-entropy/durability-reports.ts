@@ -33,7 +33,7 @@ export class DurabilityReports {
 
   /**
    * Reports to the peer which deltas have become durable on this node since the last report. The peer uses these
-   * reports to decide which deltas it may prune (replica/stable-frontier.ts). The `durable` flag of a digest is not
+   * reports to decide which deltas it may prune (replica/pruning/stable-frontier.ts). The `durable` flag of a digest is not
    * enough, because it is meaningful only when both replicas are equal, which is rare under constant writes.
    */
   report(peer: SyncPeer, spaces: Iterable<Space>, nowMs: number): void {

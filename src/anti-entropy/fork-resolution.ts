@@ -14,9 +14,9 @@
  */
 import { equalBytes } from '../base/encoding/bytes.ts'
 import type { OriginId } from '../crdt/version-vector.ts'
-import { chainHashesOf, compareHeads } from '../replica/fork-detection.ts'
-import { bytesOfChain } from '../replica/space-causal-state.ts'
-import type { LostHistory } from '../replica/fork-recovery.ts'
+import { chainHashesOf, compareHeads } from '../replica/forks/fork-detection.ts'
+import { bytesOfChain } from '../replica/log/space-causal-state.ts'
+import type { LostHistory } from '../replica/forks/fork-recovery.ts'
 import type { Space } from '../replica/space.ts'
 import type { ChainHead, Chains, Fork, NodeId, SpaceId } from '../wire/frame-types.ts'
 import type { SyncContext, SyncEvent } from './outputs-and-limits.ts'

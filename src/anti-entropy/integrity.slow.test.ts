@@ -4,7 +4,7 @@ import { noSiblings, type Sibling, type Siblings } from '../crdt/cell-model-and-
 import { encodeValue } from '../base/encoding/encode-value.ts'
 import { counter } from '../crdt/types/counter.ts'
 import { register } from '../crdt/types/register.ts'
-import { KeyWriter, table } from '../replica/row-keys.ts'
+import { KeyWriter, table } from '../replica/rows/row-keys.ts'
 import { Fleet, differences, rot, type Member } from '../../test/support/anti-entropy/fleet.test-kit.ts'
 import type { SyncLimits } from './outputs-and-limits.ts'
 import { seeds, sized } from '../../test/support/random-runs.ts'

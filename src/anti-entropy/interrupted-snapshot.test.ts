@@ -4,8 +4,8 @@ import { seeds } from '../../test/support/random-runs.ts'
 import { rowsIn } from '../../test/support/replica/rows.test-kit.ts'
 import { binaryString } from '../base/encoding/bytes.ts'
 import { register } from '../crdt/types/register.ts'
-import { table } from '../replica/row-keys.ts'
-import { chunkKey } from '../replica/snapshot-merge.ts'
+import { table } from '../replica/rows/row-keys.ts'
+import { chunkKey } from '../replica/snapshots/snapshot-merge.ts'
 import { defaultSyncLimits, type SyncLimits } from './outputs-and-limits.ts'
 
 const small = { cellBytes: 600, windowBytes: 1200, bootstrapSiblings: 20, bootstrapLogBytes: 0 }

@@ -5,8 +5,8 @@ import { bodyOf } from '../../test/support/replica/rows.test-kit.ts'
 import { seeds } from '../../test/support/random-runs.ts'
 import { register } from '../crdt/types/register.ts'
 import { set } from '../crdt/types/set.ts'
-import { chainHashesOf } from '../replica/fork-detection.ts'
-import { OriginLog } from '../replica/origin-delta-log.ts'
+import { chainHashesOf } from '../replica/forks/fork-detection.ts'
+import { OriginLog } from '../replica/log/origin-delta-log.ts'
 import { CellPacker } from './row-scan.ts'
 
 const limits = { stepCells: 100, cellBytes: 2000, bootstrapSiblings: 20 }

@@ -5,7 +5,7 @@
 import { equalBytes } from '../base/encoding/bytes.ts'
 import { Writer } from '../base/encoding/msgpack.ts'
 import { leafCount } from '../replica/merkle-tree.ts'
-import { LeafRanges } from '../replica/snapshot-merge.ts'
+import { LeafRanges } from '../replica/snapshots/snapshot-merge.ts'
 import { writeFingerprint } from './cell-blocks.ts'
 import type { MerkleSums } from './row-scan.ts'
 

@@ -32,7 +32,7 @@ export type AntiEntropyReport =
       readonly root: Uint8Array
     }
   /**
-   * The peer reported which deltas it has on disk; this advances the stable frontier (replica/stable-frontier.ts).
+   * The peer reported which deltas it has on disk; this advances the stable frontier (replica/pruning/stable-frontier.ts).
    * `vector` accumulates all of the peer's reports. `updates` holds only the dots in the latest report.
    */
   | {

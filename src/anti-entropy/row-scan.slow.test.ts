@@ -6,7 +6,7 @@ import { faults } from '../../test/support/replica/rows.test-kit.ts'
 import { SkeinError } from '../base/errors.ts'
 import { register } from '../crdt/types/register.ts'
 import { set } from '../crdt/types/set.ts'
-import { KeyWriter, table } from '../replica/row-keys.ts'
+import { KeyWriter, table } from '../replica/rows/row-keys.ts'
 
 const busy = new SkeinError('busy', 'the store is being reopened')
 

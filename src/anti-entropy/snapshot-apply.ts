@@ -5,7 +5,7 @@
  */
 import { compareUtf8 } from '../base/encoding/bytes.ts'
 import { SkeinError } from '../base/errors.ts'
-import type { SnapshotMerge } from '../replica/snapshot-merge.ts'
+import type { SnapshotMerge } from '../replica/snapshots/snapshot-merge.ts'
 import type { Space } from '../replica/space.ts'
 import type { StoredStates } from './await-stored-state.ts'
 import type { SyncContext } from './outputs-and-limits.ts'

@@ -36,11 +36,11 @@ import {
   noCells,
   type SnapshotMerge,
   type SpaceState,
-} from '../replica/snapshot-merge.ts'
-import { compareHeads, chainHashesBefore } from '../replica/fork-detection.ts'
-import { isOverloaded, mayBeLost, recoverFromFork } from '../replica/fork-recovery.ts'
+} from '../replica/snapshots/snapshot-merge.ts'
+import { compareHeads, chainHashesBefore } from '../replica/forks/fork-detection.ts'
+import { isOverloaded, mayBeLost, recoverFromFork } from '../replica/forks/fork-recovery.ts'
 import type { LeafCorrection, Space } from '../replica/space.ts'
-import { positionsOf } from '../replica/origin-position-codec.ts'
+import { positionsOf } from '../replica/log/origin-position-codec.ts'
 import { addDigest, digestEncoded, leafOf, type Sum } from '../replica/merkle-tree.ts'
 import type {
   Head,
@@ -52,7 +52,7 @@ import type {
   SnapshotBlocks,
   SnapshotSums,
 } from '../wire/frame-types.ts'
-import type { StaleCells } from '../replica/stale-cells.ts'
+import type { StaleCells } from '../replica/snapshots/stale-cells.ts'
 import { BlockLister } from './block-lister.ts'
 import { subrangesPerRange } from './leaf-comparison.ts'
 import { replaceInSum, rootBytes, sameSum, decodeSum } from './merkle-digest-arithmetic.ts'

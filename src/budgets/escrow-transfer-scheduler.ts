@@ -20,7 +20,7 @@ import {
   type RebalancePlan,
 } from './escrow-transfer.ts'
 import type { ContentChange, Replica } from '../replica/replica.ts'
-import { localKey, prefixRange } from '../replica/row-keys.ts'
+import { localKey, prefixRange } from '../replica/rows/row-keys.ts'
 import type { Space } from '../replica/space.ts'
 import type { Input } from '../node/machine/input-output.ts'
 import type { Peer } from '../node/machine/links.ts'

@@ -12,7 +12,7 @@ import { none } from '../base/collections/short-lists.ts'
 import { rescue, takeBatch, unseenValues, type RescuedValue } from './record/deleted-space-writes.ts'
 import { nodeOf } from '../crdt/version-vector.ts'
 import type { Replica } from '../replica/replica.ts'
-import { entryKeyOf } from '../replica/row-keys.ts'
+import { entryKeyOf } from '../replica/rows/row-keys.ts'
 import type { Space } from '../replica/space.ts'
 import type { Input, Output } from '../node/machine/input-output.ts'
 

@@ -2,7 +2,7 @@
 import { expect, test } from 'vitest'
 import { MapRows, openReplica } from '../../test/support/replica/rows.test-kit.ts'
 import { openNode } from '../open/open.ts'
-import type { StoredEntry } from '../replica/entry.ts'
+import type { StoredEntry } from '../replica/entries/entry.ts'
 import type { Replica } from '../replica/replica.ts'
 import { listPrefixes } from '../service/operations/prefixes.ts'
 import { pathOf } from './cell-model-and-merge.ts'

@@ -10,7 +10,7 @@ import { connectEditor, until } from '../../test/support/service/yjs-clients.tes
 import { limits } from '../base/limits.ts'
 import { prng } from '../base/prng.ts'
 import { openNode } from '../open/open.ts'
-import { beginPurge } from '../replica/purge.ts'
+import { beginPurge } from '../replica/erasure/purge.ts'
 import type { Space } from '../replica/space.ts'
 import { TokenStore } from '../service/auth/tokens.ts'
 

@@ -24,7 +24,7 @@ export type { MachineEvent } from '../node/machine/input-output.ts'
 // The features declare the types of their operations.
 export type { features } from '../open/features.ts'
 export { auditHead } from '../replica/audit-log.ts'
-export type { StoredEntry } from '../replica/entry.ts'
+export type { StoredEntry } from '../replica/entries/entry.ts'
 export type { AppliedDelta } from '../replica/replica.ts'
 export type { Space } from '../replica/space.ts'
 export {

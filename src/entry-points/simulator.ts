@@ -27,7 +27,15 @@ export {
 export { Machine } from '../node/machine/machine.ts'
 export type { AppliedDelta, Committed, ContentChange, Replica } from '../replica/replica.ts'
 export { rangeOfScan } from '../node/machine/input-output.ts'
-export { entryKeyOf, metaKey, spaceRange, table, tableRange, tablesOfSpace, tablesToOpen } from '../replica/row-keys.ts'
+export {
+  entryKeyOf,
+  metaKey,
+  spaceRange,
+  table,
+  tableRange,
+  tablesOfSpace,
+  tablesToOpen,
+} from '../replica/rows/row-keys.ts'
 export type { Space } from '../replica/space.ts'
 export { decodePacket } from '../wire/codec.ts'
 export { compressedCode } from '../wire/compression.ts'

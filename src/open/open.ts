@@ -18,7 +18,7 @@ import {
   string,
   type Schema,
 } from '../base/schema.ts'
-import type { Retention } from '../replica/log-pruning.ts'
+import type { Retention } from '../replica/pruning/log-pruning.ts'
 import type { SkeinNode } from '../node/node.ts'
 import { openComposed } from './features.ts'
 import type { NetworkConfig } from '../node/config.ts'

@@ -4,8 +4,8 @@ import { encodeValue } from '../base/encoding/encode-value.ts'
 import { cellKey, type Entry } from '../crdt/change-set.ts'
 import { conditionsOf, satisfies, type Condition, type Where } from '../crdt/handles/where-filter.ts'
 import { record } from '../crdt/types/record.ts'
-import { CellPage } from '../replica/cell-page.ts'
-import { isChunkDirectory } from '../replica/entry.ts'
+import { CellPage } from '../replica/rows/cell-page.ts'
+import { isChunkDirectory } from '../replica/entries/entry.ts'
 import { fieldOf, isRecord } from './field-indexes.ts'
 
 export class RecordFilter {

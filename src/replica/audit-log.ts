@@ -18,7 +18,7 @@ import { Reader, Writer, tryDecodeValue } from '../base/encoding/msgpack.ts'
 import type { RowRange, RowReader } from '../base/row-interfaces.ts'
 import { isObject, type Value } from '../base/encoding/value.ts'
 import { sha256 } from '../crdt/type-helpers/sha256.ts'
-import { localKey, prefixRange } from './row-keys.ts'
+import { localKey, prefixRange } from './rows/row-keys.ts'
 import { digestOf } from '../base/encoding/value-digest.ts'
 
 /** An event that has not yet been appended to the chain. */

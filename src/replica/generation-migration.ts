@@ -12,7 +12,7 @@ import { maxNoteUpdates } from '../crdt/entry-notes.ts'
 import { nodeOf } from '../crdt/version-vector.ts'
 import type { Replica } from './replica.ts'
 import type { Space } from './space.ts'
-import type { StoredSibling } from './cell-page.ts'
+import type { StoredSibling } from './rows/cell-page.ts'
 import { declarationPrefix, isSystemKey, rescuedPrefix, versionsPrefix } from '../base/reserved-keys.ts'
 
 /**

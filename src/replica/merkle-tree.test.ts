@@ -5,7 +5,7 @@ import { cellKey } from '../crdt/change-set.ts'
 import type { Sibling } from '../crdt/cell-model-and-merge.ts'
 import { originId } from '../crdt/version-vector.ts'
 import { MapRows } from '../../test/support/replica/rows.test-kit.ts'
-import { spaceRange, table } from './row-keys.ts'
+import { spaceRange, table } from './rows/row-keys.ts'
 import { MerkleTree, digestSibling, leafCount, leafOf, writeSum } from './merkle-tree.ts'
 
 const sibling: Sibling = {

@@ -13,8 +13,8 @@ import type { RowReader, RowSink } from '../base/row-interfaces.ts'
 import type { Sibling, Stamp } from '../crdt/cell-model-and-merge.ts'
 import type { EncodedSibling } from '../crdt/encoded-sibling.ts'
 import { originToBytes } from '../crdt/version-vector.ts'
-import { assertIntact } from './assert-intact.ts'
-import { KeyWriter, Views, table } from './row-keys.ts'
+import { assertIntact } from './rows/assert-intact.ts'
+import { KeyWriter, Views, table } from './rows/row-keys.ts'
 
 export const leafCount = 65_536
 

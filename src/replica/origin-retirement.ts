@@ -9,7 +9,7 @@
 import { equalBytes } from '../base/encoding/bytes.ts'
 import { nodeOf, type OriginId } from '../crdt/version-vector.ts'
 import type { Replica, ReplicaConfig } from './replica.ts'
-import { localKey } from './row-keys.ts'
+import { localKey } from './rows/row-keys.ts'
 import type { Space } from './space.ts'
 
 export class Retirement {

@@ -5,11 +5,11 @@ import { decodeDelta, encodeDelta, chainHashWords, type CellWrite, type Delta } 
 import type { Dot, OriginId } from '../crdt/version-vector.ts'
 import { set } from '../crdt/types/set.ts'
 import { register } from '../crdt/types/register.ts'
-import { missingDeltas } from './missing-deltas.ts'
+import { missingDeltas } from './log/missing-deltas.ts'
 import type { ReceiveOutcome, Replica } from './replica.ts'
 import type { Space } from './space.ts'
 import { MapRows, bodyOf, commit, faults, openReplica } from '../../test/support/replica/rows.test-kit.ts'
-import { maxCausalBufferDeltas } from './causal-buffer.ts'
+import { maxCausalBufferDeltas } from './log/causal-buffer.ts'
 
 const nowMs = 1_800_000_000_000
 

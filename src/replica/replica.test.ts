@@ -22,7 +22,7 @@ import { typeOf } from '../crdt/types/all-types.ts'
 import { text } from '../crdt/types/text/text.ts'
 import { journalKey, journalType } from '../crdt/types/text/text-sidecars.ts'
 import type { NodeId } from '../wire/frame-types.ts'
-import { KeyWriter, entryKeyOf, spaceNumberOf, spaceRange, table, tableRange } from './row-keys.ts'
+import { KeyWriter, entryKeyOf, spaceNumberOf, spaceRange, table, tableRange } from './rows/row-keys.ts'
 import type { Replica } from './replica.ts'
 import type { Space } from './space.ts'
 import {

@@ -9,7 +9,7 @@ import { asList } from '../base/encoding/value.ts'
 import type { OriginId, ReadonlyVector } from '../crdt/version-vector.ts'
 import type { Deleter, NodeId, SpaceId } from '../wire/frame-types.ts'
 import { spaceIdOf } from '../wire/short-ids.ts'
-import type { SpaceIdentity } from './space-base.ts'
+import type { SpaceIdentity } from './rows/space-base.ts'
 
 /**
  * The name in the row of a space that was dropped from this node only. The row marks the space as deleted, so that its

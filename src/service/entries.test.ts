@@ -2,7 +2,7 @@
 import { expect, test, vi } from 'vitest'
 import { SiblingSummary } from '../crdt/sibling-summary.ts'
 import { set } from '../crdt/types/set.ts'
-import { OriginLog } from '../replica/origin-delta-log.ts'
+import { OriginLog } from '../replica/log/origin-delta-log.ts'
 import type { SpaceHandle } from '../node/api/space-handle.ts'
 import { TokenStore } from './auth/tokens.ts'
 import { Sessions } from './dedup/sessions.ts'

@@ -2,7 +2,7 @@ import { expect, test } from 'vitest'
 import { encodeValue } from '../base/encoding/encode-value.ts'
 import { encodeDelta, type Delta } from '../crdt/delta.ts'
 import { originId, type Dot, type OriginId, type Vector } from '../crdt/version-vector.ts'
-import { Ranks } from '../replica/origin-order.ts'
+import { Ranks } from '../replica/log/origin-order.ts'
 import { encodeCompactDelta, isCompactDelta, expandCompactDelta } from './compact-delta.ts'
 import { fc } from '../../test/support/fast-check.ts'
 

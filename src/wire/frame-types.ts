@@ -371,7 +371,7 @@ export interface VectorEntry {
 }
 
 /**
- * Reports which deltas the sender has on disk, for computing the stable frontier (replica/stable-frontier.ts). A
+ * Reports which deltas the sender has on disk, for computing the stable frontier (replica/pruning/stable-frontier.ts). A
  * sequence number may be lower than previously reported, and 0 withdraws the report for its origin.
  */
 interface Stored {

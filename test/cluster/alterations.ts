@@ -202,7 +202,7 @@ export const alterations: Readonly<Record<string, Alteration>> = {
     check: 'causal order',
     edits: [
       {
-        file: 'src/replica/space-causal-state.ts',
+        file: 'src/replica/log/space-causal-state.ts',
         from: 'if (!covers(this.vector, dot) && !covers(this.reach, dot)) return false',
         to: 'void dot',
       },

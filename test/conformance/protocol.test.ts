@@ -12,7 +12,7 @@ import { systemTypes } from '../../src/base/reserved-keys.ts'
 import { types } from '../../src/crdt/types/all-types.ts'
 import { decodePacket, frameCodecs, protocolVersion } from '../../src/wire/codec.ts'
 import { protocolVectors } from './protocol-vectors.ts'
-import { localRowKinds, table } from '../../src/replica/row-keys.ts'
+import { localRowKinds, table } from '../../src/replica/rows/row-keys.ts'
 import { formatVersion } from '../../src/store/format-version.ts'
 
 const docs = join(import.meta.dirname, '../../docs/internals')

@@ -21,7 +21,7 @@ import { framesOfKind } from '../support/wire/frames.test-kit.ts'
 import { Broken, hold, taken, type Target } from './target.ts'
 import { fc } from '../support/fast-check.ts'
 import { maxPeerQueueBytes } from '../../src/gossip/delta-send-queue.ts'
-import { maxCausalBufferDeltas } from '../../src/replica/causal-buffer.ts'
+import { maxCausalBufferDeltas } from '../../src/replica/log/causal-buffer.ts'
 import { BudgetRights } from '../../src/budgets/escrow-transfer-scheduler.ts'
 import { ConflictProtocol } from '../../src/conflicts/protocol.ts'
 

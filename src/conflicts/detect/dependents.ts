@@ -5,7 +5,7 @@
 import { conditionalWrites } from '../../crdt/based-on.ts'
 import { notesTypeId } from '../../crdt/crdt-type-interface.ts'
 import { isNoteOf } from '../../crdt/entry-notes.ts'
-import type { IndexDefinition, IndexTerm, Posting, SecondaryIndex } from '../../replica/secondary-index.ts'
+import type { IndexDefinition, IndexTerm, Posting, SecondaryIndex } from '../../replica/indexes/secondary-index.ts'
 import type { Space } from '../../replica/space.ts'
 import type { Subject } from '../record/subject.ts'
 import type { ConflictRows } from './conflict-rows.ts'

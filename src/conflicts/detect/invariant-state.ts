@@ -2,9 +2,14 @@
 import { limits } from '../../base/limits.ts'
 import type { Value } from '../../base/encoding/value.ts'
 import type { ChangeSet, Entry } from '../../crdt/change-set.ts'
-import { encodeIndexValue } from '../../replica/index-value-codec.ts'
-import { sumOfTerms, type IndexTerm, type SecondaryIndex, type TermsChange } from '../../replica/secondary-index.ts'
-import { indexedParts } from '../../replica/space-indexes.ts'
+import { encodeIndexValue } from '../../replica/indexes/index-value-codec.ts'
+import {
+  sumOfTerms,
+  type IndexTerm,
+  type SecondaryIndex,
+  type TermsChange,
+} from '../../replica/indexes/secondary-index.ts'
+import { indexedParts } from '../../replica/indexes/space-indexes.ts'
 import type { Space } from '../../replica/space.ts'
 import { isSystemKey } from '../../base/reserved-keys.ts'
 import type { IndexedState, IndexMember, StagedEntry } from '../rules/invariant-interface.ts'

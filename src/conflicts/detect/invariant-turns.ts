@@ -1,9 +1,9 @@
 /** The keys on which conditional writes of different entries take turns, so that together they break no invariant. */
 import type { ChangeSet } from '../../crdt/change-set.ts'
 import type { PlannedOperation, RuleKeys, RuleTurns } from '../../node/hooks.ts'
-import { SecondaryIndex, type IndexTerm } from '../../replica/secondary-index.ts'
+import { SecondaryIndex, type IndexTerm } from '../../replica/indexes/secondary-index.ts'
 import type { Space } from '../../replica/space.ts'
-import { holdersOf, termKey } from '../../replica/term-keys.ts'
+import { holdersOf, termKey } from '../../replica/indexes/term-keys.ts'
 import { watches } from '../rules/rule-interface.ts'
 import { StagedState, stagedEntries } from './invariant-state.ts'
 import { isReferenced, type ActiveInvariant } from './invariants.ts'

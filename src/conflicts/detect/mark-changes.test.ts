@@ -1,6 +1,6 @@
 import { expect, test, vi } from 'vitest'
 import { begin, fieldRule, set } from '../../../test/support/conflicts/conflicts.test-kit.ts'
-import { StoredEntry } from '../../replica/entry.ts'
+import { StoredEntry } from '../../replica/entries/entry.ts'
 
 const fields = Object.fromEntries(Array.from({ length: 1000 }, (_, at) => [`field ${at}`, at]))
 const withLargeRecord = { ...fieldRule, before: set('k', { ...fields, nested: { field: 0 } }) }

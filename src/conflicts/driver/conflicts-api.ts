@@ -37,7 +37,7 @@ import {
 } from '../../replica/audit-log.ts'
 import type { ConflictEvent } from '../record/conflict-events.ts'
 import type { Conflicts } from '../replica-conflict-manager.ts'
-import type { StoredEntry } from '../../replica/entry.ts'
+import type { StoredEntry } from '../../replica/entries/entry.ts'
 import type { Committed } from '../../replica/replica.ts'
 import type { Space } from '../../replica/space.ts'
 import type { HistoryItem } from '../../crdt/handles/access-interface.ts'

@@ -10,7 +10,7 @@ import { digestOf } from '../../base/encoding/value-digest.ts'
 import { encodeValue } from '../../base/encoding/encode-value.ts'
 import { tryDecodeValue } from '../../base/encoding/msgpack.ts'
 import { asList } from '../../base/encoding/value.ts'
-import { localKey } from '../../replica/row-keys.ts'
+import { localKey } from '../../replica/rows/row-keys.ts'
 import { NonRetryableError } from '../../egress/call-endpoint.ts'
 
 const dayMs = 86_400_000

@@ -6,7 +6,7 @@ import type { Choice } from './choice.ts'
 import { Audit, AuditVerifier, auditHead, auditLines, auditPages, findChainBreak } from '../../replica/audit-log.ts'
 import type { AuditLine, AuditReport } from '../../replica/audit-log.ts'
 import { History, type Site } from '../../../test/support/conflicts/conflicts.test-kit.ts'
-import { localKey } from '../../replica/row-keys.ts'
+import { localKey } from '../../replica/rows/row-keys.ts'
 import type { MapRows } from '../../../test/support/replica/rows.test-kit.ts'
 
 function lines(site: Site): AuditLine[] {

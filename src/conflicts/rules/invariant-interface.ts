@@ -17,7 +17,7 @@ import { valueOfPath, isField } from '../../crdt/type-helpers/cell-helpers.ts'
 import { record } from '../../crdt/types/record.ts'
 import { register } from '../../crdt/types/register.ts'
 import { set } from '../../crdt/types/set.ts'
-import type { IndexDefinition, IndexTerm, TermsChange } from '../../replica/secondary-index.ts'
+import type { IndexDefinition, IndexTerm, TermsChange } from '../../replica/indexes/secondary-index.ts'
 import type { LiveCell } from './delta-edits.ts'
 import { cite, type CitedValue } from './finding.ts'
 

@@ -12,7 +12,7 @@ import {
 import { limits } from '../../base/limits.ts'
 import { requireOperation, requireType, typeOf } from '../../crdt/types/all-types.ts'
 import { winsKey } from '../../crdt/wins.ts'
-import { beginPurge } from '../../replica/purge.ts'
+import { beginPurge } from '../../replica/erasure/purge.ts'
 import { choiceFor } from '../resolve/bulk-choice.ts'
 
 type Step = readonly [key: string, type: string, operation: string, args: Record<string, unknown>]

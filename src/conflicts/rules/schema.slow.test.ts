@@ -6,7 +6,7 @@ import type { Fields } from '../../base/encoding/value.ts'
 import { prng } from '../../base/prng.ts'
 import { log } from '../../crdt/types/log.ts'
 import { record } from '../../crdt/types/record.ts'
-import { table } from '../../replica/row-keys.ts'
+import { table } from '../../replica/rows/row-keys.ts'
 import { JsonSchema } from './json-schema-subset.ts'
 
 const message = { type: 'object', dependentRequired: { done: ['receipt'] }, properties: { done: { type: 'boolean' } } }

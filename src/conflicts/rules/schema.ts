@@ -13,7 +13,7 @@ import { isElementwise, issueText, newIssues, schemaViolation } from '../../crdt
 import { typeOf } from '../../crdt/types/all-types.ts'
 import { readField, record } from '../../crdt/types/record.ts'
 import { fieldNamesOf } from '../../crdt/type-helpers/cell-helpers.ts'
-import { anyCell } from '../../replica/space-indexes.ts'
+import { anyCell } from '../../replica/indexes/space-indexes.ts'
 import { defineRule } from './rule-interface.ts'
 import { JsonSchema, type Issue } from './json-schema-subset.ts'
 import { liveValues } from './entry-state.ts'

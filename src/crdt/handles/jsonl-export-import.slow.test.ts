@@ -3,7 +3,7 @@ import { connect } from '../../../packages/client/connect-from-node.ts'
 import { serveNode } from '../../../test/support/service/http/server.test-kit.ts'
 import type { SkeinNode } from '../../node/node.ts'
 import { openNode } from '../../open/open.ts'
-import { table } from '../../replica/row-keys.ts'
+import { table } from '../../replica/rows/row-keys.ts'
 import { exportLines, importLines } from './jsonl-export-import.ts'
 
 test.each([

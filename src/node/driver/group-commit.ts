@@ -8,7 +8,7 @@
  */
 import { SkeinError } from '../../base/errors.ts'
 import type { Durability } from '../../base/row-interfaces.ts'
-import type { RedoBuffer } from '../../replica/redo-buffer.ts'
+import type { RedoBuffer } from '../../replica/rows/redo-buffer.ts'
 import type { Replica } from '../../replica/replica.ts'
 import type { Batch, BatchOperation, Store } from '../../store/store-interface.ts'
 

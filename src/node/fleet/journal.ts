@@ -15,7 +15,7 @@ import { encodeValue } from '../../base/encoding/encode-value.ts'
 import { tryDecodeValue } from '../../base/encoding/msgpack.ts'
 import type { Row, RowRange } from '../../base/row-interfaces.ts'
 import { asList, type Value } from '../../base/encoding/value.ts'
-import { localKey, prefixRange } from '../../replica/row-keys.ts'
+import { localKey, prefixRange } from '../../replica/rows/row-keys.ts'
 import type { Space } from '../../replica/space.ts'
 import { IntervalSeries, windowMs } from './time-series.ts'
 

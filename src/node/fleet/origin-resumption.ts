@@ -17,7 +17,7 @@
 import { randomUUID } from 'node:crypto'
 import { setTimeout as sleep } from 'node:timers/promises'
 import { asFields, tryParseJson, asString } from '../../base/encoding/value.ts'
-import { localKey } from '../../replica/row-keys.ts'
+import { localKey } from '../../replica/rows/row-keys.ts'
 import { nodeOf } from '../../crdt/version-vector.ts'
 import type { Input } from '../machine/input-output.ts'
 import type { Replica } from '../../replica/replica.ts'

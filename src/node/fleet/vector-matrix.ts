@@ -1,6 +1,6 @@
 /** Compares the version vectors of a space's replicas: who lacks how many deltas, and of which origins. */
 import type { OriginId } from '../../crdt/version-vector.ts'
-import type { StoredVector } from '../../replica/durable-vectors.ts'
+import type { StoredVector } from '../../replica/pruning/durable-vectors.ts'
 
 interface OriginColumn {
   readonly origin: OriginId

@@ -2,7 +2,7 @@ import { expect, test, vi } from 'vitest'
 import { Fleet, type Member } from '../../../test/support/anti-entropy/fleet.test-kit.ts'
 import { requireOperation } from '../../crdt/types/all-types.ts'
 import { log } from '../../crdt/types/log.ts'
-import { spaceRange, table } from '../../replica/row-keys.ts'
+import { spaceRange, table } from '../../replica/rows/row-keys.ts'
 import { Expiry } from './expiry.ts'
 
 test('[AE21] expiry leaves a large entry alone until a snapshot is merged into it', () => {

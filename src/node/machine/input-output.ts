@@ -7,8 +7,8 @@ import type { Row, RowRange, RowReader } from '../../base/row-interfaces.ts'
 import type { Dot } from '../../crdt/version-vector.ts'
 import type { Member } from '../../gossip/member-table.ts'
 import type { PresenceInput, PresenceOutput } from '../../gossip/presence.ts'
-import { spaceRange, table } from '../../replica/row-keys.ts'
-import type { Blocker } from '../../replica/stable-frontier.ts'
+import { spaceRange, table } from '../../replica/rows/row-keys.ts'
+import type { Blocker } from '../../replica/pruning/stable-frontier.ts'
 import type { ReplicaChange, ReplicaConfig } from '../../replica/replica.ts'
 import type {
   ChannelFrame,

@@ -1,6 +1,6 @@
 import { expect, test, vi } from 'vitest'
 import { compareBytes } from '../../base/encoding/bytes.ts'
-import { KeyWriter, table } from '../../replica/row-keys.ts'
+import { KeyWriter, table } from '../../replica/rows/row-keys.ts'
 import { rangeOfScan } from './input-output.ts'
 import { limits } from '../../base/limits.ts'
 import { prng } from '../../base/prng.ts'

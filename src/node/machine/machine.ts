@@ -18,7 +18,7 @@ import { Presence, type Present, type PresenceInput } from '../../gossip/presenc
 import type { Membership } from '../../gossip/swim.ts'
 import { Replica, type ReplicaChange } from '../../replica/replica.ts'
 import type { Space } from '../../replica/space.ts'
-import type { Blocker } from '../../replica/stable-frontier.ts'
+import type { Blocker } from '../../replica/pruning/stable-frontier.ts'
 import { decodePacket } from '../../wire/codec.ts'
 import type { Fragment, Frame, NodeId, SpaceChanges, Spaces } from '../../wire/frame-types.ts'
 import { DeltaGossip } from './delta-gossip.ts'

@@ -5,7 +5,7 @@ import type { Membership } from '../../gossip/swim.ts'
 import { isLeaf, type Member } from '../../gossip/member-table.ts'
 import type { NeighbourRings } from '../../gossip/neighbour-rings.ts'
 import type { Space } from '../../replica/space.ts'
-import type { StableFrontier } from '../../replica/stable-frontier.ts'
+import type { StableFrontier } from '../../replica/pruning/stable-frontier.ts'
 import type { NodeId, SpaceId } from '../../wire/frame-types.ts'
 import type { Peer } from './links.ts'
 

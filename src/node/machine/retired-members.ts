@@ -8,7 +8,7 @@
  */
 import type { RowReader } from '../../base/row-interfaces.ts'
 import { maxAheadMs } from '../../crdt/hybrid-clock.ts'
-import { localKey } from '../../replica/row-keys.ts'
+import { localKey } from '../../replica/rows/row-keys.ts'
 import { decodePacket, encodePacket } from '../../wire/codec.ts'
 import type { MemberStanding, NodeId } from '../../wire/frame-types.ts'
 import { wireLimits } from '../../base/wire-limits.ts'

@@ -1,6 +1,6 @@
 /** Carries out the outputs of anti-entropy: its frames go to the links, and its reports to the stable frontier. */
 import type { AntiEntropyReport, SyncOutput } from '../../anti-entropy/outputs-and-limits.ts'
-import type { StableFrontier } from '../../replica/stable-frontier.ts'
+import type { StableFrontier } from '../../replica/pruning/stable-frontier.ts'
 import type { Frame, SyncDigest } from '../../wire/frame-types.ts'
 import type { DeltaSender } from './delta-sender.ts'
 import type { Output } from './input-output.ts'

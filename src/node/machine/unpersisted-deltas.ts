@@ -7,7 +7,7 @@
  * durability always is. Writes to claims and budgets always wait for a sync, because other nodes act on them.
  */
 import { sendsAfterDurable } from '../../crdt/types/all-types.ts'
-import type { RedoBuffer } from '../../replica/redo-buffer.ts'
+import type { RedoBuffer } from '../../replica/rows/redo-buffer.ts'
 import type { AppliedDelta } from '../../replica/replica.ts'
 
 interface UnpersistedDelta {

@@ -1,6 +1,6 @@
 /** The rows that record which node a store belongs to, and whether it was restored from a backup. */
 import { binaryString, fromBinaryString } from '../../base/encoding/bytes.ts'
-import { localKey, metaKey } from '../../replica/row-keys.ts'
+import { localKey, metaKey } from '../../replica/rows/row-keys.ts'
 import type { Store } from '../../store/store-interface.ts'
 
 export const nodeKey: Uint8Array = metaKey('node')

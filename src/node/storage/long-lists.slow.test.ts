@@ -9,7 +9,7 @@ import { bodyOf } from '../../../test/support/replica/rows.test-kit.ts'
 import { prng } from '../../base/prng.ts'
 import { list } from '../../crdt/types/list.ts'
 import { openNode } from '../../open/open.ts'
-import { table } from '../../replica/row-keys.ts'
+import { table } from '../../replica/rows/row-keys.ts'
 
 const load = list.load?.bind(list) as NonNullable<typeof list.load>
 const numbers = (from: number, count: number): number[] => Array.from({ length: count }, (_, at) => from + at)

@@ -6,7 +6,12 @@
 import { firstIndex } from '../../base/collections/binary-search.ts'
 import { binaryString, fromBinaryString, utf8Binary } from '../../base/encoding/bytes.ts'
 import type { RowScanner, ScanRange } from '../../base/row-interfaces.ts'
-import { postedKeyOf, type PostingChange, type SortedIndex, type SortRange } from '../../replica/sorted-index.ts'
+import {
+  postedKeyOf,
+  type PostingChange,
+  type SortedIndex,
+  type SortRange,
+} from '../../replica/indexes/sorted-index.ts'
 
 export interface SortedPosting {
   /** The sort key, followed by the entry's key, as a binary string. */

@@ -1,6 +1,6 @@
 /** Background work after a node has opened. */
 import { SkeinError } from '../../base/errors.ts'
-import { spaceNumberOf, table, tableRange } from '../../replica/row-keys.ts'
+import { spaceNumberOf, table, tableRange } from '../../replica/rows/row-keys.ts'
 import type { NodeCore } from '../driver/node-core-interface.ts'
 
 /**

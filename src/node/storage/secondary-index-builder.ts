@@ -1,4 +1,4 @@
-/** Runs the range scans for the secondary indexes of a space in the background; see `replica/space-indexes.ts`. */
+/** Runs the range scans for the secondary indexes of a space in the background; see `replica/indexes/space-indexes.ts`. */
 import { retryWhileBusy } from '../../base/async/timers.ts'
 import type { RowScanner } from '../../base/row-interfaces.ts'
 import { SkeinError } from '../../base/errors.ts'

@@ -8,7 +8,7 @@
 import { setImmediate as nextTurn } from 'node:timers/promises'
 import { SkeinError } from '../../base/errors.ts'
 import type { RowRange } from '../../base/row-interfaces.ts'
-import { spaceRange, tablesOfSpace } from '../../replica/row-keys.ts'
+import { spaceRange, tablesOfSpace } from '../../replica/rows/row-keys.ts'
 import type { Space } from '../../replica/space.ts'
 import type { NodeCore } from '../driver/node-core-interface.ts'
 

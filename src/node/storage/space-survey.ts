@@ -5,7 +5,7 @@
 import { SkeinError } from '../../base/errors.ts'
 import type { Row, RowScanner } from '../../base/row-interfaces.ts'
 import type { Space } from '../../replica/space.ts'
-import { entryKeyOf, spaceNumberOf, spaceRange, table, tableRange } from '../../replica/row-keys.ts'
+import { entryKeyOf, spaceNumberOf, spaceRange, table, tableRange } from '../../replica/rows/row-keys.ts'
 
 /** With fewer spaces, the empty scans cost less than reading rows at startup. Untuned. */
 const minSpacesToSurvey = 100

@@ -3,7 +3,7 @@ import { utf8 } from '../../base/encoding/bytes.ts'
 import { rootPath } from '../../crdt/cell-model-and-merge.ts'
 import { encodeDelta } from '../../crdt/delta.ts'
 import type { OriginId } from '../../crdt/version-vector.ts'
-import type { Segment } from '../../replica/origin-delta-log.ts'
+import type { Segment } from '../../replica/log/origin-delta-log.ts'
 import { LogKeys, LogMergeReader, keyPrefilter } from './log-replay.ts'
 import { fc } from '../../../test/support/fast-check.ts'
 

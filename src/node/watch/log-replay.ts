@@ -3,7 +3,7 @@
  * Each log is already in that order, so only one delta per log is in memory, however long the range.
  */
 import { binaryString, utf8 } from '../../base/encoding/bytes.ts'
-import type { OriginLog, Segment } from '../../replica/origin-delta-log.ts'
+import type { OriginLog, Segment } from '../../replica/log/origin-delta-log.ts'
 import { decodeDelta } from '../../crdt/delta.ts'
 
 /**

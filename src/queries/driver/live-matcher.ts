@@ -5,7 +5,7 @@
 import { SkeinError } from '../../base/errors.ts'
 import { limits } from '../../base/limits.ts'
 import type { Delta } from '../../crdt/delta.ts'
-import type { StoredEntry } from '../../replica/entry.ts'
+import type { StoredEntry } from '../../replica/entries/entry.ts'
 import { fieldOf, isRecord } from '../field-indexes.ts'
 import type { Space } from '../../replica/space.ts'
 import type { NodeCore } from '../../node/driver/node-core-interface.ts'

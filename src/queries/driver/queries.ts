@@ -23,7 +23,7 @@ import {
 import { conditionsOf, equalitiesOf } from '../../crdt/handles/where-filter.ts'
 import { requireOperation } from '../../crdt/types/all-types.ts'
 import { cellsOfField, readField, record } from '../../crdt/types/record.ts'
-import type { StoredEntry } from '../../replica/entry.ts'
+import type { StoredEntry } from '../../replica/entries/entry.ts'
 import {
   declaredIndexes,
   indexesKey,
@@ -33,7 +33,7 @@ import {
   type FieldIndex,
   type FieldIndexDefinition,
 } from '../field-indexes.ts'
-import type { SortedIndex } from '../../replica/sorted-index.ts'
+import type { SortedIndex } from '../../replica/indexes/sorted-index.ts'
 import type { Space } from '../../replica/space.ts'
 import type { EntryScans, ViewOptions } from '../../node/storage/entry-scans.ts'
 import {
@@ -47,7 +47,7 @@ import { entryVersion } from '../../node/api/untyped-entry-read.ts'
 import type { NodeCore } from '../../node/driver/node-core-interface.ts'
 import { MissingFields, RecordFilter } from '../record-filter.ts'
 import { planIndex, type IndexPlan } from './query-plan.ts'
-import { chunkBytes } from '../../replica/entry-chunks.ts'
+import { chunkBytes } from '../../replica/entries/entry-chunks.ts'
 import type { RecordSchemas } from './record-schemas.ts'
 
 interface QueriesHost extends Pick<

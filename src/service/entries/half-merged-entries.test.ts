@@ -5,8 +5,8 @@ import { serveNode } from '../../../test/support/service/http/server.test-kit.ts
 import { encodeSnapshot } from '../../crdt/canonical-snapshot.ts'
 import { log } from '../../crdt/types/log.ts'
 import type { SkeinNode } from '../../node/node.ts'
-import { headOf, positionsOf } from '../../replica/origin-position-codec.ts'
-import { LeafRanges, SnapshotStaging } from '../../replica/snapshot-merge.ts'
+import { headOf, positionsOf } from '../../replica/log/origin-position-codec.ts'
+import { LeafRanges, SnapshotStaging } from '../../replica/snapshots/snapshot-merge.ts'
 import type { Space } from '../../replica/space.ts'
 
 const items = 3000

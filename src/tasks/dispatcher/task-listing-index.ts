@@ -1,5 +1,5 @@
 /**
- * Defines the sorted index of a space's tasks (see `src/replica/sorted-index.ts`). It lists each task by its phase, by
+ * Defines the sorted index of a space's tasks (see `src/replica/indexes/sorted-index.ts`). It lists each task by its phase, by
  * the time of its latest change and, while a starting node must load it, as unfinished.
  */
 import { taskPrefix } from '../../base/reserved-keys.ts'

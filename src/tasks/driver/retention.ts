@@ -1,7 +1,7 @@
 /** Deletes finished tasks after their retention period. */
 import { timeToMs } from '../../crdt/hybrid-clock.ts'
 import { record } from '../../crdt/types/record.ts'
-import type { StoredEntry } from '../../replica/entry.ts'
+import type { StoredEntry } from '../../replica/entries/entry.ts'
 import { readTask } from '../task-transitions.ts'
 import { phaseOf } from '../task-state.ts'
 import type { Task } from '../task-record.ts'

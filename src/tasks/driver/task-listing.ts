@@ -2,8 +2,8 @@
 import { taskPrefix } from '../../base/reserved-keys.ts'
 import { utf8Binary } from '../../base/encoding/bytes.ts'
 import { limits } from '../../base/limits.ts'
-import type { StoredEntry } from '../../replica/entry.ts'
-import type { SortedIndex } from '../../replica/sorted-index.ts'
+import type { StoredEntry } from '../../replica/entries/entry.ts'
+import type { SortedIndex } from '../../replica/indexes/sorted-index.ts'
 import type { Space } from '../../replica/space.ts'
 import {
   sortKeyOfChange,

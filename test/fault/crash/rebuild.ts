@@ -14,7 +14,7 @@ import type { OriginId } from '../../../src/crdt/version-vector.ts'
 import { encodeSnapshot, State } from '../../support/crdt/state.test-model.ts'
 import { Findings, type Finding } from './findings.ts'
 
-/** The key layout of src/replica/row-keys.ts, deliberately duplicated. */
+/** The key layout of src/replica/rows/row-keys.ts, deliberately duplicated. */
 const tables = {
   meta: 1,
   origin: 2,

@@ -18,14 +18,14 @@ export const antiEntropyFaults: readonly Fault[] = [
   },
   {
     name: 'sim anti-entropy: a request for pruned deltas is not reported as below the log',
-    file: 'src/replica/missing-deltas.ts',
+    file: 'src/replica/log/missing-deltas.ts',
     find: 'if (localSeq === undefined) return { runs: [], sizeBytes: 0, more: false, below: true }',
     replace: 'if (localSeq === undefined) continue',
     sim: { seeds: 300 },
   },
   {
     name: 'sim anti-entropy: the context digest is not recomputed',
-    file: 'src/replica/origin-delta-log.ts',
+    file: 'src/replica/log/origin-delta-log.ts',
     find: 'if (this.#digestSeq !== this.seq) {',
     replace: 'if (this.#digestSeq === 0) {',
     sim: { seeds: 300 },
@@ -74,7 +74,7 @@ export const antiEntropyFaults: readonly Fault[] = [
   },
   {
     name: 'anti-entropy: a restart forgets which cells a snapshot omits',
-    file: 'src/replica/snapshot-merge.ts',
+    file: 'src/replica/snapshots/snapshot-merge.ts',
     find: '    this.#commit.stale?.write(row)\n',
     replace: '',
     tests: ['src/anti-entropy/block-lister'],

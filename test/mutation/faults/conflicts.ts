@@ -261,7 +261,7 @@ export const conflictFaults: readonly Fault[] = [
   },
   {
     name: 'conflicts: the first unseen delta is skipped',
-    file: 'src/replica/context-anchors.ts',
+    file: 'src/replica/log/context-anchors.ts',
     find: 'const from = (this.get(origin) ?? 0) + 1',
     replace: 'const from = (this.get(origin) ?? 0) + 2',
     tests,
@@ -296,7 +296,7 @@ export const conflictFaults: readonly Fault[] = [
   },
   {
     name: 'queries: an update leaves the old posting',
-    file: 'src/replica/sorted-index.ts',
+    file: 'src/replica/indexes/sorted-index.ts',
     find: 'else sink.del(rowKey)',
     replace: '',
     tests: ['src/queries/driver'],
@@ -310,7 +310,7 @@ export const conflictFaults: readonly Fault[] = [
   },
   {
     name: 'queries: a running query sees a later write',
-    file: 'src/replica/space-indexes.ts',
+    file: 'src/replica/indexes/space-indexes.ts',
     find: 'snapshot.preserve(entry)',
     replace: 'void snapshot',
     tests: ['src/queries/driver/queries.test'],
@@ -324,14 +324,14 @@ export const conflictFaults: readonly Fault[] = [
   },
   {
     name: 'invariants: writes that bypassed the indexes go unnoticed',
-    file: 'src/replica/space-indexes.ts',
+    file: 'src/replica/indexes/space-indexes.ts',
     find: 'equalBytes(root, this.#root())',
     replace: 'root.length > 0',
-    tests: ['src/replica/secondary-index'],
+    tests: ['src/replica/indexes/secondary-index'],
   },
   {
     name: 'invariants: queued checks are lost in a crash',
-    file: 'src/replica/space-indexes.ts',
+    file: 'src/replica/indexes/space-indexes.ts',
     find: 'this.#observer?.hasBacklog === true',
     replace: 'false',
     tests: ['src/conflicts/invariants'],

@@ -11,14 +11,14 @@ export const nodeFaults: readonly Fault[] = [
   },
   {
     name: 'sim node: catch-up sends deltas before they are stored',
-    file: 'src/replica/missing-deltas.ts',
+    file: 'src/replica/log/missing-deltas.ts',
     find: 'if (peerSeq + 1 >= (space.history.unpersistedFrom.get(log.origin) ?? Infinity)) continue\n    const localSeq = log.localSeqOf(peerSeq + 1)',
     replace: 'const localSeq = log.localSeqOf(peerSeq + 1)',
     sim: { seeds: 300 },
   },
   {
     name: 'sim node: peers can pull deltas before they are stored',
-    file: 'src/replica/space-causal-state.ts',
+    file: 'src/replica/log/space-causal-state.ts',
     find: '    if (seq >= (this.unpersistedFrom.get(origin) ?? Infinity)) return undefined\n',
     replace: '',
     sim: { seeds: 300 },
@@ -32,7 +32,7 @@ export const nodeFaults: readonly Fault[] = [
   },
   {
     name: 'listing: entries that changed after it began show their current value',
-    file: 'src/replica/read-snapshot.ts',
+    file: 'src/replica/entries/read-snapshot.ts',
     find: 'entry.version < this.#version',
     replace: 'entry.version > 0',
     tests: ['src/node/api/listing'],

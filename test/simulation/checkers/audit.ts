@@ -7,7 +7,7 @@ import type { Path, Siblings, TypeId } from '../../../src/crdt/cell-model-and-me
 import { covers, type Dot } from '../../../src/crdt/version-vector.ts'
 import { encodeSnapshot } from '../../../src/crdt/canonical-snapshot.ts'
 import { Replica } from '../../../src/replica/replica.ts'
-import { entryKeyOf, spaceRange, table, tableRange, tablesToOpen } from '../../../src/replica/row-keys.ts'
+import { entryKeyOf, spaceRange, table, tableRange, tablesToOpen } from '../../../src/replica/rows/row-keys.ts'
 import type { Space } from '../../../src/replica/space.ts'
 import { digestSibling, leafOf, readSum } from '../../../src/replica/merkle-tree.ts'
 import type { SimDisk } from '../../../packages/testing/sim/disk.ts'

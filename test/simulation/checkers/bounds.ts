@@ -1,7 +1,7 @@
 /** Buffered deltas and rows stay below their limits, and no delta waits forever. */
 import { limits } from '../../../src/base/limits.ts'
 import type { Checker, CheckerContext } from '../../../packages/testing/sim/checker-interface.ts'
-import { maxCausalBufferDeltas } from '../../../src/replica/causal-buffer.ts'
+import { maxCausalBufferDeltas } from '../../../src/replica/log/causal-buffer.ts'
 
 export function bounds(context: CheckerContext): Checker {
   return {

@@ -1,7 +1,7 @@
 /** Connects every simulated node to the oracle for conflicts, which states what is checked. */
 import { SkeinError } from '../../../src/base/errors.ts'
 import type { Conflict } from '../../../src/conflicts/resolve/evidence.ts'
-import { entryKeyOf, spaceRange, table } from '../../../src/replica/row-keys.ts'
+import { entryKeyOf, spaceRange, table } from '../../../src/replica/rows/row-keys.ts'
 import type { Space } from '../../../src/replica/space.ts'
 import type { Checker, CheckerContext } from '../../../packages/testing/sim/checker-interface.ts'
 import type { Host, NodeRun } from '../../../packages/testing/sim/node-driver.ts'

@@ -17,7 +17,7 @@ import type { ProposalInput, TriageChange } from '../../../src/conflicts/record/
 import { declareRules, type RuleDeclaration, type RuleSetOptions } from '../../../src/conflicts/rule-set.ts'
 import type { SpaceConflicts } from '../../../src/conflicts/space-conflicts.ts'
 import { recordIdOf } from '../../../src/conflicts/system-keys.ts'
-import { LeafRanges, SnapshotStaging } from '../../../src/replica/snapshot-merge.ts'
+import { LeafRanges, SnapshotStaging } from '../../../src/replica/snapshots/snapshot-merge.ts'
 import { encodeSnapshot } from '../../../src/crdt/canonical-snapshot.ts'
 import {
   Conflicts,
@@ -34,12 +34,12 @@ import type { JobOutcome } from '../../../src/conflicts/record/job-status.ts'
 import { beginAttempt, endAttempt } from '../../../src/tasks/task-transitions.ts'
 import { phaseOf } from '../../../src/tasks/task-state.ts'
 import { parseTask, type AttemptEnd } from '../../../src/tasks/task-record.ts'
-import { entryKeyOf, spaceRange, table } from '../../../src/replica/row-keys.ts'
+import { entryKeyOf, spaceRange, table } from '../../../src/replica/rows/row-keys.ts'
 import type { Replica } from '../../../src/replica/replica.ts'
 import { buildIndexes } from '../../../packages/testing/sim/node-driver.ts'
 import { MapRows, cellsOf, commit, openReplica } from '../replica/rows.test-kit.ts'
 import type { Space } from '../../../src/replica/space.ts'
-import { headOf, positionsOf } from '../../../src/replica/origin-position-codec.ts'
+import { headOf, positionsOf } from '../../../src/replica/log/origin-position-codec.ts'
 
 export const startMs = 1_800_000_000_000
 

@@ -11,7 +11,7 @@ import { SiblingSummary } from '../../../src/crdt/sibling-summary.ts'
 import { covers } from '../../../src/crdt/version-vector.ts'
 import { encodeSnapshot } from '../../../src/crdt/canonical-snapshot.ts'
 import { Replica, type ReplicaConfig } from '../../../src/replica/replica.ts'
-import { entryKeyOf, spaceRange, table, tableRange, tablesToOpen } from '../../../src/replica/row-keys.ts'
+import { entryKeyOf, spaceRange, table, tableRange, tablesToOpen } from '../../../src/replica/rows/row-keys.ts'
 import type { Space } from '../../../src/replica/space.ts'
 import { digestSibling, leafOf, readSum } from '../../../src/replica/merkle-tree.ts'
 

@@ -11,7 +11,7 @@ import { encodeValue } from '../../../base/encoding/encode-value.ts'
 import { decodeValue } from '../../../base/encoding/msgpack.ts'
 import { asList } from '../../../base/encoding/value.ts'
 import { arbitersOf, recordArbiter } from '../../exclusive/arbiter-record.ts'
-import { localKey } from '../../../replica/row-keys.ts'
+import { localKey } from '../../../replica/rows/row-keys.ts'
 import type { Space } from '../../../replica/space.ts'
 import { TaskLocks } from '../../exclusive/locks.ts'
 import {

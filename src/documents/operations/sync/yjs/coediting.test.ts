@@ -14,7 +14,7 @@ import {
 import type { Conflict } from '../../../../conflicts/resolve/evidence.ts'
 import { defineSpace } from '../../../../open/define-space.ts'
 import { openNode } from '../../../../open/open.ts'
-import { beginPurge } from '../../../../replica/purge.ts'
+import { beginPurge } from '../../../../replica/erasure/purge.ts'
 import type { Space } from '../../../../replica/space.ts'
 import { TokenStore } from '../../../../service/auth/tokens.ts'
 import { createHttp } from '../../../../service/http/create-http-api.ts'

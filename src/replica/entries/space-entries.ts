@@ -1,0 +1,310 @@
+/**
+ * The entries of a space. Loads entries on demand, holds the cached ones, and tracks which keys may have rows on disk.
+ */
+import { compareUtf8 } from '../../base/encoding/bytes.ts'
+import { encodeValue } from '../../base/encoding/encode-value.ts'
+import { tryDecodeValue } from '../../base/encoding/msgpack.ts'
+import type { RowReader, RowSink } from '../../base/row-interfaces.ts'
+import type { OriginId } from '../../crdt/version-vector.ts'
+import { DroppedBranches } from './dropped-branches.ts'
+import type { EntryCache } from './entry-cache.ts'
+import { StoredEntry, type EntryOwner } from './entry.ts'
+import { EntryTable } from './entry-hash-table.ts'
+import { BloomFilter } from './bloom-filter.ts'
+import type { InternTable } from '../rows/intern-table.ts'
+import { localKey } from '../rows/row-keys.ts'
+import type { SpaceBase } from '../rows/space-base.ts'
+import { isSystemKey, winsPrefix } from '../../base/reserved-keys.ts'
+import { keyHash, type MerkleTree } from '../merkle-tree.ts'
+
+export class Entries implements EntryOwner {
+  readonly number: number
+  readonly rows: RowReader
+  readonly origins: InternTable<OriginId>
+  readonly agents: InternTable<string>
+  readonly documentBytes: number | undefined
+  /** The number of entries that have a live cell, whether they are in memory or only on disk. */
+  count = 0
+  /** Increases whenever an entry changes. */
+  changes = 0
+  /** The open snapshots. Each must be shown an entry before a cell of it changes, and before it counts as stored. */
+  snapshots: readonly { preserve(entry: StoredEntry): void }[] = []
+  readonly initials: KeyInitials = new KeyInitials()
+  readonly droppedBranches: DroppedBranches
+  readonly #cache: EntryCache
+  readonly #tree: MerkleTree
+  #table = new EntryTable()
+  /** The most recently requested entry, which is usually requested again. */
+  #latest: StoredEntry | undefined = undefined
+  /**
+   * A Bloom filter of the keys that have rows on disk. It starts empty when the space is loaded, so it may lack older
+   * keys. A negative answer is therefore trusted only in two cases:
+   *
+   * - The key's Merkle leaf was empty when the space was loaded.
+   * - The key is a system key other than that of wins, and `markSystemKeysComplete` has been called.
+   */
+  readonly #keys = new BloomFilter()
+  #knowsSystem = false
+  /** How many of `count` are entries of wins, and how many its row says. */
+  readonly #wins = { count: 0, stored: 0 }
+  /** The number of pins on each pinned key. */
+  readonly #pins = new Map<string, number>()
+  #dirty: StoredEntry[] = []
+  #inFlight: readonly StoredEntry[] = []
+
+  constructor(
+    { number, rows, origins, agents }: SpaceBase,
+    cache: EntryCache,
+    tree: MerkleTree,
+    documentBytes?: number,
+  ) {
+    this.number = number
+    this.rows = rows
+    this.origins = origins
+    this.agents = agents
+    this.documentBytes = documentBytes
+    this.droppedBranches = new DroppedBranches(this)
+    this.#cache = cache
+    this.#tree = tree
+  }
+
+  /** The number of entries that is reported. It omits the wins, which outlast deleted entries. */
+  get reportedCount(): number {
+    return Math.max(0, this.count - this.#wins.count)
+  }
+
+  /** Restores the counts of a stored space. That of the wins has its own row, because Skein 0.6 counts them as entries. */
+  loadCounts(count: number): void {
+    const row = this.rows.get(this.#winsRowKey)
+    this.count = count
+    this.#wins.count = this.#wins.stored = Number(row && tryDecodeValue(row)) || 0
+  }
+
+  get #winsRowKey(): Uint8Array {
+    return localKey(`wins/${this.number}`)
+  }
+
+  get(key: string): StoredEntry {
+    let entry = this.#latest
+    if (entry?.key !== key) {
+      const hash = keyHash(key)
+      entry = this.#table.get(key, hash)
+      if (entry === undefined) {
+        entry = new StoredEntry(this, key, hash)
+        if (this.#mayHaveRow(key, hash)) entry.read()
+        this.#table.add(entry)
+        this.#cache.add(entry, this.#pins.has(key))
+        return (this.#latest = entry)
+      }
+      this.#latest = entry
+    }
+    entry.used = true
+    return entry
+  }
+
+  /**
+   * Keeps an entry under the cache's budget for open documents until the returned function is called. The entry need
+   * not exist. Pins are counted, and releasing one twice has no further effect.
+   */
+  pin(key: string): () => void {
+    let isHeld = true
+    this.#countPin(key, 1)
+    return () => {
+      if (isHeld) this.#countPin(key, -1)
+      isHeld = false
+    }
+  }
+
+  #countPin(key: string, change: 1 | -1): void {
+    const count = (this.#pins.get(key) ?? 0) + change
+    if (count === 0) this.#pins.delete(key)
+    else this.#pins.set(key, count)
+    const entry = this.cached(key)
+    if (entry !== undefined) this.#cache.add(entry, count > 0)
+  }
+
+  countRebuild(): void {
+    this.#cache.documentRebuilds++
+  }
+
+  /** Returns the entry if it is cached, whether or not a pending snapshot has been merged into it. */
+  cached(key: string): StoredEntry | undefined {
+    return this.#table.get(key, keyHash(key))
+  }
+
+  /**
+   * Decodes an entry from a row that a scan returned. If the entry has chunks, they are read from `rows`. The entry is
+   * not cached, so that scans do not pollute the cache.
+   */
+  fromRow(key: string, bytes: Uint8Array, rows: RowReader = this.rows): StoredEntry {
+    const entry = StoredEntry.detached(this, rows, key, keyHash(key))
+    entry.decode(bytes)
+    return entry
+  }
+
+  /**
+   * Frees memory after a scan has used an entry. If the entry is cached, trims the cache. Otherwise, frees the values
+   * that CRDT types have memoized for it.
+   */
+  releaseEntry(entry: StoredEntry): void {
+    if (this.#isCached(entry)) this.#cache.trim()
+    else entry.release()
+  }
+
+  #isCached(entry: StoredEntry): boolean {
+    return this.#table.get(entry.key, entry.hash) === entry
+  }
+
+  #mayHaveRow(key: string, hash: number): boolean {
+    const isFilterComplete =
+      (this.#knowsSystem && isSystemKey(key) && !key.startsWith(winsPrefix)) ||
+      this.#tree.wasInitiallyEmpty(hash >>> 16)
+    return !isFilterComplete || this.#keys.mayHave(hash)
+  }
+
+  /**
+   * Reports whether the entry may have a row on disk. There are no false negatives, and the check is cheaper than
+   * reading the entry.
+   */
+  mayHold(key: string): boolean {
+    return this.#mayHaveRow(key, keyHash(key))
+  }
+
+  /**
+   * Records that a scan of the store found a row for this system key. A key that is written during the scan is recorded
+   * by the write itself.
+   */
+  hasSystemRow(key: string): void {
+    this.#keys.add(keyHash(key))
+  }
+
+  /**
+   * Declares that all system keys with rows have been recorded. From then on, looking up an absent system key needs no
+   * disk read.
+   */
+  markSystemKeysComplete(): void {
+    this.#knowsSystem = true
+  }
+
+  weigh(entry: StoredEntry): void {
+    if (this.#isCached(entry)) this.#cache.weigh(entry)
+  }
+
+  /** Keys of entries under a prefix whose latest state is not on disk, in key order. */
+  unstored(prefix: string): string[] {
+    const keys = new Set<string>()
+    for (const entries of [this.#inFlight, this.#dirty]) {
+      for (const { key } of entries) if (key.startsWith(prefix)) keys.add(key)
+    }
+    return [...keys].sort(compareUtf8)
+  }
+
+  /** The number of the last batch that is stored. */
+  get storedBatch(): number {
+    return this.#cache.storedBatch
+  }
+
+  forget(entry: StoredEntry): void {
+    this.#table.delete(entry)
+    if (this.#latest === entry) this.#latest = undefined
+  }
+
+  changed(entry: StoredEntry, wasEmpty: boolean, batch: number): void {
+    this.changes++
+    if (entry.empty !== wasEmpty) {
+      this.count += wasEmpty ? 1 : -1
+      if (entry.key.startsWith(winsPrefix)) this.#wins.count = Math.max(0, this.#wins.count + (wasEmpty ? 1 : -1))
+      if (wasEmpty) this.#keys.add(entry.hash)
+    }
+    if (entry.dirtyIn === batch) return
+    this.initials.add(entry.key)
+    entry.dirtyIn = batch
+    this.#dirty.push(entry)
+  }
+
+  flush(sink: RowSink, isDeleted: boolean): void {
+    const wins = this.#wins
+    if (isDeleted) sink.del(this.#winsRowKey)
+    else if (wins.count !== wins.stored) sink.put(this.#winsRowKey, encodeValue((wins.stored = wins.count)))
+    this.droppedBranches.flush(sink)
+    for (const entry of this.#dirty) {
+      entry.flush(sink)
+      this.#cache.weigh(entry)
+    }
+    this.#inFlight = this.#dirty
+    this.#dirty = []
+  }
+
+  stored(): void {
+    for (const snapshot of this.snapshots) for (const entry of this.#inFlight) snapshot.preserve(entry)
+    for (const entry of this.#inFlight) entry.stored()
+    this.#inFlight = []
+  }
+
+  get areStored(): boolean {
+    return this.#dirty.length + this.#inFlight.length === 0
+  }
+
+  /** Discards the in-memory entries, because the Merkle tree is about to be repaired from the rows. */
+  distrust(): void {
+    // A discarded entry stays in the cache until it is evicted, so it must not remain pinned.
+    for (const key of this.#pins.keys()) {
+      const entry = this.cached(key)
+      if (entry !== undefined) this.#cache.add(entry, false)
+    }
+    this.#table = new EntryTable()
+    this.#latest = undefined
+    this.#knowsSystem = false
+    this.initials.distrust()
+  }
+
+  /** Removes all entries of a deleted space from the cache. A single cached entry would keep the whole space in memory. */
+  leaveCache(): void {
+    for (const entry of this.#table) {
+      entry.release()
+      this.#cache.remove(entry)
+    }
+    this.#table = new EntryTable()
+    this.#latest = undefined
+  }
+}
+
+/** The classes of first characters. Each ASCII character has its own, and all other characters share the last. */
+const classCount = 129
+const allClasses = (1n << BigInt(classCount)) - 1n
+const classBits = Array.from({ length: classCount }, (_, at) => 1n << BigInt(at))
+
+const bitOf = (key: string): bigint => classBits[Math.min(key.charCodeAt(0) || 0, classCount - 1)] as bigint
+
+/**
+ * The first characters that the keys of a space may have. It shows, without reading the store, that many prefixes have
+ * no entries. There are no false negatives.
+ */
+class KeyInitials {
+  #bits = 0n
+  /** The first code unit of the key that was added last. Consecutive keys usually share it. */
+  #latest = -1
+
+  add(key: string): void {
+    const unit = key.charCodeAt(0)
+    if (unit === this.#latest) return
+    this.#latest = unit
+    this.#bits |= bitOf(key)
+  }
+
+  /** Assumes that any key may exist. */
+  distrust(): void {
+    this.#bits = allClasses
+  }
+
+  /** Starts over with the lowest keys in the store, in order. Unless they are all, any higher key may exist too. */
+  load(keys: readonly string[], isAll: boolean): void {
+    this.#latest = -1
+    this.#bits = isAll ? 0n : allClasses & ~(bitOf(keys.at(-1) ?? '') - 1n)
+    for (const key of keys) this.add(key)
+  }
+
+  mayStartWith(prefix: string): boolean {
+    return prefix === '' || (this.#bits & bitOf(prefix)) !== 0n
+  }
+}

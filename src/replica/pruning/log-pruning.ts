@@ -1,0 +1,103 @@
+import { ticksPerMs, timeToMs } from '../../crdt/hybrid-clock.ts'
+import { insertSorted } from '../../base/collections/binary-search.ts'
+import type { OriginLog, Segment } from '../log/origin-delta-log.ts'
+import type { Space } from '../space.ts'
+
+/**
+ * Limits on the delta log. A delta that every roster member has stored is pruned once it is older than `retentionMs`,
+ * or once the log exceeds `retentionBytes`. Other deltas are pruned only if the log exceeds `maxBytes`.
+ */
+export interface Retention {
+  readonly retentionMs: number
+  /** Above this many bytes the oldest deltas are pruned at any age. */
+  readonly retentionBytes: number
+  /**
+   * If the logs exceed this size, the oldest deltas are pruned even if a roster member has not received them. That
+   * member must then catch up by a Merkle tree sync. Defaults to four times `retentionBytes`.
+   */
+  readonly maxBytes?: number
+}
+
+export interface PruneFrontier {
+  /** Reports whether every roster member has stored the log up to this sequence number. */
+  isStable(space: Space, log: OriginLog, seq: number): boolean
+}
+
+interface PruneResult {
+  readonly deltas: number
+  /** How many of the pruned deltas were still missing on some roster member. */
+  readonly aboveFrontier: number
+}
+
+/**
+ * Each pruning step is limited to a number of deltas. Stripping this many bytes of causal context counts as pruning one
+ * delta. Untuned.
+ */
+const contextWeight = 1024
+
+/**
+ * Prunes the logs of a space, in this order:
+ *
+ * 1. If the logs exceed `retention.retentionBytes`, it strips the causal context from each origin's first delta. That
+ *    context lists all earlier origins, so this frees space without dropping a delta.
+ * 2. It drops old segments that every roster member has stored.
+ *
+ * If the logs exceed `retention.maxBytes`, step 2 drops every segment that is stored here, even if no other node has
+ * it yet. Its values stay in the cells, from which other nodes get them by a Merkle tree sync.
+ */
+export function pruneLogs(
+  space: Space,
+  frontier: PruneFrontier,
+  nowMs: number,
+  retention: Retention,
+  maxDeltas: number,
+): PruneResult {
+  const cutoff = (nowMs - retention.retentionMs) * ticksPerMs
+  const maxBytes = retention.maxBytes ?? 4 * retention.retentionBytes
+  let deltas = 0
+  let aboveFrontier = 0
+  const isDue = ({ time }: Segment): boolean => time <= cutoff || space.history.logBytes > retention.retentionBytes
+  for (const log of space.logs.values()) {
+    if (space.history.logBytes <= retention.retentionBytes || deltas >= maxDeltas) break
+    if (!log.hasFirstContext || isPinned(space, log, 1) || !frontier.isStable(space, log, 1)) continue
+    const freedBytes = log.dropFirstContext()
+    space.history.logBytes -= freedBytes
+    if (freedBytes > 0) deltas += 1 + freedBytes / contextWeight
+  }
+  /** The logs whose oldest segment is due for pruning. They are sorted so that `pop` returns the oldest segment. */
+  const logs = [...space.logs.values()].flatMap((log) => {
+    const [segment] = log.segments
+    return segment !== undefined && isDue(segment) ? [{ log, segment }] : []
+  })
+  logs.sort((a, b) => b.segment.time - a.segment.time)
+  for (let next = logs.pop(); next !== undefined && deltas < maxDeltas && isDue(next.segment); next = logs.pop()) {
+    const { log, segment } = next
+    const isStable = frontier.isStable(space, log, segment.last)
+    const isNeeded = !isStable || isPinned(space, log, segment.last)
+    if (isNeeded && (space.history.logBytes <= maxBytes || segment.last > log.storedSeq)) continue
+    const dropped = segment.last - log.floor + 1
+    deltas += dropped
+    if (!isStable) aboveFrontier += dropped
+    space.history.logBytes -= segment.bytes
+    log.dropOldest()
+    const atMs = timeToMs(segment.time)
+    if (segment.time > cutoff) space.history.earlyPrune = { atMs, untilMs: atMs + retention.retentionMs }
+    const [after] = log.segments
+    if (after !== undefined) insertSorted(logs, { log, segment: after }, (candidate) => -candidate.segment.time)
+  }
+  space.history.unprunableBytes = deltas < maxDeltas ? space.history.logBytes : 0
+  return { deltas, aboveFrontier }
+}
+
+/**
+ * Reports whether the logs exceed their size limit. If the last pruning could not get below the limit, returns false
+ * until the logs have grown further.
+ */
+export function exceedsRetention({ history: { logBytes, unprunableBytes } }: Space, retentionBytes: number): boolean {
+  return logBytes > Math.max(retentionBytes, unprunableBytes + retentionBytes / 64)
+}
+
+function isPinned({ history: { pins } }: Space, { origin }: OriginLog, last: number): boolean {
+  for (const vector of pins) if (last > (vector.get(origin) ?? 0)) return true
+  return false
+}
