@@ -4,7 +4,7 @@
  */
 import { SkeinError } from '../base/errors.ts'
 import { nodeOf, type OriginId } from '../crdt/version-vector.ts'
-import type { Arguments } from '../crdt/type-helpers/argument-validators.ts'
+import type { Arguments } from '../crdt/argument-validators.ts'
 import { budget, isBudgetExceeded } from '../crdt/types/budget/budget.ts'
 import {
   decodeLedger,

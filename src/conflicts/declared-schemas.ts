@@ -18,7 +18,7 @@ import { compareSiblings, type Path, type Siblings } from '../crdt/cell-model-an
 import type { Entry } from '../crdt/change-set.ts'
 import type { CrdtType } from '../crdt/crdt-type-interface.ts'
 import { schemaTypes, schemaViolation } from '../crdt/handles/schema-validation.ts'
-import type { Arguments } from '../crdt/type-helpers/argument-validators.ts'
+import type { Arguments } from '../crdt/argument-validators.ts'
 import { valueOf, valueOfPath } from '../crdt/type-helpers/cell-helpers.ts'
 import { probeField, record } from '../crdt/types/record.ts'
 import { JsonSchema, compileBudget, type FieldLookup } from './rules/json-schema-subset.ts'

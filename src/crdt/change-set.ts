@@ -25,7 +25,7 @@ import {
   type Siblings,
   type TypeId,
 } from './cell-model-and-merge.ts'
-import { integerArgument } from './type-helpers/argument-validators.ts'
+import { integerArgument } from './argument-validators.ts'
 import type { CellWrite, ClearEntry } from './delta.ts'
 import type { Dot, OriginId } from './version-vector.ts'
 import {

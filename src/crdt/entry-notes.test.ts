@@ -11,7 +11,7 @@ import { notesTypeId } from './crdt-type-interface.ts'
 import { hasExistenceNote, isDeletedAndUpdated, listNotes, maxNoteUpdates, noteExistence } from './entry-notes.ts'
 import { notePick } from './field-notes.ts'
 import { requireOperation, requireType, typeOf } from './types/all-types.ts'
-import type { Arguments } from './type-helpers/argument-validators.ts'
+import type { Arguments } from './argument-validators.ts'
 
 const nowMs = 1_800_000_000_000
 

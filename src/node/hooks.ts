@@ -10,7 +10,7 @@ import type { AppliedDelta } from '../replica/replica.ts'
 import type { Space } from '../replica/space.ts'
 import type { MachineEvent } from './machine/input-output.ts'
 import type { Commit } from './driver/group-commit.ts'
-import type { Arguments } from '../crdt/type-helpers/argument-validators.ts'
+import type { Arguments } from '../crdt/argument-validators.ts'
 import type { Purge } from '../replica/erasure/purge-record.ts'
 
 export interface StagedWrite {

@@ -2,7 +2,7 @@
  * The interface between a handle and its space. An embedded node responds synchronously, and a client responds with
  * promises. Both implement `Access`, and declare their result types in an interface that extends `HandleResults`.
  */
-import type { Arguments } from '../type-helpers/argument-validators.ts'
+import type { Arguments } from '../argument-validators.ts'
 import type { Value } from '../../base/encoding/value.ts'
 import type { Dot } from '../version-vector.ts'
 import type { AuthoredText, NamedVersion, Written } from '../crdt-type-interface.ts'

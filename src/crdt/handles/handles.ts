@@ -6,7 +6,7 @@
  * The type parameter `Kind` says whether a handle belongs to an embedded node or to a client. Applications see these
  * classes only under aliases with `Kind` filled in, such as `RecordHandle<T>` and `ClientRecord<T>`.
  */
-import type { Arguments } from '../type-helpers/argument-validators.ts'
+import type { Arguments } from '../argument-validators.ts'
 import { checkOptions } from '../../base/check-options.ts'
 import type { Value } from '../../base/encoding/value.ts'
 import type { AuthoredText, NamedVersion } from '../crdt-type-interface.ts'

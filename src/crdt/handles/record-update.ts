@@ -2,7 +2,7 @@
 import { isFields, isObject } from '../../base/encoding/value.ts'
 import { SkeinError } from '../../base/errors.ts'
 import { limits } from '../../base/limits.ts'
-import type { Arguments } from '../type-helpers/argument-validators.ts'
+import type { Arguments } from '../argument-validators.ts'
 import type { RetryScope } from './retry-queue.ts'
 import { commitWhenCurrent, TransactionRun } from './transaction-run.ts'
 import { invalidOption, rejectOptions } from './write-settings.ts'

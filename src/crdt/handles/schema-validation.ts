@@ -9,7 +9,7 @@ import { equalBytes } from '../../base/encoding/bytes.ts'
 import { isObject, valueAt } from '../../base/encoding/value.ts'
 import { SkeinError } from '../../base/errors.ts'
 import { didYouMean } from '../../base/text/suggest.ts'
-import type { Arguments } from '../type-helpers/argument-validators.ts'
+import type { Arguments } from '../argument-validators.ts'
 import type { AnySchema, SchemasByType, SpaceSchemas } from './space-schema-types.ts'
 import { invalidOption } from './write-settings.ts'
 

@@ -8,7 +8,7 @@ import { afterTick } from '../../base/async/timers.ts'
 import { anyVersion, splitBasedOn, type EntryVersions } from '../../base/based-on-validation.ts'
 import type { TurnKeys } from '../../base/collections/turn-queue.ts'
 import { SkeinError } from '../../base/errors.ts'
-import type { Arguments } from '../type-helpers/argument-validators.ts'
+import type { Arguments } from '../argument-validators.ts'
 import { RetryPlace, type RetryScope } from './retry-queue.ts'
 import { invalidOption } from './write-settings.ts'
 

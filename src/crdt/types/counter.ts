@@ -14,7 +14,7 @@ import { Reader, Writer } from '../../base/encoding/msgpack.ts'
 import type { Path, Siblings } from '../cell-model-and-merge.ts'
 import { originBytes, writeOrigin, type OriginId } from '../version-vector.ts'
 import type { Cells, CrdtType } from '../crdt-type-interface.ts'
-import { integerArgument } from '../type-helpers/argument-validators.ts'
+import { integerArgument } from '../argument-validators.ts'
 
 /** The totals of one origin. */
 interface Totals {

@@ -4,7 +4,7 @@
  */
 import { rootPath } from '../cell-model-and-merge.ts'
 import type { CrdtType } from '../crdt-type-interface.ts'
-import { choiceArgument } from '../type-helpers/argument-validators.ts'
+import { choiceArgument } from '../argument-validators.ts'
 import { add, findNegative, drop, exists, forbid } from '../type-helpers/element-existence.ts'
 
 export const flag: CrdtType<boolean> = {

@@ -34,7 +34,7 @@ import type { Value } from '../../base/encoding/value.ts'
 import { noSiblings, type Path, type Sibling, type Siblings } from '../cell-model-and-merge.ts'
 import { readOrigin, writeOrigin, type OriginId } from '../version-vector.ts'
 import type { Bookmark, Cells, Change, CrdtType, Reading, MemoValue, Written } from '../crdt-type-interface.ts'
-import { integerArgument, valueArguments, type Arguments } from '../type-helpers/argument-validators.ts'
+import { integerArgument, valueArguments, type Arguments } from '../argument-validators.ts'
 import { copyOf, freeze, mostRecentFirst, valueOf, type Loser } from '../type-helpers/cell-helpers.ts'
 
 const left = 0

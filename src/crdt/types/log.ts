@@ -16,7 +16,7 @@ import { compareSiblings, noSiblings, pathOf, type Path, type Sibling, type Sibl
 import { maxTime } from '../hybrid-clock.ts'
 import type { Dot } from '../version-vector.ts'
 import { written, type Cells, type Change, type CrdtType, type Written } from '../crdt-type-interface.ts'
-import { hasArgument, integerArgument, valueArguments } from '../type-helpers/argument-validators.ts'
+import { hasArgument, integerArgument, valueArguments } from '../argument-validators.ts'
 import { valueOf, valueOfPath } from '../type-helpers/cell-helpers.ts'
 
 interface Item {

@@ -22,7 +22,7 @@ import { CellMap } from '../cell-map.ts'
 import { compareSiblings, newest, type Path, type Sibling, type Siblings } from '../cell-model-and-merge.ts'
 import { holdsOnly, lastsUntil } from '../change-set.ts'
 import type { Cells, Change, CrdtType, MemoValue } from '../crdt-type-interface.ts'
-import { fieldsArgument, invalidArgument, listArgument } from '../type-helpers/argument-validators.ts'
+import { fieldsArgument, invalidArgument, listArgument } from '../argument-validators.ts'
 import { mostRecentFirst, valueOf, valueOfPath, type Loser } from '../type-helpers/cell-helpers.ts'
 
 /** A value that lost to a concurrent write, with the path of its field, as reported in `concurrent`. */

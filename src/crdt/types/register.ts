@@ -17,7 +17,7 @@ import { limits } from '../../base/limits.ts'
 import { rootPath, type Sibling, type Siblings } from '../cell-model-and-merge.ts'
 import { holdsOnly } from '../change-set.ts'
 import type { CrdtType } from '../crdt-type-interface.ts'
-import { fieldsArgument, hasArgument, valueArgument, type Arguments } from '../type-helpers/argument-validators.ts'
+import { fieldsArgument, hasArgument, valueArgument, type Arguments } from '../argument-validators.ts'
 import { readableSiblings } from '../type-helpers/cell-helpers.ts'
 
 export const register: CrdtType<Value | undefined> = {

@@ -7,7 +7,7 @@
 import { binaryString } from '../../base/encoding/bytes.ts'
 import type { Value } from '../../base/encoding/value.ts'
 import type { Cells, CrdtType } from '../crdt-type-interface.ts'
-import { choiceArgument, valueArgument, valueArguments } from '../type-helpers/argument-validators.ts'
+import { choiceArgument, valueArgument, valueArguments } from '../argument-validators.ts'
 import { add, findNegative, drop, exists, forbid } from '../type-helpers/element-existence.ts'
 import { valueOfPath } from '../type-helpers/cell-helpers.ts'
 

@@ -2,7 +2,7 @@
 import { EventReader } from '../../base/async/event-reader.ts'
 import { SkeinError } from '../../base/errors.ts'
 import { checkName, checkKey } from '../../crdt/handles/write-settings.ts'
-import { bytesArgument } from '../../crdt/type-helpers/argument-validators.ts'
+import { bytesArgument } from '../../crdt/argument-validators.ts'
 import { limits } from '../../base/limits.ts'
 import type { SkeinNode } from '../../node/node.ts'
 import { object, string, type ValueOf } from '../../base/schema.ts'

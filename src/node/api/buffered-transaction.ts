@@ -17,7 +17,7 @@ import {
   type BufferedWrite,
 } from '../../crdt/handles/transaction-run.ts'
 import { invalidOption } from '../../crdt/handles/write-settings.ts'
-import type { Arguments } from '../../crdt/type-helpers/argument-validators.ts'
+import type { Arguments } from '../../crdt/argument-validators.ts'
 import { isConditionalOperation, rejectUnknownArguments, typeNamed, type TypeName } from '../../crdt/types/all-types.ts'
 import { isSystemKey } from '../../base/reserved-keys.ts'
 import type { Space } from '../../replica/space.ts'

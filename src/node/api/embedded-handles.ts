@@ -1,5 +1,5 @@
 /** Handles for an embedded node. Their reads are synchronous. */
-import { choiceArgument, type Arguments } from '../../crdt/type-helpers/argument-validators.ts'
+import { choiceArgument, type Arguments } from '../../crdt/argument-validators.ts'
 import { SkeinError } from '../../base/errors.ts'
 import type { Value } from '../../base/encoding/value.ts'
 import type { TypeId } from '../../crdt/cell-model-and-merge.ts'

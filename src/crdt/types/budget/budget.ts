@@ -42,7 +42,7 @@ import {
   keyArgument,
   textArgument,
   type Arguments,
-} from '../../type-helpers/argument-validators.ts'
+} from '../../argument-validators.ts'
 import {
   accountPath,
   decodeLedger,

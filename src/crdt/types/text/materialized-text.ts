@@ -21,7 +21,7 @@ import { yjs } from '../../../rich-text/libraries.ts'
 import { noSiblings, pathOf, pathValue, type Path } from '../../cell-model-and-merge.ts'
 import type { OriginId } from '../../version-vector.ts'
 import { ExceedsDelta, type Cells, type Change, type TypeOperation } from '../../crdt-type-interface.ts'
-import { invalidArgument } from '../../type-helpers/argument-validators.ts'
+import { invalidArgument } from '../../argument-validators.ts'
 import {
   documentInvalid,
   isTooLarge,

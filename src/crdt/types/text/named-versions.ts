@@ -17,7 +17,7 @@ import {
   type TypeOperation,
 } from '../../crdt-type-interface.ts'
 import { timeToMs } from '../../hybrid-clock.ts'
-import { invalidArgument } from '../../type-helpers/argument-validators.ts'
+import { invalidArgument } from '../../argument-validators.ts'
 import { valueOfPath } from '../../type-helpers/cell-helpers.ts'
 import { yjs } from '../../../rich-text/libraries.ts'
 import { binOf, documentInvalid, maxCompactedCellBytes } from '../../type-helpers/materialized-document.ts'

@@ -19,7 +19,7 @@ import {
   listArgument,
   textArgument,
   type Arguments,
-} from '../../type-helpers/argument-validators.ts'
+} from '../../argument-validators.ts'
 import { isTooLarge, withDocument } from '../../type-helpers/materialized-document.ts'
 import { contentsOf, isCompactedPath, MaterializedText, materializeText, rootName, ydoc } from './materialized-text.ts'
 import { deleteVersion, planRestore, saveVersion } from './named-versions.ts'

@@ -3,11 +3,11 @@
  * function returns a value of the kind that its name says, or throws `invalid_argument` with the name of the argument.
  * The content of a value is validated where it is encoded (base/encoding/msgpack.ts), not here.
  */
-import { isFields } from '../../base/encoding/value.ts'
-import { SkeinError } from '../../base/errors.ts'
-import { encodeValue } from '../../base/encoding/encode-value.ts'
-import { bytesOf } from '../../base/encoding/json.ts'
-import { limits } from '../../base/limits.ts'
+import { isFields } from '../base/encoding/value.ts'
+import { SkeinError } from '../base/errors.ts'
+import { encodeValue } from '../base/encoding/encode-value.ts'
+import { bytesOf } from '../base/encoding/json.ts'
+import { limits } from '../base/limits.ts'
 
 export type Arguments = Readonly<Record<string, unknown>>
 
