@@ -90,6 +90,10 @@ export class Machine {
     const links = (this.#links = new Links({
       ...config,
       node,
+      // Jobs and joining hosts would take a space that was dropped here for one that does not exist.
+      get holdsAll() {
+        return config.holdsAll === true && replica.dropped.size === 0
+      },
       random: random.links,
       epoch: () => replica.ownOrigin.slice(16),
       now: () => this.#lastMs,

@@ -54,3 +54,12 @@ test('a job gets budget rights from a host that is not its own', async () => {
   await vi.waitFor(async () => void (await job.space('s').budget('b').spend(10)), poll)
   expect(job.space('s').budget('b').get().value.spent).toBe(10)
 })
+
+test('a job gets a space that its host has dropped', async () => {
+  await using fleet = await cluster(2, hostOptions)
+  const [host, holder] = fleet.nodes
+  await holder.space('s').register('k').set(1).reached(wait)
+  await host.dropSpace('s', wait)
+  await using job = await startJob(host, fleet.joinToken)
+  await expect.poll(() => job.spaceNames(), poll).toEqual(['s'])
+})
