@@ -104,3 +104,14 @@ test('a change event includes a large value, even if the client is at its reques
   expect(fill).toThrow('requests are pending')
   expect((await watch.next()).value).toMatchObject({ key: 'k', value: large })
 })
+
+test('reading a value that the watch did not ask for throws, and shows the option', async () => {
+  await using it = await serveNode(await openNodeWithPlugins({ memory: true }))
+  await using client = await connect({ node: it.server.url })
+  await using watch = client.space('s').watch()
+  await watch.ready
+  await client.space('s').register('k').set(1)
+  const event = (await watch.next()).value as EntryChanged
+  expect(() => event.value).toThrow('values: true')
+  expect(JSON.stringify(event)).not.toContain('"value"')
+})

@@ -69,7 +69,11 @@ export class ClientWatch<Change = unknown> extends LinkWatch<WatchEvent<Change>>
   override async next(): Promise<IteratorResult<WatchEvent<Change>, void>> {
     const result = await super.next()
     const event = result.value
-    if (this.#options.values !== true || event?.kind !== 'change' || event.deleted || 'value' in event) return result
+    if (event?.kind !== 'change' || event.deleted || 'value' in event) return result
+    if (this.#options.values !== true) {
+      Object.defineProperty(event, 'value', { get: rejectValue })
+      return result
+    }
     return { done: false, value: { ...event, value: await this.#valueOf(event) } }
   }
 
@@ -133,4 +137,8 @@ export class ClientWatch<Change = unknown> extends LinkWatch<WatchEvent<Change>>
 /** The approximate length of the value, if the event has one. */
 function lengthOf(event: WatchEvent): number {
   return event.kind === 'change' ? roughSize(event.value) : 0
+}
+
+function rejectValue(): never {
+  throw new TypeError('this watch carries no values: add the option, as in watch({ prefix, values: true })')
 }

@@ -40,6 +40,16 @@ class Results(unittest.TestCase):
     def setUp(self):
         self.space = client.space(uuid4().hex)
 
+    def test_wrong_guesses_show_the_right_call(self):
+        space = client.space(uuid4().hex)
+        with space.watch("k") as watch:
+            space.register("k").set(1)
+            event = next(watch)
+        self.assertRaisesRegex(TypeError, "values=True", lambda: event.value)
+        self.assertRaisesRegex(skein.SkeinError, "gte", space.query, where=[("n", ">=", 2)])
+        with self.assertRaisesRegex(TypeError, "hold"), space.claim("c").acquire(30_000):
+            pass
+
     def test_every_type_raises_where_it_has_no_answer(self):
         kinds = descendants(Opaque)
         exported = {each for each in vars(skein.types).values() if inspect.isclass(each) and not issubclass(each, dict)}

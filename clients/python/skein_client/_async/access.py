@@ -80,6 +80,11 @@ class AsyncClaimReceipt(AsyncReceipt, Held):
     def __bool__(self) -> bool:
         return self.fence > 0
 
+    async def __aenter__(self) -> None:
+        raise TypeError("acquire() is not a context manager: release this lease, and use claim.hold() for a block")
+
+    async def __aexit__(self, *_: object) -> None: ...
+
 
 class AsyncReservationReceipt(AsyncReceipt, Reserved):
     result: Reserved

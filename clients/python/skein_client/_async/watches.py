@@ -120,11 +120,22 @@ class AsyncWatch(Guided, Generic[E]):
 
 
 def watch_changes(scope: Scope, **arguments: Any) -> AsyncWatch[WatchEvent]:
-    return AsyncWatch(scope.core, Changes, {"space": scope.space, **arguments}, _change_of)
+    change = EntryChanged if arguments.get("values") else _ChangeWithoutValue
+
+    def event_of(event: Event) -> WatchEvent:
+        return WatchGap(event) if event["kind"] == "gap" else change(event)
+
+    return AsyncWatch(scope.core, Changes, {"space": scope.space, **arguments}, event_of)
 
 
-def _change_of(event: Event) -> WatchEvent:
-    return WatchGap(event) if event["kind"] == "gap" else EntryChanged(event)
+class _ChangeWithoutValue(EntryChanged):
+    def __dir__(self) -> list[str]:
+        return [name for name in super().__dir__() if name != "value"]
+
+    def __getattribute__(self, name: str) -> Any:
+        if name == "value" and not self.deleted:
+            raise TypeError("this watch carries no values: add the option, as in watch(prefix, values=True)")
+        return super().__getattribute__(name)
 
 
 def _copy_of(error: SkeinError) -> SkeinError:

@@ -81,6 +81,11 @@ class ClaimReceipt(Receipt, Held):
     def __bool__(self) -> bool:
         return self.fence > 0
 
+    def __enter__(self) -> None:
+        raise TypeError("acquire() is not a context manager: release this lease, and use claim.hold() for a block")
+
+    def __exit__(self, *_: object) -> None: ...
+
 
 class ReservationReceipt(Receipt, Reserved):
     result: Reserved

@@ -122,7 +122,7 @@ class Space(HasScope, Entries):
         `order_by` and then by key. Pass the result's `cursor`, if it has one, for the next page.
         """
         fields = [order_by] if isinstance(order_by, str) else order_by
-        query = {"prefix": prefix, "where": where, "orderBy": fields, "order": order, "select": select}
+        query = {"prefix": prefix, "where": _check_where(where), "orderBy": fields, "order": order, "select": select}
         page = self._access.find("query", **query, limit=limit, cursor=cursor, local=self._scope.local)
         result = QueryPage(page or {"rows": [], "index": None, "scanned": 0}, self._access, limit)
         for row in result.rows:
@@ -147,7 +147,7 @@ class Space(HasScope, Entries):
 
     def count(self, prefix: str = "", *, where: Where | None = None) -> int:
         """Counts the records that match `where`."""
-        response = self._access.find("count", prefix=prefix, where=where, local=self._scope.local)
+        response = self._access.find("count", prefix=prefix, where=_check_where(where), local=self._scope.local)
         if response is None:
             return 0
         warn_of_missing_fields(response.get("missingFields"))
@@ -208,7 +208,8 @@ class Space(HasScope, Entries):
         options = {"prefix": prefix, "since": since, "values": values, "remote": remote, "select": select}
         if where is None and initial is None:
             return watch_changes(self._scope, **options)
-        query = {**options, "space": self.name, "where": where or {}, "initial": initial, "local": self._scope.local}
+        where = _check_where(where) or {}
+        query = {**options, "space": self.name, "where": where, "initial": initial, "local": self._scope.local}
         return Watch(self._scope.core, LiveQuery, query, partial(_live_event_of, self._access))
 
     def watch_key(
@@ -216,6 +217,12 @@ class Space(HasScope, Entries):
     ) -> Watch[types.WatchEvent]:
         """Watches the changes of one entry."""
         return watch_changes(self._scope, key=check_key(key), since=since, values=values, remote=remote)
+
+
+def _check_where(where: Where | None) -> Where | None:
+    if where is None or hasattr(where, "items"):
+        return where
+    raise error_of("invalid_argument", 'where must be a dictionary, as in where={"status": "open", "n": {"gte": 2}}')
 
 
 def _live_event_of(access: Access, event: Event) -> LiveEvent:
