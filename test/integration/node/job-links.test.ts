@@ -51,7 +51,7 @@ test('a job gets budget rights from a host that is not its own', async () => {
   const [host, holder] = fleet.nodes
   await holder.space('s').budget('b').grant(10).reached(wait)
   await using job = await startJob(host, fleet.joinToken)
-  await vi.waitFor(async () => void (await job.space('s').budget('b').spend(10)), poll)
+  await vi.waitFor(async () => await job.space('s').budget('b').spend(10), poll)
   expect(job.space('s').budget('b').get().value.spent).toBe(10)
 })
 
