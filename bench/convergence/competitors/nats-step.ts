@@ -1,5 +1,5 @@
 /** A key-value bucket with three replicas. It has no queries, so each agent scans a copy that a watch keeps in its process. */
-import type { KV, KvEntry } from '@nats-io/kv'
+import type { KV } from '@nats-io/kv'
 import { hosts } from '../../coordination/deployment.ts'
 import {
   boardSize,
@@ -19,7 +19,7 @@ interface Copy extends CardRead {
   readonly card: StepCard
 }
 
-function copyOf(bucket: KV, entry: KvEntry | null): Copy {
+function copyOf(bucket: KV, entry: Awaited<ReturnType<KV['get']>>): Copy {
   if (entry === null) throw new Error('a card is absent')
   const card = entry.json<StepCard>()
   return {
@@ -49,7 +49,9 @@ export const startNatsSetups: StartSetups = async (stack, dir) => {
     const put: StepAgent['put'] = (key, card) => bucket.put(key, JSON.stringify(card))
     if (host === 0) await fillCards(put)
     const copies = new Map<string, Copy>()
-    const watch = await retryWhileStarting(() => bucket.watch({ key: `${stepCardPrefix}>` }))
+    const watch: Awaited<ReturnType<KV['watch']>> = await retryWhileStarting(() =>
+      bucket.watch({ key: `${stepCardPrefix}>` }),
+    )
     stack.defer(() => watch.stop())
     void (async () => {
       for await (const entry of watch) copies.set(entry.key, copyOf(bucket, entry))
