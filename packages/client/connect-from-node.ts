@@ -4,7 +4,7 @@
 import { connect as connectSocket, isIP, type Socket as NetSocket } from 'node:net'
 import { connect as connectTls } from 'node:tls'
 import { WebSocket } from 'ws'
-import { limits, streamProtocol } from '@skein/core/base'
+import { limits, SkeinError, streamProtocol } from '@skein/core/base'
 import { defaultNodeDir, preferOwnSocket, waitForNode } from '@skein/core/data-dir'
 import { connectOver, listOfNodes, rejectBareAddress, type ConnectOptions, type SkeinClient } from './client.ts'
 import type { Dial } from './stream-connection.ts'
@@ -22,7 +22,15 @@ export async function connect(options: ConnectOptions = {}): Promise<SkeinClient
   const { node, token } = resolved
   if (token !== undefined) return connectOver(dialFromNode, resolved)
   const nodes = listOfNodes(node).map((item) => (item.token === undefined ? preferOwnSocket(item.node) : item))
-  return connectOver(dialFromNode, { ...resolved, node: nodes })
+  try {
+    return await connectOver(dialFromNode, { ...resolved, node: nodes })
+  } catch (error) {
+    if (!(error instanceof SkeinError && error.code === 'unauthenticated')) throw error
+    // A node that was still starting has registered its socket since.
+    const current = nodes.map((item) => (typeof item === 'string' ? preferOwnSocket(item) : item))
+    if (current.every((item, at) => item === nodes[at])) throw error
+    return connectOver(dialFromNode, { ...resolved, node: current })
+  }
 }
 
 async function withDefaults(options: ConnectOptions): Promise<ConnectOptions> {

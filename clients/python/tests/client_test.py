@@ -47,6 +47,7 @@ from skein_client import (
     define_space,
 )
 from skein_client._discovery import prefer_own_socket
+from skein_client._protocol.nodes import Node
 from skein_client._remembered_reads import SOLE_READER, Read, RememberedReads
 
 client = connect(agent="ada")
@@ -194,6 +195,7 @@ class Handles(WithSpace):
     @patch("skein_client._discovery._is_serving", lambda _: True)
     def test_an_address_without_a_scheme_finds_the_socket_of_an_own_node(self):
         with TemporaryDirectory() as home, patch.dict(os.environ, HOME=home):
+            starting = Node("127.0.0.1:7501", None)
             Path(home, ".skein-nodes").mkdir()
             Path(home, ".skein-nodes", "127.0.0.1-7501").write_text(home)
             Path(home, "owner.json").write_text('{"http": "http://127.0.0.1:7501"}')
@@ -201,6 +203,7 @@ class Handles(WithSpace):
                 self.assertEqual(prefer_own_socket(address), f"unix:{home}/node.sock")
             for address in ("localhost:7502", "example.org:7501", "unix:/node.sock"):
                 self.assertEqual(prefer_own_socket(address), address)
+            self.assertEqual(asyncio.run(starting.resolve())[0].socket_path, f"{home}/node.sock")
 
     def test_the_error_of_a_common_mistake_says_what_to_do(self):
         space = self.direct

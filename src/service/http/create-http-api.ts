@@ -4,7 +4,7 @@
  * this file.
  */
 import { isLoopback } from '../../base/loopback.ts'
-import { chmod, rm } from 'node:fs/promises'
+import { chmodSync, rmSync } from 'node:fs'
 import type { AddressInfo } from 'node:net'
 import { dirname } from 'node:path'
 import { SkeinError } from '../../base/errors.ts'
@@ -200,10 +200,11 @@ export async function createHttp(options: HttpOptions): Promise<HttpServer> {
   try {
     if (port !== false) await listen(main, { host, port })
     if (socketPath !== undefined) {
-      if (hasFile) await rm(socketPath, { force: true })
+      // The file calls are synchronous, so that the port answers no request before the daemon has registered the socket.
+      if (hasFile) rmSync(socketPath, { force: true })
       await listen(admin, { path: socketPath })
       if (hasFile) {
-        await chmod(socketPath, 0o600)
+        chmodSync(socketPath, 0o600)
         closeAgents = serveAgents(dirname(socketPath), enter, (error) => options.logger?.error(error))
       }
     }
@@ -243,7 +244,7 @@ export async function createHttp(options: HttpOptions): Promise<HttpServer> {
     await ended
     clearTimeout(graceTimer)
     clearInterval(sweep)
-    if (socketPath !== undefined && hasFile) await rm(socketPath, { force: true })
+    if (socketPath !== undefined && hasFile) rmSync(socketPath, { force: true })
   }
   const scheme = options.tls === undefined ? 'http' : 'https'
   let address = addressOf(main.address() as AddressInfo | null, socketPath, scheme)

@@ -57,6 +57,9 @@ class Node:
 
     async def resolve(self) -> tuple[Target, str | None]:
         target = self._target or await asyncio.to_thread(self.locate)
+        if not self.token and target.socket_path is None:
+            # A node that was still starting may have registered its socket since.
+            target = self._target = target_of(prefer_own_socket(target.address))
         # The function may block, for example to fetch the token.
         token = await asyncio.to_thread(self.token) if callable(self.token) else self.token
         if token is None:
