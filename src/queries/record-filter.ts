@@ -23,6 +23,7 @@ export class RecordFilter {
     if (isChunkDirectory(row)) return true
     this.#rowTests ??= this.#tests
       .filter(({ condition: { operator } }) => operator !== 'ne' && operator !== 'exists')
+      .filter(({ condition }) => !satisfies(condition, undefined))
       .map(({ condition, path }) => rowTest(condition, path))
     this.#page.hold(row)
     for (const test of this.#rowTests) if (!test(this.#page)) return false

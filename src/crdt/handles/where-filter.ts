@@ -14,7 +14,7 @@ export type Scalar = string | number | boolean | null
 /** Conditions on one field, all of which must hold. A range matches only values of the same type as its bounds. */
 export interface Operators<T = Scalar> {
   readonly eq?: T
-  /** Also matches a record that lacks the field. */
+  /** Also matches a record that lacks the field, unless the operand is null. */
   readonly ne?: T
   readonly in?: readonly T[]
   readonly gt?: Bound<T>
@@ -26,13 +26,13 @@ export interface Operators<T = Scalar> {
 
 type Bound<T> = T extends string ? string : T extends number ? number : never
 
-/** A plain value is short for `{ eq: value }`. */
+/** A plain value is short for `{ eq: value }`. A missing field equals null. */
 export type Where = { readonly [field: string]: Scalar | Operators }
 
 /** One operator on one field. */
 export type Condition = { readonly field: string } & (
   | { readonly operator: 'eq' | 'ne'; readonly operand: Scalar }
-  | { readonly operator: 'in'; readonly operand: readonly Scalar[] }
+  | { readonly operator: 'in'; readonly operand: readonly (Scalar | undefined)[] }
   | { readonly operator: 'gt' | 'gte' | 'lt' | 'lte'; readonly operand: string | number }
   | { readonly operator: 'exists'; readonly operand: boolean }
 )
@@ -120,13 +120,21 @@ export function checkLimit(limit: number = Infinity): number {
 }
 
 export function conditionsOf(where: Where): readonly Condition[] {
-  return Object.entries(where).flatMap(([field, value]): readonly Condition[] =>
+  const conditions = Object.entries(where).flatMap(([field, value]): readonly Condition[] =>
     typeof value === 'object' && value !== null
       ? Object.entries(value).map(
           ([operator, operand]: [string, unknown]) => ({ field, operator, operand }) as Condition,
         )
       : [{ field, operator: 'eq', operand: value }],
   )
+  // A missing field equals null. Indexes keep the two apart, so the condition lists both.
+  return conditions.map((condition): Condition => {
+    if (condition.operator !== 'eq' && condition.operator !== 'in') return condition
+    const values = condition.operator === 'in' ? condition.operand : [condition.operand]
+    return values.includes(null)
+      ? { field: condition.field, operator: 'in', operand: [...values, undefined] }
+      : condition
+  })
 }
 
 /** Returns the fields that a filter binds to a single value. */
@@ -142,7 +150,7 @@ export function satisfies({ operator, operand }: Condition, value: unknown): boo
     case 'eq':
       return value === operand
     case 'ne':
-      return value !== operand
+      return (value ?? null) !== operand
     case 'in':
       return operand.includes(value as Scalar)
     case 'gt':

@@ -144,7 +144,7 @@ export function expectedRows(records: readonly Row[], query: Query): Row[] {
 
 export function isMatch(where: Where, record: Fields): boolean {
   return Object.entries(where).every(([field, condition]) => {
-    const value = at(record, field)
+    const value = at(record, field) ?? null
     if (typeof condition !== 'object' || condition === null) return value === condition
     const sign = (bound: string | number): number =>
       typeof value === typeof bound ? compareSameType(value, bound) : NaN
@@ -157,7 +157,7 @@ export function isMatch(where: Where, record: Fields): boolean {
       (gte === undefined || sign(gte) >= 0) &&
       (lt === undefined || sign(lt) < 0) &&
       (lte === undefined || sign(lte) <= 0) &&
-      (exists === undefined || exists === (value !== undefined))
+      (exists === undefined || exists === (at(record, field) !== undefined))
     )
   })
 }
