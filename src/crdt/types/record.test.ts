@@ -13,6 +13,15 @@ const writers = (): [Writer<unknown>, Writer<unknown>, Writer<unknown>] => [
 const set = (writer: Writer<unknown>, fields: unknown): unknown => writer.do('set', { fields })
 
 describe('writing', () => {
+  test('a dotted name is rejected only if it is new, and is the path of a nested field', () => {
+    const [a] = writers()
+    set(a, { ship: { zip: 1 } })
+    expect(() => set(a, { 'ship.zip': 2 })).toThrow('write {"ship": {"zip": value}}')
+    a.do('replace', { fields: { ship: { zip: 1 }, 'ship.zip': 2 } })
+    set(a, { 'ship.zip': 3, 'ship.com': 4 })
+    expect(a.value).toEqual({ ship: { zip: 1 }, 'ship.zip': 3, 'ship.com': 4 })
+  })
+
   test('only the named fields are written', () => {
     const [a] = writers()
     set(a, { status: 'todo', owner: { name: 'ann', team: 'x' }, tags: ['p', 'q'] })

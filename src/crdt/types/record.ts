@@ -177,9 +177,22 @@ class RecordEdit {
     for (const name of Object.keys(fields)) {
       const value = fields[name]
       if (value === undefined) continue
+      if (depth === 0 && !this.#isWhole && name.includes('.')) this.#rejectDottedPath(name)
       if (depth === 0) this.#set(topPaths.get(name), value, 1, false)
       else this.#set(pathOfNames(depth + 1, body + encodedNames.get(name)), value, depth + 1, isCovered)
     }
+  }
+
+  /** Throws for a new field whose name is the dotted path of a nested field, which the caller probably meant. */
+  #rejectDottedPath(name: string): void {
+    if (this.#cells.get(topPaths.get(name)).length > 0) return
+    const names = name.split('.')
+    if (names.length > limits.valueDepth || this.#cells.get(binaryString(encodeValue(names))).length === 0) return
+    const nested = names.reduceRight((inner, outer) => `{${JSON.stringify(outer)}: ${inner}}`, 'value')
+    throw new SkeinError(
+      'invalid_argument',
+      `dots do not select a nested field in a write: write ${nested}, which keeps the other fields, or use replace to add a field named ${JSON.stringify(name)}`,
+    )
   }
 
   #set(path: Path, value: unknown, depth: number, isCovered: boolean): void {
