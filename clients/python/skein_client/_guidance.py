@@ -16,7 +16,7 @@ _FAMILIAR_NAMES = {
     "find where filter search": "query",
     "exists contains includes sismember is_member": "has get",
     "get value members smembers size length count read balance remaining": "get read",
-    "increment inc incrby decr decrement add": "incr append",
+    "increment inc incrby add": "incr append",
     "push rpush extend sadd enqueue": "append add",
     "put write save hset expire": "register set add",
     "setnx set_if_absent create init": "create grant_once",
@@ -33,6 +33,8 @@ def suggestion(owner: type, name: str, known: Iterable[str]) -> str:
     """Says which of the `known` members to use in place of `name`."""
     members = sorted({each for each in known if not each.startswith("_")})
     wanted = re.sub("(?<=[a-z])(?=[A-Z])", "_", name).lower()
+    if wanted.startswith("dec") and "incr" in members:
+        return "use incr with a negative amount, as in incr(-1)"
     familiar = [ours for theirs, all in _FAMILIAR_NAMES.items() if wanted in theirs.split() for ours in all.split()]
     for member in (wanted, *familiar, *get_close_matches(wanted, members, cutoff=0.75)):
         if member in members:
