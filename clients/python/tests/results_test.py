@@ -96,6 +96,15 @@ class Results(unittest.TestCase):
         self.assertRaisesRegex(TypeError, "changed", bool, self.space.set("seen").add("a"))
         self.assertTrue(self.space.claim("lock").acquire(60_000))
 
+    def test_hold_waits_only_if_asked(self):
+        claim = self.space.claim("contended")
+        fence = claim.acquire(60_000).fence
+        with self.assertRaisesRegex(skein.ClaimHeldError, "wait_ms"), claim.hold():
+            pass
+        with patch("skein_client._sync.driver.sleep", lambda _: claim.release(fence)):
+            with claim.hold(wait_ms=60_000) as hold:
+                self.assertGreater(hold.fence, fence)
+
     def test_a_page_acts_as_its_rows_unless_it_lacks_some(self):
         space = self.space
         self.assertFalse(space.query() or space.count())
@@ -112,6 +121,7 @@ class Results(unittest.TestCase):
                     for advice, guess in {
                         "transact(work": lambda: space.transaction,
                         "grant_once(amount)": lambda: space.budget("k").create,
+                        "incr(-1)": lambda: space.counter("k").decr,
                         "has(value)": lambda: space.set("k").contains,
                         "watch_key(key": lambda: space.watchKey,
                         "set(fields, *, ttl_ms=None)": lambda: space.record("k").set(depth=2),

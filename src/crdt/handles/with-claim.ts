@@ -14,9 +14,12 @@ import { SkeinError } from '../../base/errors.ts'
 import { renewAfter, retryAfter, defaultLeaseMs } from '../../base/lease-timing.ts'
 import { checkOptions } from '../../base/check-options.ts'
 import { maxTimerMs } from '../../base/async/awaitable-write.ts'
-import type { Timer } from '../../base/async/timers.ts'
+import { sleep, type Timer } from '../../base/async/timers.ts'
 import type { ClaimState } from '../types/claim.ts'
 import type { Read } from './access-interface.ts'
+
+/** The pause between attempts to acquire a claim that is held. Untuned. */
+const heldRetryMs = 100
 
 export interface Held {
   readonly holder: string
@@ -48,6 +51,8 @@ export interface HoldOptions {
    * this time.
    */
   readonly ttlMs?: number
+  /** How long to wait while the claim is held. Defaults to 0. Waiting callers get it in no particular order. */
+  readonly waitMs?: number
   /** Tells the work to stop. The claim is released when the work has ended. */
   readonly signal?: AbortSignal
 }
@@ -61,14 +66,16 @@ export type Work<T> = (signal: AbortSignal, fence: number, withoutTurn: boolean)
  * whatever the work returned.
  */
 export async function hold<T>(claim: Holdable, work: Work<T>, options: HoldOptions = {}): Promise<T> {
-  const { ttlMs = defaultLeaseMs, signal } = checkOptions(options, ['ttlMs', 'signal'])
+  const { ttlMs = defaultLeaseMs, waitMs = 0, signal } = checkOptions(options, ['ttlMs', 'waitMs', 'signal'])
+  if (!(typeof waitMs === 'number' && waitMs >= 0))
+    throw new SkeinError('invalid_argument', 'waitMs must be a non-negative number', { argument: 'waitMs' })
   signal?.throwIfAborted()
   let requestedMs = 0
   const request = (send: () => Promise<Acquired>): Promise<Acquired> => {
     requestedMs = claim.nowMs()
     return acquiredUnlessAborted(claim, send(), signal)
   }
-  const first = await request(() => claim.acquire(ttlMs))
+  const first = await retryWhileHeld(() => request(() => claim.acquire(ttlMs)), waitMs, signal)
   // If the response took longer than the TTL, for example because the node was unreachable, the claim may already have
   // expired.
   const acquired = claim.nowMs() < requestedMs + ttlMs ? first : await request(() => regain(claim, first, ttlMs))
@@ -162,6 +169,27 @@ export async function hold<T>(claim: Holdable, work: Work<T>, options: HoldOptio
     })
     if (lost === undefined) await released
     else released.catch(() => undefined)
+  }
+}
+
+async function retryWhileHeld(
+  acquire: () => Promise<Acquired>,
+  waitMs: number,
+  signal: AbortSignal | undefined,
+): Promise<Acquired> {
+  for (const endMs = performance.now() + waitMs; ; await sleep(heldRetryMs, signal)) {
+    try {
+      return await acquire()
+    } catch (error) {
+      if (!(error instanceof SkeinError && error.code === 'claim_held')) throw error
+      if (waitMs === 0)
+        throw new SkeinError(
+          'claim_held',
+          `${error.message}; to wait, call hold(work, { waitMs: 60_000 })`,
+          error.details,
+        )
+      if (performance.now() >= endMs) throw error
+    }
   }
 }
 

@@ -9,7 +9,7 @@ from collections.abc import Generator, Callable
 from functools import partial
 from typing import Any, Generic, Literal, TypeVar, overload
 
-from .._errors import BudgetExceededError, SkeinError, StaleFenceError, invalid
+from .._errors import BudgetExceededError, ClaimHeldError, SkeinError, StaleFenceError, error_of, invalid
 from .._fields import Fields
 from .._generated import PAGE_ITEMS
 from .._generated_types import AuthorRun, BudgetValue, HistoryItem, Sibling, TextVersion, WatchEvent
@@ -47,6 +47,7 @@ from .watches import Watch, watch_changes
 
 T = TypeVar("T")
 
+_HELD_RETRY_S = 0.1
 _RIGHTS_RETRY_S = 0.125
 """A retry must come soon, before the node may pass on the rights that it has received. Untuned."""
 
@@ -185,16 +186,16 @@ class ClaimHandle(
         return ClaimState(stored or {"holder": None, "fence": 0, "until": 0})
 
     @block
-    def hold(self, *, ttl_ms: int = DEFAULT_LEASE_MS) -> Generator[Hold]:
+    def hold(self, *, ttl_ms: int = DEFAULT_LEASE_MS, wait_ms: float = 0) -> Generator[Hold]:
         """
         Acquires the claim for a `with` block, renews it meanwhile, and then releases it. Raises `ClaimHeldError` if
-        it is held, under whatever name.
+        it is still held after `wait_ms`, under whatever name.
 
         If the claim is lost, the block raises `StaleFenceError`. With asyncio it is cancelled first. A blocking one
         must check `is_lost` as it works.
         """
         self._access.reject_if_buffered("hold")
-        lease = self._request_lease("acquire", ttl_ms)
+        lease = self._acquire_within(wait_ms, ttl_ms)
         # The response may have taken longer than the claim lasts.
         if lease.is_lost:
             lease = self._regain(lease, ttl_ms)
@@ -212,6 +213,19 @@ class ClaimHandle(
             raise
         interrupt.end(None)
         self._release_lease(lease, is_failed=False)
+
+    def _acquire_within(self, wait_ms: float, ttl_ms: int) -> ClaimLease:
+        deadline = time.monotonic() + wait_ms / 1000
+        while True:
+            try:
+                return self._request_lease("acquire", ttl_ms)
+            except ClaimHeldError as error:
+                if wait_ms == 0:
+                    message = f"{error.message}; to wait, call hold(wait_ms=60_000)"
+                    raise error_of(error.code, message, error.details) from None
+                if time.monotonic() >= deadline:
+                    raise
+            driver.sleep(_HELD_RETRY_S)
 
     def _regain(self, lease: ClaimLease, ttl_ms: int) -> ClaimLease:
         try:
