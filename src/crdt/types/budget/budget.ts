@@ -203,7 +203,7 @@ class BudgetEdit {
     for (const [origin, held] of rights) if (held > 0n && this.#isOtherEpoch(origin)) waiting += Number(held)
     const elsewhere =
       waiting === 0
-        ? 'the nodes that hold the remaining rights have not transferred them, and cannot while they are down or partitioned from this one'
+        ? 'the nodes that hold the remaining rights have not transferred them yet. An embedded node waits for them only with the option waitMs. If waiting does not help, those nodes may be down or partitioned'
         : `${waiting} from before its restart become available once every member has confirmed them, because the machine restarted or the directory was restored`
     const cause =
       granted === 0n
