@@ -172,11 +172,15 @@ export class Admission implements LinkAdmission {
     return oneLine(new TextDecoder().decode(verdict.subarray(0, maxVerdictLength)))
   }
 
-  /** A peer with other tokens may learn of a rotation here, and needs the vouchers to judge it and to keep its links. */
+  /**
+   * A new peer, or one with other tokens, may learn of a rotation here. It needs the vouchers to judge the rotation, to
+   * keep its links, and to pass the rotation on to a host that has missed it.
+   */
   #offerFor(peer: PublicKey, introduction: MemberKeysFrame): Omit<MemberKeysFrame, 'kind' | 'tokens'> {
     const keys = this.#keys
     const hosts = this.#otherHosts(peer)
-    const members = [...keys.vouchersOf(peer), ...(tokensText(introduction) === tokensText(keys) ? [] : hosts)]
+    const mayLearn = tokensText(introduction) !== tokensText(keys) || (keys.generation > 0 && !keys.isMember(peer))
+    const members = [...keys.vouchersOf(peer), ...(mayLearn ? hosts : [])]
     return { rotations: keys.rotations, members: members.slice(0, maxOfferedKeys), digests: this.#digestsOf(hosts) }
   }
 
