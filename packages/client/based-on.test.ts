@@ -46,12 +46,13 @@ test('[M35] a stale write gets the same rejection from a node, a client, HTTP an
   const path = '/v1/spaces/docs/entries'
   for (const response of [
     await it.request('POST', `${path}/k/ops`, { body, headers: { 'if-match': `"${read}"` } }),
-    await it.request('POST', `${path}/k/ops`, { body, headers: { 'if-none-match': '*' } }),
     await it.request('POST', `${path}/k/ops?basedOn=${read}`, { body }),
     await it.request('DELETE', `${path}/other?basedOn=${encodeURIComponent(JSON.stringify(basedOn))}`),
     await it.request('POST', '/v1/spaces/docs/transact', { body: { operations: [{ ...body, key: 'k' }], basedOn } }),
   ])
     expect(response).toMatchObject({ status: 412, body: { code, detail: message, details } })
+  const creation = await it.request('POST', `${path}/k/ops`, { body, headers: { 'if-none-match': '*' } })
+  expect(creation).toMatchObject({ status: 412, body: { code, detail: 'k already exists', details } })
 
   const params = { name: 'edit_document', arguments: { key: 'k', find: 'Deploy', replace: 'Ship', basedOn: read } }
   const mcp = await fetch(`${it.server.url}/mcp?tools=docs`, {

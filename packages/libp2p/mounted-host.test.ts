@@ -121,7 +121,7 @@ test('[FL40] a mounted node and a node with the default host form one fleet', as
   const standalone = await open({ listen: '/ip4/127.0.0.1/tcp/0' })
   const node = await stockNode({ addresses: { listen: ['/ip4/127.0.0.1/tcp/0'] } })
   const mounted = await open({ libp2p: { node }, join: standalone.status().addresses })
-  const third = await open({ transport: 'libp2p', join: addressOf(node) })
+  const third = await open({ listen: '/ip4/127.0.0.1/tcp/0', join: addressOf(node) })
   await until(() => isLinked(mounted, standalone) && isLinked(third, mounted) && isLinked(third, standalone))
 })
 

@@ -46,8 +46,8 @@ describe('in a frame', () => {
 
   test('[P3] unknown flags are ignored', () => {
     const hello = (flags: number) => decode(0x00, 2, flags, id, id, id, 0, '')
-    expect(hello(0xffff_ffff)).toEqual({ frames: hello(3).frames, fault: undefined })
-    expect(hello(0xffff_fffc)).toEqual({ frames: hello(0).frames, fault: undefined })
+    expect(hello(0xffff_ffff)).toEqual({ frames: hello(7).frames, fault: undefined })
+    expect(hello(0xffff_fff8)).toEqual({ frames: hello(0).frames, fault: undefined })
   })
 
   test('[P3] bytes after the message of a channel are ignored', () => {
