@@ -261,6 +261,24 @@ function isUndoPending(step: TaskEntry, task: Task): boolean {
   })
 }
 
+/** Returns an attempt that reported the same resource as this one, and was undone. */
+function twinOf(task: Task, attempt: Attempt): Attempt | undefined {
+  return task.attempts.find(
+    (other) =>
+      other.isUndone && other.round === attempt.round && resourceIdOf(task, other) === resourceIdOf(task, attempt),
+  )
+}
+
+/**
+ * Reports whether the task was undone, and not requested again. The decision `undo` may have been replaced by a `drop`,
+ * with which an operator answered for an attempt that was still in doubt.
+ */
+export function wasUndone(task: Task): boolean {
+  const choice = task.decision?.choice
+  if (choice !== 'drop') return choice === 'undo'
+  return successfulAttempts(task).some((attempt) => twinOf(task, attempt) !== undefined)
+}
+
 /**
  * Handles a task that succeeded on one side of a partition while the other side undid the task or cancelled its
  * workflow. Returns whether anything was written.
@@ -273,7 +291,7 @@ export function compensateLate(entry: TaskEntry, { agent: by, nowMs: at }: Recor
   const phase = task && phaseOf(task)
   if (task === undefined || phase?.kind !== 'done' || !optionsOf(phase, task).includes('undo')) return false
   const { attempts, decision, settings } = task
-  const isCompensated = decision?.choice === 'undo'
+  const isCompensated = wasUndone(task)
   const isOrphan = task.for.length > 0 && !isNeeded(entry, task)
   // Compensate a step that no workflow needs any more, unless its workflow's own compensation is still pending. Also
   // keep the step if an operator decided `retry` or `done`, which shows that the resource is wanted anyway.
@@ -283,12 +301,7 @@ export function compensateLate(entry: TaskEntry, { agent: by, nowMs: at }: Recor
     return workflow !== undefined && phaseOf(workflow).kind === 'escalated'
   })
   if (isEscalated || (!isCompensated && !isLate)) return false
-  const twinOf = (attempt: Attempt): Attempt | undefined =>
-    attempts.find(
-      (other) =>
-        other.isUndone && other.round === attempt.round && resourceIdOf(task, other) === resourceIdOf(task, attempt),
-    )
-  const twins = successfulAttempts(task).filter((attempt) => twinOf(attempt) !== undefined)
+  const twins = successfulAttempts(task).filter((attempt) => twinOf(task, attempt) !== undefined)
   if (isCompensated && task.for.length > 0 && !isOrphan) {
     const error = 'the resource was created, but undone on the other side of a partition'
     const end = [{ kind: 'unknown', at, error }]
@@ -303,7 +316,7 @@ export function compensateLate(entry: TaskEntry, { agent: by, nowMs: at }: Recor
   //   compensated separately below.
   const isNamed = settings.effect === undefined || settings.effect.idempotencyWindowMs === Number.MAX_SAFE_INTEGER
   for (const attempt of isNamed ? [] : twins) {
-    const twin = twinOf(attempt) as Attempt
+    const twin = twinOf(task, attempt) as Attempt
     const mark = { undone: true, undo: twin.undo ?? twin.id, ...(twin.isRemoved && { removed: true }) }
     entry.set({ attempts: { [attempt.id]: mark } })
   }

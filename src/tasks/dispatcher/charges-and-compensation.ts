@@ -8,7 +8,7 @@ import type { Value } from '../../base/encoding/value.ts'
 import { nodeOf } from '../../crdt/version-vector.ts'
 import { endUndo } from '../task-transitions.ts'
 import { balanceCharges, isUnbalanced } from './budget-charges.ts'
-import { compensateLate, directCaller } from '../decisions.ts'
+import { wasUndone, compensateLate, directCaller } from '../decisions.ts'
 import { phaseOf } from '../task-state.ts'
 import type { Task } from '../task-record.ts'
 import type { DispatcherHost, EntryHandles } from './input-output.ts'
@@ -45,7 +45,7 @@ export class Settlement {
     if (isUnbalanced(task, this.#node)) this.#unbalanced.add(key)
     // A step of a workflow that was cancelled long ago is left alone. An operator may have kept it by dropping the
     // workflow's compensation, whose record expires.
-    if (task.decision?.choice === 'undo') this.#noteUnwanted(key, task)
+    if (wasUndone(task)) this.#noteUnwanted(key, task)
   }
 
   changed(key: string, task: Task | undefined): void {
@@ -79,13 +79,13 @@ export class Settlement {
 
   /** Reports whether a task is done although it was undone or its workflows cancelled. `compensateLate` decides. */
   #seemsUnwanted(task: Task): boolean {
-    if (task.decision?.choice !== 'undo' && task.for.length === 0) return false
+    if (!wasUndone(task) && task.for.length === 0) return false
     if (phaseOf(task).kind !== 'done') return false
     const isCancelled = (id: string): boolean => {
       const workflow = this.#host.read(keyOfTask(id))
       return workflow !== undefined && phaseOf(workflow).kind === 'cancelled'
     }
-    return task.decision?.choice === 'undo' || (!task.for.includes(directCaller) && task.for.every(isCancelled))
+    return wasUndone(task) || (!task.for.includes(directCaller) && task.for.every(isCancelled))
   }
 
   #balance(key: string, task: Task | undefined): void {
