@@ -1,6 +1,7 @@
 /** `npm run bench` runs the named suites, prints the figures, and reports missed goals. Without a name, it lists them. */
 import { writeFileSync } from 'node:fs'
 import { parseArgs } from 'node:util'
+import { agentStep } from '../step/suite.ts'
 import { baseline } from './baseline.ts'
 import { benchConflicts } from '../engine/conflicts/run.ts'
 import { convergence } from '../convergence/run.ts'
@@ -11,7 +12,6 @@ import { headline } from '../convergence/headline.ts'
 import { machine } from './host-info.ts'
 import { meaning } from '../engine/meaning/run.ts'
 import { pairs } from './compare-commits.ts'
-import { svgOf } from './plot.ts'
 import {
   finishRun,
   leftOutOf,
@@ -23,20 +23,22 @@ import {
   type Report,
 } from './report.ts'
 import { queries } from '../engine/queries.ts'
-import { scale } from '../replication/scale.ts'
+import { gossip } from '../replication/gossip.ts'
+import { scale } from '../scale/run.ts'
 import type { Suite } from './scenario.ts'
 import { memory } from '../engine/daemon-memory.ts'
 import { sync } from '../replication/sync.ts'
 
 /** Each suite is listed with the decision or published claim that rests on its figures. One that has none is deleted. */
 const suites: readonly (readonly [suite: Suite, supports: string])[] = [
-  [memory, 'the memory rule in docs/reference/operations.md, and decisions/light-node.md'],
-  [queries, 'the comparison with SQLite in docs/guide/compare.md, and decisions/indexes.md'],
+  [agentStep, 'where an agent waits less than with Redis or NATS, and where longer, in bench/results.md'],
+  [memory, 'the memory rule in docs/reference/operations.md, and decisions/node.md#start-and-memory'],
+  [queries, 'the comparison with SQLite in docs/guide/compare.md, and decisions/queries.md#indexes'],
   [coordination, 'the comparison with JetStream in docs/internals/benchmarks.md, and decisions/one-winner.md'],
   [editors, 'the comparison with Hocuspocus in docs/guide/compare.md, and decisions/documents.md'],
-  [sync, 'decisions/catch-up.md, and the baseline'],
-  [scale, 'decisions/broadcast.md and decisions/membership.md, and the baseline'],
-  [growth, 'the sizes in docs/guide/fleet.md, and decisions/catch-up.md'],
+  [sync, 'decisions/sync.md#snapshots, and the baseline'],
+  [gossip, 'decisions/gossip.md, and the baseline'],
+  [growth, 'the sizes in docs/guide/fleet.md, and decisions/sync.md#snapshots'],
 ]
 
 interface Command {
@@ -50,13 +52,18 @@ interface Command {
 const commands: Readonly<Record<string, Command>> = {
   headline: {
     description: 'lag against write rate of the default setup, beside replicated Redis and JetStream',
-    supports: 'the plot in the README, and the summary in docs/internals/benchmarks.md',
+    supports: 'the plot and the summary in docs/internals/benchmarks.md',
     run: headline,
   },
   convergence: {
     description: 'fleets of processes, compared with other systems',
-    supports: 'docs/guide/compare.md, decisions/hop.md and decisions/client.md',
+    supports: 'docs/guide/compare.md, decisions/node.md#the-write-path and decisions/client.md',
     run: convergence,
+  },
+  scale: {
+    description: 'complete nodes with a join token: up to 256 hosts and 1,000 jobs, idle, writing and failing',
+    supports: 'the hosts and jobs in docs/guide/fleet.md, decisions/gossip.md#membership, and the baseline',
+    run: scale,
   },
   baseline: {
     description: 'compares bytes, round trips, copies, hops and the work of a write with the committed figures',
@@ -98,7 +105,6 @@ Options of the suites:
   --only TEXT    only scenarios whose name contains the text
   --size N       the number of records of the queries suite (default 1000000) and of the memory rule (200000)
   --json FILE    write the figures as JSON
-  --plot FILE    draw the curves as SVG, for suites that have any
   --docs         put the figures into bench/results.md
   --check        exit with 1 if a figure misses its goal
   --help         this
@@ -130,7 +136,6 @@ function parse() {
       only: { type: 'string', default: '' },
       size: { type: 'string' },
       json: { type: 'string' },
-      plot: { type: 'string' },
       docs: { type: 'boolean', default: false },
       check: { type: 'boolean', default: false },
       help: { type: 'boolean', default: false },
@@ -188,9 +193,6 @@ for (const [suite] of suites) {
   if (values.docs) writeInto(new URL('../results.md', import.meta.url), report)
 }
 if (values.json !== undefined) writeFileSync(values.json, `${JSON.stringify(reports, undefined, 2)}\n`)
-if (values.plot !== undefined) {
-  writeFileSync(values.plot, svgOf(reports.flatMap(({ results }) => results.flatMap(({ series = [] }) => series))))
-}
 const short = reports.flatMap(missedGoals)
 process.stdout.write(
   short.length === 0

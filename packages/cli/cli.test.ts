@@ -132,7 +132,7 @@ describe('entries', () => {
       const { code, err } = await run(argv)
       expect(code).toBe(1)
       expect(err.split('\n').slice(0, 3)).toEqual([
-        'version_mismatch: region has changed since it was read',
+        `version_mismatch: region ${argv.at(-1) === '' ? 'already exists' : 'has changed since it was read'}`,
         'current value: eu-2',
         `current version: ${current}`,
       ])
@@ -988,7 +988,7 @@ test('the tests have run every command', { tags: 'issue' }, () => {
     benchCommand,
   ].flat()
   for (const { name } of elsewhere) ran.add(name)
-  for (const name of ['down', 'join-token metrics', 'completion', 'spaces drop', 'spaces last-write-wins'])
+  for (const name of ['down', 'cluster', 'join-token metrics', 'completion', 'spaces drop', 'spaces last-write-wins'])
     ran.add(name)
   expect(commands.map(({ name }) => name).filter((name) => !ran.has(name))).toEqual([])
 })

@@ -107,7 +107,7 @@ test('every type reads the same as on an embedded node, both empty and written',
   remote.log('log').appendKeeping(2, 3)
   remote.list('list').insert(0, 'a', 'b', 'c')
   remote.list('list').move(0, 2)
-  remote.list('list').remove(0)
+  remote.list('list').remove(0, 1)
   const { fence } = await remote.claim('claim').acquire(60_000).result
   remote.claim('claim').renew(fence, 60_000)
   remote.budget('budget').grant(10)
@@ -442,7 +442,8 @@ test('the rules of a definition are declared once, before the next write; an age
     return client.flush()
   }
   await using second = await connect({ node: it.server.url, token: worker.token })
-  expect(await errorCode(declare(second, orders))).toBe('forbidden')
+  await declare(second, orders)
+  expect(it.node.conflicts.rules('s').version).toBe(0)
   await using first = await connect({ node: it.server.url, token: owner.token })
   await declare(first, orders)
   expect(it.node.conflicts.rules('s')).toMatchObject({ version: 2, rules: [{ rule: 'field' }], approvers: ['ada'] })
@@ -452,6 +453,22 @@ test('the rules of a definition are declared once, before the next write; an age
   await declare(first, defineSpace({ rules: [], version: 1 }))
   await declare(second, defineSpace({ rules: [], version: 1 }))
   expect(it.node.conflicts.rules('s').version).toBe(2)
+})
+
+test('a reserve that is aborted after the node has applied it is refunded', async () => {
+  await using it = await serveNode(await memory())
+  await using client = await connect({ node: it.server.url })
+  const atNode = it.node.space('s').budget('b')
+  await atNode.grant(100)
+  const stop = new AbortController()
+  const budget = client.space('s').as({ signal: stop.signal }).budget('b')
+  await budget.reserve(1)
+  await using changes = it.node.space('s').watchKey('b')
+  const outcome = errorCode(budget.reserve(10).durable)
+  await changes.next()
+  stop.abort()
+  await client.flush()
+  expect([await outcome, atNode.get().value.held]).toEqual(['aborted', 1])
 })
 
 test('rules are redeclared after the space is deleted, and on another node', async () => {

@@ -6,8 +6,6 @@
  * A request is encoded immediately, so later changes to its arguments have no effect.
  */
 import { limits, SkeinError } from '@skein/core/base'
-import type { WriteGroup } from './pending-writes.ts'
-import type { ClientReceipt } from './receipt.ts'
 
 type Settle = (outcome: RequestOutcome) => void
 
@@ -63,6 +61,17 @@ export interface Request extends NewRequest {
   extraMs: number
 }
 
+/** A group of writes that the queue fills, and then sends as one request. */
+export interface QueuedGroup<Receipt = unknown> {
+  readonly id: number
+  /** Only writes with the same head may share a group. */
+  readonly head: string
+  readonly count: number
+  readonly characters: number
+  add(row: string): Receipt
+  request(id: number): NewRequest
+}
+
 /**
  * Determines what happens to a request when its connection is lost. A `read` and an `idempotent` change are resent to
  * any node. A `write` is resent only to the node that it was first sent to, which alone can recognize it. No node can
@@ -92,11 +101,16 @@ export class Requests {
   /**
    * The batch of writes that is currently being filled. It is queued as one request before any other request is queued.
    */
-  #group: WriteGroup | undefined
+  #group: QueuedGroup | undefined
   /** The batch that was queued most recently. */
-  #previousGroup: WriteGroup | undefined
+  #previousGroup: QueuedGroup | undefined
   /** The requests that were sent over this connection and await a response, including abandoned ones, by id. */
   readonly #inFlight = new Map<number, Request>()
+  /**
+   * The spaces of the declarations that have yet to get their first response, by request id. While one is in flight, no
+   * other call for its space is sent, so that none runs under the old definition if the new one is rejected.
+   */
+  readonly gates: Map<number, string> = new Map()
   /** The number of outstanding requests. Each write in a batch counts as one request. */
   #size = 0
   #characters = 0
@@ -222,15 +236,15 @@ export class Requests {
     return queued
   }
 
-  /** Adds a write to the current group, or to a new one created by `createGroup`. */
-  batch(head: string, row: string, createGroup: (id: number, write: number) => WriteGroup): ClientReceipt<unknown> {
+  /** Adds a write to the current group, or to a new one created by `createGroup`. All groups must be of one class. */
+  batch<Receipt>(head: string, row: string, createGroup: (id: number, write: number) => QueuedGroup<Receipt>): Receipt {
     this.check()
     if (this.#group?.head !== head || this.#group.characters + row.length > maxGroupCharacters) this.endGroup()
     const write = ++this.#lastWrite
     const group = (this.#group ??= createGroup(this.nextId(), write))
     this.#size++
     this.#characters += row.length
-    const receipt = group.add(row)
+    const receipt = group.add(row) as Receipt
     if (group.count === maxGroupWrites) this.endGroup()
     return receipt
   }
@@ -296,7 +310,7 @@ export class Requests {
       if ((this.#unsent[this.#next]?.write ?? 0) > lastWrite && !this.#promoteResend(lastWrite)) break
       const request = this.#unsent[this.#next] as Request
       const exceedsFrame = frame.length + request.text.length > limits.clientFrameCharacters
-      if (exceedsFrame && frame !== '') break
+      if ((exceedsFrame && frame !== '') || (this.gates.size > 0 && this.#isGated(request))) break
       this.#next++
       if (!this.#all.has(request.id)) continue
       frame += frame === '' ? `[${textOf(request)}` : `,${textOf(request)}`
@@ -308,6 +322,10 @@ export class Requests {
       this.#next = 0
     }
     return frame === '' ? '' : `${frame}]`
+  }
+
+  #isGated({ id, space }: Request): boolean {
+    return !this.gates.has(id) && [...this.gates].some(([gate, gated]) => gated === space && this.#inFlight.has(gate))
   }
 
   /**
@@ -338,6 +356,7 @@ export class Requests {
     const request = this.#all.get(id)
     if (request === undefined) return undefined
     this.#all.delete(id)
+    if (this.gates.size > 0) this.gates.delete(id)
     this.#size -= request.weight.requests
     this.#characters -= request.weight.characters
     if (request.write !== undefined && isDurable) this.#unconfirmed.delete(request.write)
@@ -348,6 +367,8 @@ export class Requests {
   requeue(ids: Iterable<number> = this.#inFlight.keys()): void {
     for (const id of ids) {
       this.#inFlight.delete(id)
+      // A node that is catching up may postpone a declaration for long, and accepts plain writes meanwhile.
+      this.gates.delete(id)
       const request = this.#all.get(id)
       if (request !== undefined) request.wasSent = request.isRepeated
     }

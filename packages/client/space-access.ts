@@ -27,13 +27,14 @@ import { checkJson, checkSizes } from './check-json.ts'
 import { PendingWrite, WriteGroup } from './pending-writes.ts'
 import { ClientReceipt } from './receipt.ts'
 import { call, pages } from './typed-requests.ts'
-import type { Session } from './reconnecting-session.ts'
+import { abortedError, type Session } from './reconnecting-session.ts'
+import type { RequestOutcome } from './request-queue.ts'
 import { ClientWatch } from './watch.ts'
 
 export interface ClientWriteSettings extends WriteSettings {
   /**
    * Aborts the writes. They fail with `aborted` if they were not sent yet, and with `outcome_unknown` if they may have been
-   * applied.
+   * applied. A `reserve` always fails with `aborted`, and its amount is refunded.
    */
   readonly signal?: AbortSignal
   /** @internal For transactions only: keys whose later reads with `latest` wait for the write, on any node. */
@@ -51,7 +52,7 @@ const steadyMs: () => number = monotonicClock(() => Date.now())
 const maxRowCharacters = 16_384
 
 /** The unpaged operations that accept the argument `local`. */
-const readsOfEntries: ReadonlySet<CallName> = new Set(['get', 'query', 'count'])
+const readsOfEntries: ReadonlySet<CallName> = new Set(['get', 'hasElement', 'query', 'count'])
 
 const emptyBudget = { granted: 0, spent: 0, held: 0, revoked: 0, available: 0, spendable: 0, stranded: 0, overspent: 0 }
 
@@ -70,6 +71,12 @@ const emptyValue: Readonly<Record<TypeName, () => unknown>> = {
   doc: () => ({}),
 }
 
+/** Shared by the handles of a space that were opened with one definition. */
+export interface DefinitionState {
+  /** Why the node has rejected the definition. The calls of the handles fail with this error. */
+  rejection: SkeinError | undefined
+}
+
 export class RemoteSpaceAccess implements Access<Remote> {
   /** The session of the client's main node. */
   readonly mainSession: Session
@@ -77,6 +84,7 @@ export class RemoteSpaceAccess implements Access<Remote> {
   readonly settings: ClientWriteSettings
   readonly schemas: SpaceSchemas | undefined
   readonly guard: TransactionGuard
+  readonly definitionState: DefinitionState | undefined
   /**
    * The request fields that all writes through this object share (the space and the write settings), as JSON text
    * without braces.
@@ -89,7 +97,9 @@ export class RemoteSpaceAccess implements Access<Remote> {
     settings: ClientWriteSettings,
     schemas: SpaceSchemas | undefined,
     guard: TransactionGuard = new TransactionGuard(),
+    definitionState?: DefinitionState,
   ) {
+    this.definitionState = definitionState
     this.guard = guard
     this.mainSession = session
     this.space = space
@@ -101,6 +111,7 @@ export class RemoteSpaceAccess implements Access<Remote> {
 
   /** The session for the next request: that of a holder, if the main node does not hold the space. */
   get session(): Session {
+    if (this.definitionState?.rejection !== undefined) throw this.definitionState.rejection
     return this.mainSession.router?.sessionFor(this.space) ?? this.mainSession
   }
 
@@ -123,6 +134,19 @@ export class RemoteSpaceAccess implements Access<Remote> {
     if (typeof count !== 'number')
       throw new SkeinError('invalid_argument', 'newest must be a positive integer', { argument: 'newest' })
     return (await this.read(key, 'log', { ...options, newest: count })).value as readonly unknown[]
+  }
+
+  async hasElement(key: string, value: unknown, options?: ReadOptions): Promise<boolean> {
+    return (await this.findElement({ key, value }, options)).has
+  }
+
+  async findElement(
+    query: ArgumentsWithoutSpace<'hasElement'>,
+    options: ReadOptions = {},
+  ): Promise<ResponseOf<'hasElement'>> {
+    const { signal, after, timeoutMs } = checkOptions(options, ['signal', 'after', 'timeoutMs'])
+    checkJson({ value: query.value })
+    return (await this.request('hasElement', { ...query, after, timeoutMs }, signal)) ?? { has: false, version: '' }
   }
 
   async siblings(key: string, type: string, options?: ReadOptions): Promise<CellSibling[]> {
@@ -225,7 +249,36 @@ export class RemoteSpaceAccess implements Access<Remote> {
         return session.batch(this.#head, row, (id, write) => new WriteGroup(session, this.space, this.#head, id, write))
     }
     checkSizes(key, type, op, args)
+    if (op === 'reserve' && this.settings.signal?.aborted === false)
+      return this.#reserve(key, args, this.settings.signal)
     return this.#write({ do: 'op', operation: { ...args, type, op } }, key)
+  }
+
+  /** The request outlives an aborted call, because only its response has the id with which to refund the amount. */
+  #reserve(key: string, args: Arguments, signal: AbortSignal): ClientReceipt<unknown> {
+    const { signal: _signal, basedOn, ...settings } = this.settings
+    const detached = new RemoteSpaceAccess(this.mainSession, this.space, settings, undefined)
+    const request = detached.pending()
+    detached.send(request, { do: 'op', key, basedOn, operation: { ...args, type: 'budget', op: 'reserve' } })
+    const response = request.responseTo(0)
+    const write = this.pending()
+    const abort = (): void => {
+      write.settle({ kind: 'failed', error: abortedError(signal) })
+      const refund = response.then(({ result }) =>
+        detached.run(key, 'budget', 'refund', { id: (result as { readonly id: string }).id }),
+      )
+      this.mainSession.unawaited.track(refund.catch(() => undefined))
+    }
+    const settle = (outcome: RequestOutcome): void => {
+      signal.removeEventListener('abort', abort)
+      if (!signal.aborted) write.settle(outcome)
+    }
+    signal.addEventListener('abort', abort)
+    response.then(
+      (ok) => settle({ kind: 'ok', ok }),
+      (error: SkeinError) => settle({ kind: 'failed', error }),
+    )
+    return new ClientReceipt(write)
   }
 
   async update(key: string, args: Arguments | undefined, version: string): Promise<Updated> {
@@ -264,7 +317,8 @@ export class RemoteSpaceAccess implements Access<Remote> {
   }
 
   until(signal: AbortSignal): RemoteSpaceAccess {
-    return new RemoteSpaceAccess(this.mainSession, this.space, { ...this.settings, signal }, this.schemas)
+    const { mainSession, space, settings, schemas, definitionState } = this
+    return new RemoteSpaceAccess(mainSession, space, { ...settings, signal }, schemas, undefined, definitionState)
   }
 
   /** A local transaction must not wait behind one that waits for other nodes. */

@@ -3,7 +3,6 @@ import { limits, SkeinError, type Value } from '@skein/core/base'
 import { checkOptions } from '@skein/core/primitives'
 import type {
   CountQuery,
-  CountResult,
   EntriesQuery,
   EntryRead,
   EntryRow,
@@ -33,6 +32,7 @@ import {
   partsOf,
   rejectCallback,
   rejectOptions,
+  reportedCount,
   updatable,
   type EntryPart,
   TransactionGuard,
@@ -49,7 +49,7 @@ import { ClientLiveQuery } from './live-query.ts'
 import { ClientPresence } from './presence.ts'
 import type { ClientReceipt } from './receipt.ts'
 import type { Session } from './reconnecting-session.ts'
-import { RemoteSpaceAccess, type ClientWriteSettings } from './space-access.ts'
+import { RemoteSpaceAccess, type ClientWriteSettings, type DefinitionState } from './space-access.ts'
 import { ClientTasks } from './tasks.ts'
 import { transact, type ClientTransaction } from './transaction.ts'
 import { ClientWatch } from './watch.ts'
@@ -64,7 +64,13 @@ export class ClientSpace<Schemas extends SpaceSchemas = SpaceSchemas> extends Ha
   /** @internal For the clients of plugins. */
   declare readonly access: RemoteSpaceAccess
 
-  constructor(session: Session, name: string, settings: ClientWriteSettings, schemas: SpaceSchemas | undefined) {
+  constructor(
+    session: Session,
+    name: string,
+    settings: ClientWriteSettings,
+    schemas: SpaceSchemas | undefined,
+    definitionState?: DefinitionState,
+  ) {
     super(
       new RemoteSpaceAccess(
         session,
@@ -72,6 +78,7 @@ export class ClientSpace<Schemas extends SpaceSchemas = SpaceSchemas> extends Ha
         settings,
         schemas,
         new TransactionGuard(session, name),
+        definitionState,
       ),
     )
     this.name = name
@@ -79,7 +86,7 @@ export class ClientSpace<Schemas extends SpaceSchemas = SpaceSchemas> extends Ha
 
   /** The same space with other settings for writes. The setting `local` also applies to reads of entries. */
   as({ signal, announce, allowRaces, ...settings }: ClientWriteSettings): ClientSpace<Schemas> {
-    const { mainSession, settings: before, schemas } = this.access
+    const { mainSession, settings: before, schemas, definitionState } = this.access
     return new ClientSpace(
       mainSession,
       this.name,
@@ -91,16 +98,17 @@ export class ClientSpace<Schemas extends SpaceSchemas = SpaceSchemas> extends Ha
         ...(allowRaces && { allowRaces }),
       },
       schemas,
+      definitionState,
     )
   }
 
   override text(key: string, ...extra: []): ClientText {
-    rejectOptions('text', extra)
+    rejectOptions('text(key)', extra)
     return new ClientText(this.access, checkKey(key))
   }
 
   override doc<T = Value>(key: string, ...extra: []): ClientDoc<T> {
-    rejectOptions('doc', extra)
+    rejectOptions('doc(key)', extra)
     return new ClientDoc<T>(this.access, checkKey(key))
   }
 
@@ -174,7 +182,9 @@ export class ClientSpace<Schemas extends SpaceSchemas = SpaceSchemas> extends Ha
    */
   async *entries<Prefix extends string = ''>(
     options: Prefix | EntriesQuery<Prefix> = {},
+    ...extra: []
   ): AsyncGenerator<EntryRead & EntryRow<Schemas, KeyUnder<Prefix>>, void, void> {
+    rejectOptions('entries({ prefix, limit })', extra)
     const query: EntriesQuery = typeof options === 'string' ? { prefix: options } : options
     const { prefix = '', limit, signal } = checkOptions(query, ['prefix', 'limit', 'signal'])
     const maxEntries = checkLimit(limit)
@@ -210,7 +220,9 @@ export class ClientSpace<Schemas extends SpaceSchemas = SpaceSchemas> extends Ha
    */
   async query<Prefix extends string = '', Filtered extends string = never, Selected extends string = never>(
     query: Query<Prefix, Filtered, Selected> & SchemaRestrictions<Schemas, Prefix, Filtered, Selected>,
+    ...extra: []
   ): Promise<QueryPage<TypedRow<Schemas, Prefix, Selected>>> {
+    rejectOptions('query({ prefix, where, orderBy, limit })', extra)
     const page = await this.access.request('query', checkQuery(query), query.signal)
     const large = page?.rows.find(({ isLarge }) => isLarge === true)
     if (large !== undefined) {
@@ -224,16 +236,20 @@ export class ClientSpace<Schemas extends SpaceSchemas = SpaceSchemas> extends Ha
   /** Returns the first row of a query, or undefined if no record matches. */
   async first<Prefix extends string = '', Filtered extends string = never, Selected extends string = never>(
     query: FirstQuery<Prefix, Filtered, Selected> & SchemaRestrictions<Schemas, Prefix, Filtered, Selected>,
+    ...extra: []
   ): Promise<TypedRow<Schemas, Prefix, Selected> | undefined> {
+    rejectOptions('first({ prefix, where, orderBy })', extra)
     return (await this.query(firstRowQuery(query) as never)).rows[0] as never
   }
 
   /** Counts the records that match `where`. */
   async count<Prefix extends string = '', Filtered extends string = never>(
     query?: CountQuery<Prefix, Filtered> & SchemaRestrictions<Schemas, Prefix, Filtered>,
-  ): Promise<CountResult> {
+    ...extra: []
+  ): Promise<number> {
+    rejectOptions('count({ prefix, where })', extra)
     const result = await this.access.request('count', checkCountQuery(query ?? {}), query?.signal)
-    return result ?? { count: 0, index: null, scanned: 0 }
+    return result === undefined ? 0 : reportedCount(result)
   }
 
   /**

@@ -17,8 +17,8 @@ import { versionsOf, type EntryVersions } from '@skein/core/primitives'
 import type { CellSibling, Read, SpaceSchemas, TextReadOptions } from '@skein/core'
 import type { CallOptions, ReadOptions, Remote } from './remote-handles.ts'
 import { checkJson, checkSizes } from './check-json.ts'
-import type { PendingWrite, WriteResponse } from './pending-writes.ts'
-import { ClientReceipt } from './receipt.ts'
+import type { PendingWrite } from './pending-writes.ts'
+import { ClientReceipt, type WriteResponse } from './receipt.ts'
 import { RemoteSpaceAccess } from './space-access.ts'
 import { call } from './typed-requests.ts'
 
@@ -135,6 +135,20 @@ class BufferedAccess implements Access<Remote> {
     this.#run.checkUnwritten(key)
     // The node would answer a request without a count with the whole log.
     return this.#tracked(key, 'log', { ...options, newest: count ?? 0 }, ({ value }) => value as readonly unknown[])
+  }
+
+  hasElement(key: string, value: unknown, options?: ReadOptions): Promise<boolean> {
+    this.#run.checkOpen()
+    const { agent, allowReserved, signal } = this.#access.settings
+    const operations = this.#run.writesTo(key).map(operationOf)
+    const query = { key, value, ...(operations.length > 0 && { operations, agent, allowReserved }) }
+    const found = this.#reader
+      .findElement(query, { ...(signal && { signal }), ...options })
+      .then(({ has, version }) => {
+        this.#run.noteRead(key, version)
+        return has
+      })
+    return this.#run.awaitRead(found)
   }
 
   siblings(key: string, type: TypeName, options?: ReadOptions): Promise<CellSibling[]> {

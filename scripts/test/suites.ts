@@ -31,6 +31,8 @@ export const suites: Readonly<Record<string, Suite>> = {
         '--seeds 100 --mixed',
         '--seeds 40 --conflicts',
         '--seeds 40 --turns',
+        '--seeds 40 --fleet',
+        '--seeds 10 --fleet-turns',
         '--seeds 40 --corruption',
         '--seeds 40 --tasks',
         '--seeds 20 --exclusive',
@@ -49,7 +51,7 @@ export const suites: Readonly<Record<string, Suite>> = {
     explore: (seed) => [`--inputs 3000 --seed ${seed}`],
   },
   cluster: {
-    purpose: 'agents that never rest, on real processes under faults: every guarantee of the README holds',
+    purpose: 'agents that never rest, on real processes under faults: every documented guarantee holds',
     minutes: 2,
     file: 'test/cluster/run.ts',
     explore: (seed) => ['ws', 'libp2p'].map((name) => `--only campaign --transport ${name} --minutes 1 --seed ${seed}`),
@@ -118,8 +120,8 @@ export const suites: Readonly<Record<string, Suite>> = {
     file: 'test/e2e/opentofu/run.ts',
   },
   'python-wheel': {
-    purpose: 'the wheel with pip and uv, on the oldest and newest Python, with the lowest and newest dependencies',
-    minutes: 2,
+    purpose: 'the wheels with pip and uv, on the oldest and newest Python and dependencies, and without Node.js',
+    minutes: 4,
     file: 'test/e2e/python-wheel/run.ts',
   },
   conformance: {

@@ -11,16 +11,16 @@
  *
  * This is a pure state machine. Its inputs are frames, link changes, scan pages and the time. It appends its decisions
  * to `outputs` in the order in which they must be executed, and the caller drains that list. See
- * docs/internals/decisions/anti-entropy.md for the rationale.
+ * docs/internals/decisions/sync.md#four-steps for the rationale.
  */
 import { spaceFingerprint, SyncPeer } from './peer-state.ts'
 import { DurabilityReports } from './durability-reports.ts'
 import { equalBytes } from '../base/encoding/bytes.ts'
-import { SkeinError } from '../base/errors.ts'
+import { isBusy, SkeinError } from '../base/errors.ts'
 import { limits } from '../base/limits.ts'
 import type { OriginId } from '../crdt/version-vector.ts'
 import type { Row, RowReader } from '../base/row-interfaces.ts'
-import { compareHeads } from '../replica/fork-detection.ts'
+import { compareHeads } from '../replica/forks/fork-detection.ts'
 import type { Space } from '../replica/space.ts'
 import type { Chains, Deltas, Frame, SyncDigest, NodeId, SpaceId, SnapshotRequest } from '../wire/frame-types.ts'
 import { SnapshotReceiver, type SnapshotCause } from './snapshot-receiver.ts'
@@ -56,6 +56,8 @@ export class AntiEntropy {
   readonly progress: CatchUpProgress = new CatchUpProgress()
   readonly #context: SyncContext
   readonly #peers = new Map<NodeId, SyncPeer>()
+  /** The peers that are leaves. */
+  readonly #leaves = new Set<NodeId>()
   readonly durability: DurabilityReports
   readonly #scans: Scans
   readonly #storedStates: StoredStates
@@ -110,7 +112,8 @@ export class AntiEntropy {
     this.durability = new DurabilityReports(this.#context, (id) => replica.byId(id))
   }
 
-  linkUp(node: NodeId, nowMs: number): void {
+  linkUp(node: NodeId, nowMs: number, isLeaf: boolean = false): void {
+    if (isLeaf) this.#leaves.add(node)
     if (!this.#peers.has(node)) this.#peers.set(node, new SyncPeer(node, nowMs))
     this.#endDeleted(nowMs)
     for (const receiver of this.#receivers.values())
@@ -150,6 +153,7 @@ export class AntiEntropy {
     }
     for (const sender of this.#senders) if (sender.peer === node) sender.paused = true
     this.#peers.delete(node)
+    this.#leaves.delete(node)
     this.durability.left(peer)
     this.#reapSessions(nowMs)
   }
@@ -208,17 +212,12 @@ export class AntiEntropy {
   /** Handles a page of a scan: entry rows in key order, and the store snapshot that they were read from. */
   page(scan: number, rows: readonly Row[], done: boolean, snapshot: RowReader, nowMs: number): void {
     this.#endDeleted(nowMs)
-    try {
-      this.#scans.page(scan, rows, done, snapshot, nowMs)
-    } catch (error) {
-      if (!(error instanceof SkeinError)) throw error
-      this.#scans.fail(scan, error.message)
-    }
+    this.#scans.page(scan, rows, done, snapshot, nowMs)
     this.#reapSessions(nowMs)
   }
 
-  scanFailed(scan: number, reason: string, nowMs: number): void {
-    this.#scans.fail(scan, reason)
+  scanFailed(scan: number, error: SkeinError, nowMs: number): void {
+    this.#scans.fail(scan, error)
     this.#reapSessions(nowMs)
   }
 
@@ -283,6 +282,8 @@ export class AntiEntropy {
       if (receiver.outcome === 'done') {
         this.#context.backoff.responded(receiver.peer, space.id)
         if (this.#peers.has(receiver.peer)) this.#sendDigest(receiver.peer, space, space.id)
+        // A snapshot has no deltas that could be relayed, and a leaf has no other peer to compare with.
+        for (const leaf of this.#leaves) this.compare(leaf, space)
       }
       const peer = this.#peers.get(receiver.peer)
       if (receiver.isOnLosingSide && peer !== undefined) this.#requestSnapshot(peer, space, nowMs, 'fork')
@@ -298,9 +299,9 @@ export class AntiEntropy {
   #startApplier(space: Space): void {
     const { snapshotMerge } = space
     if (snapshotMerge === undefined || this.#appliers.has(space)) return
-    const applier = new SnapshotApplier(this.#context, this.#scans, space, snapshotMerge)
+    const applier = new SnapshotApplier(this.#context, this.#scans, this.#storedStates, space, snapshotMerge)
     this.#appliers.set(space, applier)
-    applier.start(this.#storedStates)
+    applier.start()
   }
 
   get wakeAt(): number {
@@ -347,7 +348,7 @@ export class AntiEntropy {
    */
   #round(nowMs: number): void {
     const { replica, limits } = this.#context
-    const { roundPeers, quiescentSpaces } = limits
+    const { quiescentSpaces } = limits
     const quiescentMs = limits.quiescentMs * Math.max(1, replica.spaces.length / quiescentSpaces)
     const peers = this.#randomPeers(this.#peers.size)
     const spaces = this.#takeSpacesToExamine()
@@ -358,7 +359,7 @@ export class AntiEntropy {
       const state = spaceFingerprint(space)
       const isDue = (peer: SyncPeer): boolean =>
         peer.spaces.has(id) && !peer.isQuiescent(id, state, nowMs - quiescentMs)
-      for (const { node } of peers.filter(isDue).slice(0, roundPeers)) this.#sendDigest(node, space, id)
+      for (const { node } of this.#takeForRound(peers.filter(isDue))) this.#sendDigest(node, space, id)
     }
     // An interrupted transfer is set aside only once other peers are heard, and a quiescent peer would stay silent.
     for (const [space, { paused, isResumable, isSetAside, peer: sender }] of this.#receivers) {
@@ -366,7 +367,13 @@ export class AntiEntropy {
       const other = peers.find(({ node, spaces: held }) => node !== sender && held.has(space.id))
       if (other !== undefined) this.compare(other.node, space)
     }
-    for (const peer of peers.slice(0, roundPeers)) this.durability.report(peer, spaces, nowMs)
+    for (const peer of this.#takeForRound(peers)) this.durability.report(peer, spaces, nowMs)
+  }
+
+  /** Returns the first `roundPeers` hosts, and as many leaves, so that many leaves do not crowd out the hosts. */
+  #takeForRound(peers: readonly SyncPeer[]): SyncPeer[] {
+    const kinds = Map.groupBy(peers, ({ node }) => this.#leaves.has(node))
+    return [...kinds.values()].flatMap((group) => group.slice(0, this.#context.limits.roundPeers))
   }
 
   /**
@@ -432,6 +439,8 @@ export class AntiEntropy {
     try {
       this.#handle(peer, space, frame, nowMs)
     } catch (error) {
+      // The transfer must not go on with a part of its offer missing.
+      if (isBusy(error) && frame.kind === 'snapshot-begin') this.#receivers.get(space)?.end('timeout', nowMs)
       if (!(error instanceof SkeinError) || error.code !== 'malformed') throw error
       this.outputs.push({ kind: 'fault', from, code: error.code, message: error.message })
       peer.exchanges.get(frame.space)?.end('rejected', nowMs)

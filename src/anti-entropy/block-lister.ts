@@ -10,9 +10,9 @@ import { cellKey } from '../crdt/change-set.ts'
 import type { EncodedSibling } from '../crdt/encoded-sibling.ts'
 import { covers, type Dot, type ReadonlyVector } from '../crdt/version-vector.ts'
 import type { Sum } from '../replica/merkle-tree.ts'
-import { LeafRanges, type SpaceState } from '../replica/snapshot-merge.ts'
+import { LeafRanges, type SpaceState } from '../replica/snapshots/snapshot-merge.ts'
 import type { Space } from '../replica/space.ts'
-import { StaleCells } from '../replica/stale-cells.ts'
+import { StaleCells } from '../replica/snapshots/stale-cells.ts'
 import type { SnapshotBlocks, SnapshotSums } from '../wire/frame-types.ts'
 import { BlockCutter, blockFingerprintBytes, omittedHeaderBytes, writeFingerprint } from './cell-blocks.ts'
 import { differingSubranges, narrowRanges, shareOfLeaves, subrangeFingerprints } from './leaf-comparison.ts'
@@ -33,6 +33,7 @@ interface Session {
   progressed(nowMs: number): void
   /** The local rows are corrupt. */
   failed(reason: string): void
+  interrupted(): void
 }
 
 /** The listed blocks, in order, as one column for each property. */
@@ -106,6 +107,7 @@ export class BlockLister {
       },
       page: (done, nowMs) => this.#onPage(done, nowMs),
       failed: (reason) => session.failed(reason),
+      interrupted: () => session.interrupted(),
     })
   }
 

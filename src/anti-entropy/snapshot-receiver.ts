@@ -36,11 +36,11 @@ import {
   noCells,
   type SnapshotMerge,
   type SpaceState,
-} from '../replica/snapshot-merge.ts'
-import { compareHeads, chainHashesBefore } from '../replica/fork-detection.ts'
-import { isOverloaded, mayBeLost, recoverFromFork } from '../replica/fork-recovery.ts'
+} from '../replica/snapshots/snapshot-merge.ts'
+import { compareHeads, chainHashesBefore } from '../replica/forks/fork-detection.ts'
+import { isOverloaded, mayBeLost, recoverFromFork } from '../replica/forks/fork-recovery.ts'
 import type { LeafCorrection, Space } from '../replica/space.ts'
-import { positionsOf } from '../replica/origin-position-codec.ts'
+import { positionsOf } from '../replica/log/origin-position-codec.ts'
 import { addDigest, digestEncoded, leafOf, type Sum } from '../replica/merkle-tree.ts'
 import type {
   Head,
@@ -52,7 +52,7 @@ import type {
   SnapshotBlocks,
   SnapshotSums,
 } from '../wire/frame-types.ts'
-import type { StaleCells } from '../replica/stale-cells.ts'
+import type { StaleCells } from '../replica/snapshots/stale-cells.ts'
 import { BlockLister } from './block-lister.ts'
 import { subrangesPerRange } from './leaf-comparison.ts'
 import { replaceInSum, rootBytes, sameSum, decodeSum } from './merkle-digest-arithmetic.ts'
@@ -234,6 +234,7 @@ export class SnapshotReceiver {
           if (done) this.#onSummed(stored, sums, entries, storedStates)
         },
         failed: (reason) => this.#failCorrupt(reason),
+        interrupted: this.#readInterrupted,
       })
     })
   }
@@ -246,6 +247,7 @@ export class SnapshotReceiver {
       send: (part) => this.#send(part),
       progressed: (nowMs) => this.#progressed(nowMs),
       failed,
+      interrupted: this.#readInterrupted,
     })
     const sums = new MerkleSums()
     const page = (done: boolean, nowMs: number): void => {
@@ -256,7 +258,7 @@ export class SnapshotReceiver {
       this.#local = { vector: stored.vector, root: stored.root, sums, width }
       this.#requestSnapshot(sums.rangeSums(width))
     }
-    this.#scan = this.#scans.startLeaves(this.space, { sums, page, failed })
+    this.#scan = this.#scans.startLeaves(this.space, { sums, page, failed, interrupted: this.#readInterrupted })
   }
 
   /** Handles the peer's sums of the subranges, and starts to list the blocks in those that differ. Throws `malformed`. */
@@ -289,6 +291,15 @@ export class SnapshotReceiver {
   /** Whether both replicas are intact and have equal vectors, but their cells differ. */
   get #isRepair(): boolean {
     return this.#cause === 'repair' && !this.#isCorrupt
+  }
+
+  /** Ends the session because the store was reopened. A later digest starts another. */
+  readonly #readInterrupted = (): void => this.end('timeout', this.progressMs)
+
+  #readFailed(error: unknown): void {
+    if (!(error instanceof SkeinError)) throw error
+    if (error.code === 'busy') this.#readInterrupted()
+    else this.#failCorrupt(error.message)
   }
 
   #failCorrupt(reason: string): void {
@@ -641,6 +652,7 @@ export class SnapshotReceiver {
         this.#context.replica.renewSoon()
       },
       failed: (reason) => this.#failCorrupt(reason),
+      interrupted: this.#readInterrupted,
     })
   }
 
@@ -659,8 +671,7 @@ export class SnapshotReceiver {
     try {
       this.#forks.settled(space, this.peer, recoverFromFork(replica, space, snapshot, this.#context.wall(nowMs)))
     } catch (error) {
-      if (!(error instanceof SkeinError)) throw error
-      return this.#failCorrupt(error.message)
+      return this.#readFailed(error)
     }
     this.#staging = undefined
     this.#state = 'done'
@@ -780,8 +791,7 @@ export class SnapshotReceiver {
       }
       return true
     } catch (error) {
-      if (!(error instanceof SkeinError)) throw error
-      this.#failCorrupt(error.message)
+      this.#readFailed(error)
       return false
     }
   }

@@ -2,7 +2,7 @@
 import { firstItems, none } from '../base/collections/short-lists.ts'
 import { tryDecodeValue } from '../base/encoding/msgpack.ts'
 import { asList, type Fields } from '../base/encoding/value.ts'
-import { SkeinError } from '../base/errors.ts'
+import { isBusy, SkeinError } from '../base/errors.ts'
 import { ModuleLoadError } from '../base/lazy-module.ts'
 import { limits } from '../base/limits.ts'
 import { isSystemKey, idOfTask, isPolicyAgent, systemAgent } from '../base/reserved-keys.ts'
@@ -12,10 +12,9 @@ import type { CellWrite } from '../crdt/delta.ts'
 import { requireOperation } from '../crdt/types/all-types.ts'
 import { valueOfPath } from '../crdt/type-helpers/cell-helpers.ts'
 import type { Dot } from '../crdt/version-vector.ts'
-import { purgePrefix, purgeType, type Purge } from '../replica/purge-record.ts'
+import { purgePrefix, purgeType, type Purge } from '../replica/erasure/purge-record.ts'
 import type { AppliedDelta, Committed } from '../replica/replica.ts'
 import type { Space } from '../replica/space.ts'
-import { rendezvousRank } from '../base/rendezvous.ts'
 import { ActiveRules } from './active-rules.ts'
 import { schemasType, type PrefixSchema } from './declared-schemas.ts'
 import { spareSteadily } from './detect/steady-disputes.ts'
@@ -118,7 +117,7 @@ export class SpaceConflicts {
     return rows.dirty.size + this.#recorder.size + Number(!isComplete)
   }
 
-  /** Call this at startup for a row with endings that were not recorded. */
+  /** Call this at startup for each row that `ConflictRows.load` returns. */
   resumeEndings(row: ConflictRow): void {
     this.#recorder.resume(row)
   }
@@ -240,7 +239,7 @@ export class SpaceConflicts {
     const { delta, own, fault } = event
     if (fault !== undefined) return
     this.index.applied(delta)
-    // This comes before a decision in the delta is reported, which evaluates its row without knowing the author.
+    // Check now, while the delta's author is known. Reporting a decision below evaluates the same rows without it.
     if (this.index.rows.touched.length > 0) this.index.checkTouched(delta)
     const isSystem = ({ key }: { readonly key: string }): boolean => isSystemKey(key)
     if (delta.writes.some(isSystem) || delta.clears.some(isSystem)) this.#systemChanged(event, nowMs)
@@ -343,7 +342,7 @@ export class SpaceConflicts {
     const [cell] = asList(valueOfPath(write.path))
     const { value } = write
     const [decision] = cell === 'decision' && value !== undefined ? parseDecision({ ...delta, value }) : none
-    // Several nodes record the same ending.
+    // Every node that sees a write close the conflict records that. Report only the first.
     if (decision?.isEnding === true && ConflictRecord.read(this.space, id).get(write.path).length > 1) return
     if (decision !== undefined) return this.#decided(id, decision, own, nowMs)
     const triage = triageEventOf(write)
@@ -431,7 +430,7 @@ export class SpaceConflicts {
         const transition = this.index.refresh(row, wallMs)
         if (transition !== undefined) this.#report(transition, wallMs)
       } catch (error) {
-        if (!(error instanceof ModuleLoadError)) throw error
+        if (!(error instanceof ModuleLoadError) && !isBusy(error)) throw error
         // Without its mark, the row would count as free of conflicts.
         rows.dirty.add(row)
         return retryMs
@@ -462,8 +461,8 @@ export class SpaceConflicts {
 
   /** Whether this node does the work that one live node must do for the space. */
   get #isInCharge(): boolean {
-    const { node, space } = this.#config
-    return rendezvousRank(node, this.#config.livePeers(space), space.id) === 0
+    const { space } = this.#config
+    return this.#config.rank(space, space.id) === 0
   }
 
   purged(purge: Purge): void {

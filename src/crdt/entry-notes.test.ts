@@ -2,7 +2,7 @@
 import { expect, test } from 'vitest'
 import { MapRows, openReplica } from '../../test/support/replica/rows.test-kit.ts'
 import { openNode } from '../open/open.ts'
-import type { StoredEntry } from '../replica/entry.ts'
+import type { StoredEntry } from '../replica/entries/entry.ts'
 import type { Replica } from '../replica/replica.ts'
 import { listPrefixes } from '../service/operations/prefixes.ts'
 import { pathOf } from './cell-model-and-merge.ts'
@@ -11,7 +11,7 @@ import { notesTypeId } from './crdt-type-interface.ts'
 import { hasExistenceNote, isDeletedAndUpdated, listNotes, maxNoteUpdates, noteExistence } from './entry-notes.ts'
 import { notePick } from './field-notes.ts'
 import { requireOperation, requireType, typeOf } from './types/all-types.ts'
-import type { Arguments } from './type-helpers/argument-validators.ts'
+import type { Arguments } from './argument-validators.ts'
 
 const nowMs = 1_800_000_000_000
 
@@ -162,7 +162,7 @@ test('no read shows an entry that has only notes', async () => {
     ])
     expect(await Array.fromAsync(space.entries(), ({ key }) => key)).toEqual(['a/real'])
     expect((await space.query({})).rows).toHaveLength(1)
-    expect(await space.count()).toMatchObject({ count: 1 })
+    expect(await space.count()).toBe(1)
     expect((await listPrefixes(space, {})).prefixes).toEqual([{ prefix: 'a/', entries: 1 }])
   }
   await expectHidden()

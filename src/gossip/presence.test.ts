@@ -30,8 +30,13 @@ class Rooms {
       node,
       new Presence({
         self: node,
-        members: { member: (other) => this.#member(other), members: () => this.#members(node) },
-        roster: { get: () => undefined },
+        members: {
+          member: (other) => this.#member(other),
+          members: () => this.#members(node),
+          hasDeparted: (other) => this.dead.has(other),
+        },
+        roster: { mayHold: () => true },
+        isLeaf: false,
         peers: () =>
           [...this.nodes.keys()]
             .filter((other) => this.isLinked(node, other))
@@ -113,6 +118,25 @@ describe('presence', () => {
     // No timer is left.
     rooms.pass(60_000)
     expect([...rooms.nodes.values()].map(({ wakeAt }) => wakeAt)).toEqual([Infinity, Infinity, Infinity])
+  })
+
+  test('[PR1] the presence of a node that never turns out to be a member ends', () => {
+    const rooms = new Rooms(3)
+    const updates = [{ node: id(9), agent: 'ann', version: 1, leftMs: 600_000, value: encodeValue(1) }]
+    rooms.feed(id(0), { kind: 'message', from: id(1), frame: { kind: 'presence', space, updates } })
+    expect(rooms.seen(0)).toEqual(['ann@9 1'])
+    rooms.pass(11_000)
+    expect([0, 1, 2].flatMap((at) => rooms.seen(at))).toEqual([])
+  })
+
+  test('[PR1] a copy that arrives after the presence has expired is not taken for news', () => {
+    const rooms = new Rooms(3)
+    const updates = [{ node: id(2), agent: 'ann', version: 1, leftMs: 30, value: encodeValue(1) }]
+    for (let copies = 0; copies < 2; copies++) {
+      rooms.feed(id(0), { kind: 'message', from: id(1), frame: { kind: 'presence', space, updates } })
+      rooms.pass(400)
+    }
+    expect(rooms.events).toEqual(['0: ann@2 1', '0: ann@2 gone'])
   })
 
   test('[PR1] a repeated presence stays without an event, and a withdrawn one does not come back', () => {

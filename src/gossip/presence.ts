@@ -7,8 +7,8 @@
  * refreshing its update. The update ends early if the agent's node dies, leaves or restarts. An agent withdraws by
  * publishing an update without a value, which is retained until the previous update would have expired.
  *
- * A node sends its agents' updates to all linked peers that replicate the space. If it lacks a link to some replica, it
- * also forwards the updates that it receives.
+ * A node sends its agents' updates to all linked peers that replicate the space. If it lacks a link to some host, it
+ * also forwards the updates that it receives. A host always forwards those from and to leaves, and a leaf forwards none.
  *
  * Every node periodically resends a sample of the updates that it knows, which also reveals missing links. If peer A
  * resends an outdated update from node B, this node concludes that A has no link to B, and forwards B's updates to A.
@@ -21,7 +21,7 @@
  */
 import { equalBytes } from '../base/encoding/bytes.ts'
 import { limits } from '../base/limits.ts'
-import type { Member } from './member-table.ts'
+import { isActive, isLeaf } from './member-table.ts'
 import type { Membership } from './swim.ts'
 import type { NeighbourRings } from './neighbour-rings.ts'
 import type { NodeId, PresenceFrame, PresenceUpdate, SpaceId } from '../wire/frame-types.ts'
@@ -35,8 +35,9 @@ export const maxTopicPresencesBytes = 2_097_152
 
 interface PresenceConfig {
   readonly self: NodeId
-  readonly members: Pick<Membership, 'member' | 'members'>
-  readonly roster: Pick<NeighbourRings, 'get'>
+  readonly isLeaf: boolean
+  readonly members: Pick<Membership, 'member' | 'members' | 'hasDeparted'>
+  readonly roster: Pick<NeighbourRings, 'mayHold'>
   /**
    * The linked peers, with the spaces that each has announced. `spaces` is undefined until the peer's first
    * announcement.
@@ -102,6 +103,8 @@ interface SpaceState {
 const sendEveryMs = 100
 /** Minimum interval between sweeps for expired updates. */
 const sweepEveryMs = 250
+/** How long copies of an expired update may still arrive. Untuned. */
+const ignoreExpiredMs = 10_000
 /** At this interval, up to `repeatBytes` of updates are resent to one peer of each space. Untuned. */
 const repeatEveryMs = 5_000
 const repeatBytes = 8_192
@@ -155,6 +158,13 @@ export class Presence {
   #sweptMs = -Infinity
   #repeatAt = Infinity
   #repeats = 0
+  /**
+   * Until when copies of each expired update are ignored, oldest first. An update does not age on the wire, so without
+   * this its last milliseconds could circulate for ever.
+   */
+  readonly #expired = new Map<string, number>()
+  /** The nodes that had presence at the last repetition, but were no members. */
+  #strangers = new Set<NodeId>()
 
   constructor(config: PresenceConfig) {
     this.#config = config
@@ -242,6 +252,7 @@ export class Presence {
         this.#unlinkedPairs.set(pairOf(from, node), nowMs + forwardMs)
       return
     }
+    if (nowMs < (this.#expired.get(updateKey(space, update)) ?? -Infinity)) return
     const untilMs = nowMs + leftMs
     if (node === this.#config.self) {
       if (version >= maxVersion) return
@@ -250,7 +261,8 @@ export class Presence {
       this.#store(space, { node, agent, version: version + 1, value, untilMs: until, from: undefined }, nowMs)
       return
     }
-    if (node !== from && !isAlive(this.#config.members.member(node))) return
+    // The first update of a new member may overtake the news that it has joined.
+    if (node !== from && this.#config.members.hasDeparted(node)) return
     // Copy the value, or it would keep the whole packet in memory.
     const stored: StoredUpdate = { node, agent, version, value: update.value.slice(), untilMs, from }
     this.#store(space, stored, nowMs)
@@ -310,11 +322,11 @@ export class Presence {
     return state
   }
 
-  #forget(matches: (update: StoredUpdate) => boolean, only?: SpaceId): void {
+  #forget(matches: (update: StoredUpdate, space: SpaceId) => boolean, only?: SpaceId): void {
     for (const [space, { updates, fresh }] of this.#spaces) {
       if (only !== undefined && space !== only) continue
       for (const [name, update] of updates) {
-        if (!matches(update)) continue
+        if (!matches(update, space)) continue
         updates.delete(name)
         fresh.delete(name)
         const usage = this.#usageOf(update.agent)
@@ -326,10 +338,30 @@ export class Presence {
     }
   }
 
+  /** Forgets the presence of nodes that are still no members after a whole interval. No departure would ever end it. */
+  #forgetStrangers(): void {
+    const { self, members } = this.#config
+    const before = this.#strangers
+    this.#strangers = new Set()
+    this.#forget(({ node }) => {
+      if (node === self || members.member(node) !== undefined) return false
+      this.#strangers.add(node)
+      return before.has(node)
+    })
+  }
+
   #sweep(nowMs: number): void {
     if (nowMs < this.#expiresAt || nowMs < this.#sweptMs + sweepEveryMs) return
     this.#sweptMs = nowMs
-    this.#forget(({ untilMs }) => untilMs <= nowMs)
+    for (const [key, untilMs] of this.#expired) {
+      if (untilMs > nowMs && this.#expired.size <= limits.presences) break
+      this.#expired.delete(key)
+    }
+    this.#forget((update, space) => {
+      if (update.untilMs > nowMs) return false
+      this.#expired.set(updateKey(space, update), nowMs + ignoreExpiredMs)
+      return true
+    })
     this.#expiresAt = Infinity
     for (const { updates } of this.#spaces.values()) {
       for (const { untilMs } of updates.values()) this.#expiresAt = Math.min(this.#expiresAt, untilMs)
@@ -347,30 +379,37 @@ export class Presence {
     return [...this.#config.peers()].flatMap(({ node, spaces }) => (spaces?.has(space) === true ? [node] : []))
   }
 
-  /** Reports whether this node has a link to every live member that may replicate the space. */
+  /** Reports whether this node has a link to every live host that may replicate the space. */
   #isMesh(space: SpaceId): boolean {
     const { members, roster } = this.#config
     const linked = new Set(Array.from(this.#config.peers(), ({ node }) => node))
     for (const member of members.members()) {
       const { node } = member
-      if (isAlive(member) && !linked.has(node) && roster.get(node)?.spaces?.has(space) !== false) return false
+      if (isActive(member) && !linked.has(node) && roster.mayHold(node, space)) return false
     }
     return true
+  }
+
+  /** Reports whether a peer depends on this node for an update. */
+  #isFor(to: NodeId, { from, node }: StoredUpdate, isMesh: boolean): boolean {
+    if (from === undefined || this.#unlinkedPairs.has(pairOf(to, node))) return true
+    return !this.#config.isLeaf && (!isMesh || this.#isLeaf(from) || this.#isLeaf(to))
+  }
+
+  #isLeaf(node: NodeId): boolean {
+    const member = this.#config.members.member(node)
+    return member !== undefined && isLeaf(member)
   }
 
   #sendFresh(state: SpaceState, nowMs: number): void {
     if (nowMs < state.sentMs + sendEveryMs) return
     const isMesh = this.#isMesh(state.space)
-    const fresh = [...state.fresh]
-      .flatMap((name) => state.updates.get(name) ?? [])
-      .filter(({ from }) => from === undefined || !isMesh || this.#unlinkedPairs.size > 0)
+    const fresh = [...state.fresh].flatMap((name) => state.updates.get(name) ?? [])
     state.fresh.clear()
     state.sentMs = nowMs
     if (fresh.length === 0) return
     for (const to of this.#peers(state.space)) {
-      const updates = fresh.filter(
-        ({ from, node }) => from === undefined || !isMesh || this.#unlinkedPairs.has(pairOf(to, node)),
-      )
+      const updates = fresh.filter((update) => this.#isFor(to, update, isMesh))
       this.#send(to, state.space, updates, nowMs)
     }
   }
@@ -386,7 +425,7 @@ export class Presence {
       const updates: StoredUpdate[] = []
       for (const [name, update] of stored) {
         // Skip updates that are still queued, because they are about to be sent to all peers anyway.
-        if (!fresh.has(name) && (update.from === undefined || !isMesh)) updates.push(update)
+        if (!fresh.has(name) && this.#isFor(node, update, isMesh)) updates.push(update)
       }
       this.#send(node, space, updates, nowMs)
     }
@@ -399,6 +438,7 @@ export class Presence {
    * - the peer's own updates, because the peer may have restarted.
    */
   #repeat(nowMs: number): void {
+    this.#forgetStrangers()
     this.#repeatAt = this.#agentUsage.count + this.#topicUsage.count === 0 ? Infinity : nowMs + repeatEveryMs
     for (const [pair, untilMs] of this.#unlinkedPairs) if (untilMs <= nowMs) this.#unlinkedPairs.delete(pair)
     for (const { space, updates } of this.#spaces.values()) {
@@ -410,7 +450,7 @@ export class Presence {
       const chosen: StoredUpdate[] = []
       for (const update of spread(all, 37 * this.#repeats)) {
         if ((left -= update.value.length + updateOverheadBytes) < 0) break
-        chosen.push(update)
+        if (!this.#strangers.has(update.node)) chosen.push(update)
       }
       this.#send(to, space, chosen, nowMs, true)
     }
@@ -453,12 +493,12 @@ function* spread(all: readonly StoredUpdate[], start: number): Generator<StoredU
   }
 }
 
-function pairOf(peer: NodeId, author: NodeId): string {
-  return `${peer} ${author}`
+function updateKey(space: SpaceId, { node, agent, version }: Omit<PresenceUpdate, 'leftMs'>): string {
+  return `${space} ${version} ${presenceKey(node, agent)}`
 }
 
-function isAlive(member: Member | undefined): boolean {
-  return member?.state === 'alive' || member?.state === 'suspect'
+function pairOf(peer: NodeId, author: NodeId): string {
+  return `${peer} ${author}`
 }
 
 function valueAt({ value, untilMs }: StoredUpdate, nowMs: number): Uint8Array | undefined {

@@ -71,39 +71,6 @@ test('a node that left and comes back is notified at once that it must refute th
   expect(members).toContainEqual(expect.objectContaining({ node: b, state: 'left', incarnation: 1 }))
 })
 
-test('[G21] a member without an address or a link is probed through other members, and stays alive', () => {
-  const machine = new Membership({
-    self: { ...emptyMemberInfo, node: a, zone: 'z', release: '1.0.0' },
-    random: prng(1),
-  })
-  machine.handle({ kind: 'linked', node: b, address: 'ws://b' }, 0)
-  const leaves = Array.from({ length: 12 }, (_, at) => nodeId(10 + at))
-  deliverUpdates(
-    machine,
-    b,
-    leaves.map((node) => ({ ...update(node, 'alive', 0), address: '' })),
-    1,
-  )
-  const asked = new Set<NodeId>()
-  while (machine.wakeAt < 60_000) {
-    const nowMs = machine.wakeAt
-    for (const output of machine.handle({ kind: 'timer' }, nowMs)) {
-      if (output.kind !== 'send') continue
-      expect(output.to).toBe(b)
-      const { frame } = output
-      if (frame.kind === 'ping-request') asked.add(frame.target)
-      if (frame.kind !== 'ping' && frame.kind !== 'ping-request') continue
-      machine.handle({ kind: 'message', from: b, frame: { kind: 'ack', seq: frame.seq, updates: [] } }, nowMs)
-    }
-  }
-  expect(asked).toEqual(new Set(leaves))
-  expect(leaves.map((node) => stateOf(machine, node))).toEqual(leaves.map(() => 'alive'))
-  // A node that cannot reach the target itself answers a ping request with a nack and does not pass it on.
-  const request = { kind: 'ping-request', seq: 7, target: leaves[0] as NodeId, address: '', updates: [] } as const
-  const wantsReply = machine.handle({ kind: 'message', from: b, frame: request }, 60_000)
-  expect(frames(wantsReply)).toContainEqual({ kind: 'nack', seq: 7 })
-})
-
 describe('lists', () => {
   const own = (machine: Membership, to: NodeId, nowMs: number): MembershipFrame[] =>
     frames(machine.handle({ kind: 'linked', node: to, address: `ws://${to}` }, nowMs), to)
@@ -543,6 +510,53 @@ describe('one member', () => {
     awaited = []
     pass(machine, weekMs + 120_000)
     expect(machine.member(b)).toBeUndefined()
+  })
+})
+
+describe('[G7] a peer that lists a departed member as alive is told, although no list would name the member', () => {
+  const job = { address: '', isDiskless: true, host: b }
+
+  test.each([
+    ['a job that had moved', job, 1, 10],
+    ['a diskless host', { isDiskless: true }, 0, 10],
+    ['a host that left long ago', {}, 0, 2 * lanTiming.departedListedMs],
+  ])('%s', (_, info, incarnation, nowMs) => {
+    const machine = alone([b])
+    const stale = { ...update(c, 'alive', 0), ...info }
+    deliverUpdates(machine, b, [stale, { ...stale, state: 'left', incarnation }], 1)
+    const [answer] = frames(deliverUpdates(machine, b, [stale], nowMs), b)
+    expect(answer).toMatchObject({ kind: 'members', members: [{ node: c, state: 'left', incarnation }] })
+  })
+})
+
+describe('[G21] the record of a leaf', () => {
+  const leaf = { ...update(c, 'alive', 0), address: '' }
+
+  test('regains the host that a node of 0.6 has left out', () => {
+    const machine = alone([b])
+    deliverUpdates(machine, b, [leaf, { ...leaf, host: b }, leaf], 1)
+    expect(machine.member(c)?.host).toBe(b)
+  })
+
+  test('is not refuted when a node of 0.6 returns it without the host', () => {
+    const machine = new Membership({ self: leaf, random: prng(1) })
+    machine.handle({ kind: 'linked', node: b, address: 'ws://b' }, 0)
+    deliverUpdates(machine, b, [leaf], 1)
+    expect([machine.host, machine.incarnation]).toEqual([b, 0])
+  })
+
+  test('is shown to the member when it connects with an address', () => {
+    const machine = alone([b])
+    deliverUpdates(machine, b, [leaf], 1)
+    const [list] = frames(machine.handle({ kind: 'linked', node: c, address: 'ws://c' }, 2), c)
+    expect(list).toMatchObject({ wantsReply: true, members: [{ node: a }, { node: c, address: '' }] })
+  })
+
+  test('does not stay alive for ever by naming a leaf as its host', () => {
+    const machine = alone([])
+    deliverUpdates(machine, b, [{ ...leaf, host: c }], 1)
+    pass(machine, 120_000)
+    expect(stateOf(machine, c)).toBe('dead')
   })
 })
 

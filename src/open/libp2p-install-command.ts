@@ -10,7 +10,7 @@ import { isCheckout, ownVersion, packageRoot } from '../node/package-version.ts'
 export function libp2pInstallCommand(): string {
   const root = resolve(fileURLToPath(packageRoot()))
   // `npm start` installs only what a node over ws needs. Every other script installs the rest.
-  if (isCheckout) return `npm run build --prefix ${shellQuote(root)}`
+  if (isCheckout()) return `npm run build --prefix ${shellQuote(root)}`
 
   const tarball = `skein-libp2p-${ownVersion()}.tgz`
   // The package is in PROJECT/node_modules/skein.
@@ -18,8 +18,9 @@ export function libp2pInstallCommand(): string {
   const manifest = readManifest(project)
   const skeinTarball = /^file:(.+\.tgz)$/.exec(skeinSpecifier(manifest))?.[1]
   if (skeinTarball === undefined) {
-    // npm does not record the source of a global package, and the global directory has no manifest.
-    return `npm install ${manifest === undefined ? '--global ' : ''}./${tarball} # in the directory of Skein's tarballs`
+    // A global package, a wheel and a Debian package have no project to add it to, so both packages are installed.
+    const global = manifest === undefined ? `--global --prefix ~/.local ./skein-${ownVersion()}.tgz ` : ''
+    return `npm install ${global}./${tarball} # in the directory of Skein's tarballs`
   }
   // The build writes both tarballs to the same directory.
   const path = join(dirname(resolve(project, skeinTarball)), tarball)

@@ -4,8 +4,8 @@ import { encodeValue } from '../base/encoding/encode-value.ts'
 import { cellKey, type Entry } from '../crdt/change-set.ts'
 import { conditionsOf, satisfies, type Condition, type Where } from '../crdt/handles/where-filter.ts'
 import { record } from '../crdt/types/record.ts'
-import { CellPage } from '../replica/cell-page.ts'
-import { isChunkDirectory } from '../replica/entry.ts'
+import { CellPage } from '../replica/rows/cell-page.ts'
+import { isChunkDirectory } from '../replica/entries/entry.ts'
 import { fieldOf, isRecord } from './field-indexes.ts'
 
 export class RecordFilter {
@@ -23,6 +23,7 @@ export class RecordFilter {
     if (isChunkDirectory(row)) return true
     this.#rowTests ??= this.#tests
       .filter(({ condition: { operator } }) => operator !== 'ne' && operator !== 'exists')
+      .filter(({ condition }) => !satisfies(condition, undefined))
       .map(({ condition, path }) => rowTest(condition, path))
     this.#page.hold(row)
     for (const test of this.#rowTests) if (!test(this.#page)) return false

@@ -5,7 +5,8 @@
  * ones, and each upper level is a sum of leaves.
  *
  * Only non-empty leaves have a row, and only leaves that have been used are in memory. A sum of digests detects
- * accidental differences, but not cells that a writer crafts to collide; see docs/internals/decisions/digest.md.
+ * accidental differences, but not cells that a writer crafts to collide; see
+ * docs/internals/decisions/cells.md#digests-and-the-merkle-tree.
  */
 import { checksum32, hash128, lanes } from '../base/encoding/murmur-hash.ts'
 import { Reader, Writer } from '../base/encoding/msgpack.ts'
@@ -13,8 +14,8 @@ import type { RowReader, RowSink } from '../base/row-interfaces.ts'
 import type { Sibling, Stamp } from '../crdt/cell-model-and-merge.ts'
 import type { EncodedSibling } from '../crdt/encoded-sibling.ts'
 import { originToBytes } from '../crdt/version-vector.ts'
-import { assertIntact } from './assert-intact.ts'
-import { KeyWriter, Views, table } from './row-keys.ts'
+import { assertIntact } from './rows/assert-intact.ts'
+import { KeyWriter, Views, table } from './rows/row-keys.ts'
 
 export const leafCount = 65_536
 

@@ -25,27 +25,27 @@ import {
   type PendingCheckpoint,
   type SnapshotCommit,
   type SpaceState,
-} from './snapshot-merge.ts'
-import type { CellPage, StoredSibling } from './cell-page.ts'
-import type { IsCovered } from './entry-chunks.ts'
-import type { EntryCache } from './entry-cache.ts'
+} from './snapshots/snapshot-merge.ts'
+import type { CellPage, StoredSibling } from './rows/cell-page.ts'
+import type { IsCovered } from './entries/entry-chunks.ts'
+import type { EntryCache } from './entries/entry-cache.ts'
 import { droppedSpaceName, writeDeletion, type SpaceDeletion } from './space-deletions.ts'
-import { Entries } from './space-entries.ts'
-import type { StoredEntry } from './entry.ts'
-import { Expiries } from './expiry-index.ts'
-import { History } from './space-causal-state.ts'
+import { Entries } from './entries/space-entries.ts'
+import type { StoredEntry } from './entries/entry.ts'
+import { Expiries } from './indexes/expiry-index.ts'
+import { History } from './log/space-causal-state.ts'
 import { writeHex } from '../wire/frame-fields.ts'
 import { spaceIdOf } from '../wire/short-ids.ts'
 import type { SpaceId } from '../wire/frame-types.ts'
-import type { OriginLog, Position } from './origin-delta-log.ts'
-import type { InternTable } from './intern-table.ts'
-import { KeyWriter, table } from './row-keys.ts'
-import type { SpaceBase, SpaceIdentity } from './space-base.ts'
-import { SpaceIndexes, anyCell } from './space-indexes.ts'
+import type { OriginLog, Position } from './log/origin-delta-log.ts'
+import type { InternTable } from './rows/intern-table.ts'
+import { KeyWriter, table } from './rows/row-keys.ts'
+import type { SpaceBase, SpaceIdentity } from './rows/space-base.ts'
+import { SpaceIndexes, anyCell } from './indexes/space-indexes.ts'
 import { MerkleTree, digestEncoded, digestSibling, leafCount, writeSum, type Sum } from './merkle-tree.ts'
-import { CausalBuffer, type BufferUsage } from './causal-buffer.ts'
-import type { RedoBuffer } from './redo-buffer.ts'
-import type { SortedIndexDefinition } from './sorted-index.ts'
+import { CausalBuffer, type BufferUsage } from './log/causal-buffer.ts'
+import type { RedoBuffer } from './rows/redo-buffer.ts'
+import type { SortedIndexDefinition } from './indexes/sorted-index.ts'
 
 /** Nodes that a space records as its replicas. Each takes 8 bytes in every batch of the space. Untuned. */
 const maxSpaceReplicas = 64
@@ -149,7 +149,7 @@ export class Space implements SpaceBase {
 
   constructor(deps: SpaceDeps, { number, name, generation }: SpaceIdentity) {
     this.#deps = deps
-    this.indexes = new SpaceIndexes(this, deps)
+    this.indexes = new SpaceIndexes(this, deps.declarationKeys)
     this.number = number
     this.name = name
     this.generation = generation
@@ -195,6 +195,11 @@ export class Space implements SpaceBase {
    */
   mayHold(key: string): boolean {
     return this.snapshotMerge !== undefined || this.entries.mayHold(key)
+  }
+
+  /** Returns the sorted indexes that the node's features need in this space. */
+  featureIndexes(): readonly SortedIndexDefinition[] {
+    return this.#deps.indexSources.flatMap((source) => source(this))
   }
 
   /** Reads every row that applying this delta will need, so that a corrupt row throws before anything changes. */

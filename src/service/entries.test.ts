@@ -2,7 +2,7 @@
 import { expect, test, vi } from 'vitest'
 import { SiblingSummary } from '../crdt/sibling-summary.ts'
 import { set } from '../crdt/types/set.ts'
-import { OriginLog } from '../replica/origin-delta-log.ts'
+import { OriginLog } from '../replica/log/origin-delta-log.ts'
 import type { SpaceHandle } from '../node/api/space-handle.ts'
 import { TokenStore } from './auth/tokens.ts'
 import { Sessions } from './dedup/sessions.ts'
@@ -123,7 +123,7 @@ test('a transaction is one delta, and returns the results of its operations', as
       ],
     },
   })
-  expect(done).toMatchObject({ status: 200, body: { results: [null, { fence: 1 }, null] } })
+  expect(done).toMatchObject({ status: 200, body: { results: [2, { fence: 1 }, null] } })
   expect(done.body['entries']).toHaveLength(3)
   const list = await request('GET', '/v1/spaces/tasks/entries')
   expect((list.body['entries'] as { key: string }[]).map(({ key }) => key)).toEqual(['count', 'lock', 'tags'])

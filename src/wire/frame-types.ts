@@ -26,6 +26,8 @@ export interface Hello {
   readonly isDiskless: boolean
   /** Whether the sender echoes a `mark`, and joins `fragment` frames. */
   readonly acceptsPacing?: true
+  /** Whether the sender replicates every space that it hears of, so that a leaf needs no other host. */
+  readonly holdsAll?: true
   /** 16 hexadecimal digits. Nodes of different fleets reject each other. */
   readonly fleet: string
   readonly node: NodeId
@@ -150,6 +152,12 @@ export interface MemberKeysFrame {
   readonly tokens: readonly PublicKey[]
   readonly rotations: readonly Rotation[]
   readonly members: readonly MemberKey[]
+  /** In an offer: a digest for each bucket of the hosts' vouchers, so that the peer sends only those that differ. */
+  readonly digests?: Uint8Array
+  /** The sender is about to rotate, and asks for the keys of the diskless members, which are not forwarded. */
+  readonly wantsDiskless?: true
+  /** This frame is the response to `wantsDiskless`. */
+  readonly listsDiskless?: true
 }
 
 /** The signature of a join token over the key of a node. */
@@ -183,8 +191,10 @@ export type MemberState = 'alive' | 'suspect' | 'dead' | 'left'
 
 /** What a member advertises about itself. It raises its incarnation whenever a field changes. */
 export interface MemberInfo {
-  /** Empty if the member cannot be dialled. */
+  /** Empty if the member cannot be dialled. Such a member is a leaf. */
   readonly address: string
+  /** The host that watches this leaf, and relays for it. */
+  readonly host?: NodeId | undefined
   readonly zone: string
   /** The display name, or empty. */
   readonly name: string
@@ -246,6 +256,19 @@ export interface Members {
   readonly members: readonly MemberUpdate[]
   /** Requests the receiver's member list. */
   readonly wantsReply: boolean
+}
+
+/** A hash of the sender's active members. A receiver with another hash starts an exchange of the full lists. */
+export interface MembersDigest {
+  readonly kind: 'members-digest'
+  readonly hash: number
+}
+
+/** Asks a leaf to dial `caller`. The caller sends it to the leaf's host, which passes it on. */
+export interface CallBack {
+  readonly kind: 'call-back'
+  readonly leaf: NodeId
+  readonly caller: NodeId
 }
 
 /** Deltas of one origin with consecutive sequence numbers. */
@@ -348,7 +371,7 @@ export interface VectorEntry {
 }
 
 /**
- * Reports which deltas the sender has on disk, for computing the stable frontier (replica/stable-frontier.ts). A
+ * Reports which deltas the sender has on disk, for computing the stable frontier (replica/pruning/stable-frontier.ts). A
  * sequence number may be lower than previously reported, and 0 withdraws the report for its origin.
  */
 interface Stored {
@@ -640,6 +663,8 @@ export type Frame =
   | PingRequest
   | Nack
   | Members
+  | MembersDigest
+  | CallBack
   | Retired
   | MemberKeysFrame
   | Deltas

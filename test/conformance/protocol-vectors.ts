@@ -278,6 +278,13 @@ function frames(): Frame[] {
     { kind: 'members', members: [{ ...member, state: 'dead', by: nodeA }], wantsReply: false },
     { kind: 'members', members: [{ ...member, state: 'left', by: nodeB }], wantsReply: true },
     {
+      kind: 'members',
+      members: [{ ...member, address: '', host: nodeA, state: 'alive', by: nodeB }],
+      wantsReply: false,
+    },
+    { kind: 'members-digest', hash: 0x1234_5678 },
+    { kind: 'call-back', leaf: nodeB, caller: nodeA },
+    {
       kind: 'deltas',
       space: id,
       runs: [
@@ -417,6 +424,10 @@ function frames(): Frame[] {
         { kind: 'pong', id: 1 },
         { kind: 'baseline', space: id, dots: [{ origin: a, seq: 2 }] },
         { kind: 'advanced', space: id, id: 3 },
+        { kind: 'forward', space: id, id: 4, written: ['task-1'], read: [] },
+        { kind: 'relays' },
+        { kind: 'relayed', space: id, id: 4 },
+        { kind: 'lost', space: id, id: 4 },
       ] as const
     ).map((message) => encodeMessage(turnsChannel, message)),
     {

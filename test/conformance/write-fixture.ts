@@ -14,10 +14,10 @@ import type { Dot } from '../../src/crdt/version-vector.ts'
 import { newJoinToken, type OpenOptions, type SkeinNode } from '../../src/index.ts'
 import { backupBytes } from '../../src/node/storage/backup-stream.ts'
 import { readNodeId, restoredKey } from '../../src/node/storage/identity-rows.ts'
-import { headOf, positionsOf } from '../../src/replica/origin-position-codec.ts'
+import { headOf, positionsOf } from '../../src/replica/log/origin-position-codec.ts'
 import type { Replica } from '../../src/replica/replica.ts'
-import { localKey, prefixRange } from '../../src/replica/row-keys.ts'
-import { LeafRanges, SnapshotStaging } from '../../src/replica/snapshot-merge.ts'
+import { localKey, prefixRange } from '../../src/replica/rows/row-keys.ts'
+import { LeafRanges, SnapshotStaging } from '../../src/replica/snapshots/snapshot-merge.ts'
 import { TokenStore } from '../../src/service/auth/tokens.ts'
 import { openLevelStore } from '../../src/store/level.ts'
 import { allRows } from '../../src/store/store-interface.ts'
@@ -220,7 +220,7 @@ async function addSnapshots(replica: Replica, checkpoint: () => Promise<void>): 
 }
 
 /** Omits LevelDB's diagnostic logs, which are about the machine. */
-export function packDirectory(dir: string): PackedDirectory {
+function packDirectory(dir: string): PackedDirectory {
   const paths = readdirSync(dir, { recursive: true, encoding: 'utf8' })
   const kept = paths.filter((path) => statSync(join(dir, path)).isFile() && !/\bLOG(?:\.old)?$/.test(path))
   return Object.fromEntries(kept.map((path) => [path.replaceAll(sep, '/'), readFileSync(join(dir, path), 'base64')]))

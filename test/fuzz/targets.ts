@@ -14,7 +14,7 @@ import { types } from '../../src/crdt/types/all-types.ts'
 import { checkUpdate } from '../../src/crdt/types/text/yjs-check.ts'
 import { editing as yjsEditing } from '../support/crdt/types/yjs-edits.test-model.ts'
 import { anyValue, workload } from '../../packages/testing/sim/crdt-workload.ts'
-import { Ranks } from '../../src/replica/origin-order.ts'
+import { Ranks } from '../../src/replica/log/origin-order.ts'
 import { readSpaceIdentity } from '../../src/replica/space.ts'
 import { readSum, writeSum } from '../../src/replica/merkle-tree.ts'
 import { crc32c, maskCrc } from '../../src/store/crc32c.ts'
@@ -326,6 +326,10 @@ const turns: Target = {
       { kind: 'pong', id: 70_000 },
       { kind: 'baseline', space: name.space, dots },
       { kind: 'advanced', ...name },
+      { kind: 'forward', ...name, written: ['k'], read: ['task-1'] },
+      { kind: 'relays' },
+      { kind: 'relayed', ...name },
+      { kind: 'lost', ...name },
     ]
     return messages.map((message) => encodeMessage(turnsChannel, message).body)
   },

@@ -1,5 +1,5 @@
 /**
- * Runs every block of the README, and of the examples that it links to, as a new user would: in a fresh clone, with an
+ * Runs every block of the README, and of two examples, as a new user would: in a fresh clone, with an
  * empty home directory.
  */
 import { execFileSync, spawnSync } from 'node:child_process'
@@ -36,7 +36,8 @@ function environment(more: Readonly<Record<string, string>> = {}): NodeJS.Proces
   const cache = { npm_config_cache: execFileSync('npm', ['config', 'get', 'cache'], { encoding: 'utf8' }).trim() }
   return {
     ...Object.fromEntries(own),
-    PATH: [join(home, 'npm', 'bin'), ...path].join(delimiter),
+    PATH: [join(home, '.local', 'bin'), ...path].join(delimiter),
+    // The default prefix may belong to root, so a command that is installed there must not be found.
     npm_config_prefix: join(home, 'npm'),
     HOME: home,
     NO_COLOR: '1',
@@ -118,10 +119,10 @@ test('the set-up commands, the programs and the demo of the README work in a fre
   const setUp = blocks.filter(([kind, text]) => kind === 'sh' && /^npm (?:start|install --global)/.test(text))
   expect(setUp).toHaveLength(2)
   await play(setUp, environment())
+  expect(await read('docs/guide/start.md')).toContain(setUp[1]?.[1])
 
   const programs = blocks.filter(([kind]) => kind === 'ts').map(([, text]) => text)
   expect(programs).toContain(await read('examples/data/two-replicas.ts'))
-  expect(programs).toContain(await read('examples/testing/partition.test.ts'))
   await using terminals = new Terminals(clone, environment())
   const [, command = 'false'] = /^Run it in the clone with `(.*)`/m.exec(page) ?? []
   expect(await terminals.run(`${command} && echo succeeded`)).toContain(`${promisedBy(programs[0])}succeeded`)
@@ -131,7 +132,7 @@ test('the set-up commands, the programs and the demo of the README work in a fre
 }, 900_000)
 
 test.each([
-  ['README.md', 2],
+  ['README.md', 1],
   ['docs/guide/cluster-tests.md', 1],
 ])('the programs of %s run in a project that `npm init -y` has made', async (path, count) => {
   await using project = await temporaryDir()

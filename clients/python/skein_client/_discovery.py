@@ -12,10 +12,9 @@ import socket
 import time
 from contextlib import suppress
 from pathlib import Path
-from shutil import which
-from subprocess import run
 from urllib.parse import urlsplit
 
+from ._command import find_command, install_advice
 from ._errors import error_of
 
 _DEFAULT_ENTRY = "127.0.0.1-7401"
@@ -30,21 +29,14 @@ def default_address() -> str:
     Returns the socket of the node that the `skein` command uses here. If that node is down, waits briefly and raises
     `peer_unreachable`: no other node takes its place.
     """
-    # Only the command knows the node of a git repository.
-    if command := which("skein"):
-        process = run([command, "status", "--json"], capture_output=True, text=True, check=False)
-        with suppress(ValueError):
-            response = json.loads(process.stdout)
-            if "message" in response:
-                raise error_of("peer_unreachable", str(response["message"]))
-            if address := response.get("process", {}).get("address"):
-                return str(address)
     deadline = time.monotonic() + _WAIT_S
     while not _is_serving(directory := _default_dir()):
         if time.monotonic() >= deadline:
             is_service = directory == _SERVICE_DIR
             start = "systemctl start skein" if is_service else f"skein up --dir {shlex.quote(str(directory))}"
             advice = f"start it with `{start}`, or name another node in SKEIN_NODE"
+            if not is_service and find_command() is None:
+                advice = f"{install_advice()}, then {advice}"
             raise error_of("peer_unreachable", f"the node of {directory} is not running: {advice}")
         time.sleep(0.05)
     return _socket_address(directory)

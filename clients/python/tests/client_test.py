@@ -47,6 +47,7 @@ from skein_client import (
     define_space,
 )
 from skein_client._discovery import prefer_own_socket
+from skein_client._protocol.nodes import Node
 from skein_client._remembered_reads import SOLE_READER, Read, RememberedReads
 
 client = connect(agent="ada")
@@ -74,7 +75,6 @@ class Handles(WithSpace):
         self.assertEqual([sibling.value for sibling in task.siblings()], ["todo"])
         self.assertEqual([pickle.loads(pickle.dumps(read)), copy.deepcopy(read)], [read, read])
         self.assertRaises(AttributeError, getattr, read, "vlaue")
-        self.assertRaisesRegex(TypeError, "not iterable", list, self.space.query())
         with self.assertRaises(ReplicationTimeoutError):
             receipt.reached(peers=1, timeout_ms=0)
         self.assertIn(self.name, client.space_names())
@@ -195,6 +195,7 @@ class Handles(WithSpace):
     @patch("skein_client._discovery._is_serving", lambda _: True)
     def test_an_address_without_a_scheme_finds_the_socket_of_an_own_node(self):
         with TemporaryDirectory() as home, patch.dict(os.environ, HOME=home):
+            starting = Node("127.0.0.1:7501", None)
             Path(home, ".skein-nodes").mkdir()
             Path(home, ".skein-nodes", "127.0.0.1-7501").write_text(home)
             Path(home, "owner.json").write_text('{"http": "http://127.0.0.1:7501"}')
@@ -202,6 +203,7 @@ class Handles(WithSpace):
                 self.assertEqual(prefer_own_socket(address), f"unix:{home}/node.sock")
             for address in ("localhost:7502", "example.org:7501", "unix:/node.sock"):
                 self.assertEqual(prefer_own_socket(address), address)
+            self.assertEqual(asyncio.run(starting.resolve())[0].socket_path, f"{home}/node.sock")
 
     def test_the_error_of_a_common_mistake_says_what_to_do(self):
         space = self.direct
@@ -236,7 +238,7 @@ class Handles(WithSpace):
 
     def test_indexes_and_the_warning_of_a_misspelt_field(self):
         jobs = self.direct
-        self.assertEqual((jobs.query().rows, jobs.count().count, jobs.indexes(), jobs.first()), ([], 0, [], None))
+        self.assertEqual((jobs.query().rows, jobs.count(), jobs.indexes(), jobs.first()), ([], 0, [], None))
         self.assertTrue(jobs.create_index(fields=["at"]))
         for at in range(3):
             jobs.record(f"job/{at}").set({"status": "failed", "at": at})
@@ -349,6 +351,23 @@ class Definitions(WithSpace):
             self.assertRaises(SchemaViolationError, self.direct.record("o-1").set, fields)
         self.assertRaises(SchemaViolationError, self.direct.log("n-1").append, "one")
         self.assertEqual(Order.model_validate(self.direct.record("o-1").get().value).status, "paid")
+
+    def test_an_optional_field_that_is_none_is_stored_as_absent(self):
+        class Note(BaseModel):
+            text: str | None = Field(None, alias="body")
+
+        class Card(BaseModel):
+            due: int | None
+            note: Note
+            notes: list[Note]
+            owner: Owner | None = None
+
+        card, stored = Card(due=None, note=Note(), notes=[Note()]), {"due": None, "note": {}, "notes": [{}]}
+        record = client.space(self.name, define_space(schema=Card)).record("k")
+        for write in (record.set, record.replace, lambda new: self.assertEqual(record.get().update(new).value, stored)):
+            record.set(Card(due=1, note=Note(body="a"), notes=[], owner=Owner(name="ada")))
+            write(card)
+            self.assertEqual(record.get().value, stored)
 
     def test_a_model_with_a_computed_field_matches_its_own_schema(self):
         class Line(BaseModel):

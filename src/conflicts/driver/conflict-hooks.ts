@@ -1,4 +1,5 @@
 /** Attaches conflicts to a node. The code that calls endpoints is loaded only if the node has any. */
+import { retryWhileBusy } from '../../base/async/timers.ts'
 import { SkeinError } from '../../base/errors.ts'
 import { rescuedPrefix } from '../../base/reserved-keys.ts'
 import { warnOfSuperseded } from '../../crdt/handles/schema-validation.ts'
@@ -6,7 +7,7 @@ import type { NodeHooks } from '../../node/hooks.ts'
 import type { SkeinNode } from '../../node/node.ts'
 import type { NodeHooksFactory } from '../../node/plugin.ts'
 import type { EntryScans } from '../../node/storage/entry-scans.ts'
-import type { StoredEntry } from '../../replica/entry.ts'
+import type { StoredEntry } from '../../replica/entries/entry.ts'
 import type { Space } from '../../replica/space.ts'
 import type { DeclaredSchemas } from '../declared-schemas.ts'
 import { invariantTurns } from '../detect/invariant-turns.ts'
@@ -110,8 +111,10 @@ function conflictHooks(node: SkeinNode, manager: Conflicts, { notifier, worker }
         space.entries.hasSystemRow(key)
         return recordIdOf(key)
       }
-      for await (const id of node.scans.system(space, readId))
-        if (id !== undefined) manager.of(space).revisit(id, node.now())
+      await retryWhileBusy(async () => {
+        for await (const id of node.scans.system(space, readId))
+          if (id !== undefined) manager.of(space).revisit(id, node.now())
+      })
       if (space.deleted) return
       space.entries.markSystemKeysComplete()
       manager.of(space).revisited()

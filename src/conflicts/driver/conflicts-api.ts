@@ -14,7 +14,6 @@ import type { PlannedWrite, WriteTurn } from '../../node/hooks.ts'
 import type { DeclaredSchemas, SchemaPlan } from '../declared-schemas.ts'
 import type { Choice } from '../record/choice.ts'
 import type { Conflict } from '../resolve/evidence.ts'
-import { adviseOnPrefix } from '../resolve/recurrence.ts'
 import type { Durability } from '../../base/row-interfaces.ts'
 import {
   defaultRuleSet,
@@ -38,7 +37,7 @@ import {
 } from '../../replica/audit-log.ts'
 import type { ConflictEvent } from '../record/conflict-events.ts'
 import type { Conflicts } from '../replica-conflict-manager.ts'
-import type { StoredEntry } from '../../replica/entry.ts'
+import type { StoredEntry } from '../../replica/entries/entry.ts'
 import type { Committed } from '../../replica/replica.ts'
 import type { Space } from '../../replica/space.ts'
 import type { HistoryItem } from '../../crdt/handles/access-interface.ts'
@@ -124,7 +123,7 @@ export interface ConflictHistoryItem extends HistoryItem {
   readonly key: string
   /** True if this change wrote one of the disputed values. */
   readonly isDisputed: boolean
-  /** The names of the sides that had seen this change when they wrote their newest disputed value. */
+  /** The sides that knew of this change when they last wrote one of the colliding values. */
   readonly seenBy: readonly string[]
 }
 
@@ -428,7 +427,8 @@ export class NodeConflicts {
     const origins = [...new Set(items.map(({ dot }) => dot.origin))]
     const contexts = sides.slice(-maxHistorySides).flatMap(({ name: side, values, won }) => {
       const last = values.at(-1)
-      // A later write has seen both sides, unlike the one that collided.
+      // Use the write that collided. One that overwrote it after the merge had seen everything, and would explain
+      // nothing.
       const { dot } = last?.original ?? last ?? won ?? {}
       if (dot === undefined) return []
       const upTo = new Map(origins.map((origin) => [origin, this.#conflicts.of(space).sawUpTo(dot, origin)]))
@@ -609,7 +609,7 @@ export class NodeConflicts {
     }
     return this.#updateTriage(id, rest, (conflict, decisions) => {
       const admitted = decisions.admitChoice(conflict, choice, revision)
-      return { kind: 'proposed', choice: admitted, revision, signature: conflict.signature, confidence }
+      return { kind: 'proposed', choice: admitted, revision, confidence }
     })
   }
 
@@ -827,12 +827,6 @@ export class NodeConflicts {
     const inForce = structuredClone(this.#ruleSetOf(name).lastWriteWins)
     await node.whenStored(node.batchToAwait('disk'))
     return inForce
-  }
-
-  /** @internal Suggests a prefix for `lastWriteWins` if many open conflicts of a space have one in common. */
-  adviseOnPrefix(name: string): string | undefined {
-    const space = this.#node.replica.find(name)
-    return space && adviseOnPrefix(name, this.#conflicts.of(space).index.rows.all())
   }
 
   /** @internal Validates a change, and reports whether it has an effect. */

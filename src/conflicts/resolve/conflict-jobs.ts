@@ -18,7 +18,7 @@ import { covers } from '../../crdt/version-vector.ts'
 import type { Replica } from '../../replica/replica.ts'
 import type { Space } from '../../replica/space.ts'
 import { phaseOf } from '../../tasks/task-state.ts'
-import { graceMs, rendezvousRank } from '../../base/rendezvous.ts'
+import { graceMs } from '../../base/rendezvous.ts'
 import type { NodeId } from '../../wire/frame-types.ts'
 import { jobNames } from '../record/job-names.ts'
 import {
@@ -117,6 +117,7 @@ interface ConflictJobsConfig {
   readonly capabilities: ConflictCapabilities
   conflicts(space: Space): { readonly index: ConflictIndex; readonly decisions: Decisions }
   livePeers(space: Space): readonly string[]
+  rank(space: Space, name: string): number
   /** Called when this node has claimed a job. The job may start once `batch`, which records the claim, is durable. */
   begin(job: ConflictJob, batch: number): void
   /** Called when the space has tasks that call a resolver or run a compensating action. */
@@ -303,7 +304,7 @@ export class ConflictJobs {
     const { index, decisions } = this.#config.conflicts(space)
     const conflict = index.read(id)
     if (conflict === undefined) return undefined
-    if (!this.#isCurrent(space, timeToMs(conflict.witnesses.at(-1)?.time ?? 0), nowMs)) return nowMs + tickMs
+    if (!this.#isCurrent(space, timeToMs(conflict.cited.at(-1)?.time ?? 0), nowMs)) return nowMs + tickMs
     const revision = decisions.revision(conflict)
     const triage = decisions.triage(conflict, wallMs, revision)
     const step = decisions.step(conflict, triage)
@@ -503,7 +504,7 @@ export class ConflictJobs {
     const wait = waits.get(name)
     const from = wait?.progress === progress ? wait.sinceMs : nowMs
     waits.set(name, { sinceMs: from, progress })
-    return from + graceMs * rendezvousRank(this.#config.node, this.#config.livePeers(space), rendezvous)
+    return from + graceMs * this.#config.rank(space, rendezvous)
   }
 
   /**
@@ -527,7 +528,7 @@ export class ConflictJobs {
     const fromMs = this.#catchUpSince.has(space) ? this.#catchUpSince.get(space) : nowMs
     if (fromMs === undefined) return true
     const { frontier } = this.#config.replica
-    const awaited = frontier.waitedFor(space.id)
+    const awaited = frontier.waitedFor(space.id).filter((node) => !frontier.isDistant(node))
     const livePeers = this.#config.livePeers(space).filter((node) => awaited.includes(node as NodeId))
     const isCovered = (node: string): boolean => {
       const theirs = frontier.vectorOf(space.id, node as NodeId)
@@ -598,7 +599,10 @@ export class ConflictJobs {
     return jobStatus?.state === 'taken' && jobStatus.node === this.#config.node && this.#inProgress.has(jobKey(job))
   }
 
-  /** Returns undefined if the incident of the job is over. The status of that name then belongs to a later one. */
+  /**
+   * Returns undefined if the conflict has closed and reopened since the job began. The stored status is then another
+   * job's.
+   */
   #readStatus(space: Space, { id, name, about }: ConflictJob): JobStatus | undefined {
     const conflict = this.#config.conflicts(space).index.read(id)
     return conflict === undefined || (about !== undefined && !conflict.isIncident(about))

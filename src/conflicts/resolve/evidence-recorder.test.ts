@@ -14,7 +14,7 @@ import {
 import { pathOf } from '../../crdt/cell-model-and-merge.ts'
 import { cellKey } from '../../crdt/change-set.ts'
 import { record } from '../../crdt/types/record.ts'
-import { beginPurge } from '../../replica/purge.ts'
+import { beginPurge } from '../../replica/erasure/purge.ts'
 import { ConflictRecord } from '../record/conflict-record.ts'
 import { conflictRowRanges } from '../replica-conflict-manager.ts'
 import { recordKey } from '../system-keys.ts'
@@ -263,7 +263,7 @@ test.each([
   third.step()
   history.exchange()
   const { decisions } = ConflictRecord.read(left.space, left.recordIds()[0] as string)
-  const values = decisions.flatMap(({ reasons }) => reasons.flatMap(({ witnesses }) => witnesses))
+  const values = decisions.flatMap(({ reasons }) => reasons.flatMap(({ cited }) => cited))
   expect(new Set(values.map(({ value }) => value?.[0]))).toEqual(new Set([1, 2, 3, 4]))
 })
 

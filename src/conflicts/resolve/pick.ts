@@ -1,9 +1,11 @@
 /**
- * A pick keeps one side's values in the disputed fields, and rejects their rivals. It removes only the rivals that hide
- * a kept value. The older ones stay hidden, and a note says that they no longer count. No pick therefore removes the
- * oldest value of a field, and two opposite picks never leave it empty, unless one keeps a value that expires first.
+ * A pick keeps the values of one side, and rejects those that compete with them. It removes a rejected value only if
+ * that would hide a kept one. An older value stays hidden in the entry, and a note says that it no longer counts.
  *
- * A pick writes only a value that the record of the conflict has kept in place of the entry.
+ * The oldest value of a field thus survives, so two opposite picks in a partition do not leave the field empty, unless
+ * one of them keeps a value that expires first. See `histories/picks.txt`.
+ *
+ * A pick writes no value, except to bring one back that had been moved to the record of the conflict.
  */
 import { none } from '../../base/collections/short-lists.ts'
 import { CellMap } from '../../crdt/cell-map.ts'
@@ -20,7 +22,7 @@ import type { Cells } from '../../crdt/crdt-type-interface.ts'
 import { clearFields, hiddenAmong, hiddenRejections, notePick } from '../../crdt/field-notes.ts'
 import { hasFieldDot, inField, overlapping } from '../../crdt/field-overlap.ts'
 import { typeOf } from '../../crdt/types/all-types.ts'
-import { byTime, collided, type Dispute, type Reason, type Witness } from '../rules/finding.ts'
+import { siblingOf, byTime, collided, type Dispute, type Reason, type CitedValue } from '../rules/finding.ts'
 import { deletionSide, isOnSide, type DerivedConflict, type Side } from '../record/derived-conflict.ts'
 import { deletion } from '../rules/deletion.ts'
 import { collidingWith } from '../rules/disputes.ts'
@@ -28,27 +30,30 @@ import { doubleClaim } from '../rules/double-claim.ts'
 import { isBetweenFacts } from '../rules/meaning.ts'
 import { textOverlap } from '../rules/text.ts'
 
-/** What picking a side does to one dispute. */
+/** What a pick does to one field. */
 export interface FieldPick {
   readonly dispute: Dispute
-  readonly kept: readonly Witness[]
-  readonly rejected: readonly Witness[]
+  readonly kept: readonly CitedValue[]
+  readonly rejected: readonly CitedValue[]
   /** The kept values that the entry does not have. */
-  readonly written: readonly Witness[]
-  /** The rejected values that the entry has, and that would hide a kept one or be rivals of a written one. */
-  readonly removed: readonly Witness[]
+  readonly written: readonly CitedValue[]
+  /** The rejected values to remove from the entry, because they would hide a kept value or compete with a restored one. */
+  readonly removed: readonly CitedValue[]
 }
 
-/** Returns nothing for a dispute in which the side has no rival, or a value that is no longer known. */
-function pickIn(dispute: Dispute, own: readonly Witness[]): FieldPick[] {
-  const isLive = ({ isRemoved }: Witness): boolean => isRemoved !== true
-  const outranks = (a: Witness, b: Witness): boolean => (isLive(a) === isLive(b) ? byTime(a, b) > 0 : isLive(a))
+/**
+ * Plans to keep the values `own` in one field. Returns nothing if no value competes with them, or if their content is
+ * lost.
+ */
+function pickIn(dispute: Dispute, own: readonly CitedValue[]): FieldPick[] {
+  const isLive = ({ isRemoved }: CitedValue): boolean => isRemoved !== true
+  const outranks = (a: CitedValue, b: CitedValue): boolean => (isLive(a) === isLive(b) ? byTime(a, b) > 0 : isLive(a))
   const kept = own.filter((value) => !collidingWith(own, value).some((other) => outranks(other, value)))
   const written = kept.filter((value) => !isLive(value))
   const rejected = dispute.values.filter(
     (value) => !inField(kept, value).includes(value) && collidingWith(kept, value).length > 0,
   )
-  const mustYieldTo = (value: Witness, other: Witness): boolean => !isLive(other) || byTime(other, value) < 0
+  const mustYieldTo = (value: CitedValue, other: CitedValue): boolean => !isLive(other) || byTime(other, value) < 0
   const removed = rejected.filter(
     (value) => isLive(value) && collidingWith(kept, value).some((other) => mustYieldTo(value, other)),
   )
@@ -68,7 +73,7 @@ export function fieldPicks({ disputes }: DerivedConflict, side: Side): FieldPick
 /** Reports whether picking a side would settle anything. */
 export function canPick(conflict: DerivedConflict, side: Side): boolean {
   if (conflict.state === 'closed') return false
-  const hasOwnValue = ({ witnesses }: Reason): boolean => witnesses.some((each) => isOnSide(side, each))
+  const hasOwnValue = ({ cited }: Reason): boolean => cited.some((each) => isOnSide(side, each))
   const pickable = [deletion, doubleClaim, textOverlap].flatMap((kind) => conflict.reasonsOf(kind))
   // If only the record has the deletion, the entry has been deleted or created again since.
   if (side === deletionSide) return conflict.reasonsOf(deletion).length > 0
@@ -77,10 +82,10 @@ export function canPick(conflict: DerivedConflict, side: Side): boolean {
 }
 
 /** Returns the values that picking a side would remove although they were written after the collision had merged. */
-export function discardedBy(conflict: DerivedConflict, side: Side): readonly Witness[] {
+export function discardedBy(conflict: DerivedConflict, side: Side): readonly CitedValue[] {
   const removed =
     side === deletionSide
-      ? (conflict.reasonsOf(deletion)[0]?.witnesses ?? none)
+      ? (conflict.reasonsOf(deletion)[0]?.cited ?? none)
       : fieldPicks(conflict, side).flatMap((pick) => pick.removed)
   return removed.filter(({ isLater }) => isLater)
 }
@@ -110,8 +115,8 @@ export function stageVisibleValues(change: ChangeSet, entry: Entry, disputes: re
 function stageFieldPicks(change: ChangeSet, entry: Entry, picks: readonly FieldPick[]): void {
   for (const { dispute, kept, rejected, written, removed } of picks) {
     const { type } = dispute
-    const expiryOf = (value: Witness): number => siblingOf(entry, value)?.expires ?? 0
-    const endOf = (value: Witness): number => expiryOf(value) || Infinity
+    const expiryOf = (value: CitedValue): number => siblingOf(entry, value)?.expires ?? 0
+    const endOf = (value: CitedValue): number => expiryOf(value) || Infinity
     const expires = Math.max(...kept.map(endOf))
     // A rival must not become visible when the kept value expires.
     const outliving = rejected.filter((value) => value.isRemoved !== true && endOf(value) > expires)
@@ -124,9 +129,10 @@ function stageFieldPicks(change: ChangeSet, entry: Entry, picks: readonly FieldP
       [dispute],
       dispute.values.filter((value) => value.isRemoved !== true),
     )
-    const asWritten = (value: Witness): Witness => ({ ...value, ...change.dot, time: change.time })
-    // An object may have further fields, of other sides. The pick settles them as a read then shows them.
-    const isGone = (value: Witness): boolean => removed.includes(value) || outliving.includes(value)
+    const asWritten = (value: CitedValue): CitedValue => ({ ...value, ...change.dot, time: change.time })
+    // Other agents may have written further fields of the same object. Those that a read shows after the pick count as
+    // kept, and the others as rejected.
+    const isGone = (value: CitedValue): boolean => removed.includes(value) || outliving.includes(value)
     const live = dispute.values.filter((value) => value.isRemoved !== true && !isGone(value))
     const remaining = [...live, ...written.map(asWritten)]
     const hidden = new Set(hiddenAmong(remaining))
@@ -137,13 +143,6 @@ function stageFieldPicks(change: ChangeSet, entry: Entry, picks: readonly FieldP
     }
     notePick(change, entry, dispute, note, expires === Infinity ? 0 : expires)
   }
-}
-
-function siblingOf(entry: Entry, value: Witness): Sibling | undefined {
-  return entry
-    .cells(value.type)
-    .get(value.path)
-    .find((sibling) => sameDot(sibling, value))
 }
 
 /** Returns the cells of one type as a read would find them after a pick. */

@@ -1,7 +1,7 @@
 /**
- * Ends what would otherwise accumulate: the records of conflicts that closed long ago with the values that their picks left
- * hidden, and conflicts over claims whose
- * leases have long ended. One node does this for the fleet. If two do, both write the same.
+ * Removes what would otherwise accumulate. It deletes the records of conflicts that closed long ago, together with the
+ * rejected values that are still hidden in their entries. It also dismisses conflicts over claims whose leases have
+ * long ended. One node does this for the fleet. If two do, both write the same.
  */
 import { firstItems, none } from '../../base/collections/short-lists.ts'
 import { tryDecodeValue } from '../../base/encoding/msgpack.ts'
@@ -72,7 +72,7 @@ export class ConflictRetention {
 
   #expireClaim(conflict: DerivedConflict, wallMs: number): void {
     if (conflict.subject[0] !== 'claim' || conflict.decides === 'person') return
-    const ends = conflict.witnesses.map(({ value }) => asFields(value && tryDecodeValue(value))['until'])
+    const ends = conflict.cited.map(({ value }) => asFields(value && tryDecodeValue(value))['until'])
     const endMs = Math.max(...ends.map((until) => (typeof until === 'number' ? until : Infinity)))
     if (endMs + limits.claimConflictMs > wallMs || this.#decisions.triage(conflict, wallMs).stage !== 'open') return
     const decision = {

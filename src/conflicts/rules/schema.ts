@@ -13,7 +13,7 @@ import { isElementwise, issueText, newIssues, schemaViolation } from '../../crdt
 import { typeOf } from '../../crdt/types/all-types.ts'
 import { readField, record } from '../../crdt/types/record.ts'
 import { fieldNamesOf } from '../../crdt/type-helpers/cell-helpers.ts'
-import { anyCell } from '../../replica/space-indexes.ts'
+import { anyCell } from '../../replica/indexes/space-indexes.ts'
 import { defineRule } from './rule-interface.ts'
 import { JsonSchema, type Issue } from './json-schema-subset.ts'
 import { liveValues } from './entry-state.ts'
@@ -123,7 +123,7 @@ function invariantOf(prefix: string, schemas: TypeSchemas): Invariant {
         degree: 1,
         keys: [key],
         message: `the record must match its schema (${recordViolation(state.entry(key), ofRecords)})`,
-        witnesses: () => {
+        cited: () => {
           const all = liveValues(state.entry(key), record.id)
           const named = all.filter(({ path }) => ofRecords?.names.has(fieldNamesOf(path)[0] as string))
           return named.length > 0 ? named : all

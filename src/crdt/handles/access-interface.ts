@@ -2,7 +2,7 @@
  * The interface between a handle and its space. An embedded node responds synchronously, and a client responds with
  * promises. Both implement `Access`, and declare their result types in an interface that extends `HandleResults`.
  */
-import type { Arguments } from '../type-helpers/argument-validators.ts'
+import type { Arguments } from '../argument-validators.ts'
 import type { Value } from '../../base/encoding/value.ts'
 import type { Dot } from '../version-vector.ts'
 import type { AuthoredText, NamedVersion, Written } from '../crdt-type-interface.ts'
@@ -32,6 +32,7 @@ export interface Access<Kind extends HandleResults> {
   read(key: string, type: TypeName, ...options: Kind['readOptions']): HandleResult<Kind, 'read', Read<unknown>>
   /** Reads the last `count` items of a log. */
   newest(key: string, count: number, ...options: Kind['readOptions']): HandleResult<Kind, 'read', readonly unknown[]>
+  hasElement(key: string, value: unknown, ...options: Kind['readOptions']): HandleResult<Kind, 'read', boolean>
   siblings(key: string, type: TypeName, ...options: Kind['readOptions']): HandleResult<Kind, 'read', CellSibling[]>
   authors(key: string, ...options: Kind['historyOptions']): HandleResult<Kind, 'read', readonly AuthoredText[]>
   readText(
@@ -60,6 +61,8 @@ export interface Access<Kind extends HandleResults> {
    * for the error message.
    */
   checkWaiting(call: string): void
+  /** On an embedded node, returns a promise if a read of the entry must wait for the first catch-up. */
+  whenKnown?(key: string): Promise<void> | undefined
 }
 
 export interface Read<T, Other = unknown> {

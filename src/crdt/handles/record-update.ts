@@ -2,7 +2,7 @@
 import { isFields, isObject } from '../../base/encoding/value.ts'
 import { SkeinError } from '../../base/errors.ts'
 import { limits } from '../../base/limits.ts'
-import type { Arguments } from '../type-helpers/argument-validators.ts'
+import type { Arguments } from '../argument-validators.ts'
 import type { RetryScope } from './retry-queue.ts'
 import { commitWhenCurrent, TransactionRun } from './transaction-run.ts'
 import { invalidOption, rejectOptions } from './write-settings.ts'
@@ -63,6 +63,28 @@ export function updatable<State extends RecordState>(access: RecordAccess, state
   return Object.assign(new UpdatableRead(access), state)
 }
 
+/** Runs `set` on a record that must not exist. Resolves with a read of the new record. */
+export function createRecord(access: RecordAccess, key: string, args: Arguments): Promise<Updatable<unknown>> {
+  const { fields } = setArguments(args['fields'])
+  const value = withFields(undefined, fields)
+  // A record without fields does not exist, so every caller would succeed.
+  if (!isFields(fields) || Object.keys(value as object).length === 0)
+    throw invalidOption("create needs at least one field, as in create({ status: 'new' })")
+  const write = async (): Promise<Updatable<unknown>> => {
+    const { version, withoutTurn } = await access.update(key, args, '')
+    return Object.assign(new UpdatableRead(access, withoutTurn), { key, value, version, exists: true, concurrent: [] })
+  }
+  const { transaction } = access
+  if (transaction === undefined) return write()
+  const writeIfAbsent = async (): Promise<Updatable<unknown>> => {
+    const writesBefore = transaction.writesTo(key).length
+    const read = await access.read(key, 'record')
+    if (read.value === undefined && transaction.writesTo(key).length === writesBefore) return write()
+    throw new SkeinError('version_mismatch', `${key} already exists`, { key, exists: true })
+  }
+  return transaction.awaitRead(writeIfAbsent())
+}
+
 class UpdatableRead implements Updatable<unknown> {
   declare key: string
   declare value: unknown
@@ -74,7 +96,8 @@ class UpdatableRead implements Updatable<unknown> {
   readonly #access: RecordAccess
   #withoutTurn: boolean | undefined
 
-  constructor(access: RecordAccess) {
+  constructor(access: RecordAccess, withoutTurn?: boolean) {
+    this.#withoutTurn = withoutTurn
     this.#access = access
   }
 
@@ -85,7 +108,7 @@ class UpdatableRead implements Updatable<unknown> {
   /** A getter, so that the method can be destructured together with `value`. */
   get update(): (fields: unknown, ...extra: []) => Promise<this> {
     return (fields, ...extra) => {
-      rejectOptions('update', extra)
+      rejectOptions('update(fields)', extra)
       this.#access.checkWaiting('update')
       const { transaction } = this.#access
       if (typeof fields !== 'function') return transaction ? this.#buffer(fields) : this.#write(fields)

@@ -2,6 +2,8 @@
 import { isSystemKey, reservedKeyError } from '../../base/reserved-keys.ts'
 import type { Durability } from '../../base/row-interfaces.ts'
 import { utf8Length } from '../../base/encoding/bytes.ts'
+import { isFields } from '../../base/encoding/value.ts'
+import type { Arguments } from '../argument-validators.ts'
 import { SkeinError } from '../../base/errors.ts'
 import { limits } from '../../base/limits.ts'
 import { checkOptions } from '../../base/check-options.ts'
@@ -41,6 +43,8 @@ export interface WriteSettings {
    */
   readonly allowRaces?: boolean | undefined
 }
+
+const settingsAdvice = 'Settings of a write, such as basedOn or reason, go to space.as({ … })'
 
 const settingNames = ['agent', 'reason', 'durability', 'ttlMs', 'basedOn', 'local', 'allowReserved'] as const
 
@@ -116,13 +120,39 @@ export function invalidOption(message: string): SkeinError {
  * Throws if a method was passed more arguments than it takes. JavaScript would ignore them, and with them a condition
  * that the caller relies on, as in `set(fields, { basedOn })`.
  */
-export function rejectOptions(method: string, extra: readonly unknown[]): void {
-  if (extra[0] !== undefined)
-    throw invalidOption(`${method} takes no options: pass settings such as basedOn or ttlMs to space.as()`)
+export function rejectOptions(call: string, extra: readonly unknown[]): void {
+  if (extra.length === 0) return
+  if (extra.some((argument) => argument !== undefined))
+    throw invalidOption(`too many arguments: call ${call}. ${settingsAdvice}`)
 }
 
-/** Throws if the arguments of `watch` include a callback, which would never be called. */
+export type ExpiryOptions = Pick<WriteSettings, 'ttlMs'>
+
+/** Returns the arguments of an operation with the time to live that `options` names. The node checks its range. */
+export function withExpiry(call: string, args: Arguments, options: readonly unknown[]): Arguments {
+  const [given = {}, ...extra] = options
+  rejectOptions(call, extra)
+  if (!isFields(given)) throw invalidOption(`options must be an object: call ${call}`)
+  const { ttlMs, ...others } = given
+  const [unknown] = Object.keys(others)
+  if (unknown !== undefined) throw invalidOption(`${unknown} is not an option: call ${call}. ${settingsAdvice}`)
+  return ttlMs === undefined ? args : { ...args, ttlMs }
+}
+
+/** Throws if the last of several values is evidently an object of options, which would be stored as one more value. */
+export function rejectTrailingOptions(values: readonly unknown[]): void {
+  const last = values.at(-1)
+  const names = isFields(last) ? Object.keys(last) : []
+  if (names.length === 0 || !names.every((name) => ['ttl', 'ttlMs', 'basedOn'].includes(name))) return
+  throw invalidOption(
+    `every argument is a value, so { ${names.join(', ')} } would be stored: pass settings as in space.as({ ttlMs }).set(key).add(value), or write that object in a call of its own`,
+  )
+}
+
+/** Throws if the arguments of `watch` include a callback, which would never be called, or anything after the options. */
 export function rejectCallback(...args: readonly unknown[]): void {
   if (args.some((argument) => typeof argument === 'function'))
     throw invalidOption('watch takes no callback: iterate over its result with `for await`')
+  if (args[1] !== undefined)
+    throw invalidOption('watch takes one object of options, as in watch({ prefix, values: true })')
 }

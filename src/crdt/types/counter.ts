@@ -14,7 +14,7 @@ import { Reader, Writer } from '../../base/encoding/msgpack.ts'
 import type { Path, Siblings } from '../cell-model-and-merge.ts'
 import { originBytes, writeOrigin, type OriginId } from '../version-vector.ts'
 import type { Cells, CrdtType } from '../crdt-type-interface.ts'
-import { integerArgument } from '../type-helpers/argument-validators.ts'
+import { integerArgument } from '../argument-validators.ts'
 
 /** The totals of one origin. */
 interface Totals {
@@ -143,15 +143,16 @@ export const counter: CrdtType<number> = {
       parameters: ['by'],
       run(cells, change, args) {
         const by = integerArgument(args, 'by')
-        if (by === 0) return
         const { origin } = change
         const byOrigin = collect(cells, origin)
         const sum = sumOf(byOrigin) + by
+        if (by === 0) return sum
         const own = byOrigin.get(origin)
         const plus = (own?.plus ?? 0) + (by > 0 ? by : 0)
         const minus = (own?.minus ?? 0) + (by < 0 ? -by : 0)
         if (plus > max || minus > max || !Number.isSafeInteger(sum)) throw overflow(by)
         change.putBytes(counterPath(origin), encode(plus, minus))
+        return sum
       },
     },
   },

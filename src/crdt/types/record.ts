@@ -22,7 +22,7 @@ import { CellMap } from '../cell-map.ts'
 import { compareSiblings, newest, type Path, type Sibling, type Siblings } from '../cell-model-and-merge.ts'
 import { holdsOnly, lastsUntil } from '../change-set.ts'
 import type { Cells, Change, CrdtType, MemoValue } from '../crdt-type-interface.ts'
-import { fieldsArgument, invalidArgument, listArgument } from '../type-helpers/argument-validators.ts'
+import { fieldsArgument, invalidArgument, listArgument } from '../argument-validators.ts'
 import { mostRecentFirst, valueOf, valueOfPath, type Loser } from '../type-helpers/cell-helpers.ts'
 
 /** A value that lost to a concurrent write, with the path of its field, as reported in `concurrent`. */
@@ -177,9 +177,22 @@ class RecordEdit {
     for (const name of Object.keys(fields)) {
       const value = fields[name]
       if (value === undefined) continue
+      if (depth === 0 && !this.#isWhole && name.includes('.')) this.#rejectDottedPath(name)
       if (depth === 0) this.#set(topPaths.get(name), value, 1, false)
       else this.#set(pathOfNames(depth + 1, body + encodedNames.get(name)), value, depth + 1, isCovered)
     }
+  }
+
+  /** Throws for a new field whose name is the dotted path of a nested field, which the caller probably meant. */
+  #rejectDottedPath(name: string): void {
+    if (this.#cells.get(topPaths.get(name)).length > 0) return
+    const names = name.split('.')
+    if (names.length > limits.valueDepth || this.#cells.get(binaryString(encodeValue(names))).length === 0) return
+    const nested = names.reduceRight((inner, outer) => `{${JSON.stringify(outer)}: ${inner}}`, 'value')
+    throw new SkeinError(
+      'invalid_argument',
+      `dots do not select a nested field in a write: write ${nested}, which keeps the other fields, or use replace to add a field named ${JSON.stringify(name)}`,
+    )
   }
 
   #set(path: Path, value: unknown, depth: number, isCovered: boolean): void {
@@ -499,7 +512,7 @@ export const record: CrdtType<Fields> = {
   operations: {
     set: {
       parameters: ['fields'],
-      options: ['unset'],
+      options: ['unset', 'ttlMs'],
       run(cells, change, args) {
         const removed = args['unset'] === undefined ? noPaths : listArgument(args, 'unset').map(pathToUnset)
         new RecordEdit(cells, change).set(fieldsArgument(args, 'fields'), removed)
@@ -508,6 +521,7 @@ export const record: CrdtType<Fields> = {
     /** Leaves the record with only these fields, plus any written concurrently. */
     replace: {
       parameters: ['fields'],
+      options: ['ttlMs'],
       run(cells, change, args) {
         new RecordEdit(cells, change).replace(fieldsArgument(args, 'fields'))
       },

@@ -1,4 +1,5 @@
 /** An application's transaction on an embedded node. See `transaction-run.ts`. */
+import { SkeinError } from '../../base/errors.ts'
 import { AwaitableWrite } from '../../base/async/awaitable-write.ts'
 import { versionsOf, type EntryVersions } from '../../base/based-on-validation.ts'
 import type { TypeId } from '../../crdt/cell-model-and-merge.ts'
@@ -16,8 +17,8 @@ import {
   type BufferedWrite,
 } from '../../crdt/handles/transaction-run.ts'
 import { invalidOption } from '../../crdt/handles/write-settings.ts'
-import type { Arguments } from '../../crdt/type-helpers/argument-validators.ts'
-import { isConditionalOperation, type TypeName } from '../../crdt/types/all-types.ts'
+import type { Arguments } from '../../crdt/argument-validators.ts'
+import { isConditionalOperation, rejectUnknownArguments, typeNamed, type TypeName } from '../../crdt/types/all-types.ts'
 import { isSystemKey } from '../../base/reserved-keys.ts'
 import type { Space } from '../../replica/space.ts'
 import type { PlannedWrite, TypeExtension } from '../hooks.ts'
@@ -55,10 +56,19 @@ export function transactEmbedded<Schemas extends SpaceSchemas>(
     if (!isConditional(run)) return Promise.resolve({ receipt: write(run, versions), withoutTurn: undefined })
     return applyInTurn(access.basedOn(versions).turnFor(run.writes, undefined), () => write(run, versions))
   }
-  if (!first.hasEnded || (first.hasRead && local !== true))
-    return conditionalReceipt(
-      commitWhenCurrent(first, (run) => afterMicrotasks().then(() => commit(run)), access.retryScope),
-    )
+  const commitFrom = (start: TransactionRun): Promise<Applied<unknown>> =>
+    commitWhenCurrent(start, (run) => afterMicrotasks().then(() => commit(run)), access.retryScope)
+  // A function that has read an entry which may not have arrived yet runs again after the first catch-up.
+  const { isCatchingUp } = access
+  const isTooEarly = (error: unknown): boolean =>
+    isCatchingUp && error instanceof SkeinError && error.code === 'catching_up'
+  const onceCaughtUp = async (error: unknown): Promise<Applied<unknown>> => {
+    if (!isTooEarly(error)) throw error
+    await access.caughtUp()
+    return commitFrom(first.again())
+  }
+  if (!first.hasEnded || (first.hasRead && local !== true) || isTooEarly(first.failure?.error))
+    return conditionalReceipt(commitFrom(first).catch(onceCaughtUp))
   if (first.failure !== undefined) throw first.failure.error
   return isConditional(first) ? conditionalReceipt(commit(first)) : write(first, first.versions())
 }
@@ -142,6 +152,15 @@ class BufferedAccess extends EntryAccess {
     return this.#reader.preview(key, type, (tx) => writes.forEach((write) => void stageWrite(tx, write)))
   }
 
+  override hasElement(key: string, value: unknown, ...options: readonly unknown[]): boolean {
+    rejectReadOptions('has', options)
+    this.#run.checkOpen()
+    const writes = this.#run.writesTo(key)
+    if (writes.length === 0) return super.hasElement(key, value)
+    this.#noteRead(key)
+    return this.#reader.previewElement(key, value, (tx) => writes.forEach((write) => void stageWrite(tx, write)))
+  }
+
   #noteRead(key: string): Entry {
     const entry = this.#reader.entry(key)
     this.#run.noteRead(key, entryVersion(entry))
@@ -157,6 +176,8 @@ class BufferedAccess extends EntryAccess {
   }
 
   run(key: string, type: string, op: string, args: Arguments): Receipt<unknown> {
+    // A plugin checks the arguments of its own types.
+    if (typeNamed(type) !== undefined) rejectUnknownArguments(type, op, args)
     // It would run only at the commit, and read the document unchecked.
     if (type === 'doc' && typeof args['change'] === 'function')
       throw invalidOption('a change function cannot be used in a transaction: read with get(), and edit by path')
@@ -220,7 +241,7 @@ class BufferedReceipt extends AwaitableWrite<unknown> {
   }
 
   protected outcome(): Promise<unknown> {
-    return this.#access.staged === undefined ? outcomeBeforeCommit(this.#write) : Promise.resolve(this.result)
+    return this.#access.staged === undefined ? outcomeBeforeCommit(this.#write, this) : Promise.resolve(this.result)
   }
 
   #staged(): Receipt<unknown> {

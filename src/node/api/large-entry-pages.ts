@@ -8,7 +8,7 @@ import { CellMap } from '../../crdt/cell-map.ts'
 import type { Path, Siblings } from '../../crdt/cell-model-and-merge.ts'
 import type { Bookmark, Cells, CrdtType } from '../../crdt/crdt-type-interface.ts'
 import { requireType } from '../../crdt/types/all-types.ts'
-import type { StoredEntry } from '../../replica/entry.ts'
+import type { StoredEntry } from '../../replica/entries/entry.ts'
 import { siblingsOf, stampOf, type EntryRead, defaultTypeOf } from './untyped-entry-read.ts'
 import type { CellSibling } from '../../crdt/handles/access-interface.ts'
 import type { ItemPage } from '../../crdt/handles/jsonl-export-import.ts'
@@ -71,7 +71,7 @@ export function checkSize(entry: StoredEntry, query: EntryQuery): void {
 
 /**
  * The position after which the next page begins: the path of a cell, or a number of items. Writes shift that number, so
- * it counts only without a bookmark, and on a node of 0.5.
+ * it counts only without a bookmark.
  */
 export type EntryPagePosition = readonly [pathOrCount: Path | number, ...bookmark: Bookmark | readonly []]
 

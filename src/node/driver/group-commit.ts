@@ -8,7 +8,7 @@
  */
 import { SkeinError } from '../../base/errors.ts'
 import type { Durability } from '../../base/row-interfaces.ts'
-import type { RedoBuffer } from '../../replica/redo-buffer.ts'
+import type { RedoBuffer } from '../../replica/rows/redo-buffer.ts'
 import type { Replica } from '../../replica/replica.ts'
 import type { Batch, BatchOperation, Store } from '../../store/store-interface.ts'
 
@@ -106,6 +106,10 @@ export class GroupCommit {
   /** Why writes are rejected, temporarily or permanently. */
   get rejection(): SkeinError | undefined {
     return this.#fatalError ?? this.#transientError
+  }
+
+  get fatalError(): SkeinError | undefined {
+    return this.#fatalError
   }
 
   /** The operations of the checkpoint that a full disk has rejected, until the store has them. */

@@ -1,7 +1,7 @@
 /**
  * Tracks whether this node has joined its fleet, and which spaces it is fetching for the first time. Until then, a
  * missing entry may simply not have arrived, so the node must not report it as absent. See
- * docs/internals/decisions/joining.md.
+ * docs/internals/decisions/fleet.md#joining.
  *
  * A node with seeds joins in two phases, neither of which has a time limit:
  * 1. Discovery: the node does not know which spaces exist. The phase ends when a member that has joined has announced
@@ -18,7 +18,7 @@ import { asFields, asList, tryParseJson } from '../../base/encoding/value.ts'
 import { SkeinError } from '../../base/errors.ts'
 import type { RowReader } from '../../base/row-interfaces.ts'
 import { countText, durationText, listText, sizeText } from '../../base/text/format.ts'
-import { localKey } from '../../replica/row-keys.ts'
+import { localKey } from '../../replica/rows/row-keys.ts'
 import type { Space } from '../../replica/space.ts'
 import type { Joining, NodeId } from '../../wire/frame-types.ts'
 import type { Driver } from '../driver/driver.ts'
@@ -71,7 +71,7 @@ interface CatchUpHost extends Pick<
   /** Returns why the fleet does not admit this node, if the node knows that it does not. */
   refusal(): string | undefined
   readonly driver: Pick<Driver, 'feed' | 'lastConnectError'>
-  readonly fleet: Pick<Fleet, 'discover' | 'fetch' | 'linkedHolders'>
+  readonly fleet: Pick<Fleet, 'discover' | 'fetch' | 'linkedHolders' | 'isBehindHost'>
   readonly peers: Pick<Peers, 'hasKnownHosts' | 'isMember' | 'nameOf'>
   persist(): void
 }
@@ -226,12 +226,12 @@ export class FirstCatchUp {
   }
 
   async #join(): Promise<void> {
-    const { fleet, machine } = this.#node
+    const { fleet } = this.#node
     while (this.#node.isOpen()) {
       this.#hasCalledRoll = false
       await this.#pollUntil(() => this.#seesFleet || this.#tryFounding(), Infinity)
       if (!this.#node.isOpen()) return
-      await fleet.discover(rollCallTimeoutMs, (node) => !machine.isDiskless(node))
+      await fleet.discover(rollCallTimeoutMs, (node) => this.#mustAsk(node))
       this.#hasCalledRoll = true
       await this.#pollUntil(() => {
         // A space also gets a source without an announcement, when a holder revives, joins or is retired.
@@ -240,6 +240,17 @@ export class FirstCatchUp {
       }, Infinity)
       if (this.#node.isOpen() && !this.#isDiscovering) return this.#joined()
     }
+  }
+
+  /**
+   * Reports whether a joining node needs a member's list of spaces. In a large fleet it dials no one for that, if a
+   * linked host has all spaces.
+   */
+  #mustAsk(node: NodeId): boolean {
+    const { fleet, machine } = this.#node
+    if (machine.isDiskless(node) || fleet.isBehindHost(node)) return false
+    const hasAll = (peer: Peer): boolean => peer.holdsAll && !peer.isDiskless && peer.joiningSeeds === undefined
+    return machine.isMesh || machine.links.peer(node) !== undefined || ![...machine.links.peers].some(hasAll)
   }
 
   #joined(): void {

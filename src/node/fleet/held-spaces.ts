@@ -1,12 +1,12 @@
 /**
  * Decides which spaces this node holds, names the holders of the others, and drops a space from this node. See
- * docs/internals/decisions/partial-replicas.md.
+ * docs/internals/decisions/fleet.md#partial-replicas.
  */
 import { setTimeout as sleep } from 'node:timers/promises'
 import { asFields, tryParseJson } from '../../base/encoding/value.ts'
 import { SkeinError } from '../../base/errors.ts'
 import { covers, originId, type Dot, type ReadonlyVector } from '../../crdt/version-vector.ts'
-import { localKey } from '../../replica/row-keys.ts'
+import { localKey } from '../../replica/rows/row-keys.ts'
 import type { Space } from '../../replica/space.ts'
 import type { NodeId, SpaceId } from '../../wire/frame-types.ts'
 import { spaceIdOf } from '../../wire/short-ids.ts'

@@ -1,13 +1,13 @@
 /**
  * Knows which hosts hold which spaces, so that a space is not lost unnoticed. A host's list of spaces is gone with its
  * link, so this node stores the holders of every space that it does not have on its own disk. A full replica stores
- * nothing. See docs/internals/decisions/partial-replicas.md.
+ * nothing. See docs/internals/decisions/fleet.md#partial-replicas.
  */
 import { asFields, asList, tryParseJson } from '../../base/encoding/value.ts'
 import { SkeinError } from '../../base/errors.ts'
 import { limits } from '../../base/limits.ts'
 import { countText, listText } from '../../base/text/format.ts'
-import { localKey, prefixRange } from '../../replica/row-keys.ts'
+import { localKey, prefixRange } from '../../replica/rows/row-keys.ts'
 import type { Generation, NodeId, ReplicatedSpace, SpaceId } from '../../wire/frame-types.ts'
 import { spaceIdOf } from '../../wire/short-ids.ts'
 import type { Peer } from '../machine/links.ts'

@@ -1,4 +1,5 @@
 /** The state machine's inputs, outputs and events: its entire interface to the driver. */
+import type { SkeinError } from '../../base/errors.ts'
 import type { Prng } from '../../base/prng.ts'
 import type { Space } from '../../replica/space.ts'
 import type { AntiEntropyReport, SessionReport, SyncEvent, SyncLimits } from '../../anti-entropy/outputs-and-limits.ts'
@@ -6,8 +7,8 @@ import type { Row, RowRange, RowReader } from '../../base/row-interfaces.ts'
 import type { Dot } from '../../crdt/version-vector.ts'
 import type { Member } from '../../gossip/member-table.ts'
 import type { PresenceInput, PresenceOutput } from '../../gossip/presence.ts'
-import { spaceRange, table } from '../../replica/row-keys.ts'
-import type { Blocker } from '../../replica/stable-frontier.ts'
+import { spaceRange, table } from '../../replica/rows/row-keys.ts'
+import type { Blocker } from '../../replica/pruning/stable-frontier.ts'
 import type { ReplicaChange, ReplicaConfig } from '../../replica/replica.ts'
 import type {
   ChannelFrame,
@@ -39,6 +40,8 @@ export interface MachineConfig extends Omit<ReplicaConfig, 'changed' | 'beforeWr
   readonly hasUniqueName?: boolean
   /** Whether this node keeps its data only in memory, and therefore never returns once its process has ended. */
   readonly isDiskless?: boolean
+  /** Whether `holds` accepts every name. */
+  readonly holdsAll?: boolean
   /** Whether this node rejects every link, because it was restored from a backup and has not been told to join. */
   readonly isDetached?: boolean
   /** The Skein version, advertised to the other members. */
@@ -122,7 +125,7 @@ export type Input =
       /** The store snapshot that the rows come from. */
       readonly snapshot: RowReader
     }
-  | { readonly kind: 'page-failed'; readonly scan: number; readonly reason: string }
+  | { readonly kind: 'page-failed'; readonly scan: number; readonly error: SkeinError }
   /**
    * Returns the outputs that writes to the replica have produced since the last step, so that watchers learn of a write
    * at once. It does nothing else, and ignores the time. The remaining work follows with `local`.
@@ -146,17 +149,17 @@ export type Input =
   | { readonly kind: 'leave' }
   | { readonly kind: 'departure'; readonly stage: DepartureStage }
   /**
-   * Ask the live replicas, other than those in `except`, to report when they have stored these dots. Responses arrive as
-   * events, and may be lost.
+   * Ask `nodes`, by default all live replicas, to report when they have stored these dots. Those without a link are
+   * dialled. Responses arrive as events, and may be lost.
    */
   | {
       readonly kind: 'request-stored'
       readonly space: Space
       readonly vector: readonly Dot[]
-      readonly except?: readonly NodeId[]
+      readonly nodes?: readonly NodeId[] | undefined
     }
-  /** Compare the space with the live replicas now. The results arrive as `peer-report` events. */
-  | { readonly kind: 'compare'; readonly space: Space }
+  /** Compare the space with `nodes`, by default all live replicas. The results arrive as `peer-report` events. */
+  | { readonly kind: 'compare'; readonly space: Space; readonly nodes?: readonly NodeId[] }
   /**
    * Ping the linked members among `nodes`, and dial the other live ones. Each ack is reported as a `pong` event. `seq`
    * must be at least `firstRollCallSeq`.

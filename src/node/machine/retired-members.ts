@@ -4,11 +4,11 @@
  *
  * The state is a last-writer-wins map from node id to `MemberStanding`. Every node stores it, sends all of it on each
  * new link, and forwards each change. Retirement never proves that a process has stopped, so a running node that finds
- * itself retired overrides the record, as it would refute a suspicion. See docs/internals/decisions/leaving.md.
+ * itself retired overrides the record, as it would refute a suspicion. See docs/internals/decisions/fleet.md#leaving.
  */
 import type { RowReader } from '../../base/row-interfaces.ts'
 import { maxAheadMs } from '../../crdt/hybrid-clock.ts'
-import { localKey } from '../../replica/row-keys.ts'
+import { localKey } from '../../replica/rows/row-keys.ts'
 import { decodePacket, encodePacket } from '../../wire/codec.ts'
 import type { MemberStanding, NodeId } from '../../wire/frame-types.ts'
 import { wireLimits } from '../../base/wire-limits.ts'

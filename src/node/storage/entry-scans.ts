@@ -6,11 +6,12 @@ import { limits } from '../../base/limits.ts'
 import { hiddenUnder, systemPrefix, winsPrefix } from '../../base/reserved-keys.ts'
 import type { Row, RowRange, RowScanner } from '../../base/row-interfaces.ts'
 import { typeOf } from '../../crdt/types/all-types.ts'
-import type { StoredEntry } from '../../replica/entry.ts'
-import { ReadSnapshot } from '../../replica/read-snapshot.ts'
-import { KeyWriter, prefixRange, table } from '../../replica/row-keys.ts'
+import type { StoredEntry } from '../../replica/entries/entry.ts'
+import { CopyOnWriteSnapshot, ReadSnapshot } from '../../replica/entries/read-snapshot.ts'
+import { KeyWriter, prefixRange, table } from '../../replica/rows/row-keys.ts'
 import type { Space } from '../../replica/space.ts'
 import type { NodeCore } from '../driver/node-core-interface.ts'
+import { PostingCache } from './posting-cache.ts'
 import { SortedView } from './sorted-scan.ts'
 
 /**
@@ -23,7 +24,9 @@ const mergeSilenceMs = 5000
 /** How often the loading of a list may start over, because it was evicted or changed too much. Untuned. */
 const maxLoadRestarts = 3
 
-type ScanHost = Pick<NodeCore, 'replica' | 'store' | 'scheduler' | 'now' | 'checkReadable'>
+interface ScanHost extends Pick<NodeCore, 'replica' | 'store' | 'scheduler' | 'now' | 'checkReadable'> {
+  fatalError(): SkeinError | undefined
+}
 
 export interface ViewOptions {
   /** The caller that the fair scheduler charges for the scans. */
@@ -50,6 +53,7 @@ export function isLoaded(entry: StoredEntry): boolean {
 
 export class EntryScans {
   readonly #node: ScanHost
+  readonly #postings = new PostingCache()
 
   constructor(node: ScanHost) {
     this.#node = node
@@ -112,7 +116,8 @@ export class EntryScans {
 
   /**
    * Runs `work` on a snapshot of the entries under a prefix, without their expired values. `work` is called
-   * synchronously when the snapshot is taken, and the view is valid until its promise settles.
+   * synchronously when the snapshot is taken, and must start its scan before it awaits anything. The view is valid
+   * until its promise settles.
    */
   async view<T>(
     space: Space,
@@ -129,7 +134,7 @@ export class EntryScans {
     check()
     // Wait for any snapshot transfer to finish, because the space's entries are incomplete until then.
     while (space.snapshotMerge !== undefined) {
-      await sleep(mergePollMs)
+      await this.#pauseForMerge()
       check()
     }
     const pause = (): Promise<void> | undefined => {
@@ -137,8 +142,16 @@ export class EntryScans {
       return scheduler.tryContinue(caller) ? undefined : scheduler.enter(caller).then(check)
     }
     using rows = store.snapshot()
-    const entries = new ReadSnapshot(space, rows, prefix, '')
-    return await work(new SortedView({ space, prefix, rows, entries, nowMs: this.#nowMs(), pause }))
+    using entries = new CopyOnWriteSnapshot(space, rows, prefix)
+    const postings = this.#postings
+    return await work(new SortedView({ space, prefix, rows, entries, postings, nowMs: this.#nowMs(), pause }))
+  }
+
+  /** Throws if the node has halted, because its merges then never end. */
+  async #pauseForMerge(): Promise<void> {
+    const error = this.#node.fatalError()
+    if (error !== undefined) throw new SkeinError('store_failed', `the node has halted: ${error.message}`, {}, error)
+    await sleep(mergePollMs)
   }
 
   #nowMs(): number {
@@ -188,7 +201,7 @@ export class EntryScans {
     this.#node.checkReadable()
     // Wait for any snapshot transfer to finish, because the space's entries are incomplete until then.
     while (space.snapshotMerge !== undefined && !space.deleted) {
-      await sleep(mergePollMs)
+      await this.#pauseForMerge()
       this.#node.checkReadable()
     }
     if (!space.deleted && !space.entries.initials.mayStartWith(prefix)) {

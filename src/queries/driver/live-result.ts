@@ -2,7 +2,7 @@
  * The result of one live query, as its reader knows it. The node stores no events. It stores a digest of each row that
  * the reader holds, and the keys that may have changed. When the reader asks for an event, the next such key is read
  * from the replica and compared with its digest. Events are therefore exact whatever caused the change, and a slow
- * reader costs at most one key per row. See docs/internals/decisions/live-queries.md.
+ * reader costs at most one key per row. See docs/internals/decisions/queries.md#live-queries.
  */
 import { hash } from 'node:crypto'
 import { jsonOf } from '../../base/encoding/json.ts'
@@ -10,7 +10,7 @@ import { isObject } from '../../base/encoding/value.ts'
 import { SkeinError } from '../../base/errors.ts'
 import { restartToken, type LiveEvent, type LiveQueryRequest, type LiveRow } from '../../crdt/handles/live-query.ts'
 import type { Where } from '../../crdt/handles/where-filter.ts'
-import type { StoredEntry } from '../../replica/entry.ts'
+import type { StoredEntry } from '../../replica/entries/entry.ts'
 import type { Space } from '../../replica/space.ts'
 import { entryVersion } from '../../node/api/untyped-entry-read.ts'
 import { invalidMark, isRowTooLarge, readRow } from './queries.ts'

@@ -3,6 +3,7 @@ import { tmpdir } from 'node:os'
 import { join } from 'node:path'
 import { expect, onTestFinished, test, vi } from 'vitest'
 import {
+  countWithPlan,
   expectedRows,
   indexChoices,
   listRecords,
@@ -10,15 +11,17 @@ import {
   randomKey,
   randomQuery,
   readPages,
+  writeRandomly,
 } from '../../../test/support/node/queries.test-model.ts'
 import { SkeinError } from '../../base/errors.ts'
 import { limits } from '../../base/limits.ts'
 import { prng } from '../../base/prng.ts'
 import { checkQuery, type Query } from '../../crdt/handles/query.ts'
-import type { StoredEntry } from '../../replica/entry.ts'
-import { table, tableRange } from '../../replica/row-keys.ts'
-import { Entries } from '../../replica/space-entries.ts'
-import { SpaceIndexes } from '../../replica/space-indexes.ts'
+import { StoredEntry } from '../../replica/entries/entry.ts'
+import { table, tableRange } from '../../replica/rows/row-keys.ts'
+import { SortedIndex } from '../../replica/indexes/sorted-index.ts'
+import { Entries } from '../../replica/entries/space-entries.ts'
+import { SpaceIndexes } from '../../replica/indexes/space-indexes.ts'
 import type { Space } from '../../replica/space.ts'
 import { defineSpace } from '../../open/define-space.ts'
 import type { SpaceHandle } from '../../node/api/space-handle.ts'
@@ -27,7 +30,7 @@ import type { SkeinNode } from '../../node/node.ts'
 import { openNode } from '../../open/open.ts'
 import { isRowTooLarge, readRow } from './queries.ts'
 import { RecordFilter } from '../record-filter.ts'
-import { chunkBytes } from '../../replica/entry-chunks.ts'
+import { chunkBytes } from '../../replica/entries/entry-chunks.ts'
 
 const slowPoll = { timeout: 60_000 }
 const byStatus = { prefix: 'order/', fields: ['status', 'at'] }
@@ -56,7 +59,7 @@ test.each([0, indexChoices.length])('[M70] with %i indexes, queries equal a filt
     const counting = space.count({ prefix: query.prefix ?? '', where: query.where ?? {} })
     const { rows } = await readPages(space, query)
     const expected = expectedRows(await listRecords(space), query)
-    expect([rows, (await counting).count], JSON.stringify(query)).toEqual([expected, expected.length])
+    expect([rows, await counting], JSON.stringify(query)).toEqual([expected, expected.length])
   }
 })
 
@@ -73,10 +76,103 @@ test('an index examines only the rows of the page, and a count reads no record',
     scanned: 3,
   })
   const range = { prefix: 'order/', where: { status: 'failed', at: { gt: 100, lte: 200 } } }
-  expect(await space.count(range)).toEqual({ count: 10, index, scanned: 10 })
-  expect(await space.count({ prefix: 'order/', where: { at: 5 } })).toEqual({ count: 1, index: null, scanned: 1_000 })
+  expect(await countWithPlan(node, space, range)).toEqual({ count: 10, index, scanned: 10 })
+  expect(await countWithPlan(node, space, { prefix: 'order/', where: { at: 5 } })).toEqual({
+    count: 1,
+    index: null,
+    scanned: 1_000,
+  })
   // The index covers only its prefix.
-  expect(await space.count({ where: failed.where })).toMatchObject({ count: 100, index: null })
+  expect(await countWithPlan(node, space, { where: failed.where })).toMatchObject({ count: 100, index: null })
+})
+
+test('[M70] a query answers from its first moment, although records are written and stored while it waits', async () => {
+  await using node = await openNode({ memory: true, cacheBytes: 2 ** 20 })
+  const space = node.space('shop', defineSpace({ indexes: indexChoices }))
+  const chance = prng(2)
+  for (let round = 0; round < 60; round++) {
+    writeRandomly(chance, space, 10)
+    const query = { ...randomQuery(chance), limit: 100 }
+    const expected = expectedRows(await listRecords(space), query)
+    const resume = Promise.withResolvers<void>()
+    const paused = Promise.withResolvers<void>()
+    const { scheduler } = node
+    const enter = scheduler.enter.bind(scheduler)
+    using _ = vi.spyOn(scheduler, 'tryContinue').mockImplementation((caller) => caller !== 'slow')
+    using __ = vi.spyOn(scheduler, 'enter').mockImplementation((caller) => {
+      if (caller !== 'slow') return enter(caller)
+      paused.resolve()
+      return resume.promise
+    })
+    const page = node.queries.page(node.replica.find('shop') as Space, checkQuery(query), readRow, { caller: 'slow' })
+    await Promise.race([paused.promise, page])
+    for (let step = 0; step < 3; step++) {
+      if (chance.chance(0.3)) await node.flush()
+      else writeRandomly(chance, space, 10)
+    }
+    resume.resolve()
+    expect((await page).rows.map(({ key, value }) => ({ key, value }))).toEqual(expected)
+  }
+  expect(node.replica.find('shop')?.entries.snapshots).toEqual([])
+})
+
+test('a view can read the chunks of a large record that was stored after the view was created', async () => {
+  await using node = await openNode({ memory: true })
+  const space = node.space('shop', defineSpace({ indexes: [byStatus] }))
+  const value = Object.fromEntries(Array.from({ length: 100 }, (_, at) => [`field-${at}`, 'x'.repeat(3_000)]))
+  space.record('order/1').set(value)
+  const stored = node.replica.find('shop') as Space
+  await node.scans.view(stored, 'order/', {}, async (view) => {
+    const reads: (() => StoredEntry)[] = []
+    const everything = { index: stored.indexes.sorted[0], ranges: [{ gte: '', lt: '\xff' }] }
+    await view.scan(everything, (_, read) => reads.push(read) > 0)
+    await node.flush()
+    expect(reads.map((read) => readRow(read(), undefined).value)).toEqual([value])
+  })
+})
+
+test('a query beside 800 unstored records copies only those of its page, and indexes none', async () => {
+  await using node = await openNode({ memory: true })
+  const space = node.space('shop', defineSpace({ indexes: [byStatus] }))
+  addOrders(space, 800)
+  // A checkpoint during the query would have it copy the entries of that batch.
+  const resume = Promise.withResolvers<void>()
+  const write = node.store.write.bind(node.store)
+  vi.spyOn(node.store, 'write').mockImplementation((batch) => resume.promise.then(() => write(batch)))
+  // No background work, which may copy entries too, runs during the query.
+  using _ = vi.spyOn(node.scheduler, 'tryContinue').mockReturnValue(true)
+  using copies = vi.spyOn(StoredEntry.prototype, 'copy')
+  using sortKeys = vi.spyOn(SortedIndex.prototype, 'sortKeys')
+  const first = await space.first({ ...failed, orderBy: 'at' }).finally(resume.resolve)
+  expect([first?.key, copies.mock.calls.length, sortKeys.mock.calls.length]).toEqual(['order/0', 2, 0])
+})
+
+test.each(['asc', 'desc'] as const)('taking records in %s order scans the store once for each page', async (order) => {
+  await using node = await openNode({ memory: true })
+  const space = node.space('shop', defineSpace({ indexes: [byStatus] }))
+  for (let at = 0; at < 1_200; at++) space.record(`order/${at}`).set({ status: 'failed', at })
+  await node.flush()
+  let scans = 0
+  const snapshot = node.store.snapshot.bind(node.store)
+  vi.spyOn(node.store, 'snapshot').mockImplementation(() => {
+    const rows = snapshot()
+    return {
+      ...rows,
+      range(range) {
+        if (range.gte[0] === table.index) scans++
+        return rows.range(range)
+      },
+    }
+  })
+  let taken = 0
+  for (let round = 0; round < 70; round++) {
+    const { rows } = await space.query({ ...failed, orderBy: 'at', order, limit: 20 })
+    for (const { key } of rows) space.record(key).set({ status: 'done' })
+    taken += rows.length
+    if (round % 3 === 0) await node.flush()
+  }
+  // Three scans read a page of the store each, and the fourth finds the end of the range.
+  expect({ taken, scans }).toEqual({ taken: 1_200, scans: 4 })
 })
 
 test('a scan decodes only the rows whose bytes may match, lets other work run, and can be aborted', async () => {
@@ -86,7 +182,7 @@ test('a scan decodes only the rows whose bytes may match, lets other work run, a
   await node.flush()
   const decoded = vi.spyOn(Entries.prototype, 'fromRow')
   onTestFinished(() => decoded.mockRestore())
-  expect(await space.count(failed)).toMatchObject({ count: 100 })
+  expect(await space.count(failed)).toBe(100)
   // The first match is decoded once more, to see that it has the field.
   expect(decoded).toHaveBeenCalledTimes(101)
 
@@ -120,11 +216,11 @@ test('[M70] a new index reports its progress, gives no partial answer, and resum
   }
   await using node = await open()
   const space = node.space('shop')
-  const [[resumed], counted] = await Promise.all([space.indexes(), space.count(failed)])
+  const [[resumed], counted] = await Promise.all([space.indexes(), countWithPlan(node, space, failed)])
   expect(resumed?.indexed).toBeGreaterThan(0)
   expect(counted).toMatchObject({ count: 400, index: null, building: 'order/(status,at)' })
   await expect
-    .poll(() => space.count(failed), slowPoll)
+    .poll(() => countWithPlan(node, space, failed), slowPoll)
     .toEqual({ count: 400, index: 'order/(status,at)', scanned: 400 })
   // A cursor does not depend on the plan.
   expect((await space.query({ ...failed, orderBy: 'at', limit: 1, cursor })).rows[0]?.key).toBe('order/10')
@@ -142,8 +238,10 @@ test('a corrupt index row fails one query, and the index is rebuilt', async () =
   }
   vi.spyOn(node.store, 'snapshot').mockReturnValueOnce({ ...node.store.snapshot(), range })
   await expect(space.count(failed)).rejects.toMatchObject({ code: 'store_corrupt' })
-  expect(await space.count(failed)).toMatchObject({ count: 10, index: null })
-  await expect.poll(() => space.count(failed), slowPoll).toMatchObject({ count: 10, index: 'order/(status,at)' })
+  expect(await countWithPlan(node, space, failed)).toMatchObject({ count: 10, index: null })
+  await expect
+    .poll(() => countWithPlan(node, space, failed), slowPoll)
+    .toMatchObject({ count: 10, index: 'order/(status,at)' })
 })
 
 test('a purge removes the values of a record from its indexes', async () => {
@@ -199,8 +297,10 @@ test('[M70] an index is rebuilt if writes have bypassed it', async () => {
   }
   await using node = await open()
   const space = node.space('shop')
-  expect(await space.count(failed)).toMatchObject({ count: 2 })
-  await expect.poll(() => space.count(failed), slowPoll).toEqual({ count: 2, index: 'order/(status,at)', scanned: 2 })
+  expect(await space.count(failed)).toBe(2)
+  await expect
+    .poll(() => countWithPlan(node, space, failed), slowPoll)
+    .toEqual({ count: 2, index: 'order/(status,at)', scanned: 2 })
 })
 
 test('records in several chunks are indexed and scanned, and a page of large rows ends early with a cursor', async () => {
@@ -215,7 +315,7 @@ test('records in several chunks are indexed and scanned, and a page of large row
     expect((await space.query(query)).rows).toHaveLength(2)
     expect((await readPages(space, query)).rows.map(({ value }) => value['at'])).toEqual([0, 1, 2])
   }
-  expect(await space.count({ prefix: 'order/', where: { status: 'new' } })).toMatchObject({ scanned: 0 })
+  expect(await countWithPlan(node, space, { prefix: 'order/', where: { status: 'new' } })).toMatchObject({ scanned: 0 })
 })
 
 test('a space has a limited number of indexes', async () => {
@@ -228,7 +328,7 @@ test('a space has a limited number of indexes', async () => {
 test('a result names the fields that no examined record has', async () => {
   await using node = await openNode({ memory: true })
   const space = node.space('shop', defineSpace({ indexes: [byStatus] }))
-  expect(await space.count({ where: { stauts: 'failed' } })).not.toHaveProperty('missingFields')
+  expect(await countWithPlan(node, space, { where: { stauts: 'failed' } })).not.toHaveProperty('missingFields')
   addOrders(space, 100)
   space.record('order/55').set({ owner: { name: 'ann' } })
   space.register('order/register').set({ stauts: 'failed' })
@@ -239,7 +339,13 @@ test('a result names the fields that no examined record has', async () => {
   expect(await missing({ ...failed, orderBy: 'ta', select: ['at', 'note'] })).toEqual(['ta', 'note'])
   // One record has the fields, although it does not match.
   expect(await missing({ where: { 'owner.name': 'bob' }, select: ['owner'] })).toBeUndefined()
-  expect(await space.count({ where: { stauts: 'failed' } })).toMatchObject({ count: 0, missingFields: ['stauts'] })
+  expect(await countWithPlan(node, space, { where: { stauts: 'failed' } })).toMatchObject({
+    count: 0,
+    missingFields: ['stauts'],
+  })
+  using warn = vi.spyOn(process, 'emitWarning').mockReturnValue()
+  expect(await space.count({ where: { stauts: 'failed' } })).toBe(0)
+  expect(warn.mock.lastCall?.[0]).toContain('the field stauts')
 })
 
 test('a selected field stays whole if a part of it is selected too', async () => {
@@ -270,7 +376,7 @@ test('a filter loads only the chunks of a large record that it needs, and a sele
   expect(await rows({ where, orderBy: 'items', select: ['items.item-9-5'] })).toEqual([{ items: { 'item-9-5': 5 } }])
   expect(await rows({ where })).toEqual(['too large'])
   const filter = vi.spyOn(RecordFilter.prototype, 'matches')
-  expect((await space.count({ where })).count).toBe(1)
+  expect(await space.count({ where })).toBe(1)
   expect(filter.mock.calls.map(([entry]) => (entry as StoredEntry).weight < 20 * chunkBytes)).toEqual([true])
   filter.mockRestore()
   expect(await rows({ where, select: ['items'] })).toEqual(['too large'])

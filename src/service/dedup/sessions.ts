@@ -20,7 +20,7 @@ import { encodeValue } from '../../base/encoding/encode-value.ts'
 import { tryDecodeValue } from '../../base/encoding/msgpack.ts'
 import { asFields, roughSize, tryParseJson, type Value } from '../../base/encoding/value.ts'
 import { invalid } from '../../base/schema.ts'
-import { localKey } from '../../replica/row-keys.ts'
+import { localKey } from '../../replica/rows/row-keys.ts'
 import type { SkeinNode } from '../../node/node.ts'
 import { problemOf } from '../problem-details.ts'
 import { FairQuota, type QuotaItem } from '../fair-quota.ts'
@@ -80,7 +80,7 @@ type StoredRow = readonly [
   ...responses: StoredResponse[],
 ]
 
-/** The number of a rejection is negated. After a rollback, 0.5 would otherwise replay it as a success. */
+/** The number of a rejection is negated. */
 type StoredResponse =
   | readonly [number: number, response: Value]
   | readonly [negatedNumber: number, response: null, code: string, message: string, detailsJson: string]

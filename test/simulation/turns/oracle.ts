@@ -51,14 +51,12 @@ export class TurnOracle {
   readonly #slowCalls = new Map<number, number>()
   /** The nodes that have had no turn since the faults ended. */
   readonly #awaitingTurn = new Set<Host>()
-  readonly #healthyFromMs: number
   #openCalls = 0
   #lastCallMs = -Infinity
 
   constructor(context: CheckerContext, climate: Climate) {
     this.#context = context
     this.#climate = climate
-    this.#healthyFromMs = healthyFromMs(context.options.seed)
   }
 
   /** The agents of a node have started. */
@@ -179,7 +177,7 @@ export class TurnOracle {
         if (covers(call.vector, other.dot) || !writes(other, key)) continue
         const isSameVersion = call.versions[key] === other.versions[key]
         const areInTurn = isSameVersion && !call.withoutTurn && !other.withoutTurn
-        if (other.endedMs >= this.#healthyFromMs || (this.#climate === 'stalls' && areInTurn))
+        if (other.endedMs >= healthyFromMs(this.#climate, this.#context) || (this.#climate === 'stalls' && areInTurn))
           this.#context.violate('one winner', `both ${describe(other)} and ${describe(call)} have won ${key}`)
         if (isSameVersion) rivals.add(other)
       }
@@ -204,7 +202,7 @@ export class TurnOracle {
     if (!isOneFault || waitedMs <= slowMs || keysOf(call)[0]?.startsWith(probePrefix) !== true) return
     this.#count('an uncontended write paid for a fault')
     // Each restart is a fault, and so is each time that a slow link falls behind again.
-    if (this.#climate === 'restarts' || hasSlowLink(context.options.seed)) return
+    if (this.#climate === 'restarts' || hasSlowLink(context.actions)) return
     if (addOne(this.#slowCalls, host.index) > maxSlowCalls)
       context.violate('bounded waits', `node ${host.index} has paid for one fault more than ${maxSlowCalls} times`)
   }

@@ -1,6 +1,7 @@
 /** In-memory replicas with conflict detection, between which a test delivers deltas by hand. */
 import { deepStrictEqual } from 'node:assert'
 import { SkeinError } from '../../../src/base/errors.ts'
+import { rendezvousRank } from '../../../src/base/rendezvous.ts'
 import { cellKey, type ChangeSet } from '../../../src/crdt/change-set.ts'
 import type { OriginId, Vector } from '../../../src/crdt/version-vector.ts'
 import type { Delta } from '../../../src/crdt/delta.ts'
@@ -16,7 +17,7 @@ import type { ProposalInput, TriageChange } from '../../../src/conflicts/record/
 import { declareRules, type RuleDeclaration, type RuleSetOptions } from '../../../src/conflicts/rule-set.ts'
 import type { SpaceConflicts } from '../../../src/conflicts/space-conflicts.ts'
 import { recordIdOf } from '../../../src/conflicts/system-keys.ts'
-import { LeafRanges, SnapshotStaging } from '../../../src/replica/snapshot-merge.ts'
+import { LeafRanges, SnapshotStaging } from '../../../src/replica/snapshots/snapshot-merge.ts'
 import { encodeSnapshot } from '../../../src/crdt/canonical-snapshot.ts'
 import {
   Conflicts,
@@ -33,12 +34,12 @@ import type { JobOutcome } from '../../../src/conflicts/record/job-status.ts'
 import { beginAttempt, endAttempt } from '../../../src/tasks/task-transitions.ts'
 import { phaseOf } from '../../../src/tasks/task-state.ts'
 import { parseTask, type AttemptEnd } from '../../../src/tasks/task-record.ts'
-import { entryKeyOf, spaceRange, table } from '../../../src/replica/row-keys.ts'
+import { entryKeyOf, spaceRange, table } from '../../../src/replica/rows/row-keys.ts'
 import type { Replica } from '../../../src/replica/replica.ts'
 import { buildIndexes } from '../../../packages/testing/sim/node-driver.ts'
 import { MapRows, cellsOf, commit, openReplica } from '../replica/rows.test-kit.ts'
 import type { Space } from '../../../src/replica/space.ts'
-import { headOf, positionsOf } from '../../../src/replica/origin-position-codec.ts'
+import { headOf, positionsOf } from '../../../src/replica/log/origin-position-codec.ts'
 
 export const startMs = 1_800_000_000_000
 
@@ -111,6 +112,12 @@ export class Site {
     const conflicts = new Conflicts({
       replica,
       node: this.node,
+      rank: (_, name) =>
+        rendezvousRank(
+          this.node,
+          history.sites.filter((site) => site !== this && !site.isDown).map(({ node }) => node),
+          name,
+        ),
       livePeers: () => history.sites.filter((site) => site !== this && !site.isDown).map(({ node }) => node),
       event: (event) => this.events.push(event),
       capabilities: history.capabilities,
@@ -193,7 +200,7 @@ export class Site {
         job.kind === 'run' || (now !== undefined && isCallWanted(now, { resolver: name, key }))
       if (!isWanted(asked)) continue
       // `outcome` may write, as agents do during a call.
-      const seen = asked && { revision: this.layer.decisions.revision(asked), signature: asked.signature }
+      const seen = asked && { revision: this.layer.decisions.revision(asked) }
       const response = outcome(job)
       done.push(job)
       const isSuccess = response.kind === 'done' || response.kind === 'proposed'
@@ -421,10 +428,7 @@ export class Site {
     const { decisions } = this.layer
     const { dot } = decisions.changeTriage(
       id,
-      (conflict) =>
-        change.kind === 'proposed'
-          ? { ...change, revision: decisions.revision(conflict), signature: conflict.signature }
-          : change,
+      (conflict) => (change.kind === 'proposed' ? { ...change, revision: decisions.revision(conflict) } : change),
       { agent, reason, nowMs: ++this.#history.nowMs },
     )
     this.step()

@@ -19,6 +19,7 @@ from . import driver
 from .access import AsyncAccess
 from .entries import AsyncEntries, AsyncTransaction, run_transaction
 from .handles import history_of
+from .listings import listing
 from .memory import AsyncMemory
 from .presence import AsyncPresence
 from .records import AsyncLiveEvent, AsyncLiveRow, AsyncQueryPage, AsyncRow
@@ -95,6 +96,7 @@ class AsyncSpace(HasScope, AsyncEntries):
         """Returns all changes of an entry that remain in the node's log, oldest first."""
         return await history_of(self._access, key)
 
+    @listing
     async def entries(self, prefix: str = "", *, limit: int | None = None) -> AsyncIterator[types.Entry]:
         """Yields the entries under a prefix in key order, page by page. To select records by fields, use `query`."""
         count = 0
@@ -119,9 +121,9 @@ class AsyncSpace(HasScope, AsyncEntries):
         `order_by` and then by key. Pass the result's `cursor`, if it has one, for the next page.
         """
         fields = [order_by] if isinstance(order_by, str) else order_by
-        query = {"prefix": prefix, "where": where, "orderBy": fields, "order": order, "select": select}
+        query = {"prefix": prefix, "where": _check_where(where), "orderBy": fields, "order": order, "select": select}
         page = await self._access.find("query", **query, limit=limit, cursor=cursor, local=self._scope.local)
-        result = AsyncQueryPage(page or {"rows": [], "index": None, "scanned": 0}, self._access)
+        result = AsyncQueryPage(page or {"rows": [], "index": None, "scanned": 0}, self._access, limit)
         for row in result.rows:
             if row.is_large:
                 message = f"the row of {row.key} is too large for a response: select less"
@@ -142,12 +144,13 @@ class AsyncSpace(HasScope, AsyncEntries):
         page = await self.query(prefix, where=where, order_by=order_by, order=order, select=select, limit=1)
         return page.rows[0] if page.rows else None
 
-    async def count(self, prefix: str = "", *, where: Where | None = None) -> types.CountResponse:
+    async def count(self, prefix: str = "", *, where: Where | None = None) -> int:
         """Counts the records that match `where`."""
-        response = await self._access.find("count", prefix=prefix, where=where, local=self._scope.local)
-        result = types.CountResponse(response or {"count": 0, "index": None, "scanned": 0})
-        warn_of_missing_fields(result.missing_fields)
-        return result
+        response = await self._access.find("count", prefix=prefix, where=_check_where(where), local=self._scope.local)
+        if response is None:
+            return 0
+        warn_of_missing_fields(response.get("missingFields"))
+        return int(response["count"])
 
     async def create_index(self, fields: Sequence[str], *, prefix: str = "") -> bool:
         """Declares an index, which every node builds in the background. Returns False if it existed."""
@@ -204,7 +207,8 @@ class AsyncSpace(HasScope, AsyncEntries):
         options = {"prefix": prefix, "since": since, "values": values, "remote": remote, "select": select}
         if where is None and initial is None:
             return watch_changes(self._scope, **options)
-        query = {**options, "space": self.name, "where": where or {}, "initial": initial, "local": self._scope.local}
+        where = _check_where(where) or {}
+        query = {**options, "space": self.name, "where": where, "initial": initial, "local": self._scope.local}
         return AsyncWatch(self._scope.core, LiveQuery, query, partial(_live_event_of, self._access))
 
     def watch_key(
@@ -212,6 +216,12 @@ class AsyncSpace(HasScope, AsyncEntries):
     ) -> AsyncWatch[types.WatchEvent]:
         """Watches the changes of one entry."""
         return watch_changes(self._scope, key=check_key(key), since=since, values=values, remote=remote)
+
+
+def _check_where(where: Where | None) -> Where | None:
+    if where is None or hasattr(where, "items"):
+        return where
+    raise error_of("invalid_argument", 'where must be a dictionary, as in where={"status": "open", "n": {"gte": 2}}')
 
 
 def _live_event_of(access: AsyncAccess, event: Event) -> AsyncLiveEvent:

@@ -11,6 +11,7 @@ from typing_extensions import Self
 from .._core import Core
 from .._errors import SkeinError, UnavailableError, error_of
 from .._generated_types import EntryChanged, WatchEvent, WatchGap
+from .._guidance import Guided
 from .._protocol.calls import call_of
 from .._protocol.subscriptions import Changes, Event, Subscription
 from .._scope import Scope
@@ -23,7 +24,7 @@ _VALUE_RETRY_S = 0.25
 """The pause before the value of an event is requested again from a node that could not serve it. Untuned."""
 
 
-class AsyncWatch(Generic[E]):
+class AsyncWatch(Guided, Generic[E]):
     """
     An iterator of events, which resumes after a lost connection. It starts at the call, and ends with `close`, with its
     `with` block, with its client, or when nothing refers to it any more.
@@ -119,11 +120,22 @@ class AsyncWatch(Generic[E]):
 
 
 def watch_changes(scope: Scope, **arguments: Any) -> AsyncWatch[WatchEvent]:
-    return AsyncWatch(scope.core, Changes, {"space": scope.space, **arguments}, _change_of)
+    change = EntryChanged if arguments.get("values") else _ChangeWithoutValue
+
+    def event_of(event: Event) -> WatchEvent:
+        return WatchGap(event) if event["kind"] == "gap" else change(event)
+
+    return AsyncWatch(scope.core, Changes, {"space": scope.space, **arguments}, event_of)
 
 
-def _change_of(event: Event) -> WatchEvent:
-    return WatchGap(event) if event["kind"] == "gap" else EntryChanged(event)
+class _ChangeWithoutValue(EntryChanged):
+    def __dir__(self) -> list[str]:
+        return [name for name in super().__dir__() if name != "value"]
+
+    def __getattribute__(self, name: str) -> Any:
+        if name == "value" and not self.deleted:
+            raise TypeError("this watch carries no values: add the option, as in watch(prefix, values=True)")
+        return super().__getattribute__(name)
 
 
 def _copy_of(error: SkeinError) -> SkeinError:

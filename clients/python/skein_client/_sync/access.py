@@ -7,6 +7,8 @@ import time
 from collections.abc import Iterator, Callable, Mapping
 from typing import Any, Literal, TypeVar
 
+from typing_extensions import Self
+
 from .._core import Core
 from .._definition import SchemaWarning
 from .._errors import ForbiddenError, NotFoundError, SkeinError, error_of
@@ -15,8 +17,8 @@ from .._generated_types import EntryVersion
 from .._protocol.calls import Call, Stop, call_of
 from .._results import Held, Reserved, Undone
 from .._scope import Scope, check_key
-from .._values import omit_none
-from .._view import View
+from .._values import JsonForm, Value, json_of, omit_none
+from .._view import Outcome
 from .._warnings import warn
 from . import driver
 
@@ -27,7 +29,7 @@ _REDECLARE_S = 1.0
 """A definition is declared again if a space is opened after this time, because it may have been deleted meanwhile."""
 
 
-class Receipt(View):
+class Receipt(Outcome):
     """The outcome of a write, which is durable."""
 
     version: str
@@ -45,7 +47,7 @@ class Receipt(View):
         self._space = space
 
     def __reduce__(self) -> tuple[Any, ...]:
-        return View, (self._fields,)
+        return Outcome, (self._fields,)
 
     def reached(self, *, peers: Peers = "all", timeout_ms: int = 10_000) -> list[str]:
         """Waits until the peers have stored the write, and returns their ids. Raises `ReplicationTimeoutError`."""
@@ -63,12 +65,33 @@ class Receipt(View):
         return []
 
 
+class CounterReceipt(int, Receipt):
+    """The new total of a counter, which also has the attributes of a receipt."""
+
+    def __new__(cls, fields: dict[str, Any], core: Core, space: str) -> Self:
+        return super().__new__(cls, fields["result"])
+
+    def __reduce__(self) -> tuple[Any, ...]:
+        return int, (int(self),)
+
+
 class ClaimReceipt(Receipt, Held):
     result: Held
+
+    def __bool__(self) -> bool:
+        return self.fence > 0
+
+    def __enter__(self) -> None:
+        raise TypeError("acquire() is not a context manager: release this lease, and use claim.hold() for a block")
+
+    def __exit__(self, *_: object) -> None: ...
 
 
 class ReservationReceipt(Receipt, Reserved):
     result: Reserved
+
+    def __bool__(self) -> bool:
+        return bool(self.id)
 
 
 class UndoReceipt(Receipt, Undone):
@@ -161,6 +184,10 @@ class Access:
                 raise
             return self._get_in_pages(query, error)
 
+    def has_element(self, key: str, value: Value) -> bool:
+        found = self.find("hasElement", key=key, value=JsonForm(json_of(value)), local=self.scope.local)
+        return bool(found and found["has"])
+
     def _get_in_pages(self, query: Mapping[str, Any], too_large: SkeinError) -> dict[str, Any] | None:
         try:
             pages = [page for page in self.pages("get", **query, limit=PAGE_ITEMS)]
@@ -175,7 +202,20 @@ class Access:
 
     def run(self, key: str, type: str, operation: str, arguments: Mapping[str, Any]) -> driver.Pending[Receipt]:
         call = self.scope.entry_call(key, type, operation, arguments)
-        return self.write(call, receipt_class_of(operation))
+        if operation == "reserve":
+            call.undo = lambda reserved: self._refund_call(key, reserved["result"]["id"])
+        return self._count(call) if type == "counter" else self.write(call, receipt_class_of(operation))
+
+    def _count(self, call: Call) -> Receipt:
+        response = check_durable(self.send(call))
+        # A caller that may not read the counter gets no total.
+        receipt = CounterReceipt if "result" in response else Receipt
+        return receipt(response, self.scope.core, self.scope.space)
+
+    def _refund_call(self, key: str, id: str) -> Call:
+        """Omits the scope's `based_on`, which the reservation itself has made stale."""
+        refund = {"type": "budget", "op": "refund", "id": id}
+        return call_of("op", omit_none(space=self.scope.space, agent=self.scope.agent, key=key, operation=refund))
 
     def remove(self, key: str) -> driver.Pending[Receipt]:
         return self._remove(self.scope.write_call("delete", key=check_key(key)))
@@ -211,8 +251,11 @@ class Access:
         try:
             response = driver.request(scope.core, call)
         except SkeinError as error:
-            if isinstance(error, ForbiddenError) and operation == "declareSchemas":
-                problem = "lacks this program's schemas, and its token needs the admin permission to declare them"
+            if isinstance(error, ForbiddenError) and error.details.get("permission") == "admin":
+                problem = (
+                    "lacks some of this program's schemas, rules or indexes. They take effect once a program with the "
+                    "admin permission has opened the space with this definition"
+                )
                 return warn(f"space {scope.space} {problem}", SchemaWarning)
             # Newer rules stay in force, so that old and new agents can run side by side.
             if error.code == "rules_superseded" and error.details.get("version", 0) > arguments["version"]:

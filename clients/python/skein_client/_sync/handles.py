@@ -9,7 +9,8 @@ from collections.abc import Generator, Callable
 from functools import partial
 from typing import Any, Generic, Literal, TypeVar, overload
 
-from .._errors import BudgetExceededError, SkeinError, StaleFenceError, invalid
+from .._errors import BudgetExceededError, ClaimHeldError, SkeinError, StaleFenceError, error_of, invalid
+from .._fields import Fields
 from .._generated import PAGE_ITEMS
 from .._generated_types import AuthorRun, BudgetValue, HistoryItem, Sibling, TextVersion, WatchEvent
 from .._leases import DEFAULT_LEASE_MS, ClaimLease, Hold, lease_clock
@@ -34,17 +35,19 @@ from . import driver
 from .access import (
     Access,
     ClaimReceipt,
+    CounterReceipt,
     Receipt,
     ReservationReceipt,
     UndoReceipt,
     check_durable,
 )
 from .blocks import block
-from .records import RecordRead, Updater, read_fields
+from .records import RecordRead, Updater, create_record, read_fields
 from .watches import Watch, watch_changes
 
 T = TypeVar("T")
 
+_HELD_RETRY_S = 0.1
 _RIGHTS_RETRY_S = 0.125
 """A retry must come soon, before the node may pass on the rights that it has received. Untuned."""
 
@@ -104,13 +107,23 @@ class RecordHandle(Handle[dict[str, Any] | None], RecordWrites[driver.Pending[Re
         entry = self._access.get(self.key, self._type, after=after, timeoutMs=timeout_ms)
         return RecordRead(read_fields(self.key, entry, None), self._access)
 
+    def create(self, fields: Fields, *, ttl_ms: int | None = None) -> driver.Pending[RecordRead]:
+        """
+        Creates the record, and returns it. Raises `VersionMismatchError` if it exists. Of several callers whose nodes
+        can reach each other, exactly one succeeds.
+        """
+        return self._access.reading(partial(create_record, self._access, self.key, fields, ttl_ms))
+
     def update(self, decide: Updater) -> driver.Pending[RecordRead]:
         """
         Reads the record, and sets the fields that `decide` returns for it. If the record changes in between, it does
         both again. Returns the record as it then is.
         """
         if not callable(decide):
-            raise invalid("update needs a read: pass a function, call it on the result of get(), or use set")
+            raise invalid(
+                "update needs a read: call update(lambda old: fields) or get().update(fields), or set(fields) to write "
+                "without a condition"
+            )
         return self._access.reading(partial(self._update, decide))
 
     def _update(self, decide: Updater) -> RecordRead:
@@ -118,7 +131,9 @@ class RecordHandle(Handle[dict[str, Any] | None], RecordWrites[driver.Pending[Re
         return read.update(decide)
 
 
-class CounterHandle(Handle[int], CounterWrites[driver.Pending[Receipt]]):
+class CounterHandle(
+    Handle[int], CounterWrites[driver.Pending[Receipt], driver.Pending[CounterReceipt]]
+):
     """The sum of all increments."""
 
     def _value_of(self, stored: Any) -> Any:
@@ -139,6 +154,13 @@ class ItemsHandle(Handle[list[Any]]):
 
 class SetHandle(ItemsHandle, SetWrites[driver.Pending[Receipt]]):
     """Distinct values, compared by content. They are read as a list, because they need not be hashable."""
+
+    def _advice(self) -> str:
+        return f"{super()._advice()}, or call has(value)"
+
+    def has(self, value: Value) -> bool:
+        """Reports whether the value is an element, without reading the others."""
+        return self._access.has_element(self.key, value)
 
 
 class ListHandle(ItemsHandle, ListWrites[driver.Pending[Receipt]]):
@@ -164,16 +186,16 @@ class ClaimHandle(
         return ClaimState(stored or {"holder": None, "fence": 0, "until": 0})
 
     @block
-    def hold(self, *, ttl_ms: int = DEFAULT_LEASE_MS) -> Generator[Hold]:
+    def hold(self, *, ttl_ms: int = DEFAULT_LEASE_MS, wait_ms: float = 0) -> Generator[Hold]:
         """
         Acquires the claim for a `with` block, renews it meanwhile, and then releases it. Raises `ClaimHeldError` if
-        it is held, under whatever name.
+        it is still held after `wait_ms`, under whatever name.
 
         If the claim is lost, the block raises `StaleFenceError`. With asyncio it is cancelled first. A blocking one
         must check `is_lost` as it works.
         """
         self._access.reject_if_buffered("hold")
-        lease = self._request_lease("acquire", ttl_ms)
+        lease = self._acquire_within(wait_ms, ttl_ms)
         # The response may have taken longer than the claim lasts.
         if lease.is_lost:
             lease = self._regain(lease, ttl_ms)
@@ -191,6 +213,19 @@ class ClaimHandle(
             raise
         interrupt.end(None)
         self._release_lease(lease, is_failed=False)
+
+    def _acquire_within(self, wait_ms: float, ttl_ms: int) -> ClaimLease:
+        deadline = time.monotonic() + wait_ms / 1000
+        while True:
+            try:
+                return self._request_lease("acquire", ttl_ms)
+            except ClaimHeldError as error:
+                if wait_ms == 0:
+                    message = f"{error.message}; to wait, call hold(wait_ms=60_000)"
+                    raise error_of(error.code, message, error.details) from None
+                if time.monotonic() >= deadline:
+                    raise
+            driver.sleep(_HELD_RETRY_S)
 
     def _regain(self, lease: ClaimLease, ttl_ms: int) -> ClaimLease:
         try:
