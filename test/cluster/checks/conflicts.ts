@@ -91,8 +91,11 @@ function givenUp({ work: { shown, choice } }: Of<'decide'>): FieldValue[] {
       return [...rivalsOf(shown, choice.side), ...earlierValues(shown, choice.side)]
     case 'keep-both':
       return shown.values.filter((value) => isHidden(shown, value))
-    case 'correct':
-      return shown.values.filter(({ field }) => field in choice.fields)
+    case 'correct': {
+      // A race may have no disputed field. Its correction then replaces a value that the decider was shown as current.
+      const current = Object.entries(shown.current).map(([field, value]) => ({ field, value }))
+      return [...shown.values, ...current].filter(({ field }) => field in choice.fields)
+    }
   }
 }
 
