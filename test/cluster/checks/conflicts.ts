@@ -86,15 +86,21 @@ function lostValues(card: CardHistory): FieldValue[] {
 }
 
 function givenUp({ work: { shown, choice } }: Of<'decide'>): FieldValue[] {
+  // One decision ends a conflict. The disputed fields that it does not name keep their visible values.
+  const hidden = shown.values.filter((value) => isHidden(shown, value))
   switch (choice.kind) {
     case 'pick':
-      return [...rivalsOf(shown, choice.side), ...earlierValues(shown, choice.side)]
+      return [
+        ...rivalsOf(shown, choice.side),
+        ...earlierValues(shown, choice.side),
+        ...hidden.filter(({ side }) => side !== choice.side),
+      ]
     case 'keep-both':
-      return shown.values.filter((value) => isHidden(shown, value))
+      return hidden
     case 'correct': {
       // A race may have no disputed field. Its correction then replaces a value that the decider was shown as current.
       const current = Object.entries(shown.current).map(([field, value]) => ({ field, value }))
-      return [...shown.values, ...current].filter(({ field }) => field in choice.fields)
+      return [...hidden, ...[...shown.values, ...current].filter(({ field }) => field in choice.fields)]
     }
   }
 }
