@@ -28,7 +28,8 @@ export interface ReachOptions {
    *   from this node.
    * - `alive`: the members that this node currently considers alive and can connect to. On an isolated node, that may be
    *   none.
-   * - a number: that many live members, not counting this node.
+   * - a number: that many live members, not counting this node. Diskless members count only if fewer than that many
+   *   members have a disk.
    */
   readonly peers?: number | 'all' | 'alive'
   /** The default is 10 s. */
@@ -260,12 +261,24 @@ export class Fleet {
     ]
   }
 
+  /**
+   * Selects the live members that count towards a number of `peers`. A job confirms sooner than any disk, and often runs on
+   * this node's machine. It must therefore not stand in for a member with a disk, even for one that is down.
+   */
+  #counted(live: NodeId[], peers: Peers): NodeId[] {
+    if (typeof peers !== 'number') return live
+    const { machine } = this.#node
+    const withDisk = live.filter((node) => !machine.isDiskless(node))
+    return Math.max(withDisk.length, machine.replica.frontier.roster.length) >= peers ? withDisk : live
+  }
+
   /** Waits until enough members have stored the dots, and resolves with those members. */
   async reached(space: Space, dots: readonly Dot[], options: ReachOptions = {}): Promise<readonly string[]> {
     const { timeoutMs = reachTimeoutMs, signal } = options
     const peers = checkPeers(options.peers)
-    const progress = (): Progress =>
-      this.#progress(space, dots, peers === 'all' ? this.#possibleReplicas(space) : this.#liveReplicas(space))
+    const replicas = (): NodeId[] =>
+      peers === 'all' ? this.#possibleReplicas(space) : this.#counted(this.#liveReplicas(space), peers)
+    const progress = (): Progress => this.#progress(space, dots, replicas())
     const isEnough = (): boolean => {
       if (space.deleted) return true
       if (peers === 'all') {
@@ -300,9 +313,10 @@ export class Fleet {
     const { reached, missing } = progress()
     if (isDone) return reached
     const liveCount = reached.length + missing.length
+    const uncounted = this.#liveReplicas(space).length > liveCount ? ' on a disk' : ''
     const reason =
       typeof peers === 'number' && liveCount < peers
-        ? `${peers} ${peers === 1 ? 'acknowledgement' : 'acknowledgements'} required, but only ${liveCount} live ${liveCount === 1 ? 'peer replicates' : 'peers replicate'} this space`
+        ? `${peers} ${peers === 1 ? 'acknowledgement' : 'acknowledgements'} required, but only ${liveCount} live ${liveCount === 1 ? 'peer replicates' : 'peers replicate'} this space${uncounted}`
         : liveCount === 0
           ? 'this node is diskless, and no other member replicates this space'
           : `no acknowledgement from ${this.#describe(missing)}`
@@ -599,7 +613,8 @@ export class Fleet {
     if (this.#node.hasSeeds() && !hasMembers) await this.awaitFirstPeer(options)
 
     const round = this.#rollCall.begin()
-    const members = (): NodeId[] => (peers === 'all' ? this.#allMembers() : this.#reachableMembers().filter(isAwaited))
+    const members = (): NodeId[] =>
+      peers === 'all' ? this.#allMembers() : this.#counted(this.#reachableMembers().filter(isAwaited), peers)
     const silent = await this.#callRoll(round, members, peers, leftMs(), signal)
     if (!isEmpty(silent)) throw explain(silent)
 
@@ -742,7 +757,7 @@ export class Fleet {
     }
     const lagging = (stage: (typeof stages)[number]): Unconfirmed => {
       if (stage.space.deleted) return allConfirmed
-      const replicas = replicasOf(stage.space)
+      const replicas = this.#counted([...replicasOf(stage.space)], peers)
       const isOnlyCopy = peers === 'all' && replicas.length === 0 && this.#needsCopy(stage.dots)
       // Any exchange can end the first catch-up, so that a read after `synced` does not fail.
       this.#node.firstCatchUp().exchanged(stage.space, (node) => !isOutdated(node) && isInSync(stage, node))
@@ -758,7 +773,7 @@ export class Fleet {
       const replicas = (space.deleted ? [] : this.#liveReplicas(space)).filter(
         (node) => awaited.has(node) || this.#isLinked(node),
       )
-      const nodes = typeof peers === 'number' ? this.#nearest(replicas, peers, startMs) : replicas
+      const nodes = typeof peers === 'number' ? this.#nearest(this.#counted(replicas, peers), peers, startMs) : replicas
       const open = dots.filter((dot) => nodes.some((node) => !this.#hasStored(space, node, [dot])))
       this.#requestStored(space, [], nodes)
       if (open.length > 0) this.#requestStored(space, open, nodes)

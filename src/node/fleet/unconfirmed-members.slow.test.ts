@@ -76,6 +76,20 @@ test('a live member that does not replicate the space is not listed as missing a
   await expect.poll(() => a.fleet.visibility(a.replica.open('s'), dots)).toEqual({ reached: [], missing: [] })
 })
 
+test('a diskless member does not confirm in place of one with a disk', async () => {
+  await using fleet = await cluster(3, { node: (index) => (index === 2 ? { memory: true } : {}) })
+  const [a, b, job] = fleet.nodes
+  const counter = a.space('s').counter('n')
+  expect(await counter.incr().reached({ peers: 1 })).toEqual([b.id])
+  expect(await counter.incr().reached({ peers: 2 })).toEqual([b.id, job.id].toSorted())
+
+  await fleet.stop(1)
+  const receipt = counter.incr()
+  expect(await receipt.reached({ peers: 'alive' })).toEqual([job.id])
+  await expect(receipt.reached({ peers: 1, ...brief })).rejects.toThrow('0 live peers replicate this space on a disk')
+  await expect(a.synced({ peers: 1, ...brief })).rejects.toThrow('too few live peers')
+})
+
 test('an invalid `peers` is rejected', async () => {
   await using fleet = await cluster(1)
   const synced = fleet.nodes[0].synced({ peers: 'every' as 'all' })
