@@ -218,7 +218,8 @@ export class Cluster<Handle extends NodeHandle = SkeinNode> implements AsyncDisp
       const status = await handle.status()
       if (status.membership.state !== 'member') return false
       const peers = 'peers' in status ? status.peers : (handle as SkeinNode).peers.list()
-      return peers.filter(({ linked, state }) => linked && state === 'alive').length >= this.#members.length - 1
+      const hosts = peers.filter(({ address }) => address !== '')
+      return hosts.filter(({ linked, state }) => linked && state === 'alive').length >= this.#members.length - 1
     }
     const isMeshed = async (): Promise<boolean> =>
       (await Promise.all(this.#running().map(isLinkedToAll))).every(Boolean)
