@@ -1,6 +1,6 @@
 /**
  * One long, busy run: the same fleet and the same clients go through round after round, while hosts join and leave and
- * agents also work in a space that lasts. A round starts before the previous one stops, so no node ever rests. The space
+ * agents and jobs work in spaces that last. A round starts before the previous one stops, so no node ever rests. The space
  * of a round is deleted once it has been read, and its history is judged in another thread.
  */
 import { appendFileSync, mkdirSync, rmSync } from 'node:fs'
@@ -8,6 +8,7 @@ import { loadavg } from 'node:os'
 import { dirname, join } from 'node:path'
 import { projectWithSkein } from '../../scripts/release/npm.ts'
 import { prng, type Prng } from '../../src/base/prng.ts'
+import { Bank } from './bank.ts'
 import { faultsOf, stackOf, type Campaign } from './campaign.ts'
 import type { Judgement } from './checker.ts'
 import type { Anomaly } from './checks/operations.ts'
@@ -77,6 +78,7 @@ class Endurance {
   readonly #random: Prng
   readonly #lasting: LastingSpace
   readonly #operator: Operator
+  readonly #bank: Bank
   readonly #samples: Sample[] = []
   /** The rounds whose callers are working. */
   readonly #open = new Set<Round>()
@@ -92,10 +94,11 @@ class Endurance {
     this.#random = random
     this.#lasting = new LastingSpace(fleet, random.fork(1))
     this.#operator = new Operator(fleet.cluster, random.fork(2))
+    this.#bank = new Bank(fleet, this.#operator, random.fork(4))
   }
 
   async run(): Promise<void> {
-    const [fleet, lasting] = [this.#fleet, this.#lasting]
+    const [fleet, lasting, bank] = [this.#fleet, this.#lasting, this.#bank]
     const problems: string[] = []
     let emptyBytes = 0
     try {
@@ -104,16 +107,20 @@ class Endurance {
       emptyBytes = Math.min(...memories.map(({ peakBytes }) => peakBytes))
       this.#settings.log(`${this.#time} the nodes are up, and the smallest has ${inMegabytes(emptyBytes)} MB resident`)
       await lasting.start()
+      await bank.start()
       await this.#runRounds()
+      await bank.stop()
       await lasting.finish()
+      await bank.judge()
     } catch (error) {
       problems.push(`the run ended early: ${stackOf(error)}`)
     } finally {
       const unfinished = [...this.#open]
-      await Promise.all([lasting.close(), ...unfinished.map((round) => round.close()), fleet.close()])
+      await Promise.all([lasting.close(), bank.close(), ...unfinished.map((round) => round.close()), fleet.close()])
       for (const round of unfinished) this.#judging.push(this.#judgeRound(round, { withClocks: true }))
     }
     await Promise.all(this.#judging)
+    this.#report('the bank', bank.findings, {})
     this.#report(`all ${this.#samples.length} rounds`, await judgeFile(lasting.history, lasting.expectations), {
       anomalies: resources(this.#samples, limits, this.#settings.alteration === undefined ? 0 : emptyBytes),
       problems: [...problems, ...lasting.problems, ...this.#operator.problems, ...fleet.cluster.crashes],

@@ -34,6 +34,10 @@ export class Operator {
     this.#joinToken = cluster.joinToken
   }
 
+  get joinToken(): string {
+    return this.#joinToken
+  }
+
   /** A run whose evictions all fail has not checked them. */
   get problems(): string[] {
     const { 'hosts evicted': evicted = 0, 'evictions given up': givenUp = 0 } = this.stats

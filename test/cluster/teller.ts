@@ -70,15 +70,15 @@ const plans = {
 export type Workload = keyof typeof plans
 export const workloads = Object.keys(plans) as readonly Workload[]
 
-export class Teller {
-  readonly connection: Connection
+export class Teller<Link extends Pick<Connection, 'client' | 'place'> = Connection> {
+  readonly connection: Link
   /** Tells the agents apart in the history. The nodes know them all by one name. */
   readonly #label: string
   readonly #history: History
   readonly #random: Prng
   #stamps = 0
 
-  constructor(label: string, connection: Connection, history: History, random: Prng) {
+  constructor(label: string, connection: Link, history: History, random: Prng) {
     this.connection = connection
     this.#label = label
     this.#history = history

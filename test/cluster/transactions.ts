@@ -13,15 +13,16 @@ import { PythonProcess, pythonForms } from '../support/python-proxy.ts'
 import { hasPython } from '../support/python.test-kit.ts'
 import { Connection } from './agent.ts'
 import { missedTurnLine } from './alterations.ts'
+import { bankOf, checkBooks, hasWrites, keysInConflict } from './books.ts'
 import { stackOf, type Campaign } from './campaign.ts'
-import { byKey, isOk, mayBeDone, of, operationsOf, type Of } from './checks/operations.ts'
+import { isOk, of, operationsOf, type Of } from './checks/operations.ts'
 import { TestCluster } from './cluster.ts'
 import { Findings } from './findings.ts'
-import { defaultSpace as space, History, type Row } from './history.ts'
+import { defaultSpace as space, History } from './history.ts'
 import { healthyTimeoutMs } from './http.ts'
 import type { LinearizabilitySettings } from './linearizability.ts'
 import { Porcupine, type PorcupineResult } from './porcupine.ts'
-import { balanceOf, names, openingBalance, Teller, workloads, type Workload } from './teller.ts'
+import { Teller, workloads, type Workload } from './teller.ts'
 
 const nodes = [0, 1, 2]
 const agents = 20
@@ -29,8 +30,6 @@ const agents = 20
 const stepsPerRound = 2
 /** Each kind of client on each node. To reject a history, Porcupine must try every order of its concurrent calls. */
 const untrackedAgents = 9
-/** Under faults, the agents move on to new accounts after so many transactions, so that a conflict excuses little. */
-const transactionsPerBank = 30
 /** What each running node must acknowledge before the next fault begins or ends. */
 const transactionsPerPhase = 10
 /** Under faults, the maximum pause of an agent. It leaves a restarting node some processor time. */
@@ -38,7 +37,6 @@ const maxThinkMs = 400
 const pollMs = 50
 /** Only ends a hang: the time after which a run that proves nothing further is given up. */
 const progressTimeoutMs = 300_000
-const convergenceTimeoutMs = 60_000
 
 export async function checkTransactions(settings: LinearizabilitySettings): Promise<Campaign> {
   const { seed, histories, home, transport } = settings
@@ -58,7 +56,8 @@ export async function checkTransactions(settings: LinearizabilitySettings): Prom
     const rounds = new Rounds(context, porcupine)
     for (const workload of workloads) await rounds.requireRejected(workload)
     await rounds.requireAccepted(histories)
-    if (findings.anomalies.length === 0) await checkBooks(context, await transferUnderFaults(context, random.fork(2)))
+    if (findings.anomalies.length === 0)
+      await checkBooks(cluster, space, await transferUnderFaults(context, random.fork(2)), findings)
   } catch (error) {
     findings.problems.push(`the run ended early: ${stackOf(error)}`)
   } finally {
@@ -126,7 +125,7 @@ class Rounds {
         else findings.report('serializable', `Porcupine rejects a history; see ${this.#htmlFile(prefix)}`, transactions)
       }
     }
-    for (const key of await keysInConflict(cluster)) {
+    for (const key of await keysInConflict(cluster, space)) {
       if (accepted.some((prefix) => key.startsWith(prefix)))
         findings.report('serializable', `${key} has a conflict, although all its transactions had their turn`)
     }
@@ -179,7 +178,7 @@ async function transferUnderFaults(context: Context, random: Prng): Promise<Of<'
   let begun = 0
   const work = async (teller: Teller): Promise<void> => {
     for (; !stop.signal.aborted; await sleep(random.below(maxThinkMs)))
-      await teller.work('transfers', `bank-${Math.floor(begun++ / transactionsPerBank)}/`, true)
+      await teller.work('transfers', bankOf(begun++), true)
   }
   const tasks = [injectFaults(context, random.pick(nodes), stop.signal), ...tellers.map(work)]
   await Promise.all(tasks.map((task) => task.finally(() => stop.abort())))
@@ -208,39 +207,6 @@ async function injectFaults({ cluster, history }: Context, isolated: number, sig
   await phase(`node ${home} restarts`, () => cluster.restart(home))
 }
 
-async function checkBooks({ cluster, findings }: Context, transactions: readonly Of<'transact'>[]): Promise<void> {
-  const disputed = await keysInConflict(cluster)
-  const entries = await Array.fromAsync(cluster.member(0).handle.space(space).entries({ prefix: 'bank-' }))
-  const rows = new Map<string, Row>(entries.map(({ key, value }) => [key, value as unknown as Row]))
-  const isApplied = ({ work }: Of<'transact'>): boolean => rows.has(work.key + work.stamp)
-  for (const op of transactions) {
-    findings.count(`under faults: ${op.reason ?? 'ok'}`)
-    if (isApplied(op) ? !mayBeDone(op) || !hasWrites(op) : isOk(op) && hasWrites(op))
-      findings.report('once', `${op.work.stamp} ${isApplied(op) ? 'was applied' : 'is lost'}`, [op])
-  }
-  for (const [prefix, applied] of byKey(transactions.filter(isApplied))) {
-    for (const name of names) {
-      const key = prefix + name
-      const transfers = applied.filter(({ result }) => result.writes?.[name] !== undefined)
-      const changes = transfers.map(({ result }) => balanceOf(result.writes?.[name]) - balanceOf(result.reads?.[name]))
-      const [balance, expected] = [balanceOf(rows.get(key)), changes.reduce((sum, by) => sum + by, openingBalance)]
-      findings.count(`accounts: ${balance === expected ? 'exact' : 'wrong'}${disputed.has(key) ? ', in conflict' : ''}`)
-      if (balance !== expected && !disputed.has(key))
-        findings.report('books', `${key} has ${balance} instead of ${expected}, and no conflict`, transfers)
-    }
-  }
-}
-
-function hasWrites({ result: { writes = {} } }: Of<'transact'>): boolean {
-  return Object.keys(writes).length > 0
-}
-
 function transactionsSince({ events }: History, start: number): Of<'transact'>[] {
   return of(operationsOf(events.slice(start)), 'transact')
-}
-
-async function keysInConflict(cluster: TestCluster): Promise<ReadonlySet<string>> {
-  await cluster.converged({ timeoutMs: convergenceTimeoutMs })
-  const conflicts = await Array.fromAsync(cluster.member(0).handle.conflicts.list({ space }))
-  return new Set(conflicts.flatMap(({ keys }) => keys))
 }
