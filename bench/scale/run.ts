@@ -130,9 +130,9 @@ function publishRow(group: string, { scenario, figures }: Measured): void {
   const label = group === 'hosts' ? 'Hosts' : 'Jobs'
   const cost =
     group === 'hosts'
-      ? `an idle host has ${rounded('idle: links of a host, median')} links and sends ${rounded(idleBytesName)} bytes a second, and a silent death is noticed after ${rounded('death: noticed by a host, median')} s. ` +
-        `A write of 100 bytes makes each host send ${rounded('writers: sent by a host for a write, 1 writing')} bytes if one host writes to its space, and ${rounded('writers:')} if all do`
-      : `a write goes from job to job in ${rounded('lag: p99 from job to job')} ms at p99, with hops of 1 to 2 ms. When a host loses power, its jobs are up to date again after ${rounded('failover: converged')} s`
+      ? `an idle host is connected to ${rounded('idle: links of a host, median')} others, and sends ${rounded(idleBytesName)} bytes a second. One that loses power is listed as dead after ${rounded('death: noticed by a host, median')} s. ` +
+        `For each write of 100 bytes, a host sends ${rounded('writers: sent by a host for a write, 1 writing')} bytes on average. That rises to ${rounded('writers:')} bytes if all hosts write to the same space`
+      : `a write goes from job to job in ${rounded('lag: p99 from job to job')} ms at p99, if a network message takes 1 to 2 ms. When a host fails, the jobs that were connected to it have moved to another and caught up after ${rounded('failover: converged')} s`
   const page = new URL('../../docs/guide/fleet.md', import.meta.url)
   const text = readFileSync(page, 'utf8')
   const row = new RegExp(`^\\| ${label} \\|.*simulated.*$`, 'm')
