@@ -503,6 +503,33 @@ test('finds a decision that discards more than it was shown as losing', () => {
   expect(judge({ kind: 'correct', fields: { owner: 'c' } }, { owner: 'c', note: 'n' })).toEqual([])
 })
 
+test('a decision may give up a hidden value in another field only if it was shown', () => {
+  const lines = [...race, update(10, {}, { note: 'x' }), update(10, {}, { note: 'y' })]
+  const owners = { ...disputed('a', 'b'), current: { owner: 'b', note: 'y' } }
+  const notes = ['x', 'y'].map((value) => ({ field: 'note', value, side: value, dot: value }))
+  const both = { ...owners, values: [...owners.values, ...notes] }
+  const judge = (shown: ListedConflict, note: string): string[] =>
+    found([
+      ...lines,
+      decide(20, shown, { kind: 'pick', side: 'a' }),
+      ...cardEnds({ owner: 'a', note }, closed(shown, {})),
+    ])
+  expect(judge(both, 'y')).toEqual([])
+  expect(judge(both, 'x')).toEqual(['pick'])
+  expect(judge(owners, 'y')).toEqual(['pick'])
+})
+
+test('a correction may replace an undisputed value only if it was shown', () => {
+  const lines = [...race, update(10, {}, { note: 'n' })]
+  const judge = (current: Fields): string[] => {
+    const shown = { ...disputed('a', 'b'), current }
+    const correction = decide(20, shown, { kind: 'correct', fields: { note: 'c' } })
+    return found([...lines, correction, ...cardEnds({ owner: 'b', note: 'c' }, closed(shown, {}))])
+  }
+  expect(judge({ owner: 'b', note: 'n' })).toEqual([])
+  expect(judge({ owner: 'b' })).toEqual(['pick'])
+})
+
 test('a picked side that has two values in a field must keep the later one', () => {
   const shown = disputed('a', 'c')
   const values = [...shown.values, { field: 'owner', value: 'b', side: 'a', dot: 'b' }]
