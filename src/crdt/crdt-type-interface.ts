@@ -212,8 +212,6 @@ export interface TypeOperation {
   readonly parameters: readonly string[]
   /** Names of further arguments, which are optional. */
   readonly options?: readonly string[]
-  /** Whether the TypeScript method takes the last parameter, an array, as rest arguments: `add('x', 'y')`. */
-  readonly spread?: boolean
   /**
    * Validates the untrusted arguments and requests writes from `change`. If it requests none, there is no delta. If it
    * throws a SkeinError, nothing is written.

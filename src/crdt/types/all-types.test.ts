@@ -23,10 +23,8 @@ test('types are found by number and by name, and unknown ones are not', () => {
   expect(typeNamed('constructor')).toBeUndefined()
 })
 
-test('every type describes its merge in one line, and every rest argument is the last', () => {
+test('every type describes its merge in one line', () => {
   for (const type of types) {
     expect(type.merge).toMatch(/^[a-z].{10,}$/)
-    for (const { parameters, spread } of Object.values(type.operations))
-      if (spread) expect(parameters.length).toBeGreaterThan(0)
   }
 })

@@ -695,7 +695,6 @@ export const list: CrdtType<readonly Value[]> = {
   operations: {
     insert: {
       parameters: ['at', 'values'],
-      spread: true,
       run(cells, change, args) {
         const sorted = SortedItems.toEdit(cells)
         const { length } = sorted.items
@@ -704,7 +703,6 @@ export const list: CrdtType<readonly Value[]> = {
     },
     append: {
       parameters: ['values'],
-      spread: true,
       run(cells, change, args) {
         const sorted = SortedItems.toEdit(cells)
         insertItems(sorted, change, sorted.items.length, valueArguments(args, 'values'))

@@ -181,7 +181,6 @@ export const log: CrdtType<readonly Value[]> = {
     append: {
       parameters: ['values'],
       options: ['keep', 'ttlMs'],
-      spread: true,
       run(cells, change, args) {
         const appended = valueArguments(args, 'values')
         const keep = hasArgument(args, 'keep') ? integerArgument(args, 'keep', { min: 1 }) : Number.MAX_SAFE_INTEGER

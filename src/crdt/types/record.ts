@@ -528,7 +528,6 @@ export const record: CrdtType<Fields> = {
     },
     unset: {
       parameters: ['paths'],
-      spread: true,
       run(cells, change, args) {
         new RecordEdit(cells, change).unset(listArgument(args, 'paths').map(pathToUnset))
       },

@@ -26,7 +26,6 @@ export const set: CrdtType<readonly Value[]> = {
     add: {
       parameters: ['values'],
       options: ['ttlMs'],
-      spread: true,
       run(cells, change, args) {
         for (const element of valueArguments(args, 'values')) add(cells, change, binaryString(element))
       },
@@ -34,7 +33,6 @@ export const set: CrdtType<readonly Value[]> = {
     remove: {
       parameters: ['values'],
       options: ['wins'],
-      spread: true,
       run(cells, change, args) {
         const remove = choiceArgument(args, 'wins', ['add', 'remove'], 'add') === 'add' ? drop : forbid
         for (const element of valueArguments(args, 'values')) remove(cells, change, binaryString(element))
