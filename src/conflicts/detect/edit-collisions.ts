@@ -14,7 +14,7 @@ import { text } from '../../crdt/types/text/text.ts'
 import type { Dot, OriginId } from '../../crdt/version-vector.ts'
 import { byTime, cite, type Reason, type CitedValue } from '../rules/finding.ts'
 import { liveWrites } from '../meaning/load-written-values.ts'
-import { Edits } from '../rules/delta-edits.ts'
+import { putsOf, type Put } from '../rules/delta-edits.ts'
 import {
   bucketOf,
   watches,
@@ -122,9 +122,9 @@ export class EditCollisions {
 
   #editsOf(delta: Delta): readonly { readonly rule: ConflictRule; readonly edit: ConcurrentEdit }[] {
     const { origin, seq, time, agent, reason } = delta
-    const edits = new Edits(delta)
+    const puts = putsOf(delta)
     return this.#rules.flatMap((rule) =>
-      touchesOf(edits, rule).map((touch) => ({ rule, edit: { origin, seq, time, agent, reason, touch } })),
+      touchesOf(puts, rule).map((touch) => ({ rule, edit: { origin, seq, time, agent, reason, touch } })),
     )
   }
 }
@@ -138,9 +138,9 @@ function placeOf({ name, kind }: ConflictRule, { bucket }: Touch): string {
 }
 
 /** A rule that cannot parse what a delta wrote finds nothing in it, and does not affect the other rules. */
-function touchesOf(edits: Edits, rule: ConflictRule): readonly Touch[] {
+function touchesOf(puts: readonly Put[], rule: ConflictRule): readonly Touch[] {
   try {
-    return rule.kind.edits?.touches(edits).filter(({ key }) => watches(rule, key)) ?? none
+    return rule.kind.edits?.touches(puts).filter(({ key }) => watches(rule, key)) ?? none
   } catch (error) {
     if (error instanceof SkeinError) return none
     throw error

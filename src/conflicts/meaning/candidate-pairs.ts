@@ -16,7 +16,7 @@ import { record } from '../../crdt/types/record.ts'
 import { register } from '../../crdt/types/register.ts'
 import { text } from '../../crdt/types/text/text.ts'
 import { plainDot } from '../../crdt/dot-codec.ts'
-import { Edits, type Put } from '../rules/delta-edits.ts'
+import { putsOf, type Put } from '../rules/delta-edits.ts'
 import { fieldNamesOf } from '../../crdt/type-helpers/cell-helpers.ts'
 import { meaningSettings, type MeaningSettings } from '../rules/meaning.ts'
 import type { ConflictRule } from '../rules/rule-interface.ts'
@@ -116,7 +116,7 @@ function valueWriteOf(key: string, delta: Delta, fields: MeaningSettings['fields
     type === record.id
       ? fields?.includes(fieldNamesOf(path)[0] ?? '') !== false
       : type === register.id || type === log.id
-  const cells = new Edits(delta).puts
+  const cells = putsOf(delta)
     .filter(isCompared)
     .map((put) => ({ ...put, value: tryDecodeValue(put.value) ?? null }))
   if (!cells.some(({ value }) => hasString(value))) return undefined

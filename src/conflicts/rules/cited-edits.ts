@@ -17,7 +17,7 @@ import {
   UnitRanges,
   type UnitRange,
 } from '../../crdt/types/text/yjs-id-ranges.ts'
-import { Edits } from './delta-edits.ts'
+import { putsOf } from './delta-edits.ts'
 import { parseYjsUpdates } from './describe-document-edit.ts'
 import { isEdit } from './document.ts'
 import { byTime, cite, type Timed, type CitedValue } from './finding.ts'
@@ -55,7 +55,7 @@ export function disputedWrites(key: string, journal: Cells): CitedValue[] {
 
 /** Returns the edits that a delta made to a text. */
 export function textUpdatesOf(key: string, delta: Delta): Update[] {
-  return parseYjsUpdates(new Edits(delta).puts.filter((put) => put.key === key && put.type === text.id && isEdit(put)))
+  return parseYjsUpdates(putsOf(delta).filter((put) => put.key === key && put.type === text.id && isEdit(put)))
 }
 
 /** Describes what a delta did to a text. */

@@ -20,18 +20,12 @@ export interface LiveCell {
   readonly siblings: Siblings
 }
 
-/** The values that one delta wrote to entries of applications. */
-export class Edits {
-  readonly delta: Delta
-  readonly puts: readonly Put[]
-
-  constructor(delta: Delta) {
-    this.delta = delta
-    this.puts = delta.writes.filter(
-      (write): write is Put =>
-        write.value !== undefined && write.type !== notesTypeId && !isSystemKey(write.key) && !isReservedField(write),
-    )
-  }
+/** Returns the values that one delta wrote to entries of applications. */
+export function putsOf(delta: Delta): readonly Put[] {
+  return delta.writes.filter(
+    (write): write is Put =>
+      write.value !== undefined && write.type !== notesTypeId && !isSystemKey(write.key) && !isReservedField(write),
+  )
 }
 
 /** Reports whether a cell is one of Skein's own fields in an application's record, such as the embedding of a memory. */

@@ -27,7 +27,7 @@ export const documentOverlap = defineRule({
   severity: 'medium',
   advice: 'Only one of the two edits is visible. Write the correct value into the document.',
   edits: {
-    touches: ({ puts }) => {
+    touches: (puts) => {
       const edits = puts.filter((put) => (put.type === text.id || put.type === doc.id) && isEdit(put))
       const byEntry = Map.groupBy(edits, ({ key, type }) => bucketOf(String(type), key))
       return [...byEntry.values()].flatMap((entryPuts) => touchesOf(entryPuts as [Put, ...Put[]]))

@@ -13,7 +13,7 @@ import type { Finding, Timed, CitedValue } from './finding.ts'
 import type { EntryState } from './entry-state.ts'
 import type { Invariant } from './invariant-interface.ts'
 import type { JsonSchema } from './json-schema-subset.ts'
-import type { Edits } from './delta-edits.ts'
+import type { Put } from './delta-edits.ts'
 import { SkeinError } from '../../base/errors.ts'
 import type { Value } from '../../base/encoding/value.ts'
 
@@ -122,7 +122,7 @@ export interface ConcurrentEdit extends Timed {
 }
 
 export interface EditComparison {
-  touches(edits: Edits): readonly Touch[]
+  touches(puts: readonly Put[]): readonly Touch[]
   /** Must be symmetric. */
   collide(a: ConcurrentEdit, b: ConcurrentEdit): boolean
 }
