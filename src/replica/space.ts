@@ -20,7 +20,6 @@ import {
   SnapshotStaging,
   snapshotMergePart,
   type EntryCells,
-  type JoinVectors,
   type MergeRule,
   type PendingCheckpoint,
   type SnapshotCommit,
@@ -424,7 +423,7 @@ export class Space implements SpaceBase {
     if (changed.length === 0) return false
     this.entries.changed(entry, wasEmpty, this.#deps.batch)
     this.indexes.update()
-    this.#deps.cellsMerged?.(this, entry, changed, merge.joins?.ownVector)
+    this.#deps.cellsMerged?.(this, entry, changed, merge.ownVector)
     return true
   }
 
@@ -436,7 +435,7 @@ export class Space implements SpaceBase {
    * Does what `mergeCells` does for a blank entry and a row that the join leaves unchanged (see `SnapshotRow`), but
    * without decoding the cells.
    */
-  copyEntry(entry: StoredEntry, page: CellPage, joins: JoinVectors): void {
+  copyEntry(entry: StoredEntry, page: CellPage, ownVector: ReadonlyVector): void {
     const { tree, indexes } = this
     const { leaf } = entry
     tree.touch(leaf)
@@ -448,7 +447,7 @@ export class Space implements SpaceBase {
     })
     this.entries.changed(entry, true, this.#deps.batch)
     indexes.update()
-    this.#deps.cellsMerged?.(this, entry, undefined, joins.ownVector)
+    this.#deps.cellsMerged?.(this, entry, undefined, ownVector)
   }
 
   /**

@@ -48,15 +48,10 @@ export type EntryCells = ReadonlyMap<string, Siblings>
 export interface MergeRule {
   (mine: Siblings, theirs: Siblings, key: string, name: string): Siblings
   /**
-   * The version vectors of both sides. Set only for the ordinary CRDT join (`joinRule`), not for the rules that repair
-   * cells.
+   * The version vector of the local side. Set only for the ordinary CRDT join (`joinRule`), not for the rules that
+   * repair cells.
    */
-  readonly joins?: JoinVectors
-}
-
-export interface JoinVectors {
-  readonly ownVector: ReadonlyVector
-  readonly theirVector: ReadonlyVector
+  readonly ownVector?: ReadonlyVector
 }
 
 /**
@@ -117,7 +112,7 @@ function markerKey(space: number, key: string): Uint8Array {
 
 function joinRule(mine: ReadonlyVector, theirs: ReadonlyVector): MergeRule {
   const join = (ours: Siblings, others: Siblings): Siblings => mergeCell(ours, mine, others, theirs)
-  return Object.assign(join, { joins: { ownVector: mine, theirVector: theirs } })
+  return Object.assign(join, { ownVector: mine })
 }
 
 /**
@@ -202,7 +197,7 @@ interface MergeTarget extends SpaceBase {
   readonly entries: Entries
   readonly tree: MerkleTree
   mergeCells(entry: StoredEntry, theirs: EntryCells, merge: MergeRule): boolean
-  copyEntry(entry: StoredEntry, page: CellPage, joins: JoinVectors): void
+  copyEntry(entry: StoredEntry, page: CellPage, ownVector: ReadonlyVector): void
   reportMerged(entry: StoredEntry): void
   touch(): void
 }
@@ -295,13 +290,13 @@ export class SnapshotMerge {
   #mergeStep(entry: StoredEntry, maxCells: number, isWalking: boolean): number {
     const owner = this.#owner
     const { key } = entry
-    const { joins } = this.#merge
+    const { ownVector } = this.#merge
     const unfinished = this.#unfinished.get(key)
     const first = this.#firstChunkOf(key)
     this.#rootBefore.set(owner.tree.root)
     const copyable = unfinished === undefined && entry.isBlank ? this.#copyableRow(key, first) : undefined
-    if (joins !== undefined && copyable !== undefined) {
-      owner.copyEntry(entry, copyable.page, joins)
+    if (ownVector !== undefined && copyable !== undefined) {
+      owner.copyEntry(entry, copyable.page, ownVector)
       this.#noteChange()
       this.#finishEntry(entry, true, isWalking)
       return stepCost(1, copyable.page.sizeBytes)

@@ -63,7 +63,7 @@ export class StaleCells {
       if (theirs.length > 0 || this.#isStale(key, name)) return join(mine, theirs, key, name)
       return mine.filter((sibling) => covers(this.#compared, sibling) || !covers(theirVector, sibling))
     }
-    return Object.assign(restricted, { joins: join.joins })
+    return Object.assign(restricted, { ownVector: join.ownVector })
   }
 
   write(into: Writer): void {
