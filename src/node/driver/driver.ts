@@ -23,7 +23,6 @@ interface Traffic {
   sentBytes: number
   receivedBytes: number
   sentMessages: number
-  receivedMessages: number
 }
 
 interface Scan {
@@ -63,7 +62,7 @@ interface DriverHost extends Pick<NodeCore, 'machine' | 'store' | 'now'> {
 export class Driver {
   /** The error of the most recent failed attempt to connect to a peer. */
   lastConnectError: SkeinError | undefined
-  readonly traffic: Traffic = { sentBytes: 0, receivedBytes: 0, sentMessages: 0, receivedMessages: 0 }
+  readonly traffic: Traffic = { sentBytes: 0, receivedBytes: 0, sentMessages: 0 }
   readonly transports: readonly Transport[]
   readonly tampering: LinkTampering = new LinkTampering()
   readonly #node: DriverHost
@@ -258,7 +257,6 @@ export class Driver {
       message: (bytes) => {
         if (!isOpen()) return
         this.traffic.receivedBytes += bytes.length
-        this.traffic.receivedMessages++
         if (hasHandledHello && this.#inbox.isBusy && isProbePacket(bytes)) handle(bytes)
         else this.#inbox.add(bytes.length, () => handle(bytes))
       },
