@@ -60,7 +60,6 @@ export interface FilesReport {
   readonly corruptions: readonly FileCorruption[]
   /** Logs or manifests whose last record is incomplete, because of a crash during an append or a truncation. */
   readonly torn: readonly TornTail[]
-  readonly checkedBytes: number
   readonly checkedFiles: number
   /** The number of tables that were not verified because of the size limit. The next background scrub verifies them. */
   readonly skippedTables: number
@@ -425,7 +424,6 @@ export async function verifyLevelFiles(dir: string, options: VerifyOptions): Pro
     absent: isAbsent,
     corruptions,
     torn,
-    checkedBytes,
     checkedFiles,
     skippedTables,
   })
