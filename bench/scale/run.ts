@@ -131,7 +131,7 @@ function publishRow(group: string, { scenario, figures }: Measured): void {
   const cost =
     group === 'hosts'
       ? `an idle host is connected to ${rounded('idle: links of a host, median')} others, and sends ${rounded(idleBytesName)} bytes a second. One that loses power is listed as dead after ${rounded('death: noticed by a host, median')} s. ` +
-        `For each write of 100 bytes, a host sends ${rounded('writers: sent by a host for a write, 1 writing')} bytes on average. That rises to ${rounded('writers:')} bytes if all hosts write to the same space`
+        `All hosts help to spread a write. For one of 100 bytes, each of them sends ${rounded('writers: sent by a host for a write, 1 writing')} bytes if the space has one writing host, and ${rounded('writers:')} bytes if all hosts write to it`
       : `a write goes from job to job in ${rounded('lag: p99 from job to job')} ms at p99, if a network message takes 1 to 2 ms. When a host fails, the jobs that were connected to it have moved to another and caught up after ${rounded('failover: converged')} s`
   const page = new URL('../../docs/guide/fleet.md', import.meta.url)
   const text = readFileSync(page, 'utf8')
