@@ -4,8 +4,7 @@
  */
 import { createCipheriv, createDecipheriv, createHmac, hkdfSync, randomBytes } from 'node:crypto'
 import { gunzipSync, gzipSync } from 'node:zlib'
-import { asFields, SkeinError, type Fields, type Value } from '@skein/core/base'
-import { sleep } from '@skein/core/primitives'
+import { asFields, type Fields, type Value } from '@skein/core/base'
 import type { ClientSpace } from '@skein/client'
 import type { InfrastructureState, InfrastructureStore } from '../adapters/opentofu.ts'
 import { memoizeByIdentity, type WatchedEntries } from './watched-entry-cache.ts'
@@ -19,9 +18,8 @@ export const infrastructurePrefix = 'outside/'
 const minPassphraseLength = 32
 const nonceBytes = 12
 const tagBytes = 16
-/** A claim that is held is tried again for a little longer than its lease of 30 s. */
-const claimRetries = 35
-const claimRetryMs = 1_000
+/** Longer than the lease of a controller that was killed, so that a restart does not count as a failed repair. */
+const claimWaitMs = 35_000
 
 export class OpenTofuStateStore {
   readonly #space: ClientSpace
@@ -53,19 +51,8 @@ export class OpenTofuStateStore {
         await record(id).set({ ...(Object.fromEntries(fields) as Fields), ...sealed }).durable
       },
       remove: (id) => record(id).delete().durable,
-      hold: (id, work, signal) => this.#hold(`applies/${module}/${id}`, work, signal),
-    }
-  }
-
-  /** Outwaits the lease of a controller that was killed, so that a restart does not count as a failed repair. */
-  async #hold<T>(key: string, work: (signal: AbortSignal) => Promise<T>, signal: AbortSignal): Promise<T> {
-    for (let retries = 0; ; retries++) {
-      try {
-        return await this.#space.claim(key).hold(work, { signal })
-      } catch (error) {
-        if (!(error instanceof SkeinError && error.code === 'claim_held') || retries === claimRetries) throw error
-      }
-      await sleep(claimRetryMs, signal)
+      hold: (id, work, signal) =>
+        this.#space.claim(`applies/${module}/${id}`).hold(work, { signal, waitMs: claimWaitMs }),
     }
   }
 
