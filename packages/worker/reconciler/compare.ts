@@ -162,7 +162,11 @@ class Comparison {
   }
 
   #add(difference: NewDifference, graceMs: number = lagMs(difference, this.#rules)): void {
-    const before = this.#recorded.drift.find((other) => isSameDifference(difference, other))
+    const recorded = this.#recorded.drift.find((other) => isSameDifference(difference, other))
+    // A decided difference ends when its reason changes. If it kept its start, which is part of the escalation's id, a
+    // return of the old reason would find the old escalation, and its decision.
+    const isDecided = recorded?.escalation !== undefined && recorded.decision !== undefined
+    const before = isDecided && recorded.reason !== difference.reason ? undefined : recorded
     // Keep the time at which the difference was first seen, unless a wrong clock put that time in the future.
     const since = Math.min(before?.since ?? this.#nowMs, this.#nowMs)
     // Treat a difference as lag during the grace period. A difference that calls for a removal or a restart is also lag

@@ -415,3 +415,19 @@ test('the id of an escalation determines its input', async () => {
     })),
   })
 })
+
+test('a loss that threatens again after an interrupted repair needs a new approval', async () => {
+  const machine = { id: 'vm-1', desiredId: 'acme', fields: { image: 1 } }
+  const loss = 'This replaces the machine'
+  const cloud = new MemoryAdapter({ ...machine, loss })
+  cloud.update = async () => undefined
+  await using it = await setUp({ adapters: { cloud }, repair: ['different', 'unlinked'] })
+  await it.machines.setDesired('acme', { image: 2 })
+  const first = await it.answer('repair')
+
+  // The repair has destroyed the old machine, and then leaves a new one half created.
+  cloud.resources[0] = machine
+  await it.machines.plan()
+  cloud.resources[0] = { ...machine, loss }
+  expect((await it.answer('leave'))?.id).not.toBe(first?.id)
+})
