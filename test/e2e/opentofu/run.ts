@@ -235,7 +235,6 @@ const apply = (): Promise<CliResult> =>
 
 interface Question {
   readonly id: string
-  readonly state: string
   readonly summary: string
 }
 const escalations = async (): Promise<readonly Question[]> =>
@@ -370,8 +369,7 @@ try {
 } catch (error) {
   violations.add((error as Error).message)
   for (const agent of agents) say((await at('why', agent)).out.trim())
-  const { tasks = [] } = await get('/v1/tasks/cloud?limit=500').catch(() => ({ tasks: [] }))
-  for (const { id, state, summary } of tasks as readonly Question[]) say(`${state}: ${id} ${summary}`)
+  for (const { id, summary } of await escalations().catch(() => [])) say(`open: ${id} ${summary}`)
   say(node?.log().slice(-3_000) ?? '')
 } finally {
   watching.abort()
