@@ -354,11 +354,6 @@ export class Fleet {
     return descriptions.join(', ') + (isAnyAbsent ? advice : '')
   }
 
-  /** Counts the live replicas that this node can reach. */
-  countReachableReplicas(space: Space): number {
-    return this.#reachableReplicas(space).length
-  }
-
   /**
    * Waits until at least one other member has stored the dots. Also resolves if no live member replicates the space, or
    * when the timeout expires.

@@ -1,5 +1,5 @@
 /** `synced` and `reached` while members are partitioned, stopped, or do not replicate a space. */
-import { expect, test } from 'vitest'
+import { expect, test, vi } from 'vitest'
 import { cluster } from '../../../packages/testing/cluster/index.ts'
 import type { SkeinNode } from '../node.ts'
 
@@ -88,6 +88,18 @@ test('a diskless member does not confirm in place of one with a disk', async () 
   expect(await receipt.reached({ peers: 'alive' })).toEqual([job.id])
   await expect(receipt.reached({ peers: 1, ...brief })).rejects.toThrow('0 live peers replicate this space on a disk')
   await expect(a.synced({ peers: 1, ...brief })).rejects.toThrow('too few live peers')
+})
+
+test('an effect is taken without a timeout while a host is down and a diskless member is up', async () => {
+  await using fleet = await cluster(3, { node: (index) => (index === 2 ? { memory: true } : {}) })
+  const [a, , job] = fleet.nodes
+  await a.space('s').tasks.add('pay/1', { input: 1, effect: { allowDuplicates: true } })
+  await fleet.converged()
+  await fleet.stop(1)
+  await expect.poll(() => a.peers.list().map(({ state }) => state)).toContain('left')
+  using reached = vi.spyOn(a.fleet, 'reached')
+  await a.space('s').tasks.next(['pay'], { waitMs: 30_000 })
+  expect(reached).toHaveResolvedWith([job.id])
 })
 
 test('an invalid `peers` is rejected', async () => {

@@ -87,7 +87,7 @@ export interface SpaceTasksParts extends Pick<NodeCore, 'id' | 'replica' | 'mach
   readonly run: OriginId
   readonly retentionMs: number
   readonly scans: Pick<EntryScans, 'entries' | 'view'>
-  readonly fleet: Pick<Fleet, 'isStoredEverywhere' | 'countReachableReplicas'>
+  readonly fleet: Pick<Fleet, 'isStoredEverywhere'>
   readonly peers: Pick<Peers, 'isMember' | 'roster'>
   readonly exclusive: Pick<ExclusiveWork, 'locks' | 'request'>
   readonly conflicts: TaskConflicts | undefined
@@ -282,7 +282,7 @@ export class SpaceTasks {
         return receiptOf(output.write).durable
       case 'replicated':
         return receiptOf(output.write)
-          .reached({ peers: this.#parts.fleet.countReachableReplicas(this.#of), timeoutMs: output.timeoutMs })
+          .reached({ peers: 'alive', timeoutMs: output.timeoutMs })
           .catch(() => undefined)
       case 'time':
         return sleep(output.ms)
