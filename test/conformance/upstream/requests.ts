@@ -1,5 +1,5 @@
 /** Sends a real node the valid and invalid requests that Schemathesis generates from the OpenAPI document. */
-import { readFile, rm } from 'node:fs/promises'
+import { mkdtemp, readFile, rm } from 'node:fs/promises'
 import { tmpdir } from 'node:os'
 import { join } from 'node:path'
 import { createHttp } from '../../../src/service/http/create-http-api.ts'
@@ -13,8 +13,8 @@ const leftOut = 'watch|backup|readyz|embed|bench'
 const examples = 3
 /**
  * Maximum operations that reject requests which the document allows, or the reverse. No schema can express their rules:
- * mutually exclusive query parameters, the operations of a type, schedules, the options of an escalation. There are
- * currently 20, and the generated requests vary with each change to the document.
+ * mutually exclusive query parameters, the operations of a type, schedules, the options of an escalation. The
+ * generated requests vary with each change to the document.
  */
 const maxDeviations = 20
 /** Errors that depend on the node's state: a cursor that it never issued, a key that was already used, its clock. */
@@ -57,10 +57,12 @@ function findDeviations(report: string): ReadonlySet<string> {
 async function requests(): Promise<Result> {
   const version = isNewest ? await newestOf('schemathesis') : '4.32.5'
   const python = await pythonWith([`schemathesis==${version}`], false)
-  const node = await openNodeWithPlugins({ memory: true })
+  // A diskless node would reject the valid requests that ask for a durability.
+  const dir = await mkdtemp(join(tmpdir(), 'skein-requests-'))
+  const node = await openNodeWithPlugins({ dir: join(dir, 'data') })
   const http = await createHttp({ node, auth: 'none', port: 0 })
   const settings = `--phases examples,coverage,fuzzing --max-examples ${examples} --seed 1 --workers 1 --continue-on-failure`
-  const report = join(tmpdir(), `skein-requests-${process.pid}.ndjson`)
+  const report = join(dir, 'report.ndjson')
   const words = [
     'run',
     `${http.url}/openapi.json`,
@@ -75,7 +77,7 @@ async function requests(): Promise<Result> {
   await http.close()
   await node.close()
   const deviations = findDeviations(await readFile(report, 'utf8'))
-  await rm(report)
+  await rm(dir, { recursive: true })
   const count = (pattern: RegExp): number => Number(pattern.exec(output)?.[1] ?? 0)
   const known = count(/Schema-valid request rejected: (\d+)/) + count(/Schema-violating request accepted: (\d+)/)
   const figures = {
