@@ -9,7 +9,7 @@ import { join } from 'node:path'
 import { setTimeout as sleep } from 'node:timers/promises'
 import { connect } from '../../packages/client/index.ts'
 import type { Prng } from '../../src/base/prng.ts'
-import { bankOf, checkBooks } from './books.ts'
+import { bankOf, checkBooks, hasWrites } from './books.ts'
 import { stackOf } from './campaign.ts'
 import { isOk, of, operationsOf } from './checks/operations.ts'
 import { Findings } from './findings.ts'
@@ -71,9 +71,12 @@ export class Bank {
       isOk(op) && this.#failedJobs.has(op.client) ? { ...op, outcome: 'info' as const, reason: 'job failed' } : op,
     )
     await checkBooks(this.#fleet.cluster, space, transactions, findings)
-    if (this.#failedJobs.size >= this.#jobs / 2)
-      findings.problems.push(`${this.#failedJobs.size} of ${this.#jobs} jobs failed, so they prove little`)
-    if (findings.stats['accounts: exact'] === undefined) findings.problems.push('no account was judged')
+    const writers = new Set(transactions.filter((op) => isOk(op) && hasWrites(op)).map(({ client }) => client))
+    const jobs = [...writers].filter((name) => name.startsWith('job-')).length
+    const spared = this.#jobs - (findings.stats['jobs that ended with SIGKILL'] ?? 0)
+    if (jobs <= spared / 2)
+      findings.problems.push(`only ${jobs} of ${spared} jobs that were not killed made a transfer`)
+    if (writers.size === jobs) findings.problems.push('no agent made a transfer')
   }
 
   async close(): Promise<void> {
