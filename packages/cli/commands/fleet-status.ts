@@ -262,7 +262,7 @@ export const fleetCommands: readonly Command[] = [
     name: 'verify',
     summary: 'check that all replicas have converged; with --audit, that the audit log is intact',
     description:
-      'Compares Merkle roots, and shows a root only beside the peers that confirmed it. `undecided`: the version vectors differed, which is normal under write load; retry. `unreachable`: the peer is down, or beyond a partition; if it is permanently gone, use `peers forget`. `name_collision`: the peer has a different space of that name (`space_mismatch`). Exits with 1 unless all replicas are equal.',
+      'Compares Merkle roots, and shows a root only beside the peers that confirmed it. The jobs of other hosts are left out. `undecided`: the version vectors differed, which is normal under write load; retry. `unreachable`: the peer is down, or beyond a partition; if it is permanently gone, use `peers forget`. `name_collision`: the peer has a different space of that name (`space_mismatch`). Exits with 1 unless all replicas are equal.',
     args: [optionalSpace],
     options: {
       audit: { help: 'Check that no line of the audit log was changed, removed or inserted.' },

@@ -805,7 +805,8 @@ export class Fleet {
 
   /**
    * Compares the spaces with every live member until all replicas are equal or the timeout expires. It does not wait
-   * for roster members that are down, but a space with such a member is not reported as equal.
+   * for roster members that are down, but a space with such a member is not reported as equal. The jobs of other hosts
+   * are left to those.
    */
   async verify(spaces: readonly Space[], options: ReachOptions = {}): Promise<SyncReport> {
     const { timeoutMs = reachTimeoutMs, signal } = options
@@ -821,15 +822,21 @@ export class Fleet {
         if (members?.get(peer) !== 'equal') members?.set(peer, state)
       } else if (event.kind === 'session') addUp(sums, event.report)
     }
+    const replicasOf = (space: Space): NodeId[] =>
+      (space.deleted ? [] : this.#replicas(space))
+        .filter((member) => machine.replicaSets.reaches(member) || !machine.isDiskless(member.node))
+        .map(({ node }) => node)
     const isCompared = (space: Space): boolean =>
-      this.#reachableReplicas(space).every(({ node }) => comparisons.get(space)?.get(node) === 'equal')
+      replicasOf(space).every(
+        (node) => !(this.#isLinked(node) || this.#canLink(node)) || comparisons.get(space)?.get(node) === 'equal',
+      )
     using requests = new SpaceRequests<Space>(machine.links)
     this.#listeners.add(listener)
     try {
       await this.#wait(incrementalEvery(spaces, isCompared), timeoutMs, signal, () =>
         requests.send({
           open: () => spaces.filter((space) => !isCompared(space)),
-          ask: (space) => driver.feed({ kind: 'compare', space }),
+          ask: (space) => driver.feed({ kind: 'compare', space, nodes: replicasOf(space) }),
         }),
       )
     } finally {
@@ -838,8 +845,7 @@ export class Fleet {
     const liveSpaces = spaces.filter(({ deleted }) => !deleted)
     const verdicts = liveSpaces.map((space): VerifyResult => {
       const nameCollisions = this.nameCollisions(space)
-      const replicas = this.#replicas(space).map(({ node }) => node)
-      const nodes = [...new Set([...replicas, ...this.#downMembers(space), ...nameCollisions])].sort()
+      const nodes = [...new Set([...replicasOf(space), ...this.#downMembers(space), ...nameCollisions])].sort()
       const members = nodes.map((node): MemberComparison => {
         const state = nameCollisions.includes(node)
           ? 'name_collision'

@@ -278,9 +278,9 @@ export class Machine {
         }
         break
       case 'compare':
-        for (const { node, address } of this.replicaSets.of(input.space)) {
+        for (const { node } of this.replicaSets.of(input.space)) {
           if (input.nodes?.includes(node) === false) continue
-          if (links.peer(node) === undefined) links.connect(node, address)
+          if (links.peer(node) === undefined) this.#members.connect(node)
           else this.#sync.compare(node, input.space)
         }
         break

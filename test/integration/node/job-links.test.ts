@@ -1,4 +1,5 @@
 /** A job talks to its host, and dials another only for something that its host cannot give. */
+import { join as joinPath } from 'node:path'
 import { expect, test, vi } from 'vitest'
 import { cluster } from '../../../packages/testing/cluster/index.ts'
 import { openNode, type SkeinNode } from '../../../src/index.ts'
@@ -44,6 +45,25 @@ test('[K23] an eviction keeps the job of another host', async () => {
   await author.peers.evict(evicted.id, wait)
   expect(confirmed()).toContain(job.id)
   expect(job.status().membership).toEqual({ state: 'member' })
+})
+
+test('verify leaves a job to its own host, and asks a leaf with a disk to dial', async () => {
+  await using fleet = await cluster(2, hostOptions)
+  const {
+    joinToken,
+    nodes: [host, other],
+  } = fleet
+  await host.space('s').counter('n').incr().reached(wait)
+  await using job = await startJob(host, joinToken)
+  await using laptop = await openNode({ dir: joinPath(fleet.dir, 'laptop'), joinToken, join: host.status().listening })
+  await expect.poll(() => other.peers.list().length, poll).toBe(3)
+  const compared = async (node: SkeinNode): Promise<string[] | undefined> => {
+    const [space] = (await node.verify(wait)).spaces
+    expect(space).toMatchObject({ equal: true })
+    return space?.members.map((member) => member.node)
+  }
+  expect(await compared(host)).toEqual([other.id, job.id, laptop.id].toSorted())
+  expect(await compared(other)).toEqual(expect.arrayContaining([host.id, laptop.id]))
 })
 
 test('a job gets budget rights from a host that is not its own', async () => {
