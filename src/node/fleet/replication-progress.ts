@@ -28,7 +28,8 @@ export interface ReachOptions {
    *   from this node.
    * - `alive`: the members that this node currently considers alive and can connect to. On an isolated node, that may be
    *   none.
-   * - a number: that many live members, not counting this node.
+   * - a number: that many live members, not counting this node. Diskless members count only if fewer than that many
+   *   members have a disk.
    */
   readonly peers?: number | 'all' | 'alive'
   /** The default is 10 s. */
@@ -260,12 +261,24 @@ export class Fleet {
     ]
   }
 
+  /**
+   * Selects the live members that count towards a number of `peers`. A job confirms sooner than any disk, and often runs on
+   * this node's machine. It must therefore not stand in for a member with a disk, even for one that is down.
+   */
+  #counted(live: NodeId[], peers: Peers): NodeId[] {
+    if (typeof peers !== 'number') return live
+    const { machine } = this.#node
+    const withDisk = live.filter((node) => !machine.isDiskless(node))
+    return Math.max(withDisk.length, machine.replica.frontier.roster.length) >= peers ? withDisk : live
+  }
+
   /** Waits until enough members have stored the dots, and resolves with those members. */
   async reached(space: Space, dots: readonly Dot[], options: ReachOptions = {}): Promise<readonly string[]> {
     const { timeoutMs = reachTimeoutMs, signal } = options
     const peers = checkPeers(options.peers)
-    const progress = (): Progress =>
-      this.#progress(space, dots, peers === 'all' ? this.#possibleReplicas(space) : this.#liveReplicas(space))
+    const replicas = (): NodeId[] =>
+      peers === 'all' ? this.#possibleReplicas(space) : this.#counted(this.#liveReplicas(space), peers)
+    const progress = (): Progress => this.#progress(space, dots, replicas())
     const isEnough = (): boolean => {
       if (space.deleted) return true
       if (peers === 'all') {
@@ -300,9 +313,10 @@ export class Fleet {
     const { reached, missing } = progress()
     if (isDone) return reached
     const liveCount = reached.length + missing.length
+    const uncounted = this.#liveReplicas(space).length > liveCount ? ' on a disk' : ''
     const reason =
       typeof peers === 'number' && liveCount < peers
-        ? `${peers} ${peers === 1 ? 'acknowledgement' : 'acknowledgements'} required, but only ${liveCount} live ${liveCount === 1 ? 'peer replicates' : 'peers replicate'} this space`
+        ? `${peers} ${peers === 1 ? 'acknowledgement' : 'acknowledgements'} required, but only ${liveCount} live ${liveCount === 1 ? 'peer replicates' : 'peers replicate'} this space${uncounted}`
         : liveCount === 0
           ? 'this node is diskless, and no other member replicates this space'
           : `no acknowledgement from ${this.#describe(missing)}`
@@ -338,11 +352,6 @@ export class Fleet {
     })
     const advice = ". Pass peers: 'alive' to wait only for reachable members, or forget those that will not return"
     return descriptions.join(', ') + (isAnyAbsent ? advice : '')
-  }
-
-  /** Counts the live replicas that this node can reach. */
-  countReachableReplicas(space: Space): number {
-    return this.#reachableReplicas(space).length
   }
 
   /**
@@ -599,7 +608,8 @@ export class Fleet {
     if (this.#node.hasSeeds() && !hasMembers) await this.awaitFirstPeer(options)
 
     const round = this.#rollCall.begin()
-    const members = (): NodeId[] => (peers === 'all' ? this.#allMembers() : this.#reachableMembers().filter(isAwaited))
+    const members = (): NodeId[] =>
+      peers === 'all' ? this.#allMembers() : this.#counted(this.#reachableMembers().filter(isAwaited), peers)
     const silent = await this.#callRoll(round, members, peers, leftMs(), signal)
     if (!isEmpty(silent)) throw explain(silent)
 
@@ -742,7 +752,7 @@ export class Fleet {
     }
     const lagging = (stage: (typeof stages)[number]): Unconfirmed => {
       if (stage.space.deleted) return allConfirmed
-      const replicas = replicasOf(stage.space)
+      const replicas = this.#counted([...replicasOf(stage.space)], peers)
       const isOnlyCopy = peers === 'all' && replicas.length === 0 && this.#needsCopy(stage.dots)
       // Any exchange can end the first catch-up, so that a read after `synced` does not fail.
       this.#node.firstCatchUp().exchanged(stage.space, (node) => !isOutdated(node) && isInSync(stage, node))
@@ -758,7 +768,7 @@ export class Fleet {
       const replicas = (space.deleted ? [] : this.#liveReplicas(space)).filter(
         (node) => awaited.has(node) || this.#isLinked(node),
       )
-      const nodes = typeof peers === 'number' ? this.#nearest(replicas, peers, startMs) : replicas
+      const nodes = typeof peers === 'number' ? this.#nearest(this.#counted(replicas, peers), peers, startMs) : replicas
       const open = dots.filter((dot) => nodes.some((node) => !this.#hasStored(space, node, [dot])))
       this.#requestStored(space, [], nodes)
       if (open.length > 0) this.#requestStored(space, open, nodes)
@@ -795,7 +805,8 @@ export class Fleet {
 
   /**
    * Compares the spaces with every live member until all replicas are equal or the timeout expires. It does not wait
-   * for roster members that are down, but a space with such a member is not reported as equal.
+   * for roster members that are down, but a space with such a member is not reported as equal. The jobs of other hosts
+   * are left to those.
    */
   async verify(spaces: readonly Space[], options: ReachOptions = {}): Promise<SyncReport> {
     const { timeoutMs = reachTimeoutMs, signal } = options
@@ -811,15 +822,21 @@ export class Fleet {
         if (members?.get(peer) !== 'equal') members?.set(peer, state)
       } else if (event.kind === 'session') addUp(sums, event.report)
     }
+    const replicasOf = (space: Space): NodeId[] =>
+      (space.deleted ? [] : this.#replicas(space))
+        .filter((member) => machine.replicaSets.reaches(member) || !machine.isDiskless(member.node))
+        .map(({ node }) => node)
     const isCompared = (space: Space): boolean =>
-      this.#reachableReplicas(space).every(({ node }) => comparisons.get(space)?.get(node) === 'equal')
+      replicasOf(space).every(
+        (node) => !(this.#isLinked(node) || this.#canLink(node)) || comparisons.get(space)?.get(node) === 'equal',
+      )
     using requests = new SpaceRequests<Space>(machine.links)
     this.#listeners.add(listener)
     try {
       await this.#wait(incrementalEvery(spaces, isCompared), timeoutMs, signal, () =>
         requests.send({
           open: () => spaces.filter((space) => !isCompared(space)),
-          ask: (space) => driver.feed({ kind: 'compare', space }),
+          ask: (space) => driver.feed({ kind: 'compare', space, nodes: replicasOf(space) }),
         }),
       )
     } finally {
@@ -828,8 +845,7 @@ export class Fleet {
     const liveSpaces = spaces.filter(({ deleted }) => !deleted)
     const verdicts = liveSpaces.map((space): VerifyResult => {
       const nameCollisions = this.nameCollisions(space)
-      const replicas = this.#replicas(space).map(({ node }) => node)
-      const nodes = [...new Set([...replicas, ...this.#downMembers(space), ...nameCollisions])].sort()
+      const nodes = [...new Set([...replicasOf(space), ...this.#downMembers(space), ...nameCollisions])].sort()
       const members = nodes.map((node): MemberComparison => {
         const state = nameCollisions.includes(node)
           ? 'name_collision'
