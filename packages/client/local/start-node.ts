@@ -131,9 +131,15 @@ function tryLockStart(dir: string, sinceMs: number): boolean {
 
 /**
  * The options of Node.js for a daemon. On a host with ample memory, V8 would otherwise let the young generation grow to
- * 130 MB, and the old one to four times its live data. The commands in deploy/debian/usr/bin pass the same options.
+ * 130 MB, and the old one to four times its live data. Its compiler threads would also free finished jobs only while no
+ * new one is waiting, which holds over 100 MB on a host that is short of processor time. The commands in
+ * deploy/debian/usr/bin pass the same options.
  */
-export const daemonHeapOptions: readonly string[] = ['--max-semi-space-size=16', '--heap-growing-percent=30']
+export const daemonHeapOptions: readonly string[] = [
+  '--max-semi-space-size=16',
+  '--heap-growing-percent=30',
+  '--no-maglev-destroy-on-background',
+]
 
 /** Returns the script of the node's process, which an application's bundle does not have. */
 function nodeScript(): string {
