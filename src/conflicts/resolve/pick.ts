@@ -42,12 +42,13 @@ export interface FieldPick {
 }
 
 /**
- * Plans to keep the values `own` in one field. Returns nothing if no value competes with them, or if their content is
- * lost.
+ * Plans to keep the values `own` in one field, or the newest of them if they collide with each other. Returns nothing if
+ * no value competes with them, or if their content is lost.
  */
 function pickIn(dispute: Dispute, own: readonly CitedValue[]): FieldPick[] {
   const isLive = ({ isRemoved }: CitedValue): boolean => isRemoved !== true
-  const outranks = (a: CitedValue, b: CitedValue): boolean => (isLive(a) === isLive(b) ? byTime(a, b) > 0 : isLive(a))
+  const isLost = (value: CitedValue): boolean => !isLive(value) && value.value === undefined
+  const outranks = (a: CitedValue, b: CitedValue): boolean => (isLost(a) === isLost(b) ? byTime(a, b) > 0 : isLost(b))
   const kept = own.filter((value) => !collidingWith(own, value).some((other) => outranks(other, value)))
   const written = kept.filter((value) => !isLive(value))
   const rejected = dispute.values.filter(
@@ -57,7 +58,7 @@ function pickIn(dispute: Dispute, own: readonly CitedValue[]): FieldPick[] {
   const removed = rejected.filter(
     (value) => isLive(value) && collidingWith(kept, value).some((other) => mustYieldTo(value, other)),
   )
-  const isPossible = rejected.length > 0 && written.every(({ value }) => value !== undefined)
+  const isPossible = rejected.length > 0 && !kept.some(isLost)
   return isPossible ? [{ dispute, kept, rejected, written, removed }] : none
 }
 
