@@ -3,7 +3,7 @@ import { expect, test } from 'vitest'
 import { History } from '../../test/support/conflicts/conflicts.test-kit.ts'
 import { firstSeed, sized } from '../../test/support/random-runs.ts'
 import { prng } from '../base/prng.ts'
-import { stageMergeWrite } from '../crdt/merge-write.ts'
+import { stageMergeWrite, type MergeWrite } from '../crdt/merge-write.ts'
 import { record } from '../crdt/types/record.ts'
 import { entryVersion, siblingsOf } from '../node/api/untyped-entry-read.ts'
 
@@ -50,4 +50,19 @@ test('[M65] every value stays until a writer that knew it replaces it, and rival
       expect(history.agreed(), `seed ${seed}`).toHaveLength(hasRivals ? 1 : 0)
     }
   }
+})
+
+test('[M65] the conflict has the value of every writer that changed a field from the same read', () => {
+  const site = new History(1).sites[0]!
+  const values = [1, 2, 3, 4, 5, 6, 7, 8]
+  const write = (agent: number, merge: MergeWrite): string => {
+    let version = ''
+    site.change(`agent-${agent}`, (change) => void (version = stageMergeWrite(change, site.space.entry('k'), merge)))
+    return version
+  }
+  const versions = values.map((a) => write(a, { version: '', before: {}, after: { a } }))
+  // The field has so many values that this write moves one to the record of the conflict.
+  write(4, { version: versions[3]!, before: { a: 4 }, after: { a: 9 } })
+  const disputed = site.only().sides.flatMap((side) => side.values.map(({ value }) => value))
+  expect(disputed).toEqual(expect.arrayContaining([...values, 9]))
 })

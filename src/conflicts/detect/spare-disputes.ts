@@ -218,7 +218,10 @@ function spare(
   clearFields(change, entry, own, [...spared, ...voided])
   const note = { hidden: digestOfHidden(hidden), dropped: dispute.dropped + dropped.size }
   for (const write of own.filter(({ value }) => value !== undefined)) {
-    const replaced = inField(shown, write)[0] ?? shown.at(-1)
+    const [visible] = inField(shown, write)
+    // A merge write leaves a visible value that its writer had not read, and must not stand in for it.
+    const isLeft = visible !== undefined && hasDot(change.cells(entry, { id: type }).get(write.path), visible)
+    const replaced = isLeft ? undefined : (visible ?? shown.at(-1))
     noteLaterWrite(change, entry, write, { ...note, original: replaced && collided(replaced) })
   }
 }
