@@ -72,6 +72,8 @@ const pagesWithCode = withCode.flat()
 const frameworks = 'docs/reference/frameworks.md'
 /** Models copy this page verbatim, so every run includes its code. */
 const taskBoard = 'docs/guide/task-board.md'
+/** Its program needs the conflict that the page causes on two nodes, so `deployed-tutorial.test.ts` runs it. */
+const conflictsGuide = 'docs/guide/conflicts.md'
 
 describe('generated tables', () => {
   const tables: readonly [path: string, name: string, make: () => Promise<string> | string][] = [
@@ -510,7 +512,7 @@ describe('the documents', () => {
       [
         taskBoard,
         ...pagesWithCode.filter(
-          (path) => ![taskBoard, frameworks, 'docs/guide/effects.md', 'README.md'].includes(path),
+          (path) => ![taskBoard, frameworks, conflictsGuide, 'docs/guide/effects.md', 'README.md'].includes(path),
         ),
       ],
       5,
