@@ -34,6 +34,8 @@ export class EntryState {
   readonly lastWriteWins: readonly LastWriteWins[]
   readonly conditionalWrites: readonly ConditionalWrite[]
   readonly disputes: readonly Dispute[]
+  /** The values of which the record of the conflict has copies that no decision has accepted. */
+  readonly recorded: readonly CitedValue[]
   readonly racers: readonly Win[]
   readonly stalePremises: readonly StalePremise[]
   /** The edit journal, if the entry is a text in which edits collide. */
@@ -43,11 +45,12 @@ export class EntryState {
     entry: Entry,
     entryOf: (key: string) => Entry,
     lastWriteWins: readonly LastWriteWins[],
-    recorded?: readonly CitedValue[],
+    recorded: readonly CitedValue[] = none,
   ) {
     this.entry = entry
     this.lastWriteWins = lastWriteWins
     this.conditionalWrites = conditionalWrites(entry)
+    this.recorded = recorded
     this.disputes = disputesOf(entry, recorded)
     this.racers = racersOf(entryOf(winsKey(entry.key)).cells(winsType.id))
     this.stalePremises =

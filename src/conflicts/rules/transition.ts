@@ -76,7 +76,7 @@ function checkSteps(
 ): Required<Pick<RuleKind, 'readsCell' | 'inspect' | 'forbids'>> {
   return {
     readsCell: isStateCell,
-    inspect: ({ disputes }, rule) =>
+    inspect: ({ disputes, recorded }, rule) =>
       disputes.flatMap((dispute) => {
         if (!isStateCell(dispute.type, dispute.path, rule)) return none
         const machine = machineOf(rule)
@@ -86,8 +86,9 @@ function checkSteps(
             .flatMap((value) => (value.path === dispute.path ? (stateIn(value) ?? none) : none))
           return states.some((from, at) => states.slice(at + 1).some((to) => from !== to && !machine.leadsTo(from, to)))
         }
-        const steps = dispute.values
-        return isIllegal(steps) || isIllegal(steps.map(collided)) ? [{ cited: dispute.values, dispute }] : none
+        // Later writes may have replaced the states that collided. If two did so concurrently, only the record has those.
+        const versions = [dispute.values, recorded].flatMap((values) => [values, values.map(collided)])
+        return versions.some(isIllegal) ? [{ cited: dispute.values, dispute }] : none
       }),
     forbids: (before, after, rule) => {
       const name = rule.settings['field'] as string | undefined
