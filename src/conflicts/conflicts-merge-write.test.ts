@@ -2,8 +2,9 @@
 import { expect, test } from 'vitest'
 import { History } from '../../test/support/conflicts/conflicts.test-kit.ts'
 import { firstSeed, sized } from '../../test/support/random-runs.ts'
+import type { Fields } from '../base/encoding/value.ts'
 import { prng } from '../base/prng.ts'
-import { stageMergeWrite, type MergeWrite } from '../crdt/merge-write.ts'
+import { stageMergeWrite } from '../crdt/merge-write.ts'
 import { record } from '../crdt/types/record.ts'
 import { entryVersion, siblingsOf } from '../node/api/untyped-entry-read.ts'
 
@@ -40,10 +41,8 @@ test('[M65] every value stays until a writer that knew it replaces it, and rival
     history.healBySnapshots()
     for (const site of history.sites) {
       const live = siblingsOf(site.space.entry('k').cells(record.id))
-      // The conflict takes over the hidden values of a field that has many.
-      const disputed = site.open().flatMap(({ sides }) => sides.flatMap(({ values }) => values))
       expect(
-        [...live, ...disputed].map(({ value }) => value),
+        live.map(({ value }) => value),
         `seed ${seed}`,
       ).toEqual(expect.arrayContaining([...unreplaced]))
       const hasRivals = new Set(live.map(({ path }) => JSON.stringify(path))).size < live.length
@@ -54,15 +53,18 @@ test('[M65] every value stays until a writer that knew it replaces it, and rival
 
 test('[M65] the conflict has the value of every writer that changed a field from the same read', () => {
   const site = new History(1).sites[0]!
-  const values = [1, 2, 3, 4, 5, 6, 7, 8]
-  const write = (agent: number, merge: MergeWrite): string => {
-    let version = ''
-    site.change(`agent-${agent}`, (change) => void (version = stageMergeWrite(change, site.space.entry('k'), merge)))
-    return version
+  const entry = site.space.entry('k')
+  const write = (version: string, before: Fields, a: number, ttlMs?: number): string => {
+    let next = ''
+    site.change(
+      'ada',
+      (change) => void (next = stageMergeWrite(change, entry, { version, before, after: { a } }, ttlMs)),
+    )
+    return next
   }
-  const versions = values.map((a) => write(a, { version: '', before: {}, after: { a } }))
-  // The field has so many values that this write moves one to the record of the conflict.
-  write(4, { version: versions[3]!, before: { a: 4 }, after: { a: 9 } })
+  const [, second = ''] = [1, 2, 3].map((a) => write('', {}, a))
+  // A write that expires moves the hidden value that it replaces to the record of the conflict.
+  write(second, { a: 2 }, 4, 60_000)
   const disputed = site.only().sides.flatMap((side) => side.values.map(({ value }) => value))
-  expect(disputed).toEqual(expect.arrayContaining([...values, 9]))
+  expect(disputed).toEqual(expect.arrayContaining([1, 2, 3, 4]))
 })

@@ -230,3 +230,15 @@ test('[M84] a write that expires does not end a conflict that has opened again a
   setExpiring('k', { a: 4 })(left)
   expect(left.open()).toHaveLength(1)
 })
+
+test('a pick keeps the newest value of its side, although a write that expires has moved it out of the entry', () => {
+  const [history, left, right] = begin()
+  for (const site of [left, right]) setExpiring('k', { a: site.number })(site)
+  history.heal()
+  set('k', { a: 3 })(left)
+  set('k', { a: 4 })(right)
+  history.heal()
+  setExpiring('k', { a: 5 })(right)
+  right.pick('agent-a')
+  expect(right.read('k', record)).toEqual({ a: 3 })
+})

@@ -13,7 +13,6 @@ import { noteInUse } from '../../crdt/entry-notes.ts'
 import { clearFields, hasEffect, noteLaterWrite, readFieldNotes } from '../../crdt/field-notes.ts'
 import { encloses, inField, overlapping } from '../../crdt/field-overlap.ts'
 import { fieldNamesOf } from '../../crdt/type-helpers/cell-helpers.ts'
-import { record } from '../../crdt/types/record.ts'
 import { register } from '../../crdt/types/register.ts'
 import type { Space } from '../../replica/space.ts'
 import { ConflictRecordWriter } from '../record/conflict-record.ts'
@@ -21,27 +20,12 @@ import type { DerivedConflict } from '../record/derived-conflict.ts'
 import { builtInKinds } from '../rules/all-rules.ts'
 import { deletion } from '../rules/deletion.ts'
 import { digestOfHidden, isObjectMarker, isSameValue } from '../rules/disputes.ts'
-import { field } from '../rules/field.ts'
-import {
-  siblingOf,
-  byTime,
-  collided,
-  keysOf,
-  cite,
-  type Dispute,
-  type Reason,
-  type CitedValue,
-} from '../rules/finding.ts'
+import { siblingOf, byTime, collided, keysOf, type Dispute, type Reason, type CitedValue } from '../rules/finding.ts'
 import { meaning } from '../rules/meaning.ts'
 import { race } from '../rules/race.ts'
 
 /** Bytes of values that a write moves into the record of a conflict, for one field. Well below what a finding holds. */
 const maxMovedBytes = 32_768
-/**
- * With more hidden values than this, some move to the record, because each write of a cell copies all its values.
- * Untuned.
- */
-const maxHiddenInCell = 3
 
 /**
  * Changes the staged writes of an entry so that its hidden values survive. Deleting the entry or removing a field still
@@ -63,26 +47,18 @@ export function spareDisputes(
   for (const dispute of conflict.disputes.filter((each) => !removed.has(each))) {
     const own = overlapping(writes, dispute)
     if (own.length === 0 || leavesVisibleValue(entry, dispute, own)) continue
-    const reasons = reasonsByDispute.get(dispute) ?? none
-    // Do not move a value to the record if an earlier decision covers it. It would count as accepted there, and be
+    const findings = (reasonsByDispute.get(dispute) ?? none).map((reason): Reason => ({
+      ...reason,
+      cited: dispute.values,
+      isKept: true,
+    }))
+    // Do not move values to the record if an earlier decision covers them. They would count as accepted there, and be
     // lost.
-    const canRecord = (...cited: readonly CitedValue[]): boolean =>
-      !reasons.some((reason) => conflict.record.accepts({ ...reason, cited, isKept: true }))
-    const outliving = canRecord(...dispute.values) ? outlivingValues(entry, dispute, own) : none
-    const mayRelieve = outliving.length === 0 && reasons.every(({ rule }) => rule.kind === field)
-    const surplus = mayRelieve ? surplusValues(change, entry, dispute).filter((value) => canRecord(value)) : none
-    const findings = [
-      ...(outliving.length > 0 ? [dispute.values] : none),
-      ...surplus.map((value) => [{ ...cite(value, value), ...(value.isLater && { isLater: true as const }) }]),
-    ]
-    for (const reason of reasons) {
-      for (const cited of findings)
-        new ConflictRecordWriter(change, space, conflict.subject, conflict.keys).addFinding(
-          { ...reason, cited, isKept: true },
-          maxMovedBytes,
-        )
-    }
-    spare(change, entry, dispute, own, [...outliving, ...surplus])
+    const canRecord = !findings.some((finding) => conflict.record.accepts(finding))
+    const outliving = canRecord ? outlivingValues(entry, dispute, own) : none
+    for (const finding of outliving.length === 0 ? none : findings)
+      new ConflictRecordWriter(change, space, conflict.subject, conflict.keys).addFinding(finding)
+    spare(change, entry, dispute, own, outliving)
   }
   const [updated] = conflict.reasonsOf(deletion)
   if (!isDeleted && updated !== undefined && writes.some(hasEffect)) {
@@ -162,25 +138,6 @@ function outlivingValues(
       (sibling.expires || Infinity) > write.expires
     )
   })
-}
-
-/**
- * Returns the hidden values to move to the record from a field that keeps colliding. The oldest stays in the entry, and
- * so do those that will expire. A register keeps all its values, because a write with `replaces` may name any of them.
- */
-function surplusValues(
-  change: ChangeSet,
-  entry: Entry,
-  { type, path, hidden, values }: Dispute,
-): readonly CitedValue[] {
-  if (type !== record.id || values.some((value) => value.path !== path)) return none
-  const siblings = entry.cells(type).get(path)
-  if (siblings.length <= maxHiddenInCell + 1 || change.stagedCells > limits.deltaWrites / 4) return none
-  const movable = siblings.filter(({ value, expires }) => expires === 0 && value.length <= maxMovedBytes)
-  let leftBytes = limits.deltaBytes / 8 - change.stagedBytes
-  return hidden
-    .slice(1, limits.conflictWrites)
-    .filter((each) => hasDot(movable, each) && (leftBytes -= each.value?.length ?? 0) > 0)
 }
 
 function spare(

@@ -28,6 +28,5 @@ test('a read reports one hidden value of a field that keeps colliding, and the c
   }
   const entry = left.space.entry('k')
   expect(reportedRivals(entry, record.read(entry.cells(record.id)).concurrent)).toHaveLength(1)
-  expect(entry.siblings().length).toBeLessThan(12)
   expect(left.only().sides.flatMap(({ values }) => values)).toHaveLength(22)
 })

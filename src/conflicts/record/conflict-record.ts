@@ -397,9 +397,9 @@ export class ConflictRecordWriter {
   }
 
   /** Records a finding that the state cannot show. Nodes that find the same thing write the same cell. */
-  addFinding(reason: Reason, maxValueBytes?: number): void {
+  addFinding(reason: Reason): void {
     const path = findingPath(reason)
-    if (this.record.get(path).length === 0) this.put(path, reasonsValue([reason], maxValueBytes))
+    if (this.record.get(path).length === 0) this.put(path, reasonsValue([reason]))
   }
 
   /**

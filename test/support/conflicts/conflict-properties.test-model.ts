@@ -492,15 +492,10 @@ export class ConflictOracle {
     const stored = live.filter(({ key }) => keys.includes(key))
     const areRivals = (a: CellValue, b: CellValue): boolean => (a.key === b.key && a.type !== b.type) || collide(a, b)
     if (stored.some((a) => stored.some((b) => areRivals(a, b)))) return
-    // A write moves hidden values out of the entry if it expires before them, or if it finds many.
+    // A write moves hidden values out of the entry if it expires before them.
     const isMoved = (value: CellValue): boolean =>
       [...this.#writes.values()].some(({ delta }) =>
-        delta.writes.some(
-          (write) =>
-            (write.expires > 0 || write.supersedes.length > 2) &&
-            overlap(write, value) &&
-            hasDot(write.supersedes, value),
-        ),
+        delta.writes.some((write) => write.expires > 0 && overlap(write, value) && hasDot(write.supersedes, value)),
       )
     if (without(shown, live).some(isMoved)) return this.#report.count('a conflict outlasts a write that expires')
     if (decides === 'person' && shown.some((a) => shown.some((b) => areRivals(a, b))))

@@ -232,8 +232,12 @@ export class InUseOracle {
       const hidden = before.filter(
         (value) => value.isHidden && hasRival(value) && overlap(value, field) && !(isStale && wasPicked(value)),
       )
-      // A write may take a value out of the entry, provided that the conflict still shows it.
-      const moved = still.flatMap(({ sides }) => shownValues(sides)).filter((value) => overlap(value, field))
+      // A write may take a value out of the entry if it expires, or if a pick has rejected that value, provided that the
+      // conflict still shows it.
+      const isExpiring = written.some((value) => overlap(value, field) && value.expires > 0)
+      const moved = still
+        .flatMap(({ sides }) => shownValues(sides))
+        .filter((value) => overlap(value, field) && (isExpiring || wasPicked(value)))
       const lost = without(without(hidden, after), moved).filter((value) => has(values, value) || conflict.isTruncated)
       const left = after.filter((value) => value.isHidden && overlap(value, field))
       if (left.some(({ path }) => left.filter((value) => value.path === path).length > maxHiddenValues))
