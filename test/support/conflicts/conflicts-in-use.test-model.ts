@@ -479,11 +479,20 @@ export class InUseOracle {
       const listed = this.#listedAtWrite.get(nameOf(value))?.filter((each) => each.id === id) ?? []
       // The conflict that the writer's node listed may be an earlier one on the same entry.
       const isDecided = this.#decisions.some((each) => each.id === id && !sameDot(each, made) && !covers(seen, each))
+      // A further deletion that was concurrent with the write makes it a side of a new collision.
+      const isDeletedAgain = [...this.#known.writes.values()].some(
+        ({ delta }) =>
+          delta.clears.some(({ key }) => key === value.key) &&
+          covers(node.layer.space.vector, delta) &&
+          !sameDot(delta, made) &&
+          !sameDot(delta, value) &&
+          !covers(seen, delta),
+      )
       return listed
         .flatMap(certainGroundsOf)
         .some(({ reason: { kind }, values }) =>
           choice.side === 'deletion'
-            ? kind === 'delete' && !isDecided
+            ? kind === 'delete' && !isDecided && !isDeletedAgain
             : isAboutRivals({ kind }) && values.some((rival) => has(disputed, rival) && collide(rival, value)),
         )
     }
