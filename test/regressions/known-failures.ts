@@ -13,7 +13,6 @@ interface KnownFailure {
 export const failingHistories: readonly KnownFailure[] = [
   { seed: 41000461, violates: 'decidable conflicts' },
   { seed: 41000580, violates: 'decidable conflicts' },
-  { seed: 41000717, violates: 'lasting conflicts' },
   { seed: 41001131, violates: 'later writes' },
   { seed: 41001168, violates: 'lasting conflicts' },
   { seed: 41001416, violates: 'later writes' },

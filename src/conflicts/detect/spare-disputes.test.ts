@@ -6,6 +6,7 @@ import {
   remove,
   set,
   setExpiring,
+  unset,
   type Site,
 } from '../../../test/support/conflicts/conflicts.test-kit.ts'
 import { limits } from '../../base/limits.ts'
@@ -91,7 +92,7 @@ describe('a later write', () => {
       history.exchange()
     }
     set('k', { a: 'last' })(left)
-    expect(left.siblings('k', record, pathOf(['a']))).toBe(2)
+    expect(left.siblings('k', record, pathOf(['a']))).toBe(limits.conflictWrites + 1)
     expect(left.only().sides.flatMap(({ values }) => values)).toHaveLength(limits.conflictWrites + 1)
     expect([...left.space.entry('k').cellsFrom(cellKey(notesTypeId, ''))].flat().length).toBeLessThan(
       limits.conflictWrites + 3,
@@ -242,3 +243,33 @@ test('a pick keeps the newest value of its side, although a write that expires h
   right.pick('agent-a')
   expect(right.read('k', record)).toEqual({ a: 3 })
 })
+
+test('a write that expires keeps a hidden field of an object to which another was added', () => {
+  const [history, left, right, third] = begin()
+  set('k', { to: 'home' })(left)
+  set('k', { to: { city: 'Oslo' } })(right)
+  right.pullAll(left)
+  set('k', { to: { zip: 1 } })(right)
+  set('k', { to: 'work' })(third)
+  history.heal()
+  setExpiring('k', { to: { city: 'Rome' } })(left)
+  expect(left.only().sides.flatMap(({ values }) => values.map(({ value }) => value))).toContain('Oslo')
+})
+
+test.each(['overwrite', 'remove'])(
+  "nodes that lack a person's rule do not end its conflict if they %s a state",
+  (how) => {
+    const [history, left, right, third] = begin({ before: set('k', { name: 'x' }) })
+    set('k', { status: 'done' })(left)
+    set('k', { status: 'cancelled' })(right)
+    history.heal()
+    third.declare([{ rule: 'exclusive', field: 'status', values: [['done', 'cancelled']], decides: 'person' }])
+    set('k', { status: 'done' })(left)
+    third.pullAll(left)
+    expect(third.only().kind).toBe('exclusive')
+    if (how === 'remove') unset('k', 'status')(left)
+    else set('k', { status: 'done' })(right)
+    history.heal()
+    expect(third.only().kind).toBe('exclusive')
+  },
+)

@@ -11,7 +11,7 @@ import type { ChangeSet, Entry } from '../../crdt/change-set.ts'
 import type { CellWrite } from '../../crdt/delta.ts'
 import { noteInUse } from '../../crdt/entry-notes.ts'
 import { clearFields, hasEffect, noteLaterWrite, readFieldNotes } from '../../crdt/field-notes.ts'
-import { encloses, inField, overlapping } from '../../crdt/field-overlap.ts'
+import { encloses, inField, overlapping, overlaps } from '../../crdt/field-overlap.ts'
 import { fieldNamesOf } from '../../crdt/type-helpers/cell-helpers.ts'
 import { register } from '../../crdt/types/register.ts'
 import type { Space } from '../../replica/space.ts'
@@ -175,10 +175,13 @@ function spare(
   clearFields(change, entry, own, [...spared, ...voided])
   const note = { hidden: digestOfHidden(hidden), dropped: dispute.dropped + dropped.size }
   for (const write of own.filter(({ value }) => value !== undefined)) {
-    const [visible] = inField(shown, write)
+    const visible = inField(shown, write)[0] ?? shown.at(-1)
     // A merge write leaves a visible value that its writer had not read, and must not stand in for it.
-    const isLeft = visible !== undefined && hasDot(change.cells(entry, { id: type }).get(write.path), visible)
-    const replaced = isLeft ? undefined : (visible ?? shown.at(-1))
-    noteLaterWrite(change, entry, write, { ...note, original: replaced && collided(replaced) })
+    const isRival = (value: CitedValue): boolean =>
+      overlaps(value, write) &&
+      !isObjectMarker(value) &&
+      hasDot(change.cells(entry, { id: type }).get(value.path), value)
+    const original = visible === undefined || isRival(visible) ? undefined : collided(visible)
+    noteLaterWrite(change, entry, write, { ...note, original })
   }
 }

@@ -11,7 +11,15 @@ import { sameDot, type Path, type Siblings, type TypeId } from '../../crdt/cell-
 import type { Entry } from '../../crdt/change-set.ts'
 import { dotName } from '../../crdt/dot-codec.ts'
 import { hiddenAmong, readFieldNotes, type FieldNotes } from '../../crdt/field-notes.ts'
-import { encloses, hasFieldDot, inField, overlapping, type Field, type FieldDot } from '../../crdt/field-overlap.ts'
+import {
+  encloses,
+  hasFieldDot,
+  inField,
+  overlapping,
+  overlaps,
+  type Field,
+  type FieldDot,
+} from '../../crdt/field-overlap.ts'
 import { fieldNamesOf } from '../../crdt/type-helpers/cell-helpers.ts'
 import { contestedCells, record } from '../../crdt/types/record.ts'
 import { register } from '../../crdt/types/register.ts'
@@ -105,10 +113,13 @@ function disputeOf(key: string, field: Field, candidates: readonly CitedValue[],
   const standsFor = (value: CitedValue, copy: CitedValue): boolean =>
     hasFieldDot(lineOf(copy), value) || hasFieldDot(lineOf(value), copy) || byTime(value, copy) > 0
   const copies = candidates.filter(({ isRemoved }) => isRemoved)
+  // Writing `to.zip` puts it in the line of `to.city`, without replacing that. The record then has copies of both.
+  const isBeside = (value: CitedValue, copy: CitedValue): boolean =>
+    !overlaps(value, copy) && hasFieldDot(copies, value)
   if (copies.length > 0) for (const value of counted) addToLine(value)
   for (const copy of copies) {
     const ofItsLine = namesOfLine(copy).flatMap((name) => countedByLine.get(name) ?? none)
-    if (ofItsLine.some((value) => standsFor(value, copy))) continue
+    if (ofItsLine.some((value) => standsFor(value, copy) && !isBeside(value, copy))) continue
     counted.push(copy)
     addToLine(copy)
   }
@@ -149,6 +160,7 @@ function areRivals(entry: Entry, values: readonly CitedValue[], { laterWrites }:
   // Equal values are normally no conflict. But overwriting the visible value must not close an open conflict, even with
   // a value that equals the hidden one. A note with an empty `hidden` comes from a pick of 0.6, which did close it.
   const leftDispute = (value: CitedValue): boolean =>
+    (value.isRemoved === true && value.isLater === true) ||
     inField(laterWrites, value).some(({ note, hidden }) => sameDot(note, value) && hidden !== '')
   if (values.some((value) => leftDispute(value) || !isEqual(value, first))) return true
   // Two writers may both read 1 and write 2, which loses an increment. The `race` rule does not see merge writes, so
