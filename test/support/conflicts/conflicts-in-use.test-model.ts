@@ -481,11 +481,12 @@ export class InUseOracle {
       const isDecided = this.#decisions.some((each) => each.id === id && !sameDot(each, made) && !covers(seen, each))
       // A further deletion that was concurrent with the write makes it a side of a new collision.
       const isDeletedAgain = [...this.#known.writes.values()].some(
-        ({ delta }) =>
+        ({ delta, seen: seenByDeleter }) =>
           delta.clears.some(({ key }) => key === value.key) &&
           covers(node.layer.space.vector, delta) &&
           !sameDot(delta, made) &&
           !sameDot(delta, value) &&
+          !covers(seenByDeleter, value) &&
           !covers(seen, delta),
       )
       return listed
