@@ -118,13 +118,13 @@ export class Evaluator {
     // had them.
     const isKeptDispute = (reason: Reason): boolean =>
       reason.dispute !== undefined && reason.rule.kind.inspect !== undefined
-    const keptValues = recorded.filter(isKeptDispute).flatMap((reason) => {
+    const kept = recorded.filter(isKeptDispute).flatMap((reason) => {
       const rule = this.#ruleInForce(subject, reason)
       return rule !== undefined && isOpen({ ...reason, rule })
-        ? reason.cited.filter(({ key }) => key === subject[1])
+        ? { ...reason, rule, cited: reason.cited.filter(({ key }) => key === subject[1]) }
         : none
     })
-    const shown = this.#findInState(subject, keptValues)
+    const shown = this.#findInState(subject, kept)
     const valid = recorded
       .filter((reason) => !isKeptDispute(reason))
       .flatMap((reason) => this.#ifStillValid(subject, withDispute(reason, shown.disputes)))
@@ -166,7 +166,7 @@ export class Evaluator {
     return [{ rule: { ...plainRule(rivalDecisions), severity, decides, safe }, cited, keys, heldKeys }]
   }
 
-  #findInState(subject: Subject, recorded: readonly CitedValue[]): StateFindings {
+  #findInState(subject: Subject, recorded: readonly Reason[]): StateFindings {
     const [kind, key] = subject
     const nothing = { reasons: none, isContested: false, keys: none, hasPremises: false }
     if (kind === 'report') return nothing

@@ -13,6 +13,7 @@ import { limits } from '../../base/limits.ts'
 import { pathOf } from '../../crdt/cell-model-and-merge.ts'
 import { cellKey } from '../../crdt/change-set.ts'
 import { notesTypeId } from '../../crdt/crdt-type-interface.ts'
+import { requireOperation } from '../../crdt/types/all-types.ts'
 import { record } from '../../crdt/types/record.ts'
 import { register } from '../../crdt/types/register.ts'
 import type { Choice } from '../record/choice.ts'
@@ -273,3 +274,21 @@ test.each(['overwrite', 'remove'])(
     expect(third.only().kind).toBe('exclusive')
   },
 )
+
+test('the states that one side writes in turn are not incompatible with each other', () => {
+  const [history, left, right, third] = begin({
+    rule: { rule: 'exclusive', field: 'a', values: [['done', 'cancelled']] },
+  })
+  const write = (site: Site, a: string, ttlMs?: number): void =>
+    void site.change(`agent-${site.number}`, (change) =>
+      change.run(site.space.entry('k'), record, requireOperation(record, 'set'), { fields: { a } }, ttlMs),
+    )
+  write(left, 'new')
+  write(right, 'started', 100_000)
+  write(third, 'done')
+  history.heal()
+  write(third, 'open', 200_000)
+  write(third, 'cancelled', 200_000)
+  write(third, 'open', 50_000)
+  expect(third.only().kind).toBe('field')
+})

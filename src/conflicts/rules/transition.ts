@@ -87,7 +87,8 @@ function checkSteps(
           return states.some((from, at) => states.slice(at + 1).some((to) => from !== to && !machine.leadsTo(from, to)))
         }
         // Later writes may have replaced the states that collided. If two did so concurrently, only the record has those.
-        const versions = [dispute.values, recorded].flatMap((values) => [values, values.map(collided)])
+        const earlier = recorded.filter((reason) => reason.rule === rule).map(({ cited }) => cited)
+        const versions = [dispute.values, ...earlier].flatMap((values) => [values, values.map(collided)])
         return versions.some(isIllegal) ? [{ cited: dispute.values, dispute }] : none
       }),
     forbids: (before, after, rule) => {
