@@ -26,7 +26,7 @@ function violations(seed: number): readonly string[] {
 }
 
 /** Seeds in which two nodes begin at the same moment. The mutant that does not wait for the other nodes must fail here. */
-const races = [75]
+const races = [49]
 
 test('[TA3] two nodes that begin at the same moment do not both act, and the disk has each attempt before its call', () => {
   expect(races.flatMap((seed) => violations(seed))).toEqual([])

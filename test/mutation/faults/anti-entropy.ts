@@ -87,11 +87,11 @@ export const antiEntropyFaults: readonly Fault[] = [
     tests: ['src/anti-entropy/fork-resolution'],
   },
   {
-    name: 'sim anti-entropy: keys written since the range sums were computed are not merged',
+    name: 'anti-entropy: keys written since the range sums were computed are not merged',
     file: 'src/anti-entropy/snapshot-receiver.ts',
     find: 'for (const { key } of writes) if (!this.#ranges.has(leafOf(key))) keys.add(key)',
     replace: 'for (const { key } of writes) if (this.#ranges.has(leafOf(key))) keys.add(key)',
-    sim: { seeds: 300, from: 60 },
+    tests: ['src/anti-entropy/snapshot-receiver'],
   },
   {
     name: 'anti-entropy: an abandoned exchange does not resume when a late response arrives',

@@ -187,7 +187,7 @@ export const conflictFaults: readonly Fault[] = [
     file: 'src/conflicts/rules/disputes.ts',
     find: 'if (values.some((value) => leftDispute(value) || !isEqual(value, first)))',
     replace: 'if (values.length > 1)',
-    tests: oracle,
+    tests: ['src/conflicts/histories'],
   },
   {
     name: 'conflicts: simultaneous writes of different origins have no order',

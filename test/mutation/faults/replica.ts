@@ -82,11 +82,11 @@ export const replicaFaults: readonly Fault[] = [
     sim: { seeds: 300 },
   },
   {
-    name: 'sim replica: a snapshot restores an entry that the receiver has removed',
+    name: 'replica: a snapshot restores an entry that the receiver has removed',
     file: 'src/replica/snapshots/snapshot-rows.ts',
     find: 'sibling.expires !== 0 || covers(seen, sibling)',
     replace: 'sibling.expires !== 0',
-    sim: { seeds: 300 },
+    tests: ['src/replica/snapshots/snapshot-rows'],
   },
   {
     name: 'sim replica: a log that a snapshot skipped over keeps its rows',
