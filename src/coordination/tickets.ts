@@ -367,7 +367,7 @@ export class Tickets {
   }
 
   /** Decides whether a ticket that is about to open must first wait for the writes that this node has missed. */
-  #mustCatchUp({ state, blockedSinceMs }: Ticket, missing: readonly Dot[], nowMs: number): boolean {
+  #mustCatchUp({ state }: Ticket, missing: readonly Dot[], nowMs: number): boolean {
     if (this.#missed === undefined) return false
     const { node: self, liveness } = this.#context
     const linked = this.#route.linkedHolders
@@ -377,7 +377,9 @@ export class Tickets {
       this.#missed.hadTurn(nowMs)
       return false
     }
-    if (missing.length > 0) this.#missed.expect(blockedSinceMs ?? nowMs)
+    // All tickets share this wait, so it counts from the one that has been blocked for the longest.
+    if (missing.length > 0)
+      this.#missed.expect(Math.min(nowMs, ...Array.from(this.#inProgress, (each) => each.blockedSinceMs ?? nowMs)))
     return linked.length > 0 && this.#missed.wait(missing, nowMs)
   }
 
