@@ -196,7 +196,11 @@ export class TurnOracle {
     const context = this.#context
     const waitedMs = endedMs - startedMs
     const isOneFault = !['calm', 'stalls', 'chaos'].includes(this.#climate)
-    const blockedMs = endedMs - Math.max(startedMs, this.#advancedMs.get(host.index) ?? startedMs)
+    // The queue also advances when another call of this node wins the same entries, which the home does not report.
+    const ahead = this.#winners
+      .get(keysOf(call)[0] ?? '')
+      ?.findLast((other) => other.host === host && isDeepStrictEqual(keysOf(other), keysOf(call)))
+    const blockedMs = endedMs - Math.max(startedMs, this.#advancedMs.get(host.index) ?? 0, ahead?.endedMs ?? 0)
     if (isOneFault ? waitedMs > maxWaitForOneFaultMs : blockedMs > maxWaitMs)
       context.violate('bounded waits', `${describe(call)} has waited for ${waitedMs} ms`)
     if (!isOneFault || waitedMs <= slowMs || keysOf(call)[0]?.startsWith(probePrefix) !== true) return
