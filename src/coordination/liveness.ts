@@ -30,6 +30,8 @@ export class Liveness {
   readonly #canRelay = new WeakMap<Peer, boolean>()
   /** The links on which this node has said that it relays. */
   readonly #offered = new WeakSet<Peer>()
+  /** When the latest ping that was answered on a link had been sent. */
+  readonly #confirmedMs = new WeakMap<Peer, number>()
   #lastId = 0
 
   constructor(
@@ -60,6 +62,11 @@ export class Liveness {
   unansweredMs(node: NodeId, nowMs: number): number | undefined {
     const probe = this.#probes.get(node)
     return probe?.isAnswered === false ? nowMs - probe.sentMs : undefined
+  }
+
+  /** Reports whether the peer has answered a ping that was sent at this time or later. */
+  hasAnsweredSince(peer: Peer, sinceMs: number): boolean {
+    return (this.#confirmedMs.get(peer) ?? -Infinity) >= sinceMs
   }
 
   /** Reports whether the peer accepts `forward`. Returns undefined until it has answered a ping on this link. */
@@ -93,6 +100,7 @@ export class Liveness {
     const probe = this.#probes.get(node)
     if (probe?.id !== id) return
     probe.isAnswered = true
+    this.#confirmedMs.set(peer, probe.sentMs)
     if (nowMs - probe.sentMs < probeTimeoutMs && this.#silent.delete(node)) this.version++
   }
 

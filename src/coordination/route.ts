@@ -95,11 +95,11 @@ export class Route {
   }
 
   /**
-   * Checks that the hop answers, and returns whether it has just done so. The alternatives are checked before it is found
-   * silent, so that a node that is cut off waits only once. Where they are many, or must be dialled, a long queue is not
-   * reason enough: the hop's answer must be late.
+   * Checks that the hop answers. The alternatives are checked before it is found silent, so that a node that is cut off
+   * waits only once. Where they are many, or must be dialled, a long queue is not reason enough: the hop's answer must be
+   * late.
    */
-  check(nowMs: number): boolean {
+  check(nowMs: number): void {
     const { liveness, ranking } = this.#context
     const { node, isRelay } = this.hop as Hop
     this.#check(node, nowMs)
@@ -107,7 +107,11 @@ export class Route {
     const isLate = (unansweredMs ?? 0) >= probeTimeoutMs / 2
     if (isLate || ranking.of(this.#space).isMesh)
       for (const other of [...(isRelay ? [] : this.#homes), ...this.linkedHolders]) this.#check(other, nowMs)
-    return unansweredMs === undefined
+  }
+
+  hasAnsweredSince(sinceMs: number): boolean {
+    const { node, link } = this.hop as Hop
+    return link === undefined ? node === this.#context.node : this.#context.liveness.hasAnsweredSince(link, sinceMs)
   }
 
   #check(node: NodeId, nowMs: number): void {

@@ -261,7 +261,9 @@ export class Tickets {
     if (longestWaitMs >= probeAfterMs) this.#route.check(nowMs)
     if (late.length > 0 && nowMs - this.#pulledMs >= pullAfterMs) this.#pull(late, nowMs)
     // Only its host has this node's write. If that has failed, another must get the write before the turn passes on.
-    if (nowMs - (this.#wroteMs ?? nowMs) >= probeAfterMs && this.#route.check(nowMs)) this.#wroteMs = undefined
+    if (this.#wroteMs === undefined || nowMs - this.#wroteMs < probeAfterMs) return
+    if (this.#route.hasAnsweredSince(this.#wroteMs)) this.#wroteMs = undefined
+    else this.#route.check(nowMs)
   }
 
   step(nowMs: number): void {
