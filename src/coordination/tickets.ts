@@ -24,7 +24,7 @@ import type { TurnContext } from './turn-context.ts'
 const maxInProgress = 256
 /**
  * After a write was late, no turn waits for its origin until it has arrived. If the origin was also late shortly before,
- * its link is taken to be slow, and no turn waits for it for this long. Untuned.
+ * its link is taken to be slow, and for this long a turn waits only briefly for its further writes. Untuned.
  */
 const overdueMs = 5_000
 
@@ -335,8 +335,8 @@ export class Tickets {
 
   #openIfCaughtUp(ticket: Ticket, { grant, sinceMs }: TicketState & { kind: 'granted' }, nowMs: number): void {
     const missing = grant.dots.filter((dot) => !covers(this.#space.vector, dot))
-    const awaited = missing.filter(({ origin }) => !this.#isOverdue(origin, nowMs))
-    if (awaited.length > 0 && nowMs - sinceMs < silenceMs) {
+    const awaited = missing.filter(({ origin }) => this.#patienceMs(origin, nowMs) > 0)
+    if (awaited.some(({ origin }) => nowMs - sinceMs < this.#patienceMs(origin, nowMs))) {
       if (nowMs - Math.max(sinceMs, this.#pulledMs) >= pullAfterMs) this.#pull(awaited, nowMs)
       return
     }
@@ -392,14 +392,19 @@ export class Tickets {
     this.#enqueue(ticket)
   }
 
-  #isOverdue(origin: OriginId, nowMs: number): boolean {
+  /** Returns for how long a turn waits for a write of this origin. */
+  #patienceMs(origin: OriginId, nowMs: number): number {
     const late = this.#overdue.get(origin)
-    if (late === undefined) return false
-    return !covers(this.#space.vector, late.dot) || (late.isRepeated && nowMs - late.sinceMs < overdueMs)
+    if (late === undefined) return silenceMs
+    if (!covers(this.#space.vector, late.dot)) return 0
+    return isSlow(late, nowMs) ? probeAfterMs : silenceMs
   }
 
   #markOverdue(dot: Dot, nowMs: number): void {
-    const isRepeated = nowMs - (this.#overdue.get(dot.origin)?.sinceMs ?? -Infinity) < 2 * overdueMs
+    const late = this.#overdue.get(dot.origin)
+    // A brief wait in vain does not show that the link is still slow, and so does not prolong that period.
+    if (late !== undefined && isSlow(late, nowMs)) return void this.#overdue.set(dot.origin, { ...late, dot })
+    const isRepeated = nowMs - (late?.sinceMs ?? -Infinity) < 2 * overdueMs
     if (this.#overdue.size >= maxDots) this.#overdue.clear()
     this.#overdue.set(dot.origin, { dot, sinceMs: nowMs, isRepeated })
   }
@@ -467,6 +472,10 @@ export class Tickets {
       if (tickets?.delete(ticket) === true && tickets.size === 0) this.#byKey.delete(key)
     }
   }
+}
+
+function isSlow({ isRepeated, sinceMs }: LateWrite, nowMs: number): boolean {
+  return isRepeated && nowMs - sinceMs < overdueMs
 }
 
 function nameOf({ written, read, caller }: TicketKeys): string {
