@@ -53,6 +53,7 @@ export class TurnOracle {
   readonly #awaitingTurn = new Set<Host>()
   #openCalls = 0
   #lastCallMs = -Infinity
+  #lastLinkMs = -Infinity
 
   constructor(context: CheckerContext, climate: Climate) {
     this.#context = context
@@ -114,8 +115,11 @@ export class TurnOracle {
   /** [OW5] */
   sent(host: Host, bytes: Uint8Array): void {
     const { now } = this.#context
-    if (now <= this.#lastCallMs + quietAfterMs) return
-    if (!decodePacket(bytes).frames.some((frame) => frame.kind === 'channel' && frame.channel === 'turns')) return
+    const { frames } = decodePacket(bytes)
+    // A ping on behalf of the last call may have had to wait for its link.
+    if (now <= this.#lastCallMs + maxWaitMs && frames.some(({ kind }) => kind === 'hello')) this.#lastLinkMs = now
+    if (now <= Math.max(this.#lastCallMs, this.#lastLinkMs) + quietAfterMs) return
+    if (!frames.some((frame) => frame.kind === 'channel' && frame.channel === 'turns')) return
     this.#lastIdleSendMs.set(host.index, now)
     if (this.#climate === 'calm' && this.#openCalls === 0)
       this.#context.violate('idle turns', `node ${host.index} uses the channel without a conditional write`)
