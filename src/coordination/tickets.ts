@@ -24,7 +24,7 @@ import type { TurnContext } from './turn-context.ts'
 const maxInProgress = 256
 /**
  * After a write was late, no turn waits for its origin until it has arrived. If the origin was also late shortly before,
- * its link is taken to be slow, and no turn waits for it for this long. Untuned.
+ * its link is taken to be slow, and for this long a turn waits only briefly for its further writes. Untuned.
  */
 const overdueMs = 5_000
 
@@ -261,7 +261,9 @@ export class Tickets {
     if (longestWaitMs >= probeAfterMs) this.#route.check(nowMs)
     if (late.length > 0 && nowMs - this.#pulledMs >= pullAfterMs) this.#pull(late, nowMs)
     // Only its host has this node's write. If that has failed, another must get the write before the turn passes on.
-    if (nowMs - (this.#wroteMs ?? nowMs) >= probeAfterMs && this.#route.check(nowMs)) this.#wroteMs = undefined
+    if (this.#wroteMs === undefined || nowMs - this.#wroteMs < probeAfterMs) return
+    if (this.#route.hasAnsweredSince(this.#wroteMs)) this.#wroteMs = undefined
+    else this.#route.check(nowMs)
   }
 
   step(nowMs: number): void {
@@ -333,8 +335,8 @@ export class Tickets {
 
   #openIfCaughtUp(ticket: Ticket, { grant, sinceMs }: TicketState & { kind: 'granted' }, nowMs: number): void {
     const missing = grant.dots.filter((dot) => !covers(this.#space.vector, dot))
-    const awaited = missing.filter(({ origin }) => !this.#isOverdue(origin, nowMs))
-    if (awaited.length > 0 && nowMs - sinceMs < silenceMs) {
+    const awaited = missing.filter(({ origin }) => this.#patienceMs(origin, nowMs) > 0)
+    if (awaited.some(({ origin }) => nowMs - sinceMs < this.#patienceMs(origin, nowMs))) {
       if (nowMs - Math.max(sinceMs, this.#pulledMs) >= pullAfterMs) this.#pull(awaited, nowMs)
       return
     }
@@ -367,7 +369,7 @@ export class Tickets {
   }
 
   /** Decides whether a ticket that is about to open must first wait for the writes that this node has missed. */
-  #mustCatchUp({ state, blockedSinceMs }: Ticket, missing: readonly Dot[], nowMs: number): boolean {
+  #mustCatchUp({ state }: Ticket, missing: readonly Dot[], nowMs: number): boolean {
     if (this.#missed === undefined) return false
     const { node: self, liveness } = this.#context
     const linked = this.#route.linkedHolders
@@ -377,7 +379,9 @@ export class Tickets {
       this.#missed.hadTurn(nowMs)
       return false
     }
-    if (missing.length > 0) this.#missed.expect(blockedSinceMs ?? nowMs)
+    // All tickets share this wait, so it counts from the one that has been blocked for the longest.
+    if (missing.length > 0)
+      this.#missed.expect(Math.min(nowMs, ...Array.from(this.#inProgress, (each) => each.blockedSinceMs ?? nowMs)))
     return linked.length > 0 && this.#missed.wait(missing, nowMs)
   }
 
@@ -388,14 +392,19 @@ export class Tickets {
     this.#enqueue(ticket)
   }
 
-  #isOverdue(origin: OriginId, nowMs: number): boolean {
+  /** Returns for how long a turn waits for a write of this origin. */
+  #patienceMs(origin: OriginId, nowMs: number): number {
     const late = this.#overdue.get(origin)
-    if (late === undefined) return false
-    return !covers(this.#space.vector, late.dot) || (late.isRepeated && nowMs - late.sinceMs < overdueMs)
+    if (late === undefined) return silenceMs
+    if (!covers(this.#space.vector, late.dot)) return 0
+    return isSlow(late, nowMs) ? probeAfterMs : silenceMs
   }
 
   #markOverdue(dot: Dot, nowMs: number): void {
-    const isRepeated = nowMs - (this.#overdue.get(dot.origin)?.sinceMs ?? -Infinity) < 2 * overdueMs
+    const late = this.#overdue.get(dot.origin)
+    // A brief wait in vain does not show that the link is still slow, and so does not prolong that period.
+    if (late !== undefined && isSlow(late, nowMs)) return void this.#overdue.set(dot.origin, { ...late, dot })
+    const isRepeated = nowMs - (late?.sinceMs ?? -Infinity) < 2 * overdueMs
     if (this.#overdue.size >= maxDots) this.#overdue.clear()
     this.#overdue.set(dot.origin, { dot, sinceMs: nowMs, isRepeated })
   }
@@ -463,6 +472,10 @@ export class Tickets {
       if (tickets?.delete(ticket) === true && tickets.size === 0) this.#byKey.delete(key)
     }
   }
+}
+
+function isSlow({ isRepeated, sinceMs }: LateWrite, nowMs: number): boolean {
+  return isRepeated && nowMs - sinceMs < overdueMs
 }
 
 function nameOf({ written, read, caller }: TicketKeys): string {

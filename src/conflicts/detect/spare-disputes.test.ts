@@ -6,12 +6,14 @@ import {
   remove,
   set,
   setExpiring,
+  unset,
   type Site,
 } from '../../../test/support/conflicts/conflicts.test-kit.ts'
 import { limits } from '../../base/limits.ts'
 import { pathOf } from '../../crdt/cell-model-and-merge.ts'
 import { cellKey } from '../../crdt/change-set.ts'
 import { notesTypeId } from '../../crdt/crdt-type-interface.ts'
+import { requireOperation } from '../../crdt/types/all-types.ts'
 import { record } from '../../crdt/types/record.ts'
 import { register } from '../../crdt/types/register.ts'
 import type { Choice } from '../record/choice.ts'
@@ -91,7 +93,7 @@ describe('a later write', () => {
       history.exchange()
     }
     set('k', { a: 'last' })(left)
-    expect(left.siblings('k', record, pathOf(['a']))).toBe(2)
+    expect(left.siblings('k', record, pathOf(['a']))).toBe(limits.conflictWrites + 1)
     expect(left.only().sides.flatMap(({ values }) => values)).toHaveLength(limits.conflictWrites + 1)
     expect([...left.space.entry('k').cellsFrom(cellKey(notesTypeId, ''))].flat().length).toBeLessThan(
       limits.conflictWrites + 3,
@@ -229,4 +231,64 @@ test('[M84] a write that expires does not end a conflict that has opened again a
   history.heal()
   setExpiring('k', { a: 4 })(left)
   expect(left.open()).toHaveLength(1)
+})
+
+test('a pick keeps the newest value of its side, although a write that expires has moved it out of the entry', () => {
+  const [history, left, right] = begin()
+  for (const site of [left, right]) setExpiring('k', { a: site.number })(site)
+  history.heal()
+  set('k', { a: 3 })(left)
+  set('k', { a: 4 })(right)
+  history.heal()
+  setExpiring('k', { a: 5 })(right)
+  right.pick('agent-a')
+  expect(right.read('k', record)).toEqual({ a: 3 })
+})
+
+test('a write that expires keeps a hidden field of an object to which another was added', () => {
+  const [history, left, right, third] = begin()
+  set('k', { to: 'home' })(left)
+  set('k', { to: { city: 'Oslo' } })(right)
+  right.pullAll(left)
+  set('k', { to: { zip: 1 } })(right)
+  set('k', { to: 'work' })(third)
+  history.heal()
+  setExpiring('k', { to: { city: 'Rome' } })(left)
+  expect(left.only().sides.flatMap(({ values }) => values.map(({ value }) => value))).toContain('Oslo')
+})
+
+test.each(['overwrite', 'remove'])(
+  "nodes that lack a person's rule do not end its conflict if they %s a state",
+  (how) => {
+    const [history, left, right, third] = begin({ before: set('k', { name: 'x' }) })
+    set('k', { status: 'done' })(left)
+    set('k', { status: 'cancelled' })(right)
+    history.heal()
+    third.declare([{ rule: 'exclusive', field: 'status', values: [['done', 'cancelled']], decides: 'person' }])
+    set('k', { status: 'done' })(left)
+    third.pullAll(left)
+    expect(third.only().kind).toBe('exclusive')
+    if (how === 'remove') unset('k', 'status')(left)
+    else set('k', { status: 'done' })(right)
+    history.heal()
+    expect(third.only().kind).toBe('exclusive')
+  },
+)
+
+test('the states that one side writes in turn are not incompatible with each other', () => {
+  const [history, left, right, third] = begin({
+    rule: { rule: 'exclusive', field: 'a', values: [['done', 'cancelled']] },
+  })
+  const write = (site: Site, a: string, ttlMs?: number): void =>
+    void site.change(`agent-${site.number}`, (change) =>
+      change.run(site.space.entry('k'), record, requireOperation(record, 'set'), { fields: { a } }, ttlMs),
+    )
+  write(left, 'new')
+  write(right, 'started', 100_000)
+  write(third, 'done')
+  history.heal()
+  write(third, 'open', 200_000)
+  write(third, 'cancelled', 200_000)
+  write(third, 'open', 50_000)
+  expect(third.only().kind).toBe('field')
 })

@@ -232,8 +232,12 @@ export class InUseOracle {
       const hidden = before.filter(
         (value) => value.isHidden && hasRival(value) && overlap(value, field) && !(isStale && wasPicked(value)),
       )
-      // A write may take a value out of the entry, provided that the conflict still shows it.
-      const moved = still.flatMap(({ sides }) => shownValues(sides)).filter((value) => overlap(value, field))
+      // A write may take a value out of the entry if it expires, or if a pick has rejected that value, provided that the
+      // conflict still shows it.
+      const isExpiring = written.some((value) => overlap(value, field) && value.expires > 0)
+      const moved = still
+        .flatMap(({ sides }) => shownValues(sides))
+        .filter((value) => overlap(value, field) && (isExpiring || wasPicked(value)))
       const lost = without(without(hidden, after), moved).filter((value) => has(values, value) || conflict.isTruncated)
       const left = after.filter((value) => value.isHidden && overlap(value, field))
       if (left.some(({ path }) => left.filter((value) => value.path === path).length > maxHiddenValues))
@@ -475,11 +479,21 @@ export class InUseOracle {
       const listed = this.#listedAtWrite.get(nameOf(value))?.filter((each) => each.id === id) ?? []
       // The conflict that the writer's node listed may be an earlier one on the same entry.
       const isDecided = this.#decisions.some((each) => each.id === id && !sameDot(each, made) && !covers(seen, each))
+      // A further deletion that was concurrent with the write makes it a side of a new collision.
+      const isDeletedAgain = [...this.#known.writes.values()].some(
+        ({ delta, seen: seenByDeleter }) =>
+          delta.clears.some(({ key }) => key === value.key) &&
+          covers(node.layer.space.vector, delta) &&
+          !sameDot(delta, made) &&
+          !sameDot(delta, value) &&
+          !covers(seenByDeleter, value) &&
+          !covers(seen, delta),
+      )
       return listed
         .flatMap(certainGroundsOf)
         .some(({ reason: { kind }, values }) =>
           choice.side === 'deletion'
-            ? kind === 'delete' && !isDecided
+            ? kind === 'delete' && !isDecided && !isDeletedAgain
             : isAboutRivals({ kind }) && values.some((rival) => has(disputed, rival) && collide(rival, value)),
         )
     }
