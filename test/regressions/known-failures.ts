@@ -19,7 +19,6 @@ export const failingHistories: readonly KnownFailure[] = [
   { seed: 52000916, violates: 'lasting conflicts' },
   { seed: 52000923, violates: 'withdrawn rules' },
   { seed: 52000947, violates: 'decidable conflicts' },
-  { seed: 52001056, violates: 'lasting conflicts' },
   { seed: 52001296, violates: 'decidable conflicts' },
   { seed: 52001872, violates: 'persons' },
 ]
