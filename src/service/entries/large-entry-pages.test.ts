@@ -1,10 +1,10 @@
 /** Entries that are too large for one response are read in pages, and do not block other requests. */
 import { connect as connectTo, type Socket } from 'node:net'
-import { expect, onTestFinished, test, vi } from 'vitest'
+import { expect, onTestFinished, test } from 'vitest'
 import { limits } from '../../base/limits.ts'
 import { connect } from '../../../packages/client/index.ts'
 import type { SpaceHandle } from '../../node/api/space-handle.ts'
-import { TokenStore } from '../auth/tokens.ts'
+import { AgentSockets } from '../http/agent-sockets.ts'
 import { serveNode, temporaryDir, type Requester } from '../../../test/support/service/http/server.test-kit.ts'
 import { StreamClient } from '../../../test/support/service/http/stream.test-kit.ts'
 import { openNodeWithPlugins } from '../../../test/support/node-with-plugins.ts'
@@ -120,29 +120,38 @@ test(
 test('if unread responses use too much memory, the caller with the most loses its oldest', async () => {
   const folder = await temporaryDir()
   onTestFinished(() => folder[Symbol.asyncDispose]())
-  const tokens = new TokenStore(folder.path('tokens.json'))
-  const greedy = tokens.create({ agent: 'greedy' })
-  const modest = tokens.create({ agent: 'modest' })
-  await using it = await serveNode(await openNodeWithPlugins({ memory: true }), { tokens })
+  // Unix sockets have small, fixed buffers. Those of TCP can grow to hold a whole response, which then counts as read.
+  await using it = await serveNode(await openNodeWithPlugins({ memory: true }), {
+    socketPath: folder.path('node.sock'),
+  })
+  const agents = new AgentSockets(folder.dir)
+  await agents.open(
+    new Map(['greedy', 'modest'].map((agent) => [agent, [{ space: 's', prefix: '', permissions: ['read'] }]])),
+  )
   const value = 'v'.repeat(limits.valueBytes - 5)
   const record = it.node.space('s').record('r')
   const wide = 15
   for (let at = 0; at < wide; at++) record.set({ [`field-${at}`]: value })
-  const opened = ({ token }: { readonly token: string }): Socket => {
-    const socket = connectTo(it.server.port, '127.0.0.1')
+  const opened = async (agent: string): Promise<Socket> => {
+    const socket = connectTo(agents.pathOf(agent))
     onTestFinished(() => void socket.destroy())
     socket.on('error', () => undefined)
-    socket.write(`GET /v1/spaces/s/entries/r HTTP/1.1\r\nhost: localhost\r\nauthorization: Bearer ${token}\r\n\r\n`)
-    return socket.pause()
+    socket.write('GET /v1/spaces/s/entries/r HTTP/1.1\r\nhost: localhost\r\n\r\n')
+    // Without a listener for data, a socket stops reading once its own small buffer is full.
+    await expect.poll(() => socket.bytesRead).toBeGreaterThan(0)
+    return socket
   }
-  const other = opened(modest)
-  const maxBuffered = Math.ceil(maxHttpUnreadBytes / (wide * value.length))
-  const sockets = Array.from({ length: maxBuffered + 5 }, () => opened(greedy))
+  const other = await opened('modest')
+  const responseBytes = wide * value.length
+  const maxBuffered = Math.floor(maxHttpUnreadBytes / responseBytes)
+  // One at a time, because a request that is still queued would be rejected instead, and keep its connection.
+  const sockets: Socket[] = []
+  while (sockets.length < maxBuffered + 5) sockets.push(await opened('greedy'))
   const held = () =>
-    it.server.usage().find(({ resource, caller }) => resource === 'connections' && caller === `token:${greedy.id}`)
-  await vi.waitFor(() => expect(held()?.count).toBeLessThanOrEqual(maxBuffered), 30_000)
+    it.server.usage().find(({ resource, caller }) => resource === 'connections' && caller === 'agent:greedy')
+  await expect.poll(() => held()?.count).toBe(maxBuffered - 1)
   let bytes = 0
   other.on('data', (piece) => (bytes += piece.length)).resume()
-  await vi.waitFor(() => expect(bytes).toBeGreaterThan(wide * value.length), 30_000)
+  await expect.poll(() => bytes).toBeGreaterThan(responseBytes)
   for (const socket of sockets) socket.destroy()
 })
