@@ -65,6 +65,9 @@ export default class TestReport extends DefaultReporter {
       skipped = [],
       pending = [],
     } = Object.groupBy(tests, (test) => test.result().state)
+    // A CI service may keep only the end of the output.
+    for (const test of failed.slice(0, 3))
+      this.log(`  ${test.fullName}: ${test.result().errors?.[0]?.message.split('\n', 1)[0]?.slice(0, 200)}`)
     if (skipped.length > 0 && this.#files > fewFiles) {
       this.log('Skipped tests, by reason:')
       for (const [reason, { length }] of Map.groupBy(skipped, (test) => this.#skipReason(test))) {
