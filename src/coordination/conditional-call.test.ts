@@ -81,17 +81,23 @@ function startedNode(isTransferring: (nowMs: number) => boolean, arrivalMs: numb
   const tickets = new Tickets(context as unknown as TurnContext, space)
   const protocol = { ticketsOf: () => tickets } as unknown as TurnProtocol
   const turns = new Set<number>()
+  let seq = 1
+  /** Grants now name a further write, which arrives after `delayMs`. */
+  const announce = (delayMs: number): void => {
+    seq++
+    arrivalMs = nowMs + delayMs
+  }
   const tick = (): void => {
     nowMs += tickMs
     if (isTransferring(nowMs)) steps++
-    if (nowMs >= arrivalMs) vector.set(origin, 1)
+    if (nowMs >= arrivalMs) vector.set(origin, seq)
     tickets.timer(nowMs)
     tickets.step(nowMs)
     for (const [to, message] of sent.splice(0)) {
       if (message.kind === 'release') turns.delete(message.id)
       if (message.kind !== 'ask') continue
       turns.add(message.id)
-      const dots = to === home && message.written.includes('job') ? [{ origin, seq: 1 }] : []
+      const dots = to === home && message.written.includes('job') ? [{ origin, seq }] : []
       tickets.granted(to, { kind: 'grant', space: space.id, id: message.id, dots, isDoubtful: false }, nowMs)
     }
   }
@@ -106,7 +112,7 @@ function startedNode(isTransferring: (nowMs: number) => boolean, arrivalMs: numb
     call.end(true)
     return { waitedMs, heldMs, withoutTurn: call.withoutTurn }
   }
-  return { tickets, tick, write }
+  return { tickets, tick, write, announce }
 }
 
 test('[OW11] a write waits for missed writes, also after a turn on another entry, and holds no turn meanwhile', () => {
@@ -136,4 +142,16 @@ test('[OW2] a node that had caught up does not wait for the transfer after a par
   write('other')
   for (let ms = 0; ms < 2_000; ms += tickMs) tick()
   expect(write('job').waitedMs).toBeLessThan(2 * silenceMs)
+})
+
+test('[OW1] a turn waits for a timely write, however often its origin was late before', () => {
+  const { tick, write, announce } = startedNode(() => false, 0)
+  write('other')
+  for (let stalls = 0; stalls < 3; stalls++) {
+    announce(2 * silenceMs)
+    expect(write('job').withoutTurn).toBe(true)
+    for (let ms = 0; ms < 2 * silenceMs; ms += tickMs) tick()
+  }
+  announce(silenceMs / 2)
+  expect(write('job').withoutTurn).toBe(false)
 })

@@ -95,7 +95,7 @@ export class Route {
   }
 
   /**
-   * Checks that the hop answers. The alternatives are checked before it is found silent, so that a node that is cut off
+   * Checks that the hop answers. The alternatives are checked before it is found silent, so that a partitioned node
    * waits only once. Where they are many, or must be dialled, a long queue is not reason enough: the hop's answer must be
    * late.
    */

@@ -22,11 +22,6 @@ import type { TurnContext } from './turn-context.ts'
  * timeouts took it for a fault. Untuned.
  */
 const maxInProgress = 256
-/**
- * After a write was late, no turn waits for its origin until it has arrived. If the origin was also late shortly before,
- * its link is taken to be slow, and for this long a turn waits only briefly for its further writes. Untuned.
- */
-const overdueMs = 5_000
 
 export interface TicketKeys extends TurnKeys {
   /** See `PlannedWrite.caller`. */
@@ -70,12 +65,6 @@ interface Ticket {
   keepForMs: number | undefined
 }
 
-interface LateWrite {
-  readonly dot: Dot
-  readonly sinceMs: number
-  readonly isRepeated: boolean
-}
-
 export class Tickets {
   readonly relayed: RelayedTurns
   readonly #context: TurnContext
@@ -96,7 +85,7 @@ export class Tickets {
   /** Whether a call has used its turn since the last step. */
   #hasWritten = false
   /** The write for which a turn has waited in vain, by origin. */
-  readonly #overdue = new Map<OriginId, LateWrite>()
+  readonly #overdue = new Map<OriginId, Dot>()
   /** By link, the part of a home's baseline that this node lacked when it last checked. */
   readonly #baselines = new WeakMap<Peer, readonly Dot[]>()
   #lastOwnWrite: Dot | undefined
@@ -335,12 +324,13 @@ export class Tickets {
 
   #openIfCaughtUp(ticket: Ticket, { grant, sinceMs }: TicketState & { kind: 'granted' }, nowMs: number): void {
     const missing = grant.dots.filter((dot) => !covers(this.#space.vector, dot))
-    const awaited = missing.filter(({ origin }) => this.#patienceMs(origin, nowMs) > 0)
-    if (awaited.some(({ origin }) => nowMs - sinceMs < this.#patienceMs(origin, nowMs))) {
+    const awaited = missing.filter(({ origin }) => !this.#isOverdue(origin))
+    if (awaited.length > 0 && nowMs - sinceMs < silenceMs) {
       if (nowMs - Math.max(sinceMs, this.#pulledMs) >= pullAfterMs) this.#pull(awaited, nowMs)
       return
     }
-    for (const dot of awaited) this.#markOverdue(dot, nowMs)
+    if (this.#overdue.size >= maxDots && awaited.length > 0) this.#overdue.clear()
+    for (const dot of awaited) this.#overdue.set(dot.origin, dot)
     this.#open(ticket, missing.length > 0 || grant.isDoubtful || this.#route.isStandIn, nowMs)
   }
 
@@ -392,21 +382,10 @@ export class Tickets {
     this.#enqueue(ticket)
   }
 
-  /** Returns for how long a turn waits for a write of this origin. */
-  #patienceMs(origin: OriginId, nowMs: number): number {
+  /** No turn waits for an origin whose late write has still not arrived, so a dead node costs only one wait. */
+  #isOverdue(origin: OriginId): boolean {
     const late = this.#overdue.get(origin)
-    if (late === undefined) return silenceMs
-    if (!covers(this.#space.vector, late.dot)) return 0
-    return isSlow(late, nowMs) ? probeAfterMs : silenceMs
-  }
-
-  #markOverdue(dot: Dot, nowMs: number): void {
-    const late = this.#overdue.get(dot.origin)
-    // A brief wait in vain does not show that the link is still slow, and so does not prolong that period.
-    if (late !== undefined && isSlow(late, nowMs)) return void this.#overdue.set(dot.origin, { ...late, dot })
-    const isRepeated = nowMs - (late?.sinceMs ?? -Infinity) < 2 * overdueMs
-    if (this.#overdue.size >= maxDots) this.#overdue.clear()
-    this.#overdue.set(dot.origin, { dot, sinceMs: nowMs, isRepeated })
+    return late !== undefined && !covers(this.#space.vector, late)
   }
 
   #wake(ticket: Ticket, keepForMs: number): void {
@@ -472,10 +451,6 @@ export class Tickets {
       if (tickets?.delete(ticket) === true && tickets.size === 0) this.#byKey.delete(key)
     }
   }
-}
-
-function isSlow({ isRepeated, sinceMs }: LateWrite, nowMs: number): boolean {
-  return isRepeated && nowMs - sinceMs < overdueMs
 }
 
 function nameOf({ written, read, caller }: TicketKeys): string {
