@@ -32,8 +32,11 @@ const space = 'lasting'
 /** The first hosts have an MCP agent each. */
 export const mcpHosts = 2
 const maxTaskMs = 500
-/** Only ends a hang. A task whose attempt was lost waits for its lease, and then for a backoff. */
-const tasksTimeoutMs = 180_000
+/**
+ * Only ends a hang. If a node is killed while it hands a task over, the task waits for its lease, and then for a backoff.
+ * The lease of an MCP agent lasts ten minutes.
+ */
+const tasksTimeoutMs = 720_000
 const unfinishedStates = ['ready', 'waiting', 'blocked', 'running'] as const
 const common = [appendItem, appendItem, appendItem, increment, transfer, readAccounts, updatePlan, writeNote]
 
