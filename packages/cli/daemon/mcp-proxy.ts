@@ -147,7 +147,8 @@ function createConnector(call: Call, suffix: string, plugins: readonly Plugin[])
   const agent = call.text('agent') ?? (environment['SKEIN_AGENT'] || undefined)
   const [tools, space] = [call.text('tools'), environment['SKEIN_SPACE']]
   const query = new URLSearchParams({ suffix, ...(tools !== undefined && { tools }), ...(space && { space }) })
-  const headers = { connection: 'upgrade', upgrade: 'mcp' }
+  // By the session id, the node recognizes a call that is retried on a later connection.
+  const headers = { connection: 'upgrade', upgrade: 'mcp', 'mcp-session-id': crypto.randomUUID() }
   let retryWindowMs = 0
   return async () => {
     for (const untilMs = performance.now() + retryWindowMs; ; await sleep(retryIntervalMs)) {

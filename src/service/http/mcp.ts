@@ -119,6 +119,7 @@ export class McpRoute {
     const lines = serveJsonLines({
       input: Readable.from(readFrom(socket, () => this.#service.node.scheduler.enter(caller.id))),
       output: socket,
+      sessionId: request.headers['mcp-session-id']?.toString(),
       createServer: this.#createServer,
       maxBufferSize,
       ...offer,

@@ -7,8 +7,8 @@ import type { ToolInput } from './tool.ts'
 export interface McpExtension {
   readonly prompts?: readonly Prompt[]
   readonly resources?: readonly ResourceKind[]
-  /** Follows the calls of one client that stays connected. */
-  readonly openSession?: (call: CallOperation) => McpSession
+  /** Follows the calls of one client that stays connected. If `skein mcp` reconnects, its `id` stays the same. */
+  readonly openSession?: (call: CallOperation, id: string) => McpSession
 }
 
 /** Calls an operation on the node. The signal is aborted when the client gives up. */
@@ -48,10 +48,10 @@ export interface McpSession {
 }
 
 /** Opens the sessions of all extensions as one. */
-export function openSession(extensions: readonly McpExtension[], call: CallOperation): McpSession {
+export function openSession(extensions: readonly McpExtension[], call: CallOperation, id: string): McpSession {
   const sessions: McpSession[] = []
   for (const extension of extensions)
-    if (extension.openSession) sessions.push(extension.openSession(sessions.at(-1)?.call ?? call))
+    if (extension.openSession) sessions.push(extension.openSession(sessions.at(-1)?.call ?? call, id))
   return {
     call: sessions.at(-1)?.call ?? call,
     end: async (signal) => void (await Promise.all(sessions.map((session) => session.end(signal)))),

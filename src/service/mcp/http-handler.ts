@@ -65,8 +65,8 @@ export class McpHandler {
 
   async #openSession({ request, body, caller, watch, readsOf, ...options }: McpRequest): Promise<Response> {
     const { extensions } = options
-    const plugins = openSession(extensions, options.call)
     const session = randomUUID()
+    const plugins = openSession(extensions, options.call, session)
     const server = this.#createServer({ ...options, call: plugins.call, reads: readsOf(session) })
     const end = (): void => void server.close()
     const slot = this.#quota.hold(caller, end)

@@ -15,6 +15,8 @@ interface JsonLinesOptions extends McpOptions {
   readonly watch: WatchResource
   /** Maximum length of a message, in characters. Exceeding it ends the connection. */
   readonly maxBufferSize: number
+  /** Identifies a client across its connections. */
+  readonly sessionId?: string | undefined
   readonly onerror?: (error: Error) => void
   /** Creates the server, as in `McpRoute`. */
   readonly createServer?: typeof mcpServer | undefined
@@ -34,6 +36,7 @@ export async function serveJsonLines({
   output,
   watch,
   maxBufferSize,
+  sessionId = crypto.randomUUID(),
   onerror,
   createServer = mcpServer,
   ...options
@@ -44,7 +47,7 @@ export async function serveJsonLines({
   // The SDK removes its listener as soon as the output fails. A broken socket then fails the input too.
   input.on('error', () => undefined)
   const { extensions } = options
-  const session = openSession(extensions, options.call)
+  const session = openSession(extensions, options.call, sessionId)
   let served: McpServer | undefined
   const subscriptions = new Subscriptions(
     { extensions, watch },

@@ -17,7 +17,7 @@ export const taskMcp: McpExtension = {
         'Hand over the task below. Write a note with heartbeat_task: what is done, what is not, and any external changes that you made. Then call finish_task with laterMs 0, so that another agent can take it. If you are unsure whether an external change took effect, use isUnknown instead.',
     },
   ],
-  openSession: (call) => new AgentTasks(call),
+  openSession: (call, id) => new AgentTasks(call, id),
 }
 
 /**
@@ -26,12 +26,13 @@ export const taskMcp: McpExtension = {
  */
 class AgentTasks implements McpSession {
   readonly #call: CallOperation
-  readonly #id = crypto.randomUUID()
+  readonly #id: string
   /** The `finishTask` arguments for each running attempt, by attempt id. */
   readonly #attempts = new Map<unknown, ToolInput>()
 
-  constructor(call: CallOperation) {
+  constructor(call: CallOperation, id: string) {
     this.#call = call
+    this.#id = id
   }
 
   /** Forwards a call to the node, and records which tasks are taken and finished. */

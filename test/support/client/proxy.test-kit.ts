@@ -4,7 +4,15 @@ import { connect as dial, createServer, type AddressInfo, type Socket } from 'no
 /** Starts a proxy between a client and a node that can drop responses and break connections. */
 export async function startProxy(
   port: number,
-): Promise<AsyncDisposable & { readonly url: string; deaf: boolean; cut(): void; readonly swallowed: () => number }> {
+): Promise<
+  AsyncDisposable & {
+    readonly url: string
+    deaf: boolean
+    cut(): void
+    reset(): void
+    readonly swallowed: () => number
+  }
+> {
   const sockets = new Set<Socket>()
   let swallowed = 0
   const state = { deaf: false }
@@ -37,6 +45,11 @@ export async function startProxy(
     cut() {
       state.deaf = false
       for (const socket of sockets) socket.destroy()
+    },
+    /** Unlike after `cut`, the node sees an error, and not a client that has closed its connection. */
+    reset() {
+      state.deaf = false
+      for (const socket of sockets) socket.resetAndDestroy()
     },
     swallowed: () => swallowed,
     async [Symbol.asyncDispose]() {
