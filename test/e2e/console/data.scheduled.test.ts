@@ -10,7 +10,7 @@ describeWithFleet('data', (stage) => {
     await page.getByRole('heading', { name: 'shop holds 1 entry under order-' }).waitFor()
     await page.getByRole('link', { name: 'order-311' }).click()
     const entry = page.getByRole('region', { name: 'Entry' })
-    await entry.getByRole('link', { name: /concurrent writes set one field/ }).waitFor()
+    await entry.getByRole('link', { name: /set due of order-311 to different values/ }).waitFor()
     const history = entry.getByRole('listitem')
     await history.first().waitFor()
     expect(await history.count()).toBe(3)
