@@ -66,6 +66,10 @@ describeInBrowser('the Replication page', (stage) => {
   test('stays readable with 100 nodes', { timeout: 600_000 }, async () => {
     const status = await statusOfPartitionedFleet(100, 12)
     expect(status.clocks?.replicas).toHaveLength(100)
+    const reporters = status.clocks?.replicas.filter(({ stale }) => !stale).map(({ node }) => node)
+    const linked = status.nodes.filter((node) => node.linked).map(({ node }) => node)
+    expect(linked.length).toBeGreaterThan(5)
+    expect(reporters).toEqual(expect.arrayContaining(linked))
     expect(JSON.stringify(status).length).toBeLessThan(100_000)
     await using served = await serveNode(await openNodeWithPlugins({ memory: true, name: 'h1' }))
     served.node.replication.statusFor = () => Promise.resolve(status)
@@ -84,7 +88,8 @@ describeInBrowser('the Replication page', (stage) => {
       ...Array.from({ length: 7 }, () => true),
     ])
     await expectAccessible(page)
-    await page.getByRole('img', { name: /of 100 replicas have not confirmed/ }).hover()
+    // The first row is that of the node itself.
+    await page.getByRole('img', { name: /of 100 replicas have not confirmed/ }).hover({ position: { x: 300, y: 19 } })
     await page.getByText(/^h\d+ lacks \d+ changes? of h\d+\./).waitFor()
     await page.getByRole('button', { name: 'Show the whole matrix' }).click()
     await expect.poll(() => rows.count()).toBe(100)
