@@ -2,9 +2,7 @@
 import { connect as dial, createServer, type AddressInfo, type Socket } from 'node:net'
 
 /** Starts a proxy between a client and a node that can drop responses and break connections. */
-export async function startProxy(
-  port: number,
-): Promise<
+export async function startProxy(port: number): Promise<
   AsyncDisposable & {
     readonly url: string
     deaf: boolean
