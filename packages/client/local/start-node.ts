@@ -136,7 +136,7 @@ function tryLockStart(dir: string, sinceMs: number): boolean {
  * deploy/debian/usr/bin pass the same options.
  */
 export const daemonHeapOptions: readonly string[] = [
-  '--max-semi-space-size=16',
+  '--max-semi-space-size=8',
   '--heap-growing-percent=30',
   '--no-maglev-destroy-on-background',
 ]
