@@ -2,6 +2,7 @@
 import { once } from 'node:events'
 import { request } from 'node:http'
 import type { Socket } from 'node:net'
+import { createInterface } from 'node:readline'
 import type { Duplex } from 'node:stream'
 import { Client, StreamableHTTPClientTransport } from '@modelcontextprotocol/client'
 import { afterEach, expect, test, vi } from 'vitest'
@@ -621,6 +622,43 @@ test('a `skein mcp` process that resets its connection does not crash the node',
   socket.resetAndDestroy()
   // An unhandled `error` event in the meantime fails the test run.
   expect((await (await agent(it)).listTools()).tools).not.toEqual([])
+})
+
+/** Connects as `skein mcp` does, and calls `next_task` with the same request id each time. */
+async function takeThroughRelay({ server }: ServedNode, session: string): Promise<{ socket: Socket; answer: string }> {
+  const headers = { connection: 'upgrade', upgrade: 'mcp', 'mcp-session-id': session }
+  const upgraded = once(request(`${server.url}/mcp?suffix=a&tools=work`, { headers }).end(), 'upgrade')
+  const [, socket] = (await upgraded) as [unknown, Socket]
+  open.push({ [Symbol.asyncDispose]: async () => void socket.destroy() })
+  const lines = createInterface(socket).on('error', () => undefined)
+  const ask = async (method: string, params: object): Promise<string> => {
+    socket.write(`${JSON.stringify({ jsonrpc: '2.0', id: method, method, params })}\n`)
+    return String(await once(lines, 'line'))
+  }
+  const clientInfo = { name: 'codex', version: '1' }
+  await ask('initialize', { protocolVersion: '2025-06-18', capabilities: {}, clientInfo })
+  const next = { names: ['review'], request: 'first', waitMs: 0 }
+  return { socket, answer: await ask('tools/call', { name: 'next_task', arguments: next }) }
+}
+
+test('an agent that has reconnected keeps its task when a tunnel closes its old connection late', async () => {
+  const it = await node()
+  const client = await agent(it)
+  await call(client, 'add_task', { task: 'review/1', input: 1 })
+  const old = await takeThroughRelay(it, 'ada')
+  const renewed = await takeThroughRelay(it, 'ada')
+  expect(renewed.answer).toContain('review/1')
+
+  old.socket.end()
+  await expect.poll(() => old.socket.closed).toBe(true)
+  expect(await call(client, 'list_tasks', { task: 'review/1' })).toMatchObject({ state: 'running' })
+})
+
+test('relays that send an empty session id do not share a task', async () => {
+  const it = await node()
+  await call(await agent(it), 'add_task', { task: 'review/1', input: 1 })
+  expect((await takeThroughRelay(it, '')).answer).toContain('review/1')
+  expect((await takeThroughRelay(it, '')).answer).toContain('1 taken by others')
 })
 
 test('a tool does not report success for a write that is not on disk', async () => {

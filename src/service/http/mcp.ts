@@ -39,6 +39,8 @@ export class McpRoute {
   readonly #streams: Slots
   readonly #createServer: typeof mcpServer | undefined
   readonly #reads = new ReadVersions()
+  /** The current connection of each `skein mcp`, by its caller and session. */
+  readonly #relays = new Map<string, Socket>()
   #handler: Promise<McpHandler> | undefined = undefined
 
   /** `createServer` overrides Skein's MCP server, for tests. */
@@ -114,12 +116,14 @@ export class McpRoute {
     const gone = new AbortController()
     socket.once('close', () => gone.abort()).on('error', () => undefined)
     this.#holdSlot({ caller, recheck: () => admit(0) }, gone.signal, () => socket.destroy())
+    const sessionId = request.headers['mcp-session-id']?.toString() || randomUUID()
+    this.#replaceRelay(JSON.stringify([caller.id, sessionId]), socket)
     socket.setTimeout(0).setKeepAlive(true)
     socket.write('HTTP/1.1 101 Switching Protocols\r\nconnection: upgrade\r\nupgrade: mcp\r\n\r\n')
     const lines = serveJsonLines({
       input: Readable.from(readFrom(socket, () => this.#service.node.scheduler.enter(caller.id))),
       output: socket,
-      sessionId: request.headers['mcp-session-id']?.toString(),
+      sessionId,
       createServer: this.#createServer,
       maxBufferSize,
       ...offer,
@@ -132,6 +136,18 @@ export class McpRoute {
       ),
     })
     void lines.finally(() => socket.end())
+  }
+
+  /**
+   * Drops the previous connection of a client that has reconnected. If a tunnel closed it cleanly later, that would end
+   * the session, and release the tasks that the client is still running.
+   */
+  #replaceRelay(key: string, socket: Socket): void {
+    this.#relays.get(key)?.destroy()
+    this.#relays.set(key, socket)
+    socket.once('close', () => {
+      if (this.#relays.get(key) === socket) this.#relays.delete(key)
+    })
   }
 
   #operations(admit: () => Caller, recheck: () => unknown): Pick<McpRequest, 'call' | 'watch'> {

@@ -33,7 +33,9 @@ async function stateOf(context: ToolContext, space: string, name: string): Promi
       : [`${escalated} waiting for a decision, such as an approval (list_tasks with state "escalated")`]),
     ...(running === 0 ? [] : [`${running} taken by others`]),
     ...(waiting === 0 ? [] : [`${waiting} waiting for their start time or for other tasks`]),
-    ...(ready === 0 ? [] : [`${ready} ready, but paused for you after repeated failures: retry in 30 s`]),
+    ...(ready === 0
+      ? []
+      : [`${ready} ready, but you reused a request id or are paused after failures: retry in 30 s with a new id`]),
   ]
   return `${name}: ${states.length === 0 ? 'all tasks are done' : states.join(', ')}.`
 }
