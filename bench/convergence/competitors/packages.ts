@@ -68,8 +68,10 @@ function npm(args: readonly string[], cwd: string): Promise<{ code: number | str
   const [node, script] = [process.env['npm_node_execpath'], process.env['npm_execpath']]
   const isNpm = node !== undefined && script?.endsWith('npm-cli.js') === true && existsSync(node)
   const [command, ...first] = isNpm ? [node, script] : ['npm']
+  // That Node may be too old for the hooks that `runBuilt` loads into the processes of a fleet.
+  const env = { ...process.env, NODE_OPTIONS: process.env['NODE_OPTIONS']?.replaceAll(/--import \S+/g, '') }
   return new Promise((resolve) => {
-    const child = spawn(command, [...first, ...args], { cwd, stdio: ['ignore', 'pipe', 'pipe'] })
+    const child = spawn(command, [...first, ...args], { cwd, env, stdio: ['ignore', 'pipe', 'pipe'] })
     let output = ''
     child.stdout.setEncoding('utf8').on('data', (text: string) => (output += text))
     child.stderr.setEncoding('utf8').on('data', (text: string) => (output += text))
