@@ -3,6 +3,7 @@ import { AwaitableWrite } from '../../base/async/awaitable-write.ts'
 import { isFields } from '../../base/encoding/value.ts'
 import { limits } from '../../base/limits.ts'
 import { invalidOption } from '../../crdt/handles/write-settings.ts'
+import { nextTurn } from '../driver/group-commit.ts'
 import type { ReachOptions } from '../fleet/replication-progress.ts'
 import type { WriteTurn } from '../hooks.ts'
 import type { Receipt } from './receipt.ts'
@@ -26,7 +27,7 @@ export function applyInTurn<Result>(
     receipt = write()
     return Promise.resolve({ receipt, withoutTurn: turn?.withoutTurn === true })
   } finally {
-    turn?.end(receipt?.changed === true)
+    turn?.end(receipt?.dot !== undefined)
   }
 }
 
@@ -82,8 +83,14 @@ class ConditionalReceipt<Result> extends AwaitableWrite<Result> {
     return this.#require('withoutTurn').withoutTurn
   }
 
+  /**
+   * A committed delta leaves for the peers by the end of the event loop's iteration. A winner that resumed before, and
+   * blocked the loop, would keep its rivals from learning that they have lost.
+   */
   get durable(): Promise<void> {
-    return (this.#durable ??= this.#applied.then((applied) => (this.#observed = applied).receipt.durable))
+    return (this.#durable ??= this.#applied
+      .then((applied) => (this.#observed = applied).receipt.durable)
+      .then(nextTurn))
   }
 
   protected outcome(): Promise<Result> {

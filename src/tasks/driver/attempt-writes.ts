@@ -3,9 +3,11 @@ import { checkBasedOn, versionsOf } from '../../base/based-on-validation.ts'
 import { checkOptions } from '../../base/check-options.ts'
 import { SkeinError } from '../../base/errors.ts'
 import { isConditionalOperation } from '../../crdt/types/all-types.ts'
+import { keepWhole } from '../../crdt/whole-transaction.ts'
 import { transactWithin, type PreparedWrites } from '../../node/api/buffered-transaction.ts'
 import type { SpaceHandle } from '../../node/api/space-handle.ts'
-import { forApplication, requireVersions, type Transaction } from '../../node/api/transaction.ts'
+import { changeOf, forApplication, requireVersions, type Transaction } from '../../node/api/transaction.ts'
+import { nextTurn } from '../../node/driver/group-commit.ts'
 import type { WriteTurn } from '../../node/hooks.ts'
 import type { Space } from '../../replica/space.ts'
 import type { AttemptSpace } from '../dispatcher/input-output.ts'
@@ -40,6 +42,7 @@ export async function writeAsAttempt(
     const restricted: Work = (tx) => {
       if (versions !== undefined) requireVersions(tx, versions)
       stage(forApplication(tx))
+      keepWhole(changeOf(tx))
     }
     const isConditional = versions !== undefined || operations.some(({ type, op }) => isConditionalOperation(type, op))
     const needsTurn = isConditional && access.takesTurns
@@ -86,7 +89,7 @@ async function dispatchInTurn(turn: WriteTurn, space: SpaceHandle, work: Work, d
       }
       if (pause !== undefined) throw mustWait
       const receipt = (space as AttemptSpace<Transaction>).atomically(stage)
-      turn.end(receipt.changed)
+      turn.end(receipt.dot !== undefined)
       return receipt
     },
   }
@@ -96,7 +99,9 @@ async function dispatchInTurn(turn: WriteTurn, space: SpaceHandle, work: Work, d
   }
   for (;;) {
     try {
-      return await dispatch(gated, unlessFailed)
+      await dispatch(gated, unlessFailed)
+      // The delta must leave before the winner resumes. See `ConditionalReceipt.durable`.
+      return await nextTurn()
     } catch (error) {
       if (error !== mustWait) {
         turn.end(false)
