@@ -5,6 +5,7 @@ import {
   choiceText,
   deciderLabels,
   discardsText,
+  mixtureText,
   earlierDisputeText,
   fieldText,
   otherEntriesText,
@@ -47,7 +48,6 @@ function because(reason: string | undefined): string {
 /** Formats a side: its disputed values or its versions of a text, and what picking it would leave. */
 function sideLines(side: ConflictSide, index: number, conflict: ShownConflict): string[] {
   const { name, agent, at, values, won, result } = side
-  const discards = discardsText(side)
   const isOwn = (dot: Dot): boolean => [...values, ...(won ? [won] : [])].some((value) => isSameDot(value.dot, dot))
   const { reason } = conflict.history?.findLast(({ dot }) => isOwn(dot)) ?? {}
   const versions = (conflict.passages ?? []).flatMap(({ sides }) => sides.filter(({ dots }) => dots.some(isOwn)))
@@ -60,7 +60,7 @@ function sideLines(side: ConflictSide, index: number, conflict: ShownConflict): 
   return [
     `side ${index + 1}, ${name}${at === undefined ? '' : ` at ${new Date(at).toISOString()}`}: ${[wonText(side), did.join(', ')].filter(Boolean).join('; ')}${because(reason)}`,
     ...(shown.length === 0 ? [] : [`--pick ${name} leaves: ${previewsText(shown)}`]),
-    ...(discards === undefined ? [] : [`--pick ${name} ${discards}`]),
+    ...[mixtureText(side), discardsText(side)].flatMap((text) => (text === undefined ? [] : `--pick ${name} ${text}`)),
   ]
 }
 

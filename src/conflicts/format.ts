@@ -117,6 +117,16 @@ export function discardsText({ discards = [] }: ConflictSide): string | undefine
   return `discards ${countText(writes.length, 'later write')}: ${writes.join(', ')}`
 }
 
+/** Names the fields in which this pick would leave what other sides wrote, if there are any. */
+export function mixtureText({ result = [] }: ConflictSide): string | undefined {
+  const fields = result.flatMap(({ key, fromOtherSides = [] }) =>
+    fromOtherSides.map(({ path, side }) => ({ side, name: result.length > 1 ? fieldText(key, path) : path.join('.') })),
+  )
+  const bySide = Array.from(Map.groupBy(fields, ({ side }) => side))
+  const parts = bySide.map(([side, own]) => `${listText(own.map(({ name }) => name))} from ${side}`)
+  return parts.length === 0 ? undefined : `also keeps ${parts.join('; ')}`
+}
+
 /** Names the values that a decision was about, if they are not those of the sides. */
 export function earlierDisputeText({ values, isTruncated }: DecisionEvidence): string | undefined {
   if (values === undefined) return undefined

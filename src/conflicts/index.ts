@@ -8,6 +8,7 @@ export {
   isOrdinaryWrite,
   locationName,
   needsHumanDecision,
+  mixtureText,
   otherEntriesText,
   previewText,
   provenanceText,

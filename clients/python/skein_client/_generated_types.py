@@ -66,6 +66,7 @@ __all__ = [
     "EntryChanged",
     "EntryPage",
     "EntryState",
+    "EntryStateFromOtherSide",
     "EntryVersion",
     "Escalation",
     "EscalationChoice",
@@ -1041,11 +1042,18 @@ class ConflictSideWon(View):
     """They wrote more entries than `keys` names."""
 
 
+class EntryStateFromOtherSide(View):
+    path: list[str]
+    side: str
+
+
 class EntryState(Outcome):
     key: str
     exists: bool
     value: Any
     """What a read returns. Omitted for a document and for a large entry."""
+    from_other_sides: list[EntryStateFromOtherSide] | None
+    """In the result of a pick: the fields that another side has written, and that stay."""
 
 
 class ConflictSide(View):

@@ -7,7 +7,14 @@ import { useSignal } from '@preact/signals'
 import type { VNode } from 'preact'
 import { useEffect, useLayoutEffect, useRef } from 'preact/hooks'
 import type { Choice, Conflict, EntryPreview } from '@skein/core'
-import { choiceText, discardsText, earlierDisputeText, isOrdinaryWrite, otherEntriesText } from '@skein/core/conflicts'
+import {
+  choiceText,
+  discardsText,
+  earlierDisputeText,
+  isOrdinaryWrite,
+  mixtureText,
+  otherEntriesText,
+} from '@skein/core/conflicts'
 import { isUserPermitted, withUserName } from '../user-name.ts'
 import { useWrite } from '../use-write.ts'
 import { TextField, Consequences, RadioOptions, type RadioOption } from '../form.ts'
@@ -90,7 +97,7 @@ export function Decide({ conflict, next, hasNext }: Props): VNode {
   const isStillOpen = outcome.value?.result === 'open'
   const picked =
     option?.choice.kind === 'pick' ? conflict.sides.find(({ name }) => name === option.choice.side) : undefined
-  const discards = picked && discardsText(picked)
+  const warnings = picked === undefined ? [] : [discardsText(picked), mixtureText(picked)].filter(Boolean)
   const isGone = chosen.value !== '' && option === undefined
   const lacksText = option?.field !== undefined && text.value.trim() === ''
   const lacksEdits = option?.isCorrection === true && correction.operations.length === 0
@@ -202,7 +209,7 @@ export function Decide({ conflict, next, hasNext }: Props): VNode {
     ${conflict.task === undefined && html`<${Decisions} conflict=${conflict} label="Earlier, " />`}
     ${option?.field && html`<${TextField} id="text" label=${option.field} value=${text.value} set=${(typed: string) => (text.value = typed)} />`}
     ${option?.isCorrection && correction.editors}
-    ${option && html`<${Consequences} data=${[...(discards ? [['warn', html`<b>This ${discards}</b>`]] : []), ...option.effects]} />`}
+    ${option && html`<${Consequences} data=${[...warnings.map((text) => ['warn', html`<b>This ${text}</b>`]), ...option.effects]} />`}
     ${option?.result && conflict.passages === undefined && html`<div class="outcome" role="group" aria-label="Result"><${EntryPreviews} data=${option.result} current=${conflict.current} /></div>`}
     <${TextField}
       id="reason"

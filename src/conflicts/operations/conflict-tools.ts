@@ -1,7 +1,7 @@
 /** Tools for agents that resolve conflicts. The node checks their permissions. */
 import { SkeinError } from '../../base/errors.ts'
 import { anyFields, anything, listOf, number, object, oneOf, string, type SchemaFields } from '../../base/schema.ts'
-import { discardsText, wonText } from '../format.ts'
+import { discardsText, mixtureText, wonText } from '../format.ts'
 import { bulkChoice } from '../resolve/bulk-choice.ts'
 import { decisionKinds } from '../record/choice.ts'
 import { severities } from '../rules/rule-interface.ts'
@@ -57,7 +57,8 @@ function conflictOutline(conflict: Conflict): object {
     reasons: reasons.map(({ rule, description }) => `${rule}: ${description}`),
     sides: sides.map((side) => {
       const { name, canPick, result } = side
-      const warning = discardsText(side)?.slice(0, maxPreviewLength).toWellFormed()
+      const effects = [discardsText(side), mixtureText(side)].filter(Boolean).join(', and ')
+      const warning = effects.slice(0, maxPreviewLength).toWellFormed() || undefined
       return { name, won: wonText(side), canPick, result: entries(result), warning: warning && `Picking it ${warning}` }
     }),
     current: entries(current),

@@ -53,7 +53,7 @@ import { stale } from '../rules/stale-premise.ts'
 import { question, readEscalation } from '../rules/task-escalation.ts'
 import { textOverlap } from '../rules/text.ts'
 import { repeatsOf } from './escalation-policy.ts'
-import { canPick, cellsAfterPick, discardedBy, fieldPicks, type FieldPick } from './pick.ts'
+import { canPick, cellsAfterPick, discardedBy, fieldPicks, fieldsOfOtherSides, type FieldPick } from './pick.ts'
 import { canWriteValue } from './stage-decision.ts'
 import { adviseOnRecurrence } from './recurrence.ts'
 import { passagesOfConflict } from './text-conflicts.ts'
@@ -80,6 +80,10 @@ const entryPreview = object({
   key: string,
   exists: boolean,
   'value?': { ...jsonValue, description: 'What a read returns. Omitted for a document and for a large entry.' },
+  'fromOtherSides?': {
+    ...listOf(object({ path: listOf(string), side: string })),
+    description: 'In the result of a pick: the fields that another side has written, and that stay.',
+  },
 })
 
 export interface EntryPreview extends Serializable<ValueOf<typeof entryPreview>> {}
@@ -505,11 +509,17 @@ function previewEntries(space: SpaceView, derived: DerivedConflict, side: Side |
     const type = typeOf(id)
     if (type === undefined || type.isDocument === true || !fitsInto(entry.cells(id), maxPreviewBytes))
       return { key, exists: true }
-    const value =
-      type === claim && claims.includes(key)
-        ? claimAfterSettling(entry.cells(id), side)
-        : type.read(side === undefined ? entry.cells(id) : cellsAfterPick(entry, id, derived, side)).value
-    return { key, exists: true, value: value as Value }
+    if (type === claim && claims.includes(key))
+      return { key, exists: true, value: claimAfterSettling(entry.cells(id), side) as unknown as Value }
+    const cells = side === undefined ? entry.cells(id) : cellsAfterPick(entry, id, derived, side)
+    const fromOtherSides =
+      side !== undefined && type === record ? fieldsOfOtherSides(entry, cells, derived, side) : none
+    return {
+      key,
+      exists: true,
+      value: type.read(cells).value as Value,
+      ...(fromOtherSides.length > 0 && { fromOtherSides }),
+    }
   })
 }
 

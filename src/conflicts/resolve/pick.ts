@@ -11,21 +11,24 @@ import { none } from '../../base/collections/short-lists.ts'
 import { CellMap } from '../../crdt/cell-map.ts'
 import {
   compareSiblings,
+  hasDot,
   noSiblings,
+  rootPath,
   sameDot,
   type Path,
   type Sibling,
   type TypeId,
 } from '../../crdt/cell-model-and-merge.ts'
 import { cellKey, type ChangeSet, type Entry } from '../../crdt/change-set.ts'
-import type { Cells } from '../../crdt/crdt-type-interface.ts'
+import { notesTypeId, type Cells } from '../../crdt/crdt-type-interface.ts'
 import { clearFields, hiddenAmong, hiddenRejections, notePick } from '../../crdt/field-notes.ts'
 import { hasFieldDot, inField, overlapping } from '../../crdt/field-overlap.ts'
 import { typeOf } from '../../crdt/types/all-types.ts'
+import { hiddenSiblings, isMarker, namesOfField } from '../../crdt/types/record.ts'
 import { siblingOf, byTime, collided, type Dispute, type Reason, type CitedValue } from '../rules/finding.ts'
 import { deletionSide, isOnSide, type DerivedConflict, type Side } from '../record/derived-conflict.ts'
 import { deletion } from '../rules/deletion.ts'
-import { collidingWith } from '../rules/disputes.ts'
+import { collidingWith, isSameValue } from '../rules/disputes.ts'
 import { doubleClaim } from '../rules/double-claim.ts'
 import { isBetweenFacts } from '../rules/meaning.ts'
 import { textOverlap } from '../rules/text.ts'
@@ -169,4 +172,29 @@ export function cellsAfterPick(entry: Entry, type: TypeId, conflict: DerivedConf
     )
   const remaining = [...cells].filter(([, siblings]) => siblings.length > 0).sort(([a], [b]) => (a < b ? -1 : 1))
   return new CellMap(entry.key, new Map(remaining))
+}
+
+/**
+ * Returns the fields of a record that show another side's value after a pick, which thus mixes the sides. The entry does
+ * not say when they parted, so every write of that side counts, except one that created the record before the conflict.
+ */
+export function fieldsOfOtherSides(
+  entry: Entry,
+  afterPick: Cells,
+  { sides, cited }: DerivedConflict,
+  picked: Side,
+): { readonly path: readonly string[]; readonly side: string }[] {
+  const hidden = new Set(hiddenSiblings(afterPick))
+  const creations = entry.cells(notesTypeId).get(rootPath)
+  const isShared = (value: Sibling): boolean =>
+    creations.length === 1 && hasDot(creations, value) && !hasDot(cited, value)
+  const isBy = ({ values, wins }: Side, value: Sibling): boolean =>
+    [...values, ...wins].some(({ origin, agent }) => origin === value.origin && agent === value.agent)
+  return Array.from(afterPick.all()).flatMap(([path, siblings]) => {
+    const shown = siblings.at(-1)
+    if (shown === undefined || hidden.has(shown) || isMarker(shown) || isShared(shown)) return none
+    if (siblings.some((value) => isBy(picked, value) && isSameValue(value.value, shown.value))) return none
+    const other = sides.find((side) => isBy(side, shown))
+    return other === undefined ? none : { path: namesOfField(path), side: other.name }
+  })
 }
