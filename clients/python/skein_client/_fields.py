@@ -19,7 +19,7 @@ REMOVE: Final = _Sentinel.REMOVE
 """As the value of a field in `set` or `update`, removes that field. None is an ordinary value, JSON's null."""
 
 Fields = Mapping[str, Value] | Model
-"""Fields to set. Nested dictionaries are merged field by field."""
+"""Fields to write. `set` merges a nested dictionary field by field, and `update` replaces it."""
 
 
 def fields_of(fields: object, absent: object = REMOVE) -> Mapping[str, Value]:
@@ -41,6 +41,12 @@ def set_arguments(fields: Fields) -> dict[str, Any]:
     return {"fields": kept, "unset": unset} if unset else {"fields": kept}
 
 
+def update_arguments(fields: Fields) -> dict[str, Any]:
+    """`exact` makes a difference only to nested dictionaries."""
+    arguments = set_arguments(fields)
+    return {**arguments, "exact": True} if any(map(is_mapping, arguments["fields"].values())) else arguments
+
+
 def _without_removed(fields: Mapping[str, Value], path: list[str], unset: list[list[str]]) -> dict[str, Value]:
     if len(path) > VALUE_DEPTH:
         raise error_of("too_large", f"fields must be nested at most {VALUE_DEPTH} levels deep", {"limit": VALUE_DEPTH})
@@ -55,7 +61,7 @@ def _without_removed(fields: Mapping[str, Value], path: list[str], unset: list[l
 
 
 def with_fields(value: Value, fields: Value) -> Value:
-    """Returns what `set(fields)` makes of a value. It shares nothing with `fields`, which the caller may change."""
+    """Returns what `update(fields)` makes of a value. It shares nothing with `fields`, which the caller may change."""
     fields = _dumped(fields)
     if not is_mapping(fields):
         fields = loads(dumps(fields))
@@ -66,5 +72,5 @@ def with_fields(value: Value, fields: Value) -> Value:
         if field is REMOVE:
             merged.pop(name, None)
         else:
-            merged[name] = with_fields(merged.get(name), field)
+            merged[name] = with_fields(None, field)
     return merged

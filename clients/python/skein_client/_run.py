@@ -21,7 +21,8 @@ _enclosing: ContextVar[tuple[Run, ...]] = ContextVar("skein_runs", default=())
 
 
 class Run:
-    def __init__(self, named: Mapping[str, str] | None = None, guarded: object = None) -> None:
+    def __init__(self, named: Mapping[str, str] | None = None, guarded: object = None, is_update: bool = False) -> None:
+        self.is_update = is_update
         self.writes: list[JsonForm] = []
         self.result: Any = None
         """What the function has returned."""
@@ -90,10 +91,20 @@ class Run:
         return key if named is None or (named == _ANY_VERSION and _meets(self._read[key], named)) else None
 
 
-def is_guarded(space: object) -> bool:
-    """Whether the caller is inside the function of a transaction on this space."""
-    runs = _enclosing.get()
-    return bool(runs) and any(run.guarded == space and not run.has_ended for run in runs)
+def reject_if_guarded(space: object) -> None:
+    """Raises if the caller is inside the function of a `transact` or an `update` on this space."""
+    for run in _enclosing.get():
+        if run.guarded != space or run.has_ended:
+            continue
+        if run.is_update:
+            raise invalid(
+                "the function of update may run again, so it must not use the space: to read or write several entries, "
+                "use space.transact; for a call that may be repeated, use space.as_(local=True)"
+            )
+        raise invalid(
+            "inside transact, every read and write must go through its argument tx; for a call that is no part of "
+            "the transaction, use space.as_(local=True)"
+        )
 
 
 @contextmanager

@@ -10,7 +10,7 @@ from ._definition import SpaceDefinition
 from ._errors import invalid
 from ._generated import KEY_BYTES, SPACE_NAME_BYTES, VALUE_BYTES, WAIT_MS
 from ._protocol.calls import Call, call_of, row_of
-from ._run import is_guarded
+from ._run import reject_if_guarded
 from ._values import Value, check_size, dumps, json_of, leaves, omit_none
 
 _MAX_ROW_BYTES = 16_384
@@ -112,11 +112,8 @@ class Scope:
 
     def reject_inside_transaction(self) -> None:
         """A read beside a transaction would not be checked, and a write would be applied by every run."""
-        if is_guarded((self.core, self.space)) and not self.local:
-            raise invalid(
-                "inside transact, every read and write must go through its argument tx; for a call that is no part of "
-                "the transaction, use space.as_(local=True)"
-            )
+        if not self.local:
+            reject_if_guarded((self.core, self.space))
 
 
 class HasScope:

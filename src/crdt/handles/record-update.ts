@@ -4,6 +4,7 @@ import { SkeinError } from '../../base/errors.ts'
 import { limits } from '../../base/limits.ts'
 import type { Arguments } from '../argument-validators.ts'
 import type { RetryScope } from './retry-queue.ts'
+import type { TransactionGuard } from './transaction-guard.ts'
 import { commitWhenCurrent, TransactionRun } from './transaction-run.ts'
 import { invalidOption, rejectOptions } from './write-settings.ts'
 
@@ -14,10 +15,22 @@ export type FieldsToSet<T> = T extends readonly unknown[] | Uint8Array
     ? { readonly [Name in keyof T]?: FieldsToSet<T[Name]> | undefined }
     : T
 
+/** Fields to update. Each gets exactly its value, so a nested object must be whole. A field that is undefined is removed. */
+export type FieldsToUpdate<T> = T extends object ? { readonly [Name in keyof T]?: Whole<T[Name]> | undefined } : T
+
+/** `T`, in which a field that may be absent may also be undefined. */
+type Whole<T> = T extends readonly unknown[] | Uint8Array
+  ? T
+  : T extends object
+    ? { readonly [Name in keyof T]: Whole<T[Name]> | (Record<never, never> extends Pick<T, Name> ? undefined : never) }
+    : T
+
 /** Receives the record, or undefined if there is none. Returns the fields to set, or undefined to write nothing. */
 export type Updater<Record> = {
   // A method, so that the compiler accepts a space with schemas where one without is expected.
-  decide(value: Record | undefined): FieldsToSet<Record> | undefined | PromiseLike<FieldsToSet<Record> | undefined>
+  decide(
+    value: Record | undefined,
+  ): FieldsToUpdate<Record> | undefined | PromiseLike<FieldsToUpdate<Record> | undefined>
 }['decide']
 
 /** A read of a record, or of some of its fields. */
@@ -26,11 +39,14 @@ export interface Updatable<Record> {
    * Sets fields on the basis of this read, and resolves when they are durable. Throws `version_mismatch` if the
    * record has changed since. A change on a node that cannot be reached is only revealed by a later merge, as a conflict.
    *
-   * A function receives the whole record, and is a transaction on it: it runs again if the record has changed.
+   * A field that is named gets exactly that value, and the others stay. Only what differs from the read is written.
+   *
+   * A function receives the whole record, and is a transaction on it: it runs again if the record has changed. It must
+   * not use the space itself.
    *
    * The read follows its own updates: `value` and `version` advance, so it can be updated again.
    */
-  update(fields: FieldsToSet<Record> | Updater<Record>): Promise<this>
+  update(fields: FieldsToUpdate<Record> | Updater<Record>): Promise<this>
   /** After `update`: true if it went ahead without its turn. False does not rule out a second winner. */
   readonly withoutTurn: boolean | undefined
 }
@@ -54,8 +70,9 @@ export interface RecordAccess {
   /** Runs `set` on a record that has this version. Resolves when the write is durable. Without `args`, it only checks. */
   update(key: string, args: Arguments | undefined, version: string): Promise<Updated>
   checkWaiting(call: string): void
-  /** Absent inside a transaction, which runs again as a whole. */
+  /** These two are absent inside a transaction, which is guarded and runs again as a whole. */
   readonly retryScope?: RetryScope
+  readonly guard?: TransactionGuard
 }
 
 /** Returns a copy of a read, a query row or a live event, with the method `update`. */
@@ -119,7 +136,7 @@ class UpdatableRead implements Updatable<unknown> {
 
   /** Throws at once, or a transaction that does not await this write would be committed without it. */
   #buffer(fields: unknown): Promise<this> {
-    void this.#access.update(this.key, setArguments(fields), this.version)
+    void this.#access.update(this.key, updateArguments(fields), this.version)
     return Promise.resolve(this.#advance(withFields(this.value, fields) as object))
   }
 
@@ -134,7 +151,7 @@ class UpdatableRead implements Updatable<unknown> {
   }
 
   async #write(fields: unknown, { key, value, version }: RecordState = this): Promise<this> {
-    const written = this.#access.update(key, setArguments(fields), version)
+    const written = this.#access.update(key, updateArguments(fields), version)
     const next = withFields(value, fields) as object
     ;({ version: this.version, withoutTurn: this.#withoutTurn } = await written)
     return this.#advance(next)
@@ -147,6 +164,7 @@ class UpdatableRead implements Updatable<unknown> {
   }
 
   #decide(decide: Updater<unknown>): Promise<this> {
+    const { guard, retryScope } = this.#access as Required<RecordAccess>
     let basis: RecordState | undefined
     const work = async (run: TransactionRun): Promise<unknown> => {
       // A row may lack fields that were not selected, or its whole value. The function must not take them for absent.
@@ -156,14 +174,14 @@ class UpdatableRead implements Updatable<unknown> {
       basis = { key, value, version }
       run.noteRead(key, version)
       // The function gets a frozen copy. Changing it in place would write nothing, so that must fail.
-      const fields = await decide(frozenCopy(value))
+      const fields = await guard.during(run, () => decide(frozenCopy(value)), 'update')
       if (fields !== undefined) run.add({ key, type: 'record', op: 'set', args: { fields } })
       return fields
     }
     return commitWhenCurrent(
       new TransactionRun(work),
       ({ result }) => (result === undefined ? this.#decline(basis) : this.#write(result, basis)),
-      this.#access.retryScope ?? { owner: this, name: '' },
+      retryScope,
     )
   }
 
@@ -185,6 +203,12 @@ export function setArguments(fields: unknown): Arguments {
   return unset.length === 0 ? { fields } : { fields, unset }
 }
 
+/** `exact` makes a difference only to nested objects. */
+function updateArguments(fields: unknown): Arguments {
+  const args = setArguments(fields)
+  return isFields(fields) && Object.values(fields).some(isFields) ? { ...args, exact: true } : args
+}
+
 function undefinedPaths(fields: Arguments, path: readonly string[], found: string[][]): string[][] {
   const limit = limits.valueDepth
   if (path.length > limit)
@@ -197,13 +221,13 @@ function undefinedPaths(fields: Arguments, path: readonly string[], found: strin
   return found
 }
 
-/** Returns what `set(fields)` makes of a value. It shares nothing with `fields`, which the caller may change later. */
+/** Returns what `update(fields)` makes of a value. It shares nothing with `fields`, which the caller may change later. */
 function withFields(value: unknown, fields: unknown): unknown {
   if (!isFields(fields)) return typeof fields === 'object' ? structuredClone(fields) : fields
   const merged = new Map<string, unknown>(isObject(value) ? Object.entries(value) : [])
   for (const [name, field] of Object.entries(fields)) {
     if (field === undefined) merged.delete(name)
-    else merged.set(name, withFields(merged.get(name), field))
+    else merged.set(name, withFields(undefined, field))
   }
   return Object.fromEntries(merged)
 }

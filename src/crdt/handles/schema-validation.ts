@@ -145,7 +145,7 @@ export function checkOperation(
     case 'record.set':
       return throwOnIssues(
         key,
-        validate(schema, fields).filter(({ path }) => isWrittenWhole(fields, path)),
+        validate(schema, fields).filter(({ path }) => isWrittenWhole(fields, path, args['exact'] === true)),
       )
     case 'record.replace':
       return checkValue(schema, key, type, fields)
@@ -159,9 +159,10 @@ export function checkOperation(
   }
 }
 
-function isWrittenWhole(fields: unknown, [name, ...rest]: readonly string[]): boolean {
+function isWrittenWhole(fields: unknown, [name, ...rest]: readonly string[], isExact: boolean): boolean {
   if (!isObject(fields)) return fields !== undefined
-  return name !== undefined && isWrittenWhole(valueAt(fields, [name]), rest)
+  const field = name === undefined ? undefined : valueAt(fields, [name])
+  return isExact ? field !== undefined : isWrittenWhole(field, rest, false)
 }
 
 function validate(schema: AnySchema, value: unknown): readonly Issue[] {

@@ -1,14 +1,24 @@
 /**
- * Rejects the use of a space handle inside the function of its own transaction. Such a read would not be checked, and
+ * Rejects the use of a space handle inside the function of its own `transact` or `update`. Such a read would not be checked, and
  * such a write would be applied by every run. All handles that an application has on a space, from one node or
  * client, share a guard.
  */
 import type { TransactionRun } from './transaction-run.ts'
 import { invalidOption, type WriteSettings } from './write-settings.ts'
 
+const rejections = {
+  transact:
+    'inside transact, every read and write must go through its argument tx; for a call that is no part of the transaction, use space.as({ local: true })',
+  update:
+    'the function of update may run again, so it must not use the space: to read or write several entries, use space.transact; for a call that may be repeated, use space.as({ local: true })',
+}
+
 interface Scope {
   readonly guard: TransactionGuard
   readonly run: TransactionRun
+  readonly call: keyof typeof rejections
+  /** The running function, on another space or client, inside which this one was started. */
+  readonly outer: Scope | undefined
 }
 
 interface ScopeStorage {
@@ -55,18 +65,17 @@ export class TransactionGuard {
     this.#space = space
   }
 
-  during(run: TransactionRun, work: () => unknown): unknown {
+  during(run: TransactionRun, work: () => unknown, call: Scope['call'] = 'transact'): unknown {
     isUsed = true
-    return scopes.run({ guard: this, run }, work)
+    const current = scopes.getStore()
+    return scopes.run({ guard: this, run, call, outer: current?.run.hasEnded === false ? current : undefined }, work)
   }
 
   check({ local }: WriteSettings): void {
-    const scope = isUsed && local !== true ? scopes.getStore() : undefined
-    if (scope === undefined || scope.run.hasEnded) return
-    if (scope.guard.#owner !== this.#owner || scope.guard.#space !== this.#space) return
-    throw invalidOption(
-      'inside transact, every read and write must go through its argument tx; for a call that is no part of the transaction, use space.as({ local: true })',
-    )
+    if (!isUsed || local === true) return
+    for (let scope = scopes.getStore(); scope?.run.hasEnded === false; scope = scope.outer)
+      if (scope.guard.#owner === this.#owner && scope.guard.#space === this.#space)
+        throw invalidOption(rejections[scope.call])
   }
 }
 

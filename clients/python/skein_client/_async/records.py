@@ -10,7 +10,7 @@ from typing import Any, Literal
 from typing_extensions import Self
 
 from .._errors import error_of, invalid
-from .._fields import Fields, fields_of, set_arguments, with_fields
+from .._fields import Fields, fields_of, set_arguments, update_arguments, with_fields
 from .._generated_types import QueryRow
 from .._results import LiveLeave, LiveReady, LiveReset, Read
 from .._run import Run
@@ -48,16 +48,21 @@ class AsyncUpdatable(View):
         `VersionMismatchError` if the record has changed since. A change on a node that cannot be reached is only
         revealed by a later merge, as a conflict.
 
-        A function receives the whole record, and is a transaction on it: it runs again if the record has changed.
+        A field that is named gets exactly that value, as with `dict.update`. Only what differs is written.
+
+        A function receives the whole record, and is a transaction on it: it runs again if the record has changed. It
+        must not use the space itself.
         """
         if callable(fields):
             return self._access.reading(partial(self._decide, fields))
         self._access.check_usable()
         return self._write(fields, self._fields)
 
-    def _write(self, fields: Fields, basis: dict[str, Any], ttl_ms: int | None = None) -> driver.Pending[Self]:
+    def _write(
+        self, fields: Fields, basis: dict[str, Any], arguments: dict[str, Any] | None = None
+    ) -> driver.Pending[Self]:
         """`basis` is a state of this read, which another update may have advanced since."""
-        arguments = {**set_arguments(fields), **omit_none(ttlMs=ttl_ms)}
+        arguments = arguments or update_arguments(fields)
         value = with_fields(basis["value"], fields_of(fields)) or None
         if not isinstance(self._access, AsyncBufferedAccess):
             return self._send(arguments, value, basis)
@@ -105,6 +110,7 @@ class AsyncUpdatable(View):
             # An enclosing transaction has noted the read, and runs again as a whole.
             if not isinstance(self._access, AsyncBufferedAccess):
                 run.note_read(basis["key"], basis["version"])
+                run.guarded = (self._access.scope.core, self._access.scope.space)
             argument: Any = deepcopy(basis["value"])
             fields: Fields | None = await driver.result_of(decide(argument))
             written: Any = {} if fields is None else fields_of(fields)
@@ -115,7 +121,7 @@ class AsyncUpdatable(View):
             return fields
 
         def start() -> Run:
-            run = Run()
+            run = Run(is_update=True)
             with run.running():
                 run.result = work(run)
             return run
@@ -143,15 +149,16 @@ class AsyncRecordRead(AsyncUpdatable, Read[dict[str, Any] | None]):
 
 
 async def create_record(access: AsyncAccess, key: str, fields: Fields, ttl_ms: int | None) -> AsyncRecordRead:
+    arguments = {**set_arguments(fields), **omit_none(ttlMs=ttl_ms)}
     # A record without fields does not exist, so every caller would succeed.
-    if not set_arguments(fields)["fields"]:
+    if not arguments["fields"]:
         raise invalid('create needs at least one field, as in create({"status": "new"})')
     if isinstance(access, AsyncBufferedAccess):
         writes_before = access.count_writes(key)
         if await access.get(key, "record") or access.count_writes(key) > writes_before:
             raise error_of("version_mismatch", f"{key} already exists", {"key": key, "exists": True})
     absent = read_fields(key, None, None)
-    return await AsyncRecordRead(absent, access)._write(fields, absent, ttl_ms)  # pyright: ignore[reportPrivateUsage]
+    return await AsyncRecordRead(absent, access)._write(fields, absent, arguments)  # pyright: ignore[reportPrivateUsage]
 
 
 class AsyncRow(AsyncUpdatable, QueryRow):
