@@ -36,6 +36,8 @@ export class DirectoryNode {
   /** The number of the entry's flush that last wrote the node. */
   writtenIn = 0
   hasShrunk = false
+  /** The result of `Chunks.lastExpiry`. It is not stored, and is dropped whenever the summary is set. */
+  lastExpiry: { readonly type: number; readonly atMs: number } | undefined = undefined
   /** Most summaries are only copied from one version of their parent's row to the next, so both forms are lazy. */
   #summary: ChunkSummary | undefined = undefined
   #encodedSummary: Uint8Array | undefined = undefined
@@ -79,6 +81,7 @@ export class DirectoryNode {
   }
 
   setSummary(summary: ChunkSummary | Uint8Array | undefined): void {
+    this.lastExpiry = undefined
     this.#summary = summary instanceof ChunkSummary ? summary : undefined
     this.#encodedSummary = summary instanceof ChunkSummary ? undefined : summary
   }

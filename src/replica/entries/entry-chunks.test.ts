@@ -1,4 +1,4 @@
-import { describe, expect, test } from 'vitest'
+import { describe, expect, test, vi } from 'vitest'
 import { State } from '../../../test/support/crdt/state.test-model.ts'
 import { seeds } from '../../../test/support/random-runs.ts'
 import { writeDirectoriesOf05 } from '../../../test/support/replica/old-directories.test-kit.ts'
@@ -24,6 +24,7 @@ import { entryVersion } from '../../node/api/untyped-entry-read.ts'
 import { maxLoadedBytes } from './entry-chunks.ts'
 import type { StoredEntry } from './entry.ts'
 import type { Replica } from '../replica.ts'
+import { CellPage } from '../rows/cell-page.ts'
 import { spaceRange, table } from '../rows/row-keys.ts'
 import type { Space } from '../space.ts'
 
@@ -201,6 +202,32 @@ test('[R50] expired items are hidden without reading the others', () => {
   side.space.expiries.floorMs = 0
   const cost = side.costOf(() => expect(side.space.visibleEntry('k', nowMs + 1000).count(log.id)).toBe(299))
   expect(cost.reads).toBeLessThan(10)
+})
+
+test('[T6] the last expiry of a large record follows its writes, and is not found by a scan each time', () => {
+  const side = new Side()
+  const fields = Object.fromEntries(items(0, 300).map((value, at) => [`f${at}`, value]))
+  side.write(record, 'set', { fields }, 100_000)
+  const random = prng(1)
+  for (let round = 0; round < 60; round++) {
+    const name = `f${100 * random.below(3)}`
+    if (round % 4 === 0) side.write(record, 'unset', { paths: [name] })
+    else
+      side.write(
+        record,
+        'set',
+        { fields: { [name]: item(round) }, permanent: round % 9 === 0 },
+        90_000 * random.below(3),
+      )
+    const values = side.entry.siblings().filter((value) => value.name.charCodeAt(0) === record.id)
+    expect(side.entry.lastExpiry(record.id)).toBe(Math.max(...values.map(({ expires }) => expires || Infinity)))
+    commit(side.replica, side.rows)
+  }
+  side.write(record, 'replace', { fields }, 100_000)
+  side.write(record, 'set', { fields: { f1: 1 } })
+  using scans = vi.spyOn(CellPage.prototype, 'lastExpiry')
+  for (let n = 0; n < 10; n++) side.write(record, 'set', { fields: { f1: n } })
+  expect(scans.mock.calls.length).toBeLessThan(3)
 })
 
 test('[R50] chunks stay in memory until their batch is stored', () => {

@@ -122,6 +122,7 @@ export class Chunks {
   #copyOf(node: DirectoryNode): DirectoryNode {
     const copy = new DirectoryNode(node.height, node.id, node.first, node.count)
     copy.setSummary(node.encodedSummary(this.#owner))
+    copy.lastExpiry = node.lastExpiry
     copy.isDirty = !this.#isStored(node)
     if (!copy.isDirty) return copy
     copy.page = node.page && pageOf(node.page.bytes)
@@ -236,6 +237,21 @@ export class Chunks {
     return this.#childrenOf(node).flatMap((child) => this.expiredCells(nowMs, child))
   }
 
+  /**
+   * Implements `lastExpiryOf`. The stored summaries have only the first expiry, so each chunk with values that expire is
+   * read once while its branch is in memory.
+   */
+  lastExpiry(type: TypeId, node: DirectoryNode = this.#root): number {
+    if (node.lastExpiry?.type === type) return node.lastExpiry.atMs
+    const summary = node.summary(this.#owner)
+    if (summary?.expiryMs === Infinity) return (summary.ofType(type)?.cells ?? 0) > 0 ? Infinity : 0
+    let atMs = node.height === 0 ? this.#peek(node).lastExpiry(type) : 0
+    for (const child of node.height === 0 ? none : this.#childrenOf(node))
+      if (atMs < Infinity) atMs = Math.max(atMs, this.lastExpiry(type, child))
+    node.lastExpiry = { type, atMs }
+    return atMs
+  }
+
   last(type: TypeId, count: number): readonly (readonly StoredSibling[])[] {
     const pages: (readonly StoredSibling[])[][] = []
     const lowest = String.fromCharCode(type)
@@ -278,9 +294,12 @@ export class Chunks {
     page.setCell(name, siblings, this.#owner)
     after.sizeBytes = page.sizeBytes
     this.#weight += after.sizeBytes - before.sizeBytes
+    const endMs = siblings.reduce((last, { expires }) => Math.max(last, expires || Infinity), 0)
     for (const node of nodes) {
       const summary = node.summary(this.#owner)
+      const { lastExpiry } = node
       node.setSummary(summary?.replace(before, after) === true ? summary : undefined)
+      if (lastExpiry?.type === name.charCodeAt(0) && lastExpiry.atMs === endMs) node.lastExpiry = lastExpiry
       node.isDirty = true
       node.hasShrunk ||= by < 0
       node.count += by

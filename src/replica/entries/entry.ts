@@ -236,6 +236,10 @@ export class StoredEntry extends CellPage implements Entry {
     return this.#chunks?.latest(type)
   }
 
+  override lastExpiry(type: TypeId): number {
+    return this.#chunks?.lastExpiry(type) ?? super.lastExpiry(type)
+  }
+
   count(type: TypeId): number | undefined {
     return this.#chunks?.countOf(type)
   }
@@ -449,6 +453,10 @@ class EntryCells implements Cells {
 
   newerThan(write: SiblingWrite, from: Path, to: Path): Iterable<readonly [Path, Siblings]> | undefined {
     return this.#entry.newerThan(write, cellKey(this.#type, from), cellKey(this.#type, to))?.map(withPath)
+  }
+
+  lastExpiry(): number {
+    return this.#entry.lastExpiry(this.#type)
   }
 
   latest(): SiblingSummary | undefined {

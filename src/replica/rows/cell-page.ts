@@ -242,6 +242,24 @@ export class CellPage {
     return first
   }
 
+  /** Implements `lastExpiryOf` for the page's cells of one type, without creating siblings. */
+  lastExpiry(type: TypeId): number {
+    const bytes = this.#bytes
+    const reader = new Reader(bytes, this.#from, this.#to)
+    let last = 0
+    while (!reader.done && last < Infinity) {
+      const end = cellEnd(bytes, reader.at)
+      const isOfType = reader.number() === type
+      if (isOfType && siblingCount >= 0) return Infinity
+      for (let sibling = siblingsAt; isOfType && sibling < end; sibling = skipValue(bytes, reader.at)) {
+        reader.at = skipStamp(bytes, sibling, false)
+        last = Math.max(last, reader.uint() || Infinity)
+      }
+      reader.at = end
+    }
+    return last
+  }
+
   expiringSiblings(numbers: NameTables): readonly StoredSibling[] {
     return this.from('', numbers).flatMap((siblings) => siblings.filter(({ expires }) => expires !== 0))
   }
