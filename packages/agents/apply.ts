@@ -196,7 +196,7 @@ export async function writeAll(
   const batches = Array.from({ length: Math.ceil(operations.length / operationsPerDelta) }, (_, at) =>
     operations.slice(at * operationsPerDelta, (at + 1) * operationsPerDelta),
   )
-  await Promise.all(batches.map((batch) => service.writes.transact(caller, space, batch, writing)))
+  await Promise.all(batches.map((batch) => service.writes.transact(caller, space, batch, writing, { hasRead: true })))
 }
 
 interface ParsedManifest {

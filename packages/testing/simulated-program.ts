@@ -8,6 +8,7 @@ import {
   EntryAccess,
   entryVersion,
   isConditionalOperation,
+  keepWhole,
   NodeHandles,
   noteConditionalWrites,
   stage,
@@ -58,6 +59,7 @@ export function program<Schemas extends SpaceSchemas = SpaceSchemas>(options: Pr
       } finally {
         for (const key of shortfallsOf(rejections).keys()) requestRights(key)
       }
+      keepWhole(change)
       if (definition.schemas !== undefined) checkAll(change, definition.schemas)
       if (read.size === 0)
         return operations.some(({ type, op }) => isConditionalOperation(type, op)) ? { operations } : undefined

@@ -87,11 +87,11 @@ test.each([
 
 test('a write of the value that a rival had repeated leaves their conflict open', () => {
   const [history, left, right] = begin({ before: set('k', { state: 'open' }) })
-  left.writeBasedOn(['k'], 'k', { state: 'open' })
+  left.writeWhole('k', { state: 'open' })
   set('k', { state: 'solved' })(right)
   history.heal()
   set('k', { state: 'open' })(right)
-  right.writeBasedOn(['k'], 'k', { state: 'open' })
+  right.writeWhole('k', { state: 'open' })
   history.heal()
   const sides = [{ values: [{ value: 'open' }] }, { values: [{ original: { value: 'solved' } }] }]
   expect(history.agreed()).toMatchObject([{ state: 'open', decisions: [], sides }])
@@ -99,7 +99,7 @@ test('a write of the value that a rival had repeated leaves their conflict open'
 
 test('a snapshot brings a conflict whose repeated value a later write has restored', () => {
   const [, left, right, third] = begin({ before: set('k', { state: 'open' }) })
-  left.writeBasedOn(['k'], 'k', { state: 'open' })
+  left.writeWhole('k', { state: 'open' })
   set('k', { state: 'solved' })(right)
   right.pullAll(left)
   set('k', { state: 'open' })(right)
@@ -228,14 +228,14 @@ test('a repeated value collides with a concurrent change after a pick', () => {
   left.pick('agent-b')
   history.heal()
   set('k', { a: 3 })(left)
-  right.writeBasedOn(['k'], 'k', { a: 2 })
+  right.writeWhole('k', { a: 2 })
   history.heal()
   expect(left.only().sides.map(({ values }) => values)).toMatchObject([[{ value: 3 }], [{ value: 2 }]])
 })
 
 test('a repeated empty object collides with a concurrent value', () => {
   const [history, left, right] = begin({ before: set('k', { place: {} }) })
-  left.writeBasedOn(['k'], 'k', { place: {} })
+  left.writeWhole('k', { place: {} })
   set('k', { place: 'home' })(right)
   history.heal()
   expect(left.only().kind).toBe('field')

@@ -63,6 +63,13 @@ function rangeText({ min, max }: Range): string {
 }
 
 /** Well-formed text, which may be empty. */
+/** An absent argument is false. */
+export function flagArgument(args: Arguments, name: string): boolean {
+  const value = argument(args, name) ?? false
+  if (typeof value !== 'boolean') throw invalidArgument(name, 'true or false', value)
+  return value
+}
+
 export function textArgument(args: Arguments, name: string): string {
   const value = argument(args, name)
   if (typeof value !== 'string' || !value.isWellFormed()) throw invalidArgument(name, 'a well-formed string', value)

@@ -3,7 +3,8 @@
  * if this node knows that one of them has changed.
  *
  * A change that this node has not received can only be seen after a merge. So the write leaves a win for each of these
- * entries that it writes; see `wins.ts`. The others are its *premises*, which a note in one written entry lists.
+ * entries that it writes, even with the values that they have; see `wins.ts`. The others are its *premises*, which a note
+ * in one written entry lists.
  */
 import { anyVersion, checkPremiseCount, splitBasedOn, type EntryVersions } from '../base/based-on-validation.ts'
 import { none } from '../base/collections/short-lists.ts'
@@ -14,7 +15,7 @@ import { SkeinError } from '../base/errors.ts'
 import { limits } from '../base/limits.ts'
 import { isReservedKey } from '../base/reserved-keys.ts'
 import { hasDot, sameDot, type Path, type Sibling, type TypeId } from './cell-model-and-merge.ts'
-import { cellKey, type ChangeSet, type Entry } from './change-set.ts'
+import type { ChangeSet, Entry } from './change-set.ts'
 import { notesTypeId } from './crdt-type-interface.ts'
 import type { CellWrite } from './delta.ts'
 import { listNotes, notePath, writeNote } from './entry-notes.ts'
@@ -80,6 +81,11 @@ function reportedValue(entry: Entry): { readonly value?: Value } {
   return failure === undefined && value !== undefined ? { value: value as Value } : {}
 }
 
+/** Tells a transaction which entries its writer has read. Call it before the first operation. */
+export function markReads(change: ChangeSet, versions: EntryVersions): void {
+  for (const key of Object.keys(versions)) if (versions[key] !== anyVersion) change.markRead(key)
+}
+
 /**
  * Makes a transaction whose `versions` have been checked conditional. Call it after its last operation, and before it is
  * admitted. The premises go to one written entry only, so that one stale decision is one conflict.
@@ -89,11 +95,10 @@ export function noteConditionalWrites(
   versions: EntryVersions,
   entryOf: (key: string) => Entry,
 ): void {
-  const read = Object.keys(versions).filter((key) => versions[key] !== anyVersion)
-  for (const key of read) if (!isReservedKey(key)) writeRepeatedValues(change, entryOf(key))
   const changed = new Map<string, readonly CellWrite[]>()
   change.eachChanged(({ key }, writes) => changed.set(key, writes))
   const based = Object.keys(versions)
+  for (const key of based) if (!changed.has(key) && isConfirmed(change, key)) changed.set(key, none)
   for (const key of based) if (changed.has(key)) change.win(key)
   const unchanged = based.filter((key) => !changed.has(key))
   checkPremiseCount(unchanged.length)
@@ -110,6 +115,11 @@ export function noteConditionalWrites(
   })
   const bearer = written.find(({ puts }) => puts.some(({ type }) => typeOf(type)?.overwrites === true)) ?? written[0]
   if (bearer !== undefined) noteWrite(change, entryOf(bearer.key), bearer.puts, premises)
+}
+
+/** Whether the writer has read the entry, and named some of its present values. */
+function isConfirmed(change: ChangeSet, key: string): boolean {
+  return change.hasRead(key) && !isReservedKey(key) && change.repeated(key).length > 0
 }
 
 /** More keys would not fit into the request for a turn. */
@@ -131,21 +141,6 @@ export function isMergedValue(writes: readonly ConditionalWrite[], value: FieldD
   const mayName = (written: readonly Field[]): boolean =>
     written.length === maxNotedCells || written.some(({ path }) => path === value.path)
   return writes.some(({ note, written, premises }) => premises.length === 0 && sameDot(note, value) && mayName(written))
-}
-
-/** A conditional write counts for every field that it names, so it also writes the values that the entry already has. */
-function writeRepeatedValues(change: ChangeSet, entry: Entry): void {
-  for (const { type, path } of change.repeated(entry)) {
-    const siblings = change.cells(entry, { id: type }).get(path)
-    const present = siblings.at(-1)
-    if (present === undefined || change.isOwn(present)) continue
-    // An update that spreads a large record must still fit into a delta. A concurrent change of the rest simply stays.
-    if (
-      change.stagedBytes + present.value.length < limits.deltaBytes / 4 &&
-      change.stagedCells < limits.deltaWrites / 10
-    )
-      change.repair(entry, cellKey(type, path), siblings, present.value.slice(), present.expires)
-  }
 }
 
 function noteWrite(

@@ -233,7 +233,9 @@ describe('a change set', () => {
   test('writes the existence of an object again if everything that shows it would expire earlier', () => {
     const state = new State()
     const write = (fields: object, ttlMs = 0) =>
-      state.transact(by(a), (change) => run(change, state.entry('k'), record, 'set', { fields }, ttlMs))
+      state.transact(by(a), (change) =>
+        run(change, state.entry('k'), record, 'set', { fields, permanent: ttlMs === 0 }, ttlMs),
+      )
     for (const first of [{ x: {} }, { x: { y: 1 } }]) {
       write(first, 5000)
       expect(write({ x: {} }, 1000)).toBeUndefined()

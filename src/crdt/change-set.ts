@@ -90,6 +90,11 @@ interface PendingWrite extends CellWrite {
   version: number
 }
 
+/** A cell to which an operation has given its present value. See `Change.repeat`. */
+interface RepeatedValue extends Pick<CellWrite, 'type' | 'path'> {
+  readonly present: Sibling | undefined
+}
+
 /** Placeholder for a value that is not encoded yet. */
 const unencoded = new Uint8Array(0)
 
@@ -166,8 +171,7 @@ class StagedEntry {
   readonly puts: Pick<PendingWrite, 'type' | 'path' | 'version'>[] = []
   /** The CRDT types of the staged cell writes. */
   readonly pendingTypes: Set<TypeId> = new Set()
-  /** The cells to which an operation has given their present values. */
-  repeated: Pick<PendingWrite, 'type' | 'path'>[] = none
+  repeated: RepeatedValue[] = none
   /** The in-memory version number (see `nextVersion`) at which this transaction last cleared the entry. */
   clearedAt = 0
   /** The estimated memory of the entry's Yjs or Automerge document, or 0 if the entry is not a document. */
@@ -354,6 +358,17 @@ class StagedCells implements Cells {
     return tail && [...this.all(tail.at(-needed)?.[0])]
   }
 
+  lastExpiry(): number {
+    let written = 0
+    for (const { type, value, expires } of this.#staged.pending.items) {
+      if (type !== this.#type || value === undefined) continue
+      if (expires === 0) return Infinity
+      written = Math.max(written, expires)
+    }
+    const before = lastExpiryOf(this.#base)
+    return written >= before ? written : scanLastExpiry(this, before)
+  }
+
   get empty(): boolean {
     const { cleared, pending } = this.#staged
     // The entry is not empty if it has more live cells than staged writes, since each write removes at most one cell.
@@ -407,6 +422,7 @@ export class ChangeSet {
   /** The error of an operation that failed after staging some of its writes. If it is set, `finish` throws it. */
   #failure: Error | undefined = undefined
   #won: Map<string, Tenure | undefined> | undefined = undefined
+  #read: Set<string> | undefined = undefined
 
   constructor(stamp: Stamp) {
     this.#stamp = stamp
@@ -450,6 +466,15 @@ export class ChangeSet {
   win(key: string, tenure?: Tenure): void {
     this.#won ??= new Map()
     this.#won.set(key, tenure ?? this.#won.get(key))
+  }
+
+  /** Declares that the writer has read this entry. It must precede the operations on it. */
+  markRead(key: string): void {
+    ;(this.#read ??= new Set()).add(key)
+  }
+
+  hasRead(key: string): boolean {
+    return this.#read?.has(key) === true
   }
 
   /** Opens a sidecar of the entry `key`. See `CrdtType.sidecars`. */
@@ -602,7 +627,7 @@ export class ChangeSet {
     const isRepeated = value !== undefined && holdsOnly(shown, value, cell.expires)
     if (isRepeated) {
       cell.value = undefined
-      staged.repeated = appended(staged.repeated, { type, path })
+      staged.repeated = appended(staged.repeated, { type, path, present: shown[0] })
     }
     cell.supersedes = isRepeated ? none : cell.supersedes.filter((dot) => !hasDot(spared, dot))
     cell.siblings = undefined
@@ -610,8 +635,13 @@ export class ChangeSet {
   }
 
   /** Returns the cells to which an operation has given their present values. A later one may have changed them. */
-  repeated(entry: Entry): readonly Pick<CellWrite, 'type' | 'path'>[] {
-    return this.#staged.get(entry.key)?.repeated ?? none
+  repeated(key: string): readonly RepeatedValue[] {
+    return this.#staged.get(key)?.repeated ?? none
+  }
+
+  /** Returns the entries that have such cells. */
+  entriesWithRepeats(): readonly Entry[] {
+    return this.#staged.items.flatMap(({ entry, repeated }) => (repeated.length > 0 ? entry : none))
   }
 
   /** Reports whether the transaction has staged a write or removal of this cell. */
@@ -808,6 +838,10 @@ class EntryChange implements Change {
     this.#type = type
   }
 
+  get hasRead(): boolean {
+    return this.#set.hasRead(this.#staged.name)
+  }
+
   get reason(): string | undefined {
     return this.#stamp.reason
   }
@@ -844,10 +878,10 @@ class EntryChange implements Change {
     this.putBytes(path, encodeValue(value), supersedes)
   }
 
-  putBytes(path: Path, value: Uint8Array, supersedes?: Siblings): void {
+  putBytes(path: Path, value: Uint8Array, supersedes?: Siblings, expires: number = this.expires): void {
     if (value.length > limits.valueBytes) throw tooLarge('value', value.length, limits.valueBytes)
     if (path.length > limits.pathBytes) throw tooLarge('field path or element', path.length, limits.pathBytes)
-    this.#set.put(this.#staged, this.#type.id, path, value, supersedes, this.expires)
+    this.#set.put(this.#staged, this.#type.id, path, value, supersedes, expires)
   }
 
   putLater(path: Path, encode: () => Uint8Array): void {
@@ -858,8 +892,8 @@ class EntryChange implements Change {
     })
   }
 
-  repeat(path: Path): void {
-    this.#staged.repeated = appended(this.#staged.repeated, { type: this.#type.id, path })
+  repeat(path: Path, present: Sibling | undefined): void {
+    this.#staged.repeated = appended(this.#staged.repeated, { type: this.#type.id, path, present })
   }
 
   win(tenure?: Tenure): void {
@@ -907,6 +941,21 @@ export function holdsOnly(siblings: Siblings, value: Uint8Array, expires: number
  */
 export function lastsUntil(expires: number, sibling: Sibling): boolean {
   return sibling.expires === 0 || (expires > 0 && sibling.expires >= expires)
+}
+
+/** Returns when the last of the values expires: Infinity if one is permanent, and 0 if there are none. */
+export function lastExpiryOf(cells: Cells): number {
+  return cells.lastExpiry?.() ?? scanLastExpiry(cells, Infinity)
+}
+
+/** No value expires after `boundMs`, so the scan ends at the first that lasts so long. */
+function scanLastExpiry(cells: Cells, boundMs: number): number {
+  let lastMs = 0
+  for (const [, siblings] of cells.all()) {
+    for (const { expires } of siblings) lastMs = Math.max(lastMs, expires || Infinity)
+    if (lastMs >= boundMs) break
+  }
+  return lastMs
 }
 
 assert(limits.valueBytes < limits.deltaBytes, 'a value fits a delta')

@@ -58,6 +58,8 @@ export interface Cells {
    * so, or `visit` returns false.
    */
   everyValue?(visit: (path: Path, value: Value) => boolean): boolean
+  /** A faster `lastExpiryOf`. */
+  lastExpiry?(): number
   /** A summary of all siblings, if known without visiting them. */
   latest?(): SiblingSummary | undefined
   /**
@@ -89,6 +91,8 @@ export interface Change {
   readonly stagedBytes: number
   /** When written values expire, in wall milliseconds. 0 means never. */
   readonly expires: number
+  /** Whether the write is based on a read of this entry. A value that it hands back is then no change. */
+  readonly hasRead: boolean
   /**
    * An opaque object that identifies the delta being built. All operations of one delta get the same object. `seq` is
    * not suitable for this, because a rolled-back delta and the next delta have the same sequence number.
@@ -117,15 +121,18 @@ export interface Change {
    * Writes a value to a cell, superseding the given siblings. By default it supersedes all live siblings of the cell.
    */
   put(path: Path, value: Value, supersedes?: Siblings): void
-  /** Like `put`, for a value that is already encoded in canonical form. */
-  putBytes(path: Path, value: Uint8Array, supersedes?: Siblings): void
+  /** Like `put`, for a value that is already encoded in canonical form. `expires` overrides that of the write. */
+  putBytes(path: Path, value: Uint8Array, supersedes?: Siblings, expires?: number): void
   /**
    * Like `put`, but defers encoding the value until the cell is read or the transaction ends. Use it for a large value
    * that each operation rewrites, so that a transaction with many operations encodes the value only once.
    */
   putLater(path: Path, encode: () => Uint8Array): void
-  /** Says that the operation names a cell that already has the value. A conditional write writes it again. */
-  repeat(path: Path): void
+  /**
+   * Says that the operation names a value that the entry already has. `present` holds it, unless other cells imply it. A
+   * transaction may still write it: see `whole-transaction.ts`.
+   */
+  repeat(path: Path, present: Sibling | undefined): void
   /** Declares that the operation is a conditional write, which only one node may win. See `wins.ts`. */
   win(tenure?: Tenure): void
   /** Supersedes siblings of a cell without writing a value. */

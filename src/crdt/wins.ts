@@ -124,15 +124,19 @@ export function noteWins(change: ChangeSet, entryOf: (key: string) => Entry): vo
     if (!isReservedKey(entry.key))
       changed.set(entry.key, won.has(entry.key) ? effectOf(change, entry, writes) : undefined)
   })
+  const written = [...changed.keys()]
+  // A write that names only present values stores none, but is a winner all the same.
+  for (const key of won.keys())
+    if (!changed.has(key) && change.repeated(key).length > 0) changed.set(key, { effect: 'changed', fields: none })
   for (const [key, did] of changed) {
-    if (did === undefined) continue
+    if (did === undefined || isReservedKey(key)) continue
     const entry = entryOf(winsKey(key))
     const wins = change.cells(entry, winsType)
     const notes = wins.get(rootPath)
     const all = notes.map(parseWin)
     const racers = racersAmong(all, wins)
     const replaced = all.filter((win) => !racers.includes(win))
-    const { others, omittedTime } = listOthers(change, key, changed.keys(), replaced, maxOthersBytes / won.size)
+    const { others, omittedTime } = listOthers(change, key, written, replaced, maxOthersBytes / won.size)
     const tenure = won.get(key)
     const note = {
       ...(entry.key.startsWith(byDigest) && { key }),

@@ -286,10 +286,16 @@ export const alterations: Readonly<Record<string, Alteration>> = {
       },
     ],
   },
-  'skipped-repeat': {
-    description: 'leaves no trace of an update that repeats a value',
+  'written-repeat': {
+    description: 'writes the values again that an update only hands back',
     check: 'repeated value',
-    edits: [{ file: 'src/crdt/based-on.ts', from: 'writeRepeatedValues(change, entryOf(key))', to: 'void key' }],
+    edits: [
+      {
+        file: 'src/crdt/types/record.ts',
+        from: 'isHidden || !this.#isUnchanged(',
+        to: 'this.#change.hasRead || isHidden || !this.#isUnchanged(',
+      },
+    ],
   },
   'greedy-pick': {
     description: 'lets a pick remove the values of the picked side too',

@@ -601,13 +601,16 @@ test('finds a field that keeps too many hidden values, or drops some without cou
   expect(judge(30, 5)).toEqual(['lost update'])
 })
 
-test('finds a repeated value that does not collide with a change, or collides with a repeat', () => {
+test('finds a repeated value that does not race a change, hides it, or is in dispute', () => {
   const read = { owner: 'a' }
   const changed = [set(1, read), update(10, read, { owner: 'b' })]
   const raced = [...changed, update(20, read, read)]
-  expect(found([...raced, ...cardEnds({ owner: 'b' }, disputed('a', 'b'))])).toEqual([])
+  const onlyRace = { ...disputed(), kinds: ['race'], current: { owner: 'b' } }
+  expect(found([...raced, ...cardEnds({ owner: 'b' }, onlyRace)])).toEqual([])
+  const withValues = { ...disputed('a', 'b'), kinds: ['field', 'race'] }
+  expect(found([...raced, ...cardEnds({ owner: 'b' }, withValues)])).toEqual(['repeated value'])
   expect(found([...raced, ...cardEnds({ owner: 'b' })])).toEqual(['repeated value'])
-  expect(found([...raced, ...cardEnds(read, disputed('b', 'a'))])).toEqual([])
+  expect(found([...raced, ...cardEnds(read, onlyRace)])).toContain('repeated value')
   // The change may have followed this repeat.
   expect(found([...changed, update(12, read, read), ...cardEnds({ owner: 'b' })])).toEqual([])
   const twice = disputed('a', 'a')

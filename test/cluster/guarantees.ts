@@ -55,7 +55,7 @@ export const guarantees = {
     escalation: 'A conflict reaches its target, policy or resolver, however often its entry changes.',
     'stale decision': 'A decision is stale only if what it was shown as disputed, or would overwrite, has changed.',
     'hidden values': 'A field keeps 64 hidden values, and its conflict counts those that were dropped.',
-    'repeated value': 'An update that repeats a value collides with a change, and not with a repeat.',
+    'repeated value': 'An update that hands a value back races a concurrent change, and never undoes or disputes it.',
     'equal conflicts': 'At the end, all nodes list the same conflicts, with the same values.',
   },
   'Picking a side changes only what is disputed': {

@@ -26,7 +26,7 @@ export const rules = {
   'timely conflicts': 'A conflict reaches a target, a policy or a resolver in bounded time, however often it changes.',
   'decidable conflicts': 'Only a change to the dispute, or to what a decision would overwrite, makes it stale.',
   'bounded conflicts': 'A field keeps at most 64 hidden values, and its conflict counts those that were dropped.',
-  'repeated values': 'A conditional write counts for a value that it repeats, which never hides a changed one.',
+  'repeated values': 'A caller that has read an entry writes what it changed, and any other transaction what it names.',
   'discarded writes': 'No policy or bulk decision discards a later write, and an agent is shown what a pick discards.',
   held: 'While an open conflict holds an entry, no application writes to it on a node that knows the conflict.',
   notified: 'A notification is sent for each open conflict, and without faults only once between decisions.',

@@ -53,9 +53,12 @@ class RegisterWrites(EntryWrites[W]):
 class RecordWrites(EntryWrites[W]):
     _type = "record"
 
-    def set(self, fields: Fields, *, ttl_ms: int | None = None) -> W:
-        """Writes the given fields, whatever they hold now, and leaves the others. `REMOVE` removes a field."""
-        return self._run("set", **set_arguments(fields), **omit_none(ttlMs=ttl_ms))
+    def set(self, fields: Fields, *, ttl_ms: int | None = None, permanent: bool = False) -> W:
+        """
+        Writes the given fields, whatever they hold now, and leaves the others. `REMOVE` removes a field. If the whole
+        record expires, so do these fields, unless they are `permanent`.
+        """
+        return self._run("set", **set_arguments(fields), **omit_none(ttlMs=ttl_ms, permanent=permanent or None))
 
     def replace(self, fields: Fields, *, ttl_ms: int | None = None) -> W:
         """Writes the given fields and removes all others. Concurrent writes to other fields are kept."""

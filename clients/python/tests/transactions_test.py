@@ -55,6 +55,32 @@ class Blocking(unittest.TestCase):
                 self.assertRaisesRegex(LookupError, "2", call) if raises else call()
                 self.assertEqual(seen, [None, {"n": 1}])
 
+    def test_a_write_writes_what_it_changed_or_what_it_names_without_reading(self):
+        def last_written():
+            return sorted(change["path"] for change in list(cart.history())[-1].changes)
+
+        cart = self.space.record("cart")
+        cart.create({"items": {"pen": 5, "pad": 1}, "paid": 0}, ttl_ms=3_600_000)
+        cart.set({"items": {"pen": 6}})
+        cart.update(lambda old: {**old, "note": "gift"})
+        self.assertEqual(last_written(), [["note"]])
+        self.space.transact(lambda tx: tx.record("cart").update(lambda old: {**old, "items": {"pad": 1}}))
+        self.assertEqual(last_written(), [["items", "pen"]])
+        self.space.transact(lambda tx: tx.record("cart").set({"paid": 5, "note": "gift"}))
+        self.assertEqual(last_written(), [["note"], ["paid"]])
+        for read in (cart.get().update({"items": {}}), cart.get()):
+            self.assertEqual(read.value, {"items": {}, "paid": 5, "note": "gift"})
+        cart.set({"owner": "cyd"}, permanent=True)
+        self.assertEqual([value.path for value in cart.siblings() if not value.expires], [["owner"]])
+
+    def test_the_function_of_update_cannot_use_its_space(self):
+        payer, payee = self.space.record("payer"), self.space.record("payee")
+        for call in (payee.get, lambda: payee.set({"n": 1}), lambda: payee.update(lambda _: {"n": 1})):
+            with self.assertRaisesRegex(InvalidArgumentError, "the function of update may run again"):
+                payer.update(lambda _: [call(), {"n": 1}][1])
+        self.assertFalse(payer.get().exists or payee.get().exists)
+        payer.update(lambda _: {"n": self.space.as_(local=True).counter("runs").incr().result})
+
     def test_two_states_of_an_entry_are_never_committed_even_if_the_first_returns(self):
         changes = [self.rival.register("k").delete, lambda: self.rival.register("k").set(1)]
 

@@ -121,6 +121,7 @@ export const entryCommands: readonly Command[] = [
     args: [space, key, { name: 'FIELD=VALUE', repeatable: true, optional: true }],
     options: {
       value: { placeholder: 'VALUE', help: 'Set a register to this value.' },
+      permanent: { help: 'Keep these fields, even if the rest of the record expires.' },
       ...writeOptions,
     },
     examples: ['skein set tasks t-42 status=doing priority=2', 'skein set config region --value eu-1'],
@@ -129,9 +130,11 @@ export const entryCommands: readonly Command[] = [
       const pairs = call.args.slice(2)
       if ((value === undefined) === (pairs.length === 0))
         throw new UsageError('pass either FIELD=VALUE pairs or --value')
+      if (call.has('permanent') && call.text('ttl') !== undefined)
+        throw new UsageError('pass either --permanent or --ttl')
       const operation =
         value === undefined
-          ? { type: 'record', op: 'set', fields: fieldsOf(pairs) }
+          ? { type: 'record', op: 'set', fields: fieldsOf(pairs), ...(call.has('permanent') && { permanent: true }) }
           : { type: 'register', op: 'set', value: parseValue(value) }
       return writeResult(await applyEntryOperation(call, operation), call)
     },

@@ -163,13 +163,13 @@ describe('a decision on an older revision', () => {
   })
 })
 
-describe('a conditional write that names the present value', () => {
+describe('a transaction that names the present value', () => {
   const before = set('k', { status: 'open' })
 
   test.each(['before', 'after'])('[M83] collides with a change %s it', (order) => {
     const [history, left, right] = begin({ before })
     if (order === 'before') set('k', { status: 'solved' })(left)
-    right.writeBasedOn(['k'], 'k', { status: 'open' })
+    right.writeWhole('k', { status: 'open' })
     if (order === 'after') set('k', { status: 'solved' })(left)
     history.healBySnapshots()
     expect(right.read('k', record)).toEqual({ status: order === 'after' ? 'solved' : 'open' })
@@ -183,17 +183,17 @@ describe('a conditional write that names the present value', () => {
 
   test('[M83] keeps its fields together if it is picked', () => {
     const [history, left, right] = begin({ before: set('k', { a: 0, b: 0 }) })
-    left.writeBasedOn(['k'], 'k', { a: 1, b: 0 })
-    right.writeBasedOn(['k'], 'k', { a: 0, b: 1 })
+    left.writeWhole('k', { a: 1, b: 0 })
+    right.writeWhole('k', { a: 0, b: 1 })
     history.heal()
-    expect(left.only().summary).toMatch(/^agent-a and agent-b set a and b of k to different values.* race/)
+    expect(left.only().summary).toMatch(/^agent-a and agent-b set a and b of k to different values/)
     expect([left.pick('agent-a'), left.read('k', record)]).toEqual(['closed', { a: 1, b: 0 }])
   })
 
   test('[M83] can be picked however long the value is', () => {
     const body = 'x'.repeat(100_000)
     const [history, left, right] = begin({ before: set('k', { body }) })
-    left.writeBasedOn(['k'], 'k', { body })
+    left.writeWhole('k', { body })
     set('k', { body: 'y' })(right)
     history.heal()
     expect([left.pick('agent-a'), left.read('k', record)]).toEqual(['closed', { body }])
@@ -202,12 +202,12 @@ describe('a conditional write that names the present value', () => {
   test('[M83] collides with a deletion of the record', () => {
     const [history, left, right] = begin({ before })
     remove('k')(left)
-    right.writeBasedOn(['k'], 'k', { status: 'open' })
+    right.writeWhole('k', { status: 'open' })
     history.heal()
     expect(history.agreed()).toMatchObject([{ state: 'open', kind: 'delete' }])
   })
 
-  test('[M83] races with another, and no field is in dispute', () => {
+  test('[M83] races with another if both have read it, and no field is in dispute', () => {
     const [history, left, right] = begin({ before })
     for (const site of [left, right]) site.writeBasedOn(['k'], 'k', { status: 'open' })
     history.heal()
@@ -216,7 +216,7 @@ describe('a conditional write that names the present value', () => {
 
   test('[M83] does not collide with a change that has seen it', () => {
     const [history, left, right] = begin({ before })
-    left.writeBasedOn(['k'], 'k', { status: 'open' })
+    left.writeWhole('k', { status: 'open' })
     history.heal()
     set('k', { status: 'solved' })(right)
     history.heal()

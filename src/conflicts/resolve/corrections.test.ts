@@ -57,7 +57,7 @@ const cases: Readonly<Record<string, Case>> = {
   'a repeated value': {
     before: set('k', { status: 'open' }),
     left: set('k', { status: 'solved' }),
-    right: (site) => void site.writeBasedOn(['k'], 'k', { status: 'open' }),
+    right: (site) => void site.writeWhole('k', { status: 'open' }),
     choice: { value: { status: 'solved', checked: true } },
     after: { k: { status: 'solved', checked: true } },
   },

@@ -222,7 +222,7 @@ export function stageDecision(
   if (cell !== undefined) applyOperation(change, space, writeOf(cell, choice.value ?? null))
   // A decision also settles a field by naming the value that it has.
   const entry = subject === 'entry' && choice.kind === 'write' ? space.entry(key) : undefined
-  if (entry !== undefined) clearFields(change, entry, change.repeated(entry))
+  if (entry !== undefined) clearFields(change, entry, change.repeated(key))
   if (!isFinal || subject !== 'entry') return
   // The decider computed this correction from what it read. Treat it as a conditional write, so that a concurrent
   // update is reported.

@@ -6,7 +6,7 @@ import type { ClaimHandle, CounterHandle, RecordHandle } from '../../node/api/em
 import type { Receipt } from '../../node/api/receipt.ts'
 import type { Read } from './access-interface.ts'
 import type { Held } from './with-claim.ts'
-import type { ExpiryOptions } from './write-settings.ts'
+import type { RecordExpiryOptions } from './write-settings.ts'
 
 interface Task {
   readonly status: string
@@ -14,7 +14,7 @@ interface Task {
 
 test('an embedded node and a client share the operations, each with its own result types', () => {
   expectTypeOf<RecordHandle<Task>['set']>().toEqualTypeOf<
-    (fields: { readonly status?: string | undefined }, options?: ExpiryOptions) => Receipt
+    (fields: { readonly status?: string | undefined }, options?: RecordExpiryOptions) => Receipt
   >()
   expectTypeOf<ClientRecord<Task>['set']>().returns.toEqualTypeOf<ClientReceipt>()
   expectTypeOf<CounterHandle['get']>().toEqualTypeOf<() => Read<number>>()

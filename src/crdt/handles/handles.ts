@@ -45,6 +45,7 @@ import {
   rejectTrailingOptions,
   withExpiry,
   type ExpiryOptions,
+  type RecordExpiryOptions,
 } from './write-settings.ts'
 import type { FieldName, FieldPath, SchemasByType, SchemaValue, SpaceSchemas } from './space-schema-types.ts'
 
@@ -143,10 +144,14 @@ export class AnyRecord<Kind extends HandleResults, T> extends AnyHandle<Kind, T 
     return createRecord(this.access as unknown as RecordAccess, this.key, args) as Promise<RecordRead<T>>
   }
 
-  /** Writes the given fields, whatever they hold now, and leaves the others unchanged. Undefined removes a field. */
-  set(fields: FieldsToSet<T>, ...options: [options?: ExpiryOptions]): HandleResult<Kind, 'receipt'> {
+  /**
+   * Writes the given fields, whatever they hold now, and leaves the others unchanged. Undefined removes a field. If the
+   * whole record expires, so do these fields.
+   */
+  set(fields: FieldsToSet<T>, ...options: [options?: RecordExpiryOptions]): HandleResult<Kind, 'receipt'> {
     const args = setArguments(fields)
-    return this.run('set', options.length === 0 ? args : withExpiry('set(fields, { ttlMs })', args, options))
+    if (options.length === 0) return this.run('set', args)
+    return this.run('set', withExpiry('set(fields, { ttlMs })', args, options, ['ttlMs', 'permanent']))
   }
 
   /** Writes the given fields and removes all others. Concurrent writes to other fields are kept. */

@@ -128,15 +128,24 @@ export function rejectOptions(call: string, extra: readonly unknown[]): void {
 
 export type ExpiryOptions = Pick<WriteSettings, 'ttlMs'>
 
-/** Returns the arguments of an operation with the time to live that `options` names. The node checks its range. */
-export function withExpiry(call: string, args: Arguments, options: readonly unknown[]): Arguments {
+export interface RecordExpiryOptions extends ExpiryOptions {
+  /** The written fields never expire, even if all others of the record do. */
+  readonly permanent?: boolean
+}
+
+/** Returns the arguments of an operation with the lifetime that `options` names. The node checks the values. */
+export function withExpiry(
+  call: string,
+  args: Arguments,
+  options: readonly unknown[],
+  names: readonly string[] = ['ttlMs'],
+): Arguments {
   const [given = {}, ...extra] = options
   rejectOptions(call, extra)
   if (!isFields(given)) throw invalidOption(`options must be an object: call ${call}`)
-  const { ttlMs, ...others } = given
-  const [unknown] = Object.keys(others)
+  const unknown = Object.keys(given).find((name) => !names.includes(name))
   if (unknown !== undefined) throw invalidOption(`${unknown} is not an option: call ${call}. ${settingsAdvice}`)
-  return ttlMs === undefined ? args : { ...args, ttlMs }
+  return { ...args, ...given }
 }
 
 /** Throws if the last of several values is evidently an object of options, which would be stored as one more value. */

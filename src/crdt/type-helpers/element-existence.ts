@@ -9,6 +9,7 @@
  *   cell has a negative. A negative is an ordinary sibling, hashed and replicated like any other. It remains until it
  *   expires, or until a writer that has seen it adds the element again.
  */
+import { equalBytes } from '../../base/encoding/bytes.ts'
 import type { Path, Sibling, Siblings } from '../cell-model-and-merge.ts'
 import { holdsOnly, lastsUntil } from '../change-set.ts'
 import type { Cells, Change } from '../crdt-type-interface.ts'
@@ -38,11 +39,9 @@ export function exists(siblings: Siblings): boolean {
 
 export function add(cells: Cells, change: Change, path: Path): void {
   const siblings = cells.get(path)
-  const { expires } = change
-  // Skip this expiring add if the element is already present and will stay at least as long. Writing would shorten the
-  // element's lifetime.
-  if (expires > 0 && exists(siblings) && siblings.some((sibling) => lastsUntil(expires, sibling))) return
-  if (!holdsOnly(siblings, positive, expires)) change.putBytes(path, positive)
+  const present = exists(siblings) ? findSufficient(siblings, positive, change.expires) : undefined
+  if (present === undefined) change.putBytes(path, positive)
+  else change.repeat(path, present)
 }
 
 /**
@@ -58,10 +57,13 @@ export function drop(cells: Cells, change: Change, path: Path): void {
  * the cell is empty, because the adds that it must override may not have arrived yet.
  */
 export function forbid(cells: Cells, change: Change, path: Path): void {
-  const siblings = cells.get(path)
-  const { expires } = change
-  // If an existing remove-wins marker expires no sooner than the new marker would, write nothing, so that the removal
-  // does not end early.
-  if (expires > 0 && siblings.some((sibling) => isNegative(sibling) && lastsUntil(expires, sibling))) return
-  if (!holdsOnly(siblings, negative, expires)) change.putBytes(path, negative)
+  const present = findSufficient(cells.get(path), negative, change.expires)
+  if (present === undefined) change.putBytes(path, negative)
+  else change.repeat(path, present)
+}
+
+/** Returns a sibling that makes the write of a value needless. A write that expires must not shorten a lifetime. */
+function findSufficient(siblings: Siblings, value: Uint8Array, expires: number): Sibling | undefined {
+  if (expires === 0) return holdsOnly(siblings, value) ? siblings[0] : undefined
+  return siblings.find((sibling) => equalBytes(sibling.value, value) && lastsUntil(expires, sibling))
 }

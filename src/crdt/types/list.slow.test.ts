@@ -528,6 +528,7 @@ class Bench implements Cells {
       nowMs: 0,
       agent: 'agent',
       reason: undefined,
+      hasRead: false,
       stagedCells: 0,
       stagedBytes: 0,
       sidecar: () => undefined,

@@ -5,7 +5,9 @@
  * for an object without fields.
  *
  * - A write changes only the fields that it names, as in a JSON merge patch (RFC 7396), except that null is an ordinary
- *   value. Writing `{}` turns a scalar into an object, but leaves the fields of an existing object unchanged.
+ *   value. Writing `{}` turns a scalar into an object, but leaves the fields of an existing object unchanged. With
+ *   `exact`, which `update` uses, each named top-level field gets exactly its value instead.
+ * - If all values expire, a `set` without a lifetime of its own expires with the last of them.
  * - Writing a scalar to `a` removes the fields below `a`, and writing `a.b` removes a scalar at `a`. If two such writes
  *   are concurrent, both stay live. The newer side by (time, dot) then wins entirely, and the other is reported in
  *   `concurrent`.
@@ -13,16 +15,16 @@
  *
  * Field order is not preserved, and arrays are not merged. Use a list or a set for ordered or growing data.
  */
-import { binaryString } from '../../base/encoding/bytes.ts'
+import { binaryString, equalBytes } from '../../base/encoding/bytes.ts'
 import { SkeinError } from '../../base/errors.ts'
 import { limits } from '../../base/limits.ts'
 import { encodeValue } from '../../base/encoding/encode-value.ts'
 import { isFields, valueAt, type Value, type Fields } from '../../base/encoding/value.ts'
 import { CellMap } from '../cell-map.ts'
 import { compareSiblings, newest, type Path, type Sibling, type Siblings } from '../cell-model-and-merge.ts'
-import { holdsOnly, lastsUntil } from '../change-set.ts'
+import { holdsOnly, lastExpiryOf, lastsUntil } from '../change-set.ts'
 import type { Cells, Change, CrdtType, MemoValue } from '../crdt-type-interface.ts'
-import { fieldsArgument, invalidArgument, listArgument } from '../argument-validators.ts'
+import { fieldsArgument, flagArgument, invalidArgument, listArgument, type Arguments } from '../argument-validators.ts'
 import { mostRecentFirst, valueOf, valueOfPath, type Loser } from '../type-helpers/cell-helpers.ts'
 
 /** A value that lost to a concurrent write, with the path of its field, as reported in `concurrent`. */
@@ -131,12 +133,16 @@ function* pathsBelow(cells: Cells, path: Path): Generator<Path, void, void> {
   }
 }
 
-type CellWriter = Pick<Change, 'expires' | 'putBytes' | 'remove' | 'repeat'>
+type CellWriter = Pick<Change, 'nowMs' | 'hasRead' | 'putBytes' | 'remove' | 'repeat'>
 
 /** Stages the cell writes of one operation. */
 class RecordEdit {
   readonly #cells: Cells
   readonly #change: CellWriter
+  /** When the written values expire. 0 means never. */
+  readonly #expires: number
+  /** Whether a value that the writer has read, and hands back, keeps its own lifetime. */
+  readonly #keepsLifetimes: boolean
   /**
    * Whether the record has any nested fields, computed on first use. If it has none, there is no need to look for cells
    * below a field.
@@ -144,23 +150,31 @@ class RecordEdit {
   #isNested: boolean | undefined
   /** Whether the operation also removes fields, so that an object may not outlive its present ones. */
   #isRemoving = false
-  /** Whether the operation gives the whole record, and so names only the fields that it changes. */
+  /** Whether the operation gives the whole record. */
   #isWhole = false
 
-  constructor(cells: Cells, change: CellWriter) {
+  /** `expires` is undefined if the writer has not said for how long its values last. */
+  constructor(cells: Cells, change: CellWriter, expires: number | undefined) {
+    const endMs = expires ?? lastExpiryOf(cells)
     this.#cells = cells
     this.#change = change
+    this.#expires = expires ?? (endMs > change.nowMs && endMs < Infinity ? endMs : 0)
+    this.#keepsLifetimes = expires === undefined && change.hasRead
   }
 
-  set(fields: Readonly<Record<string, unknown>>, removed: readonly Path[]): void {
-    this.#isRemoving = removed.length > 0
-    if (this.#isRemoving) this.unset(removed)
+  set(fields: Arguments, removed: readonly Path[], isExact: boolean): void {
+    this.#isRemoving = isExact || removed.length > 0
+    if (removed.length > 0) this.unset(removed, fields)
+    for (const name of isExact ? Object.keys(fields) : noPaths) {
+      if (!isFields(fields[name])) continue
+      for (const path of this.#below(topPaths.get(name))) this.#removeUnlessIn(fields, path)
+    }
     this.#setFields(fields, 0, '')
   }
 
-  replace(fields: Readonly<Record<string, unknown>>): void {
+  replace(fields: Arguments): void {
     this.#isRemoving = this.#isWhole = true
-    for (const [path] of this.#cells.all()) if (!hasLeafAt(fields, namesOf.get(path))) this.#change.remove(path)
+    for (const [path] of this.#cells.all()) this.#removeUnlessIn(fields, path)
     this.#setFields(fields, 0, '')
   }
 
@@ -205,7 +219,7 @@ class RecordEdit {
       throw new SkeinError('too_large', `fields must be nested at most ${limits.valueDepth} levels deep`, {
         limit: limits.valueDepth,
       })
-    } else if (Object.values(value).every((field) => field === undefined)) this.#setEmpty(path, isCovered)
+    } else if (!hasFields(value)) this.#setEmpty(path, isCovered)
     else {
       const showsScalar = this.#showsScalar(path)
       this.#removeScalars(path)
@@ -217,20 +231,29 @@ class RecordEdit {
     const bytes = encodeValue(value, depth)
     const below = this.#below(path)
     const isHidden = isCovered || (below.length > 0 && !this.#showsScalar(path))
-    if (isHidden || !holdsOnly(this.#cells.get(path), bytes, this.#change.expires)) this.#change.putBytes(path, bytes)
-    else if (!this.#isWhole) this.#change.repeat(path)
+    const siblings = this.#cells.get(path)
+    if (isHidden || !this.#isUnchanged(siblings, bytes)) this.#change.putBytes(path, bytes, undefined, this.#expires)
+    else this.#change.repeat(path, siblings.at(-1))
     for (const inner of below) this.#change.remove(inner)
   }
 
+  /** A writer that has read the record knows only the visible value of a cell. */
+  #isUnchanged(siblings: Siblings, value: Uint8Array): boolean {
+    const shown = siblings.at(-1)
+    if (shown === undefined || !this.#change.hasRead) return holdsOnly(siblings, value, this.#expires)
+    return (this.#keepsLifetimes || shown.expires === this.#expires) && equalBytes(shown.value, value)
+  }
+
   #setEmpty(path: Path, isCovered: boolean): void {
-    const { expires } = this.#change
     // Make the field an object by writing `{}`, unless the field is an object already. If the existing object would
     // expire before this write does, write `{}` anyway.
-    const lasts = (at: Path): boolean => this.#cells.get(at).some((sibling) => lastsUntil(expires, sibling))
+    const lasts = (at: Path): boolean =>
+      this.#cells.get(at).some((sibling) => this.#keepsLifetimes || lastsUntil(this.#expires, sibling))
     const survives = lasts(path) || (!this.#isRemoving && this.#below(path).some(lasts))
-    const isObject = survives && this.#cells.get(path).every(isMarker)
-    if (isCovered || !isObject) this.#change.putBytes(path, emptyObject)
-    else if (!this.#isWhole) this.#change.repeat(path)
+    const siblings = this.#cells.get(path)
+    const isObject = survives && (this.#change.hasRead ? siblings.slice(-1) : siblings).every(isMarker)
+    if (isCovered || !isObject) this.#change.putBytes(path, emptyObject, undefined, this.#expires)
+    else this.#change.repeat(path, siblings.at(-1))
   }
 
   #showsScalar(path: Path): boolean {
@@ -246,13 +269,22 @@ class RecordEdit {
     if (scalars.length > 0) this.#change.remove(path, scalars)
   }
 
-  unset(paths: readonly Path[]): void {
+  /** Removes these fields, except for the cells that `kept` has a value for. */
+  unset(paths: readonly Path[], kept: Arguments = {}): void {
     const limit = limits.deltaWrites
     if (paths.length > limit) throw new SkeinError('too_large', `a write must unset at most ${limit} fields`, { limit })
     for (const path of new Set(paths)) {
-      if (this.#cells.get(path).length > 0) this.#change.remove(path)
-      for (const below of this.#below(path)) this.#change.remove(below)
+      if (this.#cells.get(path).length > 0) this.#removeUnlessIn(kept, path)
+      for (const below of this.#below(path)) this.#removeUnlessIn(kept, below)
     }
+  }
+
+  /** The other cells are left to `#setFields`, which writes them only if they differ. */
+  #removeUnlessIn(fields: Arguments, path: Path): void {
+    const value = givenAt(fields, namesOf.get(path))
+    // The marker of an object that now has fields must not outlive them.
+    const isOutliving = hasFields(value) && !this.#keepsLifetimes
+    if (value === undefined || isOutliving) this.#change.remove(path)
   }
 }
 
@@ -260,23 +292,32 @@ class RecordEdit {
 export function cellsOfFields(fields: Fields): ReadonlyMap<Path, Uint8Array> {
   const cells = new Map<Path, Uint8Array>()
   const writer: CellWriter = {
-    expires: 0,
+    nowMs: 0,
+    hasRead: false,
     putBytes: (path, value) => void cells.set(path, value),
     remove() {},
     repeat() {},
   }
-  new RecordEdit(new CellMap('', new Map()), writer).set(fields, noPaths)
+  new RecordEdit(new CellMap('', new Map()), writer, 0).set(fields, noPaths, false)
   return cells
 }
 
-/**
- * Reports whether `fields` has a leaf at the path `names`: a scalar, an array or an empty object. Returns false if the
- * path is missing, or leads to an object that has fields.
- */
-function hasLeafAt(fields: unknown, names: readonly string[]): boolean {
-  let value = fields
+/** Returns the value that a write gives to a possibly nested field. */
+function givenAt(fields: Arguments, names: readonly string[]): unknown {
+  let value: unknown = fields
   for (const name of names) value = isFields(value) && Object.hasOwn(value, name) ? value[name] : undefined
-  return value !== undefined && !(isFields(value) && Object.values(value).some((field) => field !== undefined))
+  return value
+}
+
+function hasFields(value: unknown): boolean {
+  return isFields(value) && Object.values(value).some((field) => field !== undefined)
+}
+
+/** Returns when the values of a `set` expire, 0 for never, or undefined if its caller has not said. */
+function statedExpiry({ expires }: Change, args: Arguments): number | undefined {
+  if (!flagArgument(args, 'permanent')) return expires || undefined
+  if (args['ttlMs'] !== undefined) throw invalidArgument('ttlMs', 'omitted if permanent is true', args['ttlMs'])
+  return 0
 }
 
 function pathToUnset(input: unknown, at: number): Path {
@@ -512,10 +553,11 @@ export const record: CrdtType<Fields> = {
   operations: {
     set: {
       parameters: ['fields'],
-      options: ['unset', 'ttlMs'],
+      options: ['unset', 'exact', 'ttlMs', 'permanent'],
       run(cells, change, args) {
         const removed = args['unset'] === undefined ? noPaths : listArgument(args, 'unset').map(pathToUnset)
-        new RecordEdit(cells, change).set(fieldsArgument(args, 'fields'), removed)
+        const edit = new RecordEdit(cells, change, statedExpiry(change, args))
+        edit.set(fieldsArgument(args, 'fields'), removed, flagArgument(args, 'exact'))
       },
     },
     /** Leaves the record with only these fields, plus any written concurrently. */
@@ -523,13 +565,13 @@ export const record: CrdtType<Fields> = {
       parameters: ['fields'],
       options: ['ttlMs'],
       run(cells, change, args) {
-        new RecordEdit(cells, change).replace(fieldsArgument(args, 'fields'))
+        new RecordEdit(cells, change, change.expires).replace(fieldsArgument(args, 'fields'))
       },
     },
     unset: {
       parameters: ['paths'],
       run(cells, change, args) {
-        new RecordEdit(cells, change).unset(listArgument(args, 'paths').map(pathToUnset))
+        new RecordEdit(cells, change, 0).unset(listArgument(args, 'paths').map(pathToUnset))
       },
     },
   },

@@ -35,7 +35,8 @@ export const register: CrdtType<Value | undefined> = {
         const bytes = valueArgument(args, 'value')
         const siblings = cells.get(rootPath)
         const replaced = hasArgument(args, 'replaces') ? replacedAmong(siblings, args) : undefined
-        if (holdsOnly(siblings, bytes, change.expires)) change.repeat(rootPath)
+        const compared = change.hasRead && replaced === undefined ? siblings.slice(-1) : siblings
+        if (holdsOnly(compared, bytes, change.expires)) change.repeat(rootPath, compared[0])
         else change.putBytes(rootPath, bytes, replaced)
       },
     },

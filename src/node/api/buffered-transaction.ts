@@ -19,6 +19,7 @@ import {
 import { invalidOption } from '../../crdt/handles/write-settings.ts'
 import type { Arguments } from '../../crdt/argument-validators.ts'
 import { isConditionalOperation, rejectUnknownArguments, typeNamed, type TypeName } from '../../crdt/types/all-types.ts'
+import { keepWhole } from '../../crdt/whole-transaction.ts'
 import { isSystemKey } from '../../base/reserved-keys.ts'
 import type { Space } from '../../replica/space.ts'
 import type { PlannedWrite, TypeExtension } from '../hooks.ts'
@@ -26,7 +27,7 @@ import { applyInTurn, conditionalReceipt, copyArguments, type Applied } from './
 import { EntryAccess, NodeHandles, rejectReadOptions } from './embedded-handles.ts'
 import type { Receipt } from './receipt.ts'
 import type { AccessHost, SpaceAccess } from './space-access.ts'
-import { rejectInTransaction, type Transaction } from './transaction.ts'
+import { changeOf, rejectInTransaction, type Transaction } from './transaction.ts'
 import { entryVersion } from './untyped-entry-read.ts'
 
 class BufferedHandles<Schemas extends SpaceSchemas> extends NodeHandles<Schemas> {}
@@ -46,6 +47,7 @@ export function transactEmbedded<Schemas extends SpaceSchemas>(
   const write = (run: TransactionRun, versions: EntryVersions | undefined): Receipt<unknown> =>
     access.basedOn(versions).atomically((tx) => {
       latest.staged = run.writes.map((each) => stageWrite(tx, each))
+      keepWhole(changeOf(tx))
       return run.result instanceof BufferedReceipt ? run.result.result : run.result
     })
   const isConditional = (run: TransactionRun): boolean =>

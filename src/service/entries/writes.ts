@@ -6,7 +6,7 @@ import type { Value } from '../../base/encoding/value.ts'
 import type { Receipt } from '../../node/api/receipt.ts'
 import { checkKey, checkName, checkSettings, type WriteSettings } from '../../crdt/handles/write-settings.ts'
 import type { SpaceHandle } from '../../node/api/space-handle.ts'
-import type { Transaction } from '../../node/api/transaction.ts'
+import { changeOf, type Transaction } from '../../node/api/transaction.ts'
 import type { SkeinNode } from '../../node/node.ts'
 import { agentOf, hasPermission, requireWritePermission, redactError, type Caller } from '../auth/authorize.ts'
 import type { FleetView } from '../fleet-view.ts'
@@ -18,6 +18,7 @@ import {
   requireType,
   type TypeName,
 } from '../../crdt/types/all-types.ts'
+import { keepWhole } from '../../crdt/whole-transaction.ts'
 import type { Read } from '../../crdt/handles/access-interface.ts'
 import { checkSize } from '../../node/api/large-entry-pages.ts'
 import { runInTransaction, type KeyedOperation } from './client-transaction.ts'
@@ -226,16 +227,22 @@ export class Writes {
     })
   }
 
+  /** `hasRead`: the node has derived the operations from the entries, so they mean only what they change. */
   transact(
     caller: Caller,
     space: string,
     operations: readonly KeyedOperation[],
     request: BasedWriteRequest,
+    { hasRead = false }: { readonly hasRead?: boolean } = {},
   ): Promise<WriteOutcome<TransactResult>> {
     const keys = [...new Set(operations.map(({ key }) => key))]
     const existed = this.#node.replica.find(space) !== undefined
     const outcome = this.write(caller, space, keys, ['transact', operations], request, (handle) => {
-      const receipt = handle.atomically((tx) => runInTransaction(tx, operations))
+      const receipt = handle.atomically((tx) => {
+        const results = runInTransaction(tx, operations)
+        if (!hasRead) keepWhole(changeOf(tx))
+        return results
+      })
       const applied = {
         version: receipt.version,
         changed: receipt.changed,
@@ -328,7 +335,7 @@ export class Writes {
       throw error
     }
     const [receipt, result] = written
-    request.turn?.end(receipt.changed)
+    request.turn?.end(receipt.dot !== undefined)
     const applied = request.turn === undefined ? result : { ...result, withoutTurn: request.turn.withoutTurn }
     once?.session.retain(once.number, applied as unknown as Value)
     // Wait for the write concern on the resulting version, not only on this write's own delta. A write that changed

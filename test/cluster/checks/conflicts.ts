@@ -153,18 +153,13 @@ function undecidedEnd(card: CardHistory, listed: ListedConflict): string | undef
   const ended = listed.kinds.find((kind) => !conflict.kinds.includes(kind))
   if (ended !== undefined) return `no longer has its ${ended} conflict`
   if (listed.kinds.includes('stale')) return undefined
-  // A later write continues a side, so a field never has fewer values. Repeated ones may give way to each other.
-  const isChanged = (value: FieldValue): boolean => !isRepeated(card, value)
+  // A later write continues a side, so a field never has fewer values.
   for (const [field, values] of Map.groupBy(listed.values, (value) => value.field)) {
-    const expected = Math.max(2, Math.min(values.filter(isChanged).length, maxHiddenValues))
+    const expected = Math.max(2, Math.min(values.length, maxHiddenValues))
     const left = conflict.values.filter((value) => value.field === field).length
     if (left < expected) return `had ${values.length} values of ${field} in dispute, and has ${left}`
   }
   return undefined
-}
-
-function isRepeated({ writes }: CardHistory, { field, value }: FieldValue): boolean {
-  return of(writes, 'update').some(({ work }) => work.read[field] === value && work.fields[field] === value)
 }
 
 /** Property 11, on the cards that nothing but writes have touched. */
@@ -180,14 +175,17 @@ export function repeatedValues(operations: readonly Operation[], count: Count): 
       for (const { field } of newValues(change)) {
         const old = change.work.read[field]
         if (old === undefined) continue
+        if (card.value[field] === old) report(`a read shows ${field} as it was before this change`, change)
         // The change had not reached the node of such a repeat, which would have rejected it.
         const repeat = updates.find(
           ({ ms, work }) => ms > change.endMs && work.read[field] === old && work.fields[field] === old,
         )
         if (repeat === undefined) continue
         count('repeats that raced a change')
-        if (openValues(card).filter((value) => value.field === field).length < 2)
-          report(`${field} was changed and concurrently repeated, and is not in dispute`, change, repeat)
+        if (conflict?.isOpen !== true || !conflict.kinds.includes('race'))
+          report(`${field} was changed and concurrently repeated, and that is no race`, change, repeat)
+        if (openValues(card).some((value) => value.field === field && value.value === old))
+          report(`the repeated value of ${field} is in dispute`, change, repeat)
       }
     }
     for (const { op, conflict: listed } of card.reviews) {

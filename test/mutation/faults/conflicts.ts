@@ -120,10 +120,17 @@ export const conflictFaults: readonly Fault[] = [
     tests: oracle,
   },
   {
-    name: 'property 11: a repeated value is not written',
-    file: 'src/crdt/based-on.ts',
-    find: 'if (!isReservedKey(key)) writeRepeatedValues(',
-    replace: 'if (isReservedKey(key)) writeRepeatedValues(',
+    name: 'property 11: a value that was only read is written',
+    file: 'src/crdt/types/record.ts',
+    find: 'isHidden || !this.#isUnchanged(',
+    replace: 'this.#change.hasRead || isHidden || !this.#isUnchanged(',
+    tests: oracle,
+  },
+  {
+    name: 'property 11: a transaction skips a value that it names',
+    file: 'src/crdt/whole-transaction.ts',
+    find: 'unread.length === 0 ||',
+    replace: 'unread.length >= 0 ||',
     tests: oracle,
   },
   {

@@ -3,7 +3,7 @@ import { SkeinError } from '../../../src/base/errors.ts'
 import type { Choice } from '../../../src/conflicts/record/choice.ts'
 import type { Conflict } from '../../../src/conflicts/resolve/evidence.ts'
 import { recordKey } from '../../../src/conflicts/system-keys.ts'
-import { checkVersion, noteConditionalWrites } from '../../../src/crdt/based-on.ts'
+import { checkVersion, markReads, noteConditionalWrites } from '../../../src/crdt/based-on.ts'
 import type { ChangeSet } from '../../../src/crdt/change-set.ts'
 import type { Dot, ReadonlyVector } from '../../../src/crdt/version-vector.ts'
 import { stage } from '../../../src/node/api/transaction.ts'
@@ -74,6 +74,7 @@ export function makeCall(context: CheckerContext, call: Call, then: (ended: Ende
     // A node that is leaving its fleet accepts no write.
     if (isLeaving()) return
     for (const [key, version] of Object.entries(versions)) checkVersion(space.entry(key), version, space.vector)
+    markReads(change, versions)
     stage(
       { space, change, rejections: [], extensionOf },
       (tx) => {

@@ -87,6 +87,8 @@ export class ConflictOracle {
   readonly #decisions = new Map<string, Omit<Decision, 'delta'> & Dot>()
   /** The acknowledged conditional writes of each entry. */
   readonly #winners = new Map<string, Dot[]>()
+  /** The writes that have named values of an entry, whether or not they changed them, each with that key. */
+  readonly #named = new Set<string>()
   /** The deltas that may write values: the writes of applications, and decisions. */
   readonly #authored = new Set<string>()
   /** What each revision of a conflict showed when it was first listed. */
@@ -216,6 +218,8 @@ export class ConflictOracle {
     for (const { key, op } of operations)
       if (committed.dot !== undefined && (readings.has(key) || op === 'acquire' || op === 'renew'))
         this.#winners.set(key, [...(this.#winners.get(key) ?? []), committed.dot])
+    for (const { key, op } of operations)
+      if (committed.dot !== undefined && op === 'set') this.#named.add(`${nameOf(committed.dot)} ${key}`)
     if (changed !== undefined)
       this.#report.violate(
         'conditional writes',
@@ -455,6 +459,7 @@ export class ConflictOracle {
         (each) => each.keys.includes(key) && covers(space.vector, each),
       )
       const isChange = ({ delta }: Write): boolean =>
+        this.#named.has(`${nameOf(delta)} ${key}`) ||
         [...delta.writes, ...delta.clears].some((each) => each.key === key)
       for (const [a, b] of pairs.filter((pair) => pair.every(isChange))) {
         // One holder may renew its claim on two nodes.

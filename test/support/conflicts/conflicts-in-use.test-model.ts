@@ -10,7 +10,7 @@
  *    decision would overwrite, makes a decision stale. So may a later write that changes the sides, the shape of a
  *    disputed field, or what a stale premise shows, and a reading from a node that was ahead.
  * 10. Its size is bounded. If hidden values must be dropped, the conflict says how many.
- * 11. A conditional write counts for every field that it names, also if the value is the present one.
+ * 11. A caller that has read an entry writes what it changed. A transaction that has not read it writes what it names.
  * 12. No policy or bulk decision discards a write that was made after the collision had merged. A person who picks the
  *     other side is shown what that discards. Two such writes that are concurrent are a collision of their own.
  */
@@ -162,9 +162,13 @@ export class InUseOracle {
       this.#operations = []
     }
     const { dot } = committed
-    for (const operation of operations)
-      if (conditional.includes(operation.key)) this.#checkNamedFields(node, operation, dot)
     if (dot === undefined) return committed
+    const after = readEntries(node, keys)
+    const isChange = (value: CellValue): boolean => sameDot(value, dot) && !isShownIn(before, value)
+    for (const operation of operations) {
+      if (conditional.includes(operation.key)) this.#checkHandedBack(node, operation, dot, before)
+      else if (operations.length > 1 && after.some(isChange)) this.#checkNamedFields(node, operation, dot)
+    }
     this.#listedAtWrite.set(nameOf(dot), listed)
     if (listed.length > 0 && isListingFinal) this.#checkWrite(node, operations, dot, listed, before)
     return committed
@@ -178,17 +182,22 @@ export class InUseOracle {
     return decides === 'person' && this.#operations.some(removesFrom)
   }
 
+  /** Property 11. A write that gives a value another lifetime changes it. */
+  #checkHandedBack(node: Observed, { key, type, op, ttlMs }: Operation, dot: Dot, before: Reading): void {
+    if (ttlMs !== undefined || type === 'claim' || before.some((value) => hasExpired(node, value))) return
+    const kept = type === record.name && op === 'set' ? before : before.filter(({ expires }) => expires === 0)
+    for (const value of readEntries(node, [key]))
+      if (sameDot(value, dot) && value.bytes !== emptyObject && isShownIn(kept, value))
+        this.#report.violate('repeated values', `${node.name}: a value that was read is written again: ${value.id}`)
+  }
+
   /** Property 11. A field that is already in dispute may keep the value that it shows. */
-  #checkNamedFields(node: Observed, operation: Operation, dot: Dot | undefined): void {
-    if (operation.op !== 'set') return
+  #checkNamedFields(node: Observed, operation: Operation, dot: Dot): void {
     const after = readEntries(node, [operation.key])
     for (const leaf of leavesOf(operation).filter(({ bytes }) => bytes !== emptyObject)) {
-      if (after.some((value) => overlap(value, leaf) && dot !== undefined && sameDot(value, dot))) continue
+      if (after.some((value) => overlap(value, leaf) && sameDot(value, dot))) continue
       if (!this.#known.list(node).some(({ sides }) => shownValues(sides).some((value) => overlap(value, leaf))))
-        this.#report.violate(
-          'repeated values',
-          `${node.name}: a conditional write does not write ${namesOf(leaf).join('.')}`,
-        )
+        this.#report.violate('repeated values', `${node.name}: a transaction does not write ${namesOf(leaf).join('.')}`)
     }
   }
 
@@ -643,12 +652,18 @@ function leavesOf({
   return type === record.name ? below(args['fields'] ?? {}, []) : []
 }
 
+function isShownIn(reading: Reading, { key, path, bytes }: CellValue): boolean {
+  return reading.some((value) => !value.isHidden && value.key === key && value.path === path && value.bytes === bytes)
+}
+
 /** Whether an operation asks for a value to be removed, rather than for another to take its place. */
 function removes(operation: Operation, value: Cell): boolean {
   const { key, type, op, args } = operation
   if (key !== value.key) return false
   if (type === undefined) return true
-  if (op === 'replace') return !leavesOf(operation).some((leaf) => leaf.path === value.path)
+  const isExact =
+    args['exact'] === true && isFields((args['fields'] as Record<string, unknown>)[namesOf(value)[0] ?? ''])
+  if (op === 'replace' || isExact) return !leavesOf(operation).some((leaf) => leaf.path === value.path)
   const paths = (args['paths'] ?? args['unset'] ?? []) as readonly (string | readonly string[])[]
   return paths.some((path) => overlap(cellOf(key, record.id, [path].flat()), value))
 }

@@ -10,6 +10,7 @@ import { record } from '../../../src/crdt/types/record.ts'
 import { requireOperation, typeOf } from '../../../src/crdt/types/all-types.ts'
 import type { Choice } from '../../../src/conflicts/record/choice.ts'
 import type { Conflict } from '../../../src/conflicts/resolve/evidence.ts'
+import { keepWhole } from '../../../src/crdt/whole-transaction.ts'
 import { noteConditionalWrites } from '../../../src/crdt/based-on.ts'
 import { summarizeEntry } from '../../../src/crdt/entry-summary.ts'
 import { versionOf } from '../../../src/crdt/entry-version.ts'
@@ -277,6 +278,16 @@ export class Site {
     return this.change(agent, work, read)
   }
 
+  /** Sets fields of a record, without reading it, in a transaction that also changes another entry. */
+  writeWhole(key: string, fields: object): boolean {
+    return this.change(`agent-${this.node[0]}`, (change) => {
+      const setFields = requireOperation(record, 'set')
+      change.run(this.space.entry(key), record, setFields, { fields })
+      change.run(this.space.entry(this.node), record, setFields, { fields: { at: change.nowMs } })
+      keepWhole(change)
+    })
+  }
+
   /**
    * Writes as an application does, subject to held entries and invariants. `read` lists the entries on whose present
    * versions the write is based. Returns false if the write was rejected.
@@ -288,6 +299,7 @@ export class Site {
     const versions = read.map((key) => [key, versionOf(summarizeEntry(space.entry(key)).heads)] as const)
     try {
       this.replica.transact(space, { nowMs: this.#history.nowMs, agent, reason: undefined }, (change) => {
+        for (const key of read) change.markRead(key)
         work(change)
         if (read.length > 0) noteConditionalWrites(change, Object.fromEntries(versions), (key) => space.entry(key))
         this.layer.admit(change)

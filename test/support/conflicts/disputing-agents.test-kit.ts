@@ -8,13 +8,14 @@ import type { Choice } from '../../../src/conflicts/record/choice.ts'
 import { choiceFor } from '../../../src/conflicts/resolve/bulk-choice.ts'
 import type { Conflict } from '../../../src/conflicts/resolve/evidence.ts'
 import { declareRules, type RuleSet } from '../../../src/conflicts/rule-set.ts'
-import { checkVersion, noteConditionalWrites } from '../../../src/crdt/based-on.ts'
+import { checkVersion, markReads, noteConditionalWrites } from '../../../src/crdt/based-on.ts'
 import type { ChangeSet } from '../../../src/crdt/change-set.ts'
 import { summarizeEntry } from '../../../src/crdt/entry-summary.ts'
 import { versionOf } from '../../../src/crdt/entry-version.ts'
 import { requireOperation, requireType, typeOf } from '../../../src/crdt/types/all-types.ts'
 import { claim } from '../../../src/crdt/types/claim.ts'
 import { record } from '../../../src/crdt/types/record.ts'
+import { keepWhole } from '../../../src/crdt/whole-transaction.ts'
 import type { Prng } from '../../../src/base/prng.ts'
 import type { Committed } from '../../../src/replica/replica.ts'
 import type { ConflictOracle } from './conflict-properties.test-model.ts'
@@ -213,10 +214,12 @@ export class DisputingAgents {
     this.last = `${agent}: ${calls.join(' and ')}${reads.length > 0 ? ` based on ${Object.keys(versions).join()}` : ''}`
     const work = (change: ChangeSet): void => {
       for (const { key, version } of reads) checkVersion(space.visibleEntry(key, change.nowMs), version, space.vector)
+      markReads(change, versions)
       for (const { key, type, op, args, ttlMs } of operations) {
         if (type === undefined) change.delete(space.entry(key), typeOf)
         else change.run(space.entry(key), requireType(type), requireOperation(requireType(type), op), args, ttlMs)
       }
+      if (operations.length > 1) keepWhole(change)
       if (reads.length > 0) noteConditionalWrites(change, versions, (other) => space.entry(other))
       node.layer.admit(change)
     }
@@ -314,7 +317,7 @@ function withRepeats(operation: Operation, read: Read, random: Random): Operatio
   if (operation.type !== 'record' || operation.op !== 'set' || 'unset' in operation.args) return operation
   const repeated = Object.entries(read.fields).filter(([name]) => !name.startsWith('note') && random.below(3) > 0)
   const changed = repeated.length > 0 && random.below(2) === 0 ? {} : (operation.args['fields'] as object)
-  return { ...operation, args: { fields: { ...changed, ...Object.fromEntries(repeated) } } }
+  return { ...operation, args: { fields: { ...changed, ...Object.fromEntries(repeated) }, exact: true } }
 }
 
 /** Returns what `resolveAll` would decide, unless it would leave the conflict open. */
