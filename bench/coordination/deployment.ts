@@ -1,5 +1,8 @@
-/** Three servers of one system, with a shaper in the links between them. Clients reach the servers directly. */
+/** The servers of one system, with a shaper in the links between them. Clients reach the servers directly. */
+import { spawn } from 'node:child_process'
+import { once } from 'node:events'
 import { setTimeout as sleep } from 'node:timers/promises'
+import { Reaper } from '../../packages/testing/cluster/reaper.ts'
 import { freePort } from '../../test/cluster/ports.ts'
 import { Shaper } from '../convergence/shaper.ts'
 
@@ -41,7 +44,21 @@ export interface Server extends AsyncDisposable {
   stop(): Promise<void>
 }
 
+export function spawnServer(program: string, args: readonly string[]): Server {
+  const child = spawn(program, args, { stdio: ['ignore', 'ignore', 'inherit'] })
+  const exited = once(child, 'exit')
+  const reaper = new Reaper(undefined)
+  reaper.watch(child)
+  const end = async (signal: NodeJS.Signals): Promise<void> => {
+    child.kill(signal)
+    await exited
+    await reaper.close()
+  }
+  return { pid: child.pid, stop: () => end('SIGTERM'), [Symbol.asyncDispose]: () => end('SIGKILL') }
+}
+
 export class Servers implements AsyncDisposable {
+  readonly hosts: readonly number[]
   /** The port on which each server listens for the others. They dial it at `shaper.ports`. */
   readonly ports: readonly number[]
   readonly shaper: Shaper
@@ -49,29 +66,30 @@ export class Servers implements AsyncDisposable {
   #delayMs = 0
 
   private constructor(ports: readonly number[], shaper: Shaper) {
+    this.hosts = [...ports.keys()]
     this.ports = ports
     this.shaper = shaper
   }
 
-  static async open(): Promise<Servers> {
-    const ports = await freePorts()
+  static async open(hostCount: number = hosts.length): Promise<Servers> {
+    const ports = await freePorts(hostCount)
     return new Servers(ports, await Shaper.open(ports, 1))
   }
 
   /** Takes over the new process of a host. Until then, the shaper resets the connections that it dials. */
   async adopt(host: number, server: Server): Promise<void> {
     this.#servers[host] = server
-    await this.shaper.parties(hosts.map((at) => [this.#servers[at]?.pid ?? []].flat()))
+    await this.shaper.parties(this.hosts.map((at) => [this.#servers[at]?.pid ?? []].flat()))
   }
 
   /** Sets the one-way delay of all links, and ends any partition. */
   async delay(delayMs: number = this.#delayMs): Promise<void> {
     this.#delayMs = delayMs
-    await this.shaper.between(hosts, hosts, { delayMs })
+    await this.shaper.between(this.hosts, this.hosts, { delayMs })
   }
 
   isolate(host: number): Promise<void> {
-    return this.shaper.between([host], hosts, { delayMs: this.#delayMs, partition: 'blackhole' })
+    return this.shaper.between([host], this.hosts, { delayMs: this.#delayMs, partition: 'blackhole' })
   }
 
   signal(host: number, signal: NodeJS.Signals): void {
@@ -90,15 +108,15 @@ export class Servers implements AsyncDisposable {
   }
 }
 
-export async function freePorts(): Promise<number[]> {
+export async function freePorts(count: number = hosts.length): Promise<number[]> {
   const ports: number[] = []
-  for (const host of hosts) ports[host] = await freePort()
+  while (ports.length < count) ports.push(await freePort())
   return ports
 }
 
 /** Returns the hosts, beginning with this one. */
-export function hostsFrom(first: number): number[] {
-  return hosts.map((offset) => (first + offset) % hosts.length)
+export function hostsFrom(first: number, among: readonly number[] = hosts): number[] {
+  return among.map((offset) => (first + offset) % among.length)
 }
 
 /** Connects a client on each host. The first is on the host that orders the writes, which is returned too. */

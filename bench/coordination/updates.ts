@@ -1,8 +1,9 @@
 /** Conditional writes in a healthy fleet: alone, on one hot key, and many at a time through one client. */
 import { setTimeout as sleep } from 'node:timers/promises'
-import { exactly, percentile, spread } from '../harness/measure.ts'
-import type { Figure, Goal, Unit } from '../harness/scenario.ts'
+import { percentile } from '../harness/measure.ts'
+import type { Figure, Goal } from '../harness/scenario.ts'
 import type { Entries, SwapOutcome } from './deployment.ts'
+import { Rounds, sum } from './rounds.ts'
 
 /** A way to write, with a client on each host. The first is on the host of the home or the leader. */
 export interface Contender {
@@ -49,57 +50,6 @@ export async function warmUp({ clients }: Contender, writesPerHost: number): Pro
   )
 }
 
-/** The results of each contender in each round. */
-class Rounds<Field extends string> {
-  readonly #results = new Map<Contender, Record<Field, number>[]>()
-
-  /** Measures the contenders in turn. Each round begins with the next one. */
-  static async alternate<Field extends string>(
-    contenders: readonly Contender[],
-    count: number,
-    measure: (clients: readonly Entries[]) => Promise<Record<Field, number>>,
-  ): Promise<Rounds<Field>> {
-    const rounds = new Rounds<Field>()
-    for (const contender of contenders) rounds.#results.set(contender, [])
-    for (let round = 0; round < count; round++) {
-      for (const at of contenders.keys()) {
-        const contender = contenders[(round + at) % contenders.length] as Contender
-        rounds.#results.get(contender)?.push(await measure(contender.clients))
-      }
-    }
-    return rounds
-  }
-
-  figure(label: string, field: Field, unit: Unit, contender: Contender, goal?: Goal): Figure {
-    const value = spread(this.#values(contender, field))
-    return { name: `${label}, ${contender.name}`, unit, value, ...(goal && { goal }) }
-  }
-
-  each(label: string, field: Field, unit: Unit): Figure[] {
-    return Array.from(this.#results.keys(), (contender) => this.figure(label, field, unit, contender))
-  }
-
-  ratio(label: string, field: Field, ours: Contender, theirs: Contender, goal?: Goal): Figure {
-    const divisors = this.#values(theirs, field)
-    const value = spread(this.#values(ours, field).map((dividend, round) => dividend / (divisors[round] ?? NaN)))
-    return { name: `${label}, ${ours.name} / ${theirs.name}`, unit: 'x', value, ...(goal && { goal }) }
-  }
-
-  /** Sums a count that should be 0 over all rounds. */
-  total(label: string, field: Field, contender: Contender): Figure {
-    const value = exactly(sum(this.#values(contender, field)))
-    return { name: `${label}, ${contender.name}`, unit: 'requests', value, goal: { atMost: 0 } }
-  }
-
-  #values(contender: Contender, field: Field): number[] {
-    return this.#results.get(contender)?.map((result) => result[field]) ?? []
-  }
-}
-
-function sum(values: readonly number[]): number {
-  return values.reduce((total, value) => total + value, 0)
-}
-
 function countWithoutTurn(outcomes: readonly (SwapOutcome | undefined)[]): number {
   return outcomes.filter((outcome) => outcome === 'withoutTurn').length
 }
@@ -110,7 +60,7 @@ export async function uncontended(
   { rounds: count, sliceMs }: Sizes,
   goal: Goal,
 ): Promise<Figure[]> {
-  const rounds = await Rounds.alternate([ours, theirs, synced, local], count, async (clients) => {
+  const rounds = await Rounds.alternate([ours, theirs, synced, local], count, async ({ clients }) => {
     const agents = clients.map((client) => ({ client, key: newKey(), swaps: [] as number[], wholes: [] as number[] }))
     await Promise.all(agents.map(({ client, key }) => client.create(key, 0)))
     const outcomes: SwapOutcome[] = []
@@ -150,7 +100,7 @@ export async function hotKey(
   [ours, theirs, local]: readonly [Contender, Contender, Contender],
   { rounds: count, sliceMs }: Sizes,
 ): Promise<Figure[]> {
-  const rounds = await Rounds.alternate([ours, theirs, local], count, async (clients) => {
+  const rounds = await Rounds.alternate([ours, theirs, local], count, async ({ clients }) => {
     const key = newKey()
     const startMs = performance.now()
     const outcomes = clients.map((): SwapOutcome[] => [])
@@ -192,7 +142,7 @@ export async function oneClient(
   [ours, theirs, local]: readonly [Contender, Contender, Contender],
   { rounds: count, sliceMs, creations }: Sizes,
 ): Promise<Figure[]> {
-  const rounds = await Rounds.alternate([ours, theirs, local], count, async (clients) => {
+  const rounds = await Rounds.alternate([ours, theirs, local], count, async ({ clients }) => {
     const client = clients.at(-1) as Entries
     const outcomes: (SwapOutcome | undefined)[] = []
     const startMs = performance.now()

@@ -1,19 +1,16 @@
 /** A key-value bucket of JetStream with three replicas, for the coordination suite. The client has its default timeouts. */
-import { spawn } from 'node:child_process'
-import { once } from 'node:events'
 import { mkdirSync, writeFileSync } from 'node:fs'
 import { join } from 'node:path'
 import { JetStreamApiCodes, JetStreamApiError, jetstream, jetstreamManager } from '@nats-io/jetstream'
 import { Kvm, type KV } from '@nats-io/kv'
 import { connect } from '@nats-io/transport-node'
-import { Reaper } from '../../../packages/testing/cluster/reaper.ts'
 import {
   freePorts,
   hosts,
   hostsFrom,
   Servers,
+  spawnServer,
   type Deployment,
-  type Server,
   type SwapOutcome,
 } from '../../coordination/deployment.ts'
 import { retryWhileStarting } from './program.ts'
@@ -21,19 +18,6 @@ import { retryWhileStarting } from './program.ts'
 const bucket = 'entries'
 /** While the servers elect a leader, they leave requests unanswered. Only the setup uses this timeout. */
 const setup = { timeout: 1000 }
-
-function spawnServer(args: readonly string[]): Server {
-  const child = spawn('nats-server', ['--jetstream', ...args], { stdio: ['ignore', 'ignore', 'inherit'] })
-  const exited = once(child, 'exit')
-  const reaper = new Reaper(undefined)
-  reaper.watch(child)
-  const end = async (signal: NodeJS.Signals): Promise<void> => {
-    child.kill(signal)
-    await exited
-    await reaper.close()
-  }
-  return { pid: child.pid, stop: () => end('SIGTERM'), [Symbol.asyncDispose]: () => end('SIGKILL') }
-}
 
 interface JetStreamDeployment extends Deployment {
   /** Opens the bucket for direct gets, which any replica may answer. */
@@ -73,7 +57,7 @@ export async function startJetStream(dir: string, isSynced = false): Promise<Jet
         routes: hosts.map((at) => `nats://${routeOf(at)}`).join(),
       }
       const args = Object.entries(flags).flatMap(([flag, value]) => [`--${flag}`, value])
-      await servers.adopt(host, spawnServer(args))
+      await servers.adopt(host, spawnServer('nats-server', ['--jetstream', ...args]))
       await retryWhileStarting(async () => (await connect({ port: clientPorts[host] as number })).close())
     },
     async settled() {
