@@ -105,3 +105,19 @@ export const conditionalChanges: ReadonlyMap<unknown, ConditionalRepetition> = n
 
 /** The writes that a node applies only until their `deadline`. */
 export const writesWithDeadline: ReadonlySet<unknown> = new Set(['changeMemories', 'delete', 'op', 'ops', 'transact'])
+
+/** The operations of each CRDT type that are conditional, or otherwise depend on the absence of their entry. */
+export const absenceDependentOperations: ReadonlyMap<string, readonly string[]> = new Map([
+  ['claim', ['acquire', 'renew', 'check', 'release', 'forget']],
+  ['budget', ['grantOnce']],
+  ['text', ['saveVersion', 'restoreVersion', 'deleteVersion']],
+])
+
+/** The operations of CRDT types that have a result. See `TypeOperation.result`. */
+export const resultKinds: ReadonlyMap<string, 'value' | 'total'> = new Map([
+  ['counter incr', 'total'],
+  ['claim acquire', 'value'],
+  ['claim renew', 'value'],
+  ['budget reserve', 'value'],
+  ['text undo', 'value'],
+])

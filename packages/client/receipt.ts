@@ -13,6 +13,7 @@ import {
 } from '@skein/core/handles'
 import type { ReachOptions } from '@skein/core'
 import type { TransactResult, WriteOutcome } from '@skein/core/plugin'
+import { resultKinds } from './generated-operations.ts'
 import { call } from './typed-requests.ts'
 import type { Session } from './reconnecting-session.ts'
 
@@ -66,7 +67,9 @@ export class ClientReceipt<Result = undefined> extends AwaitableWrite<Result> {
   }
 
   protected outcome(): Promise<Result> {
-    return this.#buffered?.run.hasEnded === false ? outcomeBeforeCommit(this.#buffered.write, this) : this.result
+    if (this.#buffered?.run.hasEnded !== false) return this.result
+    const { type, op } = this.#buffered.write
+    return outcomeBeforeCommit(op, resultKinds.get(`${type} ${op}`), this)
   }
 
   /** False if the write changed nothing, and so wrote no delta. */

@@ -24,6 +24,7 @@ import type {
 } from '@skein/core'
 import type { CallOptions, ReadOptions, Remote } from './remote-handles.ts'
 import { checkJson, checkSizes } from './check-json.ts'
+import { absenceDependentOperations } from './generated-operations.ts'
 import { PendingWrite, WriteGroup } from './pending-writes.ts'
 import { ClientReceipt } from './receipt.ts'
 import { call, pages } from './typed-requests.ts'
@@ -241,7 +242,7 @@ export class RemoteSpaceAccess implements Access<Remote> {
     if (this.schemas !== undefined) checkOperation(this.schemas, key, type, op, args)
     // A write cannot join a group if it has a signal or `basedOn`, because all writes of a group share the same
     // settings. Nor can one that depends on the absence of its entry, which is retried on its own after `catching_up`.
-    const dependsOnAbsence = type === 'claim' || op === 'grantOnce' || op.endsWith('Version')
+    const dependsOnAbsence = absenceDependentOperations.get(type)?.includes(op) === true
     if (!dependsOnAbsence && this.settings.signal === undefined && this.settings.basedOn === undefined) {
       const row = `[${JSON.stringify(key)},"${type}","${op}",${JSON.stringify(jsonOf(args))}]`
       const { session } = this

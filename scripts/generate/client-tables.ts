@@ -1,6 +1,7 @@
-/** Generates the tables by which the clients and the command line repeat requests, and Python's errors and limits. */
+/** Generates what the clients and the command line must know about operations, and Python's errors and limits. */
 import { errorTable } from '../../src/base/errors.ts'
 import { limits, streamProtocol } from '../../src/base/limits.ts'
+import { dependsOnAbsence, types } from '../../src/crdt/types/all-types.ts'
 import type { RepeatKind } from '../../src/service/operation.ts'
 import { notice, type GeneratedFile } from './generated-files.ts'
 import { namedOperations, type NamedOperation } from './named-operations.ts'
@@ -69,6 +70,12 @@ function hasDeadline(operation: NamedOperation): boolean {
   return takes(operation, 'once') && takes(operation, 'deadline')
 }
 
+function absenceDependentOperations(): (readonly [type: string, operations: readonly string[]])[] {
+  return types
+    .map(({ name, operations }) => [name, Object.keys(operations).filter((op) => dependsOnAbsence(name, op))] as const)
+    .filter(([, names]) => names.length > 0)
+}
+
 /** Each kind is a constant of its own, so that a bundle contains only those that it uses. */
 function typeScriptTables(operations: readonly NamedOperation[]): string {
   const set = (constant: string, description: string, matches: (operation: NamedOperation) => boolean): string => {
@@ -86,6 +93,14 @@ function typeScriptTables(operations: readonly NamedOperation[]): string {
           `  ['${name}', { argument: '${repeat.argument}', present: '${repeat.present}', absent: '${repeat.absent}' }],`,
         ],
   )
+  const absenceDependent = absenceDependentOperations().map(
+    ([type, names]) => `  ['${type}', ['${names.join("', '")}']],`,
+  )
+  const results = types.flatMap((type) =>
+    Object.entries(type.operations).flatMap(([op, { result }]) =>
+      result === undefined ? [] : `  ['${type.name} ${op}', '${result}'],`,
+    ),
+  )
   return [
     `// ${notice('the definitions of the operations')}\nimport type { ConditionalRepetition } from '@skein/core/plugin'\n`,
     set('reads', 'The operations that change no data.', is('read')),
@@ -95,6 +110,10 @@ function typeScriptTables(operations: readonly NamedOperation[]): string {
     '/** The changes whose repetition depends on an optional argument. */\n' +
       `export const conditionalChanges: ReadonlyMap<unknown, ConditionalRepetition> = new Map([\n${conditions.join('\n')}\n])\n`,
     set('writesWithDeadline', 'The writes that a node applies only until their `deadline`.', hasDeadline),
+    '/** The operations of each CRDT type that are conditional, or otherwise depend on the absence of their entry. */\n' +
+      `export const absenceDependentOperations: ReadonlyMap<string, readonly string[]> = new Map([\n${absenceDependent.join('\n')}\n])\n`,
+    '/** The operations of CRDT types that have a result. See `TypeOperation.result`. */\n' +
+      `export const resultKinds: ReadonlyMap<string, 'value' | 'total'> = new Map([\n${results.join('\n')}\n])\n`,
   ].join('\n')
 }
 
@@ -145,6 +164,11 @@ WRITES_WITH_DEADLINE: Final = frozenset({${operations
     .map(({ name }) => quote(name))
     .join(', ')}})
 """The writes that a node applies only until their \`deadline\`."""
+
+ABSENCE_DEPENDENT_OPERATIONS: Final[Mapping[str, set[str]]] = {
+${rows(absenceDependentOperations().map(([type, names]) => `${quote(type)}: {${names.map(quote).join(', ')}}`))}
+}
+"""The operations of each CRDT type that are conditional, or otherwise depend on the absence of their entry."""
 
 
 def repetition_of(operation: str, arguments: Mapping[str, object]) -> Repetition:

@@ -8,7 +8,7 @@ import { checkVersion } from '../crdt/based-on.ts'
 import type { Entry } from '../crdt/change-set.ts'
 import type { Held } from '../crdt/handles/with-claim.ts'
 import { isKey } from '../crdt/handles/write-settings.ts'
-import { isConditionalOperation } from '../crdt/types/all-types.ts'
+import { isConditionalOperation, operationNamed } from '../crdt/types/all-types.ts'
 import type { Transaction } from '../node/api/transaction.ts'
 import type { PlannedWrite, PlannedOperation, RuleKeys } from '../node/hooks.ts'
 import type { Space } from '../replica/space.ts'
@@ -149,7 +149,7 @@ function keysOf(
   ruleTrial?: RuleTrial,
 ): { readonly keys: TicketKeys; readonly isComplete: boolean } {
   const byKey = Map.groupBy(operations, ({ key }) => key)
-  const isFence = ({ type, op }: PlannedOperation): boolean => type === 'claim' && op === 'check'
+  const isFence = ({ type, op }: PlannedOperation): boolean => operationNamed(type, op)?.conditional === 'fence'
   // An operation that follows another on its entry cannot be tried alone.
   const isRacing = (operation: PlannedOperation): boolean =>
     isConditionalOperation(operation.type, operation.op) &&

@@ -516,8 +516,13 @@ export class ChangeSet {
     const expires = lifeMs > 0 ? this.#stamp.nowMs + lifeMs : 0
     const before = this.#writeCount
     const change = new EntryChange(this, this.#stamp, staged, type, expires)
+    const wins = this.#won?.size
     try {
-      return operation.run(this.#cells(staged, type.id), change, args) as Value | undefined
+      const result = operation.run(this.#cells(staged, type.id), change, args) as Value | undefined
+      if (this.#won?.size !== wins)
+        assert(operation.conditional === 'write', 'an operation that wins declares `conditional`')
+      if (result !== undefined) assert(operation.result !== undefined, 'an operation with a result declares `result`')
+      return result
     } catch (error) {
       // If the operation staged some writes before it failed, mark the transaction as failed, so that a caller who
       // catches the error cannot commit them.

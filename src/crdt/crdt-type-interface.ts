@@ -133,7 +133,7 @@ export interface Change {
    * transaction may still write it: see `whole-transaction.ts`.
    */
   repeat(path: Path, present: Sibling | undefined): void
-  /** Declares that the operation is a conditional write, which only one node may win. See `wins.ts`. */
+  /** Records a write that only one node may win. The operation must declare `conditional: 'write'`. See `wins.ts`. */
   win(tenure?: Tenure): void
   /** Supersedes siblings of a cell without writing a value. */
   remove(path: Path, supersedes?: Siblings): void
@@ -220,6 +220,21 @@ export interface TypeOperation {
   /** Names of further arguments, which are optional. */
   readonly options?: readonly string[]
   /**
+   * Set if the operation takes a turn. Only one of several nodes should succeed with a `write`, which calls
+   * `Change.win`. A `fence` writes nothing, and makes the other writes of its transaction conditional on its entry.
+   */
+  readonly conditional?: 'write' | 'fence'
+  /**
+   * Set if a node must not run the operation while the entry may be missing only because it has not arrived yet.
+   * `conditional` implies it.
+   */
+  readonly dependsOnAbsence?: true
+  /**
+   * Set if `run` returns a result, which a transaction knows only after its commit. Before that, awaiting a `value`
+   * fails. Most callers ignore a counter's `total`, so only its use fails.
+   */
+  readonly result?: 'value' | 'total'
+  /**
    * Validates the untrusted arguments and requests writes from `change`. If it requests none, there is no delta. If it
    * throws a SkeinError, nothing is written.
    */
@@ -290,11 +305,6 @@ export interface CrdtType<T = unknown> {
    * written in the same delta as the entry, and is deleted with it.
    */
   readonly sidecars?: readonly { readonly type: CrdtType; keyOf(key: string): string }[]
-  /**
-   * Reports whether an operation is conditional on the entry's absence. A node must not run it while the entry may be
-   * missing only because it has not arrived yet.
-   */
-  dependsOnAbsence?(operation: string): boolean
   /**
    * Picks the sibling whose value is kept when a repair collapses a cell to one value. The default is the newest
    * sibling. A type that is not last-writer-wins must provide this method. For example, the newest sibling of a claim

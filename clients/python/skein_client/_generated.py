@@ -131,6 +131,13 @@ CONDITIONAL_REPETITION: Final[Mapping[str, tuple[str, Repetition, Repetition]]] 
 WRITES_WITH_DEADLINE: Final = frozenset({"changeMemories", "delete", "op", "ops", "transact"})
 """The writes that a node applies only until their `deadline`."""
 
+ABSENCE_DEPENDENT_OPERATIONS: Final[Mapping[str, set[str]]] = {
+    "claim": {"acquire", "renew", "check", "release", "forget"},
+    "budget": {"grantOnce"},
+    "text": {"saveVersion", "restoreVersion", "deleteVersion"},
+}
+"""The operations of each CRDT type that are conditional, or otherwise depend on the absence of their entry."""
+
 
 def repetition_of(operation: str, arguments: Mapping[str, object]) -> Repetition:
     """Says where a request may be sent again. An unknown operation, as of a third party's plugin, never is."""

@@ -8,7 +8,7 @@ from typing import Any, Literal, TypedDict
 from ._core import Core
 from ._definition import SpaceDefinition
 from ._errors import invalid
-from ._generated import KEY_BYTES, SPACE_NAME_BYTES, VALUE_BYTES, WAIT_MS
+from ._generated import ABSENCE_DEPENDENT_OPERATIONS, KEY_BYTES, SPACE_NAME_BYTES, VALUE_BYTES, WAIT_MS
 from ._protocol.calls import Call, call_of, row_of
 from ._run import reject_if_guarded
 from ._values import Value, check_size, dumps, json_of, leaves, omit_none
@@ -91,7 +91,7 @@ class Scope:
         row = b"%b,%b]" % (dumps([check_key(key), type, operation])[:-1], dumps(arguments))
         self.check(key, type, operation, arguments, may_be_large=len(row) > VALUE_BYTES)
         # A write that depends on the absence of its entry is retried on its own after `catching_up`.
-        depends_on_absence = type == "claim" or operation == "grantOnce" or operation.endswith("Version")
+        depends_on_absence = operation in ABSENCE_DEPENDENT_OPERATIONS.get(type, ())
         if depends_on_absence or "basedOn" in self.settings or len(row) > _MAX_ROW_BYTES:
             return self.write_call("op", key=key, operation={**arguments, "type": type, "op": operation})
         # A fork changes a random name.

@@ -203,7 +203,7 @@ export function stageDecision(
     settleRace(change, space.entry(winsKey(claimKey)))
     if (!space.entry(claimKey).types().includes(claim.id)) continue
     const run: TypeOperation['run'] = (cells, own) => settleDoubleClaim(cells, own, picked)
-    change.run(space.entry(claimKey), claim, { parameters: [], run }, {})
+    change.run(space.entry(claimKey), claim, { parameters: [], conditional: 'write', run }, {})
   }
   if (conflict.reasonsOf(deletion).length > 0 && picked !== deletionSide) {
     noteExistence(change, space.entry(key))

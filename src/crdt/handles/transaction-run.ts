@@ -9,6 +9,7 @@ import { anyVersion, splitBasedOn, type EntryVersions } from '../../base/based-o
 import type { TurnKeys } from '../../base/collections/turn-queue.ts'
 import { SkeinError } from '../../base/errors.ts'
 import type { Arguments } from '../argument-validators.ts'
+import type { TypeOperation } from '../crdt-type-interface.ts'
 import { RetryPlace, type RetryScope } from './retry-queue.ts'
 import { invalidOption } from './write-settings.ts'
 
@@ -235,10 +236,9 @@ class PendingTotal {
 }
 
 /** The outcome of awaiting a write while its transaction's function runs. It must not wait for the commit. */
-export function outcomeBeforeCommit({ type, op }: BufferedWrite, receipt: object): Promise<never> {
-  if (type === 'counter') return Promise.resolve(new PendingTotal(receipt) as never)
-  const hasResult = ['claim acquire', 'claim renew', 'budget reserve', 'text undo'].includes(`${type} ${op}`)
-  return hasResult ? Promise.reject(notCommitted(`the result of ${op}`)) : Promise.resolve(undefined as never)
+export function outcomeBeforeCommit(op: string, result: TypeOperation['result'], receipt: object): Promise<never> {
+  if (result === 'total') return Promise.resolve(new PendingTotal(receipt) as never)
+  return result === 'value' ? Promise.reject(notCommitted(`the result of ${op}`)) : Promise.resolve(undefined as never)
 }
 
 export function notCommitted(subject: string): SkeinError {

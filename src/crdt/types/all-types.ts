@@ -42,6 +42,11 @@ const byId = new Map<TypeId, CrdtType>(types.map((type) => [type.id, type]))
 const byName = new Map<string, CrdtType>(types.map((type) => [type.name, type]))
 assert(byId.size === types.length && byName.size === types.length, 'type ids and names are unique')
 
+const conditionalOperations = operationsWhere(({ conditional }) => conditional !== undefined)
+const absenceDependentOperations = operationsWhere(
+  (operation) => operation.dependsOnAbsence === true || operation.conditional !== undefined,
+)
+
 /**
  * Returns the CRDT type with this numeric id, or undefined for a type that only a newer release of Skein knows. Cells
  * of unknown types are kept unchanged.
@@ -82,6 +87,11 @@ export function requireType(name: unknown): CrdtType {
   throw unknownTypeError(`unknown type ${String(name)}`, [...byName.keys()])
 }
 
+export function operationNamed(type: string | undefined, name: string): TypeOperation | undefined {
+  const operations = typeNamed(type ?? '')?.operations
+  return operations !== undefined && Object.hasOwn(operations, name) ? operations[name] : undefined
+}
+
 export function requireOperation({ name, operations }: CrdtType, operationName: string): TypeOperation {
   const operation = Object.hasOwn(operations, operationName) ? operations[operationName] : undefined
   if (operation !== undefined) return operation
@@ -116,6 +126,20 @@ export function sendsAfterDurable(writes: readonly { readonly type: TypeId }[]):
 
 /** Reports whether only one of several nodes should succeed with the operation, as if it had `basedOn`. */
 export function isConditionalOperation(type: string | undefined, operation: string): boolean {
-  if (type === 'claim') return operation === 'acquire' || operation === 'renew' || operation === 'check'
-  return type === 'budget' && operation === 'grantOnce'
+  return conditionalOperations.get(type)?.has(operation) === true
+}
+
+/** Reports whether the operation must wait for a node that is catching up. See `TypeOperation.dependsOnAbsence`. */
+export function dependsOnAbsence(type: string, operation: string): boolean {
+  return absenceDependentOperations.get(type)?.has(operation) === true
+}
+
+/** Returns the names of the matching operations by type. A type without any is left out, and costs one lookup. */
+function operationsWhere(matches: (operation: TypeOperation) => boolean): ReadonlyMap<unknown, ReadonlySet<string>> {
+  const byType = new Map<string, ReadonlySet<string>>()
+  for (const type of types) {
+    const names = Object.keys(type.operations).filter((name) => matches(requireOperation(type, name)))
+    if (names.length > 0) byType.set(type.name, new Set(names))
+  }
+  return byType
 }

@@ -224,12 +224,13 @@ export const claim: CrdtType<ClaimState> = {
   merge: 'the highest fence wins; a second live holder is reported as concurrent',
   sendsAfterDurable: true,
   tracksAge: true,
-  dependsOnAbsence: () => true,
   operations: {
     /** Never renews, because an owner's name may be that of several processes. */
     acquire: {
       parameters: ['ttlMs'],
       options: ['owner'],
+      conditional: 'write',
+      result: 'value',
       run(cells, change, args) {
         const ttlMs = ttlOf(change, args)
         const owner = ownerOf(change, args)
@@ -250,6 +251,8 @@ export const claim: CrdtType<ClaimState> = {
     renew: {
       parameters: ['fence', 'ttlMs'],
       options: ['owner'],
+      conditional: 'write',
+      result: 'value',
       run(cells, change, args) {
         const fence = integerArgument(args, 'fence', { min: 1 })
         const ttlMs = ttlOf(change, args)
@@ -268,6 +271,7 @@ export const claim: CrdtType<ClaimState> = {
     check: {
       parameters: ['fence'],
       options: ['owner'],
+      conditional: 'fence',
       run(cells, change, args) {
         const fence = integerArgument(args, 'fence', { min: 1 })
         const owner = ownerOf(change, args)
@@ -279,6 +283,7 @@ export const claim: CrdtType<ClaimState> = {
     release: {
       parameters: ['fence'],
       options: ['owner'],
+      dependsOnAbsence: true,
       run(cells, change, args) {
         const fence = integerArgument(args, 'fence', { min: 1 })
         const owner = ownerOf(change, args)
@@ -293,6 +298,7 @@ export const claim: CrdtType<ClaimState> = {
      */
     forget: {
       parameters: [],
+      dependsOnAbsence: true,
       run(cells, change) {
         const lease = highestLease(cells.get(rootPath))
         const live = activeLease(lease, change)

@@ -141,6 +141,7 @@ export const counter: CrdtType<number> = {
   operations: {
     incr: {
       parameters: ['by'],
+      result: 'total',
       run(cells, change, args) {
         const by = integerArgument(args, 'by')
         const { origin } = change

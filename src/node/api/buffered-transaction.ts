@@ -18,7 +18,13 @@ import {
 } from '../../crdt/handles/transaction-run.ts'
 import { invalidOption } from '../../crdt/handles/write-settings.ts'
 import type { Arguments } from '../../crdt/argument-validators.ts'
-import { isConditionalOperation, rejectUnknownArguments, typeNamed, type TypeName } from '../../crdt/types/all-types.ts'
+import {
+  isConditionalOperation,
+  operationNamed,
+  rejectUnknownArguments,
+  typeNamed,
+  type TypeName,
+} from '../../crdt/types/all-types.ts'
 import { keepWhole } from '../../crdt/whole-transaction.ts'
 import { isSystemKey } from '../../base/reserved-keys.ts'
 import type { Space } from '../../replica/space.ts'
@@ -243,7 +249,9 @@ class BufferedReceipt extends AwaitableWrite<unknown> {
   }
 
   protected outcome(): Promise<unknown> {
-    return this.#access.staged === undefined ? outcomeBeforeCommit(this.#write, this) : Promise.resolve(this.result)
+    if (this.#access.staged !== undefined) return Promise.resolve(this.result)
+    const { type, op } = this.#write
+    return outcomeBeforeCommit(op, operationNamed(type, op)?.result, this)
   }
 
   #staged(): Receipt<unknown> {

@@ -63,7 +63,7 @@ export function isReclaimPending(cells: Cells): boolean {
 
 /** Returns the operation that reclaims. It results in a `Reclaimed`, and must be the only operation of its delta. */
 export function reclaimOperation(request: ReclaimRequest): TypeOperation {
-  return { parameters: [], run: (cells, change) => reclaim(cells, change, request) }
+  return { parameters: [], result: 'value', run: (cells, change) => reclaim(cells, change, request) }
 }
 
 function reclaim(cells: Cells, change: Change, { claim, from }: ReclaimRequest): Reclaimed {

@@ -484,7 +484,6 @@ export const budget: CrdtType<BudgetState> = {
   countsByOrigin: true,
   merge: 'escrow: each origin spends only the rights that it holds, and the totals are summed over all origins',
   sendsAfterDurable: true,
-  dependsOnAbsence: (operation) => operation === 'grantOnce',
   operations: {
     grant: accountOperation(['amount'], (edit, args) => {
       const amount = amountOf(args)
@@ -494,6 +493,7 @@ export const budget: CrdtType<BudgetState> = {
     /** Creates the budget with this amount. Does nothing if the budget exists. */
     grantOnce: {
       parameters: ['amount'],
+      conditional: 'write',
       run(cells, change, args) {
         amountOf(args)
         if (!cells.empty) return
@@ -506,20 +506,23 @@ export const budget: CrdtType<BudgetState> = {
       edit.requireConfirmedRights(amount)
       edit.account = { ...edit.account, spent: edit.account.spent + amount }
     }),
-    reserve: accountOperation(['amount', 'ttlMs'], (edit, args, change) => {
-      const amount = amountOf(args)
-      if (edit.account.held.endsMs <= change.nowMs) {
-        const open = [...edit.account.held].filter(([id]) => reservationEnd(id) > change.nowMs)
-        edit.account = { ...edit.account, held: Reservations.of(open) }
-      }
-      edit.requireConfirmedRights(amount)
-      const until = hasArgument(args, 'ttlMs')
-        ? `.${Math.floor(change.nowMs) + integerArgument(args, 'ttlMs', { min: 1, max: limits.ttlMs })}`
-        : ''
-      const id = `${reservationPrefix(change.origin)}${edit.account.next}${until}`
-      edit.hold(id, amount)
-      return { id }
-    }),
+    reserve: {
+      result: 'value',
+      ...accountOperation(['amount', 'ttlMs'], (edit, args, change) => {
+        const amount = amountOf(args)
+        if (edit.account.held.endsMs <= change.nowMs) {
+          const open = [...edit.account.held].filter(([id]) => reservationEnd(id) > change.nowMs)
+          edit.account = { ...edit.account, held: Reservations.of(open) }
+        }
+        edit.requireConfirmedRights(amount)
+        const until = hasArgument(args, 'ttlMs')
+          ? `.${Math.floor(change.nowMs) + integerArgument(args, 'ttlMs', { min: 1, max: limits.ttlMs })}`
+          : ''
+        const id = `${reservationPrefix(change.origin)}${edit.account.next}${until}`
+        edit.hold(id, amount)
+        return { id }
+      }),
+    },
     /**
      * Closes a reservation and spends the actual cost, which may be lower or higher than the reserved amount. Any
      * excess must be covered by unreserved escrow rights.
