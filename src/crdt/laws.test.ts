@@ -21,6 +21,7 @@ import {
   entryKey,
   inAnyOrder,
   origin,
+  type Outcome,
   type Plan,
   type Replica,
 } from '../../test/support/crdt/history.test-model.ts'
@@ -225,6 +226,17 @@ function nonsense(state: State, type: CrdtType, chance: Prng): Delta {
 }
 
 describe.each(types.map((type) => [type.name, type] as const))('%s', (name, type) => {
+  test('the histories contain every operation, with an effect unless it is a fence', () => {
+    const missing = new Set(Object.keys(type.operations))
+    const each = ({ event: { operation }, delta, rejected }: Outcome): void => {
+      const isFence = type.operations[operation]?.conditional === 'fence'
+      if (isFence) expect(delta).toBeUndefined()
+      if (isFence ? rejected === undefined : delta !== undefined) missing.delete(operation)
+    }
+    for (let seed = 0; seed < 200 && missing.size > 0; seed++) new History({ seed, steps: 30, each }, [type])
+    expect([...missing], 'operations to generate in crdt-workload.ts').toEqual([])
+  })
+
   test('skips invalid cells of a faulty peer, on all replicas alike, and can still be written', () => {
     forAll((plan) => {
       const history = new History({ ...plan, steps: Math.min(plan.steps, 12) }, [type])
@@ -251,6 +263,7 @@ describe.each(types.map((type) => [type.name, type] as const))('%s', (name, type
       const history = new History(
         {
           ...plan,
+          omits: twin.omits,
           each: ({ replica, event, delta, answer, rejected }) => {
             if (twin.answer) expect(rejected === undefined ? answer : { rejected }).toEqual(twin.answer(event))
             const reading = replica.read(type)

@@ -7,6 +7,7 @@ import { prng, type Prng } from '../../../src/base/prng.ts'
 import { HybridClock } from '../../../src/crdt/hybrid-clock.ts'
 import type { Delta } from '../../../src/crdt/delta.ts'
 import { originId, type OriginId } from '../../../src/crdt/version-vector.ts'
+import { furtherOperations } from './further-operations.test-model.ts'
 import { State } from './state.test-model.ts'
 import type { CrdtType, Reading } from '../../../src/crdt/crdt-type-interface.ts'
 import type { Event } from './twins.test-model.ts'
@@ -89,6 +90,8 @@ export interface Plan {
   readonly deletes?: boolean
   /** Whether replicas take new epochs from time to time, and two of them are the same node (a restored disk). */
   readonly restarts?: boolean
+  /** Those of `furtherOperations` that are not generated. */
+  readonly omits?: readonly string[] | undefined
   each?(outcome: Outcome): void
 }
 
@@ -131,13 +134,23 @@ export class History {
     this.write(replica, type)
   }
 
+  #generate({ name }: CrdtType, shown: unknown): readonly [operation: string, args: Event['args']] {
+    const { chance } = this
+    const further = Object.entries(furtherOperations[name] ?? {}).filter(([op]) => !this.#plan.omits?.includes(op))
+    if (further.length > 0 && chance.chance(0.07 * further.length)) {
+      const [operation, argumentsOf] = chance.pick(further)
+      return [operation, argumentsOf(chance, shown)]
+    }
+    const generate = workload[name]
+    if (generate === undefined) throw new Error(`${name} has no line in the workload`)
+    return generate(chance, shown)
+  }
+
   write(replica: Replica, type: CrdtType): void {
     const { chance } = this
     const deletes = this.#plan.deletes === true && chance.chance(0.15)
-    const generate = workload[type.name]
-    if (generate === undefined) throw new Error(`${type.name} has no line in the workload`)
     const shown = replica.read(type).value
-    const [operation, args] = deletes ? (['delete entry', {}] as const) : generate(chance, shown)
+    const [operation, args] = deletes ? (['delete entry', {}] as const) : this.#generate(type, shown)
     const nowMs = replica.nowMs(this.worldMs)
     const time = replica.clock.next(nowMs)
     const { origin: writer, agent } = replica
@@ -145,7 +158,7 @@ export class History {
     const saw = new Set(replica.known)
     const event: Event = { origin: writer, seq, time, nowMs, agent, operation, args, saw, shown }
     const before = replica.state.encode()
-    const write = { origin: writer, time, nowMs, agent }
+    const write = { origin: writer, time, nowMs, agent, hasSidecars: true }
     let delta: Delta | undefined
     let answer: unknown
     let rejected: string | undefined

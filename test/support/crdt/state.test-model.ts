@@ -76,6 +76,8 @@ export interface LocalWrite {
   readonly ttlMs?: number
   readonly retired?: (origin: OriginId) => boolean
   readonly unchangedMs?: number
+  /** Whether the operation may open `CrdtType.sidecars`, as it may in a space. */
+  readonly hasSidecars?: boolean
 }
 
 export class State extends ReadState {
@@ -113,6 +115,7 @@ export class State extends ReadState {
       agent,
       retired: write.retired ?? (() => false),
       unchangedMs: () => write.unchangedMs ?? 0,
+      ...(write.hasSidecars === true && { entry: (key: string) => this.#openEntry(key) }),
     })
     try {
       make(change)

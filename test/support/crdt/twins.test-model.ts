@@ -42,6 +42,8 @@ export interface Twin {
   view?(value: unknown): unknown
   /** The result or rejection that the writer must get, if the type promises one. */
   answer?(event: Event): unknown
+  /** The operations that the twin does not model. */
+  readonly omits?: readonly string[]
 }
 
 /** One value that an event wrote. */
@@ -343,7 +345,7 @@ const list: Twin = {
       return event.operation === 'remove' ? (event.shown as unknown[]).slice(at, at + count) : []
     }
     const inserted = [...known].flatMap((event) => {
-      if (event.operation !== 'insert') return []
+      if (event.operation !== 'insert' && event.operation !== 'append') return []
       return (event.args['values'] as unknown[]).map((value) => ({ event, value }))
     })
     const standing = live(inserted, known, (later, item) => {
@@ -391,9 +393,13 @@ const claimed = perEvent((event: Event): { readonly answer: unknown; readonly te
       each.fence === fence && each.holder === owner && (each.isShared === true || each.acquiredAt !== top?.acquiredAt),
   )
   const isHolder = top?.holder === owner && (!isShared || nodeOf(top.event.origin) === node)
+  const held = top && top.holder !== null && top.until >= event.nowMs
   switch (event.operation) {
+    case 'check':
+      return held && top.fence === fence && isHolder ? { answer: undefined, tenure: undefined } : reject('stale_fence')
+    case 'forget':
+      return held ? reject('claim_held') : { answer: undefined, tenure: undefined }
     case 'acquire': {
-      const held = top && top.holder !== null && top.until >= event.nowMs
       if (held) return reject('claim_held')
       const next = (top?.fence ?? 0) + 1
       return write(
@@ -417,7 +423,8 @@ const claimed = perEvent((event: Event): { readonly answer: unknown; readonly te
 /** The live tenures. The current one is last. */
 function tenures(known: ReadonlySet<Event>): Tenure[] {
   const written = [...known].flatMap((event) => claimed(event).tenure ?? [])
-  return live(written, known, (later) => claimed(later).tenure !== undefined).toSorted((a, b) => {
+  const ends = (later: Event): boolean => later.operation === 'forget' || claimed(later).tenure !== undefined
+  return live(written, known, ends).toSorted((a, b) => {
     return a.fence - b.fence || compareUtf8(a.event.origin, b.event.origin) || a.event.seq - b.event.seq
   })
 }
@@ -472,8 +479,9 @@ function amountsOf(known: ReadonlySet<Event>, origin?: OriginId): Amounts {
   }
 }
 
-/** Does not cover taking over budgets, which has tests of its own beside the type. */
+/** Does not cover takeovers, duplicate creations and schedules, which have tests of their own. */
 const budget: Twin = {
+  omits: ['grantOnce', 'refill'],
   read(known) {
     const { granted, revoked, spent, held } = amountsOf(known)
     return { value: { granted, revoked, spent, held, overspent: 0 }, concurrent: [] }
