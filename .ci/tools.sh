@@ -29,6 +29,7 @@ install_scheduled_tools() {
   local packages=(crun containernetworking-plugins iproute2 iptables mmdebstrap redis-server nats-server)
   command -v containerd >/dev/null || packages+=(containerd)
   install_debian_packages "${packages[@]}"
+  # The benchmark `coordination` uses this etcd too.
   install_conda_packages kubernetes kubelet \
     kubernetes-server=1.34.3 kubernetes-node=1.34.3 kubernetes-client=1.34.3 etcd=3.4.16 coredns=1.8.4 docker-compose=5.5.1
 }

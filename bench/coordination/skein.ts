@@ -1,18 +1,10 @@
-/** Three daemons, used through `skein/client` on their Unix sockets. Without a join token, their links have no TLS. */
+/** A daemon per host, used through `skein/client` on its Unix socket. Without a join token, the links have no TLS. */
 import { join } from 'node:path'
 import { connect, SkeinError, type ClientSpace } from '../../packages/client/index.ts'
 import { rendezvousWeight } from '../../src/base/rendezvous.ts'
 import { Daemon } from '../../test/cluster/daemon.ts'
 import { retryWhileStarting } from '../convergence/competitors/program.ts'
-import {
-  hosts,
-  hostsFrom,
-  Servers,
-  type Client,
-  type Deployment,
-  type Entries,
-  type SwapOutcome,
-} from './deployment.ts'
+import { hostsFrom, Servers, type Client, type Deployment, type Entries, type SwapOutcome } from './deployment.ts'
 import type { Bank } from './transfers.ts'
 
 const spaceName = 'bench'
@@ -31,8 +23,15 @@ export interface SkeinDeployment extends Deployment {
   connect(host: number): Promise<SkeinBenchClient>
 }
 
-export async function startSkein(dir: string, joinToken?: string): Promise<SkeinDeployment> {
-  const servers = await Servers.open()
+interface SkeinOptions {
+  readonly joinToken?: string
+  /** The default is three. */
+  readonly hostCount?: number
+}
+
+export async function startSkein(dir: string, { joinToken, hostCount }: SkeinOptions = {}): Promise<SkeinDeployment> {
+  const servers = await Servers.open(hostCount)
+  const { hosts } = servers
   const daemons: Daemon[] = []
   const addressOf = (host: number): string => `ws://127.0.0.1:${servers.shaper.ports[host]}`
   const socketOf = (host: number): string => `unix:${daemons[host]?.socketPath}`
@@ -63,7 +62,7 @@ export async function startSkein(dir: string, joinToken?: string): Promise<Skein
       return weights.indexOf(Math.min(...weights))
     },
     async connect(host) {
-      const client = await connect({ node: hostsFrom(host).map(socketOf), agent: `agent-${host}` })
+      const client = await connect({ node: hostsFrom(host, hosts).map(socketOf), agent: `agent-${host}` })
       const space = client.space(spaceName)
       return {
         ...entriesOf(space.as({ durability: 'os' })),
@@ -87,10 +86,11 @@ export async function bankOf(skein: SkeinDeployment): Promise<Bank> {
     hasGoals: true,
     delay: (delayMs) => skein.servers.delay(delayMs),
     async connect(host) {
-      const client = await skein.connect((home + host) % hosts.length)
+      const client = await skein.connect((home + host) % skein.servers.hosts.length)
+      const space = client.space.as({ durability: 'disk' })
       return {
         async transact(accounts, decide) {
-          await client.space.transact(async (tx) => {
+          await space.transact(async (tx) => {
             const records = accounts.map((account) => tx.record<{ balance: number }>(account))
             const reads = await Promise.all(records.map((record) => record.get()))
             const balances = decide(reads.map(({ value }) => value?.balance ?? 0))

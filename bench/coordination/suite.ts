@@ -1,4 +1,4 @@
-/** Conditional writes on three daemons, beside the compare-and-set of JetStream with three replicas, and Redis. */
+/** Conditional writes on three daemons, beside the compare-and-set of JetStream with three replicas, etcd and Redis. */
 import { installPackages, versions } from '../convergence/competitors/packages.ts'
 import { programVersion } from '../convergence/competitors/program.ts'
 import { endWithSignals, say } from '../convergence/run.ts'
@@ -8,7 +8,7 @@ import { inFolder } from '../harness/temp-dir.ts'
 import { connectAll, type Deployment } from './deployment.ts'
 import { faults, underFault } from './faults.ts'
 import { bankOf, startSkein, type SkeinDeployment } from './skein.ts'
-import { contendedTransfers, uncontendedTransfers, type Bank } from './transfers.ts'
+import { contendedTransfers, uncontendedTransfers, warmUpBank, type Bank, type Load } from './transfers.ts'
 import { hotKey, oneClient, uncontended, warmUp } from './updates.ts'
 
 /** One way. The goal is for the time of an uncontended update, relative to that of JetStream. */
@@ -23,12 +23,23 @@ const sizes = {
   quick: { warmUpWrites: 40, latencyRounds: 1, rounds: 1, sliceMs: 200, creations: 100, faultMs: 1_000 },
 } as const
 
-/** The packages of NATS and Redis may not be installed, so the compiler must not follow these imports. */
+/** The packages of the other systems may not be installed, so the compiler must not follow these imports. */
 const jetStreamAdapter = new URL('../convergence/competitors/nats-compare-and-set.ts', import.meta.url).href
+const etcdAdapter = new URL('../convergence/competitors/etcd-transactions.ts', import.meta.url).href
 const redisAdapter = new URL('../convergence/competitors/redis-transactions.ts', import.meta.url).href
 
 /** One way. */
 const transferDelayMs = 30
+
+const transferSizes = {
+  full: { rounds: 5, sliceMs: 4_000, latencyRounds: 9 },
+  quick: { rounds: 1, sliceMs: 1_000, latencyRounds: 3 },
+} as const
+
+const transferDurability =
+  'Durability: every system syncs a commit before it acknowledges it. Skein syncs on the host of the agent, Redis on its only server, and etcd on a majority of its members.'
+
+type StartBank = (stack: AsyncDisposableStack, dir: string, hostCount: number) => Promise<Bank>
 
 async function withDeployments(
   measure: (skein: SkeinDeployment, jetStream: Deployment) => Promise<Outcome>,
@@ -98,46 +109,55 @@ async function faulty(skein: Deployment, jetStream: Deployment, { quick, progres
   return { figures, notes: [...reasons].slice(0, 10).map((reason) => `A call failed in ${reason}`) }
 }
 
-async function transfers({ quick, progress }: Plan): Promise<Outcome> {
-  const version = programVersion('redis-server')
-  const missing = version === undefined ? 'redis-server is not installed' : await installPackages(say)
+async function transfers(fleet: Omit<Load, 'sliceMs'>, { quick, progress }: Plan): Promise<Outcome> {
+  const programs = ['etcd', 'redis-server'].map((name) => ({ name, version: programVersion(name) }))
+  const absent = programs.find(({ version }) => version === undefined)
+  const missing = absent ? `${absent.name} is not installed` : await installPackages(say)
   if (missing !== undefined) return { figures: [], leftOut: missing }
-  const { startRedisBank } = (await import(redisAdapter)) as {
-    startRedisBank: (stack: AsyncDisposableStack, dir: string) => Promise<Bank>
-  }
+  const { startEtcdBank } = (await import(etcdAdapter)) as { startEtcdBank: StartBank }
+  const { startRedisBank } = (await import(redisAdapter)) as { startRedisBank: StartBank }
+  const { rounds, sliceMs, latencyRounds } = quick ? transferSizes.quick : transferSizes.full
+  const { hostCount } = fleet
+  const load = { ...fleet, sliceMs }
   endWithSignals()
   return inFolder(async (dir) => {
     await using stack = new AsyncDisposableStack()
-    const skein = stack.use(await startSkein(dir))
+    const skein = stack.use(await startSkein(dir, { hostCount }))
     const ours = await bankOf(skein)
-    const theirs = await startRedisBank(stack, dir)
+    const banks = [
+      ours,
+      await startEtcdBank(stack, dir, hostCount),
+      await startRedisBank(stack, dir, hostCount),
+    ] as const
     // WATCH is a state of the connection, so the agents of Redis cannot share one.
-    const sharing = { ...ours, name: 'Skein, one client per host' }
-    const sliceMs = quick ? 1_000 : 4_000
+    const sharing = { ...ours, name: 'Skein, one client per host', sharesConnections: true }
     const figures: Figure[] = []
     progress('warming up')
-    for (const bank of [ours, theirs]) await contendedTransfers(bank, sliceMs / 2)
-    for (const delayMs of [0, transferDelayMs]) {
-      for (const bank of [ours, sharing, theirs]) {
-        progress(`${delayMs} ms: contended, ${bank.name}`)
-        await bank.delay(delayMs)
-        const durationMs = sliceMs * (delayMs === 0 ? 1 : 2)
-        figures.push(...atDelay(delayMs, await contendedTransfers(bank, durationMs, bank === sharing)))
-      }
+    for (const bank of banks) await warmUpBank(bank, { ...load, sliceMs: bank === ours ? sliceMs : sliceMs / 4 })
+    for (const delayMs of hostCount > 1 ? [0, transferDelayMs] : [0]) {
+      progress(`${delayMs} ms: contended`)
+      for (const bank of banks) await bank.delay(delayMs)
+      figures.push(...atDelay(delayMs, await contendedTransfers([...banks, sharing], load, rounds)))
     }
-    progress('uncontended')
-    for (const bank of [ours, theirs])
-      figures.push(...(await uncontendedTransfers(bank, transferDelayMs, quick ? 3 : 9)))
+    if (hostCount > 1) {
+      progress('uncontended')
+      for (const bank of banks) figures.push(...(await uncontendedTransfers(bank, transferDelayMs, latencyRounds)))
+    }
     const conflicts = await stack.use(await skein.connect(0)).countConflicts()
     figures.push({ name: 'conflicts, Skein', unit: 'entries', value: exactly(conflicts), goal: { atMost: 0 } })
-    return { figures, notes: [`redis-server ${version}, ${versions('@redis/client')}.`] }
+    const notes = [
+      `${programs.map(({ name, version }) => `${name} ${version}`).join(', ')}, ${versions('@redis/client')}.`,
+      transferDurability,
+      `The commits of an agent are those within one round of ${sliceMs / 1000} s.`,
+    ]
+    return { figures, notes }
   })
 }
 
 export const coordination: Suite = {
   name: 'coordination',
   description:
-    'conditional writes on three daemons, beside JetStream R3 and Redis (needs nats-server and redis-server)',
+    'conditional writes on three daemons, beside JetStream R3, etcd and Redis (needs nats-server, etcd and redis-server)',
   scenarios: [
     {
       name: 'healthy',
@@ -150,9 +170,14 @@ export const coordination: Suite = {
       run: (plan) => withDeployments((skein, jetStream) => faulty(skein, jetStream, plan)),
     },
     {
-      name: 'transfers',
-      measures: 'transactions beside Redis with WATCH and MULTI, at 0 and 30 ms one way between the hosts',
-      run: transfers,
+      name: 'transfers on three hosts',
+      measures: 'transactions of 12 agents on 4 keys, and of one alone, beside etcd and Redis, at 0 and 30 ms one way',
+      run: (plan) => transfers({ hostCount: 3, agentsPerHost: 4 }, plan),
+    },
+    {
+      name: 'transfers on one node',
+      measures: 'transactions of 48 agents on 4 keys, on a single daemon, etcd member or Redis server',
+      run: (plan) => transfers({ hostCount: 1, agentsPerHost: 48 }, plan),
     },
   ],
 }

@@ -1,7 +1,7 @@
 /** Transfers between accounts, as transactions that read the balances: alone, and under contention. */
 import { exactly, percentile } from '../harness/measure.ts'
 import type { Figure, Goal, Unit } from '../harness/scenario.ts'
-import { hosts } from './deployment.ts'
+import { Rounds, sum } from './rounds.ts'
 
 /** One connection. */
 export interface Teller extends AsyncDisposable {
@@ -15,13 +15,21 @@ export interface Teller extends AsyncDisposable {
 export interface Bank {
   readonly name: string
   readonly hasGoals: boolean
+  /** Whether the agents of a host share one connection. By default each has its own. */
+  readonly sharesConnections?: boolean
   /** Sets the one-way delay between the hosts. */
   delay(delayMs: number): Promise<void>
-  /** Host 0 has the home, or the server. */
+  /** Host 0 has the home, the leader or the only server. */
   connect(host: number): Promise<Teller>
 }
 
-const agentsPerHost = 4
+export interface Load {
+  readonly hostCount: number
+  readonly agentsPerHost: number
+  /** The duration of one bank's part of a round. */
+  readonly sliceMs: number
+}
+
 const hotAccounts = 4
 let accountCount = 0
 
@@ -40,7 +48,7 @@ function figure(bank: Bank, label: string, value: number, unit: Unit, goal?: Goa
 }
 
 /**
- * Times a transfer away from the home or server, with and without a delay in turn. The difference is the time on the
+ * Times a transfer away from host 0, with and without a delay in turn. The difference is the time on the
  * network, from which the round trips follow. It compares the fastest calls, which other load has disturbed least.
  */
 export async function uncontendedTransfers(bank: Bank, delayMs: number, rounds: number): Promise<Figure[]> {
@@ -73,22 +81,51 @@ export async function uncontendedTransfers(bank: Bank, delayMs: number, rounds: 
   return figures
 }
 
-/** Twelve agents pay between random pairs of four accounts without a pause. */
-export async function contendedTransfers(bank: Bank, durationMs: number, sharesConnections = false): Promise<Figure[]> {
+/** Lets V8 compile the code of the daemons and the clients. Transfers that rarely collide get there sooner. */
+export async function warmUpBank(bank: Bank, load: Load): Promise<void> {
+  for (const accounts of [100, hotAccounts]) await runAgents(bank, load, accounts)
+}
+
+/** Measures the banks in turn on four accounts. The first must commit at least as many transfers as the second. */
+export async function contendedTransfers(
+  banks: readonly [Bank, Bank, ...Bank[]],
+  load: Load,
+  roundCount: number,
+): Promise<Figure[]> {
+  const [ours, theirs] = banks
+  const rounds = await Rounds.alternate(banks, roundCount, (bank) => runAgents(bank, load, hotAccounts))
+  return [
+    rounds.ratio('commits', 'rate', ours, theirs, { atLeast: 1 }),
+    ...rounds.each('commits', 'rate', 'ops/s'),
+    ...rounds.each('runs per commit', 'runsPerCommit', 'x'),
+    ...rounds.each('fewest commits of an agent', 'fewest', 'requests'),
+    ...rounds.each('most commits of an agent', 'most', 'requests'),
+    ...banks.map((bank) =>
+      rounds.figure('fewest / most', 'fairness', 'x', bank, bank.hasGoals ? { atLeast: 0.25 } : undefined),
+    ),
+    ...rounds.each('longest call', 'longestMs', 'ms'),
+    // These have a goal for every bank, because a comparison with a faulty one is void.
+    ...banks.map((bank) => rounds.total('failed calls', 'failures', bank)),
+    ...banks.map((bank) => rounds.total('wrong balances', 'wrong', bank, 'entries')),
+  ]
+}
+
+/** Agents pay between random pairs of new accounts without a pause. The balances must match their acknowledged calls. */
+async function runAgents(bank: Bank, { hostCount, agentsPerHost, sliceMs }: Load, accountsToOpen: number) {
   await using stack = new AsyncDisposableStack()
   const tellers: Teller[] = []
-  for (const host of hosts) {
-    const shared = sharesConnections ? stack.use(await bank.connect(host)) : undefined
+  for (let host = 0; host < hostCount; host++) {
+    const shared = bank.sharesConnections ? stack.use(await bank.connect(host)) : undefined
     for (let agent = 0; agent < agentsPerHost; agent++) tellers.push(shared ?? stack.use(await bank.connect(host)))
   }
   const [auditor] = tellers as [Teller]
-  const accounts = await openAccounts(auditor, hotAccounts)
+  const accounts = await openAccounts(auditor, accountsToOpen)
   const acknowledged: string[][] = []
   let [runs, failures, longestMs] = [0, 0, 0]
   const startMs = performance.now()
   const work = async (teller: Teller): Promise<number> => {
     let commits = 0
-    for (let calledMs = startMs; calledMs < startMs + durationMs; calledMs = performance.now()) {
+    for (let calledMs = startMs; calledMs < startMs + sliceMs; calledMs = performance.now()) {
       const pair = randomPair(accounts)
       try {
         await teller.transact(pair, (balances) => {
@@ -97,7 +134,7 @@ export async function contendedTransfers(bank: Bank, durationMs: number, sharesC
         })
         acknowledged.push(pair)
         // A starved agent gets through once the others have stopped.
-        if (performance.now() < startMs + durationMs) commits++
+        if (performance.now() < startMs + sliceMs) commits++
       } catch {
         failures++
       }
@@ -106,19 +143,17 @@ export async function contendedTransfers(bank: Bank, durationMs: number, sharesC
     return commits
   }
   const commits = await Promise.all(tellers.map(work))
-  const rate = (1000 * acknowledged.length) / (performance.now() - startMs)
-  const [least, most] = [Math.min(...commits), Math.max(...commits)]
-  const wrong = await countWrongBalances(auditor, accounts, acknowledged)
-  return [
-    figure(bank, 'contended transfers', rate, 'ops/s'),
-    figure(bank, 'commits of the least served agent', least, 'requests'),
-    figure(bank, 'commits of the most served agent', most, 'requests'),
-    figure(bank, 'least / most served', least / most, 'x', { atLeast: 0.25 }),
-    figure(bank, 'runs per transfer', runs / acknowledged.length, 'x'),
-    figure(bank, 'longest call', longestMs, 'ms'),
-    figure(bank, 'failed calls', failures, 'requests', { atMost: 0 }),
-    figure(bank, 'wrong balances', wrong, 'entries', { atMost: 0 }),
-  ]
+  const [fewest, most] = [Math.min(...commits), Math.max(...commits)]
+  return {
+    rate: (1000 * sum(commits)) / sliceMs,
+    runsPerCommit: runs / acknowledged.length,
+    fewest,
+    most,
+    fairness: fewest / Math.max(most, 1),
+    longestMs,
+    failures,
+    wrong: await countWrongBalances(auditor, accounts, acknowledged),
+  }
 }
 
 function randomPair(accounts: readonly string[]): string[] {

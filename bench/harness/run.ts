@@ -34,7 +34,10 @@ const suites: readonly (readonly [suite: Suite, supports: string])[] = [
   [agentStep, 'where an agent waits less than with Redis or NATS, and where longer, in bench/results.md'],
   [memory, 'the memory rule in docs/reference/operations.md, and decisions/node.md#start-and-memory'],
   [queries, 'the comparison with SQLite in docs/guide/compare.md, and decisions/queries.md#indexes'],
-  [coordination, 'the comparison with JetStream in docs/internals/benchmarks.md, and decisions/one-winner.md'],
+  [
+    coordination,
+    'the comparisons with JetStream and etcd in docs/internals/benchmarks.md, and decisions/one-winner.md',
+  ],
   [editors, 'the comparison with Hocuspocus in docs/guide/compare.md, and decisions/documents.md'],
   [sync, 'decisions/sync.md#snapshots, and the baseline'],
   [gossip, 'decisions/gossip.md, and the baseline'],

@@ -15,7 +15,7 @@ import {
 const query = { prefix, where: { status: 'todo' }, orderBy: 'priority', limit: queriedCards }
 
 export const startSkeinSetups: StartSetups = async (stack, dir) => {
-  const deployment = stack.use(await startSkein(dir, newJoinToken()))
+  const deployment = stack.use(await startSkein(dir, { joinToken: newJoinToken() }))
   const agents: StepAgent[] = []
   for (const client of (await connectAll(stack, deployment)).clients) {
     const space = client.space.as({ durability: 'disk' })

@@ -1,4 +1,4 @@
-/** One Redis server on host 0, with WATCH and MULTI. Like Skein at `os`, it logs a write before it answers, without a sync. */
+/** One Redis server on host 0, with WATCH and MULTI. Like Skein at `disk`, it syncs a write before it answers. */
 import { join } from 'node:path'
 import { createClient, WatchError } from '@redis/client'
 import { freePort } from '../../../test/cluster/ports.ts'
@@ -10,7 +10,8 @@ const host = '127.0.0.1'
 
 export async function startRedisBank(stack: AsyncDisposableStack, dir: string): Promise<Bank> {
   const port = await freePort()
-  const server = await startServer({ host, port }, join(dir, 'redis'), ['--appendonly', 'yes', '--appendfsync', 'no'])
+  const syncing = ['--appendonly', 'yes', '--appendfsync', 'always']
+  const server = await startServer({ host, port }, join(dir, 'redis'), syncing)
   stack.defer(() => server.close())
   // The second party stands for the clients on the other hosts.
   const shaper = await Shaper.open([port, await freePort()], 1)
