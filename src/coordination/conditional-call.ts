@@ -4,7 +4,7 @@ import { utf8Length } from '../base/encoding/bytes.ts'
 import { SkeinError } from '../base/errors.ts'
 import { limits } from '../base/limits.ts'
 import { isSystemKey } from '../base/reserved-keys.ts'
-import { checkVersion } from '../crdt/based-on.ts'
+import { hasVersion } from '../crdt/based-on.ts'
 import type { Entry } from '../crdt/change-set.ts'
 import type { Held } from '../crdt/handles/with-claim.ts'
 import { isKey } from '../crdt/handles/write-settings.ts'
@@ -69,7 +69,7 @@ export class ConditionalCall {
       if (earlierKeys !== undefined) tickets.withdraw(earlierKeys)
       return undefined
     }
-    if (isStale(handle, this.#space, this.#write)) {
+    if (!tickets.waitsInLine(keys) && isStale(handle, this.#write)) {
       tickets.rejected(earlierKeys ?? keys)
       return undefined
     }
@@ -115,7 +115,7 @@ export class ConditionalCall {
 
   /** For a call that has written nothing, and has not called `wait`. Returns whether it was based on an old version. */
   noteIfStale(handle: LocalHandle): boolean {
-    if (!isStale(handle, this.#space, this.#write)) return false
+    if (!isStale(handle, this.#write)) return false
     this.#protocol.ticketsOf(this.#space).rejected(keysOf(handle, this.#write, this.#ruleTrial).keys)
     return true
   }
@@ -126,7 +126,7 @@ export class ConditionalCall {
     // The writes before this one may change these keys, and an unused turn would then delay it.
     if (written.length + read.length + freeing.length > 0) return
     const { keys } = keysOf(handle, this.#write)
-    if (keys.written.length + keys.read.length > 0 && !isStale(handle, this.#space, this.#write))
+    if (keys.written.length + keys.read.length > 0 && !isStale(handle, this.#write))
       this.#protocol.ticketsOf(this.#space).expect(keys)
   }
 
@@ -136,7 +136,7 @@ export class ConditionalCall {
     this.#keys = undefined
     if (keys === undefined || this.#space.deleted) return false
     const tickets = this.#protocol.ticketsOf(this.#space)
-    if (hasWritten) tickets.wrote(keys)
+    if (hasWritten || keys.retry !== undefined) tickets.used(keys, hasWritten)
     else tickets.withdraw(keys)
     return true
   }
@@ -145,7 +145,7 @@ export class ConditionalCall {
 /** Returns the keys on which another node's write could race with this one, as far as they fit into a request. */
 function keysOf(
   handle: LocalHandle,
-  { operations, versions = {}, announced = [], awaited = [], caller }: PlannedWrite,
+  { operations, versions = {}, announced = [], awaited = [], caller, retry }: PlannedWrite,
   ruleTrial?: RuleTrial,
 ): { readonly keys: TicketKeys; readonly isComplete: boolean } {
   const byKey = Map.groupBy(operations, ({ key }) => key)
@@ -166,14 +166,19 @@ function keysOf(
   // A fence must not be the key that is left out.
   const keys = { read: read.sort().filter(fits), written: [...written].sort().filter(fits), caller }
   const ruled = isConditional ? ruleTrial?.(handle) : undefined
-  if (ruled === undefined) return { keys, isComplete: freeBytes >= 0 }
+  // The keys of followers come last, because leaving them out does no harm.
+  const withRetry = (): TicketKeys =>
+    retry === undefined
+      ? keys
+      : { ...keys, retry: { written: retry.written.filter(fits), read: retry.read.filter(fits) } }
+  if (ruled === undefined) return { isComplete: freeBytes >= 0, keys: withRetry() }
   const named = new Set([...written, ...read])
   const isNew = (key: string): boolean => named.size < named.add(key).size
   keys.written.push(...ruled.written.filter(isNew).sort().filter(fits))
   keys.read.push(...ruled.read.filter(isNew).sort().filter(fits))
   const isComplete = freeBytes >= 0 && ruled.isChecked
   keys.read.push(...ruled.freeing.filter(isNew).sort().filter(fits))
-  return { keys, isComplete }
+  return { isComplete, keys: withRetry() }
 }
 
 function areSame(a: TicketKeys, b: TicketKeys): boolean {
@@ -188,10 +193,9 @@ function isRecordKey(key: string): boolean {
 }
 
 /** Reports whether this node already knows that it must reject the write. */
-function isStale(handle: LocalHandle, { vector }: Space, { versions = {} }: PlannedWrite): boolean {
+function isStale(handle: LocalHandle, { versions = {} }: PlannedWrite): boolean {
   try {
-    for (const [key, version] of Object.entries(versions)) checkVersion(handle.entry(key), version, vector)
-    return false
+    return Object.entries(versions).some(([key, version]) => !hasVersion(handle.entry(key), version))
   } catch (error) {
     if (error instanceof SkeinError) return true
     throw error

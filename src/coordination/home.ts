@@ -3,7 +3,6 @@
  * judges no write, and stores nothing. Any node serves as the home for a peer that asks it.
  * A forwarded request is treated alike, except that it waits in the queue of the next hop instead of this one.
  */
-import { TurnQueue, type TurnKeys } from '../base/collections/turn-queue.ts'
 import { SkeinError } from '../base/errors.ts'
 import type { Delta } from '../crdt/delta.ts'
 import { summarizeCells } from '../crdt/entry-summary.ts'
@@ -20,14 +19,14 @@ import type { RelayedTurns } from './relayed-turns.ts'
 import { Removals } from './removals.ts'
 import { maxWaitMs, orphanedTurnMs, probeAfterMs, rememberMs, silenceMs } from './timing.ts'
 import type { TurnContext } from './turn-context.ts'
+import { TurnSchedule, type ScheduledRequest } from './turn-schedule.ts'
 
 /** The number of keys in the requests of one node, beyond which its requests are ignored. Untuned. */
 const maxKeysPerNode = 100_000
 /** The origins that are remembered for one premise, besides the latest. Untuned. */
 const maxDependents = 64
 
-interface Request extends TurnKeys {
-  readonly node: NodeId
+interface Request extends ScheduledRequest {
   readonly id: number
   readonly askedMs: number
   /** Whether this node obtains the turn from the home. */
@@ -54,7 +53,7 @@ interface LastTurn {
 export class Home {
   readonly #context: TurnContext
   readonly #space: Space
-  readonly #queue = new TurnQueue<Request>()
+  readonly #schedule = new TurnSchedule<Request>()
   readonly #relayed: RelayedTurns
   /** The turns whose relay has failed, and when they end. */
   readonly #orphaned = new Map<Request, number>()
@@ -103,16 +102,31 @@ export class Home {
     const { id, written, read } = message
     const isForwarded = message.kind === 'forward'
     this.#dropIfUnlinked(node, nowMs)
-    const asker = this.#askers.get(node) ?? { link: this.#context.links.peer(node), requests: new Map(), keyCount: 0 }
+    const asker: Asker = this.#askers.get(node) ?? {
+      link: this.#context.links.peer(node),
+      requests: new Map(),
+      keyCount: 0,
+    }
     const keyCount = 1 + written.length + read.length
     if (asker.requests.has(id) || asker.keyCount + keyCount > maxKeysPerNode) return
-    const request = { node, id, written, read, askedMs: nowMs, isForwarded, isRelayed: false, grantedMs: undefined }
+    const isOwn = !isForwarded && message.replaces !== undefined
+    const request = {
+      node,
+      id,
+      written,
+      read,
+      askedMs: nowMs,
+      isOwn,
+      isForwarded,
+      isRelayed: false,
+      grantedMs: undefined,
+    }
     this.#askers.set(node, asker)
     asker.requests.set(id, request)
     asker.keyCount += keyCount
     if (isForwarded)
       return this.#relayed.add(request, (dots, isDoubtful, atMs) => this.#grant(request, atMs, dots, isDoubtful), nowMs)
-    this.#queue.add(request)
+    this.#schedule.add(request, asker.requests.get(message.replaces ?? 0))
     // When the home changes, all its askers move at once. One poll serves those that have yet to answer it.
     const hasAnswered = asker.link === undefined || (this.#polled.has(asker.link) && !this.#awaited.has(node))
     if (message.hasMoved && hasAnswered) this.pollAgain()
@@ -122,6 +136,13 @@ export class Home {
   markRelayed(node: NodeId, id: number): void {
     const request = this.#askers.get(node)?.requests.get(id)
     if (request !== undefined) request.isRelayed = true
+  }
+
+  defer(node: NodeId, id: number): void {
+    const request = this.#askers.get(node)?.requests.get(id)
+    if (request?.grantedMs === undefined || !request.isOwn) return
+    request.grantedMs = undefined
+    this.#schedule.defer(request)
   }
 
   /** Some node may have written under another home since the last poll. */
@@ -195,9 +216,9 @@ export class Home {
   /** Grants every turn that can begin. */
   step(nowMs: number): void {
     // A mere relay must not poll, because its peers would take it for the home.
-    if (this.#isPollDue && !this.#queue.isEmpty) this.#poll(nowMs)
+    if (this.#isPollDue && !this.#schedule.isEmpty) this.#poll(nowMs)
     if (this.#awaited.size > 0 || this.#relayed.isRecalling || nowMs < this.#pausedUntilMs) return
-    for (const request of this.#queue.takeUnblocked()) if (request.grantedMs === undefined) this.#grant(request, nowMs)
+    for (const request of this.#schedule.takeGrants()) this.#grant(request, nowMs)
   }
 
   /**
@@ -343,7 +364,7 @@ export class Home {
   #end(request: Request, dots: readonly Dot[] | undefined, nowMs: number): void {
     this.#orphaned.delete(request)
     if (request.isForwarded) return this.#relayed.end(request, dots, nowMs)
-    this.#queue.remove(request)
+    this.#schedule.remove(request)
     const dot = dots?.[0]
     if (dot !== undefined) {
       this.#remember(request, { dots: [dot], isDoubtful: false, endedMs: nowMs })

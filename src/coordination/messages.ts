@@ -13,8 +13,11 @@ interface RequestName {
 }
 
 interface Bodies {
-  /** Asks the home for a turn. `hasMoved`: the sender has used another home since the receiver polled it. */
-  readonly ask: RequestName & TurnKeys & { readonly hasMoved: boolean }
+  /**
+   * Asks the home for a turn. `hasMoved`: the sender has used another home since the receiver polled it. `replaces` is
+   * present if the sender makes the write itself: the turn that it gives up for this one, or 0. See `turn-schedule.ts`.
+   */
+  readonly ask: RequestName & TurnKeys & { readonly hasMoved: boolean; readonly replaces?: number | undefined }
   /** The turn begins once the receiver has `dots`. `isDoubtful`: a write may exist that they do not name. */
   readonly grant: RequestName & { readonly dots: readonly Dot[]; readonly isDoubtful: boolean }
   /** Ends a turn, or withdraws the request. `dots` has the write that was made, if any. */
@@ -39,6 +42,8 @@ interface Bodies {
   readonly relayed: RequestName
   /** Precedes a `release`. The node that had the turn has failed, and may have written. */
   readonly lost: RequestName
+  /** Gives an unused turn back. The request keeps its place in the queue. */
+  readonly defer: RequestName
 }
 
 export type MessageOf<Kind extends keyof Bodies> = Bodies[Kind] & { readonly kind: Kind }
@@ -59,7 +64,10 @@ const dots = listPart(recordPart<Dot>({ origin: originPart, seq: uint }), maxDot
 
 /** The position of a kind is its number on the wire, so a new kind must be appended. */
 const bodies: { readonly [Kind in keyof Bodies]: Part<Bodies[Kind]> } = {
-  ask: recordPart({ ...name, written: keys, read: keys, hasMoved: bool }),
+  ask: recordPart<Bodies['ask'], 'replaces'>(
+    { ...name, written: keys, read: keys, hasMoved: bool },
+    { name: 'replaces', part: uint },
+  ),
   grant: recordPart({ ...name, dots, isDoubtful: bool }),
   release: recordPart({ ...name, dots }),
   refuse: recordPart({ ...name, lacksSpace: bool }),
@@ -73,6 +81,7 @@ const bodies: { readonly [Kind in keyof Bodies]: Part<Bodies[Kind]> } = {
   relays: recordPart({}),
   relayed: recordPart(name),
   lost: recordPart(name),
+  defer: recordPart(name),
 }
 const kinds = Object.keys(bodies) as readonly (keyof Bodies)[]
 

@@ -76,7 +76,7 @@ export class Route {
   }
 
   /** Sends a request and returns its id. If the hop cannot be asked yet, contacts it and returns undefined. */
-  ask({ written, read }: TurnKeys, nowMs: number): number | undefined {
+  ask({ written, read }: TurnKeys, nowMs: number, replaces?: number): number | undefined {
     const { node: self, liveness, replicaSets, send, nextId } = this.#context
     const { node, link, isRelay } = this.hop as Hop
     if (node !== self) {
@@ -89,7 +89,7 @@ export class Route {
     }
     const request = { space: this.#space.id, id: nextId(), written, read }
     const hasMoved = this.#informed.size > 0 && !this.#informed.has(node)
-    send(node, isRelay ? { kind: 'forward', ...request } : { kind: 'ask', ...request, hasMoved })
+    send(node, isRelay ? { kind: 'forward', ...request } : { kind: 'ask', ...request, hasMoved, replaces })
     this.#informed.add(node)
     return request.id
   }

@@ -1,10 +1,12 @@
-import { expect, test } from 'vitest'
+import { expect, test, vi } from 'vitest'
+import type { Delta } from '../crdt/delta.ts'
+import type { OriginId } from '../crdt/version-vector.ts'
 import type { Space } from '../replica/space.ts'
 import type { NodeId } from '../wire/frame-types.ts'
 import { Home } from './home.ts'
 import type { TurnMessage } from './messages.ts'
 import { Tickets } from './tickets.ts'
-import { lingerMs, maxWaitMs, tickMs } from './timing.ts'
+import { lingerMs, maxHoldMs, maxShareMs, maxWaitMs, tickMs } from './timing.ts'
 import type { TurnContext } from './turn-context.ts'
 
 /** A node that is its own home. Each message takes one tick. */
@@ -12,13 +14,14 @@ function ownHome() {
   const node = 'self' as NodeId
   const space = { id: 'space', vector: new Map(), entry: () => ({ storedTypes: [] }) } as unknown as Space
   const sent: TurnMessage[] = []
+  const toPeer: TurnMessage[] = []
   let [nowMs, lastId] = [0, 0]
   const context = {
     node,
     ranking: { of: () => ({ candidates: [node], linked: [], relays: [] }) },
     liveness: { isSilent: () => false, check: () => undefined, unansweredMs: () => undefined },
     links: { peer: () => undefined },
-    send: (_: NodeId, message: TurnMessage) => sent.push(message),
+    send: (to: NodeId, message: TurnMessage) => (to === node ? sent : toPeer).push(message),
     nextId: () => ++lastId,
     catchUpSteps: () => 0,
   } as unknown as TurnContext
@@ -29,6 +32,7 @@ function ownHome() {
     for (const message of sent.splice(0)) {
       if (message.kind === 'ask') home.ask(node, message, nowMs)
       if (message.kind === 'release') home.release(node, message, nowMs)
+      if (message.kind === 'defer') home.defer(node, message.id)
       if (message.kind === 'grant') tickets.granted(node, message, nowMs)
       if (message.kind === 'advanced') tickets.advanced(node, message, nowMs)
     }
@@ -37,7 +41,16 @@ function ownHome() {
       role.step(nowMs)
     }
   }
-  return { tickets, tick }
+  /** Lets another node ask for `k`, and returns a test of whether its turn has come. */
+  const peerAsks = (): (() => boolean) => {
+    home.ask(
+      'peer' as NodeId,
+      { kind: 'ask', space: space.id, id: 1, written: ['k'], read: [], hasMoved: false },
+      nowMs,
+    )
+    return () => toPeer.some(({ kind }) => kind === 'grant')
+  }
+  return { tickets, tick, peerAsks, node, space }
 }
 
 const wake = (): void => undefined
@@ -49,7 +62,7 @@ test('[OW1] no call in a long queue that advances goes on without its turn', () 
   for (const keys of chain) {
     while (tickets.enter(keys, wake) === undefined) tick()
     expect(tickets.enter(keys, wake)).toBe(false)
-    tickets.wrote(keys)
+    tickets.used(keys, true)
   }
 })
 
@@ -76,4 +89,74 @@ test('a client that keeps retrying has more time, until it waits with other keys
   let waitedMs = 0
   for (; tickets.enter(decline, wake) === undefined; waitedMs += tickMs) tick()
   expect(waitedMs).toBeLessThan(lingerMs)
+})
+
+const alone = { written: [], read: [] }
+
+test('[OW15] a change wakes a first run, but not a retry', () => {
+  const { tickets } = ownHome()
+  const [first, retry] = [vi.fn<() => void>(), vi.fn<() => void>()]
+  tickets.enter({ written: ['k'], read: [], caller: 'a' }, first)
+  tickets.enter({ written: ['k'], read: [], caller: 'b', retry: alone }, retry)
+  tickets.changed({ writes: [{ key: 'k' }], clears: [] } as unknown as Delta, false)
+  expect([first.mock.calls.length, retry.mock.calls.length]).toEqual([1, 0])
+})
+
+test('[OW15] a turn passes to the followers of a transaction, until another node is due', () => {
+  const { tickets, tick, peerAsks } = ownHome()
+  const own = Array.from({ length: 50 }, (_, at) => `own/${at}`)
+  const keysOf = (at: number) => ({
+    written: ['k', `own/${at}`],
+    read: [],
+    retry: { written: ['k', ...own], read: [] },
+  })
+  while (tickets.enter(keysOf(0), wake) === undefined) tick()
+  const isPeerServed = peerAsks()
+  let commits = 0
+  for (; commits < own.length && tickets.enter(keysOf(commits), wake) === false; tick())
+    tickets.used(keysOf(commits++), true)
+  tick()
+  expect([commits, isPeerServed()]).toEqual([maxShareMs / tickMs, true])
+})
+
+test('[OW15] a run that needs other keys than the last keeps the turn, but not forever', () => {
+  const { tickets, tick, peerAsks } = ownHome()
+  const keysOf = (run: number) => ({ written: ['k', `new/${run}`], read: [], retry: alone })
+  while (tickets.enter(keysOf(0), wake) === undefined) tick()
+  const isPeerServed = peerAsks()
+  let runs = 0
+  for (let ms = 0; ms < 2 * maxHoldMs; ms += tickMs, tick())
+    if (tickets.enter(keysOf(runs), wake) === false) tickets.rejected(keysOf(runs++))
+  expect([runs > 1, isPeerServed()]).toEqual([true, true])
+})
+
+test('[OW15] slow clients that ride along do not keep another node waiting for all of them', () => {
+  const { tickets, tick, peerAsks } = ownHome()
+  const enter = (caller: number): unknown => tickets.enter({ written: ['k'], read: [], caller: `${caller}` }, wake)
+  const blocker = { written: ['k'], read: [] }
+  while (tickets.enter(blocker, wake) === undefined) tick()
+  enter(0)
+  for (let ticks = 0; ticks < 2; ticks++) tick()
+  const isPeerServed = peerAsks()
+  for (let caller = 1; caller < 10; caller++) enter(caller)
+  tickets.used(blocker, true)
+  for (let ms = 0; ms < 3 * maxHoldMs; ms += tickMs) tick()
+  expect(isPeerServed()).toBe(true)
+})
+
+test('[OW15] a replacement does not hold up a turn that the home has granted before it', () => {
+  const { tickets, tick, node, space } = ownHome()
+  const kept = { written: ['a'], read: [], caller: 'first', retry: alone }
+  while (tickets.enter(kept, wake) === undefined) tick()
+  const other = { written: ['b'], read: [], caller: 'second' }
+  tickets.enter(other, wake)
+  tick()
+  tickets.enter({ ...kept, written: ['a', 'b'] }, wake)
+  const late = { origin: 'peer' as OriginId, seq: 1 }
+  tickets.granted(node, { kind: 'grant', space: space.id, id: 2, dots: [late], isDoubtful: false }, 0)
+  tickets.step(4 * tickMs)
+  ;(space.vector as Map<OriginId, number>).set(late.origin, late.seq)
+  tickets.changed({ writes: [], clears: [] } as unknown as Delta, false)
+  tickets.step(4 * tickMs)
+  expect(tickets.enter(other, wake)).toBe(false)
 })

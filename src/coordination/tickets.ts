@@ -2,8 +2,11 @@
  * This node's requests for turns in one space. A *ticket* is the node's place in the home's queue for a set of keys, and
  * the local calls on those keys share it, unless their callers differ. It outlasts a rejected call, so that the retry
  * finds the turn at hand. Otherwise the home's own agents, which need no round trip, would win every race.
+ *
+ * The commit of a contended transaction is a *retry* (see `PlannedWrite.retry`). It is rejected only in its turn, so that
+ * its next run succeeds. The turn then passes to the transactions that wait behind it at its caller.
  */
-import type { TurnKeys } from '../base/collections/turn-queue.ts'
+import { includesKeys, joinKeys, TurnQueue, type TurnKeys } from '../base/collections/turn-queue.ts'
 import { wireLimits } from '../base/wire-limits.ts'
 import type { Delta } from '../crdt/delta.ts'
 import { covers, type Dot, type OriginId } from '../crdt/version-vector.ts'
@@ -14,7 +17,7 @@ import { maxDots, type MessageOf } from './messages.ts'
 import { MissedWrites } from './missed-writes.ts'
 import { RelayedTurns } from './relayed-turns.ts'
 import { Route } from './route.ts'
-import { lingerMs, maxHoldMs, maxWaitMs, probeAfterMs, pullAfterMs, silenceMs, tickMs } from './timing.ts'
+import { lingerMs, maxHoldMs, maxShareMs, maxWaitMs, probeAfterMs, pullAfterMs, silenceMs, tickMs } from './timing.ts'
 import type { TurnContext } from './turn-context.ts'
 
 /**
@@ -26,6 +29,16 @@ const maxInProgress = 256
 export interface TicketKeys extends TurnKeys {
   /** See `PlannedWrite.caller`. */
   readonly caller?: string | undefined
+  /** See `PlannedWrite.retry`. */
+  readonly retry?: TurnKeys | undefined
+}
+
+/** What a ticket has asked the home for: its own keys, and those of the transactions that followed it then. */
+interface Request extends TurnKeys {
+  readonly id: number
+  readonly ticket: Ticket
+  /** When this turn, or the first that it has replaced, was opened. */
+  openedMs: number | undefined
 }
 
 type TicketState =
@@ -38,18 +51,22 @@ type TicketState =
   | { readonly kind: 'granted'; readonly sinceMs: number; readonly grant: MessageOf<'grant'> }
   | {
       readonly kind: 'open'
-      readonly sinceMs: number
+      /** When the turn began, or last passed to another transaction. */
+      sinceMs: number
       readonly withoutTurn: boolean
       /** The writes that the grant named, and that had not arrived when the turn began. */
       readonly missing: readonly Dot[]
       isUsed: boolean
+      hasWritten: boolean
     }
 
 interface Ticket {
   readonly name: string
   readonly keys: TicketKeys
-  /** The id of the request that the home has, if any. */
-  id: number | undefined
+  /** The request that the home has, if any. */
+  request: Request | undefined
+  /** Set if the latest call was a retry. It has the keys of that call's followers. */
+  retry: TurnKeys | undefined
   state: TicketState
   /** Since when the ticket has been in progress without a turn. */
   waitingSinceMs: number | undefined
@@ -59,6 +76,8 @@ interface Ticket {
   wasRejected: boolean
   /** Wake the calls that wait. */
   sleepers: (() => void)[]
+  /** Whether all of them wait for the turn even if their entries change. */
+  isPatient: boolean
   /** Until when the ticket is kept although no call waits. */
   keepUntilMs: number
   /** Sets `keepUntilMs` at the next step, because calls between steps do not know the time. */
@@ -79,6 +98,8 @@ export class Tickets {
   /** The tickets that are kept although no call waits. */
   readonly #lingering = new Set<Ticket>()
   readonly #granted = new Set<Ticket>()
+  /** The turns that are open or being replaced. Those that the home has granted along with one wait for its end. */
+  readonly #active = new TurnQueue<Request>()
   readonly #route: Route
   /** When this node, if it has no address, has last written in a turn. Undefined once a host has answered since. */
   #wroteMs: number | undefined
@@ -118,20 +139,33 @@ export class Tickets {
 
   /**
    * If the call may go on, returns whether it does so without its turn. The caller must then write synchronously, and
-   * call `wrote`. Otherwise returns undefined, and calls `wake` once it may go on or one of the entries has changed.
+   * call `used`. Otherwise returns undefined, and calls `wake` once it may go on or should check its entries again.
    */
   enter(keys: TicketKeys, wake: () => void): boolean | undefined {
-    const ticket = this.#byName.get(nameOf(keys)) ?? this.#add(keys)
+    const ticket = this.#find(keys) ?? this.#add(keys)
+    ticket.retry = keys.retry
     if (ticket.state.kind === 'open') return ticket.state.withoutTurn
     if (ticket.state.kind === 'noted') this.#enqueue(ticket)
+    else if (ticket.state.kind !== 'backlog' && this.#keptFor(keys) !== undefined) this.#requeue(ticket)
+    ticket.isPatient = (ticket.isPatient || ticket.sleepers.length === 0) && this.waitsInLine(keys)
     ticket.sleepers.push(wake)
     this.#due.add(ticket)
     return undefined
   }
 
+  /**
+   * Whether a call waits for its turn even if it is stale. A client's call does not while another of its transactions
+   * runs again in a turn, because that commit would be stuck behind it on their stream.
+   */
+  waitsInLine(keys: TicketKeys): boolean {
+    if (keys.retry === undefined || this.#find(keys)?.state.kind === 'open') return false
+    if (keys.caller === undefined) return true
+    return ![...this.#active].some(({ ticket }) => ticket.keys.caller === keys.caller && ticket.wasRejected)
+  }
+
   /** Returns the earlier writes without which the present turn has begun. */
   missingOf(keys: TicketKeys): readonly Dot[] {
-    const state = this.#byName.get(nameOf(keys))?.state
+    const state = this.#find(keys)?.state
     return state?.kind === 'open' ? state.missing : []
   }
 
@@ -142,12 +176,15 @@ export class Tickets {
     this.#keep(ticket, silenceMs)
   }
 
-  /** A call has used the turn, which therefore ends. */
-  wrote(keys: TicketKeys): void {
-    const ticket = this.#byName.get(nameOf(keys))
+  /** A call has used the turn, which therefore ends, or passes to its followers. */
+  used(keys: TicketKeys, hasWritten: boolean): void {
+    const ticket = this.#find(keys)
+    // It may have been served by another ticket than its own.
+    this.withdraw(keys)
     if (ticket?.state.kind !== 'open') return
     ticket.state.isUsed = true
-    this.#hasWritten = true
+    ticket.state.hasWritten ||= hasWritten
+    this.#hasWritten ||= hasWritten
     ticket.wasRejected = false
     ticket.blockedSinceMs = undefined
     this.#keep(ticket, 0)
@@ -155,13 +192,14 @@ export class Tickets {
 
   /** A call was based on an old version, and its caller may retry. */
   rejected(keys: TicketKeys): void {
-    const ticket = this.#byName.get(nameOf(keys)) ?? this.#add(keys)
+    const ticket = this.#find(keys) ?? this.#add(keys)
+    ticket.retry = keys.retry ?? ticket.retry
     if (ticket.state.kind === 'noted' && ticket.wasRejected) this.#enqueue(ticket)
     if (ticket.sleepers.length === 0) ticket.blockedSinceMs = undefined
     // A client needs round trips to read again. It gets more time if that delays no call, or once it is known to retry.
-    const isPatient = keys.caller !== undefined && (ticket.wasRejected || ticket.state.kind === 'noted')
+    const needsTime = keys.caller !== undefined && (ticket.wasRejected || ticket.state.kind === 'noted')
     ticket.wasRejected = true
-    this.#keep(ticket, isPatient ? maxHoldMs : lingerMs)
+    this.#keep(ticket, needsTime || keys.retry !== undefined ? maxHoldMs : lingerMs)
   }
 
   /** A call no longer needs the turn for which it has waited. */
@@ -183,7 +221,8 @@ export class Tickets {
     if (isOwn && delta !== undefined) this.#lastOwnWrite = { origin: delta.origin, seq: delta.seq }
     if (this.isIdle) return
     const keys = delta === undefined ? this.#byKey.keys() : [...delta.writes, ...delta.clears].map(({ key }) => key)
-    for (const key of keys) for (const ticket of this.#byKey.get(key) ?? []) this.#wake(ticket, lingerMs)
+    for (const key of keys)
+      for (const ticket of this.#byKey.get(key) ?? []) if (!ticket.isPatient) this.#wake(ticket, lingerMs)
     if (!isOwn) for (const ticket of this.#granted) this.#due.add(ticket)
   }
 
@@ -202,6 +241,9 @@ export class Tickets {
     const ticket = this.#byId.get(grant.id)
     if (ticket?.state.kind !== 'asked') return
     ticket.state = { kind: 'granted', sinceMs: nowMs, grant: { ...grant, dots } }
+    // A replacement that the home has not granted at once may be waiting for this very turn.
+    for (const rival of this.#active.rivalsOf(ticket.request as Request))
+      if (rival.ticket.state.kind === 'asked') this.#deactivate(rival)
     this.#granted.add(ticket)
     this.#due.add(ticket)
   }
@@ -284,9 +326,23 @@ export class Tickets {
    * Whether the retry for which a ticket is kept is stuck behind another call on its client's stream. That call may be
    * waiting for this very turn, directly or through other nodes.
    */
-  #isRetryBlocked({ keys: { caller }, wasRejected }: Ticket): boolean {
-    if (caller === undefined || !wasRejected) return false
+  #isRetryBlocked({ keys: { caller }, wasRejected, retry }: Ticket): boolean {
+    if (caller === undefined || (!wasRejected && retry === undefined)) return false
     return [...this.#inProgress].some(({ keys, sleepers }) => keys.caller === caller && sleepers.length > 0)
+  }
+
+  /** Returns the ticket that serves a call: a turn that its caller has kept, or else the one for exactly its keys. */
+  #find(keys: TicketKeys): Ticket | undefined {
+    const kept = this.#keptFor(keys)
+    return kept !== undefined && includesKeys(kept, keys) ? kept.ticket : this.#byName.get(nameOf(keys))
+  }
+
+  /** Returns the open turn, on some keys of a retry, that its last run or the transaction before it has left. */
+  #keptFor(keys: TicketKeys): Request | undefined {
+    if (keys.retry === undefined) return undefined
+    const isKept = ({ ticket }: Request): boolean =>
+      ticket.state.kind === 'open' && ticket.retry !== undefined && ticket.keys.caller === keys.caller
+    return [...this.#active.rivalsOf(keys)].find(isKept)
   }
 
   #admit(): void {
@@ -299,6 +355,7 @@ export class Tickets {
   }
 
   #advance(ticket: Ticket, nowMs: number): void {
+    this.#passToFollower(ticket, nowMs)
     if (ticket.keepForMs !== undefined) ticket.keepUntilMs = nowMs + ticket.keepForMs
     ticket.keepForMs = undefined
     if (ticket.sleepers.length === 0 && nowMs >= ticket.keepUntilMs) return this.#remove(ticket)
@@ -314,11 +371,47 @@ export class Tickets {
     }
     ticket.waitingSinceMs ??= nowMs
     if (nowMs - (ticket.blockedSinceMs ??= nowMs) >= maxWaitMs) return this.#open(ticket, true, nowMs)
-    if (state.kind === 'granted') return this.#openIfCaughtUp(ticket, state, nowMs)
-    if (state.kind === 'asked') return
-    ticket.id = this.#route.ask(ticket.keys, nowMs)
-    if (ticket.id === undefined) return
-    this.#byId.set(ticket.id, ticket)
+    if (state.kind === 'granted') this.#openInOrder(ticket, state, nowMs)
+    else if (state.kind !== 'asked') this.#ask(ticket, nowMs)
+  }
+
+  #passToFollower(ticket: Ticket, nowMs: number): void {
+    const { state, retry, request } = ticket
+    if (state.kind !== 'open' || !state.isUsed || retry === undefined) return
+    if (retry.written.length + retry.read.length === 0 || nowMs - (request?.openedMs ?? -Infinity) >= maxShareMs) return
+    state.isUsed = false
+    state.sinceMs = nowMs
+    ticket.keepForMs = lingerMs
+  }
+
+  /** A run may need other keys than the last, such as that of a new entry. Its request then replaces the kept turn. */
+  #ask(ticket: Ticket, nowMs: number): void {
+    const { retry } = ticket
+    const { written, read } = retry === undefined ? ticket.keys : joinKeys([ticket.keys, retry])
+    const kept = retry && this.#keptFor({ ...ticket.keys, retry })
+    const replaced = nowMs - (kept?.openedMs ?? -Infinity) < maxShareMs + maxHoldMs ? kept : undefined
+    const id = this.#route.ask({ written, read }, nowMs, replaced?.id ?? 0)
+    // The riders go on waiting for a replacement. No other granted turn may, because the home could be waiting for it.
+    const isBlocked = ({ request }: Ticket): boolean => this.#active.wouldBlock(request as Request)
+    const others = replaced === undefined ? [] : [...this.#granted].filter((other) => !isBlocked(other))
+    if (kept !== undefined) this.#remove(kept.ticket)
+    if (id === undefined) return
+    ticket.request = { id, written, read, ticket, openedMs: replaced?.openedMs }
+    ticket.state = { kind: 'asked' }
+    this.#byId.set(id, ticket)
+    if (replaced !== undefined) this.#active.add(ticket.request)
+    if (others.some(isBlocked)) this.#deactivate(ticket.request)
+  }
+
+  /** A rider that cannot be served soon gives its turn back, so that other nodes need not wait for it. */
+  #openInOrder(ticket: Ticket, state: TicketState & { kind: 'granted' }, nowMs: number): void {
+    const request = ticket.request as Request
+    if (this.#active.has(request) || !this.#active.wouldBlock(request))
+      return this.#openIfCaughtUp(ticket, state, nowMs)
+    ticket.blockedSinceMs = undefined
+    if (nowMs - state.sinceMs < maxHoldMs) return
+    this.#context.send(this.#route.hop?.node as NodeId, { kind: 'defer', space: this.#space.id, id: request.id })
+    this.#granted.delete(ticket)
     ticket.state = { kind: 'asked' }
   }
 
@@ -352,8 +445,12 @@ export class Tickets {
     const missing = named.filter((dot) => !covers(this.#space.vector, dot))
     ticket.waitingSinceMs = undefined
     if (this.#mustCatchUp(ticket, missing, nowMs)) return this.#postpone(ticket)
-    ticket.state = { kind: 'open', sinceMs: nowMs, withoutTurn, missing, isUsed: false }
-    this.#granted.delete(ticket)
+    ticket.state = { kind: 'open', sinceMs: nowMs, withoutTurn, missing, isUsed: false, hasWritten: false }
+    if (ticket.request !== undefined) {
+      ticket.request.openedMs ??= nowMs
+      if (this.#granted.delete(ticket)) this.#active.add(ticket.request)
+      else this.#deactivate(ticket.request)
+    }
     if (ticket.sleepers.length > 0) ticket.keepUntilMs = nowMs + maxHoldMs
     for (const wake of ticket.sleepers.splice(0)) wake()
   }
@@ -411,13 +508,21 @@ export class Tickets {
   }
 
   #release(ticket: Ticket): void {
-    const { id, state } = ticket
-    if (id === undefined || this.#route.hop === undefined) return
-    const dots = state.kind === 'open' && state.isUsed && this.#lastOwnWrite ? [this.#lastOwnWrite] : []
+    const { request, state } = ticket
+    if (request === undefined || this.#route.hop === undefined) return
+    const { id } = request
+    const dots = state.kind === 'open' && state.hasWritten && this.#lastOwnWrite ? [this.#lastOwnWrite] : []
     this.#context.send(this.#route.hop.node, { kind: 'release', space: this.#space.id, id, dots })
     this.#byId.delete(id)
     this.#granted.delete(ticket)
-    ticket.id = undefined
+    this.#deactivate(request)
+    ticket.request = undefined
+  }
+
+  #deactivate(request: Request): void {
+    if (!this.#active.has(request)) return
+    this.#active.remove(request)
+    for (const rider of this.#granted) this.#due.add(rider)
   }
 
   #add(keys: TicketKeys): Ticket {
@@ -426,12 +531,14 @@ export class Tickets {
     const ticket: Ticket = {
       name,
       keys,
-      id: undefined,
+      request: undefined,
+      retry: undefined,
       state,
       waitingSinceMs: undefined,
       blockedSinceMs: undefined,
       wasRejected: false,
       sleepers: [],
+      isPatient: false,
       keepUntilMs: 0,
       keepForMs: undefined,
     }

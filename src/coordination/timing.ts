@@ -14,8 +14,10 @@ export const silenceMs: number = probeAfterMs + probeTimeoutMs
 export const pullAfterMs = 50
 /** How long a node keeps its place after a call was rejected, so that the caller's retry need not queue again. */
 export const lingerMs = 50
-/** How long a node keeps a turn for calls that it has woken, and a place for a client that keeps retrying. */
+/** How long a node keeps a turn for calls that it has woken, and a place for a caller that keeps retrying. */
 export const maxHoldMs = 250
+/** For how long a turn passes from one transaction to the next of its caller. */
+export const maxShareMs = 100
 /** How long a turn lasts whose relay has failed. Its holder needs the time to pass its write to another host. */
 export const orphanedTurnMs = 900
 /** Ends any turn, and any wait for peers during which the queue does not advance. */

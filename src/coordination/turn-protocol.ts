@@ -160,6 +160,8 @@ export class TurnProtocol implements Protocol<TurnMessage | undefined> {
         return send(from, { kind: 'refuse', space: message.space, id: message.id, lacksSpace: true })
       case 'relayed':
         return space && this.#homes.get(space)?.markRelayed(from, message.id)
+      case 'defer':
+        return space && this.#homes.get(space)?.defer(from, message.id)
       case 'lost':
       case 'release':
         return space && this.#homes.get(space)?.release(from, message, nowMs)

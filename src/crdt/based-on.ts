@@ -52,16 +52,21 @@ export interface ConditionalWrite {
   readonly premises: readonly Premise[]
 }
 
+export function hasVersion(entry: Entry, expected: string): boolean {
+  if (expected === anyVersion) return entry.types().length > 0
+  return splitBasedOn(expected).digest === summarizeEntry(entry).digest
+}
+
 /**
  * Throws `version_mismatch` unless the entry has this version. Throws `replica_behind` if the version includes writes
  * that `vector` lacks, because the writer's read is then newer than this replica.
  */
 export function checkVersion(entry: Entry, expected: string, vector: ReadonlyVector): void {
+  if (hasVersion(entry, expected)) return
   const { key } = entry
   const exists = entry.types().length > 0
   const { heads, digest } = summarizeEntry(entry)
   const read = expected === anyVersion ? undefined : splitBasedOn(expected)
-  if (read === undefined ? exists : read.digest === digest) return
   if (dotsOf(read?.dots ?? '')?.some((dot) => !covers(vector, dot)) === true) {
     const message = `the version of ${key} names writes that this node has not received; retry later`
     throw new SkeinError('replica_behind', message, { key })

@@ -1,3 +1,4 @@
+import type { TurnKeys } from '../base/collections/turn-queue.ts'
 import type { EntryVersions } from '../base/based-on-validation.ts'
 import type { SkeinError } from '../base/errors.ts'
 import type { Fields, Value } from '../base/encoding/value.ts'
@@ -92,6 +93,11 @@ export interface PlannedWrite {
    * without peers, because a faster client would otherwise take every turn.
    */
   readonly caller?: string | undefined
+  /**
+   * Set for a contended transaction, whose function runs again at once after a rejection. It has the keys of its
+   * *followers*: the caller's transactions that wait for this one.
+   */
+  readonly retry?: TurnKeys | undefined
   /** Keys on which the call takes a turn as if it wrote them on a condition. */
   readonly announced?: readonly string[]
   /** Keys on which the call takes a turn as if they were its premises. */

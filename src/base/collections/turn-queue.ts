@@ -11,6 +11,19 @@ export interface TurnKeys {
   readonly read: readonly string[]
 }
 
+/** Returns the keys of one turn that serves all these writes. */
+export function joinKeys(all: readonly TurnKeys[]): TurnKeys {
+  const written = new Set(all.flatMap((keys) => keys.written))
+  const read = new Set(all.flatMap((keys) => keys.read.filter((key) => !written.has(key))))
+  return { written: [...written], read: [...read] }
+}
+
+/** Reports whether a turn on `outer` also serves a write on `inner`. */
+export function includesKeys(outer: TurnKeys, inner: TurnKeys): boolean {
+  const { written, read } = joinKeys([outer, inner])
+  return written.length === outer.written.length && read.length === outer.read.length
+}
+
 interface KeyQueue<Request> {
   /** Whether each request writes the key. */
   readonly requests: Map<Request, boolean>
@@ -19,6 +32,7 @@ interface KeyQueue<Request> {
 
 export class TurnQueue<Request extends TurnKeys> {
   readonly #queues = new Map<string, KeyQueue<Request>>()
+  readonly #requests = new Set<Request>()
   /** The requests that were added, or have moved up, since `takeUnblocked`. */
   readonly #moved = new Set<Request>()
 
@@ -31,13 +45,38 @@ export class TurnQueue<Request extends TurnKeys> {
     return written.some((key) => this.#queues.has(key)) || read.some((key) => (this.#queues.get(key)?.writers ?? 0) > 0)
   }
 
+  /** Yields the requests that exclude a turn on these keys, once for each key. */
+  *rivalsOf({ written, read }: TurnKeys): Generator<Request, undefined> {
+    for (const key of written) yield* this.#queues.get(key)?.requests.keys() ?? []
+    for (const key of read) {
+      const queue = this.#queues.get(key)
+      if (queue === undefined || queue.writers === 0) continue
+      for (const [request, isWriter] of queue.requests) if (isWriter) yield request
+    }
+  }
+
+  /** Returns the request that has waited longest for this key. */
+  firstFor(key: string): Request | undefined {
+    return this.#queues.get(key)?.requests.keys().next().value
+  }
+
+  has(request: Request): boolean {
+    return this.#requests.has(request)
+  }
+
+  [Symbol.iterator](): Iterator<Request> {
+    return this.#requests.values()
+  }
+
   add(request: Request): void {
+    this.#requests.add(request)
     for (const key of request.written) this.#join(key, request, true)
     for (const key of request.read) this.#join(key, request, false)
     this.#moved.add(request)
   }
 
   remove(request: Request): void {
+    if (!this.#requests.delete(request)) return
     for (const key of [...request.written, ...request.read]) {
       const queue = this.#queues.get(key)
       const isWriter = queue?.requests.get(request)
@@ -52,7 +91,7 @@ export class TurnQueue<Request extends TurnKeys> {
 
   /** Returns the requests that have moved up, and for which no earlier one is in the way. Some may have a turn already. */
   takeUnblocked(): Request[] {
-    const unblocked = [...this.#moved].filter((request) => this.#isUnblocked(request))
+    const unblocked = [...this.#moved].filter((request) => this.isUnblocked(request))
     this.#moved.clear()
     return unblocked
   }
@@ -65,7 +104,8 @@ export class TurnQueue<Request extends TurnKeys> {
     if (isWriter) queue.writers++
   }
 
-  #isUnblocked(request: Request): boolean {
+  /** Reports whether no earlier request is in the way of one that has been added. */
+  isUnblocked(request: Request): boolean {
     return [...request.written, ...request.read].every((key) => {
       const queue = this.#queues.get(key) as KeyQueue<Request>
       return queue.writers === 0 || headOf(queue, queue.requests.get(request) === false).includes(request)

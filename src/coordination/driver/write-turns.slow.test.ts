@@ -8,6 +8,7 @@ import type { SkeinError } from '../../base/errors.ts'
 import { originId } from '../../crdt/version-vector.ts'
 import type { SpaceHandle } from '../../node/api/space-handle.ts'
 import type { Transaction } from '../../node/api/transaction.ts'
+import { DeltaSender } from '../../node/machine/delta-sender.ts'
 import type { SkeinNode } from '../../node/node.ts'
 import { newJoinToken } from '../../node/security/join-token.ts'
 import { defineSpace } from '../../open/define-space.ts'
@@ -192,7 +193,7 @@ describe.for(['embedded', 'client'])('%s', (kind) => {
 
 test("an attempt's fenced write takes its turn, and neither its repetition nor the finish overtakes it", async () => {
   const { spaces } = await threeNodes()
-  const wrote = vi.spyOn(Tickets.prototype, 'wrote')
+  const wrote = vi.spyOn(Tickets.prototype, 'used')
   onTestFinished(() => wrote.mockRestore())
   for (const [at, space] of spaces.entries()) {
     const { id, attempt } = (await space.tasks.begin(`job/${at}`, { input: null }))!
@@ -201,7 +202,7 @@ test("an attempt's fenced write takes its turn, and neither its repetition nor t
     const write = (): Promise<void> => space.tasks.write(id, attempt, work, 'same')
     await Promise.all([write(), write(), space.tasks.finish(id, attempt, { result: 1 })])
     expect(space.counter(`n${at}`).get().value).toBe(1)
-    expect(wrote).toHaveBeenLastCalledWith({ written: [`n${at}`], read: [`c${at}`] })
+    expect(wrote).toHaveBeenLastCalledWith({ written: [`n${at}`], read: [`c${at}`] }, true)
   }
 })
 
@@ -294,6 +295,31 @@ test('[OW1] nodes that have no link to each other take turns through a common pe
   expect(b.space('s').record('k').get()).toMatchObject({ value: { n: 8 }, concurrent: [] })
 })
 
+test('[OW16] the write of a winner has been sent when its caller resumes', async () => {
+  const { fleet } = await threeNodes()
+  using sent = vi.spyOn(DeltaSender.prototype, 'count')
+  for (const [at, node] of fleet.nodes.entries()) {
+    await fleet.converged()
+    sent.mockClear()
+    await node.space('s').claim(`lock/${at}`).acquire(60_000)
+    expect(new Set(sent.mock.calls.map(([to]) => to)).size).toBe(2)
+  }
+})
+
+test('[OW15] a run that has blocked the event loop does not use the turn that was kept for it', async () => {
+  const { spaces } = await threeNodes()
+  const space = spaces[0] as SpaceHandle
+  using entered = vi.spyOn(Tickets.prototype, 'enter')
+  let runs = 0
+  await space.record('k').update(() => {
+    if (++runs < 3) space.as({ local: true }).record('k').set({ n: runs })
+    else Atomics.wait(new Int32Array(new SharedArrayBuffer(4)), 0, 0, 600)
+    entered.mockClear()
+    return { n: -1 }
+  })
+  expect(entered.mock.results[0]).toEqual({ type: 'return', value: undefined })
+})
+
 test('[OW4] a loser gets the value of the winner', async () => {
   const { spaces } = await threeNodes()
   const results = await Promise.allSettled(
@@ -377,7 +403,7 @@ test('[OW7] pipelined writes ask for their turns together, and clients that writ
   const create = (at: number, order: readonly string[]) =>
     race(order, (key) => clients[at]!.as({ basedOn: '' }).register(key).set(at))
   using expected = vi.spyOn(Tickets.prototype, 'expect')
-  using wrote = vi.spyOn(Tickets.prototype, 'wrote')
+  using wrote = vi.spyOn(Tickets.prototype, 'used')
   await create(
     0,
     keys.map((key) => `early/${key}`),

@@ -5,7 +5,7 @@ import type { PlannedWrite, NodeHooks, RuleTurns, WriteTurn } from '../../node/h
 import type { SkeinNode } from '../../node/node.ts'
 import type { Space } from '../../replica/space.ts'
 import { ConditionalCall } from '../conditional-call.ts'
-import { maxWaitMs } from '../timing.ts'
+import { maxWaitMs, probeAfterMs } from '../timing.ts'
 import { TurnProtocol } from '../turn-protocol.ts'
 import { ruleTrial } from './rule-trial.ts'
 
@@ -18,6 +18,9 @@ export function coordinationHooks(node: SkeinNode): WriteTurns {
       node.handleOf(space).withOnly({ agent, durability: 'memory', allowReserved: true, skipsTurn: true }),
     ruleTurns: (space) => node.hooks.find((hooks) => hooks.ruleTurns !== undefined)?.ruleTurns?.(space),
     planStep: () => node.driver.wrote(),
+    stepIfOverdue() {
+      if (node.now() - node.machine.wakeAt >= probeAfterMs) node.driver.feed({ kind: 'local' })
+    },
   })
 }
 
@@ -30,6 +33,8 @@ interface TurnHost {
   ruleTurns(space: Space): RuleTurns | undefined
   /** Makes the machine take a step after the current synchronous work. */
   planStep(): void
+  /** Lets the protocol notice that the event loop has been blocked, which may have cost this node its open turns. */
+  stepIfOverdue(): void
 }
 
 export class WriteTurns implements NodeHooks {
@@ -98,6 +103,7 @@ class CallTurn implements WriteTurn {
     if (!host.isOpen() || this.#space.deleted) return undefined
     this.#isSkipped = !this.#isNeeded
     if (this.#isSkipped) return undefined
+    host.stepIfOverdue()
     host.planStep()
     const woken = Promise.withResolvers<void>()
     const leftMs = this.#call.wait(host.handleOf(this.#space, this.#agent), performance.now(), woken.resolve)

@@ -2,6 +2,7 @@
 import { SkeinError } from '../../base/errors.ts'
 import { AwaitableWrite } from '../../base/async/awaitable-write.ts'
 import { versionsOf, type EntryVersions } from '../../base/based-on-validation.ts'
+import type { TurnKeys } from '../../base/collections/turn-queue.ts'
 import type { TypeId } from '../../crdt/cell-model-and-merge.ts'
 import type { Entry } from '../../crdt/change-set.ts'
 import type { Read } from '../../crdt/handles/access-interface.ts'
@@ -59,13 +60,13 @@ export function transactEmbedded<Schemas extends SpaceSchemas>(
   const isConditional = (run: TransactionRun): boolean =>
     access.takesTurns &&
     (run.hasRead || basedOn !== undefined || run.writes.some(({ type, op }) => isConditionalOperation(type, op)))
-  const commit = (run: TransactionRun): Promise<Applied<unknown>> => {
+  const commit = (run: TransactionRun, retry?: TurnKeys): Promise<Applied<unknown>> => {
     const versions = run.versions()
     if (!isConditional(run)) return Promise.resolve({ receipt: write(run, versions), withoutTurn: undefined })
-    return applyInTurn(access.basedOn(versions).turnFor(run.writes, undefined), () => write(run, versions))
+    return applyInTurn(access.basedOn(versions, retry).turnFor(run.writes, undefined), () => write(run, versions))
   }
   const commitFrom = (start: TransactionRun): Promise<Applied<unknown>> =>
-    commitWhenCurrent(start, (run) => afterMicrotasks().then(() => commit(run)), access.retryScope)
+    commitWhenCurrent(start, (run, retry) => afterMicrotasks().then(() => commit(run, retry)), access.retryScope)
   // A function that has read an entry which may not have arrived yet runs again after the first catch-up.
   const { isCatchingUp } = access
   const isTooEarly = (error: unknown): boolean =>
@@ -101,11 +102,12 @@ export function transactWithin(
   )
   return commitWhenCurrent(
     first,
-    async (run) => {
+    async (run, retry) => {
       if (run.hasRead) await afterMicrotasks()
       const versions = run.versions()
       const stage = (tx: Transaction): unknown => (latest.staged = run.writes.map((each) => stageWrite(tx, each)))
-      if (run.failure === undefined) await commit({ operations: run.writes.map(operationOf), versions, work: stage })
+      if (run.failure === undefined)
+        await commit({ operations: run.writes.map(operationOf), versions, retry, work: stage })
       else await transactEmbedded(access.basedOn(versions), () => undefined)
     },
     access.retryScope,

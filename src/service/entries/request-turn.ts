@@ -1,7 +1,9 @@
 /** The turn for which a caller's conditional write waits, or its read of the latest value. */
+import type { TurnKeys } from '../../base/collections/turn-queue.ts'
 import { dryRun } from '../../base/dry-run.ts'
 import { anyVersion, versionsOf, type BasedOn } from '../../base/based-on-validation.ts'
 import { SkeinError } from '../../base/errors.ts'
+import { isKey } from '../../crdt/handles/write-settings.ts'
 import { isConditionalOperation } from '../../crdt/types/all-types.ts'
 import type { PlannedWrite, WriteTurn } from '../../node/hooks.ts'
 import type { SkeinNode } from '../../node/node.ts'
@@ -36,6 +38,7 @@ export function turnOf(
   operations: readonly KeyedOperation[],
   request: TurnArguments,
   session?: string,
+  retry?: TurnKeys,
 ): RequestTurn | undefined {
   const { key, basedOn, announce: announced = [], local } = request
   if (local === true) return undefined
@@ -59,8 +62,17 @@ export function turnOf(
     timeoutMs,
     stage: runInTransaction,
     caller: versions && session,
+    retry: versions && session !== undefined ? retry && permittedKeys(caller, request.space, retry) : undefined,
   }
   return new RequestTurn(node, request, write, mayCreateSpace)
+}
+
+/** A caller must not hold a turn on keys that it could not name in a write. */
+function permittedKeys(caller: Caller, space: string, { written, read }: TurnKeys): TurnKeys {
+  return {
+    written: written.filter((key) => isKey(key) && hasPermission(caller, 'write', space, key)),
+    read: read.filter((key) => isKey(key) && hasPermission(caller, 'read', space, key)),
+  }
 }
 
 /**

@@ -49,7 +49,10 @@ export interface SessionResponses {
 }
 
 /** The arguments that all writes have in common. */
-export interface WriteRequest extends Omit<WriteSettings, 'basedOn' | 'allowRaces' | 'deadline' | 'skipsTurn'> {
+export interface WriteRequest extends Omit<
+  WriteSettings,
+  'basedOn' | 'allowRaces' | 'deadline' | 'retry' | 'skipsTurn'
+> {
   readonly idempotencyKey?: string
   readonly deadline?: number
   /**

@@ -65,8 +65,8 @@ export const conflictFaults: readonly Fault[] = [
   {
     name: 'property 5: a write is accepted although its entry has changed',
     file: 'src/crdt/based-on.ts',
-    find: 'read === undefined ? exists : read.digest === digest',
-    replace: 'exists || read !== undefined',
+    find: 'if (hasVersion(entry, expected)) return',
+    replace: 'if (hasVersion(entry, expected) || expected !== anyVersion) return',
     tests: oracle,
   },
   {

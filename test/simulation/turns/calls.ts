@@ -6,6 +6,7 @@ import { recordKey } from '../../../src/conflicts/system-keys.ts'
 import { checkVersion, markReads, noteConditionalWrites } from '../../../src/crdt/based-on.ts'
 import type { ChangeSet } from '../../../src/crdt/change-set.ts'
 import type { Dot, ReadonlyVector } from '../../../src/crdt/version-vector.ts'
+import { keepWhole } from '../../../src/crdt/whole-transaction.ts'
 import { stage } from '../../../src/node/api/transaction.ts'
 import type { PlannedOperation, PlannedWrite } from '../../../src/node/hooks.ts'
 import type { Space } from '../../../src/replica/space.ts'
@@ -22,7 +23,7 @@ interface Caller {
   readonly space: Space
 }
 
-export interface Call extends Caller {
+export interface Call extends Caller, Pick<PlannedWrite, 'caller' | 'retry'> {
   readonly operations: readonly PlannedOperation[]
   /** Its `basedOn`. */
   readonly versions: Readonly<Record<string, string>>
@@ -64,7 +65,7 @@ export function takesTurn({ operations, versions, isLocal }: Call): boolean {
 
 /** Makes a call as a node's `transact` does. `then` is not called if the process ends first. */
 export function makeCall(context: CheckerContext, call: Call, then: (ended: EndedCall) => void): void {
-  const { host, space, operations, versions, ttlMs } = call
+  const { host, space, operations, versions, ttlMs, caller, retry } = call
   const { machine, conflicts } = host.current as NodeRun
   const { replica } = machine
   const agent = agentOf(host)
@@ -85,6 +86,7 @@ export function makeCall(context: CheckerContext, call: Call, then: (ended: Ende
       },
       settings,
     )
+    keepWhole(change)
     noteConditionalWrites(change, versions, (key) => space.entry(key))
     conflicts.of(space).admit(change)
   }
@@ -101,7 +103,7 @@ export function makeCall(context: CheckerContext, call: Call, then: (ended: Ende
       commit,
     )
   }
-  const planned = takesTurn(call) ? { operations, versions, agent } : undefined
+  const planned = takesTurn(call) ? { operations, versions, agent, caller, retry } : undefined
   commitInTurn(context, call, planned, commitObserved, (outcome) => then({ ...call, ...outcome }))
 }
 

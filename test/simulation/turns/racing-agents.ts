@@ -86,7 +86,13 @@ export function racingAgents(context: CheckerContext): Checker {
   }
 
   /** Reads, thinks, and writes on the basis of the read. */
-  const call = (host: Host, decide: Decide, thinkMs: number, then?: (ended: EndedCall) => void): void => {
+  const call = (
+    host: Host,
+    decide: Decide,
+    thinkMs: number,
+    then?: (ended: EndedCall) => void,
+    queued?: Pick<Call, 'caller' | 'retry'>,
+  ): void => {
     const versions: Record<string, string> = {}
     const planned = host.transact(({ machine }) => {
       const space = machine.replica.open(name)
@@ -95,7 +101,7 @@ export function racingAgents(context: CheckerContext): Checker {
         versions[key] = version
         return n
       })
-      return { host, space, operations, versions, readVector: new Map(space.vector) }
+      return { host, space, operations, versions, readVector: new Map(space.vector), ...queued }
     })
     if (planned === undefined || planned.operations.length === 0) return
     later(host, thinkMs, () => send(planned, then))
@@ -196,6 +202,17 @@ export function racingAgents(context: CheckerContext): Checker {
   // With `local`, programs collide even in a healthy fleet. They come last, because open conflicts slow the oracles down.
   for (let round = 0; round < localRounds; round++)
     context.plan(untilMs - 200, () => startPrograms(programRounds + round, true))
+
+  /** Works off a client's queue of transactions on one entry. Some runs also write an entry that the last did not. */
+  const drain = (host: Host, caller: string, runsLeft: number): void => {
+    const keys = chance.chance(0.3) ? ['line', `line/${host.index}/${caller}/${runsLeft}`] : ['line']
+    const retry = { written: runsLeft > 1 ? ['line'] : [], read: [] }
+    const next = (): void => later(host, 1, () => drain(host, caller, runsLeft - 1))
+    if (runsLeft > 0) call(host, increment(...keys), chance.pick([0, 0, 0, 5, 40]), next, { caller, retry })
+  }
+  context.plan(Math.floor((fromMs + untilMs) / 2), () => {
+    for (const host of someHosts()) for (const caller of ['a', 'b']) later(host, 0, () => drain(host, caller, 4))
+  })
 
   return {
     opened: (host: Host, run: NodeRun) => {

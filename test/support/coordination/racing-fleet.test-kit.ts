@@ -70,7 +70,7 @@ export class RacingFleet extends TestCluster {
         if (withoutTurn === undefined) return
         this.beforeWrite?.(at)
         set(this, at, key, value)
-        tickets.wrote(keys)
+        tickets.used(keys, true)
         wins.push({ at, value, withoutTurn })
       }
       waiting.delete(at)
