@@ -106,6 +106,7 @@ export const queryOperations = [
     summary: 'Returns a page of the records that match a filter, in order. It uses an index if one fits.',
     permission: 'read',
     repeat: 'read',
+    scope: 'reads',
     parameters: object({
       ...filter,
       'orderBy?': { ...fieldNames, description: 'The fields to sort by. Ties are sorted by key.' },
@@ -152,6 +153,7 @@ export const queryOperations = [
     summary: 'Counts the records that match a filter. It uses an index if one fits.',
     permission: 'read',
     repeat: 'read',
+    scope: 'reads',
     parameters: object(filter),
     response: object({ count: integer, ...planReport }),
     codes: readCodes,

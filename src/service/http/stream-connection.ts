@@ -1,6 +1,7 @@
 /**
  * One stream connection. In both directions, a frame is a JSON array of messages. Requests carry ids and may be
- * pipelined. They start in the order in which they arrive, and each response is sent as soon as it is ready.
+ * pipelined. They start in the order in which they arrive, except that a read may pass a write of other entries that
+ * waits for its turn. Each response is sent as soon as it is ready.
  *
  * Memory is bounded per client through backpressure. If a client sends faster than it is served, or reads too slowly,
  * its socket is paused and its watches wait until it catches up. If the node's bounded queue drops events, the client
@@ -9,6 +10,7 @@
 import type { Duplex } from 'node:stream'
 import { setTimeout as sleep } from 'node:timers/promises'
 import type { RawData, WebSocket } from 'ws'
+import type { TurnKeys } from '../../base/collections/turn-queue.ts'
 import { SkeinError } from '../../base/errors.ts'
 import { limits, streamProtocol } from '../../base/limits.ts'
 import { ConcurrencyLimit } from '../../base/async/semaphore.ts'
@@ -18,11 +20,12 @@ import type { EventTiming } from './server-sent-events.ts'
 import { EventRows } from '../entries/encode-event-rows.ts'
 import { jsonOf, parseUntrustedJson } from '../../base/encoding/json.ts'
 import { admit, anticipate, type Operation, type Registry, type SubscriptionSpec } from '../operation.ts'
+import { WaitingWrites } from './passing-reads.ts'
 import { Lookahead, type StreamPosition } from './stream-lookahead.ts'
 import { Outbox } from './stream-outbox.ts'
 import { problemOf } from '../problem-details.ts'
 import { liveQueryParameters, selectsRecords } from '../common-parameters.ts'
-import { anyFields, check, count, invalid, object, string, boolean, type Schema } from '../../base/schema.ts'
+import { anyFields, check, count, invalid, listOf, object, string, boolean, type Schema } from '../../base/schema.ts'
 import type { Service, Gate } from '../service.ts'
 import type { DedupSession, Sessions } from '../dedup/sessions.ts'
 import type { ServerSlots } from '../fair-quota.ts'
@@ -115,6 +118,8 @@ export class StreamConnection {
   /** While a request waits at a gate: its position among the frames and their messages. */
   #gated: StreamPosition | undefined = undefined
   #lookahead: Lookahead | undefined = undefined
+  /** Called when a frame arrives behind a gate. */
+  #onFrame: (() => void) | undefined = undefined
   #inFlight = 0
   /** Resolves when an in-flight request completes. */
   #requestCompleted: PromiseWithResolvers<void> | undefined = undefined
@@ -173,6 +178,7 @@ export class StreamConnection {
         at: service.node.now(),
         groups: true,
         deadlines: true,
+        retries: true,
       },
     })
   }
@@ -211,6 +217,7 @@ export class StreamConnection {
     this.#frameBytes += frame.length
     if (this.#frames.push(frame) === 1) return void this.#serve()
     this.#anticipate()
+    this.#onFrame?.()
     this.#applyBackpressure()
   }
 
@@ -256,6 +263,11 @@ export class StreamConnection {
       const requests = messages.reduce<number>((sum, message) => sum + 1 + extraWritesOf(message), 0)
       for (let wait = this.#throttle(requests); wait !== undefined; wait = this.#throttle(requests)) yield wait
       for (let at = 0; at < messages.length; at++) {
+        if (this.#lookahead?.hasStarted(frameAt, at) === true) {
+          // It was counted when it passed, and again with its frame.
+          this.#admit(-1)
+          continue
+        }
         const message = messages[at]
         while (this.#out.isFull) yield this.#out.drained()
         while (this.#inFlight >= limits.streamRequests)
@@ -271,7 +283,7 @@ export class StreamConnection {
         for (let pause = request.gate?.(); pause !== undefined; pause = request.gate?.()) {
           this.#gated = { frame: frameAt, message: at }
           this.#anticipate()
-          yield pause
+          yield* this.#startReadsDuring(pause, this.#gated)
           this.#gated = undefined
           yield scheduler.enter(this.#caller.id)
         }
@@ -283,13 +295,40 @@ export class StreamConnection {
     }
   }
 
+  /** Waits out the pause of a request at its gate. */
+  *#startReadsDuring(pause: Promise<void>, position: StreamPosition): Generator<Promise<unknown>> {
+    const { service, registry } = this.#host
+    const { scheduler } = service.node
+    const lookahead = this.#lookahead as Lookahead
+    let isOver = false
+    const over = pause.finally(() => {
+      isOver = true
+      this.#onFrame?.()
+    })
+    over.catch(() => undefined)
+    for (const message of lookahead.passing(this.#frames, position, new WaitingWrites(registry.operationsByName))) {
+      if (message === undefined) yield new Promise<void>((resolve) => (this.#onFrame = resolve))
+      else if (!scheduler.tryContinue(this.#caller.id)) yield scheduler.enter(this.#caller.id)
+      if (isOver || this.#out.isFull || this.#inFlight >= limits.streamRequests) break
+      if (message === undefined) continue
+      if (this.#throttle(1) !== undefined) break
+      const request = this.#parseRequest(message)
+      // A read of an entry that must first be loaded keeps its place.
+      request.ready?.catch(() => undefined)
+      if (request.ready !== undefined) continue
+      lookahead.started(message)
+      void this.#execute(request)
+    }
+    yield over
+  }
+
   /** Asks for the turns of the requests behind one that waits at a gate. */
   #anticipate(): void {
     if (this.#gated === undefined) return
     const { service, registry } = this.#host
     this.#lookahead ??= new Lookahead(parseFrame)
     for (const message of this.#lookahead.after(this.#frames, this.#gated)) {
-      const { id: _id, do: name, ownWrites: _ownWrites, ...args } = message
+      const { id: _id, do: name, ownWrites: _ownWrites, retry: _retry, ...args } = message
       const operation = registry.operationsByName.get(name)
       if (operation !== undefined)
         anticipate(operation, { service, caller: this.#caller, session: this.#session }, args)
@@ -377,8 +416,9 @@ export class StreamConnection {
     return { ...request, begin: () => session.execute(Number(once), writes, request.begin) }
   }
 
-  #requestOf(id: number, operation: Operation, args: Arguments, ownWrites: unknown): Request {
+  #requestOf(id: number, operation: Operation, input: Arguments, ownWrites: unknown): Request {
     const { service } = this.#host
+    const { retry, args } = operation.takesTurns ? splitRetry(input) : { args: input }
     if (ownWrites !== undefined && typeof ownWrites !== 'string') throw invalid('ownWrites', 'must be a version')
     const call = {
       service,
@@ -387,6 +427,7 @@ export class StreamConnection {
       session: this.#session,
       requestId: id,
       ownWrites,
+      retry,
       onPause: () => void (this.#hasRequestPaused = true),
     }
     const { ready, gate, run } = admit(operation, call, args, (make) => this.#whenWritable(make))
@@ -709,6 +750,17 @@ export class StreamConnection {
     this.#out.end()
     this.#reportIdle()
   }
+}
+
+const followerKeys = { ...listOf(string), maxItems: limits.followerKeys }
+const retryParameter = object({ retry: object({ written: followerKeys, read: followerKeys }) })
+
+/** `retry` is no argument of an operation, because it needs a session. */
+function splitRetry(input: Arguments): { readonly retry?: TurnKeys; readonly args: Arguments } {
+  if (input['retry'] === undefined) return { args: input }
+  const { retry, ...args } = input
+  check(retryParameter, { retry })
+  return { retry: retry as TurnKeys, args }
 }
 
 /** Returns the number of writes in a group beyond the first. */

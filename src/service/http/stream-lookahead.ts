@@ -1,6 +1,7 @@
 /** Finds the requests that a stream has received behind one that is waiting. */
 import { isObject } from '../../base/encoding/value.ts'
 import { SkeinError } from '../../base/errors.ts'
+import type { WaitingWrites } from './passing-reads.ts'
 
 /** How far a stream looks ahead, in entries that the requests name and in bytes of further frames. Untuned. */
 const maxEntries = 256
@@ -20,6 +21,8 @@ export class Lookahead {
   readonly #parse: (frame: Buffer) => readonly unknown[]
   readonly #parsed = new Map<number, readonly unknown[]>()
   readonly #returned = new Set<unknown>()
+  /** The reads that have passed a waiting request. */
+  readonly #started = new WeakSet<Message>()
   #sinceMs = performance.now()
 
   constructor(parse: (frame: Buffer) => readonly unknown[]) {
@@ -42,6 +45,39 @@ export class Lookahead {
       this.#returned.add(message)
     }
     return unseen
+  }
+
+  /**
+   * Yields the reads that may pass the request at this position, and undefined whenever it has seen all frames so far. It
+   * ends once too many requests wait.
+   */
+  *passing(
+    frames: readonly Buffer[],
+    position: StreamPosition,
+    waiting: WaitingWrites,
+  ): Generator<Message | undefined, undefined> {
+    let entries = 0
+    for (let frame = position.frame; ; frame++) {
+      while (frame === frames.length) yield undefined
+      if (frame > position.frame && (frames[frame] as Buffer).length > maxBytes) return
+      const messages = this.#messagesOf(frames, frame)
+      for (let at = frame === position.frame ? position.message : 0; at < messages.length; at++) {
+        const message = messages[at]
+        if (!isObject(message) || entries > maxEntries) return
+        if (this.#started.has(message)) continue
+        if (waiting.letPass(message)) yield message
+        else waiting.add(message)
+        if (!this.#started.has(message)) entries += countEntries(message)
+      }
+    }
+  }
+
+  started(message: Message): void {
+    this.#started.add(message)
+  }
+
+  hasStarted(frame: number, at: number): boolean {
+    return this.#started.has(this.#parsed.get(frame)?.[at] as Message)
   }
 
   *#following(frames: readonly Buffer[], position: StreamPosition): Generator {
@@ -67,7 +103,7 @@ export class Lookahead {
 /** Estimates the work of checking a message that has not been validated. */
 function countEntries(message: unknown): number {
   if (!isObject(message)) return 1
-  const { operations, basedOn } = message
+  const { rows, operations = rows, basedOn } = message
   return Math.max(
     1,
     Array.isArray(operations) ? operations.length : 0,

@@ -24,6 +24,7 @@ test('pipelined requests start in order, and their responses share frames', asyn
       at: expect.any(Number) as number,
       groups: true,
       deadlines: true,
+      retries: true,
     },
   })
   const count = 200
