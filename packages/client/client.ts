@@ -431,6 +431,10 @@ export async function begin(
       timeoutMs: timeoutMs === 0 ? defaultTimeoutMs : timeoutMs,
       random: Math.random,
       ownWrites,
+      textOf(request, { node, retries }) {
+        const text = ownWrites.textOf(request, node as string)
+        return request.hasDeadline === true && retries !== true ? withoutRetry(text) : text
+      },
       ...options,
     })
   const session: Session = createSession({
@@ -467,4 +471,9 @@ export async function begin(
     clearTimeout(deadline)
     signal?.removeEventListener('abort', stop)
   }
+}
+
+/** A node that does not know the field `retry` would reject the write. */
+function withoutRetry(text: string): string {
+  return text.includes('"retry":') ? JSON.stringify({ ...(JSON.parse(text) as object), retry: undefined }) : text
 }

@@ -25,7 +25,7 @@ import {
   type Timer,
 } from '@skein/core/primitives'
 import { writesWithDeadline } from './generated-operations.ts'
-import { Link, errorOf, type Dial, type ServerMessage } from './stream-connection.ts'
+import { Link, errorOf, type Dial, type ServerMessage, type Hello } from './stream-connection.ts'
 import {
   isBoundToNode,
   Requests,
@@ -69,6 +69,8 @@ export interface SessionOptions {
   readonly main?: Session
   /** Keeps read-your-writes across a change of node. A client's sessions share it, and the console needs none. */
   readonly ownWrites?: OwnWrites
+  /** Returns the text of a request for the node that has sent this greeting, if that can differ between nodes. */
+  readonly textOf?: (request: Request, hello: Hello) => string
   onEvent(event: ClientEvent): void
   /** Returns a number from 0 to 1. */
   random(): number
@@ -128,7 +130,7 @@ export class Session implements WatchHost {
   #node: string | undefined = undefined
   /** How far the node's clock is ahead of the local one. */
   #clockOffsetMs = 0
-  #takesDeadlines = false
+  #hello: Hello = {}
   /** When the current link last had traffic. Deadlines need real time, so this and the next are by `performance.now`. */
   #heardRealMs = 0
   /** Until when a node may still apply a write that was sent over a lost connection. */
@@ -505,8 +507,8 @@ export class Session implements WatchHost {
 
   /** Adds to a request what depends on the connection. */
   #textOf(request: Request): string {
-    const text = this.ownWrites?.textOf(request, this.#node as string) ?? request.text
-    if (request.hasDeadline !== true || !this.#takesDeadlines) return text
+    const text = this.#options.textOf?.(request, this.#hello) ?? request.text
+    if (request.hasDeadline !== true || this.#hello.deadlines !== true) return text
     // The deadline passes when the client would give up a silent node, so that it does not delay the failover.
     request.sentMs = performance.now()
     request.deadlineMs = this.#heardRealMs + minSilenceMs + request.extraMs
@@ -567,8 +569,8 @@ export class Session implements WatchHost {
         } else this.#onResponse(id, message)
       } else if (watch !== undefined) this.#onWatchMessage(watch, message)
       else if (typeof message.hello?.node === 'string') {
-        const { node, at, deadlines } = message.hello
-        this.#takesDeadlines = deadlines === true
+        const { node, at } = message.hello
+        this.#hello = message.hello
         this.#clockOffsetMs = typeof at === 'number' ? at - Date.now() : 0
         this.#onConnected(node)
       } else if (message.drained === true && !isClosing) {

@@ -10,7 +10,14 @@ import type {
 } from '@skein/core/plugin'
 import { base64Of, bytesOf, jsonOf, limits, SkeinError } from '@skein/core/base'
 import { checkOptions, monotonicClock, versionsOf } from '@skein/core/primitives'
-import { checkOperation, TransactionGuard, type Access, type RetryScope, type Updated } from '@skein/core/handles'
+import {
+  checkOperation,
+  TransactionGuard,
+  type Access,
+  type RetryScope,
+  type TurnKeys,
+  type Updated,
+} from '@skein/core/handles'
 import type {
   AuthoredText,
   CellSibling,
@@ -282,10 +289,10 @@ export class RemoteSpaceAccess implements Access<Remote> {
     return new ClientReceipt(write)
   }
 
-  async update(key: string, args: Arguments | undefined, version: string): Promise<Updated> {
+  async update(key: string, args: Arguments | undefined, version: string, retry?: TurnKeys): Promise<Updated> {
     const { mainSession, space, settings, schemas } = this
     const basedOn = settings.basedOn === undefined ? version : { ...versionsOf(settings.basedOn, key), [key]: version }
-    const based = new RemoteSpaceAccess(mainSession, space, { ...settings, basedOn }, schemas)
+    const based = new RemoteSpaceAccess(mainSession, space, { ...settings, basedOn, ...(retry && { retry }) }, schemas)
     if (args === undefined) {
       const check = based.pending()
       based.send(check, { do: 'transact', operations: [], basedOn: versionsOf(basedOn, key) })

@@ -21,9 +21,17 @@ export type Target =
   /** A Unix socket, such as the one in a node's data directory. */
   | { readonly kind: 'file'; readonly path: string }
 
+/** A node's first message. */
+export interface Hello {
+  readonly node?: unknown
+  readonly at?: unknown
+  readonly deadlines?: unknown
+  readonly retries?: unknown
+}
+
 /** The fields of a server message that a client reads. Their types are not validated. */
 export interface ServerMessage {
-  readonly hello?: { readonly node?: unknown; readonly at?: unknown; readonly deadlines?: unknown }
+  readonly hello?: Hello
   readonly id?: number
   readonly ok?: unknown
   readonly problem?: ReceivedProblem

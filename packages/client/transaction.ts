@@ -11,6 +11,7 @@ import {
   TransactionRun,
   type Access,
   type BufferedWrite,
+  type TurnKeys,
   type Updated,
 } from '@skein/core/handles'
 import { versionsOf, type EntryVersions } from '@skein/core/primitives'
@@ -48,9 +49,9 @@ export function transact<Schemas extends SpaceSchemas>(
     send(access, latest, outcome)
     return receipt
   }
-  const commit = (run: TransactionRun): Promise<WriteResponse> => {
+  const commit = (run: TransactionRun, retry: TurnKeys | undefined): Promise<WriteResponse> => {
     const write = access.pending()
-    send(access, (latest = run), write)
+    send(access, (latest = run), write, retry)
     return write.responseTo(0)
   }
   commitWhenCurrent(latest, commit, access.retryScope).then(
@@ -94,10 +95,16 @@ function startRun<Schemas extends SpaceSchemas>(
   )
 }
 
-function send(access: RemoteSpaceAccess, run: TransactionRun, write: PendingWrite): void {
+function send(access: RemoteSpaceAccess, run: TransactionRun, write: PendingWrite, retry?: TurnKeys): void {
   const basedOn = run.versions()
   if (run.writes.length === 0 && basedOn === undefined) write.endUnchanged()
-  else access.send(write, { do: 'transact', operations: run.writes.map(operationOf), ...(basedOn && { basedOn }) })
+  else
+    access.send(write, {
+      do: 'transact',
+      operations: run.writes.map(operationOf),
+      ...(basedOn && { basedOn }),
+      ...(retry && { retry }),
+    })
 }
 
 function unsupported(feature: string): never {
@@ -148,7 +155,7 @@ class BufferedAccess implements Access<Remote> {
         this.#run.noteRead(key, version)
         return has
       })
-    return this.#run.awaitRead(found)
+    return this.#run.awaitRead(this.#run.awaitNode(found))
   }
 
   siblings(key: string, type: TypeName, options?: ReadOptions): Promise<CellSibling[]> {
@@ -175,7 +182,7 @@ class BufferedAccess implements Access<Remote> {
       this.#run.noteRead(key, read.version)
       return then(read)
     })
-    return this.#run.awaitRead(result)
+    return this.#run.awaitRead(this.#run.awaitNode(result))
   }
 
   async #preview(key: string, type: TypeName, writes: readonly BufferedWrite[]): Promise<Read<unknown>> {

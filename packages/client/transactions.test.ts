@@ -100,6 +100,28 @@ describe.each(['embedded', 'client'] as const)('%s', (kind) => {
     await expect(async () => a.claim('lock').check(fence)).rejects.toMatchObject({ code: 'stale_fence' })
   })
 
+  test.for(['the same', 'a new'])(
+    '[OW15] all nodes work off a backlog in few runs, if each run writes %s receipt',
+    async (which) => {
+      const { fleet, banks, other, conflicts } = await setUp(3)
+      let runs = 0
+      const order: number[] = []
+      const payOne = async (bank: AnySpace, at: number, call: number): Promise<void> => {
+        await bank.transact(async (tx) => {
+          runs++
+          await pay(tx, 'ada', 'bob', 1)
+          tx.flag(`receipt/${at}/${which === 'a new' ? runs : call}`).enable()
+        })
+        order.push(at)
+      }
+      await fleet.delay(3)
+      await Promise.all(banks.flatMap((bank, at) => Array.from({ length: 30 }, (_, call) => payOne(bank, at, call))))
+      expect([await conflicts(), other.record('bob').get().value]).toEqual([[], { balance: 90 }])
+      expect(runs / order.length).toBeLessThan(3.5)
+      expect(new Set(order.slice(0, 65)).size).toBe(3)
+    },
+  )
+
   test('both sides of a partition pay, and a conflict names the accounts', async () => {
     const { fleet, banks, conflicts } = await setUp(2)
     await fleet.partition([0], [1])
@@ -309,6 +331,20 @@ describe('permissions', () => {
     expect(await client.space('new').transact((tx) => balanceOf(tx, 'own/ada'))).toBe(0)
     expect(node.replica.find('new')).toBeUndefined()
   })
+
+  test.for(['read', 'write'] as const)(
+    'the followers of a retry get no turn beyond the permission to %s',
+    async (permission) => {
+      const { node, client } = await connectWith('read', permission)
+      using asked = vi.spyOn(node, 'turnFor')
+      const retry = { written: ['own/ada', 'secret'], read: ['own/bob', 'secret'] }
+      await client.space('bank').access.update('own/new', undefined, '', retry)
+      expect(asked.mock.lastCall?.[1].retry).toEqual({
+        written: permission === 'write' ? ['own/ada'] : [],
+        read: ['own/bob'],
+      })
+    },
+  )
 
   test('preview shows nothing to a write-only token', async () => {
     const { preview } = await connectWith('write')

@@ -29,6 +29,7 @@ const clientLimits: readonly (keyof typeof limits)[] = [
   'streamRequests',
   'streamRows',
   'streamWatches',
+  'followerKeys',
   'transactOperations',
   'ttlMs',
   'valueBytes',

@@ -71,3 +71,4 @@ export {
 } from '../crdt/handles/write-settings.ts'
 export { changeOnce, type ChangeFunction } from '../crdt/types/doc/automerge-change.ts'
 export type { RetryScope } from '../crdt/handles/retry-queue.ts'
+export type { TurnKeys } from '../base/collections/turn-queue.ts'

@@ -28,8 +28,11 @@ class Run:
         """What the function has returned."""
         self.failure: Exception | None = None
         self.has_ended = False
-        self.started = time.monotonic()
+        self.started = self._answered = time.monotonic()
+        """When the run began, moved forward by the time for which it has waited for its node."""
         self.pending_reads = 0
+        self.retry: dict[str, list[str]] | None = None
+        """Set if the transaction is contended: the field `retry` of its commit."""
         self.guarded = guarded
         """Identifies the space whose own handles the function must not use."""
         self._named = named
@@ -55,6 +58,17 @@ class Run:
             self.failure = error
         finally:
             _enclosing.reset(token)
+
+    @contextmanager
+    def awaiting_node(self) -> Generator[None, None, None]:
+        """A request may wait behind its client's commits, which does not make the function slow."""
+        sent = time.monotonic()
+        try:
+            yield
+        finally:
+            now = time.monotonic()
+            self.started += now - max(sent, self._answered)
+            self._answered = now
 
     def check_open(self) -> None:
         if self.has_ended:

@@ -52,3 +52,22 @@ test.for([
     expect(await rival).toBe(1)
   },
 )
+
+const callModel = (): Promise<unknown> => new Promise((resolve) => setTimeout(resolve, 2_000))
+
+test('[OW15] each of 20 slow transactions on one entry runs at most twice', async () => {
+  const change = changer()
+  const runs = Promise.all(Array.from({ length: 20 }, () => change('hot', callModel)))
+  for (let ms = 0; ms < 60_000; ms += 100) await vi.advanceTimersByTimeAsync(100)
+  expect(Math.max(...(await runs))).toBe(2)
+})
+
+test('[OW15] quick transactions let a slow one through once they have cost it a further run', async () => {
+  const change = changer()
+  const runs = change('hot', callModel)
+  for (let ms = 0; ms < 10_000; ms += 100) {
+    void change('hot', () => undefined)
+    await vi.advanceTimersByTimeAsync(100)
+  }
+  expect(await runs).toBe(3)
+})

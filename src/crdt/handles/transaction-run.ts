@@ -1,26 +1,20 @@
 /**
  * Optimistic transactions, for embedded nodes and clients. A *run* of the application's function notes the version of
  * each entry that it reads, and buffers its writes. They are then committed as one conditional write. If an entry has
- * changed meanwhile, the function runs again. No turn is held while it runs.
+ * changed meanwhile, the function runs again. A turn is kept only briefly while it runs.
  */
 import { AwaitableWrite } from '../../base/async/awaitable-write.ts'
-import { afterTick } from '../../base/async/timers.ts'
 import { anyVersion, splitBasedOn, type EntryVersions } from '../../base/based-on-validation.ts'
 import type { TurnKeys } from '../../base/collections/turn-queue.ts'
 import { SkeinError } from '../../base/errors.ts'
 import type { Arguments } from '../argument-validators.ts'
 import type { TypeOperation } from '../crdt-type-interface.ts'
-import { RetryPlace, type RetryScope } from './retry-queue.ts'
+import { Retries, type RetryScope } from './retry-queue.ts'
 import { invalidOption } from './write-settings.ts'
 
 /** A transaction fails once it has used up both: the time since its second run began, and the runs. Untuned. */
 const retryTimeoutMs = 30_000
 const minRuns = 5
-/** How long a transaction keeps its place in the retry queue: for its runs together, and for each commit. Untuned. */
-const maxRunsHoldMs = 250
-const maxCommitHoldMs = 2_000
-/** No other transaction waits for a function whose last run took this long. Untuned. */
-const slowRunMs = 1_000
 
 export interface BufferedWrite {
   readonly key: string
@@ -56,6 +50,9 @@ export class TransactionRun {
   /** An entry of which the function has seen two states. */
   #tornKey: string | undefined
   #pendingReads = 0
+  /** When the run began, moved forward by the time for which it has waited for its node. */
+  #startedMs = performance.now()
+  #answeredMs = 0
   #isUsedLate = false
 
   /** Calls `work`, and never throws. */
@@ -73,6 +70,11 @@ export class TransactionRun {
 
   get hasRead(): boolean {
     return this.#read !== undefined
+  }
+
+  /** The time that the function has taken so far, without its waits for the node. */
+  get ownMs(): number {
+    return performance.now() - this.#startedMs
   }
 
   again(): TransactionRun {
@@ -108,6 +110,16 @@ export class TransactionRun {
     } finally {
       this.#pendingReads--
     }
+  }
+
+  /** Leaves a request out of `ownMs`. It may wait behind its client's commits, which does not make the function slow. */
+  async awaitNode<T>(request: Promise<T>): Promise<T> {
+    const sentMs = performance.now()
+    const response = await request
+    const nowMs = performance.now()
+    this.#startedMs += nowMs - Math.max(sentMs, this.#answeredMs)
+    this.#answeredMs = nowMs
+    return response
   }
 
   /** Returns the index of the write. The caller must not change its arguments afterwards. */
@@ -176,49 +188,33 @@ export class TransactionRun {
  */
 export async function commitWhenCurrent<Committed>(
   first: TransactionRun,
-  commit: (run: TransactionRun) => Promise<Committed>,
+  commit: (run: TransactionRun, retry: TurnKeys | undefined) => Promise<Committed>,
   scope: RetryScope,
 ): Promise<Committed> {
   let endMs: number | undefined
-  let place: RetryPlace | undefined
-  let holdMs = maxRunsHoldMs
+  const retries = new Retries(scope)
   try {
     for (let run = first, runs = 1; ; run = run.again(), runs++) {
-      const startMs = performance.now()
       if (run.ended !== undefined) await run.ended
-      const runMs = performance.now() - startMs
       if (run.failure !== undefined && !run.hasRead) throw run.failure.error
-      if (runs > 1) holdMs -= runMs
-      else if (run.hasRead) place = RetryPlace.ifContended(scope, run)
-      if (place !== undefined) {
-        await place.reached
-        // The losers of a race, which now decline, can have their reads checked together.
-        if (place.written.length > 0 && run.writes.length === 0) place.leave()
-        else place.leaveAfter(maxCommitHoldMs)
-      }
+      const reached = run.hasRead ? retries.ran(run, run.ownMs) : undefined
+      if (reached !== undefined) await reached
       try {
-        const committed = await commit(run)
+        const committed = await commit(run, retries.committing(run.writes.length > 0))
+        retries.committed(run)
         if (run.failure === undefined) return committed
       } catch (error) {
         const key = run.staleKey(error)
         if (key === undefined) throw error
         if (runs >= minRuns && performance.now() > (endMs ?? Infinity)) throw contended(key, runs, error)
-        if (place?.isHeld !== true || holdMs <= 0) {
-          place?.leave()
-          place = new RetryPlace(scope, run.keys())
-          holdMs = maxRunsHoldMs
-          await place.reached
-        }
-        // The runs of an embedded node need no I/O, and would otherwise block the event loop.
-        await new Promise<void>((resolve) => afterTick(resolve))
-        place.leaveAfter(runMs < slowRunMs ? holdMs : 0)
+        await retries.rejected(run.keys())
         endMs ??= performance.now() + retryTimeoutMs
         continue
       }
       throw run.failure.error
     }
   } finally {
-    place?.leave()
+    retries.leave()
   }
 }
 

@@ -1,6 +1,7 @@
 /** Defines the options of a write, and validates them and the keys and names that a write uses. */
 import { isSystemKey, reservedKeyError } from '../../base/reserved-keys.ts'
 import type { Durability } from '../../base/row-interfaces.ts'
+import type { TurnKeys } from '../../base/collections/turn-queue.ts'
 import { utf8Length } from '../../base/encoding/bytes.ts'
 import { isFields } from '../../base/encoding/value.ts'
 import type { Arguments } from '../argument-validators.ts'
@@ -35,6 +36,8 @@ export interface WriteSettings {
   readonly allowReserved?: boolean
   /** @internal The time by this node's clock after which the write fails with `deadline_exceeded`. */
   readonly deadline?: number | undefined
+  /** @internal See `PlannedWrite.retry`. */
+  readonly retry?: TurnKeys | undefined
   /** @internal A conditional write does not wait for its turn, because the caller has done that or cannot. */
   readonly skipsTurn?: boolean
   /**

@@ -17,18 +17,13 @@ from .._scope import Scope, check_key
 from .._values import JsonForm, json_of, omit_none
 from . import driver
 from .access import AsyncAccess, AsyncReceipt, AsyncTransactionReceipt, check_durable, receipt_class_of, receipt_fields
-from .retry_queue import AsyncRetryPlace
+from .retry_queue import AsyncRetries
 
 T = TypeVar("T")
 
 _RETRY_TIMEOUT_S = 30.0
 _MIN_RUNS = 5
 """A transaction fails once it has used up both: the time since its second run began, and the runs. Untuned."""
-_MAX_RUNS_HOLD_S = 0.25
-_MAX_COMMIT_HOLD_S = 2.0
-"""How long a transaction keeps its place in the retry queue: for its runs together, and for each commit. Untuned."""
-_SLOW_RUN_S = 1.0
-"""No other transaction waits for a function whose last run took this long. Untuned."""
 
 
 async def end_run(run: Run) -> None:
@@ -58,13 +53,10 @@ async def commit_when_current(
     await end_run(run)
     if not run.has_read:
         return await commit(run)
-    runs, run_s, hold_s, end = 1, time.monotonic() - run.started, _MAX_RUNS_HOLD_S, math.inf
-    place = AsyncRetryPlace(scope, run)
+    retries, runs, end = AsyncRetries(scope), 1, math.inf
     try:
-        if place.is_contended:
-            await place.join()
         while True:
-            place.leave_after(_MAX_COMMIT_HOLD_S)
+            await retries.ran(run, time.monotonic() - run.started)
             try:
                 committed = await commit(run)
                 break
@@ -73,21 +65,13 @@ async def commit_when_current(
                     raise
                 if runs >= _MIN_RUNS and time.monotonic() > end:
                     raise _contended(key, runs) from error
-            if not place.is_held or hold_s <= 0:
-                place.leave()
-                place, hold_s = AsyncRetryPlace(scope, run), _MAX_RUNS_HOLD_S
-                await place.join()
-            place.leave_after(hold_s if run_s < _SLOW_RUN_S else 0)
+            await retries.rejected(run)
             end = min(end, time.monotonic() + _RETRY_TIMEOUT_S)
-            run = again()
+            run, runs = again(), runs + 1
             await end_run(run)
-            runs, run_s = runs + 1, time.monotonic() - run.started
-            hold_s -= run_s
-            # The losers of a race, which now decline, can have their reads checked together.
-            if place.is_writer and not run.writes:
-                place.leave()
+        retries.committed(run)
     finally:
-        place.leave()
+        retries.leave()
     if run.failure is not None:
         raise run.failure
     return committed
@@ -180,7 +164,7 @@ class AsyncBufferedAccess(AsyncAccess):
         return entry
 
     async def _fetch(self, operation: str, /, **arguments: Any) -> Any:
-        with unguarded():
+        with unguarded(), self._run.awaiting_node():
             return await self.reading(lambda: self.send(self.scope.call(operation, **arguments)))
 
     def _check_unwritten(self, key: str) -> None:
@@ -210,7 +194,8 @@ class AsyncBufferedAccess(AsyncAccess):
         run, versions = self._run, self._run.versions()
         response: dict[str, Any] = {"version": "", "changed": False, "results": [], "entries": []}
         if run.writes or versions is not None:
-            call = self.scope.write_call("transact", operations=run.writes, **omit_none(basedOn=versions))
+            condition = omit_none(basedOn=versions, retry=run.retry)
+            call = self.scope.write_call("transact", operations=run.writes, **condition)
             response = check_durable(await self.send(call))
         if run.failure is None:
             results = response.pop("results")

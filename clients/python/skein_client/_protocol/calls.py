@@ -27,6 +27,8 @@ class Call:
     """Called once, on the session's loop, when the outcome is known."""
     undo: Callable[[Any], Call | None] | None = None
     """Receives the response to a cancelled call, and returns a call that gives back what it has acquired."""
+    retry: bytes | None = None
+    """The field `retry` of a commit. It is sent only to a node that accepts it."""
     response: Any = None
     error: SkeinError | None = None
     is_done = False
@@ -65,7 +67,9 @@ def call_of(operation: str, arguments: Mapping[str, Any], kind: Kind | None = No
     kind = kind or repetition_of(operation, arguments)
     if kind == "numbered" and "idempotencyKey" in arguments:
         kind = "same-node"
-    text = dumps({"do": operation, **arguments})[1:-1]
+    fields = {"do": operation, **arguments}
+    retry = fields.pop("retry", None) if operation in WRITES_WITH_DEADLINE else None
+    text = dumps(fields)[1:-1]
     # The node would close the connection each time that such a request was sent.
     if len(text) > _MAX_CALL_BYTES or (len(text) > REQUEST_PARTS and _count_parts(text) > REQUEST_PARTS):
         raise error_of(
@@ -74,6 +78,8 @@ def call_of(operation: str, arguments: Mapping[str, Any], kind: Kind | None = No
             f"has {len(text)} bytes: split it into several calls",
         )
     call = Call(operation, kind, text, arguments.get("space"))
+    # It only saves work, so it must not make a request too large.
+    call.retry = dumps(retry) if retry and len(text) < REQUEST_PARTS // 2 else None
     call.is_wait = bool(arguments.get("waitMs"))
     # A deletion removes only what its node has.
     call.sees_own_writes = (kind == "read" and not arguments.get("local")) or operation == "delete"

@@ -91,6 +91,7 @@ class Stream:
         self._reported: int | None = None
         """What was last confirmed over this connection. None until the session has been opened on it."""
         self._takes_deadlines = False
+        self._takes_retries = False
         self._clock_offset_s = 0.0
         """How far the node's clock is ahead of `time.time`."""
         # These are by `time.monotonic`, because deadlines need real time.
@@ -167,6 +168,7 @@ class Stream:
         is_another = self.node not in ("", hello["node"])
         self.node = str(hello["node"])
         self._takes_deadlines = hello.get("deadlines") is True
+        self._takes_retries = hello.get("retries") is True
         self._clock_offset_s = hello["at"] / 1000 - time.time()
         self._nodes.reset()
         self._connected_ms = self._served_ms = self._now_ms
@@ -270,6 +272,8 @@ class Stream:
         call, fields = request.first, request.text
         now = request.sent_at = time.monotonic()
         request.first_sent_at = request.first_sent_at or now
+        if call.retry and self._takes_retries:
+            fields = b'"retry":%b,%b' % (call.retry, fields)
         if call.sees_own_writes and call.space is not None:
             request.own_writes = self._owner.own_writes.missing(call.space, self.node)
             if request.own_writes:

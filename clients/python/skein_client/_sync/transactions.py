@@ -18,18 +18,13 @@ from .._scope import Scope, check_key
 from .._values import JsonForm, json_of, omit_none
 from . import driver
 from .access import Access, Receipt, TransactionReceipt, check_durable, receipt_class_of, receipt_fields
-from .retry_queue import RetryPlace
+from .retry_queue import Retries
 
 T = TypeVar("T")
 
 _RETRY_TIMEOUT_S = 30.0
 _MIN_RUNS = 5
 """A transaction fails once it has used up both: the time since its second run began, and the runs. Untuned."""
-_MAX_RUNS_HOLD_S = 0.25
-_MAX_COMMIT_HOLD_S = 2.0
-"""How long a transaction keeps its place in the retry queue: for its runs together, and for each commit. Untuned."""
-_SLOW_RUN_S = 1.0
-"""No other transaction waits for a function whose last run took this long. Untuned."""
 
 
 def end_run(run: Run) -> None:
@@ -59,13 +54,10 @@ def commit_when_current(
     end_run(run)
     if not run.has_read:
         return commit(run)
-    runs, run_s, hold_s, end = 1, time.monotonic() - run.started, _MAX_RUNS_HOLD_S, math.inf
-    place = RetryPlace(scope, run)
+    retries, runs, end = Retries(scope), 1, math.inf
     try:
-        if place.is_contended:
-            place.join()
         while True:
-            place.leave_after(_MAX_COMMIT_HOLD_S)
+            retries.ran(run, time.monotonic() - run.started)
             try:
                 committed = commit(run)
                 break
@@ -74,21 +66,13 @@ def commit_when_current(
                     raise
                 if runs >= _MIN_RUNS and time.monotonic() > end:
                     raise _contended(key, runs) from error
-            if not place.is_held or hold_s <= 0:
-                place.leave()
-                place, hold_s = RetryPlace(scope, run), _MAX_RUNS_HOLD_S
-                place.join()
-            place.leave_after(hold_s if run_s < _SLOW_RUN_S else 0)
+            retries.rejected(run)
             end = min(end, time.monotonic() + _RETRY_TIMEOUT_S)
-            run = again()
+            run, runs = again(), runs + 1
             end_run(run)
-            runs, run_s = runs + 1, time.monotonic() - run.started
-            hold_s -= run_s
-            # The losers of a race, which now decline, can have their reads checked together.
-            if place.is_writer and not run.writes:
-                place.leave()
+        retries.committed(run)
     finally:
-        place.leave()
+        retries.leave()
     if run.failure is not None:
         raise run.failure
     return committed
@@ -181,7 +165,7 @@ class BufferedAccess(Access):
         return entry
 
     def _fetch(self, operation: str, /, **arguments: Any) -> Any:
-        with unguarded():
+        with unguarded(), self._run.awaiting_node():
             return self.reading(lambda: self.send(self.scope.call(operation, **arguments)))
 
     def _check_unwritten(self, key: str) -> None:
@@ -211,7 +195,8 @@ class BufferedAccess(Access):
         run, versions = self._run, self._run.versions()
         response: dict[str, Any] = {"version": "", "changed": False, "results": [], "entries": []}
         if run.writes or versions is not None:
-            call = self.scope.write_call("transact", operations=run.writes, **omit_none(basedOn=versions))
+            condition = omit_none(basedOn=versions, retry=run.retry)
+            call = self.scope.write_call("transact", operations=run.writes, **condition)
             response = check_durable(self.send(call))
         if run.failure is None:
             results = response.pop("results")
