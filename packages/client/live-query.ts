@@ -81,7 +81,7 @@ export class ClientLiveQuery<Row extends QueryRow = QueryRow> extends LinkWatch<
   protected override take(): LiveEvent<Row> | undefined {
     const event = super.take()
     this.#grantCredit()
-    return event !== undefined && 'value' in event ? updatable(this.#access, event) : event
+    return event !== undefined && 'value' in event ? updatable(this.#access, event, this.#request.select) : event
   }
 
   #grantCredit(): void {

@@ -430,7 +430,7 @@ function scenarios(kind: Kind): void {
     await card.update({ status: 'doing' })
     const { value, exists } = await ada.record('card/1').get()
     expect(card).toMatchObject({ value, exists })
-    expect(card.value).toEqual({ status: 'doing', owner: { name: 'ada', shift: 2 } })
+    expect(card.value).toEqual({ status: 'doing', owner: { shift: 2 } })
     await ada.record('card/1').set({ note: 'urgent' })
     await expect(card.update({ status: 'done' })).rejects.toMatchObject({ code: 'version_mismatch' })
   })

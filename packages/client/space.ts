@@ -229,7 +229,7 @@ export class ClientSpace<Schemas extends SpaceSchemas = SpaceSchemas> extends Ha
       const message = `the row of ${large.key} exceeds the limit of ${limits.readCells} fields or ${limits.readBytes} bytes in a response: select less`
       throw new SkeinError('response_too_large', message, { key: large.key })
     }
-    const rows = page?.rows.map((row) => updatable(this.access, row)) ?? []
+    const rows = page?.rows.map((row) => updatable(this.access, row, query.select)) ?? []
     return { index: null, scanned: 0, ...page, rows } as never
   }
 

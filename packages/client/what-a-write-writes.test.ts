@@ -2,9 +2,13 @@
  * A caller that has read an entry writes what it changed. A transaction that has not read it writes what it names.
  * Fixes of single cases of this rule have broken others, so all are kept here together.
  */
-import { describe, expect, onTestFinished, test } from 'vitest'
+import { afterAll, describe, expect, onTestFinished, test } from 'vitest'
+import { z } from 'zod'
 import { mixtureText } from '../../src/conflicts/format.ts'
-import type { AnySpace, SkeinNode } from '../../src/index.ts'
+import { defineSpace, openNode, type AnySpace, type SkeinNode } from '../../src/index.ts'
+import { PythonProcess, pythonForms } from '../../test/support/python-proxy.ts'
+import { hasPython } from '../../test/support/python.test-kit.ts'
+import { nextMillisecond } from '../../test/support/next-millisecond.ts'
 import { serveNode } from '../../test/support/service/http/server.test-kit.ts'
 import { cluster } from '../testing/index.ts'
 import { connect } from './index.ts'
@@ -15,19 +19,28 @@ type Work = (space: AnySpace) => unknown
 const ttlMs = 3_600_000
 const addNote = (old: object | undefined) => ({ ...old, note: 'gift' })
 
+let python: PythonProcess | undefined
+afterAll(() => python?.[Symbol.dispose]())
+
 describe.each(['embedded', 'client'] as const)('%s', (kind) => {
+  cases(kind)
+})
+describe.runIf(hasPython).each(pythonForms)('Python, %s', (form) => {
+  cases(form)
+})
+
+function cases(kind: 'embedded' | 'client' | (typeof pythonForms)[number]): void {
   async function setUp(size: 1 | 2) {
     const stack = new AsyncDisposableStack()
     onTestFinished(() => stack.disposeAsync())
     const fleet = stack.use(await cluster(size, { node: (at) => ({ memory: true, agent: at === 0 ? 'ann' : 'bob' }) }))
-    const spaces: AnySpace[] = []
-    for (const node of fleet.nodes) {
-      const url = kind === 'client' && stack.use(await serveNode(node)).server.url
-      spaces.push(
-        url ? stack.use(await connect({ node: url, agent: node.settings.agent })).space('s') : node.space('s'),
-      )
+    const open = async (host: SkeinNode): Promise<AnySpace> => {
+      if (kind === 'embedded') return host.space('s')
+      const options = { node: stack.use(await serveNode(host)).server.url, agent: host.settings.agent }
+      const client = kind === 'client' ? connect(options) : (python ??= new PythonProcess()).connect(kind, options)
+      return stack.use(await client).space('s')
     }
-    const [ann, bob] = spaces as [AnySpace, AnySpace]
+    const [ann, bob] = (await Promise.all(fleet.nodes.map(open))) as [AnySpace, AnySpace]
     const node = fleet.nodes[0] as SkeinNode
     const local = node.space('s')
     /** Bob's writes are the newer ones. `local` spares both the wait for a turn. */
@@ -35,8 +48,7 @@ describe.each(['embedded', 'client'] as const)('%s', (kind) => {
       await fleet.converged()
       await fleet.partition([0], [1])
       await ofAnn(ann.as({ local: true }))
-      const endMs = Date.now()
-      await expect.poll(Date.now, { interval: 1 }).toBeGreaterThan(endMs + 1)
+      await nextMillisecond()
       await ofBob(bob.as({ local: true }))
       await fleet.heal()
       await fleet.converged()
@@ -65,7 +77,7 @@ describe.each(['embedded', 'client'] as const)('%s', (kind) => {
 
   test.for<[string, Work]>([
     ['alone', (space) => space.record('k').update(addNote)],
-    ['in a transaction', (space) => space.transact((tx) => tx.record('k').update(addNote))],
+    ['in a transaction', (space) => space.transact(async (tx) => tx.record('k').update(addNote))],
   ])('[M83] a spread, %s, undoes no change or removal', async ([, spread]) => {
     const { ann, concurrently, kinds, valueOf } = await setUp(2)
     await ann.record('k').set({ status: 'paid', owner: 'cyd', to: { city: 'Rome' }, tags: {} })
@@ -122,7 +134,7 @@ describe.each(['embedded', 'client'] as const)('%s', (kind) => {
     const both = (x: number, y: number) => (space: AnySpace) =>
       space.transact((tx) => void [write(tx, 'x', x), write(tx, 'y', y)])
     await both(0, 0)(ann)
-    expect(await both(0, 0)(ann).version).toBe('')
+    expect(await both(0, 0)(ann).changed).toBe(false)
     await concurrently(both(1, 0), both(0, 1))
     expect([valueOf('x'), valueOf('y'), await kinds()]).toEqual([{ n: 0 }, { n: 1 }, ['field', 'field']])
   })
@@ -147,7 +159,7 @@ describe.each(['embedded', 'client'] as const)('%s', (kind) => {
       (space) => space.record('k').set({ a: 2 }),
     )
     expect(await ann.record('k').set({ a: 2, b: 1 }).changed).toBe(false)
-    expect(await ann.transact((tx) => void tx.record('k').set({ a: 2, b: 1 })).version).toBe('')
+    expect(await ann.transact((tx) => void tx.record('k').set({ a: 2, b: 1 })).changed).toBe(false)
   })
 
   test('a named value does not outlast a later removal in its transaction', async () => {
@@ -172,8 +184,10 @@ describe.each(['embedded', 'client'] as const)('%s', (kind) => {
       ['items', 'ink'],
     ])
     expect(read.value).toEqual(valueOf('k'))
-    await ann.transact((tx) => tx.record('k').update(() => ({ items: { pad: 2 } })))
+    await ann.transact(async (tx) => tx.record('k').update(() => ({ items: { pad: 2 } })))
     expect(valueOf('k')).toEqual({ items: { pad: 2 }, owner: 'cyd' })
+    const part = await ann.first({ select: ['items.pad'] })
+    await expect(async () => part?.update({ items: { pad: 2 } })).rejects.toThrow('only a part')
     // This row does not know what it removes.
     const { rows } = await ann.query({ select: ['owner'] })
     await rows[0]?.update({ items: {} })
@@ -222,6 +236,9 @@ describe.each(['embedded', 'client'] as const)('%s', (kind) => {
     })
   })
 
+  // The proxy cannot tell Python that a call comes from inside a function. transactions_test.py has this case.
+  if (kind !== 'embedded' && kind !== 'client') return
+
   test('the function of update cannot use its space, except through a local handle', async () => {
     const { ann, valueOf } = await setUp(1)
     const inside = (work: Work) =>
@@ -240,4 +257,16 @@ describe.each(['embedded', 'client'] as const)('%s', (kind) => {
     await inside((space) => space.as({ local: true }).counter('runs').incr())
     expect([valueOf('payer'), valueOf('runs')]).toEqual([{ n: 90 }, 1])
   })
+}
+
+test('a client checks the nested objects of an update as a whole, without what it removes', async () => {
+  await using node = await openNode({ memory: true })
+  await using served = await serveNode(node)
+  await using client = await connect({ node: served.server.url, agent: 'ann' })
+  const items = z.record(z.string(), z.number()).refine((each) => Object.keys(each).length > 0)
+  const cart = client.space('s', defineSpace({ schemas: { cart: z.object({ items }) } })).record('cart')
+  await cart.set({ items: { pen: 1, ink: 2 } })
+  await cart.update((old) => ({ items: { ...old?.items, pen: undefined } }))
+  await expect(cart.update(() => ({ items: {} }))).rejects.toMatchObject({ code: 'schema_violation' })
+  expect((await cart.get()).value).toEqual({ items: { ink: 2 } })
 })

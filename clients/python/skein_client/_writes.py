@@ -55,8 +55,9 @@ class RecordWrites(EntryWrites[W]):
 
     def set(self, fields: Fields, *, ttl_ms: int | None = None, permanent: bool = False) -> W:
         """
-        Writes the given fields, whatever they hold now, and leaves the others. `REMOVE` removes a field. If the whole
-        record expires, so do these fields, unless they are `permanent`.
+        Writes the given fields, whatever they hold now, and leaves the others. `REMOVE` removes a field.
+
+        If the whole record expires, so do these fields, unless they are `permanent`.
         """
         return self._run("set", **set_arguments(fields), **omit_none(ttlMs=ttl_ms, permanent=permanent or None))
 

@@ -179,7 +179,7 @@ class Handles(WithSpace):
 
     def test_update_gives_up_after_both_its_time_and_its_runs(self):
         def overtaken(_):
-            runs.append(self.direct.record("k").set({"owner": uuid4().hex}))
+            runs.append(self.direct.as_(local=True).record("k").set({"owner": uuid4().hex}))
             return {"owner": "ada"}
 
         clock = SimpleNamespace(monotonic=lambda: run_s * len(runs))

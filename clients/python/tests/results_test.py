@@ -124,7 +124,7 @@ class Results(unittest.TestCase):
                         "incr(-1)": lambda: space.counter("k").decr,
                         "has(value)": lambda: space.set("k").contains,
                         "watch_key(key": lambda: space.watchKey,
-                        "set(fields, *, ttl_ms=None)": lambda: space.record("k").set(depth=2),
+                        "set(fields, *, ttl_ms=None, permanent=False)": lambda: space.record("k").set(depth=2),
                         "acquire(ttl_ms)": lambda: space.claim("k").acquire(ttl=30),
                         "remove(at, count)": lambda: space.list("k").remove(3),
                         "`entries`": lambda: space.list(prefix="k"),

@@ -3,6 +3,7 @@
 import asyncio
 import os
 import unittest
+from contextvars import Context
 from unittest.mock import Mock, patch
 from uuid import uuid4
 
@@ -57,7 +58,7 @@ class Blocking(unittest.TestCase):
 
     def test_a_write_writes_what_it_changed_or_what_it_names_without_reading(self):
         def last_written():
-            return sorted(change["path"] for change in list(cart.history())[-1].changes)
+            return sorted(change.path for change in list(cart.history())[-1].changes)
 
         cart = self.space.record("cart")
         cart.create({"items": {"pen": 5, "pad": 1}, "paid": 0}, ttl_ms=3_600_000)
@@ -68,6 +69,8 @@ class Blocking(unittest.TestCase):
         self.assertEqual(last_written(), [["items", "pen"]])
         self.space.transact(lambda tx: tx.record("cart").set({"paid": 5, "note": "gift"}))
         self.assertEqual(last_written(), [["note"], ["paid"]])
+        part = self.space.first("cart", select=["items.pad"])
+        self.assertRaisesRegex(InvalidArgumentError, "only a part", part.update, part.value)
         for read in (cart.get().update({"items": {}}), cart.get()):
             self.assertEqual(read.value, {"items": {}, "paid": 5, "note": "gift"})
         cart.set({"owner": "cyd"}, permanent=True)
@@ -120,7 +123,7 @@ class Blocking(unittest.TestCase):
         def overtaken(value):
             n = value["n"] if value else 0
             if n < 2:
-                record.update(lambda _: {"n": n + 1})
+                Context().run(record.update, lambda _: {"n": n + 1})  # as another thread would
             return {"seen": n}
 
         self.assertEqual(record.update(overtaken).value, {"n": 2, "seen": 2})
@@ -179,10 +182,21 @@ class WithAsyncio(unittest.IsolatedAsyncioTestCase):
     async def test_rejected_transactions_run_again_one_at_a_time(self):
         increment = Mock(side_effect=lambda value: {"n": value["n"] + 1 if value else 1})
         reads = [await self.space.record("k").get() for _ in range(12)]
-        with patch.multiple(transactions, _MAX_RUNS_HOLD_S=600, _MAX_COMMIT_HOLD_S=600, _SLOW_RUN_S=600):
+        with patch.multiple(retry_queue, _MAX_QUICK_RUN_S=600, _MAX_COMMIT_HOLD_S=600):
             await asyncio.gather(*(read.update(increment) for read in reads))
         self.assertEqual(sorted(read.value["n"] for read in reads), [*range(1, 13)])
         self.assertEqual((increment.call_count, retry_queue._queues), (23, {}))
+
+    async def test_slow_functions_also_run_again_one_at_a_time_and_are_guarded(self):
+        async def increment(value):
+            runs.append(await asyncio.sleep(0.3))
+            with self.assertRaisesRegex(InvalidArgumentError, "may run again"):
+                await self.space.counter("calls").incr()
+            return {"n": value["n"] + 1 if value else 1}
+
+        runs = []
+        await asyncio.gather(*(self.space.record("k").update(increment) for _ in range(5)))
+        self.assertEqual((len(runs), (await self.space.record("k").get()).value), (9, {"n": 5}))
 
     async def test_a_plain_function_sees_its_variables_as_they_are_at_the_call(self):
         await asyncio.gather(*[self.space.transact(lambda tx: tx.log("k").append(at)) for at in range(3)])

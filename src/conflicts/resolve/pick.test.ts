@@ -91,7 +91,7 @@ describe.each(scenarios)('$title', ({ type = record, writes, results }) => {
       const { sides, current } = third.only()
       const before = siblingsOf(left, type)
       expect(current).toEqual([{ key: 'k', exists: true, value: left.read('k', type) }])
-      const previews = sides[at]?.result?.map(({ fromOtherSides: _, ...preview }) => preview)
+      const previews = sides[at]?.result?.map(({ fromOtherSides: _marks, ...preview }) => preview)
       expect(previews).toEqual([{ key: 'k', exists: true, value }])
       expect(third.pick(sides[at]?.name ?? '')).toBe('closed')
       history.heal()

@@ -11,5 +11,5 @@ test('the function never receives the empty value of a live event that was too l
     { key: 'k', value: {}, version: 'v1', isLarge: true },
   )
   await event.update((value: unknown) => ({ count: ((value as { count?: number }).count ?? 0) + 1 }))
-  expect(update).toHaveBeenCalledExactlyOnceWith('k', { fields: { count: 8 } }, 'v1')
+  expect(update).toHaveBeenCalledExactlyOnceWith('k', { fields: { count: 8 } }, 'v1', undefined)
 })

@@ -1,4 +1,5 @@
 /** `update`: a write to a record that is based on a read of it. An embedded node and a client share it. */
+import type { TurnKeys } from '../../base/collections/turn-queue.ts'
 import { isFields, isObject } from '../../base/encoding/value.ts'
 import { SkeinError } from '../../base/errors.ts'
 import { limits } from '../../base/limits.ts'
@@ -68,7 +69,7 @@ export interface RecordAccess {
   readonly transaction?: TransactionRun
   read(key: string, type: 'record'): Omit<RecordState, 'key'> | PromiseLike<Omit<RecordState, 'key'>>
   /** Runs `set` on a record that has this version. Resolves when the write is durable. Without `args`, it only checks. */
-  update(key: string, args: Arguments | undefined, version: string): Promise<Updated>
+  update(key: string, args: Arguments | undefined, version: string, retry?: TurnKeys): Promise<Updated>
   checkWaiting(call: string): void
   /** These two are absent inside a transaction, which is guarded and runs again as a whole. */
   readonly retryScope?: RetryScope
@@ -76,8 +77,12 @@ export interface RecordAccess {
 }
 
 /** Returns a copy of a read, a query row or a live event, with the method `update`. */
-export function updatable<State extends RecordState>(access: RecordAccess, state: State): State & Updatable<unknown> {
-  return Object.assign(new UpdatableRead(access), state)
+export function updatable<State extends RecordState>(
+  access: RecordAccess,
+  state: State,
+  select?: readonly string[],
+): State & Updatable<unknown> {
+  return Object.assign(new UpdatableRead(access, undefined, select), state)
 }
 
 /** Runs `set` on a record that must not exist. Resolves with a read of the new record. */
@@ -112,8 +117,11 @@ class UpdatableRead implements Updatable<unknown> {
   declare isLarge?: true
   readonly #access: RecordAccess
   #withoutTurn: boolean | undefined
+  /** The fields that a row was restricted to, until the whole record is read. */
+  #select: readonly string[] | undefined
 
-  constructor(access: RecordAccess, withoutTurn?: boolean) {
+  constructor(access: RecordAccess, withoutTurn?: boolean, select?: readonly string[]) {
+    this.#select = select
     this.#withoutTurn = withoutTurn
     this.#access = access
   }
@@ -128,6 +136,7 @@ class UpdatableRead implements Updatable<unknown> {
       rejectOptions('update(fields)', extra)
       this.#access.checkWaiting('update')
       const { transaction } = this.#access
+      if (this.#select !== undefined && isFields(fields)) rejectPartlySelected(fields, this.#select)
       if (typeof fields !== 'function') return transaction ? this.#buffer(fields) : this.#write(fields)
       const decide = fields as Updater<unknown>
       return transaction ? transaction.awaitRead(this.#decideIn(transaction, decide)) : this.#decide(decide)
@@ -150,8 +159,8 @@ class UpdatableRead implements Updatable<unknown> {
     return fields === undefined ? this : this.#buffer(fields)
   }
 
-  async #write(fields: unknown, { key, value, version }: RecordState = this): Promise<this> {
-    const written = this.#access.update(key, updateArguments(fields), version)
+  async #write(fields: unknown, { key, value, version }: RecordState = this, retry?: TurnKeys): Promise<this> {
+    const written = this.#access.update(key, updateArguments(fields), version, retry)
     const next = withFields(value, fields) as object
     ;({ version: this.version, withoutTurn: this.#withoutTurn } = await written)
     return this.#advance(next)
@@ -168,7 +177,7 @@ class UpdatableRead implements Updatable<unknown> {
     let basis: RecordState | undefined
     const work = async (run: TransactionRun): Promise<unknown> => {
       // A row may lack fields that were not selected, or its whole value. The function must not take them for absent.
-      if (basis !== undefined || !('exists' in this)) await this.#readAgain()
+      if (basis !== undefined || !('exists' in this)) await run.awaitNode(this.#readAgain())
       // Another update may advance this read while the function runs.
       const { key, value, version } = this
       basis = { key, value, version }
@@ -180,13 +189,13 @@ class UpdatableRead implements Updatable<unknown> {
     }
     return commitWhenCurrent(
       new TransactionRun(work),
-      ({ result }) => (result === undefined ? this.#decline(basis) : this.#write(result, basis)),
+      ({ result }, retry) => (result === undefined ? this.#decline(basis, retry) : this.#write(result, basis, retry)),
       retryScope,
     )
   }
 
-  async #decline({ key, version }: RecordState = this): Promise<this> {
-    this.#withoutTurn = (await this.#access.update(key, undefined, version)).withoutTurn
+  async #decline({ key, version }: RecordState = this, retry?: TurnKeys): Promise<this> {
+    this.#withoutTurn = (await this.#access.update(key, undefined, version, retry)).withoutTurn
     return this
   }
 
@@ -194,7 +203,17 @@ class UpdatableRead implements Updatable<unknown> {
     const read = await this.#access.read(this.key, 'record')
     Object.assign(this, 'exists' in this ? read : { value: read.value, version: read.version })
     delete this.isLarge
+    this.#select = undefined
   }
+}
+
+/** A caller that handed such an object back would remove the rest of it unknowingly. */
+function rejectPartlySelected(fields: Arguments, select: readonly string[]): void {
+  for (const [name = ''] of select.map((path) => path.split('.')))
+    if (isFields(fields[name]) && !select.includes(name))
+      throw invalidOption(
+        `update would replace ${name}, of which this row has only a part: select all of it, or pass a function`,
+      )
 }
 
 /** Returns the arguments of the operation `set`, which lists the fields to remove separately. */
@@ -224,16 +243,19 @@ function undefinedPaths(fields: Arguments, path: readonly string[], found: strin
 /** Returns what `update(fields)` makes of a value. It shares nothing with `fields`, which the caller may change later. */
 function withFields(value: unknown, fields: unknown): unknown {
   if (!isFields(fields)) return typeof fields === 'object' ? structuredClone(fields) : fields
-  const merged = new Map<string, unknown>(isObject(value) ? Object.entries(value) : [])
-  for (const [name, field] of Object.entries(fields)) {
-    if (field === undefined) merged.delete(name)
-    else merged.set(name, withFields(undefined, field))
+  const merged: Record<string, unknown> = {}
+  if (isObject(value)) for (const name of Object.keys(value)) merged[name] = value[name]
+  for (const name of Object.keys(fields)) {
+    if (fields[name] === undefined) delete merged[name]
+    else merged[name] = withFields(undefined, fields[name])
   }
-  return Object.fromEntries(merged)
+  return merged
 }
 
 function frozenCopy(value: unknown): unknown {
   if (Array.isArray(value)) return Object.freeze(value.map(frozenCopy))
   if (!isObject(value)) return value
-  return Object.freeze(Object.fromEntries(Object.entries(value).map(([name, field]) => [name, frozenCopy(field)])))
+  const copy: Record<string, unknown> = {}
+  for (const name of Object.keys(value)) copy[name] = frozenCopy(value[name])
+  return Object.freeze(copy)
 }

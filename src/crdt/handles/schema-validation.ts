@@ -145,7 +145,9 @@ export function checkOperation(
     case 'record.set':
       return throwOnIssues(
         key,
-        validate(schema, fields).filter(({ path }) => isWrittenWhole(fields, path, args['exact'] === true)),
+        validate(schema, args['unset'] === undefined ? fields : withoutRemoved(fields)).filter(({ path }) =>
+          isWrittenWhole(fields, path, args['exact'] === true),
+        ),
       )
     case 'record.replace':
       return checkValue(schema, key, type, fields)
@@ -157,6 +159,12 @@ export function checkOperation(
     case 'list.insert':
       return checkValue(schema, key, type, values)
   }
+}
+
+function withoutRemoved(fields: unknown): unknown {
+  if (!isObject(fields)) return fields
+  const kept = Object.entries(fields).filter(([, field]) => field !== undefined)
+  return Object.fromEntries(kept.map(([name, field]) => [name, withoutRemoved(field)]))
 }
 
 function isWrittenWhole(fields: unknown, [name, ...rest]: readonly string[], isExact: boolean): boolean {

@@ -39,7 +39,7 @@ export function exists(siblings: Siblings): boolean {
 
 export function add(cells: Cells, change: Change, path: Path): void {
   const siblings = cells.get(path)
-  const present = exists(siblings) ? findSufficient(siblings, positive, change.expires) : undefined
+  const present = exists(siblings) ? findSufficient(siblings, positive, change) : undefined
   if (present === undefined) change.putBytes(path, positive)
   else change.repeat(path, present)
 }
@@ -57,13 +57,13 @@ export function drop(cells: Cells, change: Change, path: Path): void {
  * the cell is empty, because the adds that it must override may not have arrived yet.
  */
 export function forbid(cells: Cells, change: Change, path: Path): void {
-  const present = findSufficient(cells.get(path), negative, change.expires)
+  const present = findSufficient(cells.get(path), negative, change)
   if (present === undefined) change.putBytes(path, negative)
   else change.repeat(path, present)
 }
 
 /** Returns a sibling that makes the write of a value needless. A write that expires must not shorten a lifetime. */
-function findSufficient(siblings: Siblings, value: Uint8Array, expires: number): Sibling | undefined {
-  if (expires === 0) return holdsOnly(siblings, value) ? siblings[0] : undefined
+function findSufficient(siblings: Siblings, value: Uint8Array, { expires, hasRead }: Change): Sibling | undefined {
+  if (expires === 0 && !hasRead) return holdsOnly(siblings, value) ? siblings[0] : undefined
   return siblings.find((sibling) => equalBytes(sibling.value, value) && lastsUntil(expires, sibling))
 }

@@ -75,7 +75,9 @@ export class LiveQuery<Row extends QueryRow = QueryRow> extends EventReader<Live
     try {
       const event = this.#build()
       const isRow = event !== undefined && 'value' in event
-      return (isRow && this.#access ? updatable(this.#access, event) : event) as LiveEvent<Row> | undefined
+      return (isRow && this.#access ? updatable(this.#access, event, this.#result.select) : event) as
+        | LiveEvent<Row>
+        | undefined
     } catch (error) {
       this.#readFailed(error)
       return undefined

@@ -108,7 +108,7 @@ function spaceMembers(
       access.checkAlive()
       if (access.isCatchingUp) await access.caughtUp(query.signal)
       const page = await queries.page(access.space, checked, readRow, { signal: query.signal })
-      return { ...page, rows: page.rows.map((row) => updatable(access, row)) }
+      return { ...page, rows: page.rows.map((row) => updatable(access, row, checked.select)) }
     },
     async first(query: Query, ...extra: []) {
       rejectOptions('first({ prefix, where, orderBy })', extra)

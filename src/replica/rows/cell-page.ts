@@ -251,7 +251,7 @@ export class CellPage {
       const end = cellEnd(bytes, reader.at)
       const isOfType = reader.number() === type
       if (isOfType && siblingCount >= 0) return Infinity
-      for (let sibling = siblingsAt; isOfType && sibling < end; sibling = skipValue(bytes, reader.at)) {
+      for (let sibling = isOfType ? siblingsAt : end; sibling < end; sibling = skipValue(bytes, reader.at)) {
         reader.at = skipStamp(bytes, sibling, false)
         last = Math.max(last, reader.uint() || Infinity)
       }

@@ -123,7 +123,7 @@ class AsyncSpace(HasScope, AsyncEntries):
         fields = [order_by] if isinstance(order_by, str) else order_by
         query = {"prefix": prefix, "where": _check_where(where), "orderBy": fields, "order": order, "select": select}
         page = await self._access.find("query", **query, limit=limit, cursor=cursor, local=self._scope.local)
-        result = AsyncQueryPage(page or {"rows": [], "index": None, "scanned": 0}, self._access, limit)
+        result = AsyncQueryPage(page or {"rows": [], "index": None, "scanned": 0}, self._access, limit, select)
         for row in result.rows:
             if row.is_large:
                 message = f"the row of {row.key} is too large for a response: select less"
@@ -209,7 +209,7 @@ class AsyncSpace(HasScope, AsyncEntries):
             return watch_changes(self._scope, **options)
         where = _check_where(where) or {}
         query = {**options, "space": self.name, "where": where, "initial": initial, "local": self._scope.local}
-        return AsyncWatch(self._scope.core, LiveQuery, query, partial(_live_event_of, self._access))
+        return AsyncWatch(self._scope.core, LiveQuery, query, partial(_live_event_of, self._access, select))
 
     def watch_key(
         self, key: str, *, since: str | None = None, values: bool = False, remote: bool = False
@@ -224,10 +224,10 @@ def _check_where(where: Where | None) -> Where | None:
     raise error_of("invalid_argument", 'where must be a dictionary, as in where={"status": "open", "n": {"gte": 2}}')
 
 
-def _live_event_of(access: AsyncAccess, event: Event) -> AsyncLiveEvent:
+def _live_event_of(access: AsyncAccess, select: Sequence[str] | None, event: Event) -> AsyncLiveEvent:
     if event["kind"] == "ready":
         warn_of_missing_fields(event.get("missingFields"))
         return types.LiveReady(event)
     if event["kind"] == "reset":
         return types.LiveReset(event)
-    return types.LiveLeave(event) if event["kind"] == "leave" else AsyncLiveRow(event, access)
+    return types.LiveLeave(event) if event["kind"] == "leave" else AsyncLiveRow(event, access, select)

@@ -3,7 +3,7 @@
 
 from __future__ import annotations
 
-from collections.abc import Callable, Iterator
+from collections.abc import Callable, Iterator, Sequence
 from copy import deepcopy
 from functools import partial
 from typing import Any, Literal
@@ -15,7 +15,8 @@ from .._fields import Fields, fields_of, set_arguments, update_arguments, with_f
 from .._generated_types import QueryRow
 from .._results import LiveLeave, LiveReady, LiveReset, Read
 from .._run import Run
-from .._values import JsonForm, omit_none
+from .._scope import Scope
+from .._values import JsonForm, is_mapping, omit_none
 from .._view import View
 from . import driver
 from .access import Access, Receipt
@@ -35,9 +36,10 @@ class Updatable(View):
     without_turn: bool | None
     """After `update`: True if it went ahead without its turn. False does not rule out a second winner."""
 
-    def __init__(self, fields: dict[str, Any], access: Access) -> None:
+    def __init__(self, fields: dict[str, Any], access: Access, select: Sequence[str] | None = None) -> None:
         super().__init__(fields)
         self._access = access
+        self._select = select or ()
 
     def __reduce__(self) -> tuple[Any, ...]:
         """A copy or a pickle has the data, but not the client."""
@@ -57,13 +59,15 @@ class Updatable(View):
         if callable(fields):
             return self._access.reading(partial(self._decide, fields))
         self._access.check_usable()
-        return self._write(fields, self._fields)
+        arguments = update_arguments(fields)
+        for name in {path.partition(".")[0] for path in self._select}.difference(self._select):
+            if is_mapping(arguments["fields"].get(name)):
+                problem = f"update would replace {name}, of which this row has only a part"
+                raise invalid(f"{problem}: select all of it, or pass a function")
+        return self._write(fields, self._fields, arguments)
 
-    def _write(
-        self, fields: Fields, basis: dict[str, Any], arguments: dict[str, Any] | None = None
-    ) -> driver.Pending[Self]:
+    def _write(self, fields: Fields, basis: dict[str, Any], arguments: dict[str, Any]) -> driver.Pending[Self]:
         """`basis` is a state of this read, which another update may have advanced since."""
-        arguments = arguments or update_arguments(fields)
         value = with_fields(basis["value"], fields_of(fields)) or None
         if not isinstance(self._access, BufferedAccess):
             return self._send(arguments, value, basis)
@@ -85,7 +89,8 @@ class Updatable(View):
         scope = self._access.scope
         premises = scope.settings.get("basedOn", {})
         others: dict[str, str] = {} if isinstance(premises, str) else premises
-        return Access(scope.with_settings({"based_on": {**others, basis["key"]: basis["version"]}}))
+        condition = omit_none(basedOn={**others, basis["key"]: basis["version"]}, retry=basis.get("retry"))
+        return Access(Scope(scope.core, scope.space, scope.definition, {**scope.settings, **condition}))
 
     def _advance(self, **fields: Any) -> Self:
         self._fields = {**self._fields, **fields}
@@ -106,7 +111,8 @@ class Updatable(View):
             nonlocal basis
             # A row may lack fields that were not selected, or its value. The function must not take them for absent.
             if basis or writes_before or "exists" not in self._fields:
-                self._read_again()
+                with run.awaiting_node():
+                    self._read_again()
             basis = self._fields
             # An enclosing transaction has noted the read, and runs again as a whole.
             if not isinstance(self._access, BufferedAccess):
@@ -116,7 +122,8 @@ class Updatable(View):
             fields: Fields | None = driver.result_of(decide(argument))
             written: Any = {} if fields is None else fields_of(fields)
             if with_fields(argument, written) != with_fields(basis["value"], written):
-                raise invalid("the function of update changed its argument, which writes nothing: return the fields")
+                problem = "the function of update changed its argument, which writes nothing"
+                raise invalid(f"{problem}: return the fields, with REMOVE as the value of one to remove")
             if fields is not None:
                 run.writes.append(JsonForm({"key": basis["key"]}))  # The retry queue needs only the key.
             return fields
@@ -130,10 +137,11 @@ class Updatable(View):
         def commit(run: Run) -> None:
             if own_writes() > writes_before:
                 raise invalid(f"the transaction wrote {key} during an update of it: await one update before the next")
+            retried = {**basis, "retry": run.retry}
             if run.result is None:
-                self._decline(basis)
+                self._decline(retried)
             else:
-                self._write(run.result, basis)
+                self._write(run.result, retried, update_arguments(run.result))
 
         commit_when_current(self._access.scope, start(), start, commit)
         return self
@@ -141,6 +149,7 @@ class Updatable(View):
     def _read_again(self) -> None:
         key = self._fields["key"]
         read = read_fields(key, self._access.get(key, "record"), None)
+        self._select = ()
         row = {name: field for name, field in self._fields.items() if name != "isLarge"}
         self._fields = read if "exists" in row else {**row, "value": read["value"], "version": read["version"]}
 
@@ -197,10 +206,12 @@ class QueryPage(View):
     missing_fields: list[str] | None
     """The fields that the query names, but that no examined record has."""
 
-    def __init__(self, fields: dict[str, Any], access: Access, limit: int | None) -> None:
+    def __init__(
+        self, fields: dict[str, Any], access: Access, limit: int | None, select: Sequence[str] | None
+    ) -> None:
         super().__init__(fields)
         self._limit = limit
-        self.rows = [Row(row, access) for row in fields["rows"]]
+        self.rows = [Row(row, access, select) for row in fields["rows"]]
 
     def _advice(self) -> str:
         return "use its rows, and pass its cursor to the same query for the next page"

@@ -124,7 +124,7 @@ class Space(HasScope, Entries):
         fields = [order_by] if isinstance(order_by, str) else order_by
         query = {"prefix": prefix, "where": _check_where(where), "orderBy": fields, "order": order, "select": select}
         page = self._access.find("query", **query, limit=limit, cursor=cursor, local=self._scope.local)
-        result = QueryPage(page or {"rows": [], "index": None, "scanned": 0}, self._access, limit)
+        result = QueryPage(page or {"rows": [], "index": None, "scanned": 0}, self._access, limit, select)
         for row in result.rows:
             if row.is_large:
                 message = f"the row of {row.key} is too large for a response: select less"
@@ -210,7 +210,7 @@ class Space(HasScope, Entries):
             return watch_changes(self._scope, **options)
         where = _check_where(where) or {}
         query = {**options, "space": self.name, "where": where, "initial": initial, "local": self._scope.local}
-        return Watch(self._scope.core, LiveQuery, query, partial(_live_event_of, self._access))
+        return Watch(self._scope.core, LiveQuery, query, partial(_live_event_of, self._access, select))
 
     def watch_key(
         self, key: str, *, since: str | None = None, values: bool = False, remote: bool = False
@@ -225,10 +225,10 @@ def _check_where(where: Where | None) -> Where | None:
     raise error_of("invalid_argument", 'where must be a dictionary, as in where={"status": "open", "n": {"gte": 2}}')
 
 
-def _live_event_of(access: Access, event: Event) -> LiveEvent:
+def _live_event_of(access: Access, select: Sequence[str] | None, event: Event) -> LiveEvent:
     if event["kind"] == "ready":
         warn_of_missing_fields(event.get("missingFields"))
         return types.LiveReady(event)
     if event["kind"] == "reset":
         return types.LiveReset(event)
-    return types.LiveLeave(event) if event["kind"] == "leave" else LiveRow(event, access)
+    return types.LiveLeave(event) if event["kind"] == "leave" else LiveRow(event, access, select)
