@@ -11,14 +11,8 @@ interface KnownFailure {
 
 /** Histories of the conflict oracle. `node scripts/test/shrink-history.ts SEED` shows the steps that fail. */
 export const failingHistories: readonly KnownFailure[] = [
-  { seed: 41000461, violates: 'decidable conflicts' },
   { seed: 41000580, violates: 'decidable conflicts' },
-  { seed: 41001131, violates: 'later writes' },
   { seed: 41001168, violates: 'lasting conflicts' },
-  { seed: 41001416, violates: 'later writes' },
-  { seed: 52000916, violates: 'lasting conflicts' },
-  { seed: 52000923, violates: 'withdrawn rules' },
-  { seed: 52000947, violates: 'decidable conflicts' },
-  { seed: 52001296, violates: 'decidable conflicts' },
-  { seed: 52001872, violates: 'persons' },
+  { seed: 63000271, violates: 'decidable conflicts' },
+  { seed: 63000450, violates: 'lasting conflicts' },
 ]

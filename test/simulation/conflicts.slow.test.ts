@@ -7,7 +7,8 @@ import { hotScenario, hotSettings } from './disputes.ts'
 
 test('[M1] the properties of conflicts hold in simulated fleets, with policies and changing rules', () => {
   const totals = new Totals()
-  for (const seed of seeds(8, 40)) totals.add(runSeed(seed, 0, 'conflicts'))
+  // Seed 15 is the first in which a policy picks after a later write.
+  for (const seed of new Set([...seeds(8, 40), 15])) totals.add(runSeed(seed, 0, 'conflicts'))
   expect(totals.failed.map(({ seed, violation }) => [seed, violation])).toEqual([])
   if (!coversRareEvents) return
   expect([...totals.counts.keys()]).toEqual(

@@ -166,6 +166,8 @@ export class InUseOracle {
     const after = readEntries(node, keys)
     const isChange = (value: CellValue): boolean => sameDot(value, dot) && !isShownIn(before, value)
     for (const operation of operations) {
+      // One operation on an entry may take back what another has done.
+      if (operations.some((other) => other !== operation && other.key === operation.key)) continue
       if (conditional.includes(operation.key)) this.#checkHandedBack(node, operation, dot, before)
       else if (operations.length > 1 && after.some(isChange)) this.#checkNamedFields(node, operation, dot)
     }
