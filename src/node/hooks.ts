@@ -139,6 +139,8 @@ export interface WriteTurn {
   prepare(): void
   /** Whether the write goes ahead without its turn. Valid once `wait` has returned undefined. */
   readonly withoutTurn: boolean
+  /** Whether other nodes may be waiting for the write. */
+  readonly hasPeers: boolean
   /** Called after the write, whether or not it succeeded. Further calls are ignored. */
   end(hasWritten: boolean): void
 }

@@ -93,9 +93,13 @@ class CallTurn implements WriteTurn {
     return this.#call.withoutTurn
   }
 
+  get hasPeers(): boolean {
+    return this.#turns.host.hasPeers()
+  }
+
   /** Without peers, turns only keep a slow client from starving, so an uncontended call needs none. */
   get #isNeeded(): boolean {
-    return this.#turns.host.hasPeers() || this.#call.isContended
+    return this.hasPeers || this.#call.isContended
   }
 
   wait(): Promise<void> | undefined {

@@ -25,7 +25,7 @@ export function applyInTurn<Result>(
   let receipt: Receipt<Result> | undefined
   try {
     receipt = write()
-    return Promise.resolve({ receipt, withoutTurn: turn?.withoutTurn === true })
+    return Promise.resolve({ receipt, withoutTurn: turn?.withoutTurn === true, hasPeers: turn?.hasPeers })
   } finally {
     turn?.end(receipt?.dot !== undefined)
   }
@@ -51,6 +51,7 @@ type PublicMember = Exclude<keyof Receipt, 'dot'>
 export interface Applied<Result> {
   readonly receipt: Receipt<Result>
   readonly withoutTurn: boolean | undefined
+  readonly hasPeers?: boolean | undefined
 }
 
 /**
@@ -88,9 +89,10 @@ class ConditionalReceipt<Result> extends AwaitableWrite<Result> {
    * blocked the loop, would keep its rivals from learning that they have lost.
    */
   get durable(): Promise<void> {
-    return (this.#durable ??= this.#applied
-      .then((applied) => (this.#observed = applied).receipt.durable)
-      .then(nextTurn))
+    return (this.#durable ??= this.#applied.then((applied) => {
+      const { durable } = (this.#observed = applied).receipt
+      return applied.hasPeers === true ? durable.then(nextTurn) : durable
+    }))
   }
 
   protected outcome(): Promise<Result> {

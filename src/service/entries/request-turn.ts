@@ -111,8 +111,12 @@ export class RequestTurn implements WriteTurn {
     this.#write = write
   }
 
+  get hasPeers(): boolean {
+    return this.#node.machine.hasPeers
+  }
+
   get withoutTurn(): boolean {
-    return this.#node.machine.hasPeers && (this.#turn?.withoutTurn ?? true)
+    return this.hasPeers && (this.#turn?.withoutTurn ?? true)
   }
 
   wait(): Promise<void> | undefined {

@@ -11,7 +11,7 @@ test('[OW7] a read passes a write that waits for its turn, unless a waiting requ
   await space.record('free/1').set({ n: 0 })
   const turn = Promise.withResolvers<void>()
   const wait = vi.fn<() => Promise<void> | undefined>().mockReturnValueOnce(turn.promise)
-  vi.spyOn(node, 'turnFor').mockReturnValue({ wait, prepare() {}, end() {}, withoutTurn: false })
+  vi.spyOn(node, 'turnFor').mockReturnValue({ wait, prepare() {}, end() {}, withoutTurn: false, hasPeers: true })
   const valueOf = async (key: string): Promise<unknown> => (await space.record(key).get()).value?.['n']
 
   const writes: PromiseLike<unknown>[] = [space.record('card/1').create({ n: 1 }), space.record('card/2').set({ n: 2 })]
