@@ -25,7 +25,7 @@ import {
   type Timer,
 } from '@skein/core/primitives'
 import { writesWithDeadline } from './generated-operations.ts'
-import { Link, errorOf, type Dial, type ServerMessage, type Hello } from './stream-connection.ts'
+import { Link, errorOf, type Dial, type ServerMessage, type ServerHello } from './stream-connection.ts'
 import {
   isBoundToNode,
   Requests,
@@ -70,7 +70,7 @@ export interface SessionOptions {
   /** Keeps read-your-writes across a change of node. A client's sessions share it, and the console needs none. */
   readonly ownWrites?: OwnWrites
   /** Returns the text of a request for the node that has sent this greeting, if that can differ between nodes. */
-  readonly textOf?: (request: Request, hello: Hello) => string
+  readonly textOf?: (request: Request, hello: ServerHello) => string
   onEvent(event: ClientEvent): void
   /** Returns a number from 0 to 1. */
   random(): number
@@ -130,7 +130,7 @@ export class Session implements WatchHost {
   #node: string | undefined = undefined
   /** How far the node's clock is ahead of the local one. */
   #clockOffsetMs = 0
-  #hello: Hello = {}
+  #hello: ServerHello = {}
   /** When the current link last had traffic. Deadlines need real time, so this and the next are by `performance.now`. */
   #heardRealMs = 0
   /** Until when a node may still apply a write that was sent over a lost connection. */

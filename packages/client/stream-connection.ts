@@ -22,7 +22,7 @@ export type Target =
   | { readonly kind: 'file'; readonly path: string }
 
 /** A node's first message. */
-export interface Hello {
+export interface ServerHello {
   readonly node?: unknown
   readonly at?: unknown
   readonly deadlines?: unknown
@@ -31,7 +31,7 @@ export interface Hello {
 
 /** The fields of a server message that a client reads. Their types are not validated. */
 export interface ServerMessage {
-  readonly hello?: Hello
+  readonly hello?: ServerHello
   readonly id?: number
   readonly ok?: unknown
   readonly problem?: ReceivedProblem
