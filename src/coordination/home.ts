@@ -109,7 +109,8 @@ export class Home {
     }
     const keyCount = 1 + written.length + read.length
     if (asker.requests.has(id) || asker.keyCount + keyCount > maxKeysPerNode) return
-    const isOwn = !isForwarded && message.replaces !== undefined
+    const isOwn = !isForwarded && message.precedence?.isOwn === true
+    const replaced = asker.requests.get(message.precedence?.replaces ?? 0)
     const request = {
       node,
       id,
@@ -125,8 +126,13 @@ export class Home {
     asker.requests.set(id, request)
     asker.keyCount += keyCount
     if (isForwarded)
-      return this.#relayed.add(request, (dots, isDoubtful, atMs) => this.#grant(request, atMs, dots, isDoubtful), nowMs)
-    this.#schedule.add(request, asker.requests.get(message.replaces ?? 0))
+      return this.#relayed.add(
+        request,
+        (dots, isDoubtful, atMs) => this.#grant(request, atMs, dots, isDoubtful),
+        nowMs,
+        replaced,
+      )
+    this.#schedule.add(request, replaced)
     // When the home changes, all its askers move at once. One poll serves those that have yet to answer it.
     const hasAnswered = asker.link === undefined || (this.#polled.has(asker.link) && !this.#awaited.has(node))
     if (message.hasMoved && hasAnswered) this.pollAgain()

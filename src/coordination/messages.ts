@@ -12,12 +12,21 @@ interface RequestName {
   readonly id: number
 }
 
+/** What may let a request go ahead of the queue. See `turn-schedule.ts`. */
+export interface Precedence {
+  /** Whether the sender makes the write itself. */
+  readonly isOwn: boolean
+  /** The id of the turn that the sender gives up for this one, or 0. */
+  readonly replaces: number
+}
+
+interface TurnRequest extends RequestName, TurnKeys {
+  readonly precedence?: Precedence
+}
+
 interface Bodies {
-  /**
-   * Asks the home for a turn. `hasMoved`: the sender has used another home since the receiver polled it. `replaces` is
-   * present if the sender makes the write itself: the turn that it gives up for this one, or 0. See `turn-schedule.ts`.
-   */
-  readonly ask: RequestName & TurnKeys & { readonly hasMoved: boolean; readonly replaces?: number | undefined }
+  /** Asks the home for a turn. `hasMoved`: the sender has used another home since the receiver polled it. */
+  readonly ask: TurnRequest & { readonly hasMoved: boolean }
   /** The turn begins once the receiver has `dots`. `isDoubtful`: a write may exist that they do not name. */
   readonly grant: RequestName & { readonly dots: readonly Dot[]; readonly isDoubtful: boolean }
   /** Ends a turn, or withdraws the request. `dots` has the write that was made, if any. */
@@ -35,7 +44,7 @@ interface Bodies {
   /** The request still waits, but earlier turns have ended. */
   readonly advanced: RequestName
   /** Asks the receiver to obtain a turn from the home. It is answered like `ask`. */
-  readonly forward: RequestName & TurnKeys
+  readonly forward: TurnRequest
   /** The sender accepts `forward`. It precedes the first `pong` on a link. */
   readonly relays: object
   /** Follows a request that the sender has made for another node, which can outlive the sender. */
@@ -61,13 +70,11 @@ export function listDots(vector: ReadonlyVector | undefined): Dot[] {
 const name = { space: spaceId, id: uint }
 const keys = listPart(textPart(limits.keyBytes, 'bytes of a key'), maxKeyBytes, 'keys')
 const dots = listPart(recordPart<Dot>({ origin: originPart, seq: uint }), maxDots, 'dots')
+const precedence = { name: 'precedence', part: recordPart<Precedence>({ isOwn: bool, replaces: uint }) } as const
 
 /** The position of a kind is its number on the wire, so a new kind must be appended. */
 const bodies: { readonly [Kind in keyof Bodies]: Part<Bodies[Kind]> } = {
-  ask: recordPart<Bodies['ask'], 'replaces'>(
-    { ...name, written: keys, read: keys, hasMoved: bool },
-    { name: 'replaces', part: uint },
-  ),
+  ask: recordPart<Bodies['ask'], 'precedence'>({ ...name, written: keys, read: keys, hasMoved: bool }, precedence),
   grant: recordPart({ ...name, dots, isDoubtful: bool }),
   release: recordPart({ ...name, dots }),
   refuse: recordPart({ ...name, lacksSpace: bool }),
@@ -77,7 +84,7 @@ const bodies: { readonly [Kind in keyof Bodies]: Part<Bodies[Kind]> } = {
   pong: recordPart({ id: uint }),
   baseline: recordPart({ space: spaceId, dots }),
   advanced: recordPart(name),
-  forward: recordPart({ ...name, written: keys, read: keys }),
+  forward: recordPart<TurnRequest, 'precedence'>({ ...name, written: keys, read: keys }, precedence),
   relays: recordPart({}),
   relayed: recordPart(name),
   lost: recordPart(name),

@@ -54,10 +54,13 @@ export class RelayedTurns {
     return this.#recalled.size > 0
   }
 
-  add(request: PeerRequest, grant: Grant, nowMs: number): void {
+  add(request: PeerRequest, grant: Grant, nowMs: number, replaced?: PeerRequest): void {
     const turn: RelayedTurn = { request, grant, state: 'waiting', sinceMs: nowMs, sent: undefined, dots: [] }
     this.#turns.set(request, turn)
     this.#unsent.add(turn)
+    // A replacement must reach the next hop before the release that follows it.
+    const held = replaced && this.#turns.get(replaced)?.sent
+    if (held !== undefined && held.to === this.#route.hop?.node) this.#ask(turn, held.id, nowMs)
   }
 
   /** `dots` has the peer's write, if any. It is undefined if the peer has failed. */
@@ -114,14 +117,18 @@ export class RelayedTurns {
   }
 
   step(nowMs: number): void {
-    for (const turn of this.#unsent) {
-      const id = this.#route.ask(turn.request, nowMs)
-      if (id === undefined) return
-      turn.sent = { to: this.#route.hop?.node as NodeId, id }
-      this.#context.send(turn.sent.to, { kind: 'relayed', space: this.#space.id, id })
-      this.#byId.set(id, turn)
-      this.#unsent.delete(turn)
-    }
+    for (const turn of this.#unsent) if (!this.#ask(turn, 0, nowMs)) return
+  }
+
+  /** Returns false if the next hop cannot be asked yet. */
+  #ask(turn: RelayedTurn, replaces: number, nowMs: number): boolean {
+    const id = this.#route.ask(turn.request, { isOwn: false, replaces }, nowMs)
+    if (id === undefined) return false
+    turn.sent = { to: this.#route.hop?.node as NodeId, id }
+    this.#context.send(turn.sent.to, { kind: 'relayed', space: this.#space.id, id })
+    this.#byId.set(id, turn)
+    this.#unsent.delete(turn)
+    return true
   }
 
   /** A turn that the peer already has is kept until the peer gives it back, because it may be writing right now. */

@@ -8,6 +8,7 @@ import type { Peer } from '../node/machine/links.ts'
 import type { Space } from '../replica/space.ts'
 import type { NodeId } from '../wire/frame-types.ts'
 import { homeDialTimeoutMs, probeTimeoutMs } from './timing.ts'
+import type { Precedence } from './messages.ts'
 import type { TurnContext } from './turn-context.ts'
 
 /** A node that finds this many candidates silent acts as its own home. */
@@ -76,7 +77,7 @@ export class Route {
   }
 
   /** Sends a request and returns its id. If the hop cannot be asked yet, contacts it and returns undefined. */
-  ask({ written, read }: TurnKeys, nowMs: number, replaces?: number): number | undefined {
+  ask({ written, read }: TurnKeys, precedence: Precedence, nowMs: number): number | undefined {
     const { node: self, liveness, replicaSets, send, nextId } = this.#context
     const { node, link, isRelay } = this.hop as Hop
     if (node !== self) {
@@ -87,9 +88,9 @@ export class Route {
       // The hop must have heard of a new space before it is asked.
       if (!replicaSets.isAnnounced(this.#space)) return undefined
     }
-    const request = { space: this.#space.id, id: nextId(), written, read }
+    const request = { space: this.#space.id, id: nextId(), written, read, precedence }
     const hasMoved = this.#informed.size > 0 && !this.#informed.has(node)
-    send(node, isRelay ? { kind: 'forward', ...request } : { kind: 'ask', ...request, hasMoved, replaces })
+    send(node, isRelay ? { kind: 'forward', ...request } : { kind: 'ask', ...request, hasMoved })
     this.#informed.add(node)
     return request.id
   }

@@ -390,7 +390,7 @@ export class Tickets {
     const { written, read } = retry === undefined ? ticket.keys : joinKeys([ticket.keys, retry])
     const kept = retry && this.#keptFor({ ...ticket.keys, retry })
     const replaced = nowMs - (kept?.openedMs ?? -Infinity) < maxShareMs + maxHoldMs ? kept : undefined
-    const id = this.#route.ask({ written, read }, nowMs, replaced?.id ?? 0)
+    const id = this.#route.ask({ written, read }, { isOwn: true, replaces: replaced?.id ?? 0 }, nowMs)
     // The riders go on waiting for a replacement. No other granted turn may, because the home could be waiting for it.
     const isBlocked = ({ request }: Ticket): boolean => this.#active.wouldBlock(request as Request)
     const others = replaced === undefined ? [] : [...this.#granted].filter((other) => !isBlocked(other))

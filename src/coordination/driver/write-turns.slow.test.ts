@@ -320,6 +320,29 @@ test('[OW15] a run that has blocked the event loop does not use the turn that wa
   expect(entered.mock.results[0]).toEqual({ type: 'return', value: undefined })
 })
 
+test('[OW15] jobs do not starve beside their hosts, although each run needs other keys', async () => {
+  await using stack = new AsyncDisposableStack()
+  const open = async (listen: string[], peer?: SkeinNode): Promise<SkeinNode> =>
+    stack.use(await openNode({ memory: true, listen, join: peer?.status().addresses ?? [] }))
+  const first = await open(['ws://127.0.0.1:0'])
+  await first.space('s').record('k').set({ n: 0 })
+  const second = await open(['ws://127.0.0.1:0'], first)
+  const spaces = [first, second, await open([], first), await open([], second)].map((node) => node.space('s'))
+  const commits = spaces.map(() => 0)
+  const order = async (space: SpaceHandle, at: number): Promise<void> => {
+    while (Math.min(...commits) < 5 && Math.max(...commits) < 100) {
+      await space.transact((tx) => {
+        const n = Number(tx.record('k').get().value?.['n']) + 1
+        for (const key of ['k', `order/${n}`]) tx.record(key).set({ n })
+      })
+      commits[at] = Number(commits[at]) + 1
+    }
+  }
+  for (const space of spaces) await space.record('k').update(() => undefined)
+  await Promise.all(spaces.map(order))
+  expect(Math.max(...commits)).toBeLessThan(100)
+})
+
 test('[OW4] a loser gets the value of the winner', async () => {
   const { spaces } = await threeNodes()
   const results = await Promise.allSettled(

@@ -246,7 +246,7 @@ function withFields(value: unknown, fields: unknown): unknown {
   const merged: Record<string, unknown> = {}
   if (isObject(value)) for (const name of Object.keys(value)) merged[name] = value[name]
   for (const name of Object.keys(fields)) {
-    if (fields[name] === undefined) delete merged[name]
+    if (fields[name] === undefined) Reflect.deleteProperty(merged, name)
     else merged[name] = withFields(undefined, fields[name])
   }
   return merged

@@ -32,7 +32,15 @@ export function spoilChannel({ turns, machine }: NodeRun, chance: Prng, isActive
     const flag = chance.chance(0.5)
     return chance.pick<TurnMessage>([
       seen,
-      { kind: 'ask', space, id: id + 1_000_000, written: keys, read: flag ? keys : [], hasMoved: flag, replaces: id },
+      {
+        kind: 'ask',
+        space,
+        id: id + 1_000_000,
+        written: keys,
+        read: flag ? keys : [],
+        hasMoved: flag,
+        precedence: { isOwn: flag, replaces: id },
+      },
       { kind: 'defer', space, id },
       { kind: 'grant', space, id, dots, isDoubtful: flag },
       { kind: 'release', space, id, dots },
