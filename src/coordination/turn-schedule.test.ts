@@ -21,6 +21,18 @@ test('[OW15] the requests of a node ride along, and one that is given back keeps
   expect(schedule.takeGrants()).toEqual([rider])
 })
 
+test('[OW15] a rider that was given back rides before newer requests of its node', () => {
+  const schedule = new TurnSchedule()
+  const [first, second, third] = [request('a'), request('a', ['k', 'x']), request('a', ['k', 'y'])]
+  const newer = request('a', ['k', 'z'])
+  for (const each of [first, second, third]) schedule.add(each)
+  schedule.takeGrants()
+  schedule.add(newer)
+  for (const each of [second, third]) schedule.defer(each)
+  schedule.remove(first)
+  expect(schedule.takeGrants()).toEqual([second, third, newer])
+})
+
 test.for(seeds(5, 200))('[OW1] two nodes never have a turn on one key, and no request starves, seed %i', (seed) => {
   const random = prng(seed)
   const schedule = new TurnSchedule()

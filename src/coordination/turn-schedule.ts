@@ -27,7 +27,7 @@ export class TurnSchedule<Request extends ScheduledRequest> {
   readonly #next = new TurnQueue<Request>()
   readonly #granted = new TurnQueue<Request>()
   readonly #replacements = new Set<Request>()
-  /** The requests that could ride along, oldest first. */
+  /** The requests that could ride along, in that order. */
   readonly #waiting = new Map<NodeId, Set<Request>>()
 
   get isEmpty(): boolean {
@@ -46,9 +46,10 @@ export class TurnSchedule<Request extends ScheduledRequest> {
     this.#queue.remove(request)
   }
 
-  /** Takes a grant back. The request then waits until it is at the head of the queue. */
+  /** Takes a grant back. The request is its node's next rider, or newer ones would keep overtaking it. */
   defer(request: Request): void {
     this.#granted.remove(request)
+    if (request.isOwn) this.#waiting.set(request.node, new Set([request, ...(this.#waiting.get(request.node) ?? [])]))
     if (this.#queue.isUnblocked(request)) this.#next.add(request)
   }
 
