@@ -10,7 +10,14 @@ import type {
 } from '@skein/core/plugin'
 import { base64Of, bytesOf, jsonOf, limits, SkeinError } from '@skein/core/base'
 import { checkOptions, monotonicClock, versionsOf } from '@skein/core/primitives'
-import { checkOperation, TransactionGuard, type Access, type RetryScope, type Updated } from '@skein/core/handles'
+import {
+  checkOperation,
+  TransactionGuard,
+  type Access,
+  type RetryScope,
+  type TurnKeys,
+  type Updated,
+} from '@skein/core/handles'
 import type {
   AuthoredText,
   CellSibling,
@@ -24,6 +31,7 @@ import type {
 } from '@skein/core'
 import type { CallOptions, ReadOptions, Remote } from './remote-handles.ts'
 import { checkJson, checkSizes } from './check-json.ts'
+import { absenceDependentOperations } from './generated-operations.ts'
 import { PendingWrite, WriteGroup } from './pending-writes.ts'
 import { ClientReceipt } from './receipt.ts'
 import { call, pages } from './typed-requests.ts'
@@ -241,7 +249,7 @@ export class RemoteSpaceAccess implements Access<Remote> {
     if (this.schemas !== undefined) checkOperation(this.schemas, key, type, op, args)
     // A write cannot join a group if it has a signal or `basedOn`, because all writes of a group share the same
     // settings. Nor can one that depends on the absence of its entry, which is retried on its own after `catching_up`.
-    const dependsOnAbsence = type === 'claim' || op === 'grantOnce' || op.endsWith('Version')
+    const dependsOnAbsence = absenceDependentOperations.get(type)?.includes(op) === true
     if (!dependsOnAbsence && this.settings.signal === undefined && this.settings.basedOn === undefined) {
       const row = `[${JSON.stringify(key)},"${type}","${op}",${JSON.stringify(jsonOf(args))}]`
       const { session } = this
@@ -281,10 +289,10 @@ export class RemoteSpaceAccess implements Access<Remote> {
     return new ClientReceipt(write)
   }
 
-  async update(key: string, args: Arguments | undefined, version: string): Promise<Updated> {
+  async update(key: string, args: Arguments | undefined, version: string, retry?: TurnKeys): Promise<Updated> {
     const { mainSession, space, settings, schemas } = this
     const basedOn = settings.basedOn === undefined ? version : { ...versionsOf(settings.basedOn, key), [key]: version }
-    const based = new RemoteSpaceAccess(mainSession, space, { ...settings, basedOn }, schemas)
+    const based = new RemoteSpaceAccess(mainSession, space, { ...settings, basedOn, ...(retry && { retry }) }, schemas)
     if (args === undefined) {
       const check = based.pending()
       based.send(check, { do: 'transact', operations: [], basedOn: versionsOf(basedOn, key) })

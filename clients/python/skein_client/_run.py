@@ -21,14 +21,18 @@ _enclosing: ContextVar[tuple[Run, ...]] = ContextVar("skein_runs", default=())
 
 
 class Run:
-    def __init__(self, named: Mapping[str, str] | None = None, guarded: object = None) -> None:
+    def __init__(self, named: Mapping[str, str] | None = None, guarded: object = None, is_update: bool = False) -> None:
+        self.is_update = is_update
         self.writes: list[JsonForm] = []
         self.result: Any = None
         """What the function has returned."""
         self.failure: Exception | None = None
         self.has_ended = False
-        self.started = time.monotonic()
+        self.started = self._answered = time.monotonic()
+        """When the run began, moved forward by the time for which it has waited for its node."""
         self.pending_reads = 0
+        self.retry: dict[str, list[str]] | None = None
+        """Set if the transaction is contended: the field `retry` of its commit."""
         self.guarded = guarded
         """Identifies the space whose own handles the function must not use."""
         self._named = named
@@ -54,6 +58,17 @@ class Run:
             self.failure = error
         finally:
             _enclosing.reset(token)
+
+    @contextmanager
+    def awaiting_node(self) -> Generator[None, None, None]:
+        """A request may wait behind its client's commits, which does not make the function slow."""
+        sent = time.monotonic()
+        try:
+            yield
+        finally:
+            now = time.monotonic()
+            self.started += now - max(sent, self._answered)
+            self._answered = now
 
     def check_open(self) -> None:
         if self.has_ended:
@@ -90,10 +105,20 @@ class Run:
         return key if named is None or (named == _ANY_VERSION and _meets(self._read[key], named)) else None
 
 
-def is_guarded(space: object) -> bool:
-    """Whether the caller is inside the function of a transaction on this space."""
-    runs = _enclosing.get()
-    return bool(runs) and any(run.guarded == space and not run.has_ended for run in runs)
+def reject_if_guarded(space: object) -> None:
+    """Raises if the caller is inside the function of a `transact` or an `update` on this space."""
+    for run in _enclosing.get():
+        if run.guarded != space or run.has_ended:
+            continue
+        if run.is_update:
+            raise invalid(
+                "the function of update may run again, so it must not use the space: to read or write several entries, "
+                "use space.transact; for a call that may be repeated, use space.as_(local=True)"
+            )
+        raise invalid(
+            "inside transact, every read and write must go through its argument tx; for a call that is no part of "
+            "the transaction, use space.as_(local=True)"
+        )
 
 
 @contextmanager

@@ -3,6 +3,7 @@
 import asyncio
 import os
 import unittest
+from contextvars import Context
 from unittest.mock import Mock, patch
 from uuid import uuid4
 
@@ -55,6 +56,34 @@ class Blocking(unittest.TestCase):
                 self.assertRaisesRegex(LookupError, "2", call) if raises else call()
                 self.assertEqual(seen, [None, {"n": 1}])
 
+    def test_a_write_writes_what_it_changed_or_what_it_names_without_reading(self):
+        def last_written():
+            return sorted(change.path for change in list(cart.history())[-1].changes)
+
+        cart = self.space.record("cart")
+        cart.create({"items": {"pen": 5, "pad": 1}, "paid": 0}, ttl_ms=3_600_000)
+        cart.set({"items": {"pen": 6}})
+        cart.update(lambda old: {**old, "note": "gift"})
+        self.assertEqual(last_written(), [["note"]])
+        self.space.transact(lambda tx: tx.record("cart").update(lambda old: {**old, "items": {"pad": 1}}))
+        self.assertEqual(last_written(), [["items", "pen"]])
+        self.space.transact(lambda tx: tx.record("cart").set({"paid": 5, "note": "gift"}))
+        self.assertEqual(last_written(), [["note"], ["paid"]])
+        part = self.space.first("cart", select=["items.pad"])
+        self.assertRaisesRegex(InvalidArgumentError, "only a part", part.update, part.value)
+        for read in (cart.get().update({"items": {}}), cart.get()):
+            self.assertEqual(read.value, {"items": {}, "paid": 5, "note": "gift"})
+        cart.set({"owner": "cyd"}, permanent=True)
+        self.assertEqual([value.path for value in cart.siblings() if not value.expires], [["owner"]])
+
+    def test_the_function_of_update_cannot_use_its_space(self):
+        payer, payee = self.space.record("payer"), self.space.record("payee")
+        for call in (payee.get, lambda: payee.set({"n": 1}), lambda: payee.update(lambda _: {"n": 1})):
+            with self.assertRaisesRegex(InvalidArgumentError, "the function of update may run again"):
+                payer.update(lambda _: [call(), {"n": 1}][1])
+        self.assertFalse(payer.get().exists or payee.get().exists)
+        payer.update(lambda _: {"n": self.space.as_(local=True).counter("runs").incr().result})
+
     def test_two_states_of_an_entry_are_never_committed_even_if_the_first_returns(self):
         changes = [self.rival.register("k").delete, lambda: self.rival.register("k").set(1)]
 
@@ -94,7 +123,7 @@ class Blocking(unittest.TestCase):
         def overtaken(value):
             n = value["n"] if value else 0
             if n < 2:
-                record.update(lambda _: {"n": n + 1})
+                Context().run(record.update, lambda _: {"n": n + 1})  # as another thread would
             return {"seen": n}
 
         self.assertEqual(record.update(overtaken).value, {"n": 2, "seen": 2})
@@ -153,10 +182,21 @@ class WithAsyncio(unittest.IsolatedAsyncioTestCase):
     async def test_rejected_transactions_run_again_one_at_a_time(self):
         increment = Mock(side_effect=lambda value: {"n": value["n"] + 1 if value else 1})
         reads = [await self.space.record("k").get() for _ in range(12)]
-        with patch.multiple(transactions, _MAX_RUNS_HOLD_S=600, _MAX_COMMIT_HOLD_S=600, _SLOW_RUN_S=600):
+        with patch.multiple(retry_queue, _MAX_QUICK_RUN_S=600, _MAX_COMMIT_HOLD_S=600):
             await asyncio.gather(*(read.update(increment) for read in reads))
         self.assertEqual(sorted(read.value["n"] for read in reads), [*range(1, 13)])
         self.assertEqual((increment.call_count, retry_queue._queues), (23, {}))
+
+    async def test_slow_functions_also_run_again_one_at_a_time_and_are_guarded(self):
+        async def increment(value):
+            runs.append(await asyncio.sleep(0.3))
+            with self.assertRaisesRegex(InvalidArgumentError, "may run again"):
+                await self.space.counter("calls").incr()
+            return {"n": value["n"] + 1 if value else 1}
+
+        runs = []
+        await asyncio.gather(*(self.space.record("k").update(increment) for _ in range(5)))
+        self.assertEqual((len(runs), (await self.space.record("k").get()).value), (9, {"n": 5}))
 
     async def test_a_plain_function_sees_its_variables_as_they_are_at_the_call(self):
         await asyncio.gather(*[self.space.transact(lambda tx: tx.log("k").append(at)) for at in range(3)])

@@ -1,9 +1,11 @@
 /** `update`: a write to a record that is based on a read of it. An embedded node and a client share it. */
+import type { TurnKeys } from '../../base/collections/turn-queue.ts'
 import { isFields, isObject } from '../../base/encoding/value.ts'
 import { SkeinError } from '../../base/errors.ts'
 import { limits } from '../../base/limits.ts'
 import type { Arguments } from '../argument-validators.ts'
 import type { RetryScope } from './retry-queue.ts'
+import type { TransactionGuard } from './transaction-guard.ts'
 import { commitWhenCurrent, TransactionRun } from './transaction-run.ts'
 import { invalidOption, rejectOptions } from './write-settings.ts'
 
@@ -14,10 +16,22 @@ export type FieldsToSet<T> = T extends readonly unknown[] | Uint8Array
     ? { readonly [Name in keyof T]?: FieldsToSet<T[Name]> | undefined }
     : T
 
+/** Fields to update. Each gets exactly its value, so a nested object must be whole. A field that is undefined is removed. */
+export type FieldsToUpdate<T> = T extends object ? { readonly [Name in keyof T]?: Whole<T[Name]> | undefined } : T
+
+/** `T`, in which a field that may be absent may also be undefined. */
+type Whole<T> = T extends readonly unknown[] | Uint8Array
+  ? T
+  : T extends object
+    ? { readonly [Name in keyof T]: Whole<T[Name]> | (Record<never, never> extends Pick<T, Name> ? undefined : never) }
+    : T
+
 /** Receives the record, or undefined if there is none. Returns the fields to set, or undefined to write nothing. */
 export type Updater<Record> = {
   // A method, so that the compiler accepts a space with schemas where one without is expected.
-  decide(value: Record | undefined): FieldsToSet<Record> | undefined | PromiseLike<FieldsToSet<Record> | undefined>
+  decide(
+    value: Record | undefined,
+  ): FieldsToUpdate<Record> | undefined | PromiseLike<FieldsToUpdate<Record> | undefined>
 }['decide']
 
 /** A read of a record, or of some of its fields. */
@@ -26,11 +40,14 @@ export interface Updatable<Record> {
    * Sets fields on the basis of this read, and resolves when they are durable. Throws `version_mismatch` if the
    * record has changed since. A change on a node that cannot be reached is only revealed by a later merge, as a conflict.
    *
-   * A function receives the whole record, and is a transaction on it: it runs again if the record has changed.
+   * A field that is named gets exactly that value, and the others stay. Only what differs from the read is written.
+   *
+   * A function receives the whole record, and is a transaction on it: it runs again if the record has changed. It must
+   * not use the space itself.
    *
    * The read follows its own updates: `value` and `version` advance, so it can be updated again.
    */
-  update(fields: FieldsToSet<Record> | Updater<Record>): Promise<this>
+  update(fields: FieldsToUpdate<Record> | Updater<Record>): Promise<this>
   /** After `update`: true if it went ahead without its turn. False does not rule out a second winner. */
   readonly withoutTurn: boolean | undefined
 }
@@ -52,15 +69,20 @@ export interface RecordAccess {
   readonly transaction?: TransactionRun
   read(key: string, type: 'record'): Omit<RecordState, 'key'> | PromiseLike<Omit<RecordState, 'key'>>
   /** Runs `set` on a record that has this version. Resolves when the write is durable. Without `args`, it only checks. */
-  update(key: string, args: Arguments | undefined, version: string): Promise<Updated>
+  update(key: string, args: Arguments | undefined, version: string, retry?: TurnKeys): Promise<Updated>
   checkWaiting(call: string): void
-  /** Absent inside a transaction, which runs again as a whole. */
+  /** These two are absent inside a transaction, which is guarded and runs again as a whole. */
   readonly retryScope?: RetryScope
+  readonly guard?: TransactionGuard
 }
 
 /** Returns a copy of a read, a query row or a live event, with the method `update`. */
-export function updatable<State extends RecordState>(access: RecordAccess, state: State): State & Updatable<unknown> {
-  return Object.assign(new UpdatableRead(access), state)
+export function updatable<State extends RecordState>(
+  access: RecordAccess,
+  state: State,
+  select?: readonly string[],
+): State & Updatable<unknown> {
+  return Object.assign(new UpdatableRead(access, undefined, select), state)
 }
 
 /** Runs `set` on a record that must not exist. Resolves with a read of the new record. */
@@ -95,8 +117,11 @@ class UpdatableRead implements Updatable<unknown> {
   declare isLarge?: true
   readonly #access: RecordAccess
   #withoutTurn: boolean | undefined
+  /** The fields that a row was restricted to, until the whole record is read. */
+  #select: readonly string[] | undefined
 
-  constructor(access: RecordAccess, withoutTurn?: boolean) {
+  constructor(access: RecordAccess, withoutTurn?: boolean, select?: readonly string[]) {
+    this.#select = select
     this.#withoutTurn = withoutTurn
     this.#access = access
   }
@@ -111,6 +136,7 @@ class UpdatableRead implements Updatable<unknown> {
       rejectOptions('update(fields)', extra)
       this.#access.checkWaiting('update')
       const { transaction } = this.#access
+      if (this.#select !== undefined && isFields(fields)) rejectPartlySelected(fields, this.#select)
       if (typeof fields !== 'function') return transaction ? this.#buffer(fields) : this.#write(fields)
       const decide = fields as Updater<unknown>
       return transaction ? transaction.awaitRead(this.#decideIn(transaction, decide)) : this.#decide(decide)
@@ -119,7 +145,7 @@ class UpdatableRead implements Updatable<unknown> {
 
   /** Throws at once, or a transaction that does not await this write would be committed without it. */
   #buffer(fields: unknown): Promise<this> {
-    void this.#access.update(this.key, setArguments(fields), this.version)
+    void this.#access.update(this.key, updateArguments(fields), this.version)
     return Promise.resolve(this.#advance(withFields(this.value, fields) as object))
   }
 
@@ -133,8 +159,8 @@ class UpdatableRead implements Updatable<unknown> {
     return fields === undefined ? this : this.#buffer(fields)
   }
 
-  async #write(fields: unknown, { key, value, version }: RecordState = this): Promise<this> {
-    const written = this.#access.update(key, setArguments(fields), version)
+  async #write(fields: unknown, { key, value, version }: RecordState = this, retry?: TurnKeys): Promise<this> {
+    const written = this.#access.update(key, updateArguments(fields), version, retry)
     const next = withFields(value, fields) as object
     ;({ version: this.version, withoutTurn: this.#withoutTurn } = await written)
     return this.#advance(next)
@@ -147,28 +173,29 @@ class UpdatableRead implements Updatable<unknown> {
   }
 
   #decide(decide: Updater<unknown>): Promise<this> {
+    const { guard, retryScope } = this.#access as Required<RecordAccess>
     let basis: RecordState | undefined
     const work = async (run: TransactionRun): Promise<unknown> => {
       // A row may lack fields that were not selected, or its whole value. The function must not take them for absent.
-      if (basis !== undefined || !('exists' in this)) await this.#readAgain()
+      if (basis !== undefined || !('exists' in this)) await run.awaitNode(this.#readAgain())
       // Another update may advance this read while the function runs.
       const { key, value, version } = this
       basis = { key, value, version }
       run.noteRead(key, version)
       // The function gets a frozen copy. Changing it in place would write nothing, so that must fail.
-      const fields = await decide(frozenCopy(value))
+      const fields = await guard.during(run, () => decide(frozenCopy(value)), 'update')
       if (fields !== undefined) run.add({ key, type: 'record', op: 'set', args: { fields } })
       return fields
     }
     return commitWhenCurrent(
       new TransactionRun(work),
-      ({ result }) => (result === undefined ? this.#decline(basis) : this.#write(result, basis)),
-      this.#access.retryScope ?? { owner: this, name: '' },
+      ({ result }, retry) => (result === undefined ? this.#decline(basis, retry) : this.#write(result, basis, retry)),
+      retryScope,
     )
   }
 
-  async #decline({ key, version }: RecordState = this): Promise<this> {
-    this.#withoutTurn = (await this.#access.update(key, undefined, version)).withoutTurn
+  async #decline({ key, version }: RecordState = this, retry?: TurnKeys): Promise<this> {
+    this.#withoutTurn = (await this.#access.update(key, undefined, version, retry)).withoutTurn
     return this
   }
 
@@ -176,13 +203,29 @@ class UpdatableRead implements Updatable<unknown> {
     const read = await this.#access.read(this.key, 'record')
     Object.assign(this, 'exists' in this ? read : { value: read.value, version: read.version })
     delete this.isLarge
+    this.#select = undefined
   }
+}
+
+/** A caller that handed such an object back would remove the rest of it unknowingly. */
+function rejectPartlySelected(fields: Arguments, select: readonly string[]): void {
+  for (const [name = ''] of select.map((path) => path.split('.')))
+    if (isFields(fields[name]) && !select.includes(name))
+      throw invalidOption(
+        `update would replace ${name}, of which this row has only a part: select all of it, or pass a function`,
+      )
 }
 
 /** Returns the arguments of the operation `set`, which lists the fields to remove separately. */
 export function setArguments(fields: unknown): Arguments {
   const unset = isFields(fields) ? undefinedPaths(fields, [], []) : []
   return unset.length === 0 ? { fields } : { fields, unset }
+}
+
+/** `exact` makes a difference only to nested objects. */
+function updateArguments(fields: unknown): Arguments {
+  const args = setArguments(fields)
+  return isFields(fields) && Object.values(fields).some(isFields) ? { ...args, exact: true } : args
 }
 
 function undefinedPaths(fields: Arguments, path: readonly string[], found: string[][]): string[][] {
@@ -197,19 +240,22 @@ function undefinedPaths(fields: Arguments, path: readonly string[], found: strin
   return found
 }
 
-/** Returns what `set(fields)` makes of a value. It shares nothing with `fields`, which the caller may change later. */
+/** Returns what `update(fields)` makes of a value. It shares nothing with `fields`, which the caller may change later. */
 function withFields(value: unknown, fields: unknown): unknown {
   if (!isFields(fields)) return typeof fields === 'object' ? structuredClone(fields) : fields
-  const merged = new Map<string, unknown>(isObject(value) ? Object.entries(value) : [])
-  for (const [name, field] of Object.entries(fields)) {
-    if (field === undefined) merged.delete(name)
-    else merged.set(name, withFields(merged.get(name), field))
+  const merged: Record<string, unknown> = {}
+  if (isObject(value)) for (const name of Object.keys(value)) merged[name] = value[name]
+  for (const name of Object.keys(fields)) {
+    if (fields[name] === undefined) Reflect.deleteProperty(merged, name)
+    else merged[name] = withFields(undefined, fields[name])
   }
-  return Object.fromEntries(merged)
+  return merged
 }
 
 function frozenCopy(value: unknown): unknown {
   if (Array.isArray(value)) return Object.freeze(value.map(frozenCopy))
   if (!isObject(value)) return value
-  return Object.freeze(Object.fromEntries(Object.entries(value).map(([name, field]) => [name, frozenCopy(field)])))
+  const copy: Record<string, unknown> = {}
+  for (const name of Object.keys(value)) copy[name] = frozenCopy(value[name])
+  return Object.freeze(copy)
 }

@@ -1,6 +1,7 @@
 /** Defines the options of a write, and validates them and the keys and names that a write uses. */
 import { isSystemKey, reservedKeyError } from '../../base/reserved-keys.ts'
 import type { Durability } from '../../base/row-interfaces.ts'
+import type { TurnKeys } from '../../base/collections/turn-queue.ts'
 import { utf8Length } from '../../base/encoding/bytes.ts'
 import { isFields } from '../../base/encoding/value.ts'
 import type { Arguments } from '../argument-validators.ts'
@@ -35,6 +36,8 @@ export interface WriteSettings {
   readonly allowReserved?: boolean
   /** @internal The time by this node's clock after which the write fails with `deadline_exceeded`. */
   readonly deadline?: number | undefined
+  /** @internal See `PlannedWrite.retry`. */
+  readonly retry?: TurnKeys | undefined
   /** @internal A conditional write does not wait for its turn, because the caller has done that or cannot. */
   readonly skipsTurn?: boolean
   /**
@@ -128,15 +131,24 @@ export function rejectOptions(call: string, extra: readonly unknown[]): void {
 
 export type ExpiryOptions = Pick<WriteSettings, 'ttlMs'>
 
-/** Returns the arguments of an operation with the time to live that `options` names. The node checks its range. */
-export function withExpiry(call: string, args: Arguments, options: readonly unknown[]): Arguments {
+export interface RecordExpiryOptions extends ExpiryOptions {
+  /** The written fields never expire, even if all others of the record do. */
+  readonly permanent?: boolean
+}
+
+/** Returns the arguments of an operation with the lifetime that `options` names. The node checks the values. */
+export function withExpiry(
+  call: string,
+  args: Arguments,
+  options: readonly unknown[],
+  names: readonly string[] = ['ttlMs'],
+): Arguments {
   const [given = {}, ...extra] = options
   rejectOptions(call, extra)
   if (!isFields(given)) throw invalidOption(`options must be an object: call ${call}`)
-  const { ttlMs, ...others } = given
-  const [unknown] = Object.keys(others)
+  const unknown = Object.keys(given).find((name) => !names.includes(name))
   if (unknown !== undefined) throw invalidOption(`${unknown} is not an option: call ${call}. ${settingsAdvice}`)
-  return ttlMs === undefined ? args : { ...args, ttlMs }
+  return { ...args, ...given }
 }
 
 /** Throws if the last of several values is evidently an object of options, which would be stored as one more value. */

@@ -2,6 +2,7 @@
 import { SkeinError } from '../../base/errors.ts'
 import { AwaitableWrite } from '../../base/async/awaitable-write.ts'
 import { versionsOf, type EntryVersions } from '../../base/based-on-validation.ts'
+import type { TurnKeys } from '../../base/collections/turn-queue.ts'
 import type { TypeId } from '../../crdt/cell-model-and-merge.ts'
 import type { Entry } from '../../crdt/change-set.ts'
 import type { Read } from '../../crdt/handles/access-interface.ts'
@@ -18,7 +19,14 @@ import {
 } from '../../crdt/handles/transaction-run.ts'
 import { invalidOption } from '../../crdt/handles/write-settings.ts'
 import type { Arguments } from '../../crdt/argument-validators.ts'
-import { isConditionalOperation, rejectUnknownArguments, typeNamed, type TypeName } from '../../crdt/types/all-types.ts'
+import {
+  isConditionalOperation,
+  operationNamed,
+  rejectUnknownArguments,
+  typeNamed,
+  type TypeName,
+} from '../../crdt/types/all-types.ts'
+import { keepWhole } from '../../crdt/whole-transaction.ts'
 import { isSystemKey } from '../../base/reserved-keys.ts'
 import type { Space } from '../../replica/space.ts'
 import type { PlannedWrite, TypeExtension } from '../hooks.ts'
@@ -26,7 +34,7 @@ import { applyInTurn, conditionalReceipt, copyArguments, type Applied } from './
 import { EntryAccess, NodeHandles, rejectReadOptions } from './embedded-handles.ts'
 import type { Receipt } from './receipt.ts'
 import type { AccessHost, SpaceAccess } from './space-access.ts'
-import { rejectInTransaction, type Transaction } from './transaction.ts'
+import { changeOf, rejectInTransaction, type Transaction } from './transaction.ts'
 import { entryVersion } from './untyped-entry-read.ts'
 
 class BufferedHandles<Schemas extends SpaceSchemas> extends NodeHandles<Schemas> {}
@@ -46,18 +54,19 @@ export function transactEmbedded<Schemas extends SpaceSchemas>(
   const write = (run: TransactionRun, versions: EntryVersions | undefined): Receipt<unknown> =>
     access.basedOn(versions).atomically((tx) => {
       latest.staged = run.writes.map((each) => stageWrite(tx, each))
+      keepWhole(changeOf(tx))
       return run.result instanceof BufferedReceipt ? run.result.result : run.result
     })
   const isConditional = (run: TransactionRun): boolean =>
     access.takesTurns &&
     (run.hasRead || basedOn !== undefined || run.writes.some(({ type, op }) => isConditionalOperation(type, op)))
-  const commit = (run: TransactionRun): Promise<Applied<unknown>> => {
+  const commit = (run: TransactionRun, retry?: TurnKeys): Promise<Applied<unknown>> => {
     const versions = run.versions()
     if (!isConditional(run)) return Promise.resolve({ receipt: write(run, versions), withoutTurn: undefined })
-    return applyInTurn(access.basedOn(versions).turnFor(run.writes, undefined), () => write(run, versions))
+    return applyInTurn(access.basedOn(versions, retry).turnFor(run.writes, undefined), () => write(run, versions))
   }
   const commitFrom = (start: TransactionRun): Promise<Applied<unknown>> =>
-    commitWhenCurrent(start, (run) => afterMicrotasks().then(() => commit(run)), access.retryScope)
+    commitWhenCurrent(start, (run, retry) => afterMicrotasks().then(() => commit(run, retry)), access.retryScope)
   // A function that has read an entry which may not have arrived yet runs again after the first catch-up.
   const { isCatchingUp } = access
   const isTooEarly = (error: unknown): boolean =>
@@ -93,11 +102,12 @@ export function transactWithin(
   )
   return commitWhenCurrent(
     first,
-    async (run) => {
+    async (run, retry) => {
       if (run.hasRead) await afterMicrotasks()
       const versions = run.versions()
       const stage = (tx: Transaction): unknown => (latest.staged = run.writes.map((each) => stageWrite(tx, each)))
-      if (run.failure === undefined) await commit({ operations: run.writes.map(operationOf), versions, work: stage })
+      if (run.failure === undefined)
+        await commit({ operations: run.writes.map(operationOf), versions, retry, work: stage })
       else await transactEmbedded(access.basedOn(versions), () => undefined)
     },
     access.retryScope,
@@ -241,7 +251,9 @@ class BufferedReceipt extends AwaitableWrite<unknown> {
   }
 
   protected outcome(): Promise<unknown> {
-    return this.#access.staged === undefined ? outcomeBeforeCommit(this.#write, this) : Promise.resolve(this.result)
+    if (this.#access.staged !== undefined) return Promise.resolve(this.result)
+    const { type, op } = this.#write
+    return outcomeBeforeCommit(op, operationNamed(type, op)?.result, this)
   }
 
   #staged(): Receipt<unknown> {

@@ -3,7 +3,7 @@
 
 from __future__ import annotations
 
-from collections.abc import Callable, Iterator
+from collections.abc import Callable, Iterator, Sequence
 from copy import deepcopy
 from functools import partial
 from typing import Any, Literal
@@ -11,11 +11,12 @@ from typing import Any, Literal
 from typing_extensions import Self
 
 from .._errors import error_of, invalid
-from .._fields import Fields, fields_of, set_arguments, with_fields
+from .._fields import Fields, fields_of, set_arguments, update_arguments, with_fields
 from .._generated_types import QueryRow
 from .._results import LiveLeave, LiveReady, LiveReset, Read
 from .._run import Run
-from .._values import JsonForm, omit_none
+from .._scope import Scope
+from .._values import JsonForm, is_mapping, omit_none
 from .._view import View
 from . import driver
 from .access import Access, Receipt
@@ -35,9 +36,10 @@ class Updatable(View):
     without_turn: bool | None
     """After `update`: True if it went ahead without its turn. False does not rule out a second winner."""
 
-    def __init__(self, fields: dict[str, Any], access: Access) -> None:
+    def __init__(self, fields: dict[str, Any], access: Access, select: Sequence[str] | None = None) -> None:
         super().__init__(fields)
         self._access = access
+        self._select = select or ()
 
     def __reduce__(self) -> tuple[Any, ...]:
         """A copy or a pickle has the data, but not the client."""
@@ -49,16 +51,23 @@ class Updatable(View):
         `VersionMismatchError` if the record has changed since. A change on a node that cannot be reached is only
         revealed by a later merge, as a conflict.
 
-        A function receives the whole record, and is a transaction on it: it runs again if the record has changed.
+        A field that is named gets exactly that value, as with `dict.update`. Only what differs is written.
+
+        A function receives the whole record, and is a transaction on it: it runs again if the record has changed. It
+        must not use the space itself.
         """
         if callable(fields):
             return self._access.reading(partial(self._decide, fields))
         self._access.check_usable()
-        return self._write(fields, self._fields)
+        arguments = update_arguments(fields)
+        for name in {path.partition(".")[0] for path in self._select}.difference(self._select):
+            if is_mapping(arguments["fields"].get(name)):
+                problem = f"update would replace {name}, of which this row has only a part"
+                raise invalid(f"{problem}: select all of it, or pass a function")
+        return self._write(fields, self._fields, arguments)
 
-    def _write(self, fields: Fields, basis: dict[str, Any], ttl_ms: int | None = None) -> driver.Pending[Self]:
+    def _write(self, fields: Fields, basis: dict[str, Any], arguments: dict[str, Any]) -> driver.Pending[Self]:
         """`basis` is a state of this read, which another update may have advanced since."""
-        arguments = {**set_arguments(fields), **omit_none(ttlMs=ttl_ms)}
         value = with_fields(basis["value"], fields_of(fields)) or None
         if not isinstance(self._access, BufferedAccess):
             return self._send(arguments, value, basis)
@@ -80,7 +89,8 @@ class Updatable(View):
         scope = self._access.scope
         premises = scope.settings.get("basedOn", {})
         others: dict[str, str] = {} if isinstance(premises, str) else premises
-        return Access(scope.with_settings({"based_on": {**others, basis["key"]: basis["version"]}}))
+        condition = omit_none(basedOn={**others, basis["key"]: basis["version"]}, retry=basis.get("retry"))
+        return Access(Scope(scope.core, scope.space, scope.definition, {**scope.settings, **condition}))
 
     def _advance(self, **fields: Any) -> Self:
         self._fields = {**self._fields, **fields}
@@ -101,22 +111,25 @@ class Updatable(View):
             nonlocal basis
             # A row may lack fields that were not selected, or its value. The function must not take them for absent.
             if basis or writes_before or "exists" not in self._fields:
-                self._read_again()
+                with run.awaiting_node():
+                    self._read_again()
             basis = self._fields
             # An enclosing transaction has noted the read, and runs again as a whole.
             if not isinstance(self._access, BufferedAccess):
                 run.note_read(basis["key"], basis["version"])
+                run.guarded = (self._access.scope.core, self._access.scope.space)
             argument: Any = deepcopy(basis["value"])
             fields: Fields | None = driver.result_of(decide(argument))
             written: Any = {} if fields is None else fields_of(fields)
             if with_fields(argument, written) != with_fields(basis["value"], written):
-                raise invalid("the function of update changed its argument, which writes nothing: return the fields")
+                problem = "the function of update changed its argument, which writes nothing"
+                raise invalid(f"{problem}: return the fields, with REMOVE as the value of one to remove")
             if fields is not None:
                 run.writes.append(JsonForm({"key": basis["key"]}))  # The retry queue needs only the key.
             return fields
 
         def start() -> Run:
-            run = Run()
+            run = Run(is_update=True)
             with run.running():
                 run.result = work(run)
             return run
@@ -124,10 +137,11 @@ class Updatable(View):
         def commit(run: Run) -> None:
             if own_writes() > writes_before:
                 raise invalid(f"the transaction wrote {key} during an update of it: await one update before the next")
+            retried = {**basis, "retry": run.retry}
             if run.result is None:
-                self._decline(basis)
+                self._decline(retried)
             else:
-                self._write(run.result, basis)
+                self._write(run.result, retried, update_arguments(run.result))
 
         commit_when_current(self._access.scope, start(), start, commit)
         return self
@@ -135,6 +149,7 @@ class Updatable(View):
     def _read_again(self) -> None:
         key = self._fields["key"]
         read = read_fields(key, self._access.get(key, "record"), None)
+        self._select = ()
         row = {name: field for name, field in self._fields.items() if name != "isLarge"}
         self._fields = read if "exists" in row else {**row, "value": read["value"], "version": read["version"]}
 
@@ -144,15 +159,16 @@ class RecordRead(Updatable, Read[dict[str, Any] | None]):
 
 
 def create_record(access: Access, key: str, fields: Fields, ttl_ms: int | None) -> RecordRead:
+    arguments = {**set_arguments(fields), **omit_none(ttlMs=ttl_ms)}
     # A record without fields does not exist, so every caller would succeed.
-    if not set_arguments(fields)["fields"]:
+    if not arguments["fields"]:
         raise invalid('create needs at least one field, as in create({"status": "new"})')
     if isinstance(access, BufferedAccess):
         writes_before = access.count_writes(key)
         if access.get(key, "record") or access.count_writes(key) > writes_before:
             raise error_of("version_mismatch", f"{key} already exists", {"key": key, "exists": True})
     absent = read_fields(key, None, None)
-    return RecordRead(absent, access)._write(fields, absent, ttl_ms)  # pyright: ignore[reportPrivateUsage]
+    return RecordRead(absent, access)._write(fields, absent, arguments)  # pyright: ignore[reportPrivateUsage]
 
 
 class Row(Updatable, QueryRow):
@@ -190,10 +206,12 @@ class QueryPage(View):
     missing_fields: list[str] | None
     """The fields that the query names, but that no examined record has."""
 
-    def __init__(self, fields: dict[str, Any], access: Access, limit: int | None) -> None:
+    def __init__(
+        self, fields: dict[str, Any], access: Access, limit: int | None, select: Sequence[str] | None
+    ) -> None:
         super().__init__(fields)
         self._limit = limit
-        self.rows = [Row(row, access) for row in fields["rows"]]
+        self.rows = [Row(row, access, select) for row in fields["rows"]]
 
     def _advice(self) -> str:
         return "use its rows, and pass its cursor to the same query for the next page"
