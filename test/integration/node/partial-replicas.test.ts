@@ -62,11 +62,16 @@ test('[FL3] synced waits for a write that a peer has acknowledged, but has only 
 describe('a space that is not held', () => {
   const partial = () => cluster(2, { node: (index) => (index === 1 ? { spaces: ['mine'] } : {}) })
 
+  /** `synced` waits only for holders, and the other node learns of the space later. */
+  async function createOrders(full: SkeinNode, other: SkeinNode): Promise<void> {
+    await full.space('orders').record('o-1').set({ status: 'paid' })
+    await expect.poll(() => other.held.notHeld('orders').message).toContain('held by node-0')
+  }
+
   test('[S3] is rejected by every interface, and no write pulls it in', async () => {
     await using fleet = await partial()
     const [full, other] = fleet.nodes
-    full.space('orders').record('o-1').set({ status: 'paid' })
-    await full.synced()
+    await createOrders(full, other)
     const holders = [{ node: full.id, name: 'node-0' }]
     const notHeld = { code: 'not_held', details: { space: 'orders', holders } }
 
@@ -111,8 +116,7 @@ describe('a space that is not held', () => {
   test('[S4] is served by a holder that the client is configured for, in order and exactly once', async ({ skip }) => {
     await using fleet = await partial()
     const [full, other] = fleet.nodes
-    full.space('orders').record('o-1').set({ status: 'paid' })
-    await full.synced()
+    await createOrders(full, other)
     await using holder = await serve(full)
     await using main = await serve(other)
     await using client = await connect({ node: [main.url, 'http://127.0.0.1:9', holder.url] })
