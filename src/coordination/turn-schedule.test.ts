@@ -33,6 +33,20 @@ test('[OW15] a rider that was given back rides before newer requests of its node
   expect(schedule.takeGrants()).toEqual([second, third, newer])
 })
 
+test('[OW17] replacements of turns on other keys do not keep a writer waiting', () => {
+  const schedule = new TurnSchedule()
+  const [reader, other, writer] = [request('a', [], ['k']), request('a', ['x']), request('b')]
+  for (const each of [reader, other, writer]) schedule.add(each)
+  schedule.takeGrants()
+  const replacement = request('a', ['y'], ['k'])
+  schedule.add(replacement, reader)
+  schedule.remove(reader)
+  expect(schedule.takeGrants()).toEqual([replacement])
+  schedule.add(request('a', ['x'], ['k']), other)
+  for (const each of [other, replacement]) schedule.remove(each)
+  expect(schedule.takeGrants()).toEqual([writer])
+})
+
 test.for(seeds(5, 200))('[OW1] two nodes never have a turn on one key, and no request starves, seed %i', (seed) => {
   const random = prng(seed)
   const schedule = new TurnSchedule()

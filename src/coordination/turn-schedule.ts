@@ -6,7 +6,7 @@
  * - A request that *replaces* a turn is granted in its place.
  *
  * Granted requests that exclude each other always belong to one node. No rider overtakes a request that has reached the
- * head of the queue, so none starves.
+ * head of the queue, and a replacement only one that was waiting for the replaced turn, so none starves.
  */
 import { TurnQueue, type TurnKeys } from '../base/collections/turn-queue.ts'
 import type { NodeId } from '../wire/frame-types.ts'
@@ -37,7 +37,9 @@ export class TurnSchedule<Request extends ScheduledRequest> {
   add(request: Request, replaced?: Request): void {
     this.#queue.add(request)
     if (request.isOwn) this.#waiting.set(request.node, (this.#waiting.get(request.node) ?? new Set()).add(request))
-    if (replaced !== undefined && this.#granted.has(replaced)) this.#replacements.add(request)
+    if (replaced === undefined || !this.#granted.has(replaced)) return
+    const overtaken = new Set(this.#next.rivalsOf(replaced))
+    if ([...this.#next.rivalsOf(request)].every((rival) => overtaken.has(rival))) this.#replacements.add(request)
   }
 
   remove(request: Request): void {
