@@ -145,7 +145,7 @@ export class ConditionalCall {
 /** Returns the keys on which another node's write could race with this one, as far as they fit into a request. */
 function keysOf(
   handle: LocalHandle,
-  { operations, versions = {}, announced = [], awaited = [], caller, retry }: PlannedWrite,
+  { operations, versions = {}, announced = [], awaited = [], caller, token, retry }: PlannedWrite,
   ruleTrial?: RuleTrial,
 ): { readonly keys: TicketKeys; readonly isComplete: boolean } {
   const byKey = Map.groupBy(operations, ({ key }) => key)
@@ -164,7 +164,7 @@ function keysOf(
   // A key has a header of up to 3 bytes.
   const fits = (key: string): boolean => (isKey(key) || isRecordKey(key)) && (freeBytes -= 3 + utf8Length(key)) >= 0
   // A fence must not be the key that is left out.
-  const keys = { read: read.sort().filter(fits), written: [...written].sort().filter(fits), caller }
+  const keys = { read: read.sort().filter(fits), written: [...written].sort().filter(fits), caller, token }
   const ruled = isConditional ? ruleTrial?.(handle) : undefined
   // The keys of followers come last, because leaving them out does no harm.
   const withRetry = (): TicketKeys =>

@@ -5,7 +5,7 @@ import type { Space } from '../replica/space.ts'
 import type { NodeId } from '../wire/frame-types.ts'
 import { Home } from './home.ts'
 import type { TurnMessage } from './messages.ts'
-import { Tickets } from './tickets.ts'
+import { Tickets, type TicketKeys } from './tickets.ts'
 import { lingerMs, maxHoldMs, maxShareMs, maxWaitMs, tickMs } from './timing.ts'
 import type { TurnContext } from './turn-context.ts'
 
@@ -159,4 +159,98 @@ test('[OW15] a replacement does not hold up a turn that the home has granted bef
   tickets.changed({ writes: [], clears: [] } as unknown as Delta, false)
   tickets.step(4 * tickMs)
   expect(tickets.enter(other, wake)).toBe(false)
+})
+
+/** Returns how long each call on `keys` has waited within `forMs`, while `meanwhile` runs in every tick. */
+function waitsOf(
+  { tickets, tick }: ReturnType<typeof ownHome>,
+  keys: TicketKeys,
+  forMs: number,
+  meanwhile: () => void,
+) {
+  const waitsMs: number[] = []
+  let waitedMs = 0
+  for (let ms = -5 * tickMs; ms < forMs; ms += tickMs, tick()) {
+    meanwhile()
+    if (ms < 0) continue
+    const withoutTurn = tickets.enter(keys, wake)
+    expect(withoutTurn).not.toBe(true)
+    waitedMs += tickMs
+    if (withoutTurn === undefined) continue
+    tickets.used(keys, true)
+    waitsMs.push(waitedMs)
+    waitedMs = 0
+  }
+  return [...waitsMs, waitedMs]
+}
+
+const numbered = (count: number, prefix: string): string[] => Array.from({ length: count }, (_, at) => prefix + at)
+const onK = { written: ['k'], read: [] }
+const guest = { id: 'guest', isReader: false }
+
+test.for([
+  ['many places', 300, 1],
+  ['as many keys as a home accepts', 100, 999],
+] as const)('[OW17] a token that keeps %s does not delay a turn on another key', ([, places, keys]) => {
+  const node = ownHome()
+  const read = numbered(keys, 'public/')
+  const waitsMs = waitsOf(node, { ...onK, token: { ...guest, id: 'other' } }, 150, () => {
+    for (const caller of numbered(places, 'session')) node.tickets.rejected({ written: [], read, caller, token: guest })
+  })
+  expect(Math.max(...waitsMs)).toBeLessThan(lingerMs)
+})
+
+test.for([
+  ['one key', (): string[] => ['own']],
+  ['keys of their own', (at: number): string[] => [`own/${at}`]],
+  ['a chain of keys', (at: number): string[] => [`own/${at}`, `own/${at + 1}`]],
+] as const)('[OW17] a writer does not wait for all the turns that a token has lined up on %s', ([, writtenBy]) => {
+  const node = ownHome()
+  let sessions = 0
+  const waitsMs = waitsOf(node, onK, 6_000, () => {
+    // They start one after another, so that their turns overlap.
+    sessions = Math.min(60, sessions + 3)
+    for (let at = 0; at < sessions; at++)
+      node.tickets.rejected({ written: writtenBy(at), read: ['k'], caller: `${at}`, token: guest })
+  })
+  expect(Math.max(...waitsMs)).toBeLessThan(maxWaitMs)
+})
+
+test('[OW17] a token that gives way still gets all its turns, roughly in order', () => {
+  const { tickets, tick } = ownHome()
+  const calls = numbered(100, 'session').map((caller) => ({ ...onK, caller, token: guest }))
+  const served: TicketKeys[] = []
+  for (const keys of calls) tickets.enter(keys, () => served.push(keys))
+  for (let used = 0, rounds = 0; used < calls.length && rounds < 2 * calls.length; rounds++) {
+    for (let ms = 0; ms < lingerMs; ms += tickMs) tick()
+    const keys = served[used]
+    if (keys === undefined) continue
+    expect(tickets.enter(keys, wake)).toBe(false)
+    tickets.used(keys, true)
+    used++
+  }
+  expect(served).toHaveLength(calls.length)
+  expect(Math.max(...served.map((keys, at) => at - calls.findIndex((call) => call === keys)))).toBeLessThan(32)
+})
+
+test('[OW17] a token that may only read an entry leaves most of the time to its writers, and has turns too', () => {
+  const node = ownHome()
+  const reads = (caller: string) => ({ written: [], read: ['k'], caller, token: { ...guest, isReader: true } })
+  const readerTurns = vi.fn<() => void>()
+  const waitsMs = waitsOf(node, onK, 10_000, () => {
+    for (const caller of numbered(20, 'session')) node.tickets.rejected(reads(caller))
+    if (node.tickets.enter(reads('honest'), wake) !== false) return
+    node.tickets.withdraw(reads('honest'))
+    readerTurns()
+  })
+  expect(waitsMs.length).toBeGreaterThan(0.8 * waitsOf(ownHome(), onK, 10_000, wake).length)
+  expect(readerTurns.mock.calls.length).toBeGreaterThan(2)
+})
+
+test('[OW7] the writes that are expected behind a call do not take its room', () => {
+  const node = ownHome()
+  const waitsMs = waitsOf(node, onK, 150, () => {
+    for (const key of numbered(300, 'later/')) node.tickets.expect({ written: [key], read: [] })
+  })
+  expect(Math.max(...waitsMs)).toBeLessThan(lingerMs)
 })

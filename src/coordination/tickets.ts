@@ -1,7 +1,7 @@
 /**
  * This node's requests for turns in one space. A *ticket* is the node's place in the home's queue for a set of keys, and
- * the local calls on those keys share it, unless their callers differ. It outlasts a rejected call, so that the retry
- * finds the turn at hand. Otherwise the home's own agents, which need no round trip, would win every race.
+ * the local calls on those keys share it, unless their callers or tokens differ. It outlasts a rejected call, so that
+ * the retry finds the turn at hand. Otherwise the home's own agents, which need no round trip, would win every race.
  *
  * The commit of a contended transaction is a *retry* (see `PlannedWrite.retry`). It is rejected only in its turn, so that
  * its next run succeeds. The turn then passes to the transactions that wait behind it at its caller.
@@ -10,6 +10,7 @@ import { includesKeys, joinKeys, TurnQueue, type TurnKeys } from '../base/collec
 import { wireLimits } from '../base/wire-limits.ts'
 import type { Delta } from '../crdt/delta.ts'
 import { covers, type Dot, type OriginId } from '../crdt/version-vector.ts'
+import type { TurnToken } from '../node/hooks.ts'
 import type { Peer } from '../node/machine/links.ts'
 import type { Space } from '../replica/space.ts'
 import type { NodeId } from '../wire/frame-types.ts'
@@ -17,18 +18,27 @@ import { maxDots, type MessageOf } from './messages.ts'
 import { MissedWrites } from './missed-writes.ts'
 import { RelayedTurns } from './relayed-turns.ts'
 import { Route } from './route.ts'
-import { lingerMs, maxHoldMs, maxShareMs, maxWaitMs, probeAfterMs, pullAfterMs, silenceMs, tickMs } from './timing.ts'
+import { Shares, type Share } from './shares.ts'
+import {
+  giveWayAfterMs,
+  lingerMs,
+  maxHoldMs,
+  maxShareMs,
+  maxWaitMs,
+  probeAfterMs,
+  pullAfterMs,
+  silenceMs,
+  tickMs,
+} from './timing.ts'
 import type { TurnContext } from './turn-context.ts'
 
-/**
- * How many tickets of a space are in progress at once. A burst of writes would otherwise queue so many messages that the
- * timeouts took it for a fault. Untuned.
- */
-const maxInProgress = 256
+/** How many of a token's requests keep their places when it gives way, so that none starves. Untuned. */
+const keptPlaces = 2
 
 export interface TicketKeys extends TurnKeys {
   /** See `PlannedWrite.caller`. */
   readonly caller?: string | undefined
+  readonly token?: TurnToken | undefined
   /** See `PlannedWrite.retry`. */
   readonly retry?: TurnKeys | undefined
 }
@@ -37,6 +47,8 @@ export interface TicketKeys extends TurnKeys {
 interface Request extends TurnKeys {
   readonly id: number
   readonly ticket: Ticket
+  /** When it was sent, or its token last gave way. */
+  queuedMs: number
   /** When this turn, or the first that it has replaced, was opened. */
   openedMs: number | undefined
 }
@@ -44,7 +56,7 @@ interface Request extends TurnKeys {
 type TicketState =
   /** One call was rejected. The node asks only if another follows. */
   | { readonly kind: 'noted' }
-  /** It waits for other tickets of this node to end, or for the writes that the node has missed. */
+  /** It waits for room in its share, or for the writes that the node has missed. */
   | { readonly kind: 'backlog' }
   | { readonly kind: 'unsent' }
   | { readonly kind: 'asked' }
@@ -93,11 +105,11 @@ export class Tickets {
   readonly #byKey = new Map<string, Set<Ticket>>()
   /** The tickets to advance in the next step. */
   readonly #due = new Set<Ticket>()
-  readonly #backlog = new Set<Ticket>()
-  readonly #inProgress = new Set<Ticket>()
+  readonly #shares = new Shares<Ticket>(({ keys }) => countKeys(keys))
   /** The tickets that are kept although no call waits. */
   readonly #lingering = new Set<Ticket>()
-  readonly #granted = new Set<Ticket>()
+  /** The turns that the home has granted, and that are not open yet. */
+  readonly #granted = new TurnQueue<Request>()
   /** The turns that are open or being replaced. Those that the home has granted along with one wait for its end. */
   readonly #active = new TurnQueue<Request>()
   readonly #route: Route
@@ -111,6 +123,9 @@ export class Tickets {
   readonly #baselines = new WeakMap<Peer, readonly Dot[]>()
   #lastOwnWrite: Dot | undefined
   #pulledMs = -Infinity
+  #tickedMs = -Infinity
+  /** The callers that wait for a ticket in progress. It is computed at most once for each pass over the due tickets. */
+  #waitingCallers: ReadonlySet<string | undefined> | undefined
   /** Undefined once this node has caught up since it started. */
   #missed: MissedWrites | undefined
 
@@ -147,6 +162,7 @@ export class Tickets {
     if (ticket.state.kind === 'open') return ticket.state.withoutTurn
     if (ticket.state.kind === 'noted') this.#enqueue(ticket)
     else if (ticket.state.kind !== 'backlog' && this.#keptFor(keys) !== undefined) this.#requeue(ticket)
+    if (ticket.state.kind === 'backlog') this.#shareOf(ticket).called.add(ticket)
     ticket.isPatient = (ticket.isPatient || ticket.sleepers.length === 0) && this.waitsInLine(keys)
     ticket.sleepers.push(wake)
     this.#due.add(ticket)
@@ -223,7 +239,7 @@ export class Tickets {
     const keys = delta === undefined ? this.#byKey.keys() : [...delta.writes, ...delta.clears].map(({ key }) => key)
     for (const key of keys)
       for (const ticket of this.#byKey.get(key) ?? []) if (!ticket.isPatient) this.#wake(ticket, lingerMs)
-    if (!isOwn) for (const ticket of this.#granted) this.#due.add(ticket)
+    if (!isOwn) for (const { ticket } of this.#granted) this.#due.add(ticket)
   }
 
   setBaseline(link: Peer, dots: readonly Dot[]): void {
@@ -244,7 +260,7 @@ export class Tickets {
     // A replacement that the home has not granted at once may be waiting for this very turn.
     for (const rival of this.#active.rivalsOf(ticket.request as Request))
       if (rival.ticket.state.kind === 'asked') this.#deactivate(rival)
-    this.#granted.add(ticket)
+    this.#granted.add(ticket.request as Request)
     this.#due.add(ticket)
   }
 
@@ -285,7 +301,11 @@ export class Tickets {
   }
 
   timer(nowMs: number): void {
-    for (const ticket of [...this.#inProgress, ...this.#lingering]) this.#due.add(ticket)
+    for (const ticket of [...this.#inProgress(), ...this.#lingering]) this.#due.add(ticket)
+    const wasOpen = ({ request }: Ticket): boolean => (request?.openedMs ?? Infinity) <= this.#tickedMs
+    for (const share of this.#shares)
+      if ([...share.inProgress.keys()].some(wasOpen)) share.held(nowMs - this.#tickedMs, nowMs)
+    this.#tickedMs = nowMs
     if (this.relayed.isIdle && this.#wroteMs === undefined) return
     this.#route.update(() => this.requeueAll())
     const { longestWaitMs, late } = this.relayed.timer(nowMs)
@@ -301,23 +321,27 @@ export class Tickets {
     if (this.#missed?.step(this.#space.vector, nowMs) === true) {
       // Writes that are late because this node was down are no sign of a slow link, or of a blocked queue.
       this.#overdue.clear()
-      for (const ticket of this.#backlog) ticket.blockedSinceMs = undefined
+      for (const { backlog } of this.#shares) for (const ticket of backlog) ticket.blockedSinceMs = undefined
     }
     if (this.#missed?.isCaughtUp(nowMs) === true) this.#missed = undefined
     if (this.#hasWritten && this.#context.address === '' && this.#route.hop?.isRelay === true) this.#wroteMs = nowMs
     this.#hasWritten = false
-    this.#admit()
+    this.#admit(nowMs)
     if (this.#due.size === 0 && this.relayed.isIdle) return
     this.#route.update(() => this.requeueAll())
     this.relayed.step(nowMs)
     let longestWaitMs = 0
     while (this.#due.size > 0) {
+      const slow = new Set<Share<Ticket>>()
+      this.#waitingCallers = undefined
       for (const ticket of this.#due) {
         this.#advance(ticket, nowMs)
+        if (this.#mayWaitForOwnToken(ticket, nowMs)) slow.add(this.#shareOf(ticket))
         this.#due.delete(ticket)
         longestWaitMs = Math.max(longestWaitMs, nowMs - (ticket.waitingSinceMs ?? nowMs))
       }
-      this.#admit()
+      for (const share of slow) this.#giveWay(share, nowMs)
+      this.#admit(nowMs)
     }
     if (longestWaitMs >= probeAfterMs) this.#route.check(nowMs)
   }
@@ -328,7 +352,10 @@ export class Tickets {
    */
   #isRetryBlocked({ keys: { caller }, wasRejected, retry }: Ticket): boolean {
     if (caller === undefined || (!wasRejected && retry === undefined)) return false
-    return [...this.#inProgress].some(({ keys, sleepers }) => keys.caller === caller && sleepers.length > 0)
+    this.#waitingCallers ??= new Set(
+      this.#inProgress().flatMap(({ keys, sleepers }) => (sleepers.length > 0 ? [keys.caller] : [])),
+    )
+    return this.#waitingCallers.has(caller)
   }
 
   /** Returns the ticket that serves a call: a turn that its caller has kept, or else the one for exactly its keys. */
@@ -345,13 +372,35 @@ export class Tickets {
     return [...this.#active.rivalsOf(keys)].find(isKept)
   }
 
-  #admit(): void {
-    for (const ticket of this.#backlog) {
-      if (this.#inProgress.size >= maxInProgress || this.isCatchingUp) break
-      this.#backlog.delete(ticket)
-      this.#inProgress.add(ticket)
-      this.#requeue(ticket)
-    }
+  #shareOf({ keys }: Ticket): Share<Ticket> {
+    return this.#shares.of(keys.token)
+  }
+
+  #inProgress(): Ticket[] {
+    return [...this.#shares].flatMap(({ inProgress }) => [...inProgress.keys()])
+  }
+
+  #admit(nowMs: number): void {
+    if (!this.isCatchingUp) for (const ticket of this.#shares.admit(nowMs)) this.#requeue(ticket)
+  }
+
+  /** Whether a token's request has waited for long, while the token has had other turns. */
+  #mayWaitForOwnToken(ticket: Ticket, nowMs: number): boolean {
+    const { keys, state, request } = ticket
+    if (keys.token === undefined || state.kind !== 'asked' || request === undefined) return false
+    return nowMs - request.queuedMs >= giveWayAfterMs && this.#shareOf(ticket).servedMs >= request.queuedMs
+  }
+
+  /**
+   * Moves a token's waiting requests to the end of the home's queue, in their order. Otherwise it could line up hundreds
+   * of slow turns, and whoever needs a key of the last would wait for all.
+   */
+  #giveWay({ inProgress }: Share<Ticket>, nowMs: number): void {
+    const waiting = [...inProgress.keys()]
+      .filter(({ state, request }) => state.kind !== 'open' && request !== undefined && !this.#active.has(request))
+      .sort((a, b) => (a.waitingSinceMs ?? nowMs) - (b.waitingSinceMs ?? nowMs))
+    for (const { request } of waiting.splice(0, keptPlaces)) (request as Request).queuedMs = nowMs
+    for (const ticket of waiting) if (ticket.state.kind === 'asked') this.#requeue(ticket)
   }
 
   #advance(ticket: Ticket, nowMs: number): void {
@@ -368,6 +417,10 @@ export class Tickets {
       if (!state.isUsed && nowMs - state.sinceMs < holdMs) return
       ticket.blockedSinceMs = undefined
       this.#requeue(ticket)
+    }
+    if (this.#shareOf(ticket).isPaused(nowMs)) {
+      ticket.blockedSinceMs = undefined
+      return this.#postpone(ticket)
     }
     ticket.waitingSinceMs ??= nowMs
     if (nowMs - (ticket.blockedSinceMs ??= nowMs) >= maxWaitMs) return this.#open(ticket, true, nowMs)
@@ -387,32 +440,42 @@ export class Tickets {
   /** A run may need other keys than the last, such as that of a new entry. Its request then replaces the kept turn. */
   #ask(ticket: Ticket, nowMs: number): void {
     const { retry } = ticket
-    const { written, read } = retry === undefined ? ticket.keys : joinKeys([ticket.keys, retry])
+    const share = this.#shareOf(ticket)
+    const { written, read } = retry !== undefined && share.hasSpareKeys ? joinKeys([ticket.keys, retry]) : ticket.keys
+    share.count(ticket, countKeys({ written, read }))
     const kept = retry && this.#keptFor({ ...ticket.keys, retry })
     const replaced = nowMs - (kept?.openedMs ?? -Infinity) < maxShareMs + maxHoldMs ? kept : undefined
     const id = this.#route.ask({ written, read }, { isOwn: true, replaces: replaced?.id ?? 0 }, nowMs)
     // The riders go on waiting for a replacement. No other granted turn may, because the home could be waiting for it.
-    const isBlocked = ({ request }: Ticket): boolean => this.#active.wouldBlock(request as Request)
+    const isBlocked = (request: Request): boolean => this.#active.wouldBlock(request)
     const others = replaced === undefined ? [] : [...this.#granted].filter((other) => !isBlocked(other))
     if (kept !== undefined) this.#remove(kept.ticket)
     if (id === undefined) return
-    ticket.request = { id, written, read, ticket, openedMs: replaced?.openedMs }
+    ticket.request = { id, written, read, ticket, queuedMs: nowMs, openedMs: replaced?.openedMs }
     ticket.state = { kind: 'asked' }
     this.#byId.set(id, ticket)
     if (replaced !== undefined) this.#active.add(ticket.request)
     if (others.some(isBlocked)) this.#deactivate(ticket.request)
   }
 
-  /** A rider that cannot be served soon gives its turn back, so that other nodes need not wait for it. */
+  /**
+   * Turns that exclude each other open in the order of their requests. A rider that cannot be served soon gives its turn
+   * back, so that other nodes need not wait for it. So do those behind it, which would otherwise overtake it.
+   */
   #openInOrder(ticket: Ticket, state: TicketState & { kind: 'granted' }, nowMs: number): void {
     const request = ticket.request as Request
-    if (this.#active.has(request) || !this.#active.wouldBlock(request))
-      return this.#openIfCaughtUp(ticket, state, nowMs)
+    const rivals = (): Request[] => [...new Set(this.#granted.rivalsOf(request))]
+    const isNext = (): boolean => !this.#active.wouldBlock(request) && rivals().every(({ id }) => id >= request.id)
+    if (this.#active.has(request) || isNext()) return this.#openIfCaughtUp(ticket, state, nowMs)
     ticket.blockedSinceMs = undefined
     if (nowMs - state.sinceMs < maxHoldMs) return
-    this.#context.send(this.#route.hop?.node as NodeId, { kind: 'defer', space: this.#space.id, id: request.id })
-    this.#granted.delete(ticket)
-    ticket.state = { kind: 'asked' }
+    const behind = rivals().filter((rival) => rival.id > request.id && !this.#active.has(rival))
+    for (const rider of [request, ...behind]) {
+      this.#context.send(this.#route.hop?.node as NodeId, { kind: 'defer', space: this.#space.id, id: rider.id })
+      this.#granted.remove(rider)
+      rider.ticket.state = { kind: 'asked' }
+      this.#due.add(rider.ticket)
+    }
   }
 
   #openIfCaughtUp(ticket: Ticket, { grant, sinceMs }: TicketState & { kind: 'granted' }, nowMs: number): void {
@@ -446,10 +509,12 @@ export class Tickets {
     ticket.waitingSinceMs = undefined
     if (this.#mustCatchUp(ticket, missing, nowMs)) return this.#postpone(ticket)
     ticket.state = { kind: 'open', sinceMs: nowMs, withoutTurn, missing, isUsed: false, hasWritten: false }
+    this.#shareOf(ticket).servedMs = nowMs
     if (ticket.request !== undefined) {
       ticket.request.openedMs ??= nowMs
-      if (this.#granted.delete(ticket)) this.#active.add(ticket.request)
+      if (this.#granted.has(ticket.request)) this.#active.add(ticket.request)
       else this.#deactivate(ticket.request)
+      this.#granted.remove(ticket.request)
     }
     if (ticket.sleepers.length > 0) ticket.keepUntilMs = nowMs + maxHoldMs
     for (const wake of ticket.sleepers.splice(0)) wake()
@@ -468,14 +533,15 @@ export class Tickets {
     }
     // All tickets share this wait, so it counts from the one that has been blocked for the longest.
     if (missing.length > 0)
-      this.#missed.expect(Math.min(nowMs, ...Array.from(this.#inProgress, (each) => each.blockedSinceMs ?? nowMs)))
+      this.#missed.expect(Math.min(nowMs, ...this.#inProgress().map((each) => each.blockedSinceMs ?? nowMs)))
     return linked.length > 0 && this.#missed.wait(missing, nowMs)
   }
 
   /** Gives the turn back, so that this node's wait delays no other node. */
   #postpone(ticket: Ticket): void {
     this.#release(ticket)
-    this.#inProgress.delete(ticket)
+    ticket.waitingSinceMs = undefined
+    this.#shareOf(ticket).remove(ticket)
     this.#enqueue(ticket)
   }
 
@@ -498,7 +564,9 @@ export class Tickets {
 
   #enqueue(ticket: Ticket): void {
     ticket.state = { kind: 'backlog' }
-    this.#backlog.add(ticket)
+    const { backlog, called } = this.#shareOf(ticket)
+    backlog.add(ticket)
+    if (ticket.sleepers.length > 0) called.add(ticket)
   }
 
   #requeue(ticket: Ticket): void {
@@ -514,15 +582,14 @@ export class Tickets {
     const dots = state.kind === 'open' && state.hasWritten && this.#lastOwnWrite ? [this.#lastOwnWrite] : []
     this.#context.send(this.#route.hop.node, { kind: 'release', space: this.#space.id, id, dots })
     this.#byId.delete(id)
-    this.#granted.delete(ticket)
+    this.#granted.remove(request)
     this.#deactivate(request)
     ticket.request = undefined
   }
 
   #deactivate(request: Request): void {
-    if (!this.#active.has(request)) return
     this.#active.remove(request)
-    for (const rider of this.#granted) this.#due.add(rider)
+    for (const rider of this.#granted.rivalsOf(request)) this.#due.add(rider.ticket)
   }
 
   #add(keys: TicketKeys): Ticket {
@@ -552,7 +619,8 @@ export class Tickets {
     this.#release(ticket)
     ticket.waitingSinceMs = undefined
     this.#byName.delete(ticket.name)
-    for (const tickets of [this.#due, this.#backlog, this.#inProgress, this.#lingering]) tickets.delete(ticket)
+    this.#shareOf(ticket).remove(ticket)
+    for (const tickets of [this.#due, this.#lingering]) tickets.delete(ticket)
     for (const key of [...ticket.keys.written, ...ticket.keys.read]) {
       const tickets = this.#byKey.get(key)
       if (tickets?.delete(ticket) === true && tickets.size === 0) this.#byKey.delete(key)
@@ -560,6 +628,10 @@ export class Tickets {
   }
 }
 
-function nameOf({ written, read, caller }: TicketKeys): string {
-  return JSON.stringify([written, read, caller])
+function nameOf({ written, read, caller, token }: TicketKeys): string {
+  return JSON.stringify([written, read, caller, token])
+}
+
+function countKeys({ written, read }: TurnKeys): number {
+  return written.length + read.length
 }

@@ -18,6 +18,8 @@ export const lingerMs = 50
 export const maxHoldMs = 250
 /** For how long a turn passes from one transaction to the next of its caller. */
 export const maxShareMs = 100
+/** For how long a token's requests keep their places behind its own turns. A report of progress must fit in. */
+export const giveWayAfterMs = 750
 /** How long a turn lasts whose relay has failed. Its holder needs the time to pass its write to another host. */
 export const orphanedTurnMs = 900
 /** Ends any turn, and any wait for peers during which the queue does not advance. */

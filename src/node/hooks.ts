@@ -83,6 +83,13 @@ export interface OperationStager {
   delete(key: string): { readonly result: unknown }
 }
 
+/** The credential of a call, by which its use of turns is limited. */
+export interface TurnToken {
+  readonly id: string
+  /** Whether it may write none of the call's entries. */
+  readonly isReader: boolean
+}
+
 /** A write that has `basedOn`, `announce` or a conditional operation, or a read with `latest`. It has not been validated yet. */
 export interface PlannedWrite {
   readonly operations: readonly PlannedOperation[]
@@ -93,6 +100,8 @@ export interface PlannedWrite {
    * without peers, because a faster client would otherwise take every turn.
    */
   readonly caller?: string | undefined
+  /** Undefined for a caller that needs no token. */
+  readonly token?: TurnToken | undefined
   /**
    * Set for a contended transaction, whose function runs again at once after a rejection. It has the keys of its
    * *followers*: the caller's transactions that wait for this one.

@@ -5,7 +5,7 @@ import { anyVersion, versionsOf, type BasedOn } from '../../base/based-on-valida
 import { SkeinError } from '../../base/errors.ts'
 import { isKey } from '../../crdt/handles/write-settings.ts'
 import { isConditionalOperation } from '../../crdt/types/all-types.ts'
-import type { PlannedWrite, WriteTurn } from '../../node/hooks.ts'
+import type { PlannedWrite, TurnToken, WriteTurn } from '../../node/hooks.ts'
 import type { SkeinNode } from '../../node/node.ts'
 import type { Space } from '../../replica/space.ts'
 import { agentOf, hasPermission, type Caller } from '../auth/authorize.ts'
@@ -51,7 +51,7 @@ export function turnOf(
   if (!isConditional && announced.length === 0) return undefined
   const agent = agentOf(caller, request.agent) ?? node.settings.agent
   const timeoutMs = request.deadline === undefined ? (request.timeoutMs ?? defaultTimeoutMs) : attemptTimeoutMs
-  const mayCreateSpace =
+  const mayWrite =
     operations.length + announced.length > 0 ||
     Object.keys(versions ?? {}).some((read) => hasPermission(caller, 'write', request.space, read))
   const write = {
@@ -62,9 +62,15 @@ export function turnOf(
     timeoutMs,
     stage: runInTransaction,
     caller: versions && session,
+    token: turnTokenOf(caller, mayWrite),
     retry: versions && session !== undefined ? retry && permittedKeys(caller, request.space, retry) : undefined,
   }
-  return new RequestTurn(node, request, write, mayCreateSpace)
+  return new RequestTurn(node, request, write, mayWrite)
+}
+
+/** `mayWrite` says whether the caller may write any entry of its call. */
+export function turnTokenOf({ id, grants }: Caller, mayWrite: boolean): TurnToken | undefined {
+  return grants === undefined ? undefined : { id, isReader: !mayWrite }
 }
 
 /** A caller must not hold a turn on keys that it could not name in a write. */
@@ -80,8 +86,10 @@ function permittedKeys(caller: Caller, space: string, { written, read }: TurnKey
  * do not answer. Another node may have only just created the space, so a caller that may write the key creates it too.
  */
 export async function awaitLatest(node: SkeinNode, caller: Caller, space: string, key: string): Promise<void> {
-  if (node.replica.find(space) === undefined && !hasPermission(caller, 'write', space, key)) return
-  const read = { operations: [], versions: undefined, awaited: [key], agent: node.settings.agent }
+  const mayWrite = hasPermission(caller, 'write', space, key)
+  if (node.replica.find(space) === undefined && !mayWrite) return
+  const token = turnTokenOf(caller, mayWrite)
+  const read = { operations: [], versions: undefined, awaited: [key], agent: node.settings.agent, token }
   const turn = new RequestTurn(node, { space }, read)
   try {
     for (let pause = turn.wait(); pause !== undefined; pause = turn.wait()) await pause

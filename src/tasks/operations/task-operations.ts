@@ -35,6 +35,7 @@ import {
 import type { Service } from '../../service/service.ts'
 import { existingTasksOf } from './existing-tasks-lookup.ts'
 import { runInTransaction, type KeyedOperation } from '../../service/entries/client-transaction.ts'
+import { turnTokenOf } from '../../service/entries/request-turn.ts'
 import { defaultTimeoutMs } from '../../service/entries/write-concern.ts'
 import type { RequestWork } from '../driver/attempt-writes.ts'
 import { keyedOperations } from '../../service/operations/entries.ts'
@@ -308,7 +309,7 @@ export const taskOperations = [
       if (spend !== undefined)
         requireWritePermission(caller, 'write', space, { key: spend.budget, type: 'budget', op: 'spend' })
       const tasks = tasksFor(service, caller, { space, agent }, 'work', [task])
-      const writes = operations.length === 0 && basedOn === undefined ? undefined : writesOf(operations)
+      const writes = operations.length === 0 && basedOn === undefined ? undefined : writesOf(caller, operations)
       await tasks.finish(task, attemptId, parseOutcome(rest), writes, { basedOn })
       return { finished: true, version: versionOfTask(service, space, task) }
     },
@@ -338,7 +339,7 @@ export const taskOperations = [
       await tasksFor(service, caller, { space, agent }, 'work', [task]).write(
         task,
         attemptId,
-        writesOf(operations),
+        writesOf(caller, operations),
         name,
         { basedOn },
       )
@@ -540,9 +541,10 @@ function versionOfTask(service: Service, space: string, id: string): string {
   return service.requireSpace(space).version(keyOfTask(id))
 }
 
-function writesOf(operations: readonly KeyedOperation[]): RequestWork {
+function writesOf(caller: Caller, operations: readonly KeyedOperation[]): RequestWork {
   const stage = (tx: Transaction): unknown => runInTransaction(tx, operations)
-  return Object.assign(stage, { plan: { operations, timeoutMs: defaultTimeoutMs, stage: runInTransaction } })
+  const token = turnTokenOf(caller, true)
+  return Object.assign(stage, { plan: { operations, token, timeoutMs: defaultTimeoutMs, stage: runInTransaction } })
 }
 
 // Tracks the tasks that the worker on a connection is running, so that they are soon reassigned when it disconnects.
