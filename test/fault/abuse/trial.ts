@@ -7,6 +7,9 @@ import { join } from 'node:path'
 import { fileURLToPath } from 'node:url'
 import { tokensPath } from '../../../src/node/storage/data-dir-files.ts'
 import { TokenStore } from '../../../src/service/auth/tokens.ts'
+import { Daemon } from '../../cluster/daemon.ts'
+import { attacks, type Attack } from './attacks.ts'
+import { contenders } from './contenders.ts'
 import { MeteredNode } from './metered-node.ts'
 import { neighbours, type Found } from './neighbours.ts'
 
@@ -30,24 +33,31 @@ export interface Trial {
 export async function runTrial(attack: string, attackMs: number): Promise<Trial> {
   await using dir = await mkdtempDisposable(join(tmpdir(), 'skein-abuse-'))
   await using node = await new MeteredNode(dir.path).started()
-  const store = new TokenStore(tokensPath(node.dataDir))
-  const tokenFor = (agent: string): string => {
-    return store.create({ agent, grants: [{ permissions: ['read', 'write', 'work'] }] }).token
-  }
-  const tokens = Array.from({ length: bystanders }, (_, number) => tokenFor(`agent-${number}`))
-  const token = tokenFor('attacker')
+  const { contendsWith: grants } = attacks[attack] as Attack
+  await using peer = grants && (await new Daemon(join(dir.path, 'peer'), { join: [node.address] }).started())
+  const tokens = Array.from({ length: bystanders }, (_, number) => tokenFor(node, `agent-${number}`))
+  const token = tokenFor(node, 'attacker', grants)
   const { url } = node
+  const rivals =
+    peer && [node, peer].map((each, at) => ({ node: each.url as string, token: tokenFor(each, `rival-${at}`) }))
+  const standBy = (until: AbortSignal): Promise<Found> =>
+    rivals === undefined ? neighbours(url, tokens, until) : contenders(rivals, until)
   await node.calibrate()
-  await neighbours(url, tokens, AbortSignal.timeout(warmMs))
+  await standBy(AbortSignal.timeout(warmMs))
   await attacking(attack, url, token, warmMs)
   await node.calibrate()
   await node.begin()
   const stop = new AbortController()
   const [attacked] = await Promise.all([
-    neighbours(url, tokens, stop.signal),
+    standBy(stop.signal),
     attacking(attack, url, token, attackMs).finally(() => stop.abort()),
   ])
   return { attack, attacked, longestStepMs: await node.end(), memoryMb: peakMb(node.pid) }
+}
+
+function tokenFor({ dataDir }: Daemon, agent: string, grants?: Attack['contendsWith']): string {
+  const store = new TokenStore(tokensPath(dataDir))
+  return store.create({ agent, grants: grants ?? [{ permissions: ['read', 'write', 'work'] }] }).token
 }
 
 function attacking(name: string, url: string, token: string, forMs: number): Promise<void> {
