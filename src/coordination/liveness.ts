@@ -79,6 +79,11 @@ export class Liveness {
     if (node !== this.#context.node && !this.#probes.has(node)) this.#ping(node, nowMs, timeoutMs)
   }
 
+  /** Pings a peer even if it has just answered, unless a ping is under way. */
+  checkAgain(node: NodeId, nowMs: number): void {
+    if (this.unansweredMs(node, nowMs) === undefined) this.#ping(node, nowMs)
+  }
+
   /** The peer has a new link, on which it may answer. */
   linked(node: NodeId, nowMs: number): void {
     if (this.#probes.has(node)) this.#ping(node, nowMs)

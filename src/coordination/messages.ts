@@ -3,8 +3,18 @@ import type { TurnKeys } from '../base/collections/turn-queue.ts'
 import { limits } from '../base/limits.ts'
 import type { Dot, ReadonlyVector } from '../crdt/version-vector.ts'
 import type { Channel } from '../wire/channels.ts'
-import { bool, listPart, originPart, recordPart, spaceId, textPart, uint, type Part } from '../wire/frame-fields.ts'
-import type { SpaceId } from '../wire/frame-types.ts'
+import {
+  bool,
+  listPart,
+  nodeId,
+  originPart,
+  recordPart,
+  spaceId,
+  textPart,
+  uint,
+  type Part,
+} from '../wire/frame-fields.ts'
+import type { NodeId, SpaceId } from '../wire/frame-types.ts'
 
 /** Names a request among those that its node has made since it started. */
 interface RequestName {
@@ -53,6 +63,10 @@ interface Bodies {
   readonly lost: RequestName
   /** Gives an unused turn back. The request keeps its place in the queue. */
   readonly defer: RequestName
+  /** Asks whether the receiver reaches a home that does not answer the sender. */
+  readonly seek: { readonly home: NodeId }
+  /** `isReached`: the home has answered the sender's ping since the `seek`. */
+  readonly sought: { readonly home: NodeId; readonly isReached: boolean }
 }
 
 export type MessageOf<Kind extends keyof Bodies> = Bodies[Kind] & { readonly kind: Kind }
@@ -89,6 +103,8 @@ const bodies: { readonly [Kind in keyof Bodies]: Part<Bodies[Kind]> } = {
   relayed: recordPart(name),
   lost: recordPart(name),
   defer: recordPart(name),
+  seek: recordPart({ home: nodeId }),
+  sought: recordPart({ home: nodeId, isReached: bool }),
 }
 const kinds = Object.keys(bodies) as readonly (keyof Bodies)[]
 

@@ -1,11 +1,11 @@
 /** Turns through relays, in fleets of state machines. */
 import { describe, expect, test, vi } from 'vitest'
-import { RacingFleet } from '../../test/support/coordination/racing-fleet.test-kit.ts'
+import { idOf, RacingFleet } from '../../test/support/coordination/racing-fleet.test-kit.ts'
 import { ReplicaSets } from '../node/machine/replica-sets.ts'
 import { encodeMessage } from '../wire/channels.ts'
 import { Home } from './home.ts'
 import { turnsChannel } from './messages.ts'
-import { maxWaitMs } from './timing.ts'
+import { maxWaitMs, probeAfterMs, pullAfterMs, silenceMs } from './timing.ts'
 import { TurnProtocol } from './turn-protocol.ts'
 
 const oneWinner = [{ value: 1, withoutTurn: false }]
@@ -100,6 +100,56 @@ describe.for(faults)('a node %s', (fault) => {
     const distant = fleet.jobs.filter((at) => !fleet.peersOf(at).includes(fleet.hosts[0] as number))
     expect(fleet.race(distant).map(({ withoutTurn }) => withoutTurn)).toEqual([false, true])
   })
+})
+
+describe.for(['is reset', 'drops all messages'])('the link between the home and one host %s', (fault) => {
+  function breakLink(fleet: RacingFleet, rank: number): readonly [home: number, far: number] {
+    const ends = [fleet.hosts[0]!, fleet.hosts[rank]!] as const
+    fleet.breakLink(...ends)
+    if (fault === 'is reset') fleet.closeLink(...ends)
+    return ends
+  }
+
+  test.for([1, 3])('[OW1] the host of rank %i and its job take their turns through another', (rank) => {
+    const fleet = new RacingFleet(4, 4)
+    const [home, far] = breakLink(fleet, rank)
+    expect(fleet.race([far])).toMatchObject(oneWinner)
+    for (const pauseMs of [0, 20_000]) {
+      fleet.idle(pauseMs)
+      expect(fleet.race([home, far])).toMatchObject(oneWinner)
+      expectAllIncrements(fleet, [...fleet.hosts, ...fleet.jobs])
+    }
+  })
+
+  test('[OW1] the home pulls the write of that host from the relay', () => {
+    const fleet = new RacingFleet(4)
+    const [home, far] = breakLink(fleet, 1)
+    expect(fleet.race([far], Infinity, 'count')).toMatchObject(oneWinner)
+    const wroteMs = fleet.nowMs
+    expect(fleet.race([home], Infinity, 'count')).toMatchObject([{ value: 2, withoutTurn: false }])
+    expect(fleet.nowMs - wroteMs).toBeLessThan(2 * pullAfterMs)
+  })
+})
+
+test('[OW2] hosts that take each other for a detour find out, and use the stand-in', () => {
+  const fleet = new RacingFleet(3)
+  const [home, a, b] = fleet.hosts as [number, number, number]
+  fail(fleet, home, 'falls silent')
+  fleet.race([a, b], Infinity)
+  const claim = encodeMessage(turnsChannel, { kind: 'sought', home: idOf(home), isReached: true })
+  fleet.send(a, b, [claim])
+  fleet.send(b, a, [claim])
+  const startedMs = fleet.nowMs
+  expect(fleet.race([a, b])).toHaveLength(1)
+  expect(fleet.nowMs - startedMs).toBeLessThan(maxWaitMs)
+})
+
+test('[OW2] the search for a detour does not delay the failover from a home that is down', () => {
+  const fleet = new RacingFleet(5)
+  fail(fleet, fleet.hosts[0]!, 'falls silent')
+  const failedMs = fleet.nowMs
+  expect(fleet.race([fleet.hosts[3]!])).toMatchObject([{ withoutTurn: true }])
+  expect(fleet.nowMs - failedMs).toBeLessThan(silenceMs + probeAfterMs)
 })
 
 test('[OW1] jobs keep their places in a queue that takes over 2 s', () => {

@@ -2,8 +2,10 @@
  * Where this node sends its requests for turns in one space. A host of a small space asks the home. In a large space, a
  * host without a link to the home asks a *relay*: a linked host that ranks before it, and so is a step closer. Only a
  * host without such a peer dials the home. A node without an address always asks a relay, which is its host.
+ * If the home is silent, a peer that still reaches it is the relay (see detours.ts). Otherwise the next in rank stands in.
  */
 import type { TurnKeys } from '../base/collections/turn-queue.ts'
+import { nodeOf, type Dot } from '../crdt/version-vector.ts'
 import type { Peer } from '../node/machine/links.ts'
 import type { Space } from '../replica/space.ts'
 import type { NodeId } from '../wire/frame-types.ts'
@@ -34,6 +36,8 @@ export class Route {
   #homes: NodeId[] = []
   /** The node that granted the last turn, and those that have since polled this node or been told of its move. */
   readonly #informed = new Set<NodeId>()
+  /** The peer that has last released a turn here in which another node wrote. */
+  #lastRelay: NodeId | undefined
 
   constructor(context: TurnContext, space: Space) {
     this.#context = context
@@ -42,6 +46,15 @@ export class Route {
 
   get linkedHolders(): NodeId[] {
     return this.#context.ranking.of(this.#space).linked.filter((node) => !this.#nonHolders.has(node))
+  }
+
+  /** The peer from which to pull late writes. The home itself may have no link to their writer, so it asks the relay. */
+  get source(): NodeId | undefined {
+    return this.hop?.node === this.#context.node ? this.#lastRelay : this.hop?.link?.node
+  }
+
+  releasedBy(node: NodeId, dots: readonly Dot[]): void {
+    if (node !== this.#context.node && dots.some(({ origin }) => nodeOf(origin) !== node)) this.#lastRelay = node
   }
 
   lacksSpace(node: NodeId): void {
@@ -65,8 +78,9 @@ export class Route {
     const { candidates, relays } = ranking.of(this.#space)
     const first = candidates.slice(0, maxSkippedHomes + this.#nonHolders.size)
     this.#homes = first.filter((node) => !this.#nonHolders.has(node)).slice(0, maxSkippedHomes)
-    const home = this.#homes.find((node) => !liveness.isSilent(node)) ?? self
-    const relay = address === '' || this.#linkTo(home) === undefined ? this.#chooseRelay(relays) : undefined
+    const home = this.#homes.find((node) => !liveness.isSilent(node) || this.#detourTo(node) !== undefined) ?? self
+    const needsRelay = address === '' || this.#linkTo(home) === undefined
+    const relay = this.#detourTo(home) ?? (needsRelay ? this.#chooseRelay(relays) : undefined)
     const node = relay ?? home
     const link = this.#linkTo(node)
     const isRelay = relay !== undefined
@@ -80,6 +94,7 @@ export class Route {
   ask({ written, read }: TurnKeys, precedence: Precedence, nowMs: number): number | undefined {
     const { node: self, liveness, replicaSets, send, nextId } = this.#context
     const { node, link, isRelay } = this.hop as Hop
+    this.#searchDetours(nowMs)
     if (node !== self) {
       if (link === undefined || (isRelay && liveness.canRelay(link) !== true)) {
         this.#check(node, nowMs)
@@ -101,12 +116,11 @@ export class Route {
    * late.
    */
   check(nowMs: number): void {
-    const { liveness, ranking } = this.#context
+    const { ranking } = this.#context
     const { node, isRelay } = this.hop as Hop
     this.#check(node, nowMs)
-    const unansweredMs = liveness.unansweredMs(node, nowMs)
-    const isLate = (unansweredMs ?? 0) >= probeTimeoutMs / 2
-    if (isLate || ranking.of(this.#space).isMesh)
+    this.#searchDetours(nowMs)
+    if (this.#isLate(node, nowMs) || ranking.of(this.#space).isMesh)
       for (const other of [...(isRelay ? [] : this.#homes), ...this.linkedHolders]) this.#check(other, nowMs)
   }
 
@@ -119,6 +133,26 @@ export class Route {
     const { liveness, ranking, links } = this.#context
     const isDialDue = links.peer(node) === undefined && ranking.of(this.#space).isLarge
     liveness.check(node, nowMs, isDialDue ? homeDialTimeoutMs : probeTimeoutMs)
+  }
+
+  #isLate(node: NodeId, nowMs: number): boolean {
+    return (this.#context.liveness.unansweredMs(node, nowMs) ?? 0) >= probeTimeoutMs / 2
+  }
+
+  /** Searches for each home that this node has skipped, or is about to. A leaf relies on the search of its host. */
+  #searchDetours(nowMs: number): void {
+    const { address, liveness, detours } = this.#context
+    if (address === '') return
+    for (const home of this.#homes) {
+      if (!liveness.isSilent(home) && !this.#isLate(home, nowMs)) return
+      detours.search(home, this.linkedHolders, nowMs)
+    }
+  }
+
+  #detourTo(home: NodeId): NodeId | undefined {
+    const { liveness, detours } = this.#context
+    if (!liveness.isSilent(home)) return undefined
+    return this.#chooseRelay(this.linkedHolders.filter((node) => detours.leadsTo(home, node)))
   }
 
   /** Prefers a leaf's own host, and then the present relay, because a change costs every request its place in the queue. */

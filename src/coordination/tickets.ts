@@ -264,6 +264,10 @@ export class Tickets {
     if (ticket !== undefined) this.#requeue(ticket)
   }
 
+  releasedBy(node: NodeId, dots: readonly Dot[]): void {
+    this.#route.releasedBy(node, dots)
+  }
+
   /** A node acts as the home, and will know only the writes made so far. So no turn from another home may be used. */
   polledBy(node: NodeId): void {
     this.#route.polledBy(node)
@@ -436,8 +440,8 @@ export class Tickets {
     const origins = [...new Set([...awaited.map(({ origin }) => origin), ...vector.keys()])]
     const after = origins.slice(0, wireLimits.ihaveDots).map((origin) => ({ origin, seq: vector.get(origin) ?? 0 }))
     this.#pulledMs = nowMs
-    if (this.#route.hop?.link)
-      this.#context.links.send(this.#route.hop.node, { kind: 'pull', space: id, after, graft: false })
+    const { source } = this.#route
+    if (source !== undefined) this.#context.links.send(source, { kind: 'pull', space: id, after, graft: false })
   }
 
   #open(ticket: Ticket, withoutTurn: boolean, nowMs: number): void {

@@ -1,5 +1,6 @@
 import type { ProtocolContext } from '../node/machine/protocol.ts'
 import type { NodeId } from '../wire/frame-types.ts'
+import type { Detours } from './detours.ts'
 import type { HomeRanking } from './home-ranking.ts'
 import type { Liveness } from './liveness.ts'
 import type { TurnMessage } from './messages.ts'
@@ -10,6 +11,7 @@ export interface TurnContext extends Pick<
   'node' | 'address' | 'links' | 'membership' | 'replicaSets' | 'catchUpSteps' | 'failed'
 > {
   readonly liveness: Liveness
+  readonly detours: Detours
   readonly ranking: HomeRanking
   /** Sends a message at the end of the step. The receiver may be this node. */
   readonly send: (to: NodeId, message: TurnMessage) => void

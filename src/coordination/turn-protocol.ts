@@ -9,6 +9,7 @@ import type { ContentChange } from '../replica/replica.ts'
 import type { Space } from '../replica/space.ts'
 import { encodeMessage, type Channel } from '../wire/channels.ts'
 import type { NodeId, SpaceId } from '../wire/frame-types.ts'
+import { Detours } from './detours.ts'
 import { HomeRanking } from './home-ranking.ts'
 import { Home } from './home.ts'
 import { Liveness } from './liveness.ts'
@@ -71,6 +72,7 @@ export class TurnProtocol implements Protocol<TurnMessage | undefined> {
       catchUpSteps,
       failed,
       liveness,
+      detours: new Detours({ links, liveness, send }),
       ranking,
       send,
       nextId,
@@ -107,10 +109,14 @@ export class TurnProtocol implements Protocol<TurnMessage | undefined> {
   receive(peer: Peer, message: TurnMessage | undefined, nowMs: number): void {
     this.#activate()
     if (message === undefined) return
-    const { liveness } = this.#context
+    const { liveness, detours } = this.#context
     const clockMs = this.#clock(nowMs)
     if (message.kind === 'ping') liveness.pinged(peer, message.id)
-    else if (message.kind === 'pong') liveness.answered(peer, message.id, clockMs)
+    else if (message.kind === 'pong') {
+      liveness.answered(peer, message.id, clockMs)
+      detours.heardFrom(peer)
+    } else if (message.kind === 'seek') detours.asked(peer.node, message.home, clockMs)
+    else if (message.kind === 'sought') detours.reported(peer, message)
     else if (message.kind === 'relays') liveness.offersToRelay(peer)
     else this.#receive(peer.node, message, clockMs)
   }
@@ -163,7 +169,9 @@ export class TurnProtocol implements Protocol<TurnMessage | undefined> {
       case 'defer':
         return space && this.#homes.get(space)?.defer(from, message.id)
       case 'lost':
+        return space && this.#homes.get(space)?.release(from, message, nowMs)
       case 'release':
+        if (space !== undefined) this.#tickets.get(space)?.releasedBy(from, message.dots)
         return space && this.#homes.get(space)?.release(from, message, nowMs)
       case 'grant':
         return space && this.#tickets.get(space)?.granted(from, message, nowMs)

@@ -330,6 +330,7 @@ const turns: Target = {
       { kind: 'relays' },
       { kind: 'relayed', ...name },
       { kind: 'lost', ...name },
+      { kind: 'sought', home: '00000000000000aa' as NodeId, isReached: true },
     ]
     return messages.map((message) => encodeMessage(turnsChannel, message).body)
   },

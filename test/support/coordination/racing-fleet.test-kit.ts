@@ -53,9 +53,8 @@ export class RacingFleet extends TestCluster {
     return Array.from((this.machines[at] as Machine).links.peers, ({ node }) => Number.parseInt(node, 16) - 1)
   }
 
-  /** Lets all racers increment a new register at once, each unless it finds `limit` there. Returns their writes. */
-  race(racers: readonly number[], limit: number = 1): Win[] {
-    const key = `race/${this.#races++}`
+  /** Lets all racers increment a register at once, each unless it finds `limit` there. Returns their writes. */
+  race(racers: readonly number[], limit: number = 1, key: string = `race/${this.#races++}`): Win[] {
     const keys = { written: [key], read: [] }
     const wins: Win[] = []
     const waiting = new Set(racers)
@@ -86,6 +85,6 @@ export class RacingFleet extends TestCluster {
   }
 }
 
-function idOf(at: number): NodeId {
+export function idOf(at: number): NodeId {
   return (at + 1).toString(16).padStart(16, '0') as NodeId
 }

@@ -35,6 +35,7 @@ export class TestCluster {
   readonly #storing = new Set<number>()
   readonly #scans = new Map<string, { readonly rows: MapRows; readonly range: RowRange }>()
   readonly #cut = new Set<number>()
+  readonly #brokenLinks = new Set<string>()
   /** All outputs, with the index of their machine. */
   readonly outputs: { at: number; output: Output }[] = []
   readonly skews: number[] = []
@@ -110,6 +111,16 @@ export class TestCluster {
   /** Closes the link between two nodes. They may reconnect. */
   closeLink(a: number, b: number): void {
     this.#closeLinks((from, to) => (from === a && to === b) || (from === b && to === a))
+  }
+
+  /** Drops all further messages between two nodes, and rejects their dials. Their link stays open until it times out. */
+  breakLink(a: number, b: number): void {
+    this.#brokenLinks.add(`${a}/${b}`).add(`${b}/${a}`)
+  }
+
+  repairLinks(): void {
+    this.#closeLinks((from, to) => this.#brokenLinks.has(`${from}/${to}`))
+    this.#brokenLinks.clear()
   }
 
   #closeLinks(isAffected: (from: number, to: number) => boolean): void {
@@ -222,7 +233,7 @@ export class TestCluster {
       switch (output.kind) {
         case 'dial': {
           const other = this.resolveAddress(output.address, at)
-          if (this.#cut.has(at) || this.#cut.has(other)) {
+          if (this.#cut.has(at) || this.#cut.has(other) || this.#brokenLinks.has(`${at}/${other}`)) {
             this.#queue.push({ at, input: { kind: 'closed', link: output.link } })
             break
           }
@@ -235,7 +246,7 @@ export class TestCluster {
         }
         case 'send': {
           const end = this.#ends.get(`${at}/${output.link}`)
-          if (end === undefined) break
+          if (end === undefined || this.#brokenLinks.has(`${at}/${end.at}`)) break
           this.#transmit(end.at, { kind: 'message', link: end.link, bytes: output.bytes })
           this.#queue.push({ at, input: { kind: 'drained', link: output.link } })
           break
