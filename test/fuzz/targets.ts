@@ -24,7 +24,7 @@ import { encodeCompactDelta, isCompactDelta, expandCompactDelta } from '../../sr
 import { decodeMessage, encodeMessage } from '../../src/wire/channels.ts'
 import { turnsChannel, type TurnMessage } from '../../src/coordination/messages.ts'
 import { decodePacket, encodePackets, protocolVersion } from '../../src/wire/codec.ts'
-import type { Frame } from '../../src/wire/frame-types.ts'
+import type { Frame, NodeId } from '../../src/wire/frame-types.ts'
 import { framesOfKind } from '../support/wire/frames.test-kit.ts'
 import { spaceIdOf } from '../../src/wire/short-ids.ts'
 import { admission } from './admission.ts'
