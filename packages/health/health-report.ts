@@ -148,6 +148,8 @@ async function buildReport(service: Service, caller: Caller): Promise<Health> {
   const problems = [
     ...fleet,
     ...(isIsolated ? [] : outageProblems(service, peers, isExplained, redundancy)),
+    ...brokenLinkProblems(service, peers),
+    ...stoppedHostProblems(service, peers, isExplained, redundancy),
     ...redundancyProblems(service, caller, redundancy, isIsolated),
     ...lagProblems(service),
     ...conflictProblems(waiting, isExplained),
@@ -334,6 +336,35 @@ function outageProblems(
   const remedy = `Check the network, and whether the nodes are running.${forgetHint(members, redundancy)}`
   const since = forMs === undefined ? {} : { since: service.node.now() - forMs }
   return [createProblem('node', [outageText(members.length, fleetSize), detail, remedy], ['fleet'], since)]
+}
+
+function brokenLinkProblems(service: Service, peers: readonly PeerView[]): readonly HealthProblem[] {
+  const cutOff = peers.filter((peer) => peer.linkBroken === true && !isRejected(peer))
+  if (cutOff.length === 0) return []
+  const name = service.nameOf(service.node.id)
+  const summary = `${name} has no link to ${listText(cutOff.map(({ node }) => service.nameOf(node)).sort())}`
+  const detail = `Other hosts relay writes and turns, which is slower. On ${name}, \`skein verify\` and waits for all replicas fail.`
+  const remedy = `Check the firewalls and routes from ${name} to ${listText(cutOff.flatMap(({ address }) => address ?? []))}.`
+  return [createProblem('node', [summary, detail, remedy], ['fleet'], { count: cutOff.length })]
+}
+
+/** Reports the hosts that were shut down without `skein leave`. They are no outage, but the fleet still waits for them. */
+function stoppedHostProblems(
+  service: Service,
+  peers: readonly PeerView[],
+  isExplained: IsExplained,
+  redundancy: Redundancy,
+): readonly HealthProblem[] {
+  const stopped = peers
+    .filter((peer) => peer.state === 'left' && peer.onRoster && !peer.linked && peer.aheadMs === undefined)
+    .filter(({ node }) => !isExplained({ kind: 'unreachable', nodeName: service.nameOf(node) }))
+  const count = stopped.length
+  if (count === 0) return []
+  const names = listText(stopped.map(({ node }) => service.nameOf(node)).sort())
+  const summary = `${names} ${count === 1 ? 'is' : 'are'} stopped`
+  const detail = 'A stopped host is still a member, so `skein verify` and waits for all replicas fail.'
+  const remedy = `Start ${count === 1 ? 'it' : 'them'} again.${forgetHint(stopped, redundancy)}`
+  return [createProblem('node', [summary, detail, remedy], ['fleet'], { count })]
 }
 
 /** Suggests forgetting an unreachable member, but never one that has the only copy of a space or of a change. */

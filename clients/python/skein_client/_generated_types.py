@@ -1842,6 +1842,8 @@ class Peer(View):
     version: str
     """The Skein version that the peer runs."""
     linked: bool
+    link_broken: bool | None
+    """Other members reach the peer, but this node has tried in vain to link to it for over 30 s."""
     diskless: bool | None
     """The peer keeps its data only in memory. It is dropped once it has closed or is unreachable."""
     on_roster: bool

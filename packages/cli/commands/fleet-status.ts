@@ -493,6 +493,8 @@ export function describeSyncStatus(
   if (outage !== undefined) return { line: `unknown: ${outage}`, tone: 'warning' }
   const suspects = reachable.filter((peer) => peer.state === 'suspect')
   if (suspects.length > 0) return { line: `unknown: no response from ${lagList(suspects)}`, tone: 'warning' }
+  const cutOff = reachable.filter(({ linkBroken }) => linkBroken === true)
+  if (cutOff.length > 0) return { line: `unknown: no link to ${lagList(cutOff)}`, tone: 'warning' }
   const behind = reachable.filter(({ missing }) => missing.onPeer > 0)
   if (behind.length > 0) return { line: `this node is up to date; waiting for ${lagList(behind)}`, tone: 'warning' }
   return { line: `yes, with ${countText(reachable.length, 'peer')}`, tone: 'good' }

@@ -99,7 +99,8 @@ function sequenceCell({ origins }: Clocks, { vector, stale }: Replica, index: nu
     : { text: String(seq), tone: stale ? 'dim' : 'good' }
 }
 
-function reportCell({ reportAgeMs, stale }: Replica): Cell {
+function reportCell({ reportAgeMs, stale, distant }: Replica): Cell {
+  if (distant === true) return { text: 'not asked', tone: 'dim' }
   if (reportAgeMs === undefined) return { text: 'none', tone: 'warning' }
   return stale ? { text: `${durationText(reportAgeMs)}, stale`, tone: 'warning' } : durationText(reportAgeMs)
 }

@@ -43,7 +43,7 @@ function conditionOf(
 ): [Shape, string] {
   if (!node.reachable) return ['danger', 'unreachable']
   if (node.state === 'suspect') return ['warn', 'not responding']
-  if (replica === undefined) return ['ok', 'reachable']
+  if (replica === undefined || replica.distant === true) return ['ok', 'reachable']
   if (replica.root?.verdict === 'different') return ['danger', 'root differs']
   if (replica.lacks === undefined) return ['away', 'no report']
   if (replica.stale) return ['away', 'stale report']
@@ -59,7 +59,8 @@ function lacksText(replica: ReplicaReport | undefined, hasOutage: boolean): stri
   return hasOutage ? `${numberText(lacks)} known` : numberText(lacks)
 }
 
-export function reportText({ reportAgeMs, stale }: ReplicaReport): string {
+export function reportText({ reportAgeMs, stale, distant }: ReplicaReport): string {
+  if (distant === true) return 'not asked'
   if (reportAgeMs === undefined) return 'never'
   return `${reportAgeMs < 1_000 ? 'just now' : `${spanText(reportAgeMs)} ago`}${stale ? ', stale' : ''}`
 }

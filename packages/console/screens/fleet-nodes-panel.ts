@@ -36,8 +36,14 @@ export function Nodes({ data: { node, name, peers } }: { readonly data: NodeView
 }
 
 export function PeerLine({ data: peer }: { readonly data: PeerView }): VNode {
-  const { node, name, state, linked, lastSeenAgoMs, missing } = peer
-  const shape: Shape = hasLeft(peer) ? 'away' : isUnreachable(peer) ? 'warn' : isBehind(peer) ? 'run' : 'ok'
+  const { node, name, state, linkBroken = false, lastSeenAgoMs, missing } = peer
+  const shape: Shape = hasLeft(peer)
+    ? 'away'
+    : isUnreachable(peer) || linkBroken
+      ? 'warn'
+      : isBehind(peer)
+        ? 'run'
+        : 'ok'
   const lastSeen =
     lastSeenAgoMs === undefined
       ? 'never seen'
@@ -48,7 +54,7 @@ export function PeerLine({ data: peer }: { readonly data: PeerView }): VNode {
     missing.onPeer > 0 && `${count(missing.onPeer, 'change')} behind`,
     missing.locally > 0 && `${count(missing.locally, 'change')} ahead`,
   ].filter(Boolean)
-  const summary = [state !== 'alive' ? state : !linked && 'not connected', ...lagTexts, lastSeen]
+  const summary = [state !== 'alive' ? state : linkBroken && 'no link', ...lagTexts, lastSeen]
     .filter(Boolean)
     .join(', ')
   return html`<li class="line">

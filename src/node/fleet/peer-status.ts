@@ -56,6 +56,10 @@ export const peerFields = {
   },
   version: { ...string, description: 'The Skein version that the peer runs.' },
   linked: boolean,
+  'linkBroken?': {
+    ...boolean,
+    description: 'Other members reach the peer, but this node has tried in vain to link to it for over 30 s.',
+  },
   'diskless?': {
     ...boolean,
     description: 'The peer keeps its data only in memory. It is dropped once it has closed or is unreachable.',
@@ -247,6 +251,7 @@ export class Peers {
         ...(aheadMs !== undefined && { aheadMs }),
         ...(refusal !== undefined && { refusal }),
         linked: link !== undefined,
+        ...(machine.isLinkBroken(node as NodeId) && { linkBroken: true }),
         ...(machine.isDiskless(node as NodeId) && { diskless: true }),
         version: release,
         onRoster: roster.has(node),

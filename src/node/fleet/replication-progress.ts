@@ -899,13 +899,13 @@ export class Fleet {
     const theirs = this.#node.machine.replica.frontier.vectorOf(space.id, node as NodeId)
     return {
       space: space.name,
-      missingOnPeer: this.#reportsElsewhere(node as NodeId) ? 0 : countMissing(space.vector, theirs ?? new Map()),
+      missingOnPeer: this.reportsElsewhere(node as NodeId) ? 0 : countMissing(space.vector, theirs ?? new Map()),
       missingLocally: theirs === undefined ? 0 : countMissing(theirs, space.vector),
     }
   }
 
   /** Reports whether a live member is not meant to have a link to this node, so that its silence shows no lag. */
-  #reportsElsewhere(node: NodeId): boolean {
+  reportsElsewhere(node: NodeId): boolean {
     const { id, machine } = this.#node
     const member = machine.membership.member(node)
     if (member?.state !== 'alive' || this.#isLinked(node)) return false

@@ -39,6 +39,11 @@ const replica = object({
     ...boolean,
     description: 'The peer is suspect or unreachable, or its report is missing or older than 10 s.',
   },
+  'distant?': {
+    ...boolean,
+    description:
+      'The peer is alive, and is not meant to report to this node: a job of another host, or no neighbour in a fleet of over 32 hosts.',
+  },
   'root?': object(
     {
       hash: string,

@@ -52,7 +52,7 @@ interface ReplicationHost extends Pick<
   NodeCore,
   'id' | 'replica' | 'machine' | 'scheduler' | 'now' | 'checkReadable' | 'yieldToScheduler'
 > {
-  readonly fleet: Pick<Fleet, 'refreshReports' | 'health' | 'lag'>
+  readonly fleet: Pick<Fleet, 'refreshReports' | 'reportsElsewhere' | 'health' | 'lag'>
   readonly peers: Pick<Peers, 'members' | 'names' | 'nameOf'>
   readonly writeLatency: WriteLatency
   readonly journal: Journal
@@ -201,6 +201,8 @@ export class Replication {
     const ageOf = (atMs: number): number => Math.max(0, nowMs - atMs)
     const hash = shortRoot(space)
     const rows = replicas.map(({ node, state }): ReplicaRow => {
+      // What such a peer reported over an earlier link would show a lag that it does not have.
+      if (this.#node.fleet.reportsElsewhere(node as NodeId)) return { node, stale: true, distant: true }
       const { vectorAtMs, digest } = journal.reportsOf(space, node)
       const reportAgeMs = vectorAtMs === undefined ? undefined : ageOf(vectorAtMs)
       return {

@@ -18,6 +18,8 @@ import { RetiredMembers } from './retired-members.ts'
 export const checkEveryMs = 5_000
 /** The retired members are resent to one peer in every this many periodic checks, which is once a minute. */
 const checksPerRetiredList = 12
+/** A link counts as broken after this many checks. That outlasts several redials, and the verdict on a dead host. */
+const checksUntilBroken = 7
 
 interface FleetMembersDeps {
   readonly replica: Replica
@@ -42,6 +44,8 @@ export class FleetMembers {
   readonly #self: NodeId
   readonly #position: RingMember
   #neighbours: ReadonlySet<NodeId> = new Set()
+  /** For each neighbour without a link, the number of consecutive checks that found none. */
+  #unlinkedChecks = new Map<NodeId, number>()
   #departure: DepartureStage = 'none'
   #checks = 0
 
@@ -84,6 +88,11 @@ export class FleetMembers {
   /** Whether the fleet is so small that every host has a link to every other. */
   get isMesh(): boolean {
     return this.rings.size < lanBroadcast.meshMembers
+  }
+
+  /** Reports whether this node has long failed to link to a neighbour, although other members still reach it. */
+  isLinkBroken(node: NodeId): boolean {
+    return (this.#unlinkedChecks.get(node) ?? 0) >= checksUntilBroken && !this.membership.hasDeparted(node)
   }
 
   isInOtherZone(node: NodeId): boolean {
@@ -183,6 +192,7 @@ export class FleetMembers {
 
   linkUp(peer: Peer, nowMs: number): void {
     const { node, address, isDiskless } = peer
+    this.#unlinkedChecks.delete(node)
     this.#sendRetired(peer, this.#config.hasUniqueName === true ? (this.#config.name ?? '') : '')
     this.handle({ kind: 'linked', node, address, isDiskless }, nowMs)
   }
@@ -278,6 +288,9 @@ export class FleetMembers {
         if (this.membership.member(node) === undefined) this.#dropped(node)
       }
     }
+    // A leaf may be behind an ingress that leads to only one host.
+    const unlinked = isLeaf(this.#config) ? [] : [...this.#neighbours].filter((node) => links.peer(node) === undefined)
+    this.#unlinkedChecks = new Map(unlinked.map((node) => [node, (this.#unlinkedChecks.get(node) ?? 0) + 1]))
     this.retired.correctVersions(this.#deps.fleetTime(nowMs))
     // Resend the retirements to one peer in turn, because they may have been lost although the link stayed up.
     const turn = this.#checks / checksPerRetiredList

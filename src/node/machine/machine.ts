@@ -672,6 +672,11 @@ export class Machine {
     return this.#members.isMesh
   }
 
+  /** See `FleetMembers.isLinkBroken`. */
+  isLinkBroken(node: NodeId): boolean {
+    return this.#members.isLinkBroken(node)
+  }
+
   get departure(): DepartureStage {
     return this.#members.departure
   }
