@@ -67,6 +67,7 @@ function startedNode(isTransferring: (nowMs: number) => boolean, arrivalMs: numb
   const context = {
     node: self,
     ranking: { of: () => ({ candidates: [home, self], linked: [home], relays: [] }) },
+    detours: { leadsTo: () => false, search: () => undefined },
     liveness: {
       isSilent: (node: NodeId) => node === home && isHomeSilent,
       check: () => undefined,
