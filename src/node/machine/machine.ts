@@ -123,6 +123,7 @@ export class Machine {
     this.membership = membership
     this.retired = retired
     this.announcements = new SpaceAnnouncements({
+      isMesh: () => this.isMesh,
       replica,
       links,
       holds: (name) => config.holds(name),

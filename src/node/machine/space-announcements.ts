@@ -81,6 +81,8 @@ interface Announcement extends ListChanges {
 interface SpaceAnnouncementsConfig {
   readonly replica: Replica
   readonly links: Pick<Links, 'count' | 'peers' | 'sendAll' | 'fault' | 'extendListTimeout'>
+  /** Reports whether every host has a link to every other. */
+  isMesh(): boolean
   holds(name: string): boolean
   /** The roster and the diskless members. */
   expectedMembers(): readonly NodeId[]
@@ -130,7 +132,10 @@ export class SpaceAnnouncements {
     const list = this.#lists.wholeList()
     // Each leading part gets its own packet, because the peer handles a packet in one step.
     for (const part of list.slice(0, -1)) links.sendAll(peer, [part])
-    const tombstones = this.#endedOf([...replica.tombstones.keys()].slice(-wireLimits.frameSpaces))
+    // A job, or a host of a large fleet, may have no link to a host that is old enough to have the tombstone itself.
+    const deleted = new Map(peer.isDiskless || !this.#config.isMesh() ? replica.deletedElsewhere : [])
+    for (const [name, generation] of replica.tombstones) deleted.set(name, Math.max(generation, deleted.get(name) ?? 0))
+    const tombstones = this.#endedOf([...deleted.keys()].slice(-limits.spaces), deleted)
     links.sendAll(peer, [...list.slice(-1), ...tombstones])
   }
 
@@ -400,11 +405,11 @@ export class SpaceAnnouncements {
     return failures
   }
 
-  #endedOf(names: Iterable<string>): Frame[] {
+  #endedOf(names: Iterable<string>, deleted: ReadonlyMap<string, number> = this.#config.replica.tombstones): Frame[] {
     const { replica } = this.#config
     const spaces: Generation[] = []
     for (const name of names) {
-      const generation = replica.tombstones.get(name)
+      const generation = deleted.get(name)
       if (generation !== undefined && replica.find(name) === undefined) spaces.push({ name, generation })
     }
     return splitForFrames(spaces).map((part) => ({ kind: 'tombstones', spaces: part }))
