@@ -150,6 +150,7 @@ export class JournalWriter implements NodeHooks {
     const node = this.#node
     const { journal } = node
     await journal.load().catch(ignoreSkeinError)
+    journal.forgetSpaces((space) => node.replica.tombstones.has(space) && node.replica.find(space) === undefined)
     await node.fleet.confirm(confirmMs)
     const peers = node.peers.list()
     for (const [name] of journal.all('node')) if (!peers.some((peer) => peer.node === name[1])) journal.set(name, null)

@@ -64,6 +64,37 @@ test('a flapping peer cannot grow the journal beyond its limit', () => {
   expect([journal.incidents(0).length, host.rows.size]).toEqual([maxJournalValues, maxJournalValues])
 })
 
+test('a journal that is full of past budgets still records new problems', () => {
+  const host = new Host()
+  const journal = new Journal(host)
+  journal.keepAcrossRestarts('budget')
+  journal.set(['budget', 'shop', 'exhausted'], -host.nowMs)
+  for (let at = 0; at < maxJournalValues; at++) journal.set(['budget', 'shop', `run/${at}`], 5)
+  journal.set(['budget', 'shop', 'new'], -host.nowMs)
+  journal.set(['stuck', 'shop', 'mail'], 2)
+  expect(journal.incidents(0).map(({ name, untilMs }) => [name[2], untilMs])).toEqual([
+    ['exhausted', undefined],
+    ['new', undefined],
+  ])
+  expect(journal.get('stuck', 'shop', 'mail')).toBe(2)
+  expect([...journal.all('budget')]).toHaveLength(maxJournalValues - 1)
+})
+
+test('the values of a deleted space leave the journal', async () => {
+  await using folder = await temporaryDir()
+  {
+    await using node = await openNode({ dir: folder.path('a') })
+    for (const space of ['deleted', 'kept']) {
+      await node.space(space).budget('tokens').grant(5)
+      node.journal.set(['budget', space, 'tokens'], 5)
+    }
+    await node.deleteSpace('deleted')
+  }
+  await using node = await openNode({ dir: folder.path('a') })
+  await node.journal.load()
+  await expect.poll(() => Array.from(node.journal.all('budget'), ([[, space]]) => space)).toEqual(['kept'])
+})
+
 test('ongoing problems outlast a restart, unless the new run has seen them end', async () => {
   const host = new Host()
   const first = new Journal(host)

@@ -142,7 +142,7 @@ export class Journal {
     const text = JSON.stringify(name)
     const before = this.#values.get(text) ?? null
     if (JSON.stringify(before) === JSON.stringify(value)) return
-    if (before === null && this.#values.size >= maxJournalValues) return
+    if (before === null && this.#values.size >= maxJournalValues && !this.#makeRoomFor(name, value)) return
     if (value === null) this.#values.delete(text)
     else this.#values.set(text, value)
     if (this.#outlastsRestart(name, value)) this.#unsaved.set(text, ['value', name, value])
@@ -159,6 +159,30 @@ export class Journal {
     else if (name[0] === 'node' && next !== undefined) {
       for (const [agent, location] of this.all('agent'))
         if (parseAgentLocation(location).peer === name[1]) this.#countAgent(agent, location)
+    }
+  }
+
+  /**
+   * Values of the lasting kinds accumulate, so the oldest gives way, if possible one without an incident. A new value that
+   * is itself of that sort gets no room, or a fleet with more of them would replace them all at every sample.
+   */
+  #makeRoomFor(name: JournalName, value: Value): boolean {
+    if (this.#lastingKinds.has(name[0]) && incidentOf(name, value) === undefined) return false
+    const prefixes = Array.from(this.#lastingKinds, (kind) => `["${kind}"`)
+    const isLasting = (text: string): boolean => prefixes.some((prefix) => text.startsWith(prefix))
+    const oldest =
+      this.#values.keys().find((text) => !this.#ongoing.has(text) && isLasting(text)) ??
+      this.#values.keys().find(isLasting)
+    if (oldest !== undefined) this.set(JSON.parse(oldest) as JournalName, null)
+    return oldest !== undefined
+  }
+
+  /** Removes the values that concern something in a deleted space. */
+  forgetSpaces(isDeleted: (space: string) => boolean): void {
+    for (const text of this.#values.keys()) {
+      const name = JSON.parse(text) as JournalName
+      const [, space = '', key] = name
+      if (key !== undefined && isDeleted(space)) this.set(name, null)
     }
   }
 
