@@ -497,15 +497,15 @@ export class Peers {
   }
 
   /**
-   * Limits the number of remembered absent members to `limits.unreachableMembers`, by forgetting those that have been
+   * Limits the number of remembered absent hosts to `limits.unreachableMembers`, by forgetting those that have been
    * absent longest. Otherwise a node that gets a new id at every start would eventually fill the roster.
    */
   #evictAbsent(): void {
     const { membership } = this.#node.machine
     if (this.#records.size <= limits.unreachableMembers || this.#node.now() - this.#startedMs < discoveryMs) return
-    const absent = [...this.#records.values()].filter(({ node }) => {
+    const absent = [...this.#records.values()].filter(({ node, isDiskless }) => {
       const state = membership.member(node as NodeId)?.state
-      return state !== 'alive' && state !== 'suspect'
+      return isDiskless !== true && state !== 'alive' && state !== 'suspect'
     })
     absent.sort((a, b) => b.lastMs - a.lastMs)
     this.#remove(absent.slice(limits.unreachableMembers).map(({ node }) => node))

@@ -670,6 +670,17 @@ test('[FL6] the roster retains all live members, but only the most recent of man
   expect(a.peers.list()).toHaveLength(a.peers.roster.length)
 })
 
+test('[FL6] hundreds of lost jobs do not push a host that is down off the roster', async () => {
+  let aheadMs = 0
+  const a = await open(new MemoryNetwork().transport({ address: 'memory:a' }), [], { now: () => Date.now() + aheadMs })
+  const host = 'f'.repeat(16)
+  vi.spyOn(a.machine, 'isDiskless').mockImplementation((node) => node !== host)
+  a.peers.linked(host)
+  aheadMs += 3_600_000
+  for (let at = 0; at < limits.unreachableMembers + 2; at++) a.peers.linked(at.toString(16).padStart(16, '0'))
+  expect(a.peers.roster).toEqual([host])
+})
+
 test("link churn writes no rows, and a forgotten member's stored version vectors are deleted", async () => {
   const network = new MemoryNetwork()
   const a = await open(network.transport({ address: 'memory:a' }))
