@@ -77,7 +77,7 @@ interface JoinTokensHost extends Pick<
   'id' | 'settings' | 'replica' | 'machine' | 'isOpen' | 'now' | 'checkReadable' | 'requestCommit'
 > {
   readonly driver: Pick<Driver, 'feed'>
-  readonly peers: Pick<Peers, 'names' | 'nameOf' | 'identify'>
+  readonly peers: Pick<Peers, 'names' | 'nameOf' | 'identify' | 'isMember'>
   readonly firstCatchUp: Pick<FirstCatchUp, 'isNew' | 'checkJoined'>
   /** Called when this node learns of its own eviction. */
   evicted(): void
@@ -315,7 +315,15 @@ export class JoinTokens {
     return this.#config.admission?.keys.leftOut.filter((member) => !this.#hasDeparted(member)) ?? []
   }
 
-  /** A host departs by being retired, and a diskless member by closing or being dropped. */
+  /**
+   * Whether the keys of hosts that this node no longer knows must go. Hosts that vanish without being retired would otherwise
+   * fill the table, and block all joins. One that returns is admitted again, unless it has missed a rotation.
+   */
+  get #isCrowded(): boolean {
+    return (this.#config.admission?.keys.members.length ?? 0) > wireLimits.memberKeys / 2
+  }
+
+  /** A host departs by being retired, and a diskless member by closing or being dropped. See also `#isCrowded`. */
   #hasDeparted(member: MemberKey): boolean {
     const { key, isDiskless } = member
     const { links, retired, membership } = this.#node.machine
@@ -323,7 +331,7 @@ export class JoinTokens {
     this.#nodeIds.set(member, node)
     if (node === this.#node.id || links.peer(node) !== undefined) return false
     if (retired.has(node)) return true
-    if (!isDiskless) return false
+    if (!isDiskless) return this.#isCrowded && !this.#node.peers.isMember(node)
     const state = membership.member(node)?.state
     return state === undefined ? ![...this.#censuses].some(({ diskless }) => diskless.has(key)) : state === 'left'
   }
@@ -356,7 +364,7 @@ export class JoinTokens {
       this.#flush()
     }
     // A flush also forgets the keys of the jobs that have ended.
-    else if (peer.isDiskless) this.#flushAfter(gatherMs)
+    else if (peer.isDiskless || this.#isCrowded) this.#flushAfter(gatherMs)
   }
 
   /** @internal Handles the frame `member-keys`. */
