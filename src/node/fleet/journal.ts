@@ -170,9 +170,8 @@ export class Journal {
     if (this.#lastingKinds.has(name[0]) && incidentOf(name, value) === undefined) return false
     const prefixes = Array.from(this.#lastingKinds, (kind) => `["${kind}"`)
     const isLasting = (text: string): boolean => prefixes.some((prefix) => text.startsWith(prefix))
-    const oldest =
-      this.#values.keys().find((text) => !this.#ongoing.has(text) && isLasting(text)) ??
-      this.#values.keys().find(isLasting)
+    const texts = [...this.#values.keys()]
+    const oldest = texts.find((text) => !this.#ongoing.has(text) && isLasting(text)) ?? texts.find(isLasting)
     if (oldest !== undefined) this.set(JSON.parse(oldest) as JournalName, null)
     return oldest !== undefined
   }
