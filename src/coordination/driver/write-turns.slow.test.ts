@@ -302,7 +302,8 @@ test('[OW16] the write of a winner has been sent when its caller resumes', async
     await fleet.converged()
     sent.mockClear()
     await node.space('s').claim(`lock/${at}`).acquire(60_000)
-    expect(new Set(sent.mock.calls.map(([to]) => to)).size).toBe(2)
+    const receivers = sent.mock.calls.flatMap(([to, { kind }]) => (kind === 'deltas' && to !== node.id ? [to] : []))
+    expect(new Set(receivers).size).toBe(2)
   }
 })
 
