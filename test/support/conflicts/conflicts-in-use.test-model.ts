@@ -184,12 +184,12 @@ export class InUseOracle {
     return decides === 'person' && this.#operations.some(removesFrom)
   }
 
-  /** Property 11. A write that gives a value another lifetime changes it. */
+  /** Property 11. A write that gives a value another lifetime changes it. A claim rewrites its fence, even on deletion. */
   #checkHandedBack(node: Observed, { key, type, op, ttlMs }: Operation, dot: Dot, before: Reading): void {
-    if (ttlMs !== undefined || type === 'claim' || before.some((value) => hasExpired(node, value))) return
+    if (ttlMs !== undefined || before.some((value) => hasExpired(node, value))) return
     const kept = type === record.name && op === 'set' ? before : before.filter(({ expires }) => expires === 0)
     for (const value of readEntries(node, [key]))
-      if (sameDot(value, dot) && value.bytes !== emptyObject && isShownIn(kept, value))
+      if (sameDot(value, dot) && value.type !== claim.id && value.bytes !== emptyObject && isShownIn(kept, value))
         this.#report.violate('repeated values', `${node.name}: a value that was read is written again: ${value.id}`)
   }
 
