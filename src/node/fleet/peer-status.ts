@@ -56,6 +56,10 @@ export const peerFields = {
   },
   version: { ...string, description: 'The Skein version that the peer runs.' },
   linked: boolean,
+  'linkBroken?': {
+    ...boolean,
+    description: 'Other members reach the peer, but this node has tried in vain to link to it for over 30 s.',
+  },
   'diskless?': {
     ...boolean,
     description: 'The peer keeps its data only in memory. It is dropped once it has closed or is unreachable.',
@@ -247,6 +251,7 @@ export class Peers {
         ...(aheadMs !== undefined && { aheadMs }),
         ...(refusal !== undefined && { refusal }),
         linked: link !== undefined,
+        ...(machine.isLinkBroken(node as NodeId) && { linkBroken: true }),
         ...(machine.isDiskless(node as NodeId) && { diskless: true }),
         version: release,
         onRoster: roster.has(node),
@@ -492,15 +497,15 @@ export class Peers {
   }
 
   /**
-   * Limits the number of remembered absent members to `limits.unreachableMembers`, by forgetting those that have been
+   * Limits the number of remembered absent hosts to `limits.unreachableMembers`, by forgetting those that have been
    * absent longest. Otherwise a node that gets a new id at every start would eventually fill the roster.
    */
   #evictAbsent(): void {
     const { membership } = this.#node.machine
     if (this.#records.size <= limits.unreachableMembers || this.#node.now() - this.#startedMs < discoveryMs) return
-    const absent = [...this.#records.values()].filter(({ node }) => {
+    const absent = [...this.#records.values()].filter(({ node, isDiskless }) => {
       const state = membership.member(node as NodeId)?.state
-      return state !== 'alive' && state !== 'suspect'
+      return isDiskless !== true && state !== 'alive' && state !== 'suspect'
     })
     absent.sort((a, b) => b.lastMs - a.lastMs)
     this.#remove(absent.slice(limits.unreachableMembers).map(({ node }) => node))

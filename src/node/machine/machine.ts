@@ -123,6 +123,7 @@ export class Machine {
     this.membership = membership
     this.retired = retired
     this.announcements = new SpaceAnnouncements({
+      isMesh: () => this.isMesh,
       replica,
       links,
       holds: (name) => config.holds(name),
@@ -670,6 +671,11 @@ export class Machine {
   /** See `FleetMembers.isMesh`. */
   get isMesh(): boolean {
     return this.#members.isMesh
+  }
+
+  /** See `FleetMembers.isLinkBroken`. */
+  isLinkBroken(node: NodeId): boolean {
+    return this.#members.isLinkBroken(node)
   }
 
   get departure(): DepartureStage {
