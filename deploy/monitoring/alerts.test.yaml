@@ -95,6 +95,22 @@ tests:
               console_url: '#/fleet'
     promql_expr_test: *one
 
+  - name: one disk will be full in ten hours, and another in a week
+    interval: 1m
+    input_series:
+      - { series: 'skein_store_room_bytes{job="skein", instance="a"}', values: '6000000000-10000000x120' }
+      - { series: 'skein_store_room_bytes{job="skein", instance="b"}', values: '6000000000-600000x120' }
+    alert_rule_test:
+      - { eval_time: 30m, alertname: SkeinDiskFilling, exp_alerts: [] }
+      - eval_time: 90m
+        alertname: SkeinDiskFilling
+        exp_alerts:
+          - exp_labels: { job: skein, instance: a, severity: warning }
+            exp_annotations:
+              summary: 'At the current rate, the disk of node a is full within a day.'
+              runbook_url: docs/guide/troubleshooting.md#skeindiskfilling
+              console_url: '#/fleet'
+
   - name: a budget is exhausted
     interval: 1m
     input_series:

@@ -32,6 +32,16 @@ groups:
           runbook_url: docs/guide/troubleshooting.md#skeinhealthwarning
           console_url: '#/fleet'
 
+      # `skein health` warns by the room that is left. This warns by its trend, which other programs may cause too.
+      - alert: SkeinDiskFilling
+        expr: predict_linear(skein_store_room_bytes[6h], 24 * 3600) < 0
+        for: 1h
+        labels: { severity: warning }
+        annotations:
+          summary: 'At the current rate, the disk of node {{ $labels.instance }} is full within a day.'
+          runbook_url: docs/guide/troubleshooting.md#skeindiskfilling
+          console_url: '#/fleet'
+
       # The target of one second is the one that `skein health` uses.
       - alert: SkeinReplicationLag
         expr: >-

@@ -515,7 +515,7 @@ function retentionProblems({ node }: Service, spaces: readonly string[]): readon
     const { atMs = 0, untilMs = 0 } = node.replica.find(space)?.history.earlyPrune ?? {}
     if (untilMs < node.now()) return []
     const summary = `The history of ${space} goes back only ${durationText(node.now() - atMs)}`
-    const detail = 'Its log exceeds `retentionBytes`.'
+    const detail = 'Its log exceeds `retentionBytes`, or was shortened because the disk was full.'
     return [
       createProblem(
         'maintenance',

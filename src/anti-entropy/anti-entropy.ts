@@ -26,6 +26,7 @@ import type { Chains, Deltas, Frame, SyncDigest, NodeId, SpaceId, SnapshotReques
 import { SnapshotReceiver, type SnapshotCause } from './snapshot-receiver.ts'
 import { rootBytes } from './merkle-digest-arithmetic.ts'
 import { DeltaExchange } from './delta-exchange.ts'
+import { mayUseReserve } from '../replica/disk-room.ts'
 import { SnapshotApplier } from './snapshot-apply.ts'
 import { Forks } from './fork-resolution.ts'
 import { StoredStates } from './await-stored-state.ts'
@@ -280,6 +281,7 @@ export class AntiEntropy {
       if (receiver.outcome === 'committed') receiver.end('done', nowMs)
       this.#receivers.delete(space)
       if (receiver.outcome === 'done') {
+        this.#context.replica.room.oversized.delete(space)
         this.#context.backoff.responded(receiver.peer, space.id)
         if (this.#peers.has(receiver.peer)) this.#sendDigest(receiver.peer, space, space.id)
         // A snapshot has no deltas that could be relayed, and a leaf has no other peer to compare with.
@@ -468,8 +470,11 @@ export class AntiEntropy {
         if (frame.more && !this.#hasPendingRequest(frame.space, space, nowMs)) exchange.resume()
         const arrival = exchange.deltas(frame, nowMs)
         if (arrival === 'progress' || arrival === 'done') this.#countDeltas(space, frame, nowMs)
+        const { room } = this.#context.replica
+        const isDeferred = arrival === 'nothing' && frame.runs.length > 0 && room.defersPeers
+        if (arrival === 'done' && !room.defersPeers) room.oversized.delete(space)
         if (arrival === 'done') this.#sendDigest(peer.node, space, frame.space)
-        else if (arrival === 'pruned') this.#requestSnapshot(peer, space, nowMs)
+        else if (arrival === 'pruned' || isDeferred) this.#requestSnapshot(peer, space, nowMs)
         else if (arrival === 'forked') this.#exchange(peer, space, frame.space).startChains(nowMs)
         return
       }
@@ -564,6 +569,7 @@ export class AntiEntropy {
    */
   #requestSnapshot(peer: SyncPeer, space: Space, nowMs: number, cause: SnapshotCause = 'behind'): void {
     if (!this.#mayReceive(peer, space, nowMs) || space.catchingUp || this.#isAvoided(peer, space, nowMs)) return
+    if (!this.#hasRoomForSnapshot(peer, space, nowMs)) return
     // If a fork is suspected, compare hash chains first. The receiver rejects any snapshot whose history has forked
     // from the local history, so requesting one now would be wasted.
     if (cause !== 'fork' && this.#forks.hasSuspects(space)) {
@@ -573,6 +579,16 @@ export class AntiEntropy {
     const receiver = new SnapshotReceiver(this.#context, this.#scans, this.#forks, space, peer.node, nowMs, cause)
     this.#receivers.set(space, receiver)
     receiver.start(this.#storedStates, peer.farAhead.has(space.id))
+  }
+
+  /**
+   * A full replica cannot apply a deletion that follows deltas for which it has no room. A snapshot brings the deletion
+   * without the values that it deleted, so such a replica asks for one, but only if it would leave fewer values.
+   */
+  #hasRoomForSnapshot({ smaller }: SyncPeer, space: Space, nowMs: number): boolean {
+    const { room } = this.#context.replica
+    if (nowMs < (room.oversized.get(space) ?? -Infinity)) return false
+    return !room.defersPeers || smaller.has(space.id) || mayUseReserve(space.name)
   }
 
   /**
@@ -654,11 +670,14 @@ export class AntiEntropy {
     if (!frame.catchingUp && frame.count > cells) this.progress.expects(space, frame.count)
     if (cells < frame.count * this.#context.limits.nearlyEmptyShare) peer.farAhead.add(space.id)
     else peer.farAhead.delete(space.id)
+    if (frame.count < cells) peer.smaller.add(space.id)
+    else peer.smaller.delete(space.id)
     const found = this.#compareDigest(space, frame)
     const { durable, root } = frame
     this.outputs.push({ kind: 'report', report: { kind: 'compared', space, peer: peer.node, found, durable, root } })
     if (found === 'equal') {
       peer.equalMs.set(space.id, nowMs)
+      this.#context.replica.room.oversized.delete(space)
       // The replicas are equal, so if the digest says `durable`, the peer has every local delta on disk. Record the
       // local version vector as the peer's durable vector. Later durability reports from the peer carry only changes to
       // that vector.

@@ -29,6 +29,8 @@ export class SyncPeer {
   readonly digestReceivedMs: Map<SpaceId, number> = new Map()
   /** The spaces of which this node had only a small share, by the peer's last digest. */
   readonly farAhead: Set<SpaceId> = new Set()
+  /** The spaces in which the peer has fewer values than this node, by its last digest. */
+  readonly smaller: Set<SpaceId> = new Set()
   /** When a digest from the peer last matched the local state. */
   readonly equalMs: Map<SpaceId, number> = new Map()
   /**
@@ -68,6 +70,7 @@ export class SyncPeer {
       receivedReports,
       this.unstored,
       this.farAhead,
+      this.smaller,
     ])
       bySpace.delete(id)
   }

@@ -69,6 +69,9 @@ import { wireLimits } from '../base/wire-limits.ts'
  */
 const maxDots = 16 * wireLimits.frameDots
 
+/** After a snapshot that did not fit on the disk, the next waits for `minMs` plus `factor` times its duration. Untuned. */
+const oversizedPause = { minMs: 5_000, factor: 10 }
+
 type InSession<Frame> = Omit<Frame, 'space' | 'session'>
 
 type State = 'sum' | 'request' | 'reload' | 'receive' | 'store' | 'keys' | 'renew' | 'done'
@@ -99,6 +102,7 @@ export class SnapshotReceiver {
   /** When the peer last sent anything about this session, even if only a keepalive. */
   #lastReceivedMs: number
   readonly #timeoutMs: number
+  readonly #atStart: { readonly nowMs: number; readonly freeBytes: number }
   #interruption: Interruption | undefined
   /** When this node asked the peer to resume, if no new chunk has arrived since. */
   #resumedMs: number | undefined
@@ -177,6 +181,7 @@ export class SnapshotReceiver {
     const { idleTimeoutMs, maxIdleTimeoutMs } = shared.limits
     this.#timeoutMs = Math.min(maxIdleTimeoutMs, idleTimeoutMs * 2 ** shared.backoff.failures(peer, space.id))
     this.#stats = new SessionStats(nowMs)
+    this.#atStart = { nowMs, freeBytes: shared.replica.room.freeBytes }
   }
 
   /** The peer is still working on the snapshot, and has received the list of blocks up to the part `seq`. */
@@ -566,6 +571,7 @@ export class SnapshotReceiver {
       if (this.#isRepair && !isEqual(this.#local?.vector ?? this.space.vector, this.#vector))
         return this.end('timeout', nowMs)
     }
+    if (!this.#hasRoomFor(cells)) return this.#endOversized(nowMs)
     this.#received = seq
     this.#lastReceivedMs = nowMs
     if (cells.length > 0 || last) this.#progressed(nowMs)
@@ -573,6 +579,19 @@ export class SnapshotReceiver {
     if (cells.length > 0) this.#stageCells(cells.slice())
     if (last) this.#complete(nowMs, omitted)
     else this.#acknowledge()
+  }
+
+  /** The merge stores the staged cells a second time, and cannot be given up. The store may have compressed them. */
+  #hasRoomFor(cells: Uint8Array): boolean {
+    const { freeBytes, snapshotBytes } = this.#context.replica.room
+    const usedBytes = Math.max(0, this.#atStart.freeBytes - freeBytes)
+    return [this.#stats.bytesIn, usedBytes].some((stagedBytes) => stagedBytes + cells.length <= snapshotBytes)
+  }
+
+  #endOversized(nowMs: number): void {
+    const pauseMs = oversizedPause.minMs + oversizedPause.factor * (nowMs - this.#atStart.nowMs)
+    this.#context.replica.room.oversized.set(this.space, nowMs + pauseMs)
+    this.end('rejected', nowMs)
   }
 
   #stageCells(cells: Uint8Array): void {

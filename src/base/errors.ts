@@ -291,9 +291,9 @@ const hosts = {
   },
   store_full: {
     meaning:
-      'The disk rejected a write. Writes that already returned are kept in memory and retried; reads still work.',
+      'The disk is full. Writes that already returned are kept. Reads still work, and so do deletions unless the reserve for them is gone too.',
     retry: true,
-    action: 'Free disk space. The node then accepts writes again.',
+    action: 'Delete entries or spaces, remove other files, or enlarge the disk. The node then accepts writes again.',
   },
   store_locked: {
     meaning: 'Another process has this data directory open.',

@@ -412,6 +412,7 @@ export class ChangeSet {
   #writeCount = 0
   #pendingCells = 0
   #valueBytes = 0
+  #addsValues = false
   /** The total memory, in bytes, of the documents that this transaction has opened. */
   #memoryBytes = 0
   /**
@@ -456,6 +457,11 @@ export class ChangeSet {
 
   get stagedBytes(): number {
     return this.#valueBytes
+  }
+
+  /** Whether the transaction does more than delete entries and remove values. */
+  get addsValues(): boolean {
+    return this.#addsValues
   }
 
   /** The keys of the entries that the transaction writes on a condition. Undefined if there are none. */
@@ -592,9 +598,12 @@ export class ChangeSet {
         }
       }
     }
+    // What a type keeps of a deleted entry, such as the fence of a claim, is a part of the deletion.
+    const { addsValues } = this
     for (const [type, cells] of hooks) {
       type.delete?.(cells, new EntryChange(this, this.#stamp, staged, type, 0))
     }
+    this.#addsValues = addsValues
   }
 
   /** Stages the removal of the sibling with the given dot, if it is still live. `name` is the cell's `cellKey`. */
@@ -719,6 +728,7 @@ export class ChangeSet {
   ): void {
     this.#writeCount++
     this.#valueBytes += value?.length ?? 0
+    this.#addsValues ||= value !== undefined || encode !== undefined
     const name = cellKey(type, path)
     const cell = staged.pending.get(name)
     const version = nextVersion()

@@ -12,7 +12,6 @@ import type { AppliedDelta } from '../replica/replica.ts'
 import type { Space } from '../replica/space.ts'
 import { leavingMs, parseAgentLocation, setForPeer, type JournalName, type Journal } from './fleet/journal.ts'
 import type { NodeCore } from './driver/node-core-interface.ts'
-import type { Driver } from './driver/driver.ts'
 import type { Fleet } from './fleet/replication-progress.ts'
 import type { Peers } from './fleet/peer-status.ts'
 import { findOutage } from './fleet/reachability.ts'
@@ -31,7 +30,6 @@ const maxKeysPerSession = 3
 
 interface JournalWriterHost extends Pick<NodeCore, 'replica' | 'now'> {
   readonly journal: Journal
-  readonly driver: Pick<Driver, 'feed'>
   readonly fleet: Pick<Fleet, 'confirm'>
   readonly peers: Pick<Peers, 'list' | 'members'>
   readonly hooks: readonly NodeHooks[]
@@ -110,11 +108,9 @@ export class JournalWriter implements NodeHooks {
     this.#node.journal.addSession({ ...report, ...repairs, space: space.name, atMs })
   }
 
-  /** Records whether the store rejects writes, and advertises that to the other members. */
+  /** Records whether the store rejects writes. */
   storeRejecting(error: SkeinError | undefined): void {
     this.#node.journal.set(['disk'], error === undefined ? 0 : -this.#node.now())
-    const word = error === undefined ? '' : error.code === 'store_full' ? 'full' : 'failing'
-    this.#node.driver.feed({ kind: 'problem', code: word })
   }
 
   applied(applied: AppliedDelta): void {

@@ -31,8 +31,14 @@ export const nodeStatus = {
   origin: string,
   state: oneOf(
     ['open', 'full', 'failing', 'closed'],
-    '`full` or `failing` while the store rejects writes. Accepted writes stay in memory and are retried.',
+    '`full` or `failing` while the node rejects writes. A `full` node accepts deletions for as long as its reserve lasts.',
   ),
+  'disk?': object({
+    level: oneOf(['ample', 'low', 'full'], '`low` is a warning. At `full`, only deletions are accepted.'),
+    freeBytes: integer,
+    reserveBytes: { ...integer, description: 'The free space that is kept for deletions.' },
+    storeBytes: { ...integer, description: 'The approximate size of the database.' },
+  }),
   waitingBytes: { ...integer, description: 'Bytes that have not been written to disk yet.' },
   addresses: { ...listOf(string), description: 'Where other nodes can dial this one.' },
   listening: {

@@ -3,7 +3,7 @@
  * plugins add to that report. The probes ignore plugins, because an agent that is down must not take a healthy node out
  * of service.
  */
-import { countText, durationText } from '../base/text/format.ts'
+import { countText, durationText, sizeText } from '../base/text/format.ts'
 import type { NodeStatus } from '../node/status.ts'
 import type { Service } from './service.ts'
 import type { Caller } from './auth/authorize.ts'
@@ -21,7 +21,8 @@ export interface NodeProblem {
 
 export function localNodeProblems(service: Service): readonly NodeProblem[] {
   const { node, fleet } = service
-  const { state, lastScrub, membership } = node.ownStatus()
+  const status = node.ownStatus()
+  const { lastScrub, membership } = status
   const name = service.nameOf(node.id)
   const { offsetMs: offMs } = node.replica.wall
   const corruptCount = lastScrub?.damages ?? 0
@@ -41,7 +42,7 @@ export function localNodeProblems(service: Service): readonly NodeProblem[] {
   }
   return [
     ...(corruptCount === 0 ? [] : [corruption]),
-    ...(state === 'open' ? [] : [diskProblem(name, state)]),
+    ...ownDiskProblems(service, name, status),
     ...(offMs === 0 ? [] : [clockProblem(name, offMs)]),
     ...(membership.state !== 'member' ? [membershipProblem(name, membership)] : fleet.isResuming ? [resuming] : []),
     ...(node.joinToken.isConfiguredForeign ? [foreignTokenProblem(name)] : []),
@@ -79,11 +80,55 @@ function foreignTokenProblem(name: string): NodeProblem {
   }
 }
 
+/** `state` is the word that a member advertises. */
 export function diskProblem(name: string, state: string): NodeProblem {
-  const [condition, remedy] =
-    state === 'full' ? ['is full', 'Free disk space; writes resume automatically.'] : ['is failing', 'Replace it.']
-  const detail = 'The node serves reads but rejects writes.'
-  return { kind: 'disk', summary: `The disk of ${name} ${condition}`, detail, remedy, selfHealing: false }
+  const problem = (kind: NodeProblem['kind'], condition: string, detail: string, remedy: string): NodeProblem => ({
+    kind,
+    summary: `The disk of ${name} ${condition}`,
+    detail,
+    remedy,
+    selfHealing: false,
+  })
+  switch (state) {
+    case 'low':
+      return problem(
+        'maintenance',
+        'is nearly full',
+        'The node will soon have no room for new data.',
+        'Delete entries or spaces, remove other files, or enlarge the disk.',
+      )
+    case 'full':
+      return problem(
+        'disk',
+        'is full',
+        'The node serves reads but rejects new data, and may fall behind its peers.',
+        `Delete entries or spaces on ${name}, remove other files, or enlarge the disk; writes resume automatically.`,
+      )
+    default:
+      return problem('disk', 'is failing', 'The node serves reads but rejects writes.', 'Replace it.')
+  }
+}
+
+/** Adds what only the node itself knows to `diskProblem`. */
+function ownDiskProblems(
+  { node }: Service,
+  name: string,
+  { state, disk }: Pick<NodeStatus, 'state' | 'disk'>,
+): readonly NodeProblem[] {
+  if (state === 'open' && disk?.level !== 'low') return []
+  const problem = diskProblem(name, state === 'open' ? 'low' : state)
+  const details = [problem.detail]
+  if (disk !== undefined)
+    details.push(
+      `Free: ${sizeText(disk.freeBytes)}. Reserve for deletions: ${sizeText(disk.reserveBytes)}. Database: about ${sizeText(disk.storeBytes)}.`,
+    )
+  const { size } = node.replica.room.oversized
+  if (size > 0) details.push(`It has no room to catch up on ${countText(size, 'space')}.`)
+  const remedy =
+    state === 'full' && node.isStoreRejecting
+      ? 'Not even deletions can be stored. Remove other files, or enlarge the disk or its quota; writes resume automatically.'
+      : problem.remedy
+  return [{ ...problem, detail: details.join(' '), remedy }]
 }
 
 export function clockProblem(name: string, aheadMs: number): NodeProblem {

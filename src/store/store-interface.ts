@@ -137,10 +137,20 @@ export interface ScrubReport extends ScrubProgress {
  */
 export type StoreStatus = 'open' | 'failing' | 'reopening' | 'closed'
 
+/** The disk that holds a store's files. Either method returns undefined if it cannot tell at the moment. */
+export interface StoreDisk {
+  /** Cheap enough to be called for every batch. A user's quota does not show here. */
+  space(): { readonly freeBytes: number; readonly totalBytes: number } | undefined
+  /** The approximate size of the store's files. Recent writes may not count. */
+  storeBytes(): Promise<number | undefined>
+}
+
 export interface Store extends RowReader, RowScanner, AsyncDisposable {
   readonly supports: StoreSupport
   readonly opening: OpeningReport
   readonly status: StoreStatus
+  /** Absent if the store has no files. */
+  readonly disk?: StoreDisk
   /** Number of the last batch that was written. The first is 1. */
   readonly lastBatch: number
   /**

@@ -377,6 +377,10 @@ export function registerNodeGauges(metrics: Metrics, node: SkeinNode): void {
   total('log_bytes', ({ history }) => history.logBytes)
   metrics.gauge('document_rebuilds_total', () => [[{}, node.replica.shared.cache.documentRebuilds]])
   metrics.gauge('document_cache_bytes', () => [[{}, node.replica.shared.cache.pinnedBytes]])
+  metrics.gauge('store_room_bytes', () => {
+    const { disk } = node.ownStatus()
+    return disk === undefined ? [] : [[{}, Math.max(0, disk.freeBytes - disk.reserveBytes)]]
+  })
   metrics.gauge('store_pending_bytes', () => [[{}, node.replica.waitingBytes]])
   metrics.gauge('store_rejecting_writes', () => [[{}, node.ownStatus().state === 'open' ? 0 : 1]])
   metrics.gauge('links', () => [[{}, [...node.machine.links.peers].length]])

@@ -117,8 +117,9 @@ export const metricTable = {
   probe_seconds: histogram('lag', [], 'Time from a ping to its ack.'),
   store_commit_seconds: histogram('work', ['durability'], 'Time of one append to the redo log, or of one checkpoint.'),
   store_bytes: gauge([], 'Size of the data directory.'),
+  store_room_bytes: gauge([], 'Free disk space beyond the reserve. At 0, the node accepts only deletions.'),
   store_pending_bytes: gauge([], 'Bytes not yet persisted.'),
-  store_rejecting_writes: gauge([], '1 while the disk rejects writes, otherwise 0.'),
+  store_rejecting_writes: gauge([], '1 while the disk is full or failing, otherwise 0.'),
   cells: gauge([], 'Live siblings, across all spaces.'),
   entries: gauge([], 'Entries, across all spaces.'),
   document_rebuilds_total: counter(

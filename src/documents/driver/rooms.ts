@@ -16,7 +16,7 @@ import type * as RoomModule from './room.ts'
 
 const roomModule: () => typeof RoomModule = lazyModule(() => import.meta.resolve('./room.ts'))
 
-interface RoomsHost extends Pick<NodeCore, 'machine' | 'checkWritable'> {
+interface RoomsHost extends Pick<NodeCore, 'machine' | 'checkWritable' | 'checkRoom'> {
   readonly driver: Pick<Driver, 'feed'>
   readonly firstCatchUp: Pick<FirstCatchUp, 'checkWritable'>
   /** See `NodeHooks.mayReject`. */
@@ -81,6 +81,7 @@ export class Rooms implements NodeHooks {
   #isWritable({ name }: Space): boolean {
     try {
       this.#node.checkWritable()
+      this.#node.checkRoom(name)
       this.#node.firstCatchUp.checkWritable(name)
       return true
     } catch {

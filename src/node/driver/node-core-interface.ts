@@ -28,6 +28,8 @@ export interface NodeCore {
   readonly checkReadable: () => void
   /** Throws unless the node currently accepts writes at this durability. */
   readonly checkWritable: (durability?: Durability) => void
+  /** Throws `store_full` if the disk has room only for deletions. A write that adds data must call this too. */
+  readonly checkRoom: (space: string) => void
   /** Requests a commit and a step of the state machine. Must be called after every write to the replica. */
   readonly requestCommit: (durability: Durability) => void
   /** Starts a commit if none is in progress. */

@@ -44,7 +44,8 @@ export const peerFields = {
   zone: string,
   'problem?': {
     ...string,
-    description: 'The problem that the peer advertises: `full` or `failing` while its store rejects writes.',
+    description:
+      'The problem that the peer advertises: `low` while its disk is nearly full, and `full` or `failing` while it rejects writes.',
   },
   'aheadMs?': {
     ...number,

@@ -52,7 +52,7 @@ import type { RecordSchemas } from './record-schemas.ts'
 
 interface QueriesHost extends Pick<
   NodeCore,
-  'replica' | 'settings' | 'now' | 'checkWritable' | 'requestCommit' | 'batchToAwait'
+  'replica' | 'settings' | 'now' | 'checkWritable' | 'checkRoom' | 'requestCommit' | 'batchToAwait'
 > {
   readonly scans: Pick<EntryScans, 'view'>
   schemasOf(space: Space): RecordSchemas | undefined
@@ -194,6 +194,7 @@ export class Queries {
       return { changed: false, batch: node.batchToAwait(durability) }
     if (action === 'create') node.schemasOf(space)?.checkFields(index.prefix, 'fields', index.fields)
     node.checkWritable()
+    if (action === 'create') node.checkRoom(space.name)
     if (space.isDropping) throw new SkeinError('busy', `space ${space.name} is being dropped from this node`)
     if (action === 'create' && declaredIndexes(space).length >= limits.indexes) {
       const message = `a space must have at most ${limits.indexes} indexes: drop one first`

@@ -2,6 +2,8 @@
 import { SkeinError } from '../../../base/errors.ts'
 import { requirePermission } from '../../auth/authorize.ts'
 import { metricsSpace } from '../../auth/tokens.ts'
+import { isReachable } from '../../../node/fleet/reachability.ts'
+import type { SkeinNode } from '../../../node/node.ts'
 import { membership } from '../../../node/status.ts'
 import { localNodeProblems } from '../../health.ts'
 import { httpRoute, type Route } from '../route.ts'
@@ -12,6 +14,16 @@ import { count, listOf, number, object, string, boolean, integer } from '../../.
  * in the response field `failed`.
  */
 const causes: Readonly<Record<string, string>> = { disk: 'state', clock: 'clock', node: 'joining' }
+
+/**
+ * Reports whether this node takes deletions, and no host that it reaches takes more. Such a node stays ready: otherwise a
+ * load balancer would cut the clients of a full fleet off from their reads, and from the deletions that end the state.
+ */
+function isFullWithItsFleet(node: SkeinNode): boolean {
+  if (!node.isOpen || node.isStoreRejecting) return false
+  const hosts = node.peers.members().filter((member) => member.diskless !== true && isReachable(member))
+  return hosts.every(({ problem }) => problem === 'full' || problem === 'failing')
+}
 
 export const probeRoutes: readonly Route[] = [
   httpRoute({
@@ -35,7 +47,7 @@ export const probeRoutes: readonly Route[] = [
   httpRoute({
     http: 'GET /readyz',
     summary:
-      'Returns 200 if the node accepts writes, has completed its initial sync, has a correct clock, and is within the given thresholds. Problems of other nodes and agents are ignored.',
+      'Returns 200 if the node accepts writes, has completed its initial sync, has a correct clock, and is within the given thresholds. Problems of other nodes and agents are ignored. If the disks of all hosts are full, accepting deletions is enough.',
     open: true,
     permission: 'checked-inside',
     parameters: object({
@@ -76,7 +88,8 @@ export const probeRoutes: readonly Route[] = [
       const peers = node.peers.members().filter(({ linked }) => linked).length
       if (peers < (limits.peers ?? 0)) failed.push('peers')
       const problems = localNodeProblems(service)
-      failed.push(...problems.flatMap(({ kind }) => causes[kind] ?? []))
+      const obstacles = problems.filter(({ kind }) => kind !== 'disk' || !isFullWithItsFleet(node))
+      failed.push(...obstacles.flatMap(({ kind }) => causes[kind] ?? []))
       if (node.failure !== undefined) failed.push('documents')
       if (failed.length > 0) response.statusCode = 503
       return {

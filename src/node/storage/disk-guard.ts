@@ -1,0 +1,128 @@
+/**
+ * Watches the free space of the store's disk. It warns while there is time, rejects writes that add data once only the
+ * reserve is left (see `DiskRoom`), and frees what it can. Its state follows from the measurements, so none is stored.
+ */
+import { SkeinError } from '../../base/errors.ts'
+import { sizeText } from '../../base/text/format.ts'
+import { mayUseReserve, type DiskRoom } from '../../replica/disk-room.ts'
+import type { NodeCore } from '../driver/node-core-interface.ts'
+import type { NodeStatus } from '../status.ts'
+
+// All untuned.
+
+/** Other programs use the disk too, so it is also measured between checkpoints. */
+const measureEveryMs = 1_000
+/** Writes resume once they have this share of the reserve as room, so that the state does not change with every write. */
+const resumeShare = 1 / 8
+/** A disk is low if the room for writes is below either share. A small store on a large disk thus has no warning at 96 %. */
+const lowShares = { ofStore: 1 / 4, ofReserve: 1 / 2 }
+/** The most that remains of the history after it has given way. Spaces with a small part of it keep theirs. */
+const keptHistoryShare = 1 / 8
+
+export type DiskLevel = 'ample' | 'low' | 'full'
+
+interface DiskGuardHost extends Pick<NodeCore, 'replica' | 'store' | 'isOpen'> {
+  levelChanged(): void
+  /** Prunes the log of every space to this size. */
+  prune(retentionBytes: number): Promise<void>
+  /** Removes deleted data from the store's files. */
+  cleanUp(): Promise<void>
+}
+
+export class DiskGuard {
+  readonly #node: DiskGuardHost
+  readonly #room: DiskRoom
+  #level: DiskLevel = 'ample'
+  #storeBytes = 0
+  #timer: NodeJS.Timeout | undefined
+  #isFreeing = false
+
+  constructor(node: DiskGuardHost) {
+    this.#node = node
+    this.#room = node.replica.room
+  }
+
+  async start(): Promise<void> {
+    if (this.#node.store.disk === undefined) return
+    this.#timer = setInterval(() => void this.#poll().then(() => this.#free()), measureEveryMs).unref()
+    await this.#poll()
+  }
+
+  stop(): void {
+    clearInterval(this.#timer)
+  }
+
+  get level(): DiskLevel {
+    return this.#level
+  }
+
+  get status(): NodeStatus['disk'] {
+    const { freeBytes, reserveBytes } = this.#room
+    if (freeBytes === Infinity) return undefined
+    return { level: this.#level, freeBytes: Math.max(0, freeBytes), reserveBytes, storeBytes: this.#storeBytes }
+  }
+
+  /** Why writes that add data are rejected, if they are. */
+  get rejection(): SkeinError | undefined {
+    return this.#level === 'full' ? this.#fullError() : undefined
+  }
+
+  /** Throws `store_full` unless data may be added to the space. */
+  checkRoom(space: string): void {
+    if ((this.#level === 'full' || this.#room.localBytes < 0) && !mayUseReserve(space)) throw this.#fullError()
+  }
+
+  #fullError(): SkeinError {
+    const { reserveBytes } = this.#room
+    const message = `the disk is full, except for a reserve of up to ${sizeText(reserveBytes)}: only deletions are accepted`
+    return new SkeinError('store_full', message, { reserveBytes })
+  }
+
+  /** Must be called for every checkpoint, whose bytes no longer count as waiting. */
+  measure(): void {
+    const space = this.#node.store.disk?.space()
+    if (space === undefined) return
+    this.#room.measured(space.freeBytes, space.totalBytes)
+    const before = this.#level
+    this.#level = this.#nextLevel()
+    if (this.#level !== before) this.#node.levelChanged()
+  }
+
+  #nextLevel(): DiskLevel {
+    const { localBytes, reserveBytes, oversized } = this.#room
+    if (this.#level === 'full' ? this.#missingBytes > 0 : localBytes < 0) return 'full'
+    const lowBytes = Math.max(lowShares.ofStore * this.#storeBytes, lowShares.ofReserve * reserveBytes)
+    return localBytes < lowBytes || oversized.size > 0 ? 'low' : 'ample'
+  }
+
+  /** What must be freed before writes resume. */
+  get #missingBytes(): number {
+    return resumeShare * this.#room.reserveBytes - this.#room.localBytes
+  }
+
+  async #poll(): Promise<void> {
+    this.#storeBytes = (await this.#node.store.disk?.storeBytes()) ?? this.#storeBytes
+    if (this.#node.isOpen()) this.measure()
+  }
+
+  async #free(): Promise<void> {
+    if (this.#level === 'ample' || this.#isFreeing || !this.#node.isOpen()) return
+    this.#isFreeing = true
+    try {
+      if (this.#level === 'full') await this.#shortenHistory()
+      await this.#node.cleanUp()
+    } catch (error) {
+      // The node is closing, the store rejects writes, or a scan keeps old rows. The next poll tries again.
+      if (!(error instanceof SkeinError)) throw error
+    } finally {
+      this.#isFreeing = false
+    }
+  }
+
+  /** The logs still have the values of deleted entries. They are kept if even all of them would not free enough. */
+  async #shortenHistory(): Promise<void> {
+    const { spaces } = this.#node.replica
+    const logBytes = spaces.reduce((sum, { history }) => sum + history.logBytes, 0)
+    if (logBytes >= this.#missingBytes) await this.#node.prune((keptHistoryShare * logBytes) / spaces.length)
+  }
+}

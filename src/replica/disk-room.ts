@@ -1,0 +1,80 @@
+/**
+ * Decides what a replica may still store, from the free space of its disk. The last part of the disk is a reserve, so
+ * that deletions can be stored, and the store can rewrite its files to free what they deleted.
+ *
+ * See docs/internals/storage.md#a-full-disk.
+ */
+import { isSystemKey, revocationSpace } from '../base/reserved-keys.ts'
+import { notesTypeId } from '../crdt/crdt-type-interface.ts'
+import type { Delta } from '../crdt/delta.ts'
+import type { Space } from './space.ts'
+
+/** Several times the largest step of a compaction. It does not grow with the disk, because that step does not. */
+const maxReserveBytes = 256 * 1024 * 1024
+
+// The shares are untuned.
+
+/** The reserve of a small disk, as a share of its size. */
+const smallDiskShare = 1 / 4
+/** The share of the reserve that peers may fill. Replicas that fill up together thus still get each other's last writes. */
+const peerShare = 1 / 3
+/** The share of the last free bytes that a snapshot may take, since it may bring deletions. */
+const snapshotShare = 1 / 8
+
+export class DiskRoom {
+  /** The spaces whose last snapshot did not fit, each with the time of the next attempt. */
+  readonly oversized: Map<Space, number> = new Map()
+  readonly #waitingBytes: () => number
+  #measuredBytes = Infinity
+  #reserveBytes = 0
+
+  constructor(waitingBytes: () => number) {
+    this.#waitingBytes = waitingBytes
+  }
+
+  /** Until the first call, the room is unlimited. */
+  measured(freeBytes: number, totalBytes: number): void {
+    this.#measuredBytes = freeBytes
+    this.#reserveBytes = Math.min(maxReserveBytes, Math.floor(totalBytes * smallDiskShare))
+    for (const space of this.oversized.keys()) if (space.deleted) this.oversized.delete(space)
+  }
+
+  get reserveBytes(): number {
+    return this.#reserveBytes
+  }
+
+  /** The free space once the changes in memory are stored. */
+  get freeBytes(): number {
+    return this.#measuredBytes - this.#waitingBytes()
+  }
+
+  /** What local writes may still take. It is negative within the reserve. */
+  get localBytes(): number {
+    return this.freeBytes - this.#reserveBytes
+  }
+
+  get #remoteBytes(): number {
+    return this.localBytes + peerShare * this.#reserveBytes
+  }
+
+  /** Whether the replica takes only deletions from its peers. */
+  get defersPeers(): boolean {
+    return this.#remoteBytes < 0
+  }
+
+  /** What the merge of a snapshot may take. */
+  get snapshotBytes(): number {
+    return Math.max(0, this.#remoteBytes, snapshotShare * this.freeBytes)
+  }
+
+  /** Reports whether a peer's delta may be stored. A deletion or a purge also writes Skein's notes about it. */
+  admits(space: Space, { writes }: Delta): boolean {
+    if (!this.defersPeers || mayUseReserve(space.name)) return true
+    return writes.every(({ key, type, value }) => value === undefined || type === notesTypeId || isSystemKey(key))
+  }
+}
+
+/** A token must not escape its revocation by filling the disk. */
+export function mayUseReserve(space: string): boolean {
+  return space === revocationSpace
+}
