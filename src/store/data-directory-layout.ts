@@ -8,6 +8,7 @@
  * | lock/ | an empty LevelDB, opened only for its lock; see level.ts |
  * | db/ | the database |
  * | redo | the redo log: what was committed since the database's last batch; see redo-log.ts |
+ * | compacted | empty; its modification time is that of the last compaction |
  * | identity.key, member-keys, tokens.json, operator.token | the node's keys and access tokens, not owned by the store; see docs/internals/storage.md |
  * | agents/ | the agent processes on this host, not owned by the store |
  * | probe, format.new, identity.key.new | left by a crash; removed |
@@ -34,6 +35,7 @@ export const names = {
   mark: 'mark',
   lock: 'lock',
   db: 'db',
+  compacted: 'compacted',
   redo: 'redo',
   probe: 'probe',
   identity: 'identity.key',
@@ -225,4 +227,16 @@ async function copySecret(from: string, to: string): Promise<void> {
 export async function removeLeftovers(dir: string): Promise<void> {
   const leftovers = [names.probe, names.formatNew, names.identityNew]
   for (const name of leftovers) await rm(join(dir, name), { force: true })
+}
+
+/** Returns when the last complete compaction began or, if there was none, when the store was created. */
+export function readCompactionTime(dir: string): number {
+  const timeOf = (name: string): number | undefined => statSync(join(dir, name), { throwIfNoEntry: false })?.mtimeMs
+  return Math.round(timeOf(names.compacted) ?? timeOf(names.format) ?? 0)
+}
+
+/** The time is that of an empty file, which needs no room on a full disk. A row would itself be a change to compact. */
+export async function recordCompactionTime(dir: string, timeMs: number): Promise<void> {
+  await using file = await open(join(dir, names.compacted), 'a', 0o600)
+  await file.utimes(new Date(timeMs), new Date(timeMs))
 }

@@ -18,6 +18,8 @@
  */
 import { open, readdir, readFile, rm, stat, statfs } from 'node:fs/promises'
 import { join } from 'node:path'
+import { setImmediate as nextTurn } from 'node:timers/promises'
+import { equalBytes } from '../base/encoding/bytes.ts'
 import { BoundedReader } from '../base/encoding/bounded-reader.ts'
 import { crc32c, maskCrc } from './crc32c.ts'
 import type { Corruption } from './store-interface.ts'
@@ -35,6 +37,10 @@ const FOOTER_BYTES = 48
  * milliseconds of work.
  */
 const PAUSE_BYTES = 1024 * 1024
+/** The same for decoding a table's rows, which is slower. */
+const DECODE_PAUSE_BYTES = 64 * 1024
+/** The type of a deletion, in the byte that follows its key in a table. */
+const DELETION = 0
 /** The last eight bytes of a table, low word first. */
 const MAGIC_LOW = 0x8b80fb57
 const MAGIC_HIGH = 0xdb477524
@@ -108,13 +114,21 @@ interface LogReading {
   readonly torn?: TornTail
 }
 
-/** Reads every record of a log or manifest. `each` gets the complete records in order, up to the first bad one. */
-export function readLevelLog(file: string, bytes: Uint8Array, each?: (record: Uint8Array) => void): LogReading {
+/**
+ * Reads the records of a log or manifest, from the one at `offset` on. `each` gets the complete records in order, up to
+ * the first bad one.
+ */
+export function readLevelLog(
+  file: string,
+  bytes: Uint8Array,
+  each?: (record: Uint8Array) => void,
+  offset = 0,
+): LogReading {
   const end = bytes.length
   let fragments: Uint8Array[] = []
   let recordStart = 0
   let records = 0
-  let at = 0
+  let at = offset
   const bad = (message: string, from: number): LogReading => {
     const next = nextRecordAfter(bytes, at)
     if (next === -1) return { records, torn: { file, offset: from, lostBytes: end - from } }
@@ -197,13 +211,32 @@ function readUint32(bytes: Uint8Array, at: number): number {
   )
 }
 
+/** A range of keys that includes both ends. */
+export interface KeySpan {
+  readonly first: Uint8Array
+  readonly last: Uint8Array
+}
+
+export interface Table extends KeySpan {
+  readonly number: number
+  readonly level: number
+  readonly sizeBytes: number
+}
+
+function tableName(number: number): string {
+  return `${String(number).padStart(6, '0')}.ldb`
+}
+
+export function totalBytesOf(files: readonly { readonly sizeBytes: number }[]): number {
+  return files.reduce((sum, { sizeBytes }) => sum + sizeBytes, 0)
+}
+
 /** The files that are live, according to the manifest. */
 interface Version {
   /** Logs numbered `log` or higher are replayed, and so is the log numbered `previousLog`. */
   log: number
   previousLog: number
-  /** The size of each table in bytes. */
-  readonly tables: Map<number, number>
+  readonly tables: Map<number, Table>
 }
 
 function isLiveLog({ kind, number }: LevelFile, version: Version): boolean {
@@ -228,16 +261,63 @@ function applyEdit(version: Version, record: Uint8Array): void {
       cursor.uint()
       version.tables.delete(cursor.uint())
     } else if (tag === 7) {
-      cursor.uint()
-      version.tables.set(cursor.uint(), cursor.uint())
-      cursor.view(cursor.uint())
-      cursor.view(cursor.uint())
+      const level = cursor.uint()
+      const number = cursor.uint()
+      const sizeBytes = cursor.uint()
+      // The keys are copied, so that they do not keep the whole manifest in memory.
+      const first = new Uint8Array(userKey(cursor.view(cursor.uint())))
+      const last = new Uint8Array(userKey(cursor.view(cursor.uint())))
+      version.tables.set(number, { number, level, sizeBytes, first, last })
     } else if (tag === 9) version.previousLog = cursor.uint()
     else throw new RangeError(`an edit has the unknown tag ${tag}`)
   }
 }
 
-/** Decodes Snappy's block format, for the index blocks (google/snappy, format_description.txt). */
+/**
+ * Follows the manifest of an open database. LevelDB's property `leveldb.sstables` lists the tables too, but its escaping
+ * of keys is ambiguous.
+ */
+export class ManifestReader {
+  readonly #dir: string
+  readonly #version: Version = { log: 0, previousLog: 0, tables: new Map() }
+  #name: string | undefined
+  #offset = 0
+
+  constructor(dir: string) {
+    this.#dir = dir
+  }
+
+  async tables(): Promise<Table[]> {
+    await this.#readNewEdits()
+    return [...this.#version.tables.values()]
+  }
+
+  /** Returns the number of the oldest log whose rows are not in tables yet. */
+  async logNumber(): Promise<number> {
+    await this.#readNewEdits()
+    return this.#version.log
+  }
+
+  async #readNewEdits(): Promise<void> {
+    this.#name ??= await readManifestName(this.#dir)
+    const path = join(this.#dir, this.#name)
+    if ((await stat(path)).size === this.#offset) return
+    const bytes = await readFile(path)
+    const { damage, torn } = readLevelLog(this.#name, bytes, (edit) => applyEdit(this.#version, edit), this.#offset)
+    if (damage !== undefined) throw corruptFileError(this.#dir, damage)
+    this.#offset = torn?.offset ?? bytes.length
+  }
+}
+
+async function readManifestName(dir: string): Promise<string> {
+  return (await readFile(join(dir, 'CURRENT'), 'latin1')).trim()
+}
+
+function corruptFileError(dir: string, { file, offset, message }: FileCorruption): SkeinError {
+  return new SkeinError('store_corrupt', `${join(dir, file)} is corrupt at ${offset}: ${message}.`)
+}
+
+/** Decodes Snappy's block format (google/snappy, format_description.txt). */
 export function snappyDecode(input: Uint8Array): Uint8Array {
   const cursor = new BoundedReader(input)
   const length = cursor.uint()
@@ -386,9 +466,37 @@ async function verifyLevelTable(
   }
 }
 
+/**
+ * Reports whether a table holds a deletion, or several rows with one key. A table that no longer exists holds neither.
+ * Throws `store_corrupt` for a corrupt table, because rewriting it would give its damage a valid checksum.
+ */
+export async function hasObsoleteRows(dir: string, { number }: Table): Promise<boolean> {
+  const file = tableName(number)
+  const bytes = await readFile(join(dir, file)).catch(ifMissing(undefined))
+  if (bytes === undefined) return false
+  const [corruption] = await verifyLevelTable(file, bytes, nextTurn)
+  if (corruption !== undefined) throw corruptFileError(dir, corruption)
+  const footer = new BoundedReader(bytes, bytes.length - FOOTER_BYTES)
+  // The handle of the metaindex precedes that of the index.
+  readHandle(footer)
+  let previous: Uint8Array | undefined
+  let pauseAt = 0
+  for (const { handle } of readIndex(bytes, readHandle(footer))) {
+    for (const entry of readBlock(bytes, handle)) {
+      const key = userKey(entry.key)
+      if (entry.key[key.length] === DELETION || (previous !== undefined && equalBytes(previous, key))) return true
+      previous = key
+    }
+    if (handle.offset < pauseAt) continue
+    pauseAt = handle.offset + DECODE_PAUSE_BYTES
+    await nextTurn()
+  }
+  return false
+}
+
 /** Lists the files that LevelDB reads when it opens the database. The caller must have verified their checksums. */
 export async function listLiveFiles(dir: string): Promise<string[]> {
-  const manifest = (await readFile(join(dir, 'CURRENT'), 'latin1')).trim()
+  const manifest = await readManifestName(dir)
   const version: Version = { log: 0, previousLog: 0, tables: new Map() }
   readLevelLog(manifest, await readFile(join(dir, manifest)), (record) => applyEdit(version, record))
   const live = (await listLevelFiles(dir)).filter(
@@ -482,18 +590,17 @@ export async function verifyLevelFiles(dir: string, options: VerifyOptions): Pro
   }
   if (logTorn) torn.push(logTorn)
 
-  let tableBytes = 0
-  for (const sizeBytes of version.tables.values()) tableBytes += sizeBytes
+  const tableBytes = totalBytesOf([...version.tables.values()])
   const skip = checkedBytes + tableBytes > options.boundBytes
   // If the database is open, list the files again to get current sizes. The manifest may name a table that was still
   // being written during the first listing.
   const tables = (options.live === true ? await listLevelFiles(dir) : files).filter((file) => file.kind === 'table')
   const byNumber = new Map(tables.map((file) => [file.number, file]))
-  for (const [number, sizeBytes] of version.tables) {
+  for (const { number, sizeBytes } of version.tables.values()) {
     const file = byNumber.get(number)
     if (file === undefined) {
       if (!options.live) {
-        corruptions.push({ file: `${String(number).padStart(6, '0')}.ldb`, offset: 0, message: 'the table is missing' })
+        corruptions.push({ file: tableName(number), offset: 0, message: 'the table is missing' })
       }
     } else if (file.sizeBytes !== sizeBytes) {
       corruptions.push({ file: file.name, offset: file.sizeBytes, message: `the table should have ${sizeBytes} bytes` })
@@ -526,12 +633,7 @@ const chunk: Uint8Array = new Uint8Array(MEBIBYTE).fill(0x5a)
 export async function assertFreeSpace(dir: string, needBytes: number): Promise<void> {
   let totalBytes = needBytes + MARGIN_BYTES
   for (const file of await listLevelFiles(join(dir, names.db))) if (file.kind === 'log') totalBytes += file.sizeBytes
-  const { bavail, bsize } = await statfs(dir)
-  const freeBytes = bavail * bsize
-  if (freeBytes < totalBytes) {
-    const message = `The disk of ${dir} has ${freeBytes} bytes free and needs ${totalBytes}.`
-    throw new SkeinError('store_full', message, { dir, freeBytes, needBytes: totalBytes })
-  }
+  await assertReportedSpace(dir, totalBytes)
   const path = join(dir, names.probe)
   try {
     await using file = await open(path, 'w')
@@ -541,4 +643,13 @@ export async function assertFreeSpace(dir: string, needBytes: number): Promise<v
   } finally {
     await rm(path, { force: true })
   }
+}
+
+/** Throws `store_full` unless the file system reports at least `needBytes` as free. */
+export async function assertReportedSpace(dir: string, needBytes: number): Promise<void> {
+  const { bavail, bsize } = await statfs(dir)
+  const freeBytes = bavail * bsize
+  if (freeBytes >= needBytes) return
+  const message = `The disk of ${dir} has ${freeBytes} bytes free and needs ${needBytes}.`
+  throw new SkeinError('store_full', message, { dir, freeBytes, needBytes })
 }

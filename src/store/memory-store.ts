@@ -178,13 +178,14 @@ export class MemoryStore implements Store {
     return Promise.resolve()
   }
 
-  sizeOf(): Promise<number> {
-    this.#assertOpen()
-    return Promise.resolve(0)
+  /** Old rows are never kept. */
+  get compactedMs(): number {
+    return Date.now()
   }
 
-  reclaim(): Promise<void> {
-    return this.compact()
+  sizeBytes(): Promise<number> {
+    this.#assertOpen()
+    return Promise.resolve(0)
   }
 
   async close(): Promise<void> {

@@ -100,6 +100,22 @@ export interface Batch extends RowSink {
 /** The state of the store at one moment. A snapshot keeps overwritten rows on disk until it is disposed of. */
 export interface StoreSnapshot extends RowReader, RowScanner, Disposable {}
 
+/**
+ * The free disk that a step of a compaction needs, whatever the size of the store. LevelDB lets a table overlap 20 MiB
+ * of the next level, and a step merges a slice of 8 MiB with at most one such table at each end.
+ */
+export const compactionRoomBytes: number = 64 * 1024 * 1024
+
+export interface CompactOptions {
+  /**
+   * Proceeds however little disk is free. A step writes only the rows that remain, so it may fit after deletions. If it
+   * does not, writes fail until the store has recovered.
+   */
+  readonly isUrgent?: boolean
+  /** Ends the compaction after its current step. */
+  readonly signal?: AbortSignal
+}
+
 export interface ScrubOptions {
   /**
    * Makes the scrub suitable for the background: it checks only the files, not each row, and pauses most of the time.
@@ -217,20 +233,20 @@ export interface Store extends RowReader, RowScanner, AsyncDisposable {
    * Rewrites the store's files to erase old data. When it resolves, no file holds values that were overwritten or
    * removed before the call, or a covered record. Reads and writes may continue. Throws `busy` if a snapshot or a scan
    * keeps old values for too long.
+   *
+   * It rewrites only the files around changed rows, and frees disk step by step. Rather than fill the disk, it throws
+   * `store_full` if less than `compactionRoomBytes`, and less than the store's size, is free. Calls run one at a time.
    */
-  compact(): Promise<void>
+  compact(options?: CompactOptions): Promise<void>
 
   /**
-   * Returns the approximate number of bytes that a range takes in the store's files. Recent writes may not count, and a
-   * row next to the range may.
+   * The wall time at which the last complete compaction began, or else the store was created. It is 0 if the store was
+   * opened after an incomplete one.
    */
-  sizeOf(range: RowRange): Promise<number>
+  readonly compactedMs: number
 
-  /**
-   * Frees the disk space of a range whose rows have all been removed. Like `compact`, it may throw `busy`, but it does
-   * not rewrite the whole store. Reads and writes may continue.
-   */
-  reclaim(range: RowRange): Promise<void>
+  /** Returns the size of the files that hold rows. */
+  sizeBytes(): Promise<number>
 
   /**
    * Waits for the write in flight, ends scans with `closed`, and marks the store as closed properly. May be called

@@ -44,6 +44,7 @@ async function openFilled(dir: string): Promise<SkeinNode> {
 
 async function expectFreed(node: SkeinNode, dir: string): Promise<void> {
   await node.reclaimer.run()
+  await node.cleaner.check()
   expect(diskBytes(dir)).toBeLessThan(megabyte)
   expect(await node.spaceNames()).toEqual(['kept'])
   expect(await Array.fromAsync(node.space('kept').entries())).toHaveLength(10)
@@ -61,10 +62,10 @@ test('[S11] neither the deletion nor other writes wait for the compaction', asyn
   const dir = temporaryDir()
   await using node = await openFilled(dir)
   const [started, released] = [Promise.withResolvers<void>(), Promise.withResolvers<void>()]
-  const reclaim = node.store.reclaim.bind(node.store)
-  node.store.reclaim = (range) => {
+  const compact = node.store.compact.bind(node.store)
+  node.store.compact = () => {
     started.resolve()
-    return released.promise.then(() => reclaim(range))
+    return released.promise.then(() => compact())
   }
   await node.deleteSpace('gone')
   await started.promise
@@ -82,11 +83,13 @@ test.each(['removal', 'compaction'])('[S11] the next start frees the disk after 
     throw new SkeinError('closed', 'crashed')
   }
   const remove = node.replica.remove.bind(node.replica)
+  const compact = node.store.compact.bind(node.store)
   let removed = 0
   if (step === 'removal') node.replica.remove = (key) => (removed++ < 700 ? remove(key) : crash())
-  else node.store.reclaim = crash
+  else node.store.compact = () => compact({ signal: AbortSignal.abort() }).catch(crash)
   await node.deleteSpace('gone')
   await node.reclaimer.run()
+  await node.cleaner.check()
   expect(diskBytes(crashed)).toBeGreaterThan(6 * megabyte)
   await using restarted = await openNode({ dir: crashed })
   await expectFreed(restarted, crashed)
@@ -110,6 +113,7 @@ test('[S11] a backup taken halfway through the removal restores only the new spa
   await restore(join(other, 'backup'), restoredDir)
   await using restored = await openNode({ dir: restoredDir })
   await restored.reclaimer.run()
+  await restored.cleaner.check()
   expect(diskBytes(restoredDir)).toBeLessThan(megabyte)
   expect(await Array.fromAsync(restored.space('gone').entries(), ({ key }) => key)).toEqual(['k1400'])
   expect(restored.space('gone').register('k1400').get().value).toBe('new')
@@ -122,6 +126,7 @@ test('[S11] rows that a snapshot was still reading are freed by a later attempt'
     using _snapshot = node.store.snapshot()
     await node.deleteSpace('gone')
     await node.reclaimer.run()
+    await node.cleaner.check()
     expect(diskBytes(dir)).toBeGreaterThan(5 * megabyte)
   }
   await expectFreed(node, dir)
@@ -140,20 +145,12 @@ test('[S11] small spaces that are deleted one by one are freed together', { tags
   await expectFreed(node, dir)
 })
 
-test('a small space is not worth a compaction, even if the store overestimates the spaces deleted before it', async () => {
-  await using node = await openNode({ dir: temporaryDir() })
-  // The store's estimate of a range includes the block before it, which holds the one large delta of this space.
-  const large = createHash('shake128', { outputLength: 4000 * 100 }).digest()
-  node.space('kept').transact((tx) => {
-    for (let at = 0; at < 100; at++)
-      tx.register(`k${at}`).set(new Uint8Array(large.subarray(4000 * at, 4000 * (at + 1))))
-  })
-  for (let job = 0; job < 10; job++) await fill(node, `job-${job}`, 1)
-  const deleteJob = (job: number) => node.deleteSpace(`job-${job}`).then(() => node.reclaimer.run())
-  await deleteJob(0)
-  await node.store.compact()
-  const reclaim = vi.spyOn(node.store, 'reclaim')
-  for (let job = 1; job < 10; job++) await deleteJob(job)
-  // Only a first compaction can show that the estimate is too high.
-  expect(reclaim).toHaveBeenCalledTimes(1)
+test('a space that is a small part of the store does not bring the clean-up forward', async () => {
+  await using node = await openFilled(temporaryDir())
+  await fill(node, 'job', 100)
+  const compact = vi.spyOn(node.store, 'compact')
+  await node.deleteSpace('job')
+  await node.reclaimer.run()
+  await node.cleaner.check()
+  expect(compact).not.toHaveBeenCalled()
 })

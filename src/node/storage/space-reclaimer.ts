@@ -1,9 +1,9 @@
 /**
- * Frees the disk space of deleted and dropped spaces in the background: it removes their rows page by page, and then
- * compacts their key ranges. It also removes the rows of large deleted entries; see `DroppedBranches`.
+ * Removes the rows of deleted and dropped spaces in the background, page by page. It also removes the rows of large
+ * deleted entries; see `DroppedBranches`. `StoreCleaner` then frees their disk.
  *
- * No progress is recorded. The tombstone of a space says that its rows must go, and the store reports how much disk a
- * range still takes, so the next start continues whatever a crash interrupted.
+ * No progress is recorded. The tombstone of a space says that its rows must go, so the next start continues whatever a
+ * crash interrupted.
  */
 import { setImmediate as nextTurn } from 'node:timers/promises'
 import { SkeinError } from '../../base/errors.ts'
@@ -11,33 +11,20 @@ import type { RowRange } from '../../base/row-interfaces.ts'
 import { spaceRange, tablesOfSpace } from '../../replica/rows/row-keys.ts'
 import type { Space } from '../../replica/space.ts'
 import type { NodeCore } from '../driver/node-core-interface.ts'
+import type { StoreCleaner } from './store-cleaner.ts'
 
-/**
- * A key range is compacted only if that may free at least this much disk, because a compaction also rewrites the rows
- * around it. Smaller ranges are left to the store's own compactions. Untuned.
- */
-const minReclaimBytes = 262_144
-/** The delay before another attempt, after a full disk or if a snapshot keeps the rows. It doubles up to the maximum. */
+/** The delay before another attempt, after a full disk. It doubles up to the maximum. */
 const firstRetryMs = 5_000
 const maxRetryMs = 3_600_000
 
-type ReclaimerHost = Pick<NodeCore, 'replica' | 'store' | 'flush' | 'isOpen'>
+interface ReclaimerHost extends Pick<NodeCore, 'replica' | 'store' | 'flush' | 'isOpen'> {
+  readonly cleaner: Pick<StoreCleaner, 'rowsRemoved'>
+}
 
 /** Consecutive numeric ids of spaces. Their rows are adjacent in each table. */
 interface IdRange {
   readonly first: number
   readonly last: number
-}
-
-/** Adjacent spaces whose rows are removed. They are compacted together, since each may be too small to be worth it. */
-interface EmptyRange extends IdRange {
-  /**
-   * By table, the store's lowest estimate of the range since its last compaction. That much is an error of the
-   * estimate, which may include a large row next to the range, and no compaction frees it.
-   */
-  readonly floorBytes: Map<number, number>
-  /** The tables in which the range awaits a compaction. */
-  readonly dueTables: Set<number>
 }
 
 export class SpaceReclaimer {
@@ -47,10 +34,6 @@ export class SpaceReclaimer {
   #taken = 0
   /** The numeric ids of the spaces that may still have rows. */
   readonly #pending = new Set<number>()
-  /** Each range is listed under its first and its last id. */
-  readonly #emptyRanges = new Map<number, EmptyRange>()
-  /** The ranges that have `dueTables`. */
-  readonly #due = new Set<EmptyRange>()
   /** The live spaces in which deletions of large entries have left rows. */
   readonly #withDroppedRows = new Set<Space>()
   #retry: NodeJS.Timeout | undefined
@@ -89,7 +72,7 @@ export class SpaceReclaimer {
   }
 
   get #isDone(): boolean {
-    return this.#pending.size === 0 && this.#due.size === 0 && this.#withDroppedRows.size === 0
+    return this.#pending.size === 0 && this.#withDroppedRows.size === 0
   }
 
   async #attempt(): Promise<void> {
@@ -102,9 +85,8 @@ export class SpaceReclaimer {
       await this.#node.flush()
       for (const ids of toRanges([...this.#pending])) await this.#empty(ids)
       for (const space of this.#withDroppedRows) await this.#removeDroppedRows(space)
-      for (const range of this.#due) await this.#compact(range)
     } catch (error) {
-      // The store is closed or full, or a snapshot still reads the rows.
+      // The store is closed or full.
       if (!(error instanceof SkeinError)) throw error
     }
     this.#planRetry()
@@ -130,45 +112,14 @@ export class SpaceReclaimer {
     }
   }
 
-  /** Removes the rows of the spaces, and notes the tables in which a compaction has become worthwhile. */
   async #empty(ids: IdRange): Promise<void> {
-    const left = this.#emptyRanges.get(ids.first - 1)
-    const right = this.#emptyRanges.get(ids.last + 1)
-    const range: EmptyRange = {
-      first: left?.first ?? ids.first,
-      last: right?.last ?? ids.last,
-      floorBytes: new Map(),
-      dueTables: new Set([...(left?.dueTables ?? []), ...(right?.dueTables ?? [])]),
-    }
+    let removedBytes = 0
     for (const table of tablesOfSpace) {
       if (!this.#node.isOpen()) return
-      // The store's estimate omits recent writes, so the removed rows count too.
-      const removedBytes = await this.#removeRows(rowsOf(table, ids))
-      const sizeBytes = await this.#node.store.sizeOf(rowsOf(table, range))
-      const floorBytes = Math.min(sizeBytes, left?.floorBytes.get(table) ?? 0)
-      if (floorBytes > 0) range.floorBytes.set(table, floorBytes)
-      if (Math.max(removedBytes, sizeBytes - floorBytes) >= minReclaimBytes) range.dueTables.add(table)
+      removedBytes += await this.#removeRows(rowsOf(table, ids))
     }
-    for (const merged of [left, right]) {
-      if (merged === undefined) continue
-      this.#emptyRanges.delete(merged.first)
-      this.#emptyRanges.delete(merged.last)
-      this.#due.delete(merged)
-    }
-    this.#emptyRanges.set(range.first, range).set(range.last, range)
-    if (range.dueTables.size > 0) this.#due.add(range)
     for (let number = ids.first; number <= ids.last; number++) this.#pending.delete(number)
-  }
-
-  async #compact(range: EmptyRange): Promise<void> {
-    const { store } = this.#node
-    for (const table of range.dueTables) {
-      if (!this.#node.isOpen()) return
-      await store.reclaim(rowsOf(table, range))
-      range.floorBytes.set(table, await store.sizeOf(rowsOf(table, range)))
-      range.dueTables.delete(table)
-    }
-    this.#due.delete(range)
+    if (removedBytes > 0) this.#node.cleaner.rowsRemoved(removedBytes)
   }
 
   /** Removes one page per commit, so that other writes never wait long. Returns the size of the rows. */

@@ -11,6 +11,7 @@ import type {
   Batch,
   BatchOperation,
   OpeningReport,
+  CompactOptions,
   ScrubOptions,
   ScrubReport,
   Store,
@@ -132,16 +133,16 @@ export class FaultyStore implements Store {
     return this.#inner.scrub(options)
   }
 
-  sizeOf(range: RowRange): Promise<number> {
-    return this.#inner.sizeOf(range)
+  sizeBytes(): Promise<number> {
+    return this.#inner.sizeBytes()
   }
 
-  reclaim(range: RowRange): Promise<void> {
-    return this.#inner.reclaim(range)
+  get compactedMs(): number {
+    return this.#inner.compactedMs
   }
 
-  compact(): Promise<void> {
-    return this.#inner.compact()
+  compact(options?: CompactOptions): Promise<void> {
+    return this.#inner.compact(options)
   }
 
   async close(): Promise<void> {

@@ -322,21 +322,6 @@ export function storeSuite(name: string, open: () => Promise<StoreUnderTest>): v
       expect(await collect(store.range(everything))).toHaveLength(2)
     })
 
-    test('reclaiming a range does not change what is read', async () => {
-      const store = await freshStore()
-      await commit(store, [
-        [bytes(1), bytes(1)],
-        [bytes(2), bytes(2)],
-        [bytes(3), bytes(3)],
-      ])
-      await commit(store, [[bytes(2), undefined]])
-      const before = await collect(store.range(everything))
-      const range = { gte: bytes(2), lt: bytes(3) }
-      await store.reclaim(range)
-      expect(await store.sizeOf(range)).toBeLessThan(4096)
-      expect(await collect(store.range(everything))).toEqual(before)
-    })
-
     test('after close every call fails with `closed`, and so does a running scan', async () => {
       const store = await freshStore()
       await commit(
