@@ -24,7 +24,7 @@ import { BoundedReader } from '../base/encoding/bounded-reader.ts'
 import { crc32c, maskCrc } from './crc32c.ts'
 import type { Corruption } from './store-interface.ts'
 import { SkeinError } from '../base/errors.ts'
-import { names } from './data-directory-layout.ts'
+import { names, syncDirectory } from './data-directory-layout.ts'
 
 /** From LevelDB's log format. */
 const LOG_BLOCK_BYTES = 32 * 1024
@@ -505,6 +505,38 @@ export async function listLiveFiles(dir: string): Promise<string[]> {
   return ['CURRENT', manifest, ...live.map(({ name }) => name)]
 }
 
+/**
+ * Lists the tables that the manifest does not name, such as the output of a merge that filled the disk.
+ *
+ * A manifest that has lost its last edits omits live tables too. LevelDB deletes the tables or the log that an edit
+ * replaces, so the list is empty unless every file that the manifest needs still exists.
+ */
+export async function listOrphanTables(dir: string): Promise<LevelFile[]> {
+  const files = await listLevelFiles(dir)
+  const tables = files.filter(({ kind }) => kind === 'table')
+  if (tables.length === 0) return []
+  const manifest = new ManifestReader(dir)
+  const live = new Map((await manifest.tables()).map(({ number, sizeBytes }) => [number, sizeBytes]))
+  const logNumber = await manifest.logNumber()
+  const hasLog = files.some(({ kind, number }) => kind === 'log' && number === logNumber)
+  const hasTables = tables.filter(({ number, sizeBytes }) => live.get(number) === sizeBytes).length === live.size
+  return hasLog && hasTables ? tables.filter(({ number }) => !live.has(number)) : []
+}
+
+/**
+ * LevelDB removes orphan tables too, but only once it has opened, for which it may need the room that they take. The
+ * caller must hold the lock of the data directory, and the database must be closed.
+ */
+export async function removeOrphanTables(dir: string): Promise<void> {
+  const orphans = await listOrphanTables(dir)
+  if (orphans.length === 0) return
+  // A killed process may not have synced its last edit. A power failure would then bring back the need for its inputs.
+  await using manifest = await open(join(dir, await readManifestName(dir)), 'r+')
+  await manifest.sync()
+  await syncDirectory(dir)
+  for (const { name } of orphans) await rm(join(dir, name), { force: true })
+}
+
 interface VerifyOptions {
   /** Tables are verified only if the manifest, logs and tables together are at most this large. */
   readonly boundBytes: number
@@ -628,10 +660,11 @@ const chunk: Uint8Array = new Uint8Array(MEBIBYTE).fill(0x5a)
 
 /**
  * Throws `store_full` unless there is space to open the database and then write `needBytes`. The check writes and
- * removes a file of that total size, because the reported free space does not reflect quotas.
+ * removes a file of that total size, because the reported free space does not reflect quotas. Orphan tables count as
+ * free, because they are removed before the database opens.
  */
 export async function assertFreeSpace(dir: string, needBytes: number): Promise<void> {
-  let totalBytes = needBytes + MARGIN_BYTES
+  let totalBytes = needBytes + MARGIN_BYTES - totalBytesOf(await listOrphanTables(join(dir, names.db)))
   for (const file of await listLevelFiles(join(dir, names.db))) if (file.kind === 'log') totalBytes += file.sizeBytes
   await assertReportedSpace(dir, totalBytes)
   const path = join(dir, names.probe)

@@ -24,7 +24,7 @@ import {
   syncDirectory,
 } from './data-directory-layout.ts'
 import { lastMessage, mapFailure } from './error-mapping.ts'
-import { verifyLevelFiles, type FileCorruption, type FilesReport } from './level-files.ts'
+import { removeOrphanTables, verifyLevelFiles, type FileCorruption, type FilesReport } from './level-files.ts'
 import { HostMark } from './restore-detection-mark.ts'
 import { HighWaterMark, noBatch, readMark, type MarkedBatch, type MarkReading } from './high-water-mark.ts'
 import { readWindow, type BatchRow } from './batch-hash-chain.ts'
@@ -170,6 +170,7 @@ async function verifyAndOpen(dir: string, open: OpenDatabase, verifyBytes: numbe
     const message = `${tornTail.file} ends in a torn record at ${tornTail.offset} although the store was closed cleanly`
     throw new CorruptionError(message, wholeRange(mark), [{ file: tornTail.file, offset: tornTail.offset, message }])
   }
+  await removeOrphanTables(location)
   // The redo log is created before the database, so that a database without one has lost it.
   if (files.absent) {
     await createRedoLog(join(dir, names.redo))
