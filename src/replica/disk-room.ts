@@ -16,6 +16,8 @@ const maxReserveBytes = 256 * 1024 * 1024
 
 /** The reserve of a small disk, as a share of its size. */
 const smallDiskShare = 1 / 4
+/** The reserve is near once the room before it is less than this share of it. */
+const nearShare = 1 / 2
 /** The share of the reserve that peers may fill. Replicas that fill up together thus still get each other's last writes. */
 const peerShare = 1 / 3
 /** The share of the last free bytes that a snapshot may take, since it may bring deletions. */
@@ -51,6 +53,11 @@ export class DiskRoom {
   /** What local writes may still take. It is negative within the reserve. */
   get localBytes(): number {
     return this.freeBytes - this.#reserveBytes
+  }
+
+  /** Whether the reserve is reached or near. */
+  get isShort(): boolean {
+    return this.localBytes < nearShare * this.#reserveBytes
   }
 
   get #remoteBytes(): number {

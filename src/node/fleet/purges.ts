@@ -261,7 +261,9 @@ export class Purges implements NodeHooks {
 
   async #compact(names: readonly string[]): Promise<void> {
     try {
-      await this.#node.store.compact()
+      const { store, replica } = this.#node
+// A purge must complete on a full disk too, whose reserve may be less than a compaction asks for.
+await store.compact({ isUrgent: replica.room.isShort })
       for (const name of names) this.#behindScan.delete(name)
     } catch (error) {
       if (isBusy(error)) for (const name of names) this.#behindScan.add(name)

@@ -14,12 +14,19 @@ import type { NodeStatus } from '../status.ts'
 const measureEveryMs = 1_000
 /** Writes resume once they have this share of the reserve as room, so that the state does not change with every write. */
 const resumeShare = 1 / 8
-/** A disk is low if the room for writes is below either share. A small store on a large disk thus has no warning at 96 %. */
-const lowShares = { ofStore: 1 / 4, ofReserve: 1 / 2 }
+/** A disk is low once the store cannot grow by this share. A small store on a large disk thus has no warning at 96 %. */
+const growthShare = 1 / 4
 /** The most that remains of the history after it has given way. Spaces with a small part of it keep theirs. */
 const keptHistoryShare = 1 / 8
+/** The pause after a round of work is `minMs` plus `factor` times its duration, so that it does not compete with writes. */
+const roundPauses = {
+  ample: { minMs: 30_000, factor: 0 },
+  low: { minMs: 10_000, factor: 20 },
+  full: { minMs: 0, factor: 0 },
+}
+const retryMs = 5_000
 
-export type DiskLevel = 'ample' | 'low' | 'full'
+type DiskLevel = 'ample' | 'low' | 'full'
 
 interface DiskGuardHost extends Pick<NodeCore, 'replica' | 'store' | 'isOpen'> {
   levelChanged(): void
@@ -35,7 +42,8 @@ export class DiskGuard {
   #level: DiskLevel = 'ample'
   #storeBytes = 0
   #timer: NodeJS.Timeout | undefined
-  #isFreeing = false
+  #isInRound = false
+  readonly #nextRoundMs: Record<DiskLevel, number> = { ample: 0, low: 0, full: 0 }
 
   constructor(node: DiskGuardHost) {
     this.#node = node
@@ -43,9 +51,9 @@ export class DiskGuard {
   }
 
   async start(): Promise<void> {
-    if (this.#node.store.disk === undefined) return
-    this.#timer = setInterval(() => void this.#poll().then(() => this.#free()), measureEveryMs).unref()
-    await this.#poll()
+    if (this.#node.store.diskSpace === undefined) return
+    this.#timer = setInterval(() => this.#poll(), measureEveryMs).unref()
+    await this.#measureStore()
   }
 
   stop(): void {
@@ -80,8 +88,8 @@ export class DiskGuard {
 
   /** Must be called for every checkpoint, whose bytes no longer count as waiting. */
   measure(): void {
-    const space = this.#node.store.disk?.space()
-    if (space === undefined) return
+    const space = this.#node.store.diskSpace?.()
+    if (space === undefined || !this.#node.isOpen()) return
     this.#room.measured(space.freeBytes, space.totalBytes)
     const before = this.#level
     this.#level = this.#nextLevel()
@@ -89,10 +97,9 @@ export class DiskGuard {
   }
 
   #nextLevel(): DiskLevel {
-    const { localBytes, reserveBytes, oversized } = this.#room
+    const { localBytes, isShort, oversized } = this.#room
     if (this.#level === 'full' ? this.#missingBytes > 0 : localBytes < 0) return 'full'
-    const lowBytes = Math.max(lowShares.ofStore * this.#storeBytes, lowShares.ofReserve * reserveBytes)
-    return localBytes < lowBytes || oversized.size > 0 ? 'low' : 'ample'
+    return isShort || localBytes < growthShare * this.#storeBytes || oversized.size > 0 ? 'low' : 'ample'
   }
 
   /** What must be freed before writes resume. */
@@ -100,23 +107,35 @@ export class DiskGuard {
     return resumeShare * this.#room.reserveBytes - this.#room.localBytes
   }
 
-  async #poll(): Promise<void> {
-    this.#storeBytes = (await this.#node.store.disk?.storeBytes()) ?? this.#storeBytes
-    if (this.#node.isOpen()) this.measure()
+  #poll(): void {
+    this.measure()
+    if (!this.#isInRound && performance.now() >= this.#nextRoundMs[this.#level]) void this.#round()
   }
 
-  async #free(): Promise<void> {
-    if (this.#level === 'ample' || this.#isFreeing || !this.#node.isOpen()) return
-    this.#isFreeing = true
+  /** Frees what the level calls for, and measures the store. */
+  async #round(): Promise<void> {
+    const level = this.#level
+    const startedMs = performance.now()
+    let pause = roundPauses[level]
+    this.#isInRound = true
     try {
-      if (this.#level === 'full') await this.#shortenHistory()
-      await this.#node.cleanUp()
+      if (level === 'full') await this.#shortenHistory()
+      if (level !== 'ample') await this.#node.cleanUp()
+      await this.#measureStore()
     } catch (error) {
-      // The node is closing, the store rejects writes, or a scan keeps old rows. The next poll tries again.
+      // The node is closing, the store rejects writes, or a scan keeps old rows.
       if (!(error instanceof SkeinError)) throw error
+      pause = { ...pause, minMs: Math.max(pause.minMs, retryMs) }
     } finally {
-      this.#isFreeing = false
+      const nowMs = performance.now()
+      this.#nextRoundMs[level] = nowMs + pause.minMs + pause.factor * (nowMs - startedMs)
+      this.#isInRound = false
     }
+  }
+
+  async #measureStore(): Promise<void> {
+    this.#storeBytes = await this.#node.store.sizeBytes()
+    this.measure()
   }
 
   /** The logs still have the values of deleted entries. They are kept if even all of them would not free enough. */
