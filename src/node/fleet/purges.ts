@@ -262,8 +262,8 @@ export class Purges implements NodeHooks {
   async #compact(names: readonly string[]): Promise<void> {
     try {
       const { store, replica } = this.#node
-// A purge must complete on a full disk too, whose reserve may be less than a compaction asks for.
-await store.compact({ isUrgent: replica.room.isShort })
+      // A purge must complete on a full disk too, whose reserve may be less than a compaction asks for.
+      await store.compact({ isUrgent: replica.room.isShort })
       for (const name of names) this.#behindScan.delete(name)
     } catch (error) {
       if (isBusy(error)) for (const name of names) this.#behindScan.add(name)
