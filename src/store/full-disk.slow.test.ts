@@ -1,11 +1,14 @@
 /** Full disks, simulated by mounting small file systems. */
 import { execFileSync } from 'node:child_process'
+import { createHash } from 'node:crypto'
+import { existsSync } from 'node:fs'
 import { mkdtemp, rm, statfs, writeFile } from 'node:fs/promises'
 import { tmpdir } from 'node:os'
 import { join } from 'node:path'
 import { expect, onTestFinished, test } from 'vitest'
 import { prng } from '../base/prng.ts'
-import { openLevelStore } from './level.ts'
+import { removeOrphanTables } from './level-files.ts'
+import { openLevelStore, type LevelStore } from './level.ts'
 import { codeOf, collect, commit } from '../../test/support/store/store.suite.ts'
 
 const bytes = (...values: number[]): Uint8Array => Uint8Array.from(values)
@@ -80,6 +83,8 @@ test('a store that was closed on a full disk opens again, can be read, and accep
   for (; code === 'none'; count++) code = await codeOf(() => commit(written, [[bytes(1, count), noise]]))
   expect(code).toBe('store_full')
   await written.close()
+  // Opening would free their room.
+  await removeOrphanTables(join(options.dir, 'db'))
   const { bavail, bsize } = await statfs(mount)
   await writeFile(ballast, new Uint8Array(bavail * bsize), { flag: 'a' })
   for (let round = 0; round < 3; round++) {
@@ -92,6 +97,7 @@ test('a store that was closed on a full disk opens again, can be read, and accep
     expect(await codeOf(() => openLevelStore(options))).toBe('store_locked')
     if (round < 2) continue
     await rm(ballast)
+    expect(await codeOf(() => openLevelStore(options))).toBe('store_locked')
     await commit(store, [[bytes(2), bytes(2)]])
     expect(store.status).toBe('open')
     expect(store.get(bytes(1, 0))).toEqual(noise)
@@ -99,4 +105,93 @@ test('a store that was closed on a full disk opens again, can be read, and accep
   await using store = await openLevelStore(options)
   expect(store.opening).toMatchObject({ found: 'clean', lastBatch: written.lastBatch + 1 })
   expect(store.get(bytes(2))).toEqual(bytes(2))
+})
+
+/** Fills a store with rows of 100 kB that do not compress, and then deletes one row of each megabyte. */
+async function fillAndThin(store: LevelStore, megabytes: number): Promise<void> {
+  const noise = createHash('shake128', { outputLength: 100_000 }).digest()
+  for (let at = 0; at < megabytes; at++)
+    await commit(
+      store,
+      Array.from({ length: 10 }, (_, row) => [bytes(1, at, row), noise]),
+    )
+  await store.compact({ isUrgent: true })
+  await commit(
+    store,
+    Array.from({ length: megabytes }, (_, at) => [bytes(1, at, 0), undefined]),
+  )
+}
+
+async function fillDisk(path: string, mount: string, freeBytes: number): Promise<void> {
+  const { bavail, bsize } = await statfs(mount)
+  await writeFile(path, new Uint8Array(bavail * bsize - freeBytes))
+}
+
+test(
+  '[CU3] a compaction that rewrites every table needs less room than the store',
+  { tags: 'issue' },
+  async ({ skip }) => {
+    const mount = await smallDisk(180)
+    if (mount === undefined) return skip('a small tmpfs cannot be mounted here')
+    await using store = await openLevelStore({ dir: join(mount, 'data') })
+    await fillAndThin(store, 120)
+    // Without the check for room, only a step that does not fit fails.
+    await store.compact({ isUrgent: true })
+    expect(await store.sizeBytes()).toBeLessThan(110_000_000)
+  },
+)
+
+test('[CU3] a compaction without room does not start, and an urgent one fails and gives its room back', async ({
+  skip,
+}) => {
+  const mount = await smallDisk(24)
+  if (mount === undefined) return skip('a small tmpfs cannot be mounted here')
+  await using store = await openLevelStore({ dir: join(mount, 'data') })
+  await fillAndThin(store, 6)
+  const ballast = join(mount, 'ballast')
+  await fillDisk(ballast, mount, 3_000_000)
+  await expect(store.compact()).rejects.toMatchObject({
+    code: 'store_full',
+    details: { freeBytes: expect.any(Number) as number },
+  })
+  expect(await codeOf(() => store.compact({ isUrgent: true }))).toBe('store_full')
+  expect(store.status).toBe('open')
+  await commit(store, [[bytes(2), bytes(2)]])
+  await rm(ballast)
+  await store.compact()
+  expect(await store.sizeBytes()).toBeLessThan(5_600_000)
+  expect(await collect(store.range({ gte: bytes(1), lt: bytes(3) }))).toHaveLength(55)
+})
+
+test('[CU4] a store whose disk is full of orphan tables accepts writes after a restart', async ({ skip }) => {
+  const mount = await smallDisk(8)
+  if (mount === undefined) return skip('a small tmpfs cannot be mounted here')
+  const dir = join(mount, 'data')
+  {
+    await using store = await openLevelStore({ dir })
+    await fillAndThin(store, 1)
+  }
+  await fillDisk(join(dir, 'db', '999999.ldb'), mount, 0)
+  await using store = await openLevelStore({ dir })
+  await commit(store, [[bytes(2), bytes(2)]])
+  expect(await collect(store.range({ gte: bytes(1), lt: bytes(3) }))).toHaveLength(10)
+})
+
+test('[CU4] a second process on a full disk leaves the table that the first may be writing', async ({ skip }) => {
+  const mount = await smallDisk(8)
+  if (mount === undefined) return skip('a small tmpfs cannot be mounted here')
+  const dir = join(mount, 'data')
+  await using store = await openLevelStore({ dir })
+  await fillAndThin(store, 1)
+  const table = join(dir, 'db', '999999.ldb')
+  await fillDisk(table, mount, 0)
+  const script = `const { openLevelStore } = await import(${JSON.stringify(new URL('level.ts', import.meta.url))})
+    await openLevelStore({ dir: process.argv[1] }).catch(({ code }) => console.log(code))`
+  const openElsewhere = (): string =>
+    execFileSync(process.execPath, ['--input-type=module', '-e', script, dir], { encoding: 'utf8' }).trim()
+  expect(openElsewhere()).toBe('store_locked')
+  // This attempt closes a handle on the lock file, which releases the lock of the directory for the whole process.
+  expect(await codeOf(() => openLevelStore({ dir }))).toBe('store_locked')
+  expect(openElsewhere()).toBe('store_locked')
+  expect(existsSync(table)).toBe(true)
 })

@@ -661,7 +661,7 @@ const chunk: Uint8Array = new Uint8Array(MEBIBYTE).fill(0x5a)
 /**
  * Throws `store_full` unless there is space to open the database and then write `needBytes`. The check writes and
  * removes a file of that total size, because the reported free space does not reflect quotas. Orphan tables count as
- * free, because they are removed before the database opens.
+ * free, because opening removes them.
  */
 export async function assertFreeSpace(dir: string, needBytes: number): Promise<void> {
   let totalBytes = needBytes + MARGIN_BYTES - totalBytesOf(await listOrphanTables(join(dir, names.db)))

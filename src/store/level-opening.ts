@@ -24,7 +24,13 @@ import {
   syncDirectory,
 } from './data-directory-layout.ts'
 import { lastMessage, mapFailure } from './error-mapping.ts'
-import { removeOrphanTables, verifyLevelFiles, type FileCorruption, type FilesReport } from './level-files.ts'
+import {
+  listOrphanTables,
+  removeOrphanTables,
+  verifyLevelFiles,
+  type FileCorruption,
+  type FilesReport,
+} from './level-files.ts'
 import { HostMark } from './restore-detection-mark.ts'
 import { HighWaterMark, noBatch, readMark, type MarkedBatch, type MarkReading } from './high-water-mark.ts'
 import { readWindow, type BatchRow } from './batch-hash-chain.ts'
@@ -45,11 +51,41 @@ interface Tuning {
 /** Opens the database either in place or, on a full disk, through symlinks (see read-only-open.ts). */
 type OpenDatabase = (location: string) => Promise<Database>
 
-export async function openDatabase(location: string, tuning: Partial<Tuning>): Promise<Database> {
+async function openDatabase(location: string, tuning: Partial<Tuning>): Promise<Database> {
   const database: Database = new Level(location, { ...encodings, ...tuning })
   await database.open()
   return database
 }
+
+/**
+ * Opens the main database, and removes its orphan tables if the disk is too full for that. LevelDB takes its own lock
+ * before it writes, so that failure also proves that no other process is still writing those tables.
+ */
+export async function openMainDatabase(location: string, tuning: Tuning): Promise<Database> {
+  try {
+    return await openDatabase(location, tuning)
+  } catch (error) {
+    if (mapFailure(error, location).code !== 'store_full') throw error
+    await removeOrphanTables(location)
+    return openDatabase(location, tuning)
+  }
+}
+
+/** Frees the room of orphan tables, which even the lock may need before the store can accept writes again. */
+async function freeOrphanTables(location: string, tuning: Tuning): Promise<void> {
+  if ((await listOrphanTables(location)).length === 0) return
+  try {
+    await (await openMainDatabase(location, tuning)).close()
+  } catch (error) {
+    if (mapFailure(error, location).code !== 'store_full') throw error
+  }
+}
+
+/**
+ * The directories that this process has opened read-only. Their lock has another path, and within one process LevelDB
+ * detects a second open only by its path.
+ */
+const readOnlyDirs = new Set<string>()
 
 /**
  * Locks the data directory by opening a second, empty LevelDB in it. Node has no file locks, and a PID file can go
@@ -170,7 +206,6 @@ async function verifyAndOpen(dir: string, open: OpenDatabase, verifyBytes: numbe
     const message = `${tornTail.file} ends in a torn record at ${tornTail.offset} although the store was closed cleanly`
     throw new CorruptionError(message, wholeRange(mark), [{ file: tornTail.file, offset: tornTail.offset, message }])
   }
-  await removeOrphanTables(location)
   // The redo log is created before the database, so that a database without one has lost it.
   if (files.absent) {
     await createRedoLog(join(dir, names.redo))
@@ -259,7 +294,7 @@ export interface StoreComponents {
 /** Like `verifyAndOpen`, but continues from the last checkpoint if the redo log is damaged and may be quarantined. */
 async function openOrDiscardRedoLog(dir: string, attempt: OpenAttempt): Promise<OpenedDatabase> {
   const open = (): Promise<OpenedDatabase> =>
-    verifyAndOpen(dir, (location) => openDatabase(location, attempt.tuning), attempt.verifyBytes)
+    verifyAndOpen(dir, (location) => openMainDatabase(location, attempt.tuning), attempt.verifyBytes)
   try {
     return await open()
   } catch (error) {
@@ -290,6 +325,8 @@ export async function openDirectory(
   // Resolve symlinks, so that the directory has only one path in this process. LevelDB detects a second open by
   // comparing paths. If it missed one, closing the second handle on the lock file would release the lock.
   const dir = await realpath(attempt.dir)
+  if (readOnlyDirs.has(dir))
+    throw new SkeinError('store_locked', `Another store in this process has the data directory ${dir} open.`, { dir })
   const lock = await lockDirectory(dir)
   let keepLock = false
   try {
@@ -339,7 +376,7 @@ export async function openDirectory(
 }
 
 /**
- * Opens the store read-only, without writing to its full disk. If that is not possible, throws `full`, the error from
+ * Opens the store read-only, for which it needs no room on its full disk. If that is not possible, throws `full`, the error from
  * the attempt to open it normally.
  */
 export async function openForReading(attempt: OpenAttempt, full: SkeinError): Promise<StoreComponents> {
@@ -347,16 +384,21 @@ export async function openForReading(attempt: OpenAttempt, full: SkeinError): Pr
   const shmDir = existsSync(join(dir, names.db, 'CURRENT')) ? await createShmDirectory(dir) : undefined
   if (shmDir === undefined) throw full
   const lock = await lockDirectory(shmDir)
+  readOnlyDirs.add(dir)
   const close = async (): Promise<void> => {
+    if (lock.status !== 'open') return
     // Remove the directory in shared memory before releasing the lock, because afterwards another process may start to
     // use that directory.
-    if (lock.status === 'open') await rm(shmDir, { recursive: true, force: true })
+    await rm(shmDir, { recursive: true, force: true })
     await lock.close()
+    readOnlyDirs.delete(dir)
   }
   try {
     await removeLeftovers(dir)
-    const open: OpenDatabase = (from) =>
-      openLinked(from, join(shmDir, names.db), (to) => openDatabase(to, attempt.tuning))
+    const open: OpenDatabase = async (from) => {
+      await freeOrphanTables(from, attempt.tuning)
+      return openLinked(from, join(shmDir, names.db), (to) => openDatabase(to, attempt.tuning))
+    }
     const opened = await verifyAndOpen(dir, open, attempt.verifyBytes)
     const report = reportOf(opened, dir)
     const warning = 'The disk is full. The store was opened for reads, and accepts writes once there is space.'
