@@ -27,6 +27,8 @@ export interface Observer extends MetricsHooks, DriverObserver {
   transportEvent?(event: TransportEvent): void
   /** A scrub has read back and verified some files, or the whole store. */
   scrubbed?(report: ScrubReport): void
+  /** A clean-up has failed, so deleted data stays in the store's files until a retry succeeds. */
+  cleanUpFailed?(error: SkeinError): void
   /** The node has stopped writing, because its state in memory can no longer be trusted. */
   broken?(error: unknown): void
 }

@@ -197,6 +197,9 @@ export function createObserver({ log, metrics, tracing }: ObserverDeps): Observe
         log.store.error({ file, offset }, `disk corruption: ${message}`)
       }
     },
+    cleanUpFailed({ code, message }) {
+      log.store.warn({ code }, `clean-up of deleted data failed, and will be retried: ${message}`)
+    },
     fault({ node, address, code, message }) {
       metrics.counter('peer_faults_total', { code })()
       const level = levelOf(rejections, `${node ?? address} ${code}`)

@@ -21,6 +21,7 @@ const minRemovedShare = 0.1
 
 interface CleanerHost extends Pick<NodeCore, 'store'> {
   retentionMs(): number
+  failed(error: SkeinError): void
 }
 
 export class StoreCleaner {
@@ -69,6 +70,7 @@ export class StoreCleaner {
     } catch (error) {
       // The disk has too little room, or a snapshot still reads the old rows.
       if (!(error instanceof SkeinError)) throw error
+      if (error.code !== 'closed') this.#node.failed(error)
       this.#delayMs = Math.min(2 * this.#delayMs, maxRetryMs)
     }
     clearTimeout(this.#timer)
