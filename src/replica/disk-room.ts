@@ -12,6 +12,12 @@ import type { Space } from './space.ts'
 /** Several times the largest step of a compaction. It does not grow with the disk, because that step does not. */
 const maxReserveBytes = 256 * 1024 * 1024
 
+/**
+ * A compaction writes its output before it deletes its input. The reserve is there for that, so local writes ignore a drop
+ * of the free space that is this small and this short. Untuned.
+ */
+const maxDip = { bytes: 64 * 1024 * 1024, ms: 10_000 }
+
 // The shares are untuned.
 
 /** The reserve of a small disk, as a share of its size. */
@@ -29,16 +35,28 @@ export class DiskRoom {
   readonly #waitingBytes: () => number
   #measuredBytes = Infinity
   #reserveBytes = 0
+  /** The recent measurements that exceed all later ones, oldest first. Each is reduced by what was stored since. */
+  #peaks: { readonly atMs: number; freeBytes: number }[] = []
 
   constructor(waitingBytes: () => number) {
     this.#waitingBytes = waitingBytes
   }
 
   /** Until the first call, the room is unlimited. */
-  measured(freeBytes: number, totalBytes: number): void {
+  measured(freeBytes: number, totalBytes: number, nowMs: number): void {
     this.#measuredBytes = freeBytes
     this.#reserveBytes = Math.min(maxReserveBytes, Math.floor(totalBytes * smallDiskShare))
+    const maxBytes = freeBytes + Math.min(maxDip.bytes, this.#reserveBytes)
+    this.#peaks = this.#peaks.filter(
+      (peak) => nowMs - peak.atMs < maxDip.ms && peak.freeBytes > freeBytes && peak.freeBytes <= maxBytes,
+    )
+    this.#peaks.push({ atMs: nowMs, freeBytes })
     for (const space of this.oversized.keys()) if (space.deleted) this.oversized.delete(space)
+  }
+
+  /** Called when this many of the waiting bytes have been stored. */
+  stored(sizeBytes: number): void {
+    for (const peak of this.#peaks) peak.freeBytes -= sizeBytes
   }
 
   get reserveBytes(): number {
@@ -52,7 +70,7 @@ export class DiskRoom {
 
   /** What local writes may still take. It is negative within the reserve. */
   get localBytes(): number {
-    return this.freeBytes - this.#reserveBytes
+    return (this.#peaks[0]?.freeBytes ?? Infinity) - this.#waitingBytes() - this.#reserveBytes
   }
 
   /** Whether the reserve is reached or near. */
@@ -61,7 +79,7 @@ export class DiskRoom {
   }
 
   get #remoteBytes(): number {
-    return this.localBytes + peerShare * this.#reserveBytes
+    return this.freeBytes - (1 - peerShare) * this.#reserveBytes
   }
 
   /** Whether the replica takes only deletions from its peers. */

@@ -90,7 +90,7 @@ export class DiskGuard {
   measure(): void {
     const space = this.#node.store.diskSpace?.()
     if (space === undefined || !this.#node.isOpen()) return
-    this.#room.measured(space.freeBytes, space.totalBytes)
+    this.#room.measured(space.freeBytes, space.totalBytes, performance.now())
     const before = this.#level
     this.#level = this.#nextLevel()
     if (this.#level !== before) this.#node.levelChanged()
