@@ -519,7 +519,7 @@ function retentionProblems({ node }: Service, spaces: readonly string[]): readon
     return [
       createProblem(
         'maintenance',
-        [summary, detail, 'Raise `retentionBytes`, or reduce the write rate.'],
+        [summary, detail, 'Raise `retentionBytes` if the disk has room, or reduce the write rate.'],
         ['data', space],
         { space },
       ),

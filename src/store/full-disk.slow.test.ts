@@ -1,30 +1,16 @@
 /** Full disks, simulated by mounting small file systems. */
-import { execFileSync } from 'node:child_process'
 import { createHash } from 'node:crypto'
 import { existsSync } from 'node:fs'
-import { mkdtemp, rm, statfs, writeFile } from 'node:fs/promises'
-import { tmpdir } from 'node:os'
+import { rm, statfs, writeFile } from 'node:fs/promises'
 import { join } from 'node:path'
-import { expect, onTestFinished, test } from 'vitest'
+import { expect, test } from 'vitest'
 import { prng } from '../base/prng.ts'
 import { removeOrphanTables } from './level-files.ts'
 import { openLevelStore, type LevelStore } from './level.ts'
+import { smallDisk } from '../../test/support/store/small-disk.test-kit.ts'
 import { codeOf, collect, commit } from '../../test/support/store/store.suite.ts'
 
 const bytes = (...values: number[]): Uint8Array => Uint8Array.from(values)
-
-/** Returns undefined if this user may not mount one. */
-async function smallDisk(mebibytes: number): Promise<string | undefined> {
-  const mount = await mkdtemp(join(tmpdir(), 'skein-full-'))
-  onTestFinished(() => rm(mount, { recursive: true, force: true }))
-  try {
-    execFileSync('mount', ['-t', 'tmpfs', '-o', `size=${mebibytes}m`, 'tmpfs', mount], { stdio: 'pipe' })
-  } catch {
-    return undefined
-  }
-  onTestFinished(() => void execFileSync('umount', ['-l', mount]))
-  return mount
-}
 
 test('on a full disk writes are rejected and reads continue, and with free space the same batch is written once', async ({
   skip,

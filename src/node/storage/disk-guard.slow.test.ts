@@ -205,15 +205,16 @@ describe('on a disk of 128 MiB, with a reserve of 32', () => {
 
   test('[N12] the commands and the metric follow a disk that another program fills', async (context) => {
     const disk = await mount(context)
-    const dir = ['--dir', join(disk, 'data')]
-    await using node = await daemon([...dir, '--http', '127.0.0.1:0'])
+    const dir = join(disk, 'data')
+    const target = ['--node', `unix:${join(dir, 'node.sock')}`]
+    await using node = await daemon(['--dir', dir, '--http', '127.0.0.1:0'])
     const room = async (): Promise<number> =>
       Number(/^skein_store_room_bytes (\d+)/m.exec(await requestText(node, '/metrics'))?.[1])
     await requestText(node, '/v1/spaces/s/entries/k/ops', { type: 'register', op: 'set', value: 1 })
     leaveFree(disk, 4)
     await expect.poll(room).toBe(0)
-    expect((await skein(['health', ...dir])).out).toContain('Reserve for deletions')
-    expect(await skein(['del', 's', 'k', ...dir])).toMatchObject({ code: 0 })
+    expect((await skein(['health', ...target])).out).toContain('Reserve for deletions')
+    expect(await skein(['del', 's', 'k', ...target])).toMatchObject({ code: 0 })
     rmSync(join(disk, 'other'))
     await expect.poll(room).toBeGreaterThan(64 * mebibyte)
   })

@@ -365,7 +365,7 @@ await request(five, 'POST', '/v1/spaces/shop/entries/note/ops', { type: 'registe
   () => undefined,
 )
 await expectReported(
-  { kind: 'disk', summary: /disk of node-5 is full/, detail: /./, remedy: /Free disk space/ },
+  { kind: 'disk', summary: /disk of node-5 is full/, detail: /./, remedy: /enlarge the disk/ },
   others,
 )
 

@@ -29,7 +29,7 @@ export const rules = {
   effect: 'An effect happens once, or its task is escalated.',
   exclusive:
     'An exclusive refund is made once, unless a process stalls for longer than its session, in which case Skein reports it. The budget is charged for all refunds that exist.',
-  full: 'A full disk rejects writes with store_full, serves reads, and recovers automatically.',
+  full: 'A full disk rejects writes with store_full, serves reads, accepts deletions within its reserve, and recovers automatically.',
 } as const
 
 export type Rule = keyof typeof rules

@@ -2,6 +2,9 @@
  * A full disk, simulated by mounting a small file system. Writes must be rejected with `store_full`, reads must work,
  * acknowledged writes must survive, and the node must recover once space is freed.
  *
+ * Each round first leaves a part of the reserve, in which deletions must be accepted and survive. It then fills the disk
+ * without the node seeing it, as with a quota, so that the store meets the error itself.
+ *
  * The redo log needs no new space, so it acknowledges writes until a checkpoint fails. In two rounds of three, the node
  * is then killed or closed, and must serve and back up those writes after a start on the disk that is still full.
  */
@@ -100,15 +103,39 @@ async function onSmallDisk(job: Job, mount: string, progress: Progress): Promise
     rmSync(copy, { recursive: true, force: true })
     return inspection.settlement
   }
+  const reaches = async (state: string): Promise<boolean> => {
+    const deadline = performance.now() + timeoutMs
+    while (node.status().state !== state && performance.now() < deadline) await sleep(5)
+    return node.status().state === state
+  }
+  const deleteInReserve = async (problem: (message: string) => void): Promise<void> => {
+    const writer = { kind: 'write', space: 'work', agent: 'ann', durability: 'disk', hasKey: true } as const
+    const key = 'counter/reserve'
+    write({ ...writer, parts: [{ kind: 'incr', key, amount: 1 }] })
+    fill(ballast, mount, 8 * mebibyte)
+    if (!(await reaches('full'))) problem('the node does not report that only its reserve is left')
+    findings.addAll(readWhileFull(node))
+    const error = write({ ...writer, parts: [{ kind: 'delete', key }] })
+    if (error !== undefined) problem(`a deletion within the reserve failed with ${error}`)
+    for (let i = 0; i < 100; i++) write()
+    await Promise.all(pending.splice(0))
+    await inspectCopy()
+    rmSync(ballast)
+    if (!(await reaches('open'))) problem('the node rejects writes although its reserve is free again')
+    // This waits for the clean-up that the node has begun, which would free space after the disk is filled again.
+    await node.cleaner.run()
+  }
   for (let round = 1; round <= job.points && findings.list.length === 0; round++) {
     const end = ends[(round - 1) % ends.length] as (typeof ends)[number]
     const problem = (message: string): void => findings.add('full', `round ${round} (${end}): ${message}`)
     for (let i = 0; i < 100; i++) write()
+    await deleteInReserve(problem)
     // An expiry or a full redo log needs a checkpoint at once. The first round, which may be the only one, has neither.
     if (round === 1) await sleep(600)
     else pad(node, chance)
     await Promise.all(pending.splice(0))
     await node.flush()
+    node.store.diskSpace = () => undefined
     fill(ballast, mount, chance.chance(0.5) ? 0 : chance.below(48 * 1024))
     // Values expire meanwhile, and their deletion is due again after the restart.
     if (round % 2 === 0) await sleep(700)
@@ -173,9 +200,9 @@ async function onSmallDisk(job: Job, mount: string, progress: Progress): Promise
       workload = newWorkload(round)
     }
     rmSync(ballast)
+    delete node.store.diskSpace
     const freedAt = performance.now()
-    while (node.status().state === 'full' && performance.now() - freedAt < timeoutMs) await sleep(5)
-    if (node.status().state !== 'open') {
+    if (!(await reaches('open'))) {
       problem(`${timeoutMs} ms after space was freed it is still ${node.status().state}`)
       break
     }
