@@ -53,10 +53,10 @@ export class Purges implements NodeHooks {
    */
   readonly #waiting = new Map<Space, Set<string>>()
   /**
-   * The records whose last attempt failed because a scan keeps the old rows. No caller waits for them on this node,
-   * because the scan may be the caller's own.
+   * The records whose last compaction failed. No caller waits for them on this node: a scan that keeps the old rows may
+   * be the caller's own, and a lack of room or a corrupt table needs an operator.
    */
-  readonly #behindScan = new Set<string>()
+  readonly #stalled = new Set<string>()
   #running: Promise<void> | undefined
   #timer: NodeJS.Timeout | undefined
 
@@ -109,8 +109,8 @@ export class Purges implements NodeHooks {
     node.requestCommit('os')
     const record = purgeKey(key)
     const name = recordName(space, record)
-    this.#behindScan.delete(name)
-    const hasEnded = (): boolean => this.#isDoneBy(space, record, node.id) || this.#behindScan.has(name)
+    this.#stalled.delete(name)
+    const hasEnded = (): boolean => this.#isDoneBy(space, record, node.id) || this.#stalled.has(name)
     await this.#until(hasEnded, { timeoutMs: Infinity })
     return this.status(space, key)
   }
@@ -262,9 +262,9 @@ export class Purges implements NodeHooks {
   async #compact(names: readonly string[]): Promise<void> {
     try {
       await this.#node.store.compact()
-      for (const name of names) this.#behindScan.delete(name)
+      for (const name of names) this.#stalled.delete(name)
     } catch (error) {
-      if (isBusy(error)) for (const name of names) this.#behindScan.add(name)
+      for (const name of names) this.#stalled.add(name)
       throw error
     }
   }

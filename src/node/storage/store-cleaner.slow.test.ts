@@ -78,3 +78,13 @@ test('[CU1] a running node cleans up once per retention, and reports and retries
   expect(compact).toHaveBeenCalledTimes(5)
   await cleaner.stop()
 })
+
+test('a purge without room for its compaction is reported as pending, and completes later', async () => {
+  await using node = await openNode({ dir })
+  const space = node.space('s')
+  await space.register('key').set(secretOf('leaked'))
+  const compact = vi.spyOn(node.store, 'compact').mockRejectedValue(new SkeinError('store_full', 'no room'))
+  expect(await space.purge('key')).toMatchObject({ done: [], waiting: [node.id] })
+  compact.mockRestore()
+  await expect.poll(() => space.purged('key').done, { timeout: 30_000 }).toEqual([node.id])
+})
