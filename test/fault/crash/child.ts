@@ -20,7 +20,7 @@ export interface ChildOptions {
   readonly prunes: boolean
   readonly deletesSpaces: boolean
   /** An operation that is executed once, after a delay, to trigger the kill. */
-  readonly special?: 'prune' | 'delete-space' | 'delete-large'
+  readonly special?: 'prune' | 'delete-space' | 'delete-large' | 'clean-up'
   /** Closes cleanly after this time. Otherwise it writes until it is killed. */
   readonly closeAfterMs?: number
   readonly inject?: InjectedFault
@@ -116,6 +116,13 @@ async function main(orders: ChildOptions): Promise<void> {
     await node.flush()
     report({ is: 'special' })
     await write(largeWrite('delete', runName))
+  } else if (special === 'clean-up') {
+    report({ is: 'special' })
+    // One follows another, so that the kill always interrupts one.
+    for (;;) {
+      await node.flush()
+      await node.cleaner.run()
+    }
   } else if (special !== undefined) {
     await sleep(20 + chance.below(100))
     report({ is: 'special' })

@@ -11,7 +11,7 @@ import type { SkeinNode } from '../../../src/node/node.ts'
 import { openLevelStore } from '../../../src/store/level.ts'
 import { redoLogBytes } from '../../../src/store/redo-log.ts'
 import { Sessions } from '../../../src/service/dedup/sessions.ts'
-import { DiskWatch, layOut, type Capture, type RedoWrite } from './disk.ts'
+import { DiskWatch, layOut, removeOrphans, type Capture, type RedoWrite } from './disk.ts'
 import { inspect } from './inspect.ts'
 import { count, type Counters, type Job, type Progress, type Report, type Violation } from './jobs.ts'
 import { Ledger } from './ledger.ts'
@@ -35,6 +35,8 @@ export interface Script {
 
 /** Small, so that one script uses several logs and compacts tables. LevelDB accepts no less. */
 export const writeBufferBytes: number = 64 * 1024
+
+const commitsPerCleanUp = 17
 
 export const lastCommit = 'after the last commit'
 
@@ -86,6 +88,7 @@ export async function runScript({ dir, scratch, commits, chance, name, job }: Sc
   }
   let commit = 1
   let flushing = Promise.resolve()
+  let cleaning = Promise.resolve()
   take('after the first opening')
   watch.onSync = (what) => take(`during ${what}, in commit ${commit}`)
   try {
@@ -103,17 +106,19 @@ export async function runScript({ dir, scratch, commits, chance, name, job }: Sc
       }
       // The next commits do not wait for this checkpoint.
       if (chance.chance(0.05)) flushing = flush()
+      // Nor for this clean-up, so that some states have the tables of an unfinished merge.
+      if (commit % commitsPerCleanUp === 0) cleaning = node.cleaner.run()
       await Promise.all(acknowledged)
       take(`after commit ${commit} (${durability})`)
       if (commit < commits && chance.chance(0.03)) {
-        await flushing
+        await Promise.all([flushing, cleaning])
         await node.close()
         take(`after the close that followed commit ${commit}`)
         ;[node, sessions] = await openIt()
         take(`after the opening that followed commit ${commit}`)
       }
     }
-    await flushing
+    await Promise.all([flushing, cleaning])
     // Leave some records that no checkpoint covers.
     for (const durability of ['os', 'disk', 'os'] as const) {
       const parts = [{ kind: 'set', key: 'register/last', value: `${name}.${issued}` }] as const
@@ -268,6 +273,7 @@ export async function runCuts(job: Job, progress: Progress): Promise<Report> {
     const dir = join(job.dir, `cut-${point}`)
     const derived = derive(moment.capture, cut, chance)
     layOut(dir, derived)
+    if (point % 2 === 0) count(figures, 'orphan tables removed after cuts', await removeOrphans(dir))
     const { findings, settlement } = await inspect({
       dir,
       ledger,

@@ -8,6 +8,7 @@ import fs from 'node:fs'
 import { syncBuiltinESMExports } from 'node:module'
 import { join } from 'node:path'
 import { Level } from 'level'
+import { listOrphanTables, removeOrphanTables } from '../../../src/store/level-files.ts'
 import { redoLogBytes } from '../../../src/store/redo-log.ts'
 
 export interface RedoWrite {
@@ -76,12 +77,17 @@ export class DiskWatch {
     if (last === undefined || !Buffer.from(last).equals(bytes)) this.#marks.push(bytes)
   }
 
-  /** After a synced write, the newest log is on the disk up to its end. */
-  syncedWrite(location: string): void {
-    if (location !== this.#db) return
-    this.onSync?.('a checkpoint')
-    const newest = logNames(this.#db).at(-1)
-    if (newest !== undefined) this.#synced.set(newest, fs.statSync(join(this.#db, newest)).size)
+  /**
+   * Call it when a synced write begins, and call the result when it has succeeded. The log that has grown is then
+   * on the disk up to its end. It need not be the newest, because a compaction starts new logs.
+   */
+  writing(location: string | undefined): () => void {
+    if (location !== this.#db) return () => undefined
+    const before = new Map(logSizes(this.#db))
+    return () => {
+      this.onSync?.('a checkpoint')
+      for (const [name, size] of logSizes(this.#db)) if (size > (before.get(name) ?? 0)) this.#synced.set(name, size)
+    }
   }
 
   wrote(file: number, bytes: Uint8Array, offset: number): void {
@@ -157,8 +163,9 @@ function patch(scratch: string): Promise<void> {
     const write = Reflect.get(chained, '_write') as Chained['_write']
     chained._write = async function (this: Chained, options) {
       current?.noteMark()
+      const written = options.sync ? current?.writing(this.db.location) : undefined
       await write.call(this, options)
-      if (options.sync && this.db.location !== undefined) current?.syncedWrite(this.db.location)
+      written?.()
     }
     for (const name of ['fsync', 'fdatasync'] as const) {
       const [sync, syncNow] = [fs[name], fs[`${name}Sync`]]
@@ -205,11 +212,11 @@ function pathOf(file: number): string {
   return fs.readlinkSync(`/proc/self/fd/${file}`)
 }
 
-function logNames(db: string): string[] {
+function logSizes(db: string): [name: string, size: number][] {
   return fs
     .readdirSync(db)
     .filter((name) => name.endsWith('.log'))
-    .sort()
+    .map((name) => [name, fs.statSync(join(db, name), { throwIfNoEntry: false })?.size ?? 0])
 }
 
 /** Describes LevelDB's files. It differs whenever one of them has changed. */
@@ -249,4 +256,11 @@ export function layOut(dir: string, { logs, others, marks, redo }: Capture): voi
   const ring = new Uint8Array(redoLogBytes)
   for (const { offset, bytes } of redo.writes) ring.set(bytes, offset)
   fs.writeFileSync(join(dir, 'redo'), ring)
+}
+
+/** Removes the tables that a start on a full disk would remove, and returns their number. */
+export async function removeOrphans(dir: string): Promise<number> {
+  const { length } = await listOrphanTables(join(dir, 'db'))
+  await removeOrphanTables(join(dir, 'db'))
+  return length
 }

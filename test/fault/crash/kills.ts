@@ -11,6 +11,7 @@ import { fileURLToPath } from 'node:url'
 import { prng, type Prng } from '../../../src/base/prng.ts'
 import type { Line, ChildOptions } from './child.ts'
 import { Findings, type Finding } from './findings.ts'
+import { removeOrphans } from './disk.ts'
 import { inspect } from './inspect.ts'
 import { count, type Counters, type Job, type Progress, type Report, type Violation } from './jobs.ts'
 import { Ledger } from './ledger.ts'
@@ -63,6 +64,7 @@ export async function runKills(job: Job, progress: Progress): Promise<Report> {
     // If it was killed before it created anything, there is nothing to copy.
     if (existsSync(dir))
       for (const to of new Set([evidence, looked])) if (to !== dir) cpSync(dir, to, { recursive: true })
+    if (looked !== dir) count(figures, 'orphan tables removed after kills', await removeOrphans(looked))
     const inspection = await inspect({ dir: looked, ledger, memory })
     if (looked !== dir) rmSync(looked, { recursive: true, force: true })
     const all = [...findings, ...inspection.findings]
@@ -92,6 +94,7 @@ function planOf(chance: Prng, prunes: boolean, deletesSpaces: boolean): Plan {
   if (choice === 2 && prunes) return { after: 'special', special: 'prune', delayMs: soon(12) }
   if (choice === 3 && deletesSpaces) return { after: 'special', special: 'delete-space', delayMs: soon(12) }
   if (choice === 4) return { after: 'special', special: 'delete-large', delayMs: soon(40) }
+  if (choice === 5 || choice === 6) return { after: 'special', special: 'clean-up', delayMs: chance.below(400) }
   return { after: 'open', delayMs: soon(300) }
 }
 
