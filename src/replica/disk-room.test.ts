@@ -2,7 +2,18 @@ import { expect, test } from 'vitest'
 import { DiskRoom } from './disk-room.ts'
 
 /** Its reserve is 250 bytes. */
-const totalBytes = 1_000
+const totalBytes = 500
+
+test.each([
+  [80, 40],
+  [200, 64],
+  [512, 128],
+  [500_000, 256],
+])('a disk of %i MiB has a reserve of %i', (total, reserve) => {
+  const room = new DiskRoom(() => 0)
+  room.measured(0, total * 2 ** 20, 0)
+  expect(room.reserveBytes).toBe(reserve * 2 ** 20)
+})
 
 test('changes count before they are stored, so that a burst cannot pass the reserve', () => {
   const room = new DiskRoom(() => 60)
@@ -22,7 +33,7 @@ test('a brief drop of the free space stops no write, unless writes caused it or 
 
 test('a drop that is too large for a compaction counts at once', () => {
   const room = new DiskRoom(() => 0)
-  room.measured(900, totalBytes, 0)
+  room.measured(490, totalBytes, 0)
   room.measured(200, totalBytes, 1)
   expect(room.localBytes).toBe(-50)
 })

@@ -7,21 +7,17 @@
 import { isSystemKey, revocationSpace } from '../base/reserved-keys.ts'
 import { notesTypeId } from '../crdt/crdt-type-interface.ts'
 import type { Delta } from '../crdt/delta.ts'
+import { compactionRoomBytes } from '../store/store-interface.ts'
 import type { Space } from './space.ts'
-
-/** Several times the largest step of a compaction. It does not grow with the disk, because that step does not. */
-const maxReserveBytes = 256 * 1024 * 1024
 
 /**
  * A compaction writes its output before it deletes its input. The reserve is there for that, so local writes ignore a drop
  * of the free space that is this small and this short. Untuned.
  */
-const maxDip = { bytes: 64 * 1024 * 1024, ms: 10_000 }
+const maxDip = { bytes: compactionRoomBytes, ms: 10_000 }
 
 // The shares are untuned.
 
-/** The reserve of a small disk, as a share of its size. */
-const smallDiskShare = 1 / 4
 /** The reserve is near once the room before it is less than this share of it. */
 const nearShare = 1 / 2
 /** The share of the reserve that peers may fill. Replicas that fill up together thus still get each other's last writes. */
@@ -45,7 +41,7 @@ export class DiskRoom {
   /** Until the first call, the room is unlimited. */
   measured(freeBytes: number, totalBytes: number, nowMs: number): void {
     this.#measuredBytes = freeBytes
-    this.#reserveBytes = Math.min(maxReserveBytes, Math.floor(totalBytes * smallDiskShare))
+    this.#reserveBytes = reserveOf(totalBytes)
     const maxBytes = freeBytes + Math.min(maxDip.bytes, this.#reserveBytes)
     this.#peaks = this.#peaks.filter(
       (peak) => nowMs - peak.atMs < maxDip.ms && peak.freeBytes > freeBytes && peak.freeBytes <= maxBytes,
@@ -97,6 +93,15 @@ export class DiskRoom {
     if (!this.defersPeers || mayUseReserve(space.name)) return true
     return writes.every(({ key, type, value }) => value === undefined || type === notesTypeId || isSystemKey(key))
   }
+}
+
+/**
+ * The reserve is a quarter of the disk, and between one and four times what a compaction needs. Half of a tiny disk is
+ * enough, because a compaction never needs more than the size of the store.
+ */
+function reserveOf(totalBytes: number): number {
+  const minBytes = Math.min(compactionRoomBytes, totalBytes / 2)
+  return Math.floor(Math.min(Math.max(totalBytes / 4, minBytes), 4 * compactionRoomBytes))
 }
 
 /** A token must not escape its revocation by filling the disk. */

@@ -31,7 +31,7 @@ export interface ScenarioResult {
 const convergenceTimeoutMs = 60_000
 /** A write reaches the disks of all nodes within this time, once they are connected again. Nodes dial each other every 7 s, and the machine may be busy. */
 const propagationTimeoutMs = 40_000
-const smallDiskMiB = 64
+const smallDiskMiB = 160
 const mebibyte = 1_048_576
 
 interface StepContext {

@@ -482,7 +482,7 @@ ERRORS: Final[Mapping[str, ErrorInfo]] = {
     "store_full": ErrorInfo(
         True,
         "unchanged",
-        "Free disk space. The node then accepts writes again.",
+        "Delete entries or spaces, remove other files, or enlarge the disk. The node then accepts writes again.",
     ),
     "store_locked": ErrorInfo(
         True,

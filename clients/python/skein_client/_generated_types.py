@@ -88,6 +88,7 @@ __all__ = [
     "NewMemory",
     "NodeStatus",
     "NodeStatusArbiter",
+    "NodeStatusDisk",
     "NodeStatusFleet",
     "NodeStatusLastScrub",
     "NodeStatusLatency",
@@ -1757,6 +1758,16 @@ class Identity(View):
     grants: list[Grant]
 
 
+class NodeStatusDisk(View):
+    level: Literal["ample", "low", "full"]
+    """`low` is a warning. At `full`, only deletions are accepted."""
+    free_bytes: int
+    reserve_bytes: int
+    """The free space that is kept for deletions."""
+    store_bytes: int
+    """The approximate size of the database."""
+
+
 class NodeStatusUnreachableSeed(View):
     address: str
     reason: str
@@ -1834,7 +1845,8 @@ class Peer(View):
     """The number of the peer's spaces that this node could not create. The log has the reasons."""
     zone: str
     problem: str | None
-    """The problem that the peer advertises: `full` or `failing` while its store rejects writes."""
+    """The problem that the peer advertises: `low` while its disk is nearly full, and `full` or `failing` while it
+    rejects writes."""
     ahead_ms: float | None
     """The peer's clock minus this node's, if the skew makes them reject each other."""
     refusal: str | None
@@ -1885,7 +1897,9 @@ class NodeStatus(View):
     """The Skein version that the node runs."""
     origin: str
     state: Literal["open", "full", "failing", "closed"]
-    """`full` or `failing` while the store rejects writes. Accepted writes stay in memory and are retried."""
+    """`full` or `failing` while the node rejects writes. A `full` node accepts deletions for as long as its reserve
+    lasts."""
+    disk: NodeStatusDisk | None
     waiting_bytes: int
     """Bytes that have not been written to disk yet."""
     addresses: list[str]

@@ -134,9 +134,9 @@ describe('on a disk of 500,000 MiB', () => {
   })
 })
 
-describe('on a disk of 128 MiB, with a reserve of 32', () => {
+describe('on a disk of 160 MiB, with a reserve of 64', () => {
   async function mount({ skip }: TestContext): Promise<string> {
-    return (await smallDisk(128)) ?? skip('a small tmpfs cannot be mounted here')
+    return (await smallDisk(160)) ?? skip('a small tmpfs cannot be mounted here')
   }
 
   function freeMebibytes(disk: string): number {
@@ -173,7 +173,7 @@ describe('on a disk of 128 MiB, with a reserve of 32', () => {
     for (const [index, disk] of disks.entries()) {
       await fleet.kill(index)
       // Neither the values nor their history free enough alone.
-      leaveFree(disk, 24)
+      leaveFree(disk, 60)
       await fleet.restart(index)
     }
     const [a, b] = fleet.nodes
@@ -189,7 +189,7 @@ describe('on a disk of 128 MiB, with a reserve of 32', () => {
     const disk = await mount(context)
     await using fleet = await startOn([disk])
     const [full, peer] = fleet.nodes
-    leaveFree(disk, 24)
+    leaveFree(disk, 60)
     await awaitState([full], 'full')
     await load(peer, keysOf('new', 200))
     await expect.poll(() => full.replica.room.defersPeers).toBe(true)

@@ -22,8 +22,8 @@ import { count, type Counters, type Job, type Progress, type Report } from './jo
 import { Ledger, type Settlement } from './ledger.ts'
 import { make, pad, Workload, type Operation } from './workload.ts'
 
-/** Space for a database with two full write buffers. */
-const sizeMiB = 64
+/** Space for a database with two full write buffers, and for the reserve. */
+const sizeMiB = 160
 const mebibyte = 1024 * 1024
 /** Generous: the node retries at least every 5 s. */
 const timeoutMs = 60_000
