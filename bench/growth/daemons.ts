@@ -1,4 +1,5 @@
 /** Daemons with a join token that start one after another, each with `probe.ts` preloaded. */
+import { readdirSync, statSync } from 'node:fs'
 import { mkdtemp, rm } from 'node:fs/promises'
 import { request } from 'node:http'
 import { tmpdir } from 'node:os'
@@ -24,6 +25,12 @@ async function until(condition: () => boolean | Promise<boolean>, what: string):
   for (const endMs = Date.now() + maxWaitMs; !(await condition()); await sleep(50)) {
     if (Date.now() > endMs) throw new Error(`timed out waiting for ${what}`)
   }
+}
+
+export function diskMb(dir: string): number {
+  const files = readdirSync(dir, { recursive: true, encoding: 'utf8' })
+  // A compaction may remove a file meanwhile.
+  return files.reduce((sum, file) => sum + (statSync(join(dir, file), { throwIfNoEntry: false })?.size ?? 0), 0) / 1e6
 }
 
 /** Calls `work` with the numbers below `count`, `width` of them at a time. */

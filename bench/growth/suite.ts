@@ -1,5 +1,6 @@
 /** Whether cost follows the change and not the size. Most scenarios measure two sizes, at least ten times apart. */
 import type { Suite } from '../harness/scenario.ts'
+import { cleanUp } from './clean-up.ts'
 import { firstJoin } from './first-join.ts'
 import { longLogJoin } from './long-log-join.ts'
 import { longLogRows, longLogs } from './long-logs.ts'
@@ -23,5 +24,6 @@ export const growth: Suite = {
     tail,
     burstTail,
     whatFits,
+    cleanUp,
   ],
 }

@@ -1,19 +1,12 @@
 /** The figures of "What fits" in docs/guide/fleet.md, apart from those of long logs and lists. */
-import { readdirSync, statSync } from 'node:fs'
-import { join } from 'node:path'
 import { setTimeout as sleep } from 'node:timers/promises'
 import { exactly } from '../harness/measure.ts'
 import type { Figure, Outcome, Plan, Scenario } from '../harness/scenario.ts'
-import { Daemons, pump, type ProbedDaemon } from './daemons.ts'
+import { Daemons, diskMb, pump, type ProbedDaemon } from './daemons.ts'
 import { fillWithRecords } from './first-join.ts'
 
 /** Longer than the interval at which a daemon's probe samples its live memory. */
 const sampleMs = 1500
-
-function diskMb(dir: string): number {
-  const files = readdirSync(dir, { recursive: true, encoding: 'utf8' })
-  return files.reduce((sum, file) => sum + statSync(join(dir, file)).size, 0) / 1e6
-}
 
 async function restartSeconds(daemons: Daemons): Promise<number> {
   const startMs = performance.now()
