@@ -42,3 +42,9 @@ export interface RowScanner {
  * - `disk`: a power failure, since the write and all earlier ones were synced.
  */
 export type Durability = 'memory' | 'os' | 'disk'
+
+/**
+ * The free disk that a step of a compaction needs, whatever the size of the store. LevelDB lets a table overlap 20 MiB
+ * of the next level, and a step merges a slice of 8 MiB with at most one such table at each end.
+ */
+export const compactionRoomBytes: number = 64 * 1024 * 1024

@@ -2,6 +2,7 @@
 import type { OpeningReport } from '../store/store-interface.ts'
 import { listOf, object, oneOf, string, boolean, integer, type Schema, type ValueOf } from '../base/schema.ts'
 import { spaceFields } from './api/space-handle.ts'
+import { diskStatus } from './storage/disk-guard.ts'
 
 export const unreachableSeeds = {
   ...listOf(object({ address: string, reason: string })),
@@ -33,12 +34,7 @@ export const nodeStatus = {
     ['open', 'full', 'failing', 'closed'],
     '`full` or `failing` while the node rejects writes. A `full` node accepts deletions for as long as its reserve lasts.',
   ),
-  'disk?': object({
-    level: oneOf(['ample', 'low', 'full'], '`low` is a warning. At `full`, only deletions are accepted.'),
-    freeBytes: integer,
-    reserveBytes: { ...integer, description: 'The free space that is kept for deletions.' },
-    storeBytes: { ...integer, description: 'The approximate size of the database.' },
-  }),
+  'disk?': diskStatus,
   waitingBytes: { ...integer, description: 'Bytes that have not been written to disk yet.' },
   addresses: { ...listOf(string), description: 'Where other nodes can dial this one.' },
   listening: {

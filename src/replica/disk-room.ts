@@ -7,7 +7,7 @@
 import { isSystemKey, revocationSpace } from '../base/reserved-keys.ts'
 import { notesTypeId } from '../crdt/crdt-type-interface.ts'
 import type { Delta } from '../crdt/delta.ts'
-import { compactionRoomBytes } from '../store/store-interface.ts'
+import { compactionRoomBytes } from '../base/row-interfaces.ts'
 import type { Space } from './space.ts'
 
 /**

@@ -1,4 +1,5 @@
 /** Full disks, simulated by mounting small file systems. */
+import { execFileSync } from 'node:child_process'
 import { createHash } from 'node:crypto'
 import { existsSync } from 'node:fs'
 import { rm, statfs, writeFile } from 'node:fs/promises'

@@ -100,12 +100,6 @@ export interface Batch extends RowSink {
 /** The state of the store at one moment. A snapshot keeps overwritten rows on disk until it is disposed of. */
 export interface StoreSnapshot extends RowReader, RowScanner, Disposable {}
 
-/**
- * The free disk that a step of a compaction needs, whatever the size of the store. LevelDB lets a table overlap 20 MiB
- * of the next level, and a step merges a slice of 8 MiB with at most one such table at each end.
- */
-export const compactionRoomBytes: number = 64 * 1024 * 1024
-
 export interface CompactOptions {
   /**
    * Proceeds however little disk is free. A step writes only the rows that remain, so it may fit after deletions. If it

@@ -3,10 +3,10 @@
  * reserve is left (see `DiskRoom`), and frees what it can. Its state follows from the measurements, so none is stored.
  */
 import { SkeinError } from '../../base/errors.ts'
+import { integer, object, oneOf, type ValueOf } from '../../base/schema.ts'
 import { sizeText } from '../../base/text/format.ts'
 import { mayUseReserve, type DiskRoom } from '../../replica/disk-room.ts'
 import type { NodeCore } from '../driver/node-core-interface.ts'
-import type { NodeStatus } from '../status.ts'
 
 // All untuned.
 
@@ -26,7 +26,14 @@ const roundPauses = {
 }
 const retryMs = 5_000
 
-type DiskLevel = 'ample' | 'low' | 'full'
+export const diskStatus = object({
+  level: oneOf(['ample', 'low', 'full'], '`low` is a warning. At `full`, only deletions are accepted.'),
+  freeBytes: integer,
+  reserveBytes: { ...integer, description: 'The free space that is kept for deletions.' },
+  storeBytes: { ...integer, description: 'The approximate size of the database.' },
+})
+type DiskStatus = ValueOf<typeof diskStatus>
+type DiskLevel = DiskStatus['level']
 
 interface DiskGuardHost extends Pick<NodeCore, 'replica' | 'store' | 'isOpen'> {
   levelChanged(): void
@@ -64,7 +71,7 @@ export class DiskGuard {
     return this.#level
   }
 
-  get status(): NodeStatus['disk'] {
+  get status(): DiskStatus | undefined {
     const { freeBytes, reserveBytes } = this.#room
     if (freeBytes === Infinity) return undefined
     return { level: this.#level, freeBytes: Math.max(0, freeBytes), reserveBytes, storeBytes: this.#storeBytes }
