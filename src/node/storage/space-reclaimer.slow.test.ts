@@ -79,7 +79,7 @@ test.each(['removal', 'compaction'])('[S11] the next start frees the disk after 
   await using node = await openFilled(dir)
   // A copy of an open directory is what a killed process leaves behind.
   const crash = (): never => {
-    if (readdirSync(crashed).length === 0) cpSync(dir, crashed, { recursive: true })
+    if (readdirSync(crashed).length === 0) cpSync(dir, crashed, { recursive: true, preserveTimestamps: true })
     throw new SkeinError('closed', 'crashed')
   }
   const remove = node.replica.remove.bind(node.replica)
