@@ -546,11 +546,11 @@ function retentionProblems({ node }: Service, spaces: readonly string[]): readon
     const { atMs = 0, untilMs = 0 } = node.replica.find(space)?.history.earlyPrune ?? {}
     if (untilMs < node.now()) return []
     const summary = `The history of ${space} goes back only ${durationText(node.now() - atMs)}`
-    const detail = 'Its log exceeds `retentionBytes`.'
+    const detail = 'Its log exceeds `retentionBytes`, or was shortened because the disk was full.'
     return [
       createProblem(
         'maintenance',
-        [summary, detail, 'Raise `retentionBytes`, or reduce the write rate.'],
+        [summary, detail, 'Raise `retentionBytes` if the disk has room, or reduce the write rate.'],
         ['data', space],
         { space },
       ),

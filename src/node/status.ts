@@ -2,6 +2,7 @@
 import type { OpeningReport } from '../store/store-interface.ts'
 import { listOf, object, oneOf, string, boolean, integer, type Schema, type ValueOf } from '../base/schema.ts'
 import { spaceFields } from './api/space-handle.ts'
+import { diskStatus } from './storage/disk-guard.ts'
 
 export const unreachableSeeds = {
   ...listOf(object({ address: string, reason: string })),
@@ -31,8 +32,9 @@ export const nodeStatus = {
   origin: string,
   state: oneOf(
     ['open', 'full', 'failing', 'closed'],
-    '`full` or `failing` while the store rejects writes. Accepted writes stay in memory and are retried.',
+    '`full` or `failing` while the node rejects writes. A `full` node accepts deletions for as long as its reserve lasts.',
   ),
+  'disk?': diskStatus,
   waitingBytes: { ...integer, description: 'Bytes that have not been written to disk yet.' },
   addresses: { ...listOf(string), description: 'Where other nodes can dial this one.' },
   listening: {
