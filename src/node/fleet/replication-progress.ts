@@ -25,7 +25,8 @@ export interface ReachOptions {
   /**
    * Which members must confirm:
    * - `all`, the default: every member that replicates the space, including roster members that are down or partitioned
-   *   from this node.
+   *   from this node. `reached` leaves out jobs, which have neither a disk nor an address, and `synced` those that have
+   *   no link to this node.
    * - `alive`: the members that this node currently considers alive and can connect to. On an isolated node, that may be
    *   none.
    * - a number: that many live members, not counting this node. Diskless members count only if fewer than that many
@@ -272,12 +273,32 @@ export class Fleet {
     return Math.max(withDisk.length, machine.replica.frontier.roster.length) >= peers ? withDisk : live
   }
 
-  /** Waits until enough members have stored the dots, and resolves with those members. */
-  async reached(space: Space, dots: readonly Dot[], options: ReachOptions = {}): Promise<readonly string[]> {
+  /**
+   * Reports whether a member is a job in a fleet with hosts. Its copy adds no durability, and it may be killed at any
+   * time, or be unable to link to this node.
+   */
+  #isJob(node: NodeId): boolean {
+    const { id, machine } = this.#node
+    const hasHosts = !machine.isDiskless(id as NodeId) || machine.replica.frontier.roster.length > 0
+    return hasHosts && machine.isDiskless(node) && machine.membership.member(node)?.address === ''
+  }
+
+  /**
+   * Waits until enough members have stored the dots, and resolves with those members. With `includesJobs`, a wait for
+   * all members is for jobs too.
+   */
+  async reached(
+    space: Space,
+    dots: readonly Dot[],
+    options: ReachOptions & { readonly includesJobs?: boolean } = {},
+  ): Promise<readonly string[]> {
     const { timeoutMs = reachTimeoutMs, signal } = options
     const peers = checkPeers(options.peers)
+    const isAwaited = (node: NodeId): boolean => options.includesJobs === true || !this.#isJob(node)
     const replicas = (): NodeId[] =>
-      peers === 'all' ? this.#possibleReplicas(space) : this.#counted(this.#liveReplicas(space), peers)
+      peers === 'all'
+        ? this.#possibleReplicas(space).filter(isAwaited)
+        : this.#counted(this.#liveReplicas(space), peers)
     const progress = (): Progress => this.#progress(space, dots, replicas())
     const isEnough = (): boolean => {
       if (space.deleted) return true
@@ -608,14 +629,17 @@ export class Fleet {
     if (this.#node.hasSeeds() && !hasMembers) await this.awaitFirstPeer(options)
 
     const round = this.#rollCall.begin()
+    const isRequired = (node: NodeId): boolean => !this.#isJob(node) || this.#isLinked(node)
     const members = (): NodeId[] =>
-      peers === 'all' ? this.#allMembers() : this.#counted(this.#reachableMembers().filter(isAwaited), peers)
+      peers === 'all'
+        ? this.#allMembers().filter(isRequired)
+        : this.#counted(this.#reachableMembers().filter(isAwaited), peers)
     const silent = await this.#callRoll(round, members, peers, leftMs(), signal)
     if (!isEmpty(silent)) throw explain(silent)
 
     const replicasOf = (space: Space): readonly NodeId[] =>
       peers === 'all'
-        ? this.#possibleReplicas(space, round)
+        ? this.#possibleReplicas(space, round).filter(isRequired)
         : this.#reachableReplicas(space)
             .map(({ node }) => node)
             .filter(isAwaited)

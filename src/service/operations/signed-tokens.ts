@@ -1,6 +1,7 @@
 /** Revokes signed tokens on every node. */
 import { SkeinError } from '../../base/errors.ts'
 import { limits } from '../../base/limits.ts'
+import { revocationSpace } from '../../base/reserved-keys.ts'
 import { listOf, object, string } from '../../base/schema.ts'
 import { checkName } from '../../crdt/handles/write-settings.ts'
 import { revoke } from '../auth/revocations.ts'
@@ -35,8 +36,11 @@ export const signedTokenOperations = [
       const name = checkName(id ?? subject, 'tokenId or subject', limits.agentBytes)
       const receipt = revoke(service.node, id === undefined ? { agent: name } : { id: name }, Date.now())
       await receipt.durable
+      const space = service.node.replica.open(revocationSpace)
+      const dots = Array.from(space.vector, ([origin, seq]) => ({ origin, seq }))
       try {
-        await receipt.reached({ peers: 'all', timeoutMs: waitMs })
+        // Unlike other waits, this one includes jobs, because they may accept tokens too.
+        await service.node.whenReached(space, dots, { peers: 'all', timeoutMs: waitMs }, true)
         return { unconfirmed: [] }
       } catch (error) {
         if (!(error instanceof SkeinError && error.code === 'replication_timeout')) throw error
