@@ -58,10 +58,15 @@ export function isExpired({ state, expiresMs, hasRights }: Lease, nowMs: number)
 export class LeaseTable<Entry extends Lease> {
   readonly #leases = new Map<string, Entry>()
   readonly #maxNames: number
+  readonly #isInUse: (lease: Entry) => boolean
 
-  /** Beyond `maxNames`, the oldest lease is forgotten, and its name is never lent again. */
-  constructor(maxNames: number) {
+  /**
+   * Beyond `maxNames`, a lease is forgotten, and its name is never lent again. That is the oldest one which is not in
+   * use, if there is any, so that killed jobs do not displace one that still runs.
+   */
+  constructor(maxNames: number, isInUse: (lease: Entry) => boolean) {
     this.#maxNames = maxNames
+    this.#isInUse = isInUse
   }
 
   get size(): number {
@@ -80,8 +85,11 @@ export class LeaseTable<Entry extends Lease> {
   /** Records a lease, which replaces the name's previous one. */
   record(lease: Entry): void {
     this.#leases.delete(lease.name)
-    const [oldest] = this.#leases.keys()
-    if (oldest !== undefined && this.#leases.size >= this.#maxNames) this.#leases.delete(oldest)
+    const [oldest] = this.#leases.values()
+    if (oldest !== undefined && this.#leases.size >= this.#maxNames) {
+      const unused = this.#leases.values().find((other) => !this.#isInUse(other))
+      this.#leases.delete((unused ?? oldest).name)
+    }
     this.#leases.set(lease.name, lease)
   }
 

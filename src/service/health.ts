@@ -41,11 +41,28 @@ export function localNodeProblems(service: Service): readonly NodeProblem[] {
   }
   return [
     ...(corruptCount === 0 ? [] : [corruption]),
-    ...(state === 'open' ? [] : [diskProblem(name, state)]),
+    ...writerNameProblems(service),
+    ...(state === 'open' || node.replica.broken?.code === 'name_taken' ? [] : [diskProblem(name, state)]),
     ...(offMs === 0 ? [] : [clockProblem(name, offMs)]),
     ...(membership.state !== 'member' ? [membershipProblem(name, membership)] : fleet.isResuming ? [resuming] : []),
     ...(node.joinToken.isConfiguredForeign ? [foreignTokenProblem(name)] : []),
   ]
+}
+
+/** Reports a diskless node whose writes cannot leave, because it has lost its writer name or may have. */
+function writerNameProblems(service: Service): readonly NodeProblem[] {
+  const { id, machine, replica } = service.node
+  const report = (detail: string, remedy: string): readonly NodeProblem[] => [
+    { kind: 'data_loss', summary: `${service.nameOf(id)} cannot send its writes`, detail, remedy, selfHealing: false },
+  ]
+  if (replica.broken?.code === 'name_taken')
+    return report('It has lost its writer name, and with it the writes that no peer had confirmed.', 'Restart it.')
+  const hosts = machine.names.borrower?.blockedBy.map((host) => service.nameOf(host)) ?? []
+  if (hosts.length === 0) return []
+  return report(
+    `It rejects further writes until one of these hosts confirms its writer name: ${hosts.join(', ')}.`,
+    'Restore its connection to one of them. If they are permanently gone, restart it, which loses its unconfirmed writes.',
+  )
 }
 
 const membershipRemedies = {

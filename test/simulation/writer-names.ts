@@ -38,7 +38,7 @@ const healingMs = 45_000
 const granted = 200
 const spaceName = 'jobs'
 /** Leases are revocable from the start, and are revoked long before a frozen job wakes up. */
-const lending = { maxAbandoned: 0, closedMs: 200, silentMs: 500 }
+const lending = { revocableFromOrigins: 0, closedMs: 200, silentMs: 500 }
 
 interface JobWrite {
   readonly key: string
@@ -235,7 +235,8 @@ class JobFleet implements HostContext {
       node.wrote()
       return dot
     } catch (error) {
-      if (error instanceof SkeinError && ['budget_exceeded', 'name_taken'].includes(error.code)) return undefined
+      if (error instanceof SkeinError && ['budget_exceeded', 'busy', 'name_taken'].includes(error.code))
+        return undefined
       throw error
     }
   }

@@ -122,6 +122,8 @@ export class Machine {
     const { membership, retired, rings } = this.#members
     this.membership = membership
     this.retired = retired
+    const isActive = (member: NodeId): boolean =>
+      membership.member(member) !== undefined && !membership.hasDeparted(member)
     this.announcements = new SpaceAnnouncements({
       replica,
       links,
@@ -172,7 +174,8 @@ export class Machine {
       replica,
       links,
       connect: (member) => this.#members.connect(member),
-      isActive: (member) => membership.member(member) !== undefined && !membership.hasDeparted(member),
+      isActive,
+      isRetired: (member) => retired.has(member),
       relaysTo: (peer) => !isLeaf(config) && (isLeaf(peer) || !this.#members.isMesh),
       rules: config.lending ?? {},
       hasStakeIn: (origin) => this.#protocols.all.some((protocol) => protocol.hasStakeIn?.(origin) === true),

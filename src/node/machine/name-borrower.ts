@@ -7,13 +7,15 @@
  * dot to another node. While there are tentative writes, frames that could reveal them go only to the lender, on the
  * link that carried the grant. All others wait in the `OutputGate`. The node also spends only the budget rights that
  * the lender has confirmed on that link. If the lender does not confirm a write, the node asks the lease's witnesses to
- * let it keep the name, which ends these restrictions.
+ * let it keep the name, which ends these restrictions. If none of them answers although other hosts do, the node
+ * rejects further writes. If none of them can agree any more, it fails.
  */
 import { nameTaken, originOfWriterName } from '../../crdt/writer-names.ts'
 import type { Dot, OriginId } from '../../crdt/version-vector.ts'
 import { budget } from '../../crdt/types/budget/budget.ts'
 import { decodeLedger, pooledBy, poolOrigin, receivedBy, rightsOf } from '../../crdt/types/budget/budget-ledger.ts'
 import { requireOperation } from '../../crdt/types/all-types.ts'
+import { none } from '../../base/collections/short-lists.ts'
 import { SkeinError } from '../../base/errors.ts'
 import type { AppliedDelta, Replica } from '../../replica/replica.ts'
 import type { Space } from '../../replica/space.ts'
@@ -28,6 +30,8 @@ import type { OriginLease } from '../../crdt/change-set.ts'
 const retryMs = 300
 /** If the lender confirms nothing for this long, the node asks to keep its name. Untuned: many commits of a busy host. */
 const confirmTimeoutMs = 2_000
+/** Writes are rejected once no witness has helped for this long, although a host was linked. Untuned: several dials. */
+const blockAfterMs = 15_000
 /** How long the node waits for further hosts to answer before it chooses its lender. Untuned. */
 const chooseWithinMs = 250
 
@@ -36,6 +40,7 @@ interface BorrowerConfig {
   readonly replica: Replica
   readonly gate: OutputGate
   peers(): readonly Peer[]
+  isRetired(member: NodeId): boolean
   /** Whether some join address has neither led to a member nor failed yet. */
   isDiallingSeeds(): boolean
   /** Sends a frame, which does not wait in the gate. */
@@ -75,6 +80,9 @@ export class NameBorrower {
   #progressMs = 0
   /** The witnesses that cannot let this node keep its name. */
   readonly #refusals = new Set<NodeId>()
+  /** Since when only the lease has kept the tentative writes from reaching a linked host. */
+  #withheldSinceMs = Infinity
+  #isBlocked = false
   /** When `step` next sends its requests. */
   #requestAt = 0
   /** When to choose a lender at the latest. Infinity while there is no host to choose. */
@@ -112,6 +120,23 @@ export class NameBorrower {
   /** Whether this node still writes under a revocable lease although it has lost the link to its lender. */
   get #isCutOff(): boolean {
     return this.#state === 'writing' && this.#isRevocable && this.#link === undefined
+  }
+
+  /** The witnesses that this node waits for, while it rejects writes because its earlier ones cannot leave. */
+  get blockedBy(): readonly NodeId[] {
+    return this.#isBlocked && this.#tentative.length > 0 ? this.#undecidedWitnesses : none
+  }
+
+  /** The witnesses that may still let this node keep its name. */
+  get #undecidedWitnesses(): readonly NodeId[] {
+    return this.#lease?.witnesses.filter((node) => !this.#refusals.has(node)) ?? none
+  }
+
+  checkWritable(): void {
+    const nodes = this.blockedBy
+    if (nodes.length === 0) return
+    const message = `this diskless node accepts no writes, because it cannot send its earlier ones until one of these hosts confirms its writer name: ${nodes.join(', ')}. Restore the connection, or open the node again and lose those writes`
+    throw new SkeinError('busy', message, { nodes })
   }
 
   /** The frame that tells a peer under which name this node writes. */
@@ -171,7 +196,10 @@ export class NameBorrower {
     }
     this.#refusals.add(from)
     const isLentAgain = from === lease.lender && frame.step === 'revoked'
-    if (!isLentAgain && this.#refusals.size < lease.witnesses.length) return
+    if (isLentAgain || this.#undecidedWitnesses.length === 0) this.#loseName()
+  }
+
+  #loseName(): void {
     if (this.#tentative.length > 0) this.#config.replica.fail(nameTaken())
     else this.release()
   }
@@ -292,6 +320,16 @@ export class NameBorrower {
     if (link !== undefined) this.#requestConfirmation(link, lease)
     if (link !== undefined && nowMs - this.#progressMs < confirmTimeoutMs) return
     for (const witness of lease.witnesses) send(witness, nameFrame('keep', lease))
+    if (link === undefined) this.#checkWitnesses(nowMs)
+  }
+
+  /** Notices that the tentative writes cannot leave. An outage of all hosts does not count, since it may end well. */
+  #checkWitnesses(nowMs: number): void {
+    const isWithheld = this.#tentative.length > 0 && this.#config.peers().some(({ isDiskless }) => !isDiskless)
+    this.#withheldSinceMs = isWithheld ? Math.min(this.#withheldSinceMs, nowMs) : Infinity
+    if (nowMs - this.#withheldSinceMs < blockAfterMs) return
+    this.#isBlocked = true
+    if (this.#undecidedWitnesses.every((node) => this.#config.isRetired(node))) this.#loseName()
   }
 
   /**

@@ -1,8 +1,10 @@
 /**
  * A host as the lender of writer names (see src/crdt/writer-names.ts).
  *
- * At first, a name returns only when its holder releases it. Once several holders have vanished with their names, new
- * leases are revocable. The holder of such a lease shows its writes to no other node before this host has them, and
+ * Normally, a name returns only when its holder releases it, so a killed job costs an origin, and a job that is cut off
+ * loses nothing. Only if one of the holder's spaces is running out of origins is its lease revocable.
+ *
+ * The holder of a revocable lease shows its writes to no other node before this host has them, and
  * spends only the budget rights that this host has confirmed. So when the holder vanishes, this host knows where the
  * name's history ends and what the holder may have spent, whichever other hosts are down.
  *
@@ -27,19 +29,27 @@ import type { Space } from '../../replica/space.ts'
 import type { NameFrame, NameRights, NodeId, SpaceId } from '../../wire/frame-types.ts'
 import { nameFrame } from '../../wire/writer-name-frames.ts'
 import type { Peer } from './links.ts'
+import { limits } from '../../base/limits.ts'
 import { wireLimits } from '../../base/wire-limits.ts'
 
 export interface LendingRules {
-  /** Leases become revocable once this many holders have vanished without releasing their names. */
-  readonly maxAbandoned: number
+  /** A new lease is revocable if its holder replicates a space with this many origins. */
+  readonly revocableFromOrigins: number
   /** The wait before revoking the lease of a holder that closed its link while it was responsive, as a killed one does. */
   readonly closedMs: number
   /** The wait before revoking the lease of a holder that became unresponsive, and may be paused or partitioned. */
   readonly silentMs: number
 }
 
-/** Untuned. `closedMs` gives a holder that is still running the time to reconnect. */
-export const defaultLendingRules: LendingRules = { maxAbandoned: 4, closedMs: 1_000, silentMs: nameSilenceMs }
+/**
+ * Untuned. Leases become revocable when `skein status` starts to warn of a space's origins. `closedMs` gives a holder
+ * that is still running the time to reconnect.
+ */
+export const defaultLendingRules: LendingRules = {
+  revocableFromOrigins: limits.spaceOrigins / 2,
+  closedMs: 1_000,
+  silentMs: nameSilenceMs,
+}
 
 const maxNames = 1_024
 /** Maximum number of witnesses of a lease, besides the lender. */
@@ -68,6 +78,7 @@ interface LenderConfig {
   readonly replica: Replica
   readonly rules: LendingRules
   peers(): readonly Peer[]
+  isActive(member: NodeId): boolean
   send(to: NodeId, frame: NameFrame): void
 }
 
@@ -102,8 +113,7 @@ interface LentName extends NameHistory, Lease {
 
 export class NameLender {
   readonly #config: LenderConfig
-  readonly #leases = new LeaseTable<LentName>(maxNames)
-  #abandoned = 0
+  readonly #leases = new LeaseTable<LentName>(maxNames, ({ holder }) => this.#config.isActive(holder))
   wakeAt = Infinity
 
   constructor(config: LenderConfig) {
@@ -132,8 +142,8 @@ export class NameLender {
     if (history === undefined) return undefined
     if (previous?.state === 'revoked') strandRights(previous)
     forgetEmptyBudgets(history)
-    const isRevocable = this.#abandoned >= this.#config.rules.maxAbandoned && !history.hasUnknownBudgets
-    const hosts = isRevocable ? this.#config.peers().filter((other) => !other.isDiskless && !isLeaf(other)) : []
+    const isRevocable = this.#areOriginsScarce(peer) && !history.hasUnknownBudgets
+    const hosts = isRevocable ? this.#config.peers().filter(canWitness) : []
     const lent: LentName = {
       ...history,
       lease: (previous?.lease ?? 0) + 1,
@@ -149,6 +159,12 @@ export class NameLender {
     this.#leases.record(lent)
     for (const node of lent.witnesses) this.#config.send(node, nameFrame('witness', lent))
     return lent
+  }
+
+  #areOriginsScarce({ spaces }: Peer): boolean {
+    const { replica, rules } = this.#config
+    const origins = replica.spaces.map(({ id, vector }) => (spaces?.has(id) === true ? vector.size : 0))
+    return Math.max(0, ...origins) >= rules.revocableFromOrigins
   }
 
   /** Reports whether this host has the name's whole history, and the peer replicates all spaces that it is in. */
@@ -255,11 +271,14 @@ export class NameLender {
   /** Handles the end of a link. `wasResponsive` means that the failure detector did not suspect the peer. */
   linkDown(peer: Peer, wasResponsive: boolean, nowMs: number): void {
     const { closedMs, silentMs } = this.#config.rules
+    // A witness that restarts or leaves forgets the lease, and could not help its holder if this host failed later.
+    for (const witnessed of this.#leases.all) {
+      if (witnessed.link !== undefined && witnessed.witnesses.includes(peer.node)) this.#letKeep(witnessed)
+    }
     const lent = this.#leases.all.find(({ link }) => link === peer)
     if (lent === undefined) return
     lent.link = undefined
-    if (lent.state === 'held') this.#abandoned++
-    else {
+    if (lent.state !== 'held') {
       lent.expiresMs = nowMs + (wasResponsive ? closedMs : silentMs)
       lent.retryAt = lent.expiresMs
       this.wakeAt = Math.min(this.wakeAt, lent.retryAt)
@@ -295,9 +314,12 @@ export class NameLender {
   }
 
   /** Tells a new peer who holds the names that have had budget rights. */
-  linkUp({ node }: Peer): void {
+  linkUp(peer: Peer): void {
     for (const lent of this.#leases.all) {
-      if (lent.link !== undefined && lent.isAnnounced) this.#config.send(node, nameFrame('uses', lent))
+      if (lent.link === undefined) continue
+      if (lent.isAnnounced) this.#config.send(peer.node, nameFrame('uses', lent))
+      // The holder can now outlive this host, which is the only witness of its lease.
+      if (lent.witnesses.length === 0 && canWitness(peer)) this.#letKeep(lent)
     }
   }
 
@@ -345,6 +367,10 @@ export class NameLender {
       reportedHeads.delete(id)
     }
   }
+}
+
+function canWitness(peer: Peer): boolean {
+  return !peer.isDiskless && !isLeaf(peer)
 }
 
 function ledgerOf({ space, key }: BudgetKey): BudgetLedger {

@@ -11,9 +11,9 @@ import type { Machine } from './machine.ts'
 
 /** Two hosts, whose leases are revocable from the start. Host 0 is the lender of every job. */
 class Jobs extends TestCluster {
-  constructor(maxAbandoned: number = 0) {
+  constructor(revocableFromOrigins: number = 0) {
     super()
-    for (let count = 0; count < 2; count++) this.add({ lending: { maxAbandoned } })
+    for (let count = 0; count < 2; count++) this.add({ lending: { revocableFromOrigins } })
     set(this, 0, 'first', true)
     this.advanceMs(1_000)
   }
@@ -81,7 +81,7 @@ test('[R23] jobs that close share one origin', () => {
 })
 
 test('[R23] killed jobs stop adding origins once names are scarce, even while a host is down', () => {
-  const jobs = new Jobs(2)
+  const jobs = new Jobs(3)
   jobs.partition(1)
   for (let count = 0; count < 6; count++) {
     const job = jobs.start()

@@ -24,7 +24,8 @@ interface WriterNamesConfig {
   readonly node: NodeId
   readonly isDiskless: boolean
   connect(member: NodeId): void
-  isActive(member: NodeId): boolean
+  readonly isActive: (member: NodeId) => boolean
+  readonly isRetired: (member: NodeId) => boolean
   /** Reports whether a peer may have no link to the lenders, and so depends on this node for their announcements. */
   relaysTo(peer: Peer): boolean
   readonly replica: Replica
@@ -43,11 +44,11 @@ export class WriterNames {
    * that has lost its holder may revoke the lease. The holder needs one witness and the lender needs all of them, so
    * they cannot both succeed. A restarted witness knows no lease, and agrees to neither.
    */
-  readonly #witnessed = new LeaseTable<KnownLease>(maxWitnessed)
+  readonly #witnessed = new LeaseTable<KnownLease>(maxWitnessed, ({ holder }) => this.#config.isActive(holder))
   /** Undefined on a diskless node. */
   readonly #lender: NameLender | undefined
   /** The latest lease of each name that a holder or lender has announced. */
-  readonly #used = new LeaseTable<KnownLease>(limits.members)
+  readonly #used = new LeaseTable<KnownLease>(limits.members, ({ holder }) => this.#config.isActive(holder))
   /** The announcements of other lenders, by name. A lender announces only the names that have had budget rights. */
   readonly #relayed = new Map<NodeId, NameFrame>()
   /** The lease that each linked peer has announced for itself. */
@@ -55,7 +56,7 @@ export class WriterNames {
 
   constructor(config: WriterNamesConfig) {
     this.#config = config
-    const { node, replica, links } = config
+    const { node, replica, links, isActive, isRetired } = config
     const send = (to: NodeId, frame: NameFrame | StoredRequest): void => {
       // A witness need not be a neighbour. These requests are repeated until it answers.
       if (frame.kind === 'name' && (frame.step === 'keep' || frame.step === 'revoke')) config.connect(to)
@@ -66,10 +67,11 @@ export class WriterNames {
       this.borrower = new NameBorrower({
         ...common,
         gate: links.gate,
+        isRetired,
         isDiallingSeeds: () => links.isDiallingSeeds,
         hasStakeIn: (origin) => config.hasStakeIn(origin),
       })
-    } else this.#lender = new NameLender({ ...common, rules: { ...defaultLendingRules, ...config.rules } })
+    } else this.#lender = new NameLender({ ...common, isActive, rules: { ...defaultLendingRules, ...config.rules } })
   }
 
   get wakeAt(): number {
@@ -160,6 +162,7 @@ export class WriterNames {
    */
   beforeWrite(space: Space, wasSuspended: boolean): OriginLease | undefined {
     if (wasSuspended) this.borrower?.lostLender()
+    this.borrower?.checkWritable()
     return this.borrower?.leaseIn(space)
   }
 
