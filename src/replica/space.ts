@@ -46,8 +46,8 @@ import { CausalBuffer, type BufferUsage } from './log/causal-buffer.ts'
 import type { RedoBuffer } from './rows/redo-buffer.ts'
 import type { SortedIndexDefinition } from './indexes/sorted-index.ts'
 
-/** Nodes that a space records as its replicas. Each takes 8 bytes in every batch of the space. Untuned. */
-const maxSpaceReplicas = 64
+/** A replica set of this size forgets former members. Each node takes 8 bytes in every batch of the space. Untuned. */
+const replicaSetTrimSize = 64
 
 /** State shared by all spaces of a replica. */
 export interface SpaceDeps {
@@ -112,8 +112,8 @@ export class Space implements SpaceBase {
   /** The causal buffer: deltas that arrived before their dependencies. */
   readonly causalBuffer: CausalBuffer
   /**
-   * The nodes that have reported replicating the space. Only these nodes, and nodes that wrote to the space, are
-   * allowed to delete it.
+   * The nodes that have reported replicating the space. If one of them reports a deletion, it concerns this space, and
+   * not an unrelated one of the same name.
    */
   readonly replicaSet: Set<string> = new Set()
   /** Whether a batch has written the space's row. Until then, the redo log cannot refer to the space. */
@@ -369,19 +369,13 @@ export class Space implements SpaceBase {
     this.#deps.redo.block()
   }
 
-  /**
-   * Adds `node` to `replicaSet`. If the set is full, `node` replaces the oldest member, but only if `isFirst` is true.
-   * `isFirst` means that the report was the first message on the link to `node`.
-   */
-  addReplica(node: string, isFirst: boolean): void {
+  /** Adds `node` to `replicaSet`. A large set forgets its oldest former members, but never a present one. */
+  addReplica(node: string, isMember: (node: string) => boolean): void {
     const { replicaSet } = this
     if (replicaSet.has(node)) return
-    if (replicaSet.size >= maxSpaceReplicas) {
-      if (!isFirst) return
-      for (const oldest of replicaSet) {
-        replicaSet.delete(oldest)
-        break
-      }
+    for (const other of replicaSet) {
+      if (replicaSet.size < replicaSetTrimSize) break
+      if (!isMember(other)) replicaSet.delete(other)
     }
     replicaSet.add(node)
     this.touch()

@@ -129,6 +129,10 @@ export class Machine {
       links,
       holds: (name) => config.holds(name),
       expectedMembers: () => [...replica.frontier.roster, ...this.disklessMembers],
+      isMember: (id) => {
+        const member = id as NodeId
+        return links.peer(member) !== undefined || isActive(member) || replica.frontier.roster.includes(member)
+      },
       observer: config.announcements,
       failed: (error) => this.#failed(error),
     })

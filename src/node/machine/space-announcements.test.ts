@@ -29,7 +29,7 @@ test("[M45] a new node that drops its empty space forwards the deletion only wit
   const joiner = cluster.add({ join: [] })
   const old = joiner.replica.open('s')
   // The writer knows that the joining node replicates the space, but its own announcement has not arrived there.
-  writer.replica.open('s').addReplica(joiner.replica.origin.slice(0, 16), true)
+  writer.replica.open('s').addReplica(joiner.replica.origin.slice(0, 16), () => true)
   cluster.feed(2, { kind: 'discovered', node: deleter.replica.origin.slice(0, 16) as NodeId, address: 'node-0' })
   cluster.advanceMs(1_000)
   expect(old.deleted).toBe(true)

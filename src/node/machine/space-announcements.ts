@@ -14,12 +14,13 @@
  *
  * Each node counts generations independently, so a reported deletion may concern an unrelated space of the same name.
  * For example, a joining node may once have deleted a space of its own, and that must not delete the fleet's space. A
- * space with content is therefore deleted only when a node that has replicated it reports the deletion. If only this
- * node has written to a deleted generation, that content moves into the next generation.
+ * space with content is therefore deleted only when a node that has replicated it reports the deletion, or when the
+ * deleting node had seen some of its writes. If only this node has written to a deleted generation, that content moves
+ * into the next generation.
  */
 import { SkeinError } from '../../base/errors.ts'
 import { limits } from '../../base/limits.ts'
-import { nodeOf } from '../../crdt/version-vector.ts'
+import { nodeOf, type ReadonlyVector } from '../../crdt/version-vector.ts'
 import { migrateToGeneration, maxMigrationAgeMs } from '../../replica/generation-migration.ts'
 import type { Replica } from '../../replica/replica.ts'
 import type { Space } from '../../replica/space.ts'
@@ -84,6 +85,8 @@ interface SpaceAnnouncementsConfig {
   holds(name: string): boolean
   /** The roster and the diskless members. */
   expectedMembers(): readonly NodeId[]
+  /** Reports whether a node is linked, alive or on the roster. */
+  readonly isMember: (node: string) => boolean
   readonly observer?: AnnouncementObserver | undefined
   /**
    * Called when a space of a peer could not be created here, or when this node has a different space of the same name.
@@ -223,7 +226,7 @@ export class SpaceAnnouncements {
       const space = replica.find(name) === undefined ? replica.openGeneration(name, generation) : undefined
       if (space === undefined) return
       observer?.listed(space, true, true)
-      space.addReplica(peer.node, true)
+      space.addReplica(peer.node, this.#config.isMember)
     })
   }
 
@@ -246,7 +249,7 @@ export class SpaceAnnouncements {
         this.#collisions.delete(`${node} ${name}`)
         const space = replica.openGeneration(name, generation, { reportedBy: node })
         if (space !== undefined) this.#config.observer?.listed(space, space !== local, isFirst)
-        space?.addReplica(node, isFirst)
+        space?.addReplica(node, this.#config.isMember)
       }
     })
     this.#config.observer?.announced()
@@ -286,7 +289,7 @@ export class SpaceAnnouncements {
       if (local === undefined || local.generation > generation || awaitsDeletion(local, node)) return
       if (isShared(local, node)) replica.deleteSpace(name, false, undefined, { reportedBy: node })
       else if (!migrateToGeneration(replica, local, generation + 1, nowMs))
-        this.#noteDifference(local, node, generation, nowMs, 0)
+        this.#noteDifference(local, node, generation, nowMs, followMs)
     })
     for (const space of spaces) this.#config.observer?.deleted(space)
     const [error] = failures.values()
@@ -304,8 +307,12 @@ export class SpaceAnnouncements {
     const space = replica.byId(id)
     if (space === undefined || next <= space.generation) return
     const failures = this.#forEachSpace([{ name: space.name, generation: next }], undefined, ({ name }) => {
-      if (!isShared(space, node)) {
-        if (vector === undefined || !this.#wasCreatedConcurrently(space, node, nowMs)) return
+      if (!isShared(space, node) && !hasCommonHistory(space, vector)) {
+        if (vector === undefined || !this.#wasCreatedConcurrently(space, node, nowMs)) {
+          // The peer's tombstone alone could not show that its space was an unrelated one.
+          if (!isHeld && this.#collisions.has(`${node} ${name}`)) this.#noteDifference(space, node, next - 1, nowMs, 0)
+          return
+        }
         if (migrateToGeneration(replica, space, next, nowMs)) return replica.deletions.learn(id, vector, deleter)
       }
       replica.beginAfter(name, next - 1)
@@ -314,7 +321,7 @@ export class SpaceAnnouncements {
       // restored into the next generation of the space. List items and counter cells are addressed by origin, so new
       // writes under the same origin could collide with them.
       if ((space.vector.get(replica.origin) ?? 0) > (vector?.get(replica.origin) ?? 0) && isKnown) replica.renewSoon()
-      if (isHeld) replica.openGeneration(name, next)?.addReplica(node, false)
+      if (isHeld) replica.openGeneration(name, next)?.addReplica(node, this.#config.isMember)
     })
     for (const error of failures.values()) this.#config.failed(error)
   }
@@ -417,6 +424,14 @@ export class SpaceAnnouncements {
  */
 function awaitsDeletion(space: Space, node: NodeId): boolean {
   return space.vector.size + space.replicaSet.size > 0 && isShared(space, node)
+}
+
+/**
+ * Reports whether the deleting node had seen a write of this space. That identifies the space even if this node has never
+ * been linked to the peer that reports the deletion, or has forgotten it.
+ */
+function hasCommonHistory({ vector }: Space, seenByDeleter: ReadonlyVector | undefined): boolean {
+  return seenByDeleter?.keys().some((origin) => vector.has(origin)) === true
 }
 
 /**
