@@ -621,7 +621,7 @@ export interface NameFrame {
   readonly kind: 'name'
   readonly step: NameStep
   readonly name: NodeId
-  /** The number of the lease. Each new holder of the name gets the next one. */
+  /** The number of the lease. Each new holder of the name gets the next one. In `request`: flags. */
   readonly lease: number
   readonly holder: NodeId
   /** In `grant` and `uses`: the hosts that must all agree to revoke the lease. Empty if it is not revocable. */

@@ -4,6 +4,9 @@ import type { FrameCodecs, Part } from './frame-fields.ts'
 import { nameSteps, type NameFrame, type NameHead, type NameRights, type NameStep } from './frame-types.ts'
 import { wireLimits } from '../base/wire-limits.ts'
 
+/** A flag of `request`: the node accepts a name that has a history in spaces which it does not replicate. */
+export const acceptsOtherSpaces = 1
+
 const step: Part<NameStep> = {
   write: (writer, value) => uint.write(writer, nameSteps.indexOf(value)),
   read: (reader) => nameSteps[reader.uint(nameSteps.length - 1)] as NameStep,

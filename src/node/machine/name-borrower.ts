@@ -1,7 +1,7 @@
 /**
  * A diskless node's side of writer names (see src/crdt/writer-names.ts). The node asks one host for a name, and
- * writes under that name once it has the name's whole history. If it writes before that, or gets no name, it uses an
- * origin of its own.
+ * writes under that name once it has the name's whole history in the spaces that it replicates. If it writes before
+ * that, or gets no name, it uses an origin of its own.
  *
  * Under a revocable lease, a write is *tentative* until the lender has confirmed it, because the lender might give its
  * dot to another node. While there are tentative writes, frames that could reveal them go only to the lender, on the
@@ -20,7 +20,7 @@ import { SkeinError } from '../../base/errors.ts'
 import type { AppliedDelta, Replica } from '../../replica/replica.ts'
 import type { Space } from '../../replica/space.ts'
 import type { NameFrame, NameRights, NodeId, SpaceId, StoredRequest } from '../../wire/frame-types.ts'
-import { nameFrame } from '../../wire/writer-name-frames.ts'
+import { acceptsOtherSpaces, nameFrame } from '../../wire/writer-name-frames.ts'
 import type { Peer } from './links.ts'
 import type { OutputGate } from './output-gate.ts'
 import { wireLimits } from '../../base/wire-limits.ts'
@@ -68,6 +68,10 @@ export class NameBorrower {
   #lease: Lease | undefined
   /** The link on which the name was requested, while it is up. */
   #link: Peer | undefined
+  /** The spaces in which the name has a history, and which this node did not have when it adopted the name. */
+  readonly #otherSpaces = new Set<SpaceId>()
+  /** The spaces that were created or removed since the last check. */
+  readonly #changedSpaces: Set<Space>
   /** The tentative writes, oldest first. */
   #tentative: TentativeWrite[] = []
   /** The highest sequence number in each space that the lender has confirmed. */
@@ -90,6 +94,7 @@ export class NameBorrower {
 
   constructor(config: BorrowerConfig) {
     this.#config = config
+    this.#changedSpaces = config.replica.trackSpaces()
   }
 
   /** Whether this node has found a host to ask for a name, and cannot write under the name yet. */
@@ -132,7 +137,16 @@ export class NameBorrower {
     return this.#lease?.witnesses.filter((node) => !this.#refusals.has(node)) ?? none
   }
 
-  checkWritable(): void {
+  /** Gives up the name if one of its other spaces has appeared here, in which this node would use its dots again. */
+  #checkOtherSpaces(): void {
+    if (this.#changedSpaces.size === 0) return
+    if (this.#changedSpaces.values().some(({ id }) => this.#otherSpaces.has(id))) this.release()
+    this.#changedSpaces.clear()
+  }
+
+  /** Called before a local write gets its origin. Throws if the write could not leave this node. */
+  beforeWrite(): void {
+    this.#checkOtherSpaces()
     const nodes = this.blockedBy
     if (nodes.length === 0) return
     const message = `this diskless node accepts no writes, because it cannot send its earlier ones until one of these hosts confirms its writer name: ${nodes.join(', ')}. Restore the connection, or open the node again and lose those writes`
@@ -308,6 +322,7 @@ export class NameBorrower {
 
   /** Sends the requests that are due. Call it at the end of each step, after this node has announced its spaces. */
   step(nowMs: number, wallMs: number): void {
+    this.#checkOtherSpaces()
     if (this.#state === 'searching') this.#search(nowMs)
     if (this.#state === 'catching-up') this.#adopt(this.#lease as Lease, wallMs)
     if (this.#unconfirmedRights.size > 0) this.#requestRightsConfirmation(this.#lease as Lease)
@@ -316,7 +331,7 @@ export class NameBorrower {
     const { node, send } = this.#config
     const [lease, link] = [this.#lease, this.#link]
     if (lease === undefined)
-      return link && send(link.node, nameFrame('request', { name: node, lease: 0, holder: node }))
+      return link && send(link.node, nameFrame('request', { name: node, lease: acceptsOtherSpaces, holder: node }))
     if (link !== undefined) this.#requestConfirmation(link, lease)
     if (link !== undefined && nowMs - this.#progressMs < confirmTimeoutMs) return
     for (const witness of lease.witnesses) send(witness, nameFrame('keep', lease))
@@ -353,7 +368,7 @@ export class NameBorrower {
     const { replica, gate } = this.#config
     for (const [id, seq] of heads) {
       const space = replica.byId(id)
-      if (space === undefined || space.catchingUp || space.vector.get(origin) !== seq) return
+      if (space !== undefined && (space.catchingUp || space.vector.get(origin) !== seq)) return
     }
     const stranded: { space: Space; key: string; amount: number }[] = []
     for (const { space: id, key, received, pooled } of rights.filter((totals) => totals.pooled > 0)) {
@@ -364,6 +379,8 @@ export class NameBorrower {
       const amount = pooled - pooledBy(ledger, origin)
       if (amount > 0) stranded.push({ space, key, amount })
     }
+    for (const id of heads.keys()) if (replica.byId(id) === undefined) this.#otherSpaces.add(id)
+    for (const id of this.#otherSpaces) heads.delete(id)
     this.#state = 'writing'
     replica.writeAs(origin)
     gate.exempt = this.#link

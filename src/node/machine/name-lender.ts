@@ -27,7 +27,7 @@ import { isLeaf } from '../../gossip/member-table.ts'
 import type { AppliedDelta, Replica } from '../../replica/replica.ts'
 import type { Space } from '../../replica/space.ts'
 import type { NameFrame, NameRights, NodeId, SpaceId } from '../../wire/frame-types.ts'
-import { nameFrame } from '../../wire/writer-name-frames.ts'
+import { acceptsOtherSpaces, nameFrame } from '../../wire/writer-name-frames.ts'
 import type { Peer } from './links.ts'
 import { limits } from '../../base/limits.ts'
 import { wireLimits } from '../../base/wire-limits.ts'
@@ -122,7 +122,7 @@ export class NameLender {
 
   /** Answers a diskless peer's request for a name. */
   lend(peer: Peer, request: NameFrame): void {
-    const lent = this.#leases.all.find(({ link }) => link === peer) ?? this.#newLease(peer)
+    const lent = this.#leases.all.find(({ link }) => link === peer) ?? this.#newLease(peer, request)
     if (lent === undefined) return this.#config.send(peer.node, nameFrame('unknown', request))
     const heads = Array.from(lent.heads, ([space, seq]) => ({ space, seq }))
     const witnesses = lent.state === 'revocable' ? [this.#config.node, ...lent.witnesses] : []
@@ -136,8 +136,8 @@ export class NameLender {
     return this.#leases.get(name)?.holder
   }
 
-  #newLease(peer: Peer): LentName | undefined {
-    const previous = this.#leases.choose((lent) => this.#canContinue(lent, peer))
+  #newLease(peer: Peer, request: NameFrame): LentName | undefined {
+    const previous = this.#leases.choose((lent) => suits(lent, peer, request) && this.#canContinue(lent))
     const history = previous ?? this.#create(peer)
     if (history === undefined) return undefined
     if (previous?.state === 'revoked') strandRights(previous)
@@ -167,8 +167,8 @@ export class NameLender {
     return Math.max(0, ...origins) >= rules.revocableFromOrigins
   }
 
-  /** Reports whether this host has the name's whole history, and the peer replicates all spaces that it is in. */
-  #canContinue({ origin, heads, reportedHeads, budgets }: LentName, peer: Peer): boolean {
+  /** Reports whether this host has the name's whole history. */
+  #canContinue({ origin, heads, reportedHeads, budgets }: LentName): boolean {
     const { replica } = this.#config
     for (const space of replica.spaces) {
       // A delta in the causal buffer or a snapshot in transit may still extend the history.
@@ -182,7 +182,7 @@ export class NameLender {
     if ([...budgets.values()].some(({ space }) => space.deleted)) return false
     // A reclaim that is under way may take the name's rights, without knowing that a new holder can spend them.
     if ([...budgets.values()].some((tracked) => isBeingReclaimed(origin, tracked))) return false
-    return spaces.every((id) => replica.byId(id) !== undefined && peer.spaces?.has(id) === true)
+    return spaces.every((id) => replica.byId(id) !== undefined)
   }
 
   /** Creates a name from the peer's epoch, which is random. A peer asks only one host, so no other host has the name. */
@@ -367,6 +367,14 @@ export class NameLender {
       reportedHeads.delete(id)
     }
   }
+}
+
+/** Reports whether the peer replicates the spaces that a holder of the name needs. Only it could pass on the name's rights. */
+function suits({ origin, heads, budgets }: NameHistory, { spaces }: Peer, { lease: flags }: NameFrame): boolean {
+  const isListed = (id: SpaceId): boolean => spaces?.has(id) === true
+  if ((flags & acceptsOtherSpaces) === 0 && !heads.keys().every(isListed)) return false
+  const isSettled = (tracked: NameBudget): boolean => tracked.pooled === 0 && !holdsRights(origin, tracked)
+  return budgets.values().every((tracked) => isListed(tracked.space.id) || isSettled(tracked))
 }
 
 function canWitness(peer: Peer): boolean {

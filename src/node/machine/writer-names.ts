@@ -162,7 +162,7 @@ export class WriterNames {
    */
   beforeWrite(space: Space, wasSuspended: boolean): OriginLease | undefined {
     if (wasSuspended) this.borrower?.lostLender()
-    this.borrower?.checkWritable()
+    this.borrower?.beforeWrite()
     return this.borrower?.leaseIn(space)
   }
 
