@@ -520,7 +520,7 @@ export class Machine {
         if (this.replicaSets.ownSpaces.has(frame.space)) this.#stepPresence({ kind: 'message', from, frame }, nowMs)
         return
       case 'name':
-        return this.#guarded(() => this.names.handle(peer, frame))
+        return this.#guarded(() => this.names.handle(peer, frame, nowMs))
       case 'stored':
         this.names.borrower?.stored(peer, frame.space, frame.vector, nowMs)
         break

@@ -2,7 +2,7 @@
  * A host as the lender of writer names (see src/crdt/writer-names.ts).
  *
  * Normally, a name returns only when its holder releases it, so a killed job costs an origin, and a job that is cut off
- * loses nothing. Only if one of the holder's spaces is running out of origins is its lease revocable.
+ * loses nothing. Only in a space with thousands of origins is a lease revocable, and only in its first minutes.
  *
  * The holder of a revocable lease shows its writes to no other node before this host has them, and
  * spends only the budget rights that this host has confirmed. So when the holder vanishes, this host knows where the
@@ -29,12 +29,13 @@ import type { Space } from '../../replica/space.ts'
 import type { NameFrame, NameRights, NodeId, SpaceId } from '../../wire/frame-types.ts'
 import { acceptsOtherSpaces, nameFrame } from '../../wire/writer-name-frames.ts'
 import type { Peer } from './links.ts'
-import { limits } from '../../base/limits.ts'
 import { wireLimits } from '../../base/wire-limits.ts'
 
 export interface LendingRules {
   /** A new lease is revocable if its holder replicates a space with this many origins. */
   readonly revocableFromOrigins: number
+  /** A holder that is still linked after this time keeps its name. Long jobs add origins slowly, and have much to lose. */
+  readonly revocableForMs: number
   /** The wait before revoking the lease of a holder that closed its link while it was responsive, as a killed one does. */
   readonly closedMs: number
   /** The wait before revoking the lease of a holder that became unresponsive, and may be paused or partitioned. */
@@ -42,11 +43,12 @@ export interface LendingRules {
 }
 
 /**
- * Untuned. Leases become revocable when `skein status` starts to warn of a space's origins. `closedMs` gives a holder
- * that is still running the time to reconnect.
+ * Each origin makes a job's start dearer, and may add a cell to a shared counter, so `revocableFromOrigins` is below
+ * `limits.readSiblings`. `closedMs` gives a holder that is still running the time to reconnect. Untuned.
  */
 export const defaultLendingRules: LendingRules = {
-  revocableFromOrigins: limits.spaceOrigins / 2,
+  revocableFromOrigins: 4_000,
+  revocableForMs: 10 * 60_000,
   closedMs: 1_000,
   silentMs: nameSilenceMs,
 }
@@ -105,8 +107,8 @@ interface LentName extends NameHistory, Lease {
   link: Peer | undefined
   /** The other witnesses of a revocable lease that have not agreed to revoke it. */
   witnesses: readonly NodeId[]
-  /** When to try to revoke the lease next. */
-  retryAt: number
+  /** When to let the holder of a revocable lease keep it or, once its link has ended, to try to revoke it next. */
+  dueAt: number
   /** Whether the peers have been told who holds the name. */
   isAnnounced: boolean
 }
@@ -121,8 +123,8 @@ export class NameLender {
   }
 
   /** Answers a diskless peer's request for a name. */
-  lend(peer: Peer, request: NameFrame): void {
-    const lent = this.#leases.all.find(({ link }) => link === peer) ?? this.#newLease(peer, request)
+  lend(peer: Peer, request: NameFrame, nowMs: number): void {
+    const lent = this.#leases.all.find(({ link }) => link === peer) ?? this.#newLease(peer, request, nowMs)
     if (lent === undefined) return this.#config.send(peer.node, nameFrame('unknown', request))
     const heads = Array.from(lent.heads, ([space, seq]) => ({ space, seq }))
     const witnesses = lent.state === 'revocable' ? [this.#config.node, ...lent.witnesses] : []
@@ -136,7 +138,7 @@ export class NameLender {
     return this.#leases.get(name)?.holder
   }
 
-  #newLease(peer: Peer, request: NameFrame): LentName | undefined {
+  #newLease(peer: Peer, request: NameFrame, nowMs: number): LentName | undefined {
     const previous = this.#leases.choose((lent) => suits(lent, peer, request) && this.#canContinue(lent))
     const history = previous ?? this.#create(peer)
     if (history === undefined) return undefined
@@ -152,11 +154,12 @@ export class NameLender {
       state: isRevocable ? 'revocable' : 'held',
       witnesses: hosts.slice(0, maxWitnesses).map(({ node }) => node),
       expiresMs: Infinity,
-      retryAt: Infinity,
+      dueAt: isRevocable ? nowMs + this.#config.rules.revocableForMs : Infinity,
       hasRights: false,
       isAnnounced: false,
     }
     this.#leases.record(lent)
+    this.wakeAt = Math.min(this.wakeAt, lent.dueAt)
     for (const node of lent.witnesses) this.#config.send(node, nameFrame('witness', lent))
     return lent
   }
@@ -280,23 +283,26 @@ export class NameLender {
     lent.link = undefined
     if (lent.state !== 'held') {
       lent.expiresMs = nowMs + (wasResponsive ? closedMs : silentMs)
-      lent.retryAt = lent.expiresMs
-      this.wakeAt = Math.min(this.wakeAt, lent.retryAt)
+      lent.dueAt = lent.expiresMs
+      this.wakeAt = Math.min(this.wakeAt, lent.dueAt)
     }
   }
 
   timer(nowMs: number): void {
     this.wakeAt = Infinity
     for (const lent of this.#leases.all) {
-      if (lent.state === 'revocable' && lent.retryAt <= nowMs) this.#revoke(lent, nowMs)
-      if (lent.state === 'revocable') this.wakeAt = Math.min(this.wakeAt, lent.retryAt)
+      if (lent.state === 'revocable' && lent.dueAt <= nowMs) {
+        if (lent.link === undefined) this.#revoke(lent, nowMs)
+        else this.#letKeep(lent)
+      }
+      if (lent.state === 'revocable') this.wakeAt = Math.min(this.wakeAt, lent.dueAt)
     }
   }
 
   #revoke(lent: LentName, nowMs: number): void {
     // The next holder moves free rights to the pool (see `strandRights`), but a reservation may still be settled.
     lent.hasRights = [...lent.budgets.values()].some((tracked) => holdsReservations(lent.origin, tracked))
-    lent.retryAt = nowMs + (lent.hasRights ? recheckRightsMs : retryMs)
+    lent.dueAt = nowMs + (lent.hasRights ? recheckRightsMs : retryMs)
     if (!isExpired(lent, nowMs)) return
     if (lent.witnesses.length === 0) this.#leases.apply(lent, 'revoke')
     for (const node of lent.witnesses) this.#config.send(node, nameFrame('revoke', lent))

@@ -100,12 +100,12 @@ export class WriterNames {
     if (origin === ownOrigin) this.borrower?.release()
   }
 
-  handle(peer: Peer, frame: NameFrame): void {
+  handle(peer: Peer, frame: NameFrame, nowMs: number): void {
     const from = peer.node
     const reply = (step: NameFrame['step']): void => this.#config.links.sendUngated(from, nameFrame(step, frame))
     switch (frame.step) {
       case 'request':
-        return peer.isDiskless ? this.#lender?.lend(peer, frame) : undefined
+        return peer.isDiskless ? this.#lender?.lend(peer, frame, nowMs) : undefined
       case 'grant':
         return this.borrower?.granted(peer, frame)
       case 'uses':
