@@ -296,7 +296,7 @@ export class Home {
     const { baseline } = this.#removals
     if (link === undefined || this.#baselines.get(link) === baseline) return
     this.#baselines.set(link, baseline)
-    this.#context.send(node, { kind: 'baseline', space: this.#space.id, dots: listDots(baseline) })
+    this.#context.send(node, { kind: 'baseline', space: this.#space.id, dots: listDots(this.#space, baseline) })
   }
 
   /** The writes of a peer whose link has ended may never arrive. */

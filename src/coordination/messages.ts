@@ -2,6 +2,7 @@
 import type { TurnKeys } from '../base/collections/turn-queue.ts'
 import { limits } from '../base/limits.ts'
 import type { Dot, ReadonlyVector } from '../crdt/version-vector.ts'
+import type { Space } from '../replica/space.ts'
 import type { Channel } from '../wire/channels.ts'
 import { bool, listPart, originPart, recordPart, spaceId, textPart, uint, type Part } from '../wire/frame-fields.ts'
 import type { SpaceId } from '../wire/frame-types.ts'
@@ -62,9 +63,12 @@ export type TurnMessage = { [Kind in keyof Bodies]: MessageOf<Kind> }[keyof Bodi
 export const maxDots = 2_048
 export const maxKeyBytes: number = limits.conditionalKeyBytes
 
-/** Lists a version vector for a message. If it is too large, the origins that were added first are left out. */
-export function listDots(vector: ReadonlyVector | undefined): Dot[] {
-  return Array.from(vector ?? [], ([origin, seq]) => ({ origin, seq })).slice(-maxDots)
+/** Lists a version vector of the space for a message. If it is too large, the origins that have been idle longest are left out. */
+export function listDots({ logs }: Space, vector: ReadonlyVector): Dot[] {
+  const dots = Array.from(vector, ([origin, seq]) => ({ origin, seq }))
+  if (dots.length <= maxDots) return dots
+  const timeOf = ({ origin }: Dot): number => logs.get(origin)?.time ?? 0
+  return dots.sort((a, b) => timeOf(a) - timeOf(b)).slice(-maxDots)
 }
 
 const name = { space: spaceId, id: uint }

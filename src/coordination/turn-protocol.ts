@@ -224,7 +224,11 @@ export class TurnProtocol implements Protocol<TurnMessage | undefined> {
       const space = this.#machine.replica.byId(id)
       if (space !== undefined && this.#tickets.get(space)?.relayed.isRecalling === true) continue
       this.#polls.delete(name)
-      this.#context.send(from, { kind: 'vector', space: id, dots: listDots(space?.vector) })
+      this.#context.send(from, {
+        kind: 'vector',
+        space: id,
+        dots: space === undefined ? [] : listDots(space, space.vector),
+      })
     }
   }
 
