@@ -45,7 +45,7 @@ const everyApplication = {
   },
   busy: {
     meaning:
-      'Too many writes are waiting for the disk, the store is being reopened, or a client has too many pending requests.',
+      'Too many writes are waiting for the disk, the store is being reopened, a client has too many pending requests, or a diskless node cannot send its earlier writes yet.',
     retry: true,
     action: 'Await an earlier write, then retry.',
   },

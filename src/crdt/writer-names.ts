@@ -87,7 +87,7 @@ export class LeaseTable<Entry extends Lease> {
     this.#leases.delete(lease.name)
     const [oldest] = this.#leases.values()
     if (oldest !== undefined && this.#leases.size >= this.#maxNames) {
-      const unused = this.#leases.values().find((other) => !this.#isInUse(other))
+      const unused = this.all.find((other) => !this.#isInUse(other))
       this.#leases.delete((unused ?? oldest).name)
     }
     this.#leases.set(lease.name, lease)
@@ -127,6 +127,10 @@ export class LeaseTable<Entry extends Lease> {
  */
 export function originOfWriterName(name: string): OriginId {
   return originId(name + name)
+}
+
+export function isNameTaken(error: unknown): boolean {
+  return error instanceof SkeinError && error.code === 'name_taken'
 }
 
 /** Creates the error that stops a node whose writer name was taken while it had writes that its lender lacked. */

@@ -4,6 +4,7 @@
  * of service.
  */
 import { countText, durationText } from '../base/text/format.ts'
+import { isNameTaken } from '../crdt/writer-names.ts'
 import type { NodeStatus } from '../node/status.ts'
 import type { Service } from './service.ts'
 import type { Caller } from './auth/authorize.ts'
@@ -42,7 +43,7 @@ export function localNodeProblems(service: Service): readonly NodeProblem[] {
   return [
     ...(corruptCount === 0 ? [] : [corruption]),
     ...writerNameProblems(service),
-    ...(state === 'open' || node.replica.broken?.code === 'name_taken' ? [] : [diskProblem(name, state)]),
+    ...(state === 'open' || isNameTaken(node.replica.broken) ? [] : [diskProblem(name, state)]),
     ...(offMs === 0 ? [] : [clockProblem(name, offMs)]),
     ...(membership.state !== 'member' ? [membershipProblem(name, membership)] : fleet.isResuming ? [resuming] : []),
     ...(node.joinToken.isConfiguredForeign ? [foreignTokenProblem(name)] : []),
@@ -55,7 +56,7 @@ function writerNameProblems(service: Service): readonly NodeProblem[] {
   const report = (detail: string, remedy: string): readonly NodeProblem[] => [
     { kind: 'data_loss', summary: `${service.nameOf(id)} cannot send its writes`, detail, remedy, selfHealing: false },
   ]
-  if (replica.broken?.code === 'name_taken')
+  if (isNameTaken(replica.broken))
     return report('It has lost its writer name, and with it the writes that no peer had confirmed.', 'Restart it.')
   const hosts = machine.names.borrower?.blockedBy.map((host) => service.nameOf(host)) ?? []
   if (hosts.length === 0) return []

@@ -140,7 +140,7 @@ export class NameBorrower {
   /** Gives up the name if one of its other spaces has appeared here, in which this node would use its dots again. */
   #checkOtherSpaces(): void {
     if (this.#changedSpaces.size === 0) return
-    if (this.#changedSpaces.values().some(({ id }) => this.#otherSpaces.has(id))) this.release()
+    if ([...this.#changedSpaces].some(({ id }) => this.#otherSpaces.has(id))) this.release()
     this.#changedSpaces.clear()
   }
 

@@ -378,9 +378,9 @@ export class NameLender {
 /** Reports whether the peer replicates the spaces that a holder of the name needs. Only it could pass on the name's rights. */
 function suits({ origin, heads, budgets }: NameHistory, { spaces }: Peer, { lease: flags }: NameFrame): boolean {
   const isListed = (id: SpaceId): boolean => spaces?.has(id) === true
-  if ((flags & acceptsOtherSpaces) === 0 && !heads.keys().every(isListed)) return false
+  if ((flags & acceptsOtherSpaces) === 0 && ![...heads.keys()].every(isListed)) return false
   const isSettled = (tracked: NameBudget): boolean => tracked.pooled === 0 && !holdsRights(origin, tracked)
-  return budgets.values().every((tracked) => isListed(tracked.space.id) || isSettled(tracked))
+  return [...budgets.values()].every((tracked) => isListed(tracked.space.id) || isSettled(tracked))
 }
 
 function canWitness(peer: Peer): boolean {

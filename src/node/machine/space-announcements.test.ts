@@ -52,3 +52,44 @@ test('an empty space gives way to the later generation that a peer lists, withou
   cluster.send(1, 0, [{ kind: 'space-changes', added, removed: [] }])
   expect(replica.find('s')?.generation).toBe(generation)
 })
+
+/** As many nodes as version 0.7 remembered for a space. */
+const pastNodes = Array.from({ length: 64 }, (_, at) => `${at}`.padStart(16, 'a'))
+
+test('[S2] a replica set forgets finished jobs, but none of more than 64 hosts', () => {
+  const cluster = new TestCluster()
+  const space = cluster.add({ roster: pastNodes }).replica.open('s')
+  const finished = 'b'.repeat(16)
+  for (const node of [...pastNodes, finished]) space.replicaSet.add(node)
+  cluster.feed(0, { kind: 'local' })
+  const job = cluster.add({ isDiskless: true, address: '' })
+  cluster.advanceMs(500)
+  expect([...space.replicaSet]).toEqual([...pastNodes, job.replica.ownOrigin.slice(0, 16)])
+  job.replica.deleteSpace('s')
+  cluster.feed(1, { kind: 'local' })
+  expect(space.deleted).toBe(true)
+})
+
+test.each([false, true])(
+  '[S2] a host that remembers only past jobs follows a deletion that it missed (name used again: %s)',
+  (isUsedAgain) => {
+    const cluster = new TestCluster()
+    const [writer, deleter] = [cluster.add(), cluster.add()]
+    set(cluster, 0, 'old', true)
+    cluster.advanceMs(11 * 60_000, 1_000)
+    cluster.partition(0)
+    const space = writer.replica.open('s')
+    space.replicaSet.clear()
+    for (const node of pastNodes) space.replicaSet.add(node)
+    deleter.replica.deleteSpace('s')
+    cluster.feed(1, { kind: 'local' })
+    if (isUsedAgain) set(cluster, 1, 'new', true)
+    cluster.heal(0)
+    cluster.advanceMs(20_000)
+    expect(space.deleted).toBe(true)
+    expect(valueAt(cluster, 0, 'new')).toBe(isUsedAgain ? true : undefined)
+    expect(cluster.outputs.filter(({ output }) => output.kind === 'event' && output.event.kind === 'failed')).toEqual(
+      [],
+    )
+  },
+)

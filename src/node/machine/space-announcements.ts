@@ -431,7 +431,7 @@ function awaitsDeletion(space: Space, node: NodeId): boolean {
  * been linked to the peer that reports the deletion, or has forgotten it.
  */
 function hasCommonHistory({ vector }: Space, seenByDeleter: ReadonlyVector | undefined): boolean {
-  return seenByDeleter?.keys().some((origin) => vector.has(origin)) === true
+  return [...(seenByDeleter?.keys() ?? [])].some((origin) => vector.has(origin))
 }
 
 /**

@@ -4,23 +4,27 @@ import { limits } from '../../base/limits.ts'
 import { budget } from '../../crdt/types/budget/budget.ts'
 import { poolOrigin, rightsOf } from '../../crdt/types/budget/budget-ledger.ts'
 import { abandonReclaim, claimReclaim } from '../../crdt/types/budget/budget-reclaim.ts'
+import { register } from '../../crdt/types/register.ts'
+import { LeaseTable } from '../../crdt/writer-names.ts'
 import type { Space } from '../../replica/space.ts'
 import type { NodeId } from '../../wire/frame-types.ts'
 import { nameFrame } from '../../wire/writer-name-frames.ts'
 import type { Machine } from './machine.ts'
+import type { MachineConfig } from './input-output.ts'
+import type { LendingRules } from './name-lender.ts'
 
-/** Two hosts, whose leases are revocable from the start. Host 0 is the lender of every job. */
+/** Two hosts, whose leases are by default revocable from the start. Host 0 is the lender of every job. */
 class Jobs extends TestCluster {
-  constructor(revocableFromOrigins: number = 0) {
+  constructor(lending: Partial<LendingRules> = { revocableFromOrigins: 0 }) {
     super()
-    for (let count = 0; count < 2; count++) this.add({ lending: { revocableFromOrigins } })
+    for (let count = 0; count < 2; count++) this.add({ lending })
     set(this, 0, 'first', true)
     this.advanceMs(1_000)
   }
 
-  start(): number {
+  start(more: Partial<MachineConfig> = {}): number {
     const at = this.machines.length
-    this.add({ isDiskless: true, address: '', join: ['node-0', 'node-1'] })
+    this.add({ isDiskless: true, address: '', join: ['node-0', 'node-1'], ...more })
     this.advanceMs(500)
     return at
   }
@@ -52,6 +56,20 @@ class Jobs extends TestCluster {
     return this.machine(at).replica.origin
   }
 
+  isRevocable(job: number): boolean {
+    return this.machine(job).names.borrower?.announcement?.witnesses.length !== 0
+  }
+
+  /** Runs a job that writes to `s` and to a space that no other job replicates, and closes. */
+  runWithOwnSpace(space: string): void {
+    const job = this.start({ holds: (name) => name === 's' || name === space })
+    write(this, job, 'k', register, 'set', { value: 1 }, { space })
+    set(this, job, space, true)
+    this.advanceMs(1_500)
+    this.feed(job, { kind: 'leave' })
+    this.freeze(job)
+  }
+
   rightsSeenBy(job: number): number {
     return rightsOf(
       this.machine(job).replica.open('s').entry('tokens').cells(budget.id),
@@ -69,7 +87,7 @@ class Jobs extends TestCluster {
 }
 
 test('[R23] jobs that close share one origin', () => {
-  const jobs = new Jobs(4)
+  const jobs = new Jobs({})
   for (let count = 0; count < 5; count++) {
     const job = jobs.start()
     set(jobs, job, `job-${count}`, true)
@@ -81,7 +99,7 @@ test('[R23] jobs that close share one origin', () => {
 })
 
 test('[R23] killed jobs stop adding origins once names are scarce, even while a host is down', () => {
-  const jobs = new Jobs(3)
+  const jobs = new Jobs({ revocableFromOrigins: 3 })
   jobs.partition(1)
   for (let count = 0; count < 6; count++) {
     const job = jobs.start()
@@ -151,6 +169,113 @@ test('[R26] a job that loses its lender publishes its writes through a witness, 
   jobs.wake(0)
   expect(jobs.originOf(jobs.start())).not.toBe(jobs.originOf(job))
   expect(jobs.valuesAtHosts('tentative')).toEqual([true, true])
+})
+
+test('[R27] killed jobs do not make a later job lose the writes that it makes while it is cut off', () => {
+  const jobs = new Jobs({})
+  for (let count = 0; count < 6; count++) {
+    const killed = jobs.start()
+    set(jobs, killed, `job-${count}`, true)
+    jobs.freeze(killed)
+  }
+  jobs.advanceMs(2_000)
+  const job = jobs.start()
+  expect(jobs.isRevocable(job)).toBe(false)
+  jobs.writeAndFreeze(job, 'unsent')
+  jobs.advanceMs(3_600_000, 5_000)
+  set(jobs, jobs.start(), 'next', true)
+  jobs.wake(job)
+  expect(jobs.valuesAtHosts('unsent')).toEqual([true, true])
+})
+
+test('[R27] a space with many origins does not affect the jobs that do not replicate it', () => {
+  const jobs = new Jobs({ revocableFromOrigins: 1 })
+  expect(jobs.isRevocable(jobs.start())).toBe(true)
+  expect(jobs.isRevocable(jobs.start({ holds: (name) => name !== 's' }))).toBe(false)
+})
+
+test('[R27] a job that runs for long keeps its name', () => {
+  const jobs = new Jobs({ revocableFromOrigins: 0, revocableForMs: 5_000 })
+  const job = jobs.start()
+  jobs.advanceMs(4_000)
+  expect(jobs.isRevocable(job)).toBe(true)
+  jobs.advanceMs(1_000)
+  expect(jobs.isRevocable(job)).toBe(false)
+})
+
+test.each(['before', 'after'])(
+  '[R26] a job outlives its lender if the other host went %s it started, and was replaced',
+  (when) => {
+    const jobs = new Jobs()
+    if (when === 'before') jobs.freeze(1)
+    const job = jobs.start()
+    expect(jobs.isRevocable(job)).toBe(true)
+    jobs.freeze(1)
+    jobs.add({ join: ['node-0'] })
+    jobs.advanceMs(3_000)
+    jobs.stopped.set(0, [])
+    set(jobs, job, 'late', true)
+    jobs.freeze(0)
+    jobs.advanceMs(20_000)
+    expect(valueAt(jobs, job + 1, 'late')).toBe(true)
+  },
+)
+
+/** Returns a job with a tentative write, which has lost both witnesses at once, and is linked to a third host. */
+function withoutWitnesses(jobs: Jobs): number {
+  const job = jobs.start()
+  jobs.add({ join: ['node-0'] })
+  jobs.advanceMs(3_000)
+  for (const host of [0, 1]) jobs.stopped.set(host, [])
+  set(jobs, job, 'tentative', true)
+  for (const host of [0, 1]) jobs.partition(host)
+  jobs.advanceMs(40_000)
+  return job
+}
+
+test('[R28] a job that reaches a host but no witness rejects writes, until a witness returns', () => {
+  const jobs = new Jobs()
+  const job = withoutWitnesses(jobs)
+  expect(() => set(jobs, job, 'rejected', true)).toThrow('cannot send its earlier ones')
+  jobs.wake(1)
+  jobs.advanceMs(30_000)
+  set(jobs, job, 'later', true)
+  expect(['tentative', 'later'].map((key) => valueAt(jobs, job + 1, key))).toEqual([true, true])
+})
+
+test('[R28] a job fails once all witnesses of its unsent writes are retired', () => {
+  const jobs = new Jobs()
+  const job = withoutWitnesses(jobs)
+  for (const host of [0, 1]) {
+    expect(jobs.machine(job).replica.broken).toBeUndefined()
+    jobs.feed(job + 1, { kind: 'evict', node: jobs.originOf(host).slice(0, 16) as NodeId })
+    jobs.advanceMs(2_000)
+  }
+  expect(jobs.machine(job).replica.broken).toMatchObject({ code: 'name_taken' })
+})
+
+test('a full table of leases forgets those of killed jobs before that of a running one', () => {
+  const table = new LeaseTable(2, ({ holder }) => holder === 'running')
+  for (const name of ['running', 'killed', 'next'])
+    table.record({ name, holder: name, state: 'held', expiresMs: Infinity, hasRights: false })
+  expect(table.all.map(({ name }) => name)).toEqual(['running', 'next'])
+})
+
+test('[R23] jobs that each have a space of their own share one origin', () => {
+  const jobs = new Jobs({})
+  for (const space of ['a', 'b', 'c']) jobs.runWithOwnSpace(space)
+  expect(jobs.space.vector.size).toBe(2)
+  expect(jobs.valuesAtHosts('c')).toEqual([true, true])
+})
+
+test('[R24] a job does not use its name in a space in which it lacks the history of that name', () => {
+  const jobs = new Jobs({})
+  jobs.runWithOwnSpace('a')
+  const job = jobs.start({ holds: (name) => name === 's' })
+  const { replica } = jobs.machine(job)
+  expect(jobs.space.vector.has(replica.origin)).toBe(true)
+  write(jobs, job, 'k', register, 'set', { value: 2 }, { space: 'a' })
+  expect([...replica.open('a').vector.keys()]).toEqual([replica.ownOrigin])
 })
 
 test('[R26] a name that holds a reservation is not taken from a frozen job', () => {

@@ -249,6 +249,16 @@ test('a revocation on one node ends the streams on another, and binds a node tha
   expect(await a.statusOf(jwt({ iat: laterS, exp: laterS + 60 }))).toBe(200)
 })
 
+test('a revocation names a job that has not confirmed it', async () => {
+  await using folder = await temporaryDir()
+  await using host = await serve({ memory: false, dir: folder.path('host'), listen: 'ws://127.0.0.1:0' })
+  await using job = await openNode({ memory: true, join: host.node.status().addresses, listen: [], name: 'job' })
+  using _frozen = vi.spyOn(job.driver, 'feed').mockReturnValue()
+  const admin = jwt({ sub: 'operator', grants: ['admin'] })
+  const { body } = await host.send(admin, 'POST', '/v1/jwt/revocations', { subject: 'ada', timeoutMs: 100 })
+  expect(body).toEqual({ unconfirmed: ['job'] })
+})
+
 test('a node that cannot know the revocations accepts no signed token', async () => {
   await using partial = await serve({ listen: 'ws://127.0.0.1:0', spaces: ['tasks'] })
   expect((await partial.send(jwt(), 'GET', '/v1/me')).body).toMatchObject({ code: 'not_held' })

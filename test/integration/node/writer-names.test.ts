@@ -3,6 +3,12 @@ import { tmpdir } from 'node:os'
 import { join } from 'node:path'
 import { expect, onTestFinished, test, vi } from 'vitest'
 import { openNode, type SkeinNode } from '../../../src/index.ts'
+import { nameTaken } from '../../../src/crdt/writer-names.ts'
+import { Sessions } from '../../../src/service/dedup/sessions.ts'
+import { localNodeProblems } from '../../../src/service/health.ts'
+import { Service } from '../../../src/service/service.ts'
+import type { NameBorrower } from '../../../src/node/machine/name-borrower.ts'
+import type { NodeId } from '../../../src/wire/frame-types.ts'
 
 async function openHost(): Promise<SkeinNode> {
   const dir = await mkdtemp(join(tmpdir(), 'skein-names-'))
@@ -35,4 +41,18 @@ test('a host can request the budget rights that a diskless node holds under its 
   expect(job.replica.origin).not.toBe(job.replica.ownOrigin)
   await job.space('shop').budget('tokens').grant(10).reached({ peers: 1 })
   await vi.waitFor(() => host.space('shop').budget('tokens').spend(1), 30_000)
+})
+
+test('[R28] the health of a job says that its writes cannot leave, and does not blame a disk', async () => {
+  const host = await openHost()
+  const job = await openJob(host)
+  onTestFinished(() => job.close().catch(() => undefined))
+  const service = new Service(job, await Sessions.open(job))
+  const problems = () => localNodeProblems(service).filter(({ selfHealing }) => !selfHealing)
+  expect(problems()).toEqual([])
+  vi.spyOn(job.machine.names.borrower as NameBorrower, 'blockedBy', 'get').mockReturnValue([host.id as NodeId])
+  expect(problems()).toMatchObject([{ kind: 'data_loss', summary: `${service.nameOf(job.id)} cannot send its writes` }])
+  job.replica.fail(nameTaken())
+  job.halt(nameTaken())
+  expect(problems()).toMatchObject([{ kind: 'data_loss', remedy: 'Restart it.' }])
 })
