@@ -255,7 +255,7 @@ test('a revocation names a job that has not confirmed it', async () => {
   await using job = await openNode({ memory: true, join: host.node.status().addresses, listen: [], name: 'job' })
   using _frozen = vi.spyOn(job.driver, 'feed').mockReturnValue()
   const admin = jwt({ sub: 'operator', grants: ['admin'] })
-  const { body } = await host.send(admin, 'POST', '/v1/jwt/revocations', { subject: 'ada', timeoutMs: 100 })
+  const { body } = await host.send(admin, 'POST', '/v1/jwt/revocations?timeoutMs=100', { subject: 'ada' })
   expect(body).toEqual({ unconfirmed: ['job'] })
 })
 
