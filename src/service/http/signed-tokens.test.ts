@@ -253,10 +253,9 @@ test('a revocation names a job that has not confirmed it', async () => {
   await using folder = await temporaryDir()
   await using host = await serve({ memory: false, dir: folder.path('host'), listen: 'ws://127.0.0.1:0' })
   await using job = await openNode({ memory: true, join: host.node.status().addresses, listen: [], name: 'job' })
-  using _frozen = vi.spyOn(job.driver, 'feed').mockReturnValue()
-  const admin = jwt({ sub: 'operator', grants: ['admin'] })
-  const { body } = await host.send(admin, 'POST', '/v1/jwt/revocations?timeoutMs=100', { subject: 'ada' })
-  expect(body).toEqual({ unconfirmed: ['job'] })
+  await Promise.all(job.driver.transports.map((transport) => transport.close()))
+  await using admin = await connect({ node: host.url, token: jwt({ sub: 'operator', grants: ['admin'] }) })
+  expect(await admin.call('revokeJwt', { subject: 'ada', timeoutMs: 100 })).toEqual({ unconfirmed: ['job'] })
 })
 
 test('a node that cannot know the revocations accepts no signed token', async () => {
