@@ -122,12 +122,18 @@ export class Machine {
     const { membership, retired, rings } = this.#members
     this.membership = membership
     this.retired = retired
+    const isActive = (member: NodeId): boolean =>
+      membership.member(member) !== undefined && !membership.hasDeparted(member)
     this.announcements = new SpaceAnnouncements({
       isMesh: () => this.isMesh,
       replica,
       links,
       holds: (name) => config.holds(name),
       expectedMembers: () => [...replica.frontier.roster, ...this.disklessMembers],
+      isMember: (id) => {
+        const member = id as NodeId
+        return links.peer(member) !== undefined || isActive(member) || replica.frontier.roster.includes(member)
+      },
       observer: config.announcements,
       failed: (error) => this.#failed(error),
     })
@@ -173,7 +179,8 @@ export class Machine {
       replica,
       links,
       connect: (member) => this.#members.connect(member),
-      isActive: (member) => membership.member(member) !== undefined && !membership.hasDeparted(member),
+      isActive,
+      isRetired: (member) => retired.has(member),
       relaysTo: (peer) => !isLeaf(config) && (isLeaf(peer) || !this.#members.isMesh),
       rules: config.lending ?? {},
       hasStakeIn: (origin) => this.#protocols.all.some((protocol) => protocol.hasStakeIn?.(origin) === true),
@@ -514,7 +521,7 @@ export class Machine {
         if (this.replicaSets.ownSpaces.has(frame.space)) this.#stepPresence({ kind: 'message', from, frame }, nowMs)
         return
       case 'name':
-        return this.#guarded(() => this.names.handle(peer, frame))
+        return this.#guarded(() => this.names.handle(peer, frame, nowMs))
       case 'stored':
         this.names.borrower?.stored(peer, frame.space, frame.vector, nowMs)
         break

@@ -1,8 +1,10 @@
 /**
  * A host as the lender of writer names (see src/crdt/writer-names.ts).
  *
- * At first, a name returns only when its holder releases it. Once several holders have vanished with their names, new
- * leases are revocable. The holder of such a lease shows its writes to no other node before this host has them, and
+ * Normally, a name returns only when its holder releases it, so a killed job costs an origin, and a job that is cut off
+ * loses nothing. Only in a space with thousands of origins is a lease revocable, and only in its first minutes.
+ *
+ * The holder of a revocable lease shows its writes to no other node before this host has them, and
  * spends only the budget rights that this host has confirmed. So when the holder vanishes, this host knows where the
  * name's history ends and what the holder may have spent, whichever other hosts are down.
  *
@@ -25,21 +27,31 @@ import { isLeaf } from '../../gossip/member-table.ts'
 import type { AppliedDelta, Replica } from '../../replica/replica.ts'
 import type { Space } from '../../replica/space.ts'
 import type { NameFrame, NameRights, NodeId, SpaceId } from '../../wire/frame-types.ts'
-import { nameFrame } from '../../wire/writer-name-frames.ts'
+import { acceptsOtherSpaces, nameFrame } from '../../wire/writer-name-frames.ts'
 import type { Peer } from './links.ts'
 import { wireLimits } from '../../base/wire-limits.ts'
 
 export interface LendingRules {
-  /** Leases become revocable once this many holders have vanished without releasing their names. */
-  readonly maxAbandoned: number
+  /** A new lease is revocable if its holder replicates a space with this many origins. */
+  readonly revocableFromOrigins: number
+  /** A holder that is still linked after this time keeps its name. Long jobs add origins slowly, and have much to lose. */
+  readonly revocableForMs: number
   /** The wait before revoking the lease of a holder that closed its link while it was responsive, as a killed one does. */
   readonly closedMs: number
   /** The wait before revoking the lease of a holder that became unresponsive, and may be paused or partitioned. */
   readonly silentMs: number
 }
 
-/** Untuned. `closedMs` gives a holder that is still running the time to reconnect. */
-export const defaultLendingRules: LendingRules = { maxAbandoned: 4, closedMs: 1_000, silentMs: nameSilenceMs }
+/**
+ * Each origin makes a job's start dearer, and may add a cell to a shared counter, so `revocableFromOrigins` is below
+ * `limits.readSiblings`. `closedMs` gives a holder that is still running the time to reconnect. Untuned.
+ */
+export const defaultLendingRules: LendingRules = {
+  revocableFromOrigins: 4_000,
+  revocableForMs: 10 * 60_000,
+  closedMs: 1_000,
+  silentMs: nameSilenceMs,
+}
 
 const maxNames = 1_024
 /** Maximum number of witnesses of a lease, besides the lender. */
@@ -68,6 +80,7 @@ interface LenderConfig {
   readonly replica: Replica
   readonly rules: LendingRules
   peers(): readonly Peer[]
+  isActive(member: NodeId): boolean
   send(to: NodeId, frame: NameFrame): void
 }
 
@@ -94,16 +107,15 @@ interface LentName extends NameHistory, Lease {
   link: Peer | undefined
   /** The other witnesses of a revocable lease that have not agreed to revoke it. */
   witnesses: readonly NodeId[]
-  /** When to try to revoke the lease next. */
-  retryAt: number
+  /** When to let the holder of a revocable lease keep it or, once its link has ended, to try to revoke it next. */
+  dueAt: number
   /** Whether the peers have been told who holds the name. */
   isAnnounced: boolean
 }
 
 export class NameLender {
   readonly #config: LenderConfig
-  readonly #leases = new LeaseTable<LentName>(maxNames)
-  #abandoned = 0
+  readonly #leases = new LeaseTable<LentName>(maxNames, ({ holder }) => this.#config.isActive(holder))
   wakeAt = Infinity
 
   constructor(config: LenderConfig) {
@@ -111,8 +123,8 @@ export class NameLender {
   }
 
   /** Answers a diskless peer's request for a name. */
-  lend(peer: Peer, request: NameFrame): void {
-    const lent = this.#leases.all.find(({ link }) => link === peer) ?? this.#newLease(peer)
+  lend(peer: Peer, request: NameFrame, nowMs: number): void {
+    const lent = this.#leases.all.find(({ link }) => link === peer) ?? this.#newLease(peer, request, nowMs)
     if (lent === undefined) return this.#config.send(peer.node, nameFrame('unknown', request))
     const heads = Array.from(lent.heads, ([space, seq]) => ({ space, seq }))
     const witnesses = lent.state === 'revocable' ? [this.#config.node, ...lent.witnesses] : []
@@ -126,14 +138,14 @@ export class NameLender {
     return this.#leases.get(name)?.holder
   }
 
-  #newLease(peer: Peer): LentName | undefined {
-    const previous = this.#leases.choose((lent) => this.#canContinue(lent, peer))
+  #newLease(peer: Peer, request: NameFrame, nowMs: number): LentName | undefined {
+    const previous = this.#leases.choose((lent) => suits(lent, peer, request) && this.#canContinue(lent))
     const history = previous ?? this.#create(peer)
     if (history === undefined) return undefined
     if (previous?.state === 'revoked') strandRights(previous)
     forgetEmptyBudgets(history)
-    const isRevocable = this.#abandoned >= this.#config.rules.maxAbandoned && !history.hasUnknownBudgets
-    const hosts = isRevocable ? this.#config.peers().filter((other) => !other.isDiskless && !isLeaf(other)) : []
+    const isRevocable = this.#areOriginsScarce(peer) && !history.hasUnknownBudgets
+    const hosts = isRevocable ? this.#config.peers().filter(canWitness) : []
     const lent: LentName = {
       ...history,
       lease: (previous?.lease ?? 0) + 1,
@@ -142,17 +154,24 @@ export class NameLender {
       state: isRevocable ? 'revocable' : 'held',
       witnesses: hosts.slice(0, maxWitnesses).map(({ node }) => node),
       expiresMs: Infinity,
-      retryAt: Infinity,
+      dueAt: isRevocable ? nowMs + this.#config.rules.revocableForMs : Infinity,
       hasRights: false,
       isAnnounced: false,
     }
     this.#leases.record(lent)
+    this.wakeAt = Math.min(this.wakeAt, lent.dueAt)
     for (const node of lent.witnesses) this.#config.send(node, nameFrame('witness', lent))
     return lent
   }
 
-  /** Reports whether this host has the name's whole history, and the peer replicates all spaces that it is in. */
-  #canContinue({ origin, heads, reportedHeads, budgets }: LentName, peer: Peer): boolean {
+  #areOriginsScarce({ spaces }: Peer): boolean {
+    const { replica, rules } = this.#config
+    const origins = replica.spaces.map(({ id, vector }) => (spaces?.has(id) === true ? vector.size : 0))
+    return Math.max(0, ...origins) >= rules.revocableFromOrigins
+  }
+
+  /** Reports whether this host has the name's whole history. */
+  #canContinue({ origin, heads, reportedHeads, budgets }: LentName): boolean {
     const { replica } = this.#config
     for (const space of replica.spaces) {
       // A delta in the causal buffer or a snapshot in transit may still extend the history.
@@ -166,7 +185,7 @@ export class NameLender {
     if ([...budgets.values()].some(({ space }) => space.deleted)) return false
     // A reclaim that is under way may take the name's rights, without knowing that a new holder can spend them.
     if ([...budgets.values()].some((tracked) => isBeingReclaimed(origin, tracked))) return false
-    return spaces.every((id) => replica.byId(id) !== undefined && peer.spaces?.has(id) === true)
+    return spaces.every((id) => replica.byId(id) !== undefined)
   }
 
   /** Creates a name from the peer's epoch, which is random. A peer asks only one host, so no other host has the name. */
@@ -255,29 +274,35 @@ export class NameLender {
   /** Handles the end of a link. `wasResponsive` means that the failure detector did not suspect the peer. */
   linkDown(peer: Peer, wasResponsive: boolean, nowMs: number): void {
     const { closedMs, silentMs } = this.#config.rules
+    // A witness that restarts or leaves forgets the lease, and could not help its holder if this host failed later.
+    for (const witnessed of this.#leases.all) {
+      if (witnessed.link !== undefined && witnessed.witnesses.includes(peer.node)) this.#letKeep(witnessed)
+    }
     const lent = this.#leases.all.find(({ link }) => link === peer)
     if (lent === undefined) return
     lent.link = undefined
-    if (lent.state === 'held') this.#abandoned++
-    else {
+    if (lent.state !== 'held') {
       lent.expiresMs = nowMs + (wasResponsive ? closedMs : silentMs)
-      lent.retryAt = lent.expiresMs
-      this.wakeAt = Math.min(this.wakeAt, lent.retryAt)
+      lent.dueAt = lent.expiresMs
+      this.wakeAt = Math.min(this.wakeAt, lent.dueAt)
     }
   }
 
   timer(nowMs: number): void {
     this.wakeAt = Infinity
     for (const lent of this.#leases.all) {
-      if (lent.state === 'revocable' && lent.retryAt <= nowMs) this.#revoke(lent, nowMs)
-      if (lent.state === 'revocable') this.wakeAt = Math.min(this.wakeAt, lent.retryAt)
+      if (lent.state === 'revocable' && lent.dueAt <= nowMs) {
+        if (lent.link === undefined) this.#revoke(lent, nowMs)
+        else this.#letKeep(lent)
+      }
+      if (lent.state === 'revocable') this.wakeAt = Math.min(this.wakeAt, lent.dueAt)
     }
   }
 
   #revoke(lent: LentName, nowMs: number): void {
     // The next holder moves free rights to the pool (see `strandRights`), but a reservation may still be settled.
     lent.hasRights = [...lent.budgets.values()].some((tracked) => holdsReservations(lent.origin, tracked))
-    lent.retryAt = nowMs + (lent.hasRights ? recheckRightsMs : retryMs)
+    lent.dueAt = nowMs + (lent.hasRights ? recheckRightsMs : retryMs)
     if (!isExpired(lent, nowMs)) return
     if (lent.witnesses.length === 0) this.#leases.apply(lent, 'revoke')
     for (const node of lent.witnesses) this.#config.send(node, nameFrame('revoke', lent))
@@ -295,9 +320,12 @@ export class NameLender {
   }
 
   /** Tells a new peer who holds the names that have had budget rights. */
-  linkUp({ node }: Peer): void {
+  linkUp(peer: Peer): void {
     for (const lent of this.#leases.all) {
-      if (lent.link !== undefined && lent.isAnnounced) this.#config.send(node, nameFrame('uses', lent))
+      if (lent.link === undefined) continue
+      if (lent.isAnnounced) this.#config.send(peer.node, nameFrame('uses', lent))
+      // The holder can now outlive this host, which is the only witness of its lease.
+      if (lent.witnesses.length === 0 && canWitness(peer)) this.#letKeep(lent)
     }
   }
 
@@ -345,6 +373,18 @@ export class NameLender {
       reportedHeads.delete(id)
     }
   }
+}
+
+/** Reports whether the peer replicates the spaces that a holder of the name needs. Only it could pass on the name's rights. */
+function suits({ origin, heads, budgets }: NameHistory, { spaces }: Peer, { lease: flags }: NameFrame): boolean {
+  const isListed = (id: SpaceId): boolean => spaces?.has(id) === true
+  if ((flags & acceptsOtherSpaces) === 0 && ![...heads.keys()].every(isListed)) return false
+  const isSettled = (tracked: NameBudget): boolean => tracked.pooled === 0 && !holdsRights(origin, tracked)
+  return [...budgets.values()].every((tracked) => isListed(tracked.space.id) || isSettled(tracked))
+}
+
+function canWitness(peer: Peer): boolean {
+  return !peer.isDiskless && !isLeaf(peer)
 }
 
 function ledgerOf({ space, key }: BudgetKey): BudgetLedger {

@@ -249,6 +249,15 @@ test('a revocation on one node ends the streams on another, and binds a node tha
   expect(await a.statusOf(jwt({ iat: laterS, exp: laterS + 60 }))).toBe(200)
 })
 
+test('a revocation names a job that has not confirmed it', async () => {
+  await using folder = await temporaryDir()
+  await using host = await serve({ memory: false, dir: folder.path('host'), listen: 'ws://127.0.0.1:0' })
+  await using job = await openNode({ memory: true, join: host.node.status().addresses, listen: [], name: 'job' })
+  await Promise.all(job.driver.transports.map((transport) => transport.close()))
+  await using admin = await connect({ node: host.url, token: jwt({ sub: 'operator', grants: ['admin'] }) })
+  expect(await admin.call('revokeJwt', { subject: 'ada', timeoutMs: 100 })).toEqual({ unconfirmed: ['job'] })
+})
+
 test('a node that cannot know the revocations accepts no signed token', async () => {
   await using partial = await serve({ listen: 'ws://127.0.0.1:0', spaces: ['tasks'] })
   expect((await partial.send(jwt(), 'GET', '/v1/me')).body).toMatchObject({ code: 'not_held' })
