@@ -5,7 +5,7 @@
  * Deltas can be missing from the log for three reasons:
  *
  * - Pruning removes old deltas in segments of 256. Each segment records its size and the time of its last delta, so
- *   pruning need not read the deltas.
+ *   pruning reads deltas only in the segment in which the retention ends.
  * - A purge replaces a delta with a redacted copy, which is never sent to peers.
  * - A snapshot transfers an origin's state without its deltas. The sender includes the chain hashes of the most recent
  *   deltas, called the *trail*. The receiver can then still detect a fork in that range of sequence numbers.
@@ -68,7 +68,10 @@ export interface Segment {
   readonly time: number
 }
 
-type GrowingSegment = { -readonly [K in keyof Segment]: Segment[K] }
+type GrowingSegment = { -readonly [K in keyof Segment]: Segment[K] } & {
+  /** No delta of the segment is older. It is not stored, so it is unknown until the first delta has been read. */
+  firstTime?: number
+}
 
 const keys = new KeyWriter()
 const row = new Writer()
@@ -151,7 +154,7 @@ export class OriginLog implements Dot {
     let segment = this.#segments.at(-1)
     if (segment === undefined || segment.last - segment.first + 1 >= segmentDeltas) {
       if (segment !== undefined) this.#closed.push(segment)
-      this.#segments.push((segment = { first: this.seq, last: this.seq, bytes: 0, time }))
+      this.#segments.push((segment = { first: this.seq, last: this.seq, bytes: 0, time, firstTime: time }))
     }
     segment.last = this.seq
     segment.bytes += body.length
@@ -351,6 +354,33 @@ export class OriginLog implements Dot {
     this.#toDelete.push(segment)
   }
 
+  /**
+   * Drops the first deltas of the oldest segment, as long as they are no newer than `cutoff` and `mayDrop` accepts them.
+   * The last delta of a segment is left to `dropOldest`.
+   */
+  trimOldest(cutoff: number, mayDrop: (seq: number) => boolean): void {
+    const [segment] = this.#segments
+    if (segment === undefined || (segment.firstTime ?? cutoff) > cutoff) return
+    let [seq, bytes, time] = [segment.first, 0, 0]
+    for (; seq < segment.last && mayDrop(seq); seq++) {
+      const body = this.#row(seq)?.body
+      if (body === undefined) break
+      time = readTime(body)
+      if (time > cutoff) break
+      bytes += body.length
+    }
+    segment.firstTime = time
+    if (seq === segment.first) return
+    // A purged delta is counted with its original size, which its redacted copy may exceed.
+    const dropped = { first: segment.first, last: seq - 1, bytes: Math.min(bytes, segment.bytes), time }
+    segment.first = seq
+    segment.bytes -= dropped.bytes
+    // The row of a completed segment is keyed by its first delta, so it must be written again.
+    if (this.#segments.length > 1) this.#closed.push(segment)
+    this.#segments.unshift(dropped)
+    this.dropOldest()
+  }
+
   flush(sink: RowSink): void {
     const { number: space } = this.#history
     // Do the deletions before the writes. After fork recovery has rolled the origin back, this batch may write new rows
@@ -490,6 +520,13 @@ export class OriginLog implements Dot {
   #segmentKey(first: number): Uint8Array {
     return keys.start(table.segment).short(this.#history.number).ordered(this.number).ordered(first).bytes
   }
+}
+
+/** Reads the time from an encoded delta, of which it is the first field. */
+function readTime(body: Uint8Array): number {
+  const reader = new Reader(body)
+  reader.array()
+  return reader.uint()
 }
 
 /** Reads the chain hash from an encoded delta. The hash is the second field, after the time. */

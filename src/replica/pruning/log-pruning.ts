@@ -1,5 +1,6 @@
 import { ticksPerMs, timeToMs } from '../../crdt/hybrid-clock.ts'
 import { insertSorted } from '../../base/collections/binary-search.ts'
+import { SkeinError } from '../../base/errors.ts'
 import type { OriginLog, Segment } from '../log/origin-delta-log.ts'
 import type { Space } from '../space.ts'
 
@@ -41,6 +42,7 @@ const contextWeight = 1024
  * 1. If the logs exceed `retention.retentionBytes`, it strips the causal context from each origin's first delta. That
  *    context lists all earlier origins, so this frees space without dropping a delta.
  * 2. It drops old segments that every roster member has stored.
+ * 3. It drops such deltas from the start of each remaining log. In a lightly used space, one segment spans months.
  *
  * If the logs exceed `retention.maxBytes`, step 2 drops every segment that is stored here, even if no other node has
  * it yet. Its values stay in the cells, from which other nodes get them by a Merkle tree sync.
@@ -85,8 +87,25 @@ export function pruneLogs(
     const [after] = log.segments
     if (after !== undefined) insertSorted(logs, { log, segment: after }, (candidate) => -candidate.segment.time)
   }
+  for (const log of space.logs.values()) {
+    if (deltas >= maxDeltas) break
+    if (log.floor < log.seq) deltas += trimLog(space, log, frontier, cutoff)
+  }
   space.history.unprunableBytes = deltas < maxDeltas ? space.history.logBytes : 0
   return { deltas, aboveFrontier }
+}
+
+/** Drops the deltas up to the time `cutoff` from the oldest segment of a log, and returns their number. */
+function trimLog(space: Space, log: OriginLog, frontier: PruneFrontier, cutoff: number): number {
+  const { floor, bytes } = log
+  try {
+    log.trimOldest(cutoff, (seq) => frontier.isStable(space, log, seq) && !isPinned(space, log, seq))
+  } catch (error) {
+    // The store is busy, or a row is damaged. The next pruning tries again, and a whole segment is dropped unread.
+    if (!(error instanceof SkeinError)) throw error
+  }
+  space.history.logBytes -= bytes - log.bytes
+  return log.floor - floor
 }
 
 /**
