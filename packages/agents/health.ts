@@ -39,17 +39,17 @@ export const agentsHealth: HealthChecks = {
 async function inspect(service: Service, caller: Caller, scope: HealthScope): Promise<HealthFindings> {
   const { isIsolated } = scope
   const now = service.node.now()
+  const managed = await managedSpaces(service, scope.spaces)
+  const spaces = (): readonly string[] => scope.spaces.filter((space) => managed.has(space))
   const agents = (
-    await Promise.all(scope.spaces.map((space) => listActiveAgents(service, caller, space, isIsolated)))
+    await Promise.all(spaces().map((space) => listActiveAgents(service, caller, space, isIsolated)))
   ).flat()
   // Collect the agents that are down. If this node is isolated, leave out agents on hosts that it cannot reach, because
   // it cannot know whether they are running.
   const down = agents.filter((agent) => isDown(agent, now) && !(isIsolated && isLost(agent)))
-  const unserved = (
-    await Promise.all(scope.spaces.map((space) => unservedCustomerProblems(service, caller, space)))
-  ).flat()
+  const unserved = (await Promise.all(spaces().map((space) => unservedCustomerProblems(service, caller, space)))).flat()
   const uncontrolled = await Promise.all(
-    scope.spaces.map((space) => missingControllerProblems(service, caller, space, agents, isIsolated)),
+    spaces().map((space) => missingControllerProblems(service, caller, space, agents, isIsolated)),
   )
   const reported = down.filter(({ cause }) => cause?.reason !== 'no_controller')
   const countTenants = (group: readonly Agent[]): number => new Set(group.map(({ status }) => status.tenant)).size
@@ -59,13 +59,25 @@ async function inspect(service: Service, caller: Caller, scope: HealthScope): Pr
       ...uncontrolled.flat(),
       ...downAgentProblems(reported),
       ...unserved,
-      ...(await Promise.all(scope.spaces.map((space) => rolloutProblems(service, caller, space)))).flat(),
+      ...(await Promise.all(spaces().map((space) => rolloutProblems(service, caller, space)))).flat(),
       ...agents.filter(({ conditions }) => conditions.Running?.reason === 'copy').map(duplicateAgentProblem),
       ...refusedRuntimeProblems(agents),
     ],
     explains: (symptom) => down.some((agent) => isSymptomOf(agent, symptom)),
     headline: (all) => summarize(all, affected),
   }
+}
+
+/** Returns the spaces that have agents, plans or customers. The others need not be scanned. */
+async function managedSpaces({ node }: Service, names: readonly string[]): Promise<ReadonlySet<string>> {
+  const managed = new Set<string>()
+  for (const name of names) {
+    for (const prefix of [desiredKey('agent', ''), desiredKey('plan', ''), paymentsPrefix]) {
+      const space = node.replica.find(name)
+      if (space !== undefined && (await node.scans.hasEntries(space, prefix))) managed.add(name)
+    }
+  }
+  return managed
 }
 
 /** Whether the problem that is reported for an agent that is down covers the symptom. */

@@ -59,7 +59,7 @@ const kinds = ({ problems }: Health): readonly string[] => problems.map(({ kind 
 
 test('a space that is deleted while the report scans it does not fail the report', async () => {
   const { node, report } = await openService()
-  await node.space('job').register('k').set(1).durable
+  await node.space('job').register('work').set(1).durable
   const entries = node.scans.entries.bind(node.scans)
   vi.spyOn(node.scans, 'entries').mockImplementation((space, ...rest) => {
     if (space.name === 'job') node.replica.deleteSpace('job')
@@ -292,6 +292,29 @@ test('a change that has been missing for over a minute is reported as lag', asyn
   expect((await report()).problems).toMatchObject([
     { kind: 'lag', summary: 'node-1 has been missing 3 changes for 2 min' },
   ])
+})
+
+test('a report scans a space only once, and still notices its first memory', async () => {
+  const { node, report } = await openService()
+  // These keys begin with the same characters as those that a report looks for.
+  for (const name of ['a', 'b'])
+    for (const key of ['work', 'mail']) node.space(name).as({ basedOn: '' }).record(key).set({ n: 1 })
+  await node.space('b').tasks.add('welcome/1', { input: 1 })
+  const scans = vi.spyOn(node.store, 'snapshot')
+  // Callers with other grants share no cached report.
+  let callers = 0
+  const freshReport = (): Promise<Health> => {
+    const grants = ['*', `other-${callers++}`].map((space) => ({ space, prefix: '', permissions: ['read'] as const }))
+    return report({ id: 'token:t', agent: 'ann', grants })
+  }
+  // One scan finds that the screen of tasks has content.
+  await vi.waitFor(async () => {
+    scans.mockClear()
+    expect((await freshReport()).screens).toEqual(['tasks'])
+    expect(scans).toHaveBeenCalledTimes(1)
+  }, 10_000)
+  node.space('a').record('memory/ada//tea').set({ text: 'likes tea' })
+  expect((await freshReport()).screens).toEqual(['tasks', 'memory'])
 })
 
 test('console screens without content are omitted', async () => {

@@ -491,7 +491,7 @@ async function screensFor(
     for (const space of node.replica.spaces) {
       if (space.deleted || !visible.has(space.name)) continue
       for (const prefix of prefixes.filter((candidate) => hasPermission(caller, 'read', space.name, candidate, true)))
-        for await (const _first of node.scans.entries(space, prefix, '', () => true)) return true
+        if (await node.scans.hasEntries(space, prefix)) return true
     }
     return false
   }

@@ -173,6 +173,21 @@ export class EntryScans {
     return this.#scan(space, { prefix, after, caller }, read)
   }
 
+  /**
+   * Reports whether any entry has the prefix. A space remembers that it has none, so a report over all spaces reads each
+   * only once. The prefix must therefore be one of a few constants.
+   */
+  async hasEntries(space: Space, prefix: string): Promise<boolean> {
+    const { emptyPrefixes, initials } = space.entries
+    const isKnownEmpty = !initials.mayStartWith(prefix) || emptyPrefixes.get(prefix) === 'empty'
+    if (isKnownEmpty && space.snapshotMerge === undefined) return false
+    const scan = Symbol()
+    emptyPrefixes.set(prefix, scan)
+    for await (const _first of this.entries(space, prefix, '', () => true)) return true
+    if (emptyPrefixes.get(prefix) === scan) emptyPrefixes.set(prefix, 'empty')
+    return false
+  }
+
   /** Like `entries`, for the system entries. It skips the wins, of which there may be millions. */
   system<T>(space: Space, read: (entry: StoredEntry) => T): AsyncGenerator<T, void, void> {
     return this.#scan(space, { prefix: systemPrefix, after: '', caller: undefined, hidden: winsPrefix }, read)

@@ -30,6 +30,11 @@ export class Entries implements EntryOwner {
   /** The open snapshots. Each must be shown an entry before a cell of it changes, and before it counts as stored. */
   snapshots: readonly { preserve(entry: StoredEntry): void }[] = []
   readonly initials: KeyInitials = new KeyInitials()
+  /**
+   * The prefixes under which `EntryScans.hasEntries` has found no entry, or is still looking. A new entry removes those
+   * of its key.
+   */
+  readonly emptyPrefixes: Map<string, 'empty' | symbol> = new Map()
   readonly droppedBranches: DroppedBranches
   readonly #cache: EntryCache
   readonly #tree: MerkleTree
@@ -215,11 +220,16 @@ export class Entries implements EntryOwner {
       this.count += wasEmpty ? 1 : -1
       if (entry.key.startsWith(winsPrefix)) this.#wins.count = Math.max(0, this.#wins.count + (wasEmpty ? 1 : -1))
       if (wasEmpty) this.#keys.add(entry.hash)
+      if (wasEmpty) this.#forgetEmptyPrefixes(entry.key)
     }
     if (entry.dirtyIn === batch) return
     this.initials.add(entry.key)
     entry.dirtyIn = batch
     this.#dirty.push(entry)
+  }
+
+  #forgetEmptyPrefixes(key: string): void {
+    for (const prefix of this.emptyPrefixes.keys()) if (key.startsWith(prefix)) this.emptyPrefixes.delete(prefix)
   }
 
   flush(sink: RowSink, isDeleted: boolean): void {
@@ -256,6 +266,7 @@ export class Entries implements EntryOwner {
     this.#latest = undefined
     this.#knowsSystem = false
     this.initials.distrust()
+    this.emptyPrefixes.clear()
   }
 
   /** Removes all entries of a deleted space from the cache. A single cached entry would keep the whole space in memory. */

@@ -11,6 +11,6 @@ import type { Service } from '../../service/service.ts'
 export async function existingTasksOf({ node }: Service, name: string): Promise<SpaceTasks | undefined> {
   const space = node.replica.find(name)
   if (space === undefined) return undefined
-  for await (const _first of node.scans.entries(space, taskPrefix, '', () => true)) return node.tasks.of(space)
-  return undefined
+  const hasTasks = node.tasks.inUse.has(space) || (await node.scans.hasEntries(space, taskPrefix))
+  return hasTasks ? node.tasks.of(space) : undefined
 }
