@@ -1,15 +1,23 @@
 /** Backs up a running node to one file, and restores it. */
 import { countText, sizeText } from '@skein/core/base'
 import { longRequestTimeoutMs } from '../http-client.ts'
-import { UnreachableError, CommandRejectedError, dirOption, type Call, type Command } from '../command.ts'
+import {
+  UnreachableError,
+  CommandRejectedError,
+  dirOption,
+  toErrorReport,
+  type Call,
+  type Command,
+} from '../command.ts'
 import { dirOf } from '@skein/client/discovery'
+import { fetchSpacesNotHeld, warnOfSpacesNotHeld } from './spaces-not-held.ts'
 
 export const backupCommands: readonly Command[] = [
   {
     name: 'backup',
     summary: 'back up a running node to a single file',
     description:
-      'Includes history and budgets. The file appears only when it is complete. An existing file is never overwritten.',
+      'Includes history and budgets, of the spaces that the node holds. It names the others. The file appears only when it is complete. An existing file is never overwritten.',
     args: [{ name: 'FILE' }],
     examples: ['skein backup before-upgrade.skein'],
     singleNode: true,
@@ -20,8 +28,15 @@ export const backupCommands: readonly Command[] = [
       const report = await saveBackup(downloadBackup(call), file).catch((error: unknown) => {
         throw call.stop.aborted ? new CommandRejectedError('stopped', 'no file was written', '') : error
       })
+      const notHeld = await fetchSpacesNotHeld(call).catch((error: unknown) => {
+        // The file is complete, so this must not fail the command.
+        if (toErrorReport(error) === undefined) throw error
+        call.screen.warn('The node could not say whether other hosts hold further spaces.')
+        return undefined
+      })
+      warnOfSpacesNotHeld(call, 'backup', notHeld)
       return {
-        data: { ...report, file },
+        data: { ...report, file, notHeld },
         text: `${countText(report.rows, 'row')}, ${sizeText(report.sizeBytes)} in ${file}`,
       }
     },

@@ -31,6 +31,7 @@ import {
 } from '../command.ts'
 import { localOption } from './entries.ts'
 import { spacesOf } from './fleet-status.ts'
+import { fetchSpacesNotHeld, warnOfSpacesNotHeld } from './spaces-not-held.ts'
 
 export const exportImportCommands: readonly Command[] = [
   {
@@ -40,7 +41,11 @@ export const exportImportCommands: readonly Command[] = [
       'Writes to FILE or to standard output. The export contains values only, without history, expiry times, rules, conflicts, tasks or the rich text of editors: use `backup` for everything, and `memory export` for memories. Bytes are written as {"$base64": BASE64}, and are imported as bytes. A large log, set or list takes several lines.',
     args: [{ name: 'FILE', optional: true }],
     options: {
-      space: { placeholder: 'SPACE', repeatable: true, help: 'Only this space. Default: all spaces.' },
+      space: {
+        placeholder: 'SPACE',
+        repeatable: true,
+        help: 'Only this space. Default: all spaces that the node holds.',
+      },
       prefix: { placeholder: 'PREFIX', help: 'Only keys that begin with PREFIX.' },
       ...localOption,
     },
@@ -50,6 +55,8 @@ export const exportImportCommands: readonly Command[] = [
       const client = call.client()
       const requested = call.texts('space')
       const spaces = requested.length > 0 ? requested : (await spacesOf(client)).map(({ name }) => name)
+      const notHeld = requested.length > 0 ? undefined : await fetchSpacesNotHeld(call)
+      warnOfSpacesNotHeld(call, 'export', notHeld)
       // Handle Ctrl-C and SIGTERM only when exporting to a file. That export then stops cleanly and reports that it is
       // incomplete. When exporting to standard output, let the signal terminate the process, because only the exit code
       // can tell the reader that the output is incomplete.
@@ -82,7 +89,7 @@ export const exportImportCommands: readonly Command[] = [
         throw isFileError ? new SkeinError('file_failed', `${file} cannot be written`, {}, error) : error
       }
       return {
-        data: { entries: count, file },
+        data: { entries: count, file, notHeld },
         text: `${countText(count, 'entry', 'entries')} in ${file}`,
         ...(stop?.aborted === true && { note: 'stopped: the file is incomplete', ok: false }),
       }

@@ -1,5 +1,6 @@
 /** Searches all spaces for a string. */
 import type { Command } from '../command.ts'
+import { warnOfSpacesNotHeld } from './spaces-not-held.ts'
 
 export const findCommand: Command = {
   name: 'find',
@@ -9,6 +10,7 @@ export const findCommand: Command = {
   async run(call) {
     const [text = ''] = call.args
     const matches = await call.client().call('find', { text })
+    warnOfSpacesNotHeld(call, 'search', matches.notHeld)
     const rows = [...matches.entries, ...matches.tasks].map(({ space, key, excerpt = '' }) => [space, key, excerpt])
     const columns = ['space', 'key', 'excerpt']
     return {

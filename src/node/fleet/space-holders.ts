@@ -176,6 +176,17 @@ export class SpaceHolders {
     return { unavailable, single: hosts.length + own.length > 1 ? single : [] }
   }
 
+  /** Returns the spaces that a host holds, whether or not it is reachable, and that this node does not. */
+  notHeld(): string[] {
+    const { replica, peers } = this.#node
+    const hosts = peers().hosts()
+    const known = new Set(hosts.map(({ node }) => node))
+    return [...this.#foreign.values()]
+      .filter(({ name, holders }) => replica.find(name) === undefined && overlap(holders, known))
+      .map(({ name }) => name)
+      .sort()
+  }
+
   /** Returns the spaces that one of these members holds, and no other live host is known to hold. */
   lastCopiesOn(nodes: readonly string[]): string[] {
     const hosts = this.#node.peers().hosts()

@@ -7,6 +7,7 @@ import type { StoredEntry } from '../../replica/entries/entry.ts'
 import { hasPermission, isSpaceVisible, type Caller } from '../auth/authorize.ts'
 import { isTooLargeToRead } from '../../node/api/large-entry-pages.ts'
 import type { Service } from '../service.ts'
+import { notHeldField, spacesNotHeld } from './spaces-not-held.ts'
 import { boolean, listOf, object, string, type ValueOf } from '../../base/schema.ts'
 
 const matches = listOf(
@@ -21,6 +22,7 @@ export const findings = object({
   entries: matches,
   tasks: matches,
   isComplete: { ...boolean, description: 'False if there may be more matches.' },
+  'notHeld?': spacesNotHeld,
 })
 
 export type FindResponse = ValueOf<typeof findings>
@@ -83,9 +85,11 @@ export async function find(
   const all = [...byKey.toSorted((a, b) => rank(a) - rank(b)), ...byValue]
   const tasks = all.filter(({ key }) => key.startsWith(taskPrefix))
   const entries = all.filter(({ key }) => !key.startsWith(taskPrefix))
+  const omitted = notHeldField(service, caller)
   return {
     entries: entries.slice(0, limit),
     tasks: tasks.slice(0, limit),
-    isComplete: isComplete && Math.max(entries.length, tasks.length) <= limit,
+    isComplete: isComplete && omitted.notHeld === undefined && Math.max(entries.length, tasks.length) <= limit,
+    ...omitted,
   }
 }
