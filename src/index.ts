@@ -134,7 +134,8 @@ export type { SyncObserver } from './documents/operations/sync/sync-sockets.ts'
 
 // Purging
 export type { DropOptions } from './node/fleet/held-spaces.ts'
-export type { PurgeReport } from './node/fleet/purges.ts'
+export type { PurgeSelection } from './replica/erasure/purge-selection.ts'
+export type { PurgeOptions, PurgeReport, PurgeResult } from './node/fleet/purges.ts'
 
 // Presence
 export type {

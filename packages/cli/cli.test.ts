@@ -385,7 +385,7 @@ test(
     expect(await json(['verify', 'tasks'], atB)).toMatchObject({ equal: true })
     expect((await run(['purge', 'nobody', 't-1'], atA)).err).toMatch(/^not_found: /)
     expect((await run(['purge', 'tasks', 't-1'], atA)).err).toBe('')
-    expect((await run(['purge', 'tasks', 't-l'], atA)).err).toContain('is the key correct?')
+    expect((await run(['purge', 'tasks', 't-l'], atA)).err).toMatch(/^not_found: nothing was purged/)
   },
 )
 

@@ -126,15 +126,28 @@ test('on a narrow terminal `peers` shows how far peers are behind, or their addr
   expect(await shown({ locally: 0, onPeer: 0 })).toMatch(/^NODE +STATE +SEEN +ADDRESS\n.* ws:.*\.local:/)
 })
 
-test('a purge of a missing key asks whether the key is correct, and names the nodes that have not finished', async () => {
-  const client = fakeClient((name) => {
-    if (name === 'purge') return { done: ['a'], waiting: ['b'] }
-    if (name === 'space') return {}
-    throw new CommandRejectedError('not_found', 'there is none', '')
-  })
+test('a purge names the nodes that have not finished', async () => {
+  const client = fakeClient((name) =>
+    name === 'purgeAll' ? { matched: 1, done: ['a'], waiting: ['b'] } : { peers: [] },
+  )
   const result = await runCommand(['purge', 's', 'k', '--timeout', '0'], { client: () => client })
-  expect(result).toMatchObject({ ok: false, text: 'purged on a' })
-  expect(result?.note).toMatch(/is the key correct\?\npending on b/)
+  expect(result).toMatchObject({ ok: false, text: '1 entry purged on a' })
+  expect(result?.note).toMatch(/^pending on b/)
+})
+
+test('[PU9] a purge takes a prefix and has a dry run, and fails if nothing matches', async () => {
+  await using node = await openNodeWithPlugins({ memory: true })
+  await using it = await serveNode(node)
+  const client = new Client({ node: it.server.url, token: undefined, agent: undefined })
+  const purge = (...words: string[]) => runCommand(['purge', 's', ...words], { client: () => client })
+  for (const key of ['a/1', 'a/2', 'ab']) await node.space('s').register(key).set(1)
+  await expect(purge('a/')).rejects.toMatchObject({ code: 'not_found' })
+  await expect(purge()).rejects.toThrow('KEY or --prefix')
+  expect(await purge('--prefix', 'a/', '--dry-run')).toMatchObject({ ok: true, text: { rows: [['a/1'], ['a/2']] } })
+  expect(await purge('--prefix', 'a/', '--status')).toMatchObject({ ok: false })
+  expect(await purge('--prefix', 'a/')).toMatchObject({ ok: true, text: `2 entries purged on ${node.id}` })
+  expect(await purge('--prefix', 'a/', '--status')).toMatchObject({ ok: true })
+  expect(await purge('gone', '--force')).toMatchObject({ ok: true, data: { matched: 0 } })
 })
 
 test('a purge in a deleted space does not doubt the key', async () => {
@@ -148,9 +161,7 @@ test('a purge in a deleted space does not doubt the key', async () => {
 
 test('a purge names unreachable members, whose disks still hold the value', async () => {
   const peers = ['a', 'b', 'c'].map((node) => ({ node, onRoster: node !== 'c' }))
-  const client = fakeClient((name) =>
-    name === 'purge' ? { done: ['a'], waiting: [] } : name === 'peers' ? { peers } : { items: [{}] },
-  )
+  const client = fakeClient((name) => (name === 'purgeAll' ? { matched: 1, done: ['a'], waiting: [] } : { peers }))
   const result = await runCommand(['purge', 's', 'k'], { client: () => client })
   expect(result).toMatchObject({ ok: false, note: 'unreachable, and purged only when they return: b' })
 })

@@ -44,6 +44,7 @@ export const reads: ReadonlySet<unknown> = new Set([
   'prefixes',
   'preview',
   'purged',
+  'purgedAll',
   'query',
   'readText',
   'replication',

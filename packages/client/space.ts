@@ -2,6 +2,9 @@
 import { limits, SkeinError, type Value } from '@skein/core/base'
 import { checkOptions } from '@skein/core/primitives'
 import type {
+  PurgeOptions,
+  PurgeResult,
+  PurgeSelection,
   CountQuery,
   EntriesQuery,
   EntryRead,
@@ -43,6 +46,7 @@ import {
   type TypedRow,
 } from '@skein/core/handles'
 import type { CallOptions, ReadOptions, Remote } from './remote-handles.ts'
+import { call } from './typed-requests.ts'
 import { ClientText } from './client-text.ts'
 import { ClientDoc } from './client-doc.ts'
 import { ClientLiveQuery } from './live-query.ts'
@@ -145,6 +149,19 @@ export class ClientSpace<Schemas extends SpaceSchemas = SpaceSchemas> extends Ha
    */
   async barrier(timeoutMs: number): Promise<boolean> {
     return (await this.access.request('barrier', { timeoutMs }))?.missing.length === 0
+  }
+
+  /**
+   * Deletes the entries with these keys or under these prefixes, and erases their values from the history and the files
+   * of every node. It includes entries that are already deleted, requires `admin`, and cannot be undone. Throws
+   * `not_found` if nothing matches.
+   */
+  async purge(selection: PurgeSelection, options: PurgeOptions = {}): Promise<PurgeResult> {
+    const { keys = [], prefixes = [] } = checkOptions(selection, ['keys', 'prefixes'])
+    const { signal, ...rest } = checkOptions(options, ['dryRun', 'force', 'timeoutMs', 'signal'])
+    const { agent, reason } = this.access.settings
+    this.access.checkWaiting()
+    return call(this.access.session, 'purgeAll', { space: this.name, keys, prefixes, agent, reason, ...rest }, signal)
   }
 
   /** Watches the changes to one entry. */

@@ -314,11 +314,14 @@ test('[PU1] a purge of a large item erases the pieces of all its values, and of 
     for await (const { key } of space.entries('long')) pieces.add(key)
   }
   await store.put(['files'], 'f2', largeValue('b'))
-  for (const key of ['memory/files', 'memory/files//f']) await space.purge(key)
+  await space.purge({ keys: ['memory/files'], prefixes: ['memory/files//f2/'] }, { force: true })
+  await space.purge('memory/files//f')
   expect([...pieces].filter((key) => space.entry(key).types().length > 0)).toEqual([])
   const history = (await Promise.all([...pieces].map((key) => space.history(key)))).flat()
   expect(/a{100}|b{100}/.test(JSON.stringify(history))).toBe(false)
   expect((await store.get(['files'], 'f2'))?.value['content'] === largeValue('b').content).toBe(true)
+  await space.purge({ prefixes: ['memory/files/'] })
+  expect(await Array.fromAsync(space.entries(), ({ key }) => key)).toEqual([])
 })
 
 test('a token for a prefix is told what a large item needs, and one that may only read can search', async () => {

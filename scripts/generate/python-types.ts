@@ -36,6 +36,8 @@ const typeSources: Readonly<Record<string, string>> = {
   DocChanges: 'docChanges',
   Presence: 'listPresence.present',
   PurgeStatus: 'purged',
+  SpacesNotHeld: 'spaces.notHeld',
+  PurgeResult: 'purgeAll',
   BudgetValue: 'budget.value',
   Refill: 'budget.value.refill',
   Reservation: 'budget.value.reservations',
@@ -134,7 +136,7 @@ const pythonKeywords: ReadonlySet<string> = new Set(
 
 /** The results that may be empty or negative, and so must not be true merely because they are there. */
 const outcomeNames =
-  /(?:Page|Response|Report|Search|Changes|Stats|Impact|Verified)$|^(?:BudgetValue|EntryState|PurgeStatus|Reached|RemovedMemory|SpaceVerdict|TextContent|Visibility)$/
+  /(?:Page|Response|Report|Search|Changes|Stats|Impact|Verified)$|^(?:BudgetValue|EntryState|PurgeResult|PurgeStatus|Reached|RemovedMemory|SpaceVerdict|TextContent|Visibility)$/
 
 const lineWidth = 120
 

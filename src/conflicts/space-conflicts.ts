@@ -467,7 +467,7 @@ export class SpaceConflicts {
 
   purged(purge: Purge): void {
     this.#edits.clear()
-    this.index.purged(purge.keys)
+    this.index.purged(purge)
     this.#recorder.purged(purge)
     this.#config.wake()
   }

@@ -19,6 +19,7 @@ export { defaultCallLimits, EndpointCaller } from '../egress/retrying-caller.ts'
 export { parseAgentLocation, type JournalIncident, type JournalName } from '../node/fleet/journal.ts'
 export type { FleetHealth } from '../node/fleet/replication-progress.ts'
 export type { ReplicationStatus } from '../node/fleet/replication-status-schema.ts'
+export type { KeySelection } from '../replica/erasure/purge-selection.ts'
 export type { NodeHooks, StagedWrite } from '../node/hooks.ts'
 export type { MachineEvent } from '../node/machine/input-output.ts'
 // The features declare the types of their operations.

@@ -12,6 +12,7 @@ import type { Space } from '../replica/space.ts'
 import type { MachineEvent } from './machine/input-output.ts'
 import type { Commit } from './driver/group-commit.ts'
 import type { Arguments } from '../crdt/argument-validators.ts'
+import type { KeySelection } from '../replica/erasure/purge-selection.ts'
 import type { Purge } from '../replica/erasure/purge-record.ts'
 
 export interface StagedWrite {
@@ -213,10 +214,12 @@ export interface NodeHooks {
   /** Returns the ids that a read of the entry lists as `conflicts`. At most one component implements this. */
   conflictsOn?(space: Space, key: string): readonly string[]
   /**
-   * Returns the component's own entries that must be purged with this one, by their keys or by prefixes, or throws to
-   * reject the purge.
+   * Returns the component's own entries that must be purged with the selected ones, by their keys or by prefixes, or
+   * throws to reject the purge.
    */
-  purgedWith?(space: Space, key: string): Promise<{ keys: readonly string[]; prefixes?: readonly string[] }>
+  purgedWith?(space: Space, selection: KeySelection): Promise<KeySelection>
+  /** Returns the keys of the component's system entries that may quote this entry, whether or not they exist. */
+  sidecarsOf?(space: Space, key: string): readonly string[]
   /** The log no longer has the values of a purge. The component must discard its own copies of them. */
   purged?(space: Space, purge: Purge): void
   event?(event: MachineEvent): void

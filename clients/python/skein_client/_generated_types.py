@@ -101,6 +101,7 @@ __all__ = [
     "Policy",
     "PrefixPage",
     "Presence",
+    "PurgeResult",
     "PurgeStatus",
     "QueryPage",
     "QueryRow",
@@ -127,6 +128,7 @@ __all__ = [
     "SpaceStatus",
     "SpaceVerdict",
     "SpaceVerdictPeer",
+    "SpacesNotHeld",
     "Spend",
     "StaleRule",
     "StoredMemory",
@@ -656,6 +658,25 @@ class PurgeStatus(Outcome):
     waiting: list[str]
 
 
+class SpacesNotHeld(View):
+    """The spaces that only other hosts hold. Absent if there are none."""
+
+    count: int
+    names: list[str]
+    """The first 1,000."""
+
+
+class PurgeResult(Outcome):
+    """What a purge has matched, the nodes that have executed it, and the live nodes that have not yet."""
+
+    matched: int
+    """The number of selected entries that existed, or of which the history had a value."""
+    keys: list[str]
+    """Those of the first 1,000 that the caller may read."""
+    done: list[str]
+    waiting: list[str]
+
+
 class Reservation(View):
     amount: int
     origin: str
@@ -774,6 +795,8 @@ class SpaceStatus(View):
 class SpacePage(Outcome):
     spaces: list[SpaceStatus]
     cursor: str | None
+    not_held: SpacesNotHeld | None
+    """The spaces that only other hosts hold. Absent if there are none."""
 
 
 class LastWriteWinsEntries(TypedDict):

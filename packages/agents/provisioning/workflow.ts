@@ -370,7 +370,7 @@ export class Provisioner {
       // cancels the pending deletion.
       if (await hasResubscribed()) return client.call('releaseAgent', { space: space.name, name: agent, hold: 'stop' })
     }
-    await purgeCustomerData(client, space, agent)
+    await purgeCustomerData(space, agent)
     await this.#options.links.revoke(id)
     return 'offboarded'
   }
@@ -592,12 +592,6 @@ function linkOf(subscription: string): string {
 
 // A customer's data: the entries and the tasks of their agent. It is exported and then purged when they leave.
 
-/**
- * The number of purges that are requested together. A node rewrites its files once for all the purges that are waiting.
- * Untuned.
- */
-const purgeBatchSize = 50
-
 const entriesPrefixOf = (agent: string): string => `agent/${agent}/`
 const tasksPrefixOf = (agent: string): string => keyOfTask(`${agent}/`)
 
@@ -613,14 +607,7 @@ async function exportCustomerData(space: ClientSpace, agent: string): Promise<Re
 }
 
 /** Removes the data from the entries, histories and files of all nodes. Unreachable nodes do so when they return. */
-async function purgeCustomerData(client: SkeinClient, space: ClientSpace, agent: string): Promise<void> {
-  const keys: string[] = []
-  for (const prefix of [entriesPrefixOf(agent), tasksPrefixOf(agent)]) {
-    // A budget cannot be deleted, and holds only amounts.
-    for await (const { key, type } of space.entries(prefix)) if (type !== 'budget') keys.push(key)
-  }
-  const purge = (key: string): Promise<unknown> =>
-    client.call('purge', { space: space.name, key, timeoutMs: 0, reason: 'the customer has left' })
-  for (let from = 0; from < keys.length; from += purgeBatchSize)
-    await Promise.all(keys.slice(from, from + purgeBatchSize).map(purge))
+async function purgeCustomerData(space: ClientSpace, agent: string): Promise<void> {
+  const prefixes = [entriesPrefixOf(agent), tasksPrefixOf(agent)]
+  await space.as({ reason: 'the customer has left' }).purge({ prefixes }, { force: true, timeoutMs: 0 })
 }

@@ -1,32 +1,13 @@
-/** Purges a value from all nodes. */
-import type { ArgumentsOf, ResponseOf } from '@skein/core/plugin'
+/** Purges entries from all nodes. */
+import { countText } from '@skein/core/base'
+import type { ResponseOf } from '@skein/core/plugin'
 import { longRequestTimeoutMs, type Client } from '../http-client.ts'
-import { CommandRejectedError, toErrorReport, type Command } from '../command.ts'
+import { toErrorReport, UsageError, type Command, type CommandResult } from '../command.ts'
 import { parseDurationArgument } from './entries.ts'
 
 type Report = ResponseOf<'purged'>
-type Entry = ArgumentsOf<'purged'>
 
 const pollIntervalMs = 500
-
-/**
- * Reports whether the entry exists or has history. Also returns true if the check fails, for example because the user
- * may purge the entry but not read it, and if the space has been deleted, since its values can no longer be read.
- */
-async function mayExist(client: Client, entry: Entry): Promise<boolean> {
-  try {
-    const { items } = await client.call('history', { ...entry, limit: 1 })
-    if (items.length === 0) await client.call('get', entry)
-    return true
-  } catch (error) {
-    if (!isNotFound(error)) return true
-    return client.call('space', { space: entry.space }).then(() => false, isNotFound)
-  }
-}
-
-function isNotFound(error: unknown): boolean {
-  return error instanceof CommandRejectedError && error.code === 'not_found'
-}
 
 /**
  * Returns the roster members that have not purged the value and are unreachable. Empty if the user may not list peers.
@@ -42,38 +23,62 @@ async function unreachableMembers(client: Client, { done, waiting }: Report): Pr
   }
 }
 
+function dryRunResult({ matched, keys }: ResponseOf<'purgeAll'>): CommandResult {
+  const unlisted = matched > keys.length ? `, of which ${keys.length} are listed` : ''
+  return {
+    data: { matched, keys },
+    text: { columns: ['key'], rows: keys.map((key) => [key]), none: 'no keys' },
+    note: `dry run: would purge ${countText(matched, 'entry', 'entries')}${unlisted}`,
+    ok: matched > 0,
+  }
+}
+
 export const purgeCommand: Command = {
   name: 'purge',
-  summary: 'remove a leaked value from all nodes, with its history',
+  summary: 'erase an entry, or all under a prefix, from all nodes, with the history',
   description:
-    'Deletes the entry, and makes every node remove its values from history and files. Waits for the other nodes, and exits with 1 while a member has not finished. A purge does not affect backups, exports, applications that have read the value, unreachable nodes until they return, or writes that this node has not seen. Rotate the secret as well.',
-  args: [{ name: 'SPACE' }, { name: 'KEY' }],
+    'Deletes the entries, and makes every node remove their values from history and files. That includes entries that are already deleted. Fails if nothing matches. Waits for the other nodes, and exits with 1 while a member has not finished. A purge does not affect backups, exports, applications that have read the value, unreachable nodes until they return, or writes that this node has not seen. Rotate the secret as well.',
+  args: [{ name: 'SPACE' }, { name: 'KEY', optional: true }],
   options: {
+    prefix: {
+      placeholder: 'PREFIX',
+      repeatable: true,
+      help: 'All keys that begin with PREFIX. End it with your separator: user/1 also matches user/10.',
+    },
+    'dry-run': { help: 'Only list the entries that match.' },
+    force: { help: 'Purge even if this node has no such entry, and no history of one.' },
     reason: { placeholder: 'TEXT', help: 'The reason, which is recorded.' },
     timeout: { placeholder: 'TIME', help: 'How long to wait for other nodes (60s).' },
-    status: { help: 'Only show which nodes have finished earlier purges of the entry.' },
+    status: { help: 'Only show which nodes have finished earlier purges of the same key and prefixes.' },
   },
-  examples: ['skein purge tasks t-42 --reason "an API key in the notes"', 'skein purge tasks t-42 --status'],
+  examples: [
+    'skein purge tasks t-42 --reason "an API key in the notes"',
+    'skein purge tasks t-42 --status',
+    'skein purge shop --prefix customer/7/ --dry-run',
+  ],
   async run(call) {
-    const [space = '', key = ''] = call.args
-    const entry = { space, key }
+    const [space = '', ...keys] = call.args
+    const prefixes = call.texts('prefix')
+    if (keys.length + prefixes.length === 0) throw new UsageError('purge needs a KEY or --prefix')
+    const selection = { space, keys, prefixes }
     const client = call.client()
     const timeoutMs = parseDurationArgument(call.text('timeout') ?? '60s', 's')
     let report: Report
-    let note = ''
-    if (call.has('status')) report = await client.call('purged', entry)
+    let matched: number | undefined
+    if (call.has('status')) report = await client.call('purgedAll', selection)
     else {
-      // If this node does not have the entry, warn but purge it anyway, because other nodes may have it.
-      if (!(await mayExist(client, entry)))
-        note = `this node has no entry ${key} and no history of it: is the key correct?`
-      const request = { ...entry, timeoutMs: 0, reason: call.text('reason') }
-      report = await client.call('purge', request, { timeoutMs: longRequestTimeoutMs })
+      const dryRun = call.has('dry-run')
+      const request = { ...selection, dryRun, force: call.has('force'), timeoutMs: 0, reason: call.text('reason') }
+      const result = await client.call('purgeAll', request, { timeoutMs: longRequestTimeoutMs })
+      if (dryRun) return dryRunResult(result)
+      report = result
+      matched = result.matched
       const untilMs = performance.now() + timeoutMs
       while (report.waiting.length > 0 && performance.now() < untilMs && !call.stop.aborted) {
         call.screen.progress(`waiting for ${report.waiting.join(', ')}`)
         await new Promise((resolve) => setTimeout(resolve, pollIntervalMs))
         try {
-          report = await client.call('purged', entry)
+          report = await client.call('purgedAll', selection)
         } catch (error) {
           // Ignore a failed progress query and keep polling. The purge has already succeeded on the node that was
           // called.
@@ -82,16 +87,17 @@ export const purgeCommand: Command = {
       }
     }
     const { done, waiting } = report
-    const text = `purged on ${done.join(', ') || 'no node'}`
+    const what = matched === undefined ? '' : `${countText(matched, 'entry', 'entries')} `
+    const text = `${what}purged on ${done.join(', ') || 'no node'}`
     const late = waiting.length === 0 ? '' : `pending on ${waiting.join(', ')}: these nodes will purge it automatically`
     const unreachable = await unreachableMembers(client, report)
     const absent =
       unreachable.length === 0 ? '' : `unreachable, and purged only when they return: ${unreachable.join(', ')}`
     return {
-      data: report,
+      data: { matched, done, waiting },
       text,
-      note: [note, late, absent].filter(Boolean).join('\n'),
-      ok: late === '' && absent === '',
+      note: [late, absent].filter(Boolean).join('\n'),
+      ok: done.length > 0 && late === '' && absent === '',
     }
   },
 }

@@ -1,9 +1,9 @@
 /** Holds the indexes of all spaces whose memories this node searches or embeds. */
 import { getHeapStatistics } from 'node:v8'
 import { SkeinError } from '@skein/core/base'
-import { inventoryPrefix, isMemoryId, isMemoryKey, piecesPrefix } from '../storage-layout.ts'
+import { inventoryPrefix, isMemoryId, isMemoryKey, memoryPrefix, piecesPrefix } from '../storage-layout.ts'
 import { IndexQuota } from '../memory-index.ts'
-import type { AppliedDelta, NodeHooks, Space, StagedWrite } from '@skein/core/plugin'
+import type { AppliedDelta, KeySelection, NodeHooks, Space, StagedWrite } from '@skein/core/plugin'
 import type { SkeinNode } from '@skein/core'
 import { Embeddings, type EmbeddingsOptions } from './embeddings.ts'
 import { deleteTexts } from './long-texts.ts'
@@ -83,9 +83,19 @@ export class Memories implements NodeHooks {
     deleteTexts(this.#node, write)
   }
 
-  purgedWith(_: Space, key: string): Promise<{ keys: readonly string[]; prefixes?: readonly string[] }> {
-    if (!isMemoryId(key)) return Promise.resolve({ keys: [] })
-    return Promise.resolve({ keys: [inventoryPrefix + key], prefixes: [`${piecesPrefix}${key}/`] })
+  purgedWith(_: Space, { keys, prefixes }: KeySelection): Promise<KeySelection> {
+    const ids = keys.filter(isMemoryId)
+    const idPrefixes = prefixes
+      .map((prefix) => (memoryPrefix.startsWith(prefix) ? memoryPrefix : prefix))
+      // A prefix that goes on after an id selects no memory, but would match the pieces of that one.
+      .filter((prefix) => prefix.startsWith(memoryPrefix) && !/\/\/.*\//.test(prefix))
+    return Promise.resolve({
+      keys: ids.map((id) => inventoryPrefix + id),
+      prefixes: [
+        ...ids.map((id) => `${piecesPrefix}${id}/`),
+        ...idPrefixes.flatMap((prefix) => [inventoryPrefix + prefix, piecesPrefix + prefix]),
+      ],
+    })
   }
 
   applied({ space, delta, own }: AppliedDelta): void {

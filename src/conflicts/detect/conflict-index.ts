@@ -6,6 +6,7 @@ import { appended, none } from '../../base/collections/short-lists.ts'
 import { limits } from '../../base/limits.ts'
 import { isReservedKey, isSystemKey } from '../../base/reserved-keys.ts'
 import { hasDot } from '../../crdt/cell-model-and-merge.ts'
+import { selectorOf, type KeySelection } from '../../replica/erasure/purge-selection.ts'
 import type { Delta } from '../../crdt/delta.ts'
 import { hiddenRejections } from '../../crdt/field-notes.ts'
 import { isSameFieldDot } from '../../crdt/field-overlap.ts'
@@ -131,7 +132,8 @@ export class ConflictIndex implements IndexObserver {
   }
 
   /** Forgets the listed values of entries that are purged. */
-  purged(keys: readonly string[]): void {
+  purged(purge: KeySelection): void {
+    const keys = purge.prefixes.length === 0 ? purge.keys : this.rows.keys().filter(selectorOf(purge))
     for (const key of keys) for (const row of this.rows.on(key)) this.#listed.forget(row)
   }
 

@@ -120,6 +120,11 @@ export class ConflictRows {
     return rows === undefined ? none : rows instanceof Set ? rows : [rows]
   }
 
+  /** Returns the keys of the entries that have rows. */
+  keys(): readonly string[] {
+    return [...this.#byKey.keys()]
+  }
+
   /** Returns the row whose subject is this entry. */
   ofEntry(key: string): ConflictRow | undefined {
     for (const row of this.on(key)) if (row.subject[0] === 'entry' && row.subject[1] === key) return row

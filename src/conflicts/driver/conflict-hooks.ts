@@ -13,7 +13,8 @@ import type { DeclaredSchemas } from '../declared-schemas.ts'
 import { invariantTurns } from '../detect/invariant-turns.ts'
 import { ConflictProtocol, conflictsOf } from '../protocol.ts'
 import { ConflictRecord, recordType } from '../record/conflict-record.ts'
-import { hasRescued, hasUndecidedValues } from '../record/deleted-space-writes.ts'
+import { selectorOf } from '../../replica/erasure/purge-selection.ts'
+import { findRescued, hasUndecidedValues } from '../record/deleted-space-writes.ts'
 import { conflictId } from '../record/subject.ts'
 import { conflictRowRanges, type Conflicts, type ConflictWorkEvent } from '../replica-conflict-manager.ts'
 import type { RuleSet } from '../rule-set.ts'
@@ -151,7 +152,14 @@ function conflictHooks(node: SkeinNode, manager: Conflicts, { notifier, worker }
     ruleTurns: (space) => invariantTurns(space, manager.of(space).index.invariants.active),
     merged: () => api.merged(),
     conflictsOn: (space, key) => manager.of(space).index.idsOn(key),
-    purgedWith: async (space, key) => ({ keys: await recordsAbout(node.scans, space, key) }),
+    sidecarsOf: ownRecordsOf,
+    async purgedWith(space, selection) {
+      const isSelected = selectorOf(selection)
+      const records = await recordsAbout(node.scans, space, isSelected)
+      // A deletion ends an entry's conflicts, and a node records their values unless the same delta purges the entry.
+      const disputed = manager.of(space).index.rows.keys().filter(isSelected)
+      return { keys: [...disputed.flatMap((key) => [key, ...ownRecordsOf(space, key)]), ...records], prefixes: [] }
+    },
     purged: (space, purge) => manager.of(space).purged(purge),
     event(event) {
       if (event.kind === 'conflict-work') work(event.event)
@@ -169,21 +177,31 @@ function conflictHooks(node: SkeinNode, manager: Conflicts, { notifier, worker }
   }
 }
 
-/** Returns the keys of the system entries that may contain values of an entry. */
-async function recordsAbout(scans: Pick<EntryScans, 'entries'>, space: Space, key: string): Promise<readonly string[]> {
-  // The log may still have a record that retention has deleted.
-  const own = (['entry', 'claim'] as const).map((kind) => recordKey(conflictId(space.id, [kind, key])))
-  const others = [...own]
-  const rescues: string[] = []
-  const read = (entry: StoredEntry): { readonly id: string; readonly isAboutKey: boolean } => {
+/** Returns the keys of the records of an entry's own conflicts. The log may still have one that retention has deleted. */
+function ownRecordsOf(space: Space, key: string): readonly string[] {
+  return (['entry', 'claim'] as const).map((kind) => recordKey(conflictId(space.id, [kind, key])))
+}
+
+/** Returns the keys of the existing system entries that may contain values of selected entries, and of those entries. */
+async function recordsAbout(
+  scans: Pick<EntryScans, 'entries'>,
+  space: Space,
+  isSelected: (key: string) => boolean,
+): Promise<readonly string[]> {
+  const others: string[] = []
+  const rescues = new Map<string, string>()
+  const read = (entry: StoredEntry): { readonly id: string; readonly subjects: readonly string[] } => {
     const id = recordIdOf(entry.key) ?? ''
-    return { id, isAboutKey: new ConflictRecord(id, entry.cells(recordType.id)).keys.includes(key) }
+    return { id, subjects: new ConflictRecord(id, entry.cells(recordType.id)).keys.filter(isSelected) }
   }
-  for await (const { id, isAboutKey } of scans.entries(space, recordPrefix, '', read)) {
-    if (space.mayHold(rescuedPrefix + id) && hasRescued(space.entry(rescuedPrefix + id), key)) rescues.push(id)
-    else if (isAboutKey && !own.includes(recordKey(id))) others.push(recordKey(id))
+  for await (const { id, subjects } of scans.entries(space, recordPrefix, '', read)) {
+    const rescued = space.mayHold(rescuedPrefix + id)
+      ? findRescued(space.entry(rescuedPrefix + id), isSelected)
+      : undefined
+    if (rescued !== undefined) rescues.set(id, rescued)
+    else if (subjects.length > 0) others.push(...subjects, recordKey(id))
   }
-  for (const id of rescues) {
+  for (const [id, key] of rescues) {
     // Reject the purge if this conflict still holds undecided values that were rescued from a deleted space. Those
     // values may belong to other entries, and they would be lost, because they can be reached only through the
     // conflict's record.

@@ -178,14 +178,15 @@ export function hasUndecidedValues(rescued: Entry): boolean {
 }
 
 /**
- * Reports whether any value of this key has been copied from a deleted space into the system entry `rescued`. The conflict
+ * Returns a wanted key of which a value has been copied from a deleted space into the system entry `rescued`. The conflict
  * cannot answer this, because it may list only some of the copied keys.
  */
-export function hasRescued(rescued: Entry, key: string): boolean {
+export function findRescued(rescued: Entry, isWanted: (key: string) => boolean): string | undefined {
   for (const [path, [about]] of rescued.cells(systemTypes.rescued).all()) {
-    if (path.endsWith(aboutEnd) && asList(about && tryDecodeValue(about.value))[0] === key) return true
+    const [key] = path.endsWith(aboutEnd) ? asList(about && tryDecodeValue(about.value)) : []
+    if (typeof key === 'string' && isWanted(key)) return key
   }
-  return false
+  return undefined
 }
 
 /**

@@ -17,6 +17,7 @@ import { timeToMs } from '../../crdt/hybrid-clock.ts'
 import { typeOf } from '../../crdt/types/all-types.ts'
 import { covers } from '../../crdt/version-vector.ts'
 import { beginPurge } from '../../replica/erasure/purge.ts'
+import { selectorOf } from '../../replica/erasure/purge-selection.ts'
 import type { Purge } from '../../replica/erasure/purge-record.ts'
 import type { Replica } from '../../replica/replica.ts'
 import type { Space } from '../../replica/space.ts'
@@ -118,11 +119,11 @@ export class EvidenceRecorder {
 
   /** Forgets everything that involves one of the purged entries. */
   purged(purge: Purge): void {
-    const { keys } = purge
+    const isSelected = selectorOf(purge)
     this.#purges.set(dotName(purge.dot), purge)
     for (const [id, { findings, endings }] of this.#queue) {
       const reasons = [...findings.values(), ...endings.flatMap((ending) => ending.reasons)]
-      if (keysOf(reasons).some((key) => keys.includes(key))) this.#done(id)
+      if (keysOf(reasons).some(isSelected)) this.#done(id)
     }
   }
 
@@ -156,9 +157,12 @@ export class EvidenceRecorder {
 
   /** A record that was written concurrently with a purge survives it, as when an entry is deleted and then purged. */
   #purgeRecordsAgain(nowMs: number): void {
-    for (const [name, { keys, upTo }] of firstItems(this.#purges, limits.conflictsPerDelta)) {
-      const isPurged = (value: CitedValue): boolean => keys.includes(value.key) && covers(upTo, collided(value))
+    for (const [name, purge] of firstItems(this.#purges, limits.conflictsPerDelta)) {
+      const { keys, upTo } = purge
+      const isSelected = selectorOf(purge)
+      const isPurged = (value: CitedValue): boolean => isSelected(value.key) && covers(upTo, collided(value))
       for (const id of keys.flatMap((key) => recordIdOf(key) ?? none)) {
+        if (!this.#space.mayHold(recordKey(id))) continue
         const { found, decisions } = ConflictRecord.read(this.#space, id)
         const reasons = [...found, ...decisions.flatMap((decision) => decision.reasons)]
         if (reasons.some(({ cited }) => cited.some(isPurged)))

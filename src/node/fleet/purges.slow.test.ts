@@ -116,11 +116,13 @@ test.each(
   Object.keys(incidents).flatMap(
     (name) =>
       [
-        [name, 'open'],
-        [name, 'closed'],
+        [name, 'open', 'key'],
+        [name, 'closed', 'key'],
+        [name, 'open', 'prefix'],
+        [name, 'closed', 'prefix'],
       ] as const,
   ),
-)('[PU5] a purge erases %s from every node while the conflict is %s', async (name, state) => {
+)('[PU5] a purge erases %s from every node while the conflict is %s, by %s', async (name, state, by) => {
   const { keys, write, choice } = incidents[name]!
   const { nodes, partition, heal } = await partitionedFleet(2)
   const [node] = nodes as [SkeinNode]
@@ -133,8 +135,9 @@ test.each(
   if (state === 'open') node.conflicts.ack(id)
   else expect(await node.conflicts.resolve(id, { revision, choice })).toBe('closed')
   await heal()
-  for (const key of keys) await node.space('s').purge(key)
-  await until(() => keys.every((key) => node.space('s').purged(key).done.length === 2) || undefined)
+  const selections = keys.map((key) => (by === 'key' ? { keys: [key] } : { prefixes: [key.slice(0, 3)] }))
+  for (const selection of selections) await node.space('s').purge(selection)
+  await until(() => selections.every((selection) => node.space('s').purged(selection).done.length === 2) || undefined)
   for (const each of nodes) {
     expect((await storedText(each)).match(/.{0,80}secret.{0,20}/gs)).toBeNull()
     expect(await Array.fromAsync(each.conflicts.list({ state: 'all' }))).toEqual([])

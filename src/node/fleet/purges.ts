@@ -6,13 +6,16 @@
  */
 import { retryWhileBusy } from '../../base/async/timers.ts'
 import { isBusy, SkeinError } from '../../base/errors.ts'
+import { listText } from '../../base/text/format.ts'
 import { encodeValue } from '../../base/encoding/encode-value.ts'
 import { decodeValue } from '../../base/encoding/msgpack.ts'
 import type { Dot } from '../../crdt/version-vector.ts'
-import { purgeKey, purgePrefix, purgeType, type Purge, type PurgeReading } from '../../replica/erasure/purge-record.ts'
+import { purgePrefix, purgeType, type Purge, type PurgeReading } from '../../replica/erasure/purge-record.ts'
 import { maxTimerMs } from '../../base/async/awaitable-write.ts'
-import { beginPurge, purgeLog, recordPurgesDone } from '../../replica/erasure/purge.ts'
-import type { AppliedDelta } from '../../replica/replica.ts'
+import { purgeLog, recordPurgesDone } from '../../replica/erasure/purge.ts'
+import { purgeRecordOf, type KeySelection } from '../../replica/erasure/purge-selection.ts'
+import { planPurge, withLoggedSidecars, writePlan } from './purge-plan.ts'
+import type { AppliedDelta, WriteOptions } from '../../replica/replica.ts'
 import { localKey } from '../../replica/rows/row-keys.ts'
 import type { Space } from '../../replica/space.ts'
 import { nextTurn } from '../driver/group-commit.ts'
@@ -30,6 +33,21 @@ export const purgeReport = object(
 )
 export interface PurgeReport extends ValueOf<typeof purgeReport> {}
 
+/** The result of a purge of a selection. `done` and `waiting` are empty in a dry run. */
+export interface PurgeResult extends PurgeReport {
+  /** The number of selected entries that existed, or of which the node's history had a value. */
+  readonly matched: number
+  /** Their keys, up to `limits.pageItems`. */
+  readonly keys: readonly string[]
+}
+
+export interface PurgeOptions extends Pick<ReachOptions, 'timeoutMs' | 'signal'> {
+  /** Only finds the matches, and changes nothing. */
+  readonly dryRun?: boolean | undefined
+  /** Purges even if this node has no trace of the entries. Files and other nodes may still have their values. */
+  readonly force?: boolean | undefined
+}
+
 /** The delay before retrying a failed purge. The disk may have been full, or a scan or snapshot transfer in progress. */
 const retryMs = 2_000
 const pollIntervalMs = 50
@@ -40,7 +58,7 @@ interface PurgeHost extends Pick<
   NodeCore,
   'id' | 'replica' | 'machine' | 'store' | 'isOpen' | 'now' | 'checkWritable' | 'requestCommit' | 'flush'
 > {
-  readonly scans: Pick<EntryScans, 'entries'>
+  readonly scans: Pick<EntryScans, 'entries' | 'pause'>
   readonly reclaimer: Pick<SpaceReclaimer, 'removeRowsOf'>
   readonly hooks: readonly NodeHooks[]
 }
@@ -57,6 +75,8 @@ export class Purges implements NodeHooks {
    * because the scan may be the caller's own.
    */
   readonly #behindScan = new Set<string>()
+  /** The records that wait for a retry. They join the next pass, so that the last record of a purge is done last. */
+  readonly #postponed = new WeakMap<Space, readonly string[]>()
   #running: Promise<void> | undefined
   #timer: NodeJS.Timeout | undefined
 
@@ -90,36 +110,33 @@ export class Purges implements NodeHooks {
 
   /**
    * Records the purge in the space, so that every node executes it. Resolves once it is complete and durable here, or
-   * has to wait for a scan.
+   * has to wait for a scan. Returns the keys that matched.
    */
-  async purge(space: Space, key: string, reason: string | undefined, agent: string): Promise<PurgeReport> {
+  async purge(
+    space: Space,
+    selection: KeySelection,
+    author: Omit<WriteOptions, 'nowMs'>,
+    { dryRun = false, force = false }: PurgeOptions,
+  ): Promise<readonly string[]> {
     const node = this.#node
+    const plan = await planPurge(node, space, selection)
+    if (!plan.isKnown && !force) throw nothingToPurge(space.name, selection)
+    if (dryRun) return plan.matches
     node.checkWritable()
-    const others: string[] = []
-    const prefixes: string[] = []
-    for (const hooks of node.hooks) {
-      const own = await hooks.purgedWith?.(space, key)
-      others.push(...(own?.keys ?? []))
-      prefixes.push(...(own?.prefixes ?? []))
-    }
-    const keys: string[] = []
-    for (const prefix of prefixes)
-      for await (const part of node.scans.entries(space, prefix, '', (entry) => entry.key)) keys.push(part)
-    beginPurge(node.replica, space, key, others, { nowMs: node.now(), agent, reason }, { prefixes, keys })
-    node.requestCommit('os')
-    const record = purgeKey(key)
+    await writePlan(node, space, plan, author)
+    const { record } = plan
     const name = recordName(space, record)
     this.#behindScan.delete(name)
     const hasEnded = (): boolean => this.#isDoneBy(space, record, node.id) || this.#behindScan.has(name)
     await this.#until(hasEnded, { timeoutMs: Infinity })
-    return this.status(space, key)
+    return plan.matches
   }
 
-  /** Reports which members are known to have executed every purge of the entry. */
-  status(space: Space, key: string): PurgeReport {
-    const record = purgeKey(key)
+  /** Reports which members are known to have executed every purge of the selection. */
+  status(space: Space, selection: KeySelection): PurgeReport {
+    const record = purgeRecordOf(selection)
     const { purges, done } = this.#read(space, record)
-    // If the entry was never purged, report no members at all.
+    // If the selection was never purged, report no members at all.
     if (purges.length === 0) return { done: [], waiting: [] }
     const members = [this.#node.id, ...this.#node.machine.replicaSets.of(space).map(({ node }) => node)]
     const isDone = (node: string): boolean => this.#isDoneBy(space, record, node)
@@ -130,9 +147,9 @@ export class Purges implements NodeHooks {
   }
 
   /** Waits until all other live members have confirmed the purge. Returns early on timeout or abort. */
-  async awaitMembers(space: Space, key: string, options: ReachOptions): Promise<PurgeReport> {
-    await this.#until(() => this.status(space, key).waiting.every((node) => node === this.#node.id), options)
-    return this.status(space, key)
+  async awaitMembers(space: Space, selection: KeySelection, options: ReachOptions): Promise<PurgeReport> {
+    await this.#until(() => this.status(space, selection).waiting.every((node) => node === this.#node.id), options)
+    return this.status(space, selection)
   }
 
   async stop(): Promise<void> {
@@ -194,6 +211,8 @@ export class Purges implements NodeHooks {
   async #work(): Promise<void> {
     for (const [space, records] of this.#waiting) {
       this.#waiting.delete(space)
+      for (const record of this.#postponed.get(space) ?? []) records.add(record)
+      this.#postponed.delete(space)
       if (space.deleted || !this.#node.isOpen()) continue
       try {
         await this.#execute(space, records)
@@ -205,7 +224,8 @@ export class Purges implements NodeHooks {
   }
 
   #retryLater(space: Space, records: Iterable<string>): void {
-    this.#timer = setTimeout(() => this.#enqueue(space, records), retryMs)
+    this.#postponed.set(space, [...records])
+    this.#timer = setTimeout(() => this.#enqueue(space, this.#postponed.get(space) ?? []), retryMs)
     this.#timer.unref()
   }
 
@@ -232,7 +252,8 @@ export class Purges implements NodeHooks {
     if (space.catchingUp || space.staging !== undefined) return this.#retryLater(space, open)
     const due = open.flatMap((record) => this.#read(space, record).purges.filter(isDue))
     await node.flush()
-    for (const purge of due) {
+    for (const recorded of due) {
+      const purge = await withLoggedSidecars(node, space, recorded)
       for (const changed of purgeLog(space, purge)) {
         if (changed > 0) await this.#flush()
         else await nextTurn()
@@ -278,6 +299,12 @@ export class Purges implements NodeHooks {
     const row = this.#node.store.get(doneKey(space, dot))
     return row !== undefined && typeof decodeValue(row) === 'number'
   }
+}
+
+function nothingToPurge(space: string, { keys, prefixes }: KeySelection): SkeinError {
+  const names = listText([...keys, ...prefixes.map((prefix) => `${prefix}*`)])
+  const message = `nothing was purged: this node has no entry and no history of ${names} in space ${space}. If the name is right, and the entries were deleted before the history begins or are only on other nodes, purge with the option force`
+  return new SkeinError('not_found', message, { space })
 }
 
 function recordName({ number }: Space, record: string): string {

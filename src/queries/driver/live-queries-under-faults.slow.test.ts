@@ -184,7 +184,7 @@ test.each(seeds(1, 30))(
         spaceAt(at).as({ ttlMs: 1_000 }).record('a/expiring').set({ status: 'failed' })
         await expect.poll(() => spaceAt(at).has('a/expiring'), slowPoll).toBe(false)
       },
-      purge: (at) => spaceAt(at).purge(randomKey(chance), { timeoutMs: 1 }),
+      purge: (at) => spaceAt(at).purge(randomKey(chance), { timeoutMs: 1, force: true }),
     }
     await check([...embedded, ...remote], 'at the start')
     const steps = Object.entries(faults).map(([name, fault]) => ({ name, fault, rank: chance.below(1_000) }))

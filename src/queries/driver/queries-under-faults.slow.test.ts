@@ -98,7 +98,7 @@ test.each(seeds(2, 40))(
         await checkQueries(chance, spaceAt(at), 3)
         await expect.poll(() => spaceAt(at).has('a/expiring'), slowPoll).toBe(false)
       },
-      purge: (at) => spaceAt(at).purge(randomKey(chance), { timeoutMs: 1 }),
+      purge: (at) => spaceAt(at).purge(randomKey(chance), { timeoutMs: 1, force: true }),
     }
     for (const index of indexChoices.slice(0, 2)) await spaceAt(0).createIndex(index)
     writeRandomly(chance, spaceAt(0), 100)

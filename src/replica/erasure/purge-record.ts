@@ -11,7 +11,7 @@ import type { Cells, CrdtType } from '../../crdt/crdt-type-interface.ts'
 import { digestOf } from '../../base/encoding/value-digest.ts'
 import { tryDecodeValue } from '../../base/encoding/msgpack.ts'
 
-/** The prefix of the purge records, one for each purged key. */
+/** The prefix of the purge records, one for each purged key or selection of keys. */
 export const purgePrefix: string = `${systemPrefix}purge/`
 
 export function purgeKey(key: string): string {

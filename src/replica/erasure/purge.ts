@@ -13,6 +13,8 @@ import { typeOf } from '../../crdt/types/all-types.ts'
 import { journalKey, versionsKey } from '../../crdt/types/text/text-sidecars.ts'
 import { winsKey } from '../../crdt/wins.ts'
 import { purgeKey, purgeType, type Purge } from './purge-record.ts'
+import { selectorOf, type KeySelection } from './purge-selection.ts'
+import type { OriginLog } from '../log/origin-delta-log.ts'
 import type { Committed, Replica, WriteOptions } from '../replica.ts'
 import { isSystemKey } from '../../base/reserved-keys.ts'
 import type { Space } from '../space.ts'
@@ -26,28 +28,34 @@ const deltaWeight = 512
 
 type Operation = NonNullable<(typeof purgeType.operations)[string]>
 
-/** The entries that hold parts of an entry's value. Those of its earlier values are left only in logs. */
-interface EntryParts {
-  readonly prefixes: readonly string[]
-  /** The entries that exist under the prefixes. */
-  readonly keys: readonly string[]
+/** Returns the system entries that may quote an entry. The log may still have them after the entry is deleted. */
+export function sidecarsOf(key: string): readonly string[] {
+  return isSystemKey(key) ? [] : [journalKey(key), versionsKey(key), winsKey(key)]
 }
 
-/** Deletes the entries and records the purge of everything written to them so far, in one delta. */
+/** Deletes an entry, its sidecars and `others`, and records the purge of everything written to them so far. */
 export function beginPurge(
   replica: Replica,
   space: Space,
   key: string,
   others: readonly string[],
   options: WriteOptions,
-  parts: EntryParts = { prefixes: [], keys: [] },
+): Committed<undefined> {
+  const keys = [key, ...sidecarsOf(key), ...others]
+  return writePurge(replica, space, { record: purgeKey(key), keys, prefixes: [], deleted: keys }, options)
+}
+
+/** Deletes the entries `deleted`, and records the purge of the selection in `record`, in one delta. */
+export function writePurge(
+  replica: Replica,
+  space: Space,
+  { record, keys, prefixes, deleted }: KeySelection & { readonly record: string; readonly deleted: readonly string[] },
+  options: WriteOptions,
 ): Committed<undefined> {
   return replica.transact(space, options, (change) => {
-    // A text may have been deleted earlier, while the log still has its journal and its versions.
-    const keys = isSystemKey(key) ? [key, ...others] : [key, journalKey(key), versionsKey(key), winsKey(key), ...others]
-    for (const entryKey of [...keys, ...parts.keys]) change.delete(space.entry(entryKey), typeOf)
-    const args = { keys, prefixes: parts.prefixes, upTo: space.vector }
-    change.run(space.entry(purgeKey(key)), purgeType, purgeType.operations['begin'] as Operation, args)
+    for (const key of deleted) change.delete(space.entry(key), typeOf)
+    const args = { keys, prefixes, upTo: space.vector }
+    change.run(space.entry(record), purgeType, purgeType.operations['begin'] as Operation, args)
     return undefined
   })
 }
@@ -71,29 +79,40 @@ export function recordPurgesDone(
  * Erases the purged values from the delta log. The generator pauses after each step so that other work can run, and
  * yields the number of deltas that the step rewrote.
  */
-export function* purgeLog(space: Space, { keys, prefixes, upTo }: Purge): Generator<number, void, void> {
-  const named = new Set(keys)
-  const isPurged = (key: string): boolean => named.has(key) || prefixes.some((prefix) => key.startsWith(prefix))
+export function* purgeLog(space: Space, purge: Purge): Generator<number, void, void> {
+  const isPurged = selectorOf(purge)
+  let changed = 0
+  const lastSeqOf = (log: OriginLog): number => Math.min(log.storedSeq, purge.upTo.get(log.origin) ?? 0)
+  const steps = visitLog(space, lastSeqOf, (delta, log) => {
+    if (!delta.writes.some(({ key }) => isPurged(key))) return
+    log.purge(delta.seq, remainder(delta, isPurged))
+    space.touch()
+    changed++
+  })
+  for (const _step of steps) {
+    yield changed
+    changed = 0
+  }
+}
+
+/** Calls `visit` with the deltas of each log up to `lastSeqOf`, or their redacted copies. Pauses after each step. */
+export function* visitLog(
+  space: Space,
+  lastSeqOf: (log: OriginLog) => number,
+  visit: (delta: Delta, log: OriginLog) => void,
+): Generator<void, void, void> {
   for (const log of space.logs.values()) {
-    const { origin } = log
-    let changed = 0
     let readBytes = 0
-    for (let seq = log.floor; seq <= Math.min(log.storedSeq, upTo.get(origin) ?? 0); seq++) {
+    for (let seq = log.floor; seq <= lastSeqOf(log); seq++) {
       const row = log.entryOrRemainder(seq)
-      const delta = row && decodeDelta(origin, seq, row.body)
-      if (delta !== undefined && delta.writes.some(({ key }) => isPurged(key))) {
-        log.purge(seq, remainder(delta, isPurged))
-        space.touch()
-        changed++
-      }
+      if (row !== undefined) visit(decodeDelta(log.origin, seq, row.body), log)
       readBytes += deltaWeight + (row?.body.length ?? 0)
       if (readBytes > stepBytes) {
-        yield changed
-        changed = 0
+        yield
         readBytes = 0
       }
     }
-    yield changed
+    yield
   }
 }
 

@@ -189,7 +189,12 @@ const examples: Record<string, { readonly path: string; readonly init?: TestRequ
     init: { body: { value: { doing: 't-1' }, ttlMs: 1000 } },
   },
   'DELETE /v1/spaces/{space}/presence/{agent}': { path: '/v1/spaces/s/presence/agent-a' },
-  'POST /v1/spaces/{space}/entries/{key}/purge': { path: '/v1/spaces/s/entries/gone/purge' },
+  'POST /v1/spaces/{space}/entries/{key}/purge': { path: '/v1/spaces/s/entries/gone/purge?force=true' },
+  'POST /v1/spaces/{space}/purge': { path: '/v1/spaces/s/purge', init: { body: { prefixes: ['gone/'], force: true } } },
+  'POST /v1/spaces/{space}/purge/status': {
+    path: '/v1/spaces/s/purge/status',
+    init: { body: { prefixes: ['gone/'] } },
+  },
   'GET /v1/spaces/{space}/entries/{key}/purge': { path: '/v1/spaces/s/entries/gone/purge' },
   'GET /v1/me': { path: '/v1/me' },
   'POST /v1/call/{operation}': { path: '/v1/call/listTasks', init: { body: { space: 's' } } },

@@ -268,6 +268,7 @@ test('a token for all spaces cannot undo a revocation', async () => {
   for (const [name, body] of Object.entries({
     transact: { space, operations: [{ key, ...write }] },
     purge: { space, key },
+    purgeAll: { space, prefixes: ['agent/'] },
     dropSpace: { space },
     declare: { space, rules: [] },
     addTask: { space, task: 'mail/1', input: 1 },

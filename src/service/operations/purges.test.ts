@@ -2,7 +2,10 @@ import { randomBytes } from 'node:crypto'
 import { readdirSync, readFileSync } from 'node:fs'
 import { join } from 'node:path'
 import { expect, test, vi } from 'vitest'
+import { connect } from '../../../packages/client/index.ts'
 import { cluster } from '../../../packages/testing/cluster/index.ts'
+import { openNodeWithPlugins } from '../../../test/support/node-with-plugins.ts'
+import { TokenStore } from '../auth/tokens.ts'
 import { serveNode, temporaryDir } from '../../../test/support/service/http/server.test-kit.ts'
 
 function filesWith(dir: string, text: string): string[] {
@@ -33,4 +36,92 @@ test('[PU7] a value of a deleted space is purged from the files of every node', 
   expect(body).toEqual({ done: [a.id, b.id].sort(), waiting: [] })
   expect(filesWith(folder.dir, secret.slice(8, 28))).toEqual([])
   expect((await served.request('POST', '/v1/spaces/never/entries/k/purge', { body: {} })).status).toBe(404)
+})
+
+const newSecret = (): string => randomBytes(33).toString('base64url')
+
+test('[PU8] a purge of a prefix erases live and deleted entries from every node, and nothing else', async () => {
+  await using folder = await temporaryDir()
+  await using fleet = await cluster(2, { dir: folder.dir })
+  const [a, b] = fleet.nodes
+  const space = a.space('s')
+  const [secret, kept] = [newSecret(), newSecret()]
+  const writeDeletedText = async (key: string): Promise<void> => {
+    space.text(key).insert(0, `key ${secret}`)
+    await space.text(key).replace(secret, 'removed')
+    await space.delete(key)
+    await a.synced()
+  }
+  // Only the peer's log has this text and its edit journal.
+  await writeDeletedText('user/1/old')
+  await vi.waitUntil(async () => {
+    await a.prune({ retentionMs: 0 })
+    return (await space.history('user/1/old')).length === 0
+  }, 20_000)
+  space.transact((tx) => {
+    tx.record('user/1/card').set({ secret })
+    tx.record('user/10/card').set({ kept })
+  })
+  await writeDeletedText('user/1/notes')
+
+  const selection = { prefixes: ['user/1/'] }
+  const matches = { matched: 2, keys: ['user/1/card', 'user/1/notes'] }
+  const { root } = space.status()
+  expect(await space.purge(selection, { dryRun: true })).toEqual({ ...matches, done: [], waiting: [] })
+  expect(space.status().root).toBe(root)
+  expect(filesWith(folder.dir, secret.slice(8, 28))).not.toEqual([])
+
+  expect(await space.purge(selection)).toEqual({ ...matches, done: [a.id, b.id].sort(), waiting: [] })
+  expect(filesWith(folder.dir, secret.slice(8, 28))).toEqual([])
+  expect(await Array.fromAsync(b.space('s').entries(), ({ key }) => key)).toEqual(['user/10/card'])
+  expect(JSON.stringify(await b.space('s').history('user/10/card'))).toContain(kept)
+  expect(await space.purge(selection, { dryRun: true })).toMatchObject({ matched: 0 })
+})
+
+test('[PU8] a purge covers more keys than one delta or one record can name, and spares budgets', async () => {
+  await using node = await openNodeWithPlugins({ memory: true })
+  const space = node.space('s')
+  const keysOf = (prefix: string, length: number): string[] =>
+    Array.from({ length }, (_, at) => `${prefix}${at}`.padEnd(512, '.'))
+  const keys = keysOf('named/', 520)
+  for (const key of [...keys, ...keysOf('under/', 2100)]) space.register(key).set('secret')
+  await space.budget('under/budget').grant(5)
+  expect(await space.purge({ keys, prefixes: ['under/'] })).toMatchObject({ matched: 2620, done: [node.id] })
+  expect(await Array.fromAsync(space.entries(), ({ key }) => key)).toEqual(['under/budget'])
+  expect(space.budget('under/budget').get().value.available).toBe(5)
+  expect(await space.purge({ prefixes: ['named/', 'under/'] }, { dryRun: true })).toMatchObject({ matched: 0 })
+})
+
+test('[PU9] a purge needs admin on all that it can match, and fails if it matches nothing', async () => {
+  await using folder = await temporaryDir()
+  const tokens = new TokenStore(folder.path('tokens.json'))
+  await using it = await serveNode(await openNodeWithPlugins({ memory: true }), { tokens })
+  const { token } = tokens.create({
+    agent: 'ada',
+    grants: [
+      { space: 's', prefix: 'ada/', permissions: ['admin'] },
+      { space: 's', prefix: 'ada/public', permissions: ['read'] },
+      { space: 's', prefix: 'eve/', permissions: ['read', 'write'] },
+    ],
+  })
+  const embedded = it.node.space('s')
+  for (const key of ['ada/private', 'ada/public', 'adam', 'eve/1']) await embedded.register(key).set(1)
+  const { root } = embedded.status()
+  await using client = await connect({ node: it.server.url, token })
+  const space = client.space('s')
+  for (const selection of [
+    { prefixes: ['ada'] },
+    { prefixes: ['ada/', 'eve/'] },
+    { prefixes: ['ada/'], keys: ['adam'] },
+  ]) {
+    for (const dryRun of [true, false])
+      await expect(space.purge(selection, { dryRun })).rejects.toMatchObject({ code: 'forbidden' })
+    await expect(client.call('purgedAll', { space: 's', ...selection })).rejects.toMatchObject({ code: 'forbidden' })
+  }
+  for (const prefixes of [[], [''], ['.'], ['.skein/'], ['.skein/system/purge/'], 'ada/' as never])
+    await expect(embedded.purge({ prefixes })).rejects.toMatchObject({ code: 'invalid_argument' })
+  await expect(space.purge({ prefixes: ['ada/typo'] })).rejects.toMatchObject({ code: 'not_found' })
+  await expect(client.call('purge', { space: 's', key: 'ada/' })).rejects.toMatchObject({ code: 'not_found' })
+  expect(embedded.status().root).toBe(root)
+  expect(await space.purge({ prefixes: ['ada/'] })).toMatchObject({ matched: 2, keys: ['ada/public'] })
 })

@@ -51,7 +51,7 @@ export async function runClients(job: Job, progress: Progress): Promise<Report> 
     }),
   ).catch((error: unknown) => findings.add('retry', `an increment failed: ${String(error)}`))
   const purge = async (key: string, secret: string): Promise<void> => {
-    await client.call('purge', { space: 'work', key })
+    await client.call('purge', { space: 'work', key, force: true })
     const files = filesWith(dir, secret)
     if (files.length > 0) findings.add('purge', `the value of ${key} is in ${files.join(', ')}`)
     count(figures, 'purges')
