@@ -2,6 +2,7 @@
  * Stores Claude Agent SDK transcripts in a space, so that any host can resume a session. A transcript is a tree, of which
  * the SDK resumes one branch. So a session has a head, as a LangGraph thread has: see thread-head.ts.
  */
+import type { PurgeOptions, PurgeResult } from '@skein/core'
 import type { ClientSpace, ClientTransaction } from '@skein/client'
 import { keyPath } from './chunked-strings.ts'
 import { Log, listLogs } from './conversation-log.ts'
@@ -101,6 +102,13 @@ export class SkeinSessionStore {
   /** Without a `subpath`, the transcripts of subagents are deleted too. */
   async delete(key: SessionKey): Promise<void> {
     await this.#log(key).clear()
+  }
+
+  /** Erases what `delete` deletes from the history and the files of every node too, as `space.purge` does. */
+  async purge(key: SessionKey, options: PurgeOptions = {}): Promise<PurgeResult> {
+    // The next head would quote the messages of the remembered one.
+    if (key.subpath === undefined && options.dryRun !== true) this.#runs.delete(await headKeyOf(key))
+    return this.#log(key).purge(options)
   }
 
   async listSubkeys({ projectKey, sessionId }: SessionKey): Promise<string[]> {

@@ -37,6 +37,7 @@ import type {
 } from '@langchain/langgraph-checkpoint'
 import { base64Of, bytesOf, SkeinError } from '@skein/core/base'
 import { fromUtf8 } from '@skein/core/primitives'
+import type { PurgeOptions, PurgeResult } from '@skein/core'
 import type { ClientSpace, ClientTransaction, HoldOptions, Work } from '@skein/client'
 import {
   LongTexts,
@@ -51,7 +52,7 @@ import {
 import type { FenceCheck, StoredText } from './chunked-strings.ts'
 import { headKeyOf, prune } from './checkpoint-pruning.ts'
 import { excerptOf, moveHead, readHeads, setBounded, messageText, type BranchHead } from './thread-head.ts'
-import { beginTurn, type IfBusy, type Turn } from './turn.ts'
+import { beginTurn, turnTaskKeys, type IfBusy, type Turn } from './turn.ts'
 
 export type Config = CheckpointTuple['config']
 
@@ -477,10 +478,16 @@ export class SkeinSaver extends BaseCheckpointSaver {
     const [path, headKey] = [await keyPath(thread), await headKeyOf(thread)]
     const check: FenceCheck = (tx) => this.#checkFence(tx, thread)
     await readHeads(this.#space, headKey)
-    for (const kind of ['checkpoints', 'writes', 'parts']) {
-      await deleteAll(this.#space, `${kind}/${path}`, check)
-    }
+    for (const prefix of threadPrefixes(path)) await deleteAll(this.#space, prefix, check)
     await deleteKeys(this.#space.as({ announce: [headKey] }), [headKey], check)
+  }
+
+  /** Erases a thread, even a deleted one, and the tasks of its turns from every node, as `space.purge` does. */
+  async purgeThread(thread: string, options?: PurgeOptions): Promise<PurgeResult> {
+    const [path, headKey] = [await keyPath(thread), await headKeyOf(thread)]
+    await readHeads(this.#space, headKey)
+    const keys = [headKey, ...(await turnTaskKeys(this.#space, `parts/${path}~turn`))]
+    return this.#space.purge({ keys, prefixes: threadPrefixes(path) }, options)
   }
 
   /**
@@ -675,4 +682,9 @@ function configOf({ thread, namespace, id }: CheckpointRef): Config {
 async function keyOf({ thread, namespace, id }: CheckpointRef): Promise<string> {
   const inverse = id.replace(/[0-9a-f]/g, (digit) => (15 - Number.parseInt(digit, 16)).toString(16))
   return `checkpoints/${await keyPath(thread, namespace)}${encodeURIComponent(inverse)}`
+}
+
+/** Returns the prefixes of all entries of a thread apart from its head. `path` is the thread's `keyPath`. */
+function threadPrefixes(path: string): string[] {
+  return ['checkpoints', 'writes', 'parts'].map((kind) => `${kind}/${path}`)
 }

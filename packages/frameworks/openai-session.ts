@@ -6,6 +6,7 @@ import type {
 } from '@openai/agents-core'
 import { base64Of, bytesOf, SkeinError, type Value } from '@skein/core/base'
 import { digestOf } from '@skein/core/codecs'
+import type { PurgeOptions, PurgeResult } from '@skein/core'
 import type { ClientSpace } from '@skein/client'
 import { deleteAll, keyPath } from './chunked-strings.ts'
 import { Log } from './conversation-log.ts'
@@ -48,6 +49,11 @@ export class SkeinSession implements SessionHistoryTransactionAwareSession {
   async clearSession(): Promise<void> {
     await this.#log.clear()
     await deleteAll(this.#space, await this.#prefix())
+  }
+
+  /** Erases the session and the tasks of its turns from every node, as `space.purge` does. */
+  async purge(options?: PurgeOptions): Promise<PurgeResult> {
+    return this.#log.purgeWith([await this.#prefix()], options)
   }
 
   /**

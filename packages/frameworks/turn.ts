@@ -1,4 +1,5 @@
 /** The handling of turns that is common to all agent frameworks. */
+import { keyOfTask } from '@skein/core/primitives'
 import type { ClientSpace } from '@skein/client'
 import { RejectedError } from '@skein/worker/effect'
 
@@ -40,6 +41,7 @@ export interface TurnOptions {
 export async function beginTurn(space: ClientSpace, turn: Turn, key: string, ifBusy: IfBusy = 'wait'): Promise<void> {
   const { value: holder, version } = await space.register<string>(key).get()
   if (holder === turn.id) return
+  await space.as({ durability: 'memory' }).set<string>(turnsKeyOf(key)).add(turn.id)
   const state = holder === undefined ? undefined : (await space.tasks.get(holder))?.state
   if (holder !== undefined && state !== undefined && state !== 'done' && state !== 'cancelled') {
     if (ifBusy === 'refuse')
@@ -55,4 +57,26 @@ export async function beginTurn(space: ClientSpace, turn: Turn, key: string, ifB
   // Take the lock with a conditional write. If two turns begin concurrently, the write of one fails, and that turn is
   // retried.
   await space.as({ basedOn: version }).register<string>(key).set(turn.id).durable
+}
+
+/** Returns the key of the set with the ids of all turns that have asked for the lock `key`. */
+function turnsKeyOf(key: string): string {
+  return `${key}s`
+}
+
+/**
+ * Returns the keys of the tasks that quote a conversation: its turns, and their questions. `key` is that of `beginTurn`.
+ * The tasks of effects are not included, because their receipts keep the effects from being repeated.
+ */
+export async function turnTaskKeys(space: ClientSpace, key: string): Promise<string[]> {
+  const { value: listed } = await space.set<string>(turnsKeyOf(key)).get()
+  // If the conversation was deleted, or written by 0.7, only the history of the lock names its turns.
+  const holders = (await space.history(key)).flatMap(({ changes }) => changes.map(({ value }) => value))
+  const ids: string[] = []
+  for (const id of new Set([...listed, ...holders])) {
+    const task = typeof id === 'string' ? await space.tasks.get(id) : undefined
+    if (task !== undefined)
+      ids.push(task.id, ...(task.steps ?? []).filter((step) => step.startsWith('skein:question/')))
+  }
+  return ids.map(keyOfTask)
 }

@@ -43,6 +43,15 @@ _SETTING_NAMES = {
 }
 
 
+class PurgeOptions(TypedDict, total=False):
+    dry_run: bool
+    """Only finds the matches, and changes nothing."""
+    force: bool
+    """Purges even if the node has no trace of the entries. Files and other nodes may still have their values."""
+    timeout_ms: int
+    """How long to wait for the other nodes."""
+
+
 class Scope:
     """Both forms of a space have one, so either can be made from the other."""
 

@@ -9,15 +9,18 @@ from contextlib import asynccontextmanager
 from typing import TYPE_CHECKING, Any
 from uuid import uuid4
 
+from typing_extensions import Unpack
+
 from ._async.access import AsyncAccess
 from ._async.long_values import AsyncLongValues
 from ._async.space import AsyncSpace
 from ._async.texts import AsyncTexts, Operation, read_text
 from ._errors import NotFoundError
-from ._scope import scope_of
+from ._scope import PurgeOptions, scope_of
 from ._texts import StoredText, digest_of, json_of, pieces_of
 from ._values import Value, is_list
 from .log import AsyncLog, logs_async
+from .types import PurgeResult
 from .versions import check_framework
 
 check_framework("adk")
@@ -149,6 +152,12 @@ class SkeinSessionService(BaseSessionService):
 
     async def delete_session(self, *, app_name: str, user_id: str, session_id: str) -> None:
         await self._log((app_name, user_id, session_id.strip())).clear()
+
+    async def purge_session(
+        self, *, app_name: str, user_id: str, session_id: str, **options: Unpack[PurgeOptions]
+    ) -> PurgeResult:
+        """Erases the session and the tasks of its turns from every node. See `Space.purge`."""
+        return await self._log((app_name, user_id, session_id.strip())).purge(**options)
 
     async def get_user_state(self, *, app_name: str, user_id: str) -> dict[str, Any]:
         return await self._state("", app_name, user_id)

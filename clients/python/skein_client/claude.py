@@ -9,11 +9,14 @@ from dataclasses import dataclass, field, replace
 from itertools import count
 from typing import TYPE_CHECKING, Any
 
+from typing_extensions import Unpack
+
 from ._async.access import AsyncAccess
 from ._async.space import AsyncSpace
 from ._heads import drop_oldest, excerpt_of, heads_in, moving
-from ._scope import scope_of
+from ._scope import PurgeOptions, scope_of
 from .log import AsyncLog, logs_async
+from .types import PurgeResult
 from .versions import check_framework
 
 check_framework("claude")
@@ -114,6 +117,14 @@ class SkeinSessionStore(SessionStore):
 
     async def delete(self, key: SessionKey) -> None:
         await self._log(key).clear()
+
+    async def purge(self, key: SessionKey, **options: Unpack[PurgeOptions]) -> PurgeResult:
+        """Erases the session and the transcripts of its subagents from every node. See `Space.purge`."""
+        log = self._log(key)
+        # The next head would quote the messages of the remembered one.
+        if not options.get("dry_run"):
+            self._runs.pop(f"{log.path}head", None)
+        return await log.purge(**options)
 
     async def list_subkeys(self, key: SessionListSubkeysKey) -> list[str]:
         paths = logs_async(self._space, key["project_key"], key["session_id"])

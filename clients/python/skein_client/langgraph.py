@@ -5,8 +5,12 @@ from __future__ import annotations
 from collections.abc import AsyncIterator, Iterator, Mapping, Sequence
 from typing import TYPE_CHECKING, Any
 
+from typing_extensions import Unpack
+
 from ._errors import error_of
+from ._scope import PurgeOptions
 from .snapshots import AsyncSnapshots, Snapshots
+from .types import PurgeResult
 from .versions import check_framework
 
 check_framework("langgraph")
@@ -111,6 +115,13 @@ class SkeinSaver(BaseCheckpointSaver[int]):
 
     async def adelete_thread(self, thread_id: str) -> None:
         await self.async_snapshots.delete(thread_id)
+
+    def purge_thread(self, thread_id: str, **options: Unpack[PurgeOptions]) -> PurgeResult:
+        """Erases the thread and the tasks of its turns from every node. See `Space.purge`."""
+        return self.snapshots.purge(thread_id, **options)
+
+    async def apurge_thread(self, thread_id: str, **options: Unpack[PurgeOptions]) -> PurgeResult:
+        return await self.async_snapshots.purge(thread_id, **options)
 
     def prune(self, thread_ids: Sequence[str], *, strategy: str = "keep_latest") -> None:
         self._blocking.prune(thread_ids, strategy)

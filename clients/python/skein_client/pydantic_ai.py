@@ -4,8 +4,12 @@ from __future__ import annotations
 
 from typing import TYPE_CHECKING, Any
 
+from typing_extensions import Unpack
+
+from ._scope import PurgeOptions
 from .log import AsyncLog
 from .turns import IfBusy, Listener, may_call, notify, taking_turn
+from .types import PurgeResult
 from .versions import check_framework
 
 check_framework("pydantic-ai")
@@ -30,6 +34,10 @@ class SkeinHistory:
         """Adds messages, such as `result.new_messages()`."""
         items = ModelMessagesTypeAdapter.dump_python(messages, mode="json")
         await self.log.append([{"turn": turn, "message": item} for item in items])
+
+    async def purge(self, **options: Unpack[PurgeOptions]) -> PurgeResult:
+        """Erases the conversation and the tasks of its turns from every node. See `Space.purge`."""
+        return await self.log.purge(**options)
 
     async def take_turn(
         self,

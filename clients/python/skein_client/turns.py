@@ -5,9 +5,11 @@ from __future__ import annotations
 import asyncio
 from collections.abc import AsyncGenerator, Callable
 from contextlib import asynccontextmanager, suppress
+from contextvars import ContextVar
 from typing import Any, Literal, get_args
 
 from ._async import driver
+from ._async.purges import turns_key
 from ._async.space import AsyncSpace
 from ._attempts import Attempt, Later, RejectedError
 from ._errors import VersionMismatchError, error_of
@@ -20,6 +22,9 @@ IfBusy = Literal["wait", "refuse", "interrupt"]
 """What a turn does while another turn of its conversation is unfinished: wait, be cancelled, or cancel the other."""
 Listener = Callable[[Any], object]
 """Receives each event of a run as the framework streams it. It may be async."""
+
+_lock_key: ContextVar[str | None] = ContextVar("lock_key", default=None)
+"""The lock of the conversation whose turn is running."""
 
 
 @asynccontextmanager
@@ -41,6 +46,8 @@ async def taking_turn(space: HasScope, turn: Attempt, key: str, if_busy: IfBusy)
     # An asyncio task cancels its own `with` block. A blocking one does not know this loop.
     if isinstance(turn, Task):
         turn.on_lost = cancel
+    outer_key = _lock_key.get()
+    _lock_key.set(key)
     try:
         await _lock(AsyncSpace(scope_of(space)), turn, key, if_busy)
         yield
@@ -50,7 +57,13 @@ async def taking_turn(space: HasScope, turn: Attempt, key: str, if_busy: IfBusy)
     else:
         interrupt.end(None)
     finally:
+        _lock_key.set(outer_key)
         turn.on_lost = on_lost
+
+
+async def _note_task(space: AsyncSpace, key: str, id: str) -> None:
+    """Notes that a task quotes the conversation, so that a purge of the conversation finds it."""
+    await space.as_(durability="memory").set(turns_key(key)).add(id)
 
 
 async def _lock(space: AsyncSpace, turn: Attempt, key: str, if_busy: IfBusy) -> None:
@@ -58,6 +71,7 @@ async def _lock(space: AsyncSpace, turn: Attempt, key: str, if_busy: IfBusy) -> 
         holder = await space.register(key).get()
         if holder.value == turn.id:
             return
+        await _note_task(space, key, turn.id)
         other = await space.tasks.get(holder.value) if holder.value else None
         if other is not None and other.state not in ("done", "cancelled"):
             if if_busy == "wait":
@@ -88,8 +102,11 @@ async def ask(space: HasScope, turn: Attempt, position: Value, question: str, *o
     Asks an operator. The answer is bound to the turn, the position within it and the text of the question, because
     models reuse call ids and also repeat identical calls.
     """
-    name = digest_of(json_of([turn.id, position, question]))
-    return await AsyncSpace(scope_of(space)).tasks.ask(f"question/{name[:32]}", question, options)
+    id = f"question/{digest_of(json_of([turn.id, position, question]))[:32]}"
+    asking = AsyncSpace(scope_of(space))
+    if (key := _lock_key.get()) is not None:
+        await _note_task(asking, key, id)
+    return await asking.tasks.ask(id, question, options)
 
 
 async def may_call(space: HasScope, turn: Attempt, position: Value, tool: str, arguments: str) -> bool:

@@ -11,14 +11,15 @@ from uuid import uuid4
 
 from loop_proxy import proxy_on_this_loop
 
-from skein_client import SkeinError, StaleFenceError, connect, connect_async
+from skein_client import NotFoundError, SkeinError, StaleFenceError, connect, connect_async
 from skein_client._async.texts import AsyncTexts
+from skein_client._attempts import Later
 from skein_client._sync import texts
 from skein_client._sync.access import Access
 from skein_client._texts import path_of
 from skein_client.log import AsyncLog, Log, logs, logs_async
 from skein_client.snapshots import AsyncSnapshots, CheckpointRef, Snapshots
-from skein_client.turns import taking_turn
+from skein_client.turns import ask, taking_turn
 
 examples = json.loads((Path(__file__).parents[3] / "docs/internals/conversations.json").read_text())
 client = connect(agent="ada")
@@ -337,6 +338,65 @@ class States(unittest.TestCase):
             found = list(self.snapshots.with_results(islice(self.snapshots.list(), 2), 100))
         self.assertEqual([len(rows) for _, rows in found], [1, 1])
         self.assertEqual([call.args[1] for call in listed.call_args_list[1:]], ["writes/a//1/", "writes/b//1/"])
+
+
+class Purges(unittest.TestCase):
+    def setUp(self) -> None:
+        self.space = new_space()
+
+    def keys(self) -> set[str]:
+        return {*entries_of(self.space, ""), *entries_of(self.space, ".skein/task/")}
+
+    def take_turn(self, id: str, lock: str) -> None:
+        task = self.space.tasks.begin(f"turn/{id}", input="a secret")
+
+        async def turn() -> None:
+            async with taking_turn(self.space, task, lock, "wait"):
+                await ask(self.space, task, 0, "Send a secret?")
+
+        with self.assertRaises(Later):
+            asyncio.run(turn())
+
+    def check_purge(self, write, purge) -> None:
+        for id in ("t-10", "t-1/b"):
+            write(id)
+        others = self.keys()
+        write("t-1")
+        own = self.keys() - others
+        with self.assertRaises(NotFoundError):
+            purge("t-")
+        self.assertEqual(set(purge("t-1", dry_run=True).keys), own)
+        self.assertEqual(purge("t-1").matched, len(own))
+        self.assertEqual(self.keys(), others)
+        self.assertEqual([item for key in own for item in self.space.history(key) if item.changes], [])
+
+    def test_a_log_is_erased_with_its_turns_and_questions(self) -> None:
+        def write(id: str) -> None:
+            log = Log(self.space, id)
+            self.take_turn(id, f"{log.path}turn")
+            log.append(["a secret" * 10_000])
+            Log(self.space, id, "nested").append(["a secret"])
+
+        self.check_purge(write, lambda id, **options: Log(self.space, id).purge(**options))
+
+    def test_a_thread_is_erased_with_its_turns_and_questions(self) -> None:
+        snapshots = Snapshots(self.space)
+
+        def write(id: str) -> None:
+            ref = CheckpointRef(id, "", "1")
+            self.take_turn(id, f"parts/{path_of(id)}~turn")
+            snapshots.put(ref, None, {}, {"text": lambda: ("text", "a secret" * 10_000)}, ["text"])
+            snapshots.add_results(ref, "task", "", [(0, "x", ("text", "a secret"))])
+
+        self.check_purge(write, snapshots.purge)
+
+    def test_a_misspelt_call_purges_nothing(self) -> None:
+        self.space.register("user/1").set(1)
+        with self.assertRaises(TypeError):
+            self.space.purge(prefixes="user/2")
+        with self.assertRaises(TypeError):
+            self.space.purge(prefixes=["user/"], dryrun=True)
+        self.assertEqual(self.space.purge(prefixes=["user/"]).keys, ["user/1"])
 
 
 class Turns(unittest.TestCase):

@@ -14,16 +14,20 @@ from os.path import commonprefix
 from typing import Any, NamedTuple
 from uuid import uuid4
 
+from typing_extensions import Unpack
+
+from .. import types
 from .._conversations import CheckpointRef, Result, Serialized, Snapshot, Step
 from .._errors import NotFoundError, VersionMismatchError, error_of
 from .._generated import PAGE_ITEMS
 from .._heads import drop_oldest, excerpt_of, heads_in, moving
 from .._protocol.calls import Stop
-from .._scope import HasScope, scope_of
+from .._scope import HasScope, PurgeOptions, scope_of
 from .._texts import PIECES_PER_TRANSACTION, UNUSED, StoredText, digests_in, json_of, path_of
 from .._values import Value, omit_none
 from . import driver
 from .access import AsyncAccess
+from .purges import purge, turn_task_keys
 from .texts import AsyncTexts, Operation, delete_all, delete_keys, deletion, read_text, setting, transact
 
 REPEATED_CHARACTERS = 4_000
@@ -468,13 +472,28 @@ class AsyncSnapshots:
         rows = self._access.entries(f"writes/{path_of(thread)}")
         return found, {entry["key"]: digests_in(entry["value"]["writes"]) async for entry in rows}
 
-    async def delete(self, thread: str) -> None:
+    def _forget(self, thread: str) -> None:
         for key in [key for key in self._last.copy() if key[0] == thread]:
             self._last.pop(key, None)
+
+    async def delete(self, thread: str) -> None:
+        self._forget(thread)
         heads = await self._heads(thread)
-        await delete_all(self._access, *(f"{kind}/{path_of(thread)}" for kind in ("checkpoints", "writes", "parts")))
+        await delete_all(self._access, *_prefixes(thread))
         if heads:
             await delete_keys(self._access, [_head_key(thread)], announce=[_head_key(thread)])
+
+    async def purge(self, thread: str, **options: Unpack[PurgeOptions]) -> types.PurgeResult:
+        """Erases a thread, even a deleted one, and the tasks of its turns from every node. See `Space.purge`."""
+        self._forget(thread)
+        await self._heads(thread)
+        tasks = await turn_task_keys(self._access, f"parts/{path_of(thread)}~turn")
+        return await purge(self._access, [_head_key(thread), *tasks], _prefixes(thread), options)
+
+
+def _prefixes(thread: str) -> list[str]:
+    """Returns the prefixes of all entries of a thread apart from its head."""
+    return [f"{kind}/{path_of(thread)}" for kind in ("checkpoints", "writes", "parts")]
 
 
 async def _neighbours(snapshots: AsyncIterable[Snapshot], size: int) -> AsyncIterator[Sequence[Snapshot]]:

@@ -13,7 +13,7 @@ from .. import types
 from .._errors import SkeinError, error_of
 from .._generated import PAGE_ITEMS
 from .._protocol.subscriptions import Event, LiveQuery
-from .._scope import HasScope, Scope, WriteSettings, check_key
+from .._scope import HasScope, PurgeOptions, Scope, WriteSettings, check_key
 from .._warnings import warn_of_missing_fields
 from . import driver
 from .access import AsyncAccess
@@ -22,6 +22,7 @@ from .handles import history_of
 from .listings import listing
 from .memory import AsyncMemory
 from .presence import AsyncPresence
+from .purges import purge
 from .records import AsyncLiveEvent, AsyncLiveRow, AsyncQueryPage, AsyncRow
 from .tasks import AsyncTasks
 from .watches import AsyncWatch, watch_changes
@@ -95,6 +96,16 @@ class AsyncSpace(HasScope, AsyncEntries):
     async def history(self, key: str) -> builtins.list[types.HistoryItem]:
         """Returns all changes of an entry that remain in the node's log, oldest first."""
         return await history_of(self._access, key)
+
+    async def purge(
+        self, *, keys: Sequence[str] = (), prefixes: Sequence[str] = (), **options: Unpack[PurgeOptions]
+    ) -> types.PurgeResult:
+        """
+        Deletes the entries with these keys or under these prefixes, and erases their values from the history and the
+        files of every node. It includes entries that are already deleted, requires `admin`, and cannot be undone.
+        Raises `NotFoundError` if nothing matches.
+        """
+        return await purge(self._access, keys, prefixes, options)
 
     @listing
     async def entries(self, prefix: str = "", *, limit: int | None = None) -> AsyncIterator[types.Entry]:

@@ -13,13 +13,17 @@ from itertools import pairwise
 from typing import Any
 from uuid import uuid4
 
+from typing_extensions import Unpack
+
+from .. import types
 from .._conversations import LogBatch
 from .._errors import VersionMismatchError
 from .._generated import PAGE_ITEMS
-from .._scope import HasScope, scope_of
+from .._scope import HasScope, PurgeOptions, scope_of
 from .._texts import digest_of, json_of, path_of
 from .._values import Value, omit_none
 from .access import Access
+from .purges import purge, turn_task_keys
 from .texts import Texts, Operation, delete_all, deletion, read_text, setting
 
 LAST_MS = 9_999_999_999_999
@@ -146,6 +150,13 @@ class Log:
         self._seen = None
         self._access.get(self.path, None, latest=True)
         delete_all(self._access, f"log/{self._path}", f"logs/{self._path}", announce=[self.path])
+
+    def purge(self, **options: Unpack[PurgeOptions]) -> types.PurgeResult:
+        """Erases the log, the logs nested under it and the tasks of its turns from every node. See `Space.purge`."""
+        self._seen = None
+        self._access.get(self.path, None, latest=True)
+        keys = turn_task_keys(self._access, f"{self.path}turn")
+        return purge(self._access, keys, [f"log/{self._path}", f"logs/{self._path}"], options)
 
 
 def logs(space: HasScope, *names: str) -> Iterator[tuple[str, ...]]:

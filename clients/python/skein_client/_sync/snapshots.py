@@ -15,16 +15,20 @@ from os.path import commonprefix
 from typing import Any, NamedTuple
 from uuid import uuid4
 
+from typing_extensions import Unpack
+
+from .. import types
 from .._conversations import CheckpointRef, Result, Serialized, Snapshot, Step
 from .._errors import NotFoundError, VersionMismatchError, error_of
 from .._generated import PAGE_ITEMS
 from .._heads import drop_oldest, excerpt_of, heads_in, moving
 from .._protocol.calls import Stop
-from .._scope import HasScope, scope_of
+from .._scope import HasScope, PurgeOptions, scope_of
 from .._texts import PIECES_PER_TRANSACTION, UNUSED, StoredText, digests_in, json_of, path_of
 from .._values import Value, omit_none
 from . import driver
 from .access import Access
+from .purges import purge, turn_task_keys
 from .texts import Texts, Operation, delete_all, delete_keys, deletion, read_text, setting, transact
 
 REPEATED_CHARACTERS = 4_000
@@ -469,13 +473,28 @@ class Snapshots:
         rows = self._access.entries(f"writes/{path_of(thread)}")
         return found, {entry["key"]: digests_in(entry["value"]["writes"]) for entry in rows}
 
-    def delete(self, thread: str) -> None:
+    def _forget(self, thread: str) -> None:
         for key in [key for key in self._last.copy() if key[0] == thread]:
             self._last.pop(key, None)
+
+    def delete(self, thread: str) -> None:
+        self._forget(thread)
         heads = self._heads(thread)
-        delete_all(self._access, *(f"{kind}/{path_of(thread)}" for kind in ("checkpoints", "writes", "parts")))
+        delete_all(self._access, *_prefixes(thread))
         if heads:
             delete_keys(self._access, [_head_key(thread)], announce=[_head_key(thread)])
+
+    def purge(self, thread: str, **options: Unpack[PurgeOptions]) -> types.PurgeResult:
+        """Erases a thread, even a deleted one, and the tasks of its turns from every node. See `Space.purge`."""
+        self._forget(thread)
+        self._heads(thread)
+        tasks = turn_task_keys(self._access, f"parts/{path_of(thread)}~turn")
+        return purge(self._access, [_head_key(thread), *tasks], _prefixes(thread), options)
+
+
+def _prefixes(thread: str) -> list[str]:
+    """Returns the prefixes of all entries of a thread apart from its head."""
+    return [f"{kind}/{path_of(thread)}" for kind in ("checkpoints", "writes", "parts")]
 
 
 def _neighbours(snapshots: Iterable[Snapshot], size: int) -> Iterator[Sequence[Snapshot]]:

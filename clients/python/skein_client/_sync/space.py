@@ -14,7 +14,7 @@ from .. import types
 from .._errors import SkeinError, error_of
 from .._generated import PAGE_ITEMS
 from .._protocol.subscriptions import Event, LiveQuery
-from .._scope import HasScope, Scope, WriteSettings, check_key
+from .._scope import HasScope, PurgeOptions, Scope, WriteSettings, check_key
 from .._warnings import warn_of_missing_fields
 from . import driver
 from .access import Access
@@ -23,6 +23,7 @@ from .handles import history_of
 from .listings import listing
 from .memory import Memory
 from .presence import Presence
+from .purges import purge
 from .records import LiveEvent, LiveRow, QueryPage, Row
 from .tasks import Tasks
 from .watches import Watch, watch_changes
@@ -96,6 +97,16 @@ class Space(HasScope, Entries):
     def history(self, key: str) -> builtins.list[types.HistoryItem]:
         """Returns all changes of an entry that remain in the node's log, oldest first."""
         return history_of(self._access, key)
+
+    def purge(
+        self, *, keys: Sequence[str] = (), prefixes: Sequence[str] = (), **options: Unpack[PurgeOptions]
+    ) -> types.PurgeResult:
+        """
+        Deletes the entries with these keys or under these prefixes, and erases their values from the history and the
+        files of every node. It includes entries that are already deleted, requires `admin`, and cannot be undone.
+        Raises `NotFoundError` if nothing matches.
+        """
+        return purge(self._access, keys, prefixes, options)
 
     @listing
     def entries(self, prefix: str = "", *, limit: int | None = None) -> Iterator[types.Entry]:
