@@ -4,6 +4,7 @@ import { join } from 'node:path'
 import { setTimeout as sleep } from 'node:timers/promises'
 import { exactly } from '../harness/measure.ts'
 import type { Figure, Outcome, Plan, Scenario } from '../harness/scenario.ts'
+import { createCustomerSpaces, publishedSpaces } from './customer-spaces.ts'
 import { Daemons, pump, type ProbedDaemon } from './daemons.ts'
 import { fillWithRecords } from './first-join.ts'
 
@@ -49,17 +50,31 @@ async function records(count: number, name: string): Promise<Figure[]> {
   ]
 }
 
+/** Watching the live memory would lower the peak, so it begins afterwards, and the baseline is that of an earlier run. */
 async function spaces(count: number, name: string): Promise<Figure[]> {
   await using daemons = await Daemons.open()
-  const daemon = await daemons.start(0)
-  const liveKb = await liveKbOf(daemon, async () => {
-    await using client = await daemon.connect()
-    await pump(count, 100, (index) => client.space(`s${index}`).register('key').set(index))
-  })
-  await daemon.stop()
+  const growTo = async (from: number, to: number): Promise<{ peakMb: number; liveMb: number }> => {
+    const daemon = await daemons.start(0)
+    await createCustomerSpaces(daemon, from, to)
+    await daemon.get('/metrics')
+    const { peakMb } = await daemon.usage()
+    await daemon.watchLiveMemory()
+    const liveMb = (await daemon.usage()).peakLiveMb
+    await daemon.stop()
+    return { peakMb, liveMb }
+  }
+  const baseline = await growTo(0, 1)
+  const { peakMb, liveMb } = await growTo(1, count)
+  const restarted = await daemons.start(0)
+  await restarted.answers('/readyz')
+  const restart = await restarted.usage()
+  await restarted.get('/metrics')
+  const scrape = await restarted.usage()
   return [
-    { name: `${name}: live memory of each`, unit: 'kB', value: exactly(liveKb / count) },
-    { name: `${name}: restart`, unit: 's', value: exactly(await restartSeconds(daemons)) },
+    { name: `${name}: live memory of each`, unit: 'kB', value: exactly((1000 * (liveMb - baseline.liveMb)) / count) },
+    { name: `${name}: peak resident memory`, unit: 'MB', value: exactly(Math.max(peakMb, scrape.peakMb)) },
+    { name: `${name}: processor time of a restart`, unit: 's', value: exactly(restart.cpuMs / 1000) },
+    { name: `${name}: processor time of the first scrape`, unit: 's', value: exactly(scrape.cpuMs / 1000) },
   ]
 }
 
@@ -78,8 +93,7 @@ async function watchingClients(count: number, name: string): Promise<Figure[]> {
 
 const rows = [
   { measure: records, count: 1_000_000, noun: 'records' },
-  // The limit is 10,000 spaces, and the fleet needs a few of its own.
-  { measure: spaces, count: 9_990, noun: 'spaces' },
+  { measure: spaces, count: publishedSpaces, noun: 'spaces' },
   { measure: watchingClients, count: 2_000, noun: 'watching clients' },
 ]
 
