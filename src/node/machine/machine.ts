@@ -125,6 +125,7 @@ export class Machine {
     const isActive = (member: NodeId): boolean =>
       membership.member(member) !== undefined && !membership.hasDeparted(member)
     this.announcements = new SpaceAnnouncements({
+      isMesh: () => this.isMesh,
       replica,
       links,
       holds: (name) => config.holds(name),
