@@ -58,3 +58,17 @@ test('in a large fleet, a host learns of a deletion from a neighbour that has on
   vi.spyOn(neighbour, 'isMesh', 'get').mockReturnValue(false)
   expect(cluster.add().replica.open('s').generation).toBe(2)
 })
+
+test('a host that replaces the last old one learns of a deletion from hosts that have only heard of it', () => {
+  const cluster = new TestCluster()
+  cluster.add().replica.beginAfter('s', 1)
+  expect(cluster.add().replica.open('s').generation).toBe(2)
+})
+
+test('all hosts learn of a deletion that only a job of one of them remembers', () => {
+  const cluster = new TestCluster()
+  const hosts = [cluster.add(), cluster.add()]
+  cluster.add({ address: '', isDiskless: true, join: ['node-0'] })
+  cluster.send(2, 0, [{ kind: 'tombstones', spaces: [{ name: 's', generation: 1 }] }])
+  expect(hosts.map(({ replica }) => replica.open('s').generation)).toEqual([2, 2])
+})

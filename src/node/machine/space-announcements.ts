@@ -135,11 +135,25 @@ export class SpaceAnnouncements {
     const list = this.#lists.wholeList()
     // Each leading part gets its own packet, because the peer handles a packet in one step.
     for (const part of list.slice(0, -1)) links.sendAll(peer, [part])
-    // A job, or a host of a large fleet, may have no link to a host that is old enough to have the tombstone itself.
-    const deleted = new Map(peer.isDiskless || !this.#config.isMesh() ? replica.deletedElsewhere : [])
+    const deleted = new Map(this.#mayLackOldHosts(peer) ? replica.deletedElsewhere : [])
     for (const [name, generation] of replica.tombstones) deleted.set(name, Math.max(generation, deleted.get(name) ?? 0))
     const tombstones = this.#endedOf([...deleted.keys()].slice(-limits.spaces), deleted)
     links.sendAll(peer, [...list.slice(-1), ...tombstones])
+  }
+
+  /** A job, or a host of a large fleet, may have no link to a host that is old enough to have a tombstone itself. */
+  #mayLackOldHosts(peer: Peer): boolean {
+    return peer.isDiskless || !this.#config.isMesh()
+  }
+
+  /**
+   * Tells peers of deletions that this node has only heard of. Once all hosts were replaced, only a long job may still
+   * have the tombstone, and it would refuse the space that they create.
+   */
+  #passOn(names: Iterable<string>, peers: readonly Peer[]): void {
+    const { replica, links } = this.#config
+    const frames = this.#endedOf(names, replica.deletedElsewhere)
+    if (frames.length > 0) for (const peer of peers) links.sendAll(peer, frames)
   }
 
   /**
@@ -170,6 +184,8 @@ export class SpaceAnnouncements {
     this.#follow(peer, update, wallMs)
     observer?.holds(peer, update)
     links.sendAll(peer, this.#deletionsAmong(update))
+    if (update.isFirst && !this.#mayLackOldHosts(peer))
+      this.#passOn(this.#config.replica.deletedElsewhere.keys(), [peer])
     return update
   }
 
@@ -285,17 +301,25 @@ export class SpaceAnnouncements {
    */
   end(peer: PeerInfo, { spaces }: DeletedSpaces, nowMs: number): void {
     const { node } = peer
-    const { replica } = this.#config
+    const { replica, links } = this.#config
+    const news: string[] = []
     const failures = this.#forEachSpace(spaces, peer, ({ name, generation }) => {
       const local = replica.find(name)
+      const known = replica.deletedElsewhere.get(name)
       // Record the deleted generation even if the local space is kept. If the space is recreated here later, its
       // generation must be higher than every generation that any node considers deleted.
       replica.beginAfter(name, generation)
+      // A full table forgets a name for each that it learns, so its news could circulate for ever.
+      const isRemembered = replica.deletedElsewhere.size < limits.spaces
+      if (local === undefined && isRemembered && replica.deletedElsewhere.get(name) !== known) news.push(name)
       if (local === undefined || local.generation > generation || awaitsDeletion(local, node)) return
       if (isShared(local, node)) replica.deleteSpace(name, false, undefined, { reportedBy: node })
       else if (!migrateToGeneration(replica, local, generation + 1, nowMs))
         this.#noteDifference(local, node, generation, nowMs, followMs)
     })
+    // A peer whose list is still to come may have the space, and must hear of its deletion from a node that had it too.
+    const others = [...links.peers].filter((other) => other.node !== node && other.spaces !== undefined)
+    this.#passOn(news, others)
     for (const space of spaces) this.#config.observer?.deleted(space)
     const [error] = failures.values()
     if (error !== undefined) this.#config.failed(error)
