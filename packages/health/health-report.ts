@@ -150,6 +150,7 @@ async function buildReport(service: Service, caller: Caller): Promise<Health> {
     ...(isIsolated ? [] : outageProblems(service, peers, isExplained, redundancy)),
     ...brokenLinkProblems(service, peers),
     ...stoppedHostProblems(service, peers, isExplained, redundancy),
+    ...nameCollisionProblems(service, caller, peers),
     ...redundancyProblems(service, caller, redundancy, isIsolated),
     ...lagProblems(service),
     ...conflictProblems(waiting, isExplained),
@@ -408,6 +409,21 @@ function redundancyProblems(
       'Start the other holders, or add the spaces to `--spaces` of another host.',
     ]),
   ]
+}
+
+/** Reports the spaces that are not replicated with a live peer, which has or has deleted another space of that name. */
+function nameCollisionProblems(service: Service, caller: Caller, peers: readonly PeerView[]): readonly HealthProblem[] {
+  const visibleOf = (peer: PeerView): string[] => peer.nameCollisions.filter((space) => isSpaceVisible(caller, space))
+  const others = peers.filter((peer) => visibleOf(peer).length > 0)
+  const spaces = [...new Set(others.flatMap(visibleOf))].sort()
+  const count = spaces.length
+  if (count === 0) return []
+  const names = listText(others.map(({ node }) => service.nameOf(node)).sort())
+  const summary = `${countText(count, 'space')} ${count === 1 ? 'is' : 'are'} not replicated with ${names}`
+  const detail = `A deletion on one side has left different spaces under one name: ${listText(spaces, maxNamedSpaces)}.`
+  const remedy =
+    'On a node with the lower generation (`skein spaces --json`), export the space, delete it, and import it again.'
+  return [createProblem('data_loss', [summary, detail, remedy], ['fleet'], { count })]
 }
 
 /** Reports replication lag that stays above its target: changes that do not arrive, or that keep arriving late. */

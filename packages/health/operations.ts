@@ -21,7 +21,7 @@ export const health = object({
       kind: {
         ...string,
         description:
-          'In order of severity. `isolated`: this node reaches no peer. `duplicate`: an effect, such as a payment, may have run twice. `data_loss`: corruption, a space without a live holder, or changes that only an unreachable node has. `disk`: a disk rejects writes. `clock`: excessive clock skew. `redundancy`: a space has only one live holder. `node`: a node is unreachable or catching up. `lag`: the replication lag of this node stays above one second. `tasks`: tasks make no progress. `decision`: decisions await an operator. `budget`: a budget is exhausted or overspent. `drift`: external resources differ from their desired state. `maintenance`: a certificate, a backup, log retention or the memory index needs attention. Plugins may add kinds.',
+          'In order of severity. `isolated`: this node reaches no peer. `duplicate`: an effect, such as a payment, may have run twice. `data_loss`: corruption, a space without a live holder, two spaces with one name, or changes that only an unreachable node has. `disk`: a disk rejects writes. `clock`: excessive clock skew. `redundancy`: a space has only one live holder. `node`: a node is unreachable or catching up. `lag`: the replication lag of this node stays above one second. `tasks`: tasks make no progress. `decision`: decisions await an operator. `budget`: a budget is exhausted or overspent. `drift`: external resources differ from their desired state. `maintenance`: a certificate, a backup, log retention or the memory index needs attention. Plugins may add kinds.',
       },
       summary: string,
       detail: { ...string, description: 'The cause and the impact.' },
