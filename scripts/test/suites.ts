@@ -33,6 +33,7 @@ export const suites: Readonly<Record<string, Suite>> = {
         '--seeds 40 --turns',
         '--seeds 40 --fleet',
         '--seeds 10 --fleet-turns',
+        '--seeds 4 --aged',
         '--seeds 40 --corruption',
         '--seeds 40 --tasks',
         '--seeds 20 --exclusive',
@@ -54,7 +55,8 @@ export const suites: Readonly<Record<string, Suite>> = {
     purpose: 'agents that never rest, on real processes under faults: every documented guarantee holds',
     minutes: 2,
     file: 'test/cluster/run.ts',
-    explore: (seed) => ['ws', 'libp2p'].map((name) => `--only campaign --transport ${name} --minutes 1 --seed ${seed}`),
+    explore: (seed) =>
+      ['ws', 'libp2p', 'ws --aged'].map((rest) => `--only campaign --transport ${rest} --minutes 1 --seed ${seed}`),
   },
   crash: {
     purpose: 'SIGKILL, power loss, corrupt and full disks: no acknowledged write is lost',

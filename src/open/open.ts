@@ -352,7 +352,7 @@ const pollIntervalMs = 5
  * Gives a diskless node the time to lease a writer name from a host. If the application writes before the node has one,
  * the node adds an origin of its own to the space.
  */
-async function awaitWriterName({ machine }: SkeinNode): Promise<void> {
+export async function awaitWriterName({ machine }: SkeinNode): Promise<void> {
   const isPending = (): boolean => machine.names.borrower?.isPending === true
   for (let pollsLeft = nameWaitMs / pollIntervalMs; pollsLeft > 0 && isPending(); pollsLeft--)
     await sleep(pollIntervalMs)

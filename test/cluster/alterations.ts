@@ -12,7 +12,7 @@ export interface Edit {
 export interface Alteration {
   readonly description: string
   /** The suite that must detect the bug, if that is not `cluster`. */
-  readonly suite?: 'editors'
+  readonly suite?: 'editors' | 'simulation'
   /** The check of the `cluster` suite that must detect it. */
   readonly check?: Check
   /** The kind of run that has that check, if it is not a campaign. */
@@ -474,6 +474,27 @@ export const alterations: Readonly<Record<string, Alteration>> = {
     description: 'never stores the keys that another node has relayed and then failed to store',
     suite: 'editors',
     edits: [{ file: 'src/documents/driver/room.ts', from: 'const adoptionMs = ', to: 'const adoptionMs = 1000 * ' }],
+  },
+  'full-replica-sets': {
+    description: 'a space remembers only its first 64 replicas, and ignores a deletion by any other',
+    suite: 'simulation',
+    edits: [
+      { file: 'src/replica/space.ts', from: 'if (!isMember(other)) replicaSet.delete(other)', to: 'return' },
+      { file: 'src/node/machine/space-announcements.ts', from: ' && !hasCommonHistory(space, vector)', to: '' },
+    ],
+  },
+  'lost-witnesses': {
+    description: 'the lease of every writer name is revocable, also once its witnesses are gone',
+    suite: 'simulation',
+    edits: [
+      { file: 'src/node/machine/name-lender.ts', from: 'this.#areOriginsScarce(peer)', to: 'true' },
+      { file: 'src/node/machine/name-lender.ts', from: 'witnessed.witnesses.includes(peer.node)', to: 'false' },
+    ],
+  },
+  'awaited-jobs': {
+    description: "a host's `reached()` waits for jobs",
+    suite: 'simulation',
+    edits: [{ file: 'src/node/fleet/replication-progress.ts', from: 'options.includesJobs === true', to: 'true' }],
   },
   'python-unnumbered': {
     description: 'Python resends a write without its number',

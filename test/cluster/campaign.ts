@@ -1,5 +1,6 @@
-/** One campaign: a new fleet goes through one round of faults, and the checker verifies the history. */
+/** One campaign: a new or an aged fleet goes through one round of faults, and the checker verifies the history. */
 import { prng } from '../../src/base/prng.ts'
+import { agedArgs, Past } from './aged.ts'
 import { judge } from './checker.ts'
 import type { Anomaly } from './checks/operations.ts'
 import { convergenceTimeoutMs, Fleet, type FleetSettings } from './fleet.ts'
@@ -8,6 +9,8 @@ import { Round } from './round.ts'
 
 export interface CampaignSettings extends FleetSettings {
   readonly lengthMs: number
+  readonly isAged: boolean
+  readonly log: (line: string) => void
 }
 
 export interface Campaign {
@@ -20,10 +23,14 @@ export interface Campaign {
 }
 
 export async function campaign(settings: CampaignSettings): Promise<Campaign> {
-  const { seed, nodes, lengthMs, home } = settings
+  const { seed, nodes, lengthMs, home, isAged, log } = settings
   const random = prng(seed)
   const withClocks = random.fork(3).chance(0.5)
-  const fleet = await Fleet.open(settings, random.fork(2), { hasAdjustableClocks: withClocks })
+  const fleet = await Fleet.open(settings, random.fork(2), {
+    hasAdjustableClocks: withClocks,
+    args: isAged ? agedArgs : [],
+  })
+  const past = isAged ? new Past(fleet, log) : undefined
   const load = {
     typescriptLanes: 6,
     pythonLanes: 3,
@@ -36,23 +43,25 @@ export async function campaign(settings: CampaignSettings): Promise<Campaign> {
   const round = new Round(fleet, { space: defaultSpace, home, random, load, overfills: true })
   const { history, problems } = round
   try {
-    await fleet.start(random.fork(5))
+    await fleet.start(random.fork(5), async () => past?.live(seed))
     await round.start()
     await round.injectFaults({ lengthMs, withClocks })
     await round.heal()
     await round.finish()
+    await past?.judge()
     problems.push(...(await fleet.cluster.convergenceProblems(convergenceTimeoutMs)), ...fleet.cluster.crashes)
   } catch (error) {
     // Most likely a node that does not start. The history until then is still checked.
     problems.push(`the run ended early: ${stackOf(error)}`)
   } finally {
+    await past?.close()
     await Promise.all([round.close(), fleet.close()])
   }
   const verdict = judge(history.events, round.expectations({ withClocks }))
   return {
     anomalies: verdict.anomalies,
-    problems: [...problems, ...verdict.problems],
-    stats: { ...verdict.stats, ...round.stats, ...fleet.stats },
+    problems: [...(past?.findings.problems ?? []), ...problems, ...verdict.problems],
+    stats: { ...verdict.stats, ...round.stats, ...fleet.stats, ...past?.findings.stats },
     faults: faultsOf(history),
   }
 }

@@ -10,7 +10,7 @@ import { Connection, type ConnectionSettings } from './agent.ts'
 import { alterations } from './alterations.ts'
 import { TestCluster, type NetworkKind, type TransportKind } from './cluster.ts'
 import { Endpoints } from './escalations.ts'
-import { fillArchive } from './newcomer.ts'
+import { archive, fillArchive } from './newcomer.ts'
 
 export interface FleetSettings {
   readonly seed: number
@@ -75,12 +75,16 @@ export class Fleet {
     return Object.fromEntries(counts.map(([name, count]) => [`network: ${name}`, count]))
   }
 
-  async start(random: Prng): Promise<void> {
+  /** `age` runs once the nodes are linked, and before any client connects. */
+  async start(random: Prng, age?: () => Promise<void>): Promise<void> {
     const { cluster } = this
     await cluster.startAll()
     await cluster.awaitFullMesh()
+    await age?.()
     await fillArchive(cluster.member(0).handle, random)
-    await cluster.converged({ timeoutMs: convergenceTimeoutMs })
+    // The sidecars of an aged fleet keep writing to other spaces.
+    const [problem] = await cluster.spaceConvergenceProblems(archive, convergenceTimeoutMs)
+    if (problem !== undefined) throw new Error(problem)
     await Promise.all(this.connections.map((connection) => connection.open(cluster)))
   }
 

@@ -10,7 +10,7 @@ import type { RequestOutcome } from './http.ts'
 import type { TestMember } from './member.ts'
 import { reasonOf, sets } from './workload.ts'
 
-const archive = 'archive'
+export const archive = 'archive'
 /** About 800 kB, so that a first catch-up over a slow link takes long enough to be interrupted. */
 const archiveEntries = 400
 const entryWords = 300

@@ -43,6 +43,7 @@ const help = `npm run test:suite -- cluster [options]
   --seed S       the seed of the first run (default 1); later runs count up. Timing still differs from run to run
   --network N    proxies or namespaces, for campaigns (default: every third in namespaces)
   --transport T  ws or libp2p (default: libp2p in a short first campaign and in every fourth, otherwise ws)
+  --aged         gives the fleet of each campaign a past of jobs, maintenance and faults, which takes minutes more
   --inject BUG   injects one of the bugs below
   --keep         keeps the directories of successful runs too
   --help
@@ -61,6 +62,7 @@ interface Settings {
   readonly network: NetworkKind | undefined
   readonly transport: TransportKind | undefined
   readonly inject: string | undefined
+  readonly isAged: boolean
   readonly keep: boolean
 }
 
@@ -82,6 +84,7 @@ function settingsOf(args: readonly string[]): Settings {
       network: text,
       transport: text,
       inject: text,
+      aged: flag,
       keep: flag,
       help: flag,
     }
@@ -105,6 +108,9 @@ function settingsOf(args: readonly string[]): Settings {
   if (transport !== undefined && transport !== 'ws' && transport !== 'libp2p') usage('--transport must be ws or libp2p')
   if (network !== undefined && network !== 'proxies' && network !== 'namespaces')
     usage('--network must be proxies or namespaces')
+  const isAged = values['aged'] === true
+  if (isAged && network === 'namespaces') usage('--aged requires --network proxies')
+  if (isAged && only !== undefined && only !== 'campaign') usage('--aged applies only to campaigns')
   if (only !== values['only']) usage(`--only must be one of ${kinds.join(', ')}`)
   if (typeof inject === 'string' && !injectableBugs.includes(inject))
     usage(`--inject must be one of ${injectableBugs.join(', ')}`)
@@ -113,8 +119,9 @@ function settingsOf(args: readonly string[]): Settings {
     only,
     nodes: number('nodes', 3, 16),
     seed: Math.floor(number('seed', 0, 1e9) ?? 1),
-    network,
+    network: isAged ? 'proxies' : network,
     transport,
+    isAged,
     inject: typeof inject === 'string' ? inject : undefined,
     keep: values['keep'] === true,
   }
@@ -249,11 +256,13 @@ class Runs {
     )
     if (!hasPython) skipPart(noPythonReason)
     if (network === 'namespaces' && !hasNetem()) skipPart('slow links in namespaces: they require tc and netem')
-    const { inject } = this.#settings
+    const { inject, isAged } = this.#settings
     const result = await campaign({
       seed,
       nodes,
       lengthMs,
+      isAged,
+      log: print,
       home,
       alteration: inject,
       network,
@@ -265,7 +274,7 @@ class Runs {
       `  ${ok} operations ok, ${failed} rejected, ${unknown} unknown; converged after ${stats['ms to converge'] ?? 0} ms`,
     )
     const minutes = (lengthMs + overheadMs) / 60_000
-    const rerunArgs = `--only campaign --network ${network} --transport ${transport} --nodes ${nodes} --seed ${seed} --minutes ${minutes.toFixed(2)}`
+    const rerunArgs = `--only campaign${isAged ? ' --aged' : ''} --network ${network} --transport ${transport} --nodes ${nodes} --seed ${seed} --minutes ${minutes.toFixed(2)}`
     this.#report(home, result, rerunArgs)
   }
 

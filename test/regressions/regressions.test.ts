@@ -2,7 +2,7 @@
 /** Replays every run that once failed. */
 import { expect, test } from 'vitest'
 import { runSuite } from '../../scripts/test/suites.ts'
-import { runSeed, defaultCorruptionRate, type Work } from '../simulation/campaign.test-kit.ts'
+import { runSeed, defaultCorruptionRate, type Workload } from '../simulation/campaign.test-kit.ts'
 import { failedRuns, readRegressions } from './seeds.ts'
 
 const regressions = readRegressions()
@@ -31,7 +31,7 @@ test.for(regressions)('$run: $cause', { timeout: suiteTimeoutMs }, async ({ run 
   } else {
     // Starting a process would take longer than most seeds.
     expect(
-      runSeed(Number(seed), corruption === undefined ? 0 : defaultCorruptionRate, work as Work).violation,
+      runSeed(Number(seed), corruption === undefined ? 0 : defaultCorruptionRate, work as Workload).violation,
     ).toBeUndefined()
   }
 })

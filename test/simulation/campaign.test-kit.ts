@@ -4,6 +4,7 @@ import type { Violation } from '../../packages/testing/sim/checker-interface.ts'
 import { rules } from './rules.ts'
 import { shrink } from '../../packages/testing/sim/shrink.ts'
 import { describe, type Scenario } from '../../packages/testing/sim/scenario.ts'
+import { runAged, type AgedResult } from './aged/run-seed.ts'
 import { allCheckers } from './checkers/all-checkers.ts'
 import { memberLists } from './checkers/member-lists.ts'
 import { disputes, lastingConflicts } from './disputes.ts'
@@ -38,6 +39,9 @@ const twiceEvery = 50
  */
 export type Work = 'mixed' | 'tasks' | 'exclusive' | 'tickets' | 'conflicts' | 'turns' | 'fleet' | 'fleet-turns'
 
+/** `aged` runs complete nodes with a past, and has no scenario that could be shrunk. */
+export type Workload = Work | 'aged'
+
 export const settingsFor: Readonly<Record<Work, RunSettings>> = {
   mixed: { checkers: allCheckers },
   tasks: { program, checkers: [...allCheckers, simulatedEffects()] },
@@ -62,22 +66,27 @@ export function printOptions(options: SimOptions): string {
     .join('\n')
 }
 
+function runOnce(seed: number, corruptionRate: number, work: Workload): Omit<AgedResult, 'transcript'> {
+  if (work === 'aged') return runAged(seed)
+  const result = runScenario(scenarioFor(work, seed, corruptionRate), settingsFor[work])
+  return { ...result, counts: Object.fromEntries(result.counts) }
+}
+
 export function runSeed(
   seed: number,
   corruptionRate: number = 0,
-  work: Work = 'mixed',
+  work: Workload = 'mixed',
   isCheckedTwice: boolean = seed % twiceEvery === 0,
 ): SeedReport {
-  const scenario = scenarioFor(work, seed, corruptionRate)
-  const { violations, counts, events, writes, tookMs, convergedMs, trace } = runScenario(scenario, settingsFor[work])
+  const { violations, counts, events, writes, tookMs, convergedMs, trace } = runOnce(seed, corruptionRate, work)
   let [violation] = violations
   if (isCheckedTwice && violation === undefined) {
-    const again = runScenario(scenario, settingsFor[work])
+    const again = runOnce(seed, corruptionRate, work)
     if (again.trace !== trace) {
       violation = { rule: 'determinism', message: `the trace was ${trace}, and then ${again.trace}`, at: again.tookMs }
     }
   }
-  return { seed, violation, counts: Object.fromEntries(counts), events, writes, tookMs, convergedMs, trace }
+  return { seed, violation, counts, events, writes, tookMs, convergedMs, trace }
 }
 
 export class Totals {
@@ -118,7 +127,8 @@ export function describeViolation({ rule, message, at }: Violation): string {
 }
 
 /** The scenario of a failing seed, shrunk as far as possible, with its complete transcript. */
-export function describeFailure(seed: number, corruptionRate: number = 0, work: Work = 'mixed'): string {
+export function describeFailure(seed: number, corruptionRate: number = 0, work: Workload = 'mixed'): string {
+  if (work === 'aged') return runAged(seed).transcript.join('\n')
   const scenario = scenarioFor(work, seed, corruptionRate)
   const [violation] = runScenario(scenario, settingsFor[work]).violations
   if (violation === undefined) return `seed ${seed}: no violation`

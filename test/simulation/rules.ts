@@ -41,6 +41,11 @@ export const rules = {
   'bounded waits': 'No fault elsewhere fails a conditional write. It delays one briefly, about once, and not for ever.',
   'true rejections': 'A conditional write is rejected only if an entry has changed, and the error has its new state.',
   'idle turns': 'Without conditional writes, the protocol of turns sends nothing and keeps no request or timer.',
+  'deleted spaces': 'A deleted space is gone on every host, and stays gone when its name is used again.',
+  'lasting jobs':
+    'A job that is not killed keeps writing through the faults of its host and its links, and ends cleanly.',
+  'hosts alone': 'While the hosts are healthy, their `reached()` succeeds, whatever happens to jobs.',
+  'true health': 'Health reports a fault that has lasted for three minutes, and none three minutes after it has ended.',
   watchers: 'A watcher sees every delta once, or is notified of a gap.',
   disks: 'Reports about a disk are true, and a write only leaves its node once the store there has it.',
   alarms: 'Corruption, forks and protocol errors are only reported if there were any.',

@@ -18,16 +18,17 @@ import {
   required,
   defaultCorruptionRate,
 } from './campaign.test-kit.ts'
-import type { Work } from './campaign.test-kit.ts'
+import type { Workload } from './campaign.test-kit.ts'
+import { runAged, type AgedResult } from './aged/run-seed.ts'
 import { runScenario } from '../../packages/testing/sim/simulation.ts'
 import type { WorkerMessage } from './worker-process.ts'
 
 const help = `npm run test:suite -- simulation [options]
 
 Without a workload, it runs --mixed, --conflicts and --turns, then --fleet and --fleet-turns with a fortieth of the seeds
-of --mixed. With --seed, --shrink or --corruption, only --mixed.
+of --mixed, and --aged with a hundredth. With --seed, --shrink or --corruption, only --mixed.
 
-  --seeds N     how many of each workload (2000 of --mixed, 500 of the others)
+  --seeds N     how many of each workload (2000 of --mixed, 20 of --aged, 500 of the others)
   --from N      the first (1)
   --seed N      one seed, with its whole transcript
   --shrink N    one seed that fails: the shortest scenario that still does
@@ -39,6 +40,7 @@ of --mixed. With --seed, --shrink or --corruption, only --mixed.
   --turns       the agents race with conditional writes, in healthy fleets and under faults
   --fleet       --mixed with leaves, and with 34 to 40 hosts in every eleventh seed
   --fleet-turns --turns in such fleets
+  --aged        complete nodes with a past of hundreds of jobs, whose sidecars outlive hosts and outages
   --corruption  rows are also corrupted, in some of the seeds
   --first       ends at the first seed that fails, and looks for no shorter scenario
   --workers N   processes side by side (2)
@@ -52,17 +54,17 @@ Exit code 0: no violation. 1: at least one, or a rare path that never was taken.
 const enoughForMarks = 1_000
 /** The most failures that are printed in full. */
 const maxReported = 3
-const seedsAtOnce = 10
 /** Replication, and the two promises that rest on it. */
-const defaultWorkloads: readonly Work[] = ['mixed', 'conflicts', 'turns', 'fleet', 'fleet-turns']
+const defaultWorkloads: readonly Workload[] = ['mixed', 'conflicts', 'turns', 'fleet', 'fleet-turns', 'aged']
 /** Unless it is named, a costly workload runs one seed for this many of `mixed`. */
-const thinning: Partial<Record<Work, number>> = { fleet: 40, 'fleet-turns': 40 }
+const thinning: Partial<Record<Workload, number>> = { fleet: 40, 'fleet-turns': 40, aged: 100 }
+const defaultSeeds: Partial<Record<Workload, number>> = { mixed: 2000, aged: 20 }
 
 interface Settings {
   readonly seeds: number
   readonly from: number
   readonly corruptionRate: number
-  readonly work: Work
+  readonly work: Workload
   readonly endsAtFirst: boolean
   readonly workers: number
   readonly keep: string
@@ -94,6 +96,7 @@ async function main(args: readonly string[]): Promise<number> {
       turns: flag,
       fleet: flag,
       'fleet-turns': flag,
+      aged: flag,
       first: flag,
       help: flag,
     }
@@ -112,11 +115,12 @@ async function main(args: readonly string[]): Promise<number> {
       usage(`--${name} is a whole number, not ${String(given)}`)
     return Number(given)
   }
-  const named = (Object.keys(settingsFor) as Work[]).filter((name) => values[name] === true)
+  const named = ([...Object.keys(settingsFor), 'aged'] as Workload[]).filter((name) => values[name] === true)
   const [work = 'mixed'] = named
   if (named.length > 1) usage(`at most one workload must be given, not ${named.join(' and ')}`)
   if (whole('seeds', 1) === 0) usage('--seeds must be at least 1')
   const corruptionRate = values['corruption'] === true ? defaultCorruptionRate : 0
+  if (work === 'aged' && corruptionRate > 0) usage('--corruption cannot be used with --aged')
   if (values['seed'] !== undefined) return one(whole('seed', 1), corruptionRate, work)
   if (values['shrink'] !== undefined) {
     process.stdout.write(`${describeFailure(whole('shrink', 1), corruptionRate, work)}\n`)
@@ -126,7 +130,7 @@ async function main(args: readonly string[]): Promise<number> {
   let exitCode = 0
   for (const workload of named.length === 0 && corruptionRate === 0 ? defaultWorkloads : [work]) {
     const oneIn = named.length === 0 ? thinning[workload] : undefined
-    const seeds = whole('seeds', workload === 'mixed' || oneIn !== undefined ? 2000 : 500)
+    const seeds = whole('seeds', defaultSeeds[oneIn === undefined ? workload : 'mixed'] ?? 500)
     const code = await campaign({
       seeds: Math.ceil(seeds / (oneIn ?? 1)),
       from: whole('from', 1),
@@ -142,13 +146,15 @@ async function main(args: readonly string[]): Promise<number> {
   return exitCode
 }
 
-function one(seed: number, corruptionRate: number, work: Work): number {
+function runVerbosely(seed: number, corruptionRate: number, work: Workload): Omit<AgedResult, 'counts'> {
+  if (work === 'aged') return runAged(seed)
   const scenario = scenarioFor(work, seed, corruptionRate)
   process.stdout.write(`seed ${seed}\n${printOptions(scenario.options)}\n\n`)
-  const { transcript, violations, events, trace, tookMs, convergedMs } = runScenario(scenario, {
-    ...settingsFor[work],
-    verbose: true,
-  })
+  return runScenario(scenario, { ...settingsFor[work], verbose: true })
+}
+
+function one(seed: number, corruptionRate: number, work: Workload): number {
+  const { transcript, violations, events, trace, tookMs, convergedMs } = runVerbosely(seed, corruptionRate, work)
   process.stdout.write(`${transcript.join('\n')}\n\n`)
   process.stdout.write(
     `${events} events in ${tookMs} virtual ms, equal ${convergedMs} ms after healing, trace ${trace}\n`,
@@ -173,6 +179,7 @@ async function campaign({ seeds, from, corruptionRate, work, endsAtFirst, worker
     process.stdout.write(isLive ? `\r${line}` : `${line}\n`)
   }
   const timer = setInterval(tell, isLive ? 500 : 15_000)
+  const seedsAtOnce = work === 'aged' ? 1 : 10
   let next = from
   const died: string[] = []
   const lane = (): Promise<void> =>

@@ -1,11 +1,11 @@
 /** A worker process of a campaign. It runs the given seeds, and reports the result of each. */
-import { runSeed, type SeedReport, type Work } from './campaign.test-kit.ts'
+import { runSeed, type SeedReport, type Workload } from './campaign.test-kit.ts'
 
 export interface Share {
   readonly first: number
   readonly last: number
   readonly corruptionRate: number
-  readonly work: Work
+  readonly work: Workload
 }
 
 export type WorkerMessage = { readonly kind: 'idle' } | { readonly kind: 'report'; readonly report: SeedReport }
