@@ -3,7 +3,7 @@ import { randomBytes } from 'node:crypto'
 import { mkdirSync } from 'node:fs'
 import { join } from 'node:path'
 import { setTimeout as sleep } from 'node:timers/promises'
-import { getHealthReport, type Health } from '../../../packages/health/health-report.ts'
+import type { Health } from '../../../packages/health/health-report.ts'
 import { SkeinError } from '../../../src/base/errors.ts'
 import type { Prng } from '../../../src/base/prng.ts'
 import { hasJoinedBefore } from '../../../src/node/fleet/first-catch-up.ts'
@@ -14,12 +14,11 @@ import { ephemeralIdentity } from '../../../src/node/security/identity.ts'
 import { newJoinToken, parseJoinToken } from '../../../src/node/security/join-token.ts'
 import { openComposed } from '../../../src/open/features.ts'
 import { awaitWriterName } from '../../../src/open/open.ts'
-import { Service } from '../../../src/service/service.ts'
 import { openMemoryStore } from '../../../src/store/memory-store.ts'
 import type { Store } from '../../../src/store/store-interface.ts'
 import { redirected } from '../../../src/transport/dns.ts'
 import { nodeIdOf, type Identity, type Transport } from '../../../src/transport/transport-interface.ts'
-import { kill } from '../../support/aged/aged-fleet.ts'
+import { kill, serveHealth } from '../../support/aged/aged-fleet.ts'
 import { sidecarEnd, type Deployment, type JobNode, type JobSettings } from '../../support/aged/deployment-interface.ts'
 import { minuteMs } from '../../support/aged/plan.ts'
 import { CrashableStore } from '../../support/store/faulty.test-kit.ts'
@@ -35,7 +34,7 @@ interface Machine {
 interface Run {
   readonly machine: Machine
   readonly node: SkeinNode
-  readonly service: Service
+  readonly health: () => Promise<Health>
   readonly transport: VirtualTransport
 }
 
@@ -82,7 +81,7 @@ export class VirtualDeployment implements Deployment {
   }
 
   health(host: number): Promise<Health> {
-    return getHealthReport(this.#run(host).service, { id: 'socket' })
+    return this.#run(host).health()
   }
 
   deleteSpace(host: number, space: string): Promise<unknown> {
@@ -108,7 +107,7 @@ export class VirtualDeployment implements Deployment {
     const transport = new VirtualTransport(this.network, host, admission, [addressOf(machine)])
     const seeds = [...this.#machines.values()].filter((other) => other !== machine).map(addressOf)
     const node = await open({ name, store, admission, transport, seeds, spaces: ['*'] })
-    this.#runs.set(host, { machine, node, transport, service: new Service(node, undefined) })
+    this.#runs.set(host, { machine, node, transport, health: await serveHealth(node) })
   }
 
   async stop(host: number): Promise<void> {

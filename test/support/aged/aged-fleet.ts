@@ -7,6 +7,9 @@ import { getHealthReport, type Health } from '../../../packages/health/health-re
 import { divergentSpaces } from '../../../packages/testing/cluster/convergence.ts'
 import type { LinkRule } from '../../../packages/testing/cluster/network.ts'
 import { SkeinError } from '../../../src/base/errors.ts'
+import type { SkeinNode } from '../../../src/node/node.ts'
+import { trustedCaller } from '../../../src/service/auth/authorize.ts'
+import { Sessions } from '../../../src/service/dedup/sessions.ts'
 import { Service } from '../../../src/service/service.ts'
 import type { Rule } from '../../simulation/rules.ts'
 import { sidecarEnd, type Deployment, type JobNode, type JobSettings } from './deployment-interface.ts'
@@ -183,11 +186,10 @@ export class AgedFleet {
     const name = `sidecar-${this.#jobs++}`
     const job = await this.#deployment.openJob({ ...settings, name, isSidecar: true })
     this.#note('sidecars', `${name} joins ${settings.ingress ? 'an ingress' : `host ${settings.host}`}`)
-    const service = new Service(job.node, undefined)
     const sidecar = {
       ...job,
       name,
-      health: () => getHealthReport(service, { id: 'socket' }),
+      health: await serveHealth(job.node),
       stopWriting: this.#repeat(() => this.ledger.write(job.node, name, spaces.work), 'lasting jobs', name),
     }
     this.#sidecars.add(sidecar)
@@ -410,6 +412,12 @@ export async function kill({ node, disconnect }: JobNode): Promise<void> {
   node.halt(new SkeinError('closed', 'the node was killed'))
   await disconnected
   await node.close().catch(() => undefined)
+}
+
+/** Returns `skein health` for a node in this process. */
+export async function serveHealth(node: SkeinNode): Promise<() => Promise<Health>> {
+  const service = new Service(node, await Sessions.open(node))
+  return () => getHealthReport(service, trustedCaller('operator'))
 }
 
 function reportsFault({ problems }: Health): boolean {

@@ -22,7 +22,7 @@ export interface JobSettings {
 export interface JobNode {
   readonly node: SkeinNode
   /** Ends its connections without a message, as the kernel does for a killed process. */
-  disconnect(): Promise<void>
+  readonly disconnect: () => Promise<void>
 }
 
 /** A host is an index. A node with a new identity takes over the index of the one that it replaces. */

@@ -16,7 +16,7 @@ interface Write {
 }
 
 export interface Acknowledgement {
-  reached(options: { readonly peers?: number; readonly timeoutMs: number }): Promise<void>
+  readonly reached: (options: { readonly peers?: number; readonly timeoutMs: number }) => Promise<void>
 }
 
 export interface Discrepancy {
