@@ -13,7 +13,7 @@
 import { randomBytes } from 'node:crypto'
 import { compareBytes, equalBytes } from '../base/encoding/bytes.ts'
 import { SkeinError } from '../base/errors.ts'
-import { hasObsoleteRows, ManifestReader, totalBytesOf, type KeySpan, type Table } from './level-files.ts'
+import { hasObsoleteRows, ManifestReader, totalBytesOf, type KeySpan, type LevelTable } from './level-files.ts'
 import { reservedByte } from './store-interface.ts'
 
 /** A slice ends once tables of this total size have begun in it. LevelDB's tables have about 2 MiB. Untuned. */
@@ -54,7 +54,7 @@ export class LevelCompaction {
   async run(): Promise<void> {
     await this.#flush()
     const original = new Set((await this.#manifest.tables()).map(({ number }) => number))
-    const survivors = async (): Promise<Table[]> =>
+    const survivors = async (): Promise<LevelTable[]> =>
       (await this.#manifest.tables()).filter(({ number }) => original.has(number))
     const { cleanTables } = this.#host
     for (const number of cleanTables) if (!original.has(number)) cleanTables.delete(number)
@@ -117,7 +117,7 @@ export class LevelCompaction {
     }
   }
 
-  async #spansWithObsoleteRows(tables: readonly Table[]): Promise<KeySpan[]> {
+  async #spansWithObsoleteRows(tables: readonly LevelTable[]): Promise<KeySpan[]> {
     const { location, cleanTables, signal } = this.#host
     const spans: KeySpan[] = []
     for (const table of tables) {
@@ -134,16 +134,16 @@ function overlaps(a: KeySpan, b: KeySpan): boolean {
   return compareBytes(a.first, b.last) <= 0 && compareBytes(b.first, a.last) <= 0
 }
 
-function inKeyOrder(tables: readonly Table[]): Table[] {
+function inKeyOrder(tables: readonly LevelTable[]): LevelTable[] {
   return tables.toSorted((a, b) => compareBytes(a.first, b.first) || compareBytes(a.last, b.last))
 }
 
-function hasOverlap(tables: readonly Table[]): boolean {
-  return inKeyOrder(tables).some((table, at, sorted) => at > 0 && overlaps(sorted[at - 1] as Table, table))
+function hasOverlap(tables: readonly LevelTable[]): boolean {
+  return inKeyOrder(tables).some((table, at, sorted) => at > 0 && overlaps(sorted[at - 1] as LevelTable, table))
 }
 
 /** Divides all keys into adjacent slices. */
-function* slicesOf(tables: readonly Table[]): Generator<KeySpan> {
+function* slicesOf(tables: readonly LevelTable[]): Generator<KeySpan> {
   let first: Uint8Array = new Uint8Array(0)
   let sizeBytes = 0
   for (const table of inKeyOrder(tables)) {
@@ -158,9 +158,9 @@ function* slicesOf(tables: readonly Table[]): Generator<KeySpan> {
 }
 
 /** Returns the keys that end one table and begin the next of its level, if either is `original`, highest first. */
-function splitKeys(tables: readonly Table[], original: ReadonlySet<number>): KeySpan[] {
+function splitKeys(tables: readonly LevelTable[], original: ReadonlySet<number>): KeySpan[] {
   const spans: KeySpan[] = []
-  const previousByLevel = new Map<number, Table>()
+  const previousByLevel = new Map<number, LevelTable>()
   for (const table of inKeyOrder(tables)) {
     const previous = previousByLevel.get(table.level)
     previousByLevel.set(table.level, table)

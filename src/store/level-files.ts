@@ -217,7 +217,7 @@ export interface KeySpan {
   readonly last: Uint8Array
 }
 
-export interface Table extends KeySpan {
+export interface LevelTable extends KeySpan {
   readonly number: number
   readonly level: number
   readonly sizeBytes: number
@@ -236,7 +236,7 @@ interface Version {
   /** Logs numbered `log` or higher are replayed, and so is the log numbered `previousLog`. */
   log: number
   previousLog: number
-  readonly tables: Map<number, Table>
+  readonly tables: Map<number, LevelTable>
 }
 
 function isLiveLog({ kind, number }: LevelFile, version: Version): boolean {
@@ -287,7 +287,7 @@ export class ManifestReader {
     this.#dir = dir
   }
 
-  async tables(): Promise<Table[]> {
+  async tables(): Promise<LevelTable[]> {
     await this.#readNewEdits()
     return [...this.#version.tables.values()]
   }
@@ -470,7 +470,7 @@ async function verifyLevelTable(
  * Reports whether a table holds a deletion, or several rows with one key. A table that no longer exists holds neither.
  * Throws `store_corrupt` for a corrupt table, because rewriting it would give its damage a valid checksum.
  */
-export async function hasObsoleteRows(dir: string, { number }: Table): Promise<boolean> {
+export async function hasObsoleteRows(dir: string, { number }: LevelTable): Promise<boolean> {
   const file = tableName(number)
   const bytes = await readFile(join(dir, file)).catch(ifMissing(undefined))
   if (bytes === undefined) return false
