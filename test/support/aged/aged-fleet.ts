@@ -112,7 +112,8 @@ export class AgedFleet {
     await this.#requireReports(incident, witnesses, 0)
     // These jobs come last, when a host is most likely to give them what an absent sidecar still uses.
     if (fault.spared !== undefined) {
-      if (deletesSpace) await this.#deleteSpace(fault.spared, spaces.cache, 'host')
+      if (deletesSpace && this.ledger.hasContent(spaces.cache))
+        await this.#deleteSpace(fault.spared, spaces.cache, 'host')
       await this.#runJobs(fault.spared, jobs, [spaces.results])
     }
     await fault.end()

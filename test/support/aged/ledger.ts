@@ -58,6 +58,10 @@ export class Ledger {
       if (write.writer === writer && write.state === 'acknowledged') write.state = 'optional'
   }
 
+  hasContent(space: string): boolean {
+    return [...this.#writes.values()].some((write) => write.space === space && write.state === 'replicated')
+  }
+
   /** The deleting node must have seen all writes to the space. */
   spaceDeleted(space: string): void {
     for (const write of this.#writes.values()) if (write.space === space) write.state = 'deleted'
