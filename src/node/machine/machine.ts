@@ -516,7 +516,7 @@ export class Machine {
       case 'tombstones':
         return this.announcements.end(peer, frame, wallMs)
       case 'deletion':
-        return this.announcements.deleted(from, frame, wallMs)
+        return this.announcements.deleted(peer, frame, wallMs)
       case 'presence':
         if (this.replicaSets.ownSpaces.has(frame.space)) this.#stepPresence({ kind: 'message', from, frame }, nowMs)
         return

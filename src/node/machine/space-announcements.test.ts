@@ -70,26 +70,41 @@ test('[S2] a replica set forgets finished jobs, but none of more than 64 hosts',
   expect(space.deleted).toBe(true)
 })
 
+/** Node 1 deletes a space of node 0, which is partitioned, and does not know it as a replica. */
+function deleteAsStranger(isDiskless: boolean, isUsedAgain: boolean) {
+  const cluster = new TestCluster()
+  const [writer, deleter] = [cluster.add(), cluster.add({ isDiskless })]
+  set(cluster, 0, 'old', true)
+  cluster.advanceMs(11 * 60_000, 1_000)
+  cluster.partition(0)
+  const space = writer.replica.open('s')
+  space.replicaSet.clear()
+  for (const node of pastNodes) space.replicaSet.add(node)
+  deleter.replica.deleteSpace('s')
+  cluster.feed(1, { kind: 'local' })
+  if (isUsedAgain) set(cluster, 1, 'new', true)
+  cluster.heal(0)
+  cluster.advanceMs(60_000)
+  return { cluster, writer, space }
+}
+
 test.each([false, true])(
-  '[S2] a host that remembers only past jobs follows a deletion that it missed (name used again: %s)',
+  '[S2] a host follows the deletion by a job that is new to it (name used again: %s)',
   (isUsedAgain) => {
-    const cluster = new TestCluster()
-    const [writer, deleter] = [cluster.add(), cluster.add()]
-    set(cluster, 0, 'old', true)
-    cluster.advanceMs(11 * 60_000, 1_000)
-    cluster.partition(0)
-    const space = writer.replica.open('s')
-    space.replicaSet.clear()
-    for (const node of pastNodes) space.replicaSet.add(node)
-    deleter.replica.deleteSpace('s')
-    cluster.feed(1, { kind: 'local' })
-    if (isUsedAgain) set(cluster, 1, 'new', true)
-    cluster.heal(0)
-    cluster.advanceMs(20_000)
+    const { cluster, space } = deleteAsStranger(true, isUsedAgain)
     expect(space.deleted).toBe(true)
     expect(valueAt(cluster, 0, 'new')).toBe(isUsedAgain ? true : undefined)
     expect(cluster.outputs.filter(({ output }) => output.kind === 'event' && output.event.kind === 'failed')).toEqual(
       [],
     )
+  },
+)
+
+test.each([false, true])(
+  '[S2] a deletion on a host that may have had a copy is only reported (name used again: %s)',
+  (isUsedAgain) => {
+    const { cluster, writer, space } = deleteAsStranger(false, isUsedAgain)
+    expect(valueAt(cluster, 0, 'old')).toBe(true)
+    expect(writer.announcements.nameCollisions(space)).toHaveLength(1)
   },
 )

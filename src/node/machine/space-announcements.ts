@@ -329,14 +329,20 @@ export class SpaceAnnouncements {
    * Handles a peer's `deletion` frame: deletes the space, and opens its next generation if the peer replicates that
    * generation.
    */
-  deleted(node: NodeId, { space: id, seen, isKnown, next, isHeld, deleter }: DeletionFrame, nowMs: number): void {
+  deleted(
+    { node, isDiskless }: Peer,
+    { space: id, seen, isKnown, next, isHeld, deleter }: DeletionFrame,
+    nowMs: number,
+  ): void {
     const { replica } = this.#config
     const vector = isKnown ? new Map(seen.map(({ origin, seq }) => [origin, seq])) : undefined
     if (this.#awaitingDeletion.delete(id) && vector !== undefined) replica.deletions.learn(id, vector, deleter)
     const space = replica.byId(id)
     if (space === undefined || next <= space.generation) return
     const failures = this.#forEachSpace([{ name: space.name, generation: next }], undefined, ({ name }) => {
-      if (!isShared(space, node) && !hasCommonHistory(space, vector)) {
+      // A host that never replicated the space with this node may have deleted it in a copy, such as a restored backup.
+      const mayBeCopy = !isDiskless && (deleter?.node ?? node) === node
+      if (!isShared(space, node) && (mayBeCopy || !hasCommonHistory(space, vector))) {
         if (vector === undefined || !this.#wasCreatedConcurrently(space, node, nowMs)) {
           // The peer's tombstone alone could not show that its space was an unrelated one.
           if (!isHeld && this.#collisions.has(`${node} ${name}`)) this.#noteDifference(space, node, next - 1, nowMs, 0)
