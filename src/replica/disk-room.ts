@@ -4,9 +4,12 @@
  *
  * See docs/internals/storage.md#a-full-disk.
  */
+import { tryDecodeValue } from '../base/encoding/msgpack.ts'
+import { isObject } from '../base/encoding/value.ts'
 import { isSystemKey, revocationSpace } from '../base/reserved-keys.ts'
 import { notesTypeId } from '../crdt/crdt-type-interface.ts'
 import type { Delta } from '../crdt/delta.ts'
+import { claim } from '../crdt/types/claim.ts'
 import { compactionRoomBytes } from '../base/row-interfaces.ts'
 import type { Space } from './space.ts'
 
@@ -88,11 +91,22 @@ export class DiskRoom {
     return Math.max(0, this.#remoteBytes, snapshotShare * this.freeBytes)
   }
 
-  /** Reports whether a peer's delta may be stored. A deletion or a purge also writes Skein's notes about it. */
+  /**
+   * Reports whether a peer's delta may be stored. A deletion or a purge also writes Skein's notes about it, and a deleted
+   * claim keeps its fence.
+   */
   admits(space: Space, { writes }: Delta): boolean {
     if (!this.defersPeers || mayUseReserve(space.name)) return true
-    return writes.every(({ key, type, value }) => value === undefined || type === notesTypeId || isSystemKey(key))
+    return writes.every(
+      ({ key, type, value }) =>
+        value === undefined || type === notesTypeId || isSystemKey(key) || (type === claim.id && isRelease(value)),
+    )
   }
+}
+
+function isRelease(lease: Uint8Array): boolean {
+  const value = tryDecodeValue(lease)
+  return isObject(value) && value['owner'] === null
 }
 
 /**
