@@ -16,6 +16,8 @@ const measureEveryMs = 1_000
 const resumeShare = 1 / 8
 /** A disk is low once the store cannot grow by this share. A small store on a large disk thus has no warning at 96 %. */
 const growthShare = 1 / 4
+/** History gives way only if the disk is still full this long after a clean-up. A temporary file must not cost it. */
+const historyGraceMs = 10_000
 /** The most that remains of the history after it has given way. Spaces with a small part of it keep theirs. */
 const keptHistoryShare = 1 / 8
 /** The pause after a round of work is `minMs` plus `factor` times its duration, so that it does not compete with writes. */
@@ -50,6 +52,8 @@ export class DiskGuard {
   #storeBytes = 0
   #timer: NodeJS.Timeout | undefined
   #isInRound = false
+  /** Infinity until a round has ended on a full disk. */
+  #shortenHistoryAtMs = Infinity
   readonly #nextRoundMs: Record<DiskLevel, number> = { ample: 0, low: 0, full: 0 }
 
   constructor(node: DiskGuardHost) {
@@ -100,6 +104,7 @@ export class DiskGuard {
     this.#room.measured(space.freeBytes, space.totalBytes, performance.now())
     const before = this.#level
     this.#level = this.#nextLevel()
+    if (this.#level !== 'full') this.#shortenHistoryAtMs = Infinity
     if (this.#level !== before) this.#node.levelChanged()
   }
 
@@ -126,7 +131,7 @@ export class DiskGuard {
     let pause = roundPauses[level]
     this.#isInRound = true
     try {
-      if (level === 'full') await this.#shortenHistory()
+      if (startedMs >= this.#shortenHistoryAtMs) await this.#shortenHistory()
       if (level !== 'ample') await this.#node.cleanUp()
       await this.#measureStore()
     } catch (error) {
@@ -136,6 +141,7 @@ export class DiskGuard {
     } finally {
       const nowMs = performance.now()
       this.#nextRoundMs[level] = nowMs + pause.minMs + pause.factor * (nowMs - startedMs)
+      if (level === 'full') this.#shortenHistoryAtMs = Math.min(this.#shortenHistoryAtMs, nowMs + historyGraceMs)
       this.#isInRound = false
     }
   }
