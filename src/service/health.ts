@@ -3,6 +3,7 @@
  * plugins add to that report. The probes ignore plugins, because an agent that is down must not take a healthy node out
  * of service.
  */
+import type { SkeinError } from '../base/errors.ts'
 import { countText, durationText, sizeText } from '../base/text/format.ts'
 import { isNameTaken } from '../crdt/writer-names.ts'
 import type { NodeStatus } from '../node/status.ts'
@@ -45,6 +46,7 @@ export function localNodeProblems(service: Service): readonly NodeProblem[] {
     ...(corruptCount === 0 ? [] : [corruption]),
     ...writerNameProblems(service),
     ...(isNameTaken(node.replica.broken) ? [] : ownDiskProblems(service, name, status)),
+    ...(status.state === 'open' ? cleanUpProblems(name, node.cleaner.failure) : []),
     ...(offMs === 0 ? [] : [clockProblem(name, offMs)]),
     ...(membership.state !== 'member' ? [membershipProblem(name, membership)] : fleet.isResuming ? [resuming] : []),
     ...(node.joinToken.isConfiguredForeign ? [foreignTokenProblem(name)] : []),
@@ -147,6 +149,19 @@ function ownDiskProblems(
       ? 'Not even deletions can be stored. Remove other files, or enlarge the disk or its quota; writes resume automatically.'
       : problem.remedy
   return [{ ...problem, detail: details.join(' '), remedy }]
+}
+
+function cleanUpProblems(name: string, failure: SkeinError | undefined): readonly NodeProblem[] {
+  if (failure === undefined) return []
+  return [
+    {
+      kind: 'maintenance',
+      summary: `${name} cannot remove deleted data from its files`,
+      detail: `Its last clean-up failed with ${failure.code}. Purges do not complete until one succeeds.`,
+      remedy: 'Check the free space of its disk, and its log. The node keeps trying.',
+      selfHealing: false,
+    },
+  ]
 }
 
 export function clockProblem(name: string, aheadMs: number): NodeProblem {

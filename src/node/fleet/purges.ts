@@ -24,6 +24,7 @@ import type { NodeCore } from '../driver/node-core-interface.ts'
 import type { EntryScans } from '../storage/entry-scans.ts'
 import { removeDroppedIndexes } from '../storage/secondary-index-builder.ts'
 import type { SpaceReclaimer } from '../storage/space-reclaimer.ts'
+import type { StoreCleaner } from '../storage/store-cleaner.ts'
 import type { NodeHooks } from '../hooks.ts'
 import { listOf, object, string, type ValueOf } from '../../base/schema.ts'
 
@@ -50,6 +51,8 @@ export interface PurgeOptions extends Pick<ReachOptions, 'timeoutMs' | 'signal'>
 
 /** The delay before retrying a failed purge. The disk may have been full, or a scan or snapshot transfer in progress. */
 const retryMs = 2_000
+/** The same for a corrupt store, which needs an operator. Each attempt scans the log. */
+const corruptRetryMs = 60_000
 const pollIntervalMs = 50
 /** Maximum purge records that one delta marks as done, which keeps the delta to about 100 KB. */
 const maxDonePerDelta = 1000
@@ -60,6 +63,7 @@ interface PurgeHost extends Pick<
 > {
   readonly scans: Pick<EntryScans, 'entries' | 'pause'>
   readonly reclaimer: Pick<SpaceReclaimer, 'removeRowsOf'>
+  readonly cleaner: Pick<StoreCleaner, 'run' | 'failure'>
   readonly hooks: readonly NodeHooks[]
 }
 
@@ -225,7 +229,8 @@ export class Purges implements NodeHooks {
 
   #retryLater(space: Space, records: Iterable<string>): void {
     this.#postponed.set(space, [...records])
-    this.#timer = setTimeout(() => this.#enqueue(space, this.#postponed.get(space) ?? []), retryMs)
+    const delayMs = this.#node.cleaner.failure?.code === 'store_corrupt' ? corruptRetryMs : retryMs
+    this.#timer = setTimeout(() => this.#enqueue(space, this.#postponed.get(space) ?? []), delayMs)
     this.#timer.unref()
   }
 
@@ -282,9 +287,9 @@ export class Purges implements NodeHooks {
 
   async #compact(names: readonly string[]): Promise<void> {
     try {
-      const { store, replica } = this.#node
+      const { cleaner, replica } = this.#node
       // A purge must complete on a full disk too, whose reserve may be less than a compaction asks for.
-      await store.compact({ isUrgent: replica.room.isShort })
+      await cleaner.run({ isUrgent: replica.room.isShort })
       for (const name of names) this.#stalled.delete(name)
     } catch (error) {
       for (const name of names) this.#stalled.add(name)

@@ -10,6 +10,7 @@ import { daemon, skein } from '../../../test/support/cli/cli.test-kit.ts'
 import { requestText } from '../../../test/support/cli/fleet.test-kit.ts'
 import { serveNode, temporaryDir } from '../../../test/support/service/http/server.test-kit.ts'
 import { smallDisk } from '../../../test/support/store/small-disk.test-kit.ts'
+import { SkeinError } from '../../base/errors.ts'
 import { revocationSpace } from '../../base/reserved-keys.ts'
 import { trustedCaller } from '../../service/auth/authorize.ts'
 import { Sessions } from '../../service/dedup/sessions.ts'
@@ -115,6 +116,43 @@ describe('on a disk of 500,000 MiB', () => {
     expect(await b.spaceNames()).toEqual(['s', revocationSpace])
     // Giving up the history would not have freed enough.
     expect(await space.record('kept').history()).toHaveLength(1)
+  })
+
+  test('[N12] a disk that is full for a moment costs no history', async () => {
+    await using fleet = await cluster(1)
+    const [node] = fleet.nodes
+    await load(node, keysOf('old', 24))
+    const cleanUp = vi.spyOn(node.cleaner, 'run')
+    // The reserve is 8 MiB, so the history would free enough.
+    vi.spyOn(node.store as LevelStore, 'diskSpace').mockReturnValue({
+      freeBytes: 7 * mebibyte,
+      totalBytes: 16 * mebibyte,
+    })
+    await expect.poll(() => cleanUp.mock.calls.length).toBeGreaterThan(0)
+    expect(await node.space('s').register('old/0').history()).toHaveLength(1)
+  })
+
+  test('[N12] a full peer takes the deletion of a held claim as a delta', async () => {
+    await using fleet = await cluster(2)
+    const [a, b] = fleet.nodes
+    await a.space('s').claim('claim').acquire(600_000).reached()
+    await pretendFree(b, 100)
+    const admits = vi.spyOn(b.replica.room, 'admits')
+    await a.space('s').delete('claim').reached()
+    expect(admits).not.toHaveReturnedWith(false)
+  })
+
+  test('health reports a clean-up that fails, until one succeeds', async () => {
+    await using fleet = await cluster(1)
+    const [node] = fleet.nodes
+    const service = new Service(node, await Sessions.open(node), {})
+    const summary = async (): Promise<string> => (await getHealthReport(service, trustedCaller('local'))).summary
+    await load(node, ['secret'])
+    const compact = vi.spyOn(node.store, 'compact').mockRejectedValue(new SkeinError('store_failed', 'no new log'))
+    expect(await node.space('s').purge('secret')).toMatchObject({ waiting: [node.id] })
+    await expect.poll(summary).toBe('node-0 cannot remove deleted data from its files')
+    compact.mockRestore()
+    await expect.poll(summary).toBe('No problems')
   })
 
   test('[N13] a snapshot whose merge would not fit is given up, and repeated once there is room', async () => {

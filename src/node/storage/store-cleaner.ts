@@ -2,7 +2,7 @@
  * Decides when the store is compacted, so that deleted, expired and overwritten data leaves its files. The store knows
  * when it was last compacted, so a restart does not postpone the next clean-up, and repeats one that it interrupted.
  */
-import { SkeinError } from '../../base/errors.ts'
+import { isBusy, SkeinError } from '../../base/errors.ts'
 import type { NodeCore } from '../driver/node-core-interface.ts'
 
 /** Clean-ups are as far apart as history is retained, within these bounds. */
@@ -25,6 +25,8 @@ interface CleanerHost extends Pick<NodeCore, 'store'> {
 }
 
 export class StoreCleaner {
+  /** Why the last clean-up failed, unless it only has to wait for a scan. */
+  failure: SkeinError | undefined
   readonly #node: CleanerHost
   readonly #stop = new AbortController()
   #timer: NodeJS.Timeout | undefined
@@ -51,7 +53,13 @@ export class StoreCleaner {
   /** Cleans up at once. See `Store.compact` for `isUrgent` and for the errors. */
   async run({ isUrgent = false } = {}): Promise<void> {
     const removedBytes = this.#removedBytes
-    await this.#node.store.compact({ isUrgent, signal: this.#stop.signal })
+    try {
+      await this.#node.store.compact({ isUrgent, signal: this.#stop.signal })
+    } catch (error) {
+      if (error instanceof SkeinError && !isBusy(error)) this.failure = error
+      throw error
+    }
+    this.failure = undefined
     this.#removedBytes = Math.max(0, this.#removedBytes - removedBytes)
   }
 
@@ -78,6 +86,7 @@ export class StoreCleaner {
   }
 
   async #isDue(): Promise<boolean> {
+    if (this.failure !== undefined) return true
     const { store } = this.#node
     const intervalMs = Math.min(Math.max(this.#node.retentionMs(), minIntervalMs), maxIntervalMs)
     // The last clean-up lies in the future if the clock was set back.
