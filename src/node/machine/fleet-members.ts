@@ -290,7 +290,10 @@ export class FleetMembers {
     }
     // A leaf may be behind an ingress that leads to only one host.
     const unlinked = isLeaf(this.#config) ? [] : [...this.#neighbours].filter((node) => links.peer(node) === undefined)
-    this.#unlinkedChecks = new Map(unlinked.map((node) => [node, (this.#unlinkedChecks.get(node) ?? 0) + 1]))
+    const counted = unlinked.map((node) => [node, (this.#unlinkedChecks.get(node) ?? 0) + 1] as const)
+    // A host that only jobs still reach is declared dead and refutes that in turn, which must not restart its count.
+    const paused = [...this.#unlinkedChecks].filter(([node]) => this.membership.member(node)?.state === 'dead')
+    this.#unlinkedChecks = new Map([...paused, ...counted])
     this.retired.correctVersions(this.#deps.fleetTime(nowMs))
     // Resend the retirements to one peer in turn, because they may have been lost although the link stayed up.
     const turn = this.#checks / checksPerRetiredList
