@@ -47,7 +47,10 @@ class PurgeOptions(TypedDict, total=False):
     dry_run: bool
     """Only finds the matches, and changes nothing."""
     force: bool
-    """Purges even if the node has no trace of the entries. Files and other nodes may still have their values."""
+    """
+    Purges entries that were deleted before the node's history begins, so that it has no trace of them. Even a forced
+    purge spares the writes that the node has not received: purge those on a node that has them, or after a sync.
+    """
     timeout_ms: int
     """How long to wait for the other nodes."""
 

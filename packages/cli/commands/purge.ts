@@ -46,7 +46,9 @@ export const purgeCommand: Command = {
       help: 'All keys that begin with PREFIX. End it with your separator: user/1 also matches user/10.',
     },
     'dry-run': { help: 'Only list the entries that match.' },
-    force: { help: 'Purge even if this node has no such entry, and no history of one.' },
+    force: {
+      help: 'Purge entries that were deleted before the history begins. It spares writes that the node has not received.',
+    },
     reason: { placeholder: 'TEXT', help: 'The reason, which is recorded.' },
     timeout: { placeholder: 'TIME', help: 'How long to wait for other nodes (60s).' },
     status: { help: 'Only show which nodes have finished earlier purges of the same key and prefixes.' },

@@ -44,7 +44,10 @@ export interface PurgeResult extends PurgeReport {
 export interface PurgeOptions extends Pick<ReachOptions, 'timeoutMs' | 'signal'> {
   /** Only finds the matches, and changes nothing. */
   readonly dryRun?: boolean | undefined
-  /** Purges even if this node has no trace of the entries. Files and other nodes may still have their values. */
+  /**
+   * Purges entries that were deleted before this node's history begins, so that it has no trace of them. Even a forced
+   * purge spares the writes that this node has not received: purge those on a node that has them, or after a sync.
+   */
   readonly force?: boolean | undefined
 }
 
@@ -305,7 +308,7 @@ export class Purges implements NodeHooks {
 
 function nothingToPurge(space: string, { keys, prefixes }: KeySelection): SkeinError {
   const names = listText([...keys, ...prefixes.map((prefix) => `${prefix}*`)])
-  const message = `nothing was purged: this node has no entry and no history of ${names} in space ${space}. If the name is right, and the entries were deleted before the history begins or are only on other nodes, purge with the option force`
+  const message = `nothing was purged: this node has no entry and no history of ${names} in space ${space}. Check the name. If the entries have not reached this node, purge on a node that has them, or after this one has synced. Use the option force only if they were deleted before the history begins`
   return new SkeinError('not_found', message, { space })
 }
 

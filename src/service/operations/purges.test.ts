@@ -125,3 +125,10 @@ test('[PU9] a purge needs admin on all that it can match, and fails if it matche
   expect(embedded.status().root).toBe(root)
   expect(await space.purge({ prefixes: ['ada/'] })).toMatchObject({ matched: 2, keys: ['ada/public'] })
 })
+
+test('[PU9] a node that lacks an entry advises to purge where it is, and to force only for pruned history', async () => {
+  await using node = await openNodeWithPlugins({ memory: true })
+  await expect(node.space('s').purge('elsewhere')).rejects.toThrow(
+    /purge on a node that has them, or after .* synced.* force only if they were deleted before the history begins$/,
+  )
+})
