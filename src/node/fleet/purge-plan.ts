@@ -46,6 +46,17 @@ export interface PurgePlan extends KeySelection {
   readonly spared: ReadonlySet<string>
 }
 
+/**
+ * The changes of a space since the planning of a purge began. The plan may have missed them, but the purge's version
+ * vector covers them, so they must leave the state as they leave the log.
+ */
+export interface LateChanges {
+  readonly space: Space
+  readonly written: Set<string>
+  /** A snapshot was merged, which may have written any key. */
+  hasMerged: boolean
+}
+
 export async function planPurge(node: PlanHost, space: Space, selection: KeySelection): Promise<PurgePlan> {
   const isSelected = selectorOf(selection)
   const exists = (key: string): boolean => !node.replica.read(space).entry(key).empty
@@ -97,18 +108,20 @@ export async function planPurge(node: PlanHost, space: Space, selection: KeySele
 
 /**
  * Deletes the entries and records the purge. A large purge takes several deltas. The selection's own record is in the
- * last one, so an interrupted purge is never reported as done.
+ * last one, so an interrupted purge is never reported as done. Returns false, and records nothing, if the purge must be
+ * planned again.
  */
 export async function writePlan(
   node: PlanHost,
   space: Space,
   plan: PurgePlan,
+  late: LateChanges,
   author: Omit<WriteOptions, 'nowMs'>,
-): Promise<void> {
+): Promise<boolean> {
   const { replica } = node
   const options = (): WriteOptions => ({ ...author, nowMs: node.now() })
   const write = (record: string, { keys, prefixes }: KeySelection, others: readonly string[]): void => {
-    const deleted = [...keys, ...others].filter((key) => !plan.spared.has(key))
+    const deleted = [...new Set([...keys, ...others])].filter((key) => !plan.spared.has(key))
     writePurge(replica, space, { record, keys, prefixes, deleted }, options())
     node.requestCommit('os')
   }
@@ -117,11 +130,15 @@ export async function writePlan(
     replica.transact(space, options(), (change) => {
       for (const key of batch) change.delete(space.entry(key), typeOf)
     })
+    // Some types write cells to delete an entry.
+    for (const key of batch) late.written.delete(key)
     node.requestCommit('os')
     await node.flush()
   }
-  // The records are written in one turn, so that a node executes them together.
-  const [keys = [], ...moreKeys] = batchesOf(plan.keys, maxKeysPerRecord)
+  if (late.hasMerged) return false
+  // The records are written in one turn, so that no write comes between them, and a node executes them together.
+  const named = new Set([...plan.keys, ...lateKeys(node, plan, late)])
+  const [keys = [], ...moreKeys] = batchesOf([...named], maxKeysPerRecord)
   const [prefixes = [], ...morePrefixes] = batchesOf(plan.prefixes, maxPrefixesPerRecord)
   const parts = [
     ...moreKeys.map((batch) => ({ keys: batch, prefixes: [] })),
@@ -129,6 +146,16 @@ export async function writePlan(
   ]
   for (const part of parts) write(purgeRecordOf({ ...part, keys: [plan.record, ...part.keys] }), part, [])
   write(plan.record, { keys, prefixes }, unnamed)
+  return true
+}
+
+/** Returns the existing entries under the plan's prefixes that were written late, and their sidecars. */
+function lateKeys(node: PlanHost, { prefixes }: PurgePlan, { space, written }: LateChanges): readonly string[] {
+  const isDeletable = (entry: StoredEntry): boolean => !entry.empty && !entry.types().includes(budget.id)
+  return [...written]
+    .filter(selectorOf({ keys: [], prefixes }))
+    .flatMap((key) => [key, ...allSidecarsOf(node, space, key)])
+    .filter((key) => isDeletable(node.replica.read(space).entry(key)))
 }
 
 /** Adds to a purge the sidecars of the keys under its prefixes that are in this node's log. */

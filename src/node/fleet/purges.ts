@@ -14,7 +14,7 @@ import { purgePrefix, purgeType, type Purge, type PurgeReading } from '../../rep
 import { maxTimerMs } from '../../base/async/awaitable-write.ts'
 import { purgeLog, recordPurgesDone } from '../../replica/erasure/purge.ts'
 import { purgeRecordOf, type KeySelection } from '../../replica/erasure/purge-selection.ts'
-import { planPurge, withLoggedSidecars, writePlan } from './purge-plan.ts'
+import { planPurge, withLoggedSidecars, writePlan, type LateChanges, type PurgePlan } from './purge-plan.ts'
 import type { AppliedDelta, WriteOptions } from '../../replica/replica.ts'
 import { localKey } from '../../replica/rows/row-keys.ts'
 import type { Space } from '../../replica/space.ts'
@@ -80,6 +80,8 @@ export class Purges implements NodeHooks {
   readonly #stalled = new Set<string>()
   /** The records that wait for a retry. They join the next pass, so that the last record of a purge is done last. */
   readonly #postponed = new WeakMap<Space, readonly string[]>()
+  /** One for each purge that is requested here and not recorded yet. */
+  readonly #lateChanges = new Set<LateChanges>()
   #running: Promise<void> | undefined
   #timer: NodeJS.Timeout | undefined
 
@@ -104,10 +106,14 @@ export class Purges implements NodeHooks {
     for (const { key } of delta.writes) {
       if (key.startsWith(purgePrefix)) this.#enqueue(space, [key])
     }
+    for (const late of this.#lateChanges) {
+      if (late.space === space) for (const { key } of delta.writes) late.written.add(key)
+    }
   }
 
   /** Cells merged from another replica may contain purges too. */
   merged(space: Space): void {
+    for (const late of this.#lateChanges) if (late.space === space) late.hasMerged = true
     void this.#scanRecords(space).catch(() => undefined)
   }
 
@@ -119,14 +125,11 @@ export class Purges implements NodeHooks {
     space: Space,
     selection: KeySelection,
     author: Omit<WriteOptions, 'nowMs'>,
-    { dryRun = false, force = false }: PurgeOptions,
+    options: PurgeOptions,
   ): Promise<readonly string[]> {
     const node = this.#node
-    const plan = await planPurge(node, space, selection)
-    if (!plan.isKnown && !force) throw nothingToPurge(space.name, selection)
-    if (dryRun) return plan.matches
-    node.checkWritable()
-    await writePlan(node, space, plan, author)
+    const plan = await this.#planAndWrite(space, selection, author, options)
+    if (options.dryRun) return plan.matches
     const { record } = plan
     const name = recordName(space, record)
     this.#stalled.delete(name)
@@ -159,6 +162,27 @@ export class Purges implements NodeHooks {
     clearTimeout(this.#timer)
     this.#waiting.clear()
     await this.#running?.catch(() => undefined)
+  }
+
+  async #planAndWrite(
+    space: Space,
+    selection: KeySelection,
+    author: Omit<WriteOptions, 'nowMs'>,
+    { dryRun = false, force = false }: PurgeOptions,
+  ): Promise<PurgePlan> {
+    const node = this.#node
+    const late: LateChanges = { space, written: new Set(), hasMerged: false }
+    this.#lateChanges.add(late)
+    try {
+      const plan = await planPurge(node, space, selection)
+      if (!plan.isKnown && !force) throw nothingToPurge(space.name, selection)
+      if (dryRun) return plan
+      node.checkWritable()
+      if (await writePlan(node, space, plan, late, author)) return plan
+    } finally {
+      this.#lateChanges.delete(late)
+    }
+    return this.#planAndWrite(space, selection, author, { force: true })
   }
 
   #read(space: Space, record: string): PurgeReading {

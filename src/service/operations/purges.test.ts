@@ -132,3 +132,24 @@ test('[PU9] a node that lacks an entry advises to purge where it is, and to forc
     /purge on a node that has them, or after .* synced.* force only if they were deleted before the history begins$/,
   )
 })
+
+test.each(['deltas', 'a snapshot'])('[PU8] what arrives by %s after the scan leaves state and history', async (by) => {
+  await using node = await openNodeWithPlugins({ memory: true })
+  const space = node.space('s')
+  for (let at = 1000; at < 1600; at++) space.register(`c/${at}`).set('secret')
+  await node.flush()
+  // The purge flushes after its first batch of deletions.
+  vi.spyOn(node, 'flush').mockImplementationOnce(async () => {
+    expect(space.register('c/1599').get().value).toBeUndefined()
+    // A snapshot reports no deltas.
+    if (by === 'a snapshot')
+      vi.spyOn(node.purges, 'applied').mockImplementationOnce(({ space }) => node.purges.merged(space))
+    await space.transact((tx) => {
+      for (const key of ['c/1599', 'c/new', 'other']) tx.register(key).set('secret')
+    })
+    await space.budget('c/budget').grant(5)
+  })
+  await space.purge({ prefixes: ['c/'] })
+  expect(await Array.fromAsync(space.entries(), ({ key }) => key)).toEqual(['c/budget', 'other'])
+  for (const key of ['c/1599', 'c/new']) expect(JSON.stringify(await space.history(key))).not.toContain('secret')
+})
