@@ -51,8 +51,8 @@ export class ClientTasks implements TaskQueue<ClientTransaction> {
     return (await this.#request('beginTask', { task: id, ...task, ...options, request })).task
   }
 
-  async heartbeat(id: string, attempt: string, note?: Value): Promise<void> {
-    await this.#request('heartbeatTask', { task: id, attempt, note })
+  async heartbeat(id: string, attempt: string, note?: Value, conversation?: string): Promise<void> {
+    await this.#request('heartbeatTask', { task: id, attempt, note, conversation })
   }
 
   async write(

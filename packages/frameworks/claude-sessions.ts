@@ -2,11 +2,12 @@
  * Stores Claude Agent SDK transcripts in a space, so that any host can resume a session. A transcript is a tree, of which
  * the SDK resumes one branch. So a session has a head, as a LangGraph thread has: see thread-head.ts.
  */
-import type { PurgeOptions, PurgeResult } from '@skein/core'
+import type { PurgeOptions } from '@skein/core'
 import type { ClientSpace, ClientTransaction } from '@skein/client'
 import { keyPath } from './chunked-strings.ts'
 import { Log, listLogs } from './conversation-log.ts'
 import { excerptOf, moveHead, readHeads, setBounded, type BranchHead } from './thread-head.ts'
+import type { ConversationPurge } from './turn.ts'
 
 interface SessionKey {
   readonly projectKey: string
@@ -105,7 +106,7 @@ export class SkeinSessionStore {
   }
 
   /** Erases what `delete` deletes from the history and the files of every node too, as `space.purge` does. */
-  async purge(key: SessionKey, options: PurgeOptions = {}): Promise<PurgeResult> {
+  async purge(key: SessionKey, options: PurgeOptions = {}): Promise<ConversationPurge> {
     // The next head would quote the messages of the remembered one.
     if (key.subpath === undefined && options.dryRun !== true) this.#runs.delete(await headKeyOf(key))
     return this.#log(key).purge(options)

@@ -4,10 +4,10 @@
  * Python client also reads and writes.
  */
 import { SkeinError } from '@skein/core/base'
-import type { PurgeOptions, PurgeResult } from '@skein/core'
+import type { PurgeOptions } from '@skein/core'
 import type { ClientSpace, ClientTransaction } from '@skein/client'
 import { LongTexts, deleteAll, sha256Of, keyPath, readText, type StoredText } from './chunked-strings.ts'
-import { beginTurn, turnTaskKeys, type IfBusy, type Turn } from './turn.ts'
+import { beginTurn, purgeConversation, type ConversationPurge, type IfBusy, type Turn } from './turn.ts'
 
 /**
  * An entry's key contains `maxTimestampMs - timestamp`. Entries are listed in ascending key order, so the newest entry
@@ -197,17 +197,17 @@ export class Log<Item = unknown> {
   }
 
   /** Erases the log, the logs nested in it and the tasks of its turns from every node, as `space.purge` does. */
-  purge(options?: PurgeOptions): Promise<PurgeResult> {
+  purge(options?: PurgeOptions): Promise<ConversationPurge> {
     return this.purgeWith([], options)
   }
 
   /** @internal Like `purge`, together with the entries that an adapter keeps under `prefixes`. */
-  async purgeWith(prefixes: readonly string[], options?: PurgeOptions): Promise<PurgeResult> {
+  async purgeWith(prefixes: readonly string[], options?: PurgeOptions): Promise<ConversationPurge> {
     const path = await keyPath(...this.#names)
     this.#lastSeen = undefined
     await this.#space.read(`log/${path}@`, undefined, { latest: true })
-    const keys = await turnTaskKeys(this.#space, `log/${path}@turn`)
-    return this.#space.purge({ keys, prefixes: [`log/${path}`, `logs/${path}`, ...prefixes] }, options)
+    const selection = { prefixes: [`log/${path}`, `logs/${path}`, ...prefixes] }
+    return purgeConversation(this.#space, `log/${path}@turn`, selection, options)
   }
 }
 

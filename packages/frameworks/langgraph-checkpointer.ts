@@ -37,7 +37,7 @@ import type {
 } from '@langchain/langgraph-checkpoint'
 import { base64Of, bytesOf, SkeinError } from '@skein/core/base'
 import { fromUtf8 } from '@skein/core/primitives'
-import type { PurgeOptions, PurgeResult } from '@skein/core'
+import type { PurgeOptions } from '@skein/core'
 import type { ClientSpace, ClientTransaction, HoldOptions, Work } from '@skein/client'
 import {
   LongTexts,
@@ -52,7 +52,7 @@ import {
 import type { FenceCheck, StoredText } from './chunked-strings.ts'
 import { headKeyOf, prune } from './checkpoint-pruning.ts'
 import { excerptOf, moveHead, readHeads, setBounded, messageText, type BranchHead } from './thread-head.ts'
-import { beginTurn, turnTaskKeys, type IfBusy, type Turn } from './turn.ts'
+import { beginTurn, purgeConversation, type ConversationPurge, type IfBusy, type Turn } from './turn.ts'
 
 export type Config = CheckpointTuple['config']
 
@@ -483,11 +483,11 @@ export class SkeinSaver extends BaseCheckpointSaver {
   }
 
   /** Erases a thread, even a deleted one, and the tasks of its turns from every node, as `space.purge` does. */
-  async purgeThread(thread: string, options?: PurgeOptions): Promise<PurgeResult> {
+  async purgeThread(thread: string, options?: PurgeOptions): Promise<ConversationPurge> {
     const [path, headKey] = [await keyPath(thread), await headKeyOf(thread)]
     await readHeads(this.#space, headKey)
-    const keys = [headKey, ...(await turnTaskKeys(this.#space, `parts/${path}~turn`))]
-    return this.#space.purge({ keys, prefixes: threadPrefixes(path) }, options)
+    const selection = { keys: [headKey], prefixes: threadPrefixes(path) }
+    return purgeConversation(this.#space, `parts/${path}~turn`, selection, options)
   }
 
   /**

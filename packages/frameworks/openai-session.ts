@@ -6,10 +6,11 @@ import type {
 } from '@openai/agents-core'
 import { base64Of, bytesOf, SkeinError, type Value } from '@skein/core/base'
 import { digestOf } from '@skein/core/codecs'
-import type { PurgeOptions, PurgeResult } from '@skein/core'
+import type { PurgeOptions } from '@skein/core'
 import type { ClientSpace } from '@skein/client'
 import { deleteAll, keyPath } from './chunked-strings.ts'
 import { Log } from './conversation-log.ts'
+import type { ConversationPurge } from './turn.ts'
 
 /**
  * The framework name recorded in the log entries of this SDK. It differs from the name for the Python SDK, because the
@@ -52,7 +53,7 @@ export class SkeinSession implements SessionHistoryTransactionAwareSession {
   }
 
   /** Erases the session and the tasks of its turns from every node, as `space.purge` does. */
-  async purge(options?: PurgeOptions): Promise<PurgeResult> {
+  async purge(options?: PurgeOptions): Promise<ConversationPurge> {
     return this.#log.purgeWith([await this.#prefix()], options)
   }
 

@@ -5,6 +5,7 @@ import { join } from 'node:path'
 import { END, MessagesAnnotation, START, StateGraph, interrupt } from '@langchain/langgraph'
 import { expect, test, vi } from 'vitest'
 import { serveNode, temporaryDir } from '../../test/support/service/http/server.test-kit.ts'
+import { openNodeWithPlugins } from '../../test/support/node-with-plugins.ts'
 import { connect, type ClientSpace } from '../client/index.ts'
 import { cluster } from '../testing/cluster/index.ts'
 import { createWorker } from '../worker/worker.ts'
@@ -111,4 +112,24 @@ test.each(Object.entries(adapters))('[PU10] %s is erased, and none whose id begi
   expect((await adapter.purge(space, 't-1')).done).toHaveLength(2)
   expect(await contents()).toEqual(others)
   expect(filesWithSecret()).toEqual([])
+})
+
+test('[PU10] a writer of a conversation cannot make its purge erase other tasks, or fail', async () => {
+  await using it = await serveNode(await openNodeWithPlugins({ memory: true }))
+  await using client = await connect({ node: it.server.url, agent: 'ada' })
+  const space = client.space('shop')
+  for (const id of ['ada', 'eve']) await sayToGraph(space, id, 'hello')
+  const lock = 'parts/eve/~turn'
+  await space.tasks.add('review/1', { input: null })
+  const refund = await space.tasks.begin('refund/1', { input: null, effect: {} })
+  await space.tasks.heartbeat('refund/1', refund?.attempt ?? '', undefined, lock)
+  const tasks = (): Promise<string[]> => Array.fromAsync(space.entries('.skein/task/'), ({ key }) => key)
+  const others = (await tasks()).filter((key) => !key.includes('turn/eve'))
+
+  for (const id of ['turn/ada', 'refund/1', '', 'malformed', `a/${'é'.repeat(400)}`, 7])
+    await space.set(`${lock}s`).add(id)
+  await space.register(lock).set('review/1')
+  const { sparedTasks } = await new SkeinSaver(space).purgeThread('eve')
+  expect(await tasks()).toEqual(others)
+  expect(sparedTasks).toEqual(['refund/1', 'review/1', 'turn/ada'])
 })

@@ -1,4 +1,6 @@
 /** The handling of turns that is common to all agent frameworks. */
+import type { PurgeOptions, PurgeResult } from '@skein/core'
+import { SkeinError } from '@skein/core/base'
 import { keyOfTask } from '@skein/core/primitives'
 import type { ClientSpace } from '@skein/client'
 import { RejectedError } from '@skein/worker/effect'
@@ -18,6 +20,8 @@ export interface Turn {
   ask(name: string, question: string, options?: readonly string[]): Promise<string>
   /** Requeues the turn's task for `ms` milliseconds, or until the task with the id `behind` has finished. */
   later(ms: number, behind?: string): Promise<void>
+  /** Lets a purge of the conversation with the lock `key` erase the turn's task. */
+  joinConversation?(key: string): Promise<void>
 }
 
 /**
@@ -42,6 +46,10 @@ export async function beginTurn(space: ClientSpace, turn: Turn, key: string, ifB
   const { value: holder, version } = await space.register<string>(key).get()
   if (holder === turn.id) return
   await space.as({ durability: 'memory' }).set<string>(turnsKeyOf(key)).add(turn.id)
+  await turn.joinConversation?.(key).catch((error: unknown) => {
+    // A node of 0.7 rejects the argument. A purge then reports the task as spared.
+    if (!(error instanceof SkeinError && error.code === 'invalid_argument')) throw error
+  })
   const state = holder === undefined ? undefined : (await space.tasks.get(holder))?.state
   if (holder !== undefined && state !== undefined && state !== 'done' && state !== 'cancelled') {
     if (ifBusy === 'refuse')
@@ -64,19 +72,45 @@ function turnsKeyOf(key: string): string {
   return `${key}s`
 }
 
+export interface ConversationPurge extends PurgeResult {
+  /**
+   * The ids of tasks that the conversation names, and that are not erased: they do not name the conversation in turn, or
+   * are effects, or the caller may not read them.
+   */
+  readonly sparedTasks: readonly string[]
+}
+
 /**
- * Returns the keys of the tasks that quote a conversation: its turns, and their questions. `key` is that of `beginTurn`.
- * The tasks of effects are not included, because their receipts keep the effects from being repeated.
+ * Purges the entries of a conversation, with its turns and their questions. `lock` is the key of `beginTurn`.
+ *
+ * Any writer of the conversation can list any task as a turn, so a task is erased only if its own record agrees. An
+ * effect is never erased, because its receipt keeps it from being repeated.
  */
-export async function turnTaskKeys(space: ClientSpace, key: string): Promise<string[]> {
-  const { value: listed } = await space.set<string>(turnsKeyOf(key)).get()
-  // If the conversation was deleted, or written by 0.7, only the history of the lock names its turns.
-  const holders = (await space.history(key)).flatMap(({ changes }) => changes.map(({ value }) => value))
-  const ids: string[] = []
-  for (const id of new Set([...listed, ...holders])) {
-    const task = typeof id === 'string' ? await space.tasks.get(id) : undefined
-    if (task !== undefined)
-      ids.push(task.id, ...(task.steps ?? []).filter((step) => step.startsWith('skein:question/')))
+export async function purgeConversation(
+  space: ClientSpace,
+  lock: string,
+  { keys = [], prefixes }: { readonly keys?: readonly string[]; readonly prefixes: readonly string[] },
+  options: PurgeOptions | undefined,
+): Promise<ConversationPurge> {
+  const own: string[] = []
+  const sparedTasks: string[] = []
+  for (const id of await listedTurns(space, lock)) {
+    const task = await space.tasks.get(id).catch((error: unknown) => {
+      // A forged id must not prevent the purge.
+      const code = error instanceof SkeinError ? error.code : undefined
+      if (code === 'forbidden') sparedTasks.push(id)
+      else if (code !== 'invalid_argument') throw error
+    })
+    if (task === undefined) continue
+    if (task.kind === 'effect' || task.conversations?.includes(lock) !== true) sparedTasks.push(id)
+    else own.push(id, ...(task.steps ?? []).filter((step) => step.startsWith(`skein:question/${id}/`)))
   }
-  return ids.map(keyOfTask)
+  return { ...(await space.purge({ keys: [...keys, ...own.map(keyOfTask)], prefixes }, options)), sparedTasks }
+}
+
+async function listedTurns(space: ClientSpace, lock: string): Promise<readonly string[]> {
+  const { value: listed } = await space.set(turnsKeyOf(lock)).get()
+  // If the conversation was deleted, or written by 0.7, only the history of the lock names its turns.
+  const holders = (await space.history(lock)).flatMap(({ changes }) => changes.map(({ value }) => value))
+  return [...new Set([...listed, ...holders])].filter((id) => typeof id === 'string').sort()
 }

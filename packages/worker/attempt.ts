@@ -108,6 +108,11 @@ export class Attempt<Input, Result, Tx> implements AsyncDisposable {
     await this.#whileHeld(() => this.#tasks.heartbeat(this.id, this.taken.attempt, value))
   }
 
+  /** Lets a purge of the conversation with the lock `key` erase this task. The adapters' `takeTurn` calls it. */
+  async joinConversation(key: string): Promise<void> {
+    await this.#whileHeld(() => this.#tasks.heartbeat(this.id, this.taken.attempt, undefined, key))
+  }
+
   /**
    * Writes to the space in one transaction, which fails with `stale_fence` if another attempt has taken over the task.
    * As in `transact`, the function runs again if an entry that it has read through `tx` has changed.

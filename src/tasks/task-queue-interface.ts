@@ -161,8 +161,11 @@ export interface TaskQueue<Tx> {
   next(names: readonly string[], options?: NextOptions): Promise<TakenTask | undefined>
   /** Adds the task unless it exists, and takes it if that is possible now, in one transaction. */
   begin(id: string, task: NewTask, options?: BeginOptions): Promise<TakenTask | undefined>
-  /** Sends a heartbeat. The note is passed to the next attempt if this one fails. */
-  heartbeat(id: string, attempt: string, note?: Value): Promise<void>
+  /**
+   * Sends a heartbeat. The note is passed to the next attempt if this one fails. `conversation` is added to the task's
+   * `conversations`.
+   */
+  heartbeat(id: string, attempt: string, note?: Value, conversation?: string): Promise<void>
   /**
    * Ends the attempt. Writes made by `write` are part of the same transaction. Throws `stale_fence` if the attempt does
    * not hold the task.

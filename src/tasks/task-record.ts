@@ -15,6 +15,7 @@
  * - `steps`: in a workflow, the ids of the tasks that it requested, with their order.
  * - `schedule`: [Schedule]. Nodes add a task for each run, and this task itself never runs.
  * - `for`: in a step, the ids of the workflows that requested it, and `*` if another caller did so first.
+ * - `conversations`: the keys of the locks of the conversations in which the task's worker has taken a turn.
  *
  * Each field of an attempt is written atomically, and the fields have different writers:
  * - The attempt itself writes `start`, `beat`, `note` and `end`. `start` includes the id of its budget reservation.
@@ -175,6 +176,8 @@ export interface Task {
   readonly steps: readonly string[]
   /** The workflows that requested this task as a step. */
   readonly for: readonly string[]
+  /** The conversations whose purge erases this task. */
+  readonly conversations: readonly string[]
   /** Set for a schedule, which never runs itself. */
   readonly schedule?: Schedule | undefined
 }
@@ -210,6 +213,7 @@ export function parseTask({ value, concurrent }: TaskRecord): Task | undefined {
       .sort(([, a], [, b]) => integerOr(a, 0) - integerOr(b, 0))
       .map(([id]) => id),
     for: Object.keys(asFields(value['for'])),
+    conversations: Object.keys(asFields(value['conversations'])),
     schedule: latestSchedule([unwrap(value['schedule']), ...concurrentValues('schedule', concurrent)]),
   }
 }

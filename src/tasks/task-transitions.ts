@@ -326,9 +326,10 @@ export function providerKey(space: string, id: string, { round }: Attempt): stri
 }
 
 /** Records a heartbeat of the attempt. `note` tells the next attempt how far this one got. */
-export function renewAttempt(entry: TaskEntry, id: string, note?: Value): void {
+export function renewAttempt(entry: TaskEntry, id: string, note?: Value, conversation?: string): void {
   const { beat } = heldAttempt(entry, id)
   entry.set({ attempts: { [id]: { beat: beat + 1, ...(note !== undefined && { note: [note] }) } } })
+  if (conversation !== undefined) entry.set({ conversations: { [conversation]: true } })
 }
 
 /**

@@ -106,6 +106,7 @@ export const taskFields = {
     description: 'For an effect: the idempotency key of the last attempt.',
   },
   'steps?': listOf(string),
+  'conversations?': { ...listOf(string), description: 'The conversations whose purge erases this task.' },
   'spend?': object(
     {
       budget: string,
@@ -151,7 +152,7 @@ export function viewOf(space: string, key: string, task: Task, schedulingOf: () 
   const kind = kindOf(task)
   const scheduling = phase.kind === 'open' ? schedulingOf() : undefined
   const [input = null] = task.inputs
-  const { settings, steps, schedule, decision } = task
+  const { settings, steps, conversations, schedule, decision } = task
   const last = task.attempts.at(-1)
   const after = phase.kind === 'open' && phase.blockedBy !== undefined ? [...task.after, phase.blockedBy] : task.after
   const links = linksOf(task)
@@ -199,6 +200,7 @@ export function viewOf(space: string, key: string, task: Task, schedulingOf: () 
     }),
     ...(settings.effect !== undefined && last && { idempotencyKey: providerKey(space, idOfTask(key), last) }),
     ...(steps.length > 0 && { steps }),
+    ...(conversations.length > 0 && { conversations }),
     ...(settings.spend !== undefined && { spend: settings.spend }),
   }
 }

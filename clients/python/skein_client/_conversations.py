@@ -7,6 +7,7 @@ from dataclasses import dataclass
 from typing import Any, NamedTuple
 
 from ._texts import StoredText, path_of
+from .types import PurgeResult
 
 Serialized = Sequence[str]
 """The type of a value, and its text."""
@@ -78,3 +79,11 @@ class Result(NamedTuple):
     """Ordinary results are numbered from 0. Each kind of special result has its own negative number."""
     name: str
     value: Serialized
+
+
+class ConversationPurge(PurgeResult):
+    spared_tasks: list[str]
+    """
+    The ids of tasks that the conversation names, and that are not erased: they do not name the conversation in turn, or
+    are effects, or the caller may not read them.
+    """

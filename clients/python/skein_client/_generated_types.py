@@ -1024,6 +1024,8 @@ class Task(View):
     idempotency_key: str | None
     """For an effect: the idempotency key of the last attempt."""
     steps: list[str] | None
+    conversations: list[str] | None
+    """The conversations whose purge erases this task."""
     spend: TaskSpend | None
     """The amount that is spent from a budget when the task is done."""
 
@@ -1509,6 +1511,8 @@ class TaskDetails(View):
     idempotency_key: str | None
     """For an effect: the idempotency key of the last attempt."""
     steps: list[str] | None
+    conversations: list[str] | None
+    """The conversations whose purge erases this task."""
     spend: TaskSpend | None
     """The amount that is spent from a budget when the task is done."""
     progress: list[TaskDetailsProgress] | None

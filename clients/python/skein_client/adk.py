@@ -15,12 +15,12 @@ from ._async.access import AsyncAccess
 from ._async.long_values import AsyncLongValues
 from ._async.space import AsyncSpace
 from ._async.texts import AsyncTexts, Operation, read_text
+from ._conversations import ConversationPurge
 from ._errors import NotFoundError
 from ._scope import PurgeOptions, scope_of
 from ._texts import StoredText, digest_of, json_of, pieces_of
 from ._values import Value, is_list
 from .log import AsyncLog, logs_async
-from .types import PurgeResult
 from .versions import check_framework
 
 check_framework("adk")
@@ -155,7 +155,7 @@ class SkeinSessionService(BaseSessionService):
 
     async def purge_session(
         self, *, app_name: str, user_id: str, session_id: str, **options: Unpack[PurgeOptions]
-    ) -> PurgeResult:
+    ) -> ConversationPurge:
         """Erases the session and the tasks of its turns from every node. See `Space.purge`."""
         return await self._log((app_name, user_id, session_id.strip())).purge(**options)
 

@@ -13,10 +13,10 @@ from typing_extensions import Unpack
 
 from ._async.access import AsyncAccess
 from ._async.space import AsyncSpace
+from ._conversations import ConversationPurge
 from ._heads import drop_oldest, excerpt_of, heads_in, moving
 from ._scope import PurgeOptions, scope_of
 from .log import AsyncLog, logs_async
-from .types import PurgeResult
 from .versions import check_framework
 
 check_framework("claude")
@@ -118,7 +118,7 @@ class SkeinSessionStore(SessionStore):
     async def delete(self, key: SessionKey) -> None:
         await self._log(key).clear()
 
-    async def purge(self, key: SessionKey, **options: Unpack[PurgeOptions]) -> PurgeResult:
+    async def purge(self, key: SessionKey, **options: Unpack[PurgeOptions]) -> ConversationPurge:
         """Erases the session and the transcripts of its subagents from every node. See `Space.purge`."""
         log = self._log(key)
         # The next head would quote the messages of the remembered one.

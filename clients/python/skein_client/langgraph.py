@@ -7,10 +7,10 @@ from typing import TYPE_CHECKING, Any
 
 from typing_extensions import Unpack
 
+from ._conversations import ConversationPurge
 from ._errors import error_of
 from ._scope import PurgeOptions
 from .snapshots import AsyncSnapshots, Snapshots
-from .types import PurgeResult
 from .versions import check_framework
 
 check_framework("langgraph")
@@ -116,11 +116,11 @@ class SkeinSaver(BaseCheckpointSaver[int]):
     async def adelete_thread(self, thread_id: str) -> None:
         await self.async_snapshots.delete(thread_id)
 
-    def purge_thread(self, thread_id: str, **options: Unpack[PurgeOptions]) -> PurgeResult:
+    def purge_thread(self, thread_id: str, **options: Unpack[PurgeOptions]) -> ConversationPurge:
         """Erases the thread and the tasks of its turns from every node. See `Space.purge`."""
         return self.snapshots.purge(thread_id, **options)
 
-    async def apurge_thread(self, thread_id: str, **options: Unpack[PurgeOptions]) -> PurgeResult:
+    async def apurge_thread(self, thread_id: str, **options: Unpack[PurgeOptions]) -> ConversationPurge:
         return await self.async_snapshots.purge(thread_id, **options)
 
     def prune(self, thread_ids: Sequence[str], *, strategy: str = "keep_latest") -> None:

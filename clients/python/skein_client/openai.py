@@ -6,10 +6,10 @@ from typing import TYPE_CHECKING, Any
 
 from typing_extensions import Unpack
 
+from ._conversations import ConversationPurge
 from ._scope import PurgeOptions
 from .log import AsyncLog
 from .turns import IfBusy, Listener, may_call, notify, taking_turn
-from .types import PurgeResult
 from .versions import check_framework
 
 check_framework("openai")
@@ -49,7 +49,7 @@ class SkeinSession(SessionABC):
     async def clear_session(self) -> None:
         await self.log.clear()
 
-    async def purge(self, **options: Unpack[PurgeOptions]) -> PurgeResult:
+    async def purge(self, **options: Unpack[PurgeOptions]) -> ConversationPurge:
         """Erases the session and the tasks of its turns from every node. See `Space.purge`."""
         return await self.log.purge(**options)
 

@@ -6,10 +6,10 @@ from typing import TYPE_CHECKING, Any
 
 from typing_extensions import Unpack
 
+from ._conversations import ConversationPurge
 from ._scope import PurgeOptions
 from .log import AsyncLog
 from .turns import IfBusy, Listener, may_call, notify, taking_turn
-from .types import PurgeResult
 from .versions import check_framework
 
 check_framework("pydantic-ai")
@@ -35,7 +35,7 @@ class SkeinHistory:
         items = ModelMessagesTypeAdapter.dump_python(messages, mode="json")
         await self.log.append([{"turn": turn, "message": item} for item in items])
 
-    async def purge(self, **options: Unpack[PurgeOptions]) -> PurgeResult:
+    async def purge(self, **options: Unpack[PurgeOptions]) -> ConversationPurge:
         """Erases the conversation and the tasks of its turns from every node. See `Space.purge`."""
         return await self.log.purge(**options)
 

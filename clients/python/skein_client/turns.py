@@ -9,10 +9,11 @@ from contextvars import ContextVar
 from typing import Any, Literal, get_args
 
 from ._async import driver
+from ._async.access import AsyncAccess
 from ._async.purges import turns_key
 from ._async.space import AsyncSpace
 from ._attempts import Attempt, Later, RejectedError
-from ._errors import VersionMismatchError, error_of
+from ._errors import SkeinError, VersionMismatchError, error_of
 from ._scope import HasScope, scope_of
 from ._sync.tasks import Task
 from ._texts import digest_of, json_of
@@ -66,12 +67,27 @@ async def _note_task(space: AsyncSpace, key: str, id: str) -> None:
     await space.as_(durability="memory").set(turns_key(key)).add(id)
 
 
+async def _join_conversation(space: AsyncSpace, turn: Attempt, key: str) -> None:
+    """Lets a purge of the conversation erase the turn's task."""
+    scope = scope_of(space)
+    try:
+        await AsyncAccess(scope).request(
+            "heartbeatTask", task=turn.id, attempt=turn.attempt, conversation=key, agent=scope.agent
+        )
+    except SkeinError as error:
+        # The task may be in another space, or this scope may not work on it, and a node of 0.7 rejects the argument.
+        # The turn's own heartbeats report a lost attempt.
+        if error.code not in ("not_found", "stale_fence", "forbidden", "invalid_argument"):
+            raise
+
+
 async def _lock(space: AsyncSpace, turn: Attempt, key: str, if_busy: IfBusy) -> None:
     while True:
         holder = await space.register(key).get()
         if holder.value == turn.id:
             return
         await _note_task(space, key, turn.id)
+        await _join_conversation(space, turn, key)
         other = await space.tasks.get(holder.value) if holder.value else None
         if other is not None and other.state not in ("done", "cancelled"):
             if if_busy == "wait":
@@ -106,7 +122,7 @@ async def ask(space: HasScope, turn: Attempt, position: Value, question: str, *o
     asking = AsyncSpace(scope_of(space))
     if (key := _lock_key.get()) is not None:
         await _note_task(asking, key, id)
-    return await asking.tasks.ask(id, question, options)
+    return await asking.tasks.ask(id, question, options, context=None if key is None else {"conversation": key})
 
 
 async def may_call(space: HasScope, turn: Attempt, position: Value, tool: str, arguments: str) -> bool:

@@ -390,6 +390,19 @@ class Purges(unittest.TestCase):
 
         self.check_purge(write, snapshots.purge)
 
+    def test_a_writer_of_a_conversation_cannot_make_its_purge_erase_other_tasks_or_fail(self) -> None:
+        self.take_turn("ada", f"{Log(self.space, 'ada').path}turn")
+        self.space.tasks.begin("refund/1", effect={}).finish(receipt="re_1")
+        others, ids = self.keys(), sorted(task.id for task in self.space.tasks.list())
+        log = Log(self.space, "eve")
+        self.take_turn("eve", f"{log.path}turn")
+        for id in (*ids[1:], "", "malformed", 7):
+            self.space.set(f"{log.path}turns").add(id)
+        self.space.register(f"{log.path}turn").set(ids[0])
+        result = log.purge()
+        self.assertEqual(self.keys(), others)
+        self.assertEqual(result.spared_tasks, ids)
+
     def test_a_misspelt_call_purges_nothing(self) -> None:
         self.space.register("user/1").set(1)
         with self.assertRaises(TypeError):

@@ -291,9 +291,17 @@ export class TaskDispatcher<Tx extends EntryHandles = EntryHandles> {
   }
 
   /** Records a heartbeat, which renews the attempt's lease. */
-  *heartbeat(space: WritingSpace<Tx>, id: string, attempt: string, note?: Value): DispatcherOperation<void> {
+  *heartbeat(
+    space: WritingSpace<Tx>,
+    id: string,
+    attempt: string,
+    note?: Value,
+    conversation?: string,
+  ): DispatcherOperation<void> {
     yield* this.#checkWrite(space, id, attempt)
-    const write = space.atomically((tx) => renewAttempt(openTaskEntry(tx, requireTaskKey(id)), attempt, note))
+    const write = space.atomically((tx) =>
+      renewAttempt(openTaskEntry(tx, requireTaskKey(id)), attempt, note, conversation),
+    )
     yield* waitFor({ kind: 'stored', write })
   }
 

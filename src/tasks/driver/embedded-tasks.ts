@@ -60,7 +60,8 @@ export function embeddedTasks(handle: SpaceHandle, withTasks: WithTasks): TaskQu
       checkOptions(options, ['for', ...takeOptions])
       return onceCaughtUp(() => take(options, (dispatcher) => dispatcher.begin(space, id, task, options)))
     },
-    heartbeat: (id, attempt, note) => run((dispatcher) => dispatcher.heartbeat(space, id, attempt, note)),
+    heartbeat: (id, attempt, note, conversation) =>
+      run((dispatcher) => dispatcher.heartbeat(space, id, attempt, note, conversation)),
     write: (id, attempt, work, request, options) =>
       writeAsAttempt({ caller: handle, space, attempt }, work, options, (target, stage) =>
         run((dispatcher) => dispatcher.write(target, id, attempt, (tx) => stage?.(tx), request)),

@@ -267,18 +267,30 @@ export const taskOperations = [
   operation({
     name: 'heartbeatTask',
     http: 'POST /v1/tasks/{space}/heartbeat',
-    body: ['task', 'attempt', 'note', 'agent'],
+    body: ['task', 'attempt', 'note', 'conversation', 'agent'],
     summary: 'Renews the lease of an attempt, and optionally leaves a note for the next attempt.',
     permission: 'checked-inside',
     repeat: 'idempotent',
-    parameters: object({ space: string, task, attempt, 'note?': anything, 'agent?': authorship['agent?'] }),
+    parameters: object({
+      space: string,
+      task,
+      attempt,
+      'note?': anything,
+      'conversation?': {
+        ...string,
+        maxLength: limits.keyBytes,
+        description: "The key of a conversation's lock. A purge of that conversation then erases the task.",
+      },
+      'agent?': authorship['agent?'],
+    }),
     response: object({ renewed: boolean }),
     codes: attemptCodes,
-    async run(service, caller, { space, agent, task, attempt: attemptId, note }) {
+    async run(service, caller, { space, agent, task, attempt: attemptId, note, conversation }) {
       await tasksFor(service, caller, { space, agent }, 'work', [task]).heartbeat(
         task,
         attemptId,
         note as Value | undefined,
+        conversation,
       )
       return { renewed: true }
     },

@@ -14,15 +14,14 @@ from uuid import uuid4
 
 from typing_extensions import Unpack
 
-from .. import types
-from .._conversations import LogBatch
+from .._conversations import ConversationPurge, LogBatch
 from .._errors import VersionMismatchError
 from .._generated import PAGE_ITEMS
 from .._scope import HasScope, PurgeOptions, scope_of
 from .._texts import digest_of, json_of, path_of
 from .._values import Value, omit_none
 from .access import AsyncAccess
-from .purges import purge, turn_task_keys
+from .purges import purge_conversation
 from .texts import AsyncTexts, Operation, delete_all, deletion, read_text, setting
 
 LAST_MS = 9_999_999_999_999
@@ -150,12 +149,12 @@ class AsyncLog:
         await self._access.get(self.path, None, latest=True)
         await delete_all(self._access, f"log/{self._path}", f"logs/{self._path}", announce=[self.path])
 
-    async def purge(self, **options: Unpack[PurgeOptions]) -> types.PurgeResult:
+    async def purge(self, **options: Unpack[PurgeOptions]) -> ConversationPurge:
         """Erases the log, the logs nested under it and the tasks of its turns from every node. See `Space.purge`."""
         self._seen = None
         await self._access.get(self.path, None, latest=True)
-        keys = await turn_task_keys(self._access, f"{self.path}turn")
-        return await purge(self._access, keys, [f"log/{self._path}", f"logs/{self._path}"], options)
+        prefixes = [f"log/{self._path}", f"logs/{self._path}"]
+        return await purge_conversation(self._access, f"{self.path}turn", [], prefixes, options)
 
 
 async def logs(space: HasScope, *names: str) -> AsyncIterator[tuple[str, ...]]:

@@ -3,22 +3,22 @@
 from __future__ import annotations
 
 from collections.abc import Sequence
+from typing import Any
 
-from .. import types
+from .._conversations import ConversationPurge
+from .._errors import SkeinError
 from .._scope import PurgeOptions
 from .access import AsyncAccess
 from .handles import history_of
 
 
-async def purge(
-    access: AsyncAccess, keys: Sequence[str], prefixes: Sequence[str], options: PurgeOptions
-) -> types.PurgeResult:
+async def purge(access: AsyncAccess, keys: Sequence[str], prefixes: Sequence[str], options: PurgeOptions) -> Any:
     # A string is a sequence too, and each of its characters would be a prefix.
     if isinstance(keys, str) or isinstance(prefixes, str):
         raise TypeError("keys and prefixes must be lists of strings")
     for name in options.keys() - PurgeOptions.__annotations__.keys():
         raise TypeError(f"unexpected keyword argument {name!r}: the options are dry_run, force and timeout_ms")
-    response = await access.request(
+    return await access.request(
         "purgeAll",
         keys=[*keys],
         prefixes=[*prefixes],
@@ -28,7 +28,6 @@ async def purge(
         agent=access.scope.agent,
         reason=access.scope.settings.get("reason"),
     )
-    return types.PurgeResult(response)
 
 
 def turns_key(lock: str) -> str:
@@ -36,11 +35,42 @@ def turns_key(lock: str) -> str:
     return f"{lock}s"
 
 
-async def turn_task_keys(access: AsyncAccess, lock: str) -> list[str]:
-    """Returns the keys of the tasks that quote the conversation whose turns take this lock."""
+async def purge_conversation(
+    access: AsyncAccess, lock: str, keys: Sequence[str], prefixes: Sequence[str], options: PurgeOptions
+) -> ConversationPurge:
+    """
+    Purges the entries of a conversation, with the turns that take this lock and their questions.
+
+    Any writer of the conversation can list any task as a turn, so a task is erased only if its own record agrees. An
+    effect is never erased, because its receipt keeps it from being repeated.
+    """
+    own: list[str] = []
+    spared: list[str] = []
+    for id in await _listed_tasks(access, lock):
+        try:
+            task = await access.find("task", task=id)
+        except SkeinError as error:
+            # A forged id must not prevent the purge.
+            if error.code == "forbidden":
+                spared.append(id)
+            elif error.code != "invalid_argument":
+                raise
+            continue
+        if task is None:
+            continue
+        is_question = id.startswith("question/") and task.get("context") == {"conversation": lock}
+        if task.get("kind") != "effect" and (is_question or lock in task.get("conversations", ())):
+            own.append(id)
+            own.extend(step for step in task.get("steps", ()) if step.startswith(f"skein:question/{id}/"))
+        else:
+            spared.append(id)
+    response = await purge(access, [*keys, *(f".skein/task/{id}" for id in own)], prefixes, options)
+    return ConversationPurge({**response, "sparedTasks": spared})
+
+
+async def _listed_tasks(access: AsyncAccess, lock: str) -> list[str]:
     listed = await access.get(turns_key(lock), "set")
     ids: list[object] = [] if listed is None else listed["value"]
     # If the conversation was deleted, or written by 0.7, only the history of the lock names its turns.
     holders = [change.value for item in await history_of(access, lock) for change in item.changes]
-    keys = {f".skein/task/{id}" for id in (*ids, *holders) if isinstance(id, str)}
-    return [key for key in keys if await access.get(key, None) is not None]
+    return sorted({id for id in (*ids, *holders) if isinstance(id, str)})

@@ -16,8 +16,7 @@ from uuid import uuid4
 
 from typing_extensions import Unpack
 
-from .. import types
-from .._conversations import CheckpointRef, Result, Serialized, Snapshot, Step
+from .._conversations import CheckpointRef, ConversationPurge, Result, Serialized, Snapshot, Step
 from .._errors import NotFoundError, VersionMismatchError, error_of
 from .._generated import PAGE_ITEMS
 from .._heads import drop_oldest, excerpt_of, heads_in, moving
@@ -27,7 +26,7 @@ from .._texts import PIECES_PER_TRANSACTION, UNUSED, StoredText, digests_in, jso
 from .._values import Value, omit_none
 from . import driver
 from .access import AsyncAccess
-from .purges import purge, turn_task_keys
+from .purges import purge_conversation
 from .texts import AsyncTexts, Operation, delete_all, delete_keys, deletion, read_text, setting, transact
 
 REPEATED_CHARACTERS = 4_000
@@ -483,12 +482,12 @@ class AsyncSnapshots:
         if heads:
             await delete_keys(self._access, [_head_key(thread)], announce=[_head_key(thread)])
 
-    async def purge(self, thread: str, **options: Unpack[PurgeOptions]) -> types.PurgeResult:
+    async def purge(self, thread: str, **options: Unpack[PurgeOptions]) -> ConversationPurge:
         """Erases a thread, even a deleted one, and the tasks of its turns from every node. See `Space.purge`."""
         self._forget(thread)
         await self._heads(thread)
-        tasks = await turn_task_keys(self._access, f"parts/{path_of(thread)}~turn")
-        return await purge(self._access, [_head_key(thread), *tasks], _prefixes(thread), options)
+        lock = f"parts/{path_of(thread)}~turn"
+        return await purge_conversation(self._access, lock, [_head_key(thread)], _prefixes(thread), options)
 
 
 def _prefixes(thread: str) -> list[str]:

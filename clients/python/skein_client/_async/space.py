@@ -105,7 +105,7 @@ class AsyncSpace(HasScope, AsyncEntries):
         files of every node. It includes entries that are already deleted, requires `admin`, and cannot be undone.
         Raises `NotFoundError` if nothing matches.
         """
-        return await purge(self._access, keys, prefixes, options)
+        return types.PurgeResult(await purge(self._access, keys, prefixes, options))
 
     @listing
     async def entries(self, prefix: str = "", *, limit: int | None = None) -> AsyncIterator[types.Entry]:

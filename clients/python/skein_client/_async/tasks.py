@@ -219,13 +219,13 @@ class AsyncTasks(Guided):
             raise
         return AsyncTask(self._access, response["task"]) if "task" in response else None
 
-    async def ask(self, question: str, text: str, options: Sequence[str] = ()) -> str:
+    async def ask(self, question: str, text: str, options: Sequence[str] = (), *, context: Value = None) -> str:
         """
         Asks an operator a question, which appears in the console, and returns the answer. Call it within a task: until
         there is an answer it raises `Later`, so the task occupies no worker and is replayed from the start afterwards.
         Asking under the same id with a different text fails with `idempotency_conflict`.
         """
-        await self.add(question, ask=omit_none(question=text, options=[*options] or None))
+        await self.add(question, ask=omit_none(question=text, options=[*options] or None), **omit_none(context=context))
         view = await self.get(question)
         if view is not None and view.state == "cancelled":
             raise RejectedError(view.summary, non_retryable=True)

@@ -15,15 +15,14 @@ from uuid import uuid4
 
 from typing_extensions import Unpack
 
-from .. import types
-from .._conversations import LogBatch
+from .._conversations import ConversationPurge, LogBatch
 from .._errors import VersionMismatchError
 from .._generated import PAGE_ITEMS
 from .._scope import HasScope, PurgeOptions, scope_of
 from .._texts import digest_of, json_of, path_of
 from .._values import Value, omit_none
 from .access import Access
-from .purges import purge, turn_task_keys
+from .purges import purge_conversation
 from .texts import Texts, Operation, delete_all, deletion, read_text, setting
 
 LAST_MS = 9_999_999_999_999
@@ -151,12 +150,12 @@ class Log:
         self._access.get(self.path, None, latest=True)
         delete_all(self._access, f"log/{self._path}", f"logs/{self._path}", announce=[self.path])
 
-    def purge(self, **options: Unpack[PurgeOptions]) -> types.PurgeResult:
+    def purge(self, **options: Unpack[PurgeOptions]) -> ConversationPurge:
         """Erases the log, the logs nested under it and the tasks of its turns from every node. See `Space.purge`."""
         self._seen = None
         self._access.get(self.path, None, latest=True)
-        keys = turn_task_keys(self._access, f"{self.path}turn")
-        return purge(self._access, keys, [f"log/{self._path}", f"logs/{self._path}"], options)
+        prefixes = [f"log/{self._path}", f"logs/{self._path}"]
+        return purge_conversation(self._access, f"{self.path}turn", [], prefixes, options)
 
 
 def logs(space: HasScope, *names: str) -> Iterator[tuple[str, ...]]:

@@ -106,7 +106,7 @@ class Space(HasScope, Entries):
         files of every node. It includes entries that are already deleted, requires `admin`, and cannot be undone.
         Raises `NotFoundError` if nothing matches.
         """
-        return purge(self._access, keys, prefixes, options)
+        return types.PurgeResult(purge(self._access, keys, prefixes, options))
 
     @listing
     def entries(self, prefix: str = "", *, limit: int | None = None) -> Iterator[types.Entry]:

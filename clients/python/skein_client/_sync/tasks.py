@@ -220,13 +220,13 @@ class Tasks(Guided):
             raise
         return Task(self._access, response["task"]) if "task" in response else None
 
-    def ask(self, question: str, text: str, options: Sequence[str] = ()) -> str:
+    def ask(self, question: str, text: str, options: Sequence[str] = (), *, context: Value = None) -> str:
         """
         Asks an operator a question, which appears in the console, and returns the answer. Call it within a task: until
         there is an answer it raises `Later`, so the task occupies no worker and is replayed from the start afterwards.
         Asking under the same id with a different text fails with `idempotency_conflict`.
         """
-        self.add(question, ask=omit_none(question=text, options=[*options] or None))
+        self.add(question, ask=omit_none(question=text, options=[*options] or None), **omit_none(context=context))
         view = self.get(question)
         if view is not None and view.state == "cancelled":
             raise RejectedError(view.summary, non_retryable=True)
