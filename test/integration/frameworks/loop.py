@@ -7,6 +7,7 @@ import asyncio
 import json
 import sys
 import threading
+from functools import partial
 from uuid import uuid4
 
 import script
@@ -23,6 +24,14 @@ def refund_in(space):
         return f"refunded {order}"
 
     return refund
+
+
+async def check_purge(purge, has_turn: bool = True) -> None:
+    keys = (await purge(dry_run=True)).keys
+    assert keys and (".skein/task/turn/1" in keys) == has_turn, keys
+    result = await purge()
+    assert result.keys == keys and result.done and not result.spared_tasks, result
+    assert (await purge(dry_run=True)).matched == 0
 
 
 async def langgraph(space, task) -> None:
@@ -45,6 +54,8 @@ async def langgraph(space, task) -> None:
     await saver.aprune(["chat"])
     assert len([found async for found in saver.alist(thread)]) == 1
     await saver.adelete_thread("chat")
+    await task.finish()
+    await check_purge(partial(saver.apurge_thread, "chat"))
 
 
 async def openai(space, task) -> None:
@@ -56,6 +67,8 @@ async def openai(space, task) -> None:
     assert await session.take_turn(task, agent, "9") == "Done: refunded 9"
     assert await session.pop_item() and len(await session.get_items()) == 3
     await session.clear_session()
+    await task.finish()
+    await check_purge(session.purge)
 
 
 async def claude(space, _task) -> None:
@@ -65,6 +78,7 @@ async def claude(space, _task) -> None:
     await store.append(key, [{"type": "user"}])
     assert await store.load(key) and await store.list_sessions("shop") and not await store.list_subkeys(key)
     await store.delete(key)
+    await check_purge(partial(store.purge, key), has_turn=False)
 
 
 async def adk(space, task) -> None:
@@ -79,6 +93,8 @@ async def adk(space, task) -> None:
     assert await take_turn(space, task, runner, "ada", "chat", "9") == "Done: refunded 9"
     assert (await service.list_sessions(**user)).sessions and not await service.get_user_state(**user)
     await service.delete_session(**user, session_id="chat")
+    await task.finish()
+    await check_purge(partial(service.purge_session, **user, session_id="chat"))
 
 
 async def pydantic_ai(space, task) -> None:
@@ -89,6 +105,9 @@ async def pydantic_ai(space, task) -> None:
     history = SkeinHistory(space, "chat")
     assert await history.take_turn(task, Agent("openai:gpt-5", tools=[refund_in(space)]), "9") == "Done: refunded 9"
     assert len(await history.messages()) == 4
+    await task.finish()
+    await check_purge(history.purge)
+    assert not await history.messages()
 
 
 async def main(name: str) -> None:
