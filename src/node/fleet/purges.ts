@@ -14,7 +14,7 @@ import { purgePrefix, purgeType, type Purge, type PurgeReading } from '../../rep
 import { maxTimerMs } from '../../base/async/awaitable-write.ts'
 import { purgeLog, recordPurgesDone } from '../../replica/erasure/purge.ts'
 import { purgeRecordOf, type KeySelection } from '../../replica/erasure/purge-selection.ts'
-import { planPurge, withLoggedSidecars, writePlan } from './purge-plan.ts'
+import { planPurge, withLoggedSidecars, writePlan, type LateChanges, type PurgePlan } from './purge-plan.ts'
 import type { AppliedDelta, WriteOptions } from '../../replica/replica.ts'
 import { localKey } from '../../replica/rows/row-keys.ts'
 import type { Space } from '../../replica/space.ts'
@@ -45,7 +45,10 @@ export interface PurgeResult extends PurgeReport {
 export interface PurgeOptions extends Pick<ReachOptions, 'timeoutMs' | 'signal'> {
   /** Only finds the matches, and changes nothing. */
   readonly dryRun?: boolean | undefined
-  /** Purges even if this node has no trace of the entries. Files and other nodes may still have their values. */
+  /**
+   * Purges entries that were deleted before this node's history begins, so that it has no trace of them. Even a forced
+   * purge spares the writes that this node has not received: purge those on a node that has them, or after a sync.
+   */
   readonly force?: boolean | undefined
 }
 
@@ -81,6 +84,8 @@ export class Purges implements NodeHooks {
   readonly #stalled = new Set<string>()
   /** The records that wait for a retry. They join the next pass, so that the last record of a purge is done last. */
   readonly #postponed = new WeakMap<Space, readonly string[]>()
+  /** One for each purge that is requested here and not recorded yet. */
+  readonly #lateChanges = new Set<LateChanges>()
   #running: Promise<void> | undefined
   #timer: NodeJS.Timeout | undefined
 
@@ -105,10 +110,14 @@ export class Purges implements NodeHooks {
     for (const { key } of delta.writes) {
       if (key.startsWith(purgePrefix)) this.#enqueue(space, [key])
     }
+    for (const late of this.#lateChanges) {
+      if (late.space === space) for (const { key } of delta.writes) late.written.add(key)
+    }
   }
 
   /** Cells merged from another replica may contain purges too. */
   merged(space: Space): void {
+    for (const late of this.#lateChanges) if (late.space === space) late.hasMerged = true
     void this.#scanRecords(space).catch(() => undefined)
   }
 
@@ -120,14 +129,11 @@ export class Purges implements NodeHooks {
     space: Space,
     selection: KeySelection,
     author: Omit<WriteOptions, 'nowMs'>,
-    { dryRun = false, force = false }: PurgeOptions,
+    options: PurgeOptions,
   ): Promise<readonly string[]> {
     const node = this.#node
-    const plan = await planPurge(node, space, selection)
-    if (!plan.isKnown && !force) throw nothingToPurge(space.name, selection)
-    if (dryRun) return plan.matches
-    node.checkWritable()
-    await writePlan(node, space, plan, author)
+    const plan = await this.#planAndWrite(space, selection, author, options)
+    if (options.dryRun) return plan.matches
     const { record } = plan
     const name = recordName(space, record)
     this.#stalled.delete(name)
@@ -160,6 +166,27 @@ export class Purges implements NodeHooks {
     clearTimeout(this.#timer)
     this.#waiting.clear()
     await this.#running?.catch(() => undefined)
+  }
+
+  async #planAndWrite(
+    space: Space,
+    selection: KeySelection,
+    author: Omit<WriteOptions, 'nowMs'>,
+    { dryRun = false, force = false }: PurgeOptions,
+  ): Promise<PurgePlan> {
+    const node = this.#node
+    const late: LateChanges = { space, written: new Set(), hasMerged: false }
+    this.#lateChanges.add(late)
+    try {
+      const plan = await planPurge(node, space, selection)
+      if (!plan.isKnown && !force) throw nothingToPurge(space.name, selection)
+      if (dryRun) return plan
+      node.checkWritable()
+      if (await writePlan(node, space, plan, late, author)) return plan
+    } finally {
+      this.#lateChanges.delete(late)
+    }
+    return this.#planAndWrite(space, selection, author, { force: true })
   }
 
   #read(space: Space, record: string): PurgeReading {
@@ -310,7 +337,7 @@ export class Purges implements NodeHooks {
 
 function nothingToPurge(space: string, { keys, prefixes }: KeySelection): SkeinError {
   const names = listText([...keys, ...prefixes.map((prefix) => `${prefix}*`)])
-  const message = `nothing was purged: this node has no entry and no history of ${names} in space ${space}. If the name is right, and the entries were deleted before the history begins or are only on other nodes, purge with the option force`
+  const message = `nothing was purged: this node has no entry and no history of ${names} in space ${space}. Check the name. If the entries have not reached this node, purge on a node that has them, or after this one has synced. Use the option force only if they were deleted before the history begins`
   return new SkeinError('not_found', message, { space })
 }
 
