@@ -6,6 +6,8 @@ import { join } from 'node:path'
 import { Level } from 'level'
 import { describe, expect, onTestFinished, test, vi } from 'vitest'
 import { codeOf, commit } from '../../test/support/store/store.suite.ts'
+import { equalBytes } from '../base/encoding/bytes.ts'
+import type { Database } from './level-batch.ts'
 import { listLevelFiles, ManifestReader, removeOrphanTables } from './level-files.ts'
 import { openLevelStore, type LevelStore } from './level.ts'
 
@@ -13,6 +15,7 @@ const keyOf = (index: number): Uint8Array => Uint8Array.of(5, index >> 8, index)
 /** 100 kB that do not compress. */
 const valueOf = (name: string): Buffer => createHash('shake128', { outputLength: 100_000 }).update(name).digest()
 const levelPrototype = Level.prototype as unknown as { compactRange: (...keys: Uint8Array[]) => Promise<void> }
+const { compactRange } = levelPrototype
 
 async function openStore(): Promise<LevelStore> {
   const dir = await mkdtemp(join(tmpdir(), 'skein-compaction-'))
@@ -47,7 +50,6 @@ async function isInTables(store: LevelStore, name: string): Promise<boolean> {
 
 /** Calls `action` before each step of LevelDB, with the number of the step. */
 function beforeSteps(action: (step: number) => Promise<void>): void {
-  const { compactRange } = levelPrototype
   let step = 0
   const spy = vi.spyOn(levelPrototype, 'compactRange').mockImplementation(async function (this: unknown, ...keys) {
     await action(step++)
@@ -72,27 +74,111 @@ test('[CU2] only the tables around a change are rewritten, also after a restart'
   expect((await tablesOf(store)).filter((path) => before.includes(path)).length).toBeGreaterThan(before.length / 2)
 })
 
-test('[PU4] rows that a snapshot has carried into the deepest level are erased, even from the edge of a table', async () => {
-  const store = await openStore()
-  await fill(store, 10)
-  await commit(store, [[keyOf(100), valueOf('edge')]])
-  using snapshots = new DisposableStack()
-  beforeSteps(async (step) => {
-    if (step > 0) return
-    snapshots.use(store.snapshot())
-    await commit(store, [[keyOf(100), valueOf('new')]])
-  })
-  // A table ends after 21 of these rows: the 20 small keys, and the new value of the last.
-  await fill(store, 20, 'kept')
-  await store.compact()
-  const tables = await new ManifestReader(join(store.dir, 'db')).tables()
-  expect(tables.map(({ first }) => first)).toContainEqual(keyOf(100))
-  expect(tables.map(({ last }) => last)).toContainEqual(keyOf(100))
+describe('a key whose rows a snapshot has split between two tables', () => {
+  /** It is so long that even its deletion fills the table that `fillTable` has begun. */
+  const edgeKey = Uint8Array.of(...keyOf(100), ...new Uint8Array(8_000))
 
-  snapshots.dispose()
-  await store.compact()
-  expect(await isInTables(store, 'edge')).toBe(false)
-  expect(valueOf('new').equals(store.get(keyOf(100)) as Uint8Array)).toBe(true)
+  /** Writes slightly less than the 2 MiB at which a table ends, and the old row of `edgeKey`. */
+  async function fillTable(store: LevelStore): Promise<void> {
+    await fill(store, 20)
+    await commit(store, [
+      [keyOf(20), new Uint8Array(92_000)],
+      [edgeKey, valueOf('edge')],
+    ])
+    await mergeAround(store, edgeKey)
+  }
+
+  function databaseOf(store: LevelStore): Database {
+    using getSync = vi.spyOn(Level.prototype, 'getSync')
+    store.get(edgeKey)
+    return getSync.mock.contexts[0] as Database
+  }
+
+  /** Merges the tables that hold `key` downwards, as LevelDB may do by itself at any time. */
+  const mergeAround = (store: LevelStore, key: Uint8Array): Promise<void> =>
+    compactRange.call(databaseOf(store), key, key)
+
+  /** Merges a table with only a deletion of `key`. That of a batch would reach to the batch chain, above all rows. */
+  async function mergeDeletion(store: LevelStore, key: Uint8Array): Promise<void> {
+    await databaseOf(store).del(key)
+    await mergeAround(store, key)
+  }
+
+  async function splitEdge(store: LevelStore, value: Uint8Array | undefined): Promise<void> {
+    using _snapshot = store.snapshot()
+    await commit(store, [[edgeKey, value]])
+    await mergeAround(store, edgeKey)
+  }
+
+  async function isEdgeSplit(store: LevelStore): Promise<boolean> {
+    const tables = await new ManifestReader(join(store.dir, 'db')).tables()
+    return tables.some(
+      (left) =>
+        equalBytes(left.last, edgeKey) &&
+        tables.some((right) => right !== left && right.level === left.level && equalBytes(right.first, edgeKey)),
+    )
+  }
+
+  test('[PU4] loses its old row in a compaction, even in the deepest level', async () => {
+    const store = await openStore()
+    await fillTable(store)
+    await splitEdge(store, Uint8Array.of(1))
+    expect(await isEdgeSplit(store)).toBe(true)
+    await store.compact()
+    expect(await isInTables(store, 'edge')).toBe(false)
+    expect(store.get(edgeKey)).toEqual(Uint8Array.of(1))
+  })
+
+  test('[CU5] stays deleted if it was split during a compaction', async () => {
+    const store = await openStore()
+    await fillTable(store)
+    // Two tables with an obsolete row take a step each. The second step also merges the start of the filled table.
+    for (const key of [Uint8Array.of(3), Uint8Array.of(4)]) await mergeDeletion(store, key)
+    beforeSteps(async (step) => {
+      if (step === 1) {
+        await mergeAround(store, Uint8Array.of(3))
+        await splitEdge(store, undefined)
+        expect(await isEdgeSplit(store)).toBe(true)
+      }
+      if (step === 2) await databaseOf(store).del(keyOf(0))
+    })
+    await store.compact()
+    expect(store.get(edgeKey)?.length).toBeUndefined()
+  })
+
+  test('[CU5] does not arise from a compaction during which a long snapshot begins', async () => {
+    const store = await openStore()
+    await fillTable(store)
+    using snapshots = new DisposableStack()
+    beforeSteps(async (step) => {
+      if (step > 0) return
+      snapshots.use(store.snapshot())
+      await commit(store, [[edgeKey, undefined]])
+    })
+    const code = await codeOf(() => store.compact())
+    expect({ code, isSplit: await isEdgeSplit(store) }).toEqual({ code: 'busy', isSplit: false })
+  })
+
+  // These two are the bug of LevelDB 1.20 that docs/reference/guarantees.md lists under Durability.
+  test.fails('keeps its new value when LevelDB merges only the first table', async () => {
+    const store = await openStore()
+    // These tables take level 2, so the key is split in level 1.
+    await mergeDeletion(store, keyOf(200))
+    await mergeDeletion(store, keyOf(0))
+    await fillTable(store)
+    await splitEdge(store, Uint8Array.of(1))
+    await mergeAround(store, keyOf(0))
+    expect(store.get(edgeKey)?.length).toBe(1)
+  })
+
+  test.fails('stays deleted when LevelDB merges only the first table', async () => {
+    const store = await openStore()
+    await fillTable(store)
+    await splitEdge(store, undefined)
+    await mergeDeletion(store, keyOf(0))
+    await store.compact()
+    expect(store.get(edgeKey)?.length).toBeUndefined()
+  })
 })
 
 test('[PU4] a compaction ends although rows change before each of its steps', async () => {

@@ -9,6 +9,11 @@
  * 3. in the same table as the row that replaced it, if both were in one write buffer or a snapshot was reading it.
  *
  * All three are found in the files. No progress is recorded, and tables far from any change are not rewritten.
+ *
+ * The first case, a *split key*, arises when tables are merged while a snapshot is open, and is dangerous. LevelDB 1.20
+ * can merge the table with the newer row and leave out the other. `get` then finds the older row first, and if the newer
+ * was a deletion, it can be dropped for good. So each step waits for the open snapshots, and split keys are joined before
+ * any other merge. The merges that LevelDB starts by itself have no such protection (docs/reference/guarantees.md).
  */
 import { randomBytes } from 'node:crypto'
 import { compareBytes, equalBytes } from '../base/encoding/bytes.ts'
@@ -33,7 +38,10 @@ export interface CompactionHost {
   readonly signal: AbortSignal | undefined
   /** The numbers of the tables in which an earlier compaction has found no obsolete row. Tables never change. */
   readonly cleanTables: Set<number>
-  /** Resolves once a step may write tables, or throws. `tableBytes` is the size of all tables. */
+  /**
+   * Resolves once the snapshots that are open now have ended and a step may write tables, or throws. `tableBytes` is the
+   * size of all tables.
+   */
   admitStep(tableBytes: number): Promise<void>
   /** LevelDB's `CompactRange`, which reports no errors. */
   compactRange(span: KeySpan): Promise<void>
@@ -50,7 +58,7 @@ export class LevelCompaction {
     this.#manifest = new ManifestReader(host.location)
   }
 
-  /** The snapshots from before the call must have ended. Any merge from then on drops the rows that are obsolete now. */
+  /** The first step waits for the open snapshots. Any merge from then on drops the rows that are obsolete now. */
   async run(): Promise<void> {
     await this.#flush()
     const original = new Set((await this.#manifest.tables()).map(({ number }) => number))
@@ -59,10 +67,13 @@ export class LevelCompaction {
     const { cleanTables } = this.#host
     for (const number of cleanTables) if (!original.has(number)) cleanTables.delete(number)
 
-    // This comes first, because LevelDB 1.20 can merge the newer row downwards without the older, which then hides it.
-    await this.#rewriteAll(async () => splitKeys(await this.#manifest.tables(), original))
+    await this.#joinSplitKeys()
     for (const slice of slicesOf(await this.#manifest.tables())) await this.#mergeLevels(slice)
-    await this.#rewriteAll(async () => this.#spansWithObsoleteRows(await survivors()))
+    for await (const span of this.#untilNone(async () => this.#spansWithObsoleteRows(await survivors()))) {
+      await this.#joinSplitKeys()
+      await this.#rewrite(span)
+    }
+    await this.#joinSplitKeys()
 
     // LevelDB deletes the replaced tables that a scan was reading only when it next writes its log to a table.
     await this.#flush()
@@ -72,7 +83,8 @@ export class LevelCompaction {
   /** Writes LevelDB's log to a table, and waits for the merge that LevelDB may be running. */
   async #flush(): Promise<void> {
     const before = await this.#manifest.logNumber()
-    await this.#step({ first: beyondKeys, last: beyondKeys })
+    await this.#admitStep()
+    await this.#host.compactRange({ first: beyondKeys, last: beyondKeys })
     if ((await this.#manifest.logNumber()) > before) return
     await this.#throwIfFailed()
     throw new SkeinError('store_failed', `LevelDB could not start a new log in ${this.#host.location}.`)
@@ -82,10 +94,21 @@ export class LevelCompaction {
     return this.#host.deleteKeys([lastKey])
   }
 
-  async #step(span: KeySpan, dummyKeys?: readonly Uint8Array[]): Promise<void> {
+  async #admitStep(): Promise<void> {
     await this.#host.admitStep(totalBytesOf(await this.#manifest.tables()))
-    if (dummyKeys !== undefined) await this.#host.deleteKeys(dummyKeys)
-    await this.#host.compactRange(span)
+  }
+
+  /** Resolves once no key is split and the next step is admitted. */
+  async #joinSplitKeys(): Promise<void> {
+    const find = async (): Promise<KeySpan[]> => {
+      // LevelDB can split a key while this waits for a snapshot, so the tables are read afterwards.
+      await this.#admitStep()
+      return splitKeys(await this.#manifest.tables())
+    }
+    for await (const span of this.#untilNone(find)) {
+      await this.#admitStep()
+      await this.#rewrite(span)
+    }
   }
 
   /** Merges a slice into its deepest level, and again if LevelDB has moved a table deeper meanwhile. */
@@ -94,26 +117,28 @@ export class LevelCompaction {
       const tables = (await this.#manifest.tables()).filter((table) => overlaps(table, slice))
       const deepestLevel = Math.max(...tables.map(({ level }) => level))
       if (deepestLevel <= mergedLevel || !hasOverlap(tables)) return
-      await this.#step(slice)
+      await this.#joinSplitKeys()
+      await this.#host.compactRange(slice)
       mergedLevel = deepestLevel
     }
   }
 
-  /**
-   * Rewrites the tables in the spans that `find` returns, until it returns none. A dummy deletion on each side of a span
-   * gives LevelDB something to merge into them.
-   */
-  async #rewriteAll(find: () => Promise<readonly KeySpan[]>): Promise<void> {
+  /** Rewrites the tables in a span. A dummy deletion on each side gives LevelDB something to merge into them. */
+  async #rewrite(span: KeySpan): Promise<void> {
+    const first = dummyKeyBefore(span.first)
+    const last = dummyKeyAfter(span.last)
+    await this.#host.deleteKeys([first, last])
+    await this.#host.compactRange({ first, last })
+  }
+
+  /** Yields the spans that `find` returns, for the caller to rewrite, until it returns none. */
+  async *#untilNone(find: () => Promise<readonly KeySpan[]>): AsyncGenerator<KeySpan> {
     for (let attempt = 0; ; attempt++) {
       const spans = await find()
       if (spans.length === 0) return
       if (attempt === maxAttempts)
         throw new SkeinError('busy', `Concurrent writes kept tables in ${this.#host.location} from being rewritten.`)
-      for (const span of spans) {
-        const first = dummyKeyBefore(span.first)
-        const last = dummyKeyAfter(span.last)
-        await this.#step({ first, last }, [first, last])
-      }
+      yield* spans
     }
   }
 
@@ -157,16 +182,15 @@ function* slicesOf(tables: readonly LevelTable[]): Generator<KeySpan> {
   yield { first, last: beyondKeys }
 }
 
-/** Returns the keys that end one table and begin the next of its level, if either is `original`, highest first. */
-function splitKeys(tables: readonly LevelTable[], original: ReadonlySet<number>): KeySpan[] {
+/** Returns the keys that end one table and begin the next of its level, highest first. */
+function splitKeys(tables: readonly LevelTable[]): KeySpan[] {
   const spans: KeySpan[] = []
   const previousByLevel = new Map<number, LevelTable>()
   for (const table of inKeyOrder(tables)) {
     const previous = previousByLevel.get(table.level)
     previousByLevel.set(table.level, table)
     if (table.level === 0 || previous === undefined || !equalBytes(previous.last, table.first)) continue
-    if (original.has(previous.number) || original.has(table.number))
-      spans.push({ first: table.first, last: table.first })
+    spans.push({ first: table.first, last: table.first })
   }
   return spans.reverse()
 }
