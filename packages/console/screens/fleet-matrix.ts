@@ -8,7 +8,7 @@ import type { ReplicationStatus } from '@skein/core/plugin'
 import { StateLabel, count, spanText } from '../components.ts'
 import { html } from '../html.ts'
 import { replaceQuery, to } from '../route.ts'
-import { abbreviate, quantityText, numberText, reportText, useWidth } from './fleet-model.ts'
+import { abbreviate, quantityText, numberText, useWidth } from './fleet-model.ts'
 import type { SpaceClocks, FleetNode, ReplicaReport } from './fleet-model.ts'
 
 type Row = FleetNode & { readonly replica: ReplicaReport }
@@ -185,4 +185,10 @@ function HeatMap({ rows, columns }: { readonly rows: readonly Row[]; readonly co
 function cellText(row: Row, column: Column): string {
   if (row.replica.vector === undefined) return `${row.name} has not reported.`
   return `${row.name} lacks ${quantityText(lacksOf(row, column), 'change')} of ${column.name}. Reported ${reportText(row.replica)}.`
+}
+
+export function reportText({ reportAgeMs, stale, distant }: ReplicaReport): string {
+  if (distant === true) return 'not asked'
+  if (reportAgeMs === undefined) return 'never'
+  return `${reportAgeMs < 1_000 ? 'just now' : `${spanText(reportAgeMs)} ago`}${stale ? ', stale' : ''}`
 }

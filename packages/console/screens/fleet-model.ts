@@ -2,7 +2,7 @@
 import type { RefObject } from 'preact'
 import { useLayoutEffect, useRef, useState } from 'preact/hooks'
 import type { ReplicationStatus } from '@skein/core/plugin'
-import { spanText, type Shape } from '../components.ts'
+import type { Shape } from '../components.ts'
 
 export type SpaceClocks = NonNullable<ReplicationStatus['clocks']>
 export type ReplicaReport = SpaceClocks['replicas'][number]
@@ -57,12 +57,6 @@ function lacksText(replica: ReplicaReport | undefined, hasOutage: boolean): stri
   const { lacks, stale } = replica
   if (stale) return lacks === 0 ? 'unknown' : `up to ${numberText(lacks)}`
   return hasOutage ? `${numberText(lacks)} known` : numberText(lacks)
-}
-
-export function reportText({ reportAgeMs, stale, distant }: ReplicaReport): string {
-  if (distant === true) return 'not asked'
-  if (reportAgeMs === undefined) return 'never'
-  return `${reportAgeMs < 1_000 ? 'just now' : `${spanText(reportAgeMs)} ago`}${stale ? ', stale' : ''}`
 }
 
 const numberFormat = new Intl.NumberFormat('en')
