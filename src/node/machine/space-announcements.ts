@@ -184,8 +184,12 @@ export class SpaceAnnouncements {
     this.#follow(peer, update, wallMs)
     observer?.holds(peer, update)
     links.sendAll(peer, this.#deletionsAmong(update))
-    if (update.isFirst && !this.#mayLackOldHosts(peer))
-      this.#passOn(this.#config.replica.deletedElsewhere.keys(), [peer])
+    if (update.isFirst && !this.#mayLackOldHosts(peer)) {
+      // A peer that has this node's own tombstone may have announced the next generation, and must not move on again.
+      const { deletedElsewhere, tombstones } = this.#config.replica
+      const names = [...deletedElsewhere.keys()].filter((name) => !tombstones.has(name))
+      this.#passOn(names, [peer])
+    }
     return update
   }
 
