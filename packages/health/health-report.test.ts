@@ -84,7 +84,13 @@ test.each([
   [['suspect', 'alive'], 'No problems'],
 ])('with peers that are %j, the summary is "%s", and no problem is listed', async (states, summary) => {
   const { service, report } = await openService()
-  const peers = states.map((state, index) => ({ node: `peer-${index}`, state, linked: true, onRoster: true }))
+  const peers = states.map((state, index) => ({
+    node: `peer-${index}`,
+    state,
+    linked: true,
+    onRoster: true,
+    nameCollisions: [],
+  }))
   vi.spyOn(service.fleet, 'peers').mockResolvedValue(peers as never)
   expect(await report()).toMatchObject({ summary, problems: [] })
 })

@@ -351,11 +351,14 @@ describe('[A3] bad input', () => {
     await using node = await openNode(options)
     const space = fill(node)
     await node.flush()
-    const before = JSON.stringify([node.status(), await Array.fromAsync(space.entries())])
+    // Other programs change the free space of the disk.
+    const state = async (): Promise<string> =>
+      JSON.stringify([{ ...node.status(), disk: undefined }, await Array.fromAsync(space.entries())])
+    const before = await state()
     const outcomes: string[] = []
     for (const [title, , act] of cases) {
       const code = await codeOf(() => act(space, node))
-      const after = JSON.stringify([node.status(), await Array.fromAsync(space.entries())])
+      const after = await state()
       outcomes.push(`${title}: ${code}${after === before ? '' : ', and the state changed'}`)
     }
     expect(outcomes).toEqual(cases.map(([title, code]) => `${title}: ${code}`))
