@@ -11,7 +11,7 @@ import { serveNode } from '../../test/support/service/http/server.test-kit.ts'
 import { SkeinChat, takeTurn as takeChatTurn } from './ai.ts'
 import { SkeinSaver, takeTurn as takeGraphTurn } from './langgraph.ts'
 import { takeTurn as takeAgentTurn } from './openai.ts'
-import type { Turn } from './turn.ts'
+import { beginTurn, type Turn } from './turn.ts'
 import { openNodeWithPlugins } from '../../test/support/node-with-plugins.ts'
 
 const orders = ['20 for o-1', '20 for o-1', '90000 for o-2']
@@ -162,3 +162,16 @@ test('while a person is asked, another turn of the conversation waits, is reject
   stop.abort()
   await working
 }, 30_000)
+
+test('a forged lock does not make a turn cancel a task of another conversation', async () => {
+  await using node = await openNodeWithPlugins({ memory: true })
+  await using served = await serveNode(node)
+  await using client = await connect({ node: served.server.url })
+  const space = client.space('shop')
+  await space.tasks.add('refund/1', { input: 1 })
+  await space.register('lock').set('refund/1')
+  const later = (): Promise<void> => Promise.reject(new Error('requeued'))
+  const turn = { id: 'turn/1', signal: new AbortController().signal, ask: async () => '', later }
+  await expect(beginTurn(space, turn, 'lock', 'interrupt')).rejects.toThrow('requeued')
+  expect((await space.tasks.get('refund/1'))?.state).not.toBe('cancelled')
+})

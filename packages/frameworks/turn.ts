@@ -20,7 +20,7 @@ export interface Turn {
   ask(name: string, question: string, options?: readonly string[]): Promise<string>
   /** Requeues the turn's task for `ms` milliseconds, or until the task with the id `behind` has finished. */
   later(ms: number, behind?: string): Promise<void>
-  /** Lets a purge of the conversation with the lock `key` erase the turn's task. */
+  /** Lets the conversation with the lock `key` interrupt the turn's task, and erase it in a purge. */
   joinConversation?(key: string): Promise<void>
 }
 
@@ -50,15 +50,17 @@ export async function beginTurn(space: ClientSpace, turn: Turn, key: string, ifB
     // A node of 0.7 rejects the argument. A purge then reports the task as spared.
     if (!(error instanceof SkeinError && error.code === 'invalid_argument')) throw error
   })
-  const state = holder === undefined ? undefined : (await space.tasks.get(holder))?.state
+  const { state, conversations = [] } = (holder === undefined ? undefined : await space.tasks.get(holder)) ?? {}
   if (holder !== undefined && state !== undefined && state !== 'done' && state !== 'cancelled') {
     if (ifBusy === 'refuse')
       throw new RejectedError(`${holder} of this conversation is not over`, { nonRetryable: true })
-    if (ifBusy === 'interrupt') await space.tasks.decide(holder, 'drop', `${turn.id} interrupts it`)
-    if (ifBusy === 'wait' || state === 'running') {
+    // Any writer of the conversation can put any id into its lock, and must not get that task cancelled.
+    const mustWait = ifBusy === 'wait' || !conversations.includes(key)
+    if (!mustWait) await space.tasks.decide(holder, 'drop', `${turn.id} interrupts it`)
+    if (mustWait || state === 'running') {
       // After an interrupt, wait ten seconds for the cancelled turn to stop. Its worker learns of the cancellation at
       // its next heartbeat, and with the default lease, heartbeats are ten seconds apart.
-      await (ifBusy === 'wait' ? turn.later(0, holder) : turn.later(10_000))
+      await (mustWait ? turn.later(0, holder) : turn.later(10_000))
       return new Promise(() => undefined)
     }
   }

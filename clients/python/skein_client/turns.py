@@ -68,7 +68,7 @@ async def _note_task(space: AsyncSpace, key: str, id: str) -> None:
 
 
 async def _join_conversation(space: AsyncSpace, turn: Attempt, key: str) -> None:
-    """Lets a purge of the conversation erase the turn's task."""
+    """Lets the conversation interrupt the turn's task, and erase it in a purge."""
     scope = scope_of(space)
     try:
         await AsyncAccess(scope).request(
@@ -94,6 +94,10 @@ async def _lock(space: AsyncSpace, turn: Attempt, key: str, if_busy: IfBusy) -> 
                 raise Later(0, blocked_by=other.id)
             if if_busy == "refuse":
                 raise RejectedError(f"{other.id} of this conversation is not over", non_retryable=True)
+            # Any writer of the conversation can put any id into its lock, and must not get that task cancelled.
+            record = await AsyncAccess(scope_of(space)).find("task", task=other.id)
+            if record is None or key not in record.get("conversations", ()):
+                raise Later(0, blocked_by=other.id)
             await space.tasks.decide(other.id, "drop", f"{turn.id} interrupts it")
             for id in other.after or ():
                 question = await space.tasks.get(id)
