@@ -89,6 +89,10 @@ export const purgeCommand: Command = {
       }
     }
     const { done, waiting } = report
+    if (done.length + waiting.length === 0) {
+      const note = 'To see the status of a purge, give exactly its key and prefixes.'
+      return { data: { done, waiting }, text: 'this node knows of no such purge', note, ok: false }
+    }
     const what = matched === undefined ? '' : `${countText(matched, 'entry', 'entries')} `
     const text = `${what}purged on ${done.join(', ') || 'no node'}`
     const late = waiting.length === 0 ? '' : `pending on ${waiting.join(', ')}: these nodes will purge it automatically`
