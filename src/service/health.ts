@@ -115,14 +115,14 @@ export function diskProblem(name: string, state: string): NodeProblem {
         'maintenance',
         'is nearly full',
         'The node will soon have no room for new data.',
-        'Delete entries or spaces, remove other files, or enlarge the disk.',
+        'Remove other files, enlarge the disk, or delete entries or spaces.',
       )
     case 'full':
       return problem(
         'disk',
         'is full',
         'The node serves reads but rejects new data, and may fall behind its peers.',
-        `Delete entries or spaces on ${name}, remove other files, or enlarge the disk; writes resume automatically.`,
+        `Remove other files, enlarge the disk, or delete entries or spaces on ${name}; writes resume automatically.`,
       )
     default:
       return problem('disk', 'is failing', 'The node serves reads but rejects writes.', 'Replace it.')
