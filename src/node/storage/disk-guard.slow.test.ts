@@ -46,6 +46,7 @@ describe('on a disk of 500,000 MiB', () => {
   async function pretendFree(node: SkeinNode, mebibytes: number): Promise<void> {
     const space = { freeBytes: mebibytes * mebibyte, totalBytes: 500_000 * mebibyte }
     vi.spyOn(node.store as LevelStore, 'diskSpace').mockReturnValue(space)
+    node.diskGuard.measure()
     await expect.poll(() => node.status().disk?.freeBytes).toBe(space.freeBytes)
   }
 

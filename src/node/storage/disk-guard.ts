@@ -12,6 +12,8 @@ import type { NodeCore } from '../driver/node-core-interface.ts'
 
 /** Other programs use the disk too, so it is also measured between checkpoints. */
 const measureEveryMs = 1_000
+/** With this much room, writes need no check, and the disk is measured only this often. */
+const farFromFull = { bytes: 2 ** 31, measureEveryMs: 10_000 }
 /** Writes resume once they have this share of the reserve as room, so that the state does not change with every write. */
 const resumeShare = 1 / 8
 /** A disk is low once the store cannot grow by this share. A small store on a large disk thus has no warning at 96 %. */
@@ -50,6 +52,8 @@ export class DiskGuard {
   readonly #room: DiskRoom
   #level: DiskLevel = 'ample'
   #storeBytes = 0
+  #measuredMs = -Infinity
+  #isFarFromFull = true
   #timer: NodeJS.Timeout | undefined
   #isInRound = false
   /** Infinity until a round has ended on a full disk. */
@@ -88,6 +92,7 @@ export class DiskGuard {
 
   /** Throws `store_full` unless data may be added to the space. */
   checkRoom(space: string): void {
+    if (this.#isFarFromFull) return
     if ((this.#level === 'full' || this.#room.localBytes < 0) && !mayUseReserve(space)) throw this.#fullError()
   }
 
@@ -98,10 +103,17 @@ export class DiskGuard {
   }
 
   /** Must be called for every checkpoint, whose bytes no longer count as waiting. */
+  measureIfDue(): void {
+    const isRecent = performance.now() - this.#measuredMs < farFromFull.measureEveryMs
+    if (!isRecent || this.#room.localBytes < farFromFull.bytes) this.measure()
+  }
+
   measure(): void {
     const space = this.#node.store.diskSpace?.()
     if (space === undefined || !this.#node.isOpen()) return
-    this.#room.measured(space.freeBytes, space.totalBytes, performance.now())
+    this.#measuredMs = performance.now()
+    this.#room.measured(space.freeBytes, space.totalBytes, this.#measuredMs)
+    this.#isFarFromFull = this.#room.localBytes >= farFromFull.bytes
     const before = this.#level
     this.#level = this.#nextLevel()
     if (this.#level !== 'full') this.#shortenHistoryAtMs = Infinity
@@ -120,7 +132,7 @@ export class DiskGuard {
   }
 
   #poll(): void {
-    this.measure()
+    this.measureIfDue()
     if (!this.#isInRound && performance.now() >= this.#nextRoundMs[this.#level]) void this.#round()
   }
 
