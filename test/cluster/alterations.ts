@@ -480,7 +480,7 @@ export const alterations: Readonly<Record<string, Alteration>> = {
     suite: 'simulation',
     edits: [
       { file: 'src/replica/space.ts', from: 'if (!isMember(other)) replicaSet.delete(other)', to: 'return' },
-      { file: 'src/node/machine/space-announcements.ts', from: ' && !hasCommonHistory(space, vector)', to: '' },
+      { file: 'src/node/machine/space-announcements.ts', from: '!hasCommonHistory(space, vector)', to: 'true' },
     ],
   },
   'lost-witnesses': {
