@@ -148,6 +148,9 @@ async function buildReport(service: Service, caller: Caller): Promise<Health> {
   const problems = [
     ...fleet,
     ...(isIsolated ? [] : outageProblems(service, peers, isExplained, redundancy)),
+    ...brokenLinkProblems(service, peers),
+    ...stoppedHostProblems(service, peers, isExplained, redundancy),
+    ...nameCollisionProblems(service, caller, peers),
     ...redundancyProblems(service, caller, redundancy, isIsolated),
     ...lagProblems(service),
     ...conflictProblems(waiting, isExplained),
@@ -336,6 +339,35 @@ function outageProblems(
   return [createProblem('node', [outageText(members.length, fleetSize), detail, remedy], ['fleet'], since)]
 }
 
+function brokenLinkProblems(service: Service, peers: readonly PeerView[]): readonly HealthProblem[] {
+  const cutOff = peers.filter((peer) => peer.linkBroken === true && !isRejected(peer))
+  if (cutOff.length === 0) return []
+  const name = service.nameOf(service.node.id)
+  const summary = `${name} has no link to ${listText(cutOff.map(({ node }) => service.nameOf(node)).sort())}`
+  const detail = `Other hosts relay writes and turns, which is slower. On ${name}, \`skein verify\` and waits for all replicas fail.`
+  const remedy = `Check the firewalls and routes from ${name} to ${listText(cutOff.flatMap(({ address }) => address ?? []))}.`
+  return [createProblem('node', [summary, detail, remedy], ['fleet'], { count: cutOff.length })]
+}
+
+/** Reports the hosts that were shut down without `skein leave`. They are no outage, but the fleet still waits for them. */
+function stoppedHostProblems(
+  service: Service,
+  peers: readonly PeerView[],
+  isExplained: IsExplained,
+  redundancy: Redundancy,
+): readonly HealthProblem[] {
+  const stopped = peers
+    .filter((peer) => peer.state === 'left' && peer.onRoster && !peer.linked && peer.aheadMs === undefined)
+    .filter(({ node }) => !isExplained({ kind: 'unreachable', nodeName: service.nameOf(node) }))
+  const count = stopped.length
+  if (count === 0) return []
+  const names = listText(stopped.map(({ node }) => service.nameOf(node)).sort())
+  const summary = `${names} ${count === 1 ? 'is' : 'are'} stopped`
+  const detail = 'A stopped host is still a member, so `skein verify` and waits for all replicas fail.'
+  const remedy = `Start ${count === 1 ? 'it' : 'them'} again.${forgetHint(stopped, redundancy)}`
+  return [createProblem('node', [summary, detail, remedy], ['fleet'], { count })]
+}
+
 /** Suggests forgetting an unreachable member, but never one that has the only copy of a space or of a change. */
 function forgetHint(unreachable: readonly PeerView[], { unavailable }: Redundancy): string {
   const lastHolders = new Set(unavailable.flatMap(({ holders }) => holders))
@@ -377,6 +409,21 @@ function redundancyProblems(
       'Start the other holders, or add the spaces to `--spaces` of another host.',
     ]),
   ]
+}
+
+/** Reports the spaces that are not replicated with a live peer, which has or has deleted another space of that name. */
+function nameCollisionProblems(service: Service, caller: Caller, peers: readonly PeerView[]): readonly HealthProblem[] {
+  const visibleOf = (peer: PeerView): string[] => peer.nameCollisions.filter((space) => isSpaceVisible(caller, space))
+  const others = peers.filter((peer) => visibleOf(peer).length > 0)
+  const spaces = [...new Set(others.flatMap(visibleOf))].sort()
+  const count = spaces.length
+  if (count === 0) return []
+  const names = listText(others.map(({ node }) => service.nameOf(node)).sort())
+  const summary = `${countText(count, 'space')} ${count === 1 ? 'is' : 'are'} not replicated with ${names}`
+  const detail = `A deletion on one side has left different spaces under one name: ${listText(spaces, maxNamedSpaces)}.`
+  const remedy =
+    'On a node with the lower generation (`skein spaces --json`), export the space, delete it, and import it again.'
+  return [createProblem('data_loss', [summary, detail, remedy], ['fleet'], { count })]
 }
 
 /** Reports replication lag that stays above its target: changes that do not arrive, or that keep arriving late. */
@@ -491,7 +538,7 @@ async function screensFor(
     for (const space of node.replica.spaces) {
       if (space.deleted || !visible.has(space.name)) continue
       for (const prefix of prefixes.filter((candidate) => hasPermission(caller, 'read', space.name, candidate, true)))
-        for await (const _first of node.scans.entries(space, prefix, '', () => true)) return true
+        if (await node.scans.hasEntries(space, prefix)) return true
     }
     return false
   }
@@ -515,11 +562,11 @@ function retentionProblems({ node }: Service, spaces: readonly string[]): readon
     const { atMs = 0, untilMs = 0 } = node.replica.find(space)?.history.earlyPrune ?? {}
     if (untilMs < node.now()) return []
     const summary = `The history of ${space} goes back only ${durationText(node.now() - atMs)}`
-    const detail = 'Its log exceeds `retentionBytes`.'
+    const detail = 'Its log exceeds `retentionBytes`, or was shortened because the disk was full.'
     return [
       createProblem(
         'maintenance',
-        [summary, detail, 'Raise `retentionBytes`, or reduce the write rate.'],
+        [summary, detail, 'Raise `retentionBytes` if the disk has room, or reduce the write rate.'],
         ['data', space],
         { space },
       ),

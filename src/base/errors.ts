@@ -45,7 +45,7 @@ const everyApplication = {
   },
   busy: {
     meaning:
-      'Too many writes are waiting for the disk, the store is being reopened, or a client has too many pending requests.',
+      'Too many writes are waiting for the disk, the store is being reopened, a client has too many pending requests, or a diskless node cannot send its earlier writes yet.',
     retry: true,
     action: 'Await an earlier write, then retry.',
   },
@@ -291,9 +291,9 @@ const hosts = {
   },
   store_full: {
     meaning:
-      'The disk rejected a write. Writes that already returned are kept in memory and retried; reads still work.',
+      'The disk is full. Writes that already returned are kept. Reads still work, and so do deletions unless the reserve for them is gone too.',
     retry: true,
-    action: 'Free disk space. The node then accepts writes again.',
+    action: 'Delete entries or spaces, remove other files, or enlarge the disk. The node then accepts writes again.',
   },
   store_locked: {
     meaning: 'Another process has this data directory open.',

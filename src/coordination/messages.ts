@@ -2,9 +2,20 @@
 import type { TurnKeys } from '../base/collections/turn-queue.ts'
 import { limits } from '../base/limits.ts'
 import type { Dot, ReadonlyVector } from '../crdt/version-vector.ts'
+import type { Space } from '../replica/space.ts'
 import type { Channel } from '../wire/channels.ts'
-import { bool, listPart, originPart, recordPart, spaceId, textPart, uint, type Part } from '../wire/frame-fields.ts'
-import type { SpaceId } from '../wire/frame-types.ts'
+import {
+  bool,
+  listPart,
+  nodeId,
+  originPart,
+  recordPart,
+  spaceId,
+  textPart,
+  uint,
+  type Part,
+} from '../wire/frame-fields.ts'
+import type { NodeId, SpaceId } from '../wire/frame-types.ts'
 
 /** Names a request among those that its node has made since it started. */
 interface RequestName {
@@ -53,6 +64,10 @@ interface Bodies {
   readonly lost: RequestName
   /** Gives an unused turn back. The request keeps its place in the queue. */
   readonly defer: RequestName
+  /** Asks whether the receiver reaches a home that does not answer the sender. */
+  readonly seek: { readonly home: NodeId }
+  /** `isReached`: the home has answered the sender's ping since the `seek`. */
+  readonly sought: { readonly home: NodeId; readonly isReached: boolean }
 }
 
 export type MessageOf<Kind extends keyof Bodies> = Bodies[Kind] & { readonly kind: Kind }
@@ -62,9 +77,12 @@ export type TurnMessage = { [Kind in keyof Bodies]: MessageOf<Kind> }[keyof Bodi
 export const maxDots = 2_048
 export const maxKeyBytes: number = limits.conditionalKeyBytes
 
-/** Lists a version vector for a message. If it is too large, the origins that were added first are left out. */
-export function listDots(vector: ReadonlyVector | undefined): Dot[] {
-  return Array.from(vector ?? [], ([origin, seq]) => ({ origin, seq })).slice(-maxDots)
+/** Lists a version vector of the space for a message. If it is too large, the origins that have been idle longest are left out. */
+export function listDots({ logs }: Space, vector: ReadonlyVector): Dot[] {
+  const dots = Array.from(vector, ([origin, seq]) => ({ origin, seq }))
+  if (dots.length <= maxDots) return dots
+  const timeOf = ({ origin }: Dot): number => logs.get(origin)?.time ?? 0
+  return dots.sort((a, b) => timeOf(a) - timeOf(b)).slice(-maxDots)
 }
 
 const name = { space: spaceId, id: uint }
@@ -89,6 +107,8 @@ const bodies: { readonly [Kind in keyof Bodies]: Part<Bodies[Kind]> } = {
   relayed: recordPart(name),
   lost: recordPart(name),
   defer: recordPart(name),
+  seek: recordPart({ home: nodeId }),
+  sought: recordPart({ home: nodeId, isReached: bool }),
 }
 const kinds = Object.keys(bodies) as readonly (keyof Bodies)[]
 

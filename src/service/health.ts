@@ -3,7 +3,9 @@
  * plugins add to that report. The probes ignore plugins, because an agent that is down must not take a healthy node out
  * of service.
  */
-import { countText, durationText } from '../base/text/format.ts'
+import type { SkeinError } from '../base/errors.ts'
+import { countText, durationText, sizeText } from '../base/text/format.ts'
+import { isNameTaken } from '../crdt/writer-names.ts'
 import type { NodeStatus } from '../node/status.ts'
 import type { Service } from './service.ts'
 import type { Caller } from './auth/authorize.ts'
@@ -21,7 +23,8 @@ export interface NodeProblem {
 
 export function localNodeProblems(service: Service): readonly NodeProblem[] {
   const { node, fleet } = service
-  const { state, lastScrub, membership } = node.ownStatus()
+  const status = node.ownStatus()
+  const { lastScrub, membership } = status
   const name = service.nameOf(node.id)
   const { offsetMs: offMs } = node.replica.wall
   const corruptCount = lastScrub?.damages ?? 0
@@ -41,11 +44,29 @@ export function localNodeProblems(service: Service): readonly NodeProblem[] {
   }
   return [
     ...(corruptCount === 0 ? [] : [corruption]),
-    ...(state === 'open' ? [] : [diskProblem(name, state)]),
+    ...writerNameProblems(service),
+    ...(isNameTaken(node.replica.broken) ? [] : ownDiskProblems(service, name, status)),
+    ...(status.state === 'open' ? cleanUpProblems(name, node.cleaner.failure) : []),
     ...(offMs === 0 ? [] : [clockProblem(name, offMs)]),
     ...(membership.state !== 'member' ? [membershipProblem(name, membership)] : fleet.isResuming ? [resuming] : []),
     ...(node.joinToken.isConfiguredForeign ? [foreignTokenProblem(name)] : []),
   ]
+}
+
+/** Reports a diskless node whose writes cannot leave, because it has lost its writer name or may have. */
+function writerNameProblems(service: Service): readonly NodeProblem[] {
+  const { id, machine, replica } = service.node
+  const report = (detail: string, remedy: string): readonly NodeProblem[] => [
+    { kind: 'data_loss', summary: `${service.nameOf(id)} cannot send its writes`, detail, remedy, selfHealing: false },
+  ]
+  if (isNameTaken(replica.broken))
+    return report('It has lost its writer name, and with it the writes that no peer had confirmed.', 'Restart it.')
+  const hosts = machine.names.borrower?.blockedBy.map((host) => service.nameOf(host)) ?? []
+  if (hosts.length === 0) return []
+  return report(
+    `It rejects further writes until one of these hosts confirms its writer name: ${hosts.join(', ')}.`,
+    'Restore its connection to one of them. If they are permanently gone, restart it, which loses its unconfirmed writes.',
+  )
 }
 
 const membershipRemedies = {
@@ -79,11 +100,68 @@ function foreignTokenProblem(name: string): NodeProblem {
   }
 }
 
+/** `state` is the word that a member advertises. */
 export function diskProblem(name: string, state: string): NodeProblem {
-  const [condition, remedy] =
-    state === 'full' ? ['is full', 'Free disk space; writes resume automatically.'] : ['is failing', 'Replace it.']
-  const detail = 'The node serves reads but rejects writes.'
-  return { kind: 'disk', summary: `The disk of ${name} ${condition}`, detail, remedy, selfHealing: false }
+  const problem = (kind: NodeProblem['kind'], condition: string, detail: string, remedy: string): NodeProblem => ({
+    kind,
+    summary: `The disk of ${name} ${condition}`,
+    detail,
+    remedy,
+    selfHealing: false,
+  })
+  switch (state) {
+    case 'low':
+      return problem(
+        'maintenance',
+        'is nearly full',
+        'The node will soon have no room for new data.',
+        'Remove other files, enlarge the disk, or delete entries or spaces.',
+      )
+    case 'full':
+      return problem(
+        'disk',
+        'is full',
+        'The node serves reads but rejects new data, and may fall behind its peers.',
+        `Remove other files, enlarge the disk, or delete entries or spaces on ${name}; writes resume automatically.`,
+      )
+    default:
+      return problem('disk', 'is failing', 'The node serves reads but rejects writes.', 'Replace it.')
+  }
+}
+
+/** Adds what only the node itself knows to `diskProblem`. */
+function ownDiskProblems(
+  { node }: Service,
+  name: string,
+  { state, disk }: Pick<NodeStatus, 'state' | 'disk'>,
+): readonly NodeProblem[] {
+  if (state === 'open' && disk?.level !== 'low') return []
+  const problem = diskProblem(name, state === 'open' ? 'low' : state)
+  const details = [problem.detail]
+  if (disk !== undefined)
+    details.push(
+      `Free: ${sizeText(disk.freeBytes)}. Reserve for deletions: ${sizeText(disk.reserveBytes)}. Database: about ${sizeText(disk.storeBytes)}.`,
+    )
+  const { size } = node.replica.room.oversized
+  if (size > 0) details.push(`It has no room to catch up on ${countText(size, 'space')}.`)
+  const remedy =
+    state === 'full' && node.isStoreRejecting
+      ? 'Not even deletions can be stored. Remove other files, or enlarge the disk or its quota; writes resume automatically.'
+      : problem.remedy
+  return [{ ...problem, detail: details.join(' '), remedy }]
+}
+
+function cleanUpProblems(name: string, failure: SkeinError | undefined): readonly NodeProblem[] {
+  if (failure === undefined) return []
+  return [
+    {
+      kind: 'maintenance',
+      summary: `${name} cannot remove deleted data from its files`,
+      detail: `Its last clean-up failed with ${failure.code}. Purges do not complete until one succeeds.`,
+      remedy: 'Check the free space of its disk, and its log. The node keeps trying.',
+      selfHealing: false,
+    },
+  ]
 }
 
 export function clockProblem(name: string, aheadMs: number): NodeProblem {

@@ -85,7 +85,9 @@ REPETITION: Final[Mapping[str, Repetition]] = {
     "preview": "read",
     "propose": "numbered",
     "purge": "never",
+    "purgeAll": "never",
     "purged": "read",
+    "purgedAll": "read",
     "query": "read",
     "raise": "numbered",
     "readText": "read",
@@ -482,7 +484,7 @@ ERRORS: Final[Mapping[str, ErrorInfo]] = {
     "store_full": ErrorInfo(
         True,
         "unchanged",
-        "Free disk space. The node then accepts writes again.",
+        "Delete entries or spaces, remove other files, or enlarge the disk. The node then accepts writes again.",
     ),
     "store_locked": ErrorInfo(
         True,

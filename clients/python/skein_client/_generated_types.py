@@ -88,6 +88,7 @@ __all__ = [
     "NewMemory",
     "NodeStatus",
     "NodeStatusArbiter",
+    "NodeStatusDisk",
     "NodeStatusFleet",
     "NodeStatusLastScrub",
     "NodeStatusLatency",
@@ -101,6 +102,7 @@ __all__ = [
     "Policy",
     "PrefixPage",
     "Presence",
+    "PurgeResult",
     "PurgeStatus",
     "QueryPage",
     "QueryRow",
@@ -127,6 +129,7 @@ __all__ = [
     "SpaceStatus",
     "SpaceVerdict",
     "SpaceVerdictPeer",
+    "SpacesNotHeld",
     "Spend",
     "StaleRule",
     "StoredMemory",
@@ -656,6 +659,25 @@ class PurgeStatus(Outcome):
     waiting: list[str]
 
 
+class SpacesNotHeld(View):
+    """The spaces that only other hosts hold. Absent if there are none."""
+
+    count: int
+    names: list[str]
+    """The first 1,000."""
+
+
+class PurgeResult(Outcome):
+    """What a purge has matched, the nodes that have executed it, and the live nodes that have not yet."""
+
+    matched: int
+    """The number of selected entries that existed, or of which the history had a value."""
+    keys: list[str]
+    """Those of the first 1,000 that the caller may read."""
+    done: list[str]
+    waiting: list[str]
+
+
 class Reservation(View):
     amount: int
     origin: str
@@ -774,6 +796,8 @@ class SpaceStatus(View):
 class SpacePage(Outcome):
     spaces: list[SpaceStatus]
     cursor: str | None
+    not_held: SpacesNotHeld | None
+    """The spaces that only other hosts hold. Absent if there are none."""
 
 
 class LastWriteWinsEntries(TypedDict):
@@ -1000,6 +1024,8 @@ class Task(View):
     idempotency_key: str | None
     """For an effect: the idempotency key of the last attempt."""
     steps: list[str] | None
+    conversations: list[str] | None
+    """The conversations whose purge erases this task."""
     spend: TaskSpend | None
     """The amount that is spent from a budget when the task is done."""
 
@@ -1485,6 +1511,8 @@ class TaskDetails(View):
     idempotency_key: str | None
     """For an effect: the idempotency key of the last attempt."""
     steps: list[str] | None
+    conversations: list[str] | None
+    """The conversations whose purge erases this task."""
     spend: TaskSpend | None
     """The amount that is spent from a budget when the task is done."""
     progress: list[TaskDetailsProgress] | None
@@ -1757,6 +1785,16 @@ class Identity(View):
     grants: list[Grant]
 
 
+class NodeStatusDisk(View):
+    level: Literal["ample", "low", "full"]
+    """`low` is a warning. At `full`, only deletions are accepted."""
+    free_bytes: int
+    reserve_bytes: int
+    """The free space that is kept for deletions."""
+    store_bytes: int
+    """The approximate size of the database."""
+
+
 class NodeStatusUnreachableSeed(View):
     address: str
     reason: str
@@ -1834,7 +1872,8 @@ class Peer(View):
     """The number of the peer's spaces that this node could not create. The log has the reasons."""
     zone: str
     problem: str | None
-    """The problem that the peer advertises: `full` or `failing` while its store rejects writes."""
+    """The problem that the peer advertises: `low` while its disk is nearly full, and `full` or `failing` while it
+    rejects writes."""
     ahead_ms: float | None
     """The peer's clock minus this node's, if the skew makes them reject each other."""
     refusal: str | None
@@ -1842,6 +1881,8 @@ class Peer(View):
     version: str
     """The Skein version that the peer runs."""
     linked: bool
+    link_broken: bool | None
+    """Other members reach the peer, but this node has tried in vain to link to it for over 30 s."""
     diskless: bool | None
     """The peer keeps its data only in memory. It is dropped once it has closed or is unreachable."""
     on_roster: bool
@@ -1885,7 +1926,9 @@ class NodeStatus(View):
     """The Skein version that the node runs."""
     origin: str
     state: Literal["open", "full", "failing", "closed"]
-    """`full` or `failing` while the store rejects writes. Accepted writes stay in memory and are retried."""
+    """`full` or `failing` while the node rejects writes. A `full` node accepts deletions for as long as its reserve
+    lasts."""
+    disk: NodeStatusDisk | None
     waiting_bytes: int
     """Bytes that have not been written to disk yet."""
     addresses: list[str]

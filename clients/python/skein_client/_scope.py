@@ -43,6 +43,18 @@ _SETTING_NAMES = {
 }
 
 
+class PurgeOptions(TypedDict, total=False):
+    dry_run: bool
+    """Only finds the matches, and changes nothing."""
+    force: bool
+    """
+    Purges entries that were deleted before the node's history begins, so that it has no trace of them. Even a forced
+    purge spares the writes that the node has not received: purge those on a node that has them, or after a sync.
+    """
+    timeout_ms: int
+    """How long to wait for the other nodes."""
+
+
 class Scope:
     """Both forms of a space have one, so either can be made from the other."""
 

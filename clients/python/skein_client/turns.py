@@ -5,12 +5,15 @@ from __future__ import annotations
 import asyncio
 from collections.abc import AsyncGenerator, Callable
 from contextlib import asynccontextmanager, suppress
+from contextvars import ContextVar
 from typing import Any, Literal, get_args
 
 from ._async import driver
+from ._async.access import AsyncAccess
+from ._async.purges import turns_key
 from ._async.space import AsyncSpace
 from ._attempts import Attempt, Later, RejectedError
-from ._errors import VersionMismatchError, error_of
+from ._errors import SkeinError, VersionMismatchError, error_of
 from ._scope import HasScope, scope_of
 from ._sync.tasks import Task
 from ._texts import digest_of, json_of
@@ -20,6 +23,9 @@ IfBusy = Literal["wait", "refuse", "interrupt"]
 """What a turn does while another turn of its conversation is unfinished: wait, be cancelled, or cancel the other."""
 Listener = Callable[[Any], object]
 """Receives each event of a run as the framework streams it. It may be async."""
+
+_lock_key: ContextVar[str | None] = ContextVar("lock_key", default=None)
+"""The lock of the conversation whose turn is running."""
 
 
 @asynccontextmanager
@@ -41,6 +47,8 @@ async def taking_turn(space: HasScope, turn: Attempt, key: str, if_busy: IfBusy)
     # An asyncio task cancels its own `with` block. A blocking one does not know this loop.
     if isinstance(turn, Task):
         turn.on_lost = cancel
+    outer_key = _lock_key.get()
+    _lock_key.set(key)
     try:
         await _lock(AsyncSpace(scope_of(space)), turn, key, if_busy)
         yield
@@ -50,7 +58,27 @@ async def taking_turn(space: HasScope, turn: Attempt, key: str, if_busy: IfBusy)
     else:
         interrupt.end(None)
     finally:
+        _lock_key.set(outer_key)
         turn.on_lost = on_lost
+
+
+async def _note_task(space: AsyncSpace, key: str, id: str) -> None:
+    """Notes that a task quotes the conversation, so that a purge of the conversation finds it."""
+    await space.as_(durability="memory").set(turns_key(key)).add(id)
+
+
+async def _join_conversation(space: AsyncSpace, turn: Attempt, key: str) -> None:
+    """Lets the conversation interrupt the turn's task, and erase it in a purge."""
+    scope = scope_of(space)
+    try:
+        await AsyncAccess(scope).request(
+            "heartbeatTask", task=turn.id, attempt=turn.attempt, conversation=key, agent=scope.agent
+        )
+    except SkeinError as error:
+        # The task may be in another space, or this scope may not work on it, and a node of 0.7 rejects the argument.
+        # The turn's own heartbeats report a lost attempt.
+        if error.code not in ("not_found", "stale_fence", "forbidden", "invalid_argument"):
+            raise
 
 
 async def _lock(space: AsyncSpace, turn: Attempt, key: str, if_busy: IfBusy) -> None:
@@ -58,12 +86,18 @@ async def _lock(space: AsyncSpace, turn: Attempt, key: str, if_busy: IfBusy) -> 
         holder = await space.register(key).get()
         if holder.value == turn.id:
             return
+        await _note_task(space, key, turn.id)
+        await _join_conversation(space, turn, key)
         other = await space.tasks.get(holder.value) if holder.value else None
         if other is not None and other.state not in ("done", "cancelled"):
             if if_busy == "wait":
                 raise Later(0, blocked_by=other.id)
             if if_busy == "refuse":
                 raise RejectedError(f"{other.id} of this conversation is not over", non_retryable=True)
+            # Any writer of the conversation can put any id into its lock, and must not get that task cancelled.
+            record = await AsyncAccess(scope_of(space)).find("task", task=other.id)
+            if record is None or key not in record.get("conversations", ()):
+                raise Later(0, blocked_by=other.id)
             await space.tasks.decide(other.id, "drop", f"{turn.id} interrupts it")
             for id in other.after or ():
                 question = await space.tasks.get(id)
@@ -88,8 +122,11 @@ async def ask(space: HasScope, turn: Attempt, position: Value, question: str, *o
     Asks an operator. The answer is bound to the turn, the position within it and the text of the question, because
     models reuse call ids and also repeat identical calls.
     """
-    name = digest_of(json_of([turn.id, position, question]))
-    return await AsyncSpace(scope_of(space)).tasks.ask(f"question/{name[:32]}", question, options)
+    id = f"question/{digest_of(json_of([turn.id, position, question]))[:32]}"
+    asking = AsyncSpace(scope_of(space))
+    if (key := _lock_key.get()) is not None:
+        await _note_task(asking, key, id)
+    return await asking.tasks.ask(id, question, options, context=None if key is None else {"conversation": key})
 
 
 async def may_call(space: HasScope, turn: Attempt, position: Value, tool: str, arguments: str) -> bool:

@@ -197,6 +197,9 @@ export function createObserver({ log, metrics, tracing }: ObserverDeps): Observe
         log.store.error({ file, offset }, `disk corruption: ${message}`)
       }
     },
+    cleanUpFailed({ code, message }) {
+      log.store.warn({ code }, `clean-up of deleted data failed, and will be retried: ${message}`)
+    },
     fault({ node, address, code, message }) {
       metrics.counter('peer_faults_total', { code })()
       const level = levelOf(rejections, `${node ?? address} ${code}`)
@@ -377,6 +380,10 @@ export function registerNodeGauges(metrics: Metrics, node: SkeinNode): void {
   total('log_bytes', ({ history }) => history.logBytes)
   metrics.gauge('document_rebuilds_total', () => [[{}, node.replica.shared.cache.documentRebuilds]])
   metrics.gauge('document_cache_bytes', () => [[{}, node.replica.shared.cache.pinnedBytes]])
+  metrics.gauge('store_room_bytes', () => {
+    const { disk } = node.ownStatus()
+    return disk === undefined ? [] : [[{}, Math.max(0, disk.freeBytes - disk.reserveBytes)]]
+  })
   metrics.gauge('store_pending_bytes', () => [[{}, node.replica.waitingBytes]])
   metrics.gauge('store_rejecting_writes', () => [[{}, node.ownStatus().state === 'open' ? 0 : 1]])
   metrics.gauge('links', () => [[{}, [...node.machine.links.peers].length]])

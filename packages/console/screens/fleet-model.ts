@@ -2,7 +2,7 @@
 import type { RefObject } from 'preact'
 import { useLayoutEffect, useRef, useState } from 'preact/hooks'
 import type { ReplicationStatus } from '@skein/core/plugin'
-import { spanText, type Shape } from '../components.ts'
+import type { Shape } from '../components.ts'
 
 export type SpaceClocks = NonNullable<ReplicationStatus['clocks']>
 export type ReplicaReport = SpaceClocks['replicas'][number]
@@ -43,7 +43,7 @@ function conditionOf(
 ): [Shape, string] {
   if (!node.reachable) return ['danger', 'unreachable']
   if (node.state === 'suspect') return ['warn', 'not responding']
-  if (replica === undefined) return ['ok', 'reachable']
+  if (replica === undefined || replica.distant === true) return ['ok', 'reachable']
   if (replica.root?.verdict === 'different') return ['danger', 'root differs']
   if (replica.lacks === undefined) return ['away', 'no report']
   if (replica.stale) return ['away', 'stale report']
@@ -57,11 +57,6 @@ function lacksText(replica: ReplicaReport | undefined, hasOutage: boolean): stri
   const { lacks, stale } = replica
   if (stale) return lacks === 0 ? 'unknown' : `up to ${numberText(lacks)}`
   return hasOutage ? `${numberText(lacks)} known` : numberText(lacks)
-}
-
-export function reportText({ reportAgeMs, stale }: ReplicaReport): string {
-  if (reportAgeMs === undefined) return 'never'
-  return `${reportAgeMs < 1_000 ? 'just now' : `${spanText(reportAgeMs)} ago`}${stale ? ', stale' : ''}`
 }
 
 const numberFormat = new Intl.NumberFormat('en')

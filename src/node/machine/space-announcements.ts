@@ -14,12 +14,13 @@
  *
  * Each node counts generations independently, so a reported deletion may concern an unrelated space of the same name.
  * For example, a joining node may once have deleted a space of its own, and that must not delete the fleet's space. A
- * space with content is therefore deleted only when a node that has replicated it reports the deletion. If only this
- * node has written to a deleted generation, that content moves into the next generation.
+ * space with content is therefore deleted only when a node that has replicated it reports the deletion, or when the
+ * deleting node had seen some of its writes. If only this node has written to a deleted generation, that content moves
+ * into the next generation.
  */
 import { SkeinError } from '../../base/errors.ts'
 import { limits } from '../../base/limits.ts'
-import { nodeOf } from '../../crdt/version-vector.ts'
+import { nodeOf, type ReadonlyVector } from '../../crdt/version-vector.ts'
 import { migrateToGeneration, maxMigrationAgeMs } from '../../replica/generation-migration.ts'
 import type { Replica } from '../../replica/replica.ts'
 import type { Space } from '../../replica/space.ts'
@@ -81,9 +82,13 @@ interface Announcement extends ListChanges {
 interface SpaceAnnouncementsConfig {
   readonly replica: Replica
   readonly links: Pick<Links, 'count' | 'peers' | 'sendAll' | 'fault' | 'extendListTimeout'>
+  /** Reports whether every host has a link to every other. */
+  isMesh(): boolean
   holds(name: string): boolean
   /** The roster and the diskless members. */
   expectedMembers(): readonly NodeId[]
+  /** Reports whether a node is linked, alive or on the roster. */
+  readonly isMember: (node: string) => boolean
   readonly observer?: AnnouncementObserver | undefined
   /**
    * Called when a space of a peer could not be created here, or when this node has a different space of the same name.
@@ -130,8 +135,25 @@ export class SpaceAnnouncements {
     const list = this.#lists.wholeList()
     // Each leading part gets its own packet, because the peer handles a packet in one step.
     for (const part of list.slice(0, -1)) links.sendAll(peer, [part])
-    const tombstones = this.#endedOf([...replica.tombstones.keys()].slice(-wireLimits.frameSpaces))
+    const deleted = new Map(this.#mayLackOldHosts(peer) ? replica.deletedElsewhere : [])
+    for (const [name, generation] of replica.tombstones) deleted.set(name, Math.max(generation, deleted.get(name) ?? 0))
+    const tombstones = this.#endedOf([...deleted.keys()].slice(-limits.spaces), deleted)
     links.sendAll(peer, [...list.slice(-1), ...tombstones])
+  }
+
+  /** A job, or a host of a large fleet, may have no link to a host that is old enough to have a tombstone itself. */
+  #mayLackOldHosts(peer: Peer): boolean {
+    return peer.isDiskless || !this.#config.isMesh()
+  }
+
+  /**
+   * Tells peers of deletions that this node has only heard of. Once all hosts were replaced, only a long job may still
+   * have the tombstone, and it would refuse the space that they create.
+   */
+  #passOn(names: Iterable<string>, peers: readonly Peer[]): void {
+    const { replica, links } = this.#config
+    const frames = this.#endedOf(names, replica.deletedElsewhere)
+    if (frames.length > 0) for (const peer of peers) links.sendAll(peer, frames)
   }
 
   /**
@@ -162,6 +184,12 @@ export class SpaceAnnouncements {
     this.#follow(peer, update, wallMs)
     observer?.holds(peer, update)
     links.sendAll(peer, this.#deletionsAmong(update))
+    if (update.isFirst && !this.#mayLackOldHosts(peer)) {
+      // A peer that has this node's own tombstone may have announced the next generation, and must not move on again.
+      const { deletedElsewhere, tombstones } = this.#config.replica
+      const names = [...deletedElsewhere.keys()].filter((name) => !tombstones.has(name))
+      this.#passOn(names, [peer])
+    }
     return update
   }
 
@@ -223,7 +251,7 @@ export class SpaceAnnouncements {
       const space = replica.find(name) === undefined ? replica.openGeneration(name, generation) : undefined
       if (space === undefined) return
       observer?.listed(space, true, true)
-      space.addReplica(peer.node, true)
+      space.addReplica(peer.node, this.#config.isMember)
     })
   }
 
@@ -246,7 +274,7 @@ export class SpaceAnnouncements {
         this.#collisions.delete(`${node} ${name}`)
         const space = replica.openGeneration(name, generation, { reportedBy: node })
         if (space !== undefined) this.#config.observer?.listed(space, space !== local, isFirst)
-        space?.addReplica(node, isFirst)
+        space?.addReplica(node, this.#config.isMember)
       }
     })
     this.#config.observer?.announced()
@@ -277,17 +305,25 @@ export class SpaceAnnouncements {
    */
   end(peer: PeerInfo, { spaces }: DeletedSpaces, nowMs: number): void {
     const { node } = peer
-    const { replica } = this.#config
+    const { replica, links } = this.#config
+    const news: string[] = []
     const failures = this.#forEachSpace(spaces, peer, ({ name, generation }) => {
       const local = replica.find(name)
+      const known = replica.deletedElsewhere.get(name)
       // Record the deleted generation even if the local space is kept. If the space is recreated here later, its
       // generation must be higher than every generation that any node considers deleted.
       replica.beginAfter(name, generation)
+      // A full table forgets a name for each that it learns, so its news could circulate for ever.
+      const isRemembered = replica.deletedElsewhere.size < limits.spaces
+      if (local === undefined && isRemembered && replica.deletedElsewhere.get(name) !== known) news.push(name)
       if (local === undefined || local.generation > generation || awaitsDeletion(local, node)) return
       if (isShared(local, node)) replica.deleteSpace(name, false, undefined, { reportedBy: node })
       else if (!migrateToGeneration(replica, local, generation + 1, nowMs))
-        this.#noteDifference(local, node, generation, nowMs, 0)
+        this.#noteDifference(local, node, generation, nowMs, followMs)
     })
+    // A peer whose list is still to come may have the space, and must hear of its deletion from a node that had it too.
+    const others = [...links.peers].filter((other) => other.node !== node && other.spaces !== undefined)
+    this.#passOn(news, others)
     for (const space of spaces) this.#config.observer?.deleted(space)
     const [error] = failures.values()
     if (error !== undefined) this.#config.failed(error)
@@ -297,15 +333,25 @@ export class SpaceAnnouncements {
    * Handles a peer's `deletion` frame: deletes the space, and opens its next generation if the peer replicates that
    * generation.
    */
-  deleted(node: NodeId, { space: id, seen, isKnown, next, isHeld, deleter }: DeletionFrame, nowMs: number): void {
+  deleted(
+    { node, isDiskless }: Peer,
+    { space: id, seen, isKnown, next, isHeld, deleter }: DeletionFrame,
+    nowMs: number,
+  ): void {
     const { replica } = this.#config
     const vector = isKnown ? new Map(seen.map(({ origin, seq }) => [origin, seq])) : undefined
     if (this.#awaitingDeletion.delete(id) && vector !== undefined) replica.deletions.learn(id, vector, deleter)
     const space = replica.byId(id)
     if (space === undefined || next <= space.generation) return
     const failures = this.#forEachSpace([{ name: space.name, generation: next }], undefined, ({ name }) => {
-      if (!isShared(space, node)) {
-        if (vector === undefined || !this.#wasCreatedConcurrently(space, node, nowMs)) return
+      // A host that never replicated the space with this node may have deleted it in a copy, such as a restored backup.
+      const mayBeCopy = !isDiskless && (deleter?.node ?? node) === node
+      if (!isShared(space, node) && (mayBeCopy || !hasCommonHistory(space, vector))) {
+        if (vector === undefined || !this.#wasCreatedConcurrently(space, node, nowMs)) {
+          // The peer's tombstone alone could not show that its space was an unrelated one.
+          if (!isHeld && this.#collisions.has(`${node} ${name}`)) this.#noteDifference(space, node, next - 1, nowMs, 0)
+          return
+        }
         if (migrateToGeneration(replica, space, next, nowMs)) return replica.deletions.learn(id, vector, deleter)
       }
       replica.beginAfter(name, next - 1)
@@ -314,7 +360,7 @@ export class SpaceAnnouncements {
       // restored into the next generation of the space. List items and counter cells are addressed by origin, so new
       // writes under the same origin could collide with them.
       if ((space.vector.get(replica.origin) ?? 0) > (vector?.get(replica.origin) ?? 0) && isKnown) replica.renewSoon()
-      if (isHeld) replica.openGeneration(name, next)?.addReplica(node, false)
+      if (isHeld) replica.openGeneration(name, next)?.addReplica(node, this.#config.isMember)
     })
     for (const error of failures.values()) this.#config.failed(error)
   }
@@ -400,11 +446,11 @@ export class SpaceAnnouncements {
     return failures
   }
 
-  #endedOf(names: Iterable<string>): Frame[] {
+  #endedOf(names: Iterable<string>, deleted: ReadonlyMap<string, number> = this.#config.replica.tombstones): Frame[] {
     const { replica } = this.#config
     const spaces: Generation[] = []
     for (const name of names) {
-      const generation = replica.tombstones.get(name)
+      const generation = deleted.get(name)
       if (generation !== undefined && replica.find(name) === undefined) spaces.push({ name, generation })
     }
     return splitForFrames(spaces).map((part) => ({ kind: 'tombstones', spaces: part }))
@@ -417,6 +463,14 @@ export class SpaceAnnouncements {
  */
 function awaitsDeletion(space: Space, node: NodeId): boolean {
   return space.vector.size + space.replicaSet.size > 0 && isShared(space, node)
+}
+
+/**
+ * Reports whether the deleting node had seen a write of this space. That identifies the space even if this node has never
+ * been linked to the peer that reports the deletion, or has forgotten it.
+ */
+function hasCommonHistory({ vector }: Space, seenByDeleter: ReadonlyVector | undefined): boolean {
+  return [...(seenByDeleter?.keys() ?? [])].some((origin) => vector.has(origin))
 }
 
 /**
