@@ -330,8 +330,8 @@ export const replicaFaults: readonly Fault[] = [
   {
     name: 'store: compaction skips a table that no other table overlaps',
     file: 'src/store/level-compaction.ts',
-    find: '    await this.#rewriteAll(async () => this.#spansWithObsoleteRows(await survivors()))\n',
-    replace: '',
+    find: 'this.#spansWithObsoleteRows(await survivors())',
+    replace: '[]',
     tests: ['src/store/level'],
   },
 ]
