@@ -5,6 +5,8 @@ import { prng } from '../base/prng.ts'
 import { TaskIndex } from './task-index.ts'
 import { parseTask, type Task } from './task-record.ts'
 
+const shares = { ownerOf: () => 'ann', isCutOff: () => false }
+
 const hour = 3_600_000
 const end = { kind: 'done', at: 0, result: null }
 
@@ -26,7 +28,7 @@ test('counts and stuck tasks stay correct across random changes', () => {
   const random = prng(7)
   const tasks = new Map<string, Task | undefined>()
   const indexed = (): TaskIndex =>
-    new TaskIndex({ read: (key) => tasks.get(key), rank: () => 0, runsInMs: () => undefined }, 'ann')
+    new TaskIndex({ read: (key) => tasks.get(key), rank: () => 0, runsInMs: () => undefined, shares }, 'ann')
   const index = indexed()
   const clocks = { monotonicMs: 0, wallMs: 10 * hour }
   for (let step = 0; step < 3_000; step++) {
@@ -51,7 +53,10 @@ test('counts and stuck tasks stay correct across random changes', () => {
 
 test('a name is reported as fresh once when one of its tasks becomes ready', () => {
   const tasks = new Map<string, Task | undefined>()
-  const index = new TaskIndex({ read: (key) => tasks.get(key), rank: () => 0, runsInMs: () => undefined }, 'ann')
+  const index = new TaskIndex(
+    { read: (key) => tasks.get(key), rank: () => 0, runsInMs: () => undefined, shares },
+    'ann',
+  )
   const clocks = { monotonicMs: 0, wallMs: 0 }
   const change = (key: string, value: Fields): void => {
     tasks.set(key, parseTask({ value, concurrent: [] }))
@@ -66,7 +71,7 @@ test('a name is reported as fresh once when one of its tasks becomes ready', () 
 
 test('a task that is offered to other nodes first still counts as ready on this node', () => {
   const task = parseTask({ value: { input: [1] }, concurrent: [] }) as Task
-  const index = new TaskIndex({ read: () => task, rank: () => 1, runsInMs: () => undefined }, 'ann')
+  const index = new TaskIndex({ read: () => task, rank: () => 1, runsInMs: () => undefined, shares }, 'ann')
   // Times are floating-point numbers, which lose precision when 50 ms are added.
   for (let digit = 0; digit < 8; digit++) {
     const clocks = { monotonicMs: 1_000 + digit * 2 ** -43, wallMs: hour }
@@ -79,7 +84,7 @@ test('a task that is offered to other nodes first still counts as ready on this 
 test('a task is ready at exactly `notBefore`', () => {
   const wallMs = Date.parse('2026-03-30T07:00Z')
   const task = parseTask({ value: { input: [1], notBefore: wallMs }, concurrent: [] }) as Task
-  const index = new TaskIndex({ read: () => task, rank: () => 0, runsInMs: () => undefined }, 'ann')
+  const index = new TaskIndex({ read: () => task, rank: () => 0, runsInMs: () => undefined, shares }, 'ann')
   for (let tenth = 0; tenth < 10; tenth++) {
     const clocks = { monotonicMs: 1_000 + tenth / 10, wallMs }
     const key = `.skein/task/a/${tenth}`
@@ -90,7 +95,10 @@ test('a task is ready at exactly `notBefore`', () => {
 
 test('an untaken task is reported after minutes if no task of its name has ever started, and otherwise when it is overdue', () => {
   const tasks = new Map<string, Task | undefined>()
-  const index = new TaskIndex({ read: (key) => tasks.get(key), rank: () => 0, runsInMs: () => undefined }, 'ann')
+  const index = new TaskIndex(
+    { read: (key) => tasks.get(key), rank: () => 0, runsInMs: () => undefined, shares },
+    'ann',
+  )
   const wallMs = 10 * hour
   const change = (key: string, value: Fields): void => {
     tasks.set(key, parseTask({ value, concurrent: [] }))
@@ -110,4 +118,22 @@ test('an untaken task is reported after minutes if no task of its name has ever 
       ['b', 1],
     ],
   ])
+})
+
+test("[TA10] a task of a node without workers is taken although this node's share never runs out", () => {
+  const task = parseTask({ value: { input: [1] }, concurrent: [] })
+  const ownerOf = (key: string): string => (key.endsWith('bob') ? 'bob' : 'ann')
+  const index = new TaskIndex(
+    { read: () => undefined, rank: () => 0, runsInMs: () => undefined, shares: { ...shares, ownerOf } },
+    'ann',
+  )
+  index.changed('.skein/task/a/bob', { monotonicMs: 0, wallMs: 0 }, task)
+  const taken = Array.from({ length: 310 }, (_, second) => {
+    const clocks = { monotonicMs: 1_000 * second, wallMs: 0 }
+    index.changed(`.skein/task/a/${second}`, clocks, task)
+    const key = index.next(['a']) ?? ''
+    index.changed(key, clocks)
+    return key
+  })
+  expect(taken.indexOf('.skein/task/a/bob')).toBeGreaterThanOrEqual(300)
 })

@@ -10,7 +10,8 @@ import { DurationEstimate } from './duration-estimate.ts'
 import { phaseOf, unfinishedAttempt, type OpenPhase, type Phase } from './task-state.ts'
 import { undoId, taskVersion, type Attempt, type Task } from './task-record.ts'
 import { kindOf, type SchedulingState, type TaskKind } from './task-view.ts'
-import { lowestPriority } from './task-spec.ts'
+import { pickTask, ReadyQueue, type QueueTraits } from './ready-queue.ts'
+import type { Shares } from './task-shares.ts'
 import { idOfTask, isSystemTaskId, keyOfTask, taskName } from '../base/reserved-keys.ts'
 
 export interface Clocks {
@@ -20,6 +21,7 @@ export interface Clocks {
 }
 
 export interface TaskIndexHost {
+  readonly shares: Shares
   /** Returns the current local state of the task. */
   read(key: string): Task | undefined
   /**
@@ -88,7 +90,9 @@ interface Row {
   /** When the last heartbeat arrived. Undefined if no heartbeat has arrived since this node loaded the task. */
   heartbeatMs?: number
   /** The queue that holds the task while it is ready. */
-  queue?: Map<string, number> | undefined
+  queue?: ReadyQueue | undefined
+  /** For an exclusive task, the node of its last attempt, which owns the task regardless of the shares. */
+  holder?: string | undefined
   version: number
   /** Wall-clock time at which the last attempt began. */
   begunAt: number
@@ -101,12 +105,6 @@ interface Row {
   /** When the task is next re-evaluated, or Infinity if no check is scheduled. */
   checkMs: number
 }
-
-/**
- * Queues of ready tasks, by required worker version and then by priority. Each priority has two FIFO queues: one for
- * the tasks where this node is first in rendezvous order, and one for the rest.
- */
-type Queues = Map<number, readonly Map<string, number>[]>
 
 /**
  * For each task name, the version that a worker implements. The worker skips tasks that began under a higher version.
@@ -128,8 +126,8 @@ export class TaskIndex {
   readonly #host: TaskIndexHost
   readonly #node: string
   readonly #rows = new Map<string, Row>()
-  /** The queues of ready tasks, by task name. */
-  readonly #ready = new Map<string, Queues>()
+  /** The queues of ready tasks, by task name and then by their traits. */
+  readonly #ready = new Map<string, Map<string, ReadyQueue>>()
   /**
    * Keys of the tasks that could run now, but that this node is still leaving to the nodes ahead of it in rendezvous
    * order. They become ready on this node when its turn comes.
@@ -161,7 +159,7 @@ export class TaskIndex {
   changed(key: string, clocks: Clocks, task: Task | undefined = this.#host.read(key)): void {
     const name = taskName(key)
     const before = this.#rows.get(key)
-    before?.queue?.delete(key)
+    if (before !== undefined) this.#dequeue(before)
     this.#offered.delete(key)
     const phase = task && phaseOf(task)
     const unfinished = task && unfinishedAttempt(task)
@@ -184,7 +182,8 @@ export class TaskIndex {
     row.kind = kind
     row.state = state
     row.progress = progress
-    row.queue = row.reason = undefined
+    row.reason = undefined
+    row.holder = task.settings.exclusive === true ? task.attempts.at(-1)?.node : undefined
     row.version = taskVersion(task)
     row.begunAt = task.attempts.at(-1)?.at ?? 0
     row.awaited = unfinished && { id: unfinished.id, beat: unfinished.beat, leaseMs: unfinished.leaseMs }
@@ -251,14 +250,13 @@ export class TaskIndex {
       else dependents.add(key)
       return
     }
-    const rank = this.#rankOf(key, task)
+    const rank = this.#rankOf(row)
     const { monotonicMs, wallMs } = clocks
     const dueMs = Math.max(row.changedMs + phase.waitMs, monotonicMs + (task.notBefore - wallMs))
     const atMs = dueMs + offerStaggerMs * rank
     if (atMs <= monotonicMs) {
       this.#fresh.add(row.name)
-      row.queue = this.#queue(row, task.priority, rank === 0)
-      row.queue.set(key, monotonicMs)
+      this.#enqueue(row, { version: row.version, priority: task.priority, owner: this.#ownerOf(row) }, monotonicMs)
       return
     }
     if (dueMs <= monotonicMs) this.#offered.add(key)
@@ -267,10 +265,13 @@ export class TaskIndex {
   }
 
   /** Returns the number of nodes that are offered the task before this one. */
-  #rankOf(key: string, { settings, attempts }: Task): number {
-    const owner = settings.exclusive === true ? attempts.at(-1)?.node : undefined
-    if (owner === undefined) return this.#host.rank(key)
-    return owner === this.#node ? 0 : nonHolderRank
+  #rankOf({ key, holder }: Row): number {
+    if (holder === undefined) return this.#host.rank(key)
+    return holder === this.#node ? 0 : nonHolderRank
+  }
+
+  #ownerOf({ key, holder }: Row): string {
+    return holder ?? this.#host.shares.ownerOf(key)
   }
 
   /** Returns the id of a task that must finish before this one can begin. */
@@ -298,15 +299,20 @@ export class TaskIndex {
     this.#recheck.push(...keys)
   }
 
-  #queue({ name, version }: Row, priority: number, isOwn: boolean): Map<string, number> {
-    const ready: Queues = this.#ready.get(name) ?? new Map()
-    this.#ready.set(name, ready)
-    let queues = ready.get(version)
-    if (queues === undefined) {
-      queues = Array.from({ length: 2 * (lowestPriority + 1) }, () => new Map<string, number>())
-      ready.set(version, queues)
-    }
-    return queues[2 * priority + (isOwn ? 0 : 1)] as Map<string, number>
+  #enqueue(row: Row, traits: QueueTraits, sinceMs: number): void {
+    const queues = this.#ready.get(row.name) ?? new Map<string, ReadyQueue>()
+    row.queue = queues.get(queueId(traits)) ?? new ReadyQueue(traits)
+    row.queue.tasks.set(row.key, sinceMs)
+    this.#ready.set(row.name, queues.set(queueId(traits), row.queue))
+  }
+
+  /** Takes the task out of its queue, if it has one. An empty queue is dropped, because owners come and go. */
+  #dequeue(row: Row): void {
+    const { key, name, queue } = row
+    if (queue === undefined) return
+    row.queue = undefined
+    queue.tasks.delete(key)
+    if (queue.tasks.size === 0) this.#ready.get(name)?.delete(queueId(queue.traits))
   }
 
   /** Runs the checks that are due. Returns the attempts whose leases expired without a heartbeat. */
@@ -324,8 +330,7 @@ export class TaskIndex {
     const row = this.#rows.get(key)
     if (row === undefined || row.awaited !== undefined) return
     row.reason = reason
-    row.queue?.delete(key)
-    row.queue = undefined
+    this.#dequeue(row)
     this.#offered.delete(key)
     row.atMs = clocks.monotonicMs + waitMs
     this.#schedule(row, row.atMs)
@@ -361,7 +366,7 @@ export class TaskIndex {
 
   /** Returns how long the task has been ready, or undefined if it is not. */
   readyMs(key: string, { monotonicMs }: Clocks): number | undefined {
-    const sinceMs = this.#rows.get(key)?.queue?.get(key)
+    const sinceMs = this.#rows.get(key)?.queue?.tasks.get(key)
     return sinceMs === undefined ? undefined : monotonicMs - sinceMs
   }
 
@@ -376,7 +381,7 @@ export class TaskIndex {
     thresholdMs = this.#durations.overdueMs(taskName(key)),
   ): number | undefined {
     const row = this.#rows.get(key)
-    const sinceMs = row?.queue?.get(key)
+    const sinceMs = row?.queue?.tasks.get(key)
     const isRunning = row?.state === 'running'
     if (row === undefined || (!isRunning && sinceMs === undefined)) return undefined
     const idleMs = Math.min(monotonicMs - (sinceMs ?? 0), wallMs - this.#durations.begunAt(taskName(key)))
@@ -386,7 +391,7 @@ export class TaskIndex {
 
   /** Returns the age of the oldest ready task of this name, or undefined if none is ready. */
   waitingMs(name: string, { monotonicMs }: Clocks): number | undefined {
-    const sinceMs = oldestReadyMs([...(this.#ready.get(name)?.values() ?? [])].flat())
+    const sinceMs = oldestReadyMs(this.#queuesUpTo(name))
     return sinceMs === Infinity ? undefined : Math.round(monotonicMs - sinceMs)
   }
 
@@ -395,12 +400,12 @@ export class TaskIndex {
    * unusually long wait.
    */
   untaken({ monotonicMs, wallMs }: Clocks): readonly UntakenTasks[] {
-    return [...this.#ready].flatMap(([name, versions]) => {
-      const queues = [...versions.values()].flat()
+    return [...this.#ready.keys()].flatMap((name) => {
+      const queues = this.#queuesUpTo(name)
       const sinceMs = oldestReadyMs(queues)
       const begunAt = this.#durations.begunAt(name)
       const idleMs = Math.min(monotonicMs - sinceMs, wallMs - begunAt)
-      const count = queues.reduce((sum, { size }) => sum + size, 0)
+      const count = queues.reduce((sum, { tasks }) => sum + tasks.size, 0)
       return idleMs > (begunAt === 0 ? noWorkerTimeoutMs : this.#durations.overdueMs(name))
         ? [{ name, count, idleMs }]
         : []
@@ -448,32 +453,34 @@ export class TaskIndex {
 
   /** Reports whether a task of this name is ready that a worker with these versions may take. */
   has(name: string, versions: Versions = {}): boolean {
-    return this.#queuesUpTo(name, versions[name]).some((queues) => queues.some(({ size }) => size > 0))
+    return this.#queuesUpTo(name, versions[name]).length > 0
   }
 
   /** Returns the task to take next. It stays in its queue until its record changes. */
   next(names: readonly string[], versions: Versions = {}): string | undefined {
     this.#pickCount += 1
     const isFair = this.#pickCount % fairEvery === 0
-    let best: { readonly key: string; readonly rank: number; readonly sinceMs: number } | undefined
-    for (const queues of names.flatMap((name) => this.#queuesUpTo(name, versions[name]))) {
-      for (const [index, queue] of queues.entries()) {
-        const [first] = queue
-        if (first === undefined) continue
-        const [key, sinceMs] = first
-        const rank = isFair ? 0 : index
-        const isBefore = best === undefined || rank < best.rank || (rank === best.rank && sinceMs < best.sinceMs)
-        if (isBefore) best = { key, rank, sinceMs }
-        if (!isFair) break
-      }
+    for (;;) {
+      const queues = names.flatMap((name) => this.#queuesUpTo(name, versions[name]))
+      const key = pickTask(queues, this.#node, this.#host.shares, isFair)
+      if (key === undefined || !this.#cedeToNewOwner(key)) return key
     }
-    return best?.key
   }
 
-  #queuesUpTo(name: string, version: number = Infinity): readonly (readonly Map<string, number>[])[] {
-    return [...(this.#ready.get(name) ?? [])].flatMap(([queueVersion, queues]) =>
-      queueVersion <= version ? [queues] : [],
-    )
+  /** Moves a ready task out of this node's share, and returns true, if a node that has joined since now owns it. */
+  #cedeToNewOwner(key: string): boolean {
+    const row = this.#rows.get(key)
+    if (row?.queue?.traits.owner !== this.#node) return false
+    const owner = this.#ownerOf(row)
+    if (owner === this.#node) return false
+    const { traits, sinceMs } = row.queue
+    this.#dequeue(row)
+    this.#enqueue(row, { ...traits, owner }, sinceMs)
+    return true
+  }
+
+  #queuesUpTo(name: string, version: number = Infinity): readonly ReadyQueue[] {
+    return [...(this.#ready.get(name)?.values() ?? [])].filter(({ traits }) => traits.version <= version)
   }
 
   /** Counts the tasks in each state, by task name. Done and cancelled tasks are excluded. */
@@ -499,8 +506,12 @@ export class TaskIndex {
   }
 }
 
-function oldestReadyMs(queues: readonly ReadonlyMap<string, number>[]): number {
-  return Math.min(...queues.map((queue) => queue.values().next().value ?? Infinity))
+function queueId({ version, priority, owner }: QueueTraits): string {
+  return `${version} ${priority} ${owner}`
+}
+
+function oldestReadyMs(queues: readonly ReadyQueue[]): number {
+  return Math.min(...queues.map(({ sinceMs }) => sinceMs))
 }
 
 function byName(rows: Iterable<Row>): ReadonlyMap<string, readonly Row[]> {

@@ -211,10 +211,12 @@ test('[TA1] invalid fields are treated as absent', () => {
   expect(parseTask({ value: { input: 'a' }, concurrent: [] })).toBeUndefined()
 })
 
+const shares = { ownerOf: () => 'ann', isCutOff: () => false }
+
 class IndexedTasks {
   readonly tasks = new Map<string, Entry>()
   readonly index = new TaskIndex(
-    { read: (key) => this.tasks.get(key)?.task, rank: () => 0, runsInMs: () => undefined },
+    { read: (key) => this.tasks.get(key)?.task, rank: () => 0, runsInMs: () => undefined, shares },
     'ann',
   )
   monotonicMs = 0
@@ -327,7 +329,7 @@ test('[EF6] an attempt on the other side of a partition may have acted too, whic
   entry.set(other.value)
   // Ann's worker may still be running.
   expect(phaseOf(entry.task)).toMatchObject({ kind: 'done', receipt: 'r-1' })
-  const index = new TaskIndex({ read: () => entry.task, rank: () => 0, runsInMs: () => undefined }, 'ann')
+  const index = new TaskIndex({ read: () => entry.task, rank: () => 0, runsInMs: () => undefined, shares }, 'ann')
   index.changed(entry.key, { monotonicMs: 0, wallMs: 0 })
   expect(index.due({ monotonicMs: 30_000, wallMs: 0 })).toMatchObject([{ attempt: { id: ann } }])
   expect(loseAttempt(entry, { id: ann, beat: 0 })).toBe(true)

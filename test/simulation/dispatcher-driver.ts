@@ -11,6 +11,7 @@ import { rendezvousRank } from '../../src/base/rendezvous.ts'
 import type { MachineEvent } from '../../src/node/machine/input-output.ts'
 import type { ReplicaMember } from '../../src/node/machine/replica-sets.ts'
 import type { Space } from '../../src/replica/space.ts'
+import { taskShares } from '../../src/tasks/task-shares.ts'
 import { addTask } from '../../src/tasks/task-transitions.ts'
 import { lockHistoryOf } from '../../src/tasks/exclusive/locks.ts'
 import type {
@@ -82,6 +83,12 @@ export class DispatcherDriver {
         return nodeRun.machine.replica.origin
       },
       run: nodeRun.machine.replica.origin,
+      shares: taskShares({
+        node,
+        replicas: () => nodeRun.machine.replicaSets?.includingUnreachable(space) ?? [],
+        member: (other) => nodeRun.machine.membership.member(other),
+        nowMs: () => nodeRun.machine.lastStepMs,
+      }),
       clocks: () => ({ monotonicMs: context.now, wallMs: host.nowMs }),
       read: (key) => taskOf(space, key),
       rank: (key) =>

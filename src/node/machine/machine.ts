@@ -576,6 +576,11 @@ export class Machine {
     return Math.min(Math.min(gossip, others, this.#checkAt) - this.#aheadMs, this.#expiry.wakeAt)
   }
 
+  /** The time of the last step, on the monotonic clock of the protocols. */
+  get lastStepMs(): number {
+    return this.#lastMs
+  }
+
   /** Converts wall-clock time to the monotonic time that timers use, and drops all links after a suspension. */
   #monotonic(wallMs: number): number {
     const wasSuspended = this.#wasSuspended(wallMs)

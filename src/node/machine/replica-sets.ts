@@ -133,6 +133,16 @@ export class ReplicaSets {
     return frontier.roster.filter((node) => this.isListed(id, frontier.spacesOf(node)) !== false)
   }
 
+  /** Like `of`, but includes the members that are unreachable, and the hosts of which only the roster knows. */
+  includingUnreachable(space: Space): NodeId[] {
+    const { members } = this.#host
+    const dead = [...members.members()].filter(
+      ({ node, state }) => state === 'dead' && this.holds(space, node) !== false,
+    )
+    const unknown = this.possibleHosts(space).filter((node) => members.member(node) === undefined)
+    return [...this.of(space), ...dead].map(({ node }) => node).concat(unknown)
+  }
+
   /** Like `holds`, given the member's last list. */
   isListed(id: SpaceId, spaces: ReadonlySet<SpaceId> | undefined): boolean | undefined {
     if (spaces === undefined) return undefined

@@ -27,6 +27,7 @@ import type { Clocks, KindCounts, UntakenTasks } from '../task-index.ts'
 import type { Breaker, TakenTask, TaskPage, TaskQuery } from '../task-queue-interface.ts'
 import { graceMs, rendezvousRank } from '../../base/rendezvous.ts'
 import type { Task } from '../task-record.ts'
+import { taskShares } from '../task-shares.ts'
 import { taskOf } from '../dispatcher/task-listing-index.ts'
 import { kindOf, stuckView, taskTitle, viewOf, type SchedulingState, type TaskView } from '../task-view.ts'
 import type { Receipt } from '../../node/api/receipt.ts'
@@ -138,6 +139,12 @@ export class SpaceTasks {
         return parts.replica.origin
       },
       run: parts.run,
+      shares: taskShares({
+        node: parts.id,
+        replicas: () => parts.machine.replicaSets.includingUnreachable(of),
+        member: (node) => parts.machine.membership.member(node),
+        nowMs: () => parts.machine.lastStepMs,
+      }),
       clocks: () => this.#clocks(),
       read: (key) => this.#read(key),
       rank: (key) => this.#rank(key),

@@ -1,0 +1,193 @@
+/** How whole nodes share a backlog through an outage, in virtual time. */
+import { afterEach, beforeAll, beforeEach, expect, test, vi } from 'vitest'
+import { MemoryNetwork } from '../../../packages/testing/cluster/memory-network.ts'
+import { digestOf } from '../../base/encoding/value-digest.ts'
+import type { SkeinNode } from '../../node/node.ts'
+import { openComposed } from '../../open/features.ts'
+import { openMemoryStore } from '../../store/memory-store.ts'
+import { openNode } from '../../open/open.ts'
+
+vi.mock('node:timers/promises', async (original) => ({
+  ...(await original()),
+  setTimeout: (ms: number) => new Promise((resolve) => setTimeout(resolve, ms)),
+}))
+
+const pass = (ms: number) => vi.advanceTimersByTimeAsync(ms)
+
+/** Lets time pass until the promise settles. */
+async function settled<T>(promise: Promise<T>): Promise<T> {
+  const pending = Symbol('pending')
+  while ((await Promise.race([promise, Promise.resolve(pending)])) === pending) await pass(10)
+  return promise
+}
+
+class Fleet {
+  readonly nodes: SkeinNode[] = []
+  /** The id of the task of each run, in the order of their starts. */
+  readonly runs: string[] = []
+  readonly #network = new MemoryNetwork()
+  readonly #stop = new AbortController()
+  #idCount = 0
+
+  async join(count: number, aheadMs = 0): Promise<void> {
+    for (let left = count; left > 0; left--) {
+      const index = this.nodes.length
+      const opening = openComposed({
+        store: openMemoryStore(),
+        agent: `agent-${index}`,
+        durability: 'memory',
+        retention: { retentionMs: 1e12, retentionBytes: 1e12 },
+        cacheBytes: 1e7,
+        randomId: () => digestOf(this.#idCount++).slice(0, 16),
+        now: () => Date.now() + aheadMs,
+        network: {
+          transports: [this.#network.transport({ address: `memory:${index}` })],
+          join: this.nodes.map((_, other) => `memory:${other}`),
+          zone: '',
+          fleet: 'f1ee7f1ee7f1ee70',
+          holds: () => true,
+        },
+      })
+      this.nodes.push(await settled(opening))
+      await pass(2_000)
+      await settled(this.space(index).tasks.next(['other']))
+    }
+  }
+
+  space(index: number) {
+    return (this.nodes[index] as SkeinNode).space('repo')
+  }
+
+  async add(prefix: string, count: number, settings: object = {}): Promise<void> {
+    const add = (_: unknown, at: number) => this.space(0).tasks.add(`fix/${prefix}${at}`, { input: at, ...settings })
+    await settled(Promise.all(Array.from({ length: count }, add)))
+    await pass(1_000)
+  }
+
+  /** Starts a worker that needs `durationMs` for each task. */
+  work(index: number, durationMs: number): void {
+    const { signal } = this.#stop
+    const loop = async (): Promise<void> => {
+      while (!signal.aborted) {
+        const task = await this.space(index).tasks.next(['fix'], { waitMs: 5_000, signal })
+        if (task === undefined) continue
+        this.runs.push(task.id)
+        await new Promise((resolve) => setTimeout(resolve, durationMs))
+        await this.space(index)
+          .tasks.finish(task.id, task.attempt, { result: index })
+          .catch(() => undefined)
+      }
+    }
+    loop().catch(() => undefined)
+  }
+
+  /** `sides` has the side of each node. Without any, the network is healed. */
+  partition(...sides: readonly number[]): void {
+    for (const from of this.nodes.keys()) {
+      for (const to of this.nodes.keys())
+        this.#network.set(from, to, { partition: sides[from] === sides[to] ? 'none' : 'blackhole' })
+    }
+  }
+
+  get repeated(): readonly string[] {
+    return this.runs.filter((id, at) => this.runs.indexOf(id) < at)
+  }
+
+  async close(): Promise<void> {
+    this.#stop.abort()
+    this.partition()
+    await settled(Promise.allSettled(this.nodes.map((node) => node.close())))
+  }
+}
+
+let fleet: Fleet
+
+// Nodes load modules on first use, and virtual time must not race ahead meanwhile.
+beforeAll(async () => {
+  await using node = await openNode({ memory: true })
+  await node.space('repo').tasks.list()
+})
+
+beforeEach(() => {
+  vi.useFakeTimers({
+    toFake: [
+      'setTimeout',
+      'clearTimeout',
+      'setInterval',
+      'clearInterval',
+      'setImmediate',
+      'clearImmediate',
+      'Date',
+      'performance',
+    ],
+  })
+  fleet = new Fleet()
+})
+
+afterEach(async () => {
+  await fleet.close()
+  vi.useRealTimers()
+})
+
+test.each([
+  ['two', [0, 1, 1]],
+  ['three', [0, 1, 2]],
+])('[TA10] with a backlog on %s sides, a 30 s outage repeats only tasks that were in flight', async (_, sides) => {
+  await fleet.join(3)
+  await fleet.add('early-', 120)
+  // These become ready when each side has declared the others dead.
+  await fleet.add('urgent-', 15, { priority: 0, notBefore: Date.now() + 22_000 })
+  await fleet.add('late-', 60)
+  for (const index of sides.keys()) fleet.work(index, 1_000)
+  await pass(2_500)
+  const inFlight = fleet.runs.slice(-sides.length)
+  fleet.partition(...sides)
+  await pass(17_000)
+  expect([...(fleet.nodes[0] as SkeinNode).machine.membership.members()].map(({ state }) => state)).toEqual([
+    'dead',
+    'dead',
+  ])
+  await pass(13_000)
+  expect(fleet.runs.length).toBeGreaterThan(70)
+  fleet.partition()
+  await pass(50_000)
+  expect(new Set(fleet.runs).size).toBe(195)
+  expect(fleet.repeated.filter((id) => !inFlight.includes(id))).toEqual([])
+})
+
+test('[TA10] a side that has finished its share takes the other share from its end', async () => {
+  await fleet.join(2)
+  await fleet.add('', 100)
+  fleet.partition(0, 1)
+  fleet.work(0, 400)
+  fleet.work(1, 2_000)
+  await pass(30_000)
+  expect(fleet.runs.length).toBeGreaterThan(75)
+  expect(fleet.repeated).toEqual([])
+})
+
+test('[TA10] a node that joins gets its share of the tasks that were ready before', async () => {
+  await fleet.join(1)
+  await fleet.add('', 60)
+  await fleet.join(1)
+  await pass(1_000)
+  fleet.partition(0, 1)
+  for (const index of [0, 1]) fleet.work(index, 1_000)
+  await pass(15_000)
+  expect(fleet.runs.length).toBeGreaterThan(20)
+  expect(fleet.repeated).toEqual([])
+})
+
+test("[TA10] the urgent tasks of a dead node's share wait for two minutes, not for the backlog", async () => {
+  await fleet.join(2)
+  await fleet.add('', 100)
+  await fleet.add('urgent-', 8, { priority: 0 })
+  fleet.partition(0, 1)
+  await pass(20_000)
+  fleet.work(0, 5_000)
+  const urgentRuns = () => fleet.runs.filter((id) => id.includes('urgent')).length
+  await pass(90_000)
+  expect(urgentRuns()).toBeLessThan(8)
+  await pass(70_000)
+  expect(urgentRuns()).toBe(8)
+})
