@@ -7,7 +7,7 @@
  */
 import { EventQueue } from '../base/collections/scheduled-event-heap.ts'
 import { DurationEstimate } from './duration-estimate.ts'
-import { phaseOf, unfinishedAttempt, type OpenPhase, type Phase } from './task-state.ts'
+import { phaseOf, runCount, unfinishedAttempt, type OpenPhase, type Phase } from './task-state.ts'
 import { undoId, taskVersion, type Attempt, type Task } from './task-record.ts'
 import { kindOf, type SchedulingState, type TaskKind } from './task-view.ts'
 import { pickTask, ReadyQueue, type QueueTraits } from './ready-queue.ts'
@@ -149,6 +149,8 @@ export class TaskIndex {
   #pickCount = 0
   /** The task names known to be workflows, because a task of that name has requested steps. */
   readonly workflows: Set<string> = new Set()
+  /** The keys of the tasks that are done, and ran more than once. */
+  readonly repeated: Set<string> = new Set()
 
   constructor(host: TaskIndexHost, node: string) {
     this.#host = host
@@ -165,6 +167,8 @@ export class TaskIndex {
     const unfinished = task && unfinishedAttempt(task)
     if (task !== undefined && phase !== undefined) this.#durations.changed(name, task, phase)
     if (task !== undefined && task.steps.length > 0) this.workflows.add(name)
+    if (task !== undefined && phase?.kind === 'done' && runCount(task) > 1) this.repeated.add(key)
+    else this.repeated.delete(key)
     const isOver = phase === undefined || phase.kind === 'done' || phase.kind === 'cancelled'
     if (isOver) this.#freeDependents(key, clocks)
     if (task === undefined || phase === undefined || (isOver && unfinished === undefined)) {

@@ -171,6 +171,8 @@ export interface Task {
   readonly after: readonly string[]
   /** The attempts, ordered by fencing token and then by id. The last attempt is the current one. */
   readonly attempts: readonly Attempt[]
+  /** Of several successful attempts, the one whose end is the newest write. Only `taskOf` knows the order of writes. */
+  readonly newestSuccess?: Attempt | undefined
   readonly decision: Decision | undefined
   /** The workflow's steps, in the order in which they were requested. */
   readonly steps: readonly string[]

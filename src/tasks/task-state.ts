@@ -104,7 +104,7 @@ export function phaseOf(task: Task): Phase {
   // Escalate if different inputs were written concurrently and the task completed with only one of them. An operator
   // must confirm that the other inputs can be ignored.
   if (inputs.length > 1 && successes.some(({ isKept }) => !isKept)) return escalated('input', ['keep'])
-  const done = successes.at(-1)
+  const done = task.newestSuccess ?? successes.at(-1)
   if (done?.end?.kind === 'done') {
     const { at, result, receipt } = done.end
     return { kind: 'done', by: done.by, at, result, receipt }
@@ -165,6 +165,15 @@ export function phaseOf(task: Task): Phase {
 /** Returns the attempts that succeeded and were not undone. */
 export function successfulAttempts({ attempts }: Task): readonly Attempt[] {
   return attempts.filter(({ end, isUndone }) => end?.kind === 'done' && !isUndone)
+}
+
+/**
+ * Returns how often a task that is done has run. Attempts that were lost or superseded count, because their workers may
+ * have done all of the work. Those that failed or were postponed do not. For an effect, it is how often that happened.
+ */
+export function runCount(task: Task): number {
+  if (task.settings.effect !== undefined) return createdResources(task).length
+  return successfulAttempts(task).length + task.attempts.filter(({ end }) => end === undefined).length
 }
 
 /**

@@ -11,7 +11,7 @@ import {
 } from './escalation-choices.ts'
 import { providerKey } from './task-transitions.ts'
 import type { Schedule } from './schedule.ts'
-import { phaseOf, escalationReasons, receiptsOf, type Phase, type Escalation } from './task-state.ts'
+import { phaseOf, escalationReasons, receiptsOf, runCount, type Phase, type Escalation } from './task-state.ts'
 import type { Attempt, Task } from './task-record.ts'
 import type { Effect } from './task-spec.ts'
 import { idOfTask, taskName } from '../base/reserved-keys.ts'
@@ -53,6 +53,7 @@ export const attemptSchema = object({
   'error?': string,
   'note?': jsonValue,
   'receipt?': string,
+  'result?': { ...jsonValue, description: 'Set only if the task ran more than once.' },
 })
 export interface AttemptView extends ValueOf<typeof attemptSchema> {}
 
@@ -91,6 +92,10 @@ export const taskFields = {
   }),
   'result?': jsonValue,
   'doneAt?': integer,
+  'runs?': {
+    ...integer,
+    description: 'How often a task that is done ran, not counting failed attempts. Set only if more than once.',
+  },
   'receipt?': string,
   'links?': {
     ...listOf(object({ receipt: string, url: string })),
@@ -147,6 +152,10 @@ export function attemptView({ id, by, at, end, isLost, note }: Attempt): Attempt
   }
 }
 
+function attemptViewWithResult(attempt: Attempt): AttemptView {
+  return { ...attemptView(attempt), ...(attempt.end?.kind === 'done' && { result: attempt.end.result }) }
+}
+
 export function viewOf(space: string, key: string, task: Task, schedulingOf: () => SchedulingState): TaskView {
   const phase = phaseOf(task)
   const kind = kindOf(task)
@@ -155,6 +164,7 @@ export function viewOf(space: string, key: string, task: Task, schedulingOf: () 
   const { settings, steps, conversations, schedule, decision } = task
   const last = task.attempts.at(-1)
   const after = phase.kind === 'open' && phase.blockedBy !== undefined ? [...task.after, phase.blockedBy] : task.after
+  const runs = phase.kind === 'done' ? runCount(task) : 0
   const links = linksOf(task)
   const choices = phase.kind === 'escalated' ? decisionOptionsOf(phase.escalation, task) : []
   return {
@@ -170,7 +180,8 @@ export function viewOf(space: string, key: string, task: Task, schedulingOf: () 
     ...(task.notBefore > 0 && { notBefore: task.notBefore }),
     ...(scheduling?.untilMs !== undefined && { waitsUntil: scheduling.untilMs }),
     ...(after.length > 0 && { after }),
-    attempts: task.attempts.map(attemptView),
+    attempts: task.attempts.map(runs > 1 ? attemptViewWithResult : attemptView),
+    ...(runs > 1 && { runs }),
     ...(phase.kind === 'escalated' && {
       escalation: {
         reason: phase.escalation.reason,
@@ -295,6 +306,8 @@ function describeGuarantee(
 const unlimitedWindowMs = 10 * 365 * 86_400_000
 
 function describeState(phase: Phase, task: Task, scheduling: SchedulingState | undefined): string {
+  if (phase.kind === 'done' && runCount(task) > 1)
+    return `It ran ${runCount(task)} times. The result is from ${phase.by}`
   if (phase.kind === 'done') return `${phase.by} ${task.settings.ask === undefined ? 'finished' : 'answered'} it`
   if (phase.kind === 'running') return `${phase.attempt.by} is running attempt ${phase.attempt.fence}`
   if (phase.kind === 'cancelled') {

@@ -15,6 +15,7 @@ export type TaskResponse = ResponseOf<'task'>
 type Attempt = Pick<TaskResponse['attempts'][number], 'attempt' | 'by' | 'at' | 'end'> & {
   readonly error?: string | undefined
   readonly note?: unknown
+  readonly result?: unknown
   readonly receipt?: string | undefined
 }
 
@@ -49,9 +50,15 @@ const attemptOutcomes: Readonly<Record<Attempt['end'], readonly [Shape, string]>
   running: ['run', 'running'],
 }
 
-function taskState({ state, escalation, stuckMs }: Partial<TaskResponse>): Extract<Detail, { readonly label: string }> {
+function taskState({
+  state,
+  escalation,
+  stuckMs,
+  runs,
+}: Partial<TaskResponse>): Extract<Detail, { readonly label: string }> {
   if (state === undefined) return { is: 'away', label: 'Unknown' }
   const [is, label] = states[state]
+  if (runs !== undefined) return { is: 'warn', label: `${label}, repeated`, state }
   if (escalation === undefined)
     return stuckMs === undefined ? { is, label, state } : { is: 'warn', label: `${label}, stuck`, state }
   return {
@@ -72,13 +79,14 @@ export function taskRow(space: string, task: PartialTask): Facts {
   }
 }
 
-export function attemptRow({ attempt, by, at, end, error, receipt, note }: Attempt): Facts {
+export function attemptRow({ attempt, by, at, end, error, receipt, result, note }: Attempt): Facts {
   const [is, label] = attemptOutcomes[end]
   return {
     when: { time: at },
     agent: { name: by, at: ['agent', by] },
     end: { is, label: error === undefined ? label : `${label}: ${error}` },
     receipt: receipt && `receipt ${receipt}`,
+    result: result === undefined ? undefined : { value: result },
     note: note === undefined ? undefined : { value: note },
     attempt,
   }

@@ -3,11 +3,12 @@
  * the time of its latest change and, while a starting node must load it, as unfinished.
  */
 import { taskPrefix } from '../../base/reserved-keys.ts'
+import { compareSiblings, pathOf } from '../../crdt/cell-model-and-merge.ts'
 import type { Entry } from '../../crdt/change-set.ts'
 import { record } from '../../crdt/types/record.ts'
 import { isUnbalanced } from './budget-charges.ts'
 import { parseTask, type Task } from '../task-record.ts'
-import { phaseOf, unfinishedAttempt } from '../task-state.ts'
+import { phaseOf, successfulAttempts, unfinishedAttempt } from '../task-state.ts'
 import type { TaskState } from '../task-view.ts'
 
 /** The first characters of the sort keys. */
@@ -30,8 +31,18 @@ export function sortKeyOfChange(entry: Entry): string {
 /** The digits of the largest safe integer in base 36. */
 const timeDigits = 11
 
+/**
+ * Reads a task. An attempt's end is one transaction with what it writes in `finish`, so ordering the ends as concurrent
+ * values are ordered selects the result of the attempt whose values are visible.
+ */
 export function taskOf(entry: Entry): Task | undefined {
-  return parseTask(record.read(entry.cells(record.id)))
+  const cells = entry.cells(record.id)
+  const task = parseTask(record.read(cells))
+  if (task === undefined || task.attempts.length < 2) return task
+  const ends = successfulAttempts(task).flatMap((attempt) =>
+    cells.get(pathOf(['attempts', attempt.id, 'end'])).map((write) => ({ attempt, write })),
+  )
+  return { ...task, newestSuccess: ends.sort((a, b) => compareSiblings(a.write, b.write)).at(-1)?.attempt }
 }
 
 function sortKeysOf(entry: Entry): readonly string[] {

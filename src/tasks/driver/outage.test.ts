@@ -6,6 +6,8 @@ import type { SkeinNode } from '../../node/node.ts'
 import { openComposed } from '../../open/features.ts'
 import { openMemoryStore } from '../../store/memory-store.ts'
 import { openNode } from '../../open/open.ts'
+import { taskMetrics } from '../operations/task-metrics.ts'
+import { taskRow } from '../views.ts'
 
 vi.mock('node:timers/promises', async (original) => ({
   ...(await original()),
@@ -190,4 +192,57 @@ test("[TA10] the urgent tasks of a dead node's share wait for two minutes, not f
   expect(urgentRuns()).toBeLessThan(8)
   await pass(70_000)
   expect(urgentRuns()).toBe(8)
+})
+
+const repeatedTasks = (node: SkeinNode) => taskMetrics.find(({ name }) => name === 'repeated_tasks')?.read(node)
+
+test.each([0, 5_000])(
+  '[TA7] a task that both sides finish says so, and its result agrees with its writes, at a skew of %i ms',
+  async (skewMs) => {
+    await fleet.join(1)
+    await fleet.join(1, skewMs)
+    await fleet.add('', 8)
+    fleet.partition(0, 1)
+    const take = (side: number, id: string) => fleet.space(side).tasks.next(['fix'], { id })
+    const ids = Array.from({ length: 8 }, (_, at) => `fix/${at}`)
+    const taken = await settled(Promise.all(ids.map((id) => Promise.all([take(0, id), take(1, id)]))))
+    for (const [at, id] of ids.entries()) {
+      for (const side of [at % 2, 1 - (at % 2)]) {
+        const attempt = taken[at]?.[side]?.attempt ?? ''
+        void fleet.space(side).tasks.finish(id, attempt, { result: side }, (tx) => tx.record(id).set({ side }))
+        // Half of the tasks end in the same millisecond on both sides.
+        await pass(at < 4 ? 0 : 10)
+      }
+    }
+    fleet.partition()
+    await pass(3_000)
+    for (const node of fleet.nodes) {
+      const space = node.space('repo')
+      const { tasks } = await settled(space.tasks.list())
+      expect(tasks.map(({ result }) => ({ side: result }))).toEqual(ids.map((id) => space.record(id).get().value))
+      for (const task of tasks) {
+        const summary = `It ran 2 times. The result is from agent-${Number(task.result)}.`
+        expect(taskRow('repo', task)).toMatchObject({ state: { label: 'Done, repeated' }, summary })
+        expect(new Set(task.attempts.map(({ result }) => result))).toEqual(new Set([0, 1]))
+      }
+      expect(repeatedTasks(node)).toEqual([[{ name: 'fix' }, 8]])
+    }
+  },
+)
+
+test('[TA7] a lost attempt counts as a run, and a failed one does not', async () => {
+  await fleet.join(1)
+  await fleet.add('', 2, { leaseMs: 2_000 })
+  const { tasks } = fleet.space(0)
+  await settled(tasks.next(['fix']))
+  const failing = await settled(tasks.next(['fix']))
+  await settled(tasks.finish('fix/1', failing?.attempt ?? '', { error: 'no' }))
+  fleet.work(0, 10)
+  await pass(5_000)
+  const listed = (await settled(tasks.list())).tasks
+  expect(listed.map(({ state, runs }) => [state, runs])).toEqual([
+    ['done', 2],
+    ['done', undefined],
+  ])
+  expect(fleet.nodes.map(repeatedTasks)).toEqual([[[{ name: 'fix' }, 1]]])
 })

@@ -1,4 +1,5 @@
 /** The gauges of tasks, of the arbiter and of drift. */
+import { taskName } from '../../base/reserved-keys.ts'
 import type { SkeinNode } from '../../node/node.ts'
 import type { PluginMetric } from '../../service/plugin.ts'
 import { readyFraction, type Sweep } from '../drift/resource-state-codec.ts'
@@ -35,6 +36,16 @@ export const taskMetrics: readonly PluginMetric[] = [
     read: (node) =>
       [...node.tasks.inUse.values()].flatMap((tasks) =>
         [...tasks.stuck()].map(([name, count]) => [{ name }, count] as const),
+      ),
+  },
+  {
+    name: 'repeated_tasks',
+    kind: 'gauge',
+    labels: ['name'],
+    help: 'Retained tasks that are done and ran more than once, in a partition or after a lost attempt. Those from before a restart are counted a minute after the tasks of their space are first accessed.',
+    read: (node) =>
+      [...node.tasks.inUse.values()].flatMap(({ dispatcher }) =>
+        [...Map.groupBy(dispatcher.index.repeated, taskName)].map(([name, keys]) => [{ name }, keys.length] as const),
       ),
   },
   {
