@@ -23,12 +23,17 @@ async function unreachableMembers(client: Client, { done, waiting }: Report): Pr
   }
 }
 
-function dryRunResult({ matched, keys }: ResponseOf<'purgeAll'>): CommandResult {
+function sparedNote(budgets: number | undefined): string {
+  if (budgets === undefined) return ''
+  return `not purged: ${countText(budgets, 'budget')} under the prefix. A budget is erased only with its space`
+}
+
+function dryRunResult({ matched, keys, sparedBudgets }: ResponseOf<'purgeAll'>): CommandResult {
   const unlisted = matched > keys.length ? `, of which ${keys.length} are listed` : ''
   return {
-    data: { matched, keys },
+    data: { matched, keys, sparedBudgets },
     text: { columns: ['key'], rows: keys.map((key) => [key]), none: 'no keys' },
-    note: `dry run: would purge ${countText(matched, 'entry', 'entries')}${unlisted}`,
+    note: `dry run: would purge ${countText(matched, 'entry', 'entries')}${unlisted}\n${sparedNote(sparedBudgets)}`.trimEnd(),
     ok: matched > 0,
   }
 }
@@ -37,7 +42,7 @@ export const purgeCommand: Command = {
   name: 'purge',
   summary: 'erase an entry, or all under a prefix, from all nodes, with the history',
   description:
-    'Deletes the entries, and makes every node remove their values from history and files. That includes entries that are already deleted. Fails if nothing matches. Waits for the other nodes, and exits with 1 while a member has not finished. A purge does not affect backups, exports, applications that have read the value, unreachable nodes until they return, or writes that this node has not seen. Rotate the secret as well.',
+    'Deletes the entries, and makes every node remove their values from history and files. That includes entries that are already deleted. Fails if nothing matches. Waits for the other nodes, and exits with 1 while a member has not finished, or if a budget, which cannot be deleted, remains under a prefix. A purge does not affect backups, exports, applications that have read the value, unreachable nodes until they return, or writes that this node has not seen. Rotate the secret as well.',
   args: [{ name: 'SPACE' }, { name: 'KEY', optional: true }],
   options: {
     prefix: {
@@ -67,6 +72,7 @@ export const purgeCommand: Command = {
     const timeoutMs = parseDurationArgument(call.text('timeout') ?? '60s', 's')
     let report: Report
     let matched: number | undefined
+    let sparedBudgets: number | undefined
     if (call.has('status')) report = await client.call('purgedAll', selection)
     else {
       const dryRun = call.has('dry-run')
@@ -75,6 +81,7 @@ export const purgeCommand: Command = {
       if (dryRun) return dryRunResult(result)
       report = result
       matched = result.matched
+      sparedBudgets = result.sparedBudgets
       const untilMs = performance.now() + timeoutMs
       while (report.waiting.length > 0 && performance.now() < untilMs && !call.stop.aborted) {
         call.screen.progress(`waiting for ${report.waiting.join(', ')}`)
@@ -100,10 +107,10 @@ export const purgeCommand: Command = {
     const absent =
       unreachable.length === 0 ? '' : `unreachable, and purged only when they return: ${unreachable.join(', ')}`
     return {
-      data: { matched, done, waiting },
+      data: { matched, sparedBudgets, done, waiting },
       text,
-      note: [late, absent].filter(Boolean).join('\n'),
-      ok: done.length > 0 && late === '' && absent === '',
+      note: [sparedNote(sparedBudgets), late, absent].filter(Boolean).join('\n'),
+      ok: done.length > 0 && late === '' && absent === '' && sparedBudgets === undefined,
     }
   },
 }

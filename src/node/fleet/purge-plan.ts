@@ -100,7 +100,7 @@ export async function planPurge(node: PlanHost, space: Space, selection: KeySele
     keys: [...keys],
     prefixes,
     matches,
-    isKnown: known.length + live.size > 0 || isQuoted,
+    isKnown: known.length + live.size + spared.size > 0 || isQuoted,
     unnamed: [...live].filter((key) => !keys.has(key)),
     spared,
   }

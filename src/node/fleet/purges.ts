@@ -40,6 +40,8 @@ export interface PurgeResult extends PurgeReport {
   readonly matched: number
   /** Their keys, up to `limits.pageItems`. */
   readonly keys: readonly string[]
+  /** Set if the purge is incomplete: the number of budgets under the prefixes, which cannot be deleted. */
+  readonly sparedBudgets?: number
 }
 
 export interface PurgeOptions extends Pick<ReachOptions, 'timeoutMs' | 'signal'> {
@@ -123,23 +125,23 @@ export class Purges implements NodeHooks {
 
   /**
    * Records the purge in the space, so that every node executes it. Resolves once it is complete and durable here, or
-   * has to wait for a scan. Returns the keys that matched.
+   * has to wait for a scan.
    */
   async purge(
     space: Space,
     selection: KeySelection,
     author: Omit<WriteOptions, 'nowMs'>,
     options: PurgeOptions,
-  ): Promise<readonly string[]> {
+  ): Promise<Pick<PurgePlan, 'matches' | 'spared'>> {
     const node = this.#node
     const plan = await this.#planAndWrite(space, selection, author, options)
-    if (options.dryRun) return plan.matches
+    if (options.dryRun) return plan
     const { record } = plan
     const name = recordName(space, record)
     this.#stalled.delete(name)
     const hasEnded = (): boolean => this.#isDoneBy(space, record, node.id) || this.#stalled.has(name)
     await this.#until(hasEnded, { timeoutMs: Infinity })
-    return plan.matches
+    return plan
   }
 
   /** Reports which members are known to have executed every purge of the selection. */
