@@ -15,6 +15,7 @@ import type { InternTable } from '../rows/intern-table.ts'
 import { localKey } from '../rows/row-keys.ts'
 import type { SpaceBase } from '../rows/space-base.ts'
 import { isSystemKey, winsPrefix } from '../../base/reserved-keys.ts'
+import { purgePrefix } from '../erasure/purge-record.ts'
 import { keyHash, type MerkleTree } from '../merkle-tree.ts'
 
 export class Entries implements EntryOwner {
@@ -50,8 +51,8 @@ export class Entries implements EntryOwner {
    */
   readonly #keys = new BloomFilter()
   #knowsSystem = false
-  /** How many of `count` are entries of wins, and how many its row says. */
-  readonly #wins = { count: 0, stored: 0 }
+  /** How many of `count` are entries of wins or purge records, and how many its row says. */
+  readonly #unreported = { count: 0, stored: 0 }
   /** The number of pins on each pinned key. */
   readonly #pins = new Map<string, number>()
   #dirty: StoredEntry[] = []
@@ -73,19 +74,19 @@ export class Entries implements EntryOwner {
     this.#tree = tree
   }
 
-  /** The number of entries that is reported. It omits the wins, which outlast deleted entries. */
+  /** The number of entries that is reported. It omits the wins and the purge records, which outlast deleted entries. */
   get reportedCount(): number {
-    return Math.max(0, this.count - this.#wins.count)
+    return Math.max(0, this.count - this.#unreported.count)
   }
 
   /** Restores the counts of a stored space. That of the wins has its own row, because Skein 0.6 counts them as entries. */
   loadCounts(count: number): void {
-    const row = this.rows.get(this.#winsRowKey)
+    const row = this.rows.get(this.#unreportedRowKey)
     this.count = count
-    this.#wins.count = this.#wins.stored = Number(row && tryDecodeValue(row)) || 0
+    this.#unreported.count = this.#unreported.stored = Number(row && tryDecodeValue(row)) || 0
   }
 
-  get #winsRowKey(): Uint8Array {
+  get #unreportedRowKey(): Uint8Array {
     return localKey(`wins/${this.number}`)
   }
 
@@ -218,7 +219,8 @@ export class Entries implements EntryOwner {
     this.changes++
     if (entry.empty !== wasEmpty) {
       this.count += wasEmpty ? 1 : -1
-      if (entry.key.startsWith(winsPrefix)) this.#wins.count = Math.max(0, this.#wins.count + (wasEmpty ? 1 : -1))
+      if (entry.key.startsWith(winsPrefix) || entry.key.startsWith(purgePrefix))
+        this.#unreported.count = Math.max(0, this.#unreported.count + (wasEmpty ? 1 : -1))
       if (wasEmpty) this.#keys.add(entry.hash)
       if (wasEmpty) this.#forgetEmptyPrefixes(entry.key)
     }
@@ -233,9 +235,10 @@ export class Entries implements EntryOwner {
   }
 
   flush(sink: RowSink, isDeleted: boolean): void {
-    const wins = this.#wins
-    if (isDeleted) sink.del(this.#winsRowKey)
-    else if (wins.count !== wins.stored) sink.put(this.#winsRowKey, encodeValue((wins.stored = wins.count)))
+    const unreported = this.#unreported
+    if (isDeleted) sink.del(this.#unreportedRowKey)
+    else if (unreported.count !== unreported.stored)
+      sink.put(this.#unreportedRowKey, encodeValue((unreported.stored = unreported.count)))
     this.droppedBranches.flush(sink)
     for (const entry of this.#dirty) {
       entry.flush(sink)

@@ -1,0 +1,16 @@
+import { expect, test } from 'vitest'
+import { skein } from '../../../test/support/cli/cli.test-kit.ts'
+import { openNodeWithPlugins } from '../../../test/support/node-with-plugins.ts'
+import { serveNode } from '../../../test/support/service/http/server.test-kit.ts'
+
+test('[PU8] a purge that leaves a budget under its prefix fails, and only the budget counts as an entry', async () => {
+  await using it = await serveNode(await openNodeWithPlugins({ memory: true }))
+  const space = it.node.space('shop')
+  await space.record('ada/card').set({ name: 'Ada' })
+  await space.budget('ada/tokens').grant(5)
+  const purge = (...words: readonly string[]) =>
+    skein(['purge', 'shop', '--prefix', 'ada/', ...words], { environment: { SKEIN_NODE: it.server.url } })
+  expect((await purge('--dry-run')).err).toContain('not purged: 1 budget')
+  expect(await purge()).toMatchObject({ code: 1, err: expect.stringContaining('not purged: 1 budget') })
+  expect(it.node.status().spaces).toMatchObject([{ name: 'shop', entries: 1 }])
+})
