@@ -213,20 +213,20 @@ class TextWrites(EntryWrites[W], Generic[W, R]):
         return self._run("replace", find="", text=text)
 
     def insert(self, at: int, text: str) -> W:
-        """Positions count UTF-16 code units, so an emoji counts twice."""
-        return self._run("insert", at=at, text=text)
+        """Positions count characters, as the indexes of a `str` do."""
+        return self._run("insert", at=at, text=text, unit="codePoint")
 
     @overload
     def delete(self) -> W: ...
     @overload
     def delete(self, at: int, count: int) -> W: ...
     def delete(self, *span: Any, **named: Any) -> W:
-        """Deletes `count` UTF-16 code units from `at` on. Without arguments, deletes the entry."""
+        """Deletes `count` characters from `at` on. Without arguments, deletes the entry."""
         # An index that is None by accident must not delete the whole entry.
         return self._delete_span(*span, **named) if span or named else super().delete()
 
     def _delete_span(self, at: int, count: int) -> W:
-        return self._run("delete", at=at, count=count)
+        return self._run("delete", at=at, count=count, unit="codePoint")
 
     def replace(
         self,

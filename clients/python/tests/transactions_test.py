@@ -20,6 +20,15 @@ class Blocking(unittest.TestCase):
         name = uuid4().hex
         self.space, self.rival = client.space(name), rival.space(name)
 
+    def test_positions_in_a_text_are_those_of_a_str_also_within_a_transaction(self):
+        text = self.space.text("plan")
+        text.append("🙂 a 🎉🎉 b")
+        text.insert(len(text.read()), "!")
+        text.delete(text.read().index("🎉"), len("🎉🎉 "))
+        self.space.transact(lambda tx: (tx.text("plan").insert(1, "🚀"), tx.text("plan").delete(2, 2)))
+        self.assertEqual(text.read(), "🙂🚀 b!")
+        self.assertRaisesRegex(Exception, "has 5 characters", text.insert, 6, "x")
+
     def test_each_kind_of_read_is_checked_even_if_its_entry_was_absent(self):
         self.rival.text("text").insert(0, "a")
         for read, change, expected in (

@@ -34,14 +34,13 @@ const maxUnitsPerUpdate = 60_000
 export const textOperations = {
   insert: (cells, change, args) =>
     editDirectly(cells, change, (copy) => {
-      const at = checkPosition(copy, 'at', integerArgument(args, 'at', { min: 0 }))
+      const at = positionAfter(copy, 0, args, 'at')
       copy.put(change, insertText(copy, change, copy.root, at, textArgument(args, 'text')), true)
     }),
   delete: (cells, change, args) =>
     editDirectly(cells, change, (copy) => {
-      const at = checkPosition(copy, 'at', integerArgument(args, 'at', { min: 0 }))
-      const count = integerArgument(args, 'count', { min: 0 })
-      checkPosition(copy, 'count', at + count)
+      const at = positionAfter(copy, 0, args, 'at')
+      const count = positionAfter(copy, at, args, 'count') - at
       if (count > 0)
         copy.put(
           change,
@@ -107,11 +106,27 @@ function requireText(cells: Cells): void {
   if (cells.empty) throw new SkeinError('not_found', `there is no text ${cells.key}`, { key: cells.key })
 }
 
+/** Returns the Yjs position that follows `from` by the argument `name`, which counts in the caller's `unit`. */
+function positionAfter(copy: MaterializedText, from: number, args: Arguments, name: 'at' | 'count'): number {
+  const distance = integerArgument(args, name, { min: 0 })
+  const unit = choiceArgument(args, 'unit', ['utf16', 'codePoint'], 'utf16')
+  if (unit === 'utf16' || !copy.hasPairs) return checkPosition(copy, name, from + distance)
+  const { places } = copy
+  let at = from
+  for (let left = distance; left > 0; left--) {
+    if (at >= places.length) throw beyondEnd(name, Array.from(places).length)
+    at += splitsPair(places, at + 1) ? 2 : 1
+  }
+  return at
+}
+
+function beyondEnd(argument: string, length: number): SkeinError {
+  return new SkeinError('out_of_range', `the text has ${length} characters`, { argument, length })
+}
+
 function checkPosition(copy: MaterializedText, name: string, at: number): number {
   const { length } = copy.root
-  if (at > length) {
-    throw new SkeinError('out_of_range', `the text has ${length} characters`, { argument: name, length })
-  }
+  if (at > length) throw beyondEnd(name, length)
   if (copy.hasPairs && splitsPair(copy.places, at)) {
     throw new SkeinError('out_of_range', `${name} is inside a character`, { argument: name })
   }

@@ -30,8 +30,8 @@ export const text: CrdtType<string> = {
     { type: versionsType, keyOf: versionsKey },
   ],
   operations: {
-    insert: { parameters: ['at', 'text'], run: implementationOf('insert') },
-    delete: { parameters: ['at', 'count'], run: implementationOf('delete') },
+    insert: { parameters: ['at', 'text'], options: ['unit'], run: implementationOf('insert') },
+    delete: { parameters: ['at', 'count'], options: ['unit'], run: implementationOf('delete') },
     replace: {
       parameters: ['find', 'text'],
       options: ['fragment', 'format', 'schema'],
