@@ -340,3 +340,7 @@ test('a worker that holds a thread is alone, and writes nothing once it has lost
   await expect(held).rejects.toMatchObject({ code: 'stale_fence' })
   expect(await late.hold('t', () => 1)).toBe(1)
 })
+
+test('a saver rejects an unknown option', () => {
+  expect(() => new SkeinSaver(client.space('s'), { keepLast: 5 } as never)).toThrow('keepLast is not an option')
+})

@@ -36,7 +36,7 @@ import type {
   SerializerProtocol,
 } from '@langchain/langgraph-checkpoint'
 import { base64Of, bytesOf, SkeinError } from '@skein/core/base'
-import { fromUtf8 } from '@skein/core/primitives'
+import { checkOptions, fromUtf8 } from '@skein/core/primitives'
 import type { PurgeOptions } from '@skein/core'
 import type { ClientSpace, ClientTransaction, HoldOptions, Work } from '@skein/client'
 import {
@@ -161,7 +161,8 @@ export class SkeinSaver extends BaseCheckpointSaver {
   /** By thread, namespace and checkpoint id. The empty id stands for the start of a thread. */
   readonly #steps = new Map<string, Step>()
 
-  constructor(space: ClientSpace, { keep, serde }: SaverOptions = {}) {
+  constructor(space: ClientSpace, options: SaverOptions = {}) {
+    const { keep, serde } = checkOptions(options, ['keep', 'serde'])
     super(serde)
     if (keep !== undefined && !(Number.isInteger(keep) && keep > 0)) {
       throw new SkeinError('invalid_argument', `keep is a number of checkpoints, not ${keep}`, { argument: 'keep' })

@@ -344,3 +344,7 @@ test('a token for a prefix is told what a large item needs, and one that may onl
   const reader = await storeOf(['read'], all, { index: { dims: 16, embeddings: new Characters() } })
   expect((await reader.search(['ada'], { query: 'a' })).map(({ score }) => score?.toFixed(2))).toEqual(['1.00'])
 })
+
+test('a store rejects an unknown option', () => {
+  expect(() => new SkeinStore(client.space('s'), { defaultTtl: 5 } as never)).toThrow('defaultTtl is not an option')
+})

@@ -19,6 +19,7 @@ import type {
   SearchOperation,
 } from '@langchain/langgraph-checkpoint'
 import { isObject, limits, SkeinError, type Fields } from '@skein/core/base'
+import { checkOptions } from '@skein/core/primitives'
 import type { ClientSpace } from '@skein/client'
 import { memoryOf, type ClientMemory, type MemoryView } from '@skein/memory/client'
 import { annotationField, embeddingsField, entryOf, memoryPrefix } from '@skein/memory/layout'
@@ -131,8 +132,9 @@ export class SkeinStore extends BaseStore {
   readonly #ttl: NonNullable<SkeinStoreOptions['ttl']>
   readonly indexConfig: IndexConfig | undefined
 
-  constructor(space: ClientSpace, { index, ttl = {} }: SkeinStoreOptions = {}) {
+  constructor(space: ClientSpace, options: SkeinStoreOptions = {}) {
     super()
+    const { index, ttl = {} } = checkOptions(options, ['index', 'ttl'])
     this.#space = space
     this.#memory = memoryOf(space)
     this.#longValues = new LongValues(space, memoryPrefix, longDigestOf)

@@ -165,7 +165,12 @@ export class Attempt<Input, Result, Tx> implements AsyncDisposable {
    * - A `RejectedError` with `nonRetryable` cancels the task.
    * - Any `RejectedError` cancels a workflow and compensates its steps.
    */
-  async fail(error: unknown): Promise<void> {
+  async fail(error: unknown, ...extra: []): Promise<void> {
+    if (extra.length > 0)
+      throw new SkeinError(
+        'invalid_argument',
+        'fail takes only an error: to prevent a retry, pass a RejectedError with nonRetryable',
+      )
     await this.end(failureOf(error, this.taken.settings?.effect !== undefined))
   }
 

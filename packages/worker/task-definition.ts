@@ -320,8 +320,8 @@ export function defineTask<Input, Result, Tx>(name: string, options: AnyOptions<
       ...(leaseMs !== undefined && { leaseMs }),
       ...(version > 0 && { version }),
       ...(undo !== undefined && { undo: true }),
-      ...(exclusive === true && { exclusive }),
-      ...(approve?.(input as Input) === true && { approve: true }),
+      ...flag('exclusive', exclusive),
+      ...flag('approve', approve?.(input as Input)),
       ...(spend !== undefined && { spend: spend(input as Input) }),
       ...(once !== undefined && {
         effect: {
@@ -450,6 +450,14 @@ export function defineQuestion<Input, Answer extends string>(
   }
 }
 
+/** Returns a protective setting if it is on. Any other truthy value, such as a promise, must not count as off. */
+function flag(name: 'approve' | 'exclusive', value: unknown): Pick<NewTask, typeof name> {
+  if (!value) return {}
+  if (value === true) return { [name]: true }
+  const given = value instanceof Promise ? 'a promise' : `of type ${typeof value}`
+  throw new SkeinError('invalid_argument', `${name} must be true or false, but is ${given}`)
+}
+
 function done(result: unknown): { readonly result: Value } {
   return { result: (result ?? null) as Value }
 }
@@ -458,7 +466,7 @@ function newTask(input: unknown, { notBefore, approve, ...rest }: AddOptions = {
   return {
     input: input as Value,
     ...rest,
-    ...(approve === true && { approve }),
+    ...flag('approve', approve),
     ...(notBefore !== undefined && { notBefore: notBefore.getTime() }),
   }
 }

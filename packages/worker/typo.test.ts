@@ -33,3 +33,30 @@ test('a typo after `spend` costs at most a tenth of the budget in ten minutes, a
     await node.close()
   }
 })
+
+test('a worker rejects options that would have no effect', async () => {
+  await using node = await openNode({ memory: true })
+  const space = node.space('fleet')
+  // @ts-expect-error The option belongs to `work`.
+  expect(() => createWorker(space, { concurrency: 4 })).toThrow('worker.work()')
+  for (const concurrency of [0, Number.NaN])
+    await expect(createWorker(space).work({ concurrency })).rejects.toThrow('must be a positive integer')
+  const worker = createWorker(space)
+  // @ts-expect-error The options are one object.
+  expect(() => worker.task('job', {}, { attempts: 1 })).toThrow('too many arguments')
+  const job = worker.task<number>('job')
+  await expect(job.next(5_000 as never)).rejects.toThrow('options must be an object')
+  await job.add(1)
+  await using attempt = await job.next()
+  // @ts-expect-error The option belongs to the error.
+  await expect(attempt?.fail('no', { nonRetryable: true })).rejects.toThrow('RejectedError')
+})
+
+test('a task does not lose its approval or its lock to a value that is not a boolean', async () => {
+  await using node = await openNode({ memory: true })
+  const worker = createWorker(node.space('fleet'))
+  const always = (async () => true) as never
+  await expect(worker.task('a', { approve: always }).add(1)).rejects.toThrow('is a promise')
+  await expect(worker.task('b', { exclusive: always }).add(1)).rejects.toThrow('exclusive must be true or false')
+  await expect(worker.task('c').add(1, { approve: always })).rejects.toThrow('approve must be true or false')
+})

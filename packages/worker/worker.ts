@@ -107,7 +107,13 @@ export class TaskWorker<Tx extends TaskWriter> {
     options: EffectOptions<Input, Result, Tx>,
   ): Task<Input, EffectResult<Result>, Tx, Result>
   task<Input, Result = void>(name: string, options?: TaskOptions<Input, Result, Tx>): Task<Input, Result, Tx>
-  task<Input, Result>(name: string, options: AnyOptions<Input, Result, Tx> = {}): Task<Input, unknown, Tx> {
+  task<Input, Result>(
+    name: string,
+    options: AnyOptions<Input, Result, Tx> = {},
+    ...extra: []
+  ): Task<Input, unknown, Tx> {
+    if (extra.length > 0)
+      throw new SkeinError('invalid_argument', 'too many arguments: call task(name, { run, ...options })')
     const definition = defineTask(name, options)
     if (options.rate !== undefined)
       this.#rates.set(name, { ...checkRate(name, options.rate), version: definition.version })
@@ -125,6 +131,7 @@ export class TaskWorker<Tx extends TaskWriter> {
     if (findTask !== undefined) this.#definitions.set(findTask.name, findTask)
     return Object.assign(callable, {
       next: async (nextOptions: Parameters<Task<Input, Result, Tx>['next']>[0] = {}) => {
+        checkOptions(nextOptions, ['waitMs', 'signal', 'leaseMs', 'versions', 'request', 'isRemote'])
         registerUndo()
         await this.#setRates()
         const taken = await this.#tasks.next([name], { versions: { [name]: definition.version }, ...nextOptions })
@@ -315,6 +322,8 @@ export class TaskWorker<Tx extends TaskWriter> {
   /** Runs all tasks that are defined here with `run`, including those of workers that died, until the signal aborts. */
   async work(options: WorkOptions = {}): Promise<void> {
     const { concurrency = 1, signal } = checkOptions(options, ['concurrency', 'signal'])
+    if (!Number.isInteger(concurrency) || concurrency < 1)
+      throw new SkeinError('invalid_argument', `concurrency must be a positive integer, not ${concurrency}`)
     const stop = new AbortController()
     const workSignal = AbortSignal.any([stop.signal, ...(signal ? [signal] : [])])
     try {
@@ -402,7 +411,11 @@ export class TaskWorker<Tx extends TaskWriter> {
   }
 }
 
-export function createWorker<Tx extends TaskWriter>(space: WorkerSpace<Tx>): TaskWorker<Tx> {
+export function createWorker<Tx extends TaskWriter>(space: WorkerSpace<Tx>, ...extra: []): TaskWorker<Tx> {
+  if (extra.length > 0) {
+    const advice = 'pass concurrency and signal to worker.work(), and the options of a task to worker.task()'
+    throw new SkeinError('invalid_argument', `createWorker takes only a space: ${advice}`)
+  }
   return new TaskWorker(space)
 }
 
