@@ -10,3 +10,24 @@ test('`tasks cancel` and `tasks retry` say what they did to a task that is not e
   expect((await skein(['tasks', 'cancel', 'fleet', 'review/1'], { environment })).out).toBe('cancelled review/1\n')
   expect((await skein(['tasks', 'retry', 'fleet', 'review/1'], { environment })).out).toBe('retrying review/1\n')
 })
+
+test('the input and the result of a task are fields, as for `set`, or one value', async () => {
+  await using it = await serveNode(await openNodeWithPlugins({ memory: true }))
+  const { tasks } = it.node.space('fleet')
+  const run = (...words: readonly string[]) =>
+    skein(['tasks', ...words], { environment: { SKEIN_NODE: it.server.url } })
+  const cases = [
+    [['id=1'], { id: 1 }],
+    [['id=1', 'by=ada'], { id: 1, by: 'ada' }],
+    [['"id=1"'], 'id=1'],
+    [['check that x=1'], 'check that x=1'],
+    [['https://example.com/?id=1'], 'https://example.com/?id=1'],
+    [[], null],
+  ] as const
+  for (const [at, [words, value]] of cases.entries()) {
+    await run('add', 'fleet', `review/${at}`, ...words)
+    await run('finish', 'fleet', `review/${at}`, (await tasks.next(['review']))?.attempt ?? '', ...words)
+    expect(await tasks.get(`review/${at}`)).toMatchObject({ input: value, result: value })
+  }
+  expect((await run('add', 'fleet', 'review/x', 'id=1', 'urgent')).err).toContain('FIELD=VALUE pairs or one')
+})

@@ -1,9 +1,9 @@
 /** Task commands, for operators and for agents that work from a shell. */
 import type { TaskView } from '@skein/core'
 import { attemptRow, taskPage, taskRow, type PartialTask } from '@skein/core/tasks'
-import { countText, oneLine, valueText } from '@skein/core/base'
+import { countText, oneLine, valueText, type Value } from '@skein/core/base'
 import { responseTimeoutMs, type Client } from '../http-client.ts'
-import { CommandRejectedError, UsageError, integerOption, reasonOption, parseValue } from '../command.ts'
+import { CommandRejectedError, UsageError, fieldsOf, integerOption, reasonOption, parseValue } from '../command.ts'
 import type { CommandResult, Call, Command } from '../command.ts'
 import { factLines, renderResultPage } from '../render-result-page.ts'
 import { parseDurationArgument } from './entries.ts'
@@ -83,8 +83,8 @@ export const taskCommands: readonly Command[] = [
     name: 'tasks add',
     summary: 'add a task',
     description:
-      'ID is the task name and a key, such as review/40. INPUT is parsed as JSON if possible, otherwise as text. Adding a task again with the same input has no effect.',
-    args: [space, id, { name: 'INPUT', optional: true }],
+      'ID is the task name and a key, such as review/40. INPUT is FIELD=VALUE pairs, as for `set`, or one value, which is parsed as JSON if possible, otherwise as text. Adding a task again with the same input has no effect.',
+    args: [space, id, { name: 'INPUT', repeatable: true, optional: true }],
     options: {
       priority: { placeholder: 'NUMBER', help: 'From 0 (first) to 4 (last) (2).' },
       in: { placeholder: 'TIME', help: 'Delay the start by this time.' },
@@ -123,19 +123,19 @@ export const taskCommands: readonly Command[] = [
     },
     examples: [
       'skein tasks add fleet report/daily --every "0 9 * * 1-5" --zone Europe/Berlin',
-      'skein tasks add fleet review/40 \'{"pr": 40}\'',
+      'skein tasks add fleet review/40 pr=40',
       'skein tasks add fleet report/7 --in 2h --after review/40',
       'skein tasks add shop refund/o-9 \'{"amount": 40}\' --idempotency-window 24h --approve --spend refunds=40',
       'skein tasks add shop close/7 --ask "Close the account of acme?" --option yes --option no',
     ],
     async run(call) {
-      const [inSpace = '', task = '', input = 'null'] = call.args
+      const [inSpace = '', task = '', ...input] = call.args
       const [delay, after] = [call.text('in'), call.texts('after')]
       const client = call.client()
       const response = await client.call('addTask', {
         space: inSpace,
         task,
-        input: parseValue(input),
+        input: parseFieldsOrValue(input),
         priority: integerOption(call, 'priority'),
         ...(delay !== undefined && { notBefore: Date.now() + parseDurationArgument(delay, 's') }),
         ...(after.length > 0 && { after }),
@@ -186,7 +186,7 @@ export const taskCommands: readonly Command[] = [
     examples: ['skein tasks heartbeat fleet review/40 1-3f2a0c0 --note "read 3 files"'],
     run: async (call) => {
       const note = call.text('note')
-      const heartbeat = { ...attemptArgs(call), ...(note !== undefined && { note: parseValue(note) }) }
+      const heartbeat = { ...attemptArgs(call), ...(note !== undefined && { note: parseFieldsOrValue([note]) }) }
       return { data: await call.client().call('heartbeatTask', heartbeat), text: 'lease renewed' }
     },
   },
@@ -194,8 +194,8 @@ export const taskCommands: readonly Command[] = [
     name: 'tasks finish',
     summary: 'end an attempt with a result or an error',
     description:
-      'For an effect, an error does not prove that the provider did nothing. Pass --rejected if it certainly did nothing.',
-    args: [space, id, attempt, { name: 'RESULT', optional: true }],
+      'RESULT is written like the INPUT of `tasks add`. For an effect, an error does not prove that the provider did nothing. Pass --rejected if it certainly did nothing.',
+    args: [space, id, attempt, { name: 'RESULT', repeatable: true, optional: true }],
     options: {
       receipt: { placeholder: 'TEXT', help: "The provider's id for the resource that the effect created." },
       error: { placeholder: 'TEXT', help: 'The attempt failed.' },
@@ -274,6 +274,14 @@ export const taskCommands: readonly Command[] = [
   },
 ]
 
+/** Parses FIELD=VALUE pairs, or one value. A sentence, a URL or JSON that contains `=` is a value. */
+function parseFieldsOrValue(words: readonly string[]): Value {
+  if (words.length === 0) return null
+  if (words.every((word) => /^[\p{L}\p{N}_.-]+=/u.test(word))) return fieldsOf(words) as Value
+  if (words.length > 1) throw new UsageError(`pass FIELD=VALUE pairs or one quoted value, not ${words.join(' ')}`)
+  return parseValue(words[0] as string)
+}
+
 /** Parses the settings of a new task from the options. */
 function parseTaskSettings(call: Call) {
   const time = (option: string): number | undefined => {
@@ -325,10 +333,15 @@ export async function awaitTaskResult(
 
 /** Parses the outcome of an attempt from RESULT and the options. */
 function parseOutcome(call: Call) {
-  const [error, later, receipt, result] = [call.text('error'), call.text('later'), call.text('receipt'), call.args[3]]
+  const [error, later, receipt, result] = [
+    call.text('error'),
+    call.text('later'),
+    call.text('receipt'),
+    call.args.slice(3),
+  ]
   const [isUnknown, isNonRetryable] = [call.has('unknown'), call.has('non-retryable')]
   const isRejected = isNonRetryable || call.has('rejected')
-  const isDone = result !== undefined || receipt !== undefined
+  const isDone = result.length > 0 || receipt !== undefined
   if ([isDone, error !== undefined && !isUnknown, isUnknown, later !== undefined].filter(Boolean).length > 1) {
     throw new UsageError('pass only one of RESULT (optionally with --receipt), --error, --unknown and --later')
   }
@@ -339,7 +352,7 @@ function parseOutcome(call: Call) {
   if (error !== undefined)
     return { error, ...(isRejected && { isRejected }), ...(isNonRetryable && { isNonRetryable }) }
   if (later !== undefined) return { laterMs: parseDurationArgument(later, 's') }
-  return { result: parseValue(result ?? 'null'), receipt }
+  return { result: parseFieldsOrValue(result), receipt }
 }
 
 /**
