@@ -111,7 +111,7 @@ function Kinds({
     return html`<a
       href=${to(['tasks', ...path], { ...query, kind })}
       aria-current=${chosen === kind ? 'true' : undefined}
-      >${label}<b>${ready + waiting + running + escalated}</b></a
+      >${label}<b>${ready + waiting + running + escalated} open</b></a
     >`
   }
   return html`<nav class="tabs" aria-label="Kind">
