@@ -13,7 +13,8 @@ def work(board: Space, me: str) -> None:
     # If this agent dies before it has finished the task, another one gets it.
     with task:
         card = board.record(task.input).get()
-        card.update({"status": "doing", "owner": me})
+        # Unlike a plain write, this fails if another agent has taken over the task.
+        task.write(lambda tx: tx.record(card.key).set({"status": "doing", "owner": me}))
         print(f"   {me} takes {card.key}")
         board.budget("tokens").spend(100, wait_ms=5_000)
         # A real agent calls its model here.

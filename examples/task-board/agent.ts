@@ -11,7 +11,8 @@ export async function work(board: ClientSpace<typeof schemas>, me: string): Prom
   await using task = await createWorker(board).task<`card/${string}`>('do').next({ waitMs: 25_000 })
   if (task === undefined) return
   const card = await board.record(task.input).get()
-  await card.update({ status: 'doing', owner: me })
+  // Unlike a plain write, this fails if another agent has taken over the task.
+  await task.write((tx) => tx.record(task.input).set({ status: 'doing', owner: me }))
   console.log(`   ${me} takes ${card.key}`)
   await board.budget('tokens').spend(100, { waitMs: 5_000 })
   // A real agent calls its model here.

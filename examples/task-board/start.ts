@@ -28,11 +28,13 @@ async function addNextCard(): Promise<void> {
   const title = titles[cards++] as string
   console.log(`   planner adds card/${cards}`)
   await addCard(board, cards, title)
-  await queue.add(`card/${cards}`)
+  await queue.add(`card/${cards}`, { after: cards === 1 ? [] : [`do/card/${cards - 1}`] })
   await fleet.converged()
 }
 
-console.log('\n2. Each card comes with a task. An agent on each node takes one from the queue.')
+console.log(
+  '\n2. Each card comes with a task, which waits for the one before. An agent on each node takes one from the queue.',
+)
 for (const agent of hasPython ? [ada, bob, cyd] : [ada, cyd]) {
   await addNextCard()
   await agent()

@@ -45,7 +45,7 @@ test.runIf(hasPython).each([
   await using it = await serveNode(await openNodeWithPlugins({ memory: true }), { tokens })
 
   const before = await run(own, it.server.url, token)
-  expect(before.stdout).toMatch(/card\/1 looks good\n.*card\/1.*done/)
+  expect(before.stdout).toMatch(/card\/2 looks good\n.*card\/1.*done/)
   expect(before.stderr).toContain('admin permission')
   expect([it.node.conflicts.rules('board').version, await it.node.space('board').indexes()]).toEqual([0, []])
 
@@ -114,7 +114,7 @@ test.runIf(hasPython)('the guides work on three hosts, in both languages', { tim
     // The guide's wait is too short for a loaded machine.
     const getStarted = read('docs/guide/start.md').replaceAll('card/2', key).replaceAll('2_000', '20_000')
     expect(await output(bob, getStarted)).toBe(`bob has built ${key}\n`)
-    expect(await output(ada, taskBoard)).toMatch(/^card\/1 looks good\n.*card\/1.*done.*\nDesign\n/)
+    expect(await output(ada, taskBoard)).toMatch(/^card\/2 looks good\n.*card\/1.*done.*\n/)
     await synced()
 
     // Each of two nodes writes while the other is away, as in "Cause one".
