@@ -4,6 +4,7 @@
  */
 import { rendezvousWeight } from '../base/rendezvous.ts'
 import type { Member } from '../gossip/member-table.ts'
+import type { NodeId } from '../wire/frame-types.ts'
 
 export interface Shares {
   /** Returns the node in whose share the task is. */
@@ -16,7 +17,7 @@ interface SharesHost {
   readonly node: string
   /** Returns the other nodes that may replicate the space, whether or not they are reachable. */
   replicas(): readonly string[]
-  member(node: string): Pick<Member, 'state' | 'sinceMs'> | undefined
+  member(node: NodeId): Pick<Member, 'state' | 'sinceMs'> | undefined
   /** Reads the clock of `sinceMs`. */
   nowMs(): number
 }
@@ -40,7 +41,7 @@ export function taskShares(host: SharesHost): Shares {
     },
     isCutOff(node) {
       // A node that restarts during a partition knows the other side only from its roster.
-      const { state, sinceMs } = host.member(node) ?? { state: 'dead', sinceMs: startedMs }
+      const { state, sinceMs } = host.member(node as NodeId) ?? { state: 'dead', sinceMs: startedMs }
       return (state === 'suspect' || state === 'dead') && host.nowMs() - sinceMs < cutOffMs
     },
   }

@@ -86,8 +86,8 @@ export class DispatcherDriver {
       shares: taskShares({
         node,
         replicas: () => nodeRun.machine.replicaSets?.includingUnreachable(space) ?? [],
-        member: (other) => nodeRun.machine.membership.member(other),
-        nowMs: () => nodeRun.machine.lastStepMs,
+        member: (other) => nodeRun.machine.membership?.member(other),
+        nowMs: () => host.nowMs,
       }),
       clocks: () => ({ monotonicMs: context.now, wallMs: host.nowMs }),
       read: (key) => taskOf(space, key),

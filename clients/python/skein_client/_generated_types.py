@@ -674,6 +674,8 @@ class PurgeResult(Outcome):
     """The number of selected entries that existed, or of which the history had a value."""
     keys: list[str]
     """Those of the first 1,000 that the caller may read."""
+    spared_budgets: int | None
+    """Set if the purge is incomplete: the number of budgets under the prefixes, which cannot be deleted."""
     done: list[str]
     waiting: list[str]
 
@@ -917,6 +919,8 @@ class Attempt(View):
     error: str | None
     note: Any
     receipt: str | None
+    result: Any
+    """Set only if the task ran more than once."""
 
 
 class EscalationChoice(View):
@@ -1014,6 +1018,8 @@ class Task(View):
     escalation: Escalation | None
     result: Any
     done_at: int | None
+    runs: int | None
+    """How often a task that is done ran, not counting failed attempts. Set only if more than once."""
     receipt: str | None
     links: list[TaskLink] | None
     """The provider's page for each resource that the task created."""
@@ -1501,6 +1507,8 @@ class TaskDetails(View):
     escalation: Escalation | None
     result: Any
     done_at: int | None
+    runs: int | None
+    """How often a task that is done ran, not counting failed attempts. Set only if more than once."""
     receipt: str | None
     links: list[TaskLink] | None
     """The provider's page for each resource that the task created."""
