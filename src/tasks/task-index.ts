@@ -135,6 +135,8 @@ export class TaskIndex {
    * order. They become ready on this node when its turn comes.
    */
   readonly #offered = new Set<string>()
+  /** Keys of the tasks for whose turn a worker of this node is waiting. They keep their places in their queues. */
+  readonly #reserved = new Set<string>()
   /** Names for which a task has become ready since the last call of `fresh`. */
   readonly #fresh = new Set<string>()
   /** For each task key, the tasks that are waiting for it. */
@@ -427,7 +429,7 @@ export class TaskIndex {
    */
   nextOffered(names: readonly string[], versions: Versions = {}): string | undefined {
     const isEligible = (key: string): boolean => names.includes(taskName(key)) && this.isFor(key, versions)
-    return [...this.#offered].find(isEligible)
+    return [...this.#offered].find((key) => isEligible(key) && !this.#reserved.has(key))
   }
 
   /**
@@ -448,7 +450,9 @@ export class TaskIndex {
 
   /** Reports whether a task of this name is ready that a worker with these versions may take. */
   has(name: string, versions: Versions = {}): boolean {
-    return this.#queuesUpTo(name, versions[name]).some((queues) => queues.some(({ size }) => size > 0))
+    return this.#queuesUpTo(name, versions[name]).some((queues) =>
+      queues.some((queue) => this.#firstFree(queue) !== undefined),
+    )
   }
 
   /** Returns the task to take next. It stays in its queue until its record changes. */
@@ -458,7 +462,7 @@ export class TaskIndex {
     let best: { readonly key: string; readonly rank: number; readonly sinceMs: number } | undefined
     for (const queues of names.flatMap((name) => this.#queuesUpTo(name, versions[name]))) {
       for (const [index, queue] of queues.entries()) {
-        const [first] = queue
+        const first = this.#firstFree(queue)
         if (first === undefined) continue
         const [key, sinceMs] = first
         const rank = isFair ? 0 : index
@@ -474,6 +478,31 @@ export class TaskIndex {
     return [...(this.#ready.get(name) ?? [])].flatMap(([queueVersion, queues]) =>
       queueVersion <= version ? [queues] : [],
     )
+  }
+
+  #firstFree(queue: ReadonlyMap<string, number>): readonly [key: string, sinceMs: number] | undefined {
+    for (const entry of queue) if (!this.#reserved.has(entry[0])) return entry
+    return undefined
+  }
+
+  /** Returns up to `count` other tasks from the head of this task's queue, without the reserved ones. */
+  behind(key: string, count: number): readonly string[] {
+    const keys: string[] = []
+    for (const other of this.#rows.get(key)?.queue?.keys() ?? []) {
+      if (keys.length >= count) break
+      if (other !== key && !this.#reserved.has(other)) keys.push(other)
+    }
+    return keys
+  }
+
+  /** Keeps a task from this node's other workers. Returns false if it is reserved already. */
+  reserve(key: string): boolean {
+    return this.#reserved.size < this.#reserved.add(key).size
+  }
+
+  unreserve(key: string): void {
+    this.#reserved.delete(key)
+    if (this.#rows.get(key)?.queue !== undefined) this.refresh(taskName(key))
   }
 
   /** Counts the tasks in each state, by task name. Done and cancelled tasks are excluded. */

@@ -10,7 +10,6 @@ import type { Outcome, TakenTask } from './task-queue-interface.ts'
 import { inDoubtAttempts } from './task-state.ts'
 import type { Attempt, AttemptEnd, Task } from './task-record.ts'
 import { attemptView } from './task-view.ts'
-import type { Effect } from './task-spec.ts'
 import { idOfTask } from '../base/reserved-keys.ts'
 
 /**
@@ -42,24 +41,6 @@ export function takenTask(space: string, key: string, begun: StartedAttempt): Ta
     ...(task.settings.effect !== undefined && { isDoubtful, isAccepted, hasWaited }),
     ...(task.settings.approve === true && { isApproved: true }),
   }
-}
-
-/**
- * Selects how a node checks for a competing attempt on another node, before it hands a task to its worker:
- * - `none`: it does not wait.
- * - `arrival`: it waits briefly for the other node's attempt to arrive.
- * - `reach`: it waits until the live nodes have received its own attempt.
- *
- * System tasks always use `reach`, because all nodes compete for them at the same moment.
- */
-export function confirmationMode(
-  effect: Effect | undefined,
-  rank: number,
-  isSystemTask: boolean,
-): 'none' | 'arrival' | 'reach' {
-  if (isSystemTask) return 'reach'
-  if (effect === undefined) return rank === 0 ? 'none' : 'arrival'
-  return effect.idempotencyWindowMs !== undefined ? 'none' : 'reach'
 }
 
 /**

@@ -8,6 +8,7 @@ import { covers, type Dot, type ReadonlyVector } from '../../src/crdt/version-ve
 import { pathOf } from '../../src/crdt/cell-model-and-merge.ts'
 import { record } from '../../src/crdt/types/record.ts'
 import { rendezvousRank } from '../../src/base/rendezvous.ts'
+import type { PlannedWrite } from '../../src/node/hooks.ts'
 import type { MachineEvent } from '../../src/node/machine/input-output.ts'
 import type { ReplicaMember } from '../../src/node/machine/replica-sets.ts'
 import type { Space } from '../../src/replica/space.ts'
@@ -16,6 +17,7 @@ import { lockHistoryOf } from '../../src/tasks/exclusive/locks.ts'
 import type {
   DispatcherOperation,
   DispatcherOutput,
+  TurnRequest,
   WritingSpace,
   AppliedTransaction,
 } from '../../src/tasks/dispatcher/input-output.ts'
@@ -23,7 +25,7 @@ import { lockName } from '../../src/tasks/dispatcher/exclusive-tasks.ts'
 import { TaskDispatcher } from '../../src/tasks/dispatcher/task-dispatcher.ts'
 import type { NodeId } from '../../src/wire/frame-types.ts'
 import { stage as staged, type Transaction } from '../../src/node/api/transaction.ts'
-import { extensionOf } from '../../packages/testing/sim/conditional-writes.ts'
+import { extensionOf, prepareSimulatedTurn, simulateTurn } from '../../packages/testing/sim/conditional-writes.ts'
 import { spaceOf } from '../../packages/testing/simulated-program.ts'
 import type { Claimant } from './arbiter.ts'
 import { drive, type Carry } from './drive.ts'
@@ -91,6 +93,8 @@ export class DispatcherDriver {
           key,
         ),
       isMember: () => true,
+      hasPeers: () => nodeRun.machine.hasPeers === true,
+      prepareTurn: (key) => prepareSimulatedTurn(host, space, takeOf(key)),
       locks: () => this.#claimant.use(),
       isStoredEverywhere: (dot) =>
         context.hosts.every((one) => one.node === node || this.#has(one.node as NodeId, [dot])),
@@ -267,6 +271,8 @@ export class DispatcherDriver {
         const ask = (): void => this.host.ask({ kind: 'request-stored', space: this.space, vector: [dot] })
         return this.#until(isThere, output.timeoutMs, reply, ask)
       }
+      case 'turn':
+        return this.#writeInTurn(output, reply)
       case 'time':
         return this.after(output.ms, reply)
       case 'catch-up':
@@ -286,6 +292,23 @@ export class DispatcherDriver {
           reply(came)
         })
     }
+  }
+
+  #writeInTurn(request: TurnRequest, reply: Reply): void {
+    const write = (): boolean => {
+      this.after(0, reply)
+      return request.write()
+    }
+    const isAbandoned = (): boolean => {
+      if (this.space.deleted) return true
+      this.#tell()
+      if (request.isWanted()) return false
+      this.after(0, reply)
+      return true
+    }
+    const start = (): void =>
+      simulateTurn(this.stage.context, this.host, this.space, takeOf(request.key), write, isAbandoned)
+    this.after(0, start)
   }
 
   /** Each owner costs requests to the arbiter, so nodes that cannot pay for a task do not pass it back and forth. */
@@ -351,6 +374,10 @@ export class DispatcherDriver {
     const released = (): void => this.stage.context.count('effect: a claim was released')
     this.perform(this.dispatcher.release(idOfTask(key), lastBy), released)
   }
+}
+
+function takeOf(key: string): PlannedWrite {
+  return { operations: [], versions: undefined, announced: [key], agent: 'worker' }
 }
 
 /** The task whose claim is taken with this write. */

@@ -16,7 +16,7 @@ export function extensionOf(type: number): TypeExtension | undefined {
 
 /**
  * Calls `write` in its turn, unless the process ends first. It returns whether it has changed the state. The
- * call has no timeout.
+ * call has no timeout. Once `isAbandoned` returns true, the call ends without `write`.
  */
 export function simulateTurn(
   context: Context,
@@ -24,11 +24,16 @@ export function simulateTurn(
   space: Space,
   planned: PlannedWrite,
   write: (withoutTurn: boolean) => boolean,
+  isAbandoned?: () => boolean,
 ): void {
   const run = host.current as NodeRun
   const call = new ConditionalCall(run.turns, space, { ...planned, timeoutMs: Infinity })
   const handle = localHandle(host, run, space, planned.agent)
   const attempt = (): void => {
+    if (isAbandoned?.() === true) {
+      call.end(false)
+      return host.wrote()
+    }
     let isWaiting = true
     const resume = (): void => {
       if (!isWaiting || host.current !== run) return
@@ -45,6 +50,13 @@ export function simulateTurn(
     host.wrote()
   }
   attempt()
+}
+
+/** Asks for the turn of a write in advance. */
+export function prepareSimulatedTurn(host: Host, space: Space, planned: PlannedWrite): void {
+  const run = host.current as NodeRun
+  new ConditionalCall(run.turns, space, planned).prepare(localHandle(host, run, space, planned.agent))
+  host.wrote()
 }
 
 function localHandle(host: Host, { machine: { replica } }: NodeRun, space: Space, agent: string): LocalHandle {

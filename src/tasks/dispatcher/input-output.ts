@@ -65,12 +65,24 @@ export interface WritingSpace<Tx extends EntryHandles> extends EntryHandles {
 /** What `write` and `finish` use. They have no effect before their one transaction, so a driver may start them again. */
 export type AttemptSpace<Tx extends EntryHandles> = Pick<WritingSpace<Tx>, 'agent' | 'atomically'>
 
+/** A write that takes a turn on the record of a task, as a conditional write does. See src/coordination. */
+export interface TurnRequest {
+  readonly kind: 'turn'
+  readonly key: string
+  /** Checked whenever the record changes, and immediately before `write`. */
+  isWanted(): boolean
+  /** Called in the turn, or once the node goes on without it. Returns whether it has written. */
+  write(): boolean
+}
+
 /** What an operation waits for. Each comment states when the driver resumes the operation. */
 export type DispatcherOutput =
   /** Resumes when the transaction is on disk. Throws if the store has failed. */
   | { readonly kind: 'stored'; readonly write: AppliedTransaction }
   /** Resumes when all live members have the transaction, or after `timeoutMs`. */
   | { readonly kind: 'replicated'; readonly write: AppliedTransaction; readonly timeoutMs: number }
+  /** Resumes after the write, or when it is no longer wanted. Throws `catching_up` as a conditional write does. */
+  | TurnRequest
   /** Resumes after `ms` milliseconds. */
   | { readonly kind: 'time'; readonly ms: number }
   /**
@@ -112,6 +124,10 @@ export interface DispatcherHost<Tx extends EntryHandles> extends TaskIndexHost {
   readonly run: OriginId
   clocks(): Clocks
   isMember(node: string): boolean
+  /** Reports whether another node could take the same task. */
+  hasPeers(): boolean
+  /** Asks in advance for the turn on a task. The request lapses shortly, unless a `turn` output follows. */
+  prepareTurn(key: string): void
   /**
    * Returns this node's arbiter locks. Throws `misconfigured` if the node may not run exclusive tasks; its details
    * name the `arbiter` if the node has one.

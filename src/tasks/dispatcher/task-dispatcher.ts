@@ -5,6 +5,7 @@
  * The dispatcher is pure: see `input-output.ts`. A node drives it in `src/tasks/driver/dispatcher-driver.ts`, and the
  * simulator in `test/simulation/dispatcher-driver.ts`.
  */
+import { dryRun } from '../../base/dry-run.ts'
 import { SkeinError, type ErrorCode } from '../../base/errors.ts'
 import { renewAfter } from '../../base/lease-timing.ts'
 import type { Value } from '../../base/encoding/value.ts'
@@ -16,6 +17,7 @@ import {
   takeOver,
   writeForAttempt,
   type HeldLock,
+  type StartedAttempt,
 } from '../task-transitions.ts'
 import { balanceCharges, reserveOnce } from './budget-charges.ts'
 import { addStep } from '../decisions.ts'
@@ -24,7 +26,7 @@ import { rejectSecrets } from '../secret-detection.ts'
 import { TaskIndex, type Clocks, type ExpiredLease, type UntakenTasks } from '../task-index.ts'
 import type { BeginOptions, NextOptions, Outcome, TakenTask } from '../task-queue-interface.ts'
 import { entryOfTask, type Attempt, type AttemptEnd, type Task } from '../task-record.ts'
-import { confirmationMode, finishAttempt, isOrphan, takenTask, attemptIdSuffix } from '../worker-requests.ts'
+import { finishAttempt, isOrphan, takenTask, attemptIdSuffix } from '../worker-requests.ts'
 import { waitFor } from './input-output.ts'
 import type {
   AttemptSpace,
@@ -38,6 +40,7 @@ import { ExclusiveTasks } from './exclusive-tasks.ts'
 import { CircuitBreakers } from './circuit-breaker.ts'
 import { RateLimiter } from './rate-limits.ts'
 import { Settlement } from './charges-and-compensation.ts'
+import { TurnPlanner } from './turn-planner.ts'
 import { openTaskEntry } from './open-task-record.ts'
 import type { NewTask } from '../task-spec.ts'
 import { idOfTask, isSystemTaskId, taskName } from '../../base/reserved-keys.ts'
@@ -61,12 +64,8 @@ const stallThresholdMs = 1_500
 const maxScanGapMs = 500
 /** A gap of this length counts in full: the host was suspended, and its attempts must not continue. Untuned. */
 const suspendedMs = 10_000
-/**
- * How long a node may wait between beginning an attempt and handing the task to its worker. Another node may have begun
- * an attempt at the same task, and the wait gives that attempt time to replicate here. Untuned: several one-way network
- * delays.
- */
-const confirmMs = 40
+/** How often a node checks whether a competing attempt at an effect has been requeued. */
+const competitorPollMs = 40
 /**
  * Before an effect is handed to a worker, the node waits twice: for its attempt to replicate to the live nodes, and
  * then for any competing attempt to be requeued. This is the timeout of each wait. A timeout of 250 ms caused duplicate
@@ -90,17 +89,14 @@ const underfundedRetryMs = 500
  */
 const shortfallBackoffMs = 10_000
 
-type TakeOptions = Pick<NextOptions, 'leaseMs' | 'versions' | 'isRemote'>
+type TakeOptions = Pick<NextOptions, 'leaseMs' | 'versions' | 'isRemote' | 'signal'>
 type TakeOperation = DispatcherOperation<TakenTask | undefined>
 
 interface Waiter<Tx extends EntryHandles> {
   readonly space: WritingSpace<Tx>
   readonly names: readonly string[]
   readonly options: NextOptions
-  /**
-   * Set once an attempt has been started for this waiting worker. This operation returns the task to hand to the
-   * worker.
-   */
+  /** Set once a task has been chosen for this waiting worker. This operation takes it. */
   begun: TakeOperation | undefined
 }
 
@@ -111,6 +107,7 @@ export class TaskDispatcher<Tx extends EntryHandles = EntryHandles> {
   readonly breakers: CircuitBreakers = new CircuitBreakers()
   readonly #host: DispatcherHost<Tx>
   readonly #settlement: Settlement
+  readonly #turns: TurnPlanner
   readonly #node: string
   /** The workers that are waiting for a task, by task name. */
   readonly #waiters = new Map<string, Set<Waiter<Tx>>>()
@@ -147,6 +144,7 @@ export class TaskDispatcher<Tx extends EntryHandles = EntryHandles> {
     this.exclusive = new ExclusiveTasks(host)
     this.#settlement = new Settlement(host)
     this.index = new TaskIndex(host, this.#node)
+    this.#turns = new TurnPlanner(host, this.index)
     this.rates = new RateLimiter(host)
     host.start(this.current())
   }
@@ -263,15 +261,9 @@ export class TaskDispatcher<Tx extends EntryHandles = EntryHandles> {
     } finally {
       this.#isServing = false
     }
-    const added = this.#host.read(key)
-    const { state, reason } =
-      added === undefined ? { state: 'blocked', reason: undefined } : this.index.schedulingOf(key, added, this.#clocks)
-    // Try to begin the task if it is ready, or if it was only postponed (`reason` is set). The cause of the
-    // postponement may have gone away.
-    const isDue = added !== undefined && phaseOf(added).kind === 'open' && (state === 'ready' || reason !== undefined)
-    const mayBegin = isDue && this.index.isFor(key, options.versions) && this.#mayTake(space, taskName(key))
-    const begun = mayBegin ? this.#begin(space, key, options) : undefined
-    return yield* begun ?? noTask(write)
+    const begun = this.#mayBegin(space, key, options) ? this.#begin(space, key, options) : undefined
+    const taken = yield* begun ?? noTask()
+    return taken ?? (yield* noTask(write))
   }
 
   /** Begins an attempt at the next task that the worker can do. Returns undefined if there is none within `waitMs`. */
@@ -490,15 +482,15 @@ export class TaskDispatcher<Tx extends EntryHandles = EntryHandles> {
     const { id, versions } = options
     if (id !== undefined) {
       const key = requireTaskKey(id)
-      const isReady = this.index.readyMs(key, this.#clocks) !== undefined && this.index.isFor(key, versions)
-      return isReady && this.#mayTake(space, taskName(key)) ? this.#begin(space, key, options) : undefined
+      const isReady = this.index.readyMs(key, this.#clocks) !== undefined && this.rates.free([taskName(key)]).length > 0
+      return isReady && this.#mayBegin(space, key, options) ? this.#begin(space, key, options) : undefined
     }
     const eligibleNames = (): readonly string[] => this.rates.free(names.filter((name) => this.#mayTake(space, name)))
     const next = (): string | undefined =>
       this.index.next(eligibleNames(), versions) ??
       (isUrgent ? this.index.nextOffered(eligibleNames(), versions) : undefined)
     for (let key = next(); key !== undefined; key = next()) {
-      const operation = this.#begin(space, key, options)
+      const operation = this.#begin(space, this.#turns.choose(key), options, true)
       if (operation !== undefined) return operation
     }
     return undefined
@@ -508,97 +500,161 @@ export class TaskDispatcher<Tx extends EntryHandles = EntryHandles> {
     return this.breakers.mayTake(agent, name, this.#lastMs)
   }
 
-  /**
-   * Records the start of an attempt, or returns undefined if none can begin now. The returned operation hands the task
-   * to the worker once the attempt is on disk and competing attempts have had time to arrive.
-   */
-  #begin(space: WritingSpace<Tx>, key: string, options: TakeOptions, lock?: HeldLock): TakeOperation | undefined {
+  /** Whether the task is ready, or was only postponed. The cause of the postponement may have gone away. */
+  #isDue(key: string): boolean {
     const task = this.#host.read(key)
-    if (task?.settings.exclusive === true && lock === undefined) {
+    if (task === undefined || phaseOf(task).kind !== 'open') return false
+    const { state, reason } = this.index.schedulingOf(key, task, this.#clocks)
+    return state === 'ready' || reason !== undefined
+  }
+
+  #mayBegin(space: WritingSpace<Tx>, key: string, { versions }: TakeOptions): boolean {
+    return this.#isDue(key) && this.index.isFor(key, versions) && this.#mayTake(space, taskName(key))
+  }
+
+  /**
+   * Returns the operation that takes the task, or undefined if no attempt can begin now. The caller must run it.
+   * `isFromQueue` says that the worker is likely to ask for the tasks behind this one too.
+   */
+  #begin(space: WritingSpace<Tx>, key: string, options: TakeOptions, isFromQueue = false): TakeOperation | undefined {
+    if (this.#isExclusive(key)) {
       if (this.#postponeIfUnderfunded(key)) return undefined
       this.index.postpone(key, this.#clocks, 'requesting the lock from the arbiter')
       return this.#lockAndBegin(space, key, options)
     }
-    const name = taskName(key)
-    const pause = task?.settings.effect && this.#host.pauseOf(name)
-    if (pause !== undefined) {
-      const reason = `external effects are paused by the flag ${pause}`
-      this.index.postpone(key, this.#clocks, reason, pausedRetryMs)
-      return undefined
+    if (!this.#host.hasPeers()) return this.#record(space, key, options)
+    // A task that cannot begin must not cost a round trip, or many of them would hold up the tasks behind them.
+    if (this.#postponeIfPaused(key)) return undefined
+    try {
+      if (this.#host.read(key)?.settings.spend !== undefined)
+        dryRun(space, (tx: Tx) => this.#stageAttempt(tx, space, key, options))
+    } catch (error) {
+      return this.#postponeOrFail(key, error)
     }
-    const { leaseMs, versions, isRemote } = options
+    return this.index.reserve(key) ? this.#beginInTurn(space, key, options, isFromQueue) : undefined
+  }
+
+  /**
+   * Begins an attempt at a reserved task in this node's turn on its record. By then the node has any attempt that
+   * began in an earlier turn, so the task has one winner. A loser writes nothing.
+   */
+  *#beginInTurn(space: WritingSpace<Tx>, key: string, options: TakeOptions, isFromQueue: boolean): TakeOperation {
+    let begun: TakeOperation | undefined
+    try {
+      if (isFromQueue) this.#turns.prepareAfter(key)
+      yield* waitFor({
+        kind: 'turn',
+        key,
+        isWanted: () =>
+          !this.#isEnded &&
+          options.signal?.aborted !== true &&
+          !this.#isExclusive(key) &&
+          this.#mayBegin(space, key, options),
+        write: () => {
+          begun = this.#record(space, key, options)
+          return begun !== undefined
+        },
+      })
+    } finally {
+      this.index.unreserve(key)
+    }
+    if (begun !== undefined) return yield* begun
+    if (this.#isEnded) return undefined
+    if (this.#isDue(key)) this.#scheduleScan()
+    else if (isFromQueue) this.#turns.lost()
+    yield* this.current()
+    return undefined
+  }
+
+  /**
+   * Records the start of an attempt, or returns undefined if none can begin now. The returned operation hands the task
+   * to the worker.
+   */
+  #record(space: WritingSpace<Tx>, key: string, options: TakeOptions, lock?: HeldLock): TakeOperation | undefined {
+    if (this.#postponeIfPaused(key)) return undefined
+    const name = taskName(key)
     const waitedMs = this.index.readyMs(key, this.#clocks) ?? 0
-    const { run, generation } = this.#host
-    const rank = this.#host.rank(key)
-    const unique = attemptIdSuffix(rank, run, this.#attemptCount++)
     try {
       this.rates.prepare(name)
       const write = space.atomically((tx) => {
-        const begun = beginAttempt(openTaskEntry(tx, key), {
-          agent: space.agent,
-          nowMs: this.#clocks.wallMs,
-          unique,
-          leaseMs,
-          node: this.#node,
-          nodeRun: isRemote === true ? undefined : run,
-          version: versions?.[name],
-          generation,
-          lock,
-          reserve: (spend, earlier) => reserveOnce(tx, spend, earlier),
-        })
+        const begun = this.#stageAttempt(tx, space, key, options, lock)
         return begun && this.rates.take(tx, name, begun)
       })
       const { result: begun } = write
       if (begun !== undefined) {
         this.breakers.began(space.agent, name, this.#lastMs, key)
-        const taken = takenTask(space.name, key, begun)
-        const isSystemTask = isSystemTaskId(taken.id)
-        const wait = lock === undefined ? confirmationMode(begun.task.settings.effect, rank, isSystemTask) : 'none'
-        return this.#confirm(write, key, taken, begun.task.attempts, wait, waitedMs)
+        return this.#confirm(write, key, takenTask(space.name, key, begun), begun.task, waitedMs)
       }
       if (!write.changed) this.index.postpone(key, this.#clocks)
       return undefined
     } catch (error) {
-      if (!(error instanceof SkeinError) || isNodeWide(error)) return failed(error)
-      // Postpone only this task, and let the other tasks proceed. The error is specific to the task: a conflict blocks
-      // it, its budget is short, or its record cannot be written.
-      this.#postpone(key, error)
-      return undefined
+      return this.#postponeOrFail(key, error)
     }
   }
 
+  #stageAttempt(
+    tx: Tx,
+    { agent }: WritingSpace<Tx>,
+    key: string,
+    { leaseMs, versions, isRemote }: TakeOptions,
+    lock?: HeldLock,
+  ): StartedAttempt | undefined {
+    const { run, generation } = this.#host
+    return beginAttempt(openTaskEntry(tx, key), {
+      agent,
+      nowMs: this.#clocks.wallMs,
+      unique: attemptIdSuffix(this.#host.rank(key), run, this.#attemptCount++),
+      leaseMs,
+      node: this.#node,
+      nodeRun: isRemote === true ? undefined : run,
+      version: versions?.[taskName(key)],
+      generation,
+      lock,
+      reserve: (spend, earlier) => reserveOnce(tx, spend, earlier),
+    })
+  }
+
+  #postponeIfPaused(key: string): boolean {
+    const pause = this.#host.read(key)?.settings.effect && this.#host.pauseOf(taskName(key))
+    if (pause === undefined) return false
+    this.index.postpone(key, this.#clocks, `external effects are paused by the flag ${pause}`, pausedRetryMs)
+    return true
+  }
+
+  #postponeOrFail(key: string, error: unknown): TakeOperation | undefined {
+    if (!(error instanceof SkeinError) || isNodeWide(error)) return failed(error)
+    // Postpone only this task, and let the other tasks proceed. The error is specific to the task: a conflict blocks
+    // it, its budget is short, or its record cannot be written.
+    this.#postpone(key, error)
+    return undefined
+  }
+
   /**
-   * Delays handing a task to its worker until it is clear that no other node has begun a competing attempt. `wait`
-   * selects how thoroughly this is checked; see `confirmationMode`.
+   * Hands a task to its worker once the attempt is on disk, unless another attempt holds the task by then.
    *
-   * In the mode `reach`, each node waits until the other nodes have received its attempt, and then rereads the task. If
-   * two attempts compete, at least one node therefore sees both. The attempt whose id sorts last proceeds, and the
-   * other attempt is requeued. In this mode the winner also waits until it sees the requeue, which proves that the
+   * A turn is not enough for an effect that neither an idempotency key nor the arbiter protects, because a node goes on
+   * without its turn after half a second of silence. So the node also waits until the others have received its attempt,
+   * and then rereads the task. If two attempts compete, at least one node therefore sees both. The attempt whose id
+   * sorts last proceeds, and the other is requeued. The winner waits until it sees the requeue, which proves that the
    * loser did not act.
    */
-  *#confirm(
-    write: AppliedTransaction,
-    key: string,
-    taken: TakenTask,
-    knownAttempts: readonly Attempt[],
-    wait: ReturnType<typeof confirmationMode>,
-    waitedMs: number,
-  ): TakeOperation {
+  *#confirm(write: AppliedTransaction, key: string, taken: TakenTask, before: Task, waitedMs: number): TakeOperation {
+    const { effect, exclusive } = before.settings
+    const isUnprotected = effect !== undefined && effect.idempotencyWindowMs === undefined && exclusive !== true
     yield* waitFor({ kind: 'stored', write })
-    if (wait === 'arrival') yield* waitFor({ kind: 'time', ms: confirmMs })
     // The attempt sends no heartbeats during the two waits below, so limit each wait to a quarter of its lease.
     const timeoutMs = Math.min(replicationTimeoutMs, taken.leaseMs / 4)
-    if (wait === 'reach') yield* waitFor({ kind: 'replicated', write, timeoutMs })
-    for (let leftMs = timeoutMs; ; leftMs -= confirmMs) {
+    if (isUnprotected) yield* waitFor({ kind: 'replicated', write, timeoutMs })
+    for (let leftMs = timeoutMs; ; leftMs -= competitorPollMs) {
       yield* this.current()
       const task = this.#host.read(key)
       if (task === undefined || holderOf(task)?.id !== taken.attempt) return this.#requeue(key, taken.attempt)
       const mayAct = ({ id, end }: Attempt): boolean =>
-        end?.kind !== 'later' && id !== taken.attempt && knownAttempts.every((earlier) => earlier.id !== id)
-      const competitor = wait === 'reach' ? task.attempts.find(mayAct) : undefined
+        end?.kind !== 'later' && id !== taken.attempt && before.attempts.every((earlier) => earlier.id !== id)
+      const competitor = isUnprotected ? task.attempts.find(mayAct) : undefined
       if (competitor === undefined) break
       if (competitor.end !== undefined || competitor.isLost || leftMs <= 0) return this.#requeue(key, taken.attempt)
-      yield* waitFor({ kind: 'time', ms: confirmMs })
+      yield* waitFor({ kind: 'time', ms: competitorPollMs })
     }
     this.#host.taken(taskName(key), waitedMs)
     return taken
@@ -646,7 +702,7 @@ export class TaskDispatcher<Tx extends EntryHandles = EntryHandles> {
       this.index.postpone(key, this.#clocks, lock.reason, lock.waitMs)
       return undefined
     }
-    const begun = yield* this.#begin(space, key, options, lock) ?? noTask()
+    const begun = yield* this.#record(space, key, options, lock) ?? noTask()
     if (begun === undefined) yield* this.exclusive.free(key)
     return begun
   }
@@ -690,6 +746,8 @@ export class TaskDispatcher<Tx extends EntryHandles = EntryHandles> {
   #recordOutcome({ agent }: AttemptSpace<Tx>, key: string, attempt: string, end: AttemptEnd, outcome: Outcome): void {
     const name = taskName(key)
     this.#host.ended(key, 'isFound' in outcome && outcome.isFound === true ? 'found' : end.kind)
+    const begunAt = this.#host.read(key)?.attempts.find(({ id }) => id === attempt)?.at ?? 0
+    this.#turns.ended(key, end.at - begunAt)
     const isBreakerClosed = end.kind === 'done' ? this.breakers.succeeded(agent, name) : false
     if (isBreakerClosed || (end.kind === 'later' && this.breakers.requeued(key, name))) this.index.refresh(name)
     // A rejection by the provider shows that the provider is working, so the circuit breaker does not count it as a

@@ -15,10 +15,17 @@ import type { Space } from '../../replica/space.ts'
 import type { NodeCore } from '../../node/driver/node-core-interface.ts'
 import type { Fleet, ReachOptions } from '../../node/fleet/replication-progress.ts'
 import type { Peers } from '../../node/fleet/peer-status.ts'
+import type { PlannedWrite, WriteTurn } from '../../node/hooks.ts'
 import type { EntryScans } from '../../node/storage/entry-scans.ts'
 import type { ExclusiveWork } from './arbiter/exclusive-tasks.ts'
 import { compensateStep, decideTask } from '../decisions.ts'
-import type { AppliedTransaction, DispatcherOperation, DispatcherOutput, TaskEnd } from '../dispatcher/input-output.ts'
+import type {
+  AppliedTransaction,
+  DispatcherOperation,
+  DispatcherOutput,
+  TaskEnd,
+  TurnRequest,
+} from '../dispatcher/input-output.ts'
 import type { ExclusiveTasks } from '../dispatcher/exclusive-tasks.ts'
 import { TaskDispatcher, requireTaskKey } from '../dispatcher/task-dispatcher.ts'
 import { openTaskEntry } from '../dispatcher/open-task-record.ts'
@@ -93,6 +100,7 @@ export interface SpaceTasksParts extends Pick<NodeCore, 'id' | 'replica' | 'mach
   readonly conflicts: TaskConflicts | undefined
   hasSeeds(): boolean
   handleOf(space: Space): SpaceHandle
+  turnFor(space: Space, write: PlannedWrite): WriteTurn | undefined
   synced(options: ReachOptions & { readonly spaces?: readonly string[] }): Promise<void>
   ended(space: Space, key: string, end: TaskEnd): void
   taken(name: string, waitedMs: number): void
@@ -142,6 +150,8 @@ export class SpaceTasks {
       read: (key) => this.#read(key),
       rank: (key) => this.#rank(key),
       isMember: (member) => parts.peers.isMember(parts.machine.names.memberOf(member)),
+      hasPeers: () => parts.machine.hasPeers,
+      prepareTurn: (key) => this.#turnFor(key)?.prepare(),
       locks: () => parts.exclusive.locks(of),
       isStoredEverywhere: (dot) => parts.fleet.isStoredEverywhere(of, dot),
       pauseOf: (name) => pauseOf(space, name),
@@ -284,6 +294,8 @@ export class SpaceTasks {
         return receiptOf(output.write)
           .reached({ peers: 'alive', timeoutMs: output.timeoutMs })
           .catch(() => undefined)
+      case 'turn':
+        return this.#writeInTurn(output)
       case 'time':
         return sleep(output.ms)
       case 'catch-up':
@@ -296,6 +308,27 @@ export class SpaceTasks {
       case 'read':
       case 'write':
         return this.#parts.exclusive.request(output)
+    }
+  }
+
+  #turnFor(key: string): WriteTurn | undefined {
+    const { agent } = this.#space
+    return this.#parts.turnFor(this.#of, { operations: [], versions: undefined, announced: [key], agent })
+  }
+
+  async #writeInTurn(request: TurnRequest): Promise<void> {
+    const turn = this.#turnFor(request.key)
+    try {
+      while (request.isWanted()) {
+        const pause = turn?.wait()
+        if (pause === undefined) {
+          const hasWritten = request.write()
+          return turn?.end(hasWritten)
+        }
+        await pause
+      }
+    } finally {
+      turn?.end(false)
     }
   }
 

@@ -74,6 +74,7 @@ export class TaskRuntime {
       exclusive: this.exclusive,
       hasSeeds: () => node.hasSeeds,
       handleOf: (space) => node.handleOf(space),
+      turnFor: (space, write) => node.turnFor(space, write),
       ended: (space, key, end) => {
         observer.taskEnded?.(taskName(key), end)
         if (end === 'done') this.drift.done(space, key, node.now())

@@ -9,8 +9,8 @@ export const taskFaults: readonly Fault[] = [
   {
     name: 'tasks: a worker receives a task before its attempt is stored',
     file: 'src/tasks/dispatcher/task-dispatcher.ts',
-    find: "    yield* waitFor({ kind: 'stored', write })\n    if (wait === 'arrival')",
-    replace: "    if (wait === 'arrival')",
+    find: "    yield* waitFor({ kind: 'stored', write })\n    // The attempt sends",
+    replace: '    // The attempt sends',
     sim: { seeds: 100, work: 'tasks' },
   },
   {

@@ -1,0 +1,83 @@
+/**
+ * Keeps a busy queue from waiting for its turns. This affects only speed: every attempt still begins in its own turn.
+ *
+ * - A node whose workers finish quickly asks in advance for the turns of the next tasks, which hides the round trip.
+ * - A node that has just lost a task leaves the head of the queue to its rival, or it would lose the next task too.
+ */
+import { rendezvousWeight } from '../../base/rendezvous.ts'
+import type { TaskIndex } from '../task-index.ts'
+import type { DispatcherHost, EntryHandles } from './input-output.ts'
+
+/** A node plans for this long, because it must give back a turn that it has not used by then. All limits are untuned. */
+const horizonMs = 250
+/** The number of tasks at the head of a queue among which a node plans. */
+const maxDepth = 64
+/** For how long a node avoids the head of the queue after it has lost a task. */
+const avoidMs = 1_000
+
+type Host = Pick<DispatcherHost<EntryHandles>, 'clocks' | 'prepareTurn' | 'run'>
+
+export class TurnPlanner {
+  readonly #host: Host
+  readonly #index: Pick<TaskIndex, 'behind'>
+  /** When each turn was requested in advance, by task key, oldest first. */
+  readonly #prepared = new Map<string, number>()
+  /** When each recent short attempt ended, by task key, oldest first. As many are likely to begin soon. */
+  readonly #shortAttempts = new Map<string, number>()
+  #lostMs = -Infinity
+
+  constructor(host: Host, index: Pick<TaskIndex, 'behind'>) {
+    this.#host = host
+    this.#index = index
+  }
+
+  get #nowMs(): number {
+    return this.#host.clocks().monotonicMs
+  }
+
+  get #isContended(): boolean {
+    return this.#nowMs < this.#lostMs + avoidMs
+  }
+
+  /** Returns the task to try: the head of a queue, or under contention another one of the same name and priority. */
+  choose(head: string): string {
+    if (!this.#isContended) return head
+    const keys = [head, ...this.#index.behind(head, maxDepth)]
+    return keys[rendezvousWeight(this.#host.run, `${head} ${this.#nowMs}`) % keys.length] as string
+  }
+
+  /** Requests the turns of the tasks that are likely to follow this one. */
+  prepareAfter(key: string): void {
+    const nowMs = this.#nowMs
+    forgetOld(this.#prepared, nowMs)
+    forgetOld(this.#shortAttempts, nowMs)
+    this.#prepared.delete(key)
+    const depth = Math.min(this.#shortAttempts.size, maxDepth)
+    // Refill in batches, so that the requests share a packet.
+    if (this.#isContended || this.#prepared.size > depth / 2) return
+    for (const next of this.#index.behind(key, depth)) {
+      if (this.#prepared.has(next)) continue
+      this.#prepared.set(next, nowMs)
+      this.#host.prepareTurn(next)
+    }
+  }
+
+  /** Another node has taken a task for whose turn this node was waiting. */
+  lost(): void {
+    this.#lostMs = this.#nowMs
+  }
+
+  /** A worker of this node has ended an attempt. */
+  ended(key: string, durationMs: number): void {
+    const nowMs = this.#nowMs
+    forgetOld(this.#shortAttempts, nowMs)
+    if (durationMs < horizonMs && !this.#shortAttempts.has(key)) this.#shortAttempts.set(key, nowMs)
+  }
+}
+
+function forgetOld(times: Map<string, number>, nowMs: number): void {
+  for (const [key, atMs] of times) {
+    if (nowMs - atMs < horizonMs) break
+    times.delete(key)
+  }
+}
