@@ -16,7 +16,7 @@ export interface Alteration {
   /** The check of the `cluster` suite that must detect it. */
   readonly check?: Check
   /** The kind of run that has that check, if it is not a campaign. */
-  readonly only?: 'linearizability' | 'transactions' | 'races' | 'outages' | 'endurance'
+  readonly only?: 'linearizability' | 'transactions' | 'races' | 'tasks' | 'outages' | 'endurance'
   /** Two winners may both have a turn at any time. A campaign must pass all other checks, except `check`. */
   readonly breaksTurns?: true
   readonly edits: readonly Edit[]
@@ -369,6 +369,12 @@ export const alterations: Readonly<Record<string, Alteration>> = {
     edits: [
       { file: 'src/conflicts/operations/conflict-operations.ts', from: "name === 'resolve' ? new", to: 'false ? new' },
     ],
+  },
+  'hasty-take': {
+    description: 'takes a task without a turn',
+    check: 'one start',
+    only: 'tasks',
+    edits: [{ file: 'src/tasks/driver/dispatcher-driver.ts', from: 'announced: [key]', to: 'announced: []' }],
   },
   'required-turn': {
     description: 'fails a write that did not get its turn',

@@ -34,6 +34,7 @@ export const guarantees = {
       'Two winners that had not seen each other are a conflict, whatever is written or deleted afterwards.',
     'true race': 'No race is listed unless there were two such winners.',
     'one decider': 'Of connected agents that decide one conflict at once, one succeeds, and the conflict stays closed.',
+    'one start': 'Connected nodes hand a task to one worker, unless one of them went ahead without its turn.',
     linearizable: 'Without faults, the writes to an entry that had their turn are linearizable, and cause no conflict.',
     'true rejection': 'A conditional write is rejected only if its entry has changed, and the error has the new value.',
     'no failure': 'No fault of another node fails a conditional write.',

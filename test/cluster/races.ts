@@ -46,6 +46,15 @@ export async function checkRaces(seed: number, settings: Omit<TestClusterSetting
   return { anomalies, problems, stats, faults: [] }
 }
 
+export async function countMissedTurns({ members }: TestCluster): Promise<number> {
+  let count = 0
+  for (const { url } of members) {
+    const metrics = await (await fetch(`${url}/metrics`)).text()
+    count += Number(/^skein_conditional_writes_total\{.*"without_turn".*\} (\d+)/m.exec(metrics)?.[1] ?? 0)
+  }
+  return count
+}
+
 interface Subject {
   readonly type: ProgramType
   readonly key: string
@@ -144,7 +153,7 @@ class Races {
   async #decideAll(conflicts: readonly Conflict[]): Promise<void> {
     const findings = this.#findings
     const decided = new Set<string>()
-    let missedTurns = await this.#countMissedTurns()
+    let missedTurns = await countMissedTurns(this.#cluster)
     for (const conflict of conflicts) {
       const winners = await this.#decide(conflict)
       if (winners === 1) {
@@ -153,7 +162,7 @@ class Races {
       }
       // A busy machine can stall a node. The response to a decision does not say whether it had its turn.
       const before = missedTurns
-      missedTurns = await this.#countMissedTurns()
+      missedTurns = await countMissedTurns(this.#cluster)
       if (winners > 1 && missedTurns > before) findings.count('conflicts decided without a turn')
       else findings.report('one decider', `${winners} agents have decided the conflict of ${conflict.keys.join()}`)
     }
@@ -175,15 +184,6 @@ class Races {
       )
     })
     return (await Promise.all(outcomes)).filter(Boolean).length
-  }
-
-  async #countMissedTurns(): Promise<number> {
-    let count = 0
-    for (const { url } of this.#cluster.members) {
-      const metrics = await (await fetch(`${url}/metrics`)).text()
-      count += Number(/^skein_conditional_writes_total\{.*"without_turn".*\} (\d+)/m.exec(metrics)?.[1] ?? 0)
-    }
-    return count
   }
 
   async #openConflicts(): Promise<Conflict[]> {

@@ -22,9 +22,19 @@ import { runOutages } from './outages.ts'
 import { porcupineUnavailableReason } from './porcupine.ts'
 import { checkRaces } from './races.ts'
 import { runOperationsScenario } from './scenario.ts'
+import { checkTaskStarts } from './task-starts.ts'
 import { checkTransactions } from './transactions.ts'
 
-const kinds = ['scenario', 'linearizability', 'transactions', 'races', 'outages', 'campaign', 'endurance'] as const
+const kinds = [
+  'scenario',
+  'linearizability',
+  'transactions',
+  'races',
+  'tasks',
+  'outages',
+  'campaign',
+  'endurance',
+] as const
 const injectable = Object.entries(alterations).filter(([, { check, breaksTurns }]) => check ?? breaksTurns)
 const injectableBugs = injectable.map(([name]) => name)
 
@@ -36,8 +46,8 @@ function describeBug([name, { description, check, only }]: (typeof injectable)[n
 const help = `npm run test:suite -- cluster [options]
 
   --minutes M    the approximate duration (default 2)
-  --only KIND    scenario, linearizability, transactions (both need Go), races, outages (otherwise from 5 minutes
-                 on), campaign or endurance (otherwise never)
+  --only KIND    scenario, linearizability, transactions (both need Go), races, tasks, outages (both otherwise from 5
+                 minutes on), campaign or endurance (otherwise never)
   --nodes N      the number of nodes (default: 3 in the scenario, and also 8 from 5 minutes on; 3 and 5 in campaigns;
                  5 in an endurance run)
   --seed S       the seed of the first run (default 1); later runs count up. Timing still differs from run to run
@@ -138,6 +148,9 @@ const firstCampaignMs = 20_000
 const overheadMs = 10_000
 /** The histories that Porcupine must accept, for each minute of `--minutes`. */
 const historiesPerMinute = 16
+/** The tasks of the run `tasks`, for each minute of `--minutes`, and at most. */
+const tasksPerMinute = 1_000
+const maxTasks = 5_000
 /** Of each check. */
 const maxShownAnomalies = 3
 
@@ -233,6 +246,16 @@ class Runs {
     print(`\nraces, ${count} nodes, over ${transport}, seed ${seed}`)
     const result = await checkRaces(seed, { count, home, alteration: inject, transport })
     this.#report(home, result, `--only races --nodes ${count} --transport ${transport} --seed ${seed}`)
+  }
+
+  async tasks(count: number, seed: number): Promise<void> {
+    if (!hasPython) skipPart(noPythonReason)
+    const home = join(this.#dir, `tasks-${seed}`)
+    const { inject, minutes, transport = 'ws' } = this.#settings
+    print(`\ntasks, ${count} nodes, over ${transport}`)
+    const tasks = Math.min(minutes * tasksPerMinute, maxTasks)
+    const result = await checkTaskStarts(seed, tasks, { count, home, alteration: inject, transport })
+    this.#report(home, result, `--only tasks --nodes ${count} --transport ${transport} --minutes ${minutes}`)
   }
 
   async outages(nodes: number, seed: number): Promise<void> {
@@ -338,6 +361,7 @@ async function main(): Promise<number> {
   if (only === undefined || only === 'linearizability') await runs.linearizability(seed)
   if (only === undefined || only === 'transactions') await runs.transactions(seed)
   if (only === undefined || only === 'races') await runs.races(nodes ?? 3, seed)
+  if (only === undefined ? minutes >= largeFromMinutes : only === 'tasks') await runs.tasks(nodes ?? 3, seed)
   if (only === undefined ? minutes >= largeFromMinutes : only === 'outages') await runs.outages(nodes ?? 3, seed)
   if (only === 'endurance') await runs.endurance(nodes ?? 5, seed)
   for (let turn = 0, hasTime = only === undefined || only === 'campaign'; hasTime; turn++) {
