@@ -212,6 +212,14 @@ function marginOfError(values: readonly number[]): number {
   return 2 * Math.sqrt(variance / values.length)
 }
 
+/** Creates the directory `tree` with the files of a commit, ready to run. */
+export function extractCommit(commit: string, tree: string): void {
+  mkdirSync(tree)
+  const files = execFileSync('git', ['archive', commit], { cwd: root, maxBuffer: archiveBytes })
+  execFileSync('tar', ['-x', '-C', tree], { input: files })
+  linkNodeModules(tree)
+}
+
 /** Returns the ratio of this tree to each commit. */
 async function compared(
   workload: Workload,
@@ -223,12 +231,7 @@ async function compared(
   const sides: Side[] = []
   for (const [at, name] of ['this tree', ...commits].entries()) {
     const tree = at === 0 ? root : join(dir, `tree-${at}`)
-    if (at > 0) {
-      mkdirSync(tree)
-      const files = execFileSync('git', ['archive', name], { cwd: root, maxBuffer: archiveBytes })
-      execFileSync('tar', ['-x', '-C', tree], { input: files })
-      linkNodeModules(tree)
-    }
+    if (at > 0) extractCommit(name, tree)
     sides.push(await workload.open(await startDaemons(tree, join(dir, `data-${at}`), workload.daemons, stack)))
   }
   const { warmingWrites, blockWrites } = workload

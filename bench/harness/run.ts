@@ -6,6 +6,7 @@ import { baseline } from './baseline.ts'
 import { benchConflicts } from '../engine/conflicts/run.ts'
 import { convergence } from '../convergence/run.ts'
 import { coordination } from '../coordination/suite.ts'
+import { taking } from '../coordination/taking.ts'
 import { editors } from '../editors/suite.ts'
 import { growth } from '../growth/suite.ts'
 import { headline } from '../convergence/headline.ts'
@@ -87,6 +88,11 @@ const commands: Readonly<Record<string, Command>> = {
     description: 'compares the processor time of a write with that of another commit, also on a busy machine',
     supports: 'whether a change slows the write path',
     run: pairs,
+  },
+  taking: {
+    description: 'the time to take a task and the rate of a busy queue, beside another commit',
+    supports: 'decisions/tasks.md#taking-a-task',
+    run: taking,
   },
 }
 
