@@ -51,11 +51,14 @@ export type PeerReport = Extract<MachineEvent, { readonly kind: 'peer-report' }>
 
 type Reply = (input?: unknown) => void
 
-export class DispatcherDriver {
+/** What a driver needs of its simulation. */
+export type DispatcherStage = Pick<Effects, 'context' | 'isShort' | 'keysIn' | 'resume' | 'claim' | 'claimantOf'>
+
+export class DispatcherDriver<Stage extends DispatcherStage = DispatcherStage> {
   readonly dispatcher: TaskDispatcher<Transaction>
   readonly host: Host
   readonly space: Space
-  readonly stage: Effects
+  readonly stage: Stage
   readonly #life: NodeRun
   /** Keys of tasks that a step of the machine has changed. */
   readonly #changed = new Set<string>()
@@ -69,7 +72,7 @@ export class DispatcherDriver {
   #news: { readonly absence: number; isHere: boolean } | undefined
   #hasMoney: boolean
 
-  constructor(stage: Effects, host: Host, nodeRun: NodeRun, space: Space) {
+  constructor(stage: Stage, host: Host, nodeRun: NodeRun, space: Space) {
     const { context } = stage
     this.stage = stage
     this.host = host

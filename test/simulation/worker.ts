@@ -27,7 +27,7 @@ const waitMs = 5_000
 /** Compensation is idempotent. */
 const ofUndo = { effect: { idempotencyWindowMs: Number.MAX_SAFE_INTEGER } }
 
-export class Worker extends DispatcherDriver {
+export class Worker extends DispatcherDriver<Effects> {
   readonly #writing: WritingSpace<Transaction>
 
   constructor(stage: Effects, host: Host, nodeRun: NodeRun, space: Space) {
