@@ -12,6 +12,7 @@ import type { PlannedWrite } from '../../src/node/hooks.ts'
 import type { MachineEvent } from '../../src/node/machine/input-output.ts'
 import type { ReplicaMember } from '../../src/node/machine/replica-sets.ts'
 import type { Space } from '../../src/replica/space.ts'
+import { taskShares } from '../../src/tasks/task-shares.ts'
 import { addTask } from '../../src/tasks/task-transitions.ts'
 import { lockHistoryOf } from '../../src/tasks/exclusive/locks.ts'
 import type {
@@ -87,6 +88,12 @@ export class DispatcherDriver<Stage extends DispatcherStage = DispatcherStage> {
         return nodeRun.machine.replica.origin
       },
       run: nodeRun.machine.replica.origin,
+      shares: taskShares({
+        node,
+        replicas: () => nodeRun.machine.replicaSets?.includingUnreachable(space) ?? [],
+        member: (other) => nodeRun.machine.membership.member(other),
+        nowMs: () => nodeRun.machine.lastStepMs,
+      }),
       clocks: () => ({ monotonicMs: context.now, wallMs: host.nowMs }),
       read: (key) => taskOf(space, key),
       rank: (key) =>

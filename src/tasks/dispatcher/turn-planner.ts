@@ -54,7 +54,7 @@ export class TurnPlanner {
     this.#prepared.delete(key)
     const depth = Math.min(this.#shortAttempts.size, maxDepth)
     // Refill in batches, so that the requests share a packet.
-    if (this.#isContended || this.#prepared.size > depth / 2) return
+    if (this.#isContended || this.#prepared.size >= depth / 2) return
     for (const next of this.#index.behind(key, depth)) {
       if (this.#prepared.has(next)) continue
       this.#prepared.set(next, nowMs)
