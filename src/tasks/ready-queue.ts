@@ -32,29 +32,41 @@ export class ReadyQueue {
     return this.tasks.values().next().value ?? Infinity
   }
 
-  first(): string | undefined {
+  /** Returns the first `count` tasks that are not skipped. */
+  front(count: number, skipped: ReadonlySet<string>): { readonly key: string; readonly sinceMs: number }[] {
+    const found = []
+    for (const [key, sinceMs] of this.tasks) {
+      if (found.length === count) break
+      if (!skipped.has(key)) found.push({ key, sinceMs })
+    }
+    return found
+  }
+
+  first(skipped: ReadonlySet<string>): string | undefined {
     this.#stack.length = 0
-    return this.tasks.keys().next().value
+    return this.front(1, skipped)[0]?.key
   }
 
   /** Returns the last of the tasks that were queued when this node began to take them from the end. */
-  last(): string | undefined {
+  last(skipped: ReadonlySet<string>): string | undefined {
+    const isFree = (key: string): boolean => this.tasks.has(key) && !skipped.has(key)
     this.#stack.length = this.#stack.findLastIndex((key) => this.tasks.has(key)) + 1
-    if (this.#stack.length === 0) this.#stack = [...this.tasks.keys()]
-    return this.#stack.at(-1)
+    if (this.#stack.findLast(isFree) === undefined) this.#stack = [...this.tasks.keys()]
+    return this.#stack.findLast(isFree)
   }
 }
 
 /**
  * Returns the task that `node` takes next: the most urgent one, of its own share first, or with `isFair` the one that has
  * waited longest. The share of a node that is cut off comes last, and is taken from its end. Its owner works from the
- * front, so the two repeat nothing until they meet. No queue may be empty.
+ * front, so the two repeat nothing until they meet. Every queue must have a task that is not skipped.
  */
 export function pickTask(
   queues: readonly ReadyQueue[],
   node: string,
   shares: Shares,
   isFair: boolean,
+  skipped: ReadonlySet<string>,
 ): string | undefined {
   const isOther = ({ traits }: ReadyQueue): boolean => traits.owner !== node
   const fairSinceMs = (queue: ReadyQueue): number => queue.sinceMs + (isOther(queue) ? otherShareHandicapMs : 0)
@@ -63,5 +75,5 @@ export function pickTask(
     a.traits.priority - b.traits.priority || Number(isOther(a)) - Number(isOther(b)) || byAge(a, b)
   const sorted = queues.toSorted(isFair ? byAge : byPriority)
   const onThisSide = sorted.find((queue) => !isOther(queue) || !shares.isCutOff(queue.traits.owner))
-  return onThisSide?.first() ?? sorted[0]?.last()
+  return onThisSide?.first(skipped) ?? sorted[0]?.last(skipped)
 }

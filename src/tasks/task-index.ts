@@ -133,6 +133,8 @@ export class TaskIndex {
    * order. They become ready on this node when its turn comes.
    */
   readonly #offered = new Set<string>()
+  /** Keys of the tasks for whose turn a worker of this node is waiting. They keep their places in their queues. */
+  readonly #reserved = new Set<string>()
   /** Names for which a task has become ready since the last call of `fresh`. */
   readonly #fresh = new Set<string>()
   /** For each task key, the tasks that are waiting for it. */
@@ -436,7 +438,7 @@ export class TaskIndex {
    */
   nextOffered(names: readonly string[], versions: Versions = {}): string | undefined {
     const isEligible = (key: string): boolean => names.includes(taskName(key)) && this.isFor(key, versions)
-    return [...this.#offered].find(isEligible)
+    return [...this.#offered].find((key) => isEligible(key) && !this.#reserved.has(key))
   }
 
   /**
@@ -466,7 +468,7 @@ export class TaskIndex {
     const isFair = this.#pickCount % fairEvery === 0
     for (;;) {
       const queues = names.flatMap((name) => this.#queuesUpTo(name, versions[name]))
-      const key = pickTask(queues, this.#node, this.#host.shares, isFair)
+      const key = pickTask(queues, this.#node, this.#host.shares, isFair, this.#reserved)
       if (key === undefined || !this.#cedeToNewOwner(key)) return key
     }
   }
@@ -483,8 +485,40 @@ export class TaskIndex {
     return true
   }
 
+  /** Omits the queues in which all tasks are reserved. */
   #queuesUpTo(name: string, version: number = Infinity): readonly ReadyQueue[] {
-    return [...(this.#ready.get(name)?.values() ?? [])].filter(({ traits }) => traits.version <= version)
+    const queues = [...(this.#ready.get(name)?.values() ?? [])]
+    return queues.filter((queue) => queue.traits.version <= version && queue.front(1, this.#reserved).length > 0)
+  }
+
+  /**
+   * Returns up to `count` tasks that only their age puts behind this one, oldest first. It omits reserved tasks, and
+   * the shares of nodes that are cut off, which must be taken strictly from their ends.
+   */
+  behind(key: string, count: number): readonly string[] {
+    const { version, priority, owner } = this.#rows.get(key)?.queue?.traits ?? {}
+    const isAlike = ({ traits }: ReadyQueue): boolean =>
+      traits.priority === priority &&
+      (owner === this.#node
+        ? traits.owner === owner
+        : traits.owner !== this.#node && !this.#host.shares.isCutOff(traits.owner))
+    return this.#queuesUpTo(taskName(key), version)
+      .filter(isAlike)
+      .flatMap((queue) => queue.front(count + 1, this.#reserved))
+      .filter((task) => task.key !== key)
+      .sort((a, b) => a.sinceMs - b.sinceMs)
+      .slice(0, count)
+      .map((task) => task.key)
+  }
+
+  /** Keeps a task from this node's other workers. Returns false if it is reserved already. */
+  reserve(key: string): boolean {
+    return this.#reserved.size < this.#reserved.add(key).size
+  }
+
+  unreserve(key: string): void {
+    this.#reserved.delete(key)
+    if (this.#rows.get(key)?.queue !== undefined) this.refresh(taskName(key))
   }
 
   /** Counts the tasks in each state, by task name. Done and cancelled tasks are excluded. */
