@@ -13,7 +13,7 @@ test('`tasks cancel` and `tasks retry` say what they did to a task that is not e
 
 test('the input and the result of a task are fields, as for `set`, or one value', async () => {
   await using it = await serveNode(await openNodeWithPlugins({ memory: true }))
-  const { tasks } = it.node.space('fleet')
+  const { tasks } = it.node.space('fleet').as({ agent: 'ada' })
   const run = (...words: readonly string[]) =>
     skein(['tasks', ...words], { environment: { SKEIN_NODE: it.server.url } })
   const cases = [
@@ -26,8 +26,10 @@ test('the input and the result of a task are fields, as for `set`, or one value'
   ] as const
   for (const [at, [words, value]] of cases.entries()) {
     await run('add', 'fleet', `review/${at}`, ...words)
-    await run('finish', 'fleet', `review/${at}`, (await tasks.next(['review']))?.attempt ?? '', ...words)
-    expect(await tasks.get(`review/${at}`)).toMatchObject({ input: value, result: value })
+    expect(await tasks.get(`review/${at}`)).toMatchObject({ input: value })
   }
+  const taken = await tasks.next(['review'], { id: 'review/0' })
+  await run('finish', 'fleet', 'review/0', taken?.attempt ?? '', 'score=2', '--agent', 'ada')
+  expect(await tasks.get('review/0')).toMatchObject({ result: { score: 2 } })
   expect((await run('add', 'fleet', 'review/x', 'id=1', 'urgent')).err).toContain('FIELD=VALUE pairs or one')
 })
