@@ -79,6 +79,11 @@ async function timeTake(contender: Contender): Promise<number> {
   return Math.max(...mediansMs)
 }
 
+/** An attempt may be refused if its task has started twice. The error's class may be that of the other commit. */
+function ignoreSuperseded(error: unknown): void {
+  if ((error as { readonly code?: unknown }).code !== 'stale_fence') throw error
+}
+
 /** Works off a backlog, from the first request until every task has been finished. */
 async function drain(contender: Contender, { workers, workMs, tasks }: Load) {
   const name = await fillQueue(contender, tasks)
@@ -90,7 +95,7 @@ async function drain(contender: Contender, { workers, workMs, tasks }: Load) {
       const task = await queueOf(node).next([name])
       if (task === undefined) return starts
       if (workMs > 0) await sleep(workMs)
-      await queueOf(node).finish(task.id, task.attempt, { result: null })
+      await queueOf(node).finish(task.id, task.attempt, { result: null }).catch(ignoreSuperseded)
       if (!finished.has(task.id)) endMs = performance.now()
       finished.add(task.id)
     }
