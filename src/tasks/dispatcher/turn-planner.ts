@@ -12,10 +12,10 @@ import type { DispatcherHost, EntryHandles } from './input-output.ts'
 const horizonMs = 250
 /** The number of tasks at the head of a queue among which a node plans. */
 const maxDepth = 64
-/** For how long a node avoids the head of the queue after it has lost a task. */
+/** For how long a node avoids the head of other nodes' shares after it has lost a task. */
 const avoidMs = 1_000
 
-type Host = Pick<DispatcherHost<EntryHandles>, 'clocks' | 'prepareTurn' | 'run'>
+type Host = Pick<DispatcherHost<EntryHandles>, 'clocks' | 'prepareTurn' | 'rank' | 'run'>
 
 export class TurnPlanner {
   readonly #host: Host
@@ -25,6 +25,7 @@ export class TurnPlanner {
   /** When each recent short attempt ended, by task key, oldest first. As many are likely to begin soon. */
   readonly #shortAttempts = new Map<string, number>()
   #lostMs = -Infinity
+  #hasJustLost = false
 
   constructor(host: Host, index: Pick<TaskIndex, 'behind'>) {
     this.#host = host
@@ -35,13 +36,15 @@ export class TurnPlanner {
     return this.#host.clocks().monotonicMs
   }
 
-  get #isContended(): boolean {
-    return this.#nowMs < this.#lostMs + avoidMs
+  /** In its own share a node steps aside only once, so that the rival is the one that leaves. */
+  #isContended(key: string): boolean {
+    return this.#nowMs < this.#lostMs + avoidMs && (this.#hasJustLost || this.#host.rank(key) > 0)
   }
 
   /** Returns the task to try: the head of a queue, or under contention another one of the same name and priority. */
   choose(head: string): string {
-    if (!this.#isContended) return head
+    if (!this.#isContended(head)) return head
+    this.#hasJustLost = false
     const keys = [head, ...this.#index.behind(head, maxDepth)]
     return keys[rendezvousWeight(this.#host.run, `${head} ${this.#nowMs}`) % keys.length] as string
   }
@@ -54,7 +57,7 @@ export class TurnPlanner {
     this.#prepared.delete(key)
     const depth = Math.min(this.#shortAttempts.size, maxDepth)
     // Refill in batches, so that the requests share a packet.
-    if (this.#isContended || this.#prepared.size >= depth / 2) return
+    if (this.#isContended(key) || this.#prepared.size >= depth / 2) return
     for (const next of this.#index.behind(key, depth)) {
       if (this.#prepared.has(next)) continue
       this.#prepared.set(next, nowMs)
@@ -65,6 +68,7 @@ export class TurnPlanner {
   /** Another node has taken a task for whose turn this node was waiting. */
   lost(): void {
     this.#lostMs = this.#nowMs
+    this.#hasJustLost = true
   }
 
   /** A worker of this node has ended an attempt. */
