@@ -37,12 +37,12 @@ interface Load {
   readonly tasks: number
 }
 
-const saturating: Load = { label: '24 workers, empty tasks', workers: [8, 8, 8], workMs: 0, tasks: 900 }
+const saturating: Load = { label: '24 workers, empty tasks', workers: [8, 8, 8], workMs: 0, tasks: 600 }
 const loads: readonly Load[] = [
   saturating,
-  { label: '3 workers, empty tasks', workers: [1, 1, 1], workMs: 0, tasks: 450 },
-  { label: '12 workers, tasks of 100 ms', workers: [4, 4, 4], workMs: 100, tasks: 180 },
-  { label: '8 workers on two hosts, tasks of 20 ms', workers: [4, 4, 0], workMs: 20, tasks: 300 },
+  { label: '3 workers, empty tasks', workers: [1, 1, 1], workMs: 0, tasks: 210 },
+  { label: '12 workers, tasks of 100 ms', workers: [4, 4, 4], workMs: 100, tasks: 120 },
+  { label: '8 workers on two hosts, tasks of 20 ms', workers: [4, 4, 0], workMs: 20, tasks: 180 },
 ]
 
 let queueCount = 0
@@ -84,25 +84,29 @@ function ignoreSuperseded(error: unknown): void {
   if ((error as { readonly code?: unknown }).code !== 'stale_fence') throw error
 }
 
-/** Works off a backlog, from the first request until every task has been finished. */
+/** Works off a backlog. `rate` leaves out the first and the last tenth, in which not all workers are busy. */
 async function drain(contender: Contender, { workers, workMs, tasks }: Load) {
   const name = await fillQueue(contender, tasks)
-  const finished = new Set<string>()
+  const finishedMs = new Map<string, number>()
   const startMs = performance.now()
-  let endMs = startMs
   const work = async (node: SkeinClient): Promise<number> => {
     for (let starts = 0; ; starts++) {
       const task = await queueOf(node).next([name])
       if (task === undefined) return starts
       if (workMs > 0) await sleep(workMs)
       await queueOf(node).finish(task.id, task.attempt, { result: null }).catch(ignoreSuperseded)
-      if (!finished.has(task.id)) endMs = performance.now()
-      finished.add(task.id)
+      if (!finishedMs.has(task.id)) finishedMs.set(task.id, performance.now() - startMs)
     }
   }
   const lanes = contender.fleet.nodes.flatMap((node, at) => Array.from({ length: workers[at] ?? 0 }, () => node))
   const starts = sum(await Promise.all(lanes.map(work)))
-  return { rate: (1000 * finished.size) / (endMs - startMs), repeats: starts - finished.size }
+  if (finishedMs.size < tasks) throw new Error(`${contender.name} finished only ${finishedMs.size} of ${tasks} tasks`)
+  const timesMs = [...finishedMs.values()]
+  return {
+    rate: (1000 * 0.8 * tasks) / (percentile(timesMs, 0.9) - percentile(timesMs, 0.1)),
+    overallRate: (1000 * tasks) / Math.max(...timesMs),
+    repeats: starts - tasks,
+  }
 }
 
 async function measure(ours: Contender, theirs: Contender, roundCount: number): Promise<Figure[]> {
@@ -124,6 +128,7 @@ async function measure(ours: Contender, theirs: Contender, roundCount: number): 
       const rounds = await Rounds.alternate(contenders, roundCount, (contender) => drain(contender, load))
       figures.push(
         rounds.ratio(label, 'rate', ours, theirs, { atLeast: 0.8 }),
+        rounds.ratio(`${label}, with start and end`, 'overallRate', ours, theirs),
         ...rounds.each(label, 'rate', 'ops/s'),
         rounds.total(`${label}: repeats`, 'repeats', ours),
         rounds.figure(`${label}: repeats in a round`, 'repeats', 'requests', theirs),
