@@ -170,9 +170,17 @@ export class DispatcherDriver<Stage extends DispatcherStage = DispatcherStage> {
     if (host.current !== nodeRun) throw new SkeinError('closed', 'the node has ended')
     if (this.stage.context.now < host.disk.fullUntil) throw new SkeinError('store_full', 'the disk is full')
     const rejections: unknown[] = []
+    let thrown: unknown
     const write = (tx: Transaction): T => {
       if (!this.#hasMoney) tx.budget(spend.budget).grant(plenty)
-      return work(tx)
+      try {
+        return work(tx)
+      } catch (error) {
+        if (error instanceof SkeinError) throw error
+        // The host would take it for a crash, but a dry run ends in this way.
+        thrown = error
+        throw new SkeinError('aborted', 'the transaction was rolled back')
+      }
     }
     try {
       const made = host.transact(({ machine: { replica } }): AppliedTransaction<T> => {
@@ -200,6 +208,8 @@ export class DispatcherDriver<Stage extends DispatcherStage = DispatcherStage> {
       if (made.dot !== undefined) host.wrote()
       this.#tell()
       return made
+    } catch (error) {
+      throw thrown ?? error
     } finally {
       for (const [key, { details }] of shortfallsOf(rejections)) {
         this.stage.context.count('effect: money was missing')
