@@ -254,7 +254,7 @@ class Runs {
     const { inject, minutes, transport = 'ws' } = this.#settings
     print(`\ntasks, ${count} nodes, over ${transport}`)
     const tasks = Math.min(minutes * tasksPerMinute, maxTasks)
-    const result = await checkTaskStarts(seed, tasks, { count, home, alteration: inject, transport })
+    const result = await checkTaskStarts(seed, tasks, { count, home, alteration: inject, transport }, print)
     this.#report(home, result, `--only tasks --nodes ${count} --transport ${transport} --minutes ${minutes}`)
   }
 

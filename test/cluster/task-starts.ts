@@ -34,6 +34,7 @@ export async function checkTaskStarts(
   seed: number,
   tasks: number,
   settings: Omit<TestClusterSettings, 'random'>,
+  log: (line: string) => void,
 ): Promise<Campaign> {
   mkdirSync(settings.home, { recursive: true })
   const findings = new Findings()
@@ -50,8 +51,10 @@ export async function checkTaskStarts(
       workers.push(stack.use(typescriptWorker(member, failed)), stack.use(await mcpWorker(member, failed)))
       if (hasPython) workers.push(stack.use(await pythonWorker(member)))
     }
-    for (const roundTripMs of roundTripsMs)
+    for (const roundTripMs of roundTripsMs) {
       await runRound(cluster, workers, roundTripMs, Math.ceil(tasks / roundTripsMs.length), findings)
+      log(`  up to a round trip of ${roundTripMs} ms: ${JSON.stringify(findings.stats)}`)
+    }
     for (const worker of workers) findings.count(`starts by ${worker.kind} workers`, (await worker.ledger()).length)
     for (const kind of new Set(workers.map((worker) => worker.kind)))
       if (findings.stats[`starts by ${kind} workers`] === 0) findings.problems.push(`no ${kind} worker got a task`)
