@@ -8,6 +8,7 @@
  * | lock/ | an empty LevelDB, opened only for its lock; see level.ts |
  * | db/ | the database |
  * | redo | the redo log: what was committed since the database's last batch; see redo-log.ts |
+ * | undo/ | old rows that long scans still read; removed at the next start; see level-snapshots.ts |
  * | compacted | empty; its modification time is that of the last compaction |
  * | identity.key, member-keys, tokens.json, operator.token | the node's keys and access tokens, not owned by the store; see docs/internals/storage.md |
  * | agents/ | the agent processes on this host, not owned by the store |
@@ -37,6 +38,7 @@ export const names = {
   db: 'db',
   compacted: 'compacted',
   redo: 'redo',
+  undo: 'undo',
   probe: 'probe',
   identity: 'identity.key',
   identityNew: 'identity.key.new',
@@ -225,8 +227,8 @@ async function copySecret(from: string, to: string): Promise<void> {
 }
 
 export async function removeLeftovers(dir: string): Promise<void> {
-  const leftovers = [names.probe, names.formatNew, names.identityNew]
-  for (const name of leftovers) await rm(join(dir, name), { force: true })
+  const leftovers = [names.undo, names.probe, names.formatNew, names.identityNew]
+  for (const name of leftovers) await rm(join(dir, name), { recursive: true, force: true })
 }
 
 /** Returns when the last complete compaction began or, if there was none, when the store was created. */

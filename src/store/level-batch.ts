@@ -184,6 +184,10 @@ export class LevelBatch implements Batch {
     return Array.from(this.#storedRows(), ([key, stored]) => [key.slice(), stored?.slice(0, -CHECKSUM_BYTES)])
   }
 
+  keys(): Uint8Array[] {
+    return Array.from(this.#storedRows(), ([key]) => key.slice())
+  }
+
   /** Yields views of the buffer, in which each value ends with its checksum. */
   *#storedRows(): Generator<BatchOperation> {
     const { bytes, table } = this.#arena

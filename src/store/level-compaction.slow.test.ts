@@ -3,6 +3,7 @@ import { createHash } from 'node:crypto'
 import { appendFile, mkdtemp, readFile, rm, stat, truncate, writeFile } from 'node:fs/promises'
 import { tmpdir } from 'node:os'
 import { join } from 'node:path'
+import { setTimeout as sleep } from 'node:timers/promises'
 import { Level } from 'level'
 import { describe, expect, onTestFinished, test, vi } from 'vitest'
 import { codeOf, commit } from '../../test/support/store/store.suite.ts'
@@ -74,7 +75,7 @@ test('[CU2] only the tables around a change are rewritten, also after a restart'
   expect((await tablesOf(store)).filter((path) => before.includes(path)).length).toBeGreaterThan(before.length / 2)
 })
 
-describe('a key whose rows a snapshot has split between two tables', () => {
+describe('a key at the end of a table that changes under a snapshot', () => {
   /** It is so long that even its deletion fills the table that `fillTable` has begun. */
   const edgeKey = Uint8Array.of(...keyOf(100), ...new Uint8Array(8_000))
 
@@ -104,8 +105,18 @@ describe('a key whose rows a snapshot has split between two tables', () => {
     await mergeAround(store, key)
   }
 
+  async function changeEdge(store: LevelStore, value: Uint8Array | undefined): Promise<void> {
+    using snapshot = store.snapshot()
+    await commit(store, [[edgeKey, value]])
+    // LevelDB merges a batch by itself only after a later write.
+    await commit(store, [[keyOf(101), undefined]])
+    await mergeAround(store, edgeKey)
+    expect(snapshot.get(edgeKey)?.length).toBe(100_000)
+  }
+
+  /** Splits the key between two tables, as version 0.7 could. */
   async function splitEdge(store: LevelStore, value: Uint8Array | undefined): Promise<void> {
-    using _snapshot = store.snapshot()
+    await using _snapshot = databaseOf(store).snapshot()
     await commit(store, [[edgeKey, value]])
     await mergeAround(store, edgeKey)
   }
@@ -129,72 +140,71 @@ describe('a key whose rows a snapshot has split between two tables', () => {
     expect(store.get(edgeKey)).toEqual(Uint8Array.of(1))
   })
 
-  test('[CU5] stays deleted if it was split during a compaction', async () => {
+  test('[CU5] stays deleted in a compaction if it was split before', async () => {
     const store = await openStore()
     await fillTable(store)
-    // Two tables with an obsolete row take a step each. The second step also merges the start of the filled table.
-    for (const key of [Uint8Array.of(3), Uint8Array.of(4)]) await mergeDeletion(store, key)
-    beforeSteps(async (step) => {
-      if (step === 1) {
-        await mergeAround(store, Uint8Array.of(3))
-        await splitEdge(store, undefined)
-        expect(await isEdgeSplit(store)).toBe(true)
-      }
-      if (step === 2) await databaseOf(store).del(keyOf(0))
-    })
+    await splitEdge(store, undefined)
+    expect(await isEdgeSplit(store)).toBe(true)
+    await databaseOf(store).del(keyOf(0))
     await store.compact()
     expect(store.get(edgeKey)?.length).toBeUndefined()
   })
 
-  test('[CU5] does not arise from a compaction during which a long snapshot begins', async () => {
+  test.each([0, 1])('[CU6] is not split by a compaction if the snapshot begins at its step %i', async (firstStep) => {
     const store = await openStore()
     await fillTable(store)
+    await commit(store, [[keyOf(0), valueOf('new')]])
     using snapshots = new DisposableStack()
+    let written: Promise<void> | undefined
     beforeSteps(async (step) => {
-      if (step > 0) return
+      if (step !== firstStep) return
       snapshots.use(store.snapshot())
-      await commit(store, [[edgeKey, undefined]])
+      written = commit(store, [[edgeKey, undefined]])
+      await Promise.race([written, sleep(100)])
     })
-    const code = await codeOf(() => store.compact())
-    expect({ code, isSplit: await isEdgeSplit(store) }).toEqual({ code: 'busy', isSplit: false })
+    await store.compact()
+    await written
+    expect(store.get(edgeKey)).toBeUndefined()
+    expect(await isEdgeSplit(store)).toBe(false)
   })
 
-  // These two are the bug of LevelDB 1.20 that docs/reference/guarantees.md lists under Durability.
-  test.fails('keeps its new value when LevelDB merges only the first table', async () => {
+  test('[CU6] keeps its new value when LevelDB merges only the first table', async () => {
     const store = await openStore()
     // These tables take level 2, so the key is split in level 1.
     await mergeDeletion(store, keyOf(200))
     await mergeDeletion(store, keyOf(0))
     await fillTable(store)
-    await splitEdge(store, Uint8Array.of(1))
+    await changeEdge(store, Uint8Array.of(1))
     await mergeAround(store, keyOf(0))
     expect(store.get(edgeKey)?.length).toBe(1)
   })
 
-  test.fails('stays deleted when LevelDB merges only the first table', async () => {
+  test('[CU6] stays deleted when LevelDB merges only the first table', async () => {
     const store = await openStore()
     await fillTable(store)
-    await splitEdge(store, undefined)
+    await changeEdge(store, undefined)
     await mergeDeletion(store, keyOf(0))
     await store.compact()
     expect(store.get(edgeKey)?.length).toBeUndefined()
   })
 })
 
-test('[PU4] a compaction ends although rows change before each of its steps', async () => {
+test('[PU4] a compaction ends although rows change during each of its steps', async () => {
   const store = await openStore()
   await fill(store, 120)
   await commit(store, [
     [keyOf(7), undefined],
     [keyOf(110), undefined],
   ])
-  beforeSteps((step) =>
-    commit(
+  let written: Promise<void> | undefined
+  beforeSteps(async (step) => {
+    written = commit(
       store,
       [0, 60, 119].map((index) => [keyOf(index), Uint8Array.of(step)]),
-    ),
-  )
+    )
+  })
   await store.compact()
+  await written
   expect(await Promise.all([7, 8, 110].map((index) => isInTables(store, `old ${index}`)))).toEqual([false, true, false])
 })
 

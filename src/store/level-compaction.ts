@@ -6,14 +6,12 @@
  *
  * 1. at the start of a table, if the row that replaced it ends the previous table of the same level;
  * 2. in a table that a table of another level overlaps;
- * 3. in the same table as the row that replaced it, if both were in one write buffer or a snapshot was reading it.
+ * 3. in the same table as the row that replaced it, if both were in one write buffer.
  *
  * All three are found in the files. No progress is recorded, and tables far from any change are not rewritten.
  *
- * The first case, a *split key*, arises when tables are merged while a snapshot is open, and is dangerous. LevelDB 1.20
- * can merge the table with the newer row and leave out the other. `get` then finds the older row first, and if the newer
- * was a deletion, it can be dropped for good. So each step waits for the open snapshots, and split keys are joined before
- * any other merge. The merges that LevelDB starts by itself have no such protection (docs/reference/guarantees.md).
+ * Only version 0.7 left the first case, a *split key*. Merging one of its two tables alone would bring the older row back
+ * (see level-snapshots.ts), so split keys are joined before any other merge.
  */
 import { randomBytes } from 'node:crypto'
 import { compareBytes, equalBytes } from '../base/encoding/bytes.ts'
@@ -38,10 +36,7 @@ export interface CompactionHost {
   readonly signal: AbortSignal | undefined
   /** The numbers of the tables in which an earlier compaction has found no obsolete row. Tables never change. */
   readonly cleanTables: Set<number>
-  /**
-   * Resolves once the snapshots that are open now have ended and a step may write tables, or throws. `tableBytes` is the
-   * size of all tables.
-   */
+  /** Resolves once a step may write tables, or throws. `tableBytes` is the size of all tables. */
   admitStep(tableBytes: number): Promise<void>
   /** LevelDB's `CompactRange`, which reports no errors. */
   compactRange(span: KeySpan): Promise<void>
@@ -58,7 +53,6 @@ export class LevelCompaction {
     this.#manifest = new ManifestReader(host.location)
   }
 
-  /** The first step waits for the open snapshots. Any merge from then on drops the rows that are obsolete now. */
   async run(): Promise<void> {
     await this.#flush()
     const original = new Set((await this.#manifest.tables()).map(({ number }) => number))
@@ -70,10 +64,8 @@ export class LevelCompaction {
     await this.#joinSplitKeys()
     for (const slice of slicesOf(await this.#manifest.tables())) await this.#mergeLevels(slice)
     for await (const span of this.#untilNone(async () => this.#spansWithObsoleteRows(await survivors()))) {
-      await this.#joinSplitKeys()
       await this.#rewrite(span)
     }
-    await this.#joinSplitKeys()
 
     // LevelDB deletes the replaced tables that a scan was reading only when it next writes its log to a table.
     await this.#flush()
@@ -98,15 +90,8 @@ export class LevelCompaction {
     await this.#host.admitStep(totalBytesOf(await this.#manifest.tables()))
   }
 
-  /** Resolves once no key is split and the next step is admitted. */
   async #joinSplitKeys(): Promise<void> {
-    const find = async (): Promise<KeySpan[]> => {
-      // LevelDB can split a key while this waits for a snapshot, so the tables are read afterwards.
-      await this.#admitStep()
-      return splitKeys(await this.#manifest.tables())
-    }
-    for await (const span of this.#untilNone(find)) {
-      await this.#admitStep()
+    for await (const span of this.#untilNone(async () => splitKeys(await this.#manifest.tables()))) {
       await this.#rewrite(span)
     }
   }
@@ -117,7 +102,7 @@ export class LevelCompaction {
       const tables = (await this.#manifest.tables()).filter((table) => overlaps(table, slice))
       const deepestLevel = Math.max(...tables.map(({ level }) => level))
       if (deepestLevel <= mergedLevel || !hasOverlap(tables)) return
-      await this.#joinSplitKeys()
+      await this.#admitStep()
       await this.#host.compactRange(slice)
       mergedLevel = deepestLevel
     }
@@ -125,6 +110,7 @@ export class LevelCompaction {
 
   /** Rewrites the tables in a span. A dummy deletion on each side gives LevelDB something to merge into them. */
   async #rewrite(span: KeySpan): Promise<void> {
+    await this.#admitStep()
     const first = dummyKeyBefore(span.first)
     const last = dummyKeyAfter(span.last)
     await this.#host.deleteKeys([first, last])

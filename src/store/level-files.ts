@@ -101,6 +101,12 @@ export async function listLevelFiles(dir: string): Promise<LevelFile[]> {
   return files
 }
 
+/** Returns the number of the log to which LevelDB is writing. */
+export async function newestLogNumber(dir: string): Promise<number> {
+  const logs = (await readdir(dir)).map(classifyLevelFile).filter(({ kind }) => kind === 'log')
+  return Math.max(...logs.map(({ number }) => number))
+}
+
 function ifMissing<T>(fallback: T): (error: NodeJS.ErrnoException) => T {
   return (error) => {
     if (error.code === 'ENOENT') return fallback

@@ -51,7 +51,7 @@ interface Tuning {
 /** Opens the database either in place or, on a full disk, through symlinks (see read-only-open.ts). */
 type OpenDatabase = (location: string) => Promise<Database>
 
-async function openDatabase(location: string, tuning: Partial<Tuning>): Promise<Database> {
+export async function openDatabase(location: string, tuning: Partial<Tuning>): Promise<Database> {
   const database: Database = new Level(location, { ...encodings, ...tuning })
   await database.open()
   return database

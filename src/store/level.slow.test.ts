@@ -109,8 +109,10 @@ test(
     const firstPage = (await scan.next()).value as readonly Row[]
     const remaining = async (): Promise<string[]> => (await tables()).filter((name) => before.includes(name))
     // LevelDB merges into a deep level only once the levels above have grown.
-    for (let version = 1; version < 250 && (await remaining()).length > 0; version++)
-      await commit(store, rowsOf(version))
+    for (let version = 1; version < 250 && (await remaining()).length > 0; version++) {
+      const added = rowsOf(version).map(([key, value]) => [bytes(...key, version), value] as const)
+      await commit(store, [...rowsOf(version), ...added])
+    }
     expect(await remaining()).toEqual([])
     expect([...firstPage, ...(await collect(scan))].map(([, value]) => value[0])).toEqual(rowsOf(0).map(() => 0))
   },

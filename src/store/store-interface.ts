@@ -174,8 +174,8 @@ export interface Store extends RowReader, RowScanner, AsyncDisposable {
    * Yields the rows of a range in pages, as they were at the first call of `next`. Later writes are not visible.
    *
    * The iteration never ends early without an error. It throws `store_corrupt` for a corrupt row, `closed` if the store
-   * is closed meanwhile, and `busy` if it is reopened. That also ends its snapshots, and is no sign of damage: a
-   * background job scans again (see `retryWhileBusy`).
+   * is closed meanwhile, and `busy` if it is reopened or has no room for the old rows. That also ends its snapshots,
+   * and is no sign of damage: a background job scans again (see `retryWhileBusy`).
    */
   range(range: ScanRange): AsyncIterable<readonly Row[]>
 

@@ -334,4 +334,11 @@ export const replicaFaults: readonly Fault[] = [
     replace: '[]',
     tests: ['src/store/level'],
   },
+  {
+    name: "store: LevelDB's snapshot stays open over several batches",
+    file: 'src/store/level-snapshots.ts',
+    find: 'await previous.close()',
+    replace: 'void previous',
+    tests: ['src/store/level-compaction'],
+  },
 ]
