@@ -16,7 +16,7 @@ export interface Alteration {
   /** The check of the `cluster` suite that must detect it. */
   readonly check?: Check
   /** The kind of run that has that check, if it is not a campaign. */
-  readonly only?: 'linearizability' | 'transactions' | 'races' | 'outages' | 'endurance'
+  readonly only?: 'linearizability' | 'transactions' | 'races' | 'outcomes' | 'outages' | 'endurance'
   /** Two winners may both have a turn at any time. A campaign must pass all other checks, except `check`. */
   readonly breaksTurns?: true
   readonly edits: readonly Edit[]

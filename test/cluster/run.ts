@@ -8,6 +8,7 @@ import { mkdtempSync, rmSync } from 'node:fs'
 import { tmpdir } from 'node:os'
 import { join } from 'node:path'
 import { parseArgs } from 'node:util'
+import { current, versionAt } from '../e2e/upgrade/versions.ts'
 import { skipPart, skipSuite } from '../support/exit-codes.ts'
 import { hasPython } from '../support/python.test-kit.ts'
 import { alterations } from './alterations.ts'
@@ -19,12 +20,22 @@ import { checks } from './guarantees.ts'
 import { checkLinearizability } from './linearizability.ts'
 import { hasNetem, namespacesUnavailableReason } from './namespaces.ts'
 import { runOutages } from './outages.ts'
+import { checkOutcomes } from './outcomes.ts'
 import { porcupineUnavailableReason } from './porcupine.ts'
 import { checkRaces } from './races.ts'
 import { runOperationsScenario } from './scenario.ts'
 import { checkTransactions } from './transactions.ts'
 
-const kinds = ['scenario', 'linearizability', 'transactions', 'races', 'outages', 'campaign', 'endurance'] as const
+const kinds = [
+  'scenario',
+  'linearizability',
+  'transactions',
+  'races',
+  'outcomes',
+  'outages',
+  'campaign',
+  'endurance',
+] as const
 const injectable = Object.entries(alterations).filter(([, { check, breaksTurns }]) => check ?? breaksTurns)
 const injectableBugs = injectable.map(([name]) => name)
 
@@ -36,14 +47,15 @@ function describeBug([name, { description, check, only }]: (typeof injectable)[n
 const help = `npm run test:suite -- cluster [options]
 
   --minutes M    the approximate duration (default 2)
-  --only KIND    scenario, linearizability, transactions (both need Go), races, outages (otherwise from 5 minutes
-                 on), campaign or endurance (otherwise never)
+  --only KIND    scenario, linearizability, transactions (both need Go), races, outcomes, outages (otherwise from
+                 5 minutes on), campaign or endurance (otherwise never)
   --nodes N      the number of nodes (default: 3 in the scenario, and also 8 from 5 minutes on; 3 and 5 in campaigns;
                  5 in an endurance run)
   --seed S       the seed of the first run (default 1); later runs count up. Timing still differs from run to run
   --network N    proxies or namespaces, for campaigns (default: every third in namespaces)
   --transport T  ws or libp2p (default: libp2p in a short first campaign and in every fourth, otherwise ws)
   --aged         gives the fleet of each campaign a past of jobs, maintenance and faults, which takes minutes more
+  --commit C     with --only outcomes, runs the nodes and the command line of that commit
   --inject BUG   injects one of the bugs below
   --keep         keeps the directories of successful runs too
   --help
@@ -63,6 +75,7 @@ interface Settings {
   readonly transport: TransportKind | undefined
   readonly inject: string | undefined
   readonly isAged: boolean
+  readonly commit: string | undefined
   readonly keep: boolean
 }
 
@@ -84,6 +97,7 @@ function settingsOf(args: readonly string[]): Settings {
       network: text,
       transport: text,
       inject: text,
+      commit: text,
       aged: flag,
       keep: flag,
       help: flag,
@@ -103,7 +117,7 @@ function settingsOf(args: readonly string[]): Settings {
     if (!(parsed >= min && parsed <= max)) usage(`--${name} must be a number from ${min} to ${max}`)
     return parsed
   }
-  const { inject, transport, network } = values
+  const { inject, transport, network, commit } = values
   const only = kinds.find((kind) => kind === values['only'])
   if (transport !== undefined && transport !== 'ws' && transport !== 'libp2p') usage('--transport must be ws or libp2p')
   if (network !== undefined && network !== 'proxies' && network !== 'namespaces')
@@ -111,6 +125,7 @@ function settingsOf(args: readonly string[]): Settings {
   const isAged = values['aged'] === true
   if (isAged && network === 'namespaces') usage('--aged requires --network proxies')
   if (isAged && only !== undefined && only !== 'campaign') usage('--aged applies only to campaigns')
+  if (commit !== undefined && only !== 'outcomes') usage('--commit requires --only outcomes')
   if (only !== values['only']) usage(`--only must be one of ${kinds.join(', ')}`)
   if (typeof inject === 'string' && !injectableBugs.includes(inject))
     usage(`--inject must be one of ${injectableBugs.join(', ')}`)
@@ -123,6 +138,7 @@ function settingsOf(args: readonly string[]): Settings {
     transport,
     isAged,
     inject: typeof inject === 'string' ? inject : undefined,
+    commit: typeof commit === 'string' ? commit : undefined,
     keep: values['keep'] === true,
   }
 }
@@ -138,6 +154,7 @@ const firstCampaignMs = 20_000
 const overheadMs = 10_000
 /** The histories that Porcupine must accept, for each minute of `--minutes`. */
 const historiesPerMinute = 16
+const outagesPerMinute = 3
 /** Of each check. */
 const maxShownAnomalies = 3
 
@@ -233,6 +250,16 @@ class Runs {
     print(`\nraces, ${count} nodes, over ${transport}, seed ${seed}`)
     const result = await checkRaces(seed, { count, home, alteration: inject, transport })
     this.#report(home, result, `--only races --nodes ${count} --transport ${transport} --seed ${seed}`)
+  }
+
+  async outcomes(seed: number): Promise<void> {
+    const home = join(this.#dir, `outcomes-${seed}`)
+    const { inject, minutes, commit, transport = 'ws' } = this.#settings
+    const version = commit === undefined ? current : versionAt(commit, join(home, 'program'))
+    const outages = Math.max(2, Math.round(minutes * outagesPerMinute))
+    print(`\noutcomes of ${outages} outages, version ${version.number} over ${transport}, seed ${seed}`)
+    const result = await checkOutcomes(seed, { outages, version, home, alteration: inject, transport })
+    this.#report(home, result, `--only outcomes --transport ${transport} --seed ${seed} --minutes ${minutes}`)
   }
 
   async outages(nodes: number, seed: number): Promise<void> {
@@ -338,6 +365,7 @@ async function main(): Promise<number> {
   if (only === undefined || only === 'linearizability') await runs.linearizability(seed)
   if (only === undefined || only === 'transactions') await runs.transactions(seed)
   if (only === undefined || only === 'races') await runs.races(nodes ?? 3, seed)
+  if (only === undefined || only === 'outcomes') await runs.outcomes(seed)
   if (only === undefined ? minutes >= largeFromMinutes : only === 'outages') await runs.outages(nodes ?? 3, seed)
   if (only === 'endurance') await runs.endurance(nodes ?? 5, seed)
   for (let turn = 0, hasTime = only === undefined || only === 'campaign'; hasTime; turn++) {
