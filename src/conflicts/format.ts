@@ -35,6 +35,8 @@ export function choiceText(choice: Choice): string {
   switch (kind) {
     case 'pick':
       return side === 'deletion' ? 'keep the deletion' : `keep the side of ${side}`
+    case 'combine':
+      return `combine ${choice.fields?.join(', ')}`
     case 'write':
       if (isOrdinaryWrite(choice)) return 'an ordinary write'
       return operations === undefined

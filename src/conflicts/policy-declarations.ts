@@ -4,6 +4,7 @@ import { limits } from '../base/limits.ts'
 import { encodeValue } from '../base/encoding/encode-value.ts'
 import { tryDecodeValue } from '../base/encoding/msgpack.ts'
 import { asList, isObject, type Value } from '../base/encoding/value.ts'
+import { combinedFields } from './record/choice.ts'
 import { defaultDueMs, type DueTimes } from './record/triage.ts'
 import { invalidSetting, nonEmptyString, nonEmptyStringList, severities } from './rules/rule-interface.ts'
 import {
@@ -24,12 +25,14 @@ import {
  * How a policy can resolve a conflict:
  * - `accept`: apply a proposal.
  * - `person`: a human's decision or write wins over concurrent writes by agents.
+ * - `combine`: apply what every side did to the numbers in `fields`.
  * - `keep-first`, `keep-last`: pick the side whose newest disputed value is the oldest or the newest.
  * - `compensate`: run an action that undoes an external effect.
  */
 export const policyResolutions = [
   'accept',
   'person',
+  'combine',
   'keep-first',
   'keep-last',
   'keep-both',
@@ -64,6 +67,7 @@ const policyFields = object({
     ...nonEmptyString,
     description: 'For `accept`: the resolver to call for a proposal, by the name under which nodes register it.',
   },
+  'fields?': combinedFields,
   'action?': { ...nonEmptyString, description: 'For `compensate`: the action to run.' },
 })
 export interface PolicyDeclaration extends ValueOf<typeof policyFields> {}
@@ -122,11 +126,14 @@ export function checkEscalationPolicy(
 }
 
 /** Rejects settings that are valid individually but not in combination. */
-function checkCombination({ resolution, from, confidence, resolver, action }: PolicyDeclaration): void {
+function checkCombination({ resolution, from, confidence, resolver, fields, action }: PolicyDeclaration): void {
   const isAccept = resolution === 'accept'
   if (isAccept && (from ?? resolver) === undefined) throw invalidSetting('accept', 'combined with from or resolver')
   if (!isAccept && (from ?? resolver ?? confidence) !== undefined) {
     throw invalidSetting('from, resolver and confidence', 'used only with accept')
+  }
+  if ((resolution === 'combine') !== (fields !== undefined)) {
+    throw invalidSetting('fields', 'set if and only if resolution is combine')
   }
   if ((resolution === 'compensate') !== (action !== undefined)) {
     throw invalidSetting('action', 'set if and only if resolution is compensate')

@@ -231,6 +231,7 @@ export class Evaluator {
 function decisionText({ kind, side, action }: Choice): string {
   const texts = {
     pick: side === deletionSide.name ? 'keep the deletion' : `keep the side of ${side}`,
+    combine: 'combine the changes',
     write: 'correct it',
     'keep-both': 'keep it as it is',
     compensate: `compensate ${side === undefined ? 'the effect' : `the effect of ${side}`} with ${action}`,

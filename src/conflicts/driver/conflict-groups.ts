@@ -8,7 +8,7 @@ import { severities, type Severity } from '../rules/rule-interface.ts'
 
 /** Untuned: about as many similar conflicts as a person reads one by one. */
 const maxExamples = 5
-const groupChoices = ['keep-last', 'keep-first', 'keep-both', 'dismiss'] as const
+const groupChoices = ['combine', 'keep-last', 'keep-first', 'keep-both', 'dismiss'] as const
 
 export const conflictGroup = object({
   space: string,
@@ -69,6 +69,7 @@ function byUrgency(a: GroupMember, b: GroupMember): number {
 }
 
 function applies(kind: (typeof groupChoices)[number], example: Conflict): boolean {
+  if (kind === 'combine') return example.numbers?.some(({ refusal }) => refusal === undefined) === true
   try {
     choiceFor(example, { kind })
     return example.task === undefined

@@ -1,10 +1,11 @@
 /** The choice that a decision or proposal makes about a conflict, and its encoding in a cell. */
 import { digestOf } from '../../base/encoding/value-digest.ts'
-import { isObject, type Value } from '../../base/encoding/value.ts'
+import { isObject, isStringArray, type Value } from '../../base/encoding/value.ts'
 import { limits } from '../../base/limits.ts'
 import {
   anyFields,
   jsonValue,
+  listOf,
   object,
   oneOf,
   string,
@@ -13,7 +14,7 @@ import {
   type ValueOf,
 } from '../../base/schema.ts'
 
-export const decisionKinds = ['pick', 'write', 'keep-both', 'compensate', 'dismiss'] as const
+export const decisionKinds = ['pick', 'combine', 'write', 'keep-both', 'compensate', 'dismiss'] as const
 export type DecisionKind = (typeof decisionKinds)[number]
 
 /**
@@ -26,10 +27,19 @@ type OperationInput = { readonly key: string; readonly type?: string; readonly o
 
 export type EntryOperation = Serializable<OperationInput>
 
+export const combinedFields: Schema<readonly string[]> = {
+  ...listOf({ ...string, minLength: 1, maxLength: limits.keyBytes }),
+  minItems: 1,
+  maxItems: limits.conflictWrites,
+  description:
+    'For `combine`: the numbers whose changes add up, such as `points` or `stats.runs`. A register is `value`.',
+}
+
 export const conflictChoice = object(
   {
     kind: oneOf(decisionKinds),
     'side?': { ...string, description: 'The name of a side.' },
+    'fields?': combinedFields,
     'value?': {
       ...jsonValue,
       description: 'The right value of the one disputed field, or the correction of the only entry, as in `entries`.',
@@ -47,23 +57,26 @@ export const conflictChoice = object(
     } as Schema<readonly OperationInput[]>,
     'action?': string,
   },
-  '`pick` keeps one side in the disputed fields. `write` corrects the entries, with one of `value`, `entries` and `operations`. `compensate` names an external action and, optionally, the side that it undoes. `dismiss` requires a reason.',
+  '`pick` keeps one side in the disputed fields. `combine` applies what every side did to the numbers in `fields`. `write` corrects the entries, with one of `value`, `entries` and `operations`. `compensate` names an external action and, optionally, the side that it undoes. `dismiss` requires a reason.',
 )
 export interface Choice extends Serializable<ValueOf<typeof conflictChoice>> {}
 
 export function choiceValue(choice: Choice): Readonly<Record<string, Value>> {
-  const { kind, side, value, operations, action } = choice
+  const { kind, side, fields, value, operations, action } = choice
   return {
     kind,
     ...(side !== undefined && { side }),
+    ...(fields !== undefined && { fields }),
     ...(value !== undefined && { value }),
     ...(operations === undefined ? action !== undefined && { action } : { operations }),
   }
 }
 
-export function parseChoice(fields: Readonly<Record<string, Value>>): Choice | undefined {
-  const { kind, side, value, action, operations } = fields
+export function parseChoice(stored: Readonly<Record<string, Value>>): Choice | undefined {
+  const { kind, side, fields, value, action, operations } = stored
   if (!(decisionKinds as readonly unknown[]).includes(kind)) return undefined
+  // A decision to combine is stored as a `write` with `fields`, so that Skein 0.7 knows it for a decision.
+  if (isStringArray(fields)) return { kind: 'combine', fields }
   return {
     kind: kind as DecisionKind,
     ...(typeof side === 'string' && { side }),
@@ -80,6 +93,6 @@ export function areOperations(value: Value | undefined): value is readonly Entry
 
 /** Returns a digest that is equal for equivalent choices. */
 export function choiceDigest(choice: Choice): string {
-  const { kind, side, value, entries, operations, action } = choice
-  return digestOf([kind, side ?? null, value ?? null, operations ?? entries ?? action ?? null])
+  const { kind, side, fields, value, entries, operations, action } = choice
+  return digestOf([kind, side ?? null, value ?? null, operations ?? entries ?? action ?? fields ?? null])
 }

@@ -3,7 +3,7 @@ import { SkeinError } from '../../base/errors.ts'
 import { check, integer, listOf, object, oneOf, string, type ValueOf } from '../../base/schema.ts'
 import { listText } from '../../base/text/format.ts'
 import { claim } from '../../crdt/types/claim.ts'
-import type { Choice } from '../record/choice.ts'
+import { combinedFields, type Choice } from '../record/choice.ts'
 import { deletion } from '../rules/deletion.ts'
 import { spansEntries } from '../rules/race.ts'
 import { textOverlap } from '../rules/text.ts'
@@ -11,8 +11,9 @@ import type { Conflict, ConflictSide } from './evidence.ts'
 
 export const bulkChoice = object(
   {
-    kind: oneOf(['pick', 'keep-first', 'keep-last', 'keep-both', 'dismiss']),
+    kind: oneOf(['pick', 'combine', 'keep-first', 'keep-last', 'keep-both', 'dismiss']),
     'side?': { ...string, description: 'For `pick`: the name of the side, which is an agent or `deletion`.' },
+    'fields?': combinedFields,
   },
   '`keep-first` and `keep-last` pick the side that wrote first or last, except in a text, against a deletion, and in a race that spans entries or has no differing field. No pick is made that would discard a later write.',
 )
@@ -34,13 +35,16 @@ export function checkBulkChoice(choice: BulkChoice): void {
   check(bulkChoice, choice, 'choice')
   if ((choice.kind === 'pick') !== (choice.side !== undefined))
     throw new SkeinError('invalid_argument', 'choice: side is required for pick, and not allowed otherwise')
+  if ((choice.kind === 'combine') !== (choice.fields !== undefined))
+    throw new SkeinError('invalid_argument', 'choice: fields is required for combine, and not allowed otherwise')
 }
 
 /**
  * Returns the choice for one conflict. Throws `invalid_argument` if the conflict has no side to pick by time, or if the
  * pick would discard a later write, which the caller has not been shown.
  */
-export function choiceFor(conflict: Conflict, { kind, side }: BulkChoice): Choice {
+export function choiceFor(conflict: Conflict, { kind, side, fields = [] }: BulkChoice): Choice {
+  if (kind === 'combine') return { kind, fields }
   if (kind === 'keep-both' || kind === 'dismiss') return { kind }
   const picked = kind === 'pick' ? conflict.sides.find(({ name }) => name === side) : sideByTime(conflict, kind)
   if (picked?.discards === undefined) return { kind: 'pick', side: picked?.name ?? side ?? '' }

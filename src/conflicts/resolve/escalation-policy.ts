@@ -150,6 +150,8 @@ function choiceBy(
       // Do not bring back a value that the entry no longer has merely because it was written first or last.
       return side && fieldPicks(conflict, side).some(({ written }) => written.length > 0) ? undefined : pick(side)
     }
+    case 'combine':
+      return { kind: 'combine', fields: policy.fields ?? none }
     case 'compensate':
       return { kind: 'compensate', action: policy.action as string }
     case 'keep-both':

@@ -8,6 +8,7 @@ import {
   integer,
   jsonValue,
   listOf,
+  number,
   object,
   oneOf,
   string,
@@ -113,6 +114,37 @@ export const conflictSide = object({
 
 export interface ConflictSide extends Serializable<ValueOf<typeof conflictSide>> {}
 
+const numberChange = object({
+  agent: string,
+  'side?': { ...string, description: 'The name of its side, if the agent is one.' },
+  by: { ...number, description: 'The sum of its changes since the sides parted.' },
+  writes: integer,
+})
+
+const disputedNumber = object({
+  field: { ...string, description: 'Its name for `combine`.' },
+  'value?': { ...number, description: 'What a read shows now.' },
+  'start?': {
+    ...number,
+    description: 'Where the sides started. Omitted if they each created it, which counts from 0.',
+  },
+  changes: { ...listOf(numberChange), description: 'What each agent did to it. Empty without `combined`.' },
+  'combined?': {
+    ...number,
+    description: 'What `combine` would write now. A listing omits it after many changes: read the conflict by its id.',
+  },
+  'refusal?': { ...string, description: 'Why this node cannot combine it.' },
+})
+
+export interface DisputedNumber extends Serializable<ValueOf<typeof disputedNumber>> {}
+
+const startingValue = object({
+  path: { ...jsonValue, description: 'As in the values of the sides.' },
+  'value?': { ...jsonValue, description: 'Omitted if the field did not exist.' },
+})
+
+export interface StartingValue extends Serializable<ValueOf<typeof startingValue>> {}
+
 const conflictReason = object({ rule: string, kind: string, severity: oneOf(severities), description: string })
 
 export interface ConflictReason extends ValueOf<typeof conflictReason> {}
@@ -169,6 +201,16 @@ export const conflictFields = {
     description: 'For an open task escalation: the task, with its attempts and the available options.',
   },
   keys: { ...listOf(string), description: 'The keys of the entries involved.' },
+  'disputedKey?': { ...string, description: 'The one of `keys` that is in dispute, unless it is about several.' },
+  'numbers?': {
+    ...listOf(disputedNumber),
+    description: 'For an open conflict: the numbers of `disputedKey` that conditional writes changed concurrently.',
+  },
+  'started?': {
+    ...listOf(startingValue),
+    description:
+      'For an open conflict that is read by its id: the disputed fields before the sides parted, if the log of this node has them.',
+  },
   sides: { ...listOf(conflictSide), description: 'Ordered by their times, oldest first.' },
   isTruncated: { ...boolean, description: 'More values are in dispute than are shown.' },
   droppedValues: {
