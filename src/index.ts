@@ -52,6 +52,7 @@ export type {
   EntryPreview,
   PremiseChange,
 } from './conflicts/resolve/evidence.ts'
+export type { DisputedNumber, StartingValue } from './conflicts/resolve/logged-evidence.ts'
 export type { Choice, DecisionKind, EntryOperation } from './conflicts/record/choice.ts'
 export type {
   Compensation,

@@ -6,6 +6,7 @@ import { begin, type History, type Site } from '../../test/support/conflicts/con
 import { typeOf } from '../crdt/types/all-types.ts'
 import { record } from '../crdt/types/record.ts'
 import type { Conflict, ConflictSide, DisputedValue } from './resolve/evidence.ts'
+import type { DisputedNumber } from './resolve/logged-evidence.ts'
 import type { RuleDeclaration } from './rule-set.ts'
 
 const agents = ['ann', 'bob', 'cyd']
@@ -24,9 +25,19 @@ function describeSide({ name, values, won, discards }: ConflictSide): string {
   return `  side ${name}${parts.length === 0 ? '' : `: ${parts.join('; ')}`}`
 }
 
-function describeConflict({ state, reasons, summary, sides, decisions }: Conflict): string[] {
+function describeNumber({ field, start, changes, combined, refusal }: DisputedNumber): string {
+  if (refusal !== undefined) return `  ${field} cannot be combined: ${refusal}`
+  const deeds = changes.map(({ agent, by }) => `${agent} ${by < 0 ? '' : '+'}${by}`)
+  return `  ${field} was ${start ?? 'absent'}: ${[...deeds, `combined ${combined}`].join(', ')}`
+}
+
+function describeConflict({ state, reasons, summary, sides, numbers = [], decisions }: Conflict): string[] {
   if (state === 'closed') return decisions.slice(-1).map(({ agent, reason }) => `closed by ${agent}: ${reason}`)
-  return [`open (${reasons.map(({ rule }) => rule).join(', ')}): ${summary}`, ...sides.map(describeSide)]
+  return [
+    `open (${reasons.map(({ rule }) => rule).join(', ')}): ${summary}`,
+    ...sides.map(describeSide),
+    ...numbers.map(describeNumber),
+  ]
 }
 
 function describeSite(site: Site): string[] {
@@ -78,6 +89,8 @@ function run(history: History, line: string): string[] {
       return decide({ kind: 'pick', side: argument })
     case 'correct':
       return decide({ kind: 'write', entries: { [key]: fields() } })
+    case 'combine':
+      return decide({ kind: 'combine', fields: words })
     case 'keep-both':
       return decide({ kind: 'keep-both' })
     default:

@@ -37,6 +37,8 @@ export type ConflictWorkEvent =
    * This node has claimed a notification job. It may start the job once `batch`, which records the claim, is durable.
    */
   | { readonly kind: 'job'; readonly job: ConflictJob; readonly batch: number }
+  /** A policy is due. The driver must take a turn on the `keys`, and call `jobs.decideInTurn`. */
+  | { readonly kind: 'policy'; readonly space: Space; readonly id: string; readonly keys: readonly string[] }
   /** The space has tasks that call a resolver or run a compensating action. This event may be emitted repeatedly. */
   | { readonly kind: 'external-tasks'; readonly space: Space }
   /** Entries of the space have changed, and one of this node's contradiction detectors has yet to examine them. */
@@ -78,6 +80,7 @@ export class Conflicts {
       capabilities: config.capabilities ?? noCapabilities,
       conflicts: (space) => this.of(space),
       begin: (job, batch) => config.requestWork({ kind: 'job', job, batch }),
+      requestTurn: (space, id, keys) => config.requestWork({ kind: 'policy', space, id, keys }),
       externalTasks: (space) => config.requestWork({ kind: 'external-tasks', space }),
     })
     replica.shared.declarationKeys.push(rulesKey, schemasKey)

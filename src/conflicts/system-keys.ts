@@ -15,7 +15,13 @@ export function recordIdOf(key: string): string | undefined {
   return key.startsWith(recordPrefix) ? key.slice(recordPrefix.length) : undefined
 }
 
-/** Returns the keys on which a decision takes its turn: that of its record, and those of the first entries. */
-export function keysToDecide({ id, keys }: { readonly id: string; readonly keys: readonly string[] }): string[] {
-  return [recordKey(id), ...keys.slice(0, limits.premises)]
+/** Returns the keys on which a decision takes its turn: those of its record, its disputed entry, and the first others. */
+export function keysToDecide(conflict: {
+  readonly id: string
+  readonly keys: readonly string[]
+  readonly disputedKey?: string | undefined
+}): string[] {
+  const { id, keys, disputedKey } = conflict
+  const disputedFirst = keys.toSorted((a, b) => Number(b === disputedKey) - Number(a === disputedKey))
+  return [recordKey(id), ...disputedFirst.slice(0, limits.premises)]
 }

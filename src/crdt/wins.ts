@@ -23,6 +23,7 @@ import type { CellWrite } from './delta.ts'
 import { dotName, dotValue, parseDots } from './dot-codec.ts'
 import { hasEffect } from './field-notes.ts'
 import { timeToMs } from './hybrid-clock.ts'
+import { keepOverwrites, listChanges, noteOverwrites } from './number-changes.ts'
 import { namesOfField, record } from './types/record.ts'
 import type { Dot } from './version-vector.ts'
 
@@ -75,9 +76,20 @@ export function racersOf(wins: Cells): readonly Win[] {
   return notes.length < 2 ? none : racersAmong(notes.map(parseWin), wins)
 }
 
+/** Returns the racers that no decision has seen. */
+export function undecidedRacers(wins: Cells): readonly Win[] {
+  const settled = settledIn(wins).flat()
+  return racersOf(wins).filter((win) => !hasDot(settled, win))
+}
+
+/** Returns a list of wins for each of the last decisions. */
+function settledIn(wins: Cells): readonly (readonly Dot[])[] {
+  return wins.get(settledPath).map(({ value }) => parseDots(tryDecodeValue(value)))
+}
+
 function racersAmong(all: readonly Win[], wins: Cells): readonly Win[] {
   if (all.length < 2) return none
-  const settled = wins.get(settledPath).map(({ value }) => parseDots(tryDecodeValue(value)))
+  const settled = settledIn(wins)
   const areRivals = (a: Win, b: Win): boolean =>
     a !== b &&
     !hasDot(a.follows, b) &&
@@ -115,14 +127,22 @@ export function othersOf(
   return { keys: [...new Set(keys)].sort(), hasMore: isOwn(win.omittedTime) }
 }
 
+interface WinningWrite extends Pick<Win, 'effect' | 'fields'> {
+  /** Set if the values were computed from a read of the entry. */
+  readonly update?: { readonly entry: Entry; readonly writes: readonly CellWrite[] } | undefined
+}
+
 /** Stages the wins of a transaction. Call it after the last operation. */
 export function noteWins(change: ChangeSet, entryOf: (key: string) => Entry): void {
   const { won } = change
   if (won === undefined) return
-  const changed = new Map<string, Pick<Win, 'effect' | 'fields'> | undefined>()
-  change.eachChanged((entry, writes) => {
-    if (!isReservedKey(entry.key))
-      changed.set(entry.key, won.has(entry.key) ? effectOf(change, entry, writes) : undefined)
+  const changed = new Map<string, WinningWrite | undefined>()
+  change.eachChanged((entry, writes, isCleared) => {
+    if (isReservedKey(entry.key)) return
+    if (!won.has(entry.key)) return void changed.set(entry.key, undefined)
+    const { effect, fields } = effectOf(change, entry, writes)
+    const update = change.hasRead(entry.key) && !isCleared ? { entry, writes } : undefined
+    changed.set(entry.key, { effect, fields, update })
   })
   const written = [...changed.keys()]
   // A write that names only present values stores none, but is a winner all the same.
@@ -138,11 +158,15 @@ export function noteWins(change: ChangeSet, entryOf: (key: string) => Entry): vo
     const replaced = all.filter((win) => !racers.includes(win))
     const { others, omittedTime } = listOthers(change, key, written, replaced, maxOthersBytes / won.size)
     const tenure = won.get(key)
+    const { update } = did
+    const changes = update === undefined ? none : listChanges(update.entry, update.writes)
+    if (update !== undefined && racers.length > 0) noteOverwrites(change, entry, update.entry, update.writes)
     const note = {
       ...(entry.key.startsWith(byDigest) && { key }),
       ...(racers.length > 0 && { follows: racers.map(dotValue) }),
       ...(did.effect !== 'changed' && { effect: did.effect }),
       ...(did.fields.length > 0 && { fields: did.fields }),
+      ...(changes.length > 0 && { changes }),
       ...(others.length > 0 && { others }),
       ...(omittedTime > 0 && { omittedTime }),
       ...(tenure && { tenure: { ...tenure, name: nameOfTenure(tenure, all) ?? dotName(change.dot) } }),
@@ -164,6 +188,7 @@ export function settleRace(change: ChangeSet, entry: Entry): void {
     encodeValue(notes.map(dotValue)),
     expires,
   )
+  keepOverwrites(change, entry, none)
 }
 
 function expiryOf({ nowMs }: ChangeSet): number {

@@ -35,6 +35,7 @@ import { SkeinError } from '@skein/core/base'
 import { binaryString, compareUtf8, isSystemKey, utf8 } from '@skein/core/primitives'
 import { SimBatch, SimDisk, type DiskDurability, type StoredState, type StoredVectors } from './disk.ts'
 import { withUnknownFrame } from './describe-packets.ts'
+import { simulateTurn } from './conditional-writes.ts'
 import type { NetworkContext, NetworkHost } from './network.ts'
 import type { SimOptions } from './random-options.ts'
 import type { Simulation } from './simulation.ts'
@@ -533,6 +534,14 @@ export class Host implements NetworkHost {
         space.tree.markRowsComplete()
       })
       return
+    }
+    if (event.kind === 'policy') {
+      const { space, id, keys: announced } = event
+      const decide = (): boolean => this.transact(() => conflicts.jobs.decideInTurn(space, id, this.nowMs)) === true
+      return this.#context.plan(this.#context.now, () => {
+        const planned = { operations: [], versions: undefined, announced, agent: 'policy' }
+        if (this.current === run) simulateTurn(this.#context, this, space, planned, decide)
+      })
     }
     if (event.kind === 'external-tasks' || event.kind === 'detect') return
     const { job } = event

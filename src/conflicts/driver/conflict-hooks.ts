@@ -100,8 +100,28 @@ function conflictHooks(node: SkeinNode, manager: Conflicts, { notifier, worker }
   function work(event: ConflictWorkEvent): void {
     if (event.kind === 'rescan') void rescan(event.space)
     else if (event.kind === 'external-tasks') worker?.begin(event.space)
+    else if (event.kind === 'policy') void applyPolicy(event.space, event.id, event.keys)
     else if (event.kind === 'detect') worker?.detect(event.space)
     else void notifier?.enqueue(event.job, event.batch)
+  }
+
+  async function applyPolicy(space: Space, id: string, announced: readonly string[]): Promise<void> {
+    // Let the step of the machine end, which has made this request.
+    await node.core.yieldToScheduler()
+    const turn = node.turnFor(space, { operations: [], versions: undefined, announced, agent: node.settings.agent })
+    let hasWritten = false
+    try {
+      for (let pause = turn?.wait(); pause !== undefined; pause = turn?.wait()) await pause
+      node.core.checkReadable()
+      hasWritten = manager.jobs.decideInTurn(node.replica.read(space), id, node.now())
+      if (hasWritten) node.requestCommit(node.settings.durability)
+    } catch (error) {
+      if (!(error instanceof SkeinError)) throw error
+      manager.jobs.retryTurn(space, id, node.now())
+    } finally {
+      turn?.end(hasWritten)
+    }
+    if (node.core.isOpen()) node.driver.wrote()
   }
 
   /** Builds the indexes of a space, and passes the record of every conflict to the state machine. */

@@ -494,7 +494,7 @@ export class NodeConflicts {
   resolveInTurn(
     id: string,
     options: ResolveOptions,
-    scope: Pick<Resolution, 'isPartial'> = {},
+    scope: Pick<Resolution, 'isPartial' | 'isOneOfMany'> = {},
   ): Receipt<'open' | 'closed'> {
     const { revision, choice, ...rest } = checkOptions(options, ['revision', 'choice', ...callOptions])
     return this.#write(id, rest, ({ index, decisions }, { agent, reason, nowMs }) => {
@@ -531,7 +531,7 @@ export class NodeConflicts {
       if (++remaining <= maxListedProblems) problems.push({ space, id, message })
     }
     // Different sides may have written first in different fields, so that takes one pick after another.
-    const scope = choice.kind === 'keep-first' ? ({ isPartial: true } as const) : {}
+    const scope = choice.kind === 'keep-first' ? ({ isPartial: true } as const) : ({ isOneOfMany: true } as const)
     const decide = async (conflict: Conflict, picksLeft: number): Promise<void> => {
       const { id, space, revision } = conflict
       try {

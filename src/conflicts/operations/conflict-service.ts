@@ -319,6 +319,7 @@ export class ConflictService {
     const settings = checkSettings({ agent, reason, durability } as WriteSettings)
     return this.#node.conflicts.resolveEach(this.#open(caller, filter), choice, settings, (conflict, decide) => {
       requirePermissionOnAll(caller, 'resolve', conflict)
+      if (choice.kind === 'combine') requireCorrectionPermission(caller, conflict, { kind: 'combine' })
       try {
         return decide()
       } catch (error) {
@@ -484,6 +485,8 @@ function withBytes(options: object): object {
 
 /** `resolve` lets a caller choose among the values that agents wrote. Values of its own need `write`. */
 function requireCorrectionPermission(caller: Caller, conflict: Conflict, choice: Choice): void {
+  if (choice.kind === 'combine' && conflict.disputedKey !== undefined)
+    requireWritePermission(caller, 'write', conflict.space, { key: conflict.disputedKey })
   if (choice.kind !== 'write' || conflict.kind === question.name) return
   const { entries = {}, operations = [] } = choice
   if (choice.value !== undefined) requirePermissionOnAll(caller, 'write', conflict)

@@ -6,6 +6,8 @@ import { bulkChoice } from '../resolve/bulk-choice.ts'
 import { decisionKinds } from '../record/choice.ts'
 import { severities } from '../rules/rule-interface.ts'
 import type { Conflict } from '../resolve/evidence.ts'
+import type { DisputedNumber } from '../resolve/logged-evidence.ts'
+import { listText } from '../../base/text/format.ts'
 import type { ResponseOf } from '../../service/operation-types.ts'
 import { tool, toolOf, type OperationTool, type Tool } from '../../service/mcp/tool.ts'
 import { dot } from '../../crdt/entry-version.ts'
@@ -21,6 +23,7 @@ const decisionFields: SchemaFields = {
     ...object({
       kind: oneOf(decisionKinds),
       'side?': { ...string, description: 'For pick: the `name` to keep' },
+      'fields?': listOf(string),
       'value?': anything,
       'entries?': {
         ...anyFields,
@@ -30,7 +33,7 @@ const decisionFields: SchemaFields = {
       'operations?': { ...listOf(anyFields), description: 'Or such as {key, type: "record", op: "unset", paths}' },
       'action?': string,
     }),
-    description: 'Such as {kind: "pick", side}, {kind: "write", entries} or {kind: "dismiss"}',
+    description: 'Such as {kind: "pick", side}, {kind: "combine", fields} or {kind: "write", entries}',
   },
   reason: string,
 }
@@ -53,6 +56,7 @@ function conflictOutline(conflict: Conflict): object {
     severity,
     summary,
     keys,
+    ...(keys.length > 1 && { disputedKey: conflict.disputedKey }),
     advice,
     reasons: reasons.map(({ rule, description }) => `${rule}: ${description}`),
     sides: sides.map((side) => {
@@ -61,8 +65,14 @@ function conflictOutline(conflict: Conflict): object {
       const warning = effects.slice(0, maxPreviewLength).toWellFormed() || undefined
       return { name, won: wonText(side), canPick, result: entries(result), warning: warning && `Picking it ${warning}` }
     }),
+    numbers: conflict.numbers?.map(numberOutline),
     current: entries(current),
   }
+}
+
+function numberOutline({ changes, ...rest }: DisputedNumber): object {
+  const deeds = changes.map(({ agent, side = agent, by }) => `${side} ${by < 0 ? '' : '+'}${by}`)
+  return { ...rest, ...(deeds.length > 0 && { changes: listText(deeds) }) }
 }
 
 /** An item of a listing. It has no revision, because a decision needs the sides, which the outline shows. */

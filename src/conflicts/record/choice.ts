@@ -85,6 +85,10 @@ export function parseChoice(stored: Readonly<Record<string, Value>>): Choice | u
   }
 }
 
+export function changesEntries({ kind }: Choice): boolean {
+  return kind === 'pick' || kind === 'combine' || kind === 'write'
+}
+
 export function areOperations(value: Value | undefined): value is readonly EntryOperation[] {
   const isOperation = (item: Value): boolean =>
     isObject(item) && typeof item['key'] === 'string' && typeof item['op'] === 'string'

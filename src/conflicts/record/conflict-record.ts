@@ -220,6 +220,7 @@ export class ConflictRecord {
       !choices.some((each) => knows(each, a) && knows(each, b)) &&
       a.marks.some((mark) => b.marks.includes(mark)) &&
       !(isAcceptance(a) && isAcceptance(b)) &&
+      !(a.choice.kind === 'combine' && b.choice.kind === 'combine') &&
       (choiceDigest(a.choice) !== choiceDigest(b.choice) || !isIdempotent(a.choice))
     return (this.#rivalDecisions = choices.filter((decision) => choices.some((other) => areRivals(decision, other))))
   }
@@ -413,6 +414,8 @@ export class ConflictRecordWriter {
   ): void {
     this.#putDecision(this.change.time, conflict, accepted, {
       ...choiceValue(choice),
+      // Skein 0.7 ignores a decision of an unknown kind, and would keep the race open.
+      ...(choice.kind === 'combine' && { kind: 'write' }),
       ...(request !== undefined && request !== choiceDigest(choice) && { request }),
       ...(reason !== undefined && { reason }),
       revision,

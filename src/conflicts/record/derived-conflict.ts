@@ -101,6 +101,12 @@ export class DerivedConflict {
     return (this.reasons[0] as Reason).rule
   }
 
+  /** The entry that the conflict is about, unless it is about several. */
+  get disputedKey(): string | undefined {
+    const [kind, key] = this.subject
+    return (kind === 'entry' || kind === 'claim') && this.keys.includes(key) ? key : undefined
+  }
+
   get severity(): Severity {
     return severities.findLast((severity) => this.reasons.some(({ rule }) => rule.severity === severity)) ?? 'low'
   }

@@ -46,6 +46,7 @@ import { ConflictRecord } from '../record/conflict-record.ts'
 import { timeToMs } from '../../crdt/hybrid-clock.ts'
 import type { DerivedConflict } from '../record/derived-conflict.ts'
 import type { TriageState } from '../record/triage.ts'
+import { keysToDecide } from '../system-keys.ts'
 import { systemAgent } from '../../base/reserved-keys.ts'
 
 /** The external endpoints that this node can call. */
@@ -91,6 +92,12 @@ interface TrackedConflict {
   changedAtMs: number
   /** Since when checks have been postponed because of changes. Infinity if they are not. */
   postponedSinceMs: number
+  /** Whether a policy's decision waits for its turn on the entries. */
+  isAwaitingTurn: boolean
+  /** Whether a policy's choice was rejected, and nothing has changed since. */
+  awaitsChange: boolean
+  /** The backoff after a policy's choice was rejected. Meanwhile, notifications are sent as usual. */
+  rejected: { readonly forMs: number; readonly untilMs: number } | undefined
   /** When to check the conflict next. */
   atMs: number
 }
@@ -120,6 +127,8 @@ interface ConflictJobsConfig {
   rank(space: Space, name: string): number
   /** Called when this node has claimed a job. The job may start once `batch`, which records the claim, is durable. */
   begin(job: ConflictJob, batch: number): void
+  /** Called when a policy is due. The driver takes a turn on these keys, and calls `decideInTurn`. */
+  requestTurn(space: Space, id: string, keys: readonly string[]): void
   /** Called when the space has tasks that call a resolver or run a compensating action. */
   externalTasks(space: Space): void
 }
@@ -223,6 +232,7 @@ export class ConflictJobs {
     if (kind === 'opened') {
       subject.seenMs = undefined
       subject.round = undefined
+      subject.rejected = undefined
     }
     this.#watch(space, id)
   }
@@ -238,6 +248,9 @@ export class ConflictJobs {
         round: undefined,
         changedAtMs: -Infinity,
         postponedSinceMs: Infinity,
+        isAwaitingTurn: false,
+        awaitsChange: false,
+        rejected: undefined,
         atMs: Infinity,
       }
       this.#schedule(subject, Infinity)
@@ -246,7 +259,9 @@ export class ConflictJobs {
   }
 
   #watch(space: Space, id: string): void {
-    this.#ready.add(this.#track(space, id))
+    const subject = this.#track(space, id)
+    subject.awaitsChange = false
+    this.#ready.add(subject)
     this.wakeAt = -Infinity
   }
 
@@ -294,6 +309,7 @@ export class ConflictJobs {
    */
   #check(subject: TrackedConflict, nowMs: number, wallMs: number): number | undefined {
     const { space, id } = subject
+    if (subject.isAwaitingTurn) return Infinity
     subject.changedAtMs = Math.min(subject.changedAtMs, nowMs)
     subject.postponedSinceMs = Math.min(subject.postponedSinceMs, nowMs)
     const settledAtMs = Math.min(subject.changedAtMs + quietMs, subject.postponedSinceMs + maxPostponeMs)
@@ -311,26 +327,15 @@ export class ConflictJobs {
     const toMonotonic = this.#monotonicOffset(subject, triage.raisedAt, nowMs, wallMs)
     const undecidedSinceMs = beginRound(subject, conflict, nowMs) - toMonotonic
     let next = Infinity
-    if (step.kind === 'resolve') {
-      const name = 'resolve'
-      const atMs = this.#turnAt(subject, name, id, step.atMs + toMonotonic, nowMs)
-      if (atMs > nowMs) next = atMs
-      else {
-        const { policy, choice } = step
-        const decision = { choice, revision, agent: `policy:${policy}`, reason: `policy ${policy}` }
-        // The policy's choice may be rejected for this conflict, or have been recorded already. The conflict then stays
-        // open, and notifications are sent as usual.
-        let isWritten = false
-        const rejection = tryWrite(() => {
-          isWritten = decisions.resolve(id, { ...decision, automatic: true }, wallMs).dot !== undefined
-        })
-        if (isWritten) return Infinity
-        if (rejection?.retryable === true) {
-          // The write was rejected temporarily, for example because the disk is slow. Restart this node's wait for its
-          // turn, so that the nodes do not all retry at once.
-          subject.waits.delete(name)
-          next = nowMs + tickMs
-        }
+    if (step.kind === 'resolve' && !subject.awaitsChange) {
+      next = Math.max(
+        this.#turnAt(subject, 'resolve', id, step.atMs + toMonotonic, nowMs),
+        subject.rejected?.untilMs ?? -Infinity,
+      )
+      if (next <= nowMs) {
+        subject.isAwaitingTurn = true
+        this.#config.requestTurn(space, id, keysToDecide(conflict))
+        return Infinity
       }
     }
     const calls = pendingCalls(conflict)
@@ -347,6 +352,54 @@ export class ConflictJobs {
     // Check again when a snooze expires, because the next notification may then be due and the policies apply again.
     if (triage.snoozed !== undefined) next = Math.min(next, triage.snoozed.untilMs + nowMs - wallMs)
     return this.isIdle(space) && next === Infinity ? undefined : next
+  }
+
+  /**
+   * Applies the policy that requested a turn, to the conflict as it is now. Another decider may have come first. Returns
+   * whether it has written a decision.
+   */
+  decideInTurn(space: Space, id: string, wallMs: number): boolean {
+    const subject = this.#endTurn(space, id)
+    if (subject === undefined || space.snapshotMerge !== undefined) return false
+    const { index, decisions } = this.#config.conflicts(space)
+    const conflict = index.open(id)
+    if (conflict === undefined) return false
+    const revision = decisions.revision(conflict)
+    const triage = decisions.triage(conflict, wallMs, revision)
+    const step = decisions.step(conflict, triage)
+    const nowMs = wallMs + this.#clockOffsetMs
+    if (step.kind !== 'resolve' || step.atMs + this.#monotonicOffset(subject, triage.raisedAt, nowMs, wallMs) > nowMs)
+      return false
+    const decision = { choice: step.choice, revision, agent: `policy:${step.policy}`, reason: `policy ${step.policy}` }
+    let isWritten = false
+    const rejection = tryWrite(() => {
+      isWritten = decisions.resolve(id, { ...decision, automatic: true }, wallMs).dot !== undefined
+    })
+    if (isWritten) subject.rejected = undefined
+    else if (rejection?.retryable === true) this.retryTurn(space, id, wallMs)
+    else {
+      const forMs = Math.min(2 * (subject.rejected?.forMs ?? tickMs), maxBackoffMs)
+      subject.rejected = { forMs, untilMs: nowMs + forMs }
+      subject.awaitsChange = true
+    }
+    return isWritten
+  }
+
+  /** Call this if a decision was rejected temporarily, for example because the disk is slow or the node is catching up. */
+  retryTurn(space: Space, id: string, wallMs: number): void {
+    const subject = this.#endTurn(space, id)
+    if (subject === undefined) return
+    // Wait for the other nodes again, so that they do not all retry at once.
+    subject.waits.delete('resolve')
+    subject.rejected = { forMs: tickMs, untilMs: wallMs + this.#clockOffsetMs + tickMs }
+  }
+
+  #endTurn(space: Space, id: string): TrackedConflict | undefined {
+    const subject = this.#tracked.get(`${space.id} ${id}`)
+    if (subject === undefined || space.deleted) return undefined
+    subject.isAwaitingTurn = false
+    this.#watch(space, id)
+    return subject
   }
 
   /** Yields the jobs of a conflict, with the wall-clock time at which each is due. No notification is due before `firstAt`. */

@@ -7,11 +7,11 @@ import { timeToMs } from '../../crdt/hybrid-clock.ts'
 import type { Committed, Replica, WriteOptions } from '../../replica/replica.ts'
 import type { Space } from '../../replica/space.ts'
 import { decideTask } from '../../tasks/decisions.ts'
-import type { CitedValue } from '../rules/finding.ts'
+import type { CitedValue, Reason } from '../rules/finding.ts'
 import { deletionSide, type DerivedConflict } from '../record/derived-conflict.ts'
 import type { ConflictIndex } from '../detect/conflict-index.ts'
 import { spareDisputes } from '../detect/spare-disputes.ts'
-import { choiceDigest, type Choice } from '../record/choice.ts'
+import { changesEntries, choiceDigest, type Choice } from '../record/choice.ts'
 import { ConflictRecord, ConflictRecordWriter, type RecordedDecision } from '../record/conflict-record.ts'
 import { resolveRescued } from '../record/deleted-space-writes.ts'
 import { jobNameAt, parseResolverJob } from '../record/job-names.ts'
@@ -30,6 +30,7 @@ import { watches } from '../rules/rule-interface.ts'
 import { textOverlap } from '../rules/text.ts'
 import { ruleView, type SpaceView } from '../rules/space-view.ts'
 import { question } from '../rules/task-escalation.ts'
+import { RacedNumbers } from './combine.ts'
 import { includesAgent, nextPolicyStep, type PolicyStep } from './escalation-policy.ts'
 import type { EscalationPolicy } from '../policy-declarations.ts'
 import { buildEvidence, type Conflict, type EvidenceOptions } from './evidence.ts'
@@ -47,6 +48,8 @@ export interface Resolution {
   readonly automatic?: true
   /** The decision leaves open what its choice does not settle, for the next one. An automatic decision always does. */
   readonly isPartial?: true
+  /** The choice is that of a group, and may name fields that only other entries have. */
+  readonly isOneOfMany?: true
 }
 
 /** Who writes to the record of a conflict, why and when. */
@@ -81,7 +84,7 @@ export class Decisions {
     const triage = this.triage(conflict, nowMs, revision)
     const isBlocking = conflict.state === 'open' && conflict.safe === 'hold'
     const isEscalated = isBlocking && this.step(conflict, triage).kind === 'nothing'
-    return buildEvidence(this.#view, conflict, { revision, triage, isEscalated }, options)
+    return buildEvidence(this.#view, conflict, { revision, triage, isEscalated, nowMs }, options)
   }
 
   /** Returns what operators and agents are doing about a conflict, and when it is due. */
@@ -106,7 +109,10 @@ export class Decisions {
       this.#discardsLaterWrite(conflict, choice) ||
       this.#reservingRule(conflict, choice) !== undefined ||
       this.#isWatchedForPerson(conflict, choice, except)
-    return nextPolicyStep(conflict, triage, this.escalation, { isReserved })
+    const isAboutNumbers = (fields: readonly string[]): boolean =>
+      conflict.subject[0] === 'entry' &&
+      new RacedNumbers(this.#view, conflict).concern(fields, this.#rules.set.lastWriteWins)
+    return nextPolicyStep(conflict, triage, this.escalation, { isReserved, isAboutNumbers })
   }
 
   /** Reports whether a choice is a pick that would undo a write which was made after the collision had merged. */
@@ -116,8 +122,8 @@ export class Decisions {
   }
 
   /** Returns the rule of another open conflict that requires a person, and that this choice could end. */
-  #reservingRule(conflict: DerivedConflict, { kind }: Choice): string | undefined {
-    if (kind !== 'pick' && kind !== 'write') return undefined
+  #reservingRule(conflict: DerivedConflict, choice: Choice): string | undefined {
+    if (!changesEntries(choice)) return undefined
     const others = conflict.keys.flatMap((key) => this.#index.conflictsOn(key, ({ needsPerson }) => needsPerson))
     return others.find(({ id, decides }) => id !== conflict.id && decides === 'person')?.rule.name
   }
@@ -127,7 +133,7 @@ export class Decisions {
    * conflict under that rule which this node cannot see yet.
    */
   #isWatchedForPerson(conflict: DerivedConflict, choice: Choice, except: readonly string[]): boolean {
-    if (choice.kind !== 'pick' && choice.kind !== 'write') return false
+    if (!changesEntries(choice)) return false
     const isWholeEntry = choice.operations !== undefined || sideOf(conflict, choice) === deletionSide
     return this.#rules.set.rules.some((rule) => {
       if (rule.decides !== 'person' || except.includes(rule.name)) return false
@@ -217,11 +223,12 @@ export class Decisions {
     return this.#replica.transact(this.#space, author, (change) => {
       const isEscalation = conflict.rule.kind === question
       const isFinal = automatic !== true && resolution.isPartial !== true
-      if (!isEscalation) stageDecision(change, this.#view, conflict, choice, isFinal)
+      const settled = choice.fields && this.#combine(change, conflict, choice.fields, resolution)
+      if (!isEscalation && settled === undefined) stageDecision(change, this.#view, conflict, choice, isFinal)
       this.writerOf(change, conflict).addDecision(
         conflict,
         { choice, reason, revision, request },
-        acceptedReasons(conflict, choice, isFinal),
+        settled ?? acceptedReasons(conflict, choice, isFinal),
       )
       if (isEscalation) {
         const entry = taskEntry(change, this.#space, conflict.subject[1])
@@ -239,6 +246,22 @@ export class Decisions {
       const { error } = this.#index.invariants.admit(change) ?? {}
       if (error !== undefined) throw error
     })
+  }
+
+  /**
+   * Stages the combined numbers. A policy decides nothing else, so for that this returns the reasons that are settled. A
+   * caller's decision goes on to close the conflict.
+   */
+  #combine(
+    change: ChangeSet,
+    conflict: DerivedConflict,
+    fields: readonly string[],
+    { automatic, isOneOfMany }: Resolution,
+  ): readonly Reason[] | undefined {
+    const numbers = new RacedNumbers(this.#view, conflict)
+    if (automatic !== true && isOneOfMany !== true) numbers.requireFields(fields)
+    numbers.stage(change, fields)
+    return automatic && numbers.settle(change, fields, this.#rules.set.lastWriteWins)
   }
 
   /** Throws if the space lists its approvers, and the choice decides what a rule reserves for them. */

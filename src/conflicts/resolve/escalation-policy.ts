@@ -8,7 +8,7 @@
  *
  * - It skips a conflict that is acknowledged, assigned or snoozed.
  * - It stops if a human has decided the incident, or if two decisions differ.
- * - A race that no pick repairs is closed only by a policy that names its rule, or that accepts a proposal.
+ * - A race that no pick repairs is closed only by a policy that names its rule, combines its numbers, or accepts a proposal.
  * - It never discards a write that was made after the collision had merged.
  * - If a rule requires a human, only a policy that names the rule may resolve its conflicts or change what it watches.
  */
@@ -65,25 +65,29 @@ interface PolicyInputs {
    * that requires a person, other than those of these rules.
    */
   readonly isReserved: (choice: Choice, except: readonly string[]) => boolean
+  /** Reports whether the sides have changed one of these numbers. */
+  readonly isAboutNumbers: (fields: readonly string[]) => boolean
 }
 
 export function nextPolicyStep(
   conflict: DerivedConflict,
   triage: TriageState,
   { approvers, policies }: EscalationPolicy,
-  { isReserved }: PolicyInputs,
+  { isReserved, isAboutNumbers }: PolicyInputs,
 ): PolicyStep {
   const isBeingHandled = (triage.snoozed ?? triage.owner ?? triage.acknowledged) !== undefined
-  if (conflict.state !== 'open' || needsHumanReview(repeatsOf(conflict)) || isBeingHandled) return nothing
+  if (conflict.state !== 'open' || isBeingHandled) return nothing
   let fallback: PolicyStep = nothing
   for (const policy of policies) {
-    if (!applies(policy, conflict)) continue
+    // Combining loses nothing, however often it is needed.
+    if (policy.resolution !== 'combine' && needsHumanReview(repeatsOf(conflict))) continue
+    if (!applies(policy, conflict) || (policy.fields !== undefined && !isAboutNumbers(policy.fields))) continue
     const choice = choiceBy(policy, conflict, triage, approvers)
     if (choice !== undefined && !isReserved(choice, policy.rules ?? none)) {
       return { kind: 'resolve', policy: policy.name, choice, atMs: triage.raisedAt + policy.afterMs }
     }
     const { resolver } = policy
-    if (resolver === undefined || !mayDecide(conflict, approvers)) continue
+    if (resolver === undefined || !mayDecide(conflict, approvers, policy)) continue
     const call = nextCall(conflict, triage.proposals, resolver)
     if (call === undefined) continue
     const step = { kind: 'call-resolver', policy: policy.name, call, atMs: triage.raisedAt } as const
@@ -110,6 +114,9 @@ function applies({ resolution, rules, severities: allowed, prefix }: Policy, con
   const isCovered = ({ rule }: Reason): boolean => {
     if (rules?.includes(rule.name) === true) return true
     if (rule.decides === 'person') return false
+    // It decides only its numbers, and leaves the other reasons open.
+    if (resolution === 'combine')
+      return rules === undefined || conflict.reasons.some((each) => rules.includes(each.rule.name))
     if (rule.kind === race && conflict.hasUnpickableRace) return rules === undefined && resolution === 'accept'
     // If the two winners wrote different values, the policy for those values also decides the race.
     return rules === undefined || (rule.kind === race ? rule !== conflict.rule : byStrictness(conflict.rule, rule) < 0)
@@ -126,11 +133,13 @@ function applies({ resolution, rules, severities: allowed, prefix }: Policy, con
  * Reports whether a policy can decide without overruling a person. It cannot if an approver has already decided about
  * these writes, or if one of the colliding values was written by an approver's decision.
  */
-function mayDecide(conflict: DerivedConflict, approvers: readonly string[]): boolean {
+function mayDecide(conflict: DerivedConflict, approvers: readonly string[], { resolution }: Policy): boolean {
   const decisions = conflict.record.decisions.filter(
     (decision) => hasDot(conflict.cited, decision) || (!decision.isEnding && conflict.hasAnyOf(decision.marks)),
   )
-  return !conflict.isContradictory && !decisions.some(({ agent }) => includesAgent(approvers, agent))
+  // To combine further changes continues a person's decision to combine.
+  const overruled = decisions.filter(({ choice }) => resolution !== 'combine' || choice.kind !== 'combine')
+  return !conflict.isContradictory && !overruled.some(({ agent }) => includesAgent(approvers, agent))
 }
 
 function choiceBy(
@@ -140,7 +149,7 @@ function choiceBy(
   approvers: readonly string[],
 ): Choice | undefined {
   if (policy.resolution === 'person') return humanChoice(conflict, approvers)
-  if (!mayDecide(conflict, approvers)) return undefined
+  if (!mayDecide(conflict, approvers, policy)) return undefined
   switch (policy.resolution) {
     case 'accept':
       return acceptedChoice(policy, triage.proposals)

@@ -8,7 +8,6 @@ import {
   integer,
   jsonValue,
   listOf,
-  number,
   object,
   oneOf,
   string,
@@ -54,6 +53,7 @@ import { stale } from '../rules/stale-premise.ts'
 import { question, readEscalation } from '../rules/task-escalation.ts'
 import { textOverlap } from '../rules/text.ts'
 import { repeatsOf } from './escalation-policy.ts'
+import { disputedNumber, evidenceFromLog, startingValue } from './logged-evidence.ts'
 import { canPick, cellsAfterPick, discardedBy, fieldPicks, fieldsOfOtherSides, type FieldPick } from './pick.ts'
 import { canWriteValue } from './stage-decision.ts'
 import { adviseOnRecurrence } from './recurrence.ts'
@@ -113,37 +113,6 @@ export const conflictSide = object({
 })
 
 export interface ConflictSide extends Serializable<ValueOf<typeof conflictSide>> {}
-
-const numberChange = object({
-  agent: string,
-  'side?': { ...string, description: 'The name of its side, if the agent is one.' },
-  by: { ...number, description: 'The sum of its changes since the sides parted.' },
-  writes: integer,
-})
-
-const disputedNumber = object({
-  field: { ...string, description: 'Its name for `combine`.' },
-  'value?': { ...number, description: 'What a read shows now.' },
-  'start?': {
-    ...number,
-    description: 'Where the sides started. Omitted if they each created it, which counts from 0.',
-  },
-  changes: { ...listOf(numberChange), description: 'What each agent did to it. Empty without `combined`.' },
-  'combined?': {
-    ...number,
-    description: 'What `combine` would write now. A listing omits it after many changes: read the conflict by its id.',
-  },
-  'refusal?': { ...string, description: 'Why this node cannot combine it.' },
-})
-
-export interface DisputedNumber extends Serializable<ValueOf<typeof disputedNumber>> {}
-
-const startingValue = object({
-  path: { ...jsonValue, description: 'As in the values of the sides.' },
-  'value?': { ...jsonValue, description: 'Omitted if the field did not exist.' },
-})
-
-export interface StartingValue extends Serializable<ValueOf<typeof startingValue>> {}
 
 const conflictReason = object({ rule: string, kind: string, severity: oneOf(severities), description: string })
 
@@ -273,10 +242,15 @@ export interface EvidenceOptions {
 export function buildEvidence(
   space: SpaceView & { readonly name: string },
   derived: DerivedConflict,
-  { revision, triage, isEscalated }: Pick<Conflict, 'revision' | 'isEscalated'> & { readonly triage: TriageState },
+  {
+    revision,
+    triage,
+    isEscalated,
+    nowMs,
+  }: Pick<Conflict, 'revision' | 'isEscalated'> & { readonly triage: TriageState; readonly nowMs: number },
   { hasDetails = false, hasFullValues = false }: EvidenceOptions,
 ): Conflict {
-  const { id, rule, state, keys, severity, safe, decides, isContradictory } = derived
+  const { id, rule, state, keys, disputedKey, severity, safe, decides, isContradictory } = derived
   const isOpen = state === 'open'
   const reasons = describeReasons(derived)
   const task = isOpen && rule.kind === question ? escalatedTask(space, derived.subject[1]) : undefined
@@ -305,6 +279,8 @@ export function buildEvidence(
     state,
     revision,
     keys,
+    ...(disputedKey !== undefined && { disputedKey }),
+    ...evidenceFromLog(space, derived, nowMs, hasDetails),
     sides,
     ...(task !== undefined && { task }),
     isTruncated: derived.sides.some(({ values }) => values.length > limits.conflictWrites),

@@ -24,7 +24,7 @@ import { rivalFactKeys } from '../meaning/facts.ts'
 import { cellNameOf, keysOf, type Dispute, type Reason } from '../rules/finding.ts'
 import { deletionSide, type DerivedConflict, type Side } from '../record/derived-conflict.ts'
 import { isRecorded } from '../detect/evaluator.ts'
-import { areOperations, conflictChoice, type Choice, type EntryOperation } from '../record/choice.ts'
+import { areOperations, changesEntries, conflictChoice, type Choice, type EntryOperation } from '../record/choice.ts'
 import { checkRescueChoice } from '../record/deleted-space-writes.ts'
 import { deletedSpace } from '../rules/deleted-space.ts'
 import { deletion } from '../rules/deletion.ts'
@@ -34,6 +34,7 @@ import { isWinner, race } from '../rules/race.ts'
 import type { SpaceView } from '../rules/space-view.ts'
 import { stale } from '../rules/stale-premise.ts'
 import { question } from '../rules/task-escalation.ts'
+import { isCombinedField } from './combine.ts'
 import { correctionOf } from './corrections.ts'
 import { canPick, fieldPicks, stagePick, stageVisibleValues } from './pick.ts'
 import { keepVersion, settleText } from './text-conflicts.ts'
@@ -103,6 +104,12 @@ function checkChoice(conflict: DerivedConflict, choice: Choice): void {
   }
   if ((kind === 'compensate') !== (action !== undefined)) {
     throw invalidChoice('action is required for compensate, and not allowed otherwise')
+  }
+  if ((kind === 'combine') !== (choice.fields !== undefined)) {
+    throw invalidChoice('fields is required for combine, and not allowed otherwise')
+  }
+  if (kind === 'combine' && conflict.subject[0] !== 'entry') {
+    throw invalidChoice('combine applies only to the conflict of one record or register')
   }
   const named = sideOf(conflict, choice)
   if (side !== undefined && named === undefined) {
@@ -242,6 +249,7 @@ function decidesField(conflict: DerivedConflict, choice: Choice): (dispute: Disp
   const targets = choice.operations?.flatMap(targetsOfOperation)
   return (dispute) => {
     if (choice.kind === 'pick') return side === deletionSide || picked.has(dispute.path)
+    if (choice.fields !== undefined) return isCombinedField(choice.fields, dispute)
     return targets?.some(({ key, field = dispute }) => key === dispute.key && overlaps(field, dispute)) ?? true
   }
 }
@@ -268,11 +276,10 @@ export function acceptedReasons(conflict: DerivedConflict, choice: Choice, isFin
   // violated.
   const isEnded = ({ dispute, rule: own }: Reason): boolean =>
     dispute === undefined
-      ? (own.decides === 'person' || own.kind === race) &&
-        (own.kind.invariant === undefined || (kind !== 'pick' && kind !== 'write'))
+      ? (own.decides === 'person' || own.kind === race) && (own.kind.invariant === undefined || !changesEntries(choice))
       : isDecided(dispute)
   const kept = reasons.filter(isEnded).map((reason): Reason => ({ ...reason, isKept: true }))
-  if (kind !== 'pick' && kind !== 'write') return [...reasons, ...kept]
+  if (!changesEntries(choice)) return [...reasons, ...kept]
   const accepted = reasons.filter(
     (reason) =>
       isRecorded(reason) ||

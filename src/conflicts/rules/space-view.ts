@@ -27,6 +27,8 @@ export interface SpaceView {
   floor(origin: OriginId): number
   delta(dot: Dot): Delta | undefined
   body(dot: Dot): Uint8Array | undefined
+  /** Returns an encoded delta, or what a purge has left of it, with its position in this node's log. */
+  logged(dot: Dot): { readonly body: Uint8Array; readonly localSeq: number } | undefined
 }
 
 export function ruleView(space: Space): SpaceView {
@@ -40,6 +42,7 @@ export function ruleView(space: Space): SpaceView {
     floor: (origin) => space.logs.get(origin)?.floor ?? 1,
     delta: (dot) => deltaAt(space, dot),
     body: (dot) => bodyAt(space, dot),
+    logged: ({ origin, seq }) => space.logs.get(origin)?.entryOrRemainder(seq),
   }
 }
 

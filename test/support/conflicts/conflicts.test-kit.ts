@@ -87,6 +87,7 @@ export class Site {
   isPaused: boolean = false
   #capabilities: ConflictCapabilities | undefined
   #needsRescan = false
+  readonly #duePolicies: { readonly space: Space; readonly id: string }[] = []
   readonly #history: History
 
   constructor(history: History, number: number) {
@@ -130,6 +131,7 @@ export class Site {
 
   #onWork(event: ConflictWorkEvent): void {
     if (event.kind === 'job') this.jobs.push(event.job)
+    if (event.kind === 'policy') this.#duePolicies.push(event)
     if (event.kind === 'rescan') this.#needsRescan = true
   }
 
@@ -371,6 +373,8 @@ export class Site {
   /** Performs the work that is due at the current time. */
   due(): void {
     this.conflicts.due(this.#history.nowMs, this.#history.nowMs)
+    for (const { space, id } of this.#duePolicies.splice(0))
+      this.conflicts.jobs.decideInTurn(space, id, this.#history.nowMs)
     this.step()
   }
 
@@ -426,10 +430,10 @@ export class Site {
     throw new Error(`expected one open conflict, but found ${JSON.stringify(open.map(({ summary }) => summary))}`)
   }
 
-  /** Returns the conflicts without the times that are local to this site, so that equal replicas give equal results. */
-  shared(): Omit<Conflict, 'raisedAt' | 'dueAt' | 'overdue'>[] {
+  /** Returns the conflicts without what comes from this site's clock or log, so that equal replicas give equal results. */
+  shared(): Omit<Conflict, 'raisedAt' | 'dueAt' | 'overdue' | 'numbers' | 'started'>[] {
     return this.all().map((conflict) => {
-      const { raisedAt: _, dueAt: __, overdue: ___, ...shared } = conflict
+      const { raisedAt: _, dueAt: __, overdue: ___, numbers: _numbers, started: _started, ...shared } = conflict
       return shared
     })
   }

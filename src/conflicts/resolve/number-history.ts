@@ -1,0 +1,152 @@
+/** Adds up the concurrent changes of one number, from the log. See `histories/combining.txt`. */
+import { hasDot, hasExpired } from '../../crdt/cell-model-and-merge.ts'
+import type { Field } from '../../crdt/field-overlap.ts'
+import { numberIn, sourceOfNumber, type NumberSource } from '../../crdt/number-changes.ts'
+import type { Dot } from '../../crdt/version-vector.ts'
+import { Ancestry, type EntryLog } from './ancestry.ts'
+
+/** One change since the sides parted. */
+export interface CountedChange {
+  readonly dot: Dot
+  readonly agent: string
+  readonly by: number
+  /** Whether the visible value includes it. */
+  readonly isIncluded: boolean
+}
+
+export interface NumberHistory {
+  /** Undefined if each side created the number. */
+  readonly start: number | undefined
+  /** Newest first. */
+  readonly changes: readonly CountedChange[]
+  readonly combined: number
+}
+
+interface TracedNumber extends Field {
+  /** The visible value. */
+  readonly value: number
+  /** The write of that value, and then those of its rivals. */
+  readonly heads: readonly Dot[]
+  /** The racing writes of the entry that no decision has seen. */
+  readonly racers: readonly Dot[]
+}
+
+export const combineRefusals = {
+  missing: 'the log of this node lacks one of its changes, which another node may still have',
+  removed: 'one side has removed or replaced it',
+  expired: 'one of its values has expired',
+  tooLong: 'it has changed too often since the sides parted',
+  tooManyRivals: 'it has had more concurrent values than a conflict keeps',
+  tooOld: 'the race is older than a week',
+  inexact: 'the result is too large to be exact',
+} as const
+
+function overwrittenBy(agent: string): string {
+  return `${agent} has set it without logging a change: by a plain write, a correction, or on Skein 0.7`
+}
+
+/** Returns the history of a number, or why its changes cannot be counted exactly once. */
+export function traceNumber(log: EntryLog, number: TracedNumber, nowMs: number): NumberHistory | string {
+  const ancestry = new Ancestry(log, number.heads)
+  const visited: Dot[] = []
+  const creations: Dot[] = []
+  const changes: CountedChange[] = []
+  for (let next = ancestry.newest; next !== undefined && !ancestry.hasMet; next = ancestry.newest) {
+    const { dot, heads } = next
+    const step = readStep(log, dot, number, nowMs)
+    if (typeof step === 'string') return step
+    const { agent, from, by } = step
+    if (by !== undefined) changes.push({ dot, agent, by, isIncluded: (heads & 1n) === 1n })
+    if (from.length === 0) creations.push(dot)
+    visited.push(dot)
+    ancestry.replace(next, from)
+  }
+  const bases = ancestry.frontier
+  // Everything that was visited descends from a single base, which may therefore be older than the log. One of several
+  // bases might include a change that was taken for lost.
+  if (bases.length + creations.length > 1 && bases.some((dot) => log.at(dot) === undefined))
+    return combineRefusals.missing
+  if (!log.areConcurrent(creations)) return combineRefusals.removed
+  const refusal = findUntracedRival(log, ancestry, number, visited)
+  if (refusal !== undefined) return refusal
+
+  const lost = changes.filter(({ isIncluded }) => !isIncluded)
+  const combined = number.value + sumOfChanges(lost)
+  const magnitude = lost.reduce((sum, { by }) => sum + Math.abs(by), 0)
+  if (Math.max(magnitude, Math.abs(number.value), Math.abs(combined)) > Number.MAX_SAFE_INTEGER)
+    return combineRefusals.inexact
+  const [base, ...otherBases] = bases
+  const logged = base !== undefined && otherBases.length === 0 ? numberIn(log.writeAt(base, number)?.value) : undefined
+  return { start: base && (logged ?? combined - sumOfChanges(changes)), changes, combined }
+}
+
+/** Adds in an order that is the same on every node, so that fractions round alike. */
+export function sumOfChanges(changes: readonly CountedChange[]): number {
+  return changes.toSorted((a, b) => a.by - b.by).reduce((sum, { by }) => sum + by, 0)
+}
+
+function sourceAt(log: EntryLog, dot: Dot, field: Field): NumberSource | undefined {
+  const delta = log.at(dot)
+  const write = log.writeAt(dot, field)
+  const source = delta && write && sourceOfNumber(write, delta.writes, delta.notes)
+  // A faulty peer may name values that form a cycle.
+  return source?.from.every((parent) => log.orderOf(parent) < log.orderOf(dot)) === true ? source : undefined
+}
+
+/** `by` is absent for a decision to combine, which is no change itself. */
+function readStep(
+  log: EntryLog,
+  dot: Dot,
+  field: Field,
+  nowMs: number,
+): { readonly agent: string; readonly from: readonly Dot[]; readonly by?: number } | string {
+  if (log.isExhausted) return combineRefusals.tooLong
+  const agent = log.at(dot)?.agent
+  if (agent === undefined) return combineRefusals.missing
+  const write = log.writeAt(dot, field)
+  const value = numberIn(write?.value)
+  if (write === undefined || value === undefined) return combineRefusals.removed
+  const source = sourceAt(log, dot, field)
+  if (source === undefined) return overwrittenBy(agent)
+  const { from } = source
+  const values = [write, ...from.map((parent) => log.writeAt(parent, field))]
+  if (values.some((each) => each !== undefined && hasExpired(each, nowMs))) return combineRefusals.expired
+  if (source.kind === 'combined') return { agent, from }
+  const [read] = from
+  if (read === undefined) return { agent, from, by: value }
+  if (log.at(read) === undefined)
+    return source.by === undefined ? combineRefusals.missing : { agent, from, by: source.by }
+  const before = numberIn(log.writeAt(read, field)?.value)
+  // The change would tell a value that was purged.
+  if (before === undefined) return combineRefusals.removed
+  const by = value - before
+  // The repair of a fork writes a value and its win again, over another value.
+  return by === (source.by ?? by) ? { agent, from, by } : overwrittenBy(agent)
+}
+
+/**
+ * A removal leaves no value, and a plain write replaces equal values without noting them. This follows the history on
+ * to the beginning of the race, and returns a refusal if either has happened.
+ */
+function findUntracedRival(
+  log: EntryLog,
+  ancestry: Ancestry,
+  number: TracedNumber,
+  visited: Dot[],
+): string | undefined {
+  const { racers } = number
+  if (racers.some((dot) => log.at(dot) === undefined)) return combineRefusals.missing
+  const raceOrder = Math.min(...racers.map((dot) => log.orderOf(dot)))
+  for (let next = ancestry.newest; next !== undefined && next.order >= raceOrder; next = ancestry.newest) {
+    if (log.isExhausted) return combineRefusals.tooLong
+    const { dot } = next
+    const source = sourceAt(log, dot, number)
+    const superseded = log.writeAt(dot, number)?.supersedes ?? []
+    if (source === undefined && superseded.length > 1) return overwrittenBy(log.at(dot)?.agent ?? '')
+    visited.push(dot)
+    ancestry.replace(next, source?.from ?? superseded)
+  }
+  const hasWritten = (dot: Dot): boolean => log.at(dot)?.isCleared === true || log.writeAt(dot, number) !== undefined
+  if (racers.every((dot) => !hasWritten(dot) || hasDot(visited, dot))) return undefined
+  return ancestry.frontier.some((dot) => log.at(dot) === undefined) ? combineRefusals.missing : combineRefusals.removed
+}
