@@ -53,6 +53,7 @@ import { stale } from '../rules/stale-premise.ts'
 import { question, readEscalation } from '../rules/task-escalation.ts'
 import { textOverlap } from '../rules/text.ts'
 import { repeatsOf } from './escalation-policy.ts'
+import { disputedNumber, evidenceFromLog, startingValue } from './logged-evidence.ts'
 import { canPick, cellsAfterPick, discardedBy, fieldPicks, fieldsOfOtherSides, type FieldPick } from './pick.ts'
 import { canWriteValue } from './stage-decision.ts'
 import { adviseOnRecurrence } from './recurrence.ts'
@@ -169,6 +170,16 @@ export const conflictFields = {
     description: 'For an open task escalation: the task, with its attempts and the available options.',
   },
   keys: { ...listOf(string), description: 'The keys of the entries involved.' },
+  'disputedKey?': { ...string, description: 'The one of `keys` that is in dispute, unless it is about several.' },
+  'numbers?': {
+    ...listOf(disputedNumber),
+    description: 'For an open conflict: the numbers of `disputedKey` that conditional writes changed concurrently.',
+  },
+  'started?': {
+    ...listOf(startingValue),
+    description:
+      'For an open conflict that is read by its id: the disputed fields before the sides parted, if the log of this node has them.',
+  },
   sides: { ...listOf(conflictSide), description: 'Ordered by their times, oldest first.' },
   isTruncated: { ...boolean, description: 'More values are in dispute than are shown.' },
   droppedValues: {
@@ -231,10 +242,15 @@ export interface EvidenceOptions {
 export function buildEvidence(
   space: SpaceView & { readonly name: string },
   derived: DerivedConflict,
-  { revision, triage, isEscalated }: Pick<Conflict, 'revision' | 'isEscalated'> & { readonly triage: TriageState },
+  {
+    revision,
+    triage,
+    isEscalated,
+    nowMs,
+  }: Pick<Conflict, 'revision' | 'isEscalated'> & { readonly triage: TriageState; readonly nowMs: number },
   { hasDetails = false, hasFullValues = false }: EvidenceOptions,
 ): Conflict {
-  const { id, rule, state, keys, severity, safe, decides, isContradictory } = derived
+  const { id, rule, state, keys, disputedKey, severity, safe, decides, isContradictory } = derived
   const isOpen = state === 'open'
   const reasons = describeReasons(derived)
   const task = isOpen && rule.kind === question ? escalatedTask(space, derived.subject[1]) : undefined
@@ -263,6 +279,8 @@ export function buildEvidence(
     state,
     revision,
     keys,
+    ...(disputedKey !== undefined && { disputedKey }),
+    ...evidenceFromLog(space, derived, nowMs, hasDetails),
     sides,
     ...(task !== undefined && { task }),
     isTruncated: derived.sides.some(({ values }) => values.length > limits.conflictWrites),
