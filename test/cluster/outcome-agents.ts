@@ -119,7 +119,7 @@ export class LedgerAgent {
   async #addTask(): Promise<void> {
     if (this.#random.chance(0.5)) return
     const id = `review/${this.#name}-${this.rounds}`
-    await this.#space.tasks.add(id, {})
+    await this.#space.tasks.add(id, { input: null })
     this.#ledger.tasks.add(id)
   }
 }
