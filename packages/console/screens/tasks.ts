@@ -108,10 +108,11 @@ function Kinds({
   const { path, query } = route.value
   const tab = (kind: TaskKind | undefined, label: string): VNode => {
     const { ready, waiting, running, escalated } = sum(spaces, kind ?? 'all')
+    const unfinished = ready + waiting + running + escalated
     return html`<a
       href=${to(['tasks', ...path], { ...query, kind })}
       aria-current=${chosen === kind ? 'true' : undefined}
-      >${label}<b>${ready + waiting + running + escalated}</b></a
+      >${label}${unfinished > 0 && html`<b>${unfinished} unfinished</b>`}</a
     >`
   }
   return html`<nav class="tabs" aria-label="Kind">
