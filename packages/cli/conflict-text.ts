@@ -1,21 +1,25 @@
 /** A conflict as text, for `skein conflicts` and the demo. */
-import { countText, durationText, oneLine, sentence, shellQuote, valueText } from '@skein/core/base'
+import { countText, durationText, listText, oneLine, sentence, shellQuote, valueText } from '@skein/core/base'
 import type { Conflict, ConflictSide, Dot, EntryPreview, PremiseChange } from '@skein/core'
 import {
   choiceText,
+  combinableFields,
   deciderLabels,
   discardsText,
   mixtureText,
   earlierDisputeText,
   fieldText,
+  lossWarnings,
+  numberChangesText,
   otherEntriesText,
   previewText,
   provenanceText,
+  severities,
   verdictText,
   wonText,
   writeText,
 } from '@skein/core/conflicts'
-import type { ConflictGroup, ConflictView } from '@skein/core/conflicts/node'
+import type { ConflictGroup, ConflictView, DecisionPreview, PreviewRow } from '@skein/core/conflicts/node'
 import { programName } from './program-name.ts'
 import { short } from './terminal.ts'
 
@@ -74,6 +78,24 @@ function premiseText({ key, path, read, actual, agent, at }: PremiseChange): str
   return `premise: ${fieldText(key, path)} ${before}, but ${agent} had ${change} at ${new Date(at).toISOString()}`
 }
 
+/** Says where the sides started, and what each did to a number. */
+function startLines({ disputedKey = '', numbers = [], started = [] }: Conflict): string[] {
+  const starts = started.map(
+    ({ path, value }) => `${fieldText(disputedKey, path)} ${value === undefined ? 'absent' : `= ${jsonText(value)}`}`,
+  )
+  return [...(starts.length > 0 ? [`started as: ${starts.join(', ')}`] : []), ...numbers.map(numberLine)]
+}
+
+function numberLine(number: NonNullable<Conflict['numbers']>[number]): string {
+  const { field, value, combined, refusal } = number
+  if (refusal !== undefined) return `${field} cannot be combined: ${refusal}`
+  if (combined === undefined) return `${field} is now ${value}, after many changes`
+  return `${field} ${numberChangesText(number)}; now ${value}, combined ${combined}`
+}
+
+/** The user fills in the names, because nothing else tells an amount from a timestamp. */
+const combineChoice = '--combine FIELD,...'
+
 /** Unless a pick repairs the entries, the advice is to correct one, or to accept a race for a single entry. */
 function exampleChoice({ kind, sides, current: [first] }: Conflict): string {
   const spansEntries = sides.some(otherEntriesText)
@@ -89,17 +111,19 @@ export function conflictLines(conflict: ShownConflict, nowMs: number): string[] 
   const current = conflict.current.filter(({ key }) => !passages.some((passage) => passage.key === key))
   const decide =
     task?.escalation === undefined
-      ? `conflicts resolve ${short(id)} --revision ${shellQuote(revision)} ${exampleChoice(conflict)}`
+      ? `conflicts resolve ${short(id)} --revision ${shellQuote(revision)} ${combinableFields([conflict]).length > 0 ? combineChoice : exampleChoice(conflict)}`
       : `tasks decide ${space} ${task.id} ${task.escalation.options.join('|') || 'CHOICE'}`
   return [
     `conflict ${short(id)} in ${space}, ${severity}, ${stageText(conflict, nowMs)}`,
     summary,
+    ...(conflict.keys.length > 1 && conflict.disputedKey !== undefined ? [`in dispute: ${conflict.disputedKey}`] : []),
     ...reasons.map(({ rule, description }) => `rule ${rule}: ${description}`),
     ...(task === undefined
       ? sides.flatMap((side, index) => sideLines(side, index, conflict))
       : [`input: ${valueText(task.input)}`]),
     ...(conflict.isTruncated ? ['More values are in dispute than are shown.'] : []),
     ...(task?.context === undefined ? [] : [`context: ${valueText(task.context)}`]),
+    ...startLines(conflict),
     ...premises.map(premiseText),
     ...(current.length === 0 ? [] : [`now: ${previewsText(current)}`]),
     ...passages.map(({ merged }) => `now: ${jsonText(merged)}`),
@@ -121,19 +145,75 @@ export function conflictLines(conflict: ShownConflict, nowMs: number): string[] 
  * Formats a group: all its conflicts if they are few, or else one, and the commands that list and decide them all.
  * Critical conflicts deserve a decision each, so none is suggested for them.
  */
-export function groupLines({ space, group, count, choices, examples }: ConflictGroup): string[] {
+export function groupLines(similar: ConflictGroup): string[] {
+  const { space, group, count, examples } = similar
   const { severity } = examples[0] as Conflict
   const isLarge = count > examples.length
   const filter = `${shellQuote(space)} --group ${shellQuote(group)}`
-  const choice = choices.find((kind) => kind === 'keep-last' || kind === 'keep-both')
-  const verb = choice === 'keep-both' ? 'accept' : 'decide'
+  const resolve = `${programName} conflicts resolve --all --space ${filter}`
   const lines = [
-    ...examples.slice(0, isLarge ? 1 : count).map(({ id, summary }) => `${short(id)} ${summary}`),
+    ...examples
+      .slice(0, isLarge ? 1 : count)
+      .flatMap(({ id, summary, numbers = [] }) => [
+        `${short(id)} ${summary}`,
+        ...numbers.map((number) => `  ${numberLine(number)}`),
+      ]),
     ...(isLarge ? [`list all: ${programName} conflicts ls ${filter}`] : []),
-    ...(count > 1 && choice && severity !== 'critical'
-      ? [`${verb} all: ${programName} conflicts resolve --all --space ${filter} --${choice}`]
-      : []),
+    ...(severity === 'critical' ? [] : suggestionLines(similar, resolve)),
   ]
   const heading = `${countText(count, 'conflict')} in ${space}, ${severity}, group ${group}`
   return [oneLine(heading), ...lines.map((line) => `  ${oneLine(line)}`)]
+}
+
+/** Suggests a command for a group. It never has `--yes`, so running it first shows what it would do. */
+function suggestionLines({ count, choices, examples }: ConflictGroup, resolve: string): string[] {
+  const has = (kind: string): boolean => examples.some(({ reasons }) => reasons.some((reason) => reason.kind === kind))
+  const fields = combinableFields(examples)
+  if (fields.length > 0) {
+    return [
+      `combine: ${resolve} ${combineChoice}`,
+      `  Of ${listText(fields, 8)}, name the counts and amounts, but no timestamp. If there is none, use --keep-both.`,
+    ]
+  }
+  // Any other choice would make the loss of an update final.
+  if (examples.some(({ numbers = [] }) => numbers.length > 0)) return [`correct each: ${programName} conflicts show ID`]
+  if (has('text')) return [`keep once: ${resolve} --keep-once`]
+  if (count === 1) return []
+  if (choices.includes('keep-last') && !has('race') && !has('claim')) return [`decide all: ${resolve} --keep-last`]
+  return choices.includes('keep-both') ? [`accept all: ${resolve} --keep-both`] : []
+}
+
+/** Conflicts that a dry run prints. Its totals cover all. */
+const maxDryRunConflicts = 50
+
+/**
+ * Formats what `resolve --all` would do, the most destructive first. It counts by severity, so that a critical conflict
+ * does not pass among many low ones.
+ */
+export function dryRunLines(previews: readonly DecisionPreview[]): string[] {
+  const harmOf = ({ rows }: DecisionPreview): number =>
+    rows.some(({ isDeleted }) => isDeleted) ? 2 : Number(rows.some(({ loss }) => loss !== undefined))
+  const shown = previews.toSorted((a, b) => harmOf(b) - harmOf(a)).slice(0, maxDryRunConflicts)
+  const decided = previews.filter(({ staysOpen }) => staysOpen === undefined)
+  const bySeverity = Map.groupBy(decided, ({ severity }) => severity)
+  const counts = severities
+    .toReversed()
+    .flatMap((each) => (bySeverity.has(each) ? `${bySeverity.get(each)?.length} ${each}` : []))
+  const left = decided.length < previews.length ? `, and leave ${previews.length - decided.length} open` : ''
+  return [
+    ...shown.flatMap(({ id, summary, rows, staysOpen }) =>
+      [...(rows.length > 0 ? rows.map(rowText) : [summary]), ...(staysOpen ? [`stays open: ${staysOpen}`] : [])].map(
+        (line) => `${short(id)} ${line}`,
+      ),
+    ),
+    ...(shown.length < previews.length ? [`and ${previews.length - shown.length} more, which --json shows`] : []),
+    `--yes would decide ${countText(decided.length, 'conflict')}${because(counts.join(', ') || undefined)}${left}.`,
+    ...lossWarnings(previews),
+  ].map(oneLine)
+}
+
+function rowText({ key, field, sides, before, after, loss, isDeleted }: PreviewRow): string {
+  if (isDeleted === true) return `deletes ${key}: ${before}`
+  const change = before === after ? `stays ${before}` : `${before} → ${after}`
+  return `${key} ${field}: ${change}${loss === undefined ? '' : `, ${loss}`}${because(sides || undefined)}`
 }

@@ -43,6 +43,7 @@ export const reads: ReadonlySet<unknown> = new Set([
   'peers',
   'prefixes',
   'preview',
+  'previewDecisions',
   'purged',
   'purgedAll',
   'query',

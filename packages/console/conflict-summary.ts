@@ -67,7 +67,7 @@ const maxListedConflicts = 500
  */
 const everyMs = 60_000
 
-const freshness = { after: [{ do: 'watchConflicts' }], everyMs }
+export const conflictFreshness = { after: [{ do: 'watchConflicts' }], everyMs }
 
 /** A row of the list: one conflict, or a group that is too large to list, with its first conflict. */
 export interface ConflictItem {
@@ -96,7 +96,8 @@ export interface OpenConflicts {
 }
 
 /** Loads the open conflicts. The list and the previous/next links of a conflict share it, and so have the same order. */
-export const useOpenConflicts = (): Loaded<OpenConflicts> => useLoaded('open conflicts', loadOpenConflicts, freshness)
+export const useOpenConflicts = (): Loaded<OpenConflicts> =>
+  useLoaded('open conflicts', loadOpenConflicts, conflictFreshness)
 
 async function loadOpenConflicts(): Promise<OpenConflicts> {
   const { loaded, isTruncated } = await loadPages(async (paging) => {
@@ -122,11 +123,11 @@ export function useConflicts(filter: ConflictOptions | undefined): Loaded<readon
     })
     return loaded.sort(byQueue)
   }
-  return useLoaded(`conflicts ${JSON.stringify(filter)}`, filter && load, freshness)
+  return useLoaded(`conflicts ${JSON.stringify(filter)}`, filter && load, conflictFreshness)
 }
 
 /** Follows the cursor, because a page also ends at a size in bytes. */
-async function loadPages<Item>(
+export async function loadPages<Item>(
   read: (paging: { limit: number; cursor?: string }) => Promise<readonly [readonly Item[], string | undefined]>,
 ): Promise<{ loaded: Item[]; isTruncated: boolean }> {
   const loaded: Item[] = []

@@ -1,7 +1,15 @@
 /** Formats conflicts and their decisions for the console, the command line and the audit log. */
 import { asFields, isStringArray } from '../base/encoding/value.ts'
 import { countText, listText, valueText } from '../base/text/format.ts'
-import type { Conflict, ConflictSide, DecisionEvidence, DisputedValue, EntryPreview } from './resolve/evidence.ts'
+import type {
+  Conflict,
+  ConflictSide,
+  DecisionEvidence,
+  DisputedNumber,
+  DisputedValue,
+  EntryPreview,
+} from './resolve/evidence.ts'
+import type { DecisionPreview } from './resolve/bulk-preview.ts'
 import type { Choice, EntryOperation } from './record/choice.ts'
 import type { ConflictVerdict } from './record/verdicts.ts'
 import { jsonOf } from '../base/encoding/json.ts'
@@ -146,4 +154,37 @@ export function previewText({ key, exists, value }: EntryPreview): string {
 export function verdictText({ agent, model, score, reason }: ConflictVerdict): string {
   const facts = [`raised by ${agent}`, model && `model ${model}`, score !== undefined && `score ${score}`]
   return facts.filter(Boolean).join(', ') + (reason === undefined ? '' : ` (${reason})`)
+}
+
+/** Formats a change of a number with its sign, and without the noise of floating-point sums. */
+export function signedText(by: number): string {
+  return `${by < 0 ? '' : '+'}${Number.isInteger(by) ? by : Number(by.toPrecision(12))}`
+}
+
+/** Says where a number started and what each agent did to it, as in `from 10: ada +3, bob +2`. */
+export function numberChangesText({ start = 0, changes }: DisputedNumber): string {
+  return `from ${start}: ${changes.map(({ agent, by }) => `${agent} ${signedText(by)}`).join(', ')}`
+}
+
+/** Says which changes of a number are lost if it ends as `kept`, if any are. */
+export function uncombinedText({ combined }: DisputedNumber, kept: unknown): string | undefined {
+  if (combined === undefined || typeof kept !== 'number') return 'may lose changes'
+  return kept === combined ? undefined : `loses ${signedText(combined - kept)}`
+}
+
+/** Returns the names of the numbers that `combine` accepts in at least one of the conflicts. */
+export function combinableFields(conflicts: readonly Pick<Conflict, 'numbers'>[]): string[] {
+  const numbers = conflicts.flatMap((conflict) => conflict.numbers ?? [])
+  return [...new Set(numbers.flatMap(({ field, refusal }) => (refusal === undefined ? field : [])))].sort()
+}
+
+/** Sums up what these decisions would delete or give up, in sentences. */
+export function lossWarnings(previews: readonly DecisionPreview[]): string[] {
+  const rows = previews.flatMap((preview) => preview.rows)
+  const deleted = [...new Set(rows.flatMap(({ key, isDeleted }) => (isDeleted === true ? key : [])))]
+  const fields = [...new Set(rows.flatMap(({ field, loss }) => (loss === undefined ? [] : field)))]
+  return [
+    deleted.length > 0 && `It deletes ${countText(deleted.length, 'entry', 'entries')}: ${listText(deleted)}.`,
+    fields.length > 0 && `It keeps only one side of ${listText(fields, 8)}. What the others wrote there is lost.`,
+  ].filter((warning) => warning !== false)
 }

@@ -83,6 +83,7 @@ REPETITION: Final[Mapping[str, Repetition]] = {
     "peers": "read",
     "prefixes": "read",
     "preview": "read",
+    "previewDecisions": "read",
     "propose": "numbered",
     "purge": "never",
     "purgeAll": "never",

@@ -39,6 +39,8 @@ __all__ = [
     "ConflictHistoryItem",
     "ConflictMissing",
     "ConflictNotification",
+    "ConflictNumber",
+    "ConflictNumberChange",
     "ConflictPage",
     "ConflictPassage",
     "ConflictPassageSide",
@@ -48,6 +50,7 @@ __all__ = [
     "ConflictSide",
     "ConflictSideWon",
     "ConflictSnoozed",
+    "ConflictStarted",
     "ConflictStats",
     "ConflictStatsClosedBy",
     "ConflictVerdict",
@@ -818,7 +821,7 @@ Policy = TypedDict(
     "Policy",
     {
         "name": str,
-        "resolution": Literal["accept", "person", "keep-first", "keep-last", "keep-both", "dismiss", "compensate"],
+        "resolution": Literal["accept", "person", "combine", "keep-first", "keep-last", "keep-both", "dismiss", "compensate"],
         # Applies only to conflicts of these rules. The default is every rule that does not require a person.
         "rules": NotRequired[list[str]],
         "severities": NotRequired[list[Literal["low", "medium", "high", "critical"]]],
@@ -832,6 +835,8 @@ Policy = TypedDict(
         "confidence": NotRequired[float],
         # For `accept`: the resolver to call for a proposal, by the name under which nodes register it.
         "resolver": NotRequired[str],
+        # For `combine`: the numbers whose changes add up, such as `points` or `stats.runs`. A register is `value`.
+        "fields": NotRequired[list[str]],
         # For `compensate`: the action to run.
         "action": NotRequired[str],
     },
@@ -1030,6 +1035,37 @@ class Task(View):
     """The amount that is spent from a budget when the task is done."""
 
 
+class ConflictNumberChange(View):
+    agent: str
+    side: str | None
+    """The name of its side, if the agent is one."""
+    by: float
+    """The sum of its changes since the sides parted."""
+    writes: int
+
+
+class ConflictNumber(View):
+    field: str
+    """Its name for `combine`."""
+    value: float | None
+    """What a read shows now."""
+    start: float | None
+    """Where the sides started. Omitted if they each created it, which counts from 0."""
+    changes: list[ConflictNumberChange]
+    """What each agent did to it. Empty without `combined`."""
+    combined: float | None
+    """What `combine` would write now. A listing omits it after many changes: read the conflict by its id."""
+    refusal: str | None
+    """Why this node cannot combine it."""
+
+
+class ConflictStarted(View):
+    path: Any
+    """As in the values of the sides."""
+    value: Any
+    """Omitted if the field did not exist."""
+
+
 class DisputedValueOriginal(View):
     """For a later write: the value of this side that had collided."""
 
@@ -1140,13 +1176,15 @@ class ConflictVerdict(View):
 
 
 class Choice(TypedDict):
-    """`pick` keeps one side in the disputed fields. `write` corrects the entries, with one of `value`, `entries` and
-    `operations`. `compensate` names an external action and, optionally, the side that it undoes. `dismiss` requires a
-    reason."""
+    """`pick` keeps one side in the disputed fields. `combine` applies what every side did to the numbers in `fields`.
+    `write` corrects the entries, with one of `value`, `entries` and `operations`. `compensate` names an external action
+    and, optionally, the side that it undoes. `dismiss` requires a reason."""
 
-    kind: Literal["pick", "write", "keep-both", "compensate", "dismiss"]
+    kind: Literal["pick", "combine", "write", "keep-both", "compensate", "dismiss"]
     side: NotRequired[str]
     """The name of a side."""
+    fields: NotRequired[list[str]]
+    """For `combine`: the numbers whose changes add up, such as `points` or `stats.runs`. A register is `value`."""
     value: NotRequired[Any]
     """The right value of the one disputed field, or the correction of the only entry, as in `entries`."""
     entries: NotRequired[dict[str, Any]]
@@ -1162,9 +1200,9 @@ class ConflictDecision(View):
     reason: str | None
     dot: Dot
     choice: Choice
-    """`pick` keeps one side in the disputed fields. `write` corrects the entries, with one of `value`, `entries` and
-    `operations`. `compensate` names an external action and, optionally, the side that it undoes. `dismiss` requires a
-    reason."""
+    """`pick` keeps one side in the disputed fields. `combine` applies what every side did to the numbers in `fields`.
+    `write` corrects the entries, with one of `value`, `entries` and `operations`. `compensate` names an external action
+    and, optionally, the side that it undoes. `dismiss` requires a reason."""
     revision: str
     """The revision of the conflict on which it is based."""
     values: list[DisputedValue] | None
@@ -1193,9 +1231,9 @@ class ConflictProposal(View):
     reason: str | None
     dot: Dot
     choice: Choice
-    """`pick` keeps one side in the disputed fields. `write` corrects the entries, with one of `value`, `entries` and
-    `operations`. `compensate` names an external action and, optionally, the side that it undoes. `dismiss` requires a
-    reason."""
+    """`pick` keeps one side in the disputed fields. `combine` applies what every side did to the numbers in `fields`.
+    `write` corrects the entries, with one of `value`, `entries` and `operations`. `compensate` names an external action
+    and, optionally, the side that it undoes. `dismiss` requires a reason."""
     revision: str
     """The revision of the conflict on which it is based."""
     confidence: float | None
@@ -1253,6 +1291,13 @@ class Conflict(View):
     """For an open task escalation: the task, with its attempts and the available options."""
     keys: list[str]
     """The keys of the entries involved."""
+    disputed_key: str | None
+    """The one of `keys` that is in dispute, unless it is about several."""
+    numbers: list[ConflictNumber] | None
+    """For an open conflict: the numbers of `disputedKey` that conditional writes changed concurrently."""
+    started: list[ConflictStarted] | None
+    """For an open conflict that is read by its id: the disputed fields before the sides parted, if the log of this node
+    has them."""
     sides: list[ConflictSide]
     """Ordered by their times, oldest first."""
     is_truncated: bool
@@ -1307,12 +1352,15 @@ class ConflictPage(Outcome):
 
 
 class BulkChoice(TypedDict):
-    """`keep-first` and `keep-last` pick the side that wrote first or last, except in a text, against a deletion, and in
-    a race that spans entries or has no differing field. No pick is made that would discard a later write."""
+    """`keep-first` and `keep-last` pick the side that wrote first or last, except in a text, against a deletion, in
+    what a detector found, and in a race that spans entries or has no differing field. No pick is made that would
+    discard a later write."""
 
-    kind: Literal["pick", "keep-first", "keep-last", "keep-both", "dismiss"]
+    kind: Literal["pick", "combine", "keep-first", "keep-last", "keep-both", "dismiss"]
     side: NotRequired[str]
     """For `pick`: the name of the side, which is an agent or `deletion`."""
+    fields: NotRequired[list[str]]
+    """For `combine`: the numbers whose changes add up, such as `points` or `stats.runs`. A register is `value`."""
 
 
 class ConflictHistoryItem(View):

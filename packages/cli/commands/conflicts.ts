@@ -3,7 +3,7 @@ import { countText, limits, listText, oneLine } from '@skein/core/base'
 import type { BulkChoice, Choice, Conflict, ConflictSide, Dot } from '@skein/core'
 import { dotOf } from '@skein/core/codecs'
 import { choiceText, severities } from '@skein/core/conflicts'
-import type { ActionResponse, ConflictView } from '@skein/core/conflicts/node'
+import type { ActionResponse, ConflictView, DecisionPreview } from '@skein/core/conflicts/node'
 import type { ArgumentsOf } from '@skein/core/plugin'
 import { longRequestTimeoutMs, pagesOf, type Client, type AsTyped } from '../http-client.ts'
 import {
@@ -19,7 +19,7 @@ import type { CommandResult, Call, Cell, Command, Options, Tone } from '../comma
 import { programName } from '../program-name.ts'
 import { agoText, short } from '../terminal.ts'
 import { parseDurationArgument, waitOption } from './entries.ts'
-import { conflictLines, groupLines, stageText } from '../conflict-text.ts'
+import { conflictLines, dryRunLines, groupLines, stageText } from '../conflict-text.ts'
 
 const id = { name: 'ID' } as const
 const spaceOption: Options = { space: { placeholder: 'SPACE', help: 'Search only this space.' } }
@@ -36,6 +36,10 @@ const choiceOptions: Options = {
     help: 'The revision that you reviewed, from `conflicts show`.',
   },
   pick: { placeholder: 'SIDE', help: 'Keep this side: its name or number in `conflicts show`.' },
+  combine: {
+    placeholder: 'FIELD,...',
+    help: 'Apply what every side added to or subtracted from these numbers. Name counts and amounts, not timestamps.',
+  },
   value: { placeholder: 'VALUE', help: 'Write this value instead, or these fields (JSON) of the only entry.' },
   entries: {
     placeholder: 'JSON',
@@ -69,7 +73,7 @@ const bulkOptions: Options = {
   'keep-last': { help: 'With --all: keep the side that wrote last.' },
   'keep-first': { help: 'With --all: keep the side that wrote first.' },
   ...filterOptions,
-  yes: { help: 'With --all: confirm the decisions. Without it, the conflicts are only counted.' },
+  yes: { help: 'With --all: confirm the decisions. Without it, their effects are only shown.' },
 }
 
 const listOptions: Options = {
@@ -162,13 +166,14 @@ export const conflictCommands: readonly Command[] = [
     name: 'conflicts resolve',
     summary: 'decide a conflict, or all that match',
     description:
-      'Specify exactly one of --pick, --value, --entries, --write, --keep-both, --compensate and --dismiss. The command fails if the dispute, or a value that the choice would overwrite, has changed since the given revision. With --all instead of ID, specify one of --pick AGENT, --keep-last, --keep-first, --keep-both and --dismiss; conflicts to which the choice does not apply stay open. You can also decide in the web console: run `skein ui`.',
+      'Specify exactly one of --pick, --combine, --value, --entries, --write, --keep-both, --compensate and --dismiss. The command fails if the dispute, or a value that the choice would overwrite, has changed since the given revision. With --all instead of ID, specify one of --pick AGENT, --combine, --keep-last, --keep-first, --keep-both and --dismiss; conflicts to which the choice does not apply stay open. You can also decide in the web console: run `skein ui`.',
     args: [{ ...id, optional: true }],
     options: { ...choiceOptions, ...actionOptions, ...bulkOptions },
     examples: [
       "skein conflicts resolve 7d2f03aa --revision REVISION --pick ada --reason 'asked the bank'",
       `skein conflicts resolve 7d2f03aa --revision REVISION --entries '{"refund/9": {"state": "denied"}, "stock": 0}'`,
-      "skein conflicts resolve --all --space orders --group field:order/ --keep-last --reason 'after the outage' --yes",
+      'skein conflicts resolve --all --space orders --group field:order/ --keep-last',
+      'skein conflicts resolve --all --space bank --group field+race:account/ --combine balance,transfers --yes',
     ],
     run: (call) => (call.has('all') ? resolveAll(call) : resolveOne(call)),
   },
@@ -259,7 +264,7 @@ async function resolveOne(call: Call): Promise<CommandResult> {
   })
 }
 
-const bulkChoices = ['pick', 'keep-last', 'keep-first', 'keep-both', 'dismiss'] as const
+const bulkChoices = ['pick', 'combine', 'keep-last', 'keep-first', 'keep-both', 'dismiss'] as const
 
 async function resolveAll(call: Call): Promise<CommandResult> {
   if (call.args[0] !== undefined) throw new UsageError('ID and --all must not be combined')
@@ -268,9 +273,13 @@ async function resolveAll(call: Call): Promise<CommandResult> {
   const kind = selectOne(call, bulkChoices)
   const [side, reason] = [call.text('pick'), call.text('reason')]
   if (kind === 'dismiss' && reason === undefined) throw new UsageError('--dismiss requires --reason')
-  const choice: BulkChoice = { kind, ...(side !== undefined && { side }) }
+  const choice: BulkChoice = {
+    kind,
+    ...(side !== undefined && { side }),
+    ...(kind === 'combine' && { fields: parseCombined(call) }),
+  }
   const filters = { ...parseFilters(call), space: call.text('space') }
-  if (!call.has('yes')) return countMatches(call.client(), filters, kind)
+  if (!call.has('yes')) return dryRun(call.client(), { ...filters, choice })
   const result = await call
     .client()
     .call('resolveAll', { ...filters, choice, reason }, { timeoutMs: longRequestTimeoutMs })
@@ -287,22 +296,13 @@ async function resolveAll(call: Call): Promise<CommandResult> {
   return { data: result, text: lines.map(oneLine).join('\n'), ok: remaining === 0 }
 }
 
-/** Says what `resolve --all` would decide, by severity, so that a critical conflict does not pass among many low ones. */
-async function countMatches(
-  client: Client,
-  filters: AsTyped<ArgumentsOf<'conflicts'>>,
-  choice: string,
-): Promise<CommandResult> {
-  const counts = new Map<string, number>()
-  let matching = 0
-  for await (const { severity } of listConflicts(client, { ...filters, limit: limits.pageItems })) {
-    counts.set(severity, (counts.get(severity) ?? 0) + 1)
-    matching++
-  }
-  if (matching === 0) return { data: { matching }, text: 'no conflicts match', ok: true }
-  const parts = severities.toReversed().flatMap((each) => (counts.has(each) ? `${counts.get(each)} ${each}` : []))
-  const text = `--yes would decide ${countText(matching, 'conflict')} (${parts.join(', ')}), as far as --${choice} applies`
-  return { data: { matching }, text, ok: false }
+async function dryRun(client: Client, query: AsTyped<ArgumentsOf<'previewDecisions'>>): Promise<CommandResult> {
+  const previews: DecisionPreview[] = []
+  for await (const page of pagesOf(client, 'previewDecisions', { ...query, limit: limits.pageItems }))
+    previews.push(...page.previews)
+  const data = { matching: previews.length, previews }
+  if (previews.length === 0) return { data, text: 'no conflicts match', ok: true }
+  return { data, text: dryRunLines(previews).join('\n'), ok: false }
 }
 
 /** Untuned: a few screens of text. */
@@ -315,7 +315,7 @@ async function summarize(call: Call): Promise<CommandResult> {
   return {
     data: groups,
     text: groups.map((group) => groupLines(group).join('\n')).join('\n\n'),
-    note: `\`${programName} conflicts show ID\` shows the sides of a conflict.${more}`,
+    note: `\`${programName} conflicts show ID\` shows the sides of a conflict. \`resolve --all\` only shows what it would do, until you add --yes.${more}`,
   }
 }
 
@@ -422,7 +422,7 @@ function stageSummary(conflict: Conflict): string {
   return `${short(conflict.id)} is ${stageText(conflict, Date.now())}`
 }
 
-const choices = ['pick', 'value', 'entries', 'write', 'keep-both', 'compensate', 'dismiss']
+const choices = ['pick', 'combine', 'value', 'entries', 'write', 'keep-both', 'compensate', 'dismiss']
 
 function selectOne<Name extends string>(call: Call, names: readonly Name[]): Name {
   const [selected, another] = names.filter((name) => call.has(name))
@@ -438,6 +438,8 @@ function parseChoice(call: Call, { sides }: Conflict): Choice {
   switch (kind) {
     case 'pick':
       return { kind, side: parseSide('pick', text, sides) }
+    case 'combine':
+      return { kind, fields: parseCombined(call) }
     case 'value':
       return { kind: 'write', value: parseValue(text) as NonNullable<Choice['value']> }
     case 'entries':
@@ -451,6 +453,14 @@ function parseChoice(call: Call, { sides }: Conflict): Choice {
     default:
       return { kind: 'keep-both' }
   }
+}
+
+function parseCombined(call: Call): string[] {
+  const text = call.text('combine') ?? ''
+  const fields = text.split(',').map((field) => field.trim())
+  if (fields.includes('') || fields.includes('...'))
+    throw new UsageError(`--combine must name the numbers to add up, such as points,balance, not ${text}`)
+  return fields
 }
 
 function parseDot(text: string): Dot {

@@ -7,26 +7,20 @@ import type { VNode } from 'preact'
 import { useRef, useState } from 'preact/hooks'
 import type { BulkChoice, BulkResult, Conflict } from '@skein/core'
 import { sentence } from '@skein/core/base'
-import { choiceText, otherEntriesText } from '@skein/core/conflicts'
+import { choiceText, combinableFields, lossWarnings, otherEntriesText } from '@skein/core/conflicts'
 import type { ConflictGroup } from '@skein/core/conflicts/node'
 import { agentArgument, isUserPermitted, withUserName } from '../user-name.ts'
-import {
-  detailOf,
-  groupTitleOf,
-  markOf,
-  repairOf,
-  titleOf,
-  useConflicts,
-  useOpenConflicts,
-} from '../conflict-summary.ts'
+import { detailOf, groupTitleOf, repairOf, titleOf, useConflicts, useOpenConflicts } from '../conflict-summary.ts'
 import { Confirm } from '../confirm-footer.ts'
 import { TextField, Consequences, RadioOptions, type RadioOption } from '../form.ts'
 import { html } from '../html.ts'
 import { useKeys } from '../shortcuts.ts'
-import { connection, nodeNow, write, type Problem } from '../connection.ts'
-import { QueryResult, Heading, StateLabel, StatusIcon, count } from '../components.ts'
+import { connection, write, type Problem } from '../connection.ts'
+import { QueryResult, Heading, Failure, StateLabel, count } from '../components.ts'
 import { go, route, to } from '../route.ts'
+import { CombineFields, combineOption } from './combine-fields.ts'
 import { useOptions, type DecisionOption } from './decision-form.ts'
+import { GroupValues, usePreviews } from './group-values.ts'
 
 export function BulkResolveScreen(): VNode {
   const { path, query } = route.value
@@ -44,12 +38,13 @@ export function BulkResolveScreen(): VNode {
     <${QueryResult} from=${isFresh && open.value ? members : { problem: members.problem ?? open.problem }}>
       ${(conflicts: readonly Conflict[]) =>
         tasks.current === undefined
-          ? html`<${DecideEntries} group=${group} conflicts=${conflicts} />`
+          ? html`<${DecideEntries} filter=${filter} group=${group} conflicts=${conflicts} />`
           : html`<${DecideTasks} shown=${tasks.current} first=${mostCommonOf(tasks.current)} conflicts=${conflicts} />`}
     <//>`
 }
 
 const groupOptions = {
+  combine: combineOption,
   'keep-last': { key: 'n', label: 'Keep the newest side' },
   'keep-first': { key: 'o', label: 'Keep the oldest side' },
   'keep-both': { key: 'b', label: 'Accept them as they are', description: 'Nothing is changed or undone' },
@@ -73,13 +68,27 @@ function optionsOf(
       const choice = { kind: 'pick', side } as const
       return { key: `${index + 1}`, label: sentence(choiceText(choice)).slice(0, -1), choice }
     })
-  return [...picks, ...choices.map((kind) => ({ ...groupOptions[kind], choice: { kind } }))]
+  const optionOf = (kind: keyof typeof groupOptions) => ({ ...groupOptions[kind], choice: { kind } })
+  // The node has judged only its examples.
+  const canCombine = combinableFields(conflicts).length > 0 && isUserPermitted('write')
+  const others = choices.filter((kind) => kind !== 'combine')
+  return [...(canCombine ? [optionOf('combine')] : []), ...picks, ...others.map(optionOf)]
+}
+
+/** Returns advice that holds for the whole group. That of one member may name its own writers and values. */
+function groupAdvice(conflicts: readonly Conflict[]): string {
+  if (combinableFields(conflicts).length > 0)
+    return 'Several sides changed the same numbers. Combine the counts and amounts: any other choice loses updates.'
+  const [advice, another] = new Set(conflicts.map((conflict) => conflict.advice))
+  return advice !== undefined && another === undefined ? advice : 'Select a decision to see what it would do to each.'
 }
 
 function DecideEntries({
+  filter,
   group,
   conflicts,
 }: {
+  readonly filter: Pick<Conflict, 'space' | 'group'>
   readonly group: ConflictGroup | undefined
   readonly conflicts: readonly Conflict[]
 }): VNode {
@@ -88,6 +97,14 @@ function DecideEntries({
   const [result, setResult] = useState<BulkResult>()
   const options = group === undefined ? [] : optionsOf(group, conflicts)
   const option = options.find((candidate) => candidate.label === label)
+  const [fields, setFields] = useState<readonly string[]>([])
+  const isCombining = option?.choice.kind === 'combine'
+  const combination = fields.length > 0 ? ({ kind: 'combine', fields } as const) : undefined
+  const choice = isCombining ? combination : option?.choice
+  const present = usePreviews(filter, undefined)
+  const previews = usePreviews(filter, choice)
+  // Nothing can be decided before its effects are shown.
+  const isPreviewed = choice !== undefined && previews.value !== undefined
   const choose = (key: string): void => setLabel(options.find((candidate) => candidate.key === key)?.label)
   useKeys(Object.fromEntries(options.map((each) => [each.key, { label: each.label, press: () => choose(each.key) }])))
   const outcome =
@@ -101,31 +118,31 @@ function DecideEntries({
   const done = (response: BulkResult): void => {
     setResult(response)
     setLabel(undefined)
+    setFields([])
   }
+  const { value: previewed = [] } = previews
+  const leftOpen = previewed.filter(({ staysOpen }) => staysOpen !== undefined).length
+  const unseen = group.count - previewed.length
   const effects = [
-    ['ok', 'All conflicts of the group are decided, also assigned and snoozed ones.'],
-    ...(option?.choice.kind === 'keep-both' || option?.choice.kind === 'dismiss'
-      ? []
-      : [['ok', 'A conflict stays open if this would discard a later write.']]),
+    ...lossWarnings(previewed).map((warning) => ['warn', warning]),
+    leftOpen > 0
+      ? ['warn', `${count(leftOpen, 'conflict stays', 'conflicts stay')} open.`]
+      : ['ok', 'All conflicts of the group are decided, also assigned and snoozed ones.'],
+    ...(unseen > 0 ? [['warn', `This preview lacks ${count(unseen, 'conflict')}. The CLI's dry run covers all.`]] : []),
     ...(conflicts.some(({ duplicateRisk }) => duplicateRisk === 'high')
       ? [['warn', 'External effects are not undone.']]
       : []),
   ]
-  return html`<${Heading} title=${groupTitleOf(group)} subtitle=${outcome ?? group.examples[0]?.advice} />
-    <div class="split wide group">
+  return html`<${Heading} title=${groupTitleOf(group)} subtitle=${outcome ?? groupAdvice(conflicts)} />
+    <div class="split group">
       <div>
-        <ul class="conflict-list">
-          ${conflicts.map(
-            (conflict) =>
-              html`<li class="row" key=${conflict.id}>
-                <${StatusIcon} is=${markOf(conflict, nodeNow())} />
-                <a href=${to(['conflict', conflict.id], { space: conflict.space })}>${titleOf(conflict)}</a>
-                <p>
-                  ${result?.problems.find(({ id }) => id === conflict.id)?.message ?? (conflict.owner && `Assigned to ${conflict.owner}`)}
-                </p>
-              </li>`,
-          )}
-        </ul>
+        ${previews.problem && html`<${Failure} problem=${previews.problem} />`}
+        <${GroupValues}
+          conflicts=${conflicts}
+          previews=${previews.value ?? present.value ?? []}
+          hasChoice=${isPreviewed}
+          problems=${result?.problems ?? []}
+        />
         ${group.count > conflicts.length && html`<p class="more">And ${group.count - conflicts.length} more.</p>`}
       </div>
       ${
@@ -133,12 +150,13 @@ function DecideEntries({
         html`<form class="panel" aria-label="Decide" onSubmit=${(event: Event) => event.preventDefault()}>
           <h2>Decide all at once</h2>
           <${RadioOptions} legend="Decision" data=${options} chosen=${option?.key} choose=${choose} />
-          ${option && html`<${Consequences} data=${effects} />`}
+          ${isCombining && html`<${CombineFields} conflicts=${conflicts} chosen=${fields} choose=${setFields} />`}
+          ${isPreviewed && html`<${Consequences} data=${effects} />`}
           <${Confirm}
             submitLabel=${`Decide ${count(group.count, 'conflict')}`}
-            isReady=${option !== undefined}
+            isReady=${isPreviewed}
             operation="resolveAll"
-            args=${{ space: group.space, group: group.group, choice: option?.choice }}
+            args=${{ ...filter, choice }}
             done=${done}
           />
         </form>`

@@ -5,6 +5,7 @@ import type { ErrorCode } from '../../base/errors.ts'
 import { ConflictService, type ConflictAction } from './conflict-service.ts'
 import { conflict, conflictFields } from '../resolve/evidence.ts'
 import { bulkChoice, bulkResult } from '../resolve/bulk-choice.ts'
+import { decisionPreview } from '../resolve/bulk-preview.ts'
 import { conflictChoice } from '../record/choice.ts'
 import { actionFields, actionResponse, renderedAuditLine, conflictHistory, auditReport } from './conflict-responses.ts'
 import { conflictFilters } from '../driver/conflict-filter.ts'
@@ -197,6 +198,20 @@ export const conflictOperations = [
     response: bulkResult,
     codes: actionCodes.filter((code) => code !== 'conflict_closed'),
     run: (service, caller, args) => new ConflictService(service).resolveAll(caller, args),
+  }),
+  operation({
+    name: 'previewDecisions',
+    summary: 'Shows what `resolveAll` would do to each conflict: the values before and after, and what would be lost.',
+    permission: 'checked-inside',
+    repeat: 'read',
+    parameters: object({ ...bulkFilters, 'choice?': bulkChoice, ...paging }),
+    response: object({ previews: listOf(decisionPreview), 'cursor?': string }),
+    codes: ['not_found', 'invalid_token'],
+    isLarge: true,
+    async run(service, caller, { choice, limit, cursor, ...filter }) {
+      const page = await new ConflictService(service).previewDecisions(caller, filter, choice, { limit, cursor })
+      return { previews: page.items, cursor: page.cursor }
+    },
   }),
   action('ack', 'Acknowledges a conflict, which stops policies from resolving it.', {}),
   action('assign', 'Assigns the conflict to an owner.', {

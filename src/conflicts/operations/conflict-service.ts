@@ -14,7 +14,8 @@ import type { Choice, EntryOperation } from '../record/choice.ts'
 import type { ConflictEvent } from '../record/conflict-events.ts'
 import type { Conflict } from '../resolve/evidence.ts'
 import type { RuleImpact } from '../detect/rule-preview.ts'
-import type { BulkResult } from '../resolve/bulk-choice.ts'
+import { checkBulkChoice, type BulkChoice, type BulkResult } from '../resolve/bulk-choice.ts'
+import { previewDecision, type DecisionPreview } from '../resolve/bulk-preview.ts'
 import { isSameRuleSet, type RuleSet, type RuleSetOptions } from '../rule-set.ts'
 import type { Receipt } from '../../node/api/receipt.ts'
 import { byDueTime, filterOf, type ConflictOptions, type DueSortKey } from '../driver/conflict-filter.ts'
@@ -325,6 +326,26 @@ export class ConflictService {
         throw redactError(caller, error, conflict.space)
       }
     })
+  }
+
+  /** Shows what `resolveAll` would do to one page of the conflicts that the caller may read. */
+  async previewDecisions(
+    caller: Caller,
+    filter: ConflictOptions,
+    choice: BulkChoice | undefined,
+    paging: Paging,
+  ): Promise<Page<DecisionPreview>> {
+    if (choice !== undefined) checkBulkChoice(choice)
+    const { items: listed, cursor } = await this.page(caller, filter, undefined, paging)
+    const items: DecisionPreview[] = []
+    for (const { space, id } of listed) {
+      // A listing lacks the passages of a text, and the sum of a long history.
+      const conflict = this.#read(space, id)
+      if (conflict?.state === 'open' && hasPermissionOnAll(caller, 'read', conflict))
+        items.push(previewDecision(conflict, choice))
+      await this.#node.yieldToScheduler(caller.id)
+    }
+    return { items, cursor }
   }
 
   /** Raises a conflict. Requires the `read` and `write` permissions on all its entries. */

@@ -5,6 +5,7 @@ import { listText } from '../../base/text/format.ts'
 import { claim } from '../../crdt/types/claim.ts'
 import { combinedFields, type Choice } from '../record/choice.ts'
 import { deletion } from '../rules/deletion.ts'
+import { meaning } from '../rules/meaning.ts'
 import { spansEntries } from '../rules/race.ts'
 import { textOverlap } from '../rules/text.ts'
 import type { Conflict, ConflictSide } from './evidence.ts'
@@ -15,7 +16,7 @@ export const bulkChoice = object(
     'side?': { ...string, description: 'For `pick`: the name of the side, which is an agent or `deletion`.' },
     'fields?': combinedFields,
   },
-  '`keep-first` and `keep-last` pick the side that wrote first or last, except in a text, against a deletion, and in a race that spans entries or has no differing field. No pick is made that would discard a later write.',
+  '`keep-first` and `keep-last` pick the side that wrote first or last, except in a text, against a deletion, in what a detector found, and in a race that spans entries or has no differing field. No pick is made that would discard a later write.',
 )
 
 export interface BulkChoice extends ValueOf<typeof bulkChoice> {}
@@ -55,7 +56,7 @@ export function choiceFor(conflict: Conflict, { kind, side, fields = [] }: BulkC
 
 function sideByTime({ sides, reasons, contradictory }: Conflict, kind: 'keep-first' | 'keep-last'): ConflictSide {
   const needsJudgement =
-    contradictory || reasons.some((reason) => reason.kind === textOverlap.name || reason.kind === deletion.name)
+    contradictory || reasons.some((reason) => [textOverlap, deletion, meaning].some(({ name }) => name === reason.kind))
   const picked = sides.filter((each) => each.canPick).at(kind === 'keep-first' ? 0 : -1)
   const differs = sides.some(({ values }) => values.some(({ type }) => type !== claim.name))
   if (sides.some(({ won }) => won !== undefined && (!differs || spansEntries(won))))
