@@ -156,6 +156,11 @@ export function verdictText({ agent, model, score, reason }: ConflictVerdict): s
   return facts.filter(Boolean).join(', ') + (reason === undefined ? '' : ` (${reason})`)
 }
 
+/** Returns the name that a disputed field or register has in `numbers`. */
+export function numberNameOf({ path }: Pick<DisputedValue, 'path'>): string {
+  return isStringArray(path) && path.length > 0 ? path.join('.') : 'value'
+}
+
 /** Formats a change of a number with its sign, and without the noise of floating-point sums. */
 export function signedText(by: number): string {
   return `${by < 0 ? '' : '+'}${Number.isInteger(by) ? by : Number(by.toPrecision(12))}`

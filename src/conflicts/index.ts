@@ -12,6 +12,7 @@ export {
   needsHumanDecision,
   mixtureText,
   numberChangesText,
+  numberNameOf,
   otherEntriesText,
   previewText,
   provenanceText,

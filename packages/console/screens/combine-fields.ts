@@ -1,7 +1,8 @@
 /** The choice of the numbers to combine. None is preselected, because only a person knows an amount from a timestamp. */
 import type { VNode } from 'preact'
-import type { Conflict } from '@skein/core'
-import { combinableFields } from '@skein/core/conflicts'
+import type { Choice, Conflict } from '@skein/core'
+import { combinableFields, numberNameOf, uncombinedText } from '@skein/core/conflicts'
+import { valueText, type Shape } from '../components.ts'
 import { html } from '../html.ts'
 
 export const combineOption = {
@@ -30,4 +31,22 @@ export function CombineFields({
         >`,
     )}
   </div>`
+}
+
+/** Says what a choice makes of each number that has raced. `amounts` are those that are selected for `combine`. */
+export function numberEffects(
+  { numbers = [], sides, disputedKey }: Conflict,
+  { kind, side }: Choice,
+  amounts: readonly string[],
+): (readonly [Shape, string])[] {
+  if (kind === 'write') return []
+  const picked = kind === 'pick' ? sides.find(({ name }) => name === side) : undefined
+  return numbers.flatMap((number): (readonly [Shape, string])[] => {
+    const { field, value, combined } = number
+    if (kind === 'combine' && amounts.includes(field)) return [['ok', `${field} goes from ${value} to ${combined}.`]]
+    const kept =
+      picked?.values.findLast((own) => own.key === disputedKey && numberNameOf(own) === field)?.value ?? value
+    const loss = uncombinedText(number, kept)
+    return loss === undefined ? [] : [['warn', `${field} ends as ${valueText(kept ?? 'absent')}, and ${loss}.`]]
+  })
 }

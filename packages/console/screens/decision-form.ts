@@ -9,6 +9,7 @@ import { useEffect, useLayoutEffect, useRef } from 'preact/hooks'
 import type { Choice, Conflict, EntryPreview } from '@skein/core'
 import {
   choiceText,
+  combinableFields,
   discardsText,
   earlierDisputeText,
   isOrdinaryWrite,
@@ -24,6 +25,7 @@ import { connection, queryNode } from '../connection.ts'
 import { useQuery } from '../use-query.ts'
 import { Failure, StatusIcon, Time, valueText, type Shape } from '../components.ts'
 import { go, to } from '../route.ts'
+import { CombineFields, combineOption, numberEffects } from './combine-fields.ts'
 import { ConflictChanges } from './conflict-changes.ts'
 import { useCorrection } from './correction.ts'
 import { EntryPreviews } from './entry-previews.ts'
@@ -77,6 +79,7 @@ export function Decide({ conflict, next, hasNext }: Props): VNode {
   const correction = useCorrection(seen, option?.isCorrection === true)
   const text = useSignal('')
   const reason = useSignal('')
+  const amounts = useSignal<readonly string[]>([])
   const isProposal = useSignal(false)
   const outcome = useSignal<DecisionResponse | undefined>(undefined)
   const { run, isBusy, problem } = useWrite()
@@ -102,7 +105,9 @@ export function Decide({ conflict, next, hasNext }: Props): VNode {
   const lacksText = option?.field !== undefined && text.value.trim() === ''
   const lacksEdits = option?.isCorrection === true && correction.operations.length === 0
   const lacksReason = option?.choice.kind === 'dismiss' && reason.value.trim() === ''
-  const isComplete = option !== undefined && !lacksText && !lacksEdits && !lacksReason
+  const isCombining = option?.choice.kind === 'combine'
+  const lacksAmounts = isCombining && amounts.value.length === 0
+  const isComplete = option !== undefined && !lacksAmounts && !lacksText && !lacksEdits && !lacksReason
   const canSend = isComplete && !isBusy && connection.value.kind === 'live'
   const decide = async (): Promise<void> => {
     if (option === undefined) return
@@ -113,7 +118,7 @@ export function Decide({ conflict, next, hasNext }: Props): VNode {
       revision: seen.revision,
       choice: option.isCorrection
         ? ({ kind: 'write', operations: correction.operations } as Choice)
-        : withUserText(option, text.value.trim()),
+        : { ...withUserText(option, text.value.trim()), ...(isCombining && { fields: amounts.value }) },
       ...(trimmedReason !== '' && { reason: trimmedReason }),
     }
     const response = await run(isProposal.value ? 'propose' : 'resolve', args)
@@ -142,6 +147,7 @@ export function Decide({ conflict, next, hasNext }: Props): VNode {
     if (selected === undefined) return '.option input'
     if (selected.isCorrection) return '.correction :is(textarea, input)'
     if (selected.field !== undefined) return '#text'
+    if (selected.choice.kind === 'combine') return '.amounts input'
     return selected.choice.kind === 'dismiss' ? '#reason' : ''
   }
   const send = (): void => {
@@ -208,8 +214,9 @@ export function Decide({ conflict, next, hasNext }: Props): VNode {
     <${Proposals} conflict=${conflict} />
     ${conflict.task === undefined && html`<${Decisions} conflict=${conflict} label="Earlier, " />`}
     ${option?.field && html`<${TextField} id="text" label=${option.field} value=${text.value} set=${(typed: string) => (text.value = typed)} />`}
+    ${isCombining && html`<${CombineFields} conflicts=${[conflict]} chosen=${amounts.value} choose=${(fields: readonly string[]) => (amounts.value = fields)} />`}
     ${option?.isCorrection && correction.editors}
-    ${option && html`<${Consequences} data=${[...warnings.map((text) => ['warn', html`<b>This ${text}</b>`]), ...option.effects]} />`}
+    ${option && html`<${Consequences} data=${[...warnings.map((text) => ['warn', html`<b>This ${text}</b>`]), ...numberEffects(conflict, option.choice, amounts.value), ...option.effects]} />`}
     ${option?.result && conflict.passages === undefined && html`<div class="outcome" role="group" aria-label="Result"><${EntryPreviews} data=${option.result} current=${conflict.current} /></div>`}
     <${TextField}
       id="reason"
@@ -227,7 +234,7 @@ export function Decide({ conflict, next, hasNext }: Props): VNode {
         <kbd>ctrl ↵</kbd>
       </button>
     </div>
-    ${missing.value && !isComplete && html`<p class="small warn" role="status">Missing: ${option === undefined ? 'one of the options' : (option.field ?? (lacksEdits ? 'a valid change' : 'a reason'))}.</p>`}
+    ${missing.value && !isComplete && html`<p class="small warn" role="status">Missing: ${option === undefined ? 'one of the options' : (option.field ?? (lacksEdits ? 'a valid change' : lacksAmounts ? 'a number to combine' : 'a reason'))}.</p>`}
     ${outcome.value && isProposal.value && html`<p class="soft small" role="status">Proposed. An authorized approver will decide.</p>`}
   </form>`
 }
@@ -243,8 +250,14 @@ function withUserText({ choice, field }: DecisionOption, text: string): Choice {
 export function useOptions(conflict: Conflict): readonly DecisionOption[] {
   const actions = useQuery('conflictActions').value?.actions
   return conflict.task === undefined
-    ? sideOptions(conflict, actions?.map(({ name }) => name) ?? [])
+    ? [...combineOptions(conflict), ...sideOptions(conflict, actions?.map(({ name }) => name) ?? [])]
     : escalationOptions(conflict)
+}
+
+function combineOptions(conflict: Conflict): readonly DecisionOption[] {
+  if (combinableFields([conflict]).length === 0 || !isUserPermitted('write')) return []
+  const effects = [['ok', 'All other fields keep the values that they have now.']] as const
+  return [{ ...combineOption, submitLabel: combineOption.label, choice: { kind: 'combine' }, effects }]
 }
 
 function escalationOptions({ task }: Conflict): readonly DecisionOption[] {

@@ -13,6 +13,7 @@ import { Time, ValueBlock, count, thead, valueText } from '../components.ts'
 import { to } from '../route.ts'
 import { FactTable } from '../render-result-page.ts'
 import { EntryPreviews } from './entry-previews.ts'
+import { StartingPoint } from './starting-point.ts'
 
 function useHistory({ id, space, current }: Conflict): readonly ConflictHistoryItem[] | undefined {
   const after = [{ do: 'watchConflicts' }, ...current.map(({ key }) => ({ do: 'watch', space, key }))]
@@ -26,6 +27,7 @@ export function ConflictEvidence({ conflict }: { readonly conflict: Conflict }):
   const risk = duplicateRisk === 'high' && html`<b>Each side may have had external effects.</b> `
   return html`<div>
     <${Reasons} conflict=${conflict} />
+    <${StartingPoint} conflict=${conflict} />
     <${Premises} conflict=${conflict} />
     <${Sides} conflict=${conflict} items=${items ?? []} />
     ${isTruncated && html`<p class="soft small">More values are in dispute than are shown.</p>`}

@@ -8,7 +8,7 @@ import { listText } from '../../base/text/format.ts'
 import { claim } from '../../crdt/types/claim.ts'
 import { record } from '../../crdt/types/record.ts'
 import { register } from '../../crdt/types/register.ts'
-import { numberChangesText, uncombinedText } from '../format.ts'
+import { numberChangesText, numberNameOf, uncombinedText } from '../format.ts'
 import { isDeletedSpace } from '../record/deleted-space-writes.ts'
 import { severities } from '../rules/rule-interface.ts'
 import { choiceFor, type BulkChoice } from './bulk-choice.ts'
@@ -112,8 +112,6 @@ function namesOf({ type, path }: DisputedValue): readonly string[] {
   return type === record.name && isStringArray(path) ? path : none
 }
 
-const labelOf = (value: DisputedValue): string => namesOf(value).join('.') || 'value'
-
 function rivalsByField({ sides }: Conflict): Rivals[] {
   const values = sides
     .flatMap((side) => side.values.map((value) => ({ ...value, side })))
@@ -146,7 +144,7 @@ function fieldRows(conflict: Conflict, choice: BulkChoice | undefined): PreviewR
   const fields = rivalsByField(conflict)
   const winners = choice && winnersOf(conflict, choice, fields)
   const rivalsOf = ({ field }: DisputedNumber): Rivals | undefined =>
-    fields.find((rivals) => rivals.some((value) => value.key === disputedKey && labelOf(value) === field))
+    fields.find((rivals) => rivals.some((value) => value.key === disputedKey && numberNameOf(value) === field))
   // A pick leaves the fields undecided in which its side has no value.
   const isDecided = (rivals: Rivals | undefined): boolean =>
     choice !== undefined && (choice.kind !== 'pick' || rivals === undefined || winners?.has(rivals) === true)
@@ -189,7 +187,7 @@ function valueRow(
   const absent = kept.omittedBytes > 0 ? undefined : '(none)'
   return {
     key,
-    field: labelOf(newest),
+    field: namesOf(newest).join('.') || 'value',
     sides: writersText(rivals),
     before: shownValue(before, absent),
     after: shownValue(after, absent),
