@@ -23,15 +23,17 @@ async function cliFor(node: SkeinNode): Promise<(...words: string[]) => Promise<
   return async (...words) => (await runCommand(words, { client: () => client })) as CommandResult
 }
 
-test('resolve --all counts the conflicts, and decides them only with --yes', async () => {
+test('resolve --all shows the values before and after, and decides only with --yes', async () => {
   const [node] = await clash(open, ['t-1', 't-2', 't-3'])
   const skein = await cliFor(node)
   const resolveAll = (...words: string[]) => skein('conflicts', 'resolve', '--all', ...words)
   expect((await skein('health')).text).toMatch(/^3 open conflicts\.\n\nOpen conflicts: 3 medium\. .* resolve --all`/)
-  expect(await resolveAll('--keep-last')).toMatchObject({
-    text: '--yes would decide 3 conflicts (3 medium), as far as --keep-last applies',
-    ok: false,
-  })
+  const dryRun = await resolveAll('--keep-last')
+  expect(dryRun.ok).toBe(false)
+  expect(dryRun.text).toContain('t-2 status: stays "done", drops "todo" (agent-a "todo", agent-b "done")')
+  expect(dryRun.text).toContain('--yes would decide 3 conflicts (3 medium).\nIt keeps only one side of status.')
+  expect((await resolveAll('--keep-first')).text).toContain('t-2 status: "done" → "todo", drops "done"')
+  expect((await resolveAll('--pick', 'nobody')).text).toMatch(/would decide 0 conflicts, and leave 3 open\.$/)
   expect(await resolveAll('--pick', 'agent-a', '--prefix', 't-1', '--yes')).toMatchObject({
     text: 'decided 1 conflict',
   })
@@ -71,7 +73,7 @@ test('races show what each winner did, lead to accepting them, and never to last
       node
         .space('s')
         .record(`job/${at}`)
-        .update(() => ({ owner: at < 2 ? 0 : owner }))
+        .update(() => ({ owner: `agent-${at < 2 ? 0 : owner}` }))
     await Promise.all(Array.from({ length: 22 }, create))
   }
   await fleet.heal()
@@ -79,10 +81,51 @@ test('races show what each winner did, lead to accepting them, and never to last
   const skein = await cliFor(fleet.nodes[0])
   const { text } = await skein('conflicts')
   expect(text).toContain('--group race:job/ --keep-both')
-  expect(text).toContain('--group field+race:job/ --keep-last')
+  expect(text).toContain('--group field+race:job/ --keep-both')
   expect((await skein('health')).text).not.toContain('lastWriteWins')
   const [{ id }] = (await skein('conflicts', 'ls', '--group', 'race:job/')).data as [Conflict]
   expect((await skein('conflicts', 'show', id)).text).toMatch(/^side 2, .*: created it$/m)
+})
+
+test('where numbers raced, the suggested command combines the named ones, and other choices announce the loss', async () => {
+  await using fleet = await cluster(2, {
+    node: (at) => ({ agent: at === 0 ? 'ada' : 'bob', plugins: defaultPlugins() }),
+  })
+  const keys = ['file/a', 'file/b']
+  const space = fleet.nodes[0].space('s')
+  for (const key of keys) await space.record(key).set({ n: 10, at: 100 })
+  await fleet.converged()
+  await fleet.partition([0], [1], { mode: 'reset' })
+  for (const [side, node] of fleet.nodes.entries()) {
+    const startMs = Date.now()
+    await expect.poll(Date.now).toBeGreaterThan(startMs)
+    for (const key of keys)
+      await node
+        .space('s')
+        .record(key)
+        .update((old) => ({ n: Number(old?.['n']) + 3 - side, at: 101 + side }))
+  }
+  await fleet.heal()
+  await fleet.converged()
+  const skein = await cliFor(fleet.nodes[0])
+  const summary = (await skein('conflicts')).text as string
+  expect(summary).toContain('n from 10: ada +3, bob +2; now 12, combined 15')
+  expect(summary).not.toContain('--keep-last')
+  const command = / (conflicts resolve .*) --combine FIELD,\.\.\.$/m.exec(summary)?.[1]?.split(' ') ?? []
+  await expect(skein(...command, '--combine', 'FIELD,...')).rejects.toThrow('must name the numbers')
+  for (const choice of ['--keep-last', '--keep-both'])
+    expect((await skein(...command, choice)).text).toContain('file/a n: stays 12, loses +3')
+  expect((await skein(...command, '--keep-first')).text).toContain('file/a n: 12 → 13, loses +2')
+  expect((await skein(...command, '--combine', 'm')).text).toContain('and leave 2 open')
+  expect((await skein(...command, '--combine', 'n')).text).toContain('file/a n: 12 → 15 (from 10: ada +3, bob +2)')
+
+  const [{ id, revision }] = (await skein('conflicts', 'ls')).data as [Conflict]
+  const shown = (await skein('conflicts', 'show', id)).text
+  expect(shown).toMatch(/^started as: .* n = 10/m)
+  expect(shown).toMatch(/loses updates.*\n.* --combine FIELD,\.\.\. /)
+  await skein('conflicts', 'resolve', id, '--revision', revision, '--combine', 'n')
+  expect((await skein(...command, '--combine', 'n', '--yes')).text).toBe('decided 1 conflict')
+  for (const key of keys) expect(space.record(key).get().value).toEqual({ n: 15, at: 102 })
 })
 
 test('show has the sides with their results and a stale premise, and resolve corrects both entries', async () => {

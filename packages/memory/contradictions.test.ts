@@ -18,6 +18,7 @@ import { memoryPlugin, type MemoryOptions } from './plugin.ts'
 import { changeMemories, listMemories, searchMemories, type MemoryRow } from './read-write-memories.ts'
 import { entryOf, keyOfText } from './storage-layout.ts'
 import { conflictsOf } from '../../src/conflicts/protocol.ts'
+import { previewDecision } from '../../src/conflicts/resolve/bulk-preview.ts'
 
 const eventually = { timeout: 15_000, interval: 20 }
 const [space, bob, lima, oslo] = ['memory', 'customers/bob', 'lives in Lima', 'lives in Oslo']
@@ -135,6 +136,17 @@ test('[M41] a declared rule replaces the default one, and what it excepts reache
   await site.add(bob, lima, oslo)
   await examined(site.node)
   expect(site.asked.flat().sort()).toEqual([`${bob}: ${lima}`, `${bob}: ${oslo}`])
+})
+
+test('no fact is deleted for its age, and the preview of a pick quotes the fact that it deletes', async () => {
+  const site = await disputed()
+  const result = await site.node.conflicts.resolveAll({ choice: { kind: 'keep-last' } })
+  expect(result).toMatchObject({ resolved: 0, remaining: 1 })
+  const [conflict] = await allConflicts(site.node)
+  const side = conflict!.sides.find(({ values }) => values.some(({ value }) => value === oslo))!.name
+  const { rows } = previewDecision(conflict!, { kind: 'pick', side })
+  expect(rows.filter(({ isDeleted }) => isDeleted)).toMatchObject([{ before: expect.stringContaining(lima) }])
+  expect(await marks(site)).toEqual(bothDisputed)
 })
 
 test('[M59] a pick deletes the other fact, and ends the mark', async () => {

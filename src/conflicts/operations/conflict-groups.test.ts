@@ -33,6 +33,7 @@ test('groups count what the caller may read, and only their examples are read', 
   const reader = { ...trustedCaller('eve'), grants: [{ space: 's', prefix: 'page/1', permissions: ['read'] as const }] }
   expect((await service.groups(reader, {}, {})).items).toMatchObject([{ count: 3, examples: { length: 3 } }])
   const decision = { group: 'field:page/', choice: { kind: 'keep-both' } } as const
+  expect((await service.previewDecisions(reader, {}, decision.choice, {})).items).toHaveLength(3)
   expect(await service.resolveAll(reader, decision)).toMatchObject({ resolved: 0, remaining: 3 })
   expect(await service.resolveAll(operator, { ...decision, group: 'field:' })).toMatchObject({ resolved: 2 })
 })

@@ -142,6 +142,8 @@ describeInBrowser('conflicts', (stage) => {
     const { page } = tab
     await page.getByRole('link', { name: /^6 similar/ }).click()
     await page.getByText('Keep the side of ada').click()
+    await page.getByText('1 conflict stays open.').waitFor()
+    expect(await page.locator('main').innerText()).not.toContain('has since been written')
     spaceOf('ada').record('card/1').set({ seen: 1 })
     await page.getByLabel('Reason', { exact: true }).fill('ada was first')
     await page.keyboard.press('Control+Enter')
@@ -170,7 +172,7 @@ describeInBrowser('conflicts', (stage) => {
     const { page } = tab
     await page.setViewportSize({ width: 1360, height: 900 })
     await page.getByRole('link', { name: /^158 similar/ }).click()
-    await page.locator('.conflict-list a').nth(157).click()
+    await page.locator('.values a').nth(157).click()
     await page.getByText('158 of 158').waitFor()
     const side = await page.getByRole('columnheader', { name: /^4 / }).boundingBox()
     const panel = await page.getByRole('form', { name: 'Decide' }).boundingBox()
