@@ -1,6 +1,6 @@
 /** A conflict as text, for `skein conflicts` and the demo. */
 import { countText, durationText, listText, oneLine, sentence, shellQuote, valueText } from '@skein/core/base'
-import type { Conflict, ConflictSide, Dot, EntryPreview, PremiseChange } from '@skein/core'
+import type { Conflict, ConflictSide, DisputedNumber, Dot, EntryPreview, PremiseChange } from '@skein/core'
 import {
   choiceText,
   combinableFields,
@@ -86,7 +86,7 @@ function startLines({ disputedKey = '', numbers = [], started = [] }: Conflict):
   return [...(starts.length > 0 ? [`started as: ${starts.join(', ')}`] : []), ...numbers.map(numberLine)]
 }
 
-function numberLine(number: NonNullable<Conflict['numbers']>[number]): string {
+function numberLine(number: DisputedNumber): string {
   const { field, value, combined, refusal } = number
   if (refusal !== undefined) return `${field} cannot be combined: ${refusal}`
   if (combined === undefined) return `${field} is now ${value}, after many changes`
@@ -97,10 +97,10 @@ function numberLine(number: NonNullable<Conflict['numbers']>[number]): string {
 const combineChoice = '--combine FIELD,...'
 
 /** Unless a pick repairs the entries, the advice is to correct one, or to accept a race for a single entry. */
-function exampleChoice({ kind, sides, current: [first] }: Conflict): string {
-  const spansEntries = sides.some(otherEntriesText)
-  if (!spansEntries && sides.some(({ canPick }) => canPick)) return '--pick SIDE'
-  if (first === undefined || kind === 'deleted-space' || (kind === 'race' && !spansEntries)) return '--keep-both'
+function exampleChoice({ kind, sides, numbers, current: [first] }: Conflict): string {
+  const needsCorrection = numbers !== undefined || sides.some(otherEntriesText)
+  if (!needsCorrection && sides.some(({ canPick }) => canPick)) return '--pick SIDE'
+  if (first === undefined || kind === 'deleted-space' || (kind === 'race' && !needsCorrection)) return '--keep-both'
   return `--entries ${shellQuote(`{${jsonText(first.key)}: …}`)}`
 }
 

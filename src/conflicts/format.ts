@@ -1,14 +1,8 @@
 /** Formats conflicts and their decisions for the console, the command line and the audit log. */
 import { asFields, isStringArray } from '../base/encoding/value.ts'
 import { countText, listText, valueText } from '../base/text/format.ts'
-import type {
-  Conflict,
-  ConflictSide,
-  DecisionEvidence,
-  DisputedNumber,
-  DisputedValue,
-  EntryPreview,
-} from './resolve/evidence.ts'
+import type { Conflict, ConflictSide, DecisionEvidence, DisputedValue, EntryPreview } from './resolve/evidence.ts'
+import type { DisputedNumber } from './resolve/logged-evidence.ts'
 import type { DecisionPreview } from './resolve/bulk-preview.ts'
 import type { Choice, EntryOperation } from './record/choice.ts'
 import type { ConflictVerdict } from './record/verdicts.ts'

@@ -12,7 +12,8 @@ import { numberChangesText, numberNameOf, uncombinedText } from '../format.ts'
 import { isDeletedSpace } from '../record/deleted-space-writes.ts'
 import { severities } from '../rules/rule-interface.ts'
 import { choiceFor, type BulkChoice } from './bulk-choice.ts'
-import type { Conflict, ConflictSide, DisputedNumber, DisputedValue, EntryPreview } from './evidence.ts'
+import type { Conflict, ConflictSide, DisputedValue, EntryPreview } from './evidence.ts'
+import type { DisputedNumber } from './logged-evidence.ts'
 
 const previewRow = object({
   key: string,
@@ -57,7 +58,8 @@ function refusalOf(conflict: Conflict, choice: BulkChoice): string | undefined {
   if (choice.kind === 'combine') {
     const named = conflict.numbers?.filter((number) => isCombined(number, choice)) ?? none
     if (named.length === 0) return `no race changed ${listText(choice.fields ?? none)} here`
-    return named.find(({ refusal }) => refusal !== undefined)?.refusal
+    const refused = named.find(({ refusal }) => refusal !== undefined)
+    return refused && `${refused.field} cannot be combined, because ${refused.refusal}`
   }
   try {
     const { side } = choiceFor(conflict, choice)

@@ -14,7 +14,7 @@ import {
   type Serializable,
   type ValueOf,
 } from '../../base/schema.ts'
-import { countText, listText } from '../../base/text/format.ts'
+import { listText } from '../../base/text/format.ts'
 import type { Premise } from '../../crdt/based-on.ts'
 import { timeToMs } from '../../crdt/hybrid-clock.ts'
 import { typeOf } from '../../crdt/types/all-types.ts'
@@ -25,6 +25,7 @@ import { record } from '../../crdt/types/record.ts'
 import { covers, nodeOf, type Dot } from '../../crdt/version-vector.ts'
 import { duplicateRisk } from '../../tasks/escalation-choices.ts'
 import { taskView, viewOf, type TaskView } from '../../tasks/task-view.ts'
+import { adviceOf, countDropped } from './advice.ts'
 import { field } from '../rules/field.ts'
 import {
   byTime,
@@ -56,7 +57,6 @@ import { repeatsOf } from './escalation-policy.ts'
 import { disputedNumber, evidenceFromLog, startingValue } from './logged-evidence.ts'
 import { canPick, cellsAfterPick, discardedBy, fieldPicks, fieldsOfOtherSides, type FieldPick } from './pick.ts'
 import { canWriteValue } from './stage-decision.ts'
-import { adviseOnRecurrence } from './recurrence.ts'
 import { passagesOfConflict } from './text-conflicts.ts'
 import { dot } from '../../crdt/entry-version.ts'
 
@@ -290,7 +290,7 @@ export function buildEvidence(
     ...(hasDetailsOf(textOverlap) && { passages: passagesOfConflict(space, derived) }),
     ...(verdicts.length > 0 && { verdicts }),
     duplicateRisk: rule.kind === question ? duplicateRisk(escalationReasonOf(derived)) : hasEffects ? 'high' : 'none',
-    advice: task?.escalation?.advice ?? adviceOf(derived, isRepeated),
+    advice: task?.escalation?.advice ?? adviceOf(space, derived, isRepeated, nowMs),
     canWriteValue: canWriteValue(derived),
     decisions: describeDecisions(space, derived, hasDetails),
     contradictory: isContradictory,
@@ -325,20 +325,6 @@ function describeDecisions(space: SpaceView, derived: DerivedConflict, hasDetail
 function escalatedTask(space: Pick<SpaceView, 'entry'> & { readonly name: string }, key: string): TaskView | undefined {
   const { task } = readEscalation(space.entry(key)) ?? {}
   return task && viewOf(space.name, key, task, () => ({ state: 'ready', waitMs: 0 }))
-}
-
-function adviceOf(derived: DerivedConflict, isRepeated: boolean): string {
-  const { kind } = derived.rule
-  const advice =
-    kind === field && derived.hasUnpickableRace
-      ? `A pick would not undo what the loser wrote to other entries. ${race.advice}`
-      : kind.advice
-  const recurrence = adviseOnRecurrence(derived)
-  const next =
-    isRepeated && recurrence === undefined && !derived.isContradictory
-      ? 'This conflict keeps recurring. Find and fix its cause.'
-      : advice
-  return [sinceThen(derived), next, recurrence ?? none].flat().join(' ')
 }
 
 function disputedNames(reasons: readonly Reason[]): readonly string[] {
@@ -411,25 +397,6 @@ function deedsText(winners: readonly CitedValue[], writers: string): string {
   if (others.length === 0) return `${writers} ${writers.endsWith(',') ? '' : 'each '}${did}`
   const deeds = [...new Set(winners.map((winner) => `${winner.agent} ${deedOf(winner).did}`))]
   return deeds.length === 2 ? deeds.join(', and ') : listText(deeds)
-}
-
-function countDropped({ disputes }: DerivedConflict): number {
-  return disputes.reduce((sum, { dropped }) => sum + dropped, 0)
-}
-
-/** Returns sentences about what has happened since the collision. */
-function sinceThen(derived: DerivedConflict): string[] {
-  const later = new Set(derived.cited.flatMap(({ original, agent }) => (original === undefined ? none : agent)))
-  const dropped = countDropped(derived)
-  const isGone = ({ isKept, dispute }: Reason): boolean =>
-    isKept === true || dispute?.hidden.every(({ isRemoved }) => isRemoved) === true
-  return [
-    ...(later.size > 0 ? [`It has since been written by ${listText([...later])}.`] : none),
-    ...(dropped > 0 ? [`At least ${countText(dropped, 'further value')} had to be dropped.`] : none),
-    ...(derived.state === 'open' && derived.decides === 'person' && derived.reasons.some(isGone)
-      ? ['A later write has removed the cause, but a person must still decide.']
-      : none),
-  ]
 }
 
 function describeSide(

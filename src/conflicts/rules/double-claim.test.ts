@@ -213,3 +213,14 @@ test.each<[string, InitialState, Work, string]>([
   history.pass(2)
   expect(history.agreed()).toMatchObject([{ state, decisions: state === 'open' ? [] : [{ agent: 'policy:expiry' }] }])
 })
+
+test('the advice tells an agent to stop only while two hold the claim', () => {
+  const [history, left] = heldTwice()
+  expect(left.only().advice).toContain('The other agent stops')
+  history.nowMs += 2 * ttlMs
+  expect(left.only().advice).toContain('no agent needs to stop')
+  acquire(left)
+  expect(left.only().advice).toContain('one holder again')
+  releaseCurrent(left)
+  expect(left.only().advice).toContain('no agent needs to stop')
+})
