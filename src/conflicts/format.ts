@@ -165,8 +165,12 @@ export function numberChangesText({ start = 0, changes }: DisputedNumber): strin
   return `from ${start}: ${changes.map(({ agent, by }) => `${agent} ${signedText(by)}`).join(', ')}`
 }
 
-/** Says which changes of a number are lost if it ends as `kept`, if any are. */
-export function uncombinedText({ combined }: DisputedNumber, kept: unknown): string | undefined {
+/**
+ * Says which changes of a number are lost if it ends as `kept`, if any are. A number that a decider has left out of
+ * `combine` is no amount, and naming a loss would invite adding it.
+ */
+export function uncombinedText({ combined }: DisputedNumber, kept: unknown, isCombining: boolean): string | undefined {
+  if (isCombining) return kept === combined ? undefined : 'is not combined'
   if (combined === undefined || typeof kept !== 'number') return 'may lose changes'
   return kept === combined ? undefined : `loses ${signedText(combined - kept)}`
 }

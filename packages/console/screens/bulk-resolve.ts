@@ -69,10 +69,17 @@ function optionsOf(
       return { key: `${index + 1}`, label: sentence(choiceText(choice)).slice(0, -1), choice }
     })
   const optionOf = (kind: keyof typeof groupOptions) => ({ ...groupOptions[kind], choice: { kind } })
+  if (conflicts.every(isPastClaim)) return [optionOf('keep-both'), optionOf('dismiss')]
   // The node has judged only its examples.
   const canCombine = combinableFields(conflicts).length > 0 && isUserPermitted('write')
   const others = choices.filter((kind) => kind !== 'combine')
   return [...(canCombine ? [optionOf('combine')] : []), ...picks, ...others.map(optionOf)]
+}
+
+/** Reports whether a conflict is only about a claim that no pick would hand to another holder. */
+function isPastClaim({ reasons, sides, current }: Conflict): boolean {
+  const isUnchanged = sides.every(({ result = current }) => JSON.stringify(result) === JSON.stringify(current))
+  return isUnchanged && reasons.every(({ kind }) => kind === 'claim')
 }
 
 /** Returns advice that holds for the whole group. That of one member may name its own writers and values. */
@@ -101,8 +108,10 @@ function DecideEntries({
   const isCombining = option?.choice.kind === 'combine'
   const combination = fields.length > 0 ? ({ kind: 'combine', fields } as const) : undefined
   const choice = isCombining ? combination : option?.choice
-  const present = usePreviews(filter, undefined)
   const previews = usePreviews(filter, choice)
+  /** Keeps the table filled while the preview of another choice is loading. */
+  const lastPreviews = useRef(previews.value)
+  lastPreviews.current = previews.value ?? lastPreviews.current
   // Nothing can be decided before its effects are shown.
   const isPreviewed = choice !== undefined && previews.value !== undefined
   const choose = (key: string): void => setLabel(options.find((candidate) => candidate.key === key)?.label)
@@ -127,7 +136,7 @@ function DecideEntries({
     ...lossWarnings(previewed).map((warning) => ['warn', warning]),
     leftOpen > 0
       ? ['warn', `${count(leftOpen, 'conflict stays', 'conflicts stay')} open.`]
-      : ['ok', 'All conflicts of the group are decided, also assigned and snoozed ones.'],
+      : ['ok', 'All are decided, also assigned and snoozed ones.'],
     ...(unseen > 0 ? [['warn', `This preview lacks ${count(unseen, 'conflict')}. The CLI's dry run covers all.`]] : []),
     ...(conflicts.some(({ duplicateRisk }) => duplicateRisk === 'high')
       ? [['warn', 'External effects are not undone.']]
@@ -139,7 +148,7 @@ function DecideEntries({
         ${previews.problem && html`<${Failure} problem=${previews.problem} />`}
         <${GroupValues}
           conflicts=${conflicts}
-          previews=${previews.value ?? present.value ?? []}
+          previews=${lastPreviews.current ?? []}
           hasChoice=${isPreviewed}
           problems=${result?.problems ?? []}
         />

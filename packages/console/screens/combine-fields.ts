@@ -8,7 +8,7 @@ import { html } from '../html.ts'
 export const combineOption = {
   key: 'c',
   label: 'Combine the numbers',
-  description: 'Applies what every side added or subtracted',
+  description: 'Keeps the changes of all sides',
 } as const
 
 export function CombineFields({
@@ -46,7 +46,7 @@ export function numberEffects(
     if (kind === 'combine' && amounts.includes(field)) return [['ok', `${field} goes from ${value} to ${combined}.`]]
     const kept =
       picked?.values.findLast((own) => own.key === disputedKey && numberNameOf(own) === field)?.value ?? value
-    const loss = uncombinedText(number, kept)
+    const loss = uncombinedText(number, kept, kind === 'combine')
     return loss === undefined ? [] : [['warn', `${field} ends as ${valueText(kept ?? 'absent')}, and ${loss}.`]]
   })
 }

@@ -21,7 +21,8 @@ export function usePreviews(
     })
     return loaded
   }
-  return useLoaded(`previews ${JSON.stringify(query)}`, load, conflictFreshness)
+  // A further write changes the values without an event of the conflict.
+  return useLoaded(`previews ${JSON.stringify(query)}`, load, { ...conflictFreshness, everyMs: 5_000 })
 }
 
 interface Props {

@@ -15,7 +15,7 @@ import type { ConflictEvent } from '../record/conflict-events.ts'
 import type { Conflict } from '../resolve/evidence.ts'
 import type { RuleImpact } from '../detect/rule-preview.ts'
 import { checkBulkChoice, type BulkChoice, type BulkResult } from '../resolve/bulk-choice.ts'
-import { previewDecision, type DecisionPreview } from '../resolve/bulk-preview.ts'
+import { needsDetails, previewDecision, type DecisionPreview } from '../resolve/bulk-preview.ts'
 import { isSameRuleSet, type RuleSet, type RuleSetOptions } from '../rule-set.ts'
 import type { Receipt } from '../../node/api/receipt.ts'
 import { byDueTime, filterOf, type ConflictOptions, type DueSortKey } from '../driver/conflict-filter.ts'
@@ -339,9 +339,8 @@ export class ConflictService {
     if (choice !== undefined) checkBulkChoice(choice)
     const { items: listed, cursor } = await this.page(caller, filter, undefined, paging)
     const items: DecisionPreview[] = []
-    for (const { space, id } of listed) {
-      // A listing lacks the passages of a text, and the sum of a long history.
-      const conflict = this.#read(space, id)
+    for (const each of listed) {
+      const conflict = needsDetails(each) ? this.#read(each.space, each.id) : each
       if (conflict?.state === 'open' && hasPermissionOnAll(caller, 'read', conflict))
         items.push(previewDecision(conflict, choice))
       await this.#node.yieldToScheduler(caller.id)

@@ -11,6 +11,7 @@ import { register } from '../../crdt/types/register.ts'
 import { numberChangesText, numberNameOf, uncombinedText } from '../format.ts'
 import { isDeletedSpace } from '../record/deleted-space-writes.ts'
 import { severities } from '../rules/rule-interface.ts'
+import { textOverlap } from '../rules/text.ts'
 import { choiceFor, type BulkChoice } from './bulk-choice.ts'
 import type { Conflict, ConflictSide, DisputedValue, EntryPreview } from './evidence.ts'
 import type { DisputedNumber } from './logged-evidence.ts'
@@ -40,6 +41,12 @@ export interface DecisionPreview extends ValueOf<typeof decisionPreview> {}
 
 /** Characters of one value. The conflict itself has the rest. */
 const maxValueLength = 200
+
+/** Reports whether a listed conflict must be read by its id, for the passages of a text or the sum of a long history. */
+export function needsDetails({ reasons, numbers = none }: Conflict): boolean {
+  const isUntraced = ({ combined, refusal }: DisputedNumber): boolean => combined === undefined && refusal === undefined
+  return reasons.some(({ kind }) => kind === textOverlap.name) || numbers.some(isUntraced)
+}
 
 /** Without a choice, or with one that does not apply, the rows show the conflict as it is. */
 export function previewDecision(conflict: Conflict, requested: BulkChoice | undefined): DecisionPreview {
@@ -155,7 +162,7 @@ function fieldRows(conflict: Conflict, choice: BulkChoice | undefined): PreviewR
     const winner = rivals && winners?.get(rivals)
     const kept = rivals?.findLast(({ side }) => side === winner)?.value ?? number.value
     const after = choice !== undefined && isCombined(number, choice) ? number.combined : kept
-    const loss = isDecided(rivals) ? uncombinedText(number, after) : undefined
+    const loss = isDecided(rivals) ? uncombinedText(number, after, choice?.kind === 'combine') : undefined
     return {
       key: disputedKey,
       field: number.field,
@@ -190,7 +197,7 @@ function valueRow(
   return {
     key,
     field: namesOf(newest).join('.') || 'value',
-    sides: writersText(rivals),
+    sides: isContested ? writersText(rivals) : `by ${newest.agent}`,
     before: shownValue(before, absent),
     after: shownValue(after, absent),
     ...(dropped.length > 0 && { loss: `drops ${listText(dropped.map(({ value }) => shownValue(value)))}` }),
