@@ -144,7 +144,7 @@ class Outcomes {
   async #followAdvice(): Promise<void> {
     const node = ['--node', this.#cluster.member(this.#random.uint32() % 3).url ?? '']
     for (let pass = 0; pass < maxPasses; pass++) {
-      const { output } = await runCommand(this.#version, ['conflicts', '--space', withOperator, ...node])
+      const { output } = await runCommand(this.#version, ['conflicts', withOperator, ...node])
       const commands = output.match(/conflicts resolve --all .*/g) ?? []
       if (commands.length === 0) return
       for (const command of commands) {
