@@ -8,7 +8,7 @@ export const mcpCommand: Command = {
   options: {
     tools: {
       placeholder: 'SETS',
-      help: 'Comma-separated tool sets: records, counter, budget, log, docs, work, decide, memory or memory:SPACE (records).',
+      help: 'Comma-separated tool sets: records, claims, counter, budget, log, docs, work, decide, memory or memory:SPACE (records).',
     },
     dir: { placeholder: 'DIR', help: 'Use the node of this data directory, starting it if necessary.' },
   },

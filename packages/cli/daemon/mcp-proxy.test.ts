@@ -44,7 +44,7 @@ async function agent(
   client.onerror = (error) => expect.unreachable(error.message)
   const transport = new StdioClientTransport({
     command: process.execPath,
-    args: [binPath, 'mcp', '--tools', 'records,work,budget,docs', ...words],
+    args: [binPath, 'mcp', '--tools', 'records,work,budget,docs,claims', ...words],
     env: { ...env },
     stderr: 'ignore',
   })
@@ -347,4 +347,53 @@ test('an integer that would be rounded is rejected, as over HTTP', async () => {
   const fields = { id: rawJSON('1234567890123456789') }
   expect(await client.call('set_record', { key: 'message/1', fields })).toMatchObject({ error: 'invalid_argument' })
   expect(await client.call('get_record', { key: 'message/1' })).toMatchObject({ exists: false })
+})
+
+interface ClaimResult {
+  readonly claimed?: readonly string[]
+  readonly holder?: string
+  readonly until?: string
+  readonly withoutTurn?: true
+}
+
+test('[M120] of two agents on two hosts that race for overlapping files, one gets all and the other none', async () => {
+  await using one = await daemon(['--dir', folder.path('one')])
+  await using two = await daemon(['--dir', folder.path('two'), '--join', one.ready.listen[0] ?? ''])
+  await using first = await agent('codex', ['--agent', 'coder'], {}, { SKEIN_NODE: one.ready.http })
+  await using second = await agent('codex', ['--agent', 'coder'], {}, { SKEIN_NODE: two.ready.http })
+  const agents = [first, second]
+  const eventually = { timeout: 20_000 }
+  const many = Array.from({ length: 100 }, (_, at) => `many/${at}.ts`)
+  expect(await first.call('claim_keys', { keys: many })).toMatchObject({ claimed: many })
+  await expect.poll(() => second.call('list_claims', {}), eventually).toHaveProperty('claims.length', many.length)
+
+  for (let round = 0, judged = 0; judged < 10; round++) {
+    const shared = `${round}/shared.ts`
+    const results = (await Promise.all(
+      agents.map((each, at) => each.call('claim_keys', { keys: [`${round}/own-${at}.ts`, shared] })),
+    )) as readonly ClaimResult[]
+    // A host that stalls makes the other go on alone, which its result says.
+    if (results.some(({ withoutTurn }) => withoutTurn)) continue
+    judged++
+    const winner = results.findIndex(({ claimed }) => claimed !== undefined)
+    const { holder, until } = results[winner] ?? {}
+    expect(results[1 - winner]).toMatchObject({
+      error: 'claim_held',
+      details: { held: [{ key: shared, holder, until }] },
+    })
+    const claims = [`${round}/own-${winner}.ts`, shared].map((key) => ({ key, holder }))
+    for (const each of agents) expect(await each.call('list_claims', { prefix: `${round}/` })).toMatchObject({ claims })
+  }
+
+  await first.client.close()
+  await expect.poll(() => second.call('claim_keys', { keys: many }), eventually).toMatchObject({ claimed: many })
+})
+
+test('[M120] the claims of an agent that is killed on the host of its node end at once', async () => {
+  await using killed = await agent('codex', [], {}, { SKEIN_NODE: `unix:${node.ready.socket}` })
+  expect(await killed.call('claim_keys', { keys: ['killed.ts'] })).toHaveProperty('claimed')
+  process.kill((killed.client.transport as StdioClientTransport).pid!, 'SIGKILL')
+  const read = async (): Promise<unknown> =>
+    (await fetch(`${node.ready.http}/v1/spaces/fleet/entries/killed.ts`)).json()
+  await expect.poll(read, { timeout: 20_000 }).toMatchObject({ value: { holder: null } })
 })

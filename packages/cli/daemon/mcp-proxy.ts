@@ -40,6 +40,9 @@ interface PendingRequest {
  */
 const sessionMethods = new Set(['initialize', 'notifications/initialized', 'resources/subscribe'])
 
+/** Tells the node that the client is gone. The end of the connection alone might be the work of a tunnel. */
+const exitNotification = `${JSON.stringify({ jsonrpc: '2.0', method: 'notifications/skein/exit' })}\n`
+
 const maxQuotedDigits = 40
 
 /** `plugins` have the tool sets that the node offers in addition to those of `skein up`. */
@@ -114,7 +117,7 @@ export async function serve(call: Call, plugins: readonly Plugin[] = []): Promis
     if (!stop.aborted) throw error
   }
   isEnded = true
-  server.end()
+  server.end(exitNotification)
   await responseLoop
   return undefined
 }

@@ -88,6 +88,7 @@ export class McpRoute {
       caller: JSON.stringify(caller),
       ...offer,
       space: (query as { readonly space?: string }).space,
+      tokenSpace: onlySpaceOf(caller),
       agentOf: (client = userAgent) => (caller.agent === undefined ? (agent ?? client) : undefined),
       // A name or a token does not identify a reader, because copies of one agent share both.
       readsOf: (session) => (session === undefined ? undefined : this.#reads.of(caller.id, `session ${session}`)),
@@ -124,10 +125,12 @@ export class McpRoute {
       input: Readable.from(readFrom(socket, () => this.#service.node.scheduler.enter(caller.id))),
       output: socket,
       sessionId,
+      isDirect: socket.remoteAddress === undefined,
       createServer: this.#createServer,
       maxBufferSize,
       ...offer,
       space,
+      tokenSpace: onlySpaceOf(caller),
       agentOf: (client = 'mcp') => agent ?? (caller.agent === undefined ? `${client}-${suffix}` : undefined),
       reads: this.#reads.of(caller.id, `session ${randomUUID()}`),
       ...this.#operations(
@@ -198,6 +201,11 @@ export class McpRoute {
       end()
     })
   }
+}
+
+function onlySpaceOf({ grants = [] }: Caller): string | undefined {
+  const [space, ...others] = new Set(grants.map((grant) => grant.space))
+  return space === '*' || others.length > 0 ? undefined : space
 }
 
 /**

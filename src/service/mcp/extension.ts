@@ -43,8 +43,11 @@ export interface ResourceKind {
 export interface McpSession {
   /** Takes the place of the function that the session was opened with. */
   readonly call: CallOperation
-  /** The client has ended the session. Not called if its connection breaks. */
-  end(signal: AbortSignal): Promise<void>
+  /**
+   * The client has ended the session. Not called if its connection breaks. Unless `isCertain`, a tunnel or a load
+   * balancer may have closed the connection of a client that is still running.
+   */
+  end(signal: AbortSignal, isCertain: boolean): Promise<void>
 }
 
 /** Opens the sessions of all extensions as one. */
@@ -54,6 +57,7 @@ export function openSession(extensions: readonly McpExtension[], call: CallOpera
     if (extension.openSession) sessions.push(extension.openSession(sessions.at(-1)?.call ?? call, id))
   return {
     call: sessions.at(-1)?.call ?? call,
-    end: async (signal) => void (await Promise.all(sessions.map((session) => session.end(signal)))),
+    end: async (signal, isCertain) =>
+      void (await Promise.all(sessions.map((session) => session.end(signal, isCertain)))),
   }
 }

@@ -12,7 +12,7 @@ import { Subscriptions, watchResources, subscribedUris, type WatchResource } fro
 import { mcpServer, type McpOptions } from './server.ts'
 import { openSession, type McpSession } from './extension.ts'
 
-export interface McpRequest extends Omit<McpOptions, 'reads'> {
+export interface McpRequest extends Omit<McpOptions, 'reads' | 'sessionId'> {
   readonly request: Request
   /** The parsed request body. */
   readonly body: unknown
@@ -54,11 +54,11 @@ export class McpHandler {
     const session = this.#sessions.get(sessionId ?? '')
     const parsed = body === undefined || body === null ? {} : { parsedBody: body }
     if (session?.caller === caller) {
-      if (request.method === 'DELETE') await session.plugins.end(AbortSignal.timeout(endTimeoutMs))
+      if (request.method === 'DELETE') await session.plugins.end(AbortSignal.timeout(endTimeoutMs), true)
       return session.transport.handleRequest(request, parsed)
     }
     if (isInitializeRequest(body)) return this.#openSession(mcpRequest)
-    const options = { ...mcpRequest, reads: mcpRequest.readsOf(sessionId) }
+    const options = { ...mcpRequest, sessionId, reads: mcpRequest.readsOf(sessionId) }
     const { fetch } = createMcpHandler(() => this.#createServer(options), { bus: busOf(mcpRequest) })
     return fetch(request, parsed)
   }
@@ -67,7 +67,7 @@ export class McpHandler {
     const { extensions } = options
     const session = randomUUID()
     const plugins = openSession(extensions, options.call, session)
-    const server = this.#createServer({ ...options, call: plugins.call, reads: readsOf(session) })
+    const server = this.#createServer({ ...options, call: plugins.call, sessionId: session, reads: readsOf(session) })
     const end = (): void => void server.close()
     const slot = this.#quota.hold(caller, end)
     if (this.#quota.size > limits.mcpSessions) this.#quota.oldestOfLargest()?.item()

@@ -3,7 +3,16 @@ import { SkeinError } from '../../base/errors.ts'
 import { anyFields, invalid, listOf, object, string } from '../../base/schema.ts'
 import { defaultLogItems } from './log-tools.ts'
 import type { EntryName } from './read-versions.ts'
-import { defaultToolSpace, dependsOn, maxToolWaitMs, pickFields, showEntry, tool, unlessNotFound } from './tool.ts'
+import {
+  AdvisedError,
+  defaultToolSpace,
+  dependsOn,
+  maxToolWaitMs,
+  pickFields,
+  showEntry,
+  tool,
+  unlessNotFound,
+} from './tool.ts'
 import type { Tool, ToolContext, ToolInput } from './tool.ts'
 
 const prefix = { ...string, description: 'Of the keys' }
@@ -55,6 +64,7 @@ export const recordTools: readonly Tool[] = [
     description: 'Delete a record that you have read, unless it has changed.',
     input: object({ key: string, 'dependsOn?': dependsOn, 'space?': string }),
     async run(context, { key, space = defaultToolSpace }) {
+      await rejectClaim(context, { space, key })
       const { version } = await context.write('delete', { space, key, basedOn: context.lastRead({ space, key }) })
       return { deleted: true, ...context.markRead({ space, key }, version) }
     },
@@ -76,6 +86,14 @@ export const recordTools: readonly Tool[] = [
     },
   }),
 ]
+
+/** Deleting a claim would release it, whoever holds it. A model that was refused the claim must not get it that way. */
+async function rejectClaim(context: ToolContext, { space, key }: EntryName): Promise<void> {
+  const read = context.read('get', { space, key, type: 'claim' })
+  if ((await unlessNotFound(read, 'type_mismatch', 'forbidden', 'response_too_large'))?.type !== 'claim') return
+  const action = 'Release your own claims with release_claims. Those of other agents expire.'
+  throw new AdvisedError('type_mismatch', `${key} is a claim, not a record.`, action, { key })
+}
 
 /**
  * Returns the fields that tell the author of a write that its entry is in conflict, which no write ends. The write has

@@ -15,8 +15,8 @@ interface JsonLinesOptions extends McpOptions {
   readonly watch: WatchResource
   /** Maximum length of a message, in characters. Exceeding it ends the connection. */
   readonly maxBufferSize: number
-  /** Identifies a client across its connections. */
-  readonly sessionId?: string | undefined
+  /** Whether only the client can end the input, as on a local socket. */
+  readonly isDirect?: boolean
   readonly onerror?: (error: Error) => void
   /** Creates the server, as in `McpRoute`. */
   readonly createServer?: typeof mcpServer | undefined
@@ -37,6 +37,7 @@ export async function serveJsonLines({
   watch,
   maxBufferSize,
   sessionId = crypto.randomUUID(),
+  isDirect = false,
   onerror,
   createServer = mcpServer,
   ...options
@@ -56,13 +57,19 @@ export async function serveJsonLines({
   const transport = new StdioServerTransport(input as typeof process.stdin, output as typeof process.stdout, {
     maxBufferSize,
   })
-  const server = serveStdio(() => (served = createServer({ ...options, call: session.call })), {
+  const server = serveStdio(() => (served = createServer({ ...options, sessionId, call: session.call })), {
     transport,
     ...(onerror && { onerror }),
   })
   subscriptions.listenTo(transport)
+  let hasExited = false
+  const { onmessage } = transport
+  transport.onmessage = (message) => {
+    if ('method' in message && message.method === 'notifications/skein/exit') hasExited = true
+    else onmessage?.(message)
+  }
   const endedCleanly = await ended
   subscriptions.close()
-  if (endedCleanly) await session.end(AbortSignal.timeout(endTimeoutMs))
+  if (endedCleanly) await session.end(AbortSignal.timeout(endTimeoutMs), isDirect || hasExited)
   await server.close()
 }

@@ -2,6 +2,7 @@
 import { SkeinError } from '../../base/errors.ts'
 import type { Tool, ToolSet } from './tool.ts'
 import type { McpExtension } from './extension.ts'
+import { SessionClaims } from './session-claims.ts'
 
 /** The part of a `Plugin` that MCP needs. */
 interface McpSource {
@@ -26,7 +27,11 @@ interface LoadedToolSet extends Omit<ToolSet, 'list'> {
 const coreSets: Readonly<Record<string, ToolSet>> = {
   records: {
     list: async () => (await import('./record-tools.ts')).recordTools,
-    use: 'Read a record before you change it. If a write is right only while other entries stay as you read them, such as a policy, name them in dependsOn.',
+    use: 'Read a record before you change it. If a write is right only while other entries stay as you read them, such as a policy, name them in dependsOn. Do not imitate a lock with a record: locks need the tool set "claims".',
+  },
+  claims: {
+    list: async () => (await import('./claim-tools.ts')).claimTools,
+    use: 'Claim all files of a change in one call before you edit them. Renew the claims during long work, and release them when you are done. To guard the record KEY, claim lock/KEY.',
   },
   counter: { list: async () => (await import('./counter-tools.ts')).counterTools },
   log: { list: async () => (await import('./log-tools.ts')).logTools },
@@ -57,7 +62,8 @@ export async function loadMcpOffer(plugins: readonly McpSource[], names: string 
     return { ...set, name, selectedSpace: space, tools: await set.list() }
   }
   const sets = await Promise.all([...new Set(names.split(','))].map(load))
-  return { sets, extensions: await Promise.all(plugins.flatMap((plugin) => plugin.loadMcp?.() ?? [])) }
+  const extensions = await Promise.all(plugins.flatMap((plugin) => plugin.loadMcp?.() ?? []))
+  return { sets, extensions: [{ openSession: (call) => new SessionClaims(call) }, ...extensions] }
 }
 
 /**

@@ -12,6 +12,12 @@ export type ToolInput = Readonly<Record<string, unknown>>
 
 /** The operations of a node that are available to one tool call of one agent. */
 export interface ToolContext {
+  /** The agent's name, unless its token names it. */
+  readonly agent: string | undefined
+  /** For a tool that declares `session`: tells this agent from all others, including its copies. */
+  readonly session: string
+  /** Returns the space that a request for `space` reaches: the session's default, unless the agent has named one. */
+  spaceOf(space: string): string
   /** Calls a read operation. */
   read<Name extends CallName>(operation: Name, args: ToolInput): Promise<ResponseOf<Name>>
   /**
@@ -40,6 +46,11 @@ export interface Tool {
   readonly isIdempotent: boolean
   /** For a tool that calls `lastRead`: the tool with which the agent reads the entry again after a stale write. */
   readonly rereadWith?: string
+  /**
+   * For a tool that uses `ToolContext.session`. A client without a session passes one as an argument. If that is
+   * optional and absent, the call begins a new session.
+   */
+  readonly session?: 'optional' | 'required'
   run(context: ToolContext, input: ToolInput): Promise<unknown>
 }
 
@@ -56,7 +67,7 @@ export interface ToolSet {
   readonly hasDataIn?: (space: string, read: ToolContext['read']) => Promise<boolean>
 }
 
-interface ToolDefinition<Arguments> extends Pick<Tool, 'name' | 'description' | 'access' | 'rereadWith'> {
+interface ToolDefinition<Arguments> extends Pick<Tool, 'name' | 'description' | 'access' | 'rereadWith' | 'session'> {
   readonly input: Schema<Arguments>
   /** True by default. */
   readonly isIdempotent?: boolean
@@ -66,6 +77,18 @@ interface ToolDefinition<Arguments> extends Pick<Tool, 'name' | 'description' | 
 /** Defines a tool. The argument type of its `run` method is inferred from its input schema. */
 export function tool<Arguments>(definition: ToolDefinition<Arguments>): Tool {
   return { isIdempotent: true, ...definition } as unknown as Tool
+}
+
+/** An error with its own advice for the model, where that of its code speaks of the library or the command line. */
+export class AdvisedError extends Error {
+  readonly problem: SkeinError
+  readonly advice: string
+
+  constructor(code: ErrorCode, message: string, advice: string, details: SkeinError['details']) {
+    super(message)
+    this.problem = new SkeinError(code, message, details)
+    this.advice = advice
+  }
 }
 
 /**
