@@ -137,6 +137,49 @@ test('[M41] a declared rule replaces the default one, and what it excepts reache
   expect(site.asked.flat().sort()).toEqual([`${bob}: ${lima}`, `${bob}: ${oslo}`])
 })
 
+test('an alarm quotes the beginning of both facts, on one line', async () => {
+  const site = await open()
+  await site.add(bob, `${lima}\n${'and so on '.repeat(100)}`)
+  await site.add(bob, oslo)
+  await examined(site.node)
+  expect((await allConflicts(site.node))[0]?.summary).toMatch(
+    /^memory\/customers\/bob may have a contradiction: ada wrote "lives in Lima .{1,160}…", but ada wrote "lives in Oslo"\.$/,
+  )
+})
+
+test('[M41] facts are pending while the detector is down, and are compared when it is back', async () => {
+  let [calls, isDown] = [0, true]
+  const judge = (): DetectorResponse => {
+    calls++
+    if (isDown) throw new Error('down')
+    return { score: 1 }
+  }
+  const site = await open({ conflicts: { detectors: { judge }, limits: { attempts: 2, maxBackoffMs: 1 } } })
+  await site.add(bob, lima, oslo)
+  await expect.poll(() => calls, eventually).toBeGreaterThan(7)
+  expect((await site.node.conflicts.stats())[0]?.pending).toBeGreaterThanOrEqual(2)
+  isDown = false
+  await expect
+    .poll(() => site.node.conflicts.stats(), eventually)
+    .toMatchObject([{ open: 1, pending: 0, unexamined: 0 }])
+  expect(await marks(site)).toEqual(bothDisputed)
+})
+
+test('[M42] a pair on which the detector keeps failing is given up, if it scores others', async () => {
+  const failed = Promise.withResolvers<void>()
+  const judge = ({ sides }: DetectorBody): DetectorResponse => {
+    if (!sides[0].text.startsWith(bob)) return { score: 0 }
+    failed.resolve()
+    throw new Error('too long')
+  }
+  const site = await open({ conflicts: { detectors: { judge }, limits: { attempts: 2 } } })
+  await site.add(bob, lima, oslo)
+  await failed.promise
+  await site.add('customers/maria', lima, oslo)
+  await examined(site.node)
+  expect(await site.node.conflicts.stats()).toMatchObject([{ open: 0, unexamined: 1 }])
+})
+
 test('[M59] a pick deletes the other fact, and ends the mark', async () => {
   const site = await disputed()
   const [conflict] = await allConflicts(site.node)

@@ -1343,7 +1343,7 @@ class ConflictStats(Outcome):
     closed: int
     """Decided conflicts whose records are still kept."""
     pending: int
-    """Changes that this node has yet to evaluate."""
+    """Changes that this node has yet to evaluate, or that wait for a detector."""
     unexamined: int
     """Writes that a detector failed on, or had no room for."""
     rules_version: int

@@ -102,7 +102,7 @@ export const conflictCommands: readonly Command[] = [
     name: 'conflicts stats',
     summary: 'count the conflicts in each space, and list the rules that this node cannot evaluate',
     description:
-      'CLOSED: decided within the last week. PENDING: changes that this node has yet to evaluate. UNEXAMINED: writes that a detector failed on, or had no room for.',
+      'CLOSED: decided within the last week. PENDING: changes that this node has yet to evaluate, or that wait for a detector. UNEXAMINED: writes that a detector failed on, or had no room for.',
     args: [{ name: 'SPACE', optional: true }],
     options: {},
     examples: ['skein conflicts stats', 'skein conflicts stats orders --json'],

@@ -55,6 +55,8 @@ const pauseMs = 1_000
  * before the day ends, because running calls reserve more than they use.
  */
 const exhaustedPauseMs = 10 * 60_000
+/** How long pairs wait for a detector that answers no call. The limit ends the wait if the pairs are the cause. */
+const maxOutageMs = 86_400_000
 const jobKinds = { action: 'compensate', resolver: 'resolve', detector: 'detect' } as const
 
 interface ConflictWorkerHost extends DetectionHost, Pick<NodeCore, 'store' | 'whenStored'> {
@@ -73,6 +75,8 @@ export class ConflictTaskWorker {
   readonly #detection: Detection
   /** The token budgets, by model name. */
   readonly #budgets = new Map<string, TokenBudget>()
+  /** For each detector whose last call failed: since when all its calls have failed, on the monotonic clock. */
+  readonly #failingSinceMs = new Map<Callee, number>()
 
   constructor(
     node: ConflictWorkerHost,
@@ -142,7 +146,11 @@ export class ConflictTaskWorker {
         compensate: () => this.#run(space, callee, conflict, key),
         resolve: () => this.#callResolver(space, callee, conflict, key),
         detect: () =>
-          this.#detection.evaluate(space, callee.name, input, (body) => this.#call(callee.endpoint, conflict, body)),
+          this.#detection.evaluate(space, callee.name, input, async (body) => {
+            const response = await this.#call(callee.endpoint, conflict, body)
+            this.#failingSinceMs.delete(callee)
+            return response
+          }),
       }[kind]()
       report(kind === 'resolve' ? 'proposed' : 'done')
       return { result }
@@ -150,9 +158,10 @@ export class ConflictTaskWorker {
       this.#stop.signal.throwIfAborted()
       const message = truncateText(error instanceof Error ? error.message : String(error), 500)
       const isExhausted = error instanceof BudgetExhausted
-      if (isExhausted && kind === 'detect') {
+      const laterMs = kind === 'detect' ? this.#detectorFailed(callee, error) : undefined
+      if (laterMs !== undefined) {
         report('retrying', message)
-        return { laterMs: exhaustedPauseMs, error: message }
+        return { laterMs, error: message }
       }
       const attempts = before.filter(({ end }) => end !== 'later').length + 1
       const isLast = error instanceof NonRetryableError || isExhausted || attempts >= this.#callLimits.attempts
@@ -172,6 +181,24 @@ export class ConflictTaskWorker {
         this.#recordOutcome(space, conflict, jobNames.ask(callee.name, key), { state: 'failed', result: message })
       return { result: null }
     }
+  }
+
+  /**
+   * Returns how long a pair waits for a detector that is unavailable, or undefined if the failure uses up one of the
+   * pair's attempts. Only the first of consecutive failures does. A pair thus outlasts an outage, but is given up if the
+   * detector keeps failing on it while it scores others.
+   */
+  #detectorFailed(detector: Callee, error: unknown): number | undefined {
+    if (error instanceof BudgetExhausted) return exhaustedPauseMs
+    if (error instanceof NonRetryableError) return undefined
+    const sinceMs = this.#failingSinceMs.get(detector)
+    if (sinceMs === undefined) {
+      this.#failingSinceMs.set(detector, performance.now())
+      return undefined
+    }
+    const outageMs = performance.now() - sinceMs
+    const { backoffMs, maxBackoffMs } = this.#callLimits
+    return outageMs > maxOutageMs ? undefined : Math.min(backoffMs + Math.round(outageMs / 2), maxBackoffMs)
   }
 
   async #run(space: Space, { name, endpoint }: Callee, id: string, key: string): Promise<Value> {

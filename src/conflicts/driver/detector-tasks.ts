@@ -29,6 +29,7 @@ import { isKey } from '../../crdt/handles/write-settings.ts'
 import { hasDot } from '../../crdt/cell-model-and-merge.ts'
 import type { Space } from '../../replica/space.ts'
 import { addTask } from '../../tasks/task-transitions.ts'
+import { maxAttempts } from '../../tasks/task-spec.ts'
 import { phaseOf } from '../../tasks/task-state.ts'
 import { graceMs } from '../../base/rendezvous.ts'
 import type { NodeCore } from '../../node/driver/node-core-interface.ts'
@@ -42,8 +43,11 @@ import { conflictsOf } from '../protocol.ts'
 
 /** Unfinished detector tasks that one node adds for the writes to one entry. Untuned. */
 export const maxGroupTasks = 4
-/** The facts with which a new fact is compared, and so the detector calls that it costs. Untuned. */
-export const maxNeighbours = 4
+/**
+ * The facts with which a new fact is compared, and so the detector calls that it costs. With an embedding model, four
+ * found no more contradictions: see docs/reference/meaning.md#accuracy.
+ */
+export const maxNeighbours = 2
 
 /**
  * How often pending groups are examined. Writes within one interval are examined together. This constant and the limit
@@ -194,7 +198,8 @@ export class Detection {
         // The task's input holds keys but no values, so a purge need not erase it. The keys are sorted so that every
         // node writes the same input.
         const input = { conflict: pair.id, rule: rule.name, keys: pair.sides.map((side) => side.key).sort() }
-        addTask(taskEntry(change, space, externalTaskKey(task)), { input })
+        // The worker gives up on a pair by itself. The task must not run out of attempts first, and go to a person.
+        addTask(taskEntry(change, space, externalTaskKey(task)), { input, attempts: maxAttempts })
       }
     })
     return next.map(({ task }) => task)

@@ -16,6 +16,8 @@ import {
 } from '../../base/schema.ts'
 import { countText, listText } from '../../base/text/format.ts'
 import type { Premise } from '../../crdt/based-on.ts'
+import { alarmText } from '../meaning/alarm-text.ts'
+import { meaning } from '../rules/meaning.ts'
 import { timeToMs } from '../../crdt/hybrid-clock.ts'
 import { typeOf } from '../../crdt/types/all-types.ts'
 import { fitsInto, valueOfPath, fieldNamesOf } from '../../crdt/type-helpers/cell-helpers.ts'
@@ -368,6 +370,8 @@ function findingText(derived: DerivedConflict, description: string): string {
   switch (rule.kind) {
     case stale:
       return description
+    case meaning:
+      return alarmText(reasons[0] as Reason) ?? `${place}: ${description}`
     case deletion:
       return `${listText(agents)} updated ${place} while it was deleted on another node`
     case doubleClaim:

@@ -38,8 +38,8 @@ export const raised = defineRule({
   advice: 'Check the reason against the entries. Correct them, or dismiss the conflict.',
 })
 
-/** The highest threshold that kept recall at 0.95 on a development set: see docs/reference/meaning.md. */
-export const defaultThreshold = 0.95
+/** At 0.95, real memories caused eight times the false alarms: see docs/reference/meaning.md#accuracy. */
+export const defaultThreshold = 0.99
 /** Untuned. */
 const defaultWindow = 16
 
