@@ -27,7 +27,7 @@ import { SkeinChat } from './ai.ts'
 import { SkeinSessionStore } from './claude-sessions.ts'
 import { SkeinSaver } from './langgraph-checkpointer.ts'
 import { SkeinSession } from './openai-session.ts'
-import { moveHead, type BranchHead } from './thread-head.ts'
+import { moveHead, readHeads, type BranchHead } from './thread-head.ts'
 
 /** All clients have one agent name, as the copies of a program do. */
 async function hosts(count: number) {
@@ -179,6 +179,14 @@ test('[M90] runs that go on while their conflict is open each keep one side', as
   expect(await sides()).toEqual(['a3', 'b2', 'c1'].map((id) => JSON.stringify([{ id, messages: [] }])))
   await pick('b2')
   expect(await here.register('head').get()).toMatchObject({ value: { id: 'b2' }, concurrent: [] })
+})
+
+test.each(['c', undefined])('[M90] all branches are read after a further turn that follows %s', async (follows) => {
+  const { here, sides } = await hosts(1)
+  for (const id of ['a', 'b', 'c']) await here.transact((tx) => moveHead(tx, 'head', { id, messages: [] }, ''))
+  await sides()
+  await here.transact((tx) => moveHead(tx, 'head', { id: 'd', messages: [] }, follows))
+  expect((await readHeads(here, 'head')).map(({ id }) => id)).toEqual(['d', 'b', 'a'])
 })
 
 test.each([

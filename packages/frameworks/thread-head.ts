@@ -30,7 +30,8 @@ export async function readHeads(space: ClientSpace, key: string): Promise<readon
 
 /** Stages a new head, which follows the one with the id `follows`. Without that id, it follows the visible head. */
 export function moveHead(tx: ClientTransaction, key: string, head: BranchHead, follows: string | undefined): void {
-  tx.run(key, 'register', 'set', { value: head, ...(follows !== undefined && { replaces: { id: follows } }) })
+  // After a write without `replaces`, a read would report only one of the other branches.
+  tx.run(key, 'register', 'set', { value: head, replaces: follows === undefined ? {} : { id: follows } })
 }
 
 /** Inserts into a bounded map, evicting the least recently set key. */

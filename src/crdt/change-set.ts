@@ -172,6 +172,7 @@ class StagedEntry {
   /** The CRDT types of the staged cell writes. */
   readonly pendingTypes: Set<TypeId> = new Set()
   repeated: RepeatedValue[] = none
+  continuesBranch = false
   /** The in-memory version number (see `nextVersion`) at which this transaction last cleared the entry. */
   clearedAt = 0
   /** The estimated memory of the entry's Yjs or Automerge document, or 0 if the entry is not a document. */
@@ -648,6 +649,11 @@ export class ChangeSet {
     entry.cells(type).memo.value = undefined
   }
 
+  /** See `Change.continueBranch`. */
+  continuesBranch(key: string): boolean {
+    return this.#staged.get(key)?.continuesBranch === true
+  }
+
   /** Returns the cells to which an operation has given their present values. A later one may have changed them. */
   repeated(key: string): readonly RepeatedValue[] {
     return this.#staged.get(key)?.repeated ?? none
@@ -909,6 +915,10 @@ class EntryChange implements Change {
 
   repeat(path: Path, present: Sibling | undefined): void {
     this.#staged.repeated = appended(this.#staged.repeated, { type: this.#type.id, path, present })
+  }
+
+  continueBranch(): void {
+    this.#staged.continuesBranch = true
   }
 
   win(tenure?: Tenure): void {

@@ -133,6 +133,8 @@ export interface Change {
    * transaction may still write it: see `whole-transaction.ts`.
    */
   repeat(path: Path, present: Sibling | undefined): void
+  /** Says that the write continues one of several branches of the value, all of which its readers need. */
+  continueBranch(): void
   /** Records a write that only one node may win. The operation must declare `conditional: 'write'`. See `wins.ts`. */
   win(tenure?: Tenure): void
   /** Supersedes siblings of a cell without writing a value. */

@@ -70,6 +70,8 @@ export interface LaterWriteNote extends Field {
   readonly hidden: string
   /** How many hidden values this write and those before it had no room for. */
   readonly dropped: number
+  /** See `isPlainRegisterWrite`. Skein 0.7 did not note this. */
+  readonly isPlainRegister: boolean
 }
 
 export interface FieldNotes {
@@ -176,10 +178,19 @@ function parsePick(path: Path, { origin, seq, value }: Sibling): PickNote[] {
 }
 
 function parseLaterWrite(field: Field, path: Path, { origin, seq, value }: Sibling): LaterWriteNote[] {
-  const [original, hidden, dropped] = asList(tryDecodeValue(value))
+  const [original, hidden, dropped, isPlain] = asList(tryDecodeValue(value))
   if (typeof hidden !== 'string' || !isNonNegativeInteger(dropped)) return []
   const note = { path, origin, seq }
-  return [{ ...field, note, original: parseValue(field.type, original, note)[0], hidden, dropped }]
+  return [
+    {
+      ...field,
+      note,
+      original: parseValue(field.type, original, note)[0],
+      hidden,
+      dropped,
+      isPlainRegister: isPlain === true,
+    },
+  ]
 }
 
 function fieldOfNote(path: Path): Field | undefined {
@@ -243,7 +254,13 @@ export function noteLaterWrite(
   // The copies must not make the transaction too large.
   const maxBytes = change.stagedBytes < limits.deltaBytes / 4 ? limits.conflictValueBytes : 0
   const copy = original === undefined ? null : copyOf(original, 0, maxBytes)
-  addNote(change, entry, laterNotePath(written), encodeValue([copy, hidden, dropped]), written.expires)
+  const note = [copy, hidden, dropped, ...(isPlainRegisterWrite(change, entry, written) ? [true] : none)]
+  addNote(change, entry, laterNotePath(written), encodeValue(note), written.expires)
+}
+
+/** Reports whether a write sets a register without `replaces`, so that its hidden values are not branches in use. */
+export function isPlainRegisterWrite(change: ChangeSet, { key }: Entry, { type }: Field): boolean {
+  return type === register.id && !change.continuesBranch(key)
 }
 
 /** Reports whether a staged write stores or removes anything. */
@@ -314,19 +331,20 @@ export function hiddenRejections(entry: Entry, picks: readonly PickNote[] = read
 }
 
 /**
- * Returns the concurrent values that a read reports. It omits those that a pick has rejected. For a field that was written
- * again after its collisions it has only the newest, and the conflict has the others.
+ * Returns the concurrent values that a read reports. It omits those that a pick has rejected. For a field or register
+ * that was written again after its collisions it has only the newest, and the conflict has the others. The exception is a
+ * register with branches: pruning a conversation deletes those that it does not read.
  */
 export function reportedRivals(entry: Entry, concurrent: readonly Written<unknown>[]): readonly Written<unknown>[] {
   if (concurrent.length === 0 || entry.hasFieldNotes === false) return concurrent
   const { picks, laterWrites } = readFieldNotes(entry)
   const rejected = picks.flatMap((pick) => pick.rejected)
   const ofRegister = rejected.filter(({ type }) => type === register.id)
-  const isRecord = entry.types().includes(record.id)
+  const standing = concurrent.filter(({ dot }) => !hasDot(ofRegister, dot))
+  if (!entry.types().includes(record.id))
+    return laterWrites.at(-1)?.isPlainRegister === true ? standing.slice(0, 1) : standing
   const reported = new Set<Path>()
-  return concurrent.filter(({ dot, value }) => {
-    if (hasDot(ofRegister, dot)) return false
-    if (!isRecord) return true
+  return standing.filter(({ dot, value }) => {
     const field = { type: record.id, path: pathOf(asFields(value as Value)['path'] ?? null) }
     if (reported.has(field.path) || hasFieldDot(rejected, { ...dot, ...field })) return false
     if (overlapping(laterWrites, field).length > 0) reported.add(field.path)

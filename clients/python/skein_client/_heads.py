@@ -24,7 +24,8 @@ def heads_in(entry: Mapping[str, Any] | None) -> list[Any]:
 
 def moving(key: str, head: Value, follows: str | None) -> Mapping[str, Value]:
     """Returns the write of a head that follows the one with the id `follows`, or else the visible one."""
-    replaces = None if follows is None else {"id": follows}
+    # After a write without `replaces`, a read would report only one of the other branches.
+    replaces = {} if follows is None else {"id": follows}
     return omit_none(key=key, type="register", op="set", value=head, replaces=replaces)
 
 

@@ -1,8 +1,9 @@
 /** What an open conflict costs the writers and readers of its entry. */
 import { expect, test, vi } from 'vitest'
-import { clash, set } from '../../../test/support/conflicts/conflicts.test-kit.ts'
+import { begin, clash, set } from '../../../test/support/conflicts/conflicts.test-kit.ts'
 import { reportedRivals } from '../../crdt/field-notes.ts'
 import { record } from '../../crdt/types/record.ts'
+import { register } from '../../crdt/types/register.ts'
 import { Evaluator } from './evaluator.ts'
 
 test.each(['a', 'other'])('further writes of field %s evaluate nothing on any node', (name) => {
@@ -29,4 +30,20 @@ test('a read reports one hidden value of a field that keeps colliding, and the c
   const entry = left.space.entry('k')
   expect(reportedRivals(entry, record.read(entry.cells(record.id)).concurrent)).toHaveLength(1)
   expect(left.only().sides.flatMap(({ values }) => values)).toHaveLength(22)
+})
+
+test('a read reports one hidden value of a register that keeps colliding, unless it is written as a branch', () => {
+  const [history, left, right] = begin()
+  for (let round = 0; round < 5; round++) {
+    for (const site of [left, right]) site.write('k', register, 'set', { value: `${round} ${site.node}` })
+    history.heal()
+  }
+  const rivalsAfter = (args: object): number => {
+    left.write('k', register, 'set', args)
+    history.heal()
+    const entry = right.space.entry('k')
+    return reportedRivals(entry, register.read(entry.cells(register.id)).concurrent).length
+  }
+  expect([{ value: 1 }, { value: 2 }, { value: 3, replaces: {} }, { value: 4 }].map(rivalsAfter)).toEqual([1, 1, 5, 1])
+  expect(left.only().sides.flatMap(({ values }) => values)).toHaveLength(6)
 })

@@ -10,7 +10,7 @@ import { hasDot, sameDot, type Siblings } from '../../crdt/cell-model-and-merge.
 import { cellKey, type ChangeSet, type Entry } from '../../crdt/change-set.ts'
 import { notesTypeId } from '../../crdt/crdt-type-interface.ts'
 import type { CellWrite } from '../../crdt/delta.ts'
-import { hasEffect, laterNotePath, readFieldNotes } from '../../crdt/field-notes.ts'
+import { hasEffect, isPlainRegisterWrite, laterNotePath, readFieldNotes } from '../../crdt/field-notes.ts'
 import { overlapping, type Field } from '../../crdt/field-overlap.ts'
 import type { Dot } from '../../crdt/version-vector.ts'
 import type { StoredEntry } from '../../replica/entries/entry.ts'
@@ -26,7 +26,7 @@ import type { Evaluation } from './evaluator.ts'
 /** A field that had rival values when its row was last evaluated. */
 export interface SteadyField extends Field {
   /** Set if the visible value was written after the collision. The next write can copy its note unchanged. */
-  readonly later?: { readonly note: Uint8Array; readonly values: number }
+  readonly later?: { readonly note: Uint8Array; readonly values: number; readonly isPlainRegister: boolean }
 }
 
 /** Returns undefined if any write may change the conflict. */
@@ -56,10 +56,13 @@ function continuationOf(entry: Entry, dispute: Dispute): SteadyField['later'] {
   const isInCell = (value: CitedValue): boolean => value.path === path && !isObjectMarker(value)
   const live = values.filter(({ isRemoved }) => !isRemoved)
   if (!values.every(isInCell) || entry.cells(type).get(path).length !== live.length) return undefined
-  const { picked } = readFieldNotes(entry)
+  const { picked, laterWrites } = readFieldNotes(entry)
   const note = entry.cells(notesTypeId).get(laterNotePath(dispute)).at(-1)
   if (note === undefined || !sameDot(note, shown[0]) || overlapping(picked, dispute).length > 0) return undefined
-  return { note: note.value.slice(), values: live.length }
+  const isPlainRegister = overlapping(laterWrites, dispute).some(
+    (each) => each.isPlainRegister && sameDot(each.note, note),
+  )
+  return { note: note.value.slice(), values: live.length, isPlainRegister }
 }
 
 function continues(write: CellWrite, { path, later }: SteadyField): boolean {
@@ -80,6 +83,7 @@ export function spareSteadily(
       const isWhole = siblings.length === each.later?.values && write.supersedes.length === siblings.length
       const outlivesAll = siblings.every(({ expires }) => (expires || Infinity) <= (write.expires || Infinity))
       if (!isWhole || !outlivesAll || !continues(write, each)) return false
+      if (each.later.isPlainRegister !== isPlainRegisterWrite(change, entry, write)) return false
       continued.push({ write, note: each.later.note, siblings })
     }
   }

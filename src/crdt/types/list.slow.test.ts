@@ -544,6 +544,7 @@ class Bench implements Cells {
       clear: () => undefined,
       mayHold: () => undefined,
       repeat: () => undefined,
+      continueBranch: () => undefined,
       win: () => undefined,
     }
     list.operations[name]?.run(this, change, args)

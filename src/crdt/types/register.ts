@@ -5,7 +5,7 @@
  *
  * A write with `replaces` continues one line of values, such as a branch of a conversation. It names the value that it
  * follows by some of its fields. If that is not the visible value, the write leaves the visible one as its rival, as if
- * the two had been written on different nodes.
+ * the two had been written on different nodes. A read then reports every branch, however often they are written.
  *
  * It does not merge inside a value. For writers of different fields of one object, use a record.
  */
@@ -34,7 +34,9 @@ export const register: CrdtType<Value | undefined> = {
       run(cells, change, args) {
         const bytes = valueArgument(args, 'value')
         const siblings = cells.get(rootPath)
-        const replaced = hasArgument(args, 'replaces') ? replacedAmong(siblings, args) : undefined
+        const isBranch = hasArgument(args, 'replaces')
+        if (isBranch) change.continueBranch()
+        const replaced = isBranch ? replacedAmong(siblings, args) : undefined
         const compared = change.hasRead && replaced === undefined ? siblings.slice(-1) : siblings
         if (holdsOnly(compared, bytes, change.expires)) change.repeat(rootPath, compared[0])
         else change.putBytes(rootPath, bytes, replaced)
