@@ -78,13 +78,19 @@ export function planReplacement(doc: Y.Doc, main: string, { find, text, fragment
   if (find === '') return planAppend(doc, main, flows, text, fragment)
   const { flow, at } = locate(flows, find)
   const editor = new FlowEditor(flow)
-  const hunks = editor.isUniform(at, at + find.length, text)
-    ? [{ from: 0, to: find.length, text }]
-    : diffWords(find, text)
+  const hunks = editor.isUniform(at, at + find.length, text) ? [withinLineBreaks(find, text)] : diffWords(find, text)
   if (hunks === undefined || hunks.length > maxHunks) {
     throw new SkeinError('too_large', 'the passage is too long to keep its formatting: replace it in smaller parts')
   }
   return () => editor.apply(hunks.map((hunk) => ({ ...hunk, from: at + hunk.from, to: at + hunk.to })))
+}
+
+/** Replaces a passage, but keeps the line breaks that enclose it. Rewriting one would change the adjacent line too. */
+function withinLineBreaks(find: string, text: string): Hunk {
+  const from = find.startsWith('\n') && text.startsWith('\n') ? 1 : 0
+  const tail = find.slice(from).endsWith('\n') && text.slice(from).endsWith('\n') ? 1 : 0
+  if (from + tail === find.length) return { from: 0, to: find.length, text }
+  return { from, to: find.length - tail, text: text.slice(from, text.length - tail) }
 }
 
 /** Throws unless the passage occurs exactly once. */

@@ -58,6 +58,9 @@ export function locateEdit(doc: Y.Doc, inserted: UnitRanges, deleted: UnitRanges
     if (!isInline(item) || (isInsertion && appendsLines(doc, item))) return
     changed.add(lineAt(item, from, lines))
     const text = charactersOf(item).slice(from, to)
+    // Lines that were appended concurrently follow different line breaks until all have merged, and so have several
+    // names. Two writers who replace the same words of such a line still share the ends of what they deleted.
+    if (!isInsertion && text !== '') changed.add(nameOf(item, from)).add(nameOf(item, from + text.length - 1))
     for (let at = text.indexOf('\n'); at >= 0; at = text.indexOf('\n', at + 1)) {
       // Of the lines that an insertion begins, only the last can have older text.
       if (isInsertion) at = text.lastIndexOf('\n')
