@@ -79,7 +79,7 @@ export type {
 } from './conflicts/driver/endpoint-options.ts'
 export type { ChatModelOptions } from './conflicts/driver/chat-model.ts'
 export type { DetectorSide } from './conflicts/meaning/candidate-pairs.ts'
-export type { Passage, PassageSide } from './conflicts/meaning/passage.ts'
+export type { DisputedPassage, Passage, PassageSide } from './conflicts/meaning/passage.ts'
 export type { ConflictVerdict } from './conflicts/record/verdicts.ts'
 export type { ConflictEvent } from './conflicts/record/conflict-events.ts'
 export type { RuleImpact } from './conflicts/detect/rule-preview.ts'

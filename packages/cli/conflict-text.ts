@@ -1,10 +1,11 @@
 /** A conflict as text, for `skein conflicts` and the demo. */
-import { countText, durationText, oneLine, sentence, shellQuote, valueText } from '@skein/core/base'
-import type { Conflict, ConflictSide, Dot, EntryPreview, PremiseChange } from '@skein/core'
+import { countText, durationText, listText, oneLine, sentence, shellQuote, valueText } from '@skein/core/base'
+import type { Conflict, ConflictSide, DisputedPassage, Dot, EntryPreview, PremiseChange } from '@skein/core'
 import {
   choiceText,
   deciderLabels,
   discardsText,
+  leavesOpenText,
   mixtureText,
   earlierDisputeText,
   fieldText,
@@ -45,23 +46,37 @@ function because(reason: string | undefined): string {
   return reason === undefined ? '' : ` (${reason})`
 }
 
-/** Formats a side: its disputed values or its versions of a text, and what picking it would leave. */
+/** Formats a side: its disputed values, and what picking it would leave. */
 function sideLines(side: ConflictSide, index: number, conflict: ShownConflict): string[] {
   const { name, agent, at, values, won, result } = side
   const isOwn = (dot: Dot): boolean => [...values, ...(won ? [won] : [])].some((value) => isSameDot(value.dot, dot))
   const { reason } = conflict.history?.findLast(({ dot }) => isOwn(dot)) ?? {}
-  const versions = (conflict.passages ?? []).flatMap(({ sides }) => sides.filter(({ dots }) => dots.some(isOwn)))
-  const written = values
-    .filter(({ type }) => type !== 'text' || versions.length === 0)
-    .map((value) => writeText(value) + because(provenanceText(value)))
-  const did =
-    agent === undefined ? ['deleted the entry'] : [...new Set(written), ...versions.map(({ text }) => jsonText(text))]
-  const shown = result?.filter(({ exists, value }) => versions.length === 0 || !exists || value !== undefined) ?? []
+  const written = values.map((value) => writeText(value) + because(provenanceText(value)))
+  const did = agent === undefined ? ['deleted the entry'] : [...new Set(written)]
+  const shown = result?.filter(({ exists, value }) => !conflict.passages || !exists || value !== undefined) ?? []
   return [
     `side ${index + 1}, ${name}${at === undefined ? '' : ` at ${new Date(at).toISOString()}`}: ${[wonText(side), did.join(', ')].filter(Boolean).join('; ')}${because(reason)}`,
     ...(shown.length === 0 ? [] : [`--pick ${name} leaves: ${previewsText(shown)}`]),
-    ...[mixtureText(side), discardsText(side)].flatMap((text) => (text === undefined ? [] : `--pick ${name} ${text}`)),
+    ...[mixtureText(side), discardsText(side), leavesOpenText(side)].flatMap((text) =>
+      text === undefined ? [] : `--pick ${name} ${text}`,
+    ),
   ]
+}
+
+/** Formats a passage of a text: how it reads now, and its versions. */
+function passageLines({ id, merged, isSameEdit, sides }: DisputedPassage): string[] {
+  const names = listText(sides.map(({ name }) => name))
+  const versions = isSameEdit
+    ? [`the same edit by ${names}: ${jsonText(sides[0]?.text)}`]
+    : sides.map(({ name, text }) => `${name}: ${jsonText(text)}`)
+  return [`passage ${id}, merged: ${jsonText(merged)}`, ...versions.map((version) => `- ${version}`)]
+}
+
+/** Returns the options that decide all passages of a text. The user fills in a side where the versions differ. */
+function passageOptions(passages: readonly DisputedPassage[]): string {
+  const options = passages.flatMap(({ id, isSameEdit }) => (isSameEdit ? [] : `--passage ${id}=SIDE`))
+  const allDiffer = options.length > 0 && options.length === passages.length
+  return (allDiffer ? options : ['--keep-once', ...options]).join(' ')
 }
 
 function isSameDot(a: Dot, b: Dot): boolean {
@@ -89,7 +104,7 @@ export function conflictLines(conflict: ShownConflict, nowMs: number): string[] 
   const current = conflict.current.filter(({ key }) => !passages.some((passage) => passage.key === key))
   const decide =
     task?.escalation === undefined
-      ? `conflicts resolve ${short(id)} --revision ${shellQuote(revision)} ${exampleChoice(conflict)}`
+      ? `conflicts resolve ${short(id)} --revision ${shellQuote(revision)} ${conflict.passages ? passageOptions(passages) : exampleChoice(conflict)}`
       : `tasks decide ${space} ${task.id} ${task.escalation.options.join('|') || 'CHOICE'}`
   return [
     `conflict ${short(id)} in ${space}, ${severity}, ${stageText(conflict, nowMs)}`,
@@ -102,7 +117,7 @@ export function conflictLines(conflict: ShownConflict, nowMs: number): string[] 
     ...(task?.context === undefined ? [] : [`context: ${valueText(task.context)}`]),
     ...premises.map(premiseText),
     ...(current.length === 0 ? [] : [`now: ${previewsText(current)}`]),
-    ...passages.map(({ merged }) => `now: ${jsonText(merged)}`),
+    ...passages.flatMap(passageLines),
     ...verdicts.map(verdictText),
     ...proposals.map(({ agent, choice, reason }) => {
       return `proposed by ${agent}: ${choiceText(choice)}${because(reason)}`

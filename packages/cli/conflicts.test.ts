@@ -6,6 +6,7 @@ import { cluster } from '../testing/cluster/index.ts'
 import { defaultPlugins } from './daemon/plugins.ts'
 import type { SkeinNode } from '../../src/node/node.ts'
 import { clash } from '../../test/support/node/conflicts/clash.test-kit.ts'
+import { decidedPlan, openDisputedPlan } from '../../test/support/node/conflicts/disputed-plan.test-kit.ts'
 import { openNodeWithPlugins } from '../../test/support/node-with-plugins.ts'
 import { serveNode, temporaryDir } from '../../test/support/service/http/server.test-kit.ts'
 import { UsageError, type CommandResult } from './command.ts'
@@ -22,6 +23,23 @@ async function cliFor(node: SkeinNode): Promise<(...words: string[]) => Promise<
   const client = new Client({ node: it.server.url, token: undefined, agent: 'eve' })
   return async (...words) => (await runCommand(words, { client: () => client })) as CommandResult
 }
+
+test.each([false, true])(
+  'the command that is shown for a text decides each passage (in bulk first: %s)',
+  async (isBulk) => {
+    const node = await openDisputedPlan()
+    const skein = await cliFor(node)
+    if (isBulk) await skein('conflicts', 'resolve', '--all', '--keep-once', '--yes')
+    const [{ id }] = (await skein('conflicts', 'ls')).data as [Conflict]
+    const shown = (await skein('conflicts', 'show', id)).text as string
+    expect(shown).toContain('- fay: "Ship on Friday."')
+    for (const text of ['--pick fay leaves open: passage', 'the same edit by'])
+      expect(shown.includes(text)).toBe(!isBulk)
+    const [, command = ''] = /(conflicts resolve .*) --reason/.exec(shown) ?? []
+    const { data } = await skein(...command.replace('SIDE', 'fay').split(' '))
+    expect([data, node.space('s').text('plan').get().value]).toMatchObject([{ result: 'closed' }, decidedPlan])
+  },
+)
 
 test('resolve --all counts the conflicts, and decides them only with --yes', async () => {
   const [node] = await clash(open, ['t-1', 't-2', 't-3'])

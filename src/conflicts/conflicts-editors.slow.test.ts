@@ -480,13 +480,15 @@ test('[M61] opposite picks reopen the conflict with both versions, and a settled
   expectEverywhere(history, 'Rules\nPay within 7 weeks.\nSigned')
 })
 
-test("[M61] a pick restores a third writer's vanished text, about which it decides nothing", () => {
+test("[M61] a third writer's vanished text stays in the conflict after a pick that does not concern it", () => {
   const [history, a, b, ada] = startRich('One.', 'Two.', 'Three.')
   textOfParagraph(ada, 0).insert(4, ' Ada.')
   textOfParagraph(new YjsClient(history, b, 'bob'), 2).insert(6, ' Bob.')
   const bot = new YjsClient(history, a, 'bot', true)
   for (const index of [2, 0]) bot.fragment.delete(index, 1)
   keep(a, onlyConflict(history), 'ada')
+  expect(versionsOf(onlyConflict(history))).toEqual([{ bob: 'Three. Bob.', bot: '' }])
+  keep(a, onlyConflict(history), 'bob')
   expectParagraphs(history, 'One. Ada.\nTwo.\nThree. Bob.')
 })
 

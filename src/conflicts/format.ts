@@ -34,6 +34,7 @@ export function choiceText(choice: Choice): string {
   const { kind, side, value, entries, operations, action = '' } = choice
   switch (kind) {
     case 'pick':
+      if (side === undefined) return passagesText(choice)
       return side === 'deletion' ? 'keep the deletion' : `keep the side of ${side}`
     case 'write':
       if (isOrdinaryWrite(choice)) return 'an ordinary write'
@@ -50,6 +51,12 @@ export function choiceText(choice: Choice): string {
       // A kind introduced by a later version.
       return kind
   }
+}
+
+function passagesText({ passages = {}, keepOnce }: Choice): string {
+  const byName = Map.groupBy(Object.values(passages), (name) => name)
+  const parts = Array.from(byName, ([name, { length }]) => `“${name}” in ${countText(length, 'passage')}`)
+  return `keep ${listText(keepOnce === true ? ['identical edits once', ...parts] : parts)}`
 }
 
 /** Reports whether a decision only records that a write ended the conflict. */
@@ -115,6 +122,12 @@ export function discardsText({ discards = [] }: ConflictSide): string | undefine
   if (discards.length === 0) return undefined
   const writes = discards.map((value) => `${writeText(value)} by ${value.agent}`)
   return `discards ${countText(writes.length, 'later write')}: ${writes.join(', ')}`
+}
+
+/** Names the disputes between other sides that this pick would leave open, if there are any. */
+export function leavesOpenText({ leavesOpen = [] }: ConflictSide): string | undefined {
+  const disputes = leavesOpen.map(({ what, sides }) => `${what} (${sides.join(', ')})`)
+  return disputes.length === 0 ? undefined : `leaves open: ${listText(disputes)}`
 }
 
 /** Names the fields in which this pick would leave what other sides wrote, if there are any. */

@@ -6,6 +6,7 @@ export {
   earlierDisputeText,
   fieldText,
   isOrdinaryWrite,
+  leavesOpenText,
   locationName,
   needsHumanDecision,
   mixtureText,

@@ -77,6 +77,7 @@ test('[A1] the exported names are the reviewed ones', async () => {
     'DetectorBody',
     'DetectorResponse',
     'DetectorSide',
+    'DisputedPassage',
     'DisputedValue',
     'DocHandle',
     'Dot',

@@ -36,6 +36,12 @@ const choiceOptions: Options = {
     help: 'The revision that you reviewed, from `conflicts show`.',
   },
   pick: { placeholder: 'SIDE', help: 'Keep this side: its name or number in `conflicts show`.' },
+  passage: {
+    placeholder: 'ID=SIDE',
+    repeatable: true,
+    help: 'In a text: keep this version of a passage, or with `merged` leave it as it is.',
+  },
+  'keep-once': { help: 'In a text: where all sides made the same edit, keep it once.' },
   value: { placeholder: 'VALUE', help: 'Write this value instead, or these fields (JSON) of the only entry.' },
   entries: {
     placeholder: 'JSON',
@@ -162,7 +168,7 @@ export const conflictCommands: readonly Command[] = [
     name: 'conflicts resolve',
     summary: 'decide a conflict, or all that match',
     description:
-      'Specify exactly one of --pick, --value, --entries, --write, --keep-both, --compensate and --dismiss. The command fails if the dispute, or a value that the choice would overwrite, has changed since the given revision. With --all instead of ID, specify one of --pick AGENT, --keep-last, --keep-first, --keep-both and --dismiss; conflicts to which the choice does not apply stay open. You can also decide in the web console: run `skein ui`.',
+      'Specify exactly one of --pick, --value, --entries, --write, --keep-both, --compensate and --dismiss, or for a text --keep-once and any number of --passage. The command fails if the dispute, or a value that the choice would overwrite, has changed since the given revision. With --all instead of ID, specify one of --pick AGENT, --keep-last, --keep-first, --keep-once, --keep-both and --dismiss; conflicts to which the choice does not apply stay open. You can also decide in the web console: run `skein ui`.',
     args: [{ ...id, optional: true }],
     options: { ...choiceOptions, ...actionOptions, ...bulkOptions },
     examples: [
@@ -259,11 +265,11 @@ async function resolveOne(call: Call): Promise<CommandResult> {
   })
 }
 
-const bulkChoices = ['pick', 'keep-last', 'keep-first', 'keep-both', 'dismiss'] as const
+const bulkChoices = ['pick', 'keep-last', 'keep-first', 'keep-once', 'keep-both', 'dismiss'] as const
 
 async function resolveAll(call: Call): Promise<CommandResult> {
   if (call.args[0] !== undefined) throw new UsageError('ID and --all must not be combined')
-  for (const option of ['revision', 'value', 'entries', 'write', 'compensate', 'undo', 'wait'])
+  for (const option of ['revision', 'passage', 'value', 'entries', 'write', 'compensate', 'undo', 'wait'])
     rejectWithout(call, option, 'ID')
   const kind = selectOne(call, bulkChoices)
   const [side, reason] = [call.text('pick'), call.text('reason')]
@@ -431,6 +437,7 @@ function selectOne<Name extends string>(call: Call, names: readonly Name[]): Nam
 }
 
 function parseChoice(call: Call, { sides }: Conflict): Choice {
+  if (call.has('passage') || call.has('keep-once')) return parsePassages(call)
   const kind = selectOne(call, choices)
   const text = call.text(kind) ?? ''
   const undone = call.text('undo')
@@ -450,6 +457,23 @@ function parseChoice(call: Call, { sides }: Conflict): Choice {
       return { kind }
     default:
       return { kind: 'keep-both' }
+  }
+}
+
+function parsePassages(call: Call): Choice {
+  const other = [...choices, 'undo'].find((name) => call.has(name))
+  if (other !== undefined) throw new UsageError(`--${other} must not be combined with --passage or --keep-once`)
+  const passages = new Map<string, string>()
+  for (const text of call.texts('passage')) {
+    const [, passage, side] = /^([^=]+)=(.+)$/.exec(text) ?? []
+    if (passage === undefined || side === undefined) throw new UsageError(`--passage must be ID=SIDE, not ${text}`)
+    if (passages.has(passage)) throw new UsageError(`--passage must name ${passage} only once`)
+    passages.set(passage, side)
+  }
+  return {
+    kind: 'pick',
+    ...(passages.size > 0 && { passages: Object.fromEntries(passages) }),
+    ...(call.has('keep-once') && { keepOnce: true }),
   }
 }
 

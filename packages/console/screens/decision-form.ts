@@ -12,6 +12,7 @@ import {
   discardsText,
   earlierDisputeText,
   isOrdinaryWrite,
+  leavesOpenText,
   mixtureText,
   otherEntriesText,
 } from '@skein/core/conflicts'
@@ -27,6 +28,7 @@ import { go, to } from '../route.ts'
 import { ConflictChanges } from './conflict-changes.ts'
 import { useCorrection } from './correction.ts'
 import { EntryPreviews } from './entry-previews.ts'
+import { passageOptions, passagesKey, selectedVersions } from './passages.ts'
 
 export interface DecisionOption extends RadioOption {
   /** The label of the submit button. */
@@ -67,7 +69,7 @@ export function takeDecided(): Conflict | undefined {
 
 export function Decide({ conflict, next, hasNext }: Props): VNode {
   const { id, space, state } = conflict
-  const options = useOptions(conflict)
+  const options = [...passageOptions(conflict), ...useOptions(conflict)]
   /** The identity of the selected option. Its key would not do, because a later write may reorder the sides. */
   const chosen = useSignal('')
   /** The conflict as the user has reviewed it and, after a stale decision, as it was before. */
@@ -97,7 +99,8 @@ export function Decide({ conflict, next, hasNext }: Props): VNode {
   const isStillOpen = outcome.value?.result === 'open'
   const picked =
     option?.choice.kind === 'pick' ? conflict.sides.find(({ name }) => name === option.choice.side) : undefined
-  const warnings = picked === undefined ? [] : [discardsText(picked), mixtureText(picked)].filter(Boolean)
+  const warnings =
+    picked === undefined ? [] : [discardsText(picked), mixtureText(picked), leavesOpenText(picked)].filter(Boolean)
   const isGone = chosen.value !== '' && option === undefined
   const lacksText = option?.field !== undefined && text.value.trim() === ''
   const lacksEdits = option?.isCorrection === true && correction.operations.length === 0
@@ -161,6 +164,10 @@ export function Decide({ conflict, next, hasNext }: Props): VNode {
     }
     missing.value = false
   }
+  // To select a version of a passage is also to select the option that keeps it.
+  useLayoutEffect(() => {
+    if (conflict.passages?.some((passage) => passage.id in selectedVersions.value)) select(passagesKey)
+  }, [selectedVersions.value])
   const press = (option: DecisionOption) => (): void => {
     select(option.key)
     focus.current = fieldOf(option)
@@ -204,6 +211,7 @@ export function Decide({ conflict, next, hasNext }: Props): VNode {
         >
       </p>`
     }
+    ${conflict.passages?.some(({ isSameEdit }) => !isSameEdit) && html`<p class="soft small">Select a version of each passage, or decide for the whole text.</p>`}
     <${RadioOptions} legend="Decision" data=${options} chosen=${option?.key} choose=${select} />
     <${Proposals} conflict=${conflict} />
     ${conflict.task === undefined && html`<${Decisions} conflict=${conflict} label="Earlier, " />`}
@@ -232,7 +240,7 @@ export function Decide({ conflict, next, hasNext }: Props): VNode {
   </form>`
 }
 
-const identityOf = ({ choice }: DecisionOption): string => JSON.stringify(choice)
+const identityOf = ({ key, choice }: DecisionOption): string => (key === passagesKey ? key : JSON.stringify(choice))
 
 /** Returns the option's choice with the user's text filled in. */
 function withUserText({ choice, field }: DecisionOption, text: string): Choice {
@@ -277,25 +285,28 @@ function escalationOptions({ task }: Conflict): readonly DecisionOption[] {
 const maxPicks = 9
 
 function sideOptions(
-  { kind, sides, current, safe, duplicateRisk }: Conflict,
+  { kind, sides, current, safe, duplicateRisk, passages }: Conflict,
   actions: readonly string[],
 ): readonly DecisionOption[] {
   const unblockEffects = safe === 'hold' ? ([['ok', 'The entry accepts writes again.']] as const) : []
   const externalEffects =
     duplicateRisk === 'high' ? ([['warn', 'External effects of the other side are not undone.']] as const) : []
   // The key of a pick is the number of its side's column.
-  const picks = sides.slice(0, maxPicks).flatMap(({ name, agent, canPick, result }, index): DecisionOption[] => {
-    if (!canPick) return []
-    const label = agent === undefined ? 'Keep the deletion' : `Keep the side of ${name}`
-    const effect =
-      agent === undefined
-        ? (['warn', 'The entry is deleted, with the concurrent update.'] as const)
-        : (['ok', `What ${name} wrote stays. Only its rival values are removed.`] as const)
-    const remaining = sides.flatMap((other) => (other.name === name ? [] : (otherEntriesText(other) ?? [])))
-    const warnings = remaining.map((keys) => ['warn', `What another side wrote to ${keys} is not undone.`] as const)
-    const effects = [effect, ...warnings, ...externalEffects, ...unblockEffects]
-    return [{ key: `${index + 1}`, label, submitLabel: label, choice: { kind: 'pick', side: name }, effects, result }]
-  })
+  const picks = sides
+    .slice(0, maxPicks)
+    .flatMap(({ name, agent, canPick, result, leavesOpen }, index): DecisionOption[] => {
+      // A side that has edited only some passages of a text is chosen in those.
+      if (!canPick || (passages && leavesOpen)) return []
+      const label = agent === undefined ? 'Keep the deletion' : `Keep the side of ${name}`
+      const effect =
+        agent === undefined
+          ? (['warn', 'The entry is deleted, with the concurrent update.'] as const)
+          : (['ok', `What ${name} wrote stays. Only its rival values are removed.`] as const)
+      const remaining = sides.flatMap((other) => (other.name === name ? [] : (otherEntriesText(other) ?? [])))
+      const warnings = remaining.map((keys) => ['warn', `What another side wrote to ${keys} is not undone.`] as const)
+      const effects = [effect, ...warnings, ...externalEffects, ...unblockEffects]
+      return [{ key: `${index + 1}`, label, submitLabel: label, choice: { kind: 'pick', side: name }, effects, result }]
+    })
   // Offer each configured compensating action for each side, to undo that side's external effect. The number keys of
   // these options continue after those of the picks.
   const undo = (duplicateRisk === 'high' ? actions : []).flatMap((action) =>

@@ -13,6 +13,7 @@ import { Time, ValueBlock, count, thead, valueText } from '../components.ts'
 import { to } from '../route.ts'
 import { FactTable } from '../render-result-page.ts'
 import { EntryPreviews } from './entry-previews.ts'
+import { Passages } from './passages.ts'
 
 function useHistory({ id, space, current }: Conflict): readonly ConflictHistoryItem[] | undefined {
   const after = [{ do: 'watchConflicts' }, ...current.map(({ key }) => ({ do: 'watch', space, key }))]
@@ -27,10 +28,16 @@ export function ConflictEvidence({ conflict }: { readonly conflict: Conflict }):
   return html`<div>
     <${Reasons} conflict=${conflict} />
     <${Premises} conflict=${conflict} />
-    <${Sides} conflict=${conflict} items=${items ?? []} />
+    ${conflict.passages && html`<${Passages} data=${conflict.passages} />`}
+    ${hasColumns(conflict) && html`<${Sides} conflict=${conflict} items=${items ?? []} />`}
     ${isTruncated && html`<p class="soft small">More values are in dispute than are shown.</p>`}
     ${state === 'open' && html`<p class="note">${risk}${contradictory || isRepeated ? html`<b>${advice}</b>` : advice}</p>`}
   </div>`
+}
+
+/** Reports whether the sides are shown as numbered columns. In a text, each passage names its own. */
+function hasColumns({ passages, reasons }: Conflict): boolean {
+  return passages === undefined || reasons.some(({ kind }) => kind !== 'text')
 }
 
 /** Lists the reasons that neither the title nor the sides state. A declared rule often finds the same as a default rule. */
@@ -140,7 +147,6 @@ function Sides({
         </tr>
       </thead>
       <tbody>
-        ${passages.map((passage) => row('version', (side) => passage.sides.find(({ dots }) => dots.some((dot) => hasWritten(side, dot)))?.text, true))}
         ${Array.from(names, (name) => row(name, (side) => written(side, name), true))}
         ${sides.some(otherEntriesText) && row('also wrote', otherEntriesText, true)}
         ${sides.some(({ won }) => won) && row('as a winner', ({ won }) => won?.did)}
@@ -149,14 +155,11 @@ function Sides({
         ${sides.some(seen) && row('had seen', seen)}
         ${sides.some(discardsText) && row('keeping it', (side) => side.discards && html`<span class="warn">${discardsText(side)}</span>`)}
         ${
-          conflict.current.length > 0 &&
+          current.length > 0 &&
           html`<tr>
             <th scope="row">now</th>
             <td colspan=${sides.length}>
-              ${passages.map(({ merged }) => html`<p>${merged}</p>`)}<${EntryPreviews}
-                data=${current}
-                current=${current}
-              />
+              <${EntryPreviews} data=${current} current=${current} />
             </td>
           </tr>`
         }
@@ -253,7 +256,7 @@ export function SurroundingHistory({ conflict }: { readonly conflict: Conflict }
               <td class="faint"><${Time} at=${item.at} /></td>
               <td>${item.agent}</td>
               <td class="full">${keys.length > 1 && `${item.key}: `}${text}</td>
-              <td class="soft optional">${seenByText(item, conflict)}</td>
+              <td class="soft optional">${hasColumns(conflict) && seenByText(item, conflict)}</td>
             </tr>`,
         )}
       </tbody>

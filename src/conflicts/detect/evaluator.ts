@@ -229,6 +229,7 @@ export class Evaluator {
 }
 
 function decisionText({ kind, side, action }: Choice): string {
+  if (kind === 'pick' && side === undefined) return 'chose versions of its passages'
   const texts = {
     pick: side === deletionSide.name ? 'keep the deletion' : `keep the side of ${side}`,
     write: 'correct it',

@@ -470,7 +470,8 @@ export class NodeConflicts {
    * A decision is a conditional write: it waits for its turn, so its receipt must be awaited. Of two connected deciders,
    * the second gets `conflict_closed`.
    *
-   * The result is the state that the conflict is then in. It stays open only if the choice leaves a rule violated.
+   * The result is the state that the conflict is then in. It stays open if the choice leaves a rule violated, or is a
+   * pick that leaves other fields or passages in dispute.
    */
   resolve(id: string, options: ResolveOptions): Receipt<'open' | 'closed'> {
     const given = copyArguments(checkOptions(options, ['revision', 'choice', ...callOptions]))
@@ -530,7 +531,8 @@ export class NodeConflicts {
     const leave = ({ space, id }: Conflict, message: string): void => {
       if (++remaining <= maxListedProblems) problems.push({ space, id, message })
     }
-    // Different sides may have written first in different fields, so that takes one pick after another.
+    // Different sides may have written first or last in different fields, so that takes one pick after another.
+    const isByTime = choice.kind === 'keep-first' || choice.kind === 'keep-last'
     const scope = choice.kind === 'keep-first' ? ({ isPartial: true } as const) : {}
     const decide = async (conflict: Conflict, picksLeft: number): Promise<void> => {
       const { id, space, revision } = conflict
@@ -538,7 +540,7 @@ export class NodeConflicts {
         const options = guard(conflict, () => ({ ...settings, space, revision, choice: choiceFor(conflict, choice) }))
         const write = (): Receipt<'open' | 'closed'> => guard(conflict, () => this.resolveInTurn(id, options, scope))
         if ((await writeInTurn(this.#turnToDecide(id, space), write)) === 'closed') return void resolved++
-        const rest = scope.isPartial && picksLeft > 1 ? this.get(id, { space }) : undefined
+        const rest = isByTime && picksLeft > 1 ? this.get(id, { space }) : undefined
         if (rest?.state === 'open') return await decide(rest, picksLeft - 1)
         leave(conflict, 'the decision was applied, but the entries still show a conflict')
       } catch (error) {

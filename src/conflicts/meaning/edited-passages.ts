@@ -96,6 +96,8 @@ interface Reverted {
   readonly restored: UnitRanges
   /** What decisions that contradict each other have inserted and deleted. */
   readonly crossed: EditRanges
+  /** Further ranges at whose edges the runs must end. */
+  readonly edges?: readonly UnitRange[]
 }
 
 const noIds = new UnitRanges([])
@@ -124,7 +126,7 @@ export class EditedText<Edit extends TextEdit> {
     this.doc = withDeletedContent(materializeText(cells).doc, this.updates)
     const ranges = [...edits, reverted.crossed].flatMap(idsOfEdit)
     this.blocks = this.doc.transact((transaction) => {
-      splitAt(transaction, [...ranges, ...reverted.restored.all()])
+      splitAt(transaction, [...ranges, ...reverted.restored.all(), ...(reverted.edges ?? [])])
       return changedBlocks<Edit>(this.doc, new UnitRanges(ranges))
     })
     assignEdits(this.blocks, edits)
@@ -171,6 +173,15 @@ export function effectOn(
   }
 }
 
+/** What must be reverted to keep only one writer's version of a passage. */
+export interface VersionChanges<Edit extends TextEdit> extends EditRanges {
+  /** The edits that the version includes, and their deletions. */
+  readonly kept: readonly Edit[]
+  readonly upheld: readonly UnitRange[]
+  /** False if some of its content is no longer stored. */
+  readonly isKnown: boolean
+}
+
 /** Blocks that are shown and decided together. */
 export class EditedPassage<Edit extends TextEdit> {
   /** Oldest first. */
@@ -178,25 +189,27 @@ export class EditedPassage<Edit extends TextEdit> {
   readonly #text: EditedText<Edit>
   readonly #runs: readonly Run[]
   readonly #areApart: (a: Edit, b: Edit) => boolean
+  readonly #deletedBefore: (edit: Edit) => readonly UnitRange[]
 
-  /** A writer's version lacks the edits of other writers that `areApart` from one of its own. */
+  /**
+   * A writer's version lacks the edits of other writers that `areApart` from one of its own. It also lacks what was
+   * `deletedBefore` its first edit, even if one of those others has deleted that too.
+   */
   constructor(
     edited: EditedText<Edit>,
     blocks: readonly EditedBlock<Edit>[],
     edits: readonly Edit[],
     areApart: (a: Edit, b: Edit) => boolean,
+    deletedBefore: (edit: Edit) => readonly UnitRange[] = () => [],
   ) {
+    this.#deletedBefore = deletedBefore
     this.edits = edits
     this.#text = edited
     this.#runs = blocks.flatMap(({ runs }) => [blockStart, ...runs])
     this.#areApart = areApart
   }
 
-  /**
-   * Returns what must be reverted to keep only one writer's version, and the deletions of that version (`upheld`).
-   * `isKnown` is false if some of its content is no longer stored.
-   */
-  changesToKeep(writer: string): EditRanges & { readonly upheld: readonly UnitRange[]; readonly isKnown: boolean } {
+  changesToKeep(writer: string): VersionChanges<Edit> {
     const written = this.edits.filter((edit) => edit.writer === writer)
     const { kept = [], rejected = [] } = Object.groupBy(this.edits, (edit) =>
       edit.writer !== writer && written.some((each) => this.#areApart(each, edit)) ? 'rejected' : 'kept',
@@ -206,6 +219,7 @@ export class EditedPassage<Edit extends TextEdit> {
     // Clients resend each other's edits, so the same ids may be among the kept and the rejected ones.
     const own = unionOf([...written, withoutIds(unionOf(kept), unionOf(rejected))])
     const unwanted = withoutIds(others, own).inserted
+    const absent = new UnitRanges(written.slice(0, 1).flatMap(this.#deletedBefore))
     const returning = new Set<Run>()
     for (const run of this.#runs) {
       const { range, isLive, parent } = run
@@ -213,7 +227,7 @@ export class EditedPassage<Edit extends TextEdit> {
       if (isLive || (parent !== undefined && !parent.isLive && !isParentBack)) continue
       // The writer's insertions into a paragraph that another writer deleted were deleted with it.
       const isWanted = others.deleted.overlaps(range) || (isParentBack && own.inserted.overlaps(range))
-      const staysDeleted = own.deleted.overlaps(range) || unwanted.overlaps(range) || restored.overlaps(range)
+      const staysDeleted = [own.deleted, absent, unwanted, restored].some((ids) => ids.overlaps(range))
       if (isWanted && !staysDeleted) returning.add(run)
     }
     const rangesIn = (ids: UnitRanges): UnitRange[] =>
@@ -227,22 +241,31 @@ export class EditedPassage<Edit extends TextEdit> {
     return {
       inserted: new UnitRanges(rangesIn(unwanted)),
       deleted: new UnitRanges(deleted.map(({ range }) => range)),
+      kept,
       upheld: rangesIn(own.deleted),
       isKnown: deleted.every((run) => run.text !== undefined) && !(deleted.some(({ isType }) => isType) && hasHoles()),
     }
   }
 
-  /** Returns the writers whose insertions have vanished with a block that another writer deleted. */
-  get writersOfVanished(): string[] {
-    const byWriter = Map.groupBy(this.edits, ({ writer }) => writer)
-    return [...byWriter].flatMap(([writer, edits]) => {
-      const { inserted } = unionOf(edits)
-      return this.changesToKeep(writer)
-        .deleted.all()
-        .some((range) => inserted.overlaps(range))
-        ? [writer]
-        : []
-    })
+  /** Returns the ids in this passage that are among `ids`, in document order. */
+  within(ids: UnitRanges): UnitRange[] {
+    return this.#runs.flatMap(({ range, isChanged }) => (isChanged && ids.overlaps(range) ? [range] : []))
+  }
+
+  /**
+   * Reports whether these versions have the same content. Only characters are compared, so versions in which different
+   * marks or elements remain are not alike.
+   */
+  areAlike(versions: readonly EditRanges[]): boolean {
+    const contentOf = ({ text: characters, isChanged, range }: Run): string =>
+      characters || (isChanged ? `\0${range.join()}\0` : '')
+    const contents = versions.map((changes) =>
+      this.#runs
+        .filter((run) => remainsAfter(changes, run))
+        .map(contentOf)
+        .join(''),
+    )
+    return new Set(contents).size === 1
   }
 
   /** `isListed` selects the edits that appear in the `dots` of a side. */
@@ -268,9 +291,7 @@ export class EditedPassage<Edit extends TextEdit> {
         return {
           agent: (edits[0] as TextEdit).agent,
           dots: edits.filter((edit, at) => isListed(edit) && edit.time !== edits[at + 1]?.time).map(plainDot),
-          text: version((run) =>
-            run.isLive ? !changes.inserted.overlaps(run.range) : changes.deleted.overlaps(run.range),
-          ),
+          text: version((run) => remainsAfter(changes, run)),
           inserted,
           deleted,
         }
@@ -278,6 +299,10 @@ export class EditedPassage<Edit extends TextEdit> {
     )
     return { key: this.#text.key, merged: version(isLive), sides }
   }
+}
+
+function remainsAfter(reverted: EditRanges, { isLive, range }: Run): boolean {
+  return isLive ? !reverted.inserted.overlaps(range) : reverted.deleted.overlaps(range)
 }
 
 export function unionOf(edits: readonly EditRanges[]): EditRanges {

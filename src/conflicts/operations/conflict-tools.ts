@@ -1,7 +1,17 @@
 /** Tools for agents that resolve conflicts. The node checks their permissions. */
 import { SkeinError } from '../../base/errors.ts'
-import { anyFields, anything, listOf, number, object, oneOf, string, type SchemaFields } from '../../base/schema.ts'
-import { discardsText, mixtureText, wonText } from '../format.ts'
+import {
+  anyFields,
+  anything,
+  boolean,
+  listOf,
+  number,
+  object,
+  oneOf,
+  string,
+  type SchemaFields,
+} from '../../base/schema.ts'
+import { discardsText, leavesOpenText, mixtureText, wonText } from '../format.ts'
 import { bulkChoice } from '../resolve/bulk-choice.ts'
 import { decisionKinds } from '../record/choice.ts'
 import { severities } from '../rules/rule-interface.ts'
@@ -21,6 +31,8 @@ const decisionFields: SchemaFields = {
     ...object({
       kind: oneOf(decisionKinds),
       'side?': { ...string, description: 'For pick: the `name` to keep' },
+      'passages?': anyFields,
+      'keepOnce?': boolean,
       'value?': anything,
       'entries?': {
         ...anyFields,
@@ -57,11 +69,29 @@ function conflictOutline(conflict: Conflict): object {
     reasons: reasons.map(({ rule, description }) => `${rule}: ${description}`),
     sides: sides.map((side) => {
       const { name, canPick, result } = side
-      const effects = [discardsText(side), mixtureText(side)].filter(Boolean).join(', and ')
+      const effects = [discardsText(side), mixtureText(side), leavesOpenText(side)].filter(Boolean).join(', and ')
       const warning = effects.slice(0, maxPreviewLength).toWellFormed() || undefined
       return { name, won: wonText(side), canPick, result: entries(result), warning: warning && `Picking it ${warning}` }
     }),
     current: entries(current),
+    ...(conflict.passages && passagesOutline(conflict.passages)),
+  }
+}
+
+/** A decision on these passages responds with the next ones. */
+const maxOutlinedPassages = 20
+
+function passagesOutline(passages: NonNullable<Conflict['passages']>): object {
+  const shorten = (text: string): string =>
+    text.length > maxPreviewLength ? `${text.slice(0, maxPreviewLength).toWellFormed()}… (see show_conflict)` : text
+  return {
+    passages: passages.slice(0, maxOutlinedPassages).map(({ id, merged, isSameEdit, sides }) => {
+      const versions = Object.fromEntries(sides.map(({ name, text }) => [name, shorten(text)]))
+      return { id, isSameEdit, versions: { ...versions, merged: shorten(merged) } }
+    }),
+    ...(passages.length > maxOutlinedPassages && { furtherPassages: passages.length - maxOutlinedPassages }),
+    howToDecide:
+      '{kind: "pick", keepOnce: true, passages: {ID: VERSION_NAME}}. keepOnce decides all passages with isSameEdit.',
   }
 }
 
@@ -157,21 +187,25 @@ export const everydayConflictTools: readonly Tool[] = [
     }),
     async run(context, query) {
       const { prefix, group } = query
+      const describe = async (listed: Conflict, isOutlined: boolean): Promise<object> => {
+        if (!isOutlined) return conflictLine(listed)
+        // A listing lacks the passages of a text.
+        const isText = listed.reasons.some(({ kind }) => kind === 'text')
+        return conflictOutline(
+          isText ? await context.read('conflict', { conflict: listed.id, space: listed.space }) : listed,
+        )
+      }
       if (prefix !== undefined || group !== undefined) {
         const { conflicts, cursor } = await context.read('conflicts', { limit: 10, ...query })
         const isAskedFor = ({ keys }: Conflict): boolean => conflicts.length === 1 || keys.includes(prefix ?? '')
-        return listing(
-          conflicts.map((each) => (isAskedFor(each) ? conflictOutline : conflictLine)(each)),
-          cursor,
-        )
+        return listing(await Promise.all(conflicts.map((each) => describe(each, isAskedFor(each)))), cursor)
       }
       const { groups, cursor } = await context.read('conflictGroups', { limit: 10, ...query })
-      const describe = groups.length === 1 ? conflictOutline : conflictLine
-      const conflicts = groups.map(({ examples: [first], ...similar }) => ({
+      const conflicts = groups.map(async ({ examples: [first], ...similar }) => ({
         ...(similar.count > 1 && similar),
-        ...describe(first as Conflict),
+        ...(await describe(first as Conflict, groups.length === 1)),
       }))
-      return listing(conflicts, cursor)
+      return listing(await Promise.all(conflicts), cursor)
     },
   }),
   toolOf(resolveTool),

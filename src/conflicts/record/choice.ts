@@ -4,7 +4,9 @@ import { isObject, type Value } from '../../base/encoding/value.ts'
 import { limits } from '../../base/limits.ts'
 import {
   anyFields,
+  boolean,
   jsonValue,
+  mapOf,
   object,
   oneOf,
   string,
@@ -30,6 +32,14 @@ export const conflictChoice = object(
   {
     kind: oneOf(decisionKinds),
     'side?': { ...string, description: 'The name of a side.' },
+    'passages?': mapOf(
+      string,
+      'For a pick in a text, instead of `side`: by the id of a passage, the name of the version to keep, or `merged`. Other passages stay open.',
+    ),
+    'keepOnce?': {
+      ...boolean,
+      description: 'For a pick in a text, instead of `side`: where all sides made the same edit, keep it once.',
+    },
     'value?': {
       ...jsonValue,
       description: 'The right value of the one disputed field, or the correction of the only entry, as in `entries`.',
@@ -51,11 +61,17 @@ export const conflictChoice = object(
 )
 export interface Choice extends Serializable<ValueOf<typeof conflictChoice>> {}
 
+/** Reports whether a choice selects passages of a text, and not a side. */
+export function picksPassages({ passages, keepOnce }: Choice): boolean {
+  return passages !== undefined || keepOnce === true
+}
+
 export function choiceValue(choice: Choice): Readonly<Record<string, Value>> {
   const { kind, side, value, operations, action } = choice
   return {
     kind,
     ...(side !== undefined && { side }),
+    ...passageSelection(choice),
     ...(value !== undefined && { value }),
     ...(operations === undefined ? action !== undefined && { action } : { operations }),
   }
@@ -67,9 +83,19 @@ export function parseChoice(fields: Readonly<Record<string, Value>>): Choice | u
   return {
     kind: kind as DecisionKind,
     ...(typeof side === 'string' && { side }),
+    ...passageSelection(fields),
     ...(value !== undefined && { value }),
     ...(areOperations(operations) ? { operations } : typeof action === 'string' && { action }),
   }
+}
+
+/** Returns the fields of a choice that select passages, as far as they are well-formed. */
+function passageSelection({ passages, keepOnce }: Partial<Record<'passages' | 'keepOnce', Value | undefined>>): {
+  passages?: Record<string, string>
+  keepOnce?: true
+} {
+  const areNames = isObject(passages) && Object.values(passages).every((name) => typeof name === 'string')
+  return { ...(areNames && { passages: passages as Record<string, string> }), ...(keepOnce === true && { keepOnce }) }
 }
 
 export function areOperations(value: Value | undefined): value is readonly EntryOperation[] {
@@ -80,6 +106,7 @@ export function areOperations(value: Value | undefined): value is readonly Entry
 
 /** Returns a digest that is equal for equivalent choices. */
 export function choiceDigest(choice: Choice): string {
+  if (picksPassages(choice)) return digestOf([choice.kind, passageSelection(choice)])
   const { kind, side, value, entries, operations, action } = choice
   return digestOf([kind, side ?? null, value ?? null, operations ?? entries ?? action ?? null])
 }

@@ -11,10 +11,10 @@ import type { Conflict, ConflictSide } from './evidence.ts'
 
 export const bulkChoice = object(
   {
-    kind: oneOf(['pick', 'keep-first', 'keep-last', 'keep-both', 'dismiss']),
+    kind: oneOf(['pick', 'keep-first', 'keep-last', 'keep-once', 'keep-both', 'dismiss']),
     'side?': { ...string, description: 'For `pick`: the name of the side, which is an agent or `deletion`.' },
   },
-  '`keep-first` and `keep-last` pick the side that wrote first or last, except in a text, against a deletion, and in a race that spans entries or has no differing field. No pick is made that would discard a later write.',
+  '`keep-first` and `keep-last` pick the side that wrote first or last, except in a text, against a deletion, and in a race that spans entries or has no differing field. No pick is made that would discard a later write. `keep-once` keeps one copy of each edit that all sides made alike in a text.',
 )
 
 export interface BulkChoice extends ValueOf<typeof bulkChoice> {}
@@ -42,6 +42,10 @@ export function checkBulkChoice(choice: BulkChoice): void {
  */
 export function choiceFor(conflict: Conflict, { kind, side }: BulkChoice): Choice {
   if (kind === 'keep-both' || kind === 'dismiss') return { kind }
+  if (kind === 'keep-once') {
+    if (conflict.reasons.some((reason) => reason.kind === textOverlap.name)) return { kind: 'pick', keepOnce: true }
+    throw new SkeinError('invalid_argument', 'keep-once applies only to the passages of a text')
+  }
   const picked = kind === 'pick' ? conflict.sides.find(({ name }) => name === side) : sideByTime(conflict, kind)
   if (picked?.discards === undefined) return { kind: 'pick', side: picked?.name ?? side ?? '' }
   const agents = listText([...new Set(picked.discards.map(({ agent }) => agent))])

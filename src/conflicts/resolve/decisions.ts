@@ -11,7 +11,7 @@ import type { CitedValue } from '../rules/finding.ts'
 import { deletionSide, type DerivedConflict } from '../record/derived-conflict.ts'
 import type { ConflictIndex } from '../detect/conflict-index.ts'
 import { spareDisputes } from '../detect/spare-disputes.ts'
-import { choiceDigest, type Choice } from '../record/choice.ts'
+import { choiceDigest, picksPassages, type Choice } from '../record/choice.ts'
 import { ConflictRecord, ConflictRecordWriter, type RecordedDecision } from '../record/conflict-record.ts'
 import { resolveRescued } from '../record/deleted-space-writes.ts'
 import { jobNameAt, parseResolverJob } from '../record/job-names.ts'
@@ -37,6 +37,7 @@ import { actionTasks, readCompensation, taskEntry } from './external-tasks.ts'
 import { canPick, discardedBy } from './pick.ts'
 import { isCurrent, revisionOf } from './revision.ts'
 import { acceptedReasons, admitChoice, canWriteValue, sideOf, stageDecision } from './stage-decision.ts'
+import { unknownPassages } from './text-conflicts.ts'
 
 export interface Resolution {
   readonly choice: Choice
@@ -165,6 +166,7 @@ export class Decisions {
    * changed is reported as stale.
    */
   admitChoice(conflict: DerivedConflict, choice: Choice, seen: string): Choice {
+    if (picksPassages(choice)) return this.#admitPassages(conflict, choice, seen)
     this.checkRevision(conflict, seen, {
       kind: 'keep-both',
       ...(typeof choice.side === 'string' && { side: choice.side }),
@@ -178,6 +180,17 @@ export class Decisions {
     const admitted = admitChoice(this.#view, conflict, choice)
     this.checkRevision(conflict, seen, admitted)
     return admitted
+  }
+
+  /** The id of a passage says what the decider was shown, so a collision elsewhere in a busy text makes no choice stale. */
+  #admitPassages(conflict: DerivedConflict, choice: Choice, seen: string): Choice {
+    if (conflict.isContradictory || conflict.reasonsOf(textOverlap).length === 0) this.checkRevision(conflict, seen)
+    const admitted = admitChoice(this.#view, conflict, choice)
+    const [unknown] = unknownPassages(this.#view, conflict, admitted)
+    if (unknown === undefined) return admitted
+    const { id } = conflict
+    const message = `conflict ${id} has no passage ${unknown}, which may have changed or been decided`
+    throw new SkeinError('version_mismatch', message, { id, revision: this.revision(conflict) })
   }
 
   /** Changes the triage of an open conflict. `make` may throw to reject the change. */

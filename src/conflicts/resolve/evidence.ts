@@ -38,7 +38,7 @@ import {
 } from '../rules/finding.ts'
 import { deletionSide, type DerivedConflict, type Side, escalationReasonOf } from '../record/derived-conflict.ts'
 import { dotName, plainDot } from '../../crdt/dot-codec.ts'
-import { passage } from '../meaning/passage.ts'
+import { disputedPassage } from '../meaning/passage.ts'
 import { rivalFactKeys } from '../meaning/facts.ts'
 import { loggedWrite, writtenValue } from '../meaning/load-written-values.ts'
 import { groupNameOf } from '../record/group-name.ts'
@@ -53,10 +53,19 @@ import { stale } from '../rules/stale-premise.ts'
 import { question, readEscalation } from '../rules/task-escalation.ts'
 import { textOverlap } from '../rules/text.ts'
 import { repeatsOf } from './escalation-policy.ts'
-import { canPick, cellsAfterPick, discardedBy, fieldPicks, fieldsOfOtherSides, type FieldPick } from './pick.ts'
+import {
+  canPick,
+  cellsAfterPick,
+  describeReasonsOfOthers,
+  discardedBy,
+  fieldPicks,
+  fieldsOfOtherSides,
+  type FieldPick,
+} from './pick.ts'
 import { canWriteValue } from './stage-decision.ts'
 import { adviseOnRecurrence } from './recurrence.ts'
-import { passagesOfConflict } from './text-conflicts.ts'
+import { textPreviewOf } from './text-conflicts.ts'
+import type { TextPreview } from './text-picks.ts'
 import { dot } from '../../crdt/entry-version.ts'
 
 const disputedValue = object({
@@ -107,6 +116,11 @@ export const conflictSide = object({
   'discards?': {
     ...listOf(disputedValue),
     description: 'What was written after the collision had merged, and picking this side would undo.',
+  },
+  'leavesOpen?': {
+    ...listOf(object({ what: string, sides: listOf(string) })),
+    description:
+      'The disputes between other sides, which stay open if this one is picked. Passages are listed only if the conflict is read by its id.',
   },
   'result?': { ...listOf(entryPreview), description: 'The entries as picking this side would leave them.' },
 })
@@ -184,7 +198,7 @@ export const conflictFields = {
     description: 'For a `stale` conflict that is read by its id: what the author read, and what was true by then.',
   },
   'passages?': {
-    ...listOf(passage),
+    ...listOf(disputedPassage),
     description:
       "For an open `text` conflict that is read by its id: each disputed paragraph, with every writer's version.",
   },
@@ -242,7 +256,8 @@ export function buildEvidence(
   const isRepeated = repeats >= limits.repeatedConflicts
   const verdicts = listVerdicts(derived)
   const budget = { leftBytes: hasFullValues ? maxFullValueBytes : 0 }
-  const sides = derived.sides.map((side) => describeSide(space, derived, side, budget))
+  const text = hasDetails && isOpen ? textPreviewOf(space, derived) : undefined
+  const sides = derived.sides.map((side) => describeSide(space, derived, side, budget, text))
   const hasDetailsOf = (kind: RuleKind): boolean => hasDetails && isOpen && derived.reasonsOf(kind).length > 0
   const hasEffects = derived.reasons.some((reason) => reason.rule.kind.hasExternalEffects === true)
   return {
@@ -269,7 +284,7 @@ export function buildEvidence(
     droppedValues: countDropped(derived),
     current: isOpen && task === undefined ? previewEntries(space, derived, undefined) : none,
     ...(hasDetailsOf(stale) && { premises: describePremises(space, derived) }),
-    ...(hasDetailsOf(textOverlap) && { passages: passagesOfConflict(space, derived) }),
+    ...(hasDetailsOf(textOverlap) && { passages: text?.passages ?? none }),
     ...(verdicts.length > 0 && { verdicts }),
     duplicateRisk: rule.kind === question ? duplicateRisk(escalationReasonOf(derived)) : hasEffects ? 'high' : 'none',
     advice: task?.escalation?.advice ?? adviceOf(derived, isRepeated),
@@ -419,6 +434,7 @@ function describeSide(
   derived: DerivedConflict,
   side: Side,
   budget: { leftBytes: number },
+  text: TextPreview | undefined,
 ): ConflictSide {
   const { name } = side
   const wins =
@@ -430,6 +446,10 @@ function describeSide(
   const describe = (values: readonly CitedValue[]): DisputedValue[] =>
     values.slice(-limits.conflictWrites).map((citedValue) => describeValue(space, citedValue, budget))
   const discarded = isPickable ? discardedBy(derived, side) : none
+  const leavesOpen =
+    isPickable && side !== deletionSide
+      ? [...describeReasonsOfOthers(derived, side), ...(text?.leftOpenBy(side) ?? none)]
+      : none
   return {
     name,
     ...(last !== undefined && { agent: last.agent, at: timeToMs(last.time) }),
@@ -437,6 +457,7 @@ function describeSide(
     ...describeWins(wins, derived),
     canPick: isPickable,
     ...(discarded.length > 0 && { discards: describe(discarded) }),
+    ...(leavesOpen.length > 0 && { leavesOpen }),
     ...(isPickable && { result: previewEntries(space, derived, side) }),
   }
 }

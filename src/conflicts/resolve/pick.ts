@@ -8,6 +8,7 @@
  * A pick writes no value, except to bring one back that had been moved to the record of the conflict.
  */
 import { none } from '../../base/collections/short-lists.ts'
+import { listText } from '../../base/text/format.ts'
 import { CellMap } from '../../crdt/cell-map.ts'
 import {
   compareSiblings,
@@ -23,14 +24,16 @@ import { cellKey, type ChangeSet, type Entry } from '../../crdt/change-set.ts'
 import { notesTypeId, type Cells } from '../../crdt/crdt-type-interface.ts'
 import { clearFields, hiddenAmong, hiddenRejections, notePick } from '../../crdt/field-notes.ts'
 import { hasFieldDot, inField, overlapping } from '../../crdt/field-overlap.ts'
+import { fieldNamesOf } from '../../crdt/type-helpers/cell-helpers.ts'
 import { typeOf } from '../../crdt/types/all-types.ts'
 import { hiddenSiblings, isMarker, namesOfField } from '../../crdt/types/record.ts'
-import { siblingOf, byTime, collided, type Dispute, type Reason, type CitedValue } from '../rules/finding.ts'
+import { siblingOf, byTime, collided, keysOf, type Dispute, type Reason, type CitedValue } from '../rules/finding.ts'
 import { deletionSide, isOnSide, type DerivedConflict, type Side } from '../record/derived-conflict.ts'
 import { deletion } from '../rules/deletion.ts'
 import { collidingWith, isSameValue } from '../rules/disputes.ts'
 import { doubleClaim } from '../rules/double-claim.ts'
 import { isBetweenFacts } from '../rules/meaning.ts'
+import { race, rivalDecisions } from '../rules/race.ts'
 import { textOverlap } from '../rules/text.ts'
 
 /** What a pick does to one field. */
@@ -83,6 +86,53 @@ export function canPick(conflict: DerivedConflict, side: Side): boolean {
   if (side === deletionSide) return conflict.reasonsOf(deletion).length > 0
   if (pickable.some(hasOwnValue) || conflict.reasons.some(isBetweenFacts)) return true
   return fieldPicks(conflict, side).length > 0
+}
+
+function partiesTo({ sides }: DerivedConflict, { dispute, cited }: Reason): Side[] {
+  const values = dispute?.values ?? cited
+  const hasWon = ({ wins }: Side, value: CitedValue): boolean =>
+    wins.some((win) => win.key === value.key && win.type === value.type && sameDot(win, value))
+  return sides.filter((side) => values.some((value) => isOnSide(side, value) || hasWon(side, value)))
+}
+
+/**
+ * Returns the reasons that a pick leaves open, because they are between other sides. A race stays open with the fields
+ * of its other winners, which would otherwise look like plain collisions. For texts, see `text-picks.ts`.
+ */
+export function reasonsOfOthers(conflict: DerivedConflict, picked: Side): readonly Reason[] {
+  if (picked === deletionSide || conflict.sides.length <= 2 || conflict.reasons.some(isBetweenFacts)) return none
+  const isBetweenOthers = (reason: Reason): boolean => {
+    const parties = partiesTo(conflict, reason)
+    return parties.length > 1 && !parties.includes(picked)
+  }
+  const fields = conflict.reasons.filter((reason) => reason.dispute !== undefined && isBetweenOthers(reason))
+  const hasOtherWinners = fields.some(
+    (reason) => partiesTo(conflict, reason).filter(({ wins }) => wins.length > 0).length > 1,
+  )
+  // Any other finding is accepted together with all those of its rule.
+  const byRule = Map.groupBy(
+    conflict.reasons.filter(({ dispute }) => dispute === undefined),
+    ({ rule }) => rule.kind,
+  )
+  const others = Array.from(byRule).flatMap(([kind, reasons]) => {
+    if (kind === textOverlap || kind === deletion || kind === rivalDecisions || kind.invariant !== undefined)
+      return none
+    return (kind === race && hasOtherWinners) || reasons.every(isBetweenOthers) ? reasons : none
+  })
+  return [...fields, ...others]
+}
+
+/** Something that stays in dispute after a pick, with the names of the sides that it is between. */
+export type OpenDispute = { readonly what: string; readonly sides: readonly string[] }
+
+export function describeReasonsOfOthers(conflict: DerivedConflict, picked: Side): OpenDispute[] {
+  const nameOf = (reason: Reason): string =>
+    (reason.dispute && fieldNamesOf(reason.dispute.path).join('.')) ||
+    `the ${reason.rule.kind.name} conflict on ${listText(reason.heldKeys ?? keysOf([reason]))}`
+  return Array.from(Map.groupBy(reasonsOfOthers(conflict, picked), nameOf), ([what, reasons]) => {
+    const parties = reasons.flatMap((reason) => partiesTo(conflict, reason)).filter((side) => side !== picked)
+    return { what, sides: [...new Set(parties.map(({ name }) => name))] }
+  })
 }
 
 /** Returns the values that picking a side would remove although they were written after the collision had merged. */

@@ -24,7 +24,7 @@ import { rivalFactKeys } from '../meaning/facts.ts'
 import { cellNameOf, keysOf, type Dispute, type Reason } from '../rules/finding.ts'
 import { deletionSide, type DerivedConflict, type Side } from '../record/derived-conflict.ts'
 import { isRecorded } from '../detect/evaluator.ts'
-import { areOperations, conflictChoice, type Choice, type EntryOperation } from '../record/choice.ts'
+import { areOperations, conflictChoice, picksPassages, type Choice, type EntryOperation } from '../record/choice.ts'
 import { checkRescueChoice } from '../record/deleted-space-writes.ts'
 import { deletedSpace } from '../rules/deleted-space.ts'
 import { deletion } from '../rules/deletion.ts'
@@ -34,9 +34,10 @@ import { isWinner, race } from '../rules/race.ts'
 import type { SpaceView } from '../rules/space-view.ts'
 import { stale } from '../rules/stale-premise.ts'
 import { question } from '../rules/task-escalation.ts'
+import { textOverlap } from '../rules/text.ts'
 import { correctionOf } from './corrections.ts'
-import { canPick, fieldPicks, stagePick, stageVisibleValues } from './pick.ts'
-import { keepVersion, settleText } from './text-conflicts.ts'
+import { canPick, fieldPicks, reasonsOfOthers, stagePick, stageVisibleValues } from './pick.ts'
+import { stageTextDecision } from './text-conflicts.ts'
 
 type NamedView = SpaceView & { readonly name: string }
 
@@ -92,6 +93,7 @@ function checkInvolved({ keys }: DerivedConflict, key: string): void {
 
 function checkChoice(conflict: DerivedConflict, choice: Choice): void {
   const { kind, side, value, operations, action } = choice
+  if (picksPassages(choice)) return checkPassageChoice(conflict, choice)
   if (conflict.rule.kind === deletedSpace) checkRescueChoice(choice)
   if (conflict.rule.kind === question) {
     // Accept a number as well as a string, because the command line parses an option name such as `1` as a number.
@@ -115,6 +117,20 @@ function checkChoice(conflict: DerivedConflict, choice: Choice): void {
   }
   if (operations !== undefined) checkOperations(conflict, operations)
   else if (value !== undefined) encodeValue(value)
+}
+
+function checkPassageChoice(conflict: DerivedConflict, { kind, side, action }: Choice): void {
+  if (kind !== 'pick' || side !== undefined || action !== undefined)
+    throw invalidChoice('passages and keepOnce are allowed only for pick, instead of side')
+  if (conflict.reasonsOf(textOverlap).length === 0)
+    throw invalidChoice('this conflict has no disputed passages of a text')
+}
+
+/** Returns the reasons about which a choice says nothing, and which therefore stay open. */
+function reasonsLeftOpen(conflict: DerivedConflict, choice: Choice): ReadonlySet<Reason> {
+  if (picksPassages(choice)) return new Set(conflict.reasons.filter(({ rule }) => rule.kind !== textOverlap))
+  const picked = choice.kind === 'pick' ? sideOf(conflict, choice) : undefined
+  return new Set(picked && reasonsOfOthers(conflict, picked))
 }
 
 export function sideOf({ sides }: DerivedConflict, { side }: Choice): Side | undefined {
@@ -188,7 +204,10 @@ export function valueCellOf({ disputes, cited }: DerivedConflict): Pick<Dispute,
   return cells.every((cell) => cellNameOf(cell) === cellNameOf(first)) ? first : undefined
 }
 
-/** Adds the writes of a decision to the transaction. If it `isFinal`, the other disputed fields keep their visible values. */
+/**
+ * Adds the writes of a decision to the transaction. If it `isFinal`, the other disputed fields keep their visible values,
+ * except those that a pick leaves open.
+ */
 export function stageDecision(
   change: ChangeSet,
   space: NamedView,
@@ -198,22 +217,21 @@ export function stageDecision(
 ): void {
   const picked = choice.kind === 'pick' ? sideOf(conflict, choice) : undefined
   const [subject, key] = conflict.subject
-  if (conflict.reasonsOf(race).length > 0) settleRace(change, space.entry(winsKey(key)))
-  for (const claimKey of keysOf(conflict.reasons.filter(({ rule }) => rule.kind === doubleClaim))) {
+  const open = reasonsLeftOpen(conflict, choice)
+  const isEnded = (reason: Reason): boolean => !open.has(reason)
+  if (conflict.reasonsOf(race).some(isEnded)) settleRace(change, space.entry(winsKey(key)))
+  for (const claimKey of keysOf(conflict.reasons.filter(({ rule }) => rule.kind === doubleClaim).filter(isEnded))) {
     settleRace(change, space.entry(winsKey(claimKey)))
     if (!space.entry(claimKey).types().includes(claim.id)) continue
     const run: TypeOperation['run'] = (cells, own) => settleDoubleClaim(cells, own, picked)
     change.run(space.entry(claimKey), claim, { parameters: [], conditional: 'write', run }, {})
   }
-  if (conflict.reasonsOf(deletion).length > 0 && picked !== deletionSide) {
+  if (conflict.reasonsOf(deletion).some(isEnded) && picked !== deletionSide) {
     noteExistence(change, space.entry(key))
     removeInUse(change, space.entry(key))
   }
-  if (picked !== undefined && subject === 'entry') {
-    stagePick(change, space.entry(key), conflict, picked)
-    if (picked !== deletionSide) keepVersion(change, space, conflict, picked)
-  }
-  if (picked !== deletionSide) settleText(change, conflict, choice)
+  if (picked !== undefined && subject === 'entry') stagePick(change, space.entry(key), conflict, picked)
+  if (picked !== deletionSide) stageTextDecision(change, space, conflict, choice)
   for (const rival of picked === undefined ? none : rivalFactKeys(conflict, picked))
     change.delete(space.entry(rival), typeOf)
   for (const operation of choice.operations ?? none) applyOperation(change, space, operation)
@@ -228,10 +246,11 @@ export function stageDecision(
   // update is reported.
   if (choice.kind === 'write' && conflict.reasonsOf(race).length > 0) change.win(key)
   const isDecided = decidesField(conflict, choice)
+  const openFields = new Set(Array.from(open, ({ dispute }) => dispute && cellNameOf(dispute)))
   stageVisibleValues(
     change,
     space.entry(key),
-    conflict.disputes.filter((dispute) => !isDecided(dispute)),
+    conflict.disputes.filter((dispute) => !isDecided(dispute) && !openFields.has(cellNameOf(dispute))),
   )
 }
 
@@ -258,7 +277,9 @@ function writeOf({ key, type, path }: Pick<Dispute, 'key' | 'type' | 'path'>, va
  * twice. If a rule still finds something in the changed entries, the conflict stays open.
  */
 export function acceptedReasons(conflict: DerivedConflict, choice: Choice, isFinal: boolean): readonly Reason[] {
-  const { reasons, rule } = conflict
+  const { rule } = conflict
+  const open = reasonsLeftOpen(conflict, choice)
+  const reasons = conflict.reasons.filter((reason) => !open.has(reason))
   // A task is escalated for as long as its own record says so.
   if (rule.kind === question) return none
   const { kind } = choice

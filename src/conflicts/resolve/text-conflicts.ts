@@ -6,11 +6,13 @@ import type { ChangeSet } from '../../crdt/change-set.ts'
 import { text, textModule } from '../../crdt/types/text/text.ts'
 import type { Passage } from '../meaning/passage.ts'
 import { choiceDigest, type Choice } from '../record/choice.ts'
-import type { DerivedConflict, Side } from '../record/derived-conflict.ts'
+import type { DerivedConflict } from '../record/derived-conflict.ts'
 import type { SpaceView } from '../rules/space-view.ts'
 import { textOverlap } from '../rules/text.ts'
+import type * as TextPicks from './text-picks.ts'
 import type * as TextVersions from './text-versions.ts'
 
+const textPicks: () => typeof TextPicks = lazyModule(() => import.meta.resolve('./text-picks.ts'))
 const textVersions: () => typeof TextVersions = lazyModule(() => import.meta.resolve('./text-versions.ts'))
 
 /** Returns the passages that the sides of a conflict edited, omitting texts that this node cannot load. */
@@ -19,26 +21,45 @@ export function passagesOfConflict(space: SpaceView, conflict: DerivedConflict):
     const isDisputed = key === disputedKey(conflict)
     if (!isDisputed && !conflict.cited.some((citedValue) => citedValue.key === key && citedValue.type === text.id))
       return none
-    try {
-      return textVersions().passagesInText(space, conflict, key, isDisputed)
-    } catch (error) {
-      if (error instanceof SkeinError && (error.code === 'too_large' || error.code === 'invalid_argument')) return []
-      throw error
-    }
+    return ifLoadable(() => textVersions().passagesInText(space, conflict, key, isDisputed)) ?? none
   })
 }
 
-/** Stages the edit that keeps the picked side's version, if the conflict is about a text. See `keepVersionInText`. */
-export function keepVersion(change: ChangeSet, space: SpaceView, conflict: DerivedConflict, picked: Side): void {
+/** Returns undefined unless the conflict is about a text that this node can load. */
+export function textPreviewOf(space: SpaceView, conflict: DerivedConflict): TextPicks.TextPreview | undefined {
   const key = disputedKey(conflict)
-  if (key !== undefined) textVersions().keepVersionInText(change, space, conflict, key, picked)
+  return key === undefined ? undefined : ifLoadable(() => textPicks().previewOfText(space, conflict, key))
 }
 
-/** Stages the end of the collisions in a text. Every kind of decision ends them. */
-export function settleText(change: ChangeSet, conflict: DerivedConflict, choice: Choice): void {
+function ifLoadable<Result>(read: () => Result): Result | undefined {
+  try {
+    return read()
+  } catch (error) {
+    if (error instanceof SkeinError && (error.code === 'too_large' || error.code === 'invalid_argument'))
+      return undefined
+    throw error
+  }
+}
+
+/** Returns the ids in a choice that name no disputed passage. */
+export function unknownPassages(space: SpaceView, conflict: DerivedConflict, { passages }: Choice): readonly string[] {
+  if (passages === undefined) return none
+  const known = new Set(textPreviewOf(space, conflict)?.passages.map(({ id }) => id))
+  return Object.keys(passages).filter((id) => !known.has(id))
+}
+
+/** Stages what a decision does to a disputed text. A pick ends the collisions that it decides, and any other kind all. */
+export function stageTextDecision(
+  change: ChangeSet,
+  space: SpaceView,
+  conflict: DerivedConflict,
+  choice: Choice,
+): void {
   const key = disputedKey(conflict)
-  const journal = key === undefined ? undefined : change.sidecar(key, text)
-  if (journal !== undefined) textModule().settleCollisions(journal, choiceDigest(choice))
+  if (key === undefined) return
+  const open = choice.kind === 'pick' ? textPicks().stageTextPick(change, space, conflict, key, choice) : none
+  const journal = change.sidecar(key, text)
+  if (journal !== undefined) textModule().settleCollisions(journal, choiceDigest(choice), open)
 }
 
 function disputedKey(conflict: DerivedConflict): string | undefined {

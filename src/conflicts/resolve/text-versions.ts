@@ -1,20 +1,35 @@
-/** Shows the versions of the passages in a conflict about a text, and keeps one of them. */
+/** Finds the passages in a conflict about a text, and each writer's version of them. */
 import { none } from '../../base/collections/short-lists.ts'
 import { compareUtf8 } from '../../base/encoding/bytes.ts'
+import { digestOf } from '../../base/encoding/value-digest.ts'
 import { PassageSearch } from '../../base/text/passage-search.ts'
 import { hasDot } from '../../crdt/cell-model-and-merge.ts'
-import type { ChangeSet } from '../../crdt/change-set.ts'
-import { plainDot } from '../../crdt/dot-codec.ts'
-import { applyUpdate } from '../../crdt/types/text/text-operations.ts'
+import type { Cells } from '../../crdt/crdt-type-interface.ts'
+import { dotName, plainDot } from '../../crdt/dot-codec.ts'
 import { materializeText } from '../../crdt/types/text/materialized-text.ts'
 import { text } from '../../crdt/types/text/text.ts'
-import { areConcurrent, isDecision, type TextCollisions } from '../../crdt/types/text/text-collisions.ts'
-import { EditJournal, savedContentOf } from '../../crdt/types/text/text-journal.ts'
+import {
+  areConcurrent,
+  hadSeenEdit,
+  isDecision,
+  shareBlock,
+  type TextCollisions,
+} from '../../crdt/types/text/text-collisions.ts'
+import { EditJournal, savedContent, savedContentOf } from '../../crdt/types/text/text-journal.ts'
 import { journalKey, journalType } from '../../crdt/types/text/text-sidecars.ts'
 import { restorationsOf, splitRecord, type EditRecord } from '../../crdt/types/text/text-records.ts'
-import { charactersIn, decodeStructs, deletedIds, structsWithin } from '../../crdt/types/text/yjs-deleted-content.ts'
-import { subtractRanges, UnitRanges, type UnitRange } from '../../crdt/types/text/yjs-id-ranges.ts'
-import { contentLost, revertEdits, type Restoration } from '../../crdt/types/text/yjs-revert.ts'
+import { elementAround } from '../../crdt/types/text/yjs-blocks.ts'
+import {
+  charactersIn,
+  decodeStructs,
+  deletedIds,
+  structAt,
+  structsWithin,
+  type YjsDocument,
+} from '../../crdt/types/text/yjs-deleted-content.ts'
+import { countUnits, subtractRanges, UnitRanges, type UnitRange } from '../../crdt/types/text/yjs-id-ranges.ts'
+import type { Restoration } from '../../crdt/types/text/yjs-revert.ts'
+import { yjs } from '../../rich-text/libraries.ts'
 import {
   describeEdits,
   EditedPassage,
@@ -23,16 +38,18 @@ import {
   maxPassageLength,
   unionOf,
   type EditedBlock,
+  type VersionChanges,
 } from '../meaning/edited-passages.ts'
 import { editOfDelta, editOfRecord, type RecordedEdit } from '../meaning/load-text-edits.ts'
 import { writeAt } from '../meaning/load-written-values.ts'
-import type { Passage } from '../meaning/passage.ts'
+import { mergedVersion, type DisputedPassage, type Passage, type PassageSide } from '../meaning/passage.ts'
 import type { DerivedConflict, Side } from '../record/derived-conflict.ts'
 import { byTime } from '../rules/finding.ts'
 import type { SpaceView } from '../rules/space-view.ts'
 
 /** Text of this length that a writer deleted in one block and inserted in another counts as moved. Untuned. */
 const minMovedLength = 12
+const passageIdDigits = 8
 
 /** Returns the passages that the sides of a conflict edited in one text. `isDisputed`: the `text` rule found it there. */
 export function passagesInText(
@@ -49,43 +66,6 @@ export function passagesInText(
   return edits.length === 0 ? [] : describeEdits(space.entry(key), edits, deletedContent(space, key))
 }
 
-/**
- * Stages the edit that keeps the version of the picked side in each of its passages. It reverts only what the other
- * writers did there while they were apart, so later edits stay. Throws `invalid_operation` if that version can no longer
- * be reconstructed.
- */
-export function keepVersionInText(
-  change: ChangeSet,
-  space: SpaceView,
-  conflict: DerivedConflict,
-  key: string,
-  picked: Side,
-): void {
-  const dispute = new TextDispute(space, conflict, key)
-  const winner = dispute.edits.findLast((edit) => hasDot(picked.values, edit))
-  if (winner === undefined) return
-  const changes = dispute.passages.flatMap((passage) => {
-    if (passage.edits.some(({ writer }) => writer === winner.writer)) return passage.changesToKeep(winner.writer)
-    // The pick chooses no version of this passage, but closes the conflict that shows its vanished text.
-    return passage.writersOfVanished.map((writer) => ({
-      ...passage.changesToKeep(writer),
-      inserted: new UnitRanges(none),
-      upheld: none,
-    }))
-  })
-  // With only two sides, picking one is a decision against the other's text.
-  const losesText = dispute.stranded().some(({ agent }) => agent === winner.agent || conflict.sides.length > 2)
-  if (losesText || !changes.every(({ isKnown }) => isKnown)) throw contentLost()
-  const { update, restored } = revertEdits(dispute.text.doc, unionOf(changes), dispute.restored)
-  const revert = { restored, agent: winner.agent, undone: [], upheld: changes.flatMap(({ upheld }) => upheld) }
-  change.run(
-    space.entry(key),
-    text,
-    { parameters: [], run: (cells, own) => applyUpdate(cells, own, { bytes: update, revert }) },
-    {},
-  )
-}
-
 function deletedContent(space: SpaceView, key: string): Uint8Array[] {
   const { doc } = materializeText(space.entry(key).cells(text.id))
   return savedContentOf(space.entry(journalKey(key)).cells(journalType.id), deletedIds(doc))
@@ -93,11 +73,31 @@ function deletedContent(space: SpaceView, key: string): Uint8Array[] {
 
 type Block = EditedBlock<RecordedEdit>
 
-class TextDispute {
+export interface PassageVersion {
+  /** Unique in its passage. */
+  readonly name: string
+  readonly writer: string
+  readonly agent: string
+  readonly side: Side | undefined
+  readonly changes: VersionChanges<RecordedEdit>
+}
+
+export interface PassageDispute {
+  readonly id: string
+  readonly edited: EditedPassage<RecordedEdit>
+  /** Ordered by their first edits. */
+  readonly versions: readonly PassageVersion[]
+  /** The version to keep if all are alike. */
+  readonly sameEdit: PassageVersion | undefined
+}
+
+export class TextDispute {
   readonly text: EditedText<RecordedEdit>
   /** The edits that collide, and all others that their writers made while they were apart. Oldest first. */
   readonly edits: readonly RecordedEdit[]
-  readonly passages: readonly EditedPassage<RecordedEdit>[]
+  readonly passages: readonly PassageDispute[]
+  /** The picks that contradict each other. The next pick reverts them too. */
+  readonly crossed: readonly EditRecord[]
   readonly restored: readonly Restoration[]
   readonly #space: SpaceView
   readonly #conflict: DerivedConflict
@@ -105,21 +105,25 @@ class TextDispute {
   readonly #colliding = new Set<RecordedEdit>()
 
   constructor(space: SpaceView, conflict: DerivedConflict, key: string) {
-    const { records, collisions } = EditJournal.of(space.entry(journalKey(key)).cells(journalType.id))
+    const journal = space.entry(journalKey(key)).cells(journalType.id)
+    const { records, collisions } = EditJournal.of(journal)
     this.#space = space
     this.#conflict = conflict
     this.#collisions = collisions
     const disputed = [...collisions.disputed]
     const agents = new Set(disputed.map(({ agent }) => agent))
-    // If all sides have the same agent name, tell them apart by their node, and an editor from an agent.
+    // One agent name may be in use on both sides. Tell those writers apart by their node, and an editor from an agent.
+    const namesakes = agents.size === 1 ? agents : agentsOnBothSides(collisions)
     const writerOf = ({ agent, origin, missed }: EditRecord): string =>
-      agents.size > 1 ? agent : `${origin} ${missed.length > 0}`
+      namesakes.has(agent) ? `${agent} ${origin} ${missed.length > 0}` : agent
     const isApart = (record: EditRecord): boolean =>
       record.lost.length > 0 || disputed.some((other) => this.#areApart(record, other))
+    const appendsNewLines = testForNewLines(materializeText(space.entry(key).cells(text.id)).doc, journal, disputed)
     this.edits = records
       .filter(
         (record) => collisions.disputed.has(record) || (!record.isSync && agents.has(record.agent) && isApart(record)),
       )
+      .filter((record) => collisions.disputed.has(record) || !appendsNewLines(record))
       .flatMap((record) => {
         const edits = splitRecord(record)
           .filter(isApart)
@@ -128,24 +132,84 @@ class TextDispute {
         return edits
       })
       .sort(byTime)
-    // The next pick also reverts picks that contradict each other.
     const crossed = records.filter((record) => isDecision(record) && !collisions.isSettled(record, record))
+    this.crossed = crossed
     this.restored = restorationsOf(records.filter((record) => !crossed.includes(record)))
+    // What a client sends on connecting may repeat the deletions of the other side.
+    const { deleted } = unionOf(this.edits)
+    const deletions = records.filter(
+      (record) =>
+        !record.isSync && record.revert === undefined && record.deleted.some((range) => deleted.overlaps(range)),
+    )
     this.text = new EditedText(space.entry(key), this.edits, deletedContent(space, key), {
       restored: new UnitRanges(this.restored.map(({ source }) => source)),
       crossed: unionOf(crossed.map((record) => editOfRecord(record, ''))),
+      edges: deletions.flatMap((record) => record.deleted),
     })
-    this.passages = this.#findPassages()
+    const decisions = records.filter((record) => isDecision(record) && !crossed.includes(record))
+    const rejected = new UnitRanges(
+      subtractRanges(
+        decisions.flatMap((record) => record.deleted),
+        this.text.reverted.restored.all(),
+      ),
+    )
+    this.passages = this.#findPassages(deletions).map((edited) => this.#disputeOver(edited, rejected))
+  }
+
+  #collide(a: RecordedEdit, b: RecordedEdit): boolean {
+    return a.writer !== b.writer && this.#collisions.collide(a.record, b.record)
+  }
+
+  hasCollision(edits: readonly RecordedEdit[]): boolean {
+    return edits.some((edit) => edits.some((other) => this.#collide(edit, other)))
+  }
+
+  /** `rejected` is what earlier decisions have removed. */
+  #disputeOver(edited: EditedPassage<RecordedEdit>, rejected: UnitRanges): PassageDispute {
+    const versions = this.#versionsOf(edited, rejected)
+    // Two clients that were offline have the same edits in all their passages, so the id includes the place.
+    const { inserted, deleted } = unionOf(edited.edits)
+    const [place = none] = [...edited.within(inserted), ...edited.within(deleted)]
+    const writes = [...edited.edits, ...this.crossed].map(dotName).sort()
+    const id = digestOf([writes, place.slice(0, 2), versions.map(({ name }) => name)]).slice(0, passageIdDigits)
+    // Deciders in a partition must not each remove the copy that the other keeps. So all prefer the same version: the
+    // one that needs the least text restored, and then the oldest.
+    const restoredBy = ({ changes }: PassageVersion): number => countUnits(changes.deleted.all())
+    const [preferred] = versions.toSorted((a, b) => restoredBy(a) - restoredBy(b))
+    const areAlike = edited.areAlike(versions.map(({ changes }) => changes))
+    return { id, edited, versions, sameEdit: areAlike ? preferred : undefined }
+  }
+
+  #versionsOf(edited: EditedPassage<RecordedEdit>, rejected: UnitRanges): PassageVersion[] {
+    const all = [...Map.groupBy(edited.edits, ({ writer }) => writer).values()]
+    // A third writer's edit may arrive after a decision between two. The version that lost then is no longer on offer.
+    const standing = all.filter((edits) => {
+      const own = unionOf(edits)
+      const inserted = subtractRanges(edited.within(own.inserted), own.deleted.all())
+      return inserted.length === 0 || inserted.some((range) => rejected.without(range).length > 0)
+    })
+    const names = new Set([mergedVersion])
+    return (standing.length > 0 ? standing : all).map((edits) => {
+      const { writer, agent, origin } = edits[0] as RecordedEdit
+      const sides = this.#conflict.sides.filter((side) => side.agent === agent)
+      const side = sides.find(({ values }) => values.some((value) => value.origin === origin)) ?? sides[0]
+      let name = side?.name ?? agent
+      for (let count = 2; names.has(name); count++) name = `${agent}#${count}`
+      names.add(name)
+      return { name, writer, agent, side, changes: edited.changesToKeep(writer) }
+    })
   }
 
   #areApart(a: EditRecord, b: EditRecord): boolean {
     return areConcurrent(a, b) && !this.#collisions.isSettled(a, b)
   }
 
-  #findPassages(): EditedPassage<RecordedEdit>[] {
+  /** `deletions` are the records that deleted some of what the edits deleted. */
+  #findPassages(deletions: readonly EditRecord[]): EditedPassage<RecordedEdit>[] {
+    const deletedBefore = ({ record }: RecordedEdit): UnitRange[] =>
+      deletions.flatMap((other) => (shareBlock(record, other) && hadSeenEdit(record, other) ? other.deleted : none))
     const areApart = (a: RecordedEdit, b: RecordedEdit): boolean => this.#areApart(a.record, b.record)
-    const collide = (a: RecordedEdit, b: RecordedEdit): boolean =>
-      a.writer !== b.writer && this.#collisions.collide(a.record, b.record)
+    const collide = (a: RecordedEdit, b: RecordedEdit): boolean => this.#collide(a, b)
     const { blocks: changed } = this.text
     const groups = new BlockGroups(changed)
     linkEdits(groups, changed)
@@ -159,7 +223,8 @@ class TextDispute {
       if (places.some(({ block }) => groups.of(block).some(hasRival))) continue
       const { block } = places[0] as (typeof placed)[number]
       const distance = ({ position }: Block): number => Math.abs(position - block.position)
-      groups.link(block, changed.filter(hasRival).sort((a, b) => distance(a) - distance(b))[0] ?? block)
+      const [rival = block] = changed.filter(hasRival).sort((a, b) => distance(a) - distance(b))
+      if (!endsAsAppended(this.text.doc, rival.position < block.position ? rival : block)) groups.link(block, rival)
     }
     return groups.all().flatMap((blocks) => {
       const all = [...new Set(blocks.flatMap(({ edits }) => edits))].sort(byTime)
@@ -169,25 +234,33 @@ class TextDispute {
       const edits = all.filter((edit) =>
         edit.record.isSync ? colliding.includes(edit) : colliding.some((other) => areApart(edit, other)),
       )
-      return edits.length === 0 ? none : [new EditedPassage(this.text, blocks, edits, areApart)]
+      return edits.length === 0 ? none : [new EditedPassage(this.text, blocks, edits, areApart, deletedBefore)]
     })
   }
 
-  describe(): Passage[] {
+  describe(): DisputedPassage[] {
     const { cited } = this.#conflict
-    const stranded = this.stranded().map(({ agent, characters }): Passage => {
+    const stranded = this.stranded().map(({ id, agent, characters }): DisputedPassage => {
       const dots = cited.filter((citedValue) => citedValue.agent === agent).map(plainDot)
       return {
+        id,
         key: this.text.key,
         merged: '',
-        sides: [{ agent, dots, text: characters, inserted: characters, deleted: '' }],
+        isSameEdit: false,
+        sides: [{ name: agent, agent, dots, text: characters, inserted: characters, deleted: '' }],
       }
     })
-    return [...this.passages.map((passage) => passage.describe((edit) => hasDot(cited, edit))), ...stranded]
+    const passages = this.passages.map(({ id, edited, versions, sameEdit }): DisputedPassage => {
+      const { key, merged, sides: all } = edited.describe((edit) => hasDot(cited, edit))
+      const writers = [...new Set(edited.edits.map(({ writer }) => writer))]
+      const sides = versions.map(({ name, writer }) => ({ name, ...(all[writers.indexOf(writer)] as PassageSide) }))
+      return { id, key, merged, isSameEdit: sameEdit !== undefined, sides }
+    })
+    return [...passages, ...stranded]
   }
 
   /** Returns the vanished text that is in no version of a passage, as when the journal no longer has its block. */
-  stranded(): { readonly agent: string; readonly characters: string }[] {
+  stranded(): { readonly id: string; readonly agent: string; readonly characters: string }[] {
     const disputed = [...this.#collisions.disputed]
     const removals = disputed.filter(({ removed }) => removed.length > 0)
     const vanished = disputed.flatMap((record) => [
@@ -197,11 +270,7 @@ class TextDispute {
       ),
     ])
     if (vanished.length === 0) return []
-    const shown = this.passages.flatMap((passage) =>
-      [...new Set(passage.edits.map(({ writer }) => writer))].flatMap((writer) =>
-        passage.changesToKeep(writer).deleted.all(),
-      ),
-    )
+    const shown = this.passages.flatMap(({ versions }) => versions.flatMap(({ changes }) => changes.deleted.all()))
     // A client that resends the deletion of a block also names the text that vanished with it. If its node had that
     // deletion already, the record shows only the text.
     const isDeliberate = (record: EditRecord): boolean => !record.isSync
@@ -217,12 +286,62 @@ class TextDispute {
       Map.groupBy(rest, ([client]: UnitRange) => authors.ownerOf(client) ?? ''),
       ([agent, ranges]) => {
         const characters = charactersIn(structsWithin(structs, new UnitRanges(ranges)))
-        return { agent, characters: characters.slice(0, maxPassageLength).toWellFormed() }
+        const id = digestOf([agent, characters.toWellFormed()]).slice(0, passageIdDigits)
+        return { id, agent, characters: characters.slice(0, maxPassageLength).toWellFormed() }
       },
     )
       .filter(({ characters }) => characters !== '')
       .sort((a, b) => compareUtf8(a.agent, b.agent))
   }
+}
+
+/**
+ * Returns a test for the records that only append lines to a plain text, unless they move a disputed line there. Such
+ * lines are in no version of a passage, even if they are next to it, so no pick removes them.
+ */
+function testForNewLines(
+  doc: YjsDocument,
+  journal: Cells,
+  disputed: readonly EditRecord[],
+): (record: EditRecord) => boolean {
+  const linesOf = (record: EditRecord, ids: readonly UnitRange[]): string[] =>
+    charactersIn(structsWithin(decodeStructs(savedContent(journal, record)), new UnitRanges(ids)))
+      .split('\n')
+      .flatMap((line) => (line === '' ? none : `${record.agent}\n${line}`))
+  const cut = new Set(
+    disputed.flatMap((record) => (record.inserted.length > 0 ? none : linesOf(record, record.deleted))),
+  )
+  return (record) =>
+    record.changed.length + record.deleted.length === 0 &&
+    record.inserted.every((range) => isAppendedText(doc, range)) &&
+    (cut.size === 0 || !linesOf(record, record.inserted).some((line) => cut.has(line)))
+}
+
+/**
+ * Reports whether a line ends with a line break that was appended, and so has not split a line. The edits before and
+ * after it then only seem to collide: two lines that were appended concurrently had the same name until they merged.
+ */
+function endsAsAppended(doc: YjsDocument, { runs }: Block): boolean {
+  return runs.slice(-1).some(({ range }) => isAppendedText(doc, range))
+}
+
+/** Reports whether a range begins with characters that were written at the very end of a plain text. */
+function isAppendedText(doc: YjsDocument, [client, clock]: UnitRange): boolean {
+  const { ContentDeleted, ContentString, Item } = yjs()
+  const item = structAt(doc, { client, clock })
+  if (!(item instanceof Item) || item.rightOrigin !== null || elementAround(item) !== undefined) return false
+  return item.content instanceof ContentString || item.content instanceof ContentDeleted
+}
+
+/** Returns the agents whose own edits collide. A person whose editor moves between nodes stays one writer. */
+function agentsOnBothSides(collisions: TextCollisions): ReadonlySet<string> {
+  const records = [...collisions.disputed].filter(({ isEditor, isSync }) => !isEditor && !isSync)
+  const collide = (a: EditRecord, b: EditRecord): boolean => a.source !== b.source && collisions.collide(a, b)
+  return new Set(
+    Array.from(Map.groupBy(records, ({ agent }) => agent)).flatMap(([agent, own]) =>
+      own.some((record) => own.some((other) => collide(record, other))) ? agent : none,
+    ),
+  )
 }
 
 /** Disjoint sets of blocks. */

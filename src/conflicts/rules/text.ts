@@ -14,7 +14,7 @@ export const textOverlap = defineRule({
   name: 'text',
   description: 'concurrent edits changed the same passage of a text',
   severity: 'low',
-  advice: 'Keep one version of the passage, or correct the merged one.',
+  advice: 'Keep one version of each passage, or correct the merged text.',
   inspect: ({ entry, disputedJournal }) =>
     disputedJournal === undefined ? none : [{ cited: citedEdits().disputedWrites(entry.key, disputedJournal) }],
 })

@@ -1,6 +1,7 @@
 /** The work of a support desk, done through the SDK's client. */
 import { Client, StreamableHTTPClientTransport } from '@modelcontextprotocol/client'
 import { expect, onTestFinished, test } from 'vitest'
+import { decidedPlan, openDisputedPlan } from '../../../test/support/node/conflicts/disputed-plan.test-kit.ts'
 import { allConflicts, eventually, nodePair } from '../../../test/support/node/conflicts/meaning.test-kit.ts'
 import { openNodeWithPlugins } from '../../../test/support/node-with-plugins.ts'
 import { serveNode, type ServedNode } from '../../../test/support/service/http/server.test-kit.ts'
@@ -30,6 +31,19 @@ async function agent({ server }: ServedNode, tools = 'records,counter,log,budget
 const containing = (text: string): unknown => expect.stringContaining(text)
 const refund = { key: 'refund/1', fields: { state: 'approved' } }
 const points = { key: 'points', amount: 5, idempotencyKey: 'bonus' }
+
+test('a model is shown the passages of a text, and decides them in one call', async () => {
+  const it = await serve(await openDisputedPlan())
+  const call = await agent(it)
+  const { conflicts } = await call('list_conflicts', {})
+  const [{ id, revision, passages }] = conflicts as [{ id: string; revision: string; passages: { id: string }[] }]
+  expect(passages).toMatchObject([{ isSameEdit: true }, { isSameEdit: true }, { versions: { fay: 'Ship on Friday.' } }])
+  const choice = { kind: 'pick', keepOnce: true, passages: { [passages[2]?.id ?? '']: 'fay' } }
+  expect(await call('resolve_conflict', { conflict: id, revision, choice, reason: 'agreed' })).toMatchObject({
+    result: 'closed',
+  })
+  expect(it.node.space('s').text('plan').get().value).toBe(decidedPlan)
+})
 
 test.each([
   ['set_record', refund],

@@ -5,6 +5,7 @@ import { defaultPlugins } from '../../../packages/cli/daemon/plugins.ts'
 import { cluster, type Cluster } from '../../../packages/testing/cluster/index.ts'
 import { defineSpace } from '../../../src/open/define-space.ts'
 import { createHttp, type HttpServer } from '../../../src/service/http/create-http-api.ts'
+import { decidedPlan, openDisputedPlan } from '../../support/node/conflicts/disputed-plan.test-kit.ts'
 import { openTab, type Tab } from './browser.ts'
 import { describeInBrowser } from './suite.ts'
 
@@ -119,10 +120,31 @@ describeInBrowser('conflicts', (stage) => {
     expect(await row.getByRole('cell').allInnerTexts()).toEqual(['allowed', expect.stringMatching(/^frozen\sby ada/)])
   })
 
-  test('one pick ends a conflict of three sides', async () => {
+  test('a text is decided passage by passage', async () => {
+    const node = await openDisputedPlan()
+    await using own = await createHttp({ node, auth: 'none', port: 0 })
+    const [conflict] = await Array.fromAsync(node.conflicts.list())
+    await using tab = await openTab(stage.browser, `${own.url}/#/conflict/${conflict?.id}`)
+    const { page } = tab
+    await page.evaluate("localStorage.setItem('skein-name', 'eve')")
+    await page.reload()
+    await page.getByText('Keep identical edits once').click()
+    await page.getByText('no version is selected in 1 passage').waitFor()
+    await page.getByRole('radio', { name: /^fay/ }).check()
+    await page.getByRole('button', { name: /^Keep the selected versions/ }).click()
+    await page.getByRole('heading', { name: 'Decided', exact: true }).waitFor()
+    expect([node.space('s').text('plan').get().value, tab.errors]).toEqual([decidedPlan, []])
+  })
+
+  test('a pick says that it leaves the field of two others open', async () => {
     await using tab = await open('plan')
     const { page } = tab
     await page.getByText('Keep the side of ada').click()
+    await page.getByText('This leaves open: size').waitFor()
+    await page.keyboard.press('Control+Enter')
+    await page.getByText('Keep the side of ada', { exact: true }).first().waitFor({ state: 'detached' })
+    await page.getByText('Your decision was applied').waitFor()
+    await page.getByText('Keep the side of cyd').click()
     await page.keyboard.press('Control+Enter')
     await page.getByText(/^Decided: .*plan/).waitFor()
     expect(spaceOf('ada').record('plan').get().value).toMatchObject({ owner: 'ada' })

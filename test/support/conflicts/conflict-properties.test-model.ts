@@ -10,6 +10,8 @@
  * 6. Once a rule is withdrawn, it holds no entry and has no open conflict.
  *
  * 13. If two deciders choose differently between the same values, the conflict is open until a decision has seen both.
+ * 14. A pick decides only what its side took part in. A dispute between others stays open, and the preview says so. A
+ *     conflict of two sides ends with one pick.
  *
  * Promises 7 to 12, about entries that stay in use, are in `conflicts-in-use.test-model.ts`.
  *
@@ -24,7 +26,7 @@ import { Evaluator } from '../../../src/conflicts/detect/evaluator.ts'
 import type { Choice } from '../../../src/conflicts/record/choice.ts'
 import { ConflictRecord } from '../../../src/conflicts/record/conflict-record.ts'
 import type { Resolution } from '../../../src/conflicts/resolve/decisions.ts'
-import type { Conflict, ConflictReason } from '../../../src/conflicts/resolve/evidence.ts'
+import type { Conflict, ConflictReason, ConflictSide } from '../../../src/conflicts/resolve/evidence.ts'
 import type { ConflictRule } from '../../../src/conflicts/rules/rule-interface.ts'
 import { recordIdOf } from '../../../src/conflicts/system-keys.ts'
 import { hasDot, sameDot } from '../../../src/crdt/cell-model-and-merge.ts'
@@ -332,10 +334,45 @@ export class ConflictOracle {
       this.#checkPersons(label, reservedRules, listed, still)
       const isUnsettled = ({ kind }: ConflictReason): boolean =>
         leavesValues(choice) || (!isAutomatic && ['field', 'race', 'decisions'].includes(kind))
-      if (still.some((each) => each.id === id && each.reasons.some(isUnsettled)))
+      const rest = still.find((each) => each.id === id)
+      const picked = conflict.sides.find(({ name }) => choice.kind === 'pick' && name === choice.side)
+      if (picked !== undefined) this.#checkOthers(node, label, { conflict, picked, before, rest })
+      if (picked?.leavesOpen === undefined && rest?.reasons.some(isUnsettled) === true)
         this.#report.violate('conflicts', `${label} leaves the conflict open`)
     }
     return committed
+  }
+
+  /** Promise 14. `rest` is the conflict after the pick, if it is still open. */
+  #checkOthers(
+    node: Observed,
+    label: string,
+    {
+      conflict,
+      picked,
+      before,
+      rest,
+    }: { conflict: Conflict; picked: ConflictSide; before: Reading; rest: Conflict | undefined },
+  ): void {
+    const violate = (message: string): void => this.#report.violate('conflicts', `${label} ${message}`)
+    if (picked.leavesOpen !== undefined && (rest === undefined || conflict.sides.length <= 2))
+      violate('wrongly announces a dispute between others')
+    // Other rules also cite values whose dispute has been accepted.
+    if (!conflict.reasons.every(({ kind }) => kind === 'field' || kind === 'race')) return
+    const own = shownValues([picked])
+    const ofOthers = conflict.sides.flatMap((side) =>
+      before
+        .filter((value) => has(shownValues([side]), value) && !own.some((each) => overlap(each, fieldOf(value))))
+        .map((value) => ({ side, value })),
+    )
+    const remaining = shownValues(rest?.sides ?? [])
+    for (const [a, b] of pairsOf(ofOthers)) {
+      if (a.side === b.side || !collide(a.value, b.value) || isEqual(a.value, b.value) || !isCompared(node, a.value))
+        continue
+      if (!has(remaining, a.value) || !has(remaining, b.value))
+        violate(`decides between ${a.value.id} and ${b.value.id}`)
+      if (picked.leavesOpen === undefined) violate(`does not announce that ${a.value.id} stays in dispute`)
+    }
   }
 
   /** A policy's decision must not close a person's conflict on the nodes that receive it either. */

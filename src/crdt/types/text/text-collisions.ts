@@ -9,16 +9,16 @@ import { limits } from '../../../base/limits.ts'
 import type { Path } from '../../cell-model-and-merge.ts'
 import { timeToMs } from '../../hybrid-clock.ts'
 import { isInSpans, seqIn, type EditRecord, type ShortVector } from './text-records.ts'
-import { intersects, type EditedBlocks } from './yjs-blocks.ts'
+import { intersects, shortName, type EditedBlocks } from './yjs-blocks.ts'
 import { subtractRanges, UnitRanges, type UnitRange } from './yjs-id-ranges.ts'
 
-function hadSeen(writer: EditRecord, other: EditRecord): boolean {
+export function hadSeenEdit(writer: EditRecord, other: EditRecord): boolean {
   const seq = writer.source === other.source ? writer.seq : seqIn(writer.seen, other.source)
   return other.seq <= seq && !isInSpans(writer.missed, other)
 }
 
 export function areConcurrent(a: EditRecord, b: EditRecord): boolean {
-  return !hadSeen(a, b) && !hadSeen(b, a)
+  return !hadSeenEdit(a, b) && !hadSeenEdit(b, a)
 }
 
 export function shareBlock(a: EditedBlocks, b: EditedBlocks): boolean {
@@ -33,6 +33,27 @@ function areTypingTogether(a: EditRecord, b: EditRecord): boolean {
 
 export function isDecision({ revert }: EditRecord): boolean {
   return revert?.undone.length === 0
+}
+
+/** A decision settles the collisions among the records that it `covered`, except those between two `open` ones. */
+export interface Settlement {
+  readonly covered: ShortVector
+  /** By `shortRecordName`. */
+  readonly open: ReadonlySet<number>
+}
+
+export function shortRecordName({ origin, path }: EditRecord): number {
+  return shortName(origin + path)
+}
+
+function isCovered({ covered }: Settlement, { seq, source }: EditRecord): boolean {
+  return seq <= seqIn(covered, source)
+}
+
+/** Reports whether a decision has settled a record against all others that it covered. */
+function settlesWhole(settlement: Settlement, record: EditRecord): boolean {
+  const { open } = settlement
+  return isCovered(settlement, record) && (open.size === 0 || !open.has(shortRecordName(record)))
 }
 
 interface Slot {
@@ -90,10 +111,9 @@ export class TextCollisions {
   readonly #bySource = new Map<number, Slot[]>()
   /** By the path of the record that is repeated. */
   readonly #repeats = new Map<Path, readonly Repeat[]>()
-  readonly #settled: readonly ShortVector[]
+  readonly #settled: readonly Settlement[]
 
-  /** `settled` lists the records that each decision in force had before it. */
-  constructor(settled: readonly ShortVector[]) {
+  constructor(settled: readonly Settlement[]) {
     this.#settled = settled
   }
 
@@ -115,7 +135,7 @@ export class TextCollisions {
     const own = { record, writes, needs: filterOf(record.enclosing), isDisputed: false }
     this.#findRepeats(own)
     if (record.lost.length > 0 && !this.isSettled(record, record)) this.#dispute(own)
-    const settled = this.#settled.find((vector) => record.seq <= seqIn(vector, record.source)) ?? none
+    const settled = this.#settled.find((settlement) => settlesWhole(settlement, record))?.covered ?? none
     for (const [source, slots] of this.#bySource) {
       const first = Math.max(firstUnseen(slots, record), firstAfter(slots, seqIn(settled, source)))
       for (let at = first; at < slots.length; at++) {
@@ -170,7 +190,14 @@ export class TextCollisions {
   }
 
   isSettled(a: EditRecord, b: EditRecord): boolean {
-    return this.#settled.some((vector) => a.seq <= seqIn(vector, a.source) && b.seq <= seqIn(vector, b.source))
+    return this.#settled.some(
+      (each) => isCovered(each, a) && isCovered(each, b) && (settlesWhole(each, a) || settlesWhole(each, b)),
+    )
+  }
+
+  /** Returns the decisions in force that have settled some of these records, before a further edit collided with them. */
+  settlementsOf(records: readonly EditRecord[]): Settlement[] {
+    return this.#settled.filter((settlement) => records.some((record) => settlesWhole(settlement, record)))
   }
 
   /** Returns the records that were added after this one, or that its writer had missed. */
@@ -210,7 +237,8 @@ export class TextCollisions {
   #received(writer: EditRecord, edit: EditRecord): readonly UnitRange[] {
     let received: readonly UnitRange[] = none
     for (const { source, by, ids } of this.#repeats.get(edit.path) ?? none)
-      if (source === edit.source && hadSeen(writer, by)) received = received.length === 0 ? ids : received.concat(ids)
+      if (source === edit.source && hadSeenEdit(writer, by))
+        received = received.length === 0 ? ids : received.concat(ids)
     return received
   }
 }

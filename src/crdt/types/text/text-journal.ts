@@ -9,12 +9,14 @@
  * - `[time, index, n]`: part n of the content that the record saved, if that is large.
  * - `'unrecorded AGENT'`: a wall-clock time up to which the agent has made edits that cannot be undone.
  * - `'key'`: the key of the text.
- * - `'settled'`: the last decision on a conflict, with the records that it covered, and those settled before it.
+ * - `'settled'`: the last decision on a conflict, with the records that it covered, and those settled before it. A
+ *   decision on only some passages adds the records that it left open, and the earlier decisions that concern those.
  */
 import { none } from '../../../base/collections/short-lists.ts'
 import { concatBytes } from '../../../base/encoding/bytes.ts'
 import { encodeValue } from '../../../base/encoding/encode-value.ts'
 import { tryDecodeValue } from '../../../base/encoding/msgpack.ts'
+import { digestOf } from '../../../base/encoding/value-digest.ts'
 import { asList, type Value } from '../../../base/encoding/value.ts'
 import { limits } from '../../../base/limits.ts'
 import { noSiblings, pathOf, sameDot, type Path, type Sibling, type Siblings } from '../../cell-model-and-merge.ts'
@@ -22,15 +24,8 @@ import type { Cells, MemoValue, OpenSidecar } from '../../crdt-type-interface.ts
 import { timeToMs } from '../../hybrid-clock.ts'
 import { valueOfPath } from '../../type-helpers/cell-helpers.ts'
 import { binOf, maxCompactedCellBytes } from '../../type-helpers/materialized-document.ts'
-import { TextCollisions } from './text-collisions.ts'
-import {
-  parseCounts,
-  parseRecord,
-  recordValue,
-  type EditRecord,
-  type RecordFields,
-  type ShortVector,
-} from './text-records.ts'
+import { shortRecordName, TextCollisions, type Settlement } from './text-collisions.ts'
+import { parseCounts, parseRecord, recordValue, type EditRecord, type RecordFields } from './text-records.ts'
 import type { UnitRanges } from './yjs-id-ranges.ts'
 
 const keyPath = pathOf('key')
@@ -57,7 +52,7 @@ export class EditJournal implements MemoValue {
 
   private constructor(cells: Cells) {
     this.hasKey = cells.get(keyPath).length > 0
-    this.collisions = new TextCollisions(settledVectors(cells))
+    this.collisions = new TextCollisions(settlementsInForce(readDecisions(cells)))
     this.#add(Array.from(cells.all()).flatMap(([path, siblings]) => recordsIn(path, siblings)))
   }
 
@@ -133,19 +128,62 @@ export function textKeyOf(journal: Cells): Value | undefined {
   return sibling && tryDecodeValue(sibling.value)
 }
 
-/** Concurrent decisions that differ settle nothing. */
-function settledVectors(cells: Cells): ShortVector[] {
-  const decisions = cells.get(settledPath).map(({ value }) => asList(tryDecodeValue(value)))
-  const agree = decisions.every(([choice]) => choice === decisions[0]?.[0])
-  const vectors = decisions.flatMap(([, covered, before]) =>
-    agree ? [parseCounts(covered)] : asList(before).map(parseCounts),
-  )
-  return [...new Map(vectors.map((vector) => [String(vector), vector])).values()]
+interface JournalDecision {
+  readonly choice: Value
+  /** What is settled if the decision stands, and if a concurrent one differs. */
+  readonly after: readonly Settlement[]
+  readonly before: readonly Settlement[]
+  readonly isPartial: boolean
 }
 
-/** Ends the collisions among the present records. `choice` identifies what was decided. */
-export function settleCollisions({ cells, change }: OpenSidecar, choice: string): void {
-  change.put(settledPath, [choice, EditJournal.of(cells).collisions.heads(), settledVectors(cells)])
+function readDecisions(cells: Cells): JournalDecision[] {
+  const parse = ([covered, open]: readonly (Value | undefined)[]): Settlement => ({
+    covered: parseCounts(covered),
+    open: new Set(parseCounts(open)),
+  })
+  return cells.get(settledPath).map(({ value }) => {
+    const [choice = null, covered, before, open, earlier] = asList(tryDecodeValue(value))
+    return {
+      choice,
+      after: [[covered, open], ...asList(earlier).map(asList)].map(parse),
+      before: asList(before).map((vector) => parse([vector])),
+      isPartial: open !== undefined,
+    }
+  })
+}
+
+function agree(decisions: readonly JournalDecision[]): boolean {
+  return decisions.every(({ choice }) => choice === decisions[0]?.choice)
+}
+
+/** Concurrent decisions that differ settle nothing. */
+function settlementsInForce(decisions: readonly JournalDecision[]): Settlement[] {
+  return distinct(decisions.flatMap(({ after, before }) => (agree(decisions) ? after : before)))
+}
+
+function distinct(settlements: readonly Settlement[]): Settlement[] {
+  return [...new Map(settlements.map((each) => [JSON.stringify(settlementValue(each)), each])).values()]
+}
+
+function settlementValue({ covered, open }: Settlement): Value {
+  return [covered, [...open]]
+}
+
+/**
+ * Ends the collisions among the present records, except those between two of `open`. `choice` identifies what was decided.
+ *
+ * The decisions that together close one conflict count as one, so a concurrent decision that differs reopens them all.
+ * Otherwise two deciders could each remove the other's version of a passage, which would then stay settled and empty.
+ */
+export function settleCollisions({ cells, change }: OpenSidecar, choice: string, open: readonly EditRecord[]): void {
+  const { collisions } = EditJournal.of(cells)
+  const last = readDecisions(cells)
+  const continued = agree(last) ? last.find(({ isPartial }) => isPartial) : undefined
+  const choices = continued === undefined || continued.choice === choice ? choice : digestOf([continued.choice, choice])
+  const before = distinct(last.flatMap((each) => (agree(last) && !each.isPartial ? each.after : each.before)))
+  const decision = [choices, collisions.heads(), before.map(({ covered }) => covered)]
+  const remainder = [[...new Set(open.map(shortRecordName))], collisions.settlementsOf(open).map(settlementValue)]
+  change.put(settledPath, open.length === 0 ? decision : [...decision, ...remainder])
 }
 
 /** Returns the cell of a record, followed by those of its saved content. */
