@@ -13,7 +13,11 @@ import { Time, ValueBlock, count, thead, valueText } from '../components.ts'
 import { to } from '../route.ts'
 import { FactTable } from '../render-result-page.ts'
 import { EntryPreviews } from './entry-previews.ts'
+<<<<<<< HEAD
 import { Passages } from './passages.ts'
+=======
+import { StartingPoint } from './starting-point.ts'
+>>>>>>> oc-advice
 
 function useHistory({ id, space, current }: Conflict): readonly ConflictHistoryItem[] | undefined {
   const after = [{ do: 'watchConflicts' }, ...current.map(({ key }) => ({ do: 'watch', space, key }))]
@@ -27,6 +31,7 @@ export function ConflictEvidence({ conflict }: { readonly conflict: Conflict }):
   const risk = duplicateRisk === 'high' && html`<b>Each side may have had external effects.</b> `
   return html`<div>
     <${Reasons} conflict=${conflict} />
+    <${StartingPoint} conflict=${conflict} />
     <${Premises} conflict=${conflict} />
     ${conflict.passages && html`<${Passages} data=${conflict.passages} />`}
     ${hasColumns(conflict) && html`<${Sides} conflict=${conflict} items=${items ?? []} />`}

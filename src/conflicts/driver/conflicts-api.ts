@@ -495,7 +495,7 @@ export class NodeConflicts {
   resolveInTurn(
     id: string,
     options: ResolveOptions,
-    scope: Pick<Resolution, 'isPartial'> = {},
+    scope: Pick<Resolution, 'isPartial' | 'isOneOfMany'> = {},
   ): Receipt<'open' | 'closed'> {
     const { revision, choice, ...rest } = checkOptions(options, ['revision', 'choice', ...callOptions])
     return this.#write(id, rest, ({ index, decisions }, { agent, reason, nowMs }) => {
@@ -531,9 +531,14 @@ export class NodeConflicts {
     const leave = ({ space, id }: Conflict, message: string): void => {
       if (++remaining <= maxListedProblems) problems.push({ space, id, message })
     }
+<<<<<<< HEAD
     // Different sides may have written first or last in different fields, so that takes one pick after another.
     const isByTime = choice.kind === 'keep-first' || choice.kind === 'keep-last'
     const scope = choice.kind === 'keep-first' ? ({ isPartial: true } as const) : {}
+=======
+    // Different sides may have written first in different fields, so that takes one pick after another.
+    const scope = choice.kind === 'keep-first' ? ({ isPartial: true } as const) : ({ isOneOfMany: true } as const)
+>>>>>>> oc-advice
     const decide = async (conflict: Conflict, picksLeft: number): Promise<void> => {
       const { id, space, revision } = conflict
       try {

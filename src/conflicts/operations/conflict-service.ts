@@ -14,7 +14,8 @@ import type { Choice, EntryOperation } from '../record/choice.ts'
 import type { ConflictEvent } from '../record/conflict-events.ts'
 import type { Conflict } from '../resolve/evidence.ts'
 import type { RuleImpact } from '../detect/rule-preview.ts'
-import type { BulkResult } from '../resolve/bulk-choice.ts'
+import { checkBulkChoice, type BulkChoice, type BulkResult } from '../resolve/bulk-choice.ts'
+import { needsDetails, previewDecision, type DecisionPreview } from '../resolve/bulk-preview.ts'
 import { isSameRuleSet, type RuleSet, type RuleSetOptions } from '../rule-set.ts'
 import type { Receipt } from '../../node/api/receipt.ts'
 import { byDueTime, filterOf, type ConflictOptions, type DueSortKey } from '../driver/conflict-filter.ts'
@@ -319,12 +320,32 @@ export class ConflictService {
     const settings = checkSettings({ agent, reason, durability } as WriteSettings)
     return this.#node.conflicts.resolveEach(this.#open(caller, filter), choice, settings, (conflict, decide) => {
       requirePermissionOnAll(caller, 'resolve', conflict)
+      if (choice.kind === 'combine') requireCorrectionPermission(caller, conflict, { kind: 'combine' })
       try {
         return decide()
       } catch (error) {
         throw redactError(caller, error, conflict.space)
       }
     })
+  }
+
+  /** Shows what `resolveAll` would do to one page of the conflicts that the caller may read. */
+  async previewDecisions(
+    caller: Caller,
+    filter: ConflictOptions,
+    choice: BulkChoice | undefined,
+    paging: Paging,
+  ): Promise<Page<DecisionPreview>> {
+    if (choice !== undefined) checkBulkChoice(choice)
+    const { items: listed, cursor } = await this.page(caller, filter, undefined, paging)
+    const items: DecisionPreview[] = []
+    for (const each of listed) {
+      const conflict = needsDetails(each) ? this.#read(each.space, each.id) : each
+      if (conflict?.state === 'open' && hasPermissionOnAll(caller, 'read', conflict))
+        items.push(previewDecision(conflict, choice))
+      await this.#node.yieldToScheduler(caller.id)
+    }
+    return { items, cursor }
   }
 
   /** Raises a conflict. Requires the `read` and `write` permissions on all its entries. */
@@ -484,6 +505,8 @@ function withBytes(options: object): object {
 
 /** `resolve` lets a caller choose among the values that agents wrote. Values of its own need `write`. */
 function requireCorrectionPermission(caller: Caller, conflict: Conflict, choice: Choice): void {
+  if (choice.kind === 'combine' && conflict.disputedKey !== undefined)
+    requireWritePermission(caller, 'write', conflict.space, { key: conflict.disputedKey })
   if (choice.kind !== 'write' || conflict.kind === question.name) return
   const { entries = {}, operations = [] } = choice
   if (choice.value !== undefined) requirePermissionOnAll(caller, 'write', conflict)

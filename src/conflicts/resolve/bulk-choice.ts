@@ -3,18 +3,28 @@ import { SkeinError } from '../../base/errors.ts'
 import { check, integer, listOf, object, oneOf, string, type ValueOf } from '../../base/schema.ts'
 import { listText } from '../../base/text/format.ts'
 import { claim } from '../../crdt/types/claim.ts'
-import type { Choice } from '../record/choice.ts'
+import { combinedFields, type Choice } from '../record/choice.ts'
 import { deletion } from '../rules/deletion.ts'
+import { meaning } from '../rules/meaning.ts'
 import { spansEntries } from '../rules/race.ts'
 import { textOverlap } from '../rules/text.ts'
 import type { Conflict, ConflictSide } from './evidence.ts'
 
 export const bulkChoice = object(
   {
+<<<<<<< HEAD
     kind: oneOf(['pick', 'keep-first', 'keep-last', 'keep-once', 'keep-both', 'dismiss']),
+=======
+    kind: oneOf(['pick', 'combine', 'keep-first', 'keep-last', 'keep-both', 'dismiss']),
+>>>>>>> oc-advice
     'side?': { ...string, description: 'For `pick`: the name of the side, which is an agent or `deletion`.' },
+    'fields?': combinedFields,
   },
+<<<<<<< HEAD
   '`keep-first` and `keep-last` pick the side that wrote first or last, except in a text, against a deletion, and in a race that spans entries or has no differing field. No pick is made that would discard a later write. `keep-once` keeps one copy of each edit that all sides made alike in a text.',
+=======
+  '`keep-first` and `keep-last` pick the side that wrote first or last, except in a text, against a deletion, in what a detector found, and in a race that spans entries or has no differing field. No pick is made that would discard a later write.',
+>>>>>>> oc-advice
 )
 
 export interface BulkChoice extends ValueOf<typeof bulkChoice> {}
@@ -34,13 +44,16 @@ export function checkBulkChoice(choice: BulkChoice): void {
   check(bulkChoice, choice, 'choice')
   if ((choice.kind === 'pick') !== (choice.side !== undefined))
     throw new SkeinError('invalid_argument', 'choice: side is required for pick, and not allowed otherwise')
+  if ((choice.kind === 'combine') !== (choice.fields !== undefined))
+    throw new SkeinError('invalid_argument', 'choice: fields is required for combine, and not allowed otherwise')
 }
 
 /**
  * Returns the choice for one conflict. Throws `invalid_argument` if the conflict has no side to pick by time, or if the
  * pick would discard a later write, which the caller has not been shown.
  */
-export function choiceFor(conflict: Conflict, { kind, side }: BulkChoice): Choice {
+export function choiceFor(conflict: Conflict, { kind, side, fields = [] }: BulkChoice): Choice {
+  if (kind === 'combine') return { kind, fields }
   if (kind === 'keep-both' || kind === 'dismiss') return { kind }
   if (kind === 'keep-once') {
     if (conflict.reasons.some((reason) => reason.kind === textOverlap.name)) return { kind: 'pick', keepOnce: true }
@@ -55,7 +68,7 @@ export function choiceFor(conflict: Conflict, { kind, side }: BulkChoice): Choic
 
 function sideByTime({ sides, reasons, contradictory }: Conflict, kind: 'keep-first' | 'keep-last'): ConflictSide {
   const needsJudgement =
-    contradictory || reasons.some((reason) => reason.kind === textOverlap.name || reason.kind === deletion.name)
+    contradictory || reasons.some((reason) => [textOverlap, deletion, meaning].some(({ name }) => name === reason.kind))
   const picked = sides.filter((each) => each.canPick).at(kind === 'keep-first' ? 0 : -1)
   const differs = sides.some(({ values }) => values.some(({ type }) => type !== claim.name))
   if (sides.some(({ won }) => won !== undefined && (!differs || spansEntries(won))))

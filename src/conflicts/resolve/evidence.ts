@@ -14,7 +14,7 @@ import {
   type Serializable,
   type ValueOf,
 } from '../../base/schema.ts'
-import { countText, listText } from '../../base/text/format.ts'
+import { listText } from '../../base/text/format.ts'
 import type { Premise } from '../../crdt/based-on.ts'
 import { timeToMs } from '../../crdt/hybrid-clock.ts'
 import { typeOf } from '../../crdt/types/all-types.ts'
@@ -25,6 +25,7 @@ import { record } from '../../crdt/types/record.ts'
 import { covers, nodeOf, type Dot } from '../../crdt/version-vector.ts'
 import { duplicateRisk } from '../../tasks/escalation-choices.ts'
 import { taskView, viewOf, type TaskView } from '../../tasks/task-view.ts'
+import { adviceOf, countDropped } from './advice.ts'
 import { field } from '../rules/field.ts'
 import {
   byTime,
@@ -53,6 +54,7 @@ import { stale } from '../rules/stale-premise.ts'
 import { question, readEscalation } from '../rules/task-escalation.ts'
 import { textOverlap } from '../rules/text.ts'
 import { repeatsOf } from './escalation-policy.ts'
+<<<<<<< HEAD
 import {
   canPick,
   cellsAfterPick,
@@ -66,6 +68,12 @@ import { canWriteValue } from './stage-decision.ts'
 import { adviseOnRecurrence } from './recurrence.ts'
 import { textPreviewOf } from './text-conflicts.ts'
 import type { TextPreview } from './text-picks.ts'
+=======
+import { disputedNumber, evidenceFromLog, startingValue } from './logged-evidence.ts'
+import { canPick, cellsAfterPick, discardedBy, fieldPicks, fieldsOfOtherSides, type FieldPick } from './pick.ts'
+import { canWriteValue } from './stage-decision.ts'
+import { passagesOfConflict } from './text-conflicts.ts'
+>>>>>>> oc-advice
 import { dot } from '../../crdt/entry-version.ts'
 
 const disputedValue = object({
@@ -183,6 +191,16 @@ export const conflictFields = {
     description: 'For an open task escalation: the task, with its attempts and the available options.',
   },
   keys: { ...listOf(string), description: 'The keys of the entries involved.' },
+  'disputedKey?': { ...string, description: 'The one of `keys` that is in dispute, unless it is about several.' },
+  'numbers?': {
+    ...listOf(disputedNumber),
+    description: 'For an open conflict: the numbers of `disputedKey` that conditional writes changed concurrently.',
+  },
+  'started?': {
+    ...listOf(startingValue),
+    description:
+      'For an open conflict that is read by its id: the disputed fields before the sides parted, if the log of this node has them.',
+  },
   sides: { ...listOf(conflictSide), description: 'Ordered by their times, oldest first.' },
   isTruncated: { ...boolean, description: 'More values are in dispute than are shown.' },
   droppedValues: {
@@ -245,10 +263,15 @@ export interface EvidenceOptions {
 export function buildEvidence(
   space: SpaceView & { readonly name: string },
   derived: DerivedConflict,
-  { revision, triage, isEscalated }: Pick<Conflict, 'revision' | 'isEscalated'> & { readonly triage: TriageState },
+  {
+    revision,
+    triage,
+    isEscalated,
+    nowMs,
+  }: Pick<Conflict, 'revision' | 'isEscalated'> & { readonly triage: TriageState; readonly nowMs: number },
   { hasDetails = false, hasFullValues = false }: EvidenceOptions,
 ): Conflict {
-  const { id, rule, state, keys, severity, safe, decides, isContradictory } = derived
+  const { id, rule, state, keys, disputedKey, severity, safe, decides, isContradictory } = derived
   const isOpen = state === 'open'
   const reasons = describeReasons(derived)
   const task = isOpen && rule.kind === question ? escalatedTask(space, derived.subject[1]) : undefined
@@ -278,6 +301,8 @@ export function buildEvidence(
     state,
     revision,
     keys,
+    ...(disputedKey !== undefined && { disputedKey }),
+    ...evidenceFromLog(space, derived, nowMs, hasDetails),
     sides,
     ...(task !== undefined && { task }),
     isTruncated: derived.sides.some(({ values }) => values.length > limits.conflictWrites),
@@ -287,7 +312,7 @@ export function buildEvidence(
     ...(hasDetailsOf(textOverlap) && { passages: text?.passages ?? none }),
     ...(verdicts.length > 0 && { verdicts }),
     duplicateRisk: rule.kind === question ? duplicateRisk(escalationReasonOf(derived)) : hasEffects ? 'high' : 'none',
-    advice: task?.escalation?.advice ?? adviceOf(derived, isRepeated),
+    advice: task?.escalation?.advice ?? adviceOf(space, derived, isRepeated, nowMs),
     canWriteValue: canWriteValue(derived),
     decisions: describeDecisions(space, derived, hasDetails),
     contradictory: isContradictory,
@@ -322,20 +347,6 @@ function describeDecisions(space: SpaceView, derived: DerivedConflict, hasDetail
 function escalatedTask(space: Pick<SpaceView, 'entry'> & { readonly name: string }, key: string): TaskView | undefined {
   const { task } = readEscalation(space.entry(key)) ?? {}
   return task && viewOf(space.name, key, task, () => ({ state: 'ready', waitMs: 0 }))
-}
-
-function adviceOf(derived: DerivedConflict, isRepeated: boolean): string {
-  const { kind } = derived.rule
-  const advice =
-    kind === field && derived.hasUnpickableRace
-      ? `A pick would not undo what the loser wrote to other entries. ${race.advice}`
-      : kind.advice
-  const recurrence = adviseOnRecurrence(derived)
-  const next =
-    isRepeated && recurrence === undefined && !derived.isContradictory
-      ? 'This conflict keeps recurring. Find and fix its cause.'
-      : advice
-  return [sinceThen(derived), next, recurrence ?? none].flat().join(' ')
 }
 
 function disputedNames(reasons: readonly Reason[]): readonly string[] {
@@ -408,25 +419,6 @@ function deedsText(winners: readonly CitedValue[], writers: string): string {
   if (others.length === 0) return `${writers} ${writers.endsWith(',') ? '' : 'each '}${did}`
   const deeds = [...new Set(winners.map((winner) => `${winner.agent} ${deedOf(winner).did}`))]
   return deeds.length === 2 ? deeds.join(', and ') : listText(deeds)
-}
-
-function countDropped({ disputes }: DerivedConflict): number {
-  return disputes.reduce((sum, { dropped }) => sum + dropped, 0)
-}
-
-/** Returns sentences about what has happened since the collision. */
-function sinceThen(derived: DerivedConflict): string[] {
-  const later = new Set(derived.cited.flatMap(({ original, agent }) => (original === undefined ? none : agent)))
-  const dropped = countDropped(derived)
-  const isGone = ({ isKept, dispute }: Reason): boolean =>
-    isKept === true || dispute?.hidden.every(({ isRemoved }) => isRemoved) === true
-  return [
-    ...(later.size > 0 ? [`It has since been written by ${listText([...later])}.`] : none),
-    ...(dropped > 0 ? [`At least ${countText(dropped, 'further value')} had to be dropped.`] : none),
-    ...(derived.state === 'open' && derived.decides === 'person' && derived.reasons.some(isGone)
-      ? ['A later write has removed the cause, but a person must still decide.']
-      : none),
-  ]
 }
 
 function describeSide(
