@@ -120,7 +120,8 @@ function numberLine(number: DisputedNumber): string {
 const combineChoice = '--combine FIELD,...'
 
 /** Unless a pick repairs the entries, the advice is to correct one, or to accept a race for a single entry. */
-function exampleChoice({ kind, sides, numbers, current: [first] }: Conflict): string {
+function exampleChoice({ kind, sides, numbers, passages, current: [first] }: Conflict): string {
+  if (passages !== undefined) return passageOptions(passages)
   const needsCorrection = numbers !== undefined || sides.some(otherEntriesText)
   if (!needsCorrection && sides.some(({ canPick }) => canPick)) return '--pick SIDE'
   if (first === undefined || kind === 'deleted-space' || (kind === 'race' && !needsCorrection)) return '--keep-both'

@@ -24,7 +24,6 @@ async function cliFor(node: SkeinNode): Promise<(...words: string[]) => Promise<
   return async (...words) => (await runCommand(words, { client: () => client })) as CommandResult
 }
 
-<<<<<<< HEAD
 test.each([false, true])(
   'the command that is shown for a text decides each passage (in bulk first: %s)',
   async (isBulk) => {
@@ -42,10 +41,7 @@ test.each([false, true])(
   },
 )
 
-test('resolve --all counts the conflicts, and decides them only with --yes', async () => {
-=======
 test('resolve --all shows the values before and after, and decides only with --yes', async () => {
->>>>>>> oc-advice
   const [node] = await clash(open, ['t-1', 't-2', 't-3'])
   const skein = await cliFor(node)
   const resolveAll = (...words: string[]) => skein('conflicts', 'resolve', '--all', ...words)

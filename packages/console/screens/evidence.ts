@@ -13,11 +13,8 @@ import { Time, ValueBlock, count, thead, valueText } from '../components.ts'
 import { to } from '../route.ts'
 import { FactTable } from '../render-result-page.ts'
 import { EntryPreviews } from './entry-previews.ts'
-<<<<<<< HEAD
 import { Passages } from './passages.ts'
-=======
 import { StartingPoint } from './starting-point.ts'
->>>>>>> oc-advice
 
 function useHistory({ id, space, current }: Conflict): readonly ConflictHistoryItem[] | undefined {
   const after = [{ do: 'watchConflicts' }, ...current.map(({ key }) => ({ do: 'watch', space, key }))]

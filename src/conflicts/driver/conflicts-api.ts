@@ -531,14 +531,9 @@ export class NodeConflicts {
     const leave = ({ space, id }: Conflict, message: string): void => {
       if (++remaining <= maxListedProblems) problems.push({ space, id, message })
     }
-<<<<<<< HEAD
     // Different sides may have written first or last in different fields, so that takes one pick after another.
     const isByTime = choice.kind === 'keep-first' || choice.kind === 'keep-last'
-    const scope = choice.kind === 'keep-first' ? ({ isPartial: true } as const) : {}
-=======
-    // Different sides may have written first in different fields, so that takes one pick after another.
     const scope = choice.kind === 'keep-first' ? ({ isPartial: true } as const) : ({ isOneOfMany: true } as const)
->>>>>>> oc-advice
     const decide = async (conflict: Conflict, picksLeft: number): Promise<void> => {
       const { id, space, revision } = conflict
       try {

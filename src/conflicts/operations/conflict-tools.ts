@@ -33,12 +33,9 @@ const decisionFields: SchemaFields = {
     ...object({
       kind: oneOf(decisionKinds),
       'side?': { ...string, description: 'For pick: the `name` to keep' },
-<<<<<<< HEAD
       'passages?': anyFields,
       'keepOnce?': boolean,
-=======
       'fields?': listOf(string),
->>>>>>> oc-advice
       'value?': anything,
       'entries?': {
         ...anyFields,

@@ -6,11 +6,8 @@ import {
   anyFields,
   boolean,
   jsonValue,
-<<<<<<< HEAD
-  mapOf,
-=======
   listOf,
->>>>>>> oc-advice
+  mapOf,
   object,
   oneOf,
   string,
@@ -44,7 +41,6 @@ export const conflictChoice = object(
   {
     kind: oneOf(decisionKinds),
     'side?': { ...string, description: 'The name of a side.' },
-<<<<<<< HEAD
     'passages?': mapOf(
       string,
       'For a pick in a text, instead of `side`: by the id of a passage, the name of the version to keep, or `merged`. Other passages stay open.',
@@ -53,9 +49,7 @@ export const conflictChoice = object(
       ...boolean,
       description: 'For a pick in a text, instead of `side`: where all sides made the same edit, keep it once.',
     },
-=======
     'fields?': combinedFields,
->>>>>>> oc-advice
     'value?': {
       ...jsonValue,
       description: 'The right value of the one disputed field, or the correction of the only entry, as in `entries`.',
@@ -87,11 +81,8 @@ export function choiceValue(choice: Choice): Readonly<Record<string, Value>> {
   return {
     kind,
     ...(side !== undefined && { side }),
-<<<<<<< HEAD
     ...passageSelection(choice),
-=======
     ...(fields !== undefined && { fields }),
->>>>>>> oc-advice
     ...(value !== undefined && { value }),
     ...(operations === undefined ? action !== undefined && { action } : { operations }),
   }
@@ -105,13 +96,12 @@ export function parseChoice(stored: Readonly<Record<string, Value>>): Choice | u
   return {
     kind: kind as DecisionKind,
     ...(typeof side === 'string' && { side }),
-    ...passageSelection(fields),
+    ...passageSelection(stored),
     ...(value !== undefined && { value }),
     ...(areOperations(operations) ? { operations } : typeof action === 'string' && { action }),
   }
 }
 
-<<<<<<< HEAD
 /** Returns the fields of a choice that select passages, as far as they are well-formed. */
 function passageSelection({ passages, keepOnce }: Partial<Record<'passages' | 'keepOnce', Value | undefined>>): {
   passages?: Record<string, string>
@@ -119,10 +109,10 @@ function passageSelection({ passages, keepOnce }: Partial<Record<'passages' | 'k
 } {
   const areNames = isObject(passages) && Object.values(passages).every((name) => typeof name === 'string')
   return { ...(areNames && { passages: passages as Record<string, string> }), ...(keepOnce === true && { keepOnce }) }
-=======
+}
+
 export function changesEntries({ kind }: Choice): boolean {
   return kind === 'pick' || kind === 'combine' || kind === 'write'
->>>>>>> oc-advice
 }
 
 export function areOperations(value: Value | undefined): value is readonly EntryOperation[] {
@@ -133,12 +123,7 @@ export function areOperations(value: Value | undefined): value is readonly Entry
 
 /** Returns a digest that is equal for equivalent choices. */
 export function choiceDigest(choice: Choice): string {
-<<<<<<< HEAD
   if (picksPassages(choice)) return digestOf([choice.kind, passageSelection(choice)])
-  const { kind, side, value, entries, operations, action } = choice
-  return digestOf([kind, side ?? null, value ?? null, operations ?? entries ?? action ?? null])
-=======
   const { kind, side, fields, value, entries, operations, action } = choice
   return digestOf([kind, side ?? null, value ?? null, operations ?? entries ?? action ?? fields ?? null])
->>>>>>> oc-advice
 }

@@ -12,19 +12,11 @@ import type { Conflict, ConflictSide } from './evidence.ts'
 
 export const bulkChoice = object(
   {
-<<<<<<< HEAD
-    kind: oneOf(['pick', 'keep-first', 'keep-last', 'keep-once', 'keep-both', 'dismiss']),
-=======
-    kind: oneOf(['pick', 'combine', 'keep-first', 'keep-last', 'keep-both', 'dismiss']),
->>>>>>> oc-advice
+    kind: oneOf(['pick', 'combine', 'keep-first', 'keep-last', 'keep-once', 'keep-both', 'dismiss']),
     'side?': { ...string, description: 'For `pick`: the name of the side, which is an agent or `deletion`.' },
     'fields?': combinedFields,
   },
-<<<<<<< HEAD
-  '`keep-first` and `keep-last` pick the side that wrote first or last, except in a text, against a deletion, and in a race that spans entries or has no differing field. No pick is made that would discard a later write. `keep-once` keeps one copy of each edit that all sides made alike in a text.',
-=======
-  '`keep-first` and `keep-last` pick the side that wrote first or last, except in a text, against a deletion, in what a detector found, and in a race that spans entries or has no differing field. No pick is made that would discard a later write.',
->>>>>>> oc-advice
+  '`keep-first` and `keep-last` pick the side that wrote first or last, except in a text, against a deletion, in what a detector found, and in a race that spans entries or has no differing field. No pick is made that would discard a later write. `keep-once` keeps one copy of each edit that all sides made alike in a text.',
 )
 
 export interface BulkChoice extends ValueOf<typeof bulkChoice> {}

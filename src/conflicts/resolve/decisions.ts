@@ -11,11 +11,7 @@ import type { CitedValue, Reason } from '../rules/finding.ts'
 import { deletionSide, type DerivedConflict } from '../record/derived-conflict.ts'
 import type { ConflictIndex } from '../detect/conflict-index.ts'
 import { spareDisputes } from '../detect/spare-disputes.ts'
-<<<<<<< HEAD
-import { choiceDigest, picksPassages, type Choice } from '../record/choice.ts'
-=======
-import { changesEntries, choiceDigest, type Choice } from '../record/choice.ts'
->>>>>>> oc-advice
+import { changesEntries, choiceDigest, picksPassages, type Choice } from '../record/choice.ts'
 import { ConflictRecord, ConflictRecordWriter, type RecordedDecision } from '../record/conflict-record.ts'
 import { resolveRescued } from '../record/deleted-space-writes.ts'
 import { jobNameAt, parseResolverJob } from '../record/job-names.ts'

@@ -54,7 +54,7 @@ import { stale } from '../rules/stale-premise.ts'
 import { question, readEscalation } from '../rules/task-escalation.ts'
 import { textOverlap } from '../rules/text.ts'
 import { repeatsOf } from './escalation-policy.ts'
-<<<<<<< HEAD
+import { disputedNumber, evidenceFromLog, startingValue } from './logged-evidence.ts'
 import {
   canPick,
   cellsAfterPick,
@@ -65,15 +65,8 @@ import {
   type FieldPick,
 } from './pick.ts'
 import { canWriteValue } from './stage-decision.ts'
-import { adviseOnRecurrence } from './recurrence.ts'
 import { textPreviewOf } from './text-conflicts.ts'
 import type { TextPreview } from './text-picks.ts'
-=======
-import { disputedNumber, evidenceFromLog, startingValue } from './logged-evidence.ts'
-import { canPick, cellsAfterPick, discardedBy, fieldPicks, fieldsOfOtherSides, type FieldPick } from './pick.ts'
-import { canWriteValue } from './stage-decision.ts'
-import { passagesOfConflict } from './text-conflicts.ts'
->>>>>>> oc-advice
 import { dot } from '../../crdt/entry-version.ts'
 
 const disputedValue = object({

@@ -24,11 +24,14 @@ import { rivalFactKeys } from '../meaning/facts.ts'
 import { cellNameOf, keysOf, type Dispute, type Reason } from '../rules/finding.ts'
 import { deletionSide, type DerivedConflict, type Side } from '../record/derived-conflict.ts'
 import { isRecorded } from '../detect/evaluator.ts'
-<<<<<<< HEAD
-import { areOperations, conflictChoice, picksPassages, type Choice, type EntryOperation } from '../record/choice.ts'
-=======
-import { areOperations, changesEntries, conflictChoice, type Choice, type EntryOperation } from '../record/choice.ts'
->>>>>>> oc-advice
+import {
+  areOperations,
+  changesEntries,
+  conflictChoice,
+  picksPassages,
+  type Choice,
+  type EntryOperation,
+} from '../record/choice.ts'
 import { checkRescueChoice } from '../record/deleted-space-writes.ts'
 import { deletedSpace } from '../rules/deleted-space.ts'
 import { deletion } from '../rules/deletion.ts'
@@ -38,11 +41,8 @@ import { isWinner, race } from '../rules/race.ts'
 import type { SpaceView } from '../rules/space-view.ts'
 import { stale } from '../rules/stale-premise.ts'
 import { question } from '../rules/task-escalation.ts'
-<<<<<<< HEAD
 import { textOverlap } from '../rules/text.ts'
-=======
 import { isCombinedField } from './combine.ts'
->>>>>>> oc-advice
 import { correctionOf } from './corrections.ts'
 import { canPick, fieldPicks, reasonsOfOthers, stagePick, stageVisibleValues } from './pick.ts'
 import { stageTextDecision } from './text-conflicts.ts'
@@ -133,8 +133,8 @@ function checkChoice(conflict: DerivedConflict, choice: Choice): void {
   else if (value !== undefined) encodeValue(value)
 }
 
-function checkPassageChoice(conflict: DerivedConflict, { kind, side, action }: Choice): void {
-  if (kind !== 'pick' || side !== undefined || action !== undefined)
+function checkPassageChoice(conflict: DerivedConflict, { kind, side, fields, action }: Choice): void {
+  if (kind !== 'pick' || (side ?? fields ?? action) !== undefined)
     throw invalidChoice('passages and keepOnce are allowed only for pick, instead of side')
   if (conflict.reasonsOf(textOverlap).length === 0)
     throw invalidChoice('this conflict has no disputed passages of a text')
