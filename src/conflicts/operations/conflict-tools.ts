@@ -32,20 +32,19 @@ const decisionFields: SchemaFields = {
   choice: {
     ...object({
       kind: oneOf(decisionKinds),
-      'side?': { ...string, description: 'For pick: the `name` to keep' },
-      'passages?': anyFields,
+      'side?': string,
+      'passages?': anything,
       'keepOnce?': boolean,
       'fields?': listOf(string),
       'value?': anything,
       'entries?': {
         ...anyFields,
-        description:
-          'For write, by key: fields to set, a number for a counter, {old: new} for a text, or null to delete',
+        description: 'By key: fields to set, a counter total, {old: new} for a text, or null to delete',
       },
-      'operations?': { ...listOf(anyFields), description: 'Or such as {key, type: "record", op: "unset", paths}' },
+      'operations?': { ...listOf(anyFields), description: 'Like {key, type: "record", op: "unset", paths}' },
       'action?': string,
     }),
-    description: 'Such as {kind: "pick", side}, {kind: "combine", fields} or {kind: "write", entries}',
+    description: 'pick takes side, combine fields, write entries',
   },
   reason: string,
 }
