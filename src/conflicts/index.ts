@@ -7,6 +7,7 @@ export {
   earlierDisputeText,
   fieldText,
   isOrdinaryWrite,
+  leavesOpenText,
   locationName,
   lossWarnings,
   needsHumanDecision,
