@@ -1,8 +1,10 @@
 /** Attaches conflicts to a node. The code that calls endpoints is loaded only if the node has any. */
+import { ConcurrencyLimit } from '../../base/async/semaphore.ts'
 import { retryWhileBusy } from '../../base/async/timers.ts'
 import { SkeinError } from '../../base/errors.ts'
 import { rescuedPrefix } from '../../base/reserved-keys.ts'
 import { warnOfSuperseded } from '../../crdt/handles/schema-validation.ts'
+import { nextTurn } from '../../node/driver/group-commit.ts'
 import type { NodeHooks } from '../../node/hooks.ts'
 import type { SkeinNode } from '../../node/node.ts'
 import type { NodeHooksFactory } from '../../node/plugin.ts'
@@ -35,6 +37,9 @@ interface Callers {
   readonly notifier?: ConflictNotifier | undefined
   readonly worker?: ConflictTaskWorker | undefined
 }
+
+/** Decisions of policies that wait for their turns at once. A whole outage's would fill the queue that agents share. */
+const maxPolicyTurns = 64
 
 export async function loadConflictHooks(endpoints: Endpoints | undefined): Promise<NodeHooksFactory> {
   const capabilities = endpoints && capabilitiesOf(endpoints)
@@ -96,18 +101,19 @@ function conflictHooks(node: SkeinNode, manager: Conflicts, { notifier, worker }
     history: (space, key) => node.history(space, key),
     whenReached: (space, dots, options) => node.whenReached(space, dots, options),
   })
+  const policyTurns = new ConcurrencyLimit(maxPolicyTurns)
 
   function work(event: ConflictWorkEvent): void {
     if (event.kind === 'rescan') void rescan(event.space)
     else if (event.kind === 'external-tasks') worker?.begin(event.space)
-    else if (event.kind === 'policy') void applyPolicy(event.space, event.id, event.keys)
+    else if (event.kind === 'policy') void policyTurns.run(() => applyPolicy(event.space, event.id, event.keys))
     else if (event.kind === 'detect') worker?.detect(event.space)
     else void notifier?.enqueue(event.job, event.batch)
   }
 
   async function applyPolicy(space: Space, id: string, announced: readonly string[]): Promise<void> {
     // Let the step of the machine end, which has made this request.
-    await node.core.yieldToScheduler()
+    await nextTurn()
     const turn = node.turnFor(space, { operations: [], versions: undefined, announced, agent: node.settings.agent })
     let hasWritten = false
     try {
