@@ -1,6 +1,7 @@
 /** Conflicts through a client: the same as on an embedded node. */
 import { expect, test } from 'vitest'
 import { clash, type NodeOpener } from '../../test/support/node/conflicts/clash.test-kit.ts'
+import { racedPoints } from '../../test/support/node/conflicts/raced-points.ts'
 import { serveNode, temporaryDir } from '../../test/support/service/http/server.test-kit.ts'
 import { TokenStore } from '../../src/service/auth/tokens.ts'
 import { defineSpace } from '../../src/open/define-space.ts'
@@ -26,6 +27,18 @@ test('[M9] conflicts are listed, read and counted as on an embedded node', async
   expect(await errorCode(Array.fromAsync(conflicts.list({ space: 'nowhere' })))).toBe('not_found')
   expect(await errorCode(Array.fromAsync(conflicts.list({ stage: 'lost' } as never)))).toBe('invalid_argument')
   expect(await errorCode(Array.fromAsync(conflicts.list({ colour: 'red' } as never)))).toBe('invalid_argument')
+})
+
+test('[M92] numbers are combined in one conflict, and in a group whose entries lack some of the fields', async () => {
+  await using it = await serveNode(await racedPoints(['a', 'b']))
+  await using client = await connect({ node: it.server.url })
+  for await (const { id, revision, numbers } of client.conflicts.list({ prefix: 'a' })) {
+    expect(numbers).toMatchObject([{ start: 10, changes: [{ by: 3 }, { by: 2 }], combined: 15 }])
+    await client.conflicts.resolve(id, { revision, choice: { kind: 'combine', fields: ['points'] } })
+  }
+  const choice = { kind: 'combine', fields: ['points', 'visits'] } as const
+  expect(await client.conflicts.resolveAll({ choice })).toMatchObject({ resolved: 1, remaining: 0 })
+  for (const key of ['a', 'b']) expect(it.node.space('s').record(key).get().value).toEqual({ points: 15 })
 })
 
 test('[M9] a conflict is acknowledged, assigned, postponed, proposed on and decided, and a watch reports each step', async () => {

@@ -7,6 +7,7 @@ import type { Duplex } from 'node:stream'
 import { Client, StreamableHTTPClientTransport } from '@modelcontextprotocol/client'
 import { afterEach, expect, test, vi } from 'vitest'
 import { clash } from '../../../test/support/node/conflicts/clash.test-kit.ts'
+import { racedPoints } from '../../../test/support/node/conflicts/raced-points.ts'
 import { TokenStore } from '../auth/tokens.ts'
 import { serveNode, temporaryDir, type ServedNode } from '../../../test/support/service/http/server.test-kit.ts'
 import { openNodeWithPlugins } from '../../../test/support/node-with-plugins.ts'
@@ -385,6 +386,19 @@ test('an agent lists ten conflicts in few characters, and decides their group', 
   expect(JSON.stringify(listed).length).toBeLessThan(3_000)
   const decision = { ...group, choice: { kind: 'keep-last' }, reason: 'outage' }
   expect(await call(client, 'resolve_conflict_group', decision)).toMatchObject({ resolved: 10, remaining: 0 })
+})
+
+test('[M92] an agent sees what each side did to a number, and combines it', async () => {
+  const it = await serveNode(await racedPoints(['a', 'b']))
+  open.push(it)
+  const client = await agent(it, { path: '/mcp?tools=records,decide' })
+  const listed = (await call(client, 'list_conflicts', {})) as { conflicts: [Record<string, unknown>] }
+  const [{ id, revision, space, group, numbers }] = listed.conflicts
+  expect(numbers).toMatchObject([{ field: 'points', start: 10, changes: 'ann +3 and bob +2', combined: 15 }])
+  const decision = { choice: { kind: 'combine', fields: ['points'] }, reason: 'outage' }
+  await call(client, 'resolve_conflict', { conflict: id, revision, ...decision })
+  expect(await call(client, 'resolve_conflict_group', { space, group, ...decision })).toMatchObject({ resolved: 1 })
+  for (const key of ['a', 'b']) expect(it.node.space('s').record(key).get().value).toEqual({ points: 15 })
 })
 
 test('an agent picks a side by the name and the result that the list shows', async () => {

@@ -1,0 +1,306 @@
+/** `combine` counts each change exactly once, or is refused with a reason. `histories/combining.txt` has the basic cases. */
+import { describe, expect, test } from 'vitest'
+import {
+  begin,
+  remove,
+  set,
+  unset,
+  type InitialState,
+  type Site,
+  type Work,
+} from '../../../test/support/conflicts/conflicts.test-kit.ts'
+import { addTo, addUnlogged, combining, numberAt } from '../../../test/support/conflicts/numbers.test-kit.ts'
+import { decodeValue } from '../../base/encoding/msgpack.ts'
+import { rootPath } from '../../crdt/cell-model-and-merge.ts'
+import { requireOperation } from '../../crdt/types/all-types.ts'
+import { record } from '../../crdt/types/record.ts'
+import { register } from '../../crdt/types/register.ts'
+import { winsKey, winsType } from '../../crdt/wins.ts'
+import { beginPurge, purgeLog } from '../../replica/erasure/purge.ts'
+import { purgeKey, purgeType } from '../../replica/erasure/purge-record.ts'
+
+const add = (site: Site, amount: number): boolean => addTo(site, ['k', 'n', amount])
+const valueAt = (site: Site): number => numberAt(site, 'k', 'n')
+const combine = (site: Site, fields: readonly string[] = ['n']): string =>
+  site.resolve(site.only().id, { kind: 'combine', fields })
+const fromTen = (state: InitialState = {}): ReturnType<typeof begin> => begin({ before: set('k', { n: 10 }), ...state })
+
+/** Returns sites that have merged +3 and +2. */
+function raced(state: InitialState = {}): ReturnType<typeof begin> {
+  const [history, a, b, c] = fromTen(state)
+  add(a, 3)
+  add(b, 2)
+  history.exchange()
+  return [history, a, b, c]
+}
+
+function update(site: Site, fields: object, ttlMs?: number): void {
+  const setFields = requireOperation(record, 'set')
+  site.change(
+    `agent-${site.node[0]}`,
+    (change) => void change.run(site.space.entry('k'), record, setFields, { fields }, ttlMs),
+    ['k'],
+  )
+}
+
+function updateRegister(site: Site, value: number): void {
+  const setValue = requireOperation(register, 'set')
+  site.change('ann', (change) => void change.run(site.space.entry('k'), register, setValue, { value }), ['k'])
+}
+
+describe('[M92] each change is counted once', () => {
+  test('with a record that is older than the log', () => {
+    const [history, a, b] = fromTen()
+    for (const site of history.sites) site.prune()
+    add(a, 3)
+    add(b, 2)
+    history.heal()
+    const changes = [
+      { side: 'agent-a', by: 3, writes: 1 },
+      { side: 'agent-b', by: 2, writes: 1 },
+    ]
+    expect(a.only().numbers).toMatchObject([{ field: 'n', start: 10, value: 12, changes, combined: 15 }])
+    expect(a.only().started, 'the log lacks the first value').toBeUndefined()
+    expect([combine(a), valueAt(a)]).toEqual(['closed', 15])
+  })
+
+  test.each(['before', 'after'])('with a second outage %s the decision', (when) => {
+    const [history, a, b] = raced()
+    if (when === 'after') combine(a)
+    history.heal()
+    add(a, 100)
+    add(b, 1000)
+    history.heal()
+    expect([combine(b), valueAt(b)]).toEqual(['closed', 1115])
+  })
+
+  test('with three sides that heal in stages, and a decider in each pair', () => {
+    const [history, a, b, c] = fromTen()
+    for (const site of [a, b, c]) add(site, 1)
+    for (const site of [a, c]) {
+      site.pullAll(b)
+      combine(site)
+    }
+    add(b, 1)
+    history.heal()
+    expect(b.only().contradictory).toBe(false)
+    expect([combine(b), valueAt(b)]).toEqual(['closed', 14])
+  })
+
+  test('after a restart', () => {
+    const [, a] = raced()
+    a.restart()
+    expect([combine(a), valueAt(a)]).toEqual(['closed', 15])
+  })
+
+  test('on a revision from before further updates, and when the request is repeated', () => {
+    const [history, a] = raced()
+    const { id, revision } = a.only()
+    const request = { choice: { kind: 'combine', fields: ['n'] }, revision, agent: 'ann', reason: undefined } as const
+    for (const amount of [100, 1000]) {
+      add(a, amount)
+      a.layer.decisions.resolve(id, request, history.nowMs)
+    }
+    expect([valueAt(a), a.open()]).toEqual([1115, []])
+  })
+
+  test('when updates during the heal leave more hidden values than a field keeps', () => {
+    const [history, a, b] = fromTen()
+    for (let round = 0; round < 70; round++) {
+      add(a, 1)
+      add(b, 2)
+      history.exchange()
+    }
+    expect([combine(a), valueAt(a)]).toEqual(['closed', 220])
+  })
+
+  test.each([['stats.runs'], ['stats']])(
+    'in the nested field %s, while other fields keep their visible values',
+    (name) => {
+      const [history, a, b] = begin({ before: set('k', { stats: { runs: 1.5 }, at: 1 }) })
+      update(a, { at: 7, stats: { runs: 2 } })
+      update(b, { stats: { runs: -300 }, at: 8 })
+      history.heal()
+      expect([combine(a, [name]), a.read('k', record)]).toEqual(['closed', { at: 8, stats: { runs: -299.5 } }])
+    },
+  )
+
+  test('in a register', () => {
+    const [history, a, b] = begin({ before: (site) => updateRegister(site, 10) })
+    updateRegister(a, 13)
+    updateRegister(b, 12)
+    history.heal()
+    expect([combine(a, ['value']), a.read('k', register)]).toEqual(['closed', 15])
+  })
+
+  test('when both sides create the record', () => {
+    const [history, a, b] = begin()
+    for (const site of [a, b, b]) add(site, 1)
+    history.heal()
+    expect([combine(a), valueAt(a)]).toEqual(['closed', 3])
+  })
+
+  test.each([{ kind: 'pick', side: 'agent-b' }, { kind: 'keep-both' }] as const)(
+    'but none that an earlier $kind gave up',
+    (choice) => {
+      const [history, a, b] = raced()
+      a.resolve(a.only().id, choice)
+      history.heal()
+      for (const site of [a, b]) addTo(site, ['k', 'other', 1])
+      history.heal()
+      add(a, 100)
+      expect([combine(a, ['n', 'other']), a.read('k', record)]).toEqual(['closed', { n: 112, other: 2 }])
+    },
+  )
+})
+
+describe('[M93] combine is refused', () => {
+  test.each<[string, Work, RegExp]>([
+    ['a plain write', set('k', { n: 0 }), /agent-b has set it without logging a change/],
+    ['a write of Skein 0.7', (site) => void addUnlogged(site, ['k', 'n', 1]), /on Skein 0\.7/],
+    ['a deletion', remove('k'), /removed or replaced/],
+    ['a removal of the field', unset('k', 'n'), /removed or replaced/],
+    ['an object', set('k', { n: { a: 1 } }), /removed or replaced/],
+    ['an inexact result', (site) => void add(site, Number.MAX_SAFE_INTEGER - 12), /too large/],
+  ])('with %s among the rivals', (_, work, reason) => {
+    const [history, a, b] = fromTen()
+    add(a, 3)
+    add(b, 2)
+    work(b)
+    history.heal()
+    expect(() => combine(a)).toThrow(reason)
+    expect(a.only().numbers?.[0]?.refusal).toMatch(reason)
+  })
+
+  test('if Skein 0.7 has overwritten equal results', () => {
+    const [history, a, b] = fromTen()
+    for (const site of [a, b]) add(site, 1)
+    history.heal()
+    addUnlogged(a, ['k', 'n', 1])
+    add(a, 1)
+    expect(() => combine(a)).toThrow(/on Skein 0\.7/)
+  })
+
+  test('if one side has deleted a register and begun again', () => {
+    const [history, a, b] = begin({ before: (site) => updateRegister(site, 10) })
+    a.remove('k')
+    updateRegister(a, 1)
+    updateRegister(b, 12)
+    history.heal()
+    expect(() => combine(a, ['value'])).toThrow(/removed or replaced/)
+  })
+
+  test('on a node that caught up by snapshot, but not on one that has the log', () => {
+    const [history, a, b, c] = fromTen()
+    add(a, 3)
+    add(b, 2)
+    a.pullAll(b)
+    c.merge(a)
+    expect(() => combine(c)).toThrow(/the log of this node lacks/)
+    combine(a)
+    history.heal()
+    expect([valueAt(c), c.open()]).toEqual([15, []])
+  })
+
+  test('with a misspelt field, or one that the conflict is not about', () => {
+    const [, a] = raced({ before: set('k', { n: 10, limit: 5 }) })
+    expect(() => combine(a, ['n', 'm'])).toThrow('k has no number named m; the sides changed n')
+    expect(() => combine(a, ['limit'])).toThrow(/not about that/)
+  })
+
+  test('once a value has expired, of which no win tells anything', () => {
+    const [history, a, b] = begin({ before: (site) => update(site, { n: 10 }, 60_000) })
+    update(a, { n: 13 }, 600_000)
+    update(b, { n: 12 }, 600_000)
+    history.heal()
+    const wins = a.space.entry(winsKey('k')).cells(winsType.id).get(rootPath)
+    expect(wins.map(({ value }) => decodeValue(value))).toMatchObject([{ changes: [[0]] }, { changes: [[0]] }])
+    combine(b)
+    expect([valueAt(b), b.space.entry('k').cells(record.id).lastExpiry?.()]).toEqual([
+      15,
+      expect.closeTo(history.nowMs + 600_000, -4),
+    ])
+    history.nowMs += 60_000
+    expect(a.only().numbers).toEqual([{ field: 'n', value: 12, changes: [], refusal: 'one of its values has expired' }])
+    expect(a.only().started).toBeUndefined()
+  })
+})
+
+describe('[M92] the policy', () => {
+  const options = combining('n')
+
+  test('combines however often the conflict recurs, also after a person has combined', () => {
+    const [history, a, b] = raced({ options: { ...options, approvers: ['agent-a'] } })
+    combine(a)
+    for (let outage = 0; outage < 7; outage++) {
+      for (const site of outage === 0 ? [b, b] : [a, b]) add(site, 1)
+      history.heal()
+    }
+    expect([valueAt(a), a.open()]).toEqual([29, []])
+  })
+
+  test('adds nothing twice if it runs on both sides', () => {
+    const [history, a, b] = raced({ options })
+    for (let round = 0; round < 4; round++) {
+      history.nowMs += 30_000
+      for (const site of [a, b]) site.due()
+    }
+    expect([a, b].map(valueAt)).toEqual([15, 15])
+    add(b, 1)
+    history.heal()
+    expect([valueAt(a), a.open()]).toEqual([16, []])
+  })
+
+  test('leaves a result that breaks an invariant to a person, and not to the next policy', () => {
+    const [history, a] = raced({
+      rule: { rule: 'bound', field: 'n', max: 14 },
+      options: { policies: [...options.policies, { name: 'rest', resolution: 'keep-last' }] },
+    })
+    history.heal()
+    expect([valueAt(a), a.only().decisions]).toEqual([12, []])
+    expect(() => combine(a)).toThrow(expect.objectContaining({ code: 'constraint_violation' }))
+  })
+
+  test.each([
+    ['another disputed field', { n: 11, by: 'a' }, { n: 11, by: 'b' }, 12, 'field'],
+    ['equal results in another number', { n: 11, m: 1 }, { n: 11, m: 1 }, 12, 'race'],
+    ['a race over something else', { state: 'taken' }, { state: 'taken' }, 10, 'race'],
+  ])('leaves open %s', (_, ofA, ofB, value, rule) => {
+    const [history, a, b] = fromTen({ options })
+    update(a, ofA)
+    update(b, ofB)
+    history.heal()
+    expect([valueAt(a), a.only().reasons]).toMatchObject([value, [{ rule }]])
+  })
+})
+
+test('[M94] a conflict shows where the sides started, and which key is in dispute', () => {
+  const [history, a, b] = begin({ before: set('k', { state: 'open', n: 10 }) })
+  set('k', { state: 'doing' })(a)
+  set('k', { state: 'done', owner: 'ann' })(a)
+  set('k', { state: 'dropped', owner: 'bob' })(b)
+  addTo(a, ['k', 'n', -1], ['a', 'n', 1])
+  addTo(b, ['k', 'n', -2], ['z', 'n', 2])
+  history.heal()
+  set('k', { state: 'archived' })(a)
+  expect(a.only()).toMatchObject({ keys: ['a', 'k', 'z'], disputedKey: 'k' })
+  expect(a.only().started).toEqual([
+    { path: ['n'], value: 10 },
+    { path: ['owner'] },
+    { path: ['state'], value: 'open' },
+  ])
+})
+
+test('[M93] writes that survive a purge do not tell the value from which they started', () => {
+  const [history, a, b, c] = begin({ before: (site) => updateRegister(site, 10) })
+  updateRegister(a, 13)
+  updateRegister(b, 12)
+  beginPurge(c.replica, c.space, 'k', [], { nowMs: history.nowMs, agent: 'cyd', reason: undefined })
+  history.heal()
+  const { purges } = purgeType.read(c.space.entry(purgeKey('k')).cells(purgeType.id)).value
+  for (const purge of purges) Array.from(purgeLog(c.space, purge))
+  expect(c.only().numbers).toEqual([
+    { field: 'value', value: 12, changes: [], refusal: 'one side has removed or replaced it' },
+  ])
+  expect(c.only().started).toBeUndefined()
+})
