@@ -5,17 +5,18 @@ import { listText } from '../../base/text/format.ts'
 import { claim } from '../../crdt/types/claim.ts'
 import { combinedFields, type Choice } from '../record/choice.ts'
 import { deletion } from '../rules/deletion.ts'
+import { meaning } from '../rules/meaning.ts'
 import { spansEntries } from '../rules/race.ts'
 import { textOverlap } from '../rules/text.ts'
 import type { Conflict, ConflictSide } from './evidence.ts'
 
 export const bulkChoice = object(
   {
-    kind: oneOf(['pick', 'combine', 'keep-first', 'keep-last', 'keep-both', 'dismiss']),
+    kind: oneOf(['pick', 'combine', 'keep-first', 'keep-last', 'keep-once', 'keep-both', 'dismiss']),
     'side?': { ...string, description: 'For `pick`: the name of the side, which is an agent or `deletion`.' },
     'fields?': combinedFields,
   },
-  '`keep-first` and `keep-last` pick the side that wrote first or last, except in a text, against a deletion, and in a race that spans entries or has no differing field. No pick is made that would discard a later write.',
+  '`keep-first` and `keep-last` pick the side that wrote first or last, except in a text, against a deletion, in what a detector found, and in a race that spans entries or has no differing field. No pick is made that would discard a later write. `keep-once` keeps one copy of each edit that all sides made alike in a text.',
 )
 
 export interface BulkChoice extends ValueOf<typeof bulkChoice> {}
@@ -46,6 +47,10 @@ export function checkBulkChoice(choice: BulkChoice): void {
 export function choiceFor(conflict: Conflict, { kind, side, fields = [] }: BulkChoice): Choice {
   if (kind === 'combine') return { kind, fields }
   if (kind === 'keep-both' || kind === 'dismiss') return { kind }
+  if (kind === 'keep-once') {
+    if (conflict.reasons.some((reason) => reason.kind === textOverlap.name)) return { kind: 'pick', keepOnce: true }
+    throw new SkeinError('invalid_argument', 'keep-once applies only to the passages of a text')
+  }
   const picked = kind === 'pick' ? conflict.sides.find(({ name }) => name === side) : sideByTime(conflict, kind)
   if (picked?.discards === undefined) return { kind: 'pick', side: picked?.name ?? side ?? '' }
   const agents = listText([...new Set(picked.discards.map(({ agent }) => agent))])
@@ -55,7 +60,7 @@ export function choiceFor(conflict: Conflict, { kind, side, fields = [] }: BulkC
 
 function sideByTime({ sides, reasons, contradictory }: Conflict, kind: 'keep-first' | 'keep-last'): ConflictSide {
   const needsJudgement =
-    contradictory || reasons.some((reason) => reason.kind === textOverlap.name || reason.kind === deletion.name)
+    contradictory || reasons.some((reason) => [textOverlap, deletion, meaning].some(({ name }) => name === reason.kind))
   const picked = sides.filter((each) => each.canPick).at(kind === 'keep-first' ? 0 : -1)
   const differs = sides.some(({ values }) => values.some(({ type }) => type !== claim.name))
   if (sides.some(({ won }) => won !== undefined && (!differs || spansEntries(won))))
