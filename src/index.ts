@@ -52,6 +52,7 @@ export type {
   EntryPreview,
   PremiseChange,
 } from './conflicts/resolve/evidence.ts'
+export type { DisputedNumber, StartingValue } from './conflicts/resolve/logged-evidence.ts'
 export type { Choice, DecisionKind, EntryOperation } from './conflicts/record/choice.ts'
 export type {
   Compensation,
@@ -79,7 +80,7 @@ export type {
 } from './conflicts/driver/endpoint-options.ts'
 export type { ChatModelOptions } from './conflicts/driver/chat-model.ts'
 export type { DetectorSide } from './conflicts/meaning/candidate-pairs.ts'
-export type { Passage, PassageSide } from './conflicts/meaning/passage.ts'
+export type { DisputedPassage, Passage, PassageSide } from './conflicts/meaning/passage.ts'
 export type { ConflictVerdict } from './conflicts/record/verdicts.ts'
 export type { ConflictEvent } from './conflicts/record/conflict-events.ts'
 export type { RuleImpact } from './conflicts/detect/rule-preview.ts'

@@ -1,11 +1,23 @@
 /** Tools for agents that resolve conflicts. The node checks their permissions. */
 import { SkeinError } from '../../base/errors.ts'
-import { anyFields, anything, listOf, number, object, oneOf, string, type SchemaFields } from '../../base/schema.ts'
-import { discardsText, mixtureText, wonText } from '../format.ts'
+import {
+  anyFields,
+  anything,
+  boolean,
+  listOf,
+  number,
+  object,
+  oneOf,
+  string,
+  type SchemaFields,
+} from '../../base/schema.ts'
+import { discardsText, leavesOpenText, mixtureText, wonText } from '../format.ts'
 import { bulkChoice } from '../resolve/bulk-choice.ts'
 import { decisionKinds } from '../record/choice.ts'
 import { severities } from '../rules/rule-interface.ts'
 import type { Conflict } from '../resolve/evidence.ts'
+import type { DisputedNumber } from '../resolve/logged-evidence.ts'
+import { listText } from '../../base/text/format.ts'
 import type { ResponseOf } from '../../service/operation-types.ts'
 import { tool, toolOf, type OperationTool, type Tool } from '../../service/mcp/tool.ts'
 import { dot } from '../../crdt/entry-version.ts'
@@ -20,17 +32,19 @@ const decisionFields: SchemaFields = {
   choice: {
     ...object({
       kind: oneOf(decisionKinds),
-      'side?': { ...string, description: 'For pick: the `name` to keep' },
+      'side?': string,
+      'passages?': anything,
+      'keepOnce?': boolean,
+      'fields?': listOf(string),
       'value?': anything,
       'entries?': {
         ...anyFields,
-        description:
-          'For write, by key: fields to set, a number for a counter, {old: new} for a text, or null to delete',
+        description: 'By key: fields to set, a counter total, {old: new} for a text, or null to delete',
       },
-      'operations?': { ...listOf(anyFields), description: 'Or such as {key, type: "record", op: "unset", paths}' },
+      'operations?': { ...listOf(anyFields), description: 'Like {key, type: "record", op: "unset", paths}' },
       'action?': string,
     }),
-    description: 'Such as {kind: "pick", side}, {kind: "write", entries} or {kind: "dismiss"}',
+    description: 'pick takes side, combine fields, write entries',
   },
   reason: string,
 }
@@ -53,16 +67,41 @@ function conflictOutline(conflict: Conflict): object {
     severity,
     summary,
     keys,
+    ...(keys.length > 1 && { disputedKey: conflict.disputedKey }),
     advice,
     reasons: reasons.map(({ rule, description }) => `${rule}: ${description}`),
     sides: sides.map((side) => {
       const { name, canPick, result } = side
-      const effects = [discardsText(side), mixtureText(side)].filter(Boolean).join(', and ')
+      const effects = [discardsText(side), mixtureText(side), leavesOpenText(side)].filter(Boolean).join(', and ')
       const warning = effects.slice(0, maxPreviewLength).toWellFormed() || undefined
       return { name, won: wonText(side), canPick, result: entries(result), warning: warning && `Picking it ${warning}` }
     }),
+    numbers: conflict.numbers?.map(numberOutline),
     current: entries(current),
+    ...(conflict.passages && passagesOutline(conflict.passages)),
   }
+}
+
+/** A decision on these passages responds with the next ones. */
+const maxOutlinedPassages = 20
+
+function passagesOutline(passages: NonNullable<Conflict['passages']>): object {
+  const shorten = (text: string): string =>
+    text.length > maxPreviewLength ? `${text.slice(0, maxPreviewLength).toWellFormed()}… (see show_conflict)` : text
+  return {
+    passages: passages.slice(0, maxOutlinedPassages).map(({ id, merged, isSameEdit, sides }) => {
+      const versions = Object.fromEntries(sides.map(({ name, text }) => [name, shorten(text)]))
+      return { id, isSameEdit, versions: { ...versions, merged: shorten(merged) } }
+    }),
+    ...(passages.length > maxOutlinedPassages && { furtherPassages: passages.length - maxOutlinedPassages }),
+    howToDecide:
+      '{kind: "pick", keepOnce: true, passages: {ID: VERSION_NAME}}. keepOnce decides all passages with isSameEdit.',
+  }
+}
+
+function numberOutline({ changes, ...rest }: DisputedNumber): object {
+  const deeds = changes.map(({ agent, side = agent, by }) => `${side} ${by < 0 ? '' : '+'}${by}`)
+  return { ...rest, ...(deeds.length > 0 && { changes: listText(deeds) }) }
 }
 
 /** An item of a listing. It has no revision, because a decision needs the sides, which the outline shows. */
@@ -157,21 +196,25 @@ export const everydayConflictTools: readonly Tool[] = [
     }),
     async run(context, query) {
       const { prefix, group } = query
+      const describe = async (listed: Conflict, isOutlined: boolean): Promise<object> => {
+        if (!isOutlined) return conflictLine(listed)
+        // A listing lacks the passages of a text.
+        const isText = listed.reasons.some(({ kind }) => kind === 'text')
+        return conflictOutline(
+          isText ? await context.read('conflict', { conflict: listed.id, space: listed.space }) : listed,
+        )
+      }
       if (prefix !== undefined || group !== undefined) {
         const { conflicts, cursor } = await context.read('conflicts', { limit: 10, ...query })
         const isAskedFor = ({ keys }: Conflict): boolean => conflicts.length === 1 || keys.includes(prefix ?? '')
-        return listing(
-          conflicts.map((each) => (isAskedFor(each) ? conflictOutline : conflictLine)(each)),
-          cursor,
-        )
+        return listing(await Promise.all(conflicts.map((each) => describe(each, isAskedFor(each)))), cursor)
       }
       const { groups, cursor } = await context.read('conflictGroups', { limit: 10, ...query })
-      const describe = groups.length === 1 ? conflictOutline : conflictLine
-      const conflicts = groups.map(({ examples: [first], ...similar }) => ({
+      const conflicts = groups.map(async ({ examples: [first], ...similar }) => ({
         ...(similar.count > 1 && similar),
-        ...describe(first as Conflict),
+        ...(await describe(first as Conflict, groups.length === 1)),
       }))
-      return listing(conflicts, cursor)
+      return listing(await Promise.all(conflicts), cursor)
     },
   }),
   toolOf(resolveTool),
