@@ -6,6 +6,7 @@ import { Client } from '@modelcontextprotocol/client'
 import { StdioClientTransport } from '@modelcontextprotocol/client/stdio'
 import { mkdirSync } from 'node:fs'
 import { setTimeout as sleep } from 'node:timers/promises'
+import { connect } from '../../packages/client/index.ts'
 import { createWorker } from '../../packages/worker/index.ts'
 import { prng } from '../../src/base/prng.ts'
 import { hasPython, python } from '../support/python.test-kit.ts'
@@ -48,7 +49,7 @@ export async function checkTaskStarts(
     await cluster.converged()
     const workers: LedgerWorker[] = []
     for (const member of cluster.members) {
-      workers.push(stack.use(typescriptWorker(member, failed)), stack.use(await mcpWorker(member, failed)))
+      workers.push(stack.use(await typescriptWorker(member, failed)), stack.use(await mcpWorker(member, failed)))
       if (hasPython) workers.push(stack.use(await pythonWorker(member)))
     }
     for (const roundTripMs of roundTripsMs) {
@@ -85,7 +86,8 @@ async function runRound(
   const endMs = performance.now() + timeoutMs
   for (const id of ids) {
     while ((await queueAt(0).get(id))?.state !== 'done') {
-      if (performance.now() > endMs) throw new Error(`${id} was not done within ${timeoutMs} ms`)
+      if (performance.now() > endMs)
+        throw new Error(`${id} was not done within ${timeoutMs} ms: ${JSON.stringify(await queueAt(0).get(id))}`)
       await sleep(trickleMs)
     }
   }
@@ -103,10 +105,15 @@ async function runRound(
   findings.report('one start', `${message}: ${repeats.slice(0, 10).join(', ')}`)
 }
 
-function typescriptWorker({ handle, index }: TestMember, failed: (error: unknown) => void): LedgerWorker {
+async function typescriptWorker(
+  { url = '', index }: TestMember,
+  failed: (error: unknown) => void,
+): Promise<LedgerWorker> {
+  // On the member's own client, `converged` would wait for the worker's long polls.
+  const client = await connect({ node: url, agent: `typescript-${index}` })
   const ledger: string[] = []
   const stop = new AbortController()
-  const worker = createWorker(handle.space(space).as({ agent: `typescript-${index}` }))
+  const worker = createWorker(client.space(space))
   worker.task(name, {
     async run(id: string) {
       ledger.push(id)
@@ -120,6 +127,7 @@ function typescriptWorker({ handle, index }: TestMember, failed: (error: unknown
     async [Symbol.asyncDispose]() {
       stop.abort()
       await working
+      await client.close()
     },
   }
 }
