@@ -25,7 +25,7 @@ function violations(seed: number): readonly string[] {
   )
 }
 
-/** Seeds in which two nodes begin at the same moment. The mutant that does not wait for the other nodes must fail here. */
+/** Seeds in which two nodes want a task at the same moment. */
 const races = [49]
 
 test('[TA3] two nodes that begin at the same moment do not both act, and the disk has each attempt before its call', () => {

@@ -18,7 +18,7 @@ export const taskFaults: readonly Fault[] = [
     file: 'src/tasks/dispatcher/task-dispatcher.ts',
     find: 'if (task === undefined || holderOf(task)?.id !== taken.attempt) return',
     replace: 'if (task === undefined) return',
-    sim: { seeds: 100, work: 'tasks' },
+    tests: ['test/simulation/turns/task-starts.slow.test.ts'],
   },
   {
     name: 'tasks: a node continues although a concurrent attempt may have acted',
@@ -233,9 +233,9 @@ export const taskFaults: readonly Fault[] = [
   },
   {
     name: 'effects: the call does not wait until the other nodes have the attempt',
-    file: 'src/tasks/worker-requests.ts',
-    find: "effect.idempotencyWindowMs !== undefined ? 'none' : 'reach'",
-    replace: "effect.idempotencyWindowMs !== undefined ? 'none' : 'none'",
-    tests: ['test/simulation/effects.scheduled.test.ts'],
+    file: 'src/tasks/dispatcher/task-dispatcher.ts',
+    find: "if (isUnprotected) yield* waitFor({ kind: 'replicated', write, timeoutMs })",
+    replace: '',
+    tests: ['src/tasks/driver/partition.test.ts'],
   },
 ]

@@ -138,6 +138,17 @@ test('workers that serve the shares of other nodes do not keep racing for the sa
   expect(msPerTask(8, [4, 5, 6, 7], 10)).toBeLessThan(80)
 })
 
+test('[TA3] a worker does not get a task if a rival that had no turn holds it once the attempt is stored', () => {
+  const ledger: Start[] = []
+  simulate({ nodes: 1 }, 1_000, (driver) => {
+    add(driver, 'fix/1')
+    work(driver, 0, ledger)
+    const start = [{ by: 'rival', at: driver.host.nowMs, leaseMs }]
+    driver.transact('rival', (tx) => tx.record('.skein/task/fix/1').set({ attempts: { '1-zz': { start } } }))
+  })
+  expect(ledger).toEqual([])
+})
+
 test('[TA20] tasks that cannot be paid for take no turn, and so do not hold up those behind them', () => {
   for (const node of [0, 1]) {
     const ledger: Start[] = []
