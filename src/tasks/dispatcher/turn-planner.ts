@@ -24,6 +24,7 @@ export class TurnPlanner {
   readonly #prepared = new Map<string, number>()
   /** When each recent short attempt ended, by task key, oldest first. As many are likely to begin soon. */
   readonly #shortAttempts = new Map<string, number>()
+  #lastDurationMs = Infinity
   #lostMs = -Infinity
   #hasJustLost = false
 
@@ -55,7 +56,10 @@ export class TurnPlanner {
     forgetOld(this.#prepared, nowMs)
     forgetOld(this.#shortAttempts, nowMs)
     this.#prepared.delete(key)
-    const depth = Math.min(this.#shortAttempts.size, maxDepth)
+    const recent = this.#shortAttempts.size
+    // That count is low while the workers still wait for their turns, so the pace of the last attempt counts too.
+    const possible = recent === 0 ? 0 : Math.floor(horizonMs / 2 / Math.max(1, this.#lastDurationMs))
+    const depth = Math.min(Math.max(recent, possible), maxDepth)
     // Refill in batches, so that the requests share a packet.
     if (this.#isContended(key) || this.#prepared.size >= depth / 2) return
     for (const next of this.#index.behind(key, depth)) {
@@ -75,6 +79,7 @@ export class TurnPlanner {
   ended(key: string, durationMs: number): void {
     const nowMs = this.#nowMs
     forgetOld(this.#shortAttempts, nowMs)
+    this.#lastDurationMs = durationMs
     if (durationMs < horizonMs && !this.#shortAttempts.has(key)) this.#shortAttempts.set(key, nowMs)
   }
 }
