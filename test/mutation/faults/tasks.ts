@@ -236,6 +236,6 @@ export const taskFaults: readonly Fault[] = [
     file: 'src/tasks/dispatcher/task-dispatcher.ts',
     find: "if (isUnprotected) yield* waitFor({ kind: 'replicated', write, timeoutMs })",
     replace: '',
-    tests: ['src/tasks/driver/partition.test.ts'],
+    tests: ['test/simulation/turns/task-starts.slow.test.ts'],
   },
 ]

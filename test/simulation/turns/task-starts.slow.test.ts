@@ -6,6 +6,7 @@ import { completeScenario, type ScenarioSpec } from '../../../packages/testing/s
 import { runScenario } from '../../../packages/testing/sim/simulation.ts'
 import { sample, sized } from '../../support/random-runs.ts'
 import type { DispatcherDriver } from '../dispatcher-driver.ts'
+import { taskOf } from '../entries.ts'
 import { TaskFleet } from './task-fleet.ts'
 
 /** By then, the nodes have met and their dispatchers have caught up. */
@@ -147,6 +148,18 @@ test('[TA3] a worker does not get a task if a rival that had no turn holds it on
     driver.transact('rival', (tx) => tx.record('.skein/task/fix/1').set({ attempts: { '1-zz': { start } } }))
   })
   expect(ledger).toEqual([])
+})
+
+test('[TA3] an effect without an idempotency key reaches its worker only once all nodes have the attempt', () => {
+  let attempts: (number | undefined)[] = []
+  simulate({ latencyMs: [100, 100] }, 3_000, (...drivers) => {
+    const [driver] = drivers
+    const begin = driver.dispatcher.begin(driver.writing('ann'), 'mail/1', { input: null, effect: {} }, {})
+    driver.perform(begin, () => {
+      attempts = drivers.map(({ space }) => taskOf(space, '.skein/task/mail/1')?.attempts.length)
+    })
+  })
+  expect(attempts).toEqual([1, 1, 1])
 })
 
 test('[TA20] tasks that cannot be paid for take no turn, and so do not hold up those behind them', () => {
