@@ -11,6 +11,8 @@ test('[PU8] a purge that leaves a budget under its prefix fails, and only the bu
   const purge = (...words: readonly string[]) =>
     skein(['purge', 'shop', '--prefix', 'ada/', ...words], { environment: { SKEIN_NODE: it.server.url } })
   expect((await purge('--dry-run')).err).toContain('not purged: 1 budget')
-  expect(await purge()).toMatchObject({ code: 1, err: expect.stringContaining('not purged: 1 budget') })
+  const { code, err } = await purge()
+  expect(code).toBe(1)
+  expect(err).toContain('not purged: 1 budget')
   expect(it.node.status().spaces).toMatchObject([{ name: 'shop', entries: 1 }])
 })

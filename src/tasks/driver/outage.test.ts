@@ -138,18 +138,18 @@ test.each([
   await fleet.join(3)
   await fleet.add('early-', 120)
   // These become ready when each side has declared the others dead.
-  await fleet.add('urgent-', 15, { priority: 0, notBefore: Date.now() + 22_000 })
+  await fleet.add('urgent-', 15, { priority: 0, notBefore: Date.now() + 27_000 })
   await fleet.add('late-', 60)
   for (const index of sides.keys()) fleet.work(index, 1_000)
   await pass(2_500)
   const inFlight = fleet.runs.slice(-sides.length)
   fleet.partition(...sides)
-  await pass(17_000)
+  await pass(22_000)
   expect([...(fleet.nodes[0] as SkeinNode).machine.membership.members()].map(({ state }) => state)).toEqual([
     'dead',
     'dead',
   ])
-  await pass(13_000)
+  await pass(8_000)
   expect(fleet.runs.length).toBeGreaterThan(70)
   fleet.partition()
   await pass(50_000)
