@@ -19,6 +19,8 @@ export const versionsPrefix: string = `${systemPrefix}versions/`
 export const rescuedPrefix: string = `${systemPrefix}rescued/`
 /** The notes of conditional writes; see `src/crdt/wins.ts`. There can be more of them than of all other entries. */
 export const winsPrefix: string = `${systemPrefix}wins/`
+/** The prefix of the purge records, one for each purged key or selection of keys. */
+export const purgePrefix: string = `${systemPrefix}purge/`
 /** The record of the task `NAME/KEY` is the entry `.skein/task/NAME/KEY`. */
 export const taskPrefix: string = `${reservedPrefix}task/`
 

@@ -1,5 +1,5 @@
 /** The queues of ready tasks, and the order in which a node serves them. */
-import type { Shares } from './task-shares.ts'
+import type { TaskShares } from './task-shares.ts'
 
 /**
  * In the search for the longest-waiting task, one of another node's share counts as this much younger. That node is
@@ -64,7 +64,7 @@ export class ReadyQueue {
 export function pickTask(
   queues: readonly ReadyQueue[],
   node: string,
-  shares: Shares,
+  shares: TaskShares,
   isFair: boolean,
   skipped: ReadonlySet<string>,
 ): string | undefined {

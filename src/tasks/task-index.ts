@@ -11,7 +11,7 @@ import { phaseOf, runCount, unfinishedAttempt, type OpenPhase, type Phase } from
 import { undoId, taskVersion, type Attempt, type Task } from './task-record.ts'
 import { kindOf, type SchedulingState, type TaskKind } from './task-view.ts'
 import { pickTask, ReadyQueue, type QueueTraits } from './ready-queue.ts'
-import type { Shares } from './task-shares.ts'
+import type { TaskShares } from './task-shares.ts'
 import { idOfTask, isSystemTaskId, keyOfTask, taskName } from '../base/reserved-keys.ts'
 
 export interface Clocks {
@@ -21,7 +21,7 @@ export interface Clocks {
 }
 
 export interface TaskIndexHost {
-  readonly shares: Shares
+  readonly shares: TaskShares
   /** Returns the current local state of the task. */
   read(key: string): Task | undefined
   /**

@@ -6,7 +6,7 @@ import { rendezvousWeight } from '../base/rendezvous.ts'
 import type { Member } from '../gossip/member-table.ts'
 import type { NodeId } from '../wire/frame-types.ts'
 
-export interface Shares {
+export interface TaskShares {
   /** Returns the node in whose share the task is. */
   ownerOf(key: string): string
   /** Reports whether the node has recently become unreachable, and so may be working on its share unseen. */
@@ -28,7 +28,7 @@ interface SharesHost {
  */
 const cutOffMs = 120_000
 
-export function taskShares(host: SharesHost): Shares {
+export function taskShares(host: SharesHost): TaskShares {
   const startedMs = host.nowMs()
   return {
     ownerOf(key) {

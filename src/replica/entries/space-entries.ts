@@ -14,8 +14,7 @@ import { BloomFilter } from './bloom-filter.ts'
 import type { InternTable } from '../rows/intern-table.ts'
 import { localKey } from '../rows/row-keys.ts'
 import type { SpaceBase } from '../rows/space-base.ts'
-import { isSystemKey, winsPrefix } from '../../base/reserved-keys.ts'
-import { purgePrefix } from '../erasure/purge-record.ts'
+import { isSystemKey, purgePrefix, winsPrefix } from '../../base/reserved-keys.ts'
 import { keyHash, type MerkleTree } from '../merkle-tree.ts'
 
 export class Entries implements EntryOwner {

@@ -2,7 +2,7 @@
  * The replicated record of purges. It names the purged entries, the version vector up to which their writes are erased,
  * and the nodes that have completed each purge.
  */
-import { systemPrefix, systemTypes } from '../../base/reserved-keys.ts'
+import { purgePrefix, systemTypes } from '../../base/reserved-keys.ts'
 import { fromBinaryString, toHex } from '../../base/encoding/bytes.ts'
 import { asList, type Value } from '../../base/encoding/value.ts'
 import { pathOf, rootPath } from '../../crdt/cell-model-and-merge.ts'
@@ -10,9 +10,6 @@ import { originToBytes, type Dot, type OriginId, type ReadonlyVector, type Vecto
 import type { Cells, CrdtType } from '../../crdt/crdt-type-interface.ts'
 import { digestOf } from '../../base/encoding/value-digest.ts'
 import { tryDecodeValue } from '../../base/encoding/msgpack.ts'
-
-/** The prefix of the purge records, one for each purged key or selection of keys. */
-export const purgePrefix: string = `${systemPrefix}purge/`
 
 export function purgeKey(key: string): string {
   return purgePrefix + digestOf(key)
