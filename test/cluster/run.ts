@@ -8,6 +8,7 @@ import { mkdtempSync, rmSync } from 'node:fs'
 import { tmpdir } from 'node:os'
 import { join } from 'node:path'
 import { parseArgs } from 'node:util'
+import { current, versionAt } from '../e2e/upgrade/versions.ts'
 import { skipPart, skipSuite } from '../support/exit-codes.ts'
 import { hasPython } from '../support/python.test-kit.ts'
 import { alterations } from './alterations.ts'
@@ -19,6 +20,7 @@ import { checks } from './guarantees.ts'
 import { checkLinearizability } from './linearizability.ts'
 import { hasNetem, namespacesUnavailableReason } from './namespaces.ts'
 import { runOutages } from './outages.ts'
+import { checkOutcomes } from './outcomes.ts'
 import { porcupineUnavailableReason } from './porcupine.ts'
 import { checkRaces } from './races.ts'
 import { runOperationsScenario } from './scenario.ts'
@@ -30,6 +32,7 @@ const kinds = [
   'linearizability',
   'transactions',
   'races',
+  'outcomes',
   'tasks',
   'outages',
   'campaign',
@@ -46,14 +49,15 @@ function describeBug([name, { description, check, only }]: (typeof injectable)[n
 const help = `npm run test:suite -- cluster [options]
 
   --minutes M    the approximate duration (default 2)
-  --only KIND    scenario, linearizability, transactions (both need Go), races, tasks, outages (both otherwise from 5
-                 minutes on), campaign or endurance (otherwise never)
+  --only KIND    scenario, linearizability, transactions (both need Go), races, outcomes, tasks, outages (both
+                 otherwise from 5 minutes on), campaign or endurance (otherwise never)
   --nodes N      the number of nodes (default: 3 in the scenario, and also 8 from 5 minutes on; 3 and 5 in campaigns;
                  5 in an endurance run)
   --seed S       the seed of the first run (default 1); later runs count up. Timing still differs from run to run
   --network N    proxies or namespaces, for campaigns (default: every third in namespaces)
   --transport T  ws or libp2p (default: libp2p in a short first campaign and in every fourth, otherwise ws)
   --aged         gives the fleet of each campaign a past of jobs, maintenance and faults, which takes minutes more
+  --commit C     with --only outcomes, runs the nodes and the command line of that commit
   --inject BUG   injects one of the bugs below
   --keep         keeps the directories of successful runs too
   --help
@@ -73,6 +77,7 @@ interface Settings {
   readonly transport: TransportKind | undefined
   readonly inject: string | undefined
   readonly isAged: boolean
+  readonly commit: string | undefined
   readonly keep: boolean
 }
 
@@ -94,6 +99,7 @@ function settingsOf(args: readonly string[]): Settings {
       network: text,
       transport: text,
       inject: text,
+      commit: text,
       aged: flag,
       keep: flag,
       help: flag,
@@ -113,7 +119,7 @@ function settingsOf(args: readonly string[]): Settings {
     if (!(parsed >= min && parsed <= max)) usage(`--${name} must be a number from ${min} to ${max}`)
     return parsed
   }
-  const { inject, transport, network } = values
+  const { inject, transport, network, commit } = values
   const only = kinds.find((kind) => kind === values['only'])
   if (transport !== undefined && transport !== 'ws' && transport !== 'libp2p') usage('--transport must be ws or libp2p')
   if (network !== undefined && network !== 'proxies' && network !== 'namespaces')
@@ -121,6 +127,7 @@ function settingsOf(args: readonly string[]): Settings {
   const isAged = values['aged'] === true
   if (isAged && network === 'namespaces') usage('--aged requires --network proxies')
   if (isAged && only !== undefined && only !== 'campaign') usage('--aged applies only to campaigns')
+  if (commit !== undefined && only !== 'outcomes') usage('--commit requires --only outcomes')
   if (only !== values['only']) usage(`--only must be one of ${kinds.join(', ')}`)
   if (typeof inject === 'string' && !injectableBugs.includes(inject))
     usage(`--inject must be one of ${injectableBugs.join(', ')}`)
@@ -133,6 +140,7 @@ function settingsOf(args: readonly string[]): Settings {
     transport,
     isAged,
     inject: typeof inject === 'string' ? inject : undefined,
+    commit: typeof commit === 'string' ? commit : undefined,
     keep: values['keep'] === true,
   }
 }
@@ -148,6 +156,7 @@ const firstCampaignMs = 20_000
 const overheadMs = 10_000
 /** The histories that Porcupine must accept, for each minute of `--minutes`. */
 const historiesPerMinute = 16
+const outagesPerMinute = 3
 /** The tasks of the run `tasks`, for each minute of `--minutes`, and at most. */
 const tasksPerMinute = 1_000
 const maxTasks = 5_000
@@ -248,13 +257,23 @@ class Runs {
     this.#report(home, result, `--only races --nodes ${count} --transport ${transport} --seed ${seed}`)
   }
 
+  async outcomes(seed: number): Promise<void> {
+    const home = join(this.#dir, `outcomes-${seed}`)
+    const { inject, minutes, commit, transport = 'ws' } = this.#settings
+    const version = commit === undefined ? current : versionAt(commit, join(home, 'program'))
+    const outages = Math.max(2, Math.round(minutes * outagesPerMinute))
+    print(`\noutcomes of ${outages} outages, version ${version.number} over ${transport}, seed ${seed}`)
+    const result = await checkOutcomes(seed, { outages, version, home, alteration: inject, transport })
+    this.#report(home, result, `--only outcomes --transport ${transport} --seed ${seed} --minutes ${minutes}`)
+  }
+
   async tasks(count: number, seed: number): Promise<void> {
     if (!hasPython) skipPart(noPythonReason)
     const home = join(this.#dir, `tasks-${seed}`)
     const { inject, minutes, transport = 'ws' } = this.#settings
     print(`\ntasks, ${count} nodes, over ${transport}`)
     const tasks = Math.min(minutes * tasksPerMinute, maxTasks)
-    const result = await checkTaskStarts(seed, tasks, { count, home, alteration: inject, transport })
+    const result = await checkTaskStarts(seed, tasks, { count, home, alteration: inject, transport }, print)
     this.#report(home, result, `--only tasks --nodes ${count} --transport ${transport} --minutes ${minutes}`)
   }
 
@@ -361,6 +380,7 @@ async function main(): Promise<number> {
   if (only === undefined || only === 'linearizability') await runs.linearizability(seed)
   if (only === undefined || only === 'transactions') await runs.transactions(seed)
   if (only === undefined || only === 'races') await runs.races(nodes ?? 3, seed)
+  if (only === undefined || only === 'outcomes') await runs.outcomes(seed)
   if (only === undefined ? minutes >= largeFromMinutes : only === 'tasks') await runs.tasks(nodes ?? 3, seed)
   if (only === undefined ? minutes >= largeFromMinutes : only === 'outages') await runs.outages(nodes ?? 3, seed)
   if (only === 'endurance') await runs.endurance(nodes ?? 5, seed)

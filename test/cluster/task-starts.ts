@@ -6,6 +6,7 @@ import { Client } from '@modelcontextprotocol/client'
 import { StdioClientTransport } from '@modelcontextprotocol/client/stdio'
 import { mkdirSync } from 'node:fs'
 import { setTimeout as sleep } from 'node:timers/promises'
+import { connect } from '../../packages/client/index.ts'
 import { createWorker } from '../../packages/worker/index.ts'
 import { prng } from '../../src/base/prng.ts'
 import { hasPython, python } from '../support/python.test-kit.ts'
@@ -34,6 +35,7 @@ export async function checkTaskStarts(
   seed: number,
   tasks: number,
   settings: Omit<TestClusterSettings, 'random'>,
+  log: (line: string) => void,
 ): Promise<Campaign> {
   mkdirSync(settings.home, { recursive: true })
   const findings = new Findings()
@@ -47,11 +49,13 @@ export async function checkTaskStarts(
     await cluster.converged()
     const workers: LedgerWorker[] = []
     for (const member of cluster.members) {
-      workers.push(stack.use(typescriptWorker(member, failed)), stack.use(await mcpWorker(member, failed)))
+      workers.push(stack.use(await typescriptWorker(member, failed)), stack.use(await mcpWorker(member, failed)))
       if (hasPython) workers.push(stack.use(await pythonWorker(member)))
     }
-    for (const roundTripMs of roundTripsMs)
+    for (const roundTripMs of roundTripsMs) {
       await runRound(cluster, workers, roundTripMs, Math.ceil(tasks / roundTripsMs.length), findings)
+      log(`  up to a round trip of ${roundTripMs} ms: ${JSON.stringify(findings.stats)}`)
+    }
     for (const worker of workers) findings.count(`starts by ${worker.kind} workers`, (await worker.ledger()).length)
     for (const kind of new Set(workers.map((worker) => worker.kind)))
       if (findings.stats[`starts by ${kind} workers`] === 0) findings.problems.push(`no ${kind} worker got a task`)
@@ -82,7 +86,8 @@ async function runRound(
   const endMs = performance.now() + timeoutMs
   for (const id of ids) {
     while ((await queueAt(0).get(id))?.state !== 'done') {
-      if (performance.now() > endMs) throw new Error(`${id} was not done within ${timeoutMs} ms`)
+      if (performance.now() > endMs)
+        throw new Error(`${id} was not done within ${timeoutMs} ms: ${JSON.stringify(await queueAt(0).get(id))}`)
       await sleep(trickleMs)
     }
   }
@@ -100,10 +105,15 @@ async function runRound(
   findings.report('one start', `${message}: ${repeats.slice(0, 10).join(', ')}`)
 }
 
-function typescriptWorker({ handle, index }: TestMember, failed: (error: unknown) => void): LedgerWorker {
+async function typescriptWorker(
+  { url = '', index }: TestMember,
+  failed: (error: unknown) => void,
+): Promise<LedgerWorker> {
+  // On the member's own client, `converged` would wait for the worker's long polls.
+  const client = await connect({ node: url, agent: `typescript-${index}` })
   const ledger: string[] = []
   const stop = new AbortController()
-  const worker = createWorker(handle.space(space).as({ agent: `typescript-${index}` }))
+  const worker = createWorker(client.space(space))
   worker.task(name, {
     async run(id: string) {
       ledger.push(id)
@@ -117,6 +127,7 @@ function typescriptWorker({ handle, index }: TestMember, failed: (error: unknown
     async [Symbol.asyncDispose]() {
       stop.abort()
       await working
+      await client.close()
     },
   }
 }

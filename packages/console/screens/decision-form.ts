@@ -9,9 +9,11 @@ import { useEffect, useLayoutEffect, useRef } from 'preact/hooks'
 import type { Choice, Conflict, EntryPreview } from '@skein/core'
 import {
   choiceText,
+  combinableFields,
   discardsText,
   earlierDisputeText,
   isOrdinaryWrite,
+  leavesOpenText,
   mixtureText,
   otherEntriesText,
 } from '@skein/core/conflicts'
@@ -24,9 +26,11 @@ import { connection, queryNode } from '../connection.ts'
 import { useQuery } from '../use-query.ts'
 import { Failure, StatusIcon, Time, valueText, type Shape } from '../components.ts'
 import { go, to } from '../route.ts'
+import { CombineFields, combineOption, numberEffects } from './combine-fields.ts'
 import { ConflictChanges } from './conflict-changes.ts'
 import { useCorrection } from './correction.ts'
 import { EntryPreviews } from './entry-previews.ts'
+import { passageOptions, passagesKey, selectedVersions } from './passages.ts'
 
 export interface DecisionOption extends RadioOption {
   /** The label of the submit button. */
@@ -67,7 +71,7 @@ export function takeDecided(): Conflict | undefined {
 
 export function Decide({ conflict, next, hasNext }: Props): VNode {
   const { id, space, state } = conflict
-  const options = useOptions(conflict)
+  const options = [...passageOptions(conflict), ...useOptions(conflict)]
   /** The identity of the selected option. Its key would not do, because a later write may reorder the sides. */
   const chosen = useSignal('')
   /** The conflict as the user has reviewed it and, after a stale decision, as it was before. */
@@ -77,6 +81,7 @@ export function Decide({ conflict, next, hasNext }: Props): VNode {
   const correction = useCorrection(seen, option?.isCorrection === true)
   const text = useSignal('')
   const reason = useSignal('')
+  const amounts = useSignal<readonly string[]>([])
   const isProposal = useSignal(false)
   const outcome = useSignal<DecisionResponse | undefined>(undefined)
   const { run, isBusy, problem } = useWrite()
@@ -97,12 +102,15 @@ export function Decide({ conflict, next, hasNext }: Props): VNode {
   const isStillOpen = outcome.value?.result === 'open'
   const picked =
     option?.choice.kind === 'pick' ? conflict.sides.find(({ name }) => name === option.choice.side) : undefined
-  const warnings = picked === undefined ? [] : [discardsText(picked), mixtureText(picked)].filter(Boolean)
+  const warnings =
+    picked === undefined ? [] : [discardsText(picked), mixtureText(picked), leavesOpenText(picked)].filter(Boolean)
   const isGone = chosen.value !== '' && option === undefined
   const lacksText = option?.field !== undefined && text.value.trim() === ''
   const lacksEdits = option?.isCorrection === true && correction.operations.length === 0
   const lacksReason = option?.choice.kind === 'dismiss' && reason.value.trim() === ''
-  const isComplete = option !== undefined && !lacksText && !lacksEdits && !lacksReason
+  const isCombining = option?.choice.kind === 'combine'
+  const lacksAmounts = isCombining && amounts.value.length === 0
+  const isComplete = option !== undefined && !lacksAmounts && !lacksText && !lacksEdits && !lacksReason
   const canSend = isComplete && !isBusy && connection.value.kind === 'live'
   const decide = async (): Promise<void> => {
     if (option === undefined) return
@@ -113,7 +121,7 @@ export function Decide({ conflict, next, hasNext }: Props): VNode {
       revision: seen.revision,
       choice: option.isCorrection
         ? ({ kind: 'write', operations: correction.operations } as Choice)
-        : withUserText(option, text.value.trim()),
+        : { ...withUserText(option, text.value.trim()), ...(isCombining && { fields: amounts.value }) },
       ...(trimmedReason !== '' && { reason: trimmedReason }),
     }
     const response = await run(isProposal.value ? 'propose' : 'resolve', args)
@@ -142,6 +150,7 @@ export function Decide({ conflict, next, hasNext }: Props): VNode {
     if (selected === undefined) return '.option input'
     if (selected.isCorrection) return '.correction :is(textarea, input)'
     if (selected.field !== undefined) return '#text'
+    if (selected.choice.kind === 'combine') return '.amounts input'
     return selected.choice.kind === 'dismiss' ? '#reason' : ''
   }
   const send = (): void => {
@@ -161,6 +170,10 @@ export function Decide({ conflict, next, hasNext }: Props): VNode {
     }
     missing.value = false
   }
+  // To select a version of a passage is also to select the option that keeps it.
+  useLayoutEffect(() => {
+    if (conflict.passages?.some((passage) => passage.id in selectedVersions.value)) select(passagesKey)
+  }, [selectedVersions.value])
   const press = (option: DecisionOption) => (): void => {
     select(option.key)
     focus.current = fieldOf(option)
@@ -204,12 +217,14 @@ export function Decide({ conflict, next, hasNext }: Props): VNode {
         >
       </p>`
     }
+    ${conflict.passages?.some(({ isSameEdit }) => !isSameEdit) && html`<p class="soft small">Select a version of each passage, or decide for the whole text.</p>`}
     <${RadioOptions} legend="Decision" data=${options} chosen=${option?.key} choose=${select} />
     <${Proposals} conflict=${conflict} />
     ${conflict.task === undefined && html`<${Decisions} conflict=${conflict} label="Earlier, " />`}
     ${option?.field && html`<${TextField} id="text" label=${option.field} value=${text.value} set=${(typed: string) => (text.value = typed)} />`}
+    ${isCombining && html`<${CombineFields} conflicts=${[conflict]} chosen=${amounts.value} choose=${(fields: readonly string[]) => (amounts.value = fields)} />`}
     ${option?.isCorrection && correction.editors}
-    ${option && html`<${Consequences} data=${[...warnings.map((text) => ['warn', html`<b>This ${text}</b>`]), ...option.effects]} />`}
+    ${option && html`<${Consequences} data=${[...warnings.map((text) => ['warn', html`<b>This ${text}</b>`]), ...numberEffects(conflict, option.choice, amounts.value), ...option.effects]} />`}
     ${option?.result && conflict.passages === undefined && html`<div class="outcome" role="group" aria-label="Result"><${EntryPreviews} data=${option.result} current=${conflict.current} /></div>`}
     <${TextField}
       id="reason"
@@ -227,12 +242,12 @@ export function Decide({ conflict, next, hasNext }: Props): VNode {
         <kbd>ctrl ↵</kbd>
       </button>
     </div>
-    ${missing.value && !isComplete && html`<p class="small warn" role="status">Missing: ${option === undefined ? 'one of the options' : (option.field ?? (lacksEdits ? 'a valid change' : 'a reason'))}.</p>`}
+    ${missing.value && !isComplete && html`<p class="small warn" role="status">Missing: ${option === undefined ? 'one of the options' : (option.field ?? (lacksEdits ? 'a valid change' : lacksAmounts ? 'a number to combine' : 'a reason'))}.</p>`}
     ${outcome.value && isProposal.value && html`<p class="soft small" role="status">Proposed. An authorized approver will decide.</p>`}
   </form>`
 }
 
-const identityOf = ({ choice }: DecisionOption): string => JSON.stringify(choice)
+const identityOf = ({ key, choice }: DecisionOption): string => (key === passagesKey ? key : JSON.stringify(choice))
 
 /** Returns the option's choice with the user's text filled in. */
 function withUserText({ choice, field }: DecisionOption, text: string): Choice {
@@ -243,8 +258,14 @@ function withUserText({ choice, field }: DecisionOption, text: string): Choice {
 export function useOptions(conflict: Conflict): readonly DecisionOption[] {
   const actions = useQuery('conflictActions').value?.actions
   return conflict.task === undefined
-    ? sideOptions(conflict, actions?.map(({ name }) => name) ?? [])
+    ? [...combineOptions(conflict), ...sideOptions(conflict, actions?.map(({ name }) => name) ?? [])]
     : escalationOptions(conflict)
+}
+
+function combineOptions(conflict: Conflict): readonly DecisionOption[] {
+  if (combinableFields([conflict]).length === 0 || !isUserPermitted('write')) return []
+  const effects = [['ok', 'All other fields keep the values that they have now.']] as const
+  return [{ ...combineOption, submitLabel: combineOption.label, choice: { kind: 'combine' }, effects }]
 }
 
 function escalationOptions({ task }: Conflict): readonly DecisionOption[] {
@@ -277,25 +298,28 @@ function escalationOptions({ task }: Conflict): readonly DecisionOption[] {
 const maxPicks = 9
 
 function sideOptions(
-  { kind, sides, current, safe, duplicateRisk }: Conflict,
+  { kind, sides, current, safe, duplicateRisk, passages }: Conflict,
   actions: readonly string[],
 ): readonly DecisionOption[] {
   const unblockEffects = safe === 'hold' ? ([['ok', 'The entry accepts writes again.']] as const) : []
   const externalEffects =
     duplicateRisk === 'high' ? ([['warn', 'External effects of the other side are not undone.']] as const) : []
   // The key of a pick is the number of its side's column.
-  const picks = sides.slice(0, maxPicks).flatMap(({ name, agent, canPick, result }, index): DecisionOption[] => {
-    if (!canPick) return []
-    const label = agent === undefined ? 'Keep the deletion' : `Keep the side of ${name}`
-    const effect =
-      agent === undefined
-        ? (['warn', 'The entry is deleted, with the concurrent update.'] as const)
-        : (['ok', `What ${name} wrote stays. Only its rival values are removed.`] as const)
-    const remaining = sides.flatMap((other) => (other.name === name ? [] : (otherEntriesText(other) ?? [])))
-    const warnings = remaining.map((keys) => ['warn', `What another side wrote to ${keys} is not undone.`] as const)
-    const effects = [effect, ...warnings, ...externalEffects, ...unblockEffects]
-    return [{ key: `${index + 1}`, label, submitLabel: label, choice: { kind: 'pick', side: name }, effects, result }]
-  })
+  const picks = sides
+    .slice(0, maxPicks)
+    .flatMap(({ name, agent, canPick, result, leavesOpen }, index): DecisionOption[] => {
+      // A side that has edited only some passages of a text is chosen in those.
+      if (!canPick || (passages && leavesOpen)) return []
+      const label = agent === undefined ? 'Keep the deletion' : `Keep the side of ${name}`
+      const effect =
+        agent === undefined
+          ? (['warn', 'The entry is deleted, with the concurrent update.'] as const)
+          : (['ok', `What ${name} wrote stays. Only its rival values are removed.`] as const)
+      const remaining = sides.flatMap((other) => (other.name === name ? [] : (otherEntriesText(other) ?? [])))
+      const warnings = remaining.map((keys) => ['warn', `What another side wrote to ${keys} is not undone.`] as const)
+      const effects = [effect, ...warnings, ...externalEffects, ...unblockEffects]
+      return [{ key: `${index + 1}`, label, submitLabel: label, choice: { kind: 'pick', side: name }, effects, result }]
+    })
   // Offer each configured compensating action for each side, to undo that side's external effect. The number keys of
   // these options continue after those of the picks.
   const undo = (duplicateRisk === 'high' ? actions : []).flatMap((action) =>

@@ -229,8 +229,10 @@ export class Evaluator {
 }
 
 function decisionText({ kind, side, action }: Choice): string {
+  if (kind === 'pick' && side === undefined) return 'chose versions of its passages'
   const texts = {
     pick: side === deletionSide.name ? 'keep the deletion' : `keep the side of ${side}`,
+    combine: 'combine the changes',
     write: 'correct it',
     'keep-both': 'keep it as it is',
     compensate: `compensate ${side === undefined ? 'the effect' : `the effect of ${side}`} with ${action}`,
