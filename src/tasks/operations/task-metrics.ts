@@ -44,9 +44,11 @@ export const taskMetrics: readonly PluginMetric[] = [
     labels: ['name'],
     help: 'Retained tasks that are done and ran more than once, in a partition or after a lost attempt. Those from before a restart are counted a minute after the tasks of their space are first accessed.',
     read: (node) =>
-      [...node.tasks.inUse.values()].flatMap(({ dispatcher }) =>
-        [...Map.groupBy(dispatcher.index.repeated, taskName)].map(([name, keys]) => [{ name }, keys.length] as const),
-      ),
+      [...node.tasks.inUse.values()].flatMap(({ dispatcher: { index } }) => {
+        const repeated = Map.groupBy(index.repeated, taskName)
+        const names = new Set([...index.counts().keys(), ...repeated.keys()])
+        return [...names].map((name) => [{ name }, repeated.get(name)?.length ?? 0] as const)
+      }),
   },
   {
     name: 'task_breakers',
