@@ -29,6 +29,11 @@ test.each([false, true])(
   async (isBulk) => {
     const node = await openDisputedPlan()
     const skein = await cliFor(node)
+    const [suggested = ''] =
+      /conflicts resolve --all .* --keep-once/.exec((await skein('conflicts')).text as string) ?? []
+    const dryRun = (await skein(...suggested.split(' '))).text
+    expect(dryRun).toContain('→ "- [x] parser" (the same edit by')
+    expect(dryRun).toContain('stays open: the sides made different edits in 1 passage')
     if (isBulk) await skein('conflicts', 'resolve', '--all', '--keep-once', '--yes')
     const [{ id }] = (await skein('conflicts', 'ls')).data as [Conflict]
     const shown = (await skein('conflicts', 'show', id)).text as string

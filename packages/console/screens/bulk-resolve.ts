@@ -45,6 +45,7 @@ export function BulkResolveScreen(): VNode {
 
 const groupOptions = {
   combine: combineOption,
+  'keep-once': { key: 'p', label: 'Keep identical edits once' },
   'keep-last': { key: 'n', label: 'Keep the newest side' },
   'keep-first': { key: 'o', label: 'Keep the oldest side' },
   'keep-both': { key: 'b', label: 'Accept them as they are', description: 'Nothing is changed or undone' },

@@ -8,7 +8,7 @@ import { severities, type Severity } from '../rules/rule-interface.ts'
 
 /** Untuned: about as many similar conflicts as a person reads one by one. */
 const maxExamples = 5
-const groupChoices = ['combine', 'keep-last', 'keep-first', 'keep-both', 'dismiss'] as const
+const groupChoices = ['combine', 'keep-once', 'keep-last', 'keep-first', 'keep-both', 'dismiss'] as const
 
 export const conflictGroup = object({
   space: string,

@@ -4,11 +4,11 @@ import { jsonOf } from '../../base/encoding/json.ts'
 import { isStringArray, valueAt } from '../../base/encoding/value.ts'
 import { SkeinError } from '../../base/errors.ts'
 import { boolean, listOf, object, oneOf, string, type ValueOf } from '../../base/schema.ts'
-import { listText } from '../../base/text/format.ts'
+import { countText, listText } from '../../base/text/format.ts'
 import { claim } from '../../crdt/types/claim.ts'
 import { record } from '../../crdt/types/record.ts'
 import { register } from '../../crdt/types/register.ts'
-import { numberChangesText, numberNameOf, uncombinedText } from '../format.ts'
+import { leavesOpenText, numberChangesText, numberNameOf, uncombinedText } from '../format.ts'
 import { isDeletedSpace } from '../record/deleted-space-writes.ts'
 import { severities } from '../rules/rule-interface.ts'
 import { textOverlap } from '../rules/text.ts'
@@ -79,8 +79,19 @@ function refusalOf(conflict: Conflict, choice: BulkChoice): string | undefined {
 }
 
 /** Says what a choice leaves undecided although it applies. */
-function remainderOf(_conflict: Conflict, _choice: BulkChoice): string | undefined {
-  return undefined
+function remainderOf(conflict: Conflict, choice: BulkChoice): string | undefined {
+  if (choice.kind === 'keep-once') {
+    const differing = conflict.passages?.filter(({ isSameEdit }) => !isSameEdit).length ?? 0
+    if (differing > 0)
+      return `the sides made different edits in ${countText(differing, 'passage')}; decide it by its id`
+    return conflict.reasons.find(({ kind }) => kind !== textOverlap.name)?.description
+  }
+  const picked = pickedSide(conflict, choice)
+  if (picked?.leavesOpen === undefined) return undefined
+  if (choice.kind === 'pick') return `picking ${picked.name} ${leavesOpenText(picked)}`
+  const fields = rivalsByField(conflict)
+  const isComplete = winnersOf(conflict, choice, fields).size === fields.length
+  return isComplete ? undefined : 'a further pick would discard a later write; decide it by its id'
 }
 
 function isCombined({ field }: DisputedNumber, { fields = none }: BulkChoice): boolean {
@@ -143,7 +154,9 @@ function winnersOf(conflict: Conflict, choice: BulkChoice, fields: readonly Riva
       .sort((a, b) => (a.original ?? a).at - (b.original ?? b).at)
       .reverse()
     const next = [...new Set(newestFirst.map(({ side }) => side))].at(choice.kind === 'keep-last' ? 0 : -1)
-    picked = next?.discards === undefined ? next : undefined
+    const isDiscarded = ({ key, path }: DisputedValue): boolean =>
+      newestFirst.some((value) => value.key === key && fullText(value.path) === fullText(path))
+    picked = next?.discards?.some(isDiscarded) === true ? undefined : next
   }
   return winners
 }
@@ -156,7 +169,7 @@ function fieldRows(conflict: Conflict, choice: BulkChoice | undefined): PreviewR
     fields.find((rivals) => rivals.some((value) => value.key === disputedKey && numberNameOf(value) === field))
   // A pick leaves the fields undecided in which its side has no value.
   const isDecided = (rivals: Rivals | undefined): boolean =>
-    choice !== undefined && (choice.kind !== 'pick' || rivals === undefined || winners?.has(rivals) === true)
+    choice !== undefined && (winners?.size === 0 || rivals === undefined || winners?.has(rivals) === true)
   const numberRows = numbers.map((number): PreviewRow => {
     const rivals = rivalsOf(number)
     const winner = rivals && winners?.get(rivals)
@@ -220,8 +233,21 @@ function writersText(rivals: Rivals): string {
   return [...new Set(texts)].join(', ')
 }
 
-function passageRows(_conflict: Conflict, _choice: BulkChoice | undefined): PreviewRow[] {
-  return []
+function passageRows({ passages = none }: Conflict, choice: BulkChoice | undefined): PreviewRow[] {
+  return passages.map(({ id, key, merged, isSameEdit, sides }) => {
+    const kept = choice?.kind === 'keep-once' && isSameEdit ? sides[0] : sides.find(({ name }) => name === choice?.side)
+    const dropped = kept === undefined ? none : sides.filter(({ text }) => text !== kept.text)
+    return {
+      key,
+      field: `passage ${id}`,
+      sides: isSameEdit
+        ? `the same edit by ${listText(sides.map(({ name }) => name))}`
+        : sides.map(({ name, text }) => `${name} ${shownValue(text)}`).join(', '),
+      before: shownValue(merged),
+      after: shownValue(kept?.text ?? merged),
+      ...(dropped.length > 0 && { loss: `drops ${listText(dropped.map(({ text }) => shownValue(text)))}` }),
+    }
+  })
 }
 
 const fullText = (value: unknown): string | undefined =>
