@@ -355,7 +355,10 @@ export class ConflictOracle {
     }: { conflict: Conflict; picked: ConflictSide; before: Reading; rest: Conflict | undefined },
   ): void {
     const violate = (message: string): void => this.#report.violate('conflicts', `${label} ${message}`)
-    if (picked.leavesOpen !== undefined && (rest === undefined || conflict.sides.length <= 2))
+    // A claim that guarded the entry goes on as a conflict of its own.
+    const goesOn = ({ id, kind, keys }: Conflict): boolean =>
+      id === conflict.id || (kind === 'claim' && keys.some((key) => conflict.keys.includes(key)))
+    if (picked.leavesOpen !== undefined && (!this.list(node).some(goesOn) || conflict.sides.length <= 2))
       violate('wrongly announces a dispute between others')
     // Other rules also cite values whose dispute has been accepted.
     if (!conflict.reasons.every(({ kind }) => kind === 'field' || kind === 'race')) return
