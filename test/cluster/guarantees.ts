@@ -34,6 +34,7 @@ export const guarantees = {
       'Two winners that had not seen each other are a conflict, whatever is written or deleted afterwards.',
     'true race': 'No race is listed unless there were two such winners.',
     'one decider': 'Of connected agents that decide one conflict at once, one succeeds, and the conflict stays closed.',
+    'one start': 'Connected nodes hand a task to one worker, unless one of them went ahead without its turn.',
     linearizable: 'Without faults, the writes to an entry that had their turn are linearizable, and cause no conflict.',
     'true rejection': 'A conditional write is rejected only if its entry has changed, and the error has the new value.',
     'no failure': 'No fault of another node fails a conditional write.',
@@ -61,6 +62,8 @@ export const guarantees = {
   'Picking a side changes only what is disputed': {
     pick: 'A decision discards only values that the decider was shown as disputed, and as losing.',
     'later write': 'A pick undoes a later write only if it was shown that, and a policy or bulk decision never does.',
+    'right numbers': 'After a policy or the offered commands, each number is the sum of its acknowledged changes.',
+    'right plan': 'After the offered commands, a text has each acknowledged line once.',
   },
   'A budget is not overspent': {
     budget: 'A budget is never overspent.',
