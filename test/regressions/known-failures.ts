@@ -11,8 +11,5 @@ interface KnownFailure {
 
 /** Histories of the conflict oracle. `node scripts/test/shrink-history.ts SEED` shows the steps that fail. */
 export const failingHistories: readonly KnownFailure[] = [
-  { seed: 41000580, violates: 'decidable conflicts' },
   { seed: 41001168, violates: 'lasting conflicts' },
-  { seed: 63000271, violates: 'decidable conflicts' },
-  { seed: 63000450, violates: 'lasting conflicts' },
 ]
