@@ -7,6 +7,7 @@ import { text } from 'node:stream/consumers'
 import { beforeAll, describe, expect, test } from 'vitest'
 import { serveNode, temporaryDir } from '../../../test/support/service/http/server.test-kit.ts'
 import { openNodeWithPlugins } from '../../../test/support/node-with-plugins.ts'
+import { racedPoints } from '../../../test/support/node/conflicts/raced-points.ts'
 import { hasPython, pythonClientDir, pythonCommand, pythonEnvironment } from '../../../test/support/python.test-kit.ts'
 import { authority, certificateOf } from '../../../test/support/transport/certificates.test-kit.ts'
 
@@ -46,6 +47,21 @@ zipfile.ZipFile(f"{sys.argv[1]}/{flit_core.buildapi.build_wheel(sys.argv[1])}").
     expect(code, err + out).toBe(0)
     expect(err).toMatch(/^Ran [1-9].*\n\nOK$/m)
   }
+
+  test('[M92] shows what each side did to a number, and combines it', async () => {
+    await using it = await serveNode(await racedPoints(['a', 'b']))
+    const program = `
+from skein_client import connect
+with connect() as client:
+    choice = {"kind": "combine", "fields": ["points"]}
+    [conflict] = client.conflicts.list(prefix="a")
+    print(conflict.disputed_key, [change.by for change in conflict.numbers[0].changes])
+    client.conflicts.resolve(conflict.id, revision=conflict.revision, choice=choice)
+    client.conflicts.resolve_all("s", choice=choice)
+    print([entry.value["points"] for entry in client.space("s").entries()])`
+    const { out, err } = await run(['-c', program], { ...installed, SKEIN_NODE: it.server.url })
+    expect(out, err).toBe('a [3, 2]\n[15, 15]\n')
+  })
 
   test.each(['client', 'transactions', 'tasks', 'effects'])(
     'passes its tests, although every third response to a write is lost: %s',
