@@ -87,6 +87,14 @@ describe('[M92] each change is counted once', () => {
     expect([combine(b), valueAt(b)]).toEqual(['closed', 14])
   })
 
+  test('after a pick in another field has left the race open', () => {
+    const [history, a, b, c] = fromTen()
+    for (const site of [a, b]) add(site, 1)
+    for (const site of [a, b, c]) set('k', { owner: site.node })(site)
+    history.heal()
+    expect([a.pick('agent-c'), combine(a), valueAt(a)]).toEqual(['open', 'closed', 12])
+  })
+
   test('after a restart', () => {
     const [, a] = raced()
     a.restart()

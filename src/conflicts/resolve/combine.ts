@@ -8,8 +8,8 @@ import { SkeinError } from '../../base/errors.ts'
 import { listText } from '../../base/text/format.ts'
 import { hasDot, rootPath, sameDot } from '../../crdt/cell-model-and-merge.ts'
 import { cellKey, type ChangeSet, type Entry } from '../../crdt/change-set.ts'
-import { liveValuesOf } from '../../crdt/field-notes.ts'
-import { inField, type Field } from '../../crdt/field-overlap.ts'
+import { hiddenRejections, liveValuesOf } from '../../crdt/field-notes.ts'
+import { inField, type Field, type FieldDot } from '../../crdt/field-overlap.ts'
 import {
   keepOverwrites,
   maxOverwrites,
@@ -23,6 +23,7 @@ import { contestedCells, isMarker, record } from '../../crdt/types/record.ts'
 import { register } from '../../crdt/types/register.ts'
 import { covers, type Dot } from '../../crdt/version-vector.ts'
 import { settleRace, undecidedRacers, winsKey, winsType } from '../../crdt/wins.ts'
+import type { RecordedDecision } from '../record/conflict-record.ts'
 import type { DerivedConflict } from '../record/derived-conflict.ts'
 import { deletion } from '../rules/deletion.ts'
 import { isReservedField } from '../rules/delta-edits.ts'
@@ -64,6 +65,7 @@ export class RacedNumbers {
   readonly #entry: Entry
   readonly #wins: Entry
   readonly #racers: readonly Dot[]
+  readonly #rejected: readonly FieldDot[]
   readonly #overwrites: ReturnType<typeof readOverwrites>
 
   constructor(space: SpaceView, conflict: DerivedConflict, log?: EntryLog) {
@@ -73,6 +75,7 @@ export class RacedNumbers {
     this.#entry = space.entry(key)
     this.#wins = space.entry(winsKey(key))
     this.#racers = undecidedRacers(this.#wins.cells(winsType.id))
+    this.#rejected = hiddenRejections(this.#entry)
     this.#overwrites = readOverwrites(this.#wins)
     const candidates = [
       ...this.#contestedNumbers(),
@@ -100,7 +103,8 @@ export class RacedNumbers {
     const live = this.#entry.cells(type).get(path)
     const visible = live.at(-1)
     const disputed = inField(this.#conflict.disputes, { type, path }).flatMap(({ values }) => values)
-    const concurrent = [live, ...inField(this.#overwrites, { type, path }).map(({ dots }) => dots)]
+    const unrejected = live.filter((value) => !hasDot(inField(this.#rejected, { type, path }), value))
+    const concurrent = [unrejected, ...inField(this.#overwrites, { type, path }).map(({ dots }) => dots)]
     const rivals = [...disputed, ...concurrent.flatMap((values) => this.#undecidedAmong(values))].filter(
       (dot, at, all) => !(visible && sameDot(dot, visible)) && !hasDot(all.slice(0, at), dot),
     )
@@ -110,7 +114,13 @@ export class RacedNumbers {
 
   /** Returns the hidden ones of concurrent values. A decision that saw one behind a newer value has given it up. */
   #undecidedAmong(values: readonly Dot[]): readonly Dot[] {
-    const decisions = this.#conflict.record.decisions.filter(({ isEnding }) => !isEnding)
+    const { record: stored } = this.#conflict
+    // A pick may have left the race of other sides open.
+    const hasEndedRace = (decision: RecordedDecision): boolean =>
+      decision.reasons.every(
+        (reason) => reason.rule.kind !== race || stored.accepts({ ...reason, isKept: true }, [decision]),
+      )
+    const decisions = stored.decisions.filter((decision) => !decision.isEnding && hasEndedRace(decision))
     const isDecided = (value: Dot, at: number): boolean =>
       decisions.some(({ seen }) => covers(seen, value) && values.slice(at + 1).some((newer) => covers(seen, newer)))
     return values.slice(0, -1).filter((value, at) => !isDecided(value, at))
