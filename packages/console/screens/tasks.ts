@@ -108,11 +108,10 @@ function Kinds({
   const { path, query } = route.value
   const tab = (kind: TaskKind | undefined, label: string): VNode => {
     const { ready, waiting, running, escalated } = sum(spaces, kind ?? 'all')
-    const unfinished = ready + waiting + running + escalated
     return html`<a
       href=${to(['tasks', ...path], { ...query, kind })}
       aria-current=${chosen === kind ? 'true' : undefined}
-      >${label}${unfinished > 0 && html`<b>${unfinished} unfinished</b>`}</a
+      >${label}<b>${ready + waiting + running + escalated} open</b></a
     >`
   }
   return html`<nav class="tabs" aria-label="Kind">
