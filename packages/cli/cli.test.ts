@@ -521,6 +521,7 @@ test(
       '--pick ada leaves: refund-9 {"amount":30,"receipt":"re_1"}',
       expect.stringMatching(`^side 2, bob at ${time}: refund-9 .*amount = 40`),
       '--pick bob leaves: refund-9 {"amount":40,"receipt":"re_2"}',
+      'started as: refund-9 amount absent, refund-9 receipt absent',
       'now: refund-9 {"amount":40,"receipt":"re_2"}',
       expect.stringMatching(/^Check with the provider what happened/),
       expect.stringMatching(` conflicts resolve ${id.slice(0, 8)} --revision ${revision} --pick SIDE --reason '…'$`),

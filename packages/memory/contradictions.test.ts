@@ -18,7 +18,7 @@ import { memoryPlugin, type MemoryOptions } from './plugin.ts'
 import { changeMemories, listMemories, searchMemories, type MemoryRow } from './read-write-memories.ts'
 import { entryOf, keyOfText } from './storage-layout.ts'
 import { conflictsOf } from '../../src/conflicts/protocol.ts'
-import { previewDecision } from '../../src/conflicts/resolve/bulk-preview.ts'
+import { previewDecision } from '../../src/conflicts/operations/bulk-preview.ts'
 
 const eventually = { timeout: 15_000, interval: 20 }
 const [space, bob, lima, oslo] = ['memory', 'customers/bob', 'lives in Lima', 'lives in Oslo']

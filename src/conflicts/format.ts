@@ -3,7 +3,6 @@ import { asFields, isStringArray } from '../base/encoding/value.ts'
 import { countText, listText, valueText } from '../base/text/format.ts'
 import type { Conflict, ConflictSide, DecisionEvidence, DisputedValue, EntryPreview } from './resolve/evidence.ts'
 import type { DisputedNumber } from './resolve/logged-evidence.ts'
-import type { DecisionPreview } from './resolve/bulk-preview.ts'
 import type { Choice, EntryOperation } from './record/choice.ts'
 import type { ConflictVerdict } from './record/verdicts.ts'
 import { jsonOf } from '../base/encoding/json.ts'
@@ -194,8 +193,15 @@ export function combinableFields(conflicts: readonly Pick<Conflict, 'numbers'>[]
   return [...new Set(numbers.flatMap(({ field, refusal }) => (refusal === undefined ? field : [])))].sort()
 }
 
+interface PreviewedLoss {
+  readonly key: string
+  readonly field: string
+  readonly loss?: string | undefined
+  readonly isDeleted?: boolean | undefined
+}
+
 /** Sums up what these decisions would delete or give up, in sentences. */
-export function lossWarnings(previews: readonly DecisionPreview[]): string[] {
+export function lossWarnings(previews: readonly { readonly rows: readonly PreviewedLoss[] }[]): string[] {
   const rows = previews.flatMap((preview) => preview.rows)
   const deleted = [...new Set(rows.flatMap(({ key, isDeleted }) => (isDeleted === true ? key : [])))]
   const fields = [...new Set(rows.flatMap(({ field, loss }) => (loss === undefined ? [] : field)))]

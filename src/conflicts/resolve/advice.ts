@@ -13,7 +13,12 @@ import { race } from '../rules/race.ts'
 import type { SpaceView } from '../rules/space-view.ts'
 import { adviseOnRecurrence } from './recurrence.ts'
 
-export function adviceOf(space: SpaceView, derived: DerivedConflict, isRepeated: boolean, nowMs: number): string {
+export function adviseOnConflict(
+  space: SpaceView,
+  derived: DerivedConflict,
+  isRepeated: boolean,
+  nowMs: number,
+): string {
   const recurrence = adviseOnRecurrence(derived)
   const next =
     isRepeated && recurrence === undefined && !derived.isContradictory

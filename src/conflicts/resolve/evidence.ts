@@ -27,7 +27,7 @@ import { record } from '../../crdt/types/record.ts'
 import { covers, nodeOf, type Dot } from '../../crdt/version-vector.ts'
 import { duplicateRisk } from '../../tasks/escalation-choices.ts'
 import { taskView, viewOf, type TaskView } from '../../tasks/task-view.ts'
-import { adviceOf, countDropped } from './advice.ts'
+import { adviseOnConflict, countDropped } from './advice.ts'
 import { field } from '../rules/field.ts'
 import {
   byTime,
@@ -307,7 +307,7 @@ export function buildEvidence(
     ...(hasDetailsOf(textOverlap) && { passages: text?.passages ?? none }),
     ...(verdicts.length > 0 && { verdicts }),
     duplicateRisk: rule.kind === question ? duplicateRisk(escalationReasonOf(derived)) : hasEffects ? 'high' : 'none',
-    advice: task?.escalation?.advice ?? adviceOf(space, derived, isRepeated, nowMs),
+    advice: task?.escalation?.advice ?? adviseOnConflict(space, derived, isRepeated, nowMs),
     canWriteValue: canWriteValue(derived),
     decisions: describeDecisions(space, derived, hasDetails),
     contradictory: isContradictory,

@@ -1,7 +1,7 @@
 /** The preview of a bulk decision is compared with what the decision then does. */
 import { expect, test } from 'vitest'
 import { cluster } from '../../../packages/testing/cluster/index.ts'
-import type { BulkChoice } from './bulk-choice.ts'
+import type { BulkChoice } from '../resolve/bulk-choice.ts'
 import { previewDecision } from './bulk-preview.ts'
 
 const choices: readonly BulkChoice[] = [

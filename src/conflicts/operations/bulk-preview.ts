@@ -12,9 +12,9 @@ import { leavesOpenText, numberChangesText, numberNameOf, uncombinedText } from 
 import { isDeletedSpace } from '../record/deleted-space-writes.ts'
 import { severities } from '../rules/rule-interface.ts'
 import { textOverlap } from '../rules/text.ts'
-import { choiceFor, type BulkChoice } from './bulk-choice.ts'
-import type { Conflict, ConflictSide, DisputedValue, EntryPreview } from './evidence.ts'
-import type { DisputedNumber } from './logged-evidence.ts'
+import { choiceFor, type BulkChoice } from '../resolve/bulk-choice.ts'
+import type { Conflict, ConflictSide, DisputedValue, EntryPreview } from '../resolve/evidence.ts'
+import type { DisputedNumber } from '../resolve/logged-evidence.ts'
 
 const previewRow = object({
   key: string,
