@@ -203,3 +203,14 @@ test('[M17] a rejected value does not become visible when the kept one expires',
   left.pick('agent-b')
   expect(left.siblings('k', record, pathOf(['a']))).toBe(1)
 })
+
+test('[M17] a pick leaves open the race of two others that wrote equal values', () => {
+  const [history, left, right, third] = begin({ before: set('k', { n: 10 }) })
+  for (const site of [left, right]) site.writeBasedOn(['k'], 'k', { n: 11 })
+  set('k', { title: 'a' })(left)
+  third.writeBasedOn(['k'], 'k', { title: 'c' })
+  history.heal()
+  expect(left.only().sides.find(({ name }) => name === 'agent-c')?.leavesOpen).toHaveLength(1)
+  expect(left.pick('agent-c')).toBe('open')
+  expect(left.only().reasons).toMatchObject([{ kind: 'race' }])
+})

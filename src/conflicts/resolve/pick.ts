@@ -33,7 +33,7 @@ import { deletion } from '../rules/deletion.ts'
 import { collidingWith, isSameValue } from '../rules/disputes.ts'
 import { doubleClaim } from '../rules/double-claim.ts'
 import { isBetweenFacts } from '../rules/meaning.ts'
-import { race, rivalDecisions } from '../rules/race.ts'
+import { deedOf, race, rivalDecisions } from '../rules/race.ts'
 import { textOverlap } from '../rules/text.ts'
 
 /** What a pick does to one field. */
@@ -95,6 +95,14 @@ function partiesTo({ sides }: DerivedConflict, { dispute, cited }: Reason): Side
   return sides.filter((side) => values.some((value) => isOnSide(side, value) || hasWon(side, value)))
 }
 
+/** Reports whether two other winners changed a field that the picked side did not. Their values may be equal. */
+function haveOthersRaced({ sides }: DerivedConflict, picked: Side): boolean {
+  const fieldsOf = ({ wins }: Side): string[] => [...new Set(wins.flatMap((win) => deedOf(win).fields ?? none))]
+  const own = new Set([...fieldsOf(picked), ...picked.values.map(({ path }) => fieldNamesOf(path)[0])])
+  const others = sides.flatMap(fieldsOf).filter((name) => !own.has(name))
+  return new Set(others).size < others.length
+}
+
 /**
  * Returns the reasons that a pick leaves open, because they are between other sides. A race stays open with the fields
  * of its other winners, which would otherwise look like plain collisions. For texts, see `text-picks.ts`.
@@ -106,9 +114,9 @@ export function reasonsOfOthers(conflict: DerivedConflict, picked: Side): readon
     return parties.length > 1 && !parties.includes(picked)
   }
   const fields = conflict.reasons.filter((reason) => reason.dispute !== undefined && isBetweenOthers(reason))
-  const hasOtherWinners = fields.some(
-    (reason) => partiesTo(conflict, reason).filter(({ wins }) => wins.length > 0).length > 1,
-  )
+  const hasOtherWinners =
+    haveOthersRaced(conflict, picked) ||
+    fields.some((reason) => partiesTo(conflict, reason).filter(({ wins }) => wins.length > 0).length > 1)
   // Any other finding is accepted together with all those of its rule.
   const byRule = Map.groupBy(
     conflict.reasons.filter(({ dispute }) => dispute === undefined),

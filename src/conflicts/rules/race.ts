@@ -25,7 +25,12 @@ export const race = defineRule({
     if (racers.length === 0 || areHolders(racers) || isLastWriteWins(lastWriteWins, { key })) return none
     const cited = racers.map((win) => {
       const { keys, hasMore } = othersOf(win, racers)
-      return winnerOf(key, win, { did: effectText(win), keys, ...(hasMore && { isTruncated: true }) })
+      return winnerOf(key, win, {
+        did: effectText(win),
+        keys,
+        fields: win.fields,
+        ...(hasMore && { isTruncated: true }),
+      })
     })
     const others = cited.flatMap((citedValue) => deedOf(citedValue).keys)
     return [{ cited, keys: [...new Set([key, ...others])], heldKeys: [key] }]
@@ -50,6 +55,8 @@ export interface Deed {
   readonly did: string
   /** The other entries that it wrote. */
   readonly keys: readonly string[]
+  /** The first fields of a record that it changed. */
+  readonly fields?: readonly string[]
   readonly isTruncated?: true
 }
 
@@ -72,10 +79,11 @@ export function isWinner({ type }: CitedValue): boolean {
 
 /** Decodes what a winner did. The description may be missing for lack of room, or be malformed by a faulty peer. */
 export function deedOf({ value }: CitedValue): Deed {
-  const { did, keys, isTruncated } = asFields(value && tryDecodeValue(value))
+  const { did, keys, fields, isTruncated } = asFields(value && tryDecodeValue(value))
   return {
     did: asString(did) ?? 'wrote it',
     keys: asList(keys).filter(isUserKey),
+    fields: asList(fields).filter((name) => typeof name === 'string'),
     ...((isTruncated === true || value === undefined) && { isTruncated: true }),
   }
 }
