@@ -188,7 +188,7 @@ test.each(Array.from({ length: 6 }, (_, seed) => seed))(
     for (let step = 0; step < 80; step++) {
       const site = random.pick(plan.sites)
       const agent = random.pick([`ada-${site.number}`, `bob-${site.number}`, 'everywhere'])
-      const action = random.pick(['tick', 'tick', 'append', 'append', 'pull', 'pull', 'decide', 'restart'])
+      const action = random.pick(['tick', 'tick', 'add', 'add', 'pull', 'pull', 'decide', 'restart'])
       const unticked = (site.read(key, text) as string).split('\n').filter((line) => line.includes('[ ]'))
       if (action === 'tick' && unticked.length > 0) {
         const line = random.pick(unticked)
@@ -196,8 +196,10 @@ test.each(Array.from({ length: 6 }, (_, seed) => seed))(
         plan.replace(site, agent, quoted, tick(quoted))
         ledger.delete(line)
         ledger.add(tick(line))
-      } else if (action === 'append') {
-        plan.replace(site, agent, '', `- [ ] step ${step}.\n`)
+      } else if (action === 'add') {
+        const content = site.read(key, text) as string
+        const at = unticked.length > 0 && random.chance(0.4) ? content.indexOf(random.pick(unticked)) : content.length
+        run(plan, site, agent, 'insert', { at, text: `- [ ] step ${step}.\n` })
         ledger.add(`- [ ] step ${step}.`)
       } else if (action === 'pull') site.pullAll(random.pick(plan.sites))
       else if (action === 'restart' && random.chance(0.2)) site.restart()

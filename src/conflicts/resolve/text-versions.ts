@@ -102,6 +102,8 @@ export class TextDispute {
   readonly #space: SpaceView
   readonly #conflict: DerivedConflict
   readonly #collisions: TextCollisions
+  readonly #records: readonly EditRecord[]
+  readonly #addsNewLines: (record: EditRecord) => boolean
   readonly #colliding = new Set<RecordedEdit>()
 
   constructor(space: SpaceView, conflict: DerivedConflict, key: string) {
@@ -118,12 +120,14 @@ export class TextDispute {
       namesakes.has(agent) ? `${agent} ${origin} ${missed.length > 0}` : agent
     const isApart = (record: EditRecord): boolean =>
       record.lost.length > 0 || disputed.some((other) => this.#areApart(record, other))
-    const appendsNewLines = testForNewLines(materializeText(space.entry(key).cells(text.id)).doc, journal, disputed)
+    const addsNewLines = testForNewLines(materializeText(space.entry(key).cells(text.id)).doc, journal, collisions)
+    this.#addsNewLines = addsNewLines
+    this.#records = records
     this.edits = records
       .filter(
         (record) => collisions.disputed.has(record) || (!record.isSync && agents.has(record.agent) && isApart(record)),
       )
-      .filter((record) => collisions.disputed.has(record) || !appendsNewLines(record))
+      .filter((record) => !addsNewLines(record))
       .flatMap((record) => {
         const edits = splitRecord(record)
           .filter(isApart)
@@ -224,7 +228,8 @@ export class TextDispute {
       const { block } = places[0] as (typeof placed)[number]
       const distance = ({ position }: Block): number => Math.abs(position - block.position)
       const [rival = block] = changed.filter(hasRival).sort((a, b) => distance(a) - distance(b))
-      if (!endsAsAppended(this.text.doc, rival.position < block.position ? rival : block)) groups.link(block, rival)
+      if (rival !== block && !this.#endsNewLine(rival.position < block.position ? rival : block))
+        groups.link(block, rival)
     }
     return groups.all().flatMap((blocks) => {
       const all = [...new Set(blocks.flatMap(({ edits }) => edits))].sort(byTime)
@@ -236,6 +241,18 @@ export class TextDispute {
       )
       return edits.length === 0 ? none : [new EditedPassage(this.text, blocks, edits, areApart, deletedBefore)]
     })
+  }
+
+  /**
+   * Reports whether the line break after a block came with a new line, and so has not split one. The edits before and
+   * after it then only seem to collide: a new line has the name of its neighbour until all nodes have both.
+   */
+  #endsNewLine({ runs }: Block): boolean {
+    const end = new UnitRanges(runs.slice(-1).map(({ range }) => range))
+    return (
+      end.all().some((range) => isAppendedText(this.text.doc, range)) ||
+      this.#records.some((record) => record.inserted.some((range) => end.overlaps(range)) && this.#addsNewLines(record))
+    )
   }
 
   describe(): DisputedPassage[] {
@@ -296,33 +313,55 @@ export class TextDispute {
 }
 
 /**
- * Returns a test for the records that only append lines to a plain text, unless they move a disputed line there. Such
- * lines are in no version of a passage, even if they are next to it, so no pick removes them.
+ * Returns a test for the records that only add whole lines to a plain text. Such lines are in no version of a passage,
+ * even if they are next to it, so no pick removes them. That does not hold for a disputed line that was moved, for lines
+ * that both sides inserted, and for those at a place that the other side deleted.
  */
 function testForNewLines(
   doc: YjsDocument,
   journal: Cells,
-  disputed: readonly EditRecord[],
+  collisions: TextCollisions,
 ): (record: EditRecord) => boolean {
-  const linesOf = (record: EditRecord, ids: readonly UnitRange[]): string[] =>
+  const textOf = (record: EditRecord, ids: readonly UnitRange[]): string =>
     charactersIn(structsWithin(decodeStructs(savedContent(journal, record)), new UnitRanges(ids)))
+  const linesOf = (record: EditRecord, ids: readonly UnitRange[]): string[] =>
+    textOf(record, ids)
       .split('\n')
       .flatMap((line) => (line === '' ? none : `${record.agent}\n${line}`))
+  const disputed = [...collisions.disputed]
   const cut = new Set(
     disputed.flatMap((record) => (record.inserted.length > 0 ? none : linesOf(record, record.deleted))),
   )
+  const appends = (record: EditRecord): boolean =>
+    record.changed.length === 0 &&
+    !collisions.disputed.has(record) &&
+    record.inserted.every((range) => isAppendedText(doc, range))
+  const inserts = (record: EditRecord): boolean => {
+    const [range, ...others] = record.inserted
+    if (range === undefined || others.length > 0 || record.isEditor || record.isSync || !beginsLine(doc, range))
+      return false
+    const lines = textOf(record, record.inserted)
+    const isRival = (other: EditRecord): boolean =>
+      collisions.collide(record, other) && (other.inserted.length === 0 || textOf(other, other.inserted) === lines)
+    return record.enclosing.length === 0 && lines.endsWith('\n') && !disputed.some(isRival)
+  }
   return (record) =>
-    record.changed.length + record.deleted.length === 0 &&
-    record.inserted.every((range) => isAppendedText(doc, range)) &&
+    record.deleted.length === 0 &&
+    (appends(record) || inserts(record)) &&
     (cut.size === 0 || !linesOf(record, record.inserted).some((line) => cut.has(line)))
 }
 
-/**
- * Reports whether a line ends with a line break that was appended, and so has not split a line. The edits before and
- * after it then only seem to collide: two lines that were appended concurrently had the same name until they merged.
- */
-function endsAsAppended(doc: YjsDocument, { runs }: Block): boolean {
-  return runs.slice(-1).some(({ range }) => isAppendedText(doc, range))
+/** Reports whether a range is at the start of a line of the merged text. */
+function beginsLine(doc: YjsDocument, [client, clock]: UnitRange): boolean {
+  const { ContentString, Item } = yjs()
+  const first = structAt(doc, { client, clock })
+  if (!(first instanceof Item)) return false
+  for (let item: typeof first.left = first; item !== null; item = item.left) {
+    const characters = !item.deleted && item.content instanceof ContentString ? item.content.str : ''
+    const before = item === first ? characters.slice(0, clock - first.id.clock) : characters
+    if (before !== '') return before.endsWith('\n')
+  }
+  return true
 }
 
 /** Reports whether a range begins with characters that were written at the very end of a plain text. */
