@@ -110,7 +110,7 @@ test('[M22] the wait of a policy is not restarted by changes after the clock was
   const backMs = 3_600_000
   const change = (): void => {
     overdraw(history)
-    for (const site of history.sites) site.conflicts.due(history.nowMs, history.nowMs - backMs)
+    for (const site of history.sites) site.due(history.nowMs - backMs)
   }
   keepChanging(history, 10, { change, sites: [] })
   expect(a.all()[0]?.decisions[0]).toMatchObject({ agent: 'policy:late' })

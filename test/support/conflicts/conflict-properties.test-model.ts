@@ -67,6 +67,7 @@ import {
   type Reporter,
   type Write,
 } from './observed-values.test-model.ts'
+import { sharedPartOf } from './shared-part.ts'
 
 interface Decision extends Write {
   readonly choice: Choice
@@ -547,7 +548,7 @@ export class ConflictOracle {
 
   #compare(node: Observed, listed: readonly Conflict[]): void {
     const root = node.layer.space.tree.root.join()
-    const conflicts = listed.map(({ raisedAt: _since, dueAt: _due, overdue: _overdue, ...shared }) => shared)
+    const conflicts = listed.map(sharedPartOf)
     const first = this.#listings.get(root)
     if (first === undefined) return void this.#listings.set(root, { by: node.name, conflicts })
     if (first.by !== node.name && conflicts.length > 0)

@@ -41,6 +41,7 @@ import { buildIndexes } from '../../../packages/testing/sim/node-driver.ts'
 import { MapRows, cellsOf, commit, openReplica } from '../replica/rows.test-kit.ts'
 import type { Space } from '../../../src/replica/space.ts'
 import { headOf, positionsOf } from '../../../src/replica/log/origin-position-codec.ts'
+import { sharedPartOf } from './shared-part.ts'
 
 export const startMs = 1_800_000_000_000
 
@@ -370,11 +371,10 @@ export class Site {
     this.step()
   }
 
-  /** Performs the work that is due at the current time. */
-  due(): void {
-    this.conflicts.due(this.#history.nowMs, this.#history.nowMs)
-    for (const { space, id } of this.#duePolicies.splice(0))
-      this.conflicts.jobs.decideInTurn(space, id, this.#history.nowMs)
+  /** Performs the work that is due at the current time. A policy gets its turn at once. */
+  due(wallMs: number = this.#history.nowMs): void {
+    this.conflicts.due(this.#history.nowMs, wallMs)
+    for (const { space, id } of this.#duePolicies.splice(0)) this.conflicts.jobs.decideInTurn(space, id, wallMs)
     this.step()
   }
 
@@ -431,11 +431,8 @@ export class Site {
   }
 
   /** Returns the conflicts without what comes from this site's clock or log, so that equal replicas give equal results. */
-  shared(): Omit<Conflict, 'raisedAt' | 'dueAt' | 'overdue' | 'numbers' | 'started'>[] {
-    return this.all().map((conflict) => {
-      const { raisedAt: _, dueAt: __, overdue: ___, numbers: _numbers, started: _started, ...shared } = conflict
-      return shared
-    })
+  shared(): ReturnType<typeof sharedPartOf>[] {
+    return this.all().map(sharedPartOf)
   }
 
   /** Changes the triage of the only conflict. A proposal is on its present revision. Returns false if nothing changed. */
