@@ -31,7 +31,7 @@ export const resolutionFaults: readonly Fault[] = [
   {
     name: 'resolution: a policy overrules a person',
     file: 'src/conflicts/resolve/escalation-policy.ts',
-    find: ' && !decisions.some(({ agent }) => includesAgent(approvers, agent))',
+    find: ' && !overruled.some(({ agent }) => includesAgent(approvers, agent))',
     replace: '',
     tests: ['src/conflicts/resolve/'],
   },
