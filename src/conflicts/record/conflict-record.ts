@@ -54,9 +54,11 @@ import type { DerivedConflict } from './derived-conflict.ts'
 import { dotName, dotValue, parseDots } from '../../crdt/dot-codec.ts'
 import { recordKey } from '../system-keys.ts'
 import { choiceDigest, choiceValue, parseChoice, type Choice } from './choice.ts'
+import { isCombinedField } from './combined-fields.ts'
+import { race } from '../rules/race.ts'
 import { isActionJob, jobNameAt } from './job-names.ts'
 import { parseReasons, reasonsValue } from './reason-codec.ts'
-import { systemTypes } from '../../base/reserved-keys.ts'
+import { isPolicyAgent, systemTypes } from '../../base/reserved-keys.ts'
 
 export const recordType: Pick<CrdtType, 'id'> = { id: systemTypes.conflict }
 
@@ -221,6 +223,8 @@ export class ConflictRecord {
       a.marks.some((mark) => b.marks.includes(mark)) &&
       !(isAcceptance(a) && isAcceptance(b)) &&
       !(a.choice.kind === 'combine' && b.choice.kind === 'combine') &&
+      !combinesBeside(a, b) &&
+      !combinesBeside(b, a) &&
       (choiceDigest(a.choice) !== choiceDigest(b.choice) || !isIdempotent(a.choice))
     return (this.#rivalDecisions = choices.filter((decision) => choices.some((other) => areRivals(decision, other))))
   }
@@ -264,6 +268,12 @@ export class ConflictRecord {
 /** `keep-both` and `dismiss` leave the entries as they are, except that one restores rescued values and the other does not. */
 function isAcceptance({ choice: { kind }, reasons }: RecordedDecision): boolean {
   return (kind === 'keep-both' || kind === 'dismiss') && reasons[0]?.rule.kind !== deletedSpace
+}
+
+/** A policy that combines decides only the race and its numbers, so it contradicts no decision about the rest. */
+function combinesBeside({ agent, choice: { fields } }: RecordedDecision, other: RecordedDecision): boolean {
+  if (fields === undefined || !isPolicyAgent(agent)) return false
+  return !other.reasons.some(({ rule, dispute }) => rule.kind === race || (dispute && isCombinedField(fields, dispute)))
 }
 
 /** A correction that two nodes make alike is applied twice if it increments or inserts. */

@@ -259,6 +259,22 @@ describe('[M92] the policy', () => {
     expect([valueAt(a), a.open()]).toEqual([16, []])
   })
 
+  test('does not contradict the next policy, if both run on both sides', () => {
+    const [history, a, b] = fromTen({
+      options: { policies: [...options.policies, { name: 'rest', resolution: 'keep-last' }] },
+    })
+    update(a, { n: 13, by: 'a' })
+    update(b, { n: 12, by: 'b' })
+    history.exchange()
+    for (let round = 0; round < 8; round++) {
+      history.nowMs += 30_000
+      for (const site of [a, b]) site.due()
+    }
+    for (const site of [a, b]) add(site, 1)
+    history.heal()
+    expect([valueAt(a), a.open()]).toEqual([17, []])
+  })
+
   test('leaves a result that breaks an invariant to a person, and not to the next policy', () => {
     const [history, a] = raced({
       rule: { rule: 'bound', field: 'n', max: 14 },

@@ -23,12 +23,13 @@ import { contestedCells, isMarker, record } from '../../crdt/types/record.ts'
 import { register } from '../../crdt/types/register.ts'
 import { covers, type Dot } from '../../crdt/version-vector.ts'
 import { settleRace, undecidedRacers, winsKey, winsType } from '../../crdt/wins.ts'
+import { isCombinedField, registerField } from '../record/combined-fields.ts'
 import type { RecordedDecision } from '../record/conflict-record.ts'
 import type { DerivedConflict } from '../record/derived-conflict.ts'
 import { deletion } from '../rules/deletion.ts'
 import { isReservedField } from '../rules/delta-edits.ts'
 import type { Reason } from '../rules/finding.ts'
-import { isInField, isLastWriteWins, type LastWriteWins } from '../rules/last-write-wins.ts'
+import { isLastWriteWins, type LastWriteWins } from '../rules/last-write-wins.ts'
 import { race } from '../rules/race.ts'
 import type { SpaceView } from '../rules/space-view.ts'
 import { EntryLog } from './ancestry.ts'
@@ -37,9 +38,6 @@ import { combineRefusals, traceNumber, type NumberHistory } from './number-histo
 /** How much of the log is read for one conflict: about 500 small updates in a listing, and otherwise 40,000. */
 export const maxTracedBytes = { listing: 196_608, decision: 16_777_216 } as const
 
-/** The name of a register in `fields`. */
-const registerField = 'value'
-
 /** A number that has rival values, or that a racer wrote. */
 interface RacedNumber extends Field {
   readonly name: string
@@ -47,10 +45,6 @@ interface RacedNumber extends Field {
   readonly value: number | undefined
   /** The hidden and overwritten values that no decision has given up. */
   readonly rivals: readonly Dot[]
-}
-
-export function isCombinedField(fields: readonly string[], { type, path }: Field): boolean {
-  return fields.some((name) => (type === register.id ? name === registerField : isInField(name, type, path)))
 }
 
 function refused(message: string): SkeinError {
