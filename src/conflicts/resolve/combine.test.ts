@@ -216,6 +216,14 @@ describe('[M93] combine is refused', () => {
     expect(() => combine(a, ['limit'])).toThrow(/not about that/)
   })
 
+  test('if only one side changed the named number, and both changed another', () => {
+    const [history, a, b] = fromTen()
+    update(a, { n: 11, m: 1 })
+    update(b, { m: 1 })
+    history.heal()
+    expect(() => combine(a)).toThrow(/nothing to combine/)
+  })
+
   test('once a value has expired, of which no win tells anything', () => {
     const [history, a, b] = begin({ before: (site) => update(site, { n: 10 }, 60_000) })
     update(a, { n: 13 }, 600_000)
@@ -273,6 +281,14 @@ describe('[M92] the policy', () => {
     for (const site of [a, b]) add(site, 1)
     history.heal()
     expect([valueAt(a), a.open()]).toEqual([17, []])
+  })
+
+  test('comes before keep-last, wherever it is listed', () => {
+    const [history, a] = raced({
+      options: { policies: [{ name: 'rest', resolution: 'keep-last' }, ...options.policies] },
+    })
+    history.heal()
+    expect(valueAt(a)).toBe(15)
   })
 
   test('leaves a result that breaks an invariant to a person, and not to the next policy', () => {

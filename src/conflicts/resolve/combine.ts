@@ -168,6 +168,16 @@ export class RacedNumbers {
     if (unknown.length > 0) throw refused(`${this.#entry.key} has no number named ${listText(unknown)}${this.#hint}`)
   }
 
+  /** Throws if a decision would combine nothing, and only give up the rivals of other fields. */
+  requireRivals(fields: readonly string[]): void {
+    const contested = this.all.filter(({ rivals }) => rivals.length > 0)
+    if (contested.some((number) => isCombinedField(fields, number))) return
+    if (contested.length + this.#conflict.disputes.length > 0)
+      throw refused(
+        `there is nothing to combine in ${listText(fields)} of ${this.#entry.key}, and other fields are in dispute`,
+      )
+  }
+
   get #hint(): string {
     return this.all.length === 0 ? '' : `; the sides changed ${listText(this.all.map(({ name }) => name))}`
   }

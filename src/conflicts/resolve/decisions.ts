@@ -274,6 +274,7 @@ export class Decisions {
     const numbers = new RacedNumbers(this.#view, conflict)
     if (automatic !== true && isOneOfMany !== true) numbers.requireFields(fields)
     numbers.stage(change, fields)
+    if (automatic !== true) numbers.requireRivals(fields)
     return automatic && numbers.settle(change, fields, this.#rules.set.lastWriteWins)
   }
 

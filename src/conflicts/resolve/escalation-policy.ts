@@ -78,10 +78,15 @@ export function nextPolicyStep(
   const isBeingHandled = (triage.snoozed ?? triage.owner ?? triage.acknowledged) !== undefined
   if (conflict.state !== 'open' || isBeingHandled) return nothing
   let fallback: PolicyStep = nothing
-  for (const policy of policies) {
+  const matching = policies.filter(
+    (policy) => applies(policy, conflict) && (policy.fields === undefined || isAboutNumbers(policy.fields)),
+  )
+  const combines = matching.some(({ resolution }) => resolution === 'combine')
+  for (const policy of matching) {
     // Combining loses nothing, however often it is needed.
     if (policy.resolution !== 'combine' && needsHumanReview(repeatsOf(conflict))) continue
-    if (!applies(policy, conflict) || (policy.fields !== undefined && !isAboutNumbers(policy.fields))) continue
+    // A pick by time would lose the changes that a later policy is declared to keep.
+    if (combines && (policy.resolution === 'keep-first' || policy.resolution === 'keep-last')) continue
     const choice = choiceBy(policy, conflict, triage, approvers)
     if (choice !== undefined && !isReserved(choice, policy.rules ?? none)) {
       return { kind: 'resolve', policy: policy.name, choice, atMs: triage.raisedAt + policy.afterMs }
