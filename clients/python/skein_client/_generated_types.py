@@ -48,6 +48,7 @@ __all__ = [
     "ConflictProposal",
     "ConflictReason",
     "ConflictSide",
+    "ConflictSideLeavesOpen",
     "ConflictSideWon",
     "ConflictSnoozed",
     "ConflictStarted",
@@ -1110,6 +1111,11 @@ class ConflictSideWon(View):
     """They wrote more entries than `keys` names."""
 
 
+class ConflictSideLeavesOpen(View):
+    what: str
+    sides: list[str]
+
+
 class EntryStateFromOtherSide(View):
     path: list[str]
     side: str
@@ -1137,6 +1143,9 @@ class ConflictSide(View):
     can_pick: bool
     discards: list[DisputedValue] | None
     """What was written after the collision had merged, and picking this side would undo."""
+    leaves_open: list[ConflictSideLeavesOpen] | None
+    """The disputes between other sides, which stay open if this one is picked. Passages are listed only if the conflict
+    is read by its id."""
     result: list[EntryState] | None
     """The entries as picking this side would leave them."""
 
@@ -1154,6 +1163,8 @@ class ConflictPremise(View):
 
 
 class ConflictPassageSide(View):
+    name: str
+    """Names this version in a pick."""
     agent: str
     dots: list[Dot]
     """This writer's conflicting edits, oldest first."""
@@ -1164,9 +1175,13 @@ class ConflictPassageSide(View):
 
 
 class ConflictPassage(View):
+    id: str
+    """Names it in the `passages` of a pick. It changes if a further edit collides here."""
     key: str
     merged: str
     """The passage as it reads now."""
+    is_same_edit: bool
+    """All sides made the same edit, which `keepOnce` keeps once."""
     sides: list[ConflictPassageSide]
 
 
@@ -1189,6 +1204,11 @@ class Choice(TypedDict):
     kind: Literal["pick", "combine", "write", "keep-both", "compensate", "dismiss"]
     side: NotRequired[str]
     """The name of a side."""
+    passages: NotRequired[dict[str, str]]
+    """For a pick in a text, instead of `side`: by the id of a passage, the name of the version to keep, or `merged`.
+    Other passages stay open."""
+    keepOnce: NotRequired[bool]
+    """For a pick in a text, instead of `side`: where all sides made the same edit, keep it once."""
     fields: NotRequired[list[str]]
     """For `combine`: the numbers whose changes add up, such as `points` or `stats.runs`. A register is `value`."""
     value: NotRequired[Any]
@@ -1360,9 +1380,9 @@ class ConflictPage(Outcome):
 class BulkChoice(TypedDict):
     """`keep-first` and `keep-last` pick the side that wrote first or last, except in a text, against a deletion, in
     what a detector found, and in a race that spans entries or has no differing field. No pick is made that would
-    discard a later write."""
+    discard a later write. `keep-once` keeps one copy of each edit that all sides made alike in a text."""
 
-    kind: Literal["pick", "combine", "keep-first", "keep-last", "keep-both", "dismiss"]
+    kind: Literal["pick", "combine", "keep-first", "keep-last", "keep-once", "keep-both", "dismiss"]
     side: NotRequired[str]
     """For `pick`: the name of the side, which is an agent or `deletion`."""
     fields: NotRequired[list[str]]
