@@ -36,7 +36,7 @@ export function isDecision({ revert }: EditRecord): boolean {
 }
 
 /** A decision settles the collisions among the records that it `covered`, except those between two `open` ones. */
-export interface Settlement {
+export interface TextSettlement {
   readonly covered: ShortVector
   /** By `shortRecordName`. */
   readonly open: ReadonlySet<number>
@@ -46,12 +46,12 @@ export function shortRecordName({ origin, path }: EditRecord): number {
   return shortName(origin + path)
 }
 
-function isCovered({ covered }: Settlement, { seq, source }: EditRecord): boolean {
+function isCovered({ covered }: TextSettlement, { seq, source }: EditRecord): boolean {
   return seq <= seqIn(covered, source)
 }
 
 /** Reports whether a decision has settled a record against all others that it covered. */
-function settlesWhole(settlement: Settlement, record: EditRecord): boolean {
+function settlesWhole(settlement: TextSettlement, record: EditRecord): boolean {
   const { open } = settlement
   return isCovered(settlement, record) && (open.size === 0 || !open.has(shortRecordName(record)))
 }
@@ -111,9 +111,9 @@ export class TextCollisions {
   readonly #bySource = new Map<number, Slot[]>()
   /** By the path of the record that is repeated. */
   readonly #repeats = new Map<Path, readonly Repeat[]>()
-  readonly #settled: readonly Settlement[]
+  readonly #settled: readonly TextSettlement[]
 
-  constructor(settled: readonly Settlement[]) {
+  constructor(settled: readonly TextSettlement[]) {
     this.#settled = settled
   }
 
@@ -196,7 +196,7 @@ export class TextCollisions {
   }
 
   /** Returns the decisions in force that have settled some of these records, before a further edit collided with them. */
-  settlementsOf(records: readonly EditRecord[]): Settlement[] {
+  settlementsOf(records: readonly EditRecord[]): TextSettlement[] {
     return this.#settled.filter((settlement) => records.some((record) => settlesWhole(settlement, record)))
   }
 

@@ -24,7 +24,7 @@ import type { Cells, MemoValue, OpenSidecar } from '../../crdt-type-interface.ts
 import { timeToMs } from '../../hybrid-clock.ts'
 import { valueOfPath } from '../../type-helpers/cell-helpers.ts'
 import { binOf, maxCompactedCellBytes } from '../../type-helpers/materialized-document.ts'
-import { shortRecordName, TextCollisions, type Settlement } from './text-collisions.ts'
+import { shortRecordName, TextCollisions, type TextSettlement } from './text-collisions.ts'
 import { parseCounts, parseRecord, recordValue, type EditRecord, type RecordFields } from './text-records.ts'
 import type { UnitRanges } from './yjs-id-ranges.ts'
 
@@ -131,13 +131,13 @@ export function textKeyOf(journal: Cells): Value | undefined {
 interface JournalDecision {
   readonly choice: Value
   /** What is settled if the decision stands, and if a concurrent one differs. */
-  readonly after: readonly Settlement[]
-  readonly before: readonly Settlement[]
+  readonly after: readonly TextSettlement[]
+  readonly before: readonly TextSettlement[]
   readonly isPartial: boolean
 }
 
 function readDecisions(cells: Cells): JournalDecision[] {
-  const parse = ([covered, open]: readonly (Value | undefined)[]): Settlement => ({
+  const parse = ([covered, open]: readonly (Value | undefined)[]): TextSettlement => ({
     covered: parseCounts(covered),
     open: new Set(parseCounts(open)),
   })
@@ -157,15 +157,15 @@ function agree(decisions: readonly JournalDecision[]): boolean {
 }
 
 /** Concurrent decisions that differ settle nothing. */
-function settlementsInForce(decisions: readonly JournalDecision[]): Settlement[] {
+function settlementsInForce(decisions: readonly JournalDecision[]): TextSettlement[] {
   return distinct(decisions.flatMap(({ after, before }) => (agree(decisions) ? after : before)))
 }
 
-function distinct(settlements: readonly Settlement[]): Settlement[] {
+function distinct(settlements: readonly TextSettlement[]): TextSettlement[] {
   return [...new Map(settlements.map((each) => [JSON.stringify(settlementValue(each)), each])).values()]
 }
 
-function settlementValue({ covered, open }: Settlement): Value {
+function settlementValue({ covered, open }: TextSettlement): Value {
   return [covered, [...open]]
 }
 
