@@ -561,7 +561,11 @@ export class TaskDispatcher<Tx extends EntryHandles = EntryHandles> {
     if (begun !== undefined) return yield* begun
     if (this.#isEnded) return undefined
     if (this.#isDue(key)) this.#scheduleScan()
-    else if (isFromQueue) this.#turns.lost()
+    else {
+      // A snapshot merge changes records before it resets the index. The worker must not pick this task again.
+      this.index.changed(key, this.#clocks)
+      if (isFromQueue) this.#turns.lost()
+    }
     yield* this.current()
     return undefined
   }

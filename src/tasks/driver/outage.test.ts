@@ -7,6 +7,7 @@ import { openComposed } from '../../open/features.ts'
 import { openMemoryStore } from '../../store/memory-store.ts'
 import { openNode } from '../../open/open.ts'
 import { taskMetrics } from '../operations/task-metrics.ts'
+import { TaskIndex } from '../task-index.ts'
 import { taskRow } from '../views.ts'
 
 vi.mock('node:timers/promises', async (original) => ({
@@ -192,6 +193,26 @@ test("[TA10] the urgent tasks of a dead node's share wait for two minutes, not f
   expect(urgentRuns()).toBeLessThan(8)
   await pass(70_000)
   expect(urgentRuns()).toBe(8)
+})
+
+test('a finished task that is still indexed as ready, as during a snapshot merge, is picked only once', async () => {
+  await fleet.join(2)
+  await fleet.add('', 1)
+  const unindexed = vi.spyOn(TaskIndex.prototype, 'changed').mockReturnValue()
+  const { tasks } = fleet.space(0)
+  const task = await settled(tasks.next(['fix']))
+  await settled(tasks.finish('fix/0', task?.attempt ?? '', { result: 0 }))
+  await pass(1_000)
+  unindexed.mockRestore()
+
+  const { reserve } = TaskIndex.prototype
+  let picks = 0
+  using _counted = vi.spyOn(TaskIndex.prototype, 'reserve').mockImplementation(function (this: TaskIndex, key) {
+    if (++picks > 10) throw new Error('the dispatcher keeps picking the task')
+    return reserve.call(this, key)
+  })
+  expect(await settled(fleet.space(1).tasks.next(['fix']))).toBeUndefined()
+  expect(picks).toBe(1)
 })
 
 const repeatedTasks = (node: SkeinNode) => taskMetrics.find(({ name }) => name === 'repeated_tasks')?.read(node)
