@@ -41,7 +41,7 @@ export const claimTools: readonly Tool[] = [
         description: 'Paths from the root of the repository, such as src/pay.ts. A folder does not cover its files',
       },
       'minutes?': duration,
-      'space?': string,
+      'space?': { ...string, description: 'Omit unless told: claims in different spaces do not exclude each other' },
     }),
     async run(context, { keys, minutes = defaultMinutes, space = defaultToolSpace }) {
       const owner = await ownerName(context)
@@ -61,7 +61,7 @@ export const claimTools: readonly Tool[] = [
     name: 'renew_claims',
     access: 'add',
     session: 'required',
-    description: `Keep your claims for \`minutes\` (${defaultMinutes}) from now. Fails if you have lost one.`,
+    description: `Keep your claims for at least \`minutes\` (${defaultMinutes}) from now. Fails if you have lost one.`,
     input: object({ keys: keyList, 'minutes?': duration, 'space?': string }),
     async run(context, { keys, minutes = defaultMinutes, space = defaultToolSpace }) {
       const owner = await ownerName(context)
@@ -192,7 +192,7 @@ async function readablePrefixes(context: ToolContext, space: string, within: str
   return widest.length === 0 ? [within] : [...new Set(widest)]
 }
 
-/** Renews the owner's claims and acquires the others, in one transaction. Returns when they expire. */
+/** Renews the owner's claims and acquires the others, in one transaction. It shortens none. Returns the first expiry. */
 async function holdAll(
   context: ToolContext,
   space: string,
@@ -201,11 +201,13 @@ async function holdAll(
   minutes: number,
 ): Promise<Expiry> {
   const lease = { type: 'claim', owner, ttlMs: minutes * 60_000 }
-  const operations = claims.map(({ key, holder, fence }) =>
-    holder === owner ? { key, op: 'renew', fence, ...lease } : { key, op: 'acquire', ...lease },
+  const operations = claims.map(({ key, holder, fence, until }) =>
+    holder === owner
+      ? { key, op: 'renew', fence, ...lease, ttlMs: Math.max(lease.ttlMs, Math.floor(until - Date.now())) }
+      : { key, op: 'acquire', ...lease },
   )
   const { results } = await context.write('transact', { space, operations })
-  return expiryOf(results[0] as ClaimState)
+  return expiryOf((results as readonly ClaimState[]).reduce((a, b) => (b.until < a.until ? b : a)))
 }
 
 function heldByOthers(taken: readonly KeyedClaim[]): AdvisedError {
