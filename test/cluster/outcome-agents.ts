@@ -99,7 +99,7 @@ export class LedgerAgent {
   /** Ticks one of the first open steps, so that the sides of an outage often tick the same, or appends a step. */
   async #editPlan(): Promise<void> {
     const plan = this.#space.text(planKey)
-    const { value = '' } = await plan.get()
+    const { value } = await plan.get()
     const step = [...value.matchAll(/^- \[ \] (.*)$/gm)][this.#below(8)]?.[1]
     if (step === undefined || this.#random.chance(0.3)) {
       const added = `step ${this.rounds} of ${this.#name}.`

@@ -206,7 +206,7 @@ async function wrongNumbers(space: AgentSpace, { numbers }: Ledger): Promise<str
 }
 
 async function wrongLines(space: AgentSpace, { steps }: Ledger): Promise<string[]> {
-  const { value = '' } = await space.text(planKey).get()
+  const { value } = await space.text(planKey).get()
   const missing = new Set(Array.from(steps, ([step, isTicked]) => planLine(step, isTicked)))
   const wrong: string[] = []
   for (const line of value.trimEnd().split('\n')) if (!missing.delete(line)) wrong.push(`doubled or garbled: ${line}`)
