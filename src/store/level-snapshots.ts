@@ -80,9 +80,9 @@ export class LevelSnapshots {
     for (const moment of moments) await moment.catchUp(keys)
   }
 
-  /** One promise for each moment that is open now, which resolves once its old rows are gone. */
-  get closings(): Promise<void>[] {
-    return Array.from(this.#moments, ({ closed }) => closed)
+  /** The moments that keep old rows, each until it has `closed`. One that is no longer open is removing them. */
+  get moments(): Pick<Moment, 'isOpen' | 'closed'>[] {
+    return [...this.#moments]
   }
 
   /** Waits for the pages that are being read, whose iterators keep replaced tables on disk. */
@@ -123,6 +123,10 @@ class Moment {
 
   get closed(): Promise<void> {
     return this.#closed.promise
+  }
+
+  get isOpen(): boolean {
+    return this.#isOpen
   }
 
   get isOnDisk(): boolean {
