@@ -145,7 +145,9 @@ test('no fact is deleted for its age, and the preview of a pick quotes the fact 
   const [conflict] = await allConflicts(site.node)
   const side = conflict!.sides.find(({ values }) => values.some(({ value }) => value === oslo))!.name
   const { rows } = previewDecision(conflict!, { kind: 'pick', side })
-  expect(rows.filter(({ isDeleted }) => isDeleted)).toMatchObject([{ before: expect.stringContaining(lima) }])
+  expect(rows.filter(({ isDeleted }) => isDeleted)).toMatchObject([
+    { before: expect.stringContaining(lima) as unknown },
+  ])
   expect(await marks(site)).toEqual(bothDisputed)
 })
 

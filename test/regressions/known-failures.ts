@@ -10,6 +10,4 @@ interface KnownFailure {
 }
 
 /** Histories of the conflict oracle. `node scripts/test/shrink-history.ts SEED` shows the steps that fail. */
-export const failingHistories: readonly KnownFailure[] = [
-  { seed: 41001168, violates: 'lasting conflicts' },
-]
+export const failingHistories: readonly KnownFailure[] = [{ seed: 41001168, violates: 'lasting conflicts' }]

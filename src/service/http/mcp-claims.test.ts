@@ -111,7 +111,7 @@ test('[M120] a client without a session is given one, and cannot make one up', a
 test('[M120] claiming a key again does not shorten its claim', async () => {
   const call = await connect(http(await serve()))
   await call('claim_keys', { keys: ['a.ts'], minutes: 120 })
-  const [long, short] = [7_200, 600].map((seconds) => ({ secondsLeft: expect.closeTo(seconds, -3) }))
+  const [long, short] = [7_200, 600].map((seconds) => ({ secondsLeft: expect.closeTo(seconds, -3) as unknown }))
   expect(await call('claim_keys', { keys: ['a.ts', 'b.ts'] })).toMatchObject({ ...short })
   expect(await call('list_claims')).toMatchObject({ claims: [long, short] })
 })

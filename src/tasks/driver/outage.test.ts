@@ -205,7 +205,7 @@ test('a finished task that is still indexed as ready, as during a snapshot merge
   await pass(1_000)
   unindexed.mockRestore()
 
-  const { reserve } = TaskIndex.prototype
+  const { reserve } = TaskIndex.prototype as { reserve: (key: string) => boolean }
   let picks = 0
   using _counted = vi.spyOn(TaskIndex.prototype, 'reserve').mockImplementation(function (this: TaskIndex, key) {
     if (++picks > 10) throw new Error('the dispatcher keeps picking the task')
