@@ -46,9 +46,10 @@ describe.each(['pullAll', 'merge'] as const)('after %s', (receive) => {
   })
 })
 
-test('[M4] pruning and a restart change nothing about a conflict, and do not report it again', () => {
+test('[M4] pruning and a restart take only `started` from a conflict, and do not report it again', () => {
   const [history, left] = clash()
-  const before = left.only()
+  const { started, ...before } = left.only()
+  expect(started).toEqual([{ path: ['a'] }])
   history.nowMs += 60_000
   left.prune()
   left.restart()
