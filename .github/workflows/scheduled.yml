@@ -28,7 +28,7 @@ jobs:
           - test:suite -- fuzz --seconds 600
           - test:suite -- cluster --minutes 20
           - test:suite -- cluster --only campaign --minutes 5 --inject failing-turns
-          - test:suite -- cluster --only endurance --minutes 60 --seed ${{ github.run_number }}
+          - test:suite -- cluster --only endurance --aged --minutes 60 --seed ${{ github.run_number }}
           - test:suite -- crash
           - test:suite -- editors --seeds 50
           - test:suite -- abuse

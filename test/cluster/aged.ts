@@ -1,5 +1,5 @@
 /**
- * The past of a campaign with `--aged`. The hosts are the campaign's processes. The jobs are nodes in this process, with
+ * The past of a run with `--aged`. The hosts are the run's processes. The jobs are nodes in this process, with
  * real connections, because hundreds of processes would take too long to start.
  */
 import { randomBytes } from 'node:crypto'
@@ -57,7 +57,7 @@ export class Past {
     await this.#fleet.stopAgents()
   }
 
-  /** Requires that the campaign has lost nothing of the past, nor of the sidecars. */
+  /** Ends the sidecars, and requires that the hosts have lost nothing of the past. */
   judge(): Promise<void> {
     return this.#fleet.finish()
   }

@@ -8,6 +8,7 @@ import { loadavg } from 'node:os'
 import { dirname, join } from 'node:path'
 import { projectWithSkein } from '../../scripts/release/npm.ts'
 import { prng, type Prng } from '../../src/base/prng.ts'
+import { Past } from './aged.ts'
 import { Bank } from './bank.ts'
 import { faultsOf, stackOf, type Campaign } from './campaign.ts'
 import type { Judgement } from './checker.ts'
@@ -23,6 +24,7 @@ import { sample } from './usage.ts'
 
 export interface EnduranceSettings extends FleetSettings {
   readonly lengthMs: number
+  readonly isAged: boolean
   readonly log: (line: string) => void
   /** Receives each part of the result as soon as it is known. */
   readonly report: (part: Campaign) => void
@@ -79,6 +81,7 @@ class Endurance {
   readonly #lasting: LastingSpace
   readonly #operator: Operator
   readonly #bank: Bank
+  readonly #past: Past | undefined
   readonly #samples: Sample[] = []
   /** The rounds whose callers are working. */
   readonly #open = new Set<Round>()
@@ -95,14 +98,15 @@ class Endurance {
     this.#lasting = new LastingSpace(fleet, random.fork(1))
     this.#operator = new Operator(fleet.cluster, random.fork(2))
     this.#bank = new Bank(fleet, this.#operator, random.fork(4))
+    this.#past = settings.isAged ? new Past(fleet, settings.log) : undefined
   }
 
   async run(): Promise<void> {
-    const [fleet, lasting, bank] = [this.#fleet, this.#lasting, this.#bank]
+    const [fleet, lasting, bank, past] = [this.#fleet, this.#lasting, this.#bank, this.#past]
     const problems: string[] = []
     let emptyBytes = 0
     try {
-      await fleet.start(this.#random.fork(3))
+      await fleet.start(this.#random.fork(3), () => this.#age())
       const memories = await Promise.all(fleet.cluster.members.map((member) => member.measureMemory()))
       emptyBytes = Math.min(...memories.map(({ peakBytes }) => peakBytes))
       this.#settings.log(`${this.#time} the nodes are up, and the smallest has ${inMegabytes(emptyBytes)} MB resident`)
@@ -112,20 +116,29 @@ class Endurance {
       await bank.stop()
       await lasting.finish()
       await bank.judge()
+      await past?.judge()
     } catch (error) {
       problems.push(`the run ended early: ${stackOf(error)}`)
     } finally {
+      await past?.close()
       const unfinished = [...this.#open]
       await Promise.all([lasting.close(), bank.close(), ...unfinished.map((round) => round.close()), fleet.close()])
       for (const round of unfinished) this.#judging.push(this.#judgeRound(round, { withClocks: true }))
     }
     await Promise.all(this.#judging)
+    if (past !== undefined) this.#report('the past', past.findings, {})
     this.#report('the bank', bank.findings, {})
     this.#report(`all ${this.#samples.length} rounds`, await judgeFile(lasting.history, lasting.expectations), {
       anomalies: resources(this.#samples, limits, this.#settings.alteration === undefined ? 0 : emptyBytes),
       problems: [...problems, ...lasting.problems, ...this.#operator.problems, ...fleet.cluster.crashes],
       stats: { ...this.#operator.stats, ...fleet.stats, rounds: this.#samples.length },
     })
+  }
+
+  /** The sidecars end before the rounds, in which an eviction would shut them out by design. */
+  async #age(): Promise<void> {
+    await this.#past?.live(this.#settings.seed)
+    await this.#past?.judge()
   }
 
   async #runRounds(): Promise<void> {

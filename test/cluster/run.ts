@@ -56,7 +56,7 @@ const help = `npm run test:suite -- cluster [options]
   --seed S       the seed of the first run (default 1); later runs count up. Timing still differs from run to run
   --network N    proxies or namespaces, for campaigns (default: every third in namespaces)
   --transport T  ws or libp2p (default: libp2p in a short first campaign and in every fourth, otherwise ws)
-  --aged         gives the fleet of each campaign a past of jobs, maintenance and faults, which takes minutes more
+  --aged         gives the fleet of a campaign or endurance run a past of jobs, maintenance and faults, in minutes
   --commit C     with --only outcomes, runs the nodes and the command line of that commit
   --inject BUG   injects one of the bugs below
   --keep         keeps the directories of successful runs too
@@ -126,7 +126,8 @@ function settingsOf(args: readonly string[]): Settings {
     usage('--network must be proxies or namespaces')
   const isAged = values['aged'] === true
   if (isAged && network === 'namespaces') usage('--aged requires --network proxies')
-  if (isAged && only !== undefined && only !== 'campaign') usage('--aged applies only to campaigns')
+  if (isAged && only !== undefined && only !== 'campaign' && only !== 'endurance')
+    usage('--aged applies only to campaigns and endurance runs')
   if (commit !== undefined && only !== 'outcomes') usage('--commit requires --only outcomes')
   if (only !== values['only']) usage(`--only must be one of ${kinds.join(', ')}`)
   if (typeof inject === 'string' && !injectableBugs.includes(inject))
@@ -322,13 +323,14 @@ class Runs {
 
   async endurance(nodes: number, seed: number): Promise<void> {
     const home = join(this.#dir, `endurance-${seed}`)
-    const { inject, minutes, transport = 'ws' } = this.#settings
+    const { inject, minutes, isAged, transport = 'ws' } = this.#settings
     print(`\nendurance, ${nodes} nodes over ${transport}, seed ${seed}, ${minutes} minutes`)
     if (!hasPython) skipPart(noPythonReason)
     const foundBefore = this.found
     const report = (part: Campaign): void => this.#print(part)
-    await endure({ seed, nodes, lengthMs: minutes * 60_000, home, alteration: inject, transport, log: print, report })
-    const rerunArgs = `--only endurance --transport ${transport} --nodes ${nodes} --seed ${seed} --minutes ${minutes}`
+    const lengthMs = minutes * 60_000
+    await endure({ seed, nodes, lengthMs, isAged, home, alteration: inject, transport, log: print, report })
+    const rerunArgs = `--only endurance${isAged ? ' --aged' : ''} --transport ${transport} --nodes ${nodes} --seed ${seed} --minutes ${minutes}`
     this.#end(home, rerunArgs, this.found > foundBefore)
   }
 
