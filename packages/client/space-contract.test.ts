@@ -154,7 +154,8 @@ function scenarios(kind: Kind): void {
       list.move(0, 2),
       list.remove(0, 1),
       text.insert(0, '🧶 is open!'),
-      text.delete(10, 1),
+      // Positions count as the strings of each language do.
+      text.delete(kind === 'embedded' || kind === 'client' ? 10 : 9, 1),
       text.replace('open', 'done'),
       doc.set(['title'], 'Plan'),
       doc.set(['draft'], true),
