@@ -27,7 +27,9 @@ const pathOf = ({ id }: Conflict): string => `/v1/conflicts/${id}`
 test('[M9] conflicts are listed with their evidence, and read with the history around them', async () => {
   const [node, , conflict] = await clash(fleet)
   await using it = await serveNode(node)
-  expect((await it.request('GET', '/v1/conflicts')).body).toEqual({ conflicts: [wired(conflict)] })
+  // Only a conflict that is read by its id has its starting values.
+  const { started: _started, ...listed } = conflict
+  expect((await it.request('GET', '/v1/conflicts')).body).toEqual({ conflicts: [wired(listed)] })
   const shown = await it.request('GET', `${pathOf(conflict)}?space=s`)
   const { history, ...rest } = shown.body as { history: Record<string, unknown>[] }
   expect(rest).toEqual(wired(conflict))
