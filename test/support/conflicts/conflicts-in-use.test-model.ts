@@ -322,11 +322,13 @@ export class InUseOracle {
       decision.grounds.includes(name) &&
       originals.some((dot) => dot !== undefined && covers(decision.seen, dot))
     if (reason.kind === 'delete' && this.#decisions.some(hadDecided)) return
+    // The same for a field, if the later write was decided too, by someone who did not have this rule yet.
+    const hasSeenAll = ({ seen, rules: then }: Decision): boolean =>
+      !isDeepStrictEqual(then, rules.set.bytes) && values.every((value) => covers(seen, value))
+    if (this.#decisions.some(hadDecided) && onSubject.some(hasSeenAll)) return
     // A decision that accepts an entry as it is also covers those of its values that only newer rules dispute.
-    const accepts = ({ choice, seen, rules: then }: Decision): boolean =>
-      ['keep-both', 'dismiss'].includes(choice.kind) &&
-      !isDeepStrictEqual(then, rules.set.bytes) &&
-      values.every((value) => covers(seen, value))
+    const accepts = (decision: Decision): boolean =>
+      ['keep-both', 'dismiss'].includes(decision.choice.kind) && hasSeenAll(decision)
     if (!requiresPerson(node, reason) && onSubject.some(accepts)) return
     const rule = rules.inForce.rules.find((each) => each.name === reason.rule)
     const causes = last.deltas.filter(({ writes, clears }) =>
