@@ -636,15 +636,16 @@ export class TaskDispatcher<Tx extends EntryHandles = EntryHandles> {
   /**
    * Hands a task to its worker once the attempt is on disk, unless another attempt holds the task by then.
    *
-   * A turn is not enough for an effect that neither an idempotency key nor the arbiter protects, because a node goes on
-   * without its turn after half a second of silence. So the node also waits until the others have received its attempt,
-   * and then rereads the task. If two attempts compete, at least one node therefore sees both. The attempt whose id
-   * sorts last proceeds, and the other is requeued. The winner waits until it sees the requeue, which proves that the
-   * loser did not act.
+   * A node goes on without its turn after half a second of silence. Unless the arbiter protects the task, that is too
+   * soon for an effect without an idempotency key, and for a system task, for which all nodes compete at the same moment.
+   * So the node also waits until the others have received its attempt, and then rereads the task. If two attempts
+   * compete, at least one node therefore sees both. The attempt whose id sorts last proceeds, and the other is requeued.
+   * The winner waits until it sees the requeue, which proves that the loser did not act.
    */
   *#confirm(write: AppliedTransaction, key: string, taken: TakenTask, before: Task, waitedMs: number): TakeOperation {
     const { effect, exclusive } = before.settings
-    const isUnprotected = effect !== undefined && effect.idempotencyWindowMs === undefined && exclusive !== true
+    const isUnkeyedEffect = effect !== undefined && effect.idempotencyWindowMs === undefined
+    const isUnprotected = (isUnkeyedEffect || isSystemTaskId(taken.id)) && exclusive !== true
     yield* waitFor({ kind: 'stored', write })
     // The attempt sends no heartbeats during the two waits below, so limit each wait to a quarter of its lease.
     const timeoutMs = Math.min(replicationTimeoutMs, taken.leaseMs / 4)

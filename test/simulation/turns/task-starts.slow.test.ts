@@ -150,13 +150,17 @@ test('[TA3] a worker does not get a task if a rival that had no turn holds it on
   expect(ledger).toEqual([])
 })
 
-test('[TA3] an effect without an idempotency key reaches its worker only once all nodes have the attempt', () => {
+test.each([
+  ['an effect without an idempotency key', 'mail/1', { effect: {} }],
+  ['a system task', 'skein:sweep/1', {}],
+  ['a system effect with an idempotency key', 'skein:repair/1', { effect: { idempotencyWindowMs: 60_000 } }],
+])('[TA3] %s reaches its worker only once all nodes have the attempt', (_, id, settings) => {
   let attempts: (number | undefined)[] = []
   simulate({ latencyMs: [100, 100] }, 3_000, (...drivers) => {
     const [driver] = drivers
-    const begin = driver.dispatcher.begin(driver.writing('ann'), 'mail/1', { input: null, effect: {} }, {})
+    const begin = driver.dispatcher.begin(driver.writing('ann'), id, { input: null, ...settings }, {})
     driver.perform(begin, () => {
-      attempts = drivers.map(({ space }) => taskOf(space, '.skein/task/mail/1')?.attempts.length)
+      attempts = drivers.map(({ space }) => taskOf(space, `.skein/task/${id}`)?.attempts.length)
     })
   })
   expect(attempts).toEqual([1, 1, 1])
