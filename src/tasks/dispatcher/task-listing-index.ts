@@ -31,11 +31,28 @@ export function sortKeyOfChange(entry: Entry): string {
 /** The digits of the largest safe integer in base 36. */
 const timeDigits = 11
 
+/** Enough for the tasks that a busy node has in flight. */
+const maxRecentReads = 256
+/** The sorted index and the dispatcher read each state of a task several times, with other tasks in between. */
+let recentReads = new WeakMap<Entry, { readonly version: number; readonly task: Task | undefined }>()
+let readCount = 0
+
+export function taskOf(entry: Entry): Task | undefined {
+  const { version } = entry.cells(record.id)
+  if (version === undefined) return decodeTask(entry)
+  const recent = recentReads.get(entry)
+  if (recent?.version === version) return recent.task
+  if (++readCount % maxRecentReads === 0) recentReads = new WeakMap()
+  const task = decodeTask(entry)
+  recentReads.set(entry, { version, task })
+  return task
+}
+
 /**
  * Reads a task. An attempt's end is one transaction with what it writes in `finish`, so ordering the ends as concurrent
  * values are ordered selects the result of the attempt whose values are visible.
  */
-export function taskOf(entry: Entry): Task | undefined {
+function decodeTask(entry: Entry): Task | undefined {
   const cells = entry.cells(record.id)
   const task = parseTask(record.read(cells))
   if (task === undefined || task.attempts.length < 2) return task

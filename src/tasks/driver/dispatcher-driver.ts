@@ -125,8 +125,6 @@ export class SpaceTasks {
   /** Monotonic time of the next full scan. */
   #nextFullScanMs = monotonicMs() + fullScanIntervalMs
   readonly #listing: TaskListing
-  /** Caches the last task read, because one step reads the same task many times. */
-  #lastRead: { readonly version: number; readonly task?: Task | undefined } = { version: 0 }
   /**
    * The sync with peers that follows this node's most recent absence, such as a host suspend. All task operations after
    * the same absence wait for this one sync.
@@ -510,11 +508,7 @@ export class SpaceTasks {
 
   #read(key: string): Task | undefined {
     try {
-      const entry = this.#space.entry(key)
-      if (this.#lastRead.version !== entry.version) {
-        this.#lastRead = { version: entry.version, task: taskOf(entry) }
-      }
-      return this.#lastRead.task
+      return taskOf(this.#space.entry(key))
     } catch (error) {
       if (isBusy(error)) this.#reloadSoon()
       throw error
