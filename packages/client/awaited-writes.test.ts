@@ -79,6 +79,17 @@ describe.each(['node', 'client'] as const)('awaiting a write on a %s', (host) =>
   })
 })
 
+test("flush waits for a write, but not for an idle worker's long poll before it", async () => {
+  await using it = await open()
+  const space = it.client.space('s')
+  await space.counter('n').incr()
+  const polling = space.tasks.next(['fix'], { waitMs: 30_000 })
+  space.budget('tokens').spend(1)
+  expect(await errorCode(it.client.flush())).toBe('budget_exceeded')
+  await space.tasks.add('fix/1', { input: null })
+  expect(await polling).toMatchObject({ id: 'fix/1' })
+})
+
 describe('a rejected write that is not awaited', () => {
   test('is thrown once by flush, or else by close', async () => {
     await using it = await open()

@@ -334,7 +334,8 @@ export class SkeinClient implements AsyncDisposable {
 
   /**
    * Waits until every request so far has completed. Throws the error of the first failed write that was not awaited.
-   * It does not wait for the later requests of a call that makes several, such as `update` with a function.
+   * It does not wait for the later requests of a call that makes several, such as `update` with a function, nor for
+   * a call with `waitMs`, such as that of an idle worker.
    */
   flush(): Promise<void> {
     return this.#session.unawaited.throwAfter(async () => {

@@ -115,7 +115,7 @@ export class HolderRouter implements SessionRouter {
  * them under those numbers, so they are resent here until they are durable.
  */
 function repeat(holder: Session, request: Request, isForwarded: boolean, onNotHeld: () => void): void {
-  const { text, kind, space, write, isAnsweredOnce, hasDeadline, weight, settle } = request
+  const { text, kind, space, write, isAnsweredOnce, hasDeadline, isLongPoll, weight, settle } = request
   const { id: _id, ...message } = JSON.parse(text) as Record<string, unknown>
   // If the caller aborts the request from now on, its outcome is unknown.
   request.wasSent = true
@@ -136,6 +136,7 @@ function repeat(holder: Session, request: Request, isForwarded: boolean, onNotHe
       write: once,
       isAnsweredOnce,
       hasDeadline,
+      isLongPoll,
       weight,
       settle: onOutcome,
       isForwarded,

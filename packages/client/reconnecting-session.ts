@@ -422,6 +422,7 @@ export class Session implements WatchHost {
       isAnsweredOnce,
       hasDeadline: once !== undefined && writesWithDeadline.has(message['do']),
       isDeletion,
+      isLongPoll: typeof message['waitMs'] === 'number' && message['waitMs'] > 0,
     })
     this.#sendSoon(this.#requests.unsent >= eagerFlushRequests)
     return request
@@ -643,7 +644,7 @@ export class Session implements WatchHost {
     }))
   }
 
-  /** Resolves when every request so far has received a response. */
+  /** Resolves when every request so far has received a response, except for long polls. */
   flush(): Promise<void> {
     this.#requests.endGroup()
     this.#scheduleFlush()

@@ -28,6 +28,8 @@ export interface NewRequest {
   readonly hasDeadline?: boolean | undefined
   /** Set for the deletion of an entry, which like a read must see the client's earlier writes. */
   readonly isDeletion?: boolean
+  /** Set for a request that the node holds until something happens, such as a worker's wait for a task. */
+  readonly isLongPoll?: boolean | undefined
   /** Set if another node has rejected the request with `not_held`. It is not forwarded a second time. */
   readonly isForwarded?: boolean
   /**
@@ -148,9 +150,9 @@ export class Requests {
     })
   }
 
-  /** The id of the oldest outstanding request, or Infinity if there is none. */
+  /** The id of the oldest outstanding request other than a long poll, or Infinity if there is none. */
   get oldest(): number {
-    for (const id of this.#all.keys()) return id
+    for (const { id, isLongPoll } of this.#all.values()) if (isLongPoll !== true) return id
     return Infinity
   }
 
@@ -203,6 +205,7 @@ export class Requests {
       isAnsweredOnce,
       hasDeadline,
       isDeletion = false,
+      isLongPoll = false,
       isForwarded = false,
     } = request
     // A spread followed by further fields would take V8's slow path.
@@ -216,6 +219,7 @@ export class Requests {
       isAnsweredOnce,
       hasDeadline,
       isDeletion,
+      isLongPoll,
       isForwarded,
       weight,
       position,
