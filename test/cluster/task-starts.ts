@@ -24,6 +24,8 @@ const workMs = 20
 /** Tasks that are added at this interval find idle workers on all nodes. */
 const trickleMs = 40
 const timeoutMs = 120_000
+/** How often a round runs until it has no repeat. */
+const maxRuns = 3
 
 interface LedgerWorker extends AsyncDisposable {
   readonly kind: 'TypeScript' | 'Python' | 'MCP'
@@ -74,11 +76,12 @@ async function runRound(
   roundTripMs: number,
   count: number,
   findings: Findings,
+  run = 1,
 ): Promise<void> {
   await cluster.delay(roundTripMs / 2)
   const missedBefore = await countMissedTurns(cluster)
   const queueAt = (at: number) => cluster.member(at % cluster.members.length).handle.space(space).tasks
-  const ids = Array.from({ length: count }, (_, at) => `${name}/${roundTripMs}ms-${at}`)
+  const ids = Array.from({ length: count }, (_, at) => `${name}/${roundTripMs}ms-${run}-${at}`)
   const add = (id: string, at: number): Promise<unknown> => queueAt(at).add(id, { input: id })
   const half = count >> 1
   for (const [at, id] of ids.slice(0, half).entries()) await Promise.all([add(id, at), sleep(trickleMs)])
@@ -99,9 +102,14 @@ async function runRound(
   findings.count('tasks', count)
   findings.count('repeated starts', repeats.length)
   findings.count('starts without a turn', missed)
-  // The guarantee has an exception for a node that is slow to answer, which a busy machine can cause.
-  if (repeats.length <= missed) return
-  const message = `${repeats.length} starts were repeats, and only ${missed} had no turn`
+  if (repeats.length === 0) return
+  // The guarantee has an exception for a node that is slow to answer, which a busy machine can cause. But a fault can
+  // cause missed turns too, or coincide with them. Such a round therefore proves nothing, and only a clean one passes.
+  if (repeats.length <= missed && run < maxRuns) {
+    findings.count('rounds that ran again', 1)
+    return runRound(cluster, workers, roundTripMs, count, findings, run + 1)
+  }
+  const message = `in run ${run} of a round, ${repeats.length} starts were repeats, and ${missed} had no turn`
   findings.report('one start', `${message}: ${repeats.slice(0, 10).join(', ')}`)
 }
 
@@ -109,7 +117,6 @@ async function typescriptWorker(
   { url = '', index }: TestMember,
   failed: (error: unknown) => void,
 ): Promise<LedgerWorker> {
-  // On the member's own client, `converged` would wait for the worker's long polls.
   const client = await connect({ node: url, agent: `typescript-${index}` })
   const ledger: string[] = []
   const stop = new AbortController()
