@@ -62,6 +62,7 @@ export const claimTools: readonly Tool[] = [
     access: 'add',
     session: 'required',
     description: `Keep your claims for at least \`minutes\` (${defaultMinutes}) from now. Fails if you have lost one.`,
+    // `keys` has no default. Renewing whatever the agent still holds would succeed although it has lost a claim.
     input: object({ keys: keyList, 'minutes?': duration, 'space?': string }),
     async run(context, { keys, minutes = defaultMinutes, space = defaultToolSpace }) {
       const owner = await ownerName(context)
