@@ -1,14 +1,14 @@
-/** The queues of ready tasks, and the order in which a node serves them. */
-import type { TaskShares } from './task-shares.ts'
+/** A queue of ready tasks that can be read from both ends. */
 
-/**
- * In the search for the longest-waiting task, one of another node's share counts as this much younger. That node is
- * probably about to take it, or has done so behind a partition that is not yet detected.
- */
-const otherShareHandicapMs = 300_000
+export interface QueuedTask {
+  readonly key: string
+  /** When it became ready. */
+  readonly sinceMs: number
+}
 
-/** What the tasks of one queue have in common, besides their name. */
+/** What the tasks of one queue have in common. */
 export interface QueueTraits {
+  readonly name: string
   /** The worker version that they require. */
   readonly version: number
   readonly priority: number
@@ -33,7 +33,7 @@ export class ReadyQueue {
   }
 
   /** Returns the first `count` tasks that are not skipped. */
-  front(count: number, skipped: ReadonlySet<string>): { readonly key: string; readonly sinceMs: number }[] {
+  front(count: number, skipped: ReadonlySet<string>): QueuedTask[] {
     const found = []
     for (const [key, sinceMs] of this.tasks) {
       if (found.length === count) break
@@ -54,26 +54,4 @@ export class ReadyQueue {
     if (this.#stack.findLast(isFree) === undefined) this.#stack = [...this.tasks.keys()]
     return this.#stack.findLast(isFree)
   }
-}
-
-/**
- * Returns the task that `node` takes next: the most urgent one, of its own share first, or with `isFair` the one that has
- * waited longest. The share of a node that is cut off comes last, and is taken from its end. Its owner works from the
- * front, so the two repeat nothing until they meet. Every queue must have a task that is not skipped.
- */
-export function pickTask(
-  queues: readonly ReadyQueue[],
-  node: string,
-  shares: TaskShares,
-  isFair: boolean,
-  skipped: ReadonlySet<string>,
-): string | undefined {
-  const isOther = ({ traits }: ReadyQueue): boolean => traits.owner !== node
-  const fairSinceMs = (queue: ReadyQueue): number => queue.sinceMs + (isOther(queue) ? otherShareHandicapMs : 0)
-  const byAge = (a: ReadyQueue, b: ReadyQueue): number => fairSinceMs(a) - fairSinceMs(b)
-  const byPriority = (a: ReadyQueue, b: ReadyQueue): number =>
-    a.traits.priority - b.traits.priority || Number(isOther(a)) - Number(isOther(b)) || byAge(a, b)
-  const sorted = queues.toSorted(isFair ? byAge : byPriority)
-  const onThisSide = sorted.find((queue) => !isOther(queue) || !shares.isCutOff(queue.traits.owner))
-  return onThisSide?.first(skipped) ?? sorted[0]?.last(skipped)
 }

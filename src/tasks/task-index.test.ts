@@ -5,7 +5,7 @@ import { prng } from '../base/prng.ts'
 import { TaskIndex } from './task-index.ts'
 import { parseTask, type Task } from './task-record.ts'
 
-const shares = { ownerOf: () => 'ann', isCutOff: () => false }
+const shares = { ownerOf: () => 'ann', contactWith: () => 'reachable' as const }
 
 const hour = 3_600_000
 const end = { kind: 'done', at: 0, result: null }
@@ -120,11 +120,12 @@ test('an untaken task is reported after minutes if no task of its name has ever 
   ])
 })
 
-test("[TA10] a task of a node without workers is taken although this node's share never runs out", () => {
+test("[TA10] a task of a dead node is taken although this node's share never runs out", () => {
   const task = parseTask({ value: { input: [1] }, concurrent: [] })
+  const contactWith = (node: string) => (node === 'bob' ? 'gone' : 'reachable')
   const ownerOf = (key: string): string => (key.endsWith('bob') ? 'bob' : 'ann')
   const index = new TaskIndex(
-    { read: () => undefined, rank: () => 0, runsInMs: () => undefined, shares: { ...shares, ownerOf } },
+    { read: () => undefined, rank: () => 0, runsInMs: () => undefined, shares: { contactWith, ownerOf } },
     'ann',
   )
   index.changed('.skein/task/a/bob', { monotonicMs: 0, wallMs: 0 }, task)

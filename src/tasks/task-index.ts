@@ -10,7 +10,9 @@ import { DurationEstimate } from './duration-estimate.ts'
 import { phaseOf, runCount, unfinishedAttempt, type OpenPhase, type Phase } from './task-state.ts'
 import { undoId, taskVersion, type Attempt, type Task } from './task-record.ts'
 import { kindOf, type SchedulingState, type TaskKind } from './task-view.ts'
-import { pickTask, ReadyQueue, type QueueTraits } from './ready-queue.ts'
+import { ReadyQueue, type QueueTraits } from './ready-queue.ts'
+import { TaskOrder } from './task-order.ts'
+import { WorkerPace } from './worker-pace.ts'
 import type { TaskShares } from './task-shares.ts'
 import { idOfTask, isSystemTaskId, keyOfTask, taskName } from '../base/reserved-keys.ts'
 
@@ -93,6 +95,8 @@ interface Row {
   queue?: ReadyQueue | undefined
   /** For an exclusive task, the node of its last attempt, which owns the task regardless of the shares. */
   holder?: string | undefined
+  /** The node of the unfinished attempt. */
+  runner?: string | undefined
   version: number
   /** Wall-clock time at which the last attempt began. */
   begunAt: number
@@ -141,6 +145,7 @@ export class TaskIndex {
   readonly #dependents = new Map<string, Set<string>>()
   readonly #agenda = new EventQueue()
   readonly #durations = new DurationEstimate()
+  readonly #pace = new WorkerPace()
   /** Waiting tasks that are due for re-evaluation. */
   #recheck: string[] = []
   #losses: ExpiredLease[] = []
@@ -171,6 +176,10 @@ export class TaskIndex {
     if (task !== undefined && task.steps.length > 0) this.workflows.add(name)
     if (task !== undefined && phase?.kind === 'done' && runCount(task) > 1) this.repeated.add(key)
     else this.repeated.delete(key)
+    // A short attempt of another node may arrive together with its end.
+    const lastRunner = before?.runner ?? (before && phase?.kind === 'done' ? task?.attempts.at(-1)?.runner : undefined)
+    if (lastRunner !== undefined) this.#pace.note(name, lastRunner, key, 'ended', clocks.monotonicMs)
+    if (unfinished?.runner !== undefined) this.#pace.note(name, unfinished.runner, key, 'running', clocks.monotonicMs)
     const isOver = phase === undefined || phase.kind === 'done' || phase.kind === 'cancelled'
     if (isOver) this.#freeDependents(key, clocks)
     if (task === undefined || phase === undefined || (isOver && unfinished === undefined)) {
@@ -190,6 +199,7 @@ export class TaskIndex {
     row.progress = progress
     row.reason = undefined
     row.holder = task.settings.exclusive === true ? task.attempts.at(-1)?.node : undefined
+    row.runner = unfinished?.runner
     row.version = taskVersion(task)
     row.begunAt = task.attempts.at(-1)?.at ?? 0
     row.awaited = unfinished && { id: unfinished.id, beat: unfinished.beat, leaseMs: unfinished.leaseMs }
@@ -261,8 +271,9 @@ export class TaskIndex {
     const dueMs = Math.max(row.changedMs + phase.waitMs, monotonicMs + (task.notBefore - wallMs))
     const atMs = dueMs + offerStaggerMs * rank
     if (atMs <= monotonicMs) {
-      this.#fresh.add(row.name)
-      this.#enqueue(row, { version: row.version, priority: task.priority, owner: this.#ownerOf(row) }, monotonicMs)
+      const { name, version } = row
+      this.#fresh.add(name)
+      this.#enqueue(row, { name, version, priority: task.priority, owner: this.#ownerOf(row) }, monotonicMs)
       return
     }
     if (dueMs <= monotonicMs) this.#offered.add(key)
@@ -324,6 +335,7 @@ export class TaskIndex {
   /** Runs the checks that are due. Returns the attempts whose leases expired without a heartbeat. */
   due(clocks: Clocks): readonly ExpiredLease[] {
     this.#nowMs = clocks.monotonicMs
+    this.#pace.forgetOld(clocks.monotonicMs)
     while (this.#agenda.nextAt <= clocks.monotonicMs) this.#agenda.next()?.run()
     for (const key of this.#recheck.splice(0, batchSize)) this.changed(key, clocks)
     const losses = this.#losses
@@ -468,9 +480,14 @@ export class TaskIndex {
     const isFair = this.#pickCount % fairEvery === 0
     for (;;) {
       const queues = names.flatMap((name) => this.#queuesUpTo(name, versions[name]))
-      const key = pickTask(queues, this.#node, this.#host.shares, isFair, this.#reserved)
+      const key = this.#orderOf(queues).next(isFair)
       if (key === undefined || !this.#cedeToNewOwner(key)) return key
     }
+  }
+
+  #orderOf(queues: readonly ReadyQueue[]): TaskOrder {
+    const context = { node: this.#node, shares: this.#host.shares, pace: this.#pace, reserved: this.#reserved }
+    return new TaskOrder(context, queues, this.#nowMs)
   }
 
   /** Moves a ready task out of this node's share, and returns true, if a node that has joined since now owns it. */
@@ -493,20 +510,15 @@ export class TaskIndex {
 
   /**
    * Returns up to `count` tasks that only their age puts behind this one, oldest first. It omits reserved tasks, and
-   * the shares of nodes that are cut off, which must be taken strictly from their ends.
+   * the shares of unreachable nodes, which must be taken strictly from their ends.
    */
   behind(key: string, count: number): readonly string[] {
-    const { version, priority, owner } = this.#rows.get(key)?.queue?.traits ?? {}
-    const isAlike = ({ traits }: ReadyQueue): boolean =>
-      traits.priority === priority &&
-      (owner === this.#node
-        ? traits.owner === owner
-        : traits.owner !== this.#node && !this.#host.shares.isCutOff(traits.owner))
-    return this.#queuesUpTo(taskName(key), version)
-      .filter(isAlike)
-      .flatMap((queue) => queue.front(count + 1, this.#reserved))
+    const queue = this.#rows.get(key)?.queue
+    if (queue === undefined) return []
+    const { name, version, priority, owner } = queue.traits
+    return this.#orderOf(this.#queuesUpTo(name, version).filter(({ traits }) => traits.priority === priority))
+      .upcoming(owner, count + 1)
       .filter((task) => task.key !== key)
-      .sort((a, b) => a.sinceMs - b.sinceMs)
       .slice(0, count)
       .map((task) => task.key)
   }

@@ -134,6 +134,8 @@ export interface Attempt {
    * ran in that same process.
    */
   readonly nodeRun: string | undefined
+  /** The node on which the attempt began. Unlike `node`, it does not imply a lock. Version 0.7 does not record it. */
+  readonly runner: string | undefined
   /** The version of the task that the attempt's worker implements. */
   readonly version: number
 }
@@ -285,7 +287,7 @@ export function parseAttempts(value: Value | undefined): readonly Attempt[] {
   const attempts: Attempt[] = []
   for (const [id, fields] of Object.entries(asFields(value))) {
     const { start, beat, note, end, lost, requestsEscalation, kept, undone, undo, removed, paid } = asFields(fields)
-    const { by, node, at, leaseMs, round, reservation, spend, payer, nodeRun, version, inDoubtIds } = asFields(
+    const { by, node, at, leaseMs, round, reservation, spend, payer, nodeRun, runner, version, inDoubtIds } = asFields(
       unwrap(start),
     )
     const fence = Number.parseInt(id, 10)
@@ -314,6 +316,7 @@ export function parseAttempts(value: Value | undefined): readonly Attempt[] {
       paid: parseSpend(unwrap(paid)),
       isSettled: Array.isArray(paid),
       nodeRun: asString(nodeRun),
+      runner: asString(runner),
       version: integerOr(version, 0),
     })
   }

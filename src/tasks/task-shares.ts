@@ -6,11 +6,18 @@ import { rendezvousWeight } from '../base/rendezvous.ts'
 import type { Member } from '../gossip/member-table.ts'
 import type { NodeId } from '../wire/frame-types.ts'
 
+/**
+ * An unreachable node may be working unseen, or may have died. The longer it is silent, the less is left to it:
+ * - `cut-off`: its share comes after all other tasks.
+ * - `away`: its share comes after the other tasks of the same priority.
+ * - `gone`: it also gets no share of the tasks that become ready.
+ */
+type Contact = 'reachable' | 'cut-off' | 'away' | 'gone'
+
 export interface TaskShares {
   /** Returns the node in whose share the task is. */
   ownerOf(key: string): string
-  /** Reports whether the node has recently become unreachable, and so may be working on its share unseen. */
-  isCutOff(node: string): boolean
+  contactWith(node: string): Contact
 }
 
 interface SharesHost {
@@ -22,27 +29,31 @@ interface SharesHost {
   nowMs(): number
 }
 
-/**
- * How long an unreachable node counts as cut off. It may have died instead, so this is also how long an urgent task of its
- * share can wait behind less urgent ones.
- */
-const cutOffMs = 120_000
+/** The longest outage that repeats no urgent task. Those of a dead node wait as long, once it is declared dead. */
+const cutOffMs = 30_000
+const goneMs = 300_000
 
 export function taskShares(host: SharesHost): TaskShares {
   const startedMs = host.nowMs()
+  function contactWith(node: string): Contact {
+    if (node === host.node) return 'reachable'
+    // A node that restarts during a partition knows the other side only from its roster.
+    const { state, sinceMs } = host.member(node as NodeId) ?? { state: 'dead', sinceMs: startedMs }
+    // A node that has left works on nothing, so its share is like that of a node without workers.
+    if (state !== 'suspect' && state !== 'dead') return 'reachable'
+    const silentMs = host.nowMs() - sinceMs
+    if (silentMs < cutOffMs) return 'cut-off'
+    return silentMs < goneMs ? 'away' : 'gone'
+  }
   return {
+    contactWith,
     ownerOf(key) {
       let owner = { node: host.node, weight: rendezvousWeight(host.node, key) }
       for (const node of host.replicas()) {
         const weight = rendezvousWeight(node, key)
-        if (weight < owner.weight) owner = { node, weight }
+        if (weight < owner.weight && contactWith(node) !== 'gone') owner = { node, weight }
       }
       return owner.node
-    },
-    isCutOff(node) {
-      // A node that restarts during a partition knows the other side only from its roster.
-      const { state, sinceMs } = host.member(node as NodeId) ?? { state: 'dead', sinceMs: startedMs }
-      return (state === 'suspect' || state === 'dead') && host.nowMs() - sinceMs < cutOffMs
     },
   }
 }

@@ -229,6 +229,7 @@ export function beginAttempt(entry: TaskEntry, params: AttemptStart): StartedAtt
   const start = {
     by: agent,
     ...(lock !== undefined && { node }),
+    ...(node !== '' && { runner: node }),
     at: nowMs,
     leaseMs: lease,
     nodeRun,

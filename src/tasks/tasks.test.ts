@@ -211,7 +211,7 @@ test('[TA1] invalid fields are treated as absent', () => {
   expect(parseTask({ value: { input: 'a' }, concurrent: [] })).toBeUndefined()
 })
 
-const shares = { ownerOf: () => 'ann', isCutOff: () => false }
+const shares = { ownerOf: () => 'ann', contactWith: () => 'reachable' as const }
 
 class IndexedTasks {
   readonly tasks = new Map<string, Entry>()

@@ -158,6 +158,73 @@ test.each([
   expect(fleet.repeated.filter((id) => !inFlight.includes(id))).toEqual([])
 })
 
+/** Adds tasks each second, whose ids begin with that second. */
+async function produce(seconds: number, perSecond: number): Promise<void> {
+  for (let second = 0; second < seconds; second++) await fleet.add(`${second}-`, perSecond)
+}
+
+/** Returns how many tasks have begun of those that `produce` added in its first seconds. */
+function runsOfFirst(seconds: number): number {
+  return new Set(fleet.runs.filter((id) => Number.parseInt(id.slice('fix/'.length)) < seconds)).size
+}
+
+/** Cuts the network for 30 s, and returns the tasks that began twice although they were not in flight. */
+async function repeatsOfOutage(sides: readonly number[]): Promise<readonly string[]> {
+  const inFlight = fleet.runs.slice(-sides.length)
+  const runsBefore = fleet.runs.length
+  fleet.partition(...sides)
+  await pass(30_000)
+  expect(fleet.runs.length - runsBefore).toBeGreaterThan(25)
+  fleet.partition()
+  await pass(5_000)
+  return fleet.repeated.filter((id) => !inFlight.includes(id))
+}
+
+test('[TA10] under a growing backlog, the share of a node without workers is taken in order', async () => {
+  await fleet.join(2)
+  fleet.work(1, 250)
+  await produce(8, 10)
+  expect(runsOfFirst(2)).toBe(20)
+})
+
+test('[TA10] so it is in a backlog that was there before the workers', async () => {
+  await fleet.join(2)
+  await produce(10, 10)
+  fleet.work(1, 1_000)
+  await pass(30_000)
+  expect(runsOfFirst(2)).toBe(20)
+})
+
+test.each([[[0, 0, 1]], [[0, 1, 2]]])(
+  '[TA10] two hosts divide the share of a producer, and repeat none of it on the sides %j',
+  async (sides) => {
+    await fleet.join(3)
+    for (const index of [1, 2]) fleet.work(index, 1_000)
+    await produce(35, 6)
+    expect(runsOfFirst(8)).toBe(48)
+    expect(await repeatsOfOutage(sides)).toEqual([])
+  },
+)
+
+test('[TA10] a slow host keeps only what it will reach within a minute, and an outage repeats none of that', async () => {
+  await fleet.join(3)
+  fleet.work(1, 700)
+  fleet.work(2, 10_000)
+  await produce(70, 4)
+  expect(runsOfFirst(20)).toBeGreaterThanOrEqual(80 - 7)
+  expect(await repeatsOfOutage([0, 0, 1])).toEqual([])
+})
+
+test('[TA10] a node that has been dead for five minutes gets no share of new tasks', async () => {
+  await fleet.join(2)
+  await fleet.add('first', 1)
+  fleet.partition(0, 1)
+  await pass(330_000)
+  fleet.work(0, 250)
+  await produce(8, 10)
+  expect(runsOfFirst(2)).toBe(20)
+})
+
 test('[TA10] a side that has finished its share takes the other share from its end', async () => {
   await fleet.join(2)
   await fleet.add('', 100)
@@ -181,17 +248,17 @@ test('[TA10] a node that joins gets its share of the tasks that were ready befor
   expect(fleet.repeated).toEqual([])
 })
 
-test("[TA10] the urgent tasks of a dead node's share wait for two minutes, not for the backlog", async () => {
+test("[TA10] the urgent tasks of a dead node's share wait for under a minute, not for the backlog", async () => {
   await fleet.join(2)
   await fleet.add('', 100)
   await fleet.add('urgent-', 8, { priority: 0 })
   fleet.partition(0, 1)
   await pass(20_000)
-  fleet.work(0, 5_000)
+  fleet.work(0, 2_000)
   const urgentRuns = () => fleet.runs.filter((id) => id.includes('urgent')).length
-  await pass(90_000)
+  await pass(14_000)
   expect(urgentRuns()).toBeLessThan(8)
-  await pass(70_000)
+  await pass(26_000)
   expect(urgentRuns()).toBe(8)
 })
 
