@@ -69,6 +69,20 @@ describeInBrowser('one node', (stage) => {
     expect(tab.errors).toEqual([])
   })
 
+  test('a task that ran twice says so in the list, and on its page', async () => {
+    const { tasks } = node.space('repo')
+    await tasks.add('fix/1', { input: null })
+    await tasks.next(['fix'], { leaseMs: 1_000 })
+    const second = await tasks.next(['fix'], { waitMs: 30_000 })
+    await tasks.finish('fix/1', second?.attempt ?? '', { result: 'branch-b' })
+    await using tab = await openScreen('tasks?state=finished')
+    const { page } = tab
+    await page.getByText('Done, repeated').waitFor()
+    await page.getByRole('link', { name: 'fix/1' }).click()
+    for (const text of ['branch-b', 'It ran 2 times']) await page.getByText(text).first().waitFor()
+    expect(tab.errors).toEqual([])
+  })
+
   test('similar escalations are decided together, except one that was decided meanwhile', async () => {
     const { tasks } = node.space('desk')
     for (let at = 0; at < 7; at++)
