@@ -19,7 +19,7 @@ import { hasDot, noSiblings, pathOf, rootPath, sameDot, type Path } from './cell
 import { cellKey, type ChangeSet, type Entry } from './change-set.ts'
 import type { CellWrite } from './delta.ts'
 import { dotValue, parseDots } from './dot-codec.ts'
-import type { Field } from './field-overlap.ts'
+import { inField, type Field } from './field-overlap.ts'
 import { record } from './types/record.ts'
 import { register } from './types/register.ts'
 import type { Dot } from './version-vector.ts'
@@ -27,7 +27,7 @@ import type { Dot } from './version-vector.ts'
 /** How a write arrived at its number. `from` are the values that it includes. */
 export type NumberSource =
   /** `by` is not logged if a value expires, or if `from` is empty because the write created the number. */
-  | { readonly kind: 'changed'; readonly from: readonly Dot[]; readonly by?: number }
+  | { readonly kind: 'changed'; readonly from: readonly Dot[]; readonly by?: number | undefined }
   | { readonly kind: 'combined'; readonly from: readonly Dot[] }
 
 /** Some values of one field. */
@@ -82,29 +82,33 @@ function changeOf(entry: Entry, { type, path, supersedes, expires }: CellWrite, 
 }
 
 /**
- * Reads how a logged write arrived at its number. `writes` and `notes` are what its delta wrote to the entry and to its
- * wins. Returns undefined for a plain write, a correction, and a write of Skein 0.7.
+ * Reads how the writes of a logged delta arrived at their numbers. `writes` and `notes` are what it wrote to the entry and
+ * to its wins. The result has an item for each write: undefined for a plain write, a correction, and a write of Skein 0.7.
  */
-export function sourceOfNumber(
-  write: CellWrite,
+export function sourcesOfNumbers(
   writes: readonly CellWrite[],
   notes: readonly CellWrite[],
-): NumberSource | undefined {
-  if (writtenNumber(write) === undefined) return undefined
+): readonly (NumberSource | undefined)[] {
   const noteAt = (path: Path): Value | undefined => {
     const bytes = notes.find((note) => note.path === path)?.value
     return bytes && tryDecodeValue(bytes)
   }
-  const combined = asList(noteAt(combinedPath))
-    .flatMap(parseFieldValues)
-    .find((each) => isSameField(each, write))
-  if (combined !== undefined) return { kind: 'combined', from: combined.dots }
-  const numbers = writes.filter((each) => writtenNumber(each) !== undefined)
-  const change = asList(asFields(noteAt(rootPath))['changes'])[numbers.indexOf(write)]
+  const combined = asList(noteAt(combinedPath)).flatMap(parseFieldValues)
+  const changes = asList(asFields(noteAt(rootPath))['changes'])
+  let position = 0
+  return writes.map((write) => {
+    if (writtenNumber(write) === undefined) return undefined
+    const change = changes[position++]
+    const [values] = inField(combined, write)
+    return values === undefined ? parseChange(change, write) : { kind: 'combined', from: values.dots }
+  })
+}
+
+function parseChange(change: Value | undefined, write: CellWrite): NumberSource | undefined {
   if (change === true) return write.supersedes.length === 0 ? { kind: 'changed', from: none } : undefined
   const [position, by] = typeof change === 'number' ? [0, change] : asList(change)
   const read = typeof position === 'number' ? write.supersedes[position] : undefined
-  return read && { kind: 'changed', from: [read], ...(typeof by === 'number' && { by }) }
+  return read && { kind: 'changed', from: [read], by: typeof by === 'number' ? by : undefined }
 }
 
 /** Notes the hidden values that these staged writes of numbers replace. */

@@ -174,14 +174,15 @@ function fieldRows(conflict: Conflict, choice: BulkChoice | undefined): PreviewR
     const rivals = rivalsOf(number)
     const winner = rivals && winners?.get(rivals)
     const kept = rivals?.findLast(({ side }) => side === winner)?.value ?? number.value
-    const after = choice !== undefined && isCombined(number, choice) ? number.combined : kept
+    const isNamed = choice !== undefined && isCombined(number, choice)
+    const after = isNamed ? number.combined : kept
     const loss = isDecided(rivals) ? uncombinedText(number, after, choice?.kind === 'combine') : undefined
     return {
       key: disputedKey,
       field: number.field,
       sides: number.changes.length > 0 ? numberChangesText(number) : writersText(rivals ?? none),
       before: shownValue(number.value, '(none)'),
-      after: shownValue(after, '(none)'),
+      after: shownValue(after, isNamed ? '(too many changes to preview)' : '(none)'),
       ...(loss !== undefined && { loss }),
     }
   })

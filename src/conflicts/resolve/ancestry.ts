@@ -1,11 +1,10 @@
 /** Follows the values of a field back through the log to where they parted, as Git finds a merge base. */
 import { none } from '../../base/collections/short-lists.ts'
-import { hasExpired } from '../../crdt/cell-model-and-merge.ts'
+import { hasExpired, sameDot, type Path } from '../../crdt/cell-model-and-merge.ts'
 import { decodeDelta, type CellWrite } from '../../crdt/delta.ts'
-import { dotName } from '../../crdt/dot-codec.ts'
 import type { Field } from '../../crdt/field-overlap.ts'
-import { isSameField } from '../../crdt/number-changes.ts'
-import type { Dot } from '../../crdt/version-vector.ts'
+import { isSameField, sourcesOfNumbers, type NumberSource } from '../../crdt/number-changes.ts'
+import type { Dot, OriginId } from '../../crdt/version-vector.ts'
 import { winsKey } from '../../crdt/wins.ts'
 import type { Dispute } from '../rules/finding.ts'
 import { sawUpTo, type SpaceView } from '../rules/space-view.ts'
@@ -20,16 +19,22 @@ interface EntryDelta {
   readonly notes: readonly CellWrite[]
   /** Whether it deleted the entry, or its writes to it were purged. */
   readonly isCleared: boolean
+  /** One for each of `writes`, decoded when the first is needed. */
+  sources?: readonly (NumberSource | undefined)[]
 }
 
 /** What the lookup of a delta costs, in bytes decoded. */
 const lookupBytes = 256
+/** The same for one step along a field. A delta is decoded once, but visited for each of its fields. */
+const stepBytes = 64
 
 /** The log of one entry, of which a caller may read a bounded amount. */
 export class EntryLog {
   readonly #space: SpaceView
   readonly #key: string
-  readonly #deltas = new Map<string, EntryDelta | undefined>()
+  readonly #deltas = new Map<OriginId, Map<number, EntryDelta | undefined>>()
+  /** Where each field was last found among the writes of a delta. Updates tend to write the same fields. */
+  readonly #positions = new Map<Path, number>()
   #leftBytes: number
 
   constructor(space: SpaceView, key: string, maxBytes: number) {
@@ -42,14 +47,40 @@ export class EntryLog {
     return this.#leftBytes < 0
   }
 
+  countStep(): void {
+    this.#leftBytes -= stepBytes
+  }
+
   at(dot: Dot): EntryDelta | undefined {
-    const name = dotName(dot)
-    if (!this.#deltas.has(name)) this.#deltas.set(name, this.#read(dot))
-    return this.#deltas.get(name)
+    let bySeq = this.#deltas.get(dot.origin)
+    if (bySeq === undefined) this.#deltas.set(dot.origin, (bySeq = new Map<number, EntryDelta | undefined>()))
+    let delta = bySeq.get(dot.seq)
+    if (delta === undefined && !bySeq.has(dot.seq)) bySeq.set(dot.seq, (delta = this.#read(dot)))
+    return delta
   }
 
   writeAt(dot: Dot, field: Field): CellWrite | undefined {
-    return this.at(dot)?.writes.find((write) => isSameField(write, field))
+    const delta = this.at(dot)
+    return delta?.writes[this.#positionIn(delta, field)]
+  }
+
+  /** Returns how a write arrived at its number, if it has logged that. */
+  sourceAt(dot: Dot, field: Field): NumberSource | undefined {
+    const delta = this.at(dot)
+    if (delta === undefined) return undefined
+    delta.sources ??= sourcesOfNumbers(delta.writes, delta.notes)
+    const source = delta.sources[this.#positionIn(delta, field)]
+    // A faulty peer may name values that form a cycle.
+    return source?.from.every((parent) => this.orderOf(parent) < delta.order) === true ? source : undefined
+  }
+
+  #positionIn({ writes }: EntryDelta, field: Field): number {
+    const last = this.#positions.get(field.path) ?? 0
+    const likely = writes[last]
+    if (likely !== undefined && isSameField(likely, field)) return last
+    const position = writes.findIndex((write) => isSameField(write, field))
+    if (position >= 0) this.#positions.set(field.path, position)
+    return position
   }
 
   /** A delta that the log lacks comes before all others. */
@@ -91,7 +122,7 @@ interface Ancestor {
 export class Ancestry {
   readonly #log: EntryLog
   readonly #allHeads: bigint
-  readonly #frontier = new Map<string, Ancestor>()
+  #frontier: Ancestor[] = []
 
   constructor(log: EntryLog, heads: readonly Dot[]) {
     this.#log = log
@@ -101,29 +132,30 @@ export class Ancestry {
 
   /** The values that are still to be visited. */
   get frontier(): readonly Dot[] {
-    return Array.from(this.#frontier.values(), ({ dot }) => dot)
+    return this.#frontier.map(({ dot }) => dot)
   }
 
   /** Whether all heads descend from each of those. */
   get hasMet(): boolean {
-    return [...this.#frontier.values()].every(({ heads }) => heads === this.#allHeads)
+    return this.#frontier.every(({ heads }) => heads === this.#allHeads)
   }
 
   get newest(): Ancestor | undefined {
     let newest: Ancestor | undefined
-    for (const each of this.#frontier.values()) if (newest === undefined || each.order > newest.order) newest = each
+    for (const each of this.#frontier) if (newest === undefined || each.order > newest.order) newest = each
     return newest
   }
 
-  replace({ dot, heads }: Ancestor, parents: readonly Dot[]): void {
-    this.#frontier.delete(dotName(dot))
-    for (const parent of parents) this.#add(parent, heads)
+  replace(visited: Ancestor, parents: readonly Dot[]): void {
+    this.#log.countStep()
+    this.#frontier = this.#frontier.filter((each) => each !== visited)
+    for (const parent of parents) this.#add(parent, visited.heads)
   }
 
   #add(dot: Dot, heads: bigint): void {
-    const known = this.#frontier.get(dotName(dot))
+    const known = this.#frontier.find((each) => sameDot(each.dot, dot))
     if (known !== undefined) known.heads |= heads
-    else this.#frontier.set(dotName(dot), { dot, order: this.#log.orderOf(dot), heads })
+    else this.#frontier.push({ dot, order: this.#log.orderOf(dot), heads })
   }
 }
 

@@ -344,3 +344,12 @@ test('[M93] writes that survive a purge do not tell the value from which they st
   ])
   expect(c.only().started).toBeUndefined()
 })
+
+test('a read gives up on a long history, which the decision still adds up', () => {
+  const [history, a, b] = fromTen()
+  for (let round = 1; round <= 50; round++) update(a, { n: 10 + round, text: `${round}`.padEnd(60_000) })
+  add(b, 2)
+  history.exchange()
+  expect(a.only().numbers).toEqual([{ field: 'n', value: 12, changes: [] }])
+  expect([combine(a), valueAt(a)]).toEqual(['closed', 62])
+})

@@ -35,8 +35,8 @@ import type { SpaceView } from '../rules/space-view.ts'
 import { EntryLog } from './ancestry.ts'
 import { combineRefusals, traceNumber, type NumberHistory } from './number-history.ts'
 
-/** How much of the log is read for one conflict: about 500 small updates in a listing, and otherwise 40,000. */
-export const maxTracedBytes = { listing: 196_608, decision: 16_777_216 } as const
+/** How much of the log is read for one conflict, while other requests wait: about 500, 4,000 and 40,000 small updates. */
+export const maxTracedBytes = { listing: 262_144, details: 2_097_152, decision: 20_971_520 } as const
 
 /** A number that has rival values, or that a racer wrote. */
 interface RacedNumber extends Field {

@@ -40,7 +40,8 @@ export const disputedNumber = object({
   changes: { ...listOf(numberChange), description: 'What each agent did to it. Empty without `combined`.' },
   'combined?': {
     ...number,
-    description: 'What `combine` would write now. A listing omits it after many changes: read the conflict by its id.',
+    description:
+      'What `combine` would write now. Omitted after hundreds of changes in a listing, and otherwise after thousands.',
   },
   'refusal?': { ...string, description: 'Why this node cannot combine it.' },
 })
@@ -65,27 +66,22 @@ export function evidenceFromLog(
   const isRace = conflict.reasons.some(({ rule }) => rule.kind === race)
   // A policy may have ended the race, and left a number in dispute.
   const mayHaveRaced = isRace || (conflict.record.exists && !space.entry(winsKey(key)).cells(winsType.id).empty)
-  const log = new EntryLog(space, key, maxTracedBytes[hasDetails ? 'decision' : 'listing'])
+  const log = new EntryLog(space, key, maxTracedBytes[hasDetails ? 'details' : 'listing'])
   const raced = mayHaveRaced ? new RacedNumbers(space, conflict, log) : undefined
-  const numbers = (raced === undefined ? none : describeNumbers(raced, conflict, nowMs, hasDetails)).filter(
+  const numbers = (raced === undefined ? none : describeNumbers(raced, conflict, nowMs)).filter(
     ({ refusal }) => isRace || refusal === undefined,
   )
   const started = hasDetails ? describeStarts(log, conflict, nowMs) : none
   return { ...(numbers.length > 0 && { numbers }), ...(started.length > 0 && { started }) }
 }
 
-function describeNumbers(
-  raced: RacedNumbers,
-  conflict: DerivedConflict,
-  nowMs: number,
-  hasDetails: boolean,
-): DisputedNumber[] {
+function describeNumbers(raced: RacedNumbers, conflict: DerivedConflict, nowMs: number): DisputedNumber[] {
   const withRivalsFirst = raced.all.toSorted((a, b) => Math.sign(b.rivals.length) - Math.sign(a.rivals.length))
   return withRivalsFirst.slice(0, limits.conflictWrites).flatMap((each): DisputedNumber[] => {
     const { name: field, value, rivals } = each
     const shown = { field, ...(value !== undefined && { value }), changes: none }
     const history = raced.trace(each, nowMs)
-    if (history === combineRefusals.tooLong && !hasDetails) return [shown]
+    if (history === combineRefusals.tooLong) return [shown]
     if (typeof history === 'string') return [{ ...shown, refusal: history }]
     if (rivals.length === 0) return none
     const { start, changes, combined } = history

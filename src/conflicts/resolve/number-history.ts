@@ -1,7 +1,7 @@
 /** Adds up the concurrent changes of one number, from the log. See `histories/combining.txt`. */
 import { hasDot, hasExpired } from '../../crdt/cell-model-and-merge.ts'
 import type { Field } from '../../crdt/field-overlap.ts'
-import { numberIn, sourceOfNumber, type NumberSource } from '../../crdt/number-changes.ts'
+import { numberIn } from '../../crdt/number-changes.ts'
 import type { Dot } from '../../crdt/version-vector.ts'
 import { Ancestry, type EntryLog } from './ancestry.ts'
 
@@ -85,14 +85,6 @@ export function sumOfChanges(changes: readonly CountedChange[]): number {
   return changes.toSorted((a, b) => a.by - b.by).reduce((sum, { by }) => sum + by, 0)
 }
 
-function sourceAt(log: EntryLog, dot: Dot, field: Field): NumberSource | undefined {
-  const delta = log.at(dot)
-  const write = log.writeAt(dot, field)
-  const source = delta && write && sourceOfNumber(write, delta.writes, delta.notes)
-  // A faulty peer may name values that form a cycle.
-  return source?.from.every((parent) => log.orderOf(parent) < log.orderOf(dot)) === true ? source : undefined
-}
-
 /** `by` is absent for a decision to combine, which is no change itself. */
 function readStep(
   log: EntryLog,
@@ -106,7 +98,7 @@ function readStep(
   const write = log.writeAt(dot, field)
   const value = numberIn(write?.value)
   if (write === undefined || value === undefined) return combineRefusals.removed
-  const source = sourceAt(log, dot, field)
+  const source = log.sourceAt(dot, field)
   if (source === undefined) return overwrittenBy(agent)
   const { from } = source
   const values = [write, ...from.map((parent) => log.writeAt(parent, field))]
@@ -140,7 +132,7 @@ function findUntracedRival(
   for (let next = ancestry.newest; next !== undefined && next.order >= raceOrder; next = ancestry.newest) {
     if (log.isExhausted) return combineRefusals.tooLong
     const { dot } = next
-    const source = sourceAt(log, dot, number)
+    const source = log.sourceAt(dot, number)
     const superseded = log.writeAt(dot, number)?.supersedes ?? []
     if (source === undefined && superseded.length > 1) return overwrittenBy(log.at(dot)?.agent ?? '')
     visited.push(dot)
