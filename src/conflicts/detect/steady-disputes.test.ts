@@ -47,3 +47,16 @@ test('a read reports one hidden value of a register that keeps colliding, unless
   expect([{ value: 1 }, { value: 2 }, { value: 3, replaces: {} }, { value: 4 }].map(rivalsAfter)).toEqual([1, 1, 5, 1])
   expect(left.only().sides.flatMap(({ values }) => values)).toHaveLength(6)
 })
+
+test('[M90] a read reports every branch of a conversation whose head a client of Skein 0.7 has moved', () => {
+  const [history, site] = begin()
+  for (const id of ['a', 'b', 'c'])
+    site.write('k', register, 'set', { value: { id, messages: [] }, replaces: { id: '' } })
+  for (const id of ['d', 'e']) {
+    history.heal()
+    site.write('k', register, 'set', { value: { id, messages: [] } })
+    const entry = site.space.entry('k')
+    const rivals = reportedRivals(entry, register.read(entry.cells(register.id)).concurrent)
+    expect(rivals).toMatchObject([{ value: { id: 'b' } }, { value: { id: 'a' } }])
+  }
+})

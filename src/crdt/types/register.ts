@@ -35,7 +35,7 @@ export const register: CrdtType<Value | undefined> = {
         const bytes = valueArgument(args, 'value')
         const siblings = cells.get(rootPath)
         const isBranch = hasArgument(args, 'replaces')
-        if (isBranch) change.continueBranch()
+        if (isBranch || (siblings.length > 1 && isConversationHead(args['value'] as Value))) change.continueBranch()
         const replaced = isBranch ? replacedAmong(siblings, args) : undefined
         const compared = change.hasRead && replaced === undefined ? siblings.slice(-1) : siblings
         if (holdsOnly(compared, bytes, change.expires)) change.repeat(rootPath, compared[0])
@@ -48,6 +48,15 @@ export const register: CrdtType<Value | undefined> = {
     const newest = readable.pop()
     return { value: newest?.value, concurrent: readable.reverse() }
   },
+}
+
+/**
+ * The framework adapters of Skein 0.7 omit `replaces` when they continue the visible head of a conversation, as after time
+ * travel. Their pruning deletes every branch that a read does not report.
+ */
+function isConversationHead(value: Value): boolean {
+  const { id, messages } = asFields(value)
+  return typeof id === 'string' && Array.isArray(messages)
 }
 
 /** Returns the siblings that a write with `replaces` supersedes, or undefined if it is an ordinary write. */
