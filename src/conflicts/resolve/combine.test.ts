@@ -291,6 +291,32 @@ describe('[M92] the policy', () => {
     expect(valueAt(a)).toBe(15)
   })
 
+  test.each([
+    ['different results', { n: 13, m: 1 }, { n: 12, m: 2 }, { n: 15, m: 3 }],
+    ['equal results', { n: 13, m: 1, by: 'a' }, { n: 12, m: 1, by: 'b' }, { n: 15, m: 2 }],
+    ['no change of the named one', { m: 1 }, { m: 2 }, { n: 10, m: 3 }],
+  ])('leaves another number to a person, and not to keep-last: %s', (_, ofA, ofB, result) => {
+    const [history, a, b] = fromTen({
+      options: { policies: [...options.policies, { name: 'rest', resolution: 'keep-last' }] },
+    })
+    update(a, ofA)
+    update(b, ofB)
+    history.heal()
+    expect([combine(a, ['m']), a.read('k', record)]).toMatchObject(['closed', result])
+  })
+
+  test('leaves a declared timestamp, and a number of plain writes, to keep-last', () => {
+    const [history, a, b] = fromTen({
+      options: { policies: [...options.policies, { name: 'rest', resolution: 'keep-last' }], lastWriteWins: ['at'] },
+    })
+    for (const [at, site] of [a, b].entries()) {
+      update(site, { n: 11, at })
+      set('k', { priority: at })(site)
+    }
+    history.heal()
+    expect([a.read('k', record), a.open()]).toEqual([{ n: 12, at: 1, priority: 1 }, []])
+  })
+
   test('leaves a result that breaks an invariant to a person, and not to the next policy', () => {
     const [history, a] = raced({
       rule: { rule: 'bound', field: 'n', max: 14 },

@@ -145,6 +145,17 @@ export class RacedNumbers {
     return haveAllChangedOne && !this.#hasOtherLosses(fields, lastWriteWins)
   }
 
+  /** Reports whether a number has rival values, one of which may come from a conditional write. */
+  haveChanges(lastWriteWins: readonly LastWriteWins[]): boolean {
+    if (this.#wins.cells(winsType.id).empty) return false
+    const isPlain = (dot: Dot): boolean => this.#log.at(dot)?.notes.length === 0
+    return this.all.some((number) => {
+      const { type, path, rivals } = number
+      if (rivals.length === 0 || isLastWriteWins(lastWriteWins, { ...number, key: this.#entry.key })) return false
+      return ![...rivals, ...this.#entry.cells(type).get(path).slice(-1)].every(isPlain)
+    })
+  }
+
   /** Reports whether a number that is not named has lost a change, and only the race shows that. */
   #hasOtherLosses(fields: readonly string[], lastWriteWins: readonly LastWriteWins[]): boolean {
     return this.all.some((number) => {

@@ -113,7 +113,10 @@ export class Decisions {
     const isAboutNumbers = (fields: readonly string[]): boolean =>
       conflict.subject[0] === 'entry' &&
       new RacedNumbers(this.#view, conflict).concern(fields, this.#rules.set.lastWriteWins)
-    return nextPolicyStep(conflict, triage, this.escalation, { isReserved, isAboutNumbers })
+    const hasChangedNumbers = (): boolean =>
+      conflict.subject[0] === 'entry' &&
+      new RacedNumbers(this.#view, conflict).haveChanges(this.#rules.set.lastWriteWins)
+    return nextPolicyStep(conflict, triage, this.escalation, { isReserved, isAboutNumbers, hasChangedNumbers })
   }
 
   /** Reports whether a choice is a pick that would undo a write which was made after the collision had merged. */

@@ -67,13 +67,15 @@ interface PolicyInputs {
   readonly isReserved: (choice: Choice, except: readonly string[]) => boolean
   /** Reports whether the sides have changed one of these numbers. */
   readonly isAboutNumbers: (fields: readonly string[]) => boolean
+  /** Reports whether a pick would lose what a conditional write did to any number. */
+  readonly hasChangedNumbers: () => boolean
 }
 
 export function nextPolicyStep(
   conflict: DerivedConflict,
   triage: TriageState,
   { approvers, policies }: EscalationPolicy,
-  { isReserved, isAboutNumbers }: PolicyInputs,
+  { isReserved, isAboutNumbers, hasChangedNumbers }: PolicyInputs,
 ): PolicyStep {
   const isBeingHandled = (triage.snoozed ?? triage.owner ?? triage.acknowledged) !== undefined
   if (conflict.state !== 'open' || isBeingHandled) return nothing
@@ -81,12 +83,14 @@ export function nextPolicyStep(
   const matching = policies.filter(
     (policy) => applies(policy, conflict) && (policy.fields === undefined || isAboutNumbers(policy.fields)),
   )
-  const combines = matching.some(({ resolution }) => resolution === 'combine')
+  const combines = ({ resolution, prefix }: Policy): boolean =>
+    resolution === 'combine' && conflict.subject[1].startsWith(prefix)
+  // A number that no policy names may be a timestamp, or an amount that was forgotten. Only a person can tell.
+  const mayPickByTime = (): boolean => !matching.some(combines) && !(policies.some(combines) && hasChangedNumbers())
   for (const policy of matching) {
     // Combining loses nothing, however often it is needed.
     if (policy.resolution !== 'combine' && needsHumanReview(repeatsOf(conflict))) continue
-    // A pick by time would lose the changes that a later policy is declared to keep.
-    if (combines && (policy.resolution === 'keep-first' || policy.resolution === 'keep-last')) continue
+    if ((policy.resolution === 'keep-first' || policy.resolution === 'keep-last') && !mayPickByTime()) continue
     const choice = choiceBy(policy, conflict, triage, approvers)
     if (choice !== undefined && !isReserved(choice, policy.rules ?? none)) {
       return { kind: 'resolve', policy: policy.name, choice, atMs: triage.raisedAt + policy.afterMs }
