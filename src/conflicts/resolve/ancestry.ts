@@ -1,11 +1,11 @@
 /** Follows the values of a field back through the log to where they parted, as Git finds a merge base. */
 import { none } from '../../base/collections/short-lists.ts'
-import { hasExpired, sameDot, type Path } from '../../crdt/cell-model-and-merge.ts'
+import { hasExpired, rootPath, sameDot, type Path } from '../../crdt/cell-model-and-merge.ts'
 import { decodeDelta, type CellWrite } from '../../crdt/delta.ts'
 import type { Field } from '../../crdt/field-overlap.ts'
 import { isSameField, sourcesOfNumbers, type NumberSource } from '../../crdt/number-changes.ts'
 import type { Dot, OriginId } from '../../crdt/version-vector.ts'
-import { winsKey } from '../../crdt/wins.ts'
+import { winsKey, type Win } from '../../crdt/wins.ts'
 import type { Dispute } from '../rules/finding.ts'
 import { sawUpTo, type SpaceView } from '../rules/space-view.ts'
 
@@ -111,7 +111,7 @@ export class EntryLog {
   }
 }
 
-interface Ancestor {
+export interface Ancestor {
   readonly dot: Dot
   readonly order: number
   /** A bit for each head that descends from it. The first head has the lowest. */
@@ -157,6 +157,33 @@ export class Ancestry {
     if (known !== undefined) known.heads |= heads
     else this.#frontier.push({ dot, order: this.#log.orderOf(dot), heads })
   }
+}
+
+/**
+ * Returns the undecided conditional writes that only some of the racers descend from, newest first. The list is
+ * incomplete if the log is exhausted afterwards, or lacks one of them.
+ */
+export function winsSinceParting(
+  log: EntryLog,
+  racers: readonly Win[],
+  isDecided: (dot: Dot) => boolean,
+): readonly Ancestor[] {
+  const ancestry = new Ancestry(log, racers)
+  const wins: Ancestor[] = []
+  for (let next = ancestry.newest; next !== undefined && !ancestry.hasMet && !log.isExhausted; next = ancestry.newest) {
+    const { dot, order } = next
+    if (isDecided(dot)) {
+      ancestry.replace(next, none)
+      continue
+    }
+    const replaced = log.at(dot)?.notes.find(({ path }) => path === rootPath)?.supersedes ?? none
+    const followed = racers.find((racer) => sameDot(racer, dot))?.follows ?? none
+    // A faulty peer may name wins that form a cycle.
+    const parents = [...replaced, ...followed].filter((parent) => log.orderOf(parent) < order)
+    ancestry.replace(next, parents)
+    wins.push(next)
+  }
+  return wins
 }
 
 /**

@@ -95,6 +95,16 @@ describe('[M92] each change is counted once', () => {
     expect([a.pick('agent-c'), combine(a), valueAt(a)]).toEqual(['open', 'closed', 12])
   })
 
+  test('when a side has removed a number that only it had changed', () => {
+    const [history, a, b] = begin({ before: set('k', { n: 10, own: 1 }) })
+    addTo(a, ['k', 'own', 1])
+    unset('k', 'own')(a)
+    addTo(a, ['k', 'own', 5])
+    for (const site of [a, b]) add(site, 1)
+    history.heal()
+    expect([combine(a, ['n', 'own']), a.read('k', record)]).toEqual(['closed', { n: 12, own: 5 }])
+  })
+
   test('after a restart', () => {
     const [, a] = raced()
     a.restart()
@@ -179,6 +189,20 @@ describe('[M93] combine is refused', () => {
     expect(() => combine(a)).toThrow(reason)
     expect(a.only().numbers?.[0]?.refusal).toMatch(reason)
   })
+
+  test.each(['n', 'other'])(
+    'if one side has changed and removed the number and gone on, while a rival last wrote %s',
+    (last) => {
+      const [history, a, b, c] = fromTen()
+      for (const site of [a, b]) add(site, 2)
+      unset('k', 'n')(b)
+      for (const site of [b, c]) addTo(site, ['k', 'other', 1])
+      addTo(a, ['k', last, 1])
+      history.heal()
+      expect(() => combine(a, ['n', 'other'])).toThrow(/n of k .* removed or replaced/)
+      expect(a.only().numbers?.find(({ field }) => field === 'n')?.refusal).toMatch(/removed or replaced/)
+    },
+  )
 
   test('if Skein 0.7 has overwritten equal results', () => {
     const [history, a, b] = fromTen()

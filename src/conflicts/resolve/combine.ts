@@ -6,7 +6,7 @@ import { none } from '../../base/collections/short-lists.ts'
 import { encodeValue } from '../../base/encoding/encode-value.ts'
 import { SkeinError } from '../../base/errors.ts'
 import { listText } from '../../base/text/format.ts'
-import { hasDot, rootPath, sameDot } from '../../crdt/cell-model-and-merge.ts'
+import { hasDot, rootPath, sameDot, type Path } from '../../crdt/cell-model-and-merge.ts'
 import { cellKey, type ChangeSet, type Entry } from '../../crdt/change-set.ts'
 import { hiddenRejections, liveValuesOf } from '../../crdt/field-notes.ts'
 import { inField, type Field, type FieldDot } from '../../crdt/field-overlap.ts'
@@ -22,7 +22,7 @@ import { fieldNamesOf } from '../../crdt/type-helpers/cell-helpers.ts'
 import { contestedCells, isMarker, record } from '../../crdt/types/record.ts'
 import { register } from '../../crdt/types/register.ts'
 import { covers, type Dot } from '../../crdt/version-vector.ts'
-import { settleRace, undecidedRacers, winsKey, winsType } from '../../crdt/wins.ts'
+import { racersOf, settleRace, undecidedRacers, winsKey, winsType } from '../../crdt/wins.ts'
 import { isCombinedField, registerField } from '../record/combined-fields.ts'
 import type { RecordedDecision } from '../record/conflict-record.ts'
 import type { DerivedConflict } from '../record/derived-conflict.ts'
@@ -32,7 +32,7 @@ import type { Reason } from '../rules/finding.ts'
 import { isLastWriteWins, type LastWriteWins } from '../rules/last-write-wins.ts'
 import { race } from '../rules/race.ts'
 import type { SpaceView } from '../rules/space-view.ts'
-import { EntryLog } from './ancestry.ts'
+import { EntryLog, winsSinceParting, type Ancestor } from './ancestry.ts'
 import { combineRefusals, traceNumber, type NumberHistory } from './number-history.ts'
 
 /** How much of the log is read for one conflict, while other requests wait: about 500, 4,000 and 40,000 small updates. */
@@ -51,9 +51,22 @@ function refused(message: string): SkeinError {
   return new SkeinError('invalid_argument', `resolve: ${message}`)
 }
 
+/** Returns the decisions that left no race open, as a pick does between other sides. */
+function decisionsOnRaces({ record: stored }: DerivedConflict): readonly RecordedDecision[] {
+  const hasEndedRace = (decision: RecordedDecision): boolean =>
+    decision.reasons.every(
+      (reason) => reason.rule.kind !== race || stored.accepts({ ...reason, isKept: true }, [decision]),
+    )
+  return stored.decisions.filter((decision) => !decision.isEnding && hasEndedRace(decision))
+}
+
 /** The numbers in the entry of an open conflict. */
 export class RacedNumbers {
-  readonly all: readonly RacedNumber[]
+  /** Those that are found without following the log, which include all that have rivals. */
+  readonly #evident: readonly RacedNumber[]
+  #all: readonly RacedNumber[] | undefined
+  #earlierWins: readonly Ancestor[] | undefined
+  readonly #decisions: readonly RecordedDecision[]
   readonly #log: EntryLog
   readonly #conflict: DerivedConflict
   readonly #entry: Entry
@@ -71,14 +84,52 @@ export class RacedNumbers {
     this.#racers = undecidedRacers(this.#wins.cells(winsType.id))
     this.#rejected = hiddenRejections(this.#entry)
     this.#overwrites = readOverwrites(this.#wins)
-    const candidates = [
+    this.#decisions = decisionsOnRaces(conflict)
+    this.#evident = this.#describeAll([
       ...this.#contestedNumbers(),
       ...conflict.disputes.flatMap(({ values }) => values.filter(({ value }) => numberIn(value) !== undefined)),
       ...this.#overwrites,
       ...this.#racers.flatMap((dot) => this.#numbersWrittenBy(dot)),
-    ].filter((field) => !isReservedField(field))
+    ])
+  }
+
+  get all(): readonly RacedNumber[] {
+    return (this.#all ??= this.#describeAll([...this.#evident, ...this.#numbersOfSeveralSides()]))
+  }
+
+  #describeAll(fields: readonly Field[]): RacedNumber[] {
+    const candidates = fields.filter((field) => !isReservedField(field))
     const byCell = new Map(candidates.map((field) => [cellKey(field.type, field.path), field]))
-    this.all = Array.from(byCell.values(), (field) => this.#describe(field)).sort((a, b) => (a.name < b.name ? -1 : 1))
+    return Array.from(byCell.values(), (field) => this.#describe(field)).sort((a, b) => (a.name < b.name ? -1 : 1))
+  }
+
+  /** If a side has changed a number and then removed it, no value leads to those changes, but its wins do. */
+  get #winsSinceParting(): readonly Ancestor[] {
+    const isDecided = (dot: Dot): boolean => this.#decisions.some(({ seen }) => covers(seen, dot))
+    return (this.#earlierWins ??= winsSinceParting(this.#log, racersOf(this.#wins.cells(winsType.id)), isDecided))
+  }
+
+  /** Returns the fields that still exist, and to which more than one side has written a number. */
+  #numbersOfSeveralSides(): Field[] {
+    const firstHeads = new Map<Path, bigint>()
+    const shared = new Map<Path, Field>()
+    for (const { dot, heads } of this.#winsSinceParting) {
+      for (const write of this.#numbersWrittenBy(dot)) {
+        const first = firstHeads.get(write.path)
+        if (first === undefined) firstHeads.set(write.path, heads)
+        else if (first !== heads) shared.set(write.path, write)
+      }
+    }
+    return [...shared.values()].filter(({ type, path }) => this.#entry.cells(type).get(path).length > 0)
+  }
+
+  /** Returns the conditional writes of a number since the sides parted, unless only one side can have made any. */
+  #rivalWritesOf(number: Field): readonly Dot[] {
+    const log = this.#log
+    const wins = this.#winsSinceParting.filter(
+      ({ dot }) => log.writeAt(dot, number) !== undefined || log.at(dot) === undefined,
+    )
+    return wins.some(({ heads }) => heads !== wins[0]?.heads) ? wins.map(({ dot }) => dot) : none
   }
 
   #contestedNumbers(): Field[] {
@@ -108,15 +159,10 @@ export class RacedNumbers {
 
   /** Returns the hidden ones of concurrent values. A decision that saw one behind a newer value has given it up. */
   #undecidedAmong(values: readonly Dot[]): readonly Dot[] {
-    const { record: stored } = this.#conflict
-    // A pick may have left the race of other sides open.
-    const hasEndedRace = (decision: RecordedDecision): boolean =>
-      decision.reasons.every(
-        (reason) => reason.rule.kind !== race || stored.accepts({ ...reason, isKept: true }, [decision]),
-      )
-    const decisions = stored.decisions.filter((decision) => !decision.isEnding && hasEndedRace(decision))
     const isDecided = (value: Dot, at: number): boolean =>
-      decisions.some(({ seen }) => covers(seen, value) && values.slice(at + 1).some((newer) => covers(seen, newer)))
+      this.#decisions.some(
+        ({ seen }) => covers(seen, value) && values.slice(at + 1).some((newer) => covers(seen, newer)),
+      )
     return values.slice(0, -1).filter((value, at) => !isDecided(value, at))
   }
 
@@ -133,13 +179,15 @@ export class RacedNumbers {
     const noted = inField(this.#overwrites, number).reduce((sum, { dots }) => sum + dots.length - 1, 0)
     if (this.#overwrites.length >= maxOverwrites || inField(disputes, number).some(({ dropped }) => dropped > noted))
       return combineRefusals.tooManyRivals
-    return traceNumber(this.#log, { type, path, value, heads: [visible, ...rivals], racers: this.#racers }, nowMs)
+    if (this.#log.isExhausted) return combineRefusals.tooLong
+    const racers = [...this.#racers, ...this.#rivalWritesOf(number)]
+    return traceNumber(this.#log, { type, path, value, heads: [visible, ...rivals], racers }, nowMs)
   }
 
   /** Reports whether a policy for these fields has something to decide. It must not close a race over anything else. */
   concern(fields: readonly string[], lastWriteWins: readonly LastWriteWins[]): boolean {
     const isNamed = (field: Field): boolean => isCombinedField(fields, field)
-    if (this.all.some((number) => isNamed(number) && number.rivals.length > 0)) return true
+    if (this.#evident.some((number) => isNamed(number) && number.rivals.length > 0)) return true
     const racers = this.#conflict.reasonsOf(race).flatMap(({ cited }) => cited)
     const haveAllChangedOne = racers.length > 0 && racers.every((dot) => this.#numbersWrittenBy(dot).some(isNamed))
     return haveAllChangedOne && !this.#hasOtherLosses(fields, lastWriteWins)
@@ -149,7 +197,7 @@ export class RacedNumbers {
   haveChanges(lastWriteWins: readonly LastWriteWins[]): boolean {
     if (this.#wins.cells(winsType.id).empty) return false
     const isPlain = (dot: Dot): boolean => this.#log.at(dot)?.notes.length === 0
-    return this.all.some((number) => {
+    return this.#evident.some((number) => {
       const { type, path, rivals } = number
       if (rivals.length === 0 || isLastWriteWins(lastWriteWins, { ...number, key: this.#entry.key })) return false
       return ![...rivals, ...this.#entry.cells(type).get(path).slice(-1)].every(isPlain)
@@ -158,7 +206,7 @@ export class RacedNumbers {
 
   /** Reports whether a number that is not named has lost a change, and only the race shows that. */
   #hasOtherLosses(fields: readonly string[], lastWriteWins: readonly LastWriteWins[]): boolean {
-    return this.all.some((number) => {
+    return this.#evident.some((number) => {
       if (isCombinedField(fields, number) || isLastWriteWins(lastWriteWins, { ...number, key: this.#entry.key }))
         return false
       const disputed = inField(this.#conflict.disputes, number).flatMap(({ values }) => values)

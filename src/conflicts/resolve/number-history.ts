@@ -1,5 +1,5 @@
 /** Adds up the concurrent changes of one number, from the log. See `histories/combining.txt`. */
-import { hasDot, hasExpired } from '../../crdt/cell-model-and-merge.ts'
+import { hasExpired } from '../../crdt/cell-model-and-merge.ts'
 import type { Field } from '../../crdt/field-overlap.ts'
 import { numberIn } from '../../crdt/number-changes.ts'
 import type { Dot } from '../../crdt/version-vector.ts'
@@ -27,7 +27,7 @@ interface TracedNumber extends Field {
   readonly value: number
   /** The write of that value, and then those of its rivals. */
   readonly heads: readonly Dot[]
-  /** The racing writes of the entry that no decision has seen. */
+  /** The racing writes of the entry that no decision has seen, and those before them that may have written the number. */
   readonly racers: readonly Dot[]
 }
 
@@ -128,7 +128,7 @@ function findUntracedRival(
 ): string | undefined {
   const { racers } = number
   if (racers.some((dot) => log.at(dot) === undefined)) return combineRefusals.missing
-  const raceOrder = Math.min(...racers.map((dot) => log.orderOf(dot)))
+  const raceOrder = racers.reduce((first, dot) => Math.min(first, log.orderOf(dot)), Infinity)
   for (let next = ancestry.newest; next !== undefined && next.order >= raceOrder; next = ancestry.newest) {
     if (log.isExhausted) return combineRefusals.tooLong
     const { dot } = next
@@ -139,6 +139,7 @@ function findUntracedRival(
     ancestry.replace(next, source?.from ?? superseded)
   }
   const hasWritten = (dot: Dot): boolean => log.at(dot)?.isCleared === true || log.writeAt(dot, number) !== undefined
-  if (racers.every((dot) => !hasWritten(dot) || hasDot(visited, dot))) return undefined
+  const traced = new Set(visited.map((dot) => log.at(dot)))
+  if (racers.every((dot) => traced.has(log.at(dot)) || !hasWritten(dot))) return undefined
   return ancestry.frontier.some((dot) => log.at(dot) === undefined) ? combineRefusals.missing : combineRefusals.removed
 }
