@@ -173,8 +173,17 @@ export function signedText(by: number): string {
 }
 
 /** Says where a number started and what each agent did to it, as in `from 10: ada +3, bob +2`. */
-export function numberChangesText({ start = 0, changes }: DisputedNumber): string {
-  return `from ${start}: ${changes.map(({ agent, by }) => `${agent} ${signedText(by)}`).join(', ')}`
+export function numberChangesText(number: DisputedNumber): string {
+  const { start = 0, changes } = number
+  const text = `from ${start}: ${changes.map(({ agent, by }) => `${agent} ${signedText(by)}`).join(', ')}`
+  const warning = resetWarning(number)
+  return warning === undefined ? text : `${text} (${warning})`
+}
+
+/** Two resets log the same changes as two withdrawals of everything, which must both count. Only the decider can tell. */
+export function resetWarning({ start = 0, changes }: DisputedNumber): string | undefined {
+  const { length } = changes.filter(({ by }) => start !== 0 && by === -start)
+  return length > 1 ? `${length} agents each took it to 0; do not combine resets` : undefined
 }
 
 /**

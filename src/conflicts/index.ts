@@ -18,6 +18,7 @@ export {
   previewText,
   provenanceText,
   safeOutcomeLabels,
+  resetWarning,
   signedText,
   totalsText,
   uncombinedText,

@@ -1,7 +1,7 @@
 /** The choice of the numbers to combine. None is preselected, because only a person knows an amount from a timestamp. */
 import type { VNode } from 'preact'
 import type { Choice, Conflict } from '@skein/core'
-import { combinableFields, numberNameOf, uncombinedText } from '@skein/core/conflicts'
+import { combinableFields, numberNameOf, resetWarning, uncombinedText } from '@skein/core/conflicts'
 import { valueText, type Shape } from '../components.ts'
 import { html } from '../html.ts'
 
@@ -43,7 +43,11 @@ export function numberEffects(
   const picked = kind === 'pick' ? sides.find(({ name }) => name === side) : undefined
   return numbers.flatMap((number): (readonly [Shape, string])[] => {
     const { field, value, combined } = number
-    if (kind === 'combine' && amounts.includes(field)) return [['ok', `${field} goes from ${value} to ${combined}.`]]
+    if (kind === 'combine' && amounts.includes(field)) {
+      const effect = `${field} goes from ${value} to ${combined ?? 'the sum of all changes'}`
+      const warning = resetWarning(number)
+      return [warning === undefined ? ['ok', `${effect}.`] : ['warn', `${effect}: ${warning}.`]]
+    }
     const kept =
       picked?.values.findLast((own) => own.key === disputedKey && numberNameOf(own) === field)?.value ?? value
     const loss = uncombinedText(number, kept, kind === 'combine')

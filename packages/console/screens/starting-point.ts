@@ -23,7 +23,7 @@ export function StartingPoint({ conflict }: { readonly conflict: Conflict }): VN
                 <td>${start ?? '–'}</td>
                 <td>${refusal ?? changes.map(({ agent, by }) => `${agent} ${signedText(by)}`).join(', ')}</td>
                 <td>${value ?? '–'}</td>
-                <td>${combined ?? 'not possible'}</td>
+                <td>${combined ?? (refusal === undefined ? 'too many changes to preview' : 'not possible')}</td>
               </tr>`,
           )}
         </tbody>

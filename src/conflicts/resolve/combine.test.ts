@@ -18,6 +18,7 @@ import { register } from '../../crdt/types/register.ts'
 import { winsKey, winsType } from '../../crdt/wins.ts'
 import { beginPurge, purgeLog } from '../../replica/erasure/purge.ts'
 import { purgeKey, purgeType } from '../../replica/erasure/purge-record.ts'
+import { previewDecision } from '../operations/bulk-preview.ts'
 
 const add = (site: Site, amount: number): boolean => addTo(site, ['k', 'n', amount])
 const valueAt = (site: Site): number => numberAt(site, 'k', 'n')
@@ -402,4 +403,17 @@ test('a read gives up on a long history, which the decision still adds up', () =
   history.exchange()
   expect(a.only().numbers).toEqual([{ field: 'n', value: 12, changes: [] }])
   expect([combine(a), valueAt(a)]).toEqual(['closed', 62])
+})
+
+test.each([
+  [-4, 'from 10: agent-a -4, agent-b -4', 2],
+  [-10, 'from 10: agent-a -10, agent-b -10 (2 agents each took it to 0; do not combine resets)', -10],
+])('[M92] two changes by %i both count, and the preview says if they may be resets', (amount, sides, result) => {
+  const [history, a, b] = fromTen()
+  for (const site of [a, b]) add(site, amount)
+  history.heal()
+  expect(previewDecision(a.only(), { kind: 'combine', fields: ['n'] }).rows).toMatchObject([
+    { sides, after: `${result}` },
+  ])
+  expect([combine(a), valueAt(a)]).toEqual(['closed', result])
 })
