@@ -4,8 +4,9 @@ import { hasExpired, rootPath, sameDot, type Path } from '../../crdt/cell-model-
 import { decodeDelta, type CellWrite } from '../../crdt/delta.ts'
 import type { Field } from '../../crdt/field-overlap.ts'
 import { isSameField, sourcesOfNumbers, type NumberSource } from '../../crdt/number-changes.ts'
-import type { Dot, OriginId } from '../../crdt/version-vector.ts'
+import { covers, type Dot, type OriginId } from '../../crdt/version-vector.ts'
 import { winsKey, type Win } from '../../crdt/wins.ts'
+import { purgeKey, purgeType } from '../../replica/erasure/purge-record.ts'
 import type { Dispute } from '../rules/finding.ts'
 import { sawUpTo, type SpaceView } from '../rules/space-view.ts'
 
@@ -81,6 +82,12 @@ export class EntryLog {
     const position = writes.findIndex((write) => isSameField(write, field))
     if (position >= 0) this.#positions.set(field.path, position)
     return position
+  }
+
+  /** Reports whether a purge of this entry alone covers a write. The record of a wider purge cannot be found by key. */
+  isPurged(dot: Dot): boolean {
+    const { purges } = purgeType.read(this.#space.entry(purgeKey(this.#key)).cells(purgeType.id)).value
+    return purges.some(({ upTo }) => covers(upTo, dot))
   }
 
   /** A delta that the log lacks comes before all others. */

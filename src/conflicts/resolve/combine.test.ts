@@ -382,19 +382,23 @@ test('[M94] a conflict shows where the sides started, and which key is in disput
   ])
 })
 
-test('[M93] writes that survive a purge do not tell the value from which they started', () => {
-  const [history, a, b, c] = begin({ before: (site) => updateRegister(site, 10) })
-  updateRegister(a, 13)
-  updateRegister(b, 12)
-  beginPurge(c.replica, c.space, 'k', [], { nowMs: history.nowMs, agent: 'cyd', reason: undefined })
-  history.heal()
-  const { purges } = purgeType.read(c.space.entry(purgeKey('k')).cells(purgeType.id)).value
-  for (const purge of purges) Array.from(purgeLog(c.space, purge))
-  expect(c.only().numbers).toEqual([
-    { field: 'value', value: 12, changes: [], refusal: 'one side has removed or replaced it' },
-  ])
-  expect(c.only().started).toBeUndefined()
-})
+test.each(['logged', 'pruned'])(
+  '[M93] writes that survive a purge do not tell the %s value from which they started',
+  (start) => {
+    const [history, a, b, c] = begin({ before: (site) => updateRegister(site, 10) })
+    if (start === 'pruned') c.prune()
+    updateRegister(a, 13)
+    updateRegister(b, 12)
+    beginPurge(c.replica, c.space, 'k', [], { nowMs: history.nowMs, agent: 'cyd', reason: undefined })
+    history.heal()
+    const { purges } = purgeType.read(c.space.entry(purgeKey('k')).cells(purgeType.id)).value
+    for (const purge of purges) Array.from(purgeLog(c.space, purge))
+    expect(c.only().numbers).toEqual([
+      { field: 'value', value: 12, changes: [], refusal: 'one side has removed or replaced it' },
+    ])
+    expect(c.only().started).toBeUndefined()
+  },
+)
 
 test('a read gives up on a long history, which the decision still adds up', () => {
   const [history, a, b] = fromTen()

@@ -106,7 +106,7 @@ function readStep(
   if (source.kind === 'combined') return { agent, from }
   const [read] = from
   if (read === undefined) return { agent, from, by: value }
-  if (log.at(read) === undefined)
+  if (log.at(read) === undefined && !log.isPurged(read))
     return source.by === undefined ? combineRefusals.missing : { agent, from, by: source.by }
   const before = numberIn(log.writeAt(read, field)?.value)
   // The change would tell a value that was purged.
