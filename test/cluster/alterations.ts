@@ -370,6 +370,26 @@ export const alterations: Readonly<Record<string, Alteration>> = {
       { file: 'src/conflicts/operations/conflict-operations.ts', from: "name === 'resolve' ? new", to: 'false ? new' },
     ],
   },
+  'recounted-change': {
+    description: 'combines a number with the changes that it already includes',
+    check: 'right numbers',
+    only: 'outcomes',
+    edits: [
+      { file: 'src/conflicts/resolve/number-history.ts', from: 'sumOfChanges(lost)', to: 'sumOfChanges(changes)' },
+    ],
+  },
+  'kept-twice': {
+    description: 'closes a passage with both copies of an edit that it should keep once',
+    check: 'right plan',
+    only: 'outcomes',
+    edits: [
+      {
+        file: 'src/conflicts/resolve/text-picks.ts',
+        from: 'selection.set(passage, sameEdit)',
+        to: 'selection.set(passage, mergedVersion)',
+      },
+    ],
+  },
   'hasty-take': {
     description: 'takes a task without a turn',
     check: 'one start',
