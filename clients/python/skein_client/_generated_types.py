@@ -1061,7 +1061,7 @@ class ConflictNumber(View):
     changes: list[ConflictNumberChange]
     """What each agent did to it. Empty without `combined`."""
     combined: float | None
-    """What `combine` would write now. A listing omits it after many changes: read the conflict by its id."""
+    """What `combine` would write now. Omitted after hundreds of changes in a listing, and otherwise after thousands."""
     refusal: str | None
     """Why this node cannot combine it."""
 
