@@ -18,6 +18,7 @@ import { register } from '../../crdt/types/register.ts'
 import { winsKey, winsType } from '../../crdt/wins.ts'
 import { beginPurge, purgeLog } from '../../replica/erasure/purge.ts'
 import { purgeKey, purgeType } from '../../replica/erasure/purge-record.ts'
+import { previewDecision } from '../operations/bulk-preview.ts'
 
 const add = (site: Site, amount: number): boolean => addTo(site, ['k', 'n', amount])
 const valueAt = (site: Site): number => numberAt(site, 'k', 'n')
@@ -93,6 +94,16 @@ describe('[M92] each change is counted once', () => {
     for (const site of [a, b, c]) set('k', { owner: site.node })(site)
     history.heal()
     expect([a.pick('agent-c'), combine(a), valueAt(a)]).toEqual(['open', 'closed', 12])
+  })
+
+  test('when a side has removed a number that only it had changed', () => {
+    const [history, a, b] = begin({ before: set('k', { n: 10, own: 1 }) })
+    addTo(a, ['k', 'own', 1])
+    unset('k', 'own')(a)
+    addTo(a, ['k', 'own', 5])
+    for (const site of [a, b]) add(site, 1)
+    history.heal()
+    expect([combine(a, ['n', 'own']), a.read('k', record)]).toEqual(['closed', { n: 12, own: 5 }])
   })
 
   test('after a restart', () => {
@@ -179,6 +190,20 @@ describe('[M93] combine is refused', () => {
     expect(() => combine(a)).toThrow(reason)
     expect(a.only().numbers?.[0]?.refusal).toMatch(reason)
   })
+
+  test.each(['n', 'other'])(
+    'if one side has changed and removed the number and gone on, while a rival last wrote %s',
+    (last) => {
+      const [history, a, b, c] = fromTen()
+      for (const site of [a, b]) add(site, 2)
+      unset('k', 'n')(b)
+      for (const site of [b, c]) addTo(site, ['k', 'other', 1])
+      addTo(a, ['k', last, 1])
+      history.heal()
+      expect(() => combine(a, ['n', 'other'])).toThrow(/n of k .* removed or replaced/)
+      expect(a.only().numbers?.find(({ field }) => field === 'n')?.refusal).toMatch(/removed or replaced/)
+    },
+  )
 
   test('if Skein 0.7 has overwritten equal results', () => {
     const [history, a, b] = fromTen()
@@ -291,6 +316,32 @@ describe('[M92] the policy', () => {
     expect(valueAt(a)).toBe(15)
   })
 
+  test.each([
+    ['different results', { n: 13, m: 1 }, { n: 12, m: 2 }, { n: 15, m: 3 }],
+    ['equal results', { n: 13, m: 1, by: 'a' }, { n: 12, m: 1, by: 'b' }, { n: 15, m: 2 }],
+    ['no change of the named one', { m: 1 }, { m: 2 }, { n: 10, m: 3 }],
+  ])('leaves another number to a person, and not to keep-last: %s', (_, ofA, ofB, result) => {
+    const [history, a, b] = fromTen({
+      options: { policies: [...options.policies, { name: 'rest', resolution: 'keep-last' }] },
+    })
+    update(a, ofA)
+    update(b, ofB)
+    history.heal()
+    expect([combine(a, ['m']), a.read('k', record)]).toMatchObject(['closed', result])
+  })
+
+  test('leaves a declared timestamp, and a number of plain writes, to keep-last', () => {
+    const [history, a, b] = fromTen({
+      options: { policies: [...options.policies, { name: 'rest', resolution: 'keep-last' }], lastWriteWins: ['at'] },
+    })
+    for (const [at, site] of [a, b].entries()) {
+      update(site, { n: 11, at })
+      set('k', { priority: at })(site)
+    }
+    history.heal()
+    expect([a.read('k', record), a.open()]).toEqual([{ n: 12, at: 1, priority: 1 }, []])
+  })
+
   test('leaves a result that breaks an invariant to a person, and not to the next policy', () => {
     const [history, a] = raced({
       rule: { rule: 'bound', field: 'n', max: 14 },
@@ -331,16 +382,42 @@ test('[M94] a conflict shows where the sides started, and which key is in disput
   ])
 })
 
-test('[M93] writes that survive a purge do not tell the value from which they started', () => {
-  const [history, a, b, c] = begin({ before: (site) => updateRegister(site, 10) })
-  updateRegister(a, 13)
-  updateRegister(b, 12)
-  beginPurge(c.replica, c.space, 'k', [], { nowMs: history.nowMs, agent: 'cyd', reason: undefined })
+test.each(['logged', 'pruned'])(
+  '[M93] writes that survive a purge do not tell the %s value from which they started',
+  (start) => {
+    const [history, a, b, c] = begin({ before: (site) => updateRegister(site, 10) })
+    if (start === 'pruned') c.prune()
+    updateRegister(a, 13)
+    updateRegister(b, 12)
+    beginPurge(c.replica, c.space, 'k', [], { nowMs: history.nowMs, agent: 'cyd', reason: undefined })
+    history.heal()
+    const { purges } = purgeType.read(c.space.entry(purgeKey('k')).cells(purgeType.id)).value
+    for (const purge of purges) Array.from(purgeLog(c.space, purge))
+    expect(c.only().numbers).toEqual([
+      { field: 'value', value: 12, changes: [], refusal: 'one side has removed or replaced it' },
+    ])
+    expect(c.only().started).toBeUndefined()
+  },
+)
+
+test('a read gives up on a long history, which the decision still adds up', () => {
+  const [history, a, b] = fromTen()
+  for (let round = 1; round <= 50; round++) update(a, { n: 10 + round, text: `${round}`.padEnd(60_000) })
+  add(b, 2)
+  history.exchange()
+  expect(a.only().numbers).toEqual([{ field: 'n', value: 12, changes: [] }])
+  expect([combine(a), valueAt(a)]).toEqual(['closed', 62])
+})
+
+test.each([
+  [-4, 'from 10: agent-a -4, agent-b -4', 2],
+  [-10, 'from 10: agent-a -10, agent-b -10 (2 agents each took it to 0; do not combine resets)', -10],
+])('[M92] two changes by %i both count, and the preview says if they may be resets', (amount, sides, result) => {
+  const [history, a, b] = fromTen()
+  for (const site of [a, b]) add(site, amount)
   history.heal()
-  const { purges } = purgeType.read(c.space.entry(purgeKey('k')).cells(purgeType.id)).value
-  for (const purge of purges) Array.from(purgeLog(c.space, purge))
-  expect(c.only().numbers).toEqual([
-    { field: 'value', value: 12, changes: [], refusal: 'one side has removed or replaced it' },
+  expect(previewDecision(a.only(), { kind: 'combine', fields: ['n'] }).rows).toMatchObject([
+    { sides, after: `${result}` },
   ])
-  expect(c.only().started).toBeUndefined()
+  expect([combine(a), valueAt(a)]).toEqual(['closed', result])
 })
