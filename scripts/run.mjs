@@ -36,7 +36,7 @@ const oldestNode = 20
 const strippingNode = 24
 /** A full install took 25 s on two cores; a lock older than this belongs to a process that died. */
 const staleLockMs = 600_000
-/** How often to check whether npm's intermediate shell is still alive. Untuned: a stop may be delayed by this much. */
+/** How often to check whether npm's intermediate shell is still alive. A stop may be delayed by this much. */
 const parentPollMs = 500
 /** The packages that a release bundles, which a node run from the sources needs besides its dependencies and Node. */
 const forStart = [
@@ -53,7 +53,7 @@ const forStart = [
 const optionsWithValue = ['-t', '--testNamePattern', '--reporter', '--maxWorkers', '--bail']
 /** npm prints the cause of an error first, followed by its usage text. */
 const npmLinesShown = 15
-/** How often to check whether another process has finished installing. Untuned. */
+/** How often to check whether another process has finished installing. */
 const lockPollMs = 200
 
 /**

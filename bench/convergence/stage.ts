@@ -9,7 +9,7 @@ import { keyOf } from './writing.ts'
 
 /** The delay between sending a command and its first write, so that the command arrives in time. */
 const leadUs = 50_000
-/** The maximum number of unacknowledged writes per node, as in an application that pipelines writes. Untuned. */
+/** The maximum number of unacknowledged writes per node, as in an application that pipelines writes. */
 const window = 256
 const lookMs = 20
 const quietMs = 200

@@ -5,11 +5,11 @@ import { Histogram } from '../../packages/cli/bench/histogram.ts'
 import { stamped } from './stamp.ts'
 import type { OpenNode } from './system.ts'
 
-/** Writes per event-loop tick in a burst, so that sockets are served in between. Untuned. */
+/** Writes per event-loop tick in a burst, so that sockets are served in between. */
 export const writesPerTick = 64
 /**
  * The rate is measured once a second. A burst is aborted if, at the best of the last few rates, it would take this many
- * times its time limit. All three are untuned.
+ * times its time limit.
  */
 const rateWindowUs = 1_000_000
 const ratesKept = 3

@@ -8,7 +8,7 @@ export interface Edit {
   readonly inserted: string
 }
 
-/** The probability of a typo in a word, and of each other action after a burst. Untuned. */
+/** The probability of a typo in a word, and of each other action after a burst. */
 const probability = { typo: 0.1, backspaces: 0.3, nearJump: 0.3, farJump: 0.1, paste: 0.02, deletion: 0.03 }
 const maxBurstWords = 12
 const maxBackspaces = 30

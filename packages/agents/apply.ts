@@ -52,7 +52,7 @@ export interface Authored extends Pick<WriteRequest, 'agent' | 'reason'> {
   readonly space: string
 }
 
-/** Maximum encoded size of one manifest. Untuned: a few hundred fields. */
+/** Maximum encoded size of one manifest. This allows for a few hundred fields. */
 const maxManifestBytes = 16_384
 /**
  * Maximum number of operations per delta. Each agent needs two operations, one for its record and one for its revision,

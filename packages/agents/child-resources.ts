@@ -32,7 +32,7 @@ export interface AgentContext {
 
 /**
  * Maximum time that a failing step of an agent's deletion, such as disabling a channel, may delay the later steps. The
- * delay is bounded because the customer keeps paying meanwhile. Untuned.
+ * delay is bounded because the customer keeps paying meanwhile.
  */
 const deletionTimeoutMs = 600_000
 

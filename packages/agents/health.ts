@@ -20,8 +20,7 @@ import { listCustomers } from './list-customers.ts'
 import { parseRollout, revertsAt } from './plan-rollout.ts'
 
 /**
- * An agent that has been starting for longer than this is reported as down. Untuned: even pulling a large image takes
- * less time.
+ * An agent that has been starting for longer than this is reported as down. Even pulling a large image takes less time.
  */
 const slowStartMs = 300_000
 /**

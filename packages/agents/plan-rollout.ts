@@ -21,7 +21,7 @@ type Rollout = ValueOf<typeof rollout>
 
 /**
  * How long each stage of a rollout lasts, and how long an agent may be degraded before the plan is rolled back. It must
- * exceed the time to replace a container, because the agent is degraded meanwhile. Untuned.
+ * exceed the time to replace a container, because the agent is degraded meanwhile.
  */
 const soakTimeMs = 300_000
 

@@ -11,8 +11,7 @@ export interface Certificates {
 }
 
 /**
- * Interval for polling the files. Untuned: a short delay is harmless, because certificates are renewed well before they
- * expire.
+ * Interval for polling the files. A short delay is harmless, because certificates are renewed well before they expire.
  */
 const pollIntervalMs = 2_000
 

@@ -18,17 +18,17 @@ import { reads } from '@skein/client/operations'
 import { defaultNodeUrl, preferOwnSocket } from '@skein/core/data-dir'
 
 /**
- * Default response timeout. Untuned: a loopback node responds in milliseconds, a remote one in tenths of a second. If
- * the request asks the node to wait, that time is added.
+ * Default response timeout. A loopback node responds in milliseconds, a remote one in tenths of a second. If the
+ * request asks the node to wait, that time is added.
  */
 export const responseTimeoutMs = 15_000
-/** Timeout for long-running requests, such as anti-entropy with a remote peer or rewriting a store. Untuned. */
+/** Timeout for long-running requests, such as anti-entropy with a remote peer or rewriting a store. */
 export const longRequestTimeoutMs = 300_000
-/** The delay before a request that failed with `catching_up` is repeated. Untuned. */
+/** The delay before a request that failed with `catching_up` is repeated. */
 const catchUpRetryMs = 250
-/** A node that is silent for this long is passed over, if another node is available. Untuned. */
+/** A node that is silent for this long is passed over, if another node is available. */
 const failoverTimeoutMs = 2_000
-/** The same for a connection that stays open. It is longer, because closing one ends its calls and leases. Untuned. */
+/** The same for a connection that stays open. It is longer, because closing one ends its calls and leases. */
 const connectionFailoverTimeoutMs = 5_000
 
 /** How often a write is sent to a node that it reaches too late. The second attempt knows the node's clock. */

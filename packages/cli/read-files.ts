@@ -4,7 +4,7 @@ import { readFile } from 'node:fs/promises'
 import { text } from 'node:stream/consumers'
 import { UsageError } from './command.ts'
 
-/** Bytes of a configuration file or a key file. Ample for a hand-written file. Untuned. */
+/** Bytes of a configuration file or a key file. Ample for a hand-written file. */
 const maxConfigBytes = 262_144
 
 export function readTextFile(path: string, maxBytes: number = maxConfigBytes): string {

@@ -196,7 +196,7 @@ function callOf(program: Executable, { args, options }: ParsedArguments, screen:
 /**
  * Signals that arrive within this interval of the first signal count as the same stop request. Duplicates occur because
  * a supervisor signals every process in a group, and npm forwards signals as well. A deliberate second Ctrl-C comes
- * later than this. Untuned.
+ * later than this.
  */
 const signalDebounceMs = 1000
 

@@ -12,7 +12,7 @@ import type { Session } from './reconnecting-session.ts'
 import type { Remote } from './remote-handles.ts'
 import type { RemoteSpaceAccess } from './space-access.ts'
 
-/** How many idle copies a client keeps. A kept copy needs only the latest changes, and keeps its actor. Untuned. */
+/** How many idle copies a client keeps. A kept copy needs only the latest changes, and keeps its actor. */
 const maxIdleCopies = 16
 
 interface Copy {

@@ -19,7 +19,7 @@ interface TextEvent {
   readonly stateVector?: string
 }
 
-/** How long to wait before asking again a node that is catching up. Untuned. */
+/** How long to wait before asking again a node that is catching up. */
 const retryMs = 250
 
 export class ClientText extends AnyText<Remote> {

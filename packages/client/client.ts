@@ -57,7 +57,7 @@ const defaultTimeoutMs = 10_000
 const defaultSyncTimeoutMs = 10_000
 const defaultCloseTimeoutMs = 5_000
 const redeclareIntervalMs = 1_000
-/** The pause before a node that is still catching up is asked again, during which `flush` can end. Untuned. */
+/** The pause before a node that is still catching up is asked again, during which `flush` can end. */
 const declarationRetryMs = 1_000
 
 /** The parts of a space's definition that are stored with the space. */

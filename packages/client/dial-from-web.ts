@@ -2,7 +2,7 @@
 import { SkeinError, streamProtocol } from '@skein/core/base'
 import type { Dial } from './stream-connection.ts'
 
-/** Interval for polling the send buffer, since the WebSocket API has no drain event. Untuned. */
+/** Interval for polling the send buffer, since the WebSocket API has no drain event. */
 const drainPollMs = 5
 
 export const dialFromWeb: Dial = (target, token, handlers) => {

@@ -10,7 +10,7 @@ import { asFields, asList, type SkeinError } from '@skein/core/base'
 import type { Session, SessionRouter } from './reconnecting-session.ts'
 import type { NewRequest, Request, RequestOutcome } from './request-queue.ts'
 
-/** How long a rejected request waits for the connections to the other nodes. Untuned. */
+/** How long a rejected request waits for the connections to the other nodes. */
 const connectTimeoutMs = 5_000
 
 interface Route {

@@ -11,7 +11,7 @@ import { restartToken, updatable, type LiveQueryRequest } from '@skein/core/hand
 import { LinkWatch } from './reconnecting-watch.ts'
 import type { RemoteSpaceAccess } from './space-access.ts'
 
-/** Maximum events that are queued here or in transit. Untuned. */
+/** Maximum events that are queued here or in transit. */
 const windowEvents = 512
 
 export class ClientLiveQuery<Row extends QueryRow = QueryRow> extends LinkWatch<LiveEvent<Row>> {

@@ -15,7 +15,7 @@ export type ResolveAddress = () => Promise<StreamAddress>
 
 /**
  * The backoff between rounds. It starts short, because a restarted node is back within tenths of a second. It then
- * grows, so that dead hosts are not dialled constantly. Untuned.
+ * grows, so that dead hosts are not dialled constantly.
  */
 const initialBackoffMs = 50
 const maxBackoffMs = 1_000

@@ -87,15 +87,15 @@ const tickMs = 250
  */
 const minSilenceMs = 2.25 * limits.streamKeepaliveMs
 const maxSilenceMs = 30_000
-/** How long a request waits for a node that is catching up, if the client has another to move to. Untuned. */
+/** How long a request waits for a node that is catching up, if the client has another to move to. */
 const catchUpPatienceMs = 1_000
-/** The delay before a late write is resent, in which the responses to the requests behind it arrive. Untuned. */
+/** The delay before a late write is resent, in which the responses to the requests behind it arrive. */
 const lateRetryMs = 50
-/** How long to wait for the response to a cancelled request, which normally arrives immediately. Untuned. */
+/** How long to wait for the response to a cancelled request, which normally arrives immediately. */
 const cancelTimeoutMs = 2_000
 /**
  * Once this many requests are queued, they are sent without waiting for the end of the tick. Processing that many
- * requests costs far more than an extra frame. Untuned.
+ * requests costs far more than an extra frame.
  */
 const eagerFlushRequests = 32
 /**

@@ -40,7 +40,7 @@ export interface WatchListener {
   returnToMain?(): void
 }
 
-/** Retry interval for watching a space that does not exist yet, or whose holders are down. Untuned. */
+/** Retry interval for watching a space that does not exist yet, or whose holders are down. */
 const retryMs = 250
 
 export abstract class LinkWatch<Event> extends EventReader<Event> implements WatchListener {

@@ -87,10 +87,10 @@ export function isBoundToNode({ kind, wasSent }: Request): boolean {
 
 /**
  * Maximum number of writes that are batched into one request. It is large enough to amortize the overhead of a request.
- * It is small enough that the node can start on one batch while the application produces the next. Untuned.
+ * It is small enough that the node can start on one batch while the application produces the next.
  */
 const maxGroupWrites = 64
-/** Maximum total length of the writes that are batched into one request, in characters. Untuned. */
+/** Maximum total length of the writes that are batched into one request, in characters. */
 const maxGroupCharacters = 65_536
 
 export class Requests {

@@ -56,7 +56,7 @@ export interface ClientWriteSettings extends WriteSettings {
  */
 const steadyMs: () => number = monotonicClock(() => Date.now())
 
-/** Maximum length of a write that is batched with other writes. Batching gains nothing for a longer write. Untuned. */
+/** Maximum length of a write that is batched with other writes. Batching gains nothing for a longer write. */
 const maxRowCharacters = 16_384
 
 /** The unpaged operations that accept the argument `local`. */

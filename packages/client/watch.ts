@@ -18,7 +18,7 @@ interface WatchedRange {
   readonly key?: string
 }
 
-/** Limits on the queued events, and on the approximate length of their values. Untuned. */
+/** Limits on the queued events, and on the approximate length of their values. */
 const maxQueuedEvents = 8192
 const maxQueuedCharacters = 8_388_608
 /** The token for the start of a space, used by a watch that began before the space existed. */

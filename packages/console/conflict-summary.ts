@@ -43,7 +43,7 @@ export function detailOf({ task, verdicts }: Conflict): string {
   return ''
 }
 
-/** A conflict due within this time is marked urgent. Untuned. */
+/** A conflict due within this time is marked urgent. */
 const urgentWithinMs = 15 * 60_000
 
 export const isUrgent = ({ dueAt, stage, state }: Conflict, nowMs: number): boolean =>
@@ -58,7 +58,7 @@ export function markOf(conflict: Conflict, nowMs: number): Shape {
 /** An id is unique only within its space. */
 export const conflictIdentity = ({ space, id }: Conflict): string => `${space} ${id}`
 
-/** Conflicts that a screen loads. It counts and decides any number. Untuned. */
+/** Conflicts that a screen loads. It counts and decides any number. */
 const maxListedConflicts = 500
 
 /**

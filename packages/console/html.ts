@@ -7,7 +7,7 @@ import { h, type ComponentChildren, type VNode } from 'preact'
 
 /**
  * Maximum lengths of displayed strings. The default allows a long sentence. Text in a `<pre>` element may be longer,
- * because it shows the values of entries. Untuned.
+ * because it shows the values of entries.
  */
 const defaultMaxLength = 1_000
 const maxValueLength = 65_536

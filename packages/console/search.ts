@@ -92,7 +92,7 @@ export function SearchDialog({ close }: { readonly close: () => void }): VNode {
   <//>`
 }
 
-/** How long the user must pause typing before a search is sent, because each search scans all entries. Untuned. */
+/** How long the user must pause typing before a search is sent, because each search scans all entries. */
 const debounceMs = 250
 
 function useSearchResults(typed: string): { readonly results: readonly SearchResult[]; readonly isSearching: boolean } {

@@ -25,12 +25,12 @@ export interface Freshness {
 
 /**
  * Minimum time between two refreshes of a query. Events within this time cause only one refresh. The delay is
- * imperceptible to the user, and keeps the load on the node low. Untuned.
+ * imperceptible to the user, and keeps the load on the node low.
  */
 const minCooldownMs = 250
 /**
  * After a slow response, a query waits this multiple of the response's latency before it refreshes again, up to
- * `maxCooldownMs`. Untuned.
+ * `maxCooldownMs`.
  */
 const cooldownFactor = 10
 const maxCooldownMs = 3_000
@@ -40,9 +40,7 @@ const maxCooldownMs = 3_000
  * immediately.
  */
 const queryCache = new Map<string, LiveQuery>()
-/**
- * Maximum number of cached queries that no component currently displays. This is enough for about ten screens. Untuned.
- */
+/** Maximum number of cached queries that no component currently displays. This is enough for about ten screens. */
 const maxInactiveQueries = 50
 
 /**

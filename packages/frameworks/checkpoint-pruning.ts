@@ -38,7 +38,7 @@ interface Thread {
 
 /**
  * Timeout of the barrier that precedes the deletion of pieces. The barrier syncs the space with the other members, and
- * waits this long for those that appear alive. It does not wait for unreachable members. Untuned.
+ * waits this long for those that appear alive. It does not wait for unreachable members.
  */
 const barrierTimeoutMs = 2_000
 

@@ -33,9 +33,9 @@ const maxTransactionCharacters = 250_000
  * `limits.conditionalKeyBytes`, they would displace the announced head of the thread.
  */
 export const maxPiecesPerTransaction = 150
-/** Maximum number of pieces read concurrently. Untuned, but well below `limits.clientRequests`. */
+/** Maximum number of pieces read concurrently. The value is well below `limits.clientRequests`. */
 const maxConcurrentReads = 64
-/** Maximum number of entries deleted in one transaction. Untuned. */
+/** Maximum number of entries deleted in one transaction. */
 const maxDeletesPerTransaction = 500
 /** Maximum length of an encoded name in a key, such that a key of five names stays below `limits.keyBytes`. */
 const maxNameCharacters = 80

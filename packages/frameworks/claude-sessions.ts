@@ -36,7 +36,7 @@ interface Runs {
   readonly byEntry: Map<string, SeenHead>
 }
 
-/** Number of sessions whose runs are remembered, and of entries for each. Untuned. */
+/** Number of sessions whose runs are remembered, and of entries for each. */
 const maxSessions = 1_000
 const maxEntries = 1_000
 

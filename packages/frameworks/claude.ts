@@ -26,14 +26,14 @@ interface MemoryFiles {
 const root = '/memories'
 /** A read-only directory with one file per subject in the agents' shared memory, whichever framework wrote it. */
 const sharedMemoryDir = `${root}/known`
-/** Maximum number of subjects in one listing. Untuned. */
+/** Maximum number of subjects in one listing. */
 const maxSubjects = 200
 const prefix = 'file'
 /** Maximum length of a file view, which is the limit that the tool describes to Claude. */
 const maxViewCharacters = 16_000
 /** Lines before and after a replacement that its response shows, as in the SDK's own backend. */
 const snippetLines = 2
-/** Maximum attempts to insert a line while other agents edit the same file. Untuned; allows for a few dozen agents. */
+/** Maximum attempts to insert a line while other agents edit the same file. This allows for a few dozen agents. */
 const maxAttempts = 50
 
 /** Maps a path to an entry key: `/memories/a/b.md` is `file/a/b.md`, and the root is `file`. */

@@ -14,7 +14,7 @@ import { beginTurn, purgeConversation, type ConversationPurge, type IfBusy, type
  * comes first.
  */
 const maxTimestampMs = 9_999_999_999_999
-/** Maximum attempts at a change that races with other changes to the end of the log. Untuned. */
+/** Maximum attempts at a change that races with other changes to the end of the log. */
 const maxAttempts = 50
 
 interface Row {

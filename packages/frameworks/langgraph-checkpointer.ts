@@ -128,16 +128,16 @@ type Serialized = readonly [type: string, text: string]
 
 /**
  * Channel values longer than this are split into pieces that are stored as separate entries. Later checkpoints refer to
- * the pieces instead of repeating the value. Untuned.
+ * the pieces instead of repeating the value.
  */
 const maxInlineChannelCharacters = 4000
-/** Number of threads whose last checkpoint is cached. Untuned. */
+/** Number of threads whose last checkpoint is cached. */
 const maxCachedThreads = 100
-/** Number of a thread's checkpoints that may be sent before the first of them is durable. Untuned. */
+/** Number of a thread's checkpoints that may be sent before the first of them is durable. */
 const maxCheckpointsInFlight = 64
 /**
- * Maximum number of checkpoints tracked in `#steps`. It is large because a graph with trivial steps can run a
- * few thousand steps ahead of the checkpoints that have been written. Untuned.
+ * Maximum number of checkpoints tracked in `#steps`. It is large because a graph with trivial steps can run a few
+ * thousand steps ahead of the checkpoints that have been written.
  */
 const maxTrackedCheckpoints = 10_000
 

@@ -31,7 +31,7 @@ import { observeQueuedOperations, readerOf } from './langgraph-readers.ts'
 import { decodeItem, longDigestOf, encodeItem, shapeOf, withShape, type ItemValue } from './langgraph-values.ts'
 import { barrierTimeoutMs, ignoringFailure, LongValues, type Texts } from './long-values.ts'
 
-/** Without an index, the node ranks this many matches of a query. The other items follow them. Untuned. */
+/** Without an index, the node ranks this many matches of a query. The other items follow them. */
 const maxRankedByNode = 100
 /** The node ranks by this much of a query. */
 const maxQueryCharacters = 4_000

@@ -10,9 +10,9 @@ import { deleteKeys, LongTexts, readText } from './chunked-strings.ts'
 
 /** An upload that began this long ago has lost its writer. */
 const abandonedAfterMs = 86_400_000
-/** How often one object looks for the garbage of other records, such as those that have expired. Untuned. */
+/** How often one object looks for the garbage of other records, such as those that have expired. */
 const sweepIntervalMs = 600_000
-/** How long a collection or a refresh waits for the members that appear alive. Untuned. */
+/** How long a collection or a refresh waits for the members that appear alive. */
 export const barrierTimeoutMs = 2_000
 
 /** Texts by their digests. */

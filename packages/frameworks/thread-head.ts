@@ -15,7 +15,7 @@ export interface BranchHead {
   readonly run?: string
 }
 
-/** With these lengths, a head stays below `limits.conflictValueBytes`. Untuned. */
+/** With these lengths, a head stays below `limits.conflictValueBytes`. */
 const maxLineCharacters = 200
 const maxExcerptBytes = 2_500
 

@@ -106,7 +106,7 @@ export interface AgentFacts {
   problem?: { readonly state: 'stuck' | 'offline'; readonly cause: string; readonly since?: number }
 }
 
-/** The number of tasks read before yielding to other callers. Untuned: a few milliseconds of work. */
+/** The number of tasks read before yielding to other callers. That is a few milliseconds of work. */
 const readBatchSize = 50
 
 function listActivity(service: Service, caller: Caller, query: AgentQuery): Promise<AgentPage<AgentActivity>> {

@@ -17,7 +17,7 @@ export type Spender = BudgetDetail['spenders'][number]
 const hourMs = 3_600_000
 /**
  * Maximum number of changes scanned to find the agents that spent from a budget. A busy hour produces roughly this
- * many, and scanning them takes about a second. Untuned.
+ * many, and scanning them takes about a second.
  */
 const maxChangesScanned = 20_000
 const maxSpenders = 20

@@ -68,7 +68,7 @@ const hourMs = 3_600_000
 export const lagTargetMs = 1_000
 /**
  * Lag is a problem once it has exceeded its target in this many consecutive periods. One burst of old changes, as after
- * an outage, spans at most two. Untuned.
+ * an outage, spans at most two.
  */
 const lagPeriods = 3
 const lagPeriodMs = 20_000
@@ -81,7 +81,7 @@ const maxProblemsPerKind = 20
 
 /**
  * Limits the CPU time spent on health reports. A report that took at least `slowMs` to build is cached for
- * `cacheFactor` times its build time, so building takes about a fifth of one CPU. Untuned: meant for a fleet with a
+ * `cacheFactor` times its build time, so building takes about a fifth of one CPU. The value is meant for a fleet with a
  * thousand open escalations.
  */
 const slowMs = 250

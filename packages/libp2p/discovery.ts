@@ -21,7 +21,7 @@ interface Candidate {
   timer: NodeJS.Timeout | undefined
 }
 
-/** The limits below are untuned. Beyond this one, the oldest candidate is dropped. */
+/** Beyond this limit, the oldest candidate is dropped. */
 const maxCandidates = 256
 const maxAddresses = 16
 const maxConcurrentProbes = 4

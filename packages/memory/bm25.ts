@@ -10,11 +10,11 @@ import type { TextFilter } from './top-k.ts'
  */
 const bm25K1 = 0.9
 const bm25B = 0.4
-/** Words and characters beyond these limits are not indexed. Untuned. */
+/** Words and characters beyond these limits are not indexed. */
 const maxTextWords = 1_000
 export const maxTextCharacters = 32_000
 const maxWordCharacters = 64
-/** Maximum number of words in a query. Further words are ignored. Untuned: about a long paragraph. */
+/** Maximum number of words in a query. Further words are ignored. That is about a long paragraph. */
 export const maxQueryWords = 256
 /**
  * A query of up to this many words also matches longer words, such as `authentication` for `auth`. In a full question,
@@ -26,11 +26,9 @@ const shortQueryWords = 3
  * numbers.
  */
 const minSubstringLength = 3
-/** Maximum substring matches per word, because a single letter occurs in nearly all words. Untuned. */
+/** Maximum substring matches per word, because a single letter occurs in nearly all words. */
 const maxSubstringMatches = 1_000
-/**
- * The weight of a substring match (a longer word that contains the query word), relative to an exact match. Untuned.
- */
+/** The weight of a substring match (a longer word that contains the query word), relative to an exact match. */
 const substringWeight = 0.25
 
 /** Scores are fixed-point integers with this scale. */

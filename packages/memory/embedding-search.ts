@@ -14,7 +14,7 @@ const minCandidates = 400
 /**
  * Lower bound for the estimated variance of the Hamming distances, per embedding dimension. Scores are measured in
  * standard deviations, so a few texts that happen to be close together would otherwise get inflated scores. Real models
- * yield two to four times this variance. Untuned.
+ * yield two to four times this variance.
  */
 const minVariance = 1 / 9
 /** Sentinel distance for texts that are excluded from the search. */

@@ -12,16 +12,16 @@ import { check, integer, listOf, object, string, type ValueOf } from '@skein/cor
 import { tool, unlessNotFound, type ResponseOf, type Tool, type ToolContext, type ToolInput } from '@skein/core/plugin'
 
 const space = 'memory'
-/** Maximum length of a response's JSON. Untuned: about 6,000 tokens. */
+/** Maximum length of a response's JSON. That is about 6,000 tokens. */
 const maxResponseCharacters = 20_000
-/** Longer observations are truncated. Untuned. */
+/** Longer observations are truncated. */
 const maxObservationCharacters = 2_000
 /**
  * Maximum length of a name as JSON. It fits the longest name that the tools accept (800 characters), even if each
  * character needs a six-character escape.
  */
 const maxNameJsonLength = 4_802
-/** Length of each name and text in a dispute, so that a fact with all its rivals fits into a response. Untuned. */
+/** Length of each name and text in a dispute, so that a fact with all its rivals fits into a response. */
 const maxDisputeCharacters = 250
 /** Number of facts that a search returns by default. */
 const defaultSearchLimit = 10

@@ -50,7 +50,7 @@ interface SearchOptions {
 const wordCandidates = 50
 /**
  * Minimum score of a text that `#diversify` may promote when one writer dominates the results, as a fraction of the
- * best score. A text that scores lower is considered irrelevant to the query. Untuned.
+ * best score. A text that scores lower is considered irrelevant to the query.
  */
 const minDiversityScore = 0.01
 /**
@@ -58,16 +58,14 @@ const minDiversityScore = 0.01
  * docs/internals/decisions/queries.md#memory-search.
  */
 const subjectBonus = 8
-/** Maximum number of words of a subject's name that are matched against a query. Further words are ignored. Untuned. */
+/** Maximum number of words of a subject's name that are matched against a query. Further words are ignored. */
 const maxNameWords = 4
-/**
- * The index is rebuilt to reclaim the memory of removed texts only if there are more than this many of them. Untuned.
- */
+/** The index is rebuilt to reclaim the memory of removed texts only if there are more than this many of them. */
 const minRemovedForRebuild = 1_000
 
 /**
  * Maximum number of a file's lines that are indexed. Lines are indexed by number, so an edit near the beginning of a
- * file reindexes all later lines. Untuned.
+ * file reindexes all later lines.
  */
 const maxFileLines = 5_000
 

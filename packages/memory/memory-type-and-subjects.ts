@@ -19,7 +19,7 @@ export interface Memory {
 
 /**
  * Maximum length of a subject's name or a key. It is longer than any real name, and three such names still fit in one
- * MCP tool response. Untuned.
+ * MCP tool response.
  */
 export const maxNameCharacters = 800
 

@@ -74,7 +74,7 @@ const correctionRules = declareRules([
   { rule: 'unique', name: 'corrections', prefix: memoryPrefix, field: 'replaces', severity: 'low' },
 ])
 
-/** The rivals that one memory lists, and the characters of each one's text. Untuned. */
+/** The rivals that one memory lists, and the characters of each one's text. */
 const maxRivals = 4
 const maxRivalCharacters = 1_000
 

@@ -3,7 +3,7 @@
  * `clients/python/skein_client/_remembered_reads.py` is the same in Python.
  */
 
-/** The oldest reads are forgotten beyond this size. A write then overwrites. Untuned. */
+/** The oldest reads are forgotten beyond this size. A write then overwrites. */
 const maxRememberedCharacters = 64 * 2 ** 20
 /** What one entry costs beside its key and values. An estimate. */
 const entryCharacters = 200

@@ -10,7 +10,7 @@ import { tokenize } from './bm25.ts'
  * threshold matches 65 of 75 contradictory pairs, and 6 of 600 other pairs.
  */
 const minSimilarity = 0.4
-/** Every pair is compared, so later results and longer texts keep their positions. Untuned. */
+/** Every pair is compared, so later results and longer texts keep their positions. */
 const maxCompared = 100
 const maxCharacters = 2_000
 

@@ -18,7 +18,7 @@ export const authorsEntry: string = `${memoryPrefix}/authors`
 
 /**
  * Maximum number of subjects that can have a list of authorized authors. The limit is needed because every search
- * checks all of them. Untuned.
+ * checks all of them.
  */
 const maxSubjects = 100
 /** For the same reason, a text mentions a subject if it has this many of the subject's first words. */

@@ -43,7 +43,7 @@ const pollMs = 20
  * pages are short.
  */
 const resourceCount = 5
-/** A call that is expected to fail must do so within this time. Untuned: generous enough for a busy machine. */
+/** A call that is expected to fail must do so within this time. The value is generous enough for a busy machine. */
 const failureTimeoutMs = 30_000
 
 /** Returns the test cases. Each one opens its own adapter. */

@@ -31,7 +31,7 @@ export type WorkStep =
 /** Yields the steps for the worker to execute. The result of each is passed back in, or thrown. */
 type Work<T> = Generator<WorkStep, T, unknown>
 
-/** Polling interval for a resource whose creation the provider has accepted. Untuned. */
+/** Polling interval for a resource whose creation the provider has accepted. */
 const acceptedPollMs = 5_000
 /** Delay before retrying after an error unrelated to any task, such as an unreachable node. */
 export const workerRetryMs = 1_000

@@ -42,7 +42,7 @@ export class PartialListError extends Error {
 
 /**
  * If more resources than this could not be observed, the whole provider counts as unobservable. The limit is needed
- * because the reasons for all failures are stored in a single value, whose size is limited. Untuned.
+ * because the reasons for all failures are stored in a single value, whose size is limited.
  */
 const maxUnobservable = 50
 
@@ -56,9 +56,9 @@ export function listingFailures(
   return reasons.map(([id, reason]) => [`${system}/${id}`, reason])
 }
 
-/** Delay before a task retries after finding its budget exhausted, in case more has been granted. Untuned. */
+/** Delay before a task retries after finding its budget exhausted, in case more has been granted. */
 const emptyBudgetMs = 60_000
-/** The same delay if the budget has enough, and the node has requested the rights from its peers. Untuned. */
+/** The same delay if the budget has enough, and the node has requested the rights from its peers. */
 const missingRightsMs = 5_000
 
 /** Converts an error thrown by an attempt to the attempt's outcome. */

@@ -202,11 +202,11 @@ export interface TaskDefinition {
   describe(input: unknown, options: AddOptions | undefined): NewTask
 }
 
-/** Default maximum duration of an attempt. Untuned: after this long, a hung worker is more likely than slow work. */
+/** Default maximum duration of an attempt. After this long, a hung worker is more likely than slow work. */
 const defaultTimeoutMs = 3_600_000
 /**
- * Default maximum duration of an attempt at an effect, after which the provider is considered hung. Untuned: Stripe's
- * own client waits for 80 s.
+ * Default maximum duration of an attempt at an effect, after which the provider is considered hung. Stripe's own client
+ * waits for 80 s.
  */
 const effectTimeoutMs = 60_000
 /**
@@ -215,8 +215,8 @@ const effectTimeoutMs = 60_000
  */
 const defaultVisibilityDelayMs = 60_000
 /**
- * Default time to wait for the receipt of an accepted call. Untuned: providers that deliver mail or money
- * asynchronously do so within a day.
+ * Default time to wait for the receipt of an accepted call. Providers that deliver mail or money asynchronously do so
+ * within a day.
  */
 const defaultReceiptWithinMs = 86_400_000
 

@@ -49,8 +49,8 @@ const pollMs = 30_000
 /** Permanent errors, after which a request is not retried. */
 const permanentErrors: readonly ErrorCode[] = ['closed', 'space_deleted', 'unauthenticated', 'forbidden']
 /**
- * Maximum number of postponed tasks whose requirements are remembered. Untuned: far more than one worker postpones at
- * once.
+ * Maximum number of postponed tasks whose requirements are remembered. The value is far more than one worker postpones
+ * at once.
  */
 const maxPendingRequirements = 1_000
 

@@ -10,9 +10,9 @@ import { DefaultReporter, type TestCase, type TestModule } from 'vitest/node'
 import { skippedExitCode } from '../../test/support/exit-codes.ts'
 import { hasIssueTests } from './tiers.ts'
 
-/** The interval between progress lines. Untuned. */
+/** The interval between progress lines. */
 const tellMs = 15_000
-/** With more files than this, they are not listed individually. Untuned. */
+/** With more files than this, they are not listed individually. */
 const fewFiles = 20
 
 const countsFile = process.env['SKEIN_TEST_COUNTS']

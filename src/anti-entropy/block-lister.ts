@@ -22,7 +22,7 @@ import type { MerkleSums, Scans } from './row-scan.ts'
 
 /**
  * If more of the leaves than this differ, no blocks are listed: so much has changed that the list would save little,
- * and both sides would hold it in memory. Untuned.
+ * and both sides would hold it in memory.
  */
 const maxDifferingShare = 0.98
 

@@ -6,10 +6,10 @@ import type { Space } from '../replica/space.ts'
 
 /**
  * After this many consecutive snapshots of a space have failed, further attempts no longer count as progress. A
- * transfer that starts over for ever would otherwise never time out. Untuned.
+ * transfer that starts over for ever would otherwise never time out.
  */
 const maxFailedSnapshots = 3
-/** A longer gap between two chunks is an interruption, and does not lower the measured rate. Untuned. */
+/** A longer gap between two chunks is an interruption, and does not lower the measured rate. */
 const maxGapMs = 10_000
 /** The rate is not reported until it has been measured for this long. */
 const minMeasuredMs = 1_000

@@ -146,7 +146,7 @@ export interface SyncContext {
   inTransit(peer: NodeId, space: SpaceId): readonly Run[]
 }
 
-/** Default sizes and intervals; tests shrink them. Untuned unless a measurement is given. */
+/** Default sizes and intervals; tests shrink them. */
 export const defaultSyncLimits = {
   /** Interval between digest rounds. About a second, by design. */
   roundMs: 1000,
@@ -162,7 +162,7 @@ export const defaultSyncLimits = {
    * examined at least three times per `quiescentMs`.
    */
   sweepSpaces: 32,
-  /** Maximum number of changed spaces that a round examines. The others wait for later rounds. Untuned. */
+  /** Maximum number of changed spaces that a round examines. The others wait for later rounds. */
   roundSpaces: 1000,
   /** Number of peers that receive digests in each round. */
   roundPeers: 1,

@@ -9,7 +9,7 @@
  */
 import type { NodeId, SpaceId } from '../wire/frame-types.ts'
 
-/** Pairs of peer and space for which a timeout is remembered. The oldest is evicted first. Untuned. */
+/** Pairs of peer and space for which a timeout is remembered. The oldest is evicted first. */
 export const maxPeerBackoffs = 1024
 
 interface Failure {

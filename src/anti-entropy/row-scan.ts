@@ -236,7 +236,7 @@ export class MerkleSums {
 
 /**
  * Returns how many leaf ranges to compare, so that each range holds a few cells. More ranges mean more digests to send;
- * fewer ranges mean more unchanged cells sent along with each difference. Untuned.
+ * fewer ranges mean more unchanged cells sent along with each difference.
  */
 export function leafRangeCount(siblings: number): number {
   return siblings <= 2048 ? 256 : siblings <= 131_072 ? 4096 : leafCount

@@ -69,7 +69,7 @@ import { wireLimits } from '../base/wire-limits.ts'
  */
 const maxDots = 16 * wireLimits.frameDots
 
-/** After a snapshot that did not fit on the disk, the next waits for `minMs` plus `factor` times its duration. Untuned. */
+/** After a snapshot that did not fit on the disk, the next waits for `minMs` plus `factor` times its duration. */
 const oversizedPause = { minMs: 5_000, factor: 10 }
 
 type InSession<Frame> = Omit<Frame, 'space' | 'session'>
@@ -123,7 +123,7 @@ export class SnapshotReceiver {
   /**
    * How many more times the local rows may be scanned before the session gives up. If a scan finds that the Merkle tree
    * is wrong, the tree can be corrected only if the space did not change during the scan. Otherwise the scan is
-   * repeated. Untuned.
+   * repeated.
    */
   #attemptsLeft = 5
   #corrections: readonly LeafCorrection[] = []

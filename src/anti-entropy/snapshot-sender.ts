@@ -35,7 +35,7 @@ function fitsInPacket(frame: SnapshotBegin): boolean {
   return writer.finish().length <= limits.packetBytes
 }
 
-/** The deltas of one origin that a step reads for their chain hashes: a few milliseconds. Untuned. */
+/** The deltas of one origin that a step reads for their chain hashes: a few milliseconds. */
 const stepLogBytes = 2_097_152
 
 interface SentChunk {

@@ -2,7 +2,7 @@
 
 /**
  * The default lease duration. Leases are renewed after a third of this time, which is much longer than the pauses of a
- * busy host or browser. Untuned.
+ * busy host or browser.
  */
 export const defaultLeaseMs = 30_000
 /**

@@ -6,7 +6,7 @@
 
 import { checksum32 } from './encoding/murmur-hash.ts'
 
-/** The wait per higher-ranked node. Untuned: a few round trips. */
+/** The wait per higher-ranked node. This allows for a few round trips. */
 export const graceMs = 2_000
 /** Maximum number of grace periods that a node waits because of its rank. */
 const maxGraces = 8

@@ -1,6 +1,6 @@
 /**
  * The limits on frames, which every implementation of the protocol must observe. The table in
- * docs/internals/protocol.md is generated from this one. Values are untuned unless a measurement or source is given.
+ * docs/internals/protocol.md is generated from this one.
  */
 export const wireLimits = {
   /** UTF-8 bytes of a channel's name. */

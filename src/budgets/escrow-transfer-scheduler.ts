@@ -48,7 +48,7 @@ export const rightsChannel: Channel<RightsRequest> = {
   }),
 }
 
-/** Minimum interval between requests for one budget's rights. Untuned: several round trips. */
+/** Minimum interval between requests for one budget's rights. This allows for several round trips. */
 const requestIntervalMs = 250
 /**
  * Minimum interval between transfers of one budget's rights to one peer. It is shorter than `requestIntervalMs`, so
@@ -57,10 +57,10 @@ const requestIntervalMs = 250
 const transferIntervalMs = requestIntervalMs / 2
 /**
  * How long a node that takes rights on demand waits for an answer before it asks again. If both requests are served, it
- * holds more than it needs. Untuned: a commit on a busy host.
+ * holds more than it needs. This allows for a commit on a busy host.
  */
 const unansweredMs = 1_000
-/** How long a node that takes rights on demand keeps them after its request. Untuned. */
+/** How long a node that takes rights on demand keeps them after its request. */
 const keepMs = 5_000
 /**
  * How long it keeps the amount of a rejected spend that has not been retried. A caller whose retries are further apart

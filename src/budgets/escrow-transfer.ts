@@ -30,7 +30,7 @@ const lowWaterDivisor = 4
  */
 const advanceDivisor = 10
 
-/** A node that takes rights on demand asks in advance for what it would use in this time. Untuned. */
+/** A node that takes rights on demand asks in advance for what it would use in this time. */
 const advanceMs = 1_000
 
 /** A node's use of a budget at the time of a request for rights. */

@@ -38,7 +38,6 @@ export interface PrefixSchema {
   readonly replaced: readonly string[]
 }
 
-/** Untuned. */
 const maxReplaced = 64
 /** Of all schemas of a space: 16 MB, which is about 10,000 fields, or 100 of the largest of zod's patterns. */
 const maxCompiledSize = 131_072

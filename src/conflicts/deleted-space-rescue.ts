@@ -18,7 +18,7 @@ import type { Input, Output } from '../node/machine/input-output.ts'
 
 /**
  * How long a node waits before it rescues values from a deleted space, if it wrote none of those values itself. The
- * nodes that wrote them go first, so that not every replica stores its own copy. Untuned.
+ * nodes that wrote them go first, so that not every replica stores its own copy.
  */
 const graceMs = 2_000
 const retryMs = 5_000

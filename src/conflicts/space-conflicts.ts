@@ -63,11 +63,11 @@ interface SpaceConflictsConfig extends ConflictsConfig {
   wake(): void
 }
 
-/** Rows that one step evaluates: a few milliseconds of work. Untuned. */
+/** Rows that one step evaluates: a few milliseconds of work. */
 const maxRowsPerStep = 200
-/** How often work that waits for a snapshot merge, the disk or another node is tried again. Untuned. */
+/** How often work that waits for a snapshot merge, the disk or another node is tried again. */
 const retryMs = 100
-/** How long the edits that were read for a comparison stay in memory after the last one. Untuned. */
+/** How long the edits that were read for a comparison stay in memory after the last one. */
 const keepEditsMs = 10_000
 
 export class SpaceConflicts {

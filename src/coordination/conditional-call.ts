@@ -18,7 +18,7 @@ import type { TicketKeys } from './tickets.ts'
 import { maxCallMs, maxCatchUpMs, silenceMs } from './timing.ts'
 import type { TurnProtocol } from './turn-protocol.ts'
 
-/** The delay that `catching_up` asks clients to leave between attempts. Untuned. */
+/** The delay that `catching_up` asks clients to leave between attempts. */
 const retryAfterMs = 100
 
 /** The space as the calling agent sees it. */

@@ -21,9 +21,9 @@ import { maxWaitMs, orphanedTurnMs, probeAfterMs, rememberMs, silenceMs } from '
 import type { TurnContext } from './turn-context.ts'
 import { TurnSchedule, type ScheduledRequest } from './turn-schedule.ts'
 
-/** The number of keys in the requests of one node, beyond which its requests are ignored. Untuned. */
+/** The number of keys in the requests of one node, beyond which its requests are ignored. */
 const maxKeysPerNode = 100_000
-/** The origins that are remembered for one premise, besides the latest. Untuned. */
+/** The origins that are remembered for one premise, besides the latest. */
 const maxDependents = 64
 
 interface Request extends ScheduledRequest {

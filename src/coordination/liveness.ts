@@ -9,7 +9,7 @@ import type { NodeId } from '../wire/frame-types.ts'
 import type { TurnMessage } from './messages.ts'
 import { firstLinkTimeoutMs, probeAfterMs, probeTimeoutMs } from './timing.ts'
 
-/** How often a silent peer is pinged while it does not answer at all. Untuned. */
+/** How often a silent peer is pinged while it does not answer at all. */
 const repeatMs = 1_000
 
 interface Probe {

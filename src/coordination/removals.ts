@@ -6,7 +6,7 @@ import type { Delta } from '../crdt/delta.ts'
 import { joinVector, type Dot, type ReadonlyVector, type Vector } from '../crdt/version-vector.ts'
 import { rememberMs } from './timing.ts'
 
-/** A generation with this many keys ends early. Untuned. */
+/** A generation with this many keys ends early. */
 const maxKeys = 20_000
 
 export class Removals {

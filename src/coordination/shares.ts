@@ -6,7 +6,7 @@ import type { TurnToken } from '../node/hooks.ts'
 
 /**
  * How many tickets of a space are in progress at once, divided among the shares that have any. A burst of writes would
- * otherwise queue so many messages that the timeouts took it for a fault. All limits are untuned.
+ * otherwise queue so many messages that the timeouts took it for a fault.
  */
 const maxTickets = 256
 /** The same for their keys. It leaves a margin to what a home accepts from one node. */

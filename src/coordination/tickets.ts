@@ -32,7 +32,7 @@ import {
 } from './timing.ts'
 import type { TurnContext } from './turn-context.ts'
 
-/** How many of a token's requests keep their places when it gives way, so that none starves. Untuned. */
+/** How many of a token's requests keep their places when it gives way, so that none starves. */
 const keptPlaces = 2
 
 export interface TicketKeys extends TurnKeys {

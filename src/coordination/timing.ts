@@ -1,4 +1,4 @@
-/** The times of the protocol. All are untuned. None needs to hold for the replicas to converge. */
+/** The times of the protocol. None needs to hold for the replicas to converge. */
 
 /** How long a node waits for a peer before it checks that the peer answers at all. */
 export const probeAfterMs = 100

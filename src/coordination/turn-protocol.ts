@@ -18,7 +18,7 @@ import { Tickets } from './tickets.ts'
 import { probeTimeoutMs, tickMs } from './timing.ts'
 import type { TurnContext } from './turn-context.ts'
 
-/** A timer may be this late before the delay counts as a stall of this node. Untuned. */
+/** A timer may be this late before the delay counts as a stall of this node. */
 const maxLatenessMs = 25
 /** A node with peers takes a step about every second, so a longer gap reveals a stall of an idle node. */
 const maxGapMs = 1_200

@@ -11,7 +11,7 @@
 import { TurnQueue, type TurnKeys } from '../base/collections/turn-queue.ts'
 import type { NodeId } from '../wire/frame-types.ts'
 
-/** The waiting requests of a node that are considered with each grant. Untuned. */
+/** The waiting requests of a node that are considered with each grant. */
 const maxRiders = 16
 
 export interface ScheduledRequest extends TurnKeys {

@@ -27,7 +27,7 @@ import { covers, type ReadonlyVector } from './version-vector.ts'
 import { encodeValue } from '../base/encoding/encode-value.ts'
 import { fitsInto } from './type-helpers/cell-helpers.ts'
 
-/** Conditional writes that one entry keeps notes of, and the cells that a note names. Untuned. */
+/** Conditional writes that one entry keeps notes of, and the cells that a note names. */
 const maxNotes = 16
 const maxNotedCells = 8
 /** Encoded bytes of the current value that a rejection carries. The caller reads a larger entry itself. */

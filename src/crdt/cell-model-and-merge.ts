@@ -80,7 +80,7 @@ export function hasDot(dots: readonly Dot[], dot: Dot): boolean {
   return false
 }
 
-/** Lists of up to this many dots are searched linearly. Untuned. */
+/** Lists of up to this many dots are searched linearly. */
 const maxLinearSearchDots = 16
 
 interface SeqIndex {

@@ -88,7 +88,7 @@ interface Update extends Pick<Sibling, 'origin' | 'seq' | 'time' | 'agent'> {
   readonly path: Path
 }
 
-/** Updates that a note names. Untuned. */
+/** Updates that a note names. */
 const maxNotedUpdates = 16
 
 /** Notes the first write to an entry that this node knows to be deleted and updated, with the updates that it follows. */

@@ -32,7 +32,7 @@ export function isSameFieldDot(a: FieldDot, b: FieldDot): boolean {
   return sameDot(a, b) && a.type === b.type && a.path === b.path
 }
 
-/** Lists of up to this many items are searched linearly. Untuned. */
+/** Lists of up to this many items are searched linearly. */
 const maxLinearSearchItems = 8
 
 /** Returns the items that overlap a field, in their order. After its first search, a list may only be appended to. */

@@ -46,7 +46,7 @@ export interface Win extends SiblingWrite {
   readonly tenure: (Tenure & { readonly name: string }) | undefined
 }
 
-// These bound the size of a note. Untuned.
+// These bound the size of a note.
 const maxRacers = 16
 const maxFields = 4
 const maxOwnOthers = 64

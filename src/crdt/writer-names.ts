@@ -8,7 +8,9 @@
 import { SkeinError } from '../base/errors.ts'
 import { originId, type OriginId } from './version-vector.ts'
 
-/** A holder that has been silent for this long may lose its name. Untuned: longer than most partitions and pauses. */
+/**
+ * A holder that has been silent for this long may lose its name. The value is longer than most partitions and pauses.
+ */
 export const nameSilenceMs: number = 10 * 60_000
 
 /**

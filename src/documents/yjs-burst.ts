@@ -7,7 +7,10 @@ import { structsIn, typeIn } from '../crdt/types/text/yjs-deleted-content.ts'
 import { contentRanges, deletedRanges, encodeStructs } from '../crdt/types/text/yjs-encode.ts'
 import { editedRanges } from '../crdt/types/text/yjs-id-ranges.ts'
 
-/** The bounds of one burst. Untuned: far more than a person types, and far less than one write may add to a document. */
+/**
+ * The bounds of one burst. They are far more than a person types, and far less than one write may add to a
+ * document.
+ */
 const maxKeys = 256
 const maxWeight = 262_144
 

@@ -3,7 +3,7 @@ import { setTimeout as sleep } from 'node:timers/promises'
 import { NonRetryableError, callEndpoint, type Endpoint } from './call-endpoint.ts'
 
 export interface CallLimits {
-  /** The timeout for each attempt. Untuned; the default allows for a slow model or mail server. */
+  /** The timeout for each attempt. The default allows for a slow model or mail server. */
   readonly timeoutMs: number
   readonly attempts: number
   /** The delay before the second attempt. It doubles with each further one. */
@@ -14,10 +14,7 @@ export interface CallLimits {
   readonly breakerResetMs: number
 }
 
-/**
- * The defaults allow one or two minutes of attempts in total, and give a failed endpoint half a minute to recover.
- * Untuned.
- */
+/** The defaults allow one or two minutes of attempts in total, and give a failed endpoint half a minute to recover. */
 export const defaultCallLimits: CallLimits = {
   timeoutMs: 30_000,
   attempts: 6,

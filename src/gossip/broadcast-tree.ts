@@ -30,7 +30,7 @@ export const maxDuplicates = 3
 const pruned = 4
 /**
  * Copies of a delta that arrive from different neighbours within this window count as simultaneous. The neighbour with
- * the lower hop count is then preferred. Untuned: above the jitter of a few LAN hops.
+ * the lower hop count is then preferred. The value is above the jitter of a few LAN hops.
  */
 const simultaneousMs = 5
 /**

@@ -9,11 +9,11 @@ import type { NodeId } from '../wire/frame-types.ts'
 import { isActive, isLeaf, type KnownMember, type MemberTable } from './member-table.ts'
 import type { MembershipTiming } from './swim-timing.ts'
 
-/** A leaf looks for another host after this many probes in a row that its own has not acked. Untuned. */
+/** A leaf looks for another host after this many probes in a row that its own has not acked. */
 export const maxMissedProbes = 2
-/** A leaf pings its host in every period. After this many periods of silence, the host pings the leaf. Untuned. */
+/** A leaf pings its host in every period. After this many periods of silence, the host pings the leaf. */
 const pingAfterPeriods = 2
-/** After this many periods of silence, the host suspects the leaf. A leaf that moves has done so by then. Untuned. */
+/** After this many periods of silence, the host suspects the leaf. A leaf that moves has done so by then. */
 const suspectAfterPeriods = 4
 
 /**

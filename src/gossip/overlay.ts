@@ -6,7 +6,7 @@
 import type { NodeId, OriginId, SpaceId } from '../wire/frame-types.ts'
 import { slots, BroadcastTree } from './broadcast-tree.ts'
 
-/** Writers in a space that each get their own Plumtree broadcast tree. All further writers share one tree. Untuned. */
+/** Writers in a space that each get their own Plumtree broadcast tree. All further writers share one tree. */
 export const maxBroadcastTrees = 256
 
 /**

@@ -2,7 +2,7 @@
 import type { NodeId } from '../wire/frame-types.ts'
 import type { KnownMember } from './member-table.ts'
 
-/** Pings in flight that a node relays for others. Untuned. */
+/** Pings in flight that a node relays for others. */
 export const maxRelayedPings = 256
 
 export interface Probe {

@@ -7,7 +7,7 @@
  */
 import type { MemberUpdate, NodeId } from '../wire/frame-types.ts'
 
-/** Membership updates piggybacked on one ping or ack: about 2 KB. Untuned. */
+/** Membership updates piggybacked on one ping or ack: about 2 KB. */
 export const maxMemberUpdates = 24
 
 /** An update is sent at most this many times the logarithm of the fleet size. memberlist's LAN default. */

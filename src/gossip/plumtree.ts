@@ -28,7 +28,7 @@ import { wireLimits } from '../base/wire-limits.ts'
 
 /**
  * Origins per space whose missing deltas the broadcast protocol tracks. Missing deltas of further origins are left to
- * anti-entropy. Untuned.
+ * anti-entropy.
  */
 const maxMissingOrigins = 1024
 
@@ -43,7 +43,7 @@ export const lanBroadcast = {
   /**
    * How long IHAVEs are batched in a full mesh, instead of `ihaveMs`. The delay is longer because a mesh needs IHAVEs
    * only to work around a failed link between two nodes. With a short delay, there would be as many IHAVEs as deltas.
-   * Untuned: well below the anti-entropy interval.
+   * The value is well below the anti-entropy interval.
    */
   meshIhaveMs: 400,
   /**
@@ -56,7 +56,7 @@ export const lanBroadcast = {
    * systems use 2 to 3.
    */
   graftHops: 2.5,
-  /** The initial estimate of a hop's delay. Untuned: a slow LAN or a nearby region. */
+  /** The initial estimate of a hop's delay. It suits a slow LAN or a nearby region. */
   hopMs: 30,
   minGraftMs: 20,
   maxGraftMs: 1000,

@@ -29,7 +29,7 @@ import { wireLimits } from '../base/wire-limits.ts'
 
 /**
  * Total bytes of the values that editors share through presence, such as cursors. They are limited to `presences` in
- * number too, and count separately from the presence of agents. Untuned.
+ * number too, and count separately from the presence of agents.
  */
 export const maxTopicPresencesBytes = 2_097_152
 
@@ -103,14 +103,14 @@ interface SpaceState {
 const sendEveryMs = 100
 /** Minimum interval between sweeps for expired updates. */
 const sweepEveryMs = 250
-/** How long copies of an expired update may still arrive. Untuned. */
+/** How long copies of an expired update may still arrive. */
 const ignoreExpiredMs = 10_000
-/** At this interval, up to `repeatBytes` of updates are resent to one peer of each space. Untuned. */
+/** At this interval, up to `repeatBytes` of updates are resent to one peer of each space. */
 const repeatEveryMs = 5_000
 const repeatBytes = 8_192
 /**
  * If a peer resends a presence update that is this much older than the current update, this node assumes that the peer
- * has no link to the update's publisher. Untuned: above any network delay.
+ * has no link to the update's publisher. The value is above any network delay.
  */
 const staleMs = 1_000
 /**

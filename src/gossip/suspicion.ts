@@ -12,13 +12,13 @@ import type { NodeId } from '../wire/frame-types.ts'
 import type { MembershipTiming } from './swim-timing.ts'
 
 /**
- * Maximum number of members that are remembered as having reported one suspicion. Untuned: twice the number that
- * reduces the suspicion timeout to its minimum.
+ * Maximum number of members that are remembered as having reported one suspicion. That is twice the number that reduces
+ * the suspicion timeout to its minimum.
  */
 const maxReporters = 8
 /**
  * If this node only heard of a suspicion from other members, it waits this many extra protocol periods before declaring
- * the suspect dead. During that time it pings the suspect itself. Untuned.
+ * the suspect dead. During that time it pings the suspect itself.
  */
 const indirectExtraPeriods = 2
 

@@ -6,7 +6,7 @@ export const lanTiming = {
   ackMs: 500,
   /**
    * How long a member that was asked to ping a target indirectly waits for the ack before it replies with a nack.
-   * Untuned; Lifeguard uses 80% of the ack timeout.
+   * Lifeguard uses 80% of the ack timeout.
    */
   nackMs: 300,
   /** Number of members asked to ping a target indirectly. memberlist's default. */
@@ -25,10 +25,10 @@ export const lanTiming = {
   confirmations: 3,
   /**
    * If another member reports a death, this node accepts the report only after it has itself listed the member as
-   * suspect for this many periods. Untuned: half a suspicion timeout.
+   * suspect for this many periods. That is half a suspicion timeout.
    */
   deathPeriods: 3,
-  /** How long a new update waits to be batched with others. Untuned. */
+  /** How long a new update waits to be batched with others. */
   coalesceMs: 10,
   /** The gossip interval. memberlist's LAN default. */
   gossipMs: 200,
@@ -40,23 +40,23 @@ export const lanTiming = {
    */
   exchangeMs: 30_000,
   /**
-   * How long full member lists still include a departed member. Untuned: ten list exchanges, after which every member
-   * knows of the departure.
+   * How long full member lists still include a departed member. This allows for ten list exchanges, after which every
+   * member knows of the departure.
    */
   departedListedMs: 300_000,
-  /** The interval for pinging a dead member, which reconnects the sides of a healed partition. Untuned. */
+  /** The interval for pinging a dead member, which reconnects the sides of a healed partition. */
   reconnectMs: 5000,
   /**
-   * Dead members are forgotten after this time. Untuned: longer than most partitions. After a longer partition, the
+   * Dead members are forgotten after this time. The value is longer than most partitions. After a longer partition, the
    * seed nodes reconnect the two sides.
    */
   forgetMs: 86_400_000,
   /**
-   * A diskless member is dropped once it has been dead for this long. Untuned: it outlasts a brief partition, during
-   * which `synced` should still name the member.
+   * A diskless member is dropped once it has been dead for this long. It outlasts a brief partition, during which
+   * `synced` should still name the member.
    */
   dropDisklessMs: 30_000,
-  /** A timer later than this indicates an event loop stall. Untuned: longer than a garbage collection pause. */
+  /** A timer later than this indicates an event loop stall. The value is longer than a garbage collection pause. */
   stallMs: 100,
 }
 

@@ -56,10 +56,7 @@ import { PendingPings, type Probe } from './pending-pings.ts'
 import { Suspicion } from './suspicion.ts'
 import { lanTiming, type MembershipTiming } from './swim-timing.ts'
 
-/**
- * Membership updates in one frame. A longer list is split, so that the largest updates still fit into a packet.
- * Untuned.
- */
+/** Membership updates in one frame. A longer list is split, so that the largest updates still fit into a packet. */
 export const maxUpdatesPerFrame = 512
 
 /** The local node's own member record. */
@@ -124,20 +121,20 @@ export type MembershipOutput =
  * so a faulty peer must not be able to use up the range.
  */
 const maxIncarnation = 2 ** 48
-/** Maximum suspects pinged per period, besides the regular probe. Untuned. */
+/** Maximum suspects pinged per period, besides the regular probe. */
 const maxSuspectPings = 8
-/** Maximum members notified directly when this node leaves. Untuned. */
+/** Maximum members notified directly when this node leaves. */
 const leaveFanout = 32
 /**
  * A node asks newly linked peers for their member lists, at a limited rate: this many in a burst, then one per
  * `listRequestIntervalMs`. The burst is more than 1 because the first peers may have just joined too, and have
- * incomplete lists. Untuned.
+ * incomplete lists.
  */
 const listRequestBurst = 3
 const listRequestIntervalMs = 5000
 /**
  * For this long after startup, a node does not gossip the member lists that it receives, because the other members
- * already know their content. Untuned: the first list arrives within a few round trips.
+ * already know their content. The first list arrives within a few round trips.
  */
 const startupMs = 1000
 /** Minimum interval between two full lists to the same node. */
@@ -960,7 +957,7 @@ function isValid({ node, incarnation, address, state, by }: MemberUpdate): boole
 const maxScore = 8
 /**
  * Maximum points that one event loop stall adds to the health score. Three points make protocol periods four times as
- * long. Untuned.
+ * long.
  */
 const maxStallPoints = 3
 

@@ -20,7 +20,6 @@ import type { NodeHooks } from './hooks.ts'
 const minuteMs = 60_000
 /**
  * A peer that is missing at most this many deltas is not recorded as lagging, since a few deltas are always in flight.
- * Untuned.
  */
 const inFlightDeltas = 10
 /** How long the journal remembers an agent that disappeared together with its node. */

@@ -171,7 +171,7 @@ export interface OpenOptions {
 
 /**
  * The minimum of `arbiterSessionMs`, the time for which an unreachable node keeps its exclusive tasks. It is a few
- * times an arbiter's response time. Only tests need a value this low. Untuned.
+ * times an arbiter's response time. Only tests need a value this low.
  */
 const minSessionMs = 1_000
 
@@ -213,7 +213,7 @@ export const openOptionsSchema = object({
 
 const dayMs = 24 * 60 * 60 * 1000
 
-/** Untuned: enough for a host that dozens of nodes join at once. */
+/** Enough for a host that dozens of nodes join at once. */
 const defaultJoinTimeoutMs = 30_000
 
 /**
@@ -229,7 +229,7 @@ export async function openNode(options: OpenOptions): Promise<SkeinNode> {
 /**
  * `warnIfIsolated` waits for this interval twice before it warns, which gives nodes that start together time to find
  * each other. It uses two timers rather than one long one, so that a process that is suspended during the first wait
- * still has the second wait to connect. Untuned.
+ * still has the second wait to connect.
  */
 const isolationCheckMs = 1_000
 
@@ -344,7 +344,7 @@ async function open(options: OpenOptions): Promise<SkeinNode> {
   }
 }
 
-/** How long a diskless node waits for a writer name and its history. Untuned. */
+/** How long a diskless node waits for a writer name and its history. */
 const nameWaitMs = 3_000
 const pollIntervalMs = 5
 

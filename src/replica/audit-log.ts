@@ -72,7 +72,7 @@ export type AuditHead = {
 
 const pagesKey = localKey('audit-page/')
 const headKey = localKey('audit-chain')
-/** Maximum bytes and lines per page, chosen so that reading a page causes no noticeable delay. Untuned. */
+/** Maximum bytes and lines per page, chosen so that reading a page causes no noticeable delay. */
 const maxPageBytes = 65_536
 export const pageLines = 500
 const noHash = '0'.repeat(64)

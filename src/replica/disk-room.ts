@@ -14,12 +14,10 @@ import { compactionRoomBytes } from '../base/row-interfaces.ts'
 import type { Space } from './space.ts'
 
 /**
- * A compaction writes its output before it deletes its input. The reserve is there for that, so local writes ignore a drop
- * of the free space that is this small and this short. Untuned.
+ * A compaction writes its output before it deletes its input. The reserve is there for that, so local writes ignore a
+ * drop of the free space that is this small and this short.
  */
 const maxDip = { bytes: compactionRoomBytes, ms: 10_000 }
-
-// The shares are untuned.
 
 /** The reserve is near once the room before it is less than this share of it. */
 const nearShare = 1 / 2

@@ -16,14 +16,14 @@ import type { StoredSibling } from './rows/cell-page.ts'
 import { declarationPrefix, isSystemKey, rescuedPrefix, versionsPrefix } from '../base/reserved-keys.ts'
 
 /**
- * Limits on the size of a migration, which runs in one synchronous step. Untuned; a migration of this size takes a few
- * hundred milliseconds.
+ * Limits on the size of a migration, which runs in one synchronous step. A migration of this size takes a few hundred
+ * milliseconds.
  */
 const maxDeltas = 10_000
 const maxBytes = 8 * 2 ** 20
 /**
  * A space is not migrated if it contains a write older than this. Migration gives every value a new timestamp, which
- * would make old values appear recent. Untuned.
+ * would make old values appear recent.
  */
 export const maxMigrationAgeMs: number = 10 * 60_000
 

@@ -46,7 +46,7 @@ import { CausalBuffer, type BufferUsage } from './log/causal-buffer.ts'
 import type { RedoBuffer } from './rows/redo-buffer.ts'
 import type { SortedIndexDefinition } from './indexes/sorted-index.ts'
 
-/** A replica set of this size forgets former members. Each node takes 8 bytes in every batch of the space. Untuned. */
+/** A replica set of this size forgets former members. Each node takes 8 bytes in every batch of the space. */
 const replicaSetTrimSize = 64
 
 /** State shared by all spaces of a replica. */

@@ -14,7 +14,7 @@
 import { maxAheadMs } from '../crdt/hybrid-clock.ts'
 import type { NodeId } from '../wire/frame-types.ts'
 
-/** How many calls of `expirePeers` a disconnected peer's clock offset is kept for. That is about a minute. Untuned. */
+/** How many calls of `expirePeers` a disconnected peer's clock offset is kept for. That is about a minute. */
 const maxMissedChecks = 12
 
 interface PeerClock {

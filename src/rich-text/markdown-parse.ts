@@ -14,7 +14,7 @@ import {
   type Mark,
 } from './markdown-blocks.ts'
 
-/** Limits on one call of the parser. A list takes two levels. Untuned. */
+/** Limits on one call of the parser. A list takes two levels. */
 export const maxParsedCharacters = 200_000
 const maxLevel = 20
 const maxTokens = 30_000

@@ -10,10 +10,10 @@ interface Candidate {
   readonly text: string
 }
 
-/** The comparisons for one table, and for one `Aligner`. Beyond them, alignments are valid but coarse. Untuned. */
+/** The comparisons for one table, and for one `Aligner`. Beyond them, alignments are valid but coarse. */
 const maxTableCells = 250_000
 const maxComparisons = 8_000_000
-/** The number of leading characters by which the similarity of two elements is judged. Untuned. */
+/** The number of leading characters by which the similarity of two elements is judged. */
 export const sampleLength = 400
 
 export class Aligner {

@@ -14,9 +14,9 @@ interface Token {
 
 /** Maximum size of the comparison table: two passages of 2,000 words, which take about 30 ms. */
 const maxComparisons = 4_000_000
-/** A newline counts as this many words, so that the diff prefers to keep the paragraphs. Untuned. */
+/** A newline counts as this many words, so that the diff prefers to keep the paragraphs. */
 const newlineWeight = 3
-/** In longer runs, equal word counts are a coincidence. Untuned. */
+/** In longer runs, equal word counts are a coincidence. */
 const maxPairedWords = 8
 
 /** Words, newlines and other single characters. Spaces are not tokens: unrelated sentences would match on them. */

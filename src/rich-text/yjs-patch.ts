@@ -14,9 +14,9 @@ import { characters, pieceText, xmlTextName, type Content, type Piece, type Tree
 
 /** What differs at one granularity is compared again at the next. */
 const granularities = [/[^\n]+|\n/g, /[\p{L}\p{N}\p{M}]+|[^]/gu]
-/** The characters that one edit compares word by word. Further lines that differ are replaced whole. Untuned. */
+/** The characters that one edit compares word by word. Further lines that differ are replaced whole. */
 const maxRefinedCharacters = 200_000
-/** Splitting an item costs time in proportion to the size of the document. Untuned. */
+/** Splitting an item costs time in proportion to the size of the document. */
 const maxSplits = 20_000
 /** The approximate size of an item without its content. */
 const itemBytes = 8

@@ -27,13 +27,13 @@ export interface Replacement {
   readonly fragment: string | undefined
 }
 
-/** Limits on the separate edits and the lines of one replacement. Each costs a scan of its text or container. Untuned. */
+/** Limits on the separate edits and the lines of one replacement. Each costs a scan of its text or container. */
 const maxHunks = 500
 const maxLines = 2000
-/** Limits on the runs that one replacement writes or moves, and on their size with their marks. Untuned. */
+/** Limits on the runs that one replacement writes or moves, and on their size with their marks. */
 const maxRuns = 4000
 const maxWrittenCharacters = 2_000_000
-/** A new paragraph inherits at most this many attributes, and only short ones. Untuned. */
+/** A new paragraph inherits at most this many attributes, and only short ones. */
 const maxSettings = 8
 const maxSettingLength = 32
 

@@ -31,11 +31,11 @@ export interface Visibility extends Omit<Reached, 'met'> {
 
 export type Reached = ValueOf<typeof reached>
 
-/** Time limit for a comparison with all members. Untuned; allows several rounds of anti-entropy. */
+/** Time limit for a comparison with all members. This allows several rounds of anti-entropy. */
 const compareTimeoutMs = 20_000
 
 /**
- * How long a status request waits for members to respond. Untuned; allows one disk sync and one intercontinental round
+ * How long a status request waits for members to respond. This allows one disk sync and one intercontinental round
  * trip.
  */
 const confirmTimeoutMs = 200

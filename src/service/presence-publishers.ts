@@ -3,7 +3,7 @@
  * published, so that the agent stays present when one of them withdraws.
  */
 
-/** Beyond this, the oldest is forgotten, and its agent may be absent until its next renewal. Untuned. */
+/** Beyond this, the oldest is forgotten, and its agent may be absent until its next renewal. */
 const maxPublications = 1_024
 
 interface Publisher {

@@ -74,8 +74,8 @@ export interface ProblemDetails extends ValueOf<typeof problem> {}
 
 /**
  * Maximum length of an error message in a response. A message gets longer than this only by quoting a long argument
- * from the request. It is then truncated, and the error's details, which would repeat the argument, are omitted.
- * Untuned: a message that lists all operations still fits.
+ * from the request. It is then truncated, and the error's details, which would repeat the argument, are omitted. A
+ * message that lists all operations still fits.
  */
 const maxMessageLength = 5_000
 

@@ -11,7 +11,7 @@ import { CHAIN_BYTES, noBatch } from './high-water-mark.ts'
 import { reservedByte } from './store-interface.ts'
 
 /**
- * The number of recent batches whose description rows are retained. Untuned: enough to see recent history, and few
+ * The number of recent batches whose description rows are retained. The value is enough to see recent history, and few
  * enough to read at every open.
  */
 export const WINDOW_BATCHES = 1024

@@ -36,8 +36,8 @@ const SECOND_SLOT = 4096
 const FILE_BYTES = SECOND_SLOT + SLOT_BYTES
 const MAGIC = 0x4b4d4b53 // "SKMK"
 /**
- * Maximum time from the acknowledgement of a batch until the high-water mark file is synced. Untuned; a sync costs
- * about a millisecond of disk time.
+ * Maximum time from the acknowledgement of a batch until the high-water mark file is synced. A sync costs about a
+ * millisecond of disk time.
  */
 const SYNC_INTERVAL_MS = 1000
 

@@ -19,7 +19,7 @@ import { SkeinError } from '../base/errors.ts'
 import { hasObsoleteRows, ManifestReader, totalBytesOf, type KeySpan, type LevelTable } from './level-files.ts'
 import { reservedByte } from './store-interface.ts'
 
-/** A slice ends once tables of this total size have begun in it. LevelDB's tables have about 2 MiB. Untuned. */
+/** A slice ends once tables of this total size have begun in it. LevelDB's tables have about 2 MiB. */
 const sliceBytes = 8 * 1024 * 1024
 /** How often a pass is repeated if concurrent writes have kept LevelDB from merging a table. */
 const maxAttempts = 4

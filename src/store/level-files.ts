@@ -33,7 +33,7 @@ const LOG_HEADER_BYTES = 7
 const TRAILER_BYTES = 5
 const FOOTER_BYTES = 48
 /**
- * Verification of a table pauses after each run of this many bytes, so that other work can run. Untuned; a few
+ * Verification of a table pauses after each run of this many bytes, so that other work can run. That is a few
  * milliseconds of work.
  */
 const PAUSE_BYTES = 1024 * 1024

@@ -20,7 +20,7 @@ import { open, readFile, writeFile } from 'node:fs/promises'
 import { promisify } from 'node:util'
 import { checksum32 } from '../base/encoding/murmur-hash.ts'
 
-/** Untuned: several times what accumulates between two checkpoints. */
+/** Several times what accumulates between two checkpoints. */
 export const redoLogBytes = 1024 * 1024
 /** Covered records are erased in steps of at least this size, because each step costs a sync. */
 const eraseBytes = redoLogBytes / 4

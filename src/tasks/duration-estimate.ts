@@ -6,13 +6,13 @@ import type { Phase } from './task-state.ts'
 import type { Task } from './task-record.ts'
 
 /**
- * The number of recent durations kept per name. Untuned: enough for a median, and quick to adapt when the application
- * changes.
+ * The number of recent durations kept per name. The value is enough for a median, and quick to adapt when the
+ * application changes.
  */
 const sampleSize = 20
 /**
- * A task is overdue once it takes this multiple of the median duration. Untuned: even a slow provider's latency varies
- * by less than this factor.
+ * A task is overdue once it takes this multiple of the median duration. Even a slow provider's latency varies by less
+ * than this factor.
  */
 const overdueFactor = 10
 /** A task is never reported as overdue sooner than this. */

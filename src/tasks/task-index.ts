@@ -35,14 +35,14 @@ export interface TaskIndexHost {
 
 /**
  * Staggers the offering of a ready task, so that nodes do not all start it at once. Each node waits this long times its
- * rendezvous rank before it offers the task to its workers. Untuned: long enough for an attempt begun by the preceding
- * node to replicate.
+ * rendezvous rank before it offers the task to its workers. The value is long enough for an attempt begun by the
+ * preceding node to replicate.
  */
 const offerStaggerMs = 50
 /**
  * The rendezvous rank that this node uses for an exclusive task whose last attempt ran on another node. The high rank
- * makes this node offer the task late, so that the other node can continue first. Untuned: by then, the other node has
- * released the arbiter lock or begun its next attempt.
+ * makes this node offer the task late, so that the other node can continue first. By then, the other node has released
+ * the arbiter lock or begun its next attempt.
  */
 const nonHolderRank = 20
 /**
@@ -56,14 +56,14 @@ const fairEvery = 8
  * clock may be corrected.
  */
 const recheckMs = 60_000
-/** How long a task is postponed after a failed write. Untuned. */
+/** How long a task is postponed after a failed write. */
 const postponedMs = 10_000
 
-/** The number of tasks re-evaluated per step. Untuned: a few milliseconds of work. */
+/** The number of tasks re-evaluated per step. That is a few milliseconds of work. */
 const batchSize = 500
 /**
  * Applies to a task name for which no attempt has ever begun. Once tasks of that name have been ready for this long,
- * the name is reported as having no worker. Untuned: workers that start together with the node are up by then.
+ * the name is reported as having no worker. Workers that start together with the node are up by then.
  */
 const noWorkerTimeoutMs = 120_000
 

@@ -59,7 +59,7 @@ const maxBackoffMs = 300_000
 /**
  * How long an effect may keep failing before it is escalated, unless its task sets an attempt limit. It is a day
  * because a provider may be down for hours. The backoff grows to `maxEffectBackoffMs`, which keeps a day's attempts few
- * enough to fit in the task's record. Untuned.
+ * enough to fit in the task's record.
  */
 const effectRetryWindowMs = 86_400_000
 const maxEffectBackoffMs = 1_800_000

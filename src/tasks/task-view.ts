@@ -216,7 +216,7 @@ export function viewOf(space: string, key: string, task: Task, schedulingOf: () 
   }
 }
 
-/** Maximum number of input fields in a title. Untuned: enough for an order and its amount. */
+/** Maximum number of input fields in a title. The value is enough for an order and its amount. */
 const maxTitleFields = 2
 const maxFieldLength = 40
 

@@ -25,7 +25,7 @@ interface Lookup {
 const tablesToSearch = ['tcp', 'tcp6', 'tcp', 'tcp6']
 /** The groups are the socket's own address and port, those that it is connected to, its owner and its inode. */
 const rowPattern = /: (\w+):(\w+) (\w+):(\w+)(?: +\S+){4} +(\d+) +\S+ +(\d+)/g
-/** The pause after a search, as a multiple of its processor time. Searches then take a tenth of a core. Untuned. */
+/** The pause after a search, as a multiple of its processor time. Searches then take a tenth of a core. */
 const pauseFactor = 9
 /** Well below `limits.handshakeMs`, so that links still open on a host with a huge table. */
 const maxPauseMs = 1_000

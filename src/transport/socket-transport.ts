@@ -31,7 +31,7 @@ const defaultLimits: SocketLimits = {
   unauthenticated: limits.unauthenticated,
   unauthenticatedPerAddress: limits.unauthenticatedPerAddress,
   handshakeMs: limits.handshakeMs,
-  // The keepalive intervals. Untuned. Three checks fit into `silentMs`, so that one lost TCP segment does not end a
+  // The keepalive intervals. Three checks fit into `silentMs`, so that one lost TCP segment does not end a
   // link.
   checkEveryMs: 5_000,
   silentMs: 15_000,

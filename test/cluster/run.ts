@@ -152,7 +152,7 @@ const campaignMs = 90_000
 const shortestCampaignMs = 15_000
 /** The first campaign, over the other transport. A transport that does not work at all fails by then. */
 const firstCampaignMs = 20_000
-/** The time to start, converge and read everything, in addition to the faults. Untuned. */
+/** The time to start, converge and read everything, in addition to the faults. */
 const overheadMs = 10_000
 /** The histories that Porcupine must accept, for each minute of `--minutes`. */
 const historiesPerMinute = 16

@@ -14,7 +14,7 @@ export interface Step {
   readonly printed: readonly string[]
 }
 
-/** How long a restarted node may take to catch up. Untuned: long enough for a loaded machine. */
+/** How long a restarted node may take to catch up. The value is long enough for a loaded machine. */
 const catchUpTimeoutMs = 60_000
 /** The default addresses that pages show. The session maps them to free ports. */
 const defaultAddresses = { '--http': '127.0.0.1:7401', '--listen': '127.0.0.1:7400' }

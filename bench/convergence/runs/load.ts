@@ -7,7 +7,7 @@ import type { RunContext, LoadRun, Result } from '../scenario.ts'
 import { lagAmong, writePaced, writeBurst, soonUs, warmUp, whenAll } from '../stage.ts'
 
 const warmingWrites = 2_000
-/** Probing continues while each probe exceeds the best so far by this factor, up to this duration. Both are untuned. */
+/** Probing continues while each probe exceeds the best so far by this factor, up to this duration. */
 const growth = 1.05
 const probingMs = 6_000
 

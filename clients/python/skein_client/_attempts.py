@@ -10,7 +10,7 @@ from typing import Any, NamedTuple
 from ._errors import BudgetExceededError, SkeinError
 from ._values import Value, dumps, is_list, is_mapping, omit_none
 
-# Delay before a task retries after finding its budget exhausted, in case more has been granted. Untuned.
+# Delay before a task retries after finding its budget exhausted, in case more has been granted.
 _EMPTY_BUDGET_MS = 60_000
 # The same delay if the budget has enough, and the node has requested the rights from its peers.
 _MISSING_RIGHTS_MS = 5_000

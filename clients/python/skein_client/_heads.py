@@ -14,7 +14,7 @@ from ._values import Value, omit_none
 
 LINE_CHARACTERS = 200
 EXCERPT_BYTES = 2_500
-"""With these lengths, a head stays below `limits.conflictValueBytes`. Untuned."""
+"""With these lengths, a head stays below `limits.conflictValueBytes`."""
 
 
 def heads_in(entry: Mapping[str, Any] | None) -> list[Any]:

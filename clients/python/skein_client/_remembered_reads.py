@@ -11,7 +11,7 @@ from threading import RLock
 from typing import Any, NamedTuple
 
 MAX_REMEMBERED_CHARACTERS = 64 * 2**20
-"""The oldest reads are forgotten beyond this size. A write then overwrites. Untuned."""
+"""The oldest reads are forgotten beyond this size. A write then overwrites."""
 
 _ENTRY_CHARACTERS = 500
 """What one entry costs beside its values. An estimate."""

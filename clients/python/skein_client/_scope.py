@@ -14,7 +14,7 @@ from ._run import reject_if_guarded
 from ._values import Value, check_size, dumps, json_of, leaves, omit_none
 
 _MAX_ROW_BYTES = 16_384
-"""A longer write gains nothing from sharing a request. Untuned."""
+"""A longer write gains nothing from sharing a request."""
 
 Durability = Literal["memory", "os", "disk"]
 

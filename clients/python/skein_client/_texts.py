@@ -30,9 +30,9 @@ PIECES_PER_TRANSACTION = 150
 UNUSED = "~unused-"
 """Precedes the digest in the key that marks a piece for deletion."""
 CACHE_CHARACTERS = 50_000_000
-"""Capacity of this process's cache of pieces. Untuned."""
+"""Capacity of this process's cache of pieces."""
 DELETIONS_PER_TRANSACTION = 500
-"""Maximum deletions per transaction. Untuned."""
+"""Maximum deletions per transaction."""
 NAME_CHARACTERS = 80
 """Maximum length of an encoded name in a key. With five names, a key stays below `limits.keyBytes`."""
 

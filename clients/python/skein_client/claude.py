@@ -33,9 +33,9 @@ if TYPE_CHECKING:
     from . import Space
 
 MAX_SESSIONS = 1_000
-"""Maximum sessions whose runs are remembered. Untuned."""
+"""Maximum sessions whose runs are remembered."""
 MAX_ENTRIES = 1_000
-"""Maximum entries of a session whose runs are remembered. Untuned."""
+"""Maximum entries of a session whose runs are remembered."""
 
 
 @dataclass

@@ -9,7 +9,7 @@ import { RejectedError } from '@skein/worker/effect'
 
 /** The name of Docker Hub in the file that `docker login` writes. */
 const defaultRegistry = 'https://index.docker.io/v1/'
-/** Minimum interval between progress reports. Untuned. */
+/** Minimum interval between progress reports. */
 const progressIntervalMs = 1_000
 
 /**

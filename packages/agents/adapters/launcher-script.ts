@@ -8,7 +8,7 @@ import { dirname } from 'node:path'
 import { asFields, type Fields } from '@skein/core/base'
 import { markerVariable } from './process-manager-interface.ts'
 
-/** The size at which a log file is rotated. One previous log is kept. Untuned. */
+/** The size at which a log file is rotated. One previous log is kept. */
 const maxLogBytes = 16 * 1024 * 1024
 const tailBytes = 256 * 1024
 

@@ -34,12 +34,10 @@ export interface KeysOptions {
   readonly probe?: (key: string, signal: AbortSignal) => Promise<KeyState>
 }
 
-/** Timeout for probing one API key. A probe that times out says nothing about the key. Untuned. */
+/** Timeout for probing one API key. A probe that times out says nothing about the key. */
 const probeTimeoutMs = 15_000
 const minuteMs = 60_000
-/**
- * The number of reported errors at which a key counts as limited. One or two errors may have another cause. Untuned.
- */
+/** The number of reported errors at which a key counts as limited. One or two errors may have another cause. */
 const errorThreshold = 3
 
 /**

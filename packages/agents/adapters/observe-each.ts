@@ -6,7 +6,7 @@ import { PartialListError, errorText } from '@skein/worker/effect'
 import type { ListOptions } from '@skein/worker'
 import type { ObservedResource } from '@skein/worker/drift'
 
-/** Maximum concurrent requests to a provider. Untuned: far below the limits of all known providers. */
+/** Maximum concurrent requests to a provider. The value is far below the limits of all known providers. */
 const maxConcurrency = 8
 
 /** Observes the resources in concurrent batches. Yields those that could be observed, then throws if any could not. */

@@ -79,12 +79,12 @@ interface TofuMessage {
 
 /**
  * Time budget for running `tofu plan` in one observation, because each plan costs seconds of CPU time. Once the budget
- * is spent, the remaining resources reuse their last plan, and are planned first in the next observation. Untuned: a
- * tenth of the sweep interval.
+ * is spent, the remaining resources reuse their last plan, and are planned first in the next observation. A tenth of
+ * the sweep interval.
  */
 const planBudgetMs = 30_000
 const pollMs = 500
-/** How long an interrupted `apply` may take to record what it has created. Untuned. */
+/** How long an interrupted `apply` may take to record what it has created. */
 const applyGraceMs = 60_000
 
 /**

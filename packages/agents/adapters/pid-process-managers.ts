@@ -11,7 +11,7 @@ import { isMarked, markerVariable, type ProcessManager, type ManagedProcess } fr
 /** Grace period for a process to exit after a signal, as with `docker stop`. */
 const stopTimeoutMs = 10_000
 const pollMs = 100
-/** Tolerance for a clock adjustment between the start of a process and the write of its PID file. Untuned. */
+/** Tolerance for a clock adjustment between the start of a process and the write of its PID file. */
 const clockToleranceMs = 60_000
 
 export function byCommand(): ProcessManager {

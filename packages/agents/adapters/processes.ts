@@ -54,7 +54,7 @@ const managers: Readonly<
 }
 
 const optionNames = ['by', 'name', 'start', 'call', 'folder', 'sandbox', 'secret', 'env'] as const
-/** Time allowed for the shell to exec its program, or for PM2 to start the process. Untuned. */
+/** Time allowed for the shell to exec its program, or for PM2 to start the process. */
 const startTimeoutMs = 2_000
 const pollMs = 50
 

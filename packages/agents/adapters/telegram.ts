@@ -24,7 +24,7 @@ interface WebhookInfo {
   readonly max_connections?: number
 }
 
-/** With more undelivered updates than this, a bot's webhook is reported as `isBehind`. Untuned. */
+/** With more undelivered updates than this, a bot's webhook is reported as `isBehind`. */
 const maxPendingUpdates = 100
 
 /**

@@ -40,7 +40,7 @@ const agentArg = { name: 'AGENT' } as const
 const controllerTimeoutMs = 30_000
 /**
  * How long the controller's work in progress may continue at shutdown. The next controller to start completes any
- * unfinished work. Untuned.
+ * unfinished work.
  */
 const shutdownGraceMs = 1_000
 

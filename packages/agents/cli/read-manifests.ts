@@ -13,7 +13,7 @@ interface ManifestDocument {
   at(field: unknown): string
 }
 
-/** Maximum number of manifest problems listed in one error, to keep the output readable. Untuned. */
+/** Maximum number of manifest problems listed in one error, to keep the output readable. */
 const maxProblems = 20
 
 /**

@@ -68,12 +68,12 @@ interface ReconciledKinds {
 
 /**
  * A difference younger than this is treated as lag and not repaired, since the provider's response may still be in
- * flight. Untuned.
+ * flight.
  */
 const graceMs = 1_000
 /**
  * The interval between observations of the key pools. It is short, so that agents do not wait long when a key is
- * rate-limited. Each observation costs one model token per key. Untuned.
+ * rate-limited. Each observation costs one model token per key.
  */
 const keysEveryMs = 60_000
 /**

@@ -123,10 +123,7 @@ export interface ControllerOptions {
   readonly log: (line: string) => void
 }
 
-/**
- * The debounce delay, so that changes that arrive together are reconciled together. This and the following intervals
- * are untuned.
- */
+/** The debounce delay, so that changes that arrive together are reconciled together. */
 const debounceMs = 50
 /**
  * The interval at which all agents are reconciled. Watching entries is not enough, because grace periods and host
@@ -154,7 +151,7 @@ const maxFailedStarts = 3
 const maxLoggedRefusals = 100
 /**
  * Once a revision has run for this long, its runtime settings are recorded as working, and can be the target of a
- * rollback. Untuned.
+ * rollback.
  */
 const provenMs = 60_000
 

@@ -27,7 +27,7 @@ interface ControllerPresence extends AgentHost {
  * after an update. The value is a design choice.
  */
 export const hostLostAfterMs = 600_000
-/** Maximum number of agents that the escalation names. Untuned: one line. */
+/** Maximum number of agents that the escalation names. They fit on one line. */
 const maxNamedAgents = 5
 
 export class Hosts {

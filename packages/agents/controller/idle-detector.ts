@@ -8,8 +8,8 @@ import { readAgentSnapshot } from './agent-recorded-state.ts'
 import type { WatchedEntries } from './watched-entry-cache.ts'
 
 /**
- * The default and maximum interval between checks of an agent. Untuned: half the time that most plans allow for taking
- * a task.
+ * The default and maximum interval between checks of an agent. That is half the time that most plans allow for taking a
+ * task.
  */
 const defaultIntervalMs = 30_000
 const idleIntervalMs = 2_000

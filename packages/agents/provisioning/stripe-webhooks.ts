@@ -27,7 +27,7 @@ const eventsEveryMs = 10_000
 const fullScanEveryMs = 300_000
 /**
  * How far back each poll reads events, in seconds. Polls overlap because Stripe does not specify how soon a new event
- * is listed. Untuned.
+ * is listed.
  */
 const overlapS = 600
 /**
@@ -105,7 +105,7 @@ export async function pollPayments({
 
 /** Maximum age of a signature, as in Stripe's own clients. An older request may be a replay. */
 const toleranceS = 300
-/** Maximum size of a request body. Untuned: Stripe's events are smaller. */
+/** Maximum size of a request body. Stripe's events are smaller. */
 const maxBodyBytes = 250_000
 /**
  * Maximum number of unauthenticated connections. The port is open to anyone, and this limit ensures that their request

@@ -100,9 +100,7 @@ const dayS = 86_400
 const idempotencyWindowMs = 86_400_000
 /** If provisioning takes longer than this, the customer is told that it is delayed. The value is a design choice. */
 const slowMs = 600_000
-/**
- * Retry delay while peers reject this node for clock skew. Untuned: a wrong clock is usually corrected within minutes.
- */
+/** Retry delay while peers reject this node for clock skew. A wrong clock is usually corrected within minutes. */
 const clockSkewRetryMs = 60_000
 const twoAgents = 'two agents'
 /**

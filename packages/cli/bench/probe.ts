@@ -19,7 +19,6 @@ import { maxWrites, maxWrittenBytes, type BenchProgress, type BenchResult, type 
 /** The space's name ends with the id of the node, so that benchmarks on different nodes do not interfere. */
 const spacePrefix = 'skein-bench-'
 
-// All of these are untuned.
 /** Writes cycle through this many keys, which bounds the size of the space. */
 const keyCount = 1_000
 /** The unmeasured writes before a run last this long at most. They let V8 compile the write path. */

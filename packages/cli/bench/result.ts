@@ -2,7 +2,7 @@
 import { limits } from '@skein/core/base'
 import { boolean, integer, listOf, number, object, string, type ValueOf } from '@skein/core/schema'
 
-/** A run stays within both limits, which bound the memory of the probe and the growth of every node's log. Untuned. */
+/** A run stays within both limits, which bound the memory of the probe and the growth of every node's log. */
 export const maxWrites = 1_000_000
 export const maxWrittenBytes = 1_000_000_000
 

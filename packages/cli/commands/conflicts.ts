@@ -311,7 +311,7 @@ async function dryRun(client: Client, query: AsTyped<ArgumentsOf<'previewDecisio
   return { data, text: dryRunLines(previews).join('\n'), ok: false }
 }
 
-/** Untuned: a few screens of text. */
+/** A few screens of text. */
 const maxGroups = 20
 
 async function summarize(call: Call): Promise<CommandResult> {

@@ -215,7 +215,7 @@ function partialImportHint(written: number, lines: number): string {
   return `Lines 1 to ${written} were written, and possibly others up to line ${lines}. Import the whole input again with --skip. If line ${written + 1} or ${lines} belongs to a large entry, check that the entry is complete.`
 }
 
-/** Maximum number of concurrent existence checks. Untuned. */
+/** Maximum number of concurrent existence checks. */
 const maxConcurrentRequests = 16
 
 async function checkExisting(client: Client, space: string, keys: readonly string[]): Promise<readonly boolean[]> {

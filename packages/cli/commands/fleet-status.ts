@@ -435,7 +435,7 @@ const maxNamedPeers = 3
 
 /**
  * How long `sampleSyncStatus` waits before it reads the status a second time. The delay exceeds the propagation time of
- * a change in a healthy fleet. Untuned.
+ * a change in a healthy fleet.
  */
 const recheckDelayMs = 300
 

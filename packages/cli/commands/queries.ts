@@ -10,7 +10,7 @@ import { programName } from '../program-name.ts'
 
 const defaultRows = 100
 const progressIntervalMs = 250
-/** A scan of fewer entries is too quick to warrant a hint about indexes. Untuned. */
+/** A scan of fewer entries is too quick to warrant a hint about indexes. */
 const minScannedForHint = 10_000
 
 const range = [{ name: 'SPACE' }, { name: 'PREFIX', optional: true }] as const

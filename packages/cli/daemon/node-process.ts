@@ -29,7 +29,7 @@ import { start, stop, pollUntilStop, type RunningNode } from './up.ts'
 
 /**
  * How long the background node keeps running after its last client leaves. The default is long enough for a user to
- * read a reply and send the next prompt. The timeout is longer if work is pending: about a night. Untuned.
+ * read a reply and send the next prompt. The timeout is longer if work is pending: about a night.
  */
 const defaultIdleTimeout: IdleTimeout = { ms: 10 * 60_000 }
 const tasksIdleTimeout: IdleTimeout = { ms: 12 * 60 * 60_000, why: 'tasks are pending or running' }
@@ -37,7 +37,7 @@ const pollIntervalMs = 250
 const recountIntervalMs = 10_000
 /**
  * If another process has had the data directory open for this long without serving clients, assume that it never will,
- * and stop waiting for it. Untuned.
+ * and stop waiting for it.
  */
 const serveGraceMs = 2_000
 const lockTimeoutMs = 30_000

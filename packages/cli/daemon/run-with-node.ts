@@ -15,10 +15,10 @@ import { start, stop, type RunningNode } from './up.ts'
 
 /**
  * How long syncing with the other members may go without progress, once before the command starts and once after it
- * exits. A job that cannot reach the other members should fail quickly. Untuned.
+ * exits. A job that cannot reach the other members should fail quickly.
  */
 const syncTimeoutMs = 60_000
-/** A job that copies more than this without `--spaces` is told of that option. Untuned. */
+/** A job that copies more than this without `--spaces` is told of that option. */
 const largeCopyBytes = 8 << 20
 const copyCheckMs = 250
 

@@ -62,8 +62,8 @@ import { formatConfigProblem, hasNewJoinToken, resolveSettings } from './resolve
 import { openingLines } from '../terminal.ts'
 
 /**
- * Time allowed for a graceful shutdown before it is forced. Untuned; enough to write a full batch to a slow disk and
- * close all streams.
+ * Time allowed for a graceful shutdown before it is forced. The value is enough to write a full batch to a slow disk
+ * and close all streams.
  */
 const shutdownTimeoutMs = 15_000
 /** A backup older than this is reported as overdue. The limit allows for a weekly backup job, plus one day. */
@@ -71,7 +71,7 @@ const maxBackupAgeMs = 8 * 86_400_000
 
 /**
  * Interval for checking whether the node has failed. When a failure is detected, the process waits one more interval
- * before it restarts, so that a readiness probe has time to observe the failure. Untuned.
+ * before it restarts, so that a readiness probe has time to observe the failure.
  */
 const failureCheckMs = 2000
 /** Minimum interval between log lines about the progress of a join. */

@@ -16,10 +16,10 @@ import { cluster, type Cluster, type NodeOptions } from '@skein/testing/cluster'
 import { CommandRejectedError, type CommandResult, type Call } from '../command.ts'
 import { programName, quoted } from '../program-name.ts'
 
-/** How long the demo pauses after a line and between scenes, so that the user can read them. Untuned. */
+/** How long the demo pauses after a line and between scenes, so that the user can read them. */
 const lineMs = 500
 const sceneMs = 1_500
-/** How long a scene may take before the demo gives up. Untuned: far more than a slow host needs. */
+/** How long a scene may take before the demo gives up. The value is far more than a slow host needs. */
 export const sceneTimeoutMs = 60_000
 const pollMs = 20
 

@@ -16,10 +16,10 @@ import type { TracedDot, Tracing } from './trace.ts'
 import { ownVersion } from '@skein/core/data-dir'
 import { maxMetricLabelValues } from './metrics.ts'
 
-/** Deltas per batch that get a trace span for their write to disk. No trace viewer shows more spans. Untuned. */
+/** Deltas per batch that get a trace span for their write to disk. No trace viewer shows more spans. */
 const maxTracedDeltas = 10_000
 
-/** Origins whose histogram is remembered, because finding it by its labels is too slow for every delta. Untuned. */
+/** Origins whose histogram is remembered, because finding it by its labels is too slow for every delta. */
 const maxCachedOrigins = 1024
 
 interface ObserverDeps {
@@ -30,12 +30,12 @@ interface ObserverDeps {
 
 /**
  * Maximum number of distinct recurring problems, such as failed dials, whose first occurrence is logged as a warning. A
- * few examples suffice when most of a fleet is down. Untuned.
+ * few examples suffice when most of a fleet is down.
  */
 const maxLoggedProblems = 256
-/** Minimum interval between log lines about slow requests, which are frequent on a busy host. Untuned. */
+/** Minimum interval between log lines about slow requests, which are frequent on a busy host. */
 const slowLogIntervalMs = 10_000
-/** Interval after which rejected unauthenticated connections are logged again. Untuned. */
+/** Interval after which rejected unauthenticated connections are logged again. */
 const relogIntervalMs = 3_600_000
 
 function isFirstOccurrence(logged: Set<string>, key: string): boolean {

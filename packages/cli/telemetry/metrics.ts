@@ -10,7 +10,7 @@ import type { Metric, Registry } from '@prometheus-io/client'
 import type { SkeinNode } from '@skein/core'
 import type { Plugin, PluginMetric } from '@skein/core/plugin'
 
-/** Distinct values of a metric label. Further values are counted as `other`. More than fit on a screen. Untuned. */
+/** Distinct values of a metric label. Further values are counted as `other`. More than fit on a screen. */
 export const maxMetricLabelValues = 64
 
 export interface MetricDefinition {

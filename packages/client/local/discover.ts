@@ -29,7 +29,7 @@ export interface NodeSelector {
   readonly mayStart?: boolean
 }
 
-/** How long a command waits for a node that is not running: long enough for a quick restart. Untuned. */
+/** How long a command waits for a node that is not running: long enough for a quick restart. */
 const commandWaitMs = 3_000
 
 /** Returns the addresses in `--node` or SKEIN_NODE, which are separated by commas. */

@@ -46,7 +46,7 @@ export async function openOrConnect(options: OpenOrConnectOptions): Promise<Skei
   return client
 }
 
-/** Time allowed for a node to start on a busy host. Untuned. */
+/** Time allowed for a node to start on a busy host. */
 const startTimeoutMs = 30_000
 const restartBackoffMs = 10_000
 

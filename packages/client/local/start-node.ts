@@ -49,12 +49,12 @@ const pollIntervalMs = 25
 const startTimeoutMs = 30_000
 /**
  * Maximum wait for another process to finish starting the node. A limit is needed because the `starting` marker file
- * may be left over from a power failure. Untuned.
+ * may be left over from a power failure.
  */
 const pendingStartTimeoutMs = 10_000
 /**
  * How long permission errors on the `starting` marker file are retried. Windows returns such an error while another
- * process is deleting the file. Untuned.
+ * process is deleting the file.
  */
 const deletionGraceMs = 1_000
 /**

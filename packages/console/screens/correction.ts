@@ -34,7 +34,7 @@ export interface Correction {
   readonly discard: () => void
 }
 
-/** Entries that get an editor. Untuned. */
+/** Entries that get an editor. */
 const maxEntries = 16
 
 /**

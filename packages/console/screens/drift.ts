@@ -29,7 +29,7 @@ import { ResourceScreen } from './drift-resource.ts'
 
 /**
  * The refresh interval. It is long because each refresh costs one request per space, and sweeps are minutes apart
- * anyway. Untuned.
+ * anyway.
  */
 const everyMs = 10_000
 const pageSize = 100

@@ -4,7 +4,7 @@ import type { EntryPreview } from '@skein/core'
 import { html } from '../html.ts'
 import { valueText } from '../components.ts'
 
-/** Characters of one value that are shown. The entry's own page has the rest. Untuned. */
+/** Characters of one value that are shown. The entry's own page has the rest. */
 const maxValueLength = 300
 
 export function EntryPreviews({

@@ -35,7 +35,7 @@ const titles: Readonly<Record<TaskState, string>> = {
 }
 
 const pageSize = 20
-/** Maximum number of lists shown at once, each of which costs a request. Untuned. */
+/** Maximum number of lists shown at once, each of which costs a request. */
 const maxLists = 12
 
 export function TasksScreen(): VNode {

@@ -10,7 +10,7 @@ type Page = Pick<ResponseOf<'audit'>, 'lines' | 'before'>
 const pageSize = 100
 /**
  * Maximum number of audit log pages that are scanned to fill one page of matching lines. The limit aims at a response
- * within a second. Untuned.
+ * within a second.
  */
 const maxScannedPages = 20
 

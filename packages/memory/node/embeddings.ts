@@ -5,7 +5,7 @@ import { quantize } from '../embedding-search.ts'
 import { defaultCallLimits, EndpointCaller, type Endpoint } from '@skein/core/plugin'
 import { LocalModel } from './local-model.ts'
 
-/** Bytes of the response from an embedding endpoint: twice the size of 64 embeddings of 4,096 dimensions. Untuned. */
+/** Bytes of the response from an embedding endpoint: twice the size of 64 embeddings of 4,096 dimensions. */
 const maxEmbeddingsBytes = 16_777_216
 
 export interface EmbeddingsOptions {
@@ -41,7 +41,7 @@ const modelConventions: readonly {
 
 /**
  * If embedding a query takes longer than this, the search uses keywords only. This is an acceptable wait for users and
- * agents. Untuned.
+ * agents.
  */
 const queryTimeoutMs = 1_000
 const factTimeoutMs = 60_000

@@ -10,8 +10,8 @@ import { Worker } from 'node:worker_threads'
 const transformers = '@huggingface/transformers'
 
 /**
- * Texts per batch. Batches are small, so that a query does not wait long behind a batch in progress. Untuned: a batch
- * takes about 50 ms.
+ * Texts per batch. Batches are small, so that a query does not wait long behind a batch in progress. A batch takes
+ * about 50 ms.
  */
 const batchSize = 8
 

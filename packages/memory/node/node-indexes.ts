@@ -12,7 +12,6 @@ import { SpaceMemory, type MemorySearchResult, type MemorySearchOptions } from '
 /**
  * Memory limit for the keyword indexes of all spaces together. If the fraction `heapShare` of the heap is smaller, that
  * is the limit instead. A single writer gets at most half of the limit. The limit is enough for about 200,000 facts.
- * Untuned.
  */
 const maxIndexBytes = 256 * 2 ** 20
 const heapShare = 0.25

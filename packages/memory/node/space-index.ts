@@ -17,7 +17,7 @@ import { meanDirection } from '../embedding-search.ts'
 import type { Receipt, SpaceHandle } from '@skein/core'
 import type { Embeddings } from './embeddings.ts'
 
-/** Agent memories in one request to an embedding model. Small servers reject larger batches. Untuned. */
+/** Agent memories in one request to an embedding model. Small servers reject larger batches. */
 const maxEmbeddingBatch = 64
 
 interface SpaceMemoryHost {
@@ -80,14 +80,14 @@ const vectorPath = pathOf([vectorField])
 /** The encoded name that follows the first byte in the path of each embedding of a client. */
 const embeddingsName = pathOf([embeddingsField]).slice(1)
 
-/** How long to batch writes into one request to the model. Untuned. */
+/** How long to batch writes into one request to the model. */
 const batchDelayMs = 20
 /**
  * How long a node waits before it computes an embedding that the writer's node should have computed. The wait is this
  * long for the first node in rank order, twice as long for the second, and so on. The value is a design choice.
  */
 const graceMs = 60_000
-/** How often to check for embeddings that are due, and the backoff after a failure. Untuned. */
+/** How often to check for embeddings that are due, and the backoff after a failure. */
 const checkIntervalMs = 10_000
 
 export class SpaceMemory {

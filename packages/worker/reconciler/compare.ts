@@ -57,7 +57,7 @@ export function lagMs(
 
 type NewDifference = Omit<Difference, 'since' | 'triage' | 'skipReason'> & { readonly triage?: Triage }
 
-/** Maximum number of resources named in one message. Untuned: about one screen. */
+/** Maximum number of resources named in one message. They fill about one screen. */
 const maxNamedResources = 10
 
 class Comparison {

@@ -45,7 +45,7 @@ export type ResourceReport = ValueOf<typeof resourceReport>
 export type KindReport = ValueOf<typeof kindReport>
 export type DriftResponse = ValueOf<typeof driftResponse>
 
-/** Maximum numbers of kinds and of causes in one report. Untuned: far more than an operator would read. */
+/** Maximum numbers of kinds and of causes in one report. They are far more than an operator would read. */
 const maxKinds = 100
 const maxCauses = 50
 /** Maximum number of a resource's field values that are looked up as possible ids of other resources. */

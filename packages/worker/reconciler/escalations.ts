@@ -56,7 +56,7 @@ interface Options {
  * escalation. Five is about as many as an operator will read one by one.
  */
 const maxIndividualEscalations = 5
-/** Maximum number of resources named in one escalation. Untuned: about one screen. */
+/** Maximum number of resources named in one escalation. They fill about one screen. */
 const maxNamedResources = 10
 
 /**

@@ -4,9 +4,9 @@ import { errorText } from '../effect.ts'
 import type { ResourceAdapter } from './adapter-interface.ts'
 import type { ObservedResource } from './resource-types.ts'
 
-/** Minimum interval between polls. Untuned: short enough to notice an exited process promptly. */
+/** Minimum interval between polls. The value is short enough to notice an exited process promptly. */
 const pollMs = 3_000
-/** Maximum fraction of time spent polling the host. Untuned. */
+/** Maximum fraction of time spent polling the host. */
 const maxDutyCycle = 1 / 30
 const listTimeoutMs = 30_000
 

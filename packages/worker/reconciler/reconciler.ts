@@ -181,10 +181,7 @@ const defaultEveryMs = 300_000
 const defaultGraceMs = 60_000
 const defaultStuckMs = 600_000
 const defaultMinAgeMs = 86_400_000
-/**
- * Timeout for listing a provider, after which the provider counts as unobservable. Untuned, like the intervals and
- * batch sizes below.
- */
+/** Timeout for listing a provider, after which the provider counts as unobservable. */
 const listTimeoutMs = 120_000
 const defaultVisibilityDelayMs = 60_000
 /**

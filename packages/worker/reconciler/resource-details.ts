@@ -17,7 +17,7 @@ type Cause = ValueOf<typeof cause>
 
 export type ResourceDetails = ValueOf<typeof resourceDetails>
 
-/** Maximum number of blocking tasks reported. Untuned: no operator reads more. */
+/** Maximum number of blocking tasks reported. No operator reads more. */
 const maxTasks = 20
 
 /**
@@ -27,7 +27,7 @@ const maxTasks = 20
 const maxTasksRead = 100
 /**
  * Maximum number of scheduled observations reported. Several may be pending, because each change to the resource
- * schedules an observation. Untuned.
+ * schedules an observation.
  */
 const maxObservations = 10
 

@@ -42,7 +42,7 @@ const writeBatchSize = 200
  * other parts of those keys.
  */
 const maxIdBytes = 256
-/** Maximum encoded size of one resource. Untuned: fields describe a resource's state, not its content. */
+/** Maximum encoded size of one resource. Fields describe a resource's state, not its content. */
 const maxResourceBytes = 16_384
 const maxReasonLength = 300
 

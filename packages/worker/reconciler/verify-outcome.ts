@@ -16,7 +16,7 @@ import type { SpaceHandle, TaskView } from '@skein/core'
 import { hasPermission, requirePermission, type Caller, type Service } from '@skein/core/plugin'
 import { DriftReport } from './drift-report.ts'
 
-/** Maximum time to wait for a worker's answer. It is short because an operator is waiting interactively. Untuned. */
+/** Maximum time to wait for a worker's answer. It is short because an operator is waiting interactively. */
 const waitMs = 5_000
 /** Requests about the same escalation within this time share one query. */
 const sharingWindowMs = 10_000

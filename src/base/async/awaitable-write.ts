@@ -39,7 +39,7 @@ export abstract class AwaitableWrite<Result> {
 // a write is durable on its own node, and then until peers have it. The caller's timeout covers both waits, so that a
 // full disk cannot block the caller indefinitely.
 
-/** The default timeout of `reached`. It is ample for a slow disk and a few round trips, but untuned. */
+/** The default timeout of `reached`. It is ample for a slow disk and a few round trips. */
 const defaultTimeoutMs = 10_000
 /** The maximum delay of a timer. A longer delay would fire immediately. */
 export const maxTimerMs: number = 2 ** 31 - 1

@@ -32,7 +32,7 @@ export function sleep(ms: number, signal?: AbortSignal): Promise<void> {
   })
 }
 
-/** The pause before a read is repeated that the store has rejected with `busy`. Untuned. */
+/** The pause before a read is repeated that the store has rejected with `busy`. */
 export const busyPauseMs = 50
 
 /**

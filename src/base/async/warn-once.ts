@@ -1,5 +1,5 @@
 const printed = new Set<string>()
-/** Bounds the memory of a program that opens many spaces. Untuned. */
+/** Bounds the memory of a program that opens many spaces. */
 const maxWarnings = 100
 
 /** Prints a warning, unless this process has printed it before. `node --disable-warning=CODE` suppresses it. */

@@ -4,7 +4,7 @@
  * safe if compression is off, because the library then never leaves a frame half written.
  */
 
-/** A message of this length or more goes through the library, because copying it would cost more. Untuned. */
+/** A message of this length or more goes through the library, because copying it would cost more. */
 export const minUncopiedLength = 4_096
 
 /**

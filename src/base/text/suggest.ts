@@ -2,7 +2,7 @@
 
 /** Longer words get no suggestion: they are unlikely to be typos, and edit distance takes quadratic time. */
 const maxWordLength = 64
-/** A replicated schema can have any number of fields. Untuned. */
+/** A replicated schema can have any number of fields. */
 const maxSuggestedFields = 100
 
 /**

@@ -19,8 +19,8 @@ import type { Space } from '../../replica/space.ts'
 import { checkSchedule, lastTimes, nextTime, timeName } from '../../node/driver/cron.ts'
 
 /**
- * How many past periods of a refilling budget are searched for open reservations. Untuned: even long tasks finish, and
- * settle their reservations, within this many periods.
+ * How many past periods of a refilling budget are searched for open reservations. Even long tasks finish, and settle
+ * their reservations, within this many periods.
  */
 const earlierPeriods = 10
 

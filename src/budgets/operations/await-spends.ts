@@ -15,7 +15,7 @@ import { hasPermission, type Caller } from '../../service/auth/authorize.ts'
 import type { KeyedOperation } from '../../service/entries/client-transaction.ts'
 import type { Gate, ServiceHooks } from '../../service/service.ts'
 
-/** How long a request waits for rights that reachable nodes hold. Untuned: several requests to a busy host. */
+/** How long a request waits for rights that reachable nodes hold. This allows for several requests to a busy host. */
 const rightsTimeoutMs = 5_000
 
 const isSpend = (type: unknown, op: unknown): boolean =>

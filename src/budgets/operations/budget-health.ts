@@ -7,7 +7,7 @@ import { reclaimBudgetAction } from '../views.ts'
 
 /**
  * Stranded rights are a problem from this fraction of a budget's remainder on. Below it, every killed job that held one
- * unit would raise an alert. Untuned.
+ * unit would raise an alert.
  */
 const minStrandedFraction = 0.01
 

@@ -54,7 +54,7 @@ interface IndexHost {
   hasEnding(id: string): boolean
 }
 
-/** Labels include key prefixes, of which a space may have any number. Untuned. */
+/** Labels include key prefixes, of which a space may have any number. */
 const maxSharedLabels = 1024
 
 export class ConflictIndex implements IndexObserver {

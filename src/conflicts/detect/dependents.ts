@@ -23,7 +23,7 @@ export const premiseIndex: IndexDefinition = {
     ),
 }
 
-/** Dependents that one step visits, and entries whose newest dependent is remembered. Untuned. */
+/** Dependents that one step visits, and entries whose newest dependent is remembered. */
 const maxVisitsPerStep = 500
 const maxRemembered = 4096
 

@@ -25,7 +25,7 @@ import {
 } from '../rules/rule-interface.ts'
 import { hadSeen, type SpaceView, type Unseen } from '../rules/space-view.ts'
 
-/** Deltas of one origin that are read from the log at once, newest first, and edits that are kept in memory. Untuned. */
+/** Deltas of one origin that are read from the log at once, newest first, and edits that are kept in memory. */
 const maxReadDeltas = 100_000
 const maxKeptTouches = 200_000
 /** Collisions that one delta reports for each place. Further ones would show nothing new. */

@@ -28,9 +28,9 @@ import { question } from '../rules/task-escalation.ts'
 import type { ConflictRow, ConflictRows } from './conflict-rows.ts'
 import type { Evaluation } from './evaluator.ts'
 
-/** Evaluations that are kept as they are. Each keeps pages of its entries in memory. Untuned. */
+/** Evaluations that are kept as they are. Each keeps pages of its entries in memory. */
 const maxRecent = 32
-/** Bytes of a value that a row stores. The log usually has a longer one. Untuned. */
+/** Bytes of a value that a row stores. The log usually has a longer one. */
 const maxValueBytes = 256
 const digestDigits = 8
 /** Tells a listing from one of Skein 0.6, which has no such item. */

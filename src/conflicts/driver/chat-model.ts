@@ -43,7 +43,7 @@ Answer with JSON only: {"reason": one sentence, "option": one of the options, "c
 /** Maximum response lengths, with an allowance for whitespace. */
 const maxDetectorTokens = 64
 const maxResolverTokens = 256
-/** Tokens that a chat template may add to the messages. Untuned. */
+/** Tokens that a chat template may add to the messages. */
 const templateTokens = 256
 
 interface ChatRequest<Result> {

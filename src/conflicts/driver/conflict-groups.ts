@@ -6,7 +6,7 @@ import { choiceFor } from '../resolve/bulk-choice.ts'
 import { conflict, type Conflict } from '../resolve/evidence.ts'
 import { severities, type Severity } from '../rules/rule-interface.ts'
 
-/** Untuned: about as many similar conflicts as a person reads one by one. */
+/** About as many similar conflicts as a person reads one by one. */
 const maxExamples = 5
 const groupChoices = ['combine', 'keep-once', 'keep-last', 'keep-first', 'keep-both', 'dismiss'] as const
 

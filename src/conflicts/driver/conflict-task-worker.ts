@@ -46,7 +46,7 @@ interface Callee extends Pick<ExternalTask, 'kind' | 'name'> {
   readonly endpoint: Endpoint | ChatEndpoint
 }
 
-/** Concurrent calls per space. Untuned. */
+/** Concurrent calls per space. */
 const workersPerPool = 4
 const pollMs = 30_000
 const pauseMs = 1_000

@@ -222,23 +222,22 @@ class ConflictWatch extends EventReader<ConflictEvent | ConflictGap> {
 const callOptions = ['space', 'agent', 'reason', 'durability'] as const
 const raiseOptions = [...callOptions, 'keys', 'dots', 'severity'] as const
 /**
- * A conflict's history has at most `itemsAround` items, of which at most `itemsBefore` precede the first disputed write. That
- * gives enough context and still fits on one screen. Untuned.
+ * A conflict's history has at most `itemsAround` items, of which at most `itemsBefore` precede the first disputed
+ * write. That gives enough context and still fits on one screen.
  */
 const itemsBefore = 10
 const itemsAround = 50
 /**
- * Limits on the work for a conflict's history: the number of entries whose history is read, and the number of sides
- * for which `seenBy` is computed. Each entry costs one log scan, and each side costs up to one scan per origin.
- * Untuned.
+ * Limits on the work for a conflict's history: the number of entries whose history is read, and the number of sides for
+ * which `seenBy` is computed. Each entry costs one log scan, and each side costs up to one scan per origin.
  */
 const maxHistoryKeys = 8
 const maxHistorySides = 8
-/** Open conflicts read per event loop tick. Untuned: a few milliseconds of work. */
+/** Open conflicts read per event loop tick. That is a few milliseconds of work. */
 const conflictsPerTick = 64
-/** Rows of the index that are counted per tick, without reading their entries. Untuned. */
+/** Rows of the index that are counted per tick, without reading their entries. */
 const rowsPerTick = 4096
-/** How a listing waits for a snapshot merge or an index build, either of which may hide conflicts. Untuned. */
+/** How a listing waits for a snapshot merge or an index build, either of which may hide conflicts. */
 const completePollMs = 10
 const maxCompleteWaitMs = 30_000
 /** Decisions of `resolveAll` between two waits for the disk, and the problems that it lists. */

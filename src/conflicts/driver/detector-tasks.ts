@@ -41,7 +41,7 @@ import type { Reason } from '../rules/finding.ts'
 import { isReported, raiseConflict } from '../meaning/raise-conflict.ts'
 import { conflictsOf } from '../protocol.ts'
 
-/** Unfinished detector tasks that one node adds for the writes to one entry. Untuned. */
+/** Unfinished detector tasks that one node adds for the writes to one entry. */
 export const maxGroupTasks = 4
 /**
  * The facts with which a new fact is compared, and so the detector calls that it costs. With an embedding model, four
@@ -49,10 +49,7 @@ export const maxGroupTasks = 4
  */
 export const maxNeighbours = 2
 
-/**
- * How often pending groups are examined. Writes within one interval are examined together. This constant and the limit
- * below are untuned.
- */
+/** How often pending groups are examined. Writes within one interval are examined together. */
 const tickMs = 250
 /** Maximum number of entry groups per rule that have unfinished detector tasks at a time. Further groups wait. */
 const maxActiveGroups = 32

@@ -22,7 +22,7 @@ import type { Endpoint } from '../../egress/call-endpoint.ts'
 import { ConcurrencyLimit } from '../../base/async/semaphore.ts'
 import { truncateText, type Endpoints, type JobReport, type NotificationBody } from './endpoints.ts'
 
-/** Conflicts in one notification. More are split over several. Untuned. */
+/** Conflicts in one notification. More are split over several. */
 const maxNotificationConflicts = 1000
 
 export interface NotifierHost {
@@ -40,7 +40,7 @@ export interface NotifierHost {
   jobEnded(report: JobReport): void
 }
 
-/** Maximum concurrent notification calls. Untuned. */
+/** Maximum concurrent notification calls. */
 const maxConcurrentCalls = 4
 /** The delay before the outcome of a job is written again after a failure. */
 const writeRetryMs = 1_000
@@ -234,8 +234,8 @@ function needsNotification({ state, compensations, missing }: Conflict): boolean
 }
 
 /**
- * Maximum conflicts listed in a chat message, and the maximum length of each line. Untuned: about what a person reads
- * in a chat.
+ * Maximum conflicts listed in a chat message, and the maximum length of each line. That is about what a person reads in
+ * a chat.
  */
 const maxListed = 5
 const lineLength = 500

@@ -31,7 +31,7 @@ import { editOfDelta, type LoggedEdit, type TextEdit } from './load-text-edits.t
 import { byTime } from '../rules/finding.ts'
 import type { Passage, PassageSide } from './passage.ts'
 
-/** Characters of the changed part of a passage, in a request to a resolver or detector. Untuned. */
+/** Characters of the changed part of a passage, in a request to a resolver or detector. */
 export const maxPassageLength = 65_536
 
 /** Consecutive ids that share the same history: no edit inserted or deleted only some of them. */
@@ -51,7 +51,7 @@ interface Run {
 /** Separates the blocks of a passage. No Yjs client has its id. */
 const blockStart: Run = { range: [-1, 0, 1], text: '', isLive: true, isChanged: false, parent: undefined, isType: true }
 
-/** Maximum characters of context kept before and after the edits in a long line. Untuned. */
+/** Maximum characters of context kept before and after the edits in a long line. */
 const contextLength = 1_000
 
 /**

@@ -12,7 +12,7 @@ import { byTime, cellNameOf, type CitedValue } from '../rules/finding.ts'
 
 export type WriteSource = Pick<SpaceView, 'entry' | 'delta'>
 
-/** Maximum cells of one type that are read from an entry. Untuned. */
+/** Maximum cells of one type that are read from an entry. */
 const maxCells = 4096
 
 function liveCells(entry: Entry): LiveCell[] {

@@ -19,8 +19,8 @@ import type { StoredEntry } from '../../replica/entries/entry.ts'
 import { covers, type ReadonlyVector } from '../../crdt/version-vector.ts'
 
 /**
- * Entries of a space that are queued for a conflict detector on one node. Further ones are not examined,
- * and are counted as missed. Untuned.
+ * Entries of a space that are queued for a conflict detector on one node. Further ones are not examined, and are
+ * counted as missed.
  */
 const maxPendingGroups = 100_000
 

@@ -73,7 +73,7 @@ export interface RaiseResponse extends Omit<ActionResponse, 'result'> {
 /** Rules as the caller sent them, not validated yet. */
 export type RulesInput = RuleSetOptions & { readonly rules: unknown; readonly version?: number }
 
-/** Conflicts scanned before yielding to other callers. Untuned; a few milliseconds of work. */
+/** Conflicts scanned before yielding to other callers. That is a few milliseconds of work. */
 const scanBatchSize = 20
 
 export const conflictServiceHooks: ServiceHooks = {

@@ -49,7 +49,7 @@ const decisionFields: SchemaFields = {
   reason: string,
 }
 
-/** Characters of JSON up to which an outline shows the entries. `show_conflict` has the longer ones. Untuned. */
+/** Characters of JSON up to which an outline shows the entries. `show_conflict` has the longer ones. */
 const maxPreviewLength = 500
 
 /** Returns what a model needs to choose: why the conflict is open, its sides, and the entries after each choice. */

@@ -74,12 +74,12 @@ export type RecordCell =
   | 'job'
   | 'verdict'
 
-/** Decisions that a record keeps. The audit log has the older ones. Untuned. */
+/** Decisions that a record keeps. The audit log has the older ones. */
 const maxDecisions = 16
 /** Keys that the head lists. Further keys are not lost, because each recorded value is stored with its own. */
 const maxHeadKeys = 16
 
-/** Each evaluation reads the record, so one of this size stays parsed. Untuned. */
+/** Each evaluation reads the record, so one of this size stays parsed. */
 const minMemoizedBytes = 1024
 
 interface ParsedRecord extends MemoValue {

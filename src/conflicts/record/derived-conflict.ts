@@ -62,7 +62,7 @@ export function isOnSide(side: Side, value: CitedValue): boolean {
   return writesOfSides.get(side)?.has(valueNameOf(value)) === true
 }
 
-/** How many of the colliding writes are named to recognize a conflict again. One match is enough. Untuned. */
+/** How many of the colliding writes are named to recognize a conflict again. One match is enough. */
 const maxMarks = 16
 
 /** A conflict as the state shows it or, once it is closed, as its last decision recorded it. */

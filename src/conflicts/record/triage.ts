@@ -92,7 +92,7 @@ export type MissingEndpoint = TriageState['missing'][number]
 export type DueTimes = Readonly<Record<Severity, number>>
 
 const minuteMs = 60_000
-/** Default time for which a conflict may stay open, modelled on the response times of on-call rotas. Untuned. */
+/** Default time for which a conflict may stay open, modelled on the response times of on-call rotas. */
 export const defaultDueMs: DueTimes = {
   critical: 15 * minuteMs,
   high: 60 * minuteMs,

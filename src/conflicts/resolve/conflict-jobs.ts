@@ -135,13 +135,13 @@ interface ConflictJobsConfig {
 
 /** The agent and reason on deltas that write job statuses. They appear in entry histories. */
 const writer = { agent: systemAgent, reason: 'conflict job' }
-/** Maximum conflicts checked in one step: a few milliseconds of work. Untuned. */
+/** Maximum conflicts checked in one step: a few milliseconds of work. */
 const maxChecksPerStep = 100
 /** Check times are rounded up to a multiple of this, so that conflicts due at about the same time are handled together. */
 const tickMs = 250
 /**
- * Policies and notifications wait until the disputed values have been unchanged for `quietMs`, because the writes
- * of a healing partition arrive one by one, but no longer than `maxPostponeMs`. Untuned.
+ * Policies and notifications wait until the disputed values have been unchanged for `quietMs`, because the writes of a
+ * healing partition arrive one by one, but no longer than `maxPostponeMs`.
  */
 const quietMs = 250
 const maxPostponeMs = 2_000
@@ -158,7 +158,7 @@ const deadlineMs = 30 * 60_000
 const takeoverDelayMs = 5_000
 /**
  * Maximum time for which a node postpones older jobs after it starts or resumes. It waits in order to learn whether
- * other nodes have already done them. Untuned.
+ * other nodes have already done them.
  */
 const maxCatchUpMs = 60_000
 /** Initial backoff after a job fails on this node. It doubles each time, up to `maxBackoffMs`. */

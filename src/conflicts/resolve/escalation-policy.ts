@@ -56,7 +56,7 @@ export type PolicyStep =
 
 const nothing: PolicyStep = { kind: 'nothing' }
 
-/** The calls for which later policies wait. A conflict may change faster than its resolver responds. Untuned. */
+/** The calls for which later policies wait. A conflict may change faster than its resolver responds. */
 const maxAwaitedCalls = 3
 
 interface PolicyInputs {

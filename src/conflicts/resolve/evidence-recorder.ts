@@ -52,9 +52,9 @@ interface Unrecorded {
   readonly endings: Ending[]
 }
 
-/** Bytes of evidence after which a delta takes no further conflict. Untuned. */
+/** Bytes of evidence after which a delta takes no further conflict. */
 const maxBatchBytes = 131_072
-/** For how long a conflict may be open, and still be no more than a state through which a catch-up passes. Untuned. */
+/** For how long a conflict may be open, and still be no more than a state through which a catch-up passes. */
 const maxTransientMs = 2_000
 
 export class EvidenceRecorder {

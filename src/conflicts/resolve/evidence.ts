@@ -148,7 +148,7 @@ const premiseChange = object({
 
 export interface PremiseChange extends Serializable<ValueOf<typeof premiseChange>> {}
 
-/** Values that an earlier decision shows. A conflict has up to 16 decisions, and a model may read them all. Untuned. */
+/** Values that an earlier decision shows. A conflict has up to 16 decisions, and a model may read them all. */
 const maxDecidedValues = 16
 
 const decision = object({
@@ -240,12 +240,12 @@ export const conflict = { ...object(conflictFields), title: 'Conflict' }
 
 export interface Conflict extends Serializable<ValueOf<typeof conflict>> {}
 
-/** Entries that a conflict previews, and the stored bytes of an entry whose value is shown. Untuned. */
+/** Entries that a conflict previews, and the stored bytes of an entry whose value is shown. */
 const maxPreviews = 8
 const maxPreviewBytes = 16_384
-/** Total bytes of the long values that a resolver receives in full. Untuned. */
+/** Total bytes of the long values that a resolver receives in full. */
 const maxFullValueBytes = 4_194_304
-/** Overwrites of one cell that are traced back through the log to the value that was read. Untuned. */
+/** Overwrites of one cell that are traced back through the log to the value that was read. */
 const maxTracedWrites = 64
 
 export interface EvidenceOptions {

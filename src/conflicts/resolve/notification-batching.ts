@@ -24,7 +24,7 @@ export interface NotificationLimits {
   readonly maxIndividual: number
 }
 
-/** An operator can read about five separate notifications a minute. Untuned. */
+/** An operator can read about five separate notifications a minute. */
 export const defaultNotificationLimits: NotificationLimits = { periodMs: 60_000, maxIndividual: 5 }
 
 /** Returns the key under which similar conflicts are grouped: the rule and the prefix of the first entry key. */

@@ -8,7 +8,7 @@ import { cellNameOf, type Dispute, type Reason } from '../rules/finding.ts'
 import { lastWriteWinsText, type LastWriteWins } from '../rules/last-write-wins.ts'
 import { race } from '../rules/race.ts'
 
-/** Items in one suggestion. Untuned. */
+/** Items in one suggestion. */
 const maxSuggested = 8
 
 function declarationText(values: readonly LastWriteWins[]): string {

@@ -17,7 +17,7 @@ interface RecordedCall extends ResolverCall {
   readonly state: JobStatus['state']
 }
 
-/** The wait before the second call about one incident. It doubles with each further call. Untuned. */
+/** The wait before the second call about one incident. It doubles with each further call. */
 const initialBackoffMs = 1_000
 const maxBackoffMs = 5 * 60_000
 

@@ -36,9 +36,12 @@ type Entries = Pick<SpaceView, 'entry'>
 
 const disputeDigits = 10
 const digestDigits = 6
-/** Origins that a revision names, those of disputed values first. A value of any other counts as unseen, unless no entry has changed. Untuned. */
+/**
+ * Origins that a revision names, those of disputed values first. A value of any other counts as unseen, unless no entry
+ * has changed.
+ */
 const maxOrigins = 64
-/** Removed fields that a revision names. Any other counts as removed since, unless the same fields exist. Untuned. */
+/** Removed fields that a revision names. Any other counts as removed since, unless the same fields exist. */
 const maxRemovedFields = 64
 
 export function revisionOf(space: Entries, conflict: DerivedConflict): string {

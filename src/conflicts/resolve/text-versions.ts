@@ -47,7 +47,7 @@ import type { DerivedConflict, Side } from '../record/derived-conflict.ts'
 import { byTime } from '../rules/finding.ts'
 import type { SpaceView } from '../rules/space-view.ts'
 
-/** Text of this length that a writer deleted in one block and inserted in another counts as moved. Untuned. */
+/** Text of this length that a writer deleted in one block and inserted in another counts as moved. */
 const minMovedLength = 12
 const passageIdDigits = 8
 

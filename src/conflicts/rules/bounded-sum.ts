@@ -23,7 +23,7 @@ import { liveValues } from './entry-state.ts'
 
 /**
  * Entries named by one conflict of a `bound` rule, which limits the sum of the values under a key prefix. The conflict
- * names the most recently changed entries, and blocks writes to those entries. Untuned.
+ * names the most recently changed entries, and blocks writes to those entries.
  */
 const maxNamedEntries = 16
 

@@ -23,7 +23,7 @@ import type { Put } from './delta-edits.ts'
 
 /**
  * Locations in a document, changed by one edit, that conflict detection compares with other edits. Locations where a
- * value was set have priority. Untuned.
+ * value was set have priority.
  */
 const maxDocumentLocations = 1024
 
@@ -61,8 +61,8 @@ function parseAutomergeChanges(puts: readonly Put[]): Parameters<typeof automerg
 }
 
 /**
- * Names longer than this are replaced by their digests. Names become part of a conflict's evidence, and an operator would
- * rarely read a longer one. Untuned.
+ * Names longer than this are replaced by their digests. Names become part of a conflict's evidence, and an operator
+ * would rarely read a longer one.
  */
 const maxNameLength = 128
 

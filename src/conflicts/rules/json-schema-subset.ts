@@ -27,7 +27,7 @@ interface Shape {
 
 type Assertion = (value: Value, run: Run) => boolean
 
-/** Untuned. A step takes 10 to 50 ns, and zod's patterns take up to 20 for each character. */
+/** A step takes 10 to 50 ns, and zod's patterns take up to 20 for each character. */
 const steps = { free: 8192, perByte: 64, max: 4_000_000 } as const
 /** Schemas that are being applied at once. It ends a cycle of references. */
 const maxNesting = 256

@@ -40,7 +40,6 @@ export const raised = defineRule({
 
 /** At 0.95, real memories caused eight times the false alarms: see docs/reference/meaning.md#accuracy. */
 export const defaultThreshold = 0.99
-/** Untuned. */
 const defaultWindow = 16
 
 export interface MeaningSettings {

@@ -25,7 +25,7 @@ export type TypeSchemas = ReadonlyMap<string, JsonSchema>
 
 /** Issues that one error lists. */
 const maxReportedIssues = 10
-/** A record with more cells is wide. All nodes count alike, and no record of one row has so many. Untuned. */
+/** A record with more cells is wide. All nodes count alike, and no record of one row has so many. */
 const maxWholeCells = 1000
 
 export const schema = defineRule({

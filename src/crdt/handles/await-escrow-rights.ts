@@ -5,10 +5,7 @@
 import { SkeinError } from '../../base/errors.ts'
 import { sleep } from '../../base/async/timers.ts'
 
-/**
- * The first delay before a write is retried. Escrow rights usually arrive after one round trip and one disk write.
- * Untuned.
- */
+/** The first delay before a write is retried. Escrow rights usually arrive after one round trip and one disk write. */
 const initialBackoffMs = 5
 /**
  * The longest delay between retries. It must be short, so that a retry spends newly received escrow rights before the

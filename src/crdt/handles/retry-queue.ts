@@ -13,8 +13,6 @@ export interface RetryScope {
   readonly name: string
 }
 
-// These are untuned.
-
 /** A function that takes longer is *slow*, such as one that calls a model. Slow ones have a queue of their own. */
 const maxQuickRunMs = 250
 /** A run that takes this many times as long as the last, plus `maxQuickRunMs`, no longer holds the others up. */

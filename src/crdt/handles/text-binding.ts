@@ -75,7 +75,7 @@ const recoverableCodes: ReadonlySet<string> = new Set([
   'peer_unreachable',
   'update_incomplete',
 ])
-/** The binding fails if this many writes in a row do. Untuned. */
+/** The binding fails if this many writes in a row do. */
 const maxAttempts = 5
 const defaultCloseTimeoutMs = 30_000
 

@@ -12,7 +12,7 @@ import type { TypeOperation } from '../crdt-type-interface.ts'
 import { Retries, type RetryScope } from './retry-queue.ts'
 import { invalidOption } from './write-settings.ts'
 
-/** A transaction fails once it has used up both: the time since its second run began, and the runs. Untuned. */
+/** A transaction fails once it has used up both: the time since its second run began, and the runs. */
 const retryTimeoutMs = 30_000
 const minRuns = 5
 

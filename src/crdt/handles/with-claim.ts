@@ -18,7 +18,7 @@ import { sleep, type Timer } from '../../base/async/timers.ts'
 import type { ClaimState } from '../types/claim.ts'
 import type { Read } from './access-interface.ts'
 
-/** The pause between attempts to acquire a claim that is held. Untuned. */
+/** The pause between attempts to acquire a claim that is held. */
 const heldRetryMs = 100
 
 export interface Held {

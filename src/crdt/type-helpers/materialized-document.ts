@@ -23,8 +23,7 @@ import type { Cells, Change, MemoValue } from '../crdt-type-interface.ts'
 import { copyForMemo } from './cell-helpers.ts'
 
 /**
- * A document with at most this many cells is not compacted. Untuned: a reader applies that many cells in about a
- * millisecond.
+ * A document with at most this many cells is not compacted. A reader applies that many cells in about a millisecond.
  */
 const minCellsToCompact = 64
 /** Per-cell overhead in bytes: dot, time, agent and path. */
@@ -45,7 +44,7 @@ const maxBytesWithCompaction = limits.deltaBytes - maxDocumentSnapshotBytes - 64
 const segmentBytes = 100 * 1024
 /**
  * The minimum fraction by which a writer raises its compaction threshold if another writer did the last compaction. The
- * last compactor thus goes first, and the writers do not all compact at once. Untuned: it leaves ample time for a
+ * last compactor thus goes first, and the writers do not all compact at once. The value leaves ample time for a
  * compaction to reach the other writers.
  */
 const otherWriterDelay = 0.5
@@ -59,7 +58,7 @@ const maxUnreadableCells = 1000
  * 4,000 one-line texts: 4.7 KB each.
  */
 const documentWeight = 5000
-/** The memory in bytes of the objects that describe one loaded cell, excluding its value. Untuned. */
+/** The memory in bytes of the objects that describe one loaded cell, excluding its value. */
 const cellWeight = 500
 
 /** The parsed bytes of one cell. */

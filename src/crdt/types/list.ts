@@ -324,11 +324,11 @@ type Cell = readonly [Path, Siblings]
  */
 const itemWeight = 560
 const stepWeight = 8
-/** A list of at most this weight, or about 500 short items, is sorted again in a few milliseconds. Untuned. */
+/** A list of at most this weight, or about 500 short items, is sorted again in a few milliseconds. */
 const maxCheapWeight = 300_000
-/** A list beyond this weight would not last in the entry cache from one page to the next. Untuned. */
+/** A list beyond this weight would not last in the entry cache from one page to the next. */
 const maxCachedWeight = 16_000_000
-/** What `SortedItems.load` reads between two looks at the clock: about a millisecond. Untuned. */
+/** What `SortedItems.load` reads between two looks at the clock: about a millisecond. */
 const loadStep = { cells: 512, sizeBytes: 262_144 } as const
 
 /**
@@ -493,7 +493,7 @@ class SortedItems implements MemoValue {
 
   /**
    * With `isPatch`, each item is moved into place, and otherwise all are sorted again. That is cheaper if an eighth of
-   * them or more have changed. Untuned.
+   * them or more have changed.
    */
   #applyChanges(cells: readonly Cell[], isPatch: boolean = cells.length * 8 < this.items.length): void {
     this.#cachedValues = undefined
@@ -650,7 +650,7 @@ function gap(items: readonly Item[], at: number): readonly [ItemPosition | undef
 }
 
 /**
- * Maximum number of orphaned position cells that one operation cleans up, in addition to its own writes. Untuned; keeps
+ * Maximum number of orphaned position cells that one operation cleans up, in addition to its own writes. This keeps
  * deltas small.
  */
 const maxOrphansRemoved = 16

@@ -27,13 +27,15 @@ import type { TextListener, TextSubscription } from './text-feed.ts'
 const maxKeyBytes = 16_384
 /** Bursts end at multiples of this time, so that those of many editors share a sync and a packet. */
 const gridMs = 100
-/** How long another node has to store a key that it relayed. Untuned: a burst, a slow sync and a long round trip. */
+/**
+ * How long another node has to store a key that it relayed. This allows for a burst, a slow sync and a long round trip.
+ */
 const adoptionMs = 3000
-/** A draft is freed after this long without a key. Untuned. */
+/** A draft is freed after this long without a key. */
 const idleMs = 60_000
 /** In a document above this share of its size limit, a burst might no longer fit. */
 const maxFill = 0.9
-/** Copying a document blocks the node, so one with more structs gets no draft. Untuned. */
+/** Copying a document blocks the node, so one with more structs gets no draft. */
 const maxDraftStructs = 50_000
 
 export interface RoomMember extends Pick<TextListener, 'update'> {

@@ -21,7 +21,7 @@ interface TextEvent {
   readonly stateVector?: string
 }
 
-/** A reader that falls this far behind must sync again. Its queue counts a fixed overhead per update. Untuned. */
+/** A reader that falls this far behind must sync again. Its queue counts a fixed overhead per update. */
 const maxQueuedBytes = 2 * 1024 * 1024
 const bytesPerUpdate = 200
 

@@ -7,7 +7,7 @@ import { uptime } from 'node:os'
 
 /**
  * If the wall clock and the monotonic clock diverge by less than this between two checks, the difference is ignored as
- * drift. A harmful clock step is far larger. Untuned.
+ * drift. A harmful clock step is far larger.
  */
 const minStepMs = 10_000
 

@@ -7,7 +7,7 @@ interface CronSpec {
   readonly timeZone?: string
 }
 
-/** Maximum length of an expression or a time zone. Untuned: listing every minute, hour and day takes 400 characters. */
+/** Maximum length of an expression or a time zone. Listing every minute, hour and day takes 400 characters. */
 const maxCronLength = 1_000
 
 function cronOf({ cron, timeZone = 'UTC' }: CronSpec): Cron {

@@ -32,7 +32,7 @@ interface Scan {
   next: Promise<IteratorResult<readonly Row[]>>
 }
 
-/** The minimum event loop lag that is reported to the machine. Untuned. */
+/** The minimum event loop lag that is reported to the machine. */
 const minReportedLagMs = 100
 
 const written: Input = { kind: 'written' }
@@ -390,7 +390,7 @@ export function rejectConnection(connection: Connection): ConnectionHandlers {
   return { message: () => undefined, drained: () => undefined, closed: () => undefined }
 }
 
-/** Tampering is reported from this many failures within `windowMs`. Untuned. */
+/** Tampering is reported from this many failures within `windowMs`. */
 const minFailures = 3
 const windowMs = 3_600_000
 /** The number of failures that are remembered. */

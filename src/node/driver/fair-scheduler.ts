@@ -10,8 +10,8 @@ import { TimeSlice } from './stopwatch.ts'
 
 /**
  * The processor time that all callers together may use in one event loop tick: enough for a few hundred writes. The
- * writes of a tick share a commit and a packet to each peer. By the clock, a tick on an overloaded host would hold about
- * one write, and writes would cost the most just when a backlog has to be cleared. Untuned.
+ * writes of a tick share a commit and a packet to each peer. By the clock, a tick on an overloaded host would hold
+ * about one write, and writes would cost the most just when a backlog has to be cleared.
  */
 const tickMs = 10
 

@@ -47,7 +47,7 @@ export interface GroupCommitHost {
 const retryFirstMs = 100
 const retryMaxMs = 5_000
 
-// How long changes accumulate before a checkpoint that no caller waits for. Untuned.
+// How long changes accumulate before a checkpoint that no caller waits for.
 
 /** It also bounds what a power failure can take from writes with `os` durability. */
 const checkpointMs = 1_000

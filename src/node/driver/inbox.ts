@@ -7,7 +7,7 @@ import { TimeSlice } from './stopwatch.ts'
 
 /**
  * The processor time for which messages are handled before the event loop may continue. The callers' share is measured
- * in the same way, so they cannot crowd out replication on a busy host. Untuned: far below a probe's timeout.
+ * in the same way, so they cannot crowd out replication on a busy host. The value is far below a probe's timeout.
  */
 const sliceMs = 20
 /**

@@ -13,7 +13,9 @@ export class Stopwatch {
   }
 }
 
-/** The limit of a slice by the clock, which also covers waiting for the disk. Untuned: far below a probe's timeout. */
+/**
+ * The limit of a slice by the clock, which also covers waiting for the disk. The value is far below a probe's timeout.
+ */
 const maxSliceMs = 150
 
 /** A share of one event loop iteration. On a busy host it holds as much work as on an idle one, up to `maxSliceMs`. */

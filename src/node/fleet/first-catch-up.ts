@@ -30,18 +30,18 @@ import { matchesSpacePattern } from './space-patterns.ts'
 
 export const firstCatchUpKey: Uint8Array = localKey('first-catch-up')
 /**
- * How long a node waits for the members that do not answer a roll call, once another has. Untuned: several
+ * How long a node waits for the members that do not answer a roll call, once another has. This allows for several
  * intercontinental round trips.
  */
 export const rollCallTimeoutMs = 2_000
-/** How long a starting node waits for a join that makes progress, before it serves requests. Untuned. */
+/** How long a starting node waits for a join that makes progress, before it serves requests. */
 const startWaitMs = 2_500
-/** How long an asynchronous read waits for the first catch-up before it fails. Untuned. */
+/** How long an asynchronous read waits for the first catch-up before it fails. */
 const readTimeoutMs = 10_000
-/** The delay that `catching_up` asks clients to leave between attempts. Untuned. */
+/** The delay that `catching_up` asks clients to leave between attempts. */
 const retryAfterMs = 100
 const pollIntervalMs = 5
-/** How often, and with how many dials at most, a joining node looks for further nodes behind a DNS name. Untuned. */
+/** How often, and with how many dials at most, a joining node looks for further nodes behind a DNS name. */
 const searchIntervalMs = 500
 const maxSearchDials = 4
 const maxNamedHolders = 3

@@ -29,7 +29,7 @@ export interface DropOptions {
 
 const rowKey = localKey('dropped-spaces')
 const dropTimeoutMs = 10_000
-/** How long a drop waits for one holder's response before it asks the next. Untuned: a few round trips. */
+/** How long a drop waits for one holder's response before it asks the next. This allows for a few round trips. */
 const responseTimeoutMs = 1_000
 const retryIntervalMs = 50
 /** The response of a holder that keeps its copy. Any other response is the reason why it cannot be relied on. */

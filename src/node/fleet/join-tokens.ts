@@ -85,9 +85,9 @@ interface JoinTokensHost extends Pick<
 
 const defaultTimeoutMs = 10_000
 const pollIntervalMs = 20
-/** The keys and confirmations that arrive within this time are stored and forwarded together. Untuned. */
+/** The keys and confirmations that arrive within this time are stored and forwarded together. */
 const gatherMs = 100
-/** How often a node tries again to store a state that its disk has rejected. Untuned. */
+/** How often a node tries again to store a state that its disk has rejected. */
 const retrySaveMs = 5_000
 /** The key of a departed member is kept for this long, because a key may arrive before the news of its member. */
 const departedKeyMs = 60_000

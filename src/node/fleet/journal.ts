@@ -19,7 +19,7 @@ import { localKey, prefixRange } from '../../replica/rows/row-keys.ts'
 import type { Space } from '../../replica/space.ts'
 import { IntervalSeries, windowMs } from './time-series.ts'
 
-/** Named values in the journal. It also keeps at most this many past incidents. Untuned. */
+/** Named values in the journal. It also keeps at most this many past incidents. */
 export const maxJournalValues = 10_000
 
 /**
@@ -91,8 +91,6 @@ type StoredRow =
 
 export const journalRetentionMs: number = 7 * 86_400_000
 const rowPrefix = 'journal/'
-
-// These limits are untuned.
 
 /** When a node is stopped, its agents may disappear up to this long before the node does. */
 export const leavingMs = 10_000

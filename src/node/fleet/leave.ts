@@ -36,7 +36,7 @@ interface LeaveHost extends Pick<NodeCore, 'id' | 'replica' | 'machine' | 'hasSe
   readonly hooks: readonly NodeHooks[]
 }
 
-/** How long step 3 waits for a member that seems alive but does not respond. Untuned: several round trips. */
+/** How long step 3 waits for a member that seems alive but does not respond. This allows for several round trips. */
 const catchUpTimeoutMs = 2_000
 
 /** Runs all steps. Once it resolves, the caller must close the node, which accepts no more writes or deltas. */

@@ -28,7 +28,7 @@ import { rpcChannel, type Channel, type RpcMessage } from '../../wire/channels.t
 import { textPart } from '../../wire/frame-fields.ts'
 
 export const ticketRow: Uint8Array = localKey('ticket')
-/** How long a node waits for a peer on stop and on start. Untuned: a few intercontinental round trips. */
+/** How long a node waits for a peer on stop and on start. This allows for a few intercontinental round trips. */
 const waitMs = 1_000
 const pollIntervalMs = 10
 

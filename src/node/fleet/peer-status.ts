@@ -120,7 +120,7 @@ export interface KnownPeers {
 export const peersKey: Uint8Array = localKey('peers')
 /**
  * How many addresses of previously connected peers a node dials after a restart, besides its join addresses. The number
- * should be large enough that at least some of those peers respond. Untuned.
+ * should be large enough that at least some of those peers respond.
  */
 const triedAddresses = 8
 /**
@@ -131,7 +131,7 @@ const triedAddresses = 8
 const saveEveryMs = 3_600_000
 /**
  * For this long after a start, the node evicts no absent members, because it may not have learned of all live members
- * yet. Untuned: member lists are exchanged every half minute.
+ * yet. Member lists are exchanged every half minute.
  */
 const discoveryMs = 600_000
 

@@ -105,7 +105,7 @@ export interface FleetHealth {
 const reachTimeoutMs = 10_000
 /** The interval for retrying a request without a response: a few round trips. */
 const retryIntervalMs = 300
-/** While enough replicas are linked but have not confirmed, a wait dials one more after each such interval. Untuned. */
+/** While enough replicas are linked but have not confirmed, a wait dials one more after each such interval. */
 const widenIntervalMs = 1_000
 
 interface FleetHost extends Pick<NodeCore, 'id' | 'machine' | 'now' | 'hasSeeds'> {

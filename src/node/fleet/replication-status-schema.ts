@@ -4,7 +4,7 @@ import type { Serializable, ValueOf } from '../../base/schema.ts'
 import { latencyHistory } from './time-series.ts'
 import { peerFields } from './peer-status.ts'
 
-/** The maximum length of each list. A longer list is cut to the items that most need attention. Untuned. */
+/** The maximum length of each list. A longer list is cut to the items that most need attention. */
 export const statusLimits = { nodes: 256, origins: 128, spaces: 50 } as const
 
 const node = object({

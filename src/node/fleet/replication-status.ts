@@ -35,8 +35,6 @@ interface Reader {
   canSee(space: string): boolean
 }
 
-// These limits are untuned.
-
 /** How long a request waits for fresh reports: one disk sync and one intercontinental round trip. */
 const refreshTimeoutMs = 300
 /**

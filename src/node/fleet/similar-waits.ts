@@ -7,7 +7,7 @@ import type { Space } from '../../replica/space.ts'
 import type { NodeId } from '../../wire/frame-types.ts'
 import type { MachineEvent } from '../machine/input-output.ts'
 
-/** About this many waits with one subject repeat their request in each interval. The responses serve all. Untuned. */
+/** About this many waits with one subject repeat their request in each interval. The responses serve all. */
 const retriesPerInterval = 8
 
 export interface WaitInterest {

@@ -3,7 +3,7 @@ import type { Links, Peer } from '../machine/links.ts'
 
 /** Maximum number of spaces for which requests are sent in one turn of the event loop. They take tens of milliseconds. */
 const spacesPerTurn = 250
-/** Maximum number of spaces for which one pass repeats the requests. More would only delay the responses. Untuned. */
+/** Maximum number of spaces for which one pass repeats the requests. More would only delay the responses. */
 const maxRetriedSpaces = 100
 
 interface Pass<Item> {

@@ -16,7 +16,7 @@ export const latencies = object(
 )
 export interface Latencies extends ValueOf<typeof latencies> {}
 
-// A sample of `acknowledged` costs a request to every linked replica and a disk sync there. These limits are untuned.
+// A sample of `acknowledged` costs a request to every linked replica and a disk sync there.
 
 /** Sampling continues for this long after a call of `startSampling`. */
 const samplingMs = 30_000

@@ -4,14 +4,14 @@
  * puts marks between its packets, and the peer echoes each when it has handled what came before.
  */
 
-/** The window of a new link. Untuned. */
+/** The window of a new link. */
 const initialBytes = 65_536
 const minBytes = 4096
 /** Half of what a link may queue before it is closed. */
 const maxBytes = 4_194_304
 /** The queueing delay to aim for, as a share of the round trip of the empty link. */
 const queueShare = 1 / 2
-/** The least delay to aim for. It keeps a fast link full while either process is busy with something else. Untuned. */
+/** The least delay to aim for. It keeps a fast link full while either process is busy with something else. */
 const minQueueMs = 20
 /**
  * A queue spreads the echoes evenly, while a busy process delivers them in bunches. So the delay may also be this many

@@ -23,7 +23,7 @@ const maxUndrainedPullBytes = limits.linkQueueBytes / 8
 /**
  * After a peer has pulled a delta, this many further deltas are sent to it in the full encoding. The compact encoding
  * can be decoded only by a peer that knows all the origins in a delta, and a pull suggests that the peer does not know
- * them yet. Untuned.
+ * them yet.
  */
 const fullDeltasAfterPull = 16
 

@@ -14,11 +14,11 @@ import type { Input } from './input-output.ts'
 
 /**
  * Replicas take turns at deleting an expired value, starting with the node that wrote it. This is the delay between one
- * replica's turn and the next. Untuned.
+ * replica's turn and the next.
  */
 const graceMs = 5_000
 const retryMs = 5_000
-/** Minimum interval between scans, so that values that expire close together are deleted in one batch. Untuned. */
+/** Minimum interval between scans, so that values that expire close together are deleted in one batch. */
 const gatherMs = 250
 /** The scan id used by expiry. Anti-entropy numbers its scans from 1. */
 const expiryScan = 0

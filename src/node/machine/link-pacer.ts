@@ -12,11 +12,11 @@ import { firstRollCallSeq } from './input-output.ts'
 
 /** How many packets may be partly sent at a time. The receiver keeps that many. */
 const maxPartialPackets = 4
-/** Bytes of small pushes that may be sent beyond the window between two echoes. Untuned. */
+/** Bytes of small pushes that may be sent beyond the window between two echoes. */
 const overdraftBytes = 8192
 /**
  * Pushes within this rate (1 Mbit/s) and burst are not counted while nothing waits, so that a link without bulk data
- * needs marks only until it is measured. Untuned.
+ * needs marks only until it is measured.
  */
 const freeBytesPerMs = 125
 const freeBurstBytes = 16_384

@@ -159,9 +159,7 @@ const minRedialMs = 200
 const maxRedialMs = 5_000
 /** A link is closed if the peer's hello does not arrive within this time, or if its list of spaces does not follow. */
 const helloTimeoutMs = 5_000
-/**
- * A link to a node that is no neighbour is closed after this long without a request. Untuned.
- */
+/** A link to a node that is no neighbour is closed after this long without a request. */
 const idleMs = 20_000
 /**
  * Maximum number of frames queued for an address while it is being dialled. Further frames are dropped; they would only
@@ -170,18 +168,18 @@ const idleMs = 20_000
 const maxWaiting = 16
 /**
  * Two processes that run from copies of one data directory have the same node id, so their links keep replacing each
- * other. To limit the flapping, this node rejects the replaced process for this long. Untuned: longer than a redial
+ * other. To limit the flapping, this node rejects the replaced process for this long. The value is longer than a redial
  * takes.
  */
 const cloneHoldMs = 10_000
 /**
  * How often a join address is dialled again although it already led to a peer. A DNS name or load balancer may lead to
- * a different node each time. Untuned.
+ * a different node each time.
  */
 const searchEveryMs = 30_000
 /**
  * Maximum number of such dials in progress for one address. Nodes that are too busy to answer them would otherwise get
- * further handshakes at the full rate. Untuned.
+ * further handshakes at the full rate.
  */
 const maxSearches = 8
 /** A link is closed after this long with no traffic in either direction. */

@@ -36,11 +36,11 @@ import { routeSyncOutputs, type SyncTargets } from './sync-outputs.ts'
 import { WriterNames } from './writer-names.ts'
 
 /**
- * A machine that has not been called for this long is assumed to have been suspended. Untuned: by then its peers are
- * about to declare it dead.
+ * A machine that has not been called for this long is assumed to have been suspended. By then its peers are about to
+ * declare it dead.
  */
 const suspendedMs = 10_000
-/** How long a delta stays in the causal buffer before it is dropped. Untuned: many anti-entropy rounds. */
+/** How long a delta stays in the causal buffer before it is dropped. This allows for many anti-entropy rounds. */
 const maxWaitMs = 120_000
 
 const framesWithData: ReadonlySet<Frame['kind']> = new Set(['deltas', 'snapshot-begin', 'snapshot-chunk'])

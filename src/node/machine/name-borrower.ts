@@ -28,11 +28,17 @@ import type { OriginLease } from '../../crdt/change-set.ts'
 
 /** The interval for retrying a request without a response: a few round trips. */
 const retryMs = 300
-/** If the lender confirms nothing for this long, the node asks to keep its name. Untuned: many commits of a busy host. */
+/**
+ * If the lender confirms nothing for this long, the node asks to keep its name. This allows for many commits of a busy
+ * host.
+ */
 const confirmTimeoutMs = 2_000
-/** Writes are rejected once no witness has helped for this long, although a host was linked. Untuned: several dials. */
+/**
+ * Writes are rejected once no witness has helped for this long, although a host was linked. This allows for several
+ * dials.
+ */
 const blockAfterMs = 15_000
-/** How long the node waits for further hosts to answer before it chooses its lender. Untuned. */
+/** How long the node waits for further hosts to answer before it chooses its lender. */
 const chooseWithinMs = 250
 
 interface BorrowerConfig {

@@ -44,7 +44,7 @@ export interface LendingRules {
 
 /**
  * Each origin makes a job's start dearer, and may add a cell to a shared counter, so `revocableFromOrigins` is below
- * `limits.readSiblings`. `closedMs` gives a holder that is still running the time to reconnect. Untuned.
+ * `limits.readSiblings`. `closedMs` gives a holder that is still running the time to reconnect.
  */
 export const defaultLendingRules: LendingRules = {
   revocableFromOrigins: 4_000,
@@ -56,11 +56,11 @@ export const defaultLendingRules: LendingRules = {
 const maxNames = 1_024
 /** Maximum number of witnesses of a lease, besides the lender. */
 const maxWitnesses = 4
-/** Number of budgets without rights that a name remembers from one lease to the next. Untuned. */
+/** Number of budgets without rights that a name remembers from one lease to the next. */
 const maxEmptyBudgets = 8
 /** The interval for repeating `revoke`: a few round trips. */
 const retryMs = 500
-/** The interval for checking whether the name of a vanished holder still holds reservations. Untuned. */
+/** The interval for checking whether the name of a vanished holder still holds reservations. */
 const recheckRightsMs = 5_000
 
 export interface BudgetKey {

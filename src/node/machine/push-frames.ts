@@ -5,14 +5,12 @@ import { encodeCompactDelta } from '../../wire/compact-delta.ts'
 import { encodePacket } from '../../wire/codec.ts'
 import type { Deltas, OriginId, Run, SpaceId } from '../../wire/frame-types.ts'
 
-/**
- * The compact encoding is used if a delta's context has at least this many dots. It saves 20 bytes per dot. Untuned.
- */
+/** The compact encoding is used if a delta's context has at least this many dots. It saves 20 bytes per dot. */
 const minCompactDots = 4
 /**
  * Like `minCompactDots`, but for an origin's first delta. The threshold is higher because a first delta's context lists
  * all other writers. Those writers may also have just started, and a receiver that does not know them yet cannot decode
- * the compact encoding. Untuned.
+ * the compact encoding.
  */
 const minCompactDotsFirst = 64
 

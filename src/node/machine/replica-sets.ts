@@ -21,7 +21,7 @@ interface ReplicaSetsHost {
 
 /**
  * For this long after this node announces a new space, every live member is assumed to replicate it. After that, the
- * members that do replicate it should have announced it too. Untuned: a few transoceanic round trips.
+ * members that do replicate it should have announced it too. This allows for a few transoceanic round trips.
  */
 const joinsMs = 1_000
 

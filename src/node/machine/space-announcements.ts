@@ -42,16 +42,16 @@ import { wireLimits } from '../../base/wire-limits.ts'
 
 /**
  * The highest generation of a space name that a node accepts from a peer. Far below the largest safe integer, because
- * the next generation must fit too. Untuned.
+ * the next generation must fit too.
  */
 const maxGeneration = 4_000_000_000
 
-/** Average number of spaces that are re-announced per periodic check. That many spaces take a few kilobytes. Untuned. */
+/** Average number of spaces that are re-announced per periodic check. That many spaces take a few kilobytes. */
 const spacesPerCheck = 50
 
 /**
  * A node with an older generation of a space gets this long to switch to the new generation. After that, the mismatch
- * is reported. Untuned.
+ * is reported.
  */
 const followMs = 10_000
 

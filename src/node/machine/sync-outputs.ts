@@ -6,7 +6,7 @@ import type { DeltaSender } from './delta-sender.ts'
 import type { Output } from './input-output.ts'
 import type { Links } from './links.ts'
 
-/** Maximum number of digests in one packet. The receiver handles a packet in one step. Untuned. */
+/** Maximum number of digests in one packet. The receiver handles a packet in one step. */
 const digestsPerPacket = 256
 
 export interface SyncTargets {

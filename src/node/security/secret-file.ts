@@ -17,10 +17,7 @@ import {
 import { dirname } from 'node:path'
 import { SkeinError } from '../../base/errors.ts'
 
-/**
- * A temporary file older than this was left by a killed process and may be removed. Untuned: writing one takes
- * milliseconds.
- */
+/** A temporary file older than this was left by a killed process and may be removed. Writing one takes milliseconds. */
 const abandonedMs = 5_000
 
 /**

@@ -8,8 +8,6 @@ import { sizeText } from '../../base/text/format.ts'
 import { mayUseReserve, type DiskRoom } from '../../replica/disk-room.ts'
 import type { NodeCore } from '../driver/node-core-interface.ts'
 
-// All untuned.
-
 /** Other programs use the disk too, so it is also measured between checkpoints. */
 const measureEveryMs = 1_000
 /** With this much room, writes need no check, and the disk is measured only this often. */

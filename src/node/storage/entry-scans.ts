@@ -16,12 +16,12 @@ import { SortedView } from './sorted-scan.ts'
 
 /**
  * How often a scan checks whether a snapshot merge has finished. A check in every tick would keep a core busy while the
- * merge waits for the disk. Untuned.
+ * merge waits for the disk.
  */
 const mergePollMs = 10
-/** A snapshot merge that makes no step for this long is taken to be stuck, as it is on a full disk. Untuned. */
+/** A snapshot merge that makes no step for this long is taken to be stuck, as it is on a full disk. */
 const mergeSilenceMs = 5000
-/** How often the loading of a list may start over, because it was evicted or changed too much. Untuned. */
+/** How often the loading of a list may start over, because it was evicted or changed too much. */
 const maxLoadRestarts = 3
 
 interface ScanHost extends Pick<NodeCore, 'replica' | 'store' | 'scheduler' | 'now' | 'checkReadable'> {

@@ -21,9 +21,9 @@ const defaultEntry = '127.0.0.1-7401'
 /** The entry of a node that serves only its socket. */
 const socketOnlyEntry = 'none'
 const pollIntervalMs = 50
-/** How long an application waits for a node that is not running: long enough for a restart. Untuned. */
+/** How long an application waits for a node that is not running: long enough for a restart. */
 const defaultWaitMs = 10_000
-/** How long a client waits for a node whose process is loading its store. Untuned. */
+/** How long a client waits for a node whose process is loading its store. */
 const openingTimeoutMs = 30_000
 
 const registryDir = (): string => `${defaultDataDir()}-nodes`

@@ -33,7 +33,7 @@ export interface PostingReader extends Disposable {
   range(range: PostingRange): AsyncIterable<readonly SortedPosting[]>
 }
 
-/** Untuned. A posting with short keys takes about 150 bytes. */
+/** A posting with short keys takes about 150 bytes. */
 const defaultCacheLimits = {
   indexes: 64,
   segmentsPerIndex: 256,

@@ -16,10 +16,10 @@ export interface LastScrub {
 
 /**
  * The delay before the first scrub if opening the store left some files unread. It avoids the busy period right after
- * opening. Untuned.
+ * opening.
  */
 const initialDelayMs = 60_000
-/** The interval between scrubs. Disk arrays are typically scrubbed every week or two. Untuned. */
+/** The interval between scrubs. Disk arrays are typically scrubbed every week or two. */
 const intervalMs = 7 * 24 * 3_600_000
 
 export class Scrubber {

@@ -16,7 +16,7 @@ export interface IndexHost {
 
 /**
  * Entries indexed before waiting for the store. The limit bounds the memory used by index rows that are not yet on
- * disk. Untuned.
+ * disk.
  */
 const entriesPerBatch = 1_000
 

@@ -7,7 +7,7 @@ import type { Row, RowScanner } from '../../base/row-interfaces.ts'
 import type { Space } from '../../replica/space.ts'
 import { entryKeyOf, spaceNumberOf, spaceRange, table, tableRange } from '../../replica/rows/row-keys.ts'
 
-/** With fewer spaces, the empty scans cost less than reading rows at startup. Untuned. */
+/** With fewer spaces, the empty scans cost less than reading rows at startup. */
 const minSpacesToSurvey = 100
 
 interface FirstRows {

@@ -14,7 +14,7 @@ const checkIntervalMs = 10_000
 const maxRetryMs = 600_000
 /**
  * Deleted spaces bring the clean-up forward once they amount to this many bytes and this share of the store. A clean-up
- * may rewrite the whole store, so the share bounds its cost per freed byte. Untuned.
+ * may rewrite the whole store, so the share bounds its cost per freed byte.
  */
 const minRemovedBytes = 262_144
 const minRemovedShare = 0.1

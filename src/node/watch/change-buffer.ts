@@ -5,10 +5,10 @@
  */
 import type { AppliedDelta } from '../../replica/replica.ts'
 
-/** Bytes of recent changes that are kept for slow watchers. Untuned. */
+/** Bytes of recent changes that are kept for slow watchers. */
 export const maxRecentBytes = 8_388_608
 
-/** Estimated memory overhead per delta, in addition to its bytes. Untuned. */
+/** Estimated memory overhead per delta, in addition to its bytes. */
 const deltaWeight = 500
 
 export interface BufferedChange extends Pick<AppliedDelta, 'space' | 'delta' | 'body' | 'localSeq' | 'own'> {

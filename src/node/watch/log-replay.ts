@@ -8,13 +8,13 @@ import { decodeDelta } from '../../crdt/delta.ts'
 
 /**
  * Total characters in the cache of entry keys per log segment, which lets a search for an entry's changes skip
- * segments. Enough for about half a million deltas. Untuned.
+ * segments. Enough for about half a million deltas.
  */
 const maxLogKeyCharacters = 8_388_608
 
-/** The number of log bytes to read before yielding to other work: a few milliseconds' worth. Untuned. */
+/** The number of log bytes to read before yielding to other work: a few milliseconds' worth. */
 const sliceBytes = 262_144
-/** Fixed cost of reading a row, in bytes, added to its size. Untuned. */
+/** Fixed cost of reading a row, in bytes, added to its size. */
 const rowWeight = 512
 
 type Log = Pick<OriginLog, 'origin' | 'seq' | 'floor' | 'localSeq' | 'entryOrRemainder' | 'segments'>
@@ -181,7 +181,7 @@ type KeyedLog = Pick<OriginLog, 'origin' | 'entryOrRemainder'>
 
 /**
  * The keys of log segments larger than this are not cached, because they could take as much memory as the segment
- * itself. The limit allows 4 KB per delta. Untuned.
+ * itself. The limit allows 4 KB per delta.
  */
 const maxSegmentBytes = 1_048_576
 /**

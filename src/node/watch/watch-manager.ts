@@ -26,7 +26,7 @@ import { ChangeBuffer, type BufferedChange } from './change-buffer.ts'
 import { Watch, WatchQueue, type EntryChanged, type WatchEvent } from './watch.ts'
 import { hasNestedFields, record } from '../../crdt/types/record.ts'
 
-/** Maximum watchers served per event loop tick. Serving that many takes less than a millisecond. Untuned. */
+/** Maximum watchers served per event loop tick. Serving that many takes less than a millisecond. */
 const maxServedPerTick = 32
 
 /** A token for the beginning of any space, for callers that watched before the space existed. */

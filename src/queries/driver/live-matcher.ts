@@ -13,7 +13,7 @@ import { KeyQueue, type LiveResult } from './live-result.ts'
 import { PredicateIndex } from '../predicate-index.ts'
 import { WatcherIndex, type Interest } from '../../node/watch/watcher-index.ts'
 
-/** The clock is read once for this much work, counted in keys and candidate queries. Untuned. */
+/** The clock is read once for this much work, counted in keys and candidate queries. */
 const workPerClockRead = 64
 
 interface PrefixGroup extends Interest {

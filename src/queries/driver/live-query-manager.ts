@@ -25,7 +25,7 @@ const queryBytes = 2048
 const rowBytes = 240
 /** The estimated memory for each character of a query's JSON text, which is also compiled and indexed. */
 const bytesPerQueryCharacter = 64
-/** Scans that one caller's live queries run at once. Each holds a snapshot of the store. Untuned. */
+/** Scans that one caller's live queries run at once. Each holds a snapshot of the store. */
 const maxScansPerCaller = 4
 
 interface ManagerHost extends LiveQueryHost {

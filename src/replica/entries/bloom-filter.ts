@@ -9,7 +9,7 @@
  */
 const firstBits = 2 ** 13
 const growth = 8
-/** The maximum size of one Bloom filter in the series: one MiB. Untuned. */
+/** The maximum size of one Bloom filter in the series: one MiB. */
 const maxStageBits = 2 ** 23
 /**
  * Once a Bloom filter has only this many bits per key, it is full and a larger one is started. Its false positive rate

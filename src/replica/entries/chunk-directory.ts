@@ -13,7 +13,7 @@ import type { CellPage, NameTables } from '../rows/cell-page.ts'
 import { ChunkSummary } from './chunk-summary.ts'
 import { KeyWriter, table } from '../rows/row-keys.ts'
 
-/** Memory of a node that its parent lists, without what the node itself holds. Untuned. */
+/** Memory of a node that its parent lists, without what the node itself holds. */
 const nodeWeight = 400
 
 export class DirectoryNode {

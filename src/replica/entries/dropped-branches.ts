@@ -17,7 +17,7 @@ interface DroppedFromEntry {
   readonly branches: Branch[]
 }
 
-/** The rows that one step removes, which takes a few milliseconds. Untuned. */
+/** The rows that one step removes, which takes a few milliseconds. */
 const stepRows = 1024
 
 export class DroppedBranches {

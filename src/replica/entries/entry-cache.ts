@@ -16,9 +16,9 @@
  */
 import type { StoredEntry } from './entry.ts'
 
-/** The small ring's share of the cache. Untuned; the paper uses a tenth. */
+/** The small ring's share of the cache. The paper uses a tenth. */
 const smallRingFraction = 1 / 16
-/** Fraction of the limit down to which the main ring is trimmed. Untuned. */
+/** Fraction of the limit down to which the main ring is trimmed. */
 const trimTargetFraction = 0.75
 
 /** Holds 1,000 edited documents of 10 KB, which take about 330 KB each, with room to grow. */

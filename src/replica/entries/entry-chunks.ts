@@ -24,9 +24,9 @@ import { ChunkSummary } from './chunk-summary.ts'
 export const chunkBytes = 4096
 /** The children of a branch, whose row is then about as large as a chunk. */
 const maxChildren = 64
-/** The memory that an entry keeps for nodes that it could read again from the store. Untuned. */
+/** The memory that an entry keeps for nodes that it could read again from the store. */
 export const maxLoadedBytes: number = 512 * 1024
-/** An entry with at most this many chunks is read in one step, which takes a few milliseconds. Untuned. */
+/** An entry with at most this many chunks is read in one step, which takes a few milliseconds. */
 const maxQuickChunks = 50
 
 /** A chunk with the names that it covers: from `start`, and below `end` unless it is the last chunk. */

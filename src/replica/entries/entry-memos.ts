@@ -35,13 +35,13 @@ interface Change {
 }
 
 /**
- * The minimum number of recent cell changes recorded per entry. Untuned; meant to cover the writes to one entry in one
- * event loop tick.
+ * The minimum number of recent cell changes recorded per entry. The value is meant to cover the writes to one entry in
+ * one event loop tick.
  */
 const minRetainedChanges = 128
 /**
  * An entry records `minRetainedChanges` recent cell changes, plus one for every this many bytes of its size. Larger
- * entries record more because they cost more to re-read. Untuned.
+ * entries record more because they cost more to re-read.
  */
 const bytesPerChange = 1024
 

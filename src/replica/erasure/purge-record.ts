@@ -34,7 +34,7 @@ export interface PurgeReading {
 
 /**
  * A purge's version vector is stored as a flat list of origins and sequence numbers, with at most this many items per
- * cell. A longer list spans several cells. Untuned; leaves room in the cell for a thousand keys.
+ * cell. A longer list spans several cells. This leaves room in the cell for a thousand keys.
  */
 const maxItemsPerCell = 2 * 4096
 

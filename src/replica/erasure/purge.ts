@@ -21,7 +21,7 @@ import type { Space } from '../space.ts'
 
 /**
  * One step of a purge examines about `stepBytes` of deltas. Each delta counts as its size plus `deltaWeight`, for its
- * fixed cost. Untuned; a step takes a few milliseconds.
+ * fixed cost. A step takes a few milliseconds.
  */
 const stepBytes = 131_072
 const deltaWeight = 512

@@ -13,7 +13,7 @@ import type { Space } from '../space.ts'
 
 /**
  * Chain hashes of one origin that are sent to locate a fork. Few are needed, because peers detect a fork within
- * seconds, when the two histories differ in only a few deltas. Untuned.
+ * seconds, when the two histories differ in only a few deltas.
  */
 export const maxForkChainHashes = 256
 

@@ -5,7 +5,7 @@ import { SecondaryIndex } from './secondary-index.ts'
 import type { SpaceIndexes } from './space-indexes.ts'
 
 const termPrefix = `${systemPrefix}term/`
-/** Bounds the entries that one grant loads. Untuned. */
+/** Bounds the entries that one grant loads. */
 const maxHolders = 16
 
 /** The signature of the index must not contain a slash. */

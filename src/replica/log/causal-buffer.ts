@@ -11,12 +11,12 @@ import type { Delta } from '../../crdt/delta.ts'
 import { covers, type Dot, type OriginId, type Seen } from '../../crdt/version-vector.ts'
 import type { NodeId } from '../../wire/frame-types.ts'
 
-/** Bytes of deltas in the causal buffer. Untuned. */
+/** Bytes of deltas in the causal buffer. */
 const maxCausalBufferBytes = 4_194_304
 
 /**
  * Deltas in the causal buffer, waiting for their dependencies, across all spaces of a node: a few seconds of out-of-
- * order traffic in a busy fleet. Untuned.
+ * order traffic in a busy fleet.
  */
 export const maxCausalBufferDeltas = 10_000
 

@@ -16,13 +16,13 @@ import { KeyWriter, table } from '../rows/row-keys.ts'
 import type { SpaceBase } from '../rows/space-base.ts'
 
 /**
- * A causal context with fewer origins than this is stored inline, not in an anchor row of its own. Untuned: below this
- * size, a separate row costs more than it saves.
+ * A causal context with fewer origins than this is stored inline, not in an anchor row of its own. Below this size, a
+ * separate row costs more than it saves.
  */
 const minAnchorOrigins = 16
 /**
  * When an origin has seen this many origins that its anchor does not list, its whole causal context is saved as a new
- * anchor. Until then, those extra origins are rewritten to disk with every delta. Untuned.
+ * anchor. Until then, those extra origins are rewritten to disk with every delta.
  */
 const reanchorThreshold = 256
 

@@ -23,7 +23,7 @@ import type { History } from './space-causal-state.ts'
 import { KeyWriter, Views, table } from '../rows/row-keys.ts'
 
 /**
- * The number of consecutive deltas that form one log segment, the unit of pruning. Untuned: small enough for
+ * The number of consecutive deltas that form one log segment, the unit of pruning. The value is small enough for
  * fine-grained pruning, and large enough that segments are few.
  */
 const segmentDeltas = 256

@@ -24,13 +24,13 @@ import type { SpaceBase } from '../rows/space-base.ts'
 
 /**
  * Origins whose chain hash (the running hash over an origin's deltas) is sent in one frame. This many hashes fit into a
- * packet together with the leaf hashes of a Merkle tree. Untuned.
+ * packet together with the leaf hashes of a Merkle tree.
  */
 const maxChainHeads = 8192
 
 /**
- * If a space has more origins than this, `unseenBy` compares only the origins that changed. Untuned: with fewer
- * origins, comparing all of them is no slower.
+ * If a space has more origins than this, `unseenBy` compares only the origins that changed. With fewer origins,
+ * comparing all of them is no slower.
  */
 const maxFullCompareOrigins = 64
 

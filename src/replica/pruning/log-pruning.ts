@@ -32,7 +32,7 @@ interface PruneResult {
 
 /**
  * Each pruning step is limited to a number of deltas. Stripping this many bytes of causal context counts as pruning one
- * delta. Untuned.
+ * delta.
  */
 const contextWeight = 1024
 

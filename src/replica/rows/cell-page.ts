@@ -66,7 +66,7 @@ export class StoredSibling implements Sibling {
  * - Pages that are still being written go into large slabs, which are cheaper to allocate. Each cell write leaves an
  *   obsolete copy of the page there. The final copy is moved out when the batch is written, which frees the slab.
  *
- * A page longer than `shortBytes` gets its own buffer. The sizes are untuned.
+ * A page longer than `shortBytes` gets its own buffer.
  */
 const slabBytes = 4096
 const shortBytes = 1024

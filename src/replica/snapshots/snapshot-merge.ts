@@ -179,12 +179,12 @@ export interface SnapshotCommit {
 /** The ways to combine local cells with a snapshot's cells. Rows on disk identify a rule by its index in this list. */
 const rules = ['join', 'replace', 'reconcile'] as const
 /**
- * The maximum number of keys kept in `reconciled`, the list of entries that differed for no known reason. Untuned; more
- * than an operator would inspect.
+ * The maximum number of keys kept in `reconciled`, the list of entries that differed for no known reason. The value is
+ * more than an operator would inspect.
  */
 const maxReportedEntries = 1_000
 
-/** `take` merges this many cells at a time, so that it never holds a large entry in decoded form. Untuned. */
+/** `take` merges this many cells at a time, so that it never holds a large entry in decoded form. */
 const maxDecodedCells = 2048
 
 interface UnfinishedEntry extends MergePosition {

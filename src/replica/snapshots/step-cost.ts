@@ -1,4 +1,4 @@
-/** Copying and hashing this many bytes takes about as long as handling one more cell. Untuned. */
+/** Copying and hashing this many bytes takes about as long as handling one more cell. */
 const bytesPerCell = 512
 
 /** Returns how much of a step's budget, which is given in cells, it takes to handle these cells. */

@@ -6,13 +6,13 @@ import { randomBytes } from 'node:crypto'
 import { SkeinError } from '../../base/errors.ts'
 import { FairQuota, type QuotaItem } from '../fair-quota.ts'
 
-/** How long a login code is valid: long enough for a user to open the link that contains it. Untuned. */
+/** How long a login code is valid: long enough for a user to open the link that contains it. */
 const defaultValidMs = 60_000
-/** How long a code is valid if it is printed without being asked for, as when a node starts. Untuned. */
+/** How long a code is valid if it is printed without being asked for, as when a node starts. */
 export const printedCodeValidMs: number = 60 * 60_000
 /**
  * Maximum number of unredeemed login codes. Beyond it, the caller with the most codes loses its oldest code. Users open
- * far fewer links at once. Untuned.
+ * far fewer links at once.
  */
 const maxCodes = 100
 

@@ -18,7 +18,7 @@ import { isRevoked, type RevocationHost } from './revocations.ts'
 import { validateGrants } from './tokens.ts'
 import { isPolicyAgent } from '../../base/reserved-keys.ts'
 
-/** Signed tokens from one address that wait for their first verification. Untuned. */
+/** Signed tokens from one address that wait for their first verification. */
 const maxUnverifiedTokensPerAddress = 256
 
 /** A token whose signature and claims are valid. It may have expired or been revoked since. */

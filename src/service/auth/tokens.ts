@@ -27,7 +27,7 @@ interface NewToken {
 
 const version = 1
 const sessionIdPrefix = 'ui-'
-/** Lifetime of a console session: about one working day. Untuned. */
+/** Lifetime of a console session: about one working day. */
 const sessionMs = 12 * 60 * 60_000
 const reloadIntervalMs = 1000
 export const tokenPattern = /^skt1_[A-Za-z0-9_-]{43}$/

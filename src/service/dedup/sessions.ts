@@ -32,8 +32,6 @@ const keyUnitBytes = limits.idempotencyBytes / limits.idempotencyKeys
 /** Twice the runtime limit, because each caller's last response may overshoot that limit. */
 const maxLoadedBytes = 2 * limits.sessionBytes
 
-// These constants are untuned.
-
 /** A commit with more responses has several rows, because the limit on loaded bytes applies to whole rows. */
 const responsesPerRow = 64
 /** The delay suggested to a client with too many unconfirmed responses. Clients confirm several times a second. */
@@ -569,7 +567,7 @@ function hashOf(parts: readonly unknown[]): string {
   return createHash('sha256').update(text).digest('base64url')
 }
 
-/** The delay that the error asks the client to leave between attempts. Untuned. */
+/** The delay that the error asks the client to leave between attempts. */
 const deferredRetryAfterMs = 100
 
 /**

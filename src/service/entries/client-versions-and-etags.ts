@@ -9,7 +9,7 @@ import type { Dot } from '../../crdt/version-vector.ts'
 import { dotsOf } from '../../crdt/entry-version.ts'
 import { limits } from '../../base/limits.ts'
 
-/** Characters of a version in an ETag. A longer version is replaced by its digest. Untuned. */
+/** Characters of a version in an ETag. A longer version is replaced by its digest. */
 const maxEtagLength = 512
 
 interface Version {

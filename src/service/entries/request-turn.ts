@@ -14,7 +14,7 @@ import { defaultTimeoutMs } from './write-concern.ts'
 
 /**
  * How long a request with a deadline waits for missed writes. Its client repeats it until its own timeout, and may try
- * another node meanwhile. Untuned.
+ * another node meanwhile.
  */
 const attemptTimeoutMs = 250
 

@@ -10,10 +10,7 @@ export interface WriteConcern {
   readonly timeoutMs: number
 }
 
-/**
- * The default timeout of a write concern. It is longer than a slow disk needs, and shorter than most clients wait.
- * Untuned.
- */
+/** The default timeout of a write concern. It is longer than a slow disk needs, and shorter than most clients wait. */
 export const defaultTimeoutMs = 10_000
 export const waitPattern = '^(none|durable|all|alive|peers:[0-9]{1,4})$'
 

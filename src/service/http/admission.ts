@@ -20,7 +20,7 @@ import type { TokenStore } from '../auth/tokens.ts'
 import { trustedCaller, type Caller } from '../auth/authorize.ts'
 import { TokenBuckets } from '../token-buckets.ts'
 
-/** Addresses tracked for sending invalid tokens. The oldest is evicted first. Untuned. */
+/** Addresses tracked for sending invalid tokens. The oldest is evicted first. */
 const maxInvalidTokenAddresses = 1024
 
 interface AdmissionOptions extends Required<Pick<HttpOptions, 'auth' | 'names' | 'origins' | 'requestsPerSecond'>> {

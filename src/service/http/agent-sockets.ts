@@ -20,7 +20,7 @@ type GrantsByAgent = Readonly<Record<string, readonly Grant[]>>
 
 /**
  * How often the node polls the file of grants. An agent's start is delayed by up to this long, and each check takes
- * only a few microseconds. Untuned.
+ * only a few microseconds.
  */
 const pollIntervalMs = 250
 const openTimeoutMs = 10_000

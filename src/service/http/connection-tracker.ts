@@ -9,7 +9,7 @@ import { ServerSlots, type Slots } from '../fair-quota.ts'
 
 /**
  * HTTP connections that have not yet sent a complete request, in addition to `httpConnections`. Beyond this, the oldest
- * such connection is closed. The value equals `unauthenticated`. Untuned.
+ * such connection is closed. The value equals `unauthenticated`.
  */
 export const maxHttpPendingConnections = 512
 

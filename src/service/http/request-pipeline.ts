@@ -30,7 +30,7 @@ import type { Registry } from '../operation.ts'
 
 /**
  * Characters of large responses that clients have not yet read. Beyond this, the caller with the most unread characters
- * loses its oldest connection. Untuned.
+ * loses its oldest connection.
  */
 export const maxHttpUnreadBytes = 67_108_864
 
@@ -47,7 +47,7 @@ interface AppDeps {
 
 /**
  * Only responses longer than this many characters count against the limit on buffered data. The kernel's socket buffers
- * usually absorb shorter ones immediately. Untuned.
+ * usually absorb shorter ones immediately.
  */
 const minTrackedResponseLength = 65_536
 /** Bytes of the body of a request that needs no token. The only such body is a login code, of about 50 bytes. */

@@ -42,7 +42,7 @@ const policyViolation = 1008
  * Maximum size of one response: the frame limit, minus the two brackets of the JSON array that encloses the response.
  */
 const maxResponseBytes = limits.clientFrameBytes - 2
-/** Maximum number of changes in one watch message. Untuned. */
+/** Maximum number of changes in one watch message. */
 const maxEventsPerMessage = 256
 const maxEventCharacters = 65_536
 /** The result of a request to which the client expects no response. */
@@ -96,7 +96,7 @@ interface Request {
   readonly begin: () => unknown
 }
 
-/** While a request waits at a gate, the stream reads on until it holds this many frames or bytes. Untuned. */
+/** While a request waits at a gate, the stream reads on until it holds this many frames or bytes. */
 const maxHeldFrames = 4096
 const maxHeldBytes = 1 << 20
 

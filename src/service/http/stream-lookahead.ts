@@ -3,7 +3,7 @@ import { isObject } from '../../base/encoding/value.ts'
 import { SkeinError } from '../../base/errors.ts'
 import type { WaitingWrites } from './passing-reads.ts'
 
-/** How far a stream looks ahead, in entries that the requests name and in bytes of further frames. Untuned. */
+/** How far a stream looks ahead, in entries that the requests name and in bytes of further frames. */
 const maxEntries = 256
 const maxBytes = 1 << 20
 /** After this time a request is returned again, because an unused turn lasts only a little longer. */

@@ -23,7 +23,7 @@ export interface McpRequest extends Omit<McpOptions, 'reads' | 'sessionId'> {
   readonly watch: WatchResource
 }
 
-/** Time limit for the plugins to end a session that its client has closed. Untuned. */
+/** Time limit for the plugins to end a session that its client has closed. */
 const endTimeoutMs = 5_000
 
 interface Session {

@@ -39,7 +39,7 @@ const entries: ResourceKind = {
   },
 }
 
-/** Changes within this interval are coalesced into one notification. Untuned; no agent reads faster. */
+/** Changes within this interval are coalesced into one notification. No agent reads faster. */
 const coalesceMs = 50
 
 function kindsOf(extensions: readonly McpExtension[]): readonly ResourceKind[] {

@@ -28,7 +28,6 @@ interface PrefixQuery extends Paging {
 /**
  * A listing counts each prefix's entries up to at least this number, even if the page has already scanned
  * `limits.pageScanned` entries. Counting this many entries for a hundred prefixes takes about ten milliseconds.
- * Untuned.
  */
 const minCounted = 100
 

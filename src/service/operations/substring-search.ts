@@ -30,7 +30,7 @@ export type FoundEntry = FindResponse['entries'][number]
 
 /**
  * Time limit of a search, which yields to other requests while it runs. A user will wait about this long before
- * refining the query. Untuned.
+ * refining the query.
  */
 const timeoutMs = 5_000
 /** Characters of context on each side of a match in a value. */

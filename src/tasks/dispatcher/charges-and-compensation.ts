@@ -16,13 +16,13 @@ import { openTaskEntry } from './open-task-record.ts'
 import { keyOfTask, taskName } from '../../base/reserved-keys.ts'
 
 /**
- * Retry interval for payments that the budget could not cover. Untuned: escrow rights from other nodes usually arrive
- * within this time.
+ * Retry interval for payments that the budget could not cover. Escrow rights from other nodes usually arrive within
+ * this time.
  */
 const retryMs = 2_000
 /**
  * A node waits this long times its rendezvous rank before it compensates a resource, so that it steps in only if the
- * nodes before it do not. Untuned: long enough for their write to replicate.
+ * nodes before it do not. The value is long enough for their write to replicate.
  */
 const compensationStaggerMs = 2_000
 

@@ -11,7 +11,7 @@ import { repairSuffix } from '../drift/resource-keys.ts'
 import type { Breaker } from '../task-queue-interface.ts'
 import type { TaskView } from '../task-view.ts'
 
-/** Consecutive failures that open the breaker. The constants in this file are untuned. */
+/** Consecutive failures that open the breaker. */
 const failureThreshold = 5
 /** The first pause. Each further pause is four times as long: 30 s, 2 min, 8 min, then 30 min. */
 const initialPauseMs = 30_000

@@ -24,7 +24,7 @@ interface Rejection {
 const replicationTimeoutMs = 10_000
 /**
  * A task no longer counts as waiting for the arbiter once this node has not requested its lock for this long. The task
- * has then been done elsewhere, or has no local worker. Untuned: a few times the default retry delay.
+ * has then been done elsewhere, or has no local worker. That is a few times the default retry delay.
  */
 const waitingExpiryMs = 30_000
 

@@ -24,7 +24,7 @@ import type { DispatcherHost, EntryHandles } from './input-output.ts'
 const maxRights = 100
 /**
  * Maximum delay before a rate-limited task is retried. The retry does not always wait for a local reservation to
- * expire, because other nodes may transfer escrow rights to this node sooner. Untuned.
+ * expire, because other nodes may transfer escrow rights to this node sooner.
  */
 const retryMs = 500
 

@@ -54,7 +54,7 @@ function isNodeWide({ code, details }: SkeinError): boolean {
 
 /**
  * If this much time passes between two calls into the dispatcher, the process or its host is assumed to have been
- * suspended while other nodes continued. Untuned.
+ * suspended while other nodes continued.
  */
 const stallThresholdMs = 1_500
 /**
@@ -62,7 +62,7 @@ const stallThresholdMs = 1_500
  * between two scans counts against a lease only up to this limit, which is two ticks.
  */
 const maxScanGapMs = 500
-/** A gap of this length counts in full: the host was suspended, and its attempts must not continue. Untuned. */
+/** A gap of this length counts in full: the host was suspended, and its attempts must not continue. */
 const suspendedMs = 10_000
 /** How often a node checks whether a competing attempt at an effect has been requeued. */
 const competitorPollMs = 40
@@ -72,20 +72,18 @@ const competitorPollMs = 40
  * effects on busy hosts.
  */
 const replicationTimeoutMs = 3_000
-/**
- * Time allowed for a worker to reconnect, on top of its heartbeat interval. Untuned: clients redial within a second.
- */
+/** Time allowed for a worker to reconnect, on top of its heartbeat interval. Clients redial within a second. */
 const reconnectMs = 3_000
 /** Retry interval for a paused effect. */
 const pausedRetryMs = 1_000
 /**
- * Retry delay for a task that its budget could not cover. Untuned: escrow rights from other nodes usually arrive within
- * this time.
+ * Retry delay for a task that its budget could not cover. Escrow rights from other nodes usually arrive within this
+ * time.
  */
 const underfundedRetryMs = 500
 /**
  * After this node fails to reserve from a budget, it waits this long before requesting locks for exclusive tasks that
- * spend from that budget. Untuned: long enough to keep lock requests rare while a fleet waits for funds.
+ * spend from that budget. The value is long enough to keep lock requests rare while a fleet waits for funds.
  */
 const shortfallBackoffMs = 10_000
 

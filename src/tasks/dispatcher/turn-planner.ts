@@ -8,7 +8,7 @@ import { rendezvousWeight } from '../../base/rendezvous.ts'
 import type { TaskIndex } from '../task-index.ts'
 import type { DispatcherHost, EntryHandles } from './input-output.ts'
 
-/** A node plans for this long, because it must give back a turn that it has not used by then. All limits are untuned. */
+/** A node plans for this long, because it must give back a turn that it has not used by then. */
 const horizonMs = 250
 /** The number of tasks at the head of a queue among which a node plans. */
 const maxDepth = 64

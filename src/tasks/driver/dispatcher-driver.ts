@@ -75,8 +75,8 @@ const fullScanIntervalMs = 86_400_000
 const firstFullScanDelayMs = 60_000
 /**
  * The delay between finding tasks that are past their retention and deleting them. The retention is checked again
- * before the deletion, in case the clock was wrong during the scan. Untuned: a host that has just booted should have a
- * correct clock by then.
+ * before the deletion, in case the clock was wrong during the scan. A host that has just booted should have a correct
+ * clock by then.
  */
 const deletionDelayMs = 60_000
 /** How long a node that was suspended waits to catch up with a peer. */

@@ -15,8 +15,8 @@ import { runKey } from './add-task.ts'
 import type { NewTask } from '../task-spec.ts'
 
 /**
- * A scheduled run counts as missed if no worker has started it within this time. Untuned: idle workers start a run
- * within a second.
+ * A scheduled run counts as missed if no worker has started it within this time. Idle workers start a run within a
+ * second.
  */
 const lateMs = 60_000
 /**

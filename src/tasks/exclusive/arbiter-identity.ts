@@ -94,11 +94,11 @@ const fleetKey = 'fleet'
 const wrongArbiterReason = 'is not the arbiter of this fleet'
 const lostDataReason = 'has no data for this fleet. It is different storage than before, or has lost its data'
 const rolledBackReason = 'may have lost its latest writes: it was restored, or a standby has taken over'
-/** An assumed upper bound on how often one task's arbiter lock changes hands. Untuned. */
+/** An assumed upper bound on how often one task's arbiter lock changes hands. */
 const maxLockHandovers = 1_000
 /**
- * Retry interval after a failed check of the arbiter's identity. Untuned: an operator who fixes the cause expects to
- * see the result promptly.
+ * Retry interval after a failed check of the arbiter's identity. An operator who fixes the cause expects to see the
+ * result promptly.
  */
 const checkRetryMs = 2_000
 

@@ -6,13 +6,10 @@ import { readyFraction, type Sweep } from '../drift/resource-state-codec.ts'
 
 /**
  * If a reconciler's last sweep of its resources is older than this, the resources' state counts as unknown. This is
- * many times the default sweep interval. Untuned.
+ * many times the default sweep interval.
  */
 const staleSweepMs = 3_600_000
-/**
- * The default target for the fraction of resources in their desired state: one in a hundred may be under repair.
- * Untuned.
- */
+/** The default target for the fraction of resources in their desired state: one in a hundred may be under repair. */
 const defaultTarget = 0.99
 
 export const taskMetrics: readonly PluginMetric[] = [

@@ -70,7 +70,7 @@ const waitMs = count('How long to wait, in milliseconds: 0 by default.', limits.
 
 /**
  * Determines how much a waiting `nextTask` request counts against the server's limit on watches: every 16 task names in
- * the request count as one watch. Untuned; a worker typically handles a few dozen names.
+ * the request count as one watch. A worker typically handles a few dozen names.
  */
 const namesPerSlot = 16
 

@@ -9,7 +9,7 @@ import { openNodeWithPlugins } from '../../support/node-with-plugins.ts'
 
 /** Routes that stay open, or respond with 503 as documented. */
 const leftOut = 'watch|backup|readyz|embed|bench'
-/** Examples per operation and phase. Untuned: more find nothing new. */
+/** Examples per operation and phase. More examples find nothing new. */
 const examples = 3
 /**
  * Maximum operations that reject requests which the document allows, or the reverse. No schema can express their rules:

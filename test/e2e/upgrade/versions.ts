@@ -5,7 +5,7 @@ import { join } from 'node:path'
 import { linkNodeModules } from '../../support/link-modules.ts'
 
 const root = join(import.meta.dirname, '../../..')
-/** Untuned: an installation takes about 20 s. */
+/** An installation takes about 20 s. */
 const installTimeoutMs = 120_000
 
 interface Manifest {

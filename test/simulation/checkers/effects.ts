@@ -78,7 +78,7 @@ function isExcused({ ledger }: CheckerContext, { dot, space }: Beginning): boole
 
 /** After these faults, a node may act before it hears of the attempt of another one. */
 const separating = ['partition', 'half-open', 'reset-links', 'slow-link', 'netem', 'disk-slow', 'disk-full']
-/** Untuned: somewhat less than the time for which a node waits for its peers to have its attempt. */
+/** Somewhat less than the time for which a node waits for its peers to have its attempt. */
 const promptMs = 150
 
 function isApart({ counts, options: { latencyMs, syncMs }, lostAt }: CheckerContext): boolean {

@@ -43,7 +43,7 @@ from .long_values import BARRIER_MS, AsyncLongValues
 from .memory import AsyncMemory
 
 MAX_RANKED_BY_NODE = 100
-"""Without an index, the node ranks this many matches of a query. The other items follow them. Untuned."""
+"""Without an index, the node ranks this many matches of a query. The other items follow them."""
 MAX_QUERY_CHARACTERS = 4_000
 """The node ranks by this much of a query."""
 MAX_SHAPE_CHARACTERS = 20_000

@@ -30,19 +30,19 @@ from .purges import purge_conversation
 from .texts import AsyncTexts, Operation, delete_all, delete_keys, deletion, read_text, setting, transact
 
 REPEATED_CHARACTERS = 4_000
-"""Longer values are stored once, and later snapshots refer to them. Untuned."""
+"""Longer values are stored once, and later snapshots refer to them."""
 MAX_CACHED_THREADS = 100
-"""Maximum threads whose last snapshot is cached as the base of the next one. Untuned."""
+"""Maximum threads whose last snapshot is cached as the base of the next one."""
 MAX_STEPS = 10_000
-"""Maximum snapshots that are remembered as a `Step`. A graph can run thousands of steps ahead of its writes. Untuned."""
+"""Maximum snapshots that are remembered as a `Step`. A graph can run thousands of steps ahead of its writes."""
 HOLD_S = 0.02
-"""How long short results wait for the next snapshot of their thread, to share its transaction. Untuned."""
+"""How long short results wait for the next snapshot of their thread, to share its transaction."""
 MAX_CARRIED_RESULTS = 16
-"""Maximum results in the transaction of a snapshot, each of at most `REPEATED_CHARACTERS`. Untuned."""
+"""Maximum results in the transaction of a snapshot, each of at most `REPEATED_CHARACTERS`."""
 BARRIER_MS = 2_000
-"""How long pruning waits for members that appear alive. It does not wait for unreachable ones. Untuned."""
+"""How long pruning waits for members that appear alive. It does not wait for unreachable ones."""
 MAX_ATTEMPTS = 3
-"""Maximum attempts to store a snapshot while its thread keeps being deleted. Untuned."""
+"""Maximum attempts to store a snapshot while its thread keeps being deleted."""
 
 
 class _HeldResults(NamedTuple):

@@ -23,7 +23,7 @@ T = TypeVar("T")
 
 _RETRY_TIMEOUT_S = 30.0
 _MIN_RUNS = 5
-"""A transaction fails once it has used up both: the time since its second run began, and the runs. Untuned."""
+"""A transaction fails once it has used up both: the time since its second run began, and the runs."""
 
 
 async def end_run(run: Run) -> None:

@@ -18,7 +18,7 @@ Token = str | Callable[[], str | Awaitable[str]]
 
 _INITIAL_BACKOFF_S = 0.05
 _MAX_BACKOFF_S = 1.0
-"""The backoff between rounds starts short, because a restarted node is back within tenths of a second. Untuned."""
+"""The backoff between rounds starts short, because a restarted node is back within tenths of a second."""
 
 
 class Target(NamedTuple):

@@ -13,7 +13,7 @@ from .calls import Call, Kind
 
 _MAX_GROUP_WRITES = 64
 _MAX_GROUP_BYTES = 65_536
-"""A group amortizes the cost of a request, and the node starts on it while the next is encoded. Untuned."""
+"""A group amortizes the cost of a request, and the node starts on it while the next is encoded."""
 _MAX_WAITS = STREAM_REQUESTS - 24
 """The remaining requests of a connection are kept for heartbeats, and for the writes that would end the waits."""
 

@@ -39,9 +39,9 @@ _MAX_SILENCE_MS = 30_000
 A node has failed after one missed keepalive if there is another, and otherwise after the timeout, within these bounds.
 """
 _CATCH_UP_PATIENCE_MS = 1_000
-"""How long a request waits for a node that is catching up, if there is another. Untuned."""
+"""How long a request waits for a node that is catching up, if there is another."""
 _LATE_RETRY_MS = 50
-"""The delay before a late write is resent, in which the responses to the requests behind it arrive. Untuned."""
+"""The delay before a late write is resent, in which the responses to the requests behind it arrive."""
 
 
 class Subscriber(Protocol):

@@ -19,12 +19,12 @@ from .stream import Stream
 Event = dict[str, Any]
 
 _RETRY_S = 0.25
-"""The pause before a space is watched again that does not exist yet, or whose holders are down. Untuned."""
+"""The pause before a space is watched again that does not exist yet, or whose holders are down."""
 _MAX_EVENTS = 8192
 _MAX_BYTES = 8 * 2**20
-"""Limits on the queued events of a plain watch, and on the approximate size of their values. Untuned."""
+"""Limits on the queued events of a plain watch, and on the approximate size of their values."""
 _WINDOW_EVENTS = 512
-"""Maximum events of a live query that are queued or in transit. Untuned."""
+"""Maximum events of a live query that are queued or in transit."""
 _INITIAL_TOKEN = "w0"
 """Denotes the beginning of a space."""
 _RESTART_TOKEN = "q0"

@@ -49,7 +49,7 @@ T = TypeVar("T")
 
 _HELD_RETRY_S = 0.1
 _RIGHTS_RETRY_S = 0.125
-"""A retry must come soon, before the node may pass on the rights that it has received. Untuned."""
+"""A retry must come soon, before the node may pass on the rights that it has received."""
 
 
 class Handle(EntryWrites[driver.Pending[Receipt]], Generic[T]):

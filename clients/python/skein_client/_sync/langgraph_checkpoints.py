@@ -26,7 +26,7 @@ if TYPE_CHECKING:
     from langgraph.checkpoint.serde.base import SerializerProtocol
 
 HISTORY_PAGE_SIZE = 100
-"""Checkpoints read per page. Untuned."""
+"""Checkpoints read per page."""
 
 _large = re.compile(rb"[\xc6\xdb](\x00[^\x00]..)", re.DOTALL)
 """Matches the msgpack header (type and length) of a binary or string value of at least 65,536 bytes."""

@@ -28,7 +28,7 @@ from .texts import Texts, Operation, delete_all, deletion, read_text, setting
 LAST_MS = 9_999_999_999_999
 """Keys contain this value minus the timestamp, so that an ascending listing returns the newest entry first."""
 MAX_ATTEMPTS = 50
-"""Maximum attempts to change the last entry under contention. Untuned."""
+"""Maximum attempts to change the last entry under contention."""
 
 
 class Log:

@@ -25,9 +25,9 @@ INVENTORY_PREFIX = "long/"
 ABANDONED_AFTER_MS = 86_400_000
 """An upload that began this long ago has lost its writer."""
 SWEEP_INTERVAL_S = 600
-"""How often one object looks for the garbage of other records, such as those that have expired. Untuned."""
+"""How often one object looks for the garbage of other records, such as those that have expired."""
 BARRIER_MS = 2_000
-"""How long a collection or a refresh waits for the members that appear alive. Untuned."""
+"""How long a collection or a refresh waits for the members that appear alive."""
 
 
 class LongValues:

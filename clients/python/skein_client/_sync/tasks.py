@@ -26,7 +26,7 @@ from .entries import Transaction, stage_operations
 from .listings import listing
 
 _POLL_MS = 20_000
-"""How long one request of a worker waits for a task. Untuned."""
+"""How long one request of a worker waits for a task."""
 
 
 class Task(Attempt, Guided):

@@ -22,7 +22,7 @@ from . import driver
 E = TypeVar("E")
 
 _VALUE_RETRY_S = 0.25
-"""The pause before the value of an event is requested again from a node that could not serve it. Untuned."""
+"""The pause before the value of an event is requested again from a node that could not serve it."""
 
 
 class Watch(Guided, Generic[E]):

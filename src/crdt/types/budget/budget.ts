@@ -74,7 +74,6 @@ import type { Account, BudgetLedger, Refill, Takeover, Totals } from './budget-l
 /**
  * The maximum number of takeover cells per node. A takeover cell records the final totals of one earlier epoch of the
  * node, so that any spending by that epoch after the takeover can be detected exactly. Each cell takes about 60 bytes.
- * Untuned.
  */
 const maxTakeovers = 8
 

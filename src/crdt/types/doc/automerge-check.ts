@@ -34,12 +34,12 @@ import { rejectBytes, catchRejection, type RejectedBytes } from '../../../base/e
 import { sha256 } from '../../type-helpers/sha256.ts'
 
 /**
- * Maximum rows in a document chunk, which holds the operations of an entire history. Untuned; Automerge uses about 100
- * bytes per row.
+ * Maximum rows in a document chunk, which holds the operations of an entire history. Automerge uses about 100 bytes per
+ * row.
  */
 const maxDocumentRows = 2 * limits.documentItems
 /**
- * Maximum object nesting depth. Automerge takes 20 s to apply a 10 KB change nested 5,000 deep. Untuned, but far beyond
+ * Maximum object nesting depth. Automerge takes 20 s to apply a 10 KB change nested 5,000 deep. The value is far beyond
  * any real document.
  */
 export const maxObjectDepth = 100

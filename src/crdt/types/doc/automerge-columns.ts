@@ -8,12 +8,11 @@ import { BoundedReader, rejectBytes } from '../../../base/encoding/bounded-reade
 
 /**
  * Bytes of an actor id in an Automerge change. Each operation names an actor. Automerge itself creates ids of 16 bytes.
- * Untuned.
  */
 export const maxDocumentActorBytes = 64
 
 /**
- * Maximum total size of the compressed parts of one cell after inflation. Untuned: about sixty times the largest value
+ * Maximum total size of the compressed parts of one cell after inflation. That is about sixty times the largest value
  * that a cell can hold.
  */
 export const maxInflatedBytes: number = 16 * 1024 * 1024

@@ -47,7 +47,7 @@ const hashPathPrefix = '\xc4'
 /**
  * A document with n changes in its history gets a new snapshot only once its entry has n / `changesPerCell` cells.
  * Documents with long histories are thus compacted less often, because writing and loading a snapshot takes time
- * proportional to the history. Untuned.
+ * proportional to the history.
  */
 const changesPerCell = 16
 /** Batch size for applying changes when some of them may be faulty. */
@@ -62,8 +62,8 @@ const maxApplyBatch = 512
 const maxFailures = 64
 /**
  * The memory that a change may use is proportional to its uncompressed size. For that calculation, the uncompressed
- * size is capped at this multiple of the compressed size, so a highly compressed change cannot claim much memory.
- * Untuned: text deflates to a third.
+ * size is capped at this multiple of the compressed size, so a highly compressed change cannot claim much memory. Text
+ * deflates to a third.
  */
 const maxInflationRatio = 4
 /**

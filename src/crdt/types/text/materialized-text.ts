@@ -59,7 +59,7 @@ export const rootName = 'text'
 const growthDivisor = 4
 /** An update in more fragments than this spans several deltas. The rest of a delta is left to the edit's record. */
 const maxFragmentsPerDelta = 4
-/** A large update is compacted once no more than this is left of it. Untuned. */
+/** A large update is compacted once no more than this is left of it. */
 const maxHollowBytes = 4096
 /** The first byte of a compacted cell's path. See `sinceOf`. */
 const arrayOfOne = '\x91'

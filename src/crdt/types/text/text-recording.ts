@@ -41,9 +41,9 @@ import { countUnits, editedRanges, subtractRanges, UnitRanges, type UnitRange } 
 
 /** A person's edits that need no record are noted at most this often. */
 const typingNoteMs = 60_000
-/** An update without a state vector may have missed this many of the newest records of each origin. Untuned. */
+/** An update without a state vector may have missed this many of the newest records of each origin. */
 const recentRecords = 64
-/** An insertion of up to this many characters is always saved, and may share its record with the next. Untuned. */
+/** An insertion of up to this many characters is always saved, and may share its record with the next. */
 const smallUnits = 512
 
 interface Document {

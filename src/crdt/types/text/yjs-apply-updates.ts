@@ -34,7 +34,7 @@ import {
 } from './yjs-check.ts'
 import { contentRanges, deletedRanges, oneStruct, uints } from './yjs-encode.ts'
 
-/** Maximum nesting depth of shared types. Untuned: far beyond any real document, and far below the stack limit. */
+/** Maximum nesting depth of shared types. The value is far beyond any real document, and far below the stack limit. */
 export const maxTypeDepth = 256
 
 /**

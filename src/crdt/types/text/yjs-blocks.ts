@@ -21,7 +21,7 @@ export interface EditedBlocks {
   readonly enclosing: readonly number[]
 }
 
-/** Items that are searched for the start of a line. A line with more counts as the first of its text. Untuned. */
+/** Items that are searched for the start of a line. A line with more counts as the first of its text. */
 const maxLineItems = 4096
 /** Names in each list. Three such lists fit into a cell. */
 const maxNames = 12_000

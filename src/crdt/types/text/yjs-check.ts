@@ -18,7 +18,7 @@ import {
   type RejectedBytes,
 } from '../../../base/encoding/bounded-reader.ts'
 
-/** Maximum nesting depth of values. Untuned: ten times what editors use, and far below the stack limit. */
+/** Maximum nesting depth of values. That is ten times what editors use, and far below the stack limit. */
 export const maxUpdateDepth = 100
 
 /** The kinds of Yjs struct. The kind is stored in the five low bits of a struct's first byte. */

@@ -17,11 +17,11 @@ import type { Authenticate, SocketAccess } from '../../../service/websocket-endp
 
 /**
  * Unsent bytes for one document client, besides its largest message, which may be a whole document. Beyond this, its
- * socket is closed, and it syncs again when it reconnects. Untuned.
+ * socket is closed, and it syncs again when it reconnects.
  */
 const maxSyncBufferBytes = 16_777_216
 
-/** Bytes that a document client may send before it has authenticated: a token and a state vector. Untuned. */
+/** Bytes that a document client may send before it has authenticated: a token and a state vector. */
 export const maxSyncUnauthenticatedBytes = 262_144
 
 export interface SocketHost {
@@ -61,7 +61,7 @@ const closeCodes = { goingAway: 1001, internalError: 1011, tryAgainLater: 1013 }
 const maxReasonBytes = 123
 /** How long a client has to authenticate. It equals the time limit for the headers of an HTTP request. */
 const authenticationTimeoutMs = 10_000
-/** How many invalid tokens a client may send on one socket. Untuned. */
+/** How many invalid tokens a client may send on one socket. */
 const maxFailedAttempts = 64
 /** How long a closed socket stays connected, so that the client can read the close code. */
 const lingerMs = 5_000

@@ -18,7 +18,7 @@ import type {
 
 /**
  * Bytes of messages and sync state that are held for all document clients. Beyond this, the caller with the most loses
- * a socket. Untuned.
+ * a socket.
  */
 export const maxSyncTotalBufferBytes = 134_217_728
 

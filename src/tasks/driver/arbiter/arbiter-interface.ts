@@ -15,6 +15,6 @@ export interface Arbiter {
 
 /**
  * How long to wait for a response from an arbiter backend. It is much longer than a slow request takes. It is also only
- * about a tenth of the default `sessionMs`, which is how long an unreachable node keeps its exclusive tasks. Untuned.
+ * about a tenth of the default `sessionMs`, which is how long an unreachable node keeps its exclusive tasks.
  */
 export const arbiterTimeoutMs = 5_000

@@ -32,7 +32,7 @@ import { monotonicMs } from '../../../node/driver/suspend-aware-clock.ts'
 
 /**
  * How long an unreachable node keeps its exclusive tasks. It is much longer than a typical restart, but short enough
- * for a user to wait out. Untuned.
+ * for a user to wait out.
  */
 const defaultSessionMs = 60_000
 /** The maximum interval between maintenance ticks for the locks and the arbiter. */

@@ -49,7 +49,7 @@ export interface ArbiterStatus extends ValueOf<typeof arbiterStatus> {}
 
 /**
  * The delay before storage that failed the conditional-write check is checked again. The delay is short because an
- * operator who has fixed the problem expects to see the result right away. Untuned.
+ * operator who has fixed the problem expects to see the result right away.
  */
 const recheckMs = 2_000
 

@@ -16,7 +16,7 @@ const major = { uint: 0, negative: 1, bytes: 2, text: 3, array: 4, map: 5, simpl
 const simple = { false: 20, true: 21, null: 22, undefined: 23, float64: 27 } as const
 /** An additional value below this is the number itself. This one and the next three announce 1, 2, 4 and 8 bytes. */
 const firstLongForm = 24
-/** Untuned. The messages that the node uses have fewer than 20 items, on two levels. */
+/** The messages that the node uses have fewer than 20 items, on two levels. */
 const maxItems = 4096
 const maxDepth = 4
 

@@ -30,7 +30,7 @@ interface Room {
   readonly stopListening: () => void
 }
 
-/** How long other nodes may take to receive a message. Untuned: presence is sent every 100 ms. */
+/** How long other nodes may take to receive a message. Presence is sent every 100 ms. */
 const sharedTtlMs = 30_000
 /** The approximate bytes of a shared message besides its data. */
 const messageOverhead = 512

@@ -19,7 +19,6 @@ import { awarenessMessage, type AwarenessEntry } from './messages.ts'
 
 /**
  * Yjs client ids for which one client may set awareness states in one document. A browser also relays its other tabs.
- * Untuned.
  */
 export const maxSyncAwarenessClients = 8
 
@@ -56,9 +55,9 @@ const absent = 'null'
 const sharedTtlMs = outdatedTimeout + 10_000
 /** The approximate size of a state without its JSON. */
 const stateOverheadBytes = 128
-/** Editors that reconnect within this interval cause one round of renewals. Untuned. */
+/** Editors that reconnect within this interval cause one round of renewals. */
 const renewalDelayMs = 250
-/** How many departed clients, and how many agents' rates, a document remembers. Untuned. */
+/** How many departed clients, and how many agents' rates, a document remembers. */
 const maxRemembered = 1024
 
 /** The rooms of one node. Both Yjs endpoints, and all servers of the node, share them. */
