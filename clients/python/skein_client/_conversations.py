@@ -1,4 +1,13 @@
-"""What the blocking and the asyncio form of logs and snapshots share."""
+"""
+The data types with which the framework adapters store an agent's conversation. A conversation has one of two forms:
+
+- A log of messages (`_async/log.py`), which is read as one `LogBatch` for each append.
+- A chain of snapshots of the agent's state, such as LangGraph's checkpoints (`_async/snapshots.py`). A `CheckpointRef`
+  identifies a `Snapshot`, and each `Result` is a write that leads to the next one.
+
+The types are defined here because `_sync` is generated from `_async`, and both must use the same classes.
+`docs/internals/conversations.md` describes the stored entries.
+"""
 
 from __future__ import annotations
 

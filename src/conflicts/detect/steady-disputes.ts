@@ -1,7 +1,17 @@
 /**
- * A fast path for entries with an open conflict. A write is *steady* if it leaves the conflict as it is, and so needs
- * no evaluation. Nearly all writes are: they change another field, or overwrite a value that was itself written after
- * the collision.
+ * A fast path for writes to an entry that has an open conflict. Without it, each such write would make the node
+ * evaluate the entry again, at a cost that grows with the number of rival values.
+ *
+ * A write is *steady* if it leaves the conflict as it is. Suppose that Ann and Bob concurrently set `status`, and Bob's
+ * value is the visible one. A write of `title` is steady, because that field is not in dispute. The next write of
+ * `status` is not: it replaces one of the rivals, and must keep Bob's value in a note (see `field-notes.ts`). Further
+ * writes of `status` are steady again, because they replace only the previous write, and copy its note.
+ *
+ * - `steadyFieldsOf` runs after an evaluation, and returns what the other two need to know about the disputed fields.
+ * - `spareSteadily` runs before a local write commits, and keeps it from overwriting the hidden value, here Ann's.
+ * - `areSteady` runs after a delta has been applied, and tells the conflict index whether it can skip the evaluation.
+ *
+ * If in doubt, each returns undefined or false, and the caller takes the general path.
  */
 import { none } from '../../base/collections/short-lists.ts'
 import { equalBytes } from '../../base/encoding/bytes.ts'
