@@ -79,8 +79,8 @@ interface TofuMessage {
 
 /**
  * Time budget for running `tofu plan` in one observation, because each plan costs seconds of CPU time. Once the budget
- * is spent, the remaining resources reuse their last plan, and are planned first in the next observation. A tenth of
- * the sweep interval.
+ * is spent, the remaining resources reuse their last plan, and are planned first in the next observation. The budget
+ * is a tenth of the sweep interval.
  */
 const planBudgetMs = 30_000
 const pollMs = 500
