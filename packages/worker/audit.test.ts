@@ -3,7 +3,7 @@ import { expect, test } from 'vitest'
 import { openNode } from '../../src/open/open.ts'
 import { RejectedError, createWorker, type ObservedResource, type ResourceAdapter } from './index.ts'
 
-test('[AU1] the audit follows a resource from desired state to repair, with actor, reason, evidence and remaining uncertainty (A-01 to A-14)', async () => {
+test('[AU1] the audit follows a resource from desired state to repair, with actor, reason, evidence and remaining uncertainty', async () => {
   await using node = await openNode({ memory: true, agent: 'ann' })
   const space = node.space('cloud')
   const resources = new Map<string, ObservedResource>([
@@ -56,7 +56,7 @@ test('[AU1] the audit follows a resource from desired state to repair, with acto
   await working
 })
 
-test('[AU1] the audit records the receipts, rejections and unknown outcomes of effects, and who decided (A-09, E-06, L-07, Z-1)', async () => {
+test('[AU1] the audit records the receipts, rejections and unknown outcomes of effects, and who decided', async () => {
   await using node = await openNode({ memory: true, agent: 'agent-7' })
   const space = node.space('shop')
   const worker = createWorker(space)

@@ -368,7 +368,7 @@ test("[TA4] an agent cannot end another agent's attempt", async () => {
   await expect(stolen).rejects.toMatchObject({ code: 'not_permitted' })
 })
 
-test('[QU4] a missing receipt is polled until `receiptWithinMs` has passed, and the task is then escalated (D-41)', async () => {
+test('[QU4] a missing receipt is polled until `receiptWithinMs` has passed, and the task is then escalated', async () => {
   await using node = await openNodeWithPlugins({ memory: true, agent: 'ann' })
   const { tasks } = node.space('shop')
   let calls = 0

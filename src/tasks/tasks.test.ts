@@ -461,7 +461,7 @@ test('[TA30] an exclusive task still runs after a million lock holders', () => {
   expect(phaseOf(entry.task).kind).toBe('running')
 })
 
-test('[QU3] a label reports the detailed state of a task to other systems (S-01 to S-15)', () => {
+test('[QU3] a label reports the detailed state of a task to other systems', () => {
   const labelOf = (entry: Entry): string =>
     viewOf(shop, entry.key, entry.task, () => ({ state: 'ready', waitMs: 0 })).label
   const effect = { visibilityDelayMs: 100 }

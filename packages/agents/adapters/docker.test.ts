@@ -104,7 +104,7 @@ test('an unhealthy, paused or crash-looping container reports no heartbeat', asy
   expect(await activity()).toEqual({ isSeen: false, lastProgressMs: undefined })
 })
 
-test('D-43: the running image is reported, regardless of the labels', async () => {
+test('the running image is reported, regardless of the labels', async () => {
   await using host = await fakeDocker()
   const adapter = docker({
     url: host.url,
@@ -136,7 +136,7 @@ test('an older engine is called with its own API version, and automatic removal 
   expect(host.state.containers).toEqual([])
 })
 
-test('RP-13, S-28: a quarantined container is stopped, keeps its data, and does not block a new one', async () => {
+test('a quarantined container is stopped, keeps its data, and does not block a new one', async () => {
   await using host = await fakeDocker()
   const adapter = docker({ url: host.url })
   const created = await adapter.create('t-12', { image }, attempt)

@@ -109,7 +109,7 @@ test('a model is required, and an unknown model says nothing about the key', asy
   )
 })
 
-test('RP-24, TR-11, D-29: a key counts as limited after repeated errors from agents, until they expire', async () => {
+test('a key counts as limited after repeated errors from agents, until they expire', async () => {
   await using models = await fakeModels()
   await using node = await openNode({ memory: true, agent: 'ops' })
   const errors = node.space('models').as({ ttlMs: 600_000 }).record('errors/main')
@@ -133,7 +133,7 @@ test('RP-24, TR-11, D-29: a key counts as limited after repeated errors from age
   expect(await inUse()).toBe('main')
 })
 
-test('P-15: at most eight requests to a provider are concurrent', async () => {
+test('at most eight requests to a provider are concurrent', async () => {
   let [running, maxRunning] = [0, 0]
   const names = Array.from({ length: 30 }, (_, at) => `key-${at}`)
   const adapter = keys({

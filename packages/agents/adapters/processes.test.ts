@@ -270,7 +270,7 @@ test('a reconciler starts a desired process, restarts it after a kill, and stops
 })
 
 test.for(cases)(
-  '[DR2] N-06, P-02: with %s, a manually started process is not stopped because of its name',
+  '[DR2] with %s, a manually started process is not stopped because of its name',
   { tags: 'issue' },
   async ([, options], { skip }) => {
     if (typeof options === 'string') return skip(options)

@@ -5,7 +5,7 @@ import { createWorker } from '../../worker/worker.ts'
 import { taskStates } from './task-states.ts'
 import type { ObservedResource } from '../../worker/reconciler/resource-types.ts'
 
-test('a ticket follows its task from escalation to completion (D-40)', async () => {
+test('a ticket follows its task from escalation to completion', async () => {
   await using node = await openNode({ memory: true, agent: 'ann' })
   const space = node.space('support')
   await space.tasks.add('reply/t-1', { input: null, ask: { question: 'May it be repaid?', options: ['yes', 'no'] } })

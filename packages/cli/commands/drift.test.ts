@@ -61,7 +61,6 @@ test('an operator lists differences with their reasons, and pauses repairs', asy
     ],
     ['machine', 't-0', 'paused by pause/machine'],
   ])
-  // TR-6
   await ask('drift', 'flag', 'cloud', 't-0', '--reason', 'it replies in Latin')
   const asked = (await ask('drift', 'show', 'cloud', 't-0')).text
   expect(asked).toMatch(/doubt\/t-0\/\w+ {2}t-0 was flagged for review: it replies in Latin\. Inspect it with/)
@@ -78,7 +77,6 @@ test('an operator lists differences with their reasons, and pauses repairs', asy
   space.transact((tx) => {
     for (let at = 1; at <= 20; at++) tx.record(`want/machine/t-${at}`).set({ size: 'large' })
   })
-  // P-05
   await ask('drift', 'cloud', '--now')
   const escalations = async () => (await space.tasks.list({ name: 'machine:choice', state: 'escalated' })).tasks
   expect(await escalations()).toHaveLength(1)

@@ -120,7 +120,7 @@ test('effects found by a lookup, and duplicate effects, are counted', async () =
   const text = await metrics.text()
   expect(text).toContain('skein_task_attempts_total{name="pay",outcome="found"} 1\n')
   expect(text).toContain('skein_escalations_total{reason="duplicate_effect"} 1\n')
-  // M-11, M-16: the time from an escalation to its decision.
+  // The time from an escalation to its decision.
   expect(text).toContain('skein_escalation_wait_seconds_count{reason="unknown",by="agent"} 1\n')
   expect(text).toMatch(/^skein_escalation_age_seconds\{reason="duplicate_effect"\} \d/m)
   expect(text).toContain('skein_escalation_age_seconds{reason="attempts_exhausted"} 0\n')

@@ -40,7 +40,7 @@ test('[DR9] a busy agent is reported but not restarted', () => {
   expect(stuck?.plannedAction).toBeUndefined()
 })
 
-test('[DR14] P-11: a removal requires a second, confirming observation', () => {
+test('[DR14] a removal requires a second, confirming observation', () => {
   const gone = { resources: [{ id: 'p', desiredId: 't-12', fields: {}, createdMs: 1 }], isComplete: true }
   const at = (atMs: number, drift: readonly Difference[] = []): readonly Difference[] =>
     compare(undefined, { host: gone }, { ...emptyRecordedState, drift }, { ...rules, graceMs: 0 }, atMs).drift

@@ -91,7 +91,7 @@ test('drifted resources are listed in pages, with their repairs', async () => {
   ])
 })
 
-test('a resource is shown in all kinds, with the drifted resources that it references (D-28)', async () => {
+test('a resource is shown in all kinds, with the drifted resources that it references', async () => {
   await using it = await serveNode(await openNodeWithPlugins({ memory: true }))
   const space = it.node.space('cloud')
   put(space, 'runtime/agent-7', [difference], { tenant: 't-12', key: 'k-3', plan: 'team' })
@@ -130,7 +130,7 @@ test('[DR10] a resource is pending until its current desired state has been obse
   expect(await stateOf('t-1')).toBe('pending')
   put(space, 'access/t-1', [difference], { plan: 'free' })
   expect(await stateOf('t-1')).toBe('repair_needed')
-  // A-15, S-24: the last transition.
+  // The last transition.
   const { body } = await it.request('GET', '/v1/drift/cloud?kind=access&id=t-1')
   expect(body).toMatchObject({ resources: [{ sinceMs: difference.since }] })
 })

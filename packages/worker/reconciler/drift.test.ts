@@ -168,7 +168,7 @@ test.each([
   [['different'], ['different'], 1, 'repair'],
   [['different'], ['different'], 0.6, 'escalate'],
 ] as const)(
-  'T-05 to T-07, RP-30: with repair %j and escalate %j, a difference with confidence %d: %s',
+  'with repair %j and escalate %j, a difference with confidence %d: %s',
   (repair, escalate, confidence, way) => {
     const { skipReason: _, ...candidate } = { ...difference, confidence }
     const policy = { repair, escalate, can: () => true }

@@ -74,7 +74,7 @@ async function setUp(options: Partial<ReconcilerOptions> & Pick<ReconcilerOption
   }
 }
 
-test('[DR12] D-05, D-25, RP-17, Q-08: unowned and duplicate resources are escalated with options, an owner and a deadline', async () => {
+test('[DR12] unowned and duplicate resources are escalated with options, an owner and a deadline', async () => {
   const createdAt = (id: string, createdMs: number): ObservedResource => ({
     id,
     desiredId: 'acme',
@@ -102,7 +102,6 @@ test('[DR12] D-05, D-25, RP-17, Q-08: unowned and duplicate resources are escala
   await it.space.tasks.decide(unowned?.id ?? '', 'quarantine')
   const [found] = cloud.resources
   await expect.poll(() => cloud.resources[0], soon).toEqual({ ...found, isQuarantined: true })
-  // S-28
   await expect
     .poll(async () => (await it.machines.plan()).differences, soon)
     .toMatchObject([
@@ -173,7 +172,7 @@ test('[DR12] an operator resolves a disputed field by choosing a side, and the o
     .toEqual(['unlinked', 'unlinked'])
 })
 
-test('[DR12] RP-08, T-06, Q-09: a class that requires approval is escalated with the planned change', async () => {
+test('[DR12] a class that requires approval is escalated with the planned change', async () => {
   const cloud = new MemoryAdapter({ id: 'a', desiredId: 'acme', fields: { size: 's' } })
   await using it = await setUp({ adapters: { cloud }, escalate: ['different'] })
   await it.machines.setDesired('acme', { size: 'xl' })
@@ -194,7 +193,7 @@ test('[DR12] adopting an unowned resource imports it into the desired state, wit
   ])
 })
 
-test('[DR13] A-01, A-02, P-24: the history of a record that follows a provider shows who changed it and why', async () => {
+test('[DR13] the history of a record that follows a provider shows who changed it and why', async () => {
   const pay = new MemoryAdapter({ id: 'sub_1', desiredId: 'acme', fields: { status: 'canceled' } })
   const authority = { exists: 'want', status: 'pay' }
   await using it = await setUp({ adapters: { pay }, authority, repair: ['different'] })
@@ -207,7 +206,7 @@ test('[DR13] A-01, A-02, P-24: the history of a record that follows a provider s
   ])
 })
 
-test('[DR14] P-14, P-23, RP-26, PH-2: an old checkout is expired, and one that a customer may be paying is not', async () => {
+test('[DR14] an old checkout is expired, and one that a customer may be paying is not', async () => {
   const nowMs = Date.now()
   const session = (id: string, ageMs: number): ObservedResource => {
     const createdMs = nowMs - ageMs
@@ -237,7 +236,7 @@ test('[DR14] the confirming observation does not wait for the next sweep', async
   await expect.poll(() => cloud.removed, soon).toEqual(['vm-2'])
 })
 
-test('C-10, TR-9: desired state written as a plain entry triggers an observation', async () => {
+test('desired state written as a plain entry triggers an observation', async () => {
   const cloud = new MemoryAdapter()
   await using it = await setUp({ adapters: { cloud }, everyMs: 3_600_000 })
   await expect.poll(() => it.space.record('.skein/seen/machine').get().exists, soon).toBe(true)
@@ -258,7 +257,7 @@ test('[DR12] a resource that is listed twice, or under two ids, is not removed',
   expect(question?.escalation?.options).toEqual(['leave'])
 })
 
-test('[DR12] D-10: a resource whose tag was changed stays bound to its record, and is escalated', async () => {
+test('[DR12] a resource whose tag was changed stays bound to its record, and is escalated', async () => {
   const cloud = new MemoryAdapter({ id: 'vm-1', desiredId: 'acme', fields: {}, createdMs: 1 })
   await using it = await setUp({ adapters: { cloud }, repair: ['unlinked', 'extra'] })
   await it.machines.setDesired('acme')

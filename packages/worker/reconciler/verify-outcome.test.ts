@@ -5,7 +5,7 @@ import { serveNode } from '../../../test/support/service/http/server.test-kit.ts
 import type { TaskView } from '../../../src/tasks/task-view.ts'
 import { openNodeWithPlugins } from '../../../test/support/node-with-plugins.ts'
 
-test('[QU1] an escalation for an unknown outcome has a high duplicate risk in every API (Q-04)', async () => {
+test('[QU1] an escalation for an unknown outcome has a high duplicate risk in every API', async () => {
   await using it = await serveNode(await openNodeWithPlugins({ memory: true, agent: 'operator' }))
   const worker = createWorker(it.node.space('cloud'))
   const run = async (): Promise<string> => Promise.reject(new Error('timeout'))
@@ -20,7 +20,7 @@ test('[QU1] an escalation for an unknown outcome has a high duplicate risk in ev
   })
 })
 
-test('[QU2] verifying queries the provider, and recommends the matching choice (Q-02, Q-05)', async () => {
+test('[QU2] verifying queries the provider, and recommends the matching choice', async () => {
   await using it = await serveNode(await openNodeWithPlugins({ memory: true, agent: 'operator' }))
   const worker = createWorker(it.node.space('cloud'))
   const book = new Map<string, string>()
@@ -64,7 +64,7 @@ test('[QU2] verifying queries the provider, and recommends the matching choice (
   await working
 })
 
-test('[QU2] verifying an escalation about a resource shows its observed state, with a link (Q-02, Q-06)', async () => {
+test('[QU2] verifying an escalation about a resource shows its observed state, with a link', async () => {
   await using it = await serveNode(await openNodeWithPlugins({ memory: true, agent: 'operator' }))
   const worker = createWorker(it.node.space('cloud'))
   const resources: ObservedResource[] = [{ id: 'vm-9', fields: { size: 'large' }, link: 'https://cloud.example/vm-9' }]

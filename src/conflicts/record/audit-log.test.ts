@@ -165,7 +165,7 @@ test('[M27] with a retention period, lines are deleted by age regardless of thei
   expect(verify(a.rows)).toMatchObject({ isIntact: true, lines: 10 })
 })
 
-test('[M27] verifying an exported copy locates a modified or missing line (A-14)', () => {
+test('[M27] verifying an exported copy locates a modified or missing line', () => {
   const [, a] = scenario()
   const copy = lines(a).map((line) => JSON.parse(JSON.stringify(jsonOf(line))) as AuditLine)
   const broken = (some: readonly AuditLine[]): (string | undefined)[] =>

@@ -70,7 +70,7 @@ test('every node reports the drift gauges, and only one counts detections and re
   const stop = new AbortController()
   const working = worker.work({ concurrency: 2, signal: stop.signal })
   const gauges = [
-    // One of two resources is in its desired state (M-21).
+    // One of two resources is in its desired state.
     'skein_drift_ready_ratio{kind="access"} 0.5',
     'skein_drift_target_ratio{kind="access"} 0.9',
     'skein_drift_unobservable_providers{kind="access"} 1',
@@ -97,7 +97,7 @@ test('every node reports the drift gauges, and only one counts detections and re
     gauges[0],
     'skein_drift_repair_seconds_count{kind="access"} 2',
     'skein_drift_repaired_total{kind="access",class="different",by="policy",confidence="1"} 2',
-    // Names the workflow whose resources drift repeatedly (M-15).
+    // Names the workflow whose resources drift repeatedly.
     'skein_drift_repeats_total{kind="access",class="different",workflow="provision"} 1',
     gauges[1],
     gauges[2],

@@ -210,7 +210,7 @@ test('the retry of a request for a task goes on if the first one is aborted with
   expect(await retry).toMatchObject({ id: 'review/1' })
 })
 
-test('S-25, FS-12: an agent that keeps failing is paused for that task name, and the other tasks report it', async () => {
+test('an agent that keeps failing is paused for that task name, and the other tasks report it', async () => {
   await using node = await openNode({ memory: true, agent: 'ann' })
   const { tasks } = node.space('shop')
   for (let at = 0; at < 6; at++) await tasks.add(`refund/${at}`, { input: at })

@@ -83,7 +83,7 @@ test('[TA24] an agent whose tasks fail is paused, while other agents still get t
   }
   expect(await post('/next', { names: ['refund'], agent: 'eve' })).toEqual({})
   expect(await post('/next', { names: ['refund'], agent: 'ann' })).toMatchObject({ task: { id: 'refund/1' } })
-  // S-25: the breaker is visible.
+  // The breaker is visible.
   const { breakers } = (await it.request('GET', tasks)).body as unknown as TaskPage
   expect(breakers).toMatchObject([{ name: 'refund', agent: 'eve', state: 'open' }])
   expect(breakers?.[0]?.leftMs).toBeGreaterThan(20_000)

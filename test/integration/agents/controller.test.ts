@@ -618,9 +618,7 @@ test.concurrent('a plan rollout advances from the first agents to all', async ({
   await expect.poll(commands, soon).toEqual({ ada: ['better'], bea: ['better'] })
 })
 
-test.concurrent('PH-1, TR-6: every recorded kind can be observed on demand, as `skein drift --now` does', async ({
-  expect,
-}) => {
+test.concurrent('every recorded kind can be observed on demand, as `skein drift --now` does', async ({ expect }) => {
   await using fleet = await openFleet()
   await fleet.start('a', { runtime: new FakeAdapter() })
   const { space } = fleet
