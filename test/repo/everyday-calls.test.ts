@@ -1,4 +1,4 @@
-/** Runs each column of the README's table of everyday calls as a program, and checks the results that it states. */
+/** Runs each column of the two tables of everyday calls as a program, and checks the results that it states. */
 import { execFile } from 'node:child_process'
 import { promisify } from 'node:util'
 import { expect, test } from 'vitest'
@@ -8,9 +8,11 @@ import { serveNode } from '../support/service/http/server.test-kit.ts'
 import { read } from './files.ts'
 
 /** These rows run until they are stopped. */
-const endless = /^(?:Follow changes|Work on tasks)/
+const endless = /^(?:Follow changes|Work on that queue)/
 
-const [table = ''] = /^\| Import \|[^]*?\n\n/m.exec(read('README.md')) ?? []
+const table = ['README.md', 'docs/guide/calls.md']
+  .map((path) => /^\| \| TypeScript.*\n.*\n([^]*?\n)\n/m.exec(read(path))?.[1])
+  .join('')
 const rows = Array.from(table.matchAll(/^\| (.*) \| (.*) \| (.*) \|$/gm))
   .map(([, purpose = '', typescript = '', python = '']) => ({ purpose, typescript, python }))
   .filter(({ purpose }) => !endless.test(purpose))
@@ -43,7 +45,7 @@ test('the everyday calls work in TypeScript', async () => {
   await promisify(execFile)(process.execPath, ['--input-type=module', '-e', program.join('\n')], {
     cwd: import.meta.dirname,
   })
-  expect(it.node.space('shop').budget('usd').get().value.available).toBe(95)
+  expect(it.node.space('shop').budget('cents').get().value.available).toBe(95)
 })
 
 test.runIf(hasPython)('the everyday calls work in Python', async () => {
@@ -51,5 +53,5 @@ test.runIf(hasPython)('the everyday calls work in Python', async () => {
   const calls = rows.flatMap(({ typescript, python }) => callsOf(python === 'the same' ? typescript : python))
   const program = [`url = '${it.server.url}'`, ...calls.map(({ code }) => code.replace(/:$/, ': pass'))]
   await promisify(execFile)(pythonCommand, ['-c', program.join('\n')], { env: pythonEnvironment })
-  expect(it.node.space('shop').budget('usd').get().value.available).toBe(95)
+  expect(it.node.space('shop').budget('cents').get().value.available).toBe(95)
 })

@@ -1,6 +1,6 @@
 /**
  * A person on call clears an outage in the console, and the data is right afterwards. With `UPDATE_DOCS=1`, this takes
- * the picture of docs/guide/conflicts.md.
+ * the pictures of the README and of docs/guide/conflicts.md.
  */
 import { join } from 'node:path'
 import { expect, onTestFinished, test } from 'vitest'
@@ -14,6 +14,7 @@ import { describeInBrowser } from './suite.ts'
 const names = ['ann', 'ben', 'cal', 'dee', 'eli', 'fay', 'gus']
 const startMs = 1_800_000_000_000
 const picture = join(import.meta.dirname, '../../../docs/guide/console-group.png')
+const readmePicture = join(import.meta.dirname, '../../../docs/guide/console-decision.png')
 
 function addPoints(node: SkeinNode, name: string, points: number, seenAt: number): PromiseLike<unknown> {
   const customer = node.space('shop').record(`customer/${name}`)
@@ -40,6 +41,37 @@ async function work(node: SkeinNode, amount: number, seenAt: number): Promise<vo
 }
 
 describeInBrowser('an outage', (stage) => {
+  test('in which two agents took one order, as in the README, ends with the chosen owner', async () => {
+    await using fleet = await cluster(2, {
+      node: (index) => ({ name: `h${index + 1}`, agent: index === 0 ? 'ada' : 'bob', plugins: defaultPlugins() }),
+    })
+    const order = (node: SkeinNode) => node.space('work').record('order-2').get()
+    await fleet.partition([0], [1], { mode: 'reset' })
+    for (const node of fleet.nodes) await order(node).update({ owner: node.settings.agent })
+    await fleet.heal()
+    await fleet.converged()
+    expect(fleet.nodes.map((node) => order(node).value)).toEqual([{ owner: 'bob' }, { owner: 'bob' }])
+
+    const server = await createHttp({ node: fleet.nodes[0], auth: 'none', port: 0 })
+    onTestFinished(() => server.close())
+    await using tab = await openTab(stage.browser, `${server.url}/#/conflicts`, {
+      viewport: { width: 1280, height: 680 },
+    })
+    const { page } = tab
+    await page.evaluate("localStorage.setItem('skein-name', 'eve')")
+    await page.reload()
+    await page.getByRole('link', { name: /order-2/ }).click()
+    await page
+      .locator('.option')
+      .getByText(/\bada\b/)
+      .first()
+      .click()
+    await page.getByText('Consequences').waitFor()
+    if (process.env['UPDATE_DOCS'] === '1') await page.screenshot({ path: readmePicture })
+    await page.locator('.panel .btn.main').click()
+    await expect.poll(() => fleet.nodes.map((node) => order(node).value)).toEqual([{ owner: 'ada' }, { owner: 'ada' }])
+  })
+
   test('of counters, transfers, claims and a plan takes five decisions, and the data is right', async () => {
     await using fleet = await cluster(2, {
       node: (index) => ({ name: `h${index + 1}`, agent: index === 0 ? 'ada' : 'bob', plugins: defaultPlugins() }),
