@@ -103,12 +103,12 @@ function table(headings: readonly string[], textColumns: number, rows: readonly 
   return [headings, headings.map((_, at) => (at < textColumns ? '---' : '---:')), ...rows].map(row).join('\n')
 }
 
-/** The version, the day and the size of the run. */
+/** The commit, the day and the size of the run. */
 function originOf(results: Results): string {
   const { machine, date, quick } = results
   const { rounds } = figureOf(results, settingAt(50), 'skein client disk', 'p50')
   const size = quick ? 'a quick trial, not to be quoted' : `${rounds} alternating rounds`
-  return `Skein ${machine.versions['skein']} on ${date.slice(0, 10)}, three nodes on one machine with ${machine.cores} cores, ${size}`
+  return `commit ${machine.commit} on ${date.slice(0, 10)}, three nodes on one machine with ${machine.cores} cores, ${size}`
 }
 
 function ratioTable(results: Results): string {
@@ -143,7 +143,7 @@ export function plot(results: Results): string {
   return standaloneSvg(
     'Lag against write rate',
     panels,
-    `${originOf(results)}. JetStream does not sync each write; the others do.`,
+    `At ${originOf(results)}. JetStream does not sync each write; the others do.`,
   )
 }
 
@@ -158,7 +158,7 @@ export function summary(results: Results): string {
     ),
   ])
   return [
-    `Measured with ${originOf(results)}. Lag in milliseconds, p50 / p99:`,
+    `Measured at ${originOf(results)}. Lag in milliseconds, p50 / p99:`,
     table(['', 'an acknowledged write is', ...rates.map(settingAt)], 2, rows),
     ratioTable(results),
   ].join('\n\n')

@@ -5,7 +5,8 @@
 import { writeFileSync } from 'node:fs'
 import { parseArgs } from 'node:util'
 import { machine } from '../harness/host-info.ts'
-import { finishRun, putInto } from '../harness/report.ts'
+import { putInto } from '../harness/publish.ts'
+import { finishRun } from '../harness/report.ts'
 import { installPackages } from './competitors/packages.ts'
 import { contestants, type Contestant } from './contestant.ts'
 import { readResults } from './files.ts'
@@ -144,6 +145,7 @@ async function measure(present: readonly Contestant[], quick: boolean): Promise<
 }
 
 function publish(results: Results): void {
+  if (results.quick) throw new Error('The docs show runs of full size, and this is a quick one.')
   writeFileSync(new URL('../../docs/guide/lag.svg', import.meta.url), plot(results))
   putInto(new URL('../../docs/internals/benchmarks.md', import.meta.url), 'headline', summary(results))
   putInto(new URL('../results.md', import.meta.url), 'headline', details(results))

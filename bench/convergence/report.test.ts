@@ -5,7 +5,7 @@ import { join } from 'node:path'
 import { pathToFileURL } from 'node:url'
 import { expect, test, vi } from 'vitest'
 import { differences } from '../harness/baseline.ts'
-import { putInto } from '../harness/report.ts'
+import { putInto } from '../harness/publish.ts'
 import { markdown } from './docs.ts'
 import { joined } from './files.ts'
 import { details, floodIds, floodSetting, lagIds, plot, rates, settingAt, summary } from './headline-report.ts'
@@ -44,7 +44,15 @@ function results(all: readonly Sample[]): Results {
     date: '2026-01-02T03:04:05.000Z',
     quick: false,
     seed: 7,
-    machine: { cpu: 'abacus', cores: 2, memoryGib: 8, system: 'Linux', load: 0, versions: { node: '24' } },
+    machine: {
+      commit: 'abc123def',
+      cpu: 'abacus',
+      cores: 2,
+      memoryGib: 8,
+      system: 'Linux',
+      load: 0,
+      versions: { node: '24' },
+    },
     systems: [facts('skein os', 'skein'), facts('raw ws', 'floor'), facts('peer', 'crdt'), facts('other', 'crdt')],
     absent: [{ id: 'away', reason: 'it is not installed' }],
     excluded: { a: ['other', 'peer'].map((id) => ({ id, reason: 'it is asked once' })) },
@@ -257,8 +265,7 @@ function headlineRun(ownMs: number): Results {
   )
   const floods = floodIds.flatMap((id) => samples(id, [{ rate: 100 }], floodSetting))
   const all = results([...lags, ...floods].map((sample) => ({ ...sample, scenario: 'headline' })))
-  const machine = { ...all.machine, versions: { skein: '7.0.0' } }
-  return { ...all, machine, systems: [...lagIds, ...floodIds].map((id) => facts(id, 'server')) }
+  return { ...all, systems: [...lagIds, ...floodIds].map((id) => facts(id, 'server')) }
 }
 
 test('the headline has the same ratios in the summary and the details, with their spread and verdict', () => {
@@ -271,9 +278,9 @@ test('the headline has the same ratios in the summary and the details, with thei
   expect(summary(headlineRun(3))).toContain('| Skein, default | synced on one node | 6 / 60 | 6 / 60 | 6 / 60 |')
 })
 
-test('every published form of the headline names its version and date, and admits to a quick run', () => {
+test('every published form of the headline names its commit and date, and admits to a quick run', () => {
   for (const text of [plot, summary, details]) {
-    expect(text(headlineRun(3))).toMatch(/Skein 7.0.0 on 2026-01-02.*2 alternating rounds/)
+    expect(text(headlineRun(3))).toMatch(/commit abc123def on 2026-01-02.*2 alternating rounds/)
     expect(text(headlineRun(3))).not.toMatch(/NaN|undefined/)
     expect(text({ ...headlineRun(3), quick: true })).toContain('not to be quoted')
   }

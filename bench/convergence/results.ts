@@ -73,7 +73,7 @@ export function originsOf(results: Results): { command: string; description: str
   return partsOf(results).map(({ command, date, machine, seed, letters }) => {
     const lines = machineLines(machine).filter((line) => !said.has(line))
     for (const line of lines) said.add(line)
-    const day = `${date.slice(0, 10)}${seed === undefined ? '' : `, seed ${seed}`}`
+    const day = `commit ${machine.commit} on ${date.slice(0, 10)}${seed === undefined ? '' : `, seed ${seed}`}`
     return { command, description: results.parts === undefined ? day : `${day}: ${letters.join(', ')}`, lines }
   })
 }

@@ -9,7 +9,8 @@ import { fileURLToPath } from 'node:url'
 import { parseArgs } from 'node:util'
 import { brief } from '../../packages/cli/bench/charts.ts'
 import { machine } from '../harness/host-info.ts'
-import { finishRun, putInto } from '../harness/report.ts'
+import { losesFigures, putInto } from '../harness/publish.ts'
+import { finishRun } from '../harness/report.ts'
 import { verdict } from '../harness/scenario.ts'
 import { campaign } from './campaign.ts'
 import { contestants, type Absent, type Contestant } from './contestant.ts'
@@ -182,6 +183,15 @@ export function endWithSignals(): void {
   }
 }
 
+/** The goals and plots span the scenarios, so an incomplete run replaces all published figures or none. */
+function publish(results: Results): void {
+  const fresh = markdown(results, scenarios)
+  const isIncomplete = results.absent.length > 0 || results.leftOut.length > 0
+  if (isIncomplete && losesFigures(readPublished(), fresh))
+    say('Kept the published figures, because this run lacks some of them.\n')
+  else putInto(docs, 'convergence', fresh)
+}
+
 /** Makes the report from files instead of measuring. */
 function reportedFrom(files: readonly string[], values: Options): number {
   const results = joined(readResults(files), scenarios)
@@ -341,7 +351,7 @@ function report(results: Results, values: Options): number {
   const { json, html } = values
   const goals = scenarios.flatMap(({ letter, goals: of }) => of.flatMap((goal) => judged(results, letter, goal) ?? []))
   const isKept = runAll([
-    () => values.docs && putInto(docs, 'convergence', markdown(results, scenarios)),
+    () => values.docs && publish(results),
     () => values.docs && writePlots(),
     () => json !== undefined && writeFileSync(json, `${JSON.stringify(results)}\n`),
     () => html !== undefined && writeFileSync(html, page(results, scenarios)),

@@ -1,8 +1,11 @@
-/** The machine that the figures were measured on. */
+/** The machine and the code with which figures were measured. */
+import { spawnSync } from 'node:child_process'
 import { readFileSync } from 'node:fs'
 import { availableParallelism, cpus, loadavg, release, totalmem, type } from 'node:os'
 
 export interface Machine {
+  /** The commit of Skein. Its version would mislead, because that stays the same from one release to the next. */
+  readonly commit: string
   readonly cpu: string
   readonly cores: number
   readonly memoryGib: number
@@ -17,16 +20,25 @@ const packages = ['yjs', '@automerge/automerge', 'msgpackr', 'level', 'classic-l
 
 const root = new URL('../../', import.meta.url)
 
-/** The version of an installed package, or of `skein` itself. */
+/** The version of an installed package. */
 export function versionOf(name: string): string {
-  const path = name === 'skein' ? 'package.json' : `node_modules/${name}/package.json`
+  const path = `node_modules/${name}/package.json`
   return (JSON.parse(readFileSync(new URL(path, root), 'utf8')) as { readonly version: string }).version
 }
 
+/** Appends `-dirty` if tracked files differ from the commit. Pages and plots do not count, because runs write them. */
+export function checkedOutCommit(cwd: URL): string {
+  const head = spawnSync('git', ['rev-parse', '--short=9', 'HEAD'], { cwd, encoding: 'utf8' })
+  if (head.status !== 0) return 'unknown'
+  const diff = spawnSync('git', ['diff', '--quiet', 'HEAD', '--', ':!*.md', ':!*.svg'], { cwd })
+  return `${head.stdout.trim()}${diff.status === 0 ? '' : '-dirty'}`
+}
+
 export function machine(): Machine {
-  const versions: Record<string, string> = { node: process.versions.node, skein: versionOf('skein') }
+  const versions: Record<string, string> = { node: process.versions.node }
   for (const name of packages) versions[name] = versionOf(name)
   return {
+    commit: checkedOutCommit(root),
     cpu: (cpus()[0]?.model ?? 'unknown').trim(),
     cores: availableParallelism(),
     memoryGib: Math.round(totalmem() / 2 ** 30),

@@ -1,5 +1,4 @@
 /** Formats the figures as text and as JSON. */
-import { readFileSync, writeFileSync } from 'node:fs'
 import { skippedExitCode } from '../../test/support/exit-codes.ts'
 import type { Machine } from './host-info.ts'
 import { verdict, type Figure, type Goal, type Outcome, type Spread, type Unit } from './scenario.ts'
@@ -71,7 +70,9 @@ export function goalText({ atLeast, atMost }: Goal, unit: Unit): string {
   return parts.join(', ')
 }
 
-function cells(figure: Figure): [name: string, value: string, spread: string, goal: string, verdict: string] {
+export function cellsOfFigure(
+  figure: Figure,
+): [name: string, value: string, spread: string, goal: string, verdict: string] {
   const { name, unit, value, goal } = figure
   return [
     name,
@@ -84,7 +85,7 @@ function cells(figure: Figure): [name: string, value: string, spread: string, go
 
 /** One scenario, formatted for a terminal. */
 export function printed({ scenario, measures, figures, notes = [] }: Measured): string {
-  const rows = figures.map(cells)
+  const rows = figures.map(cellsOfFigure)
   const widths = [0, 1, 2, 3].map((at) => Math.max(...rows.map((row) => (row[at] as string).length)))
   const lines = rows.map((row) => {
     const [name, value, ...rest] = row.slice(0, 4).map((cell, at) => {
@@ -111,40 +112,4 @@ export function finishRun(hasFailed: boolean, leftOut: readonly string[]): numbe
   if (leftOut.length > 0) process.stdout.write(`\nNot measured:\n${leftOut.map((line) => `  ${line}\n`).join('')}`)
   if (hasFailed) return 1
   return leftOut.length > 0 ? skippedExitCode : 0
-}
-
-function markdown(report: Report): string {
-  const { command, date, machine, results } = report
-  const tables = results.map(({ scenario, measures, figures, notes = [], leftOut }) =>
-    [
-      `#### ${scenario}`,
-      '',
-      measures,
-      '',
-      '| figure | median | lowest to highest | goal | |',
-      '| --- | --- | --- | --- | --- |',
-      ...figures.map((figure) => `| ${cells(figure).join(' | ')} |`),
-      '',
-      ...notes.map((note) => `- ${note}`),
-      ...(leftOut === undefined ? [] : [`- Not measured: ${leftOut}.`]),
-    ].join('\n'),
-  )
-  return [`\`${command}\`, ${date}.`, ...machineLines(machine), ...tables].join('\n\n')
-}
-
-/** Puts the figures of a suite into the page, between the two markers. */
-export function writeInto(page: URL, report: Report): void {
-  putInto(page, report.suite, markdown(report))
-}
-
-/** Replaces the text between the markers of `name`. If the page has none, a section is appended. */
-export function putInto(page: URL, name: string, figures: string): void {
-  const begin = `<!-- figures: ${name} -->`
-  const end = `<!-- end of figures: ${name} -->`
-  const before = readFileSync(page, 'utf8')
-  const text = before.includes(begin) ? before : `${before}\n## ${name}\n\n${begin}\n${end}\n`
-  const from = text.indexOf(begin)
-  const to = text.indexOf(end)
-  if (to < from) throw new Error(`${page.pathname} has no ${end}`)
-  writeFileSync(page, `${text.slice(0, from + begin.length)}\n\n${figures}\n\n${text.slice(to)}`)
 }

@@ -13,16 +13,8 @@ import { headline } from '../convergence/headline.ts'
 import { machine } from './host-info.ts'
 import { meaning } from '../engine/meaning/run.ts'
 import { pairs } from './compare-commits.ts'
-import {
-  finishRun,
-  leftOutOf,
-  machineLines,
-  printed,
-  missedGoals,
-  writeInto,
-  type Measured,
-  type Report,
-} from './report.ts'
+import { finishRun, leftOutOf, machineLines, printed, missedGoals, type Measured, type Report } from './report.ts'
+import { writeInto } from './publish.ts'
 import { queries } from '../engine/queries.ts'
 import { gossip } from '../replication/gossip.ts'
 import { scale } from '../scale/run.ts'
@@ -35,10 +27,7 @@ const suites: readonly (readonly [suite: Suite, supports: string])[] = [
   [agentStep, 'where an agent waits less than with Redis or NATS, and where longer, in bench/results.md'],
   [memory, 'the memory rule in docs/reference/operations.md, and decisions/node.md#start-and-memory'],
   [queries, 'the comparison with SQLite in docs/guide/compare.md, and decisions/queries.md#indexes'],
-  [
-    coordination,
-    'the comparisons with JetStream and etcd in docs/internals/benchmarks.md, and decisions/one-winner.md',
-  ],
+  [coordination, 'the comparisons with JetStream and etcd in docs/guide/compare.md, and decisions/one-winner.md'],
   [editors, 'the comparison with Hocuspocus in docs/guide/compare.md, and decisions/documents.md'],
   [sync, 'decisions/sync.md#snapshots, and the baseline'],
   [gossip, 'decisions/gossip.md, and the baseline'],
@@ -114,7 +103,8 @@ Options of the suites:
   --only TEXT    only scenarios whose name contains the text
   --size N       the number of records of the queries suite (default 1000000) and of the memory rule (200000)
   --json FILE    write the figures as JSON
-  --docs         put the figures into bench/results.md
+  --docs         put the figures into bench/results.md, with their commit; a scenario that could not be
+                 measured keeps its old ones. Then run npm run docs, for the pages that quote them
   --check        exit with 1 if a figure misses its goal
   --help         this
 
@@ -155,7 +145,7 @@ function parse() {
 async function runSuite({ name, scenarios }: Suite, quick: boolean, only: string, size?: number): Promise<Report> {
   const facts = machine()
   const [first = '', second = ''] = machineLines(facts)
-  process.stdout.write(`\n=== ${name}${quick ? ', quick' : ''}\n${first}\n${second}\n`)
+  process.stdout.write(`\n=== ${name}${quick ? ', quick' : ''}, commit ${facts.commit}\n${first}\n${second}\n`)
   const progress = (text: string): void => {
     if (process.stderr.isTTY) process.stderr.write(`\r\x1b[K${text}`)
   }
@@ -186,8 +176,7 @@ if (values.help || process.argv.length === 2) {
 }
 if (positionals.length === 0) usage('Name at least one suite.')
 for (const name of positionals) if (!suites.some(([suite]) => suite.name === name)) usage(`There is no suite ${name}.`)
-if (values.docs && (values.quick || values.only !== ''))
-  usage('The page shows complete runs: --docs cannot be combined with --quick or --only.')
+if (values.docs && values.quick) usage('The page shows runs of full size: --docs cannot be combined with --quick.')
 const selected = suites.flatMap(([suite]) => (positionals.includes(suite.name) ? suite.scenarios : []))
 if (!selected.some(({ name }) => name.includes(values.only))) usage(`No scenario's name contains ${values.only}.`)
 const size = values.size === undefined ? undefined : Number(values.size)

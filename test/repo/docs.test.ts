@@ -8,6 +8,7 @@ import { tmpdir } from 'node:os'
 import { dirname, join, relative } from 'node:path'
 import { setTimeout as sleep } from 'node:timers/promises'
 import { describe, expect, test } from 'vitest'
+import { publishedScenarios } from '../../bench/harness/publish.ts'
 import { agentSchema, planSchema } from '../../packages/agents/manifest.ts'
 import { agentsCommands } from '../../packages/agents/cli/all-commands.ts'
 import { agentsPlugin } from '../../packages/agents/plugin.ts'
@@ -79,6 +80,7 @@ describe('generated tables', () => {
   const tables: readonly [path: string, name: string, make: () => Promise<string> | string][] = [
     ['README.md', 'step', stepRows],
     ['docs/guide/compare.md', 'lag', lagRows],
+    ['docs/guide/compare.md', 'transfers', transferRows],
     ['docs/reference/errors.md', 'errors', errorRows],
     ['docs/reference/limits.md', 'limits', () => limitRows('src/base/limits.ts')],
     ['docs/internals/protocol.md', 'wire-limits', () => limitRows('src/base/wire-limits.ts')],
@@ -117,18 +119,17 @@ describe('generated tables', () => {
 
   /** Quotes the setups with three replicas from the published run of `npm run bench -- headline`. */
   async function lagRows(): Promise<string> {
-    const [, table = ''] =
+    const [run = '', table = ''] =
       /<!-- figures: headline -->.*?^(\|.*?)\n\n/ms.exec(await read('docs/internals/benchmarks.md')) ?? []
     const [heading, rule, ...rows] = table.split('\n')
     const quoted = rows.filter((row) => /^\| (?:Skein, (?:default|embedded) \||Redis|JetStream)/.test(row))
     expect(quoted).toHaveLength(4)
-    return `${[heading, rule, ...quoted].join('\n')}\n`
+    return `${[heading, rule, ...quoted].join('\n')}\n${labelOf(run)}`
   }
 
   /** Quotes the run that `npm run bench -- step --docs` has published. */
-  async function stepRows(): Promise<string> {
-    const [figures] = /<!-- figures: step -->.*?<!-- end of/s.exec(await read('bench/results.md')) ?? []
-    if (figures === undefined) return 'Not measured yet: run `npm run bench -- step --docs`, and then `npm run docs`.\n'
+  function stepRows(): string {
+    const figures = published('step', "an agent's step")
     const medianOf = (name: string): string =>
       new RegExp(`^\\| ${name} \\| ([\\d.]+) ms`, 'm').exec(figures)?.[1] ?? '–'
     const rows = [...figures.matchAll(/^\| 0 ms, awaited: ([^|]+) \| [\d.]+ ms/gm)].map(([, setup]) => {
@@ -138,7 +139,39 @@ describe('generated tables', () => {
       return `| ${setup} | ${cells.join(' | ')} |\n`
     })
     expect(rows.length).toBeGreaterThan(1)
-    return `| Round trip between hosts | 0 ms | 2 ms | 30 ms |\n| --- | ---: | ---: | ---: |\n${rows.join('')}`
+    return `| Round trip between hosts | 0 ms | 2 ms | 30 ms |\n| --- | ---: | ---: | ---: |\n${rows.join('')}${labelOf(figures)}`
+  }
+
+  /** Quotes those of these figures that `npm run bench -- coordination --docs` has published. */
+  function transferRows(): string {
+    const threeHosts = published('coordination', 'transfers on three hosts')
+    const oneNode = published('coordination', 'transfers on one node')
+    const quoted = [
+      ['Commits of 12 agents on three hosts, no delay', threeHosts, '0 ms: commits'],
+      ['The same with a delay of 30 ms', threeHosts, '30 ms: commits'],
+      ['Commits of 48 agents on one node', oneNode, '0 ms: commits'],
+      ['One transfer without rivals, no delay', threeHosts, '0 ms: transfer that reads 2'],
+      ['The same with a delay of 30 ms', threeHosts, '30 ms: transfer that reads 2'],
+    ] as const
+    const rows = quoted.flatMap(([label, figures, name]) => {
+      const cells = ['Skein', 'etcd', 'Skein / etcd'].map(
+        (system) => new RegExp(`^\\| ${name}, ${system} \\| (.*?) \\|`, 'm').exec(figures)?.[1] ?? '',
+      )
+      return cells.some((cell) => cell !== '') ? [`| ${label} | ${cells.join(' | ')} |\n`] : []
+    })
+    expect(rows.length).toBeGreaterThan(1)
+    const heading = '| | Skein | etcd | Median ratio |\n| --- | ---: | ---: | ---: |\n'
+    return `${heading}${rows.join('')}${labelOf(threeHosts + oneNode)}`
+  }
+
+  function published(suite: string, scenario: string): string {
+    return publishedScenarios(new URL('../../bench/results.md', import.meta.url), suite).get(scenario) ?? ''
+  }
+
+  function labelOf(figures: string): string {
+    const commits = new Set(figures.match(/(?<=Measured at )commit \S+/g))
+    expect(commits.size).toBeGreaterThan(0)
+    return `\nMeasured at ${[...commits].join(' and ')}.\n`
   }
 
   function layerRows(): string {

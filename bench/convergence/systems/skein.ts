@@ -1,5 +1,4 @@
 /** Skein embedded in the writing process: registers in one space, read by a watcher. */
-import { versionOf } from '../../harness/host-info.ts'
 import { openNode, SkeinError, type SpaceHandle } from '../../../src/index.ts'
 import type { Address, Durability, JsonDocument, OpenNode, Place, System, TextDocument } from '../system.ts'
 
@@ -135,7 +134,7 @@ export const system: System = {
   name: 'skein',
   kind: 'skein',
   topology: 'mesh',
-  version: `skein ${versionOf('skein')}`,
+  version: 'the commit of the run',
   description:
     'A node embedded in each process, replicating over WebSockets, with a register for each key, and a watch of remote changes with their values.',
   variants: [
