@@ -427,6 +427,20 @@ describe('one member', () => {
     expect(four).toBeGreaterThan(lanTiming.suspicionPeriods * lanTiming.periodMs)
   })
 
+  test('a reporter counts once, however many members relay its suspicion', () => {
+    const others = Array.from({ length: 20 }, (_, at) => nodeId(10 + at))
+    const [victim, reporter, ...relays] = others as [NodeId, NodeId, ...NodeId[]]
+    const deadAfter = (count: number): number => {
+      const machine = alone(others)
+      for (const relay of relays.slice(0, count))
+        deliverUpdates(machine, relay, [update(victim, 'suspect', 0, reporter)], 1)
+      expect(stateOf(machine, victim)).toBe('suspect')
+      while (stateOf(machine, victim) === 'suspect') machine.handle({ kind: 'timer' }, machine.wakeAt)
+      return machine.wakeAt
+    }
+    expect([deadAfter(2), deadAfter(4)]).toEqual([deadAfter(1), deadAfter(1)])
+  })
+
   test('[G3] refutes a suspicion at once, to its issuer and to the node that relayed it', () => {
     const machine = alone([b, c])
     const outputs = deliverUpdates(machine, c, [update(a, 'suspect', 4, b)], 10)
