@@ -10,7 +10,13 @@ import { conditionalWrites, isMergedValue } from '../../crdt/based-on.ts'
 import { sameDot, type Path, type Siblings, type TypeId } from '../../crdt/cell-model-and-merge.ts'
 import type { Entry } from '../../crdt/change-set.ts'
 import { dotName } from '../../crdt/dot-codec.ts'
-import { hiddenAmong, readFieldNotes, type FieldNotes } from '../../crdt/field-notes.ts'
+import {
+  hiddenAmong,
+  readFieldNotes,
+  type FieldNotes,
+  type LaterWriteNote,
+  type PickNote,
+} from '../../crdt/field-notes.ts'
 import {
   encloses,
   hasFieldDot,
@@ -78,70 +84,129 @@ function groupByField(values: readonly CitedValue[]): ReadonlyMap<Path, CitedVal
 }
 
 /**
- * Works out which values of one field still compete. `candidates` are its live values and the recorded copies.
+ * Works out which values of one field still compete. `candidates` are its live values and the recorded copies, oldest
+ * first.
  *
- * 1. A hidden value is left out if a pick has rejected it; see `histories/picks.txt`.
- * 2. A copy is added, unless the same value or one that has overwritten it is counted already.
- * 3. A value that was written after the collision is linked to the one that it replaced; see
- *    `histories/later-writes.txt`.
+ * Invariant: every candidate is in the result exactly once, unless a pick or another value accounts for it.
  *
- * The *line* of a value is that value together with the one that it stands in for.
+ * 1. `shown` has exactly the live values that a read shows. All other values of the result are `hidden`.
+ * 2. A hidden live value is left out if and only if a pick has rejected it, and the picks of the field are in effect.
+ * 3. A copy is left out only if a value of its line stands for it in the result. It is never listed beside itself, nor
+ *    beside the live value that has overwritten it.
+ * 4. A live value has an `original` only while `hidden` is what its writer left in place.
+ *
+ * `disputes.test.ts` checks each clause. `histories/picks.txt` and `histories/later-writes.txt` have examples.
  */
-function disputeOf(key: string, field: Field, candidates: readonly CitedValue[], notes: FieldNotes): Dispute {
+export function disputeOf(key: string, field: Field, candidates: readonly CitedValue[], notes: FieldNotes): Dispute {
   const live = candidates.filter(({ isRemoved }) => isRemoved !== true)
+  const copies = candidates.filter(({ isRemoved }) => isRemoved === true)
+
   const hiddenLive = new Set(hiddenAmong(live))
-  const shown = live.filter((value) => !hiddenLive.has(value))
-  const laterWriteOf = (value: CitedValue): FieldNotes['laterWrites'][number] | undefined =>
-    inField(notes.laterWrites, value).find(({ note }) => sameDot(note, value))
-  const lineOf = (value: CitedValue): FieldDot[] => [value, value.original ?? laterWriteOf(value)?.original ?? value]
+  const visible = live.filter((value) => !hiddenLive.has(value))
 
+  const picks = picksInEffect(field, visible, notes)
+  const undecided = [...hiddenLive].filter((value) => !isRejectedBy(picks, value))
+
+  const restored = copiesToRestore(copies, [...visible, ...undecided], notes)
+  const rivals = [...undecided, ...restored].sort(byTime)
+
+  const digest = notes.laterWrites.length === 0 ? '' : digestOfHidden(rivals)
+  const shown = visible.map((value) => markLaterWrite(key, value, digest, notes))
+  const hidden = rivals.map((value) => markLaterWrite(key, value, digest, notes))
+
+  const dropped = Math.max(0, ...live.map((value) => laterWriteOf(value, notes)?.dropped ?? 0))
+  return { key, ...field, shown, hidden, values: [...hidden, ...shown].sort(byTime), dropped }
+}
+
+/** Returns the note of a value that was written after its node had merged the collision. */
+function laterWriteOf(value: CitedValue, { laterWrites }: FieldNotes): LaterWriteNote | undefined {
+  return inField(laterWrites, value).find(({ note }) => sameDot(note, value))
+}
+
+/**
+ * Returns the *line* of a value: the value itself and, if it is a later write, the colliding value that it replaced.
+ * Values whose lines intersect are versions of one side of the dispute.
+ */
+function lineOf(value: CitedValue, notes: FieldNotes): readonly FieldDot[] {
+  const original = value.original ?? laterWriteOf(value, notes)?.original
+  return original === undefined ? [value] : [value, original]
+}
+
+/**
+ * Returns the picks that have kept a value of this field, unless a read contradicts them. Ann's pick keeps 2 and
+ * rejects 1, while Bob removes 2. A read then shows the rejected 1, so no pick of the field is in effect.
+ */
+function picksInEffect(field: Field, visible: readonly CitedValue[], notes: FieldNotes): readonly PickNote[] {
   const picks = [...new Set(overlapping(notes.picked, field).flatMap(({ pick, isKept }) => (isKept ? pick : none)))]
-  const isRejected = (value: FieldDot): boolean => picks.some(({ rejected }) => hasFieldDot(rejected, value))
-  // If the value that a pick has kept is removed, a rejected one becomes visible again. The picks of this field are
-  // then ignored, so that all of its values count.
-  const isKept = (value: FieldDot): boolean => picks.some(({ kept }) => hasFieldDot(kept, value))
-  const arePicksVoid = shown.some((value) => !isKept(value) && lineOf(value).some(isRejected))
+  const showsRejected = visible
+    .filter((value) => !picks.some(({ kept }) => hasFieldDot(kept, value)))
+    .some((value) => lineOf(value, notes).some((version) => isRejectedBy(picks, version)))
+  return showsRejected ? none : picks
+}
 
-  const counted = live.filter((value) => arePicksVoid || !hiddenLive.has(value) || !isRejected(value))
-  const countedByLine = new Map<string, CitedValue[]>()
-  const namesOfLine = (value: CitedValue): string[] => lineOf(value).map((each) => `${dotName(each)} ${each.path}`)
-  const addToLine = (value: CitedValue): void => {
-    for (const name of namesOfLine(value)) countedByLine.set(name, appended(countedByLine.get(name) ?? none, value))
-  }
-  // A copy is redundant if a counted value is the same, is its original, or has replaced it. Dots are compared first,
-  // because the first writer's clock may have been far ahead. Times decide only between two overwrites of one value.
-  const standsFor = (value: CitedValue, copy: CitedValue): boolean =>
-    hasFieldDot(lineOf(copy), value) || hasFieldDot(lineOf(value), copy) || byTime(value, copy) > 0
-  const copies = candidates.filter(({ isRemoved }) => isRemoved)
-  // Writing `to.zip` puts it in the line of `to.city`, without replacing that. The record then has copies of both.
-  const isBeside = (value: CitedValue, copy: CitedValue): boolean =>
-    !overlaps(value, copy) && hasFieldDot(copies, value)
-  if (copies.length > 0) for (const value of counted) addToLine(value)
+function isRejectedBy(picks: readonly PickNote[], value: FieldDot): boolean {
+  return picks.some(({ rejected }) => hasFieldDot(rejected, value))
+}
+
+/** Returns the copies for which neither a live value nor an earlier restored copy stands. */
+function copiesToRestore(
+  copies: readonly CitedValue[],
+  live: readonly CitedValue[],
+  notes: FieldNotes,
+): readonly CitedValue[] {
+  if (copies.length === 0) return none
+  const counted = new LineIndex(notes)
+  for (const value of live) counted.add(value)
+  const restored: CitedValue[] = []
   for (const copy of copies) {
-    const ofItsLine = namesOfLine(copy).flatMap((name) => countedByLine.get(name) ?? none)
-    if (ofItsLine.some((value) => standsFor(value, copy) && !isBeside(value, copy))) continue
-    counted.push(copy)
-    addToLine(copy)
+    if (counted.sharingLineWith(copy).some((value) => standsFor(value, copy, copies, notes))) continue
+    restored.push(copy)
+    counted.add(copy)
+  }
+  return restored
+}
+
+/** Reports whether a value makes a copy redundant. Their lines must intersect. */
+function standsFor(value: CitedValue, copy: CitedValue, copies: readonly CitedValue[], notes: FieldNotes): boolean {
+  // Writing `to.zip` puts it in the line of `to.city`, without replacing that. The record then has copies of both.
+  if (!overlaps(value, copy) && hasFieldDot(copies, value)) return false
+  // They are the same, or one is the original of the other. Times would mislead if the first writer's clock was ahead.
+  if (hasFieldDot(lineOf(copy, notes), value) || hasFieldDot(lineOf(value, notes), copy)) return true
+  // Both have overwritten one value.
+  return byTime(value, copy) > 0
+}
+
+/** Finds values by their lines. An object in dispute can have thousands of values, too many to compare in pairs. */
+class LineIndex {
+  readonly #notes: FieldNotes
+  readonly #values = new Map<string, CitedValue[]>()
+
+  constructor(notes: FieldNotes) {
+    this.#notes = notes
   }
 
-  const hidden = counted.filter((value) => value.isRemoved === true || hiddenLive.has(value)).sort(byTime)
-  const digest = notes.laterWrites.length === 0 ? '' : digestOfHidden(hidden)
-  const annotate = (value: CitedValue): CitedValue => {
-    const later = laterWriteOf(value)
-    if (later === undefined) return value
-    // A write stands in for the value that it replaced only while the hidden values are those that its node had. If
-    // another has arrived since, the write has collided with that one in its own right.
-    const original = later.hidden === digest ? later.original : undefined
-    return { ...value, isLater: true, ...(original && { original: { ...original, key } }) }
+  add(value: CitedValue): void {
+    for (const name of this.#namesOf(value)) this.#values.set(name, appended(this.#values.get(name) ?? none, value))
   }
-  const annotated = { shown: shown.map(annotate), hidden: hidden.map(annotate) }
-  return {
-    key,
-    ...field,
-    ...annotated,
-    values: [...annotated.hidden, ...annotated.shown].sort(byTime),
-    dropped: Math.max(0, ...live.map((value) => laterWriteOf(value)?.dropped ?? 0)),
+
+  sharingLineWith(value: CitedValue): readonly CitedValue[] {
+    return this.#namesOf(value).flatMap((name) => this.#values.get(name) ?? none)
   }
+
+  #namesOf(value: CitedValue): readonly string[] {
+    return lineOf(value, this.#notes).map((version) => `${dotName(version)} ${version.path}`)
+  }
+}
+
+/**
+ * Sets `isLater` and `original` on a later write. It stands in for the value that it replaced only while the hidden
+ * values are those that its node had. If another has arrived since, it has collided with that one in its own right.
+ */
+function markLaterWrite(key: string, value: CitedValue, hiddenDigest: string, notes: FieldNotes): CitedValue {
+  const later = laterWriteOf(value, notes)
+  if (later === undefined) return value
+  const original = later.hidden === hiddenDigest ? later.original : undefined
+  return { ...value, isLater: true, ...(original && { original: { ...original, key } }) }
 }
 
 export function digestOfHidden(hidden: readonly CitedValue[]): string {
