@@ -87,7 +87,7 @@ export type { RuleImpact } from './conflicts/detect/rule-preview.ts'
 export type { BulkChoice, BulkResult } from './conflicts/resolve/bulk-choice.ts'
 export type { LastWriteWinsChange, RuleDeclaration, RuleSet, RuleSetOptions } from './conflicts/rule-set.ts'
 export type { LastWriteWins } from './conflicts/rules/last-write-wins.ts'
-export type { Decider, SafeOutcome, Severity } from './conflicts/rules/rule-interface.ts'
+export type { Severity } from './conflicts/rules/rule-interface.ts'
 
 // Types
 export type {

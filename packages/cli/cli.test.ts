@@ -473,9 +473,7 @@ test(
     await using a = await daemon(['--dir', join(dir, 'left')])
     const at: RunOptions = { environment: { SKEIN_NODE: a.ready.http } }
     expect(await succeed(['spaces', 'rules', 'orders', 'rules.json'], at)).toBe('2 rules of version 1 in orders\n')
-    expect(await succeed(['spaces', 'rules', 'orders'], at)).toMatch(
-      /^field\tfield\tt-\tmedium\tkeep-last\tagent\t\{\}\n/,
-    )
+    expect(await succeed(['spaces', 'rules', 'orders'], at)).toMatch(/^field\tfield\tt-\tmedium\tfalse\tfalse\t\{\}\n/)
     const again = await run(['spaces', 'rules', 'orders', '-', '--version', '1'], { ...at, input: '[]' })
     expect(again).toMatchObject({ code: 1 })
     expect(again.err).toMatch(/^rules_superseded: /)

@@ -12,7 +12,7 @@ import type {
 import {
   choiceText,
   combinableFields,
-  deciderLabels,
+  deciderText,
   discardsText,
   leavesOpenText,
   mixtureText,
@@ -160,7 +160,7 @@ export function conflictLines(conflict: ShownConflict, nowMs: number): string[] 
       return [decided, earlierDisputeText(decision) ?? []].flat().join('; ')
     }),
     ...(conflict.state === 'open'
-      ? [`${conflict.advice} ${sentence(deciderLabels[conflict.decides])}`, `${programName} ${decide} --reason '…'`]
+      ? [`${conflict.advice} ${sentence(deciderText(conflict.needsPerson))}`, `${programName} ${decide} --reason '…'`]
       : []),
   ].map(oneLine)
 }

@@ -230,10 +230,7 @@ test('spaces rules reports what the rules flag, and needs --yes if they hold ent
   const skein = await cliFor(node)
   for (const key of ['u/1', 'u/2']) node.space('s').record(key).set({ email: 'ada@example.com' })
   const file = folder.path('rules.json')
-  await writeFile(
-    file,
-    JSON.stringify({ rules: [{ rule: 'unique', field: 'email', safe: 'hold' }], disable: ['text'] }),
-  )
+  await writeFile(file, JSON.stringify({ rules: [{ rule: 'unique', field: 'email', hold: true }], disable: ['text'] }))
   const declare = (...words: string[]) => skein('spaces', 'rules', 's', file, ...words)
   expect((await declare('--dry-run')).text).toMatch(/^rule unique flags 2 entries, and holds \d$/)
   const unconfirmed = await declare()

@@ -26,7 +26,7 @@ import type {
   RuleSet,
   SnoozeOptions,
 } from '@skein/core'
-import { invalidOption, rejectCallback } from '@skein/core/handles'
+import { invalidOption, rejectCallback, toDeclaredRule } from '@skein/core/handles'
 import type { CallOptions } from './remote-handles.ts'
 import { call, pages } from './typed-requests.ts'
 import { checkJson } from './check-json.ts'
@@ -235,12 +235,11 @@ export function declarationOf({ bytes, lastWriteWins }: RuleSet): Readonly<Recor
     readonly rules: readonly Readonly<Record<string, Value>>[]
     readonly escalation?: Readonly<Record<string, Value>>
   }
-  // Omit each rule's `judged` field, which says how the rule is evaluated. The node decides that itself.
   return {
     ...options,
     ...(lastWriteWinsEntries !== undefined && { lastWriteWins: lastWriteWins as unknown as Value }),
     ...escalation,
-    rules: rules.map(({ judged: _judged, ...rule }) => rule),
+    rules: rules.map(toDeclaredRule),
   }
 }
 

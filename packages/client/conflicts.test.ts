@@ -12,6 +12,21 @@ import { openNodeWithPlugins } from '../../test/support/node-with-plugins.ts'
 const fleet: NodeOpener = (agent, join) =>
   openNodeWithPlugins({ memory: true, agent, listen: 'ws://127.0.0.1:0', join })
 
+test('hold and needsPerson reach the node, which reports needsPerson of a question only if it was declared', async () => {
+  await using it = await serveNode(await openNodeWithPlugins({ memory: true }))
+  await using client = await connect({ node: it.server.url })
+  const rules = [
+    { rule: 'field', hold: true, needsPerson: true },
+    { rule: 'effect', receipt: 'receipt', hold: false, needsPerson: false },
+    { rule: 'question', name: 'approvals', reason: 'approve', needsPerson: false },
+    { rule: 'question' },
+  ] as const
+  await client.space('s', defineSpace({ rules })).counter('n').incr()
+  const reported = it.node.conflicts.rules('s').rules
+  expect(reported).toMatchObject(rules)
+  expect(reported.at(-1)).not.toHaveProperty('needsPerson')
+})
+
 test('[M9] conflicts are listed, read and counted as on an embedded node', async () => {
   const [node, , one] = await clash(fleet, ['t-1', 't-2', 't-3'])
   await using it = await serveNode(node)

@@ -80,8 +80,8 @@ test('[M12] holds follow the state even before it is evaluated: after a delta, a
   expect([rejects(left), rejects(third)]).toEqual([false, false])
 })
 
-test('[M12] only the safe outcome hold blocks writes', () => {
-  const [, left] = heldEntry({ ...rule, safe: 'keep-last' })
+test('[M12] only a rule with hold blocks writes', () => {
+  const [, left] = heldEntry({ ...rule, hold: false })
   expect(left.open()).toHaveLength(1)
   expect(left.write('t', record, 'set', { fields: { owner: 'x' } })).toBe(true)
 })

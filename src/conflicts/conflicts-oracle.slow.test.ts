@@ -66,7 +66,7 @@ test.each([
 ] as const)("a policy's pick in a partition does not end a person's `%s` conflict on another node", (rule, change) => {
   const history = new History(3)
   const [first, second, third] = history.sites as [Site, Site, Site]
-  first.declare([{ rule, name: 'reserved', decides: 'person' }], 1, {
+  first.declare([{ rule, name: 'reserved', needsPerson: true }], 1, {
     policies: [{ name: 'first', resolution: 'keep-first' }],
   })
   set('plan', { step: 1 })(first)
@@ -212,7 +212,7 @@ test.each([
 })
 
 test("the end of a lenient dispute is recorded although a person's stays open", () => {
-  const rule = { rule: 'field', name: 'status', fields: ['status'], decides: 'person' } as const
+  const rule = { rule: 'field', name: 'status', fields: ['status'], needsPerson: true } as const
   const [history, left, right] = begin({ rule, before: set('k', { name: 'x' }) })
   set('k', { status: 1, amount: 1 })(left)
   set('k', { status: 2, amount: 2 })(right)
@@ -274,7 +274,7 @@ test('the end of a dispute is recorded if only accepted values are left', () => 
 })
 
 test("a correction that leaves a person's violation does not let an agent end it", () => {
-  const [history, left, right] = begin({ rule: { rule: 'unique', field: 'a', decides: 'person' } })
+  const [history, left, right] = begin({ rule: { rule: 'unique', field: 'a', needsPerson: true } })
   set('k', { a: 3 })(left)
   set('other', { a: 3 })(right)
   history.heal()

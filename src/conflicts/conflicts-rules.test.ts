@@ -242,10 +242,10 @@ const scenarios: readonly Scenario[] = [
 ]
 
 function describeConflict(conflict: Conflict): string[] {
-  const { severity, summary, safe, decides, duplicateRisk, reasons, sides, premises = [], advice } = conflict
+  const { severity, summary, hold, needsPerson, duplicateRisk, reasons, sides, premises = [], advice } = conflict
   const lines = [
     summary,
-    `  ${severity}; until then ${safe}; ${decides} decides; duplicate risk ${duplicateRisk}`,
+    `  ${severity}; writes ${hold ? 'are held' : 'continue'}; ${needsPerson ? 'person' : 'agent'} decides; duplicate risk ${duplicateRisk}`,
     `  rules: ${reasons.map(({ rule }) => rule).join(', ')}`,
   ]
   for (const { name, values, won, result } of sides) {

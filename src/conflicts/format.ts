@@ -7,27 +7,25 @@ import type { Choice, EntryOperation } from './record/choice.ts'
 import type { ConflictVerdict } from './record/verdicts.ts'
 import { jsonOf } from '../base/encoding/json.ts'
 
-export const safeOutcomeLabels: Readonly<Record<Conflict['safe'], string>> = {
-  'keep-both': 'both values are kept until the conflict is decided',
-  hold: 'writes to its entries are blocked until the conflict is decided',
-  'keep-last': 'the newest value is visible until the conflict is decided',
+export function holdText(hold: boolean): string {
+  return hold ? 'writes to its entries are blocked until the conflict is decided' : 'writes to its entries continue'
 }
 
-export const deciderLabels: Readonly<Record<Conflict['decides'], string>> = {
-  anyone: 'anyone may decide',
-  agent: 'an agent may decide',
-  person: 'a person must decide',
+export function deciderText(needsPerson: boolean): string {
+  return needsPerson ? 'a person must decide' : 'an agent may decide'
 }
 
 /**
  * Reports whether a human should decide the conflict now. A snoozed conflict never qualifies. Any other conflict does
  * if:
- * - its rule does not leave the decision to an agent,
+ * - its rule requires a person,
  * - it is overdue, or
- * - it blocks writes and no policy will decide it.
+ * - it is escalated, for example because it blocks writes and no policy will decide it.
  */
-export function needsHumanDecision(conflict: Pick<Conflict, 'decides' | 'overdue' | 'stage' | 'isEscalated'>): boolean {
-  return conflict.stage !== 'snoozed' && (conflict.decides !== 'agent' || conflict.overdue || conflict.isEscalated)
+export function needsHumanDecision(
+  conflict: Pick<Conflict, 'needsPerson' | 'overdue' | 'stage' | 'isEscalated'>,
+): boolean {
+  return conflict.stage !== 'snoozed' && (conflict.needsPerson || conflict.overdue || conflict.isEscalated)
 }
 
 /** Describes a decision or proposal. */

@@ -52,7 +52,7 @@ const reference: Scenario = {
   other: 'plan-1',
 }
 const bound: Scenario = {
-  rule: { rule: 'bound', prefix: 'stock', min: 0, safe: 'keep-both' },
+  rule: { rule: 'bound', prefix: 'stock', min: 0, hold: false },
   before: add('stock', 5),
   left: add('stock', -4),
   right: add('stock', -4),
@@ -336,7 +336,7 @@ describe('effect', () => {
 
   test('[M32] further receipts are accepted despite the hold and other rules, and stay a conflict when overwritten', () => {
     const [history, left, right] = begin(effect)
-    left.declare([effect.rule, { rule: 'unique', field: 'order', safe: 'keep-both' }], 2)
+    left.declare([effect.rule, { rule: 'unique', field: 'order', hold: false }], 2)
     history.heal()
     effect.left(left)
     effect.right(left)

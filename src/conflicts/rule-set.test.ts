@@ -138,7 +138,7 @@ describe('the default rules', () => {
   ] as const)('[M18] apply with %s, at low severity, and block no write', (_, rules) => {
     const site = withEveryIncident(rules)
     expect(openRules(site)).toEqual(defaults)
-    for (const { severity, safe } of site.open()) expect([severity, safe === 'hold']).toEqual(['low', false])
+    for (const { severity, hold } of site.open()) expect([severity, hold]).toEqual(['low', false])
     expect(site.write('field', record, 'set', { fields: { b: 1 } })).toBe(true)
   })
 
@@ -177,7 +177,7 @@ describe('the default rules', () => {
 describe('changing the rules', () => {
   const exclusive: RuleDeclaration = { rule: 'exclusive', field: 'status', values: [['shipped', 'cancelled']] }
   const effect: RuleDeclaration = { rule: 'effect', receipt: 'status' }
-  const unique: RuleDeclaration = { rule: 'unique', field: 'mail', safe: 'hold' }
+  const unique: RuleDeclaration = { rule: 'unique', field: 'mail', hold: true }
   const options: RuleSetOptions = { disable: ['field'] }
 
   function disputed(rule: readonly RuleDeclaration[]): [History, Site, Site] {
@@ -243,10 +243,10 @@ describe('changing the rules', () => {
     [exclusive, 2, 2],
     [effect, 2, 2],
     [unique, 4, 4],
-    [{ ...unique, prefix: 'eu/', safe: 'keep-both' }, 2, 0],
+    [{ ...unique, prefix: 'eu/', hold: false }, 2, 0],
     [{ rule: 'field', fields: ['status'], except: ['eu/'] }, 1, 0],
     [{ rule: 'schema', schema: { required: ['status'] }, prefix: 'eu/' }, 1, 0],
-    [{ rule: 'reference', prefix: 'eu/', field: 'mail', to: 'box/', safe: 'hold' }, 3, 3],
+    [{ rule: 'reference', prefix: 'eu/', field: 'mail', to: 'box/', hold: true }, 3, 3],
     [{ rule: 'bound', field: 'n', max: 4 }, 1, 1],
     [{ rule: 'bound', field: 'n', prefix: 'n/', together: true, max: 7 }, 2, 2],
     [{ rule: 'unique', field: 'n' }, 0, 0],

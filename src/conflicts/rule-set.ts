@@ -24,20 +24,16 @@ import {
   type EscalationPolicy,
 } from './policy-declarations.ts'
 import {
-  deciders,
   fieldName,
   fieldNameList,
   invalidSetting,
   nonEmptyString,
   plainRule,
-  safeOutcomes,
   severities,
   type ConflictRule,
-  type Decider,
   type FieldSetting,
   type RuleKind,
   type RuleSettings,
-  type SafeOutcome,
   type Severity,
 } from './rules/rule-interface.ts'
 import {
@@ -53,7 +49,8 @@ import { meaning } from './rules/meaning.ts'
 import { question } from './rules/task-escalation.ts'
 import { schema as schemaKind } from './rules/schema.ts'
 import { builtInKinds, ruleKind, ruleKinds } from './rules/all-rules.ts'
-import { check, invalid, listOf, object, oneOf, parseLenient, string, type ValueOf } from '../base/schema.ts'
+import { encodeHandling, parseHandling, toDeclaredRule } from './rules/stored-handling.ts'
+import { boolean, check, invalid, listOf, object, oneOf, parseLenient, string, type ValueOf } from '../base/schema.ts'
 import { didYouMean } from '../base/text/suggest.ts'
 import { none } from '../base/collections/short-lists.ts'
 
@@ -83,8 +80,10 @@ interface CommonSettings {
   /** The rule ignores entries whose keys begin with one of these prefixes. */
   readonly except?: readonly string[]
   readonly severity?: Severity
-  readonly safe?: SafeOutcome
-  readonly decides?: Decider
+  /** Whether writes to the entries are rejected until the conflict is decided. The default depends on the kind. */
+  readonly hold?: boolean
+  /** Whether only an approver, or a policy that names the rule, may decide. The default depends on the kind. */
+  readonly needsPerson?: boolean
 }
 
 export interface RuleSet {
@@ -117,8 +116,8 @@ export const commonRuleSettings = {
   'prefix?': string,
   'except?': listOf(nonEmptyString),
   'severity?': oneOf(severities),
-  'safe?': oneOf(safeOutcomes),
-  'decides?': oneOf(deciders),
+  'hold?': boolean,
+  'needsPerson?': boolean,
 }
 const commonSettings = object(commonRuleSettings)
 
@@ -170,6 +169,7 @@ export function declareRules(declared: unknown, version: unknown = 1, options: R
     const label = `rules[${at}]`
     const kind = requireKind(declaration.rule, `${label}.rule`)
     const schema = object({ ...commonRuleSettings, ...kind.settings })
+    rejectReplacedSettings(declaration, label)
     check(schema, declaration, label)
     checkPrefix(kind, declaration.prefix ?? '', `${label}.prefix`)
     if (names.has(declaration.name)) throw invalidSetting(`name ${declaration.name}`, 'unique within the space')
@@ -181,9 +181,10 @@ export function declareRules(declared: unknown, version: unknown = 1, options: R
     const stored = tryDecodeValue(encodeValue(defined as Value)) as RuleSettings
     check(schema, stored, label)
     kind.check?.(stored)
+    const { hold: _hold, needsPerson: _needsPerson, ...others } = stored
     // `judged` records which version of this rule kind the declaring node implements. Nodes that implement an older
     // version skip the rule.
-    const settings: RuleSettings = { ...stored, judged: kind.version }
+    const settings: RuleSettings = { ...others, ...encodeHandling(stored), judged: kind.version }
     return settings
   })
   check(ruleSetOptions, options)
@@ -212,6 +213,13 @@ export function declareRules(declared: unknown, version: unknown = 1, options: R
   return readRules(bytes)
 }
 
+function rejectReplacedSettings(declaration: object, label: string): void {
+  if ('safe' in declaration)
+    throw invalid(`${label}.safe`, `is no longer a setting: write hold: ${declaration.safe === 'hold'}`)
+  if ('decides' in declaration)
+    throw invalid(`${label}.decides`, `is no longer a setting: write needsPerson: ${declaration.decides === 'person'}`)
+}
+
 /** Rejects a prefix with which the rule could never apply. Only `question` rules concern Skein's own records. */
 function checkPrefix(kind: RuleKind, prefix: string, label: string): void {
   if (kind !== question && isReservedKey(prefix))
@@ -237,17 +245,17 @@ export function fieldsNamedBy({ kind, settings }: ConflictRule): readonly { sett
 }
 
 /**
- * Reports whether two rule sets are equal, ignoring the implementation version (`judged`) that each rule records.
- * Different versions of Skein can thus declare the same set.
+ * Reports whether two rule sets are equal, ignoring the implementation version (`judged`) that each rule records,
+ * and how its handling is spelt. Different versions of Skein can thus declare the same set.
  */
 export function isSameRuleSet(a: RuleSet, b: RuleSet): boolean {
-  return equalBytes(a.bytes, b.bytes) || equalBytes(withoutJudged(a), withoutJudged(b))
+  return equalBytes(a.bytes, b.bytes) || equalBytes(comparableBytes(a), comparableBytes(b))
 }
 
-function withoutJudged({ bytes }: RuleSet): Uint8Array {
+function comparableBytes({ bytes }: RuleSet): Uint8Array {
   const value = tryDecodeValue(bytes)
   if (!isObject(value) || !Array.isArray(value['rules'])) return bytes
-  const rules = (value['rules'] as readonly Value[]).map((rule) => (isObject(rule) ? { ...rule, judged: 0 } : rule))
+  const rules = (value['rules'] as readonly Value[]).map((rule) => (isObject(rule) ? toDeclaredRule(rule) : rule))
   return encodeValue({ ...value, rules })
 }
 
@@ -283,12 +291,12 @@ function declaredLastWriteWins({ lastWriteWins, lastWriteWinsEntries }: Fields):
   return parseLastWriteWins([...asList(lastWriteWins), ...asList(lastWriteWinsEntries)])
 }
 
-function parseRule(name: string, declaration: RuleSettings): ConflictRule | undefined {
-  const kind = typeof declaration['rule'] === 'string' ? ruleKind(declaration['rule']) : undefined
-  if (kind === undefined || Number(declaration['judged']) > kind.version) return undefined
+function parseRule(name: string, stored: Fields): ConflictRule | undefined {
+  const kind = typeof stored['rule'] === 'string' ? ruleKind(stored['rule']) : undefined
+  if (kind === undefined || Number(stored['judged']) > kind.version) return undefined
+  const declaration = toDeclaredRule(stored)
   const isOwn = (setting: string): boolean => setting in kind.settings || `${setting}?` in kind.settings
-  const isCommon = (setting: string): boolean =>
-    setting === 'judged' || setting in commonRuleSettings || `${setting}?` in commonRuleSettings
+  const isCommon = (setting: string): boolean => setting in commonRuleSettings || `${setting}?` in commonRuleSettings
   const own = Object.entries(declaration).filter(([setting]) => isOwn(setting) || !isCommon(setting))
   const settings = Object.fromEntries(own)
   try {
@@ -297,17 +305,8 @@ function parseRule(name: string, declaration: RuleSettings): ConflictRule | unde
   } catch {
     return undefined
   }
-  const { severity, safe, decides, prefix = '', except = [] } = parseLenient(commonSettings, declaration) ?? {}
-  return {
-    name,
-    kind,
-    severity: severity ?? kind.severity,
-    safe: safe ?? kind.safe,
-    decides: decides ?? kind.decides,
-    prefix,
-    except,
-    settings,
-  }
+  const { severity = kind.severity, prefix = '', except = [] } = parseLenient(commonSettings, declaration) ?? {}
+  return { ...plainRule(kind), ...parseHandling(stored), name, severity, prefix, except, settings }
 }
 
 /** Returns the options with which a rule set was declared. */

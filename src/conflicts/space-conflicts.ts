@@ -186,7 +186,7 @@ export class SpaceConflicts {
     if (declared.length === 0 && this.rules.schemas.all.length === 0) return
     const admission = this.index.invariants.admit(change)
     if (admission?.recordsEffect === true) return
-    if (this.index.rows.size > 0 && declared.some(({ safe }) => safe === 'hold'))
+    if (this.index.rows.size > 0 && declared.some(({ hold }) => hold))
       change.eachChanged(({ key }) => this.#checkNotHeld(key, admission))
     if (rejection !== undefined) throw rejection
     if (admission?.error !== undefined) throw admission.error
@@ -198,7 +198,7 @@ export class SpaceConflicts {
   mayReject(key: string): boolean {
     const rejects = ({ kind }: ConflictRule): boolean => kind.forbids !== undefined || kind.invariant !== undefined
     const { declared } = this.rules.set
-    return declared.some((rule) => watches(rule, key) && (rule.safe === 'hold' || rejects(rule)))
+    return declared.some((rule) => watches(rule, key) && (rule.hold || rejects(rule)))
   }
 
   #spareDisputes(change: ChangeSet): SkeinError | undefined {
@@ -217,7 +217,7 @@ export class SpaceConflicts {
   #checkNotHeld(key: string, admission: Admission | undefined): void {
     for (const { id, subject, reasons } of this.index.conflictsOn(key, ({ isHeld }) => isHeld)) {
       const holds = (reason: Reason): boolean =>
-        reason.rule.safe === 'hold' &&
+        reason.rule.hold &&
         (reason.heldKeys ?? keysOf([reason])).includes(key) &&
         admission?.repairs(reason.rule, subject) !== true
       if (reasons.some(holds))
@@ -368,7 +368,7 @@ export class SpaceConflicts {
     if (transition !== undefined && transition.kind !== 'closed') return this.#report(transition, nowMs)
     const by = this.deciderOf(agent)
     this.#config.event({ ...this.#describe(decided), change: 'closed', local: own, by, waitedMs: nowMs - sinceMs })
-    if (decided.decides === 'person') this.#resumePolicies(decided.keys)
+    if (decided.needsPerson) this.#resumePolicies(decided.keys)
   }
 
   /** Checks the other conflicts on these entries again, whose policies may have waited for a person. */

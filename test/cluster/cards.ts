@@ -46,9 +46,9 @@ export function cardRules({ hasPolicies }: { readonly hasPolicies: boolean }): S
   return defineSpace({
     version: hasPolicies ? 1 : 2,
     rules: [
-      { rule: 'field', name: 'order fields', prefix: 'order/', decides: 'person' },
-      { rule: 'delete', name: 'deleted orders', prefix: 'order/', decides: 'person' },
-      { rule: 'stale', name: 'stale refunds', prefix: 'refund/', decides: 'person' },
+      { rule: 'field', name: 'order fields', prefix: 'order/', needsPerson: true },
+      { rule: 'delete', name: 'deleted orders', prefix: 'order/', needsPerson: true },
+      { rule: 'stale', name: 'stale refunds', prefix: 'refund/', needsPerson: true },
     ],
     lastWriteWins: ['seenAt'],
     approvers: ['person'],

@@ -40,6 +40,17 @@ async function readStore(dir: string): Promise<{ readonly rows: MapRows; readonl
   return { rows, tail: store.takeRecords().flatMap((record) => [...decodeRedoRecord(record)]) }
 }
 
+/** Version 0.7 answered with `safe` and `decides`, and gave the latter even for a question that did not declare it. */
+function currentRules({ answers }: Fixture): Body {
+  const set = answers.data['rules'] as { readonly rules: readonly Body[] }
+  const rules = set.rules.map(({ safe, decides, ...rule }) => ({
+    ...rule,
+    ...(safe !== undefined && { hold: safe === 'hold' }),
+    ...(decides !== undefined && rule['rule'] !== 'question' && { needsPerson: decides === 'person' }),
+  }))
+  return { ...set, rules }
+}
+
 /** Returns the entries in a result of `readData`, by space. */
 function entriesIn(data: Body): Readonly<Record<string, Body>> {
   const spaces = Object.entries(data['spaces'] as Record<string, { entries: Body }>)
@@ -63,7 +74,7 @@ describe.each(frozenReleases())('the fixture of %s', (release) => {
       await using served = await openFixtureNode({ dir })
       const { node, call } = served
       const data = await readData(served)
-      expect(data).toMatchObject(fixture.answers.data)
+      expect(data).toMatchObject({ ...fixture.answers.data, rules: currentRules(fixture) })
       // Responses may gain fields, but no deleted entry or field may return.
       expect(entriesIn(data)).toEqual(entriesIn(fixture.answers.data))
       if (source === 'directory')

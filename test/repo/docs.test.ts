@@ -227,12 +227,12 @@ describe('generated tables', () => {
 
   function conflictRuleRows(): string {
     const rows = ruleKinds.map(
-      ({ name, description, settings, severity, safe, decides }) =>
+      ({ name, description, settings, severity, hold, needsPerson }) =>
         `| \`${name}\` | ${description} | ${Object.keys(settings)
           .map((setting) => `\`${setting.replace('?', '')}\``)
-          .join(' ')} | ${severity} | ${safe} | ${decides} |\n`,
+          .join(' ')} | ${severity} | ${hold} | ${needsPerson} |\n`,
     )
-    return `| rule | finds | settings | severity | safe | decides |\n| --- | --- | --- | --- | --- | --- |\n${rows.join('')}`
+    return `| rule | finds | settings | severity | hold | needsPerson |\n| --- | --- | --- | --- | --- | --- |\n${rows.join('')}`
   }
 
   function optionRows(options: Options): string {

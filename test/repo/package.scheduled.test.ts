@@ -208,7 +208,7 @@ export const found = (member: MemberComparison) => member.result
 export const change = (event: EntryChanged) => event.dot
 export const replaced = ({ changes }: HistoryItem) => changes.flatMap(({ supersedes }) => supersedes)
 export const side = ({ values }: ConflictSide) => values
-export const handling = ({ severity, safe, decides }: Conflict) => ({ severity, safe, decides })
+export const handling = ({ severity, hold, needsPerson }: Conflict) => ({ severity, hold, needsPerson })
 export const peers = async (client: SkeinClient) => (await client.status()).peers
 export const health = async (client: SkeinClient) => (await client.status()).fleet
 export const story = testing.generateScenario(1)

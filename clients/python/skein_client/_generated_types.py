@@ -167,8 +167,8 @@ FieldRule = TypedDict(
         "prefix": NotRequired[str],
         "except": NotRequired[list[str]],
         "severity": NotRequired[Literal["low", "medium", "high", "critical"]],
-        "safe": NotRequired[Literal["keep-both", "hold", "keep-last"]],
-        "decides": NotRequired[Literal["anyone", "agent", "person"]],
+        "hold": NotRequired[bool],
+        "needsPerson": NotRequired[bool],
         "name": NotRequired[str],
         "fields": NotRequired[list[str]],
     },
@@ -183,8 +183,8 @@ DeleteRule = TypedDict(
         "prefix": NotRequired[str],
         "except": NotRequired[list[str]],
         "severity": NotRequired[Literal["low", "medium", "high", "critical"]],
-        "safe": NotRequired[Literal["keep-both", "hold", "keep-last"]],
-        "decides": NotRequired[Literal["anyone", "agent", "person"]],
+        "hold": NotRequired[bool],
+        "needsPerson": NotRequired[bool],
         "name": NotRequired[str],
     },
 )
@@ -198,8 +198,8 @@ RaceRule = TypedDict(
         "prefix": NotRequired[str],
         "except": NotRequired[list[str]],
         "severity": NotRequired[Literal["low", "medium", "high", "critical"]],
-        "safe": NotRequired[Literal["keep-both", "hold", "keep-last"]],
-        "decides": NotRequired[Literal["anyone", "agent", "person"]],
+        "hold": NotRequired[bool],
+        "needsPerson": NotRequired[bool],
         "name": NotRequired[str],
     },
 )
@@ -213,8 +213,8 @@ ClaimRule = TypedDict(
         "prefix": NotRequired[str],
         "except": NotRequired[list[str]],
         "severity": NotRequired[Literal["low", "medium", "high", "critical"]],
-        "safe": NotRequired[Literal["keep-both", "hold", "keep-last"]],
-        "decides": NotRequired[Literal["anyone", "agent", "person"]],
+        "hold": NotRequired[bool],
+        "needsPerson": NotRequired[bool],
         "name": NotRequired[str],
     },
 )
@@ -228,8 +228,8 @@ StaleRule = TypedDict(
         "prefix": NotRequired[str],
         "except": NotRequired[list[str]],
         "severity": NotRequired[Literal["low", "medium", "high", "critical"]],
-        "safe": NotRequired[Literal["keep-both", "hold", "keep-last"]],
-        "decides": NotRequired[Literal["anyone", "agent", "person"]],
+        "hold": NotRequired[bool],
+        "needsPerson": NotRequired[bool],
         "name": NotRequired[str],
     },
 )
@@ -243,8 +243,8 @@ TextRule = TypedDict(
         "prefix": NotRequired[str],
         "except": NotRequired[list[str]],
         "severity": NotRequired[Literal["low", "medium", "high", "critical"]],
-        "safe": NotRequired[Literal["keep-both", "hold", "keep-last"]],
-        "decides": NotRequired[Literal["anyone", "agent", "person"]],
+        "hold": NotRequired[bool],
+        "needsPerson": NotRequired[bool],
         "name": NotRequired[str],
     },
 )
@@ -258,8 +258,8 @@ ExclusiveRule = TypedDict(
         "prefix": NotRequired[str],
         "except": NotRequired[list[str]],
         "severity": NotRequired[Literal["low", "medium", "high", "critical"]],
-        "safe": NotRequired[Literal["keep-both", "hold", "keep-last"]],
-        "decides": NotRequired[Literal["anyone", "agent", "person"]],
+        "hold": NotRequired[bool],
+        "needsPerson": NotRequired[bool],
         "name": NotRequired[str],
         "field": NotRequired[str],
         "values": list[list[str]],
@@ -275,8 +275,8 @@ TransitionRule = TypedDict(
         "prefix": NotRequired[str],
         "except": NotRequired[list[str]],
         "severity": NotRequired[Literal["low", "medium", "high", "critical"]],
-        "safe": NotRequired[Literal["keep-both", "hold", "keep-last"]],
-        "decides": NotRequired[Literal["anyone", "agent", "person"]],
+        "hold": NotRequired[bool],
+        "needsPerson": NotRequired[bool],
         "name": NotRequired[str],
         "field": NotRequired[str],
         # Maps each state to the states that may follow it.
@@ -293,8 +293,8 @@ EffectRule = TypedDict(
         "prefix": NotRequired[str],
         "except": NotRequired[list[str]],
         "severity": NotRequired[Literal["low", "medium", "high", "critical"]],
-        "safe": NotRequired[Literal["keep-both", "hold", "keep-last"]],
-        "decides": NotRequired[Literal["anyone", "agent", "person"]],
+        "hold": NotRequired[bool],
+        "needsPerson": NotRequired[bool],
         "name": NotRequired[str],
         "receipt": str,
         "key": NotRequired[str],
@@ -310,8 +310,8 @@ UniqueRule = TypedDict(
         "prefix": NotRequired[str],
         "except": NotRequired[list[str]],
         "severity": NotRequired[Literal["low", "medium", "high", "critical"]],
-        "safe": NotRequired[Literal["keep-both", "hold", "keep-last"]],
-        "decides": NotRequired[Literal["anyone", "agent", "person"]],
+        "hold": NotRequired[bool],
+        "needsPerson": NotRequired[bool],
         "name": NotRequired[str],
         "field": str,
     },
@@ -326,8 +326,8 @@ BoundRule = TypedDict(
         "prefix": NotRequired[str],
         "except": NotRequired[list[str]],
         "severity": NotRequired[Literal["low", "medium", "high", "critical"]],
-        "safe": NotRequired[Literal["keep-both", "hold", "keep-last"]],
-        "decides": NotRequired[Literal["anyone", "agent", "person"]],
+        "hold": NotRequired[bool],
+        "needsPerson": NotRequired[bool],
         "name": NotRequired[str],
         "keys": NotRequired[list[str]],
         "together": NotRequired[bool],
@@ -346,8 +346,8 @@ ReferenceRule = TypedDict(
         "prefix": NotRequired[str],
         "except": NotRequired[list[str]],
         "severity": NotRequired[Literal["low", "medium", "high", "critical"]],
-        "safe": NotRequired[Literal["keep-both", "hold", "keep-last"]],
-        "decides": NotRequired[Literal["anyone", "agent", "person"]],
+        "hold": NotRequired[bool],
+        "needsPerson": NotRequired[bool],
         "name": NotRequired[str],
         "field": str,
         # The key prefix of the referenced entries.
@@ -364,8 +364,8 @@ SchemaRule = TypedDict(
         "prefix": NotRequired[str],
         "except": NotRequired[list[str]],
         "severity": NotRequired[Literal["low", "medium", "high", "critical"]],
-        "safe": NotRequired[Literal["keep-both", "hold", "keep-last"]],
-        "decides": NotRequired[Literal["anyone", "agent", "person"]],
+        "hold": NotRequired[bool],
+        "needsPerson": NotRequired[bool],
         "name": NotRequired[str],
         "schema": Any,
     },
@@ -380,8 +380,8 @@ DocumentRule = TypedDict(
         "prefix": NotRequired[str],
         "except": NotRequired[list[str]],
         "severity": NotRequired[Literal["low", "medium", "high", "critical"]],
-        "safe": NotRequired[Literal["keep-both", "hold", "keep-last"]],
-        "decides": NotRequired[Literal["anyone", "agent", "person"]],
+        "hold": NotRequired[bool],
+        "needsPerson": NotRequired[bool],
         "name": NotRequired[str],
     },
 )
@@ -396,8 +396,8 @@ MeaningRule = TypedDict(
         "prefix": NotRequired[str],
         "except": NotRequired[list[str]],
         "severity": NotRequired[Literal["low", "medium", "high", "critical"]],
-        "safe": NotRequired[Literal["keep-both", "hold", "keep-last"]],
-        "decides": NotRequired[Literal["anyone", "agent", "person"]],
+        "hold": NotRequired[bool],
+        "needsPerson": NotRequired[bool],
         "name": NotRequired[str],
         "detector": str,
         "threshold": NotRequired[float],
@@ -415,8 +415,8 @@ QuestionRule = TypedDict(
         "prefix": NotRequired[str],
         "except": NotRequired[list[str]],
         "severity": NotRequired[Literal["low", "medium", "high", "critical"]],
-        "safe": NotRequired[Literal["keep-both", "hold", "keep-last"]],
-        "decides": NotRequired[Literal["anyone", "agent", "person"]],
+        "hold": NotRequired[bool],
+        "needsPerson": NotRequired[bool],
         "name": NotRequired[str],
         "reason": NotRequired[str],
     },
@@ -1306,9 +1306,10 @@ class Conflict(View):
     summary: str
     """What happened, in one sentence that names the agents and entries involved."""
     severity: Literal["low", "medium", "high", "critical"]
-    safe: Literal["keep-both", "hold", "keep-last"]
-    """How the entries are treated until the conflict is decided."""
-    decides: Literal["anyone", "agent", "person"]
+    hold: bool
+    """Writes to the entries are rejected until the conflict is decided."""
+    needs_person: bool
+    """Only an approver, or a policy that names the rule, may decide."""
     state: Literal["open", "closed"]
     revision: str
     """Identifies what is shown. A decision on it stays valid until the dispute changes, or what the decision would
@@ -1351,7 +1352,8 @@ class Conflict(View):
     repeats: int
     """The number of earlier decisions on this subject."""
     is_escalated: bool
-    """The conflict blocks writes and no policy or resolver will decide it, so it needs an approver."""
+    """The conflict goes to the approvers at once: it blocks writes and no policy or resolver will decide it, or its
+    task has no attempts left."""
     is_repeated: bool
     """The conflict recurs so often that its cause should be fixed."""
     stage: Literal["open", "acknowledged", "assigned", "proposed", "snoozed", "resolved", "dismissed"]

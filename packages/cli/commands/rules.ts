@@ -27,16 +27,16 @@ export const rulesCommand: Command = {
     if (file !== undefined) return declare(call, space, file)
     for (const option of ['version', 'dry-run', 'yes']) rejectWithout(call, option, 'FILE')
     const { rules } = await call.client().call('space', { space })
-    const rows = rules.rules.map(({ rule, name, prefix, severity, safe, decides, ...settings }) => [
+    const rows = rules.rules.map(({ rule, name, prefix, severity, hold, needsPerson, ...settings }) => [
       name ?? rule,
       rule,
       prefix ?? '',
       severity ?? '',
-      safe ?? '',
-      decides ?? '',
+      String(hold ?? ''),
+      String(needsPerson ?? ''),
       JSON.stringify(settings),
     ])
-    const columns = ['name', 'rule', 'prefix', 'severity', 'safe', 'decides', 'settings']
+    const columns = ['name', 'rule', 'prefix', 'severity', 'hold', 'needs person', 'settings']
     const { notEvaluated, disable = [], lastWriteWins = [], addedLastWriteWins = [] } = rules
     const notes = [
       ['disabled default rules', disable],

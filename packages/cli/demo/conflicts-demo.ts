@@ -22,7 +22,7 @@ import { conflictLines } from '../conflict-text.ts'
 /** The operator on duty. */
 const operator = 'eve'
 const orders = defineSpace({
-  rules: [{ rule: 'effect', name: 'one-receipt', prefix: 'refund-', receipt: 'receipt', decides: 'person' }],
+  rules: [{ rule: 'effect', name: 'one-receipt', prefix: 'refund-', receipt: 'receipt', needsPerson: true }],
   approvers: [operator],
 })
 

@@ -3,7 +3,7 @@ import { useSignal } from '@preact/signals'
 import type { VNode } from 'preact'
 import { useState } from 'preact/hooks'
 import type { Conflict } from '@skein/core'
-import { deciderLabels, safeOutcomeLabels } from '@skein/core/conflicts'
+import { deciderText, holdText } from '@skein/core/conflicts'
 import type { ConflictGroup } from '@skein/core/conflicts/node'
 import { isUserPermitted, myName, withUserName } from '../user-name.ts'
 import { useWrite } from '../use-write.ts'
@@ -104,7 +104,7 @@ function ConflictDetails({ conflict: stored }: { readonly conflict: Conflict }):
   const { position, group, previous, next } = useNeighbours(conflict)
   const isSnoozing = useSignal(false)
   const { run, problem } = useWrite()
-  const { id, space, owner, dueAt, state, decides, safe, task } = conflict
+  const { id, space, owner, dueAt, state, needsPerson, hold, task } = conflict
   const isOpen = state === 'open'
   const assign = (): void => withUserName(() => void run('assign', { conflict: id, space, to: myName() }))
   const follow = (other: Conflict | undefined) => () => {
@@ -142,8 +142,7 @@ function ConflictDetails({ conflict: stored }: { readonly conflict: Conflict }):
       html`<div class="conflict-meta">
         <span class=${isUrgent(conflict, nodeNow()) ? 'danger strong' : ''}>due <${Time} relative at=${dueAt} /></span
         ><span>${task === undefined && `rule “${conflict.rule}”, `}${conflict.severity} severity</span
-        ><span>${deciderLabels[decides]}</span
-        >${task === undefined && html`<span>${safeOutcomeLabels[safe]}</span>`}<span
+        ><span>${deciderText(needsPerson)}</span>${task === undefined && html`<span>${holdText(hold)}</span>`}<span
           >${owner === undefined ? 'unassigned' : `assigned to ${owner}`}</span
         >
       </div>`

@@ -298,10 +298,10 @@ function escalationOptions({ task }: Conflict): readonly DecisionOption[] {
 const maxPicks = 9
 
 function sideOptions(
-  { kind, sides, current, safe, duplicateRisk, passages }: Conflict,
+  { kind, sides, current, hold, duplicateRisk, passages }: Conflict,
   actions: readonly string[],
 ): readonly DecisionOption[] {
-  const unblockEffects = safe === 'hold' ? ([['ok', 'The entry accepts writes again.']] as const) : []
+  const unblockEffects = hold ? ([['ok', 'The entry accepts writes again.']] as const) : []
   const externalEffects =
     duplicateRisk === 'high' ? ([['warn', 'External effects of the other side are not undone.']] as const) : []
   // The key of a pick is the number of its side's column.

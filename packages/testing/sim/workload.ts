@@ -142,12 +142,12 @@ export function makeWrite(
 
 const rules = declareRules([{ rule: 'field' }, { rule: 'delete' }, { rule: 'claim' }])
 const extendedRules = declareRules([
-  { rule: 'field', safe: 'hold' },
+  { rule: 'field', hold: true },
   { rule: 'delete' },
   { rule: 'schema', schema: { not: { required: ['a', 'b'] } } },
   { rule: 'unique', name: 'unique c', prefix: 'record/', field: 'c' },
   { rule: 'text' },
-  { rule: 'document', safe: 'hold' },
+  { rule: 'document', hold: true },
 ])
 
 /**

@@ -341,16 +341,16 @@ export class ConflictIndex implements IndexObserver {
   }
 
   #labelOf(conflict: DerivedConflict): ConflictLabel {
-    const { rule, severity, safe, decides } = conflict
+    const { rule, severity, hold, needsPerson } = conflict
     const label = {
       rule: rule.name,
       group: groupNameOf(conflict),
       severity,
-      isHeld: safe === 'hold',
-      needsPerson: decides === 'person',
+      isHeld: hold,
+      needsPerson,
       escalationReason: escalationReasonOf(conflict),
     }
-    const name = `${label.rule} ${severity} ${safe} ${decides} ${label.group}`
+    const name = `${label.rule} ${severity} ${hold} ${needsPerson} ${label.group}`
     if (this.#labels.size >= maxSharedLabels) this.#labels.clear()
     if (!this.#labels.has(name)) this.#labels.set(name, label)
     return this.#labels.get(name) as ConflictLabel

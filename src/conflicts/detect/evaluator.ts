@@ -156,14 +156,14 @@ export class Evaluator {
     const rules = decided.flatMap((reason) =>
       builtInKinds.includes(reason.rule.kind) ? reason.rule : (this.#ruleInForce(subject, reason) ?? none),
     )
-    const [{ severity, decides } = rivalDecisions] = rules.sort(byStrictness)
+    const [{ severity, needsPerson, isEscalated } = plainRule(rivalDecisions)] = rules.sort(byStrictness)
     const keys = keysOf(decided)
-    const holding = decided.filter((reason) => this.#ruleInForce(subject, reason)?.safe === 'hold')
+    const holding = decided.filter((reason) => this.#ruleInForce(subject, reason)?.hold === true)
     const heldKeys = [...new Set(holding.flatMap((reason) => reason.heldKeys ?? keysOf([reason])))]
-    const safe = heldKeys.length > 0 ? 'hold' : rivalDecisions.safe
+    const handling = { hold: heldKeys.length > 0, needsPerson, ...(isEscalated && { isEscalated }) }
     const key = keyOfSubject(subject) ?? keys[0] ?? subject[1]
     const cited = rivals.map((decision) => winnerOf(key, decision, { did: decisionText(decision.choice), keys: none }))
-    return [{ rule: { ...plainRule(rivalDecisions), severity, decides, safe }, cited, keys, heldKeys }]
+    return [{ rule: { ...plainRule(rivalDecisions), severity, ...handling }, cited, keys, heldKeys }]
   }
 
   #findInState(subject: Subject, recorded: readonly Reason[]): StateFindings {

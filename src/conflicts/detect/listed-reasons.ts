@@ -24,6 +24,7 @@ import { isLastWriteWins } from '../rules/last-write-wins.ts'
 import { race } from '../rules/race.ts'
 import type { ConflictRule } from '../rules/rule-interface.ts'
 import { stale } from '../rules/stale-premise.ts'
+import { encodeHandling } from '../rules/stored-handling.ts'
 import { question } from '../rules/task-escalation.ts'
 import type { ConflictRow, ConflictRows } from './conflict-rows.ts'
 import type { Evaluation } from './evaluator.ts'
@@ -164,8 +165,12 @@ function asInherited({ dispute, ...reason }: Reason): Reason {
 }
 
 /** Covers what decides whether a rule finds something, and whether a decision has accepted that. */
-function digestOfRule({ kind, name, prefix, except, settings, decides }: ConflictRule): string {
-  return digestOf([kind.name, name, prefix, except, settings, decides]).slice(0, digestDigits)
+export function digestOfRule(rule: ConflictRule): string {
+  // Listings store the digest, so it covers the stored form of the rule.
+  const { decides = null } = encodeHandling(rule)
+  const { needsPerson, ...others } = rule.settings
+  const settings = needsPerson === undefined ? others : { ...others, decides }
+  return digestOf([rule.kind.name, rule.name, rule.prefix, rule.except, settings, decides]).slice(0, digestDigits)
 }
 
 /**

@@ -81,7 +81,7 @@ export class RulePreview {
         const ofRule = keys.get(reason.rule.name)
         for (const key of reason.heldKeys ?? keysOf([reason])) {
           ofRule?.flagged.add(key)
-          if (reason.rule.safe === 'hold') ofRule?.held.add(key)
+          if (reason.rule.hold) ofRule?.held.add(key)
         }
       }
       yield

@@ -264,7 +264,7 @@ test.each(['overwrite', 'remove'])(
     set('k', { status: 'done' })(left)
     set('k', { status: 'cancelled' })(right)
     history.heal()
-    third.declare([{ rule: 'exclusive', field: 'status', values: [['done', 'cancelled']], decides: 'person' }])
+    third.declare([{ rule: 'exclusive', field: 'status', values: [['done', 'cancelled']], needsPerson: true }])
     set('k', { status: 'done' })(left)
     third.pullAll(left)
     expect(third.only().kind).toBe('exclusive')

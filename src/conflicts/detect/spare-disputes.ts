@@ -72,9 +72,7 @@ export function spareDisputes(
       : reason.dispute !== undefined && removedPaths.has(reason.dispute.path)
   // A report is an opinion, which must not block a write.
   const isReport = ({ rule: { kind } }: Reason): boolean => kind === meaning || builtInKinds.includes(kind)
-  const reserved = conflict.reasons.find(
-    (reason) => reason.rule.decides === 'person' && !isReport(reason) && isEnded(reason),
-  )
+  const reserved = conflict.reasons.find((reason) => reason.rule.needsPerson && !isReport(reason) && isEnded(reason))
   // A removal takes the hidden values of its field with it, including those that the record keeps in place of the entry.
   const kept = reserved === undefined ? conflict.record.keptIn([...removed]) : none
   for (const path of kept) new ConflictRecordWriter(change, space, conflict.subject, conflict.keys).remove(path)
@@ -164,7 +162,7 @@ function spare(
   const own = writes.filter(hasEffect)
   const dropped = new Set(dispute.hidden.slice(limits.conflictWrites).filter(({ isRemoved }) => !isRemoved))
   const spared = dispute.values.filter((value) => !dropped.has(value))
-  // If the visible value is one that a pick has rejected, all picks of the field are ignored (see `disputeOf`). Keep
+  // If the visible value is one that a pick has rejected, all picks of the field are ignored (see `picksInEffect`). Keep
   // the note of that pick, or the others would take effect again.
   const { picked } = readFieldNotes(entry)
   const voided = shown.flatMap((value) =>

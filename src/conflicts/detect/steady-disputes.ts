@@ -40,7 +40,7 @@ export function steadyFieldsOf(
   if (!all.every(isSteady)) return undefined
   // Such a rule may find something new in the next value, or need that value for its record.
   const needsValues = (rule: ConflictRule): boolean =>
-    watches(rule, entry.key) && (rule.kind.forbids !== undefined || (rule.kind === field && rule.decides === 'person'))
+    watches(rule, entry.key) && (rule.kind.forbids !== undefined || (rule.kind === field && rule.needsPerson))
   const open = new Set(rules.some(needsValues) ? none : own.map(({ dispute }) => dispute))
   return disputes.map((dispute) => {
     const { type, path } = dispute

@@ -7,7 +7,7 @@ test('the approvers filter selects conflicts that require a person, are overdue 
     ({
       id: `${decides} ${overdue} ${stage}`,
       state: 'open',
-      decides,
+      needsPerson: decides === 'person',
       overdue,
       stage,
       isEscalated: false,

@@ -341,8 +341,8 @@ test('preview counts what rules would flag or hold, changes nothing, and agrees 
   await collide((there, side) => there.record('order').set({ status: side === 0 ? 'shipped' : 'cancelled' }))
   const definition = defineSpace({
     rules: [
-      { rule: 'unique', prefix: 'user/', field: 'mail', safe: 'hold' },
-      { rule: 'bound', prefix: 'user/', field: 'age', max: 150, safe: 'keep-last' },
+      { rule: 'unique', prefix: 'user/', field: 'mail', hold: true },
+      { rule: 'bound', prefix: 'user/', field: 'age', max: 150, hold: false },
       { rule: 'exclusive', field: 'status', values: [['shipped', 'cancelled']] },
     ],
   })

@@ -56,6 +56,7 @@ import type { FirstCatchUp } from '../../node/fleet/first-catch-up.ts'
 import type { EntryScans } from '../../node/storage/entry-scans.ts'
 import type { HistoryPage } from '../../node/api/entry-history.ts'
 import { byDueTime, filterOf, requestedState, type ConflictOptions } from './conflict-filter.ts'
+import { question } from '../rules/task-escalation.ts'
 import { needsHumanDecision } from '../format.ts'
 import { GroupTally, type ConflictGroup } from './conflict-groups.ts'
 import { EventReader } from '../../base/async/event-reader.ts'
@@ -374,7 +375,9 @@ export class NodeConflicts {
     if (space === undefined) return
     const { index, decisions, rules } = this.#conflicts.of(space)
     const nowMs = this.#node.now()
-    const forAgents = new Set(rules.inForce.rules.flatMap((rule) => (rule.decides === 'agent' ? rule.name : none)))
+    const forAgents = new Set(
+      rules.inForce.rules.flatMap((rule) => (rule.needsPerson || rule.isEscalated ? none : rule.name)),
+    )
     const ids = new Set(firstItems(index.rows.dirty, conflictsPerTick).map(({ id }) => id))
     for (const { id, label, sinceMs } of index.rows.all()) {
       if (label === undefined) continue
@@ -793,14 +796,15 @@ export class NodeConflicts {
       ...ruleSetOptionsOf(set),
       ...(addedLastWriteWins.length > 0 && { addedLastWriteWins: structuredClone(addedLastWriteWins) }),
       version,
-      rules: declared.map(({ name, kind, prefix, except, severity, safe, decides, settings }) => ({
+      rules: declared.map(({ name, kind, prefix, except, severity, hold, needsPerson, settings }) => ({
         rule: kind.name,
         name,
         prefix,
         ...(except.length > 0 && { except: [...except] }),
         severity,
-        safe,
-        decides,
+        hold,
+        // A question has no single default. If it declares the setting, that is among its own.
+        ...(kind !== question && { needsPerson }),
         ...structuredClone(settings),
       })) as readonly RuleDeclaration[],
       notEvaluated,

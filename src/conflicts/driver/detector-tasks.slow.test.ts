@@ -81,7 +81,7 @@ test('[M41] concurrent writes are evaluated once, in full, and both nodes get th
           rule: 'meaning',
           keys: ['plan'],
           state: 'open',
-          safe: 'keep-both',
+          hold: false,
           sides: long.map(() => ({
             canPick: true,
             values: [{ omittedBytes: expect.toSatisfy((size) => size > 20_000) as number }],
@@ -214,7 +214,7 @@ test('[M42] a detector that flags everything holds no entry, and triggers no pol
   await expect.poll(stages, eventually).toEqual({ meaning: 'open', control: 'resolved' })
   expect(node.space('s').register('plan').get()).toMatchObject({ value, concurrent: [{}] })
   expect(node.space('s').register('plan').set('later').changed).toBe(true)
-  expect(() => defineSpace({ rules: [{ ...rule, safe: 'hold' }] })).toThrow('must not block writes')
+  expect(() => defineSpace({ rules: [{ ...rule, hold: true }] })).toThrow('must not block writes')
 })
 
 test.each([

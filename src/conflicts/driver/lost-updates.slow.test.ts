@@ -84,7 +84,7 @@ test('[M22] a policy for one rule waits while another rule reserves the entry fo
     rule: 'exclusive',
     field: 'status',
     values: [['shipped', 'cancelled']],
-    decides: 'person',
+    needsPerson: true,
   } as const
   const policies = [{ name: 'the newest wins', resolution: 'keep-last', rules: ['field'] }] as const
   const pair = await linked(defineSpace({ rules: [{ rule: 'field' }, exclusive], approvers: ['ops'], policies }))

@@ -65,12 +65,12 @@ test('[M40] a raised conflict holds nothing, and only a policy that names it act
     { name: 'named', resolution: 'keep-both', rules: ['raised'], severities: ['low'] },
     { name: 'catch-all', resolution: 'compensate', action: 'refund' },
   ] as const
-  const node = await soloNode({ rules: [{ rule: 'field', safe: 'hold' }], policies })
+  const node = await soloNode({ rules: [{ rule: 'field', hold: true }], policies })
   writePlans(node)
   const { result: id } = node.conflicts.raise({ ...report, severity: 'critical' })
   const { result: named } = node.conflicts.raise({ ...report, keys: ['deploy'], severity: 'low' })
   await expect.poll(() => node.conflicts.get(named)?.state, eventually).toBe('closed')
-  expect(node.conflicts.get(id)).toMatchObject({ state: 'open', safe: 'keep-both', decides: 'person' })
+  expect(node.conflicts.get(id)).toMatchObject({ state: 'open', hold: false, needsPerson: true })
   expect(node.space('s').register('deploy').set('later').changed).toBe(true)
   expect(() => defineSpace({ rules: [{ rule: 'field', name: 'raised' }] })).toThrow('reserved')
 })
@@ -81,7 +81,7 @@ test('[M40] invalid reports are rejected and leave nothing behind', async () => 
   const secret = node.space('s').register('secret').set('x').dot
   const rejected: readonly (readonly [object, string])[] = [
     [{ rule: 'field' }, 'invalid_argument'],
-    [{ safe: 'hold' }, 'invalid_argument'],
+    [{ hold: true }, 'invalid_argument'],
     [{ severity: 'fatal' }, 'invalid_argument'],
     [{ reason: undefined }, 'invalid_argument'],
     [{ reason: 'x'.repeat(2000) }, 'invalid_argument'],

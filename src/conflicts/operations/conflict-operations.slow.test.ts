@@ -456,7 +456,7 @@ test('a declaration reports the entries that its rules flag, and a dry run decla
   for (const key of ['u/1', 'u/2']) node.space('s').record(key).set({ email: 'ada@example.com' })
   const put = (body: object, name = 's') => it.request('PUT', `/v1/spaces/${name}`, { body })
   const options = { disable: ['text'], lastWriteWins: ['updatedAt'] } as const
-  const declaration = { rules: [{ rule: 'unique', field: 'email', safe: 'hold' }], ...options } as const
+  const declaration = { rules: [{ rule: 'unique', field: 'email', hold: true }], ...options } as const
   const impact = await node.conflicts.preview('s', defineSpace(declaration))
   expect(impact[0]).toMatchObject({ rule: 'unique', flagged: 2 })
   expect((await put({ ...declaration, dryRun: true })).body).toMatchObject({ impact, rules: { version: 0 } })
@@ -469,7 +469,7 @@ test('a declaration reports the entries that its rules flag, and a dry run decla
 
 test('[M7] rules are declared over HTTP, and an older version does not replace them', async () => {
   await using it = await serveNode(await openNodeWithPlugins({ memory: true }))
-  const rules = [{ rule: 'effect', prefix: 'refund-', receipt: 'receipt', decides: 'person' }]
+  const rules = [{ rule: 'effect', prefix: 'refund-', receipt: 'receipt', needsPerson: true }]
   const put = (body: unknown, name = 'orders') => it.request('PUT', `/v1/spaces/${name}`, { body })
   expect(await put({ rules: [{ rule: 'effect' }] })).toMatchObject({ status: 400, body: { code: 'invalid_argument' } })
   expect(await put({ rules: [{ rule: 'none-such' }] })).toMatchObject({ status: 400 })
@@ -485,8 +485,8 @@ test('[M7] rules are declared over HTTP, and an older version does not replace t
       name: 'effect',
       prefix: 'refund-',
       severity: 'critical',
-      safe: 'hold',
-      decides: 'person',
+      hold: true,
+      needsPerson: true,
       receipt: 'receipt',
     },
   ])

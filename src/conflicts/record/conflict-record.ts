@@ -123,7 +123,7 @@ export function recordPath(cell: RecordCell, ...names: readonly (string | number
 
 /** A decision on a lenient rule does not accept the same values under a rule of that name that requires a person. */
 function acceptanceName({ rule, mark = '', isKept, dispute }: Reason): string {
-  const name = `${rule.name} ${rule.decides === 'person'} ${mark}`
+  const name = `${rule.name} ${rule.needsPerson} ${mark}`
   // The name includes the field, because one field of an entry can be settled while another stays open.
   return isKept === true ? `kept ${digestOf(fieldNamesOf(dispute?.path ?? rootPath)).slice(0, 8)} ${name}` : name
 }

@@ -15,7 +15,7 @@ describe('reasons', () => {
   test('[M50] everything that is wrong with an entry is one conflict, and the strictest settings apply', () => {
     const rule: RuleDeclaration[] = [
       { rule: 'field', name: 'prices', fields: ['price'], severity: 'critical' },
-      { rule: 'schema', schema: { not: { required: ['a', 'b'] } }, severity: 'low', decides: 'person' },
+      { rule: 'schema', schema: { not: { required: ['a', 'b'] } }, severity: 'low', needsPerson: true },
       exclusive,
     ]
     const [history, left, right] = begin({ rule })
@@ -26,8 +26,8 @@ describe('reasons', () => {
       {
         rule: 'schema',
         severity: 'critical',
-        safe: 'hold',
-        decides: 'person',
+        hold: true,
+        needsPerson: true,
         reasons: [{ rule: 'schema' }, { rule: 'exclusive' }, { rule: 'prices' }, { rule: 'field' }],
         sides: [{ name: 'agent-a' }, { name: 'agent-b' }],
       },
@@ -35,7 +35,7 @@ describe('reasons', () => {
   })
 
   test('[M16] a conflict loses each reason with its cause, and is closed with the last', () => {
-    const [history, left, right] = begin({ rule: { ...exclusive, safe: 'keep-last' } })
+    const [history, left, right] = begin({ rule: { ...exclusive, hold: false } })
     set('order', { status: 'shipped', note: 'left' })(left)
     set('order', { status: 'cancelled', note: 'right' })(right)
     history.heal()

@@ -11,15 +11,7 @@ import { dotName } from '../../crdt/dot-codec.ts'
 import { deedOf, deletedText, isWinner, race, rivalDecisions, spansEntries } from '../rules/race.ts'
 import type { ConflictRecord } from './conflict-record.ts'
 import { isSameValue } from '../rules/disputes.ts'
-import {
-  deciders,
-  severities,
-  type ConflictRule,
-  type Decider,
-  type RuleKind,
-  type SafeOutcome,
-  type Severity,
-} from '../rules/rule-interface.ts'
+import { severities, type ConflictRule, type RuleKind, type Severity } from '../rules/rule-interface.ts'
 import { doubleClaim } from '../rules/double-claim.ts'
 import { isBetweenFacts } from '../rules/meaning.ts'
 import { question } from '../rules/task-escalation.ts'
@@ -111,12 +103,12 @@ export class DerivedConflict {
     return severities.findLast((severity) => this.reasons.some(({ rule }) => rule.severity === severity)) ?? 'low'
   }
 
-  get safe(): SafeOutcome {
-    return this.reasons.some(({ rule }) => rule.safe === 'hold') ? 'hold' : this.rule.safe
+  get hold(): boolean {
+    return this.reasons.some(({ rule }) => rule.hold)
   }
 
-  get decides(): Decider {
-    return deciders.findLast((decider) => this.reasons.some(({ rule }) => rule.decides === decider)) ?? 'agent'
+  get needsPerson(): boolean {
+    return this.reasons.some(({ rule }) => rule.needsPerson)
   }
 
   /** Returns the reasons of this kind, except those that the entries no longer show. */

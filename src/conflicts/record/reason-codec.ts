@@ -7,7 +7,8 @@ import { limits } from '../../base/limits.ts'
 import { isUserKey, keysOf, withoutValue, type Reason, type CitedValue } from '../rules/finding.ts'
 import { dotOf, parseDots } from '../../crdt/dot-codec.ts'
 import { builtInKinds, ruleKinds } from '../rules/all-rules.ts'
-import { deciders, plainRule, safeOutcomes, severities, type ConflictRule } from '../rules/rule-interface.ts'
+import { plainRule, severities, type ConflictRule } from '../rules/rule-interface.ts'
+import { encodeHandling, parseHandling } from '../rules/stored-handling.ts'
 
 /** Bytes of keys, paths and values that one cell of a record holds: half of `limits.valueBytes`. */
 const maxEvidenceBytes = 131_072
@@ -46,7 +47,7 @@ export function reasonsValue(reasons: readonly Reason[], maxValueBytes: number =
     const sizeBytes = utf8Length(keys.join('') + (detail ?? '')) + (read === undefined ? 0 : encodeValue(read).length)
     if (!fits(citedOverheadBytes + sizeBytes)) return []
     const cited = reason.cited.slice(-maxCited).flatMap(encode)
-    const { name, kind, severity, safe, decides } = rule
+    const { name, kind, severity } = rule
     const optional = {
       ...(detail && { detail }),
       ...(mark && { mark }),
@@ -57,7 +58,7 @@ export function reasonsValue(reasons: readonly Reason[], maxValueBytes: number =
       ...(isKept && { isKept }),
     }
     // The stored name of `cited` is part of the frozen format.
-    return [{ rule: name, kind: kind.name, severity, safe, decides, keys, witnesses: cited, ...optional }]
+    return [{ rule: name, kind: kind.name, severity, ...encodeHandling(rule), keys, witnesses: cited, ...optional }]
   })
 }
 
@@ -71,8 +72,7 @@ export function parseReasons(value: Value | undefined): Reason[] {
       ...plainRule(kind),
       name,
       severity: severities.find((severity) => severity === fields['severity']) ?? kind.severity,
-      safe: safeOutcomes.find((safe) => safe === fields['safe']) ?? kind.safe,
-      decides: deciders.find((decider) => decider === fields['decides']) ?? kind.decides,
+      ...parseHandling(fields),
     }
     const cited = asList(fields['witnesses']).flatMap((citedValue) => parseCited(citedValue))
     const [premise, read] = asList(fields['premise'])

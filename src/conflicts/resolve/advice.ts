@@ -80,7 +80,7 @@ function sinceThen(derived: DerivedConflict): string[] {
   return [
     ...(later.size > 0 ? [`It has since been written by ${listText([...later])}.`] : none),
     ...(dropped > 0 ? [`At least ${countText(dropped, 'further value')} had to be dropped.`] : none),
-    ...(derived.state === 'open' && derived.decides === 'person' && derived.reasons.some(isGone)
+    ...(derived.state === 'open' && derived.needsPerson && derived.reasons.some(isGone)
       ? ['A later write has removed the cause, but a person must still decide.']
       : none),
   ]

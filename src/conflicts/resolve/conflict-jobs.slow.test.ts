@@ -108,7 +108,7 @@ test('[M22] a policy that cannot write because the disk is slow closes the confl
 })
 
 test('[M22] only a policy that names the rule resolves a conflict that requires a person', () => {
-  const rule = { decides: 'person' } as const
+  const rule = { needsPerson: true } as const
   const [general] = clash({ policies: [{ name: 'any', resolution: 'dismiss' }] }, rule, incapable)
   general.pass(30)
   expect(agreed(general).state).toBe('open')
@@ -193,7 +193,7 @@ test("[M22] a policy does not repeat the operations of a person's decision", () 
 })
 
 test('[M22] an agent that may not decide can still propose', () => {
-  const [history, a] = clash({ approvers: ['ada'] }, { decides: 'person' }, incapable)
+  const [history, a] = clash({ approvers: ['ada'] }, { needsPerson: true }, incapable)
   history.pass(5)
   const { id } = agreed(history)
   const dismiss: Choice = { kind: 'dismiss' }

@@ -110,7 +110,7 @@ describe.each<Choice>([
   /** Returns the site that has the conflict, and a function that makes it receive the removal. */
   function removedElsewhere(): [History, Site, () => void] {
     const [history, left, right, third] = begin({
-      rule: { rule: 'field', decides: 'person' },
+      rule: { rule: 'field', needsPerson: true },
       before: set('k', { name: 'x' }),
     })
     set('k', { a: 1 })(left)

@@ -83,8 +83,10 @@ export class Decisions {
     if (conflict.state === 'open') this.#index.shown(conflict)
     const revision = this.revision(conflict)
     const triage = this.triage(conflict, nowMs, revision)
-    const isBlocking = conflict.state === 'open' && conflict.safe === 'hold'
-    const isEscalated = isBlocking && this.step(conflict, triage).kind === 'nothing'
+    const isEscalated =
+      conflict.state === 'open' &&
+      (conflict.reasons.every(({ rule }) => rule.isEscalated) ||
+        (conflict.hold && this.step(conflict, triage).kind === 'nothing'))
     return buildEvidence(this.#view, conflict, { revision, triage, isEscalated, nowMs }, options)
   }
 
@@ -126,7 +128,7 @@ export class Decisions {
   #reservingRule(conflict: DerivedConflict, choice: Choice): string | undefined {
     if (!changesEntries(choice)) return undefined
     const others = conflict.keys.flatMap((key) => this.#index.conflictsOn(key, ({ needsPerson }) => needsPerson))
-    return others.find(({ id, decides }) => id !== conflict.id && decides === 'person')?.rule.name
+    return others.find(({ id, needsPerson }) => id !== conflict.id && needsPerson)?.rule.name
   }
 
   /**
@@ -137,7 +139,7 @@ export class Decisions {
     if (!changesEntries(choice)) return false
     const isWholeEntry = choice.operations !== undefined || sideOf(conflict, choice) === deletionSide
     return this.#rules.set.rules.some((rule) => {
-      if (rule.decides !== 'person' || except.includes(rule.name)) return false
+      if (!rule.needsPerson || except.includes(rule.name)) return false
       const { invariant } = this.#index.invariants.active.find((active) => active.rule === rule) ?? {}
       const reads = ({ key, type, path }: CitedValue): boolean =>
         watches(rule, key) &&
@@ -282,9 +284,9 @@ export class Decisions {
   #checkApprover(conflict: DerivedConflict, choice: Choice, agent: string): void {
     const { approvers } = this.escalation
     if (approvers.length === 0 || includesAgent(approvers, agent)) return
-    const { id, decides } = conflict
-    const other = decides === 'person' ? undefined : this.#reservingRule(conflict, choice)
-    if (decides !== 'person' && other === undefined) return
+    const { id, needsPerson } = conflict
+    const other = needsPerson ? undefined : this.#reservingRule(conflict, choice)
+    if (!needsPerson && other === undefined) return
     const cause = other === undefined ? '' : ` because of rule ${other}`
     const message = `conflict ${id} must be decided by a person${cause}, and ${agent} is not listed in approvers`
     throw new SkeinError('not_permitted', message, { id, agent })

@@ -10,7 +10,7 @@ const exclusive: RuleDeclaration = {
   rule: 'exclusive',
   field: 'status',
   values: [['shipped', 'cancelled']],
-  decides: 'person',
+  needsPerson: true,
 }
 const effect: RuleDeclaration = { rule: 'effect', receipt: 'status' }
 const newest: PolicyDeclaration = { name: 'newest', resolution: 'keep-last', rules: ['field'] }
@@ -64,7 +64,7 @@ describe.each([exclusive, effect])('while a reason of $rule awaits a person', (r
 })
 
 test('[M22] another conflict on the entry waits for the person, and its policy then resumes', () => {
-  const [history, left, right] = disputedOrder({ rule: 'unique', field: 'mail', decides: 'person' })
+  const [history, left, right] = disputedOrder({ rule: 'unique', field: 'mail', needsPerson: true })
   set('k', { mail: 'a@x' })(left)
   set('other', { mail: 'a@x' })(right)
   history.pass(20)
@@ -90,11 +90,11 @@ test('[M22] a policy picks no value that a rule for persons watches, because a p
 })
 
 test('[M22] a decision under a lenient rule does not settle the same values once the rule requires a person', () => {
-  const [history, left] = disputedOrder({ ...exclusive, decides: 'agent' })
+  const [history, left] = disputedOrder({ ...exclusive, needsPerson: false })
   history.pass(5)
   left.resolve(left.only().id, { kind: 'keep-both' })
   left.declare([exclusive], 2)
-  expect(left.only()).toMatchObject({ decides: 'person', reasons: [{ rule: 'exclusive' }] })
+  expect(left.only()).toMatchObject({ needsPerson: true, reasons: [{ rule: 'exclusive' }] })
 })
 
 test('[M22] keep-last does not choose between an update and a deletion', () => {

@@ -118,7 +118,7 @@ function applies({ resolution, rules, severities: allowed, prefix }: Policy, con
   if (conflict.rule.kind === question && !escalationResolutions.includes(resolution)) return false
   const isCovered = ({ rule }: Reason): boolean => {
     if (rules?.includes(rule.name) === true) return true
-    if (rule.decides === 'person') return false
+    if (rule.needsPerson) return false
     // It decides only its numbers, and leaves the other reasons open.
     if (resolution === 'combine')
       return rules === undefined || conflict.reasons.some((each) => rules.includes(each.rule.name))

@@ -20,7 +20,7 @@ import { conflictRowRanges } from '../replica-conflict-manager.ts'
 import { recordKey } from '../system-keys.ts'
 import type { Conflict } from './evidence.ts'
 
-const forPerson: InitialState = { rule: { rule: 'field', decides: 'person' } }
+const forPerson: InitialState = { rule: { rule: 'field', needsPerson: true } }
 
 /** The third site lists a conflict between values that the other two have not exchanged. */
 function seenByThird(initial: InitialState = {}, first: unknown = 1): [History, Site, Site, Site] {
@@ -119,7 +119,7 @@ test('[M85] the expiry of a disputed value is recorded as such', () => {
 })
 
 test("[M85] the repair of an invariant leaves a person's conflict open, until its rule is withdrawn", () => {
-  const [history, left, right] = begin({ rule: { rule: 'unique', field: 'mail', decides: 'person' } })
+  const [history, left, right] = begin({ rule: { rule: 'unique', field: 'mail', needsPerson: true } })
   for (const site of [left, right]) set(site.node, { mail: 'a@x' })(site)
   history.heal()
   remove(left.node)(left)

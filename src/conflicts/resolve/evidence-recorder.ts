@@ -234,7 +234,7 @@ export class EvidenceRecorder {
   #needsPerson({ rule }: Reason): boolean {
     const { declared, escalation } = this.#rules.set
     const isDeclared = declared.some(({ name }) => name === rule.name)
-    return rule.decides === 'person' && (isDeclared || escalation.approvers.length > 0)
+    return rule.needsPerson && (isDeclared || escalation.approvers.length > 0)
   }
 
   #describe({ keys }: DerivedConflict): string {

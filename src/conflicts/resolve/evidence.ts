@@ -50,7 +50,7 @@ import { conflictVerdict, listVerdicts } from '../record/verdicts.ts'
 import { deletion } from '../rules/deletion.ts'
 import { doubleClaim } from '../rules/double-claim.ts'
 import { deedOf, isWinner, race, rivalDecisions, spansEntries } from '../rules/race.ts'
-import { deciders, safeOutcomes, severities, type RuleKind } from '../rules/rule-interface.ts'
+import { severities, type RuleKind } from '../rules/rule-interface.ts'
 import type { SpaceView } from '../rules/space-view.ts'
 import { stale } from '../rules/stale-premise.ts'
 import { question, readEscalation } from '../rules/task-escalation.ts'
@@ -173,8 +173,8 @@ export const conflictFields = {
   reasons: { ...listOf(conflictReason), description: 'Everything that is wrong, the strictest rule first.' },
   summary: { ...string, description: 'What happened, in one sentence that names the agents and entries involved.' },
   severity: oneOf(severities),
-  safe: oneOf(safeOutcomes, 'How the entries are treated until the conflict is decided.'),
-  decides: oneOf(deciders),
+  hold: { ...boolean, description: 'Writes to the entries are rejected until the conflict is decided.' },
+  needsPerson: { ...boolean, description: 'Only an approver, or a policy that names the rule, may decide.' },
   state: oneOf(['open', 'closed']),
   revision: {
     ...string,
@@ -230,7 +230,8 @@ export const conflictFields = {
   repeats: { ...integer, description: 'The number of earlier decisions on this subject.' },
   isEscalated: {
     ...boolean,
-    description: 'The conflict blocks writes and no policy or resolver will decide it, so it needs an approver.',
+    description:
+      'The conflict goes to the approvers at once: it blocks writes and no policy or resolver will decide it, or its task has no attempts left.',
   },
   isRepeated: { ...boolean, description: 'The conflict recurs so often that its cause should be fixed.' },
   ...triageFields,
@@ -266,7 +267,7 @@ export function buildEvidence(
   }: Pick<Conflict, 'revision' | 'isEscalated'> & { readonly triage: TriageState; readonly nowMs: number },
   { hasDetails = false, hasFullValues = false }: EvidenceOptions,
 ): Conflict {
-  const { id, rule, state, keys, disputedKey, severity, safe, decides, isContradictory } = derived
+  const { id, rule, state, keys, disputedKey, severity, hold, needsPerson, isContradictory } = derived
   const isOpen = state === 'open'
   const reasons = describeReasons(derived)
   const task = isOpen && rule.kind === question ? escalatedTask(space, derived.subject[1]) : undefined
@@ -291,8 +292,8 @@ export function buildEvidence(
     reasons,
     summary: task === undefined ? summaryOf(derived, reasons) : `${task.id}: ${task.summary}`,
     severity,
-    safe,
-    decides,
+    hold,
+    needsPerson,
     state,
     revision,
     keys,

@@ -26,7 +26,7 @@ const tickMs = 200
 function begin(options: RuleSetOptions): [History, Site, Site] {
   const history = new History(2, capable)
   const [a, b] = history.sites as [Site, Site]
-  a.declare([{ rule: 'field' }, { rule: 'bound', keys: ['stock'], min: 0, safe: 'keep-both' }], 1, options)
+  a.declare([{ rule: 'field' }, { rule: 'bound', keys: ['stock'], min: 0, hold: false }], 1, options)
   a.write('stock', counter, 'incr', { by: 1_000 })
   history.pass(1)
   return [history, a, b]
@@ -92,7 +92,7 @@ test('[M24] a violation under rules that were withdrawn and declared again is a 
     expect(history.pass(8)).toMatchObject([{ kind: 'notify' }])
     a.declare([], version)
     a.write('stock', counter, 'incr', { by: 2_000 })
-    a.declare([{ rule: 'bound', keys: ['stock'], min: 0, safe: 'keep-both' }], version + 1)
+    a.declare([{ rule: 'bound', keys: ['stock'], min: 0, hold: false }], version + 1)
     history.pass(1)
   }
 })

@@ -16,8 +16,13 @@ function declarationText(values: readonly LastWriteWins[]): string {
 }
 
 /** Returns a sentence if a field or register keeps colliding. A value that another rule watches is no heartbeat. */
-export function adviseOnRecurrence({ state, decides, reasons, record: stored }: DerivedConflict): string | undefined {
-  if (state === 'closed' || decides === 'person' || reasons.some(({ rule }) => rule.kind === race)) return undefined
+export function adviseOnRecurrence({
+  state,
+  needsPerson,
+  reasons,
+  record: stored,
+}: DerivedConflict): string | undefined {
+  if (state === 'closed' || needsPerson || reasons.some(({ rule }) => rule.kind === race)) return undefined
   const disputes = reasons.flatMap(({ rule, dispute }) => (rule.kind === field && dispute ? dispute : []))
   const cellsOf = (some: readonly Reason[]): ReadonlySet<string> =>
     new Set(some.flatMap(({ dispute }) => (dispute ? cellNameOf(dispute) : [])))

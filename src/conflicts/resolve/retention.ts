@@ -71,7 +71,7 @@ export class ConflictRetention {
   }
 
   #expireClaim(conflict: DerivedConflict, wallMs: number): void {
-    if (conflict.subject[0] !== 'claim' || conflict.decides === 'person') return
+    if (conflict.subject[0] !== 'claim' || conflict.needsPerson) return
     const ends = conflict.cited.map(({ value }) => asFields(value && tryDecodeValue(value))['until'])
     const endMs = Math.max(...ends.map((until) => (typeof until === 'number' ? until : Infinity)))
     if (endMs + limits.claimConflictMs > wallMs || this.#decisions.triage(conflict, wallMs).stage !== 'open') return

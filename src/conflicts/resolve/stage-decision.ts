@@ -304,7 +304,7 @@ export function acceptedReasons(conflict: DerivedConflict, choice: Choice, isFin
   // violated.
   const isEnded = ({ dispute, rule: own }: Reason): boolean =>
     dispute === undefined
-      ? (own.decides === 'person' || own.kind === race) && (own.kind.invariant === undefined || !changesEntries(choice))
+      ? (own.needsPerson || own.kind === race) && (own.kind.invariant === undefined || !changesEntries(choice))
       : isDecided(dispute)
   const kept = reasons.filter(isEnded).map((reason): Reason => ({ ...reason, isKept: true }))
   if (!changesEntries(choice)) return [...reasons, ...kept]

@@ -39,7 +39,7 @@ export const bound = defineRule({
   name: 'bound',
   description: 'a sum is out of bounds',
   severity: 'high',
-  safe: 'hold',
+  hold: true,
   advice: 'Revert one of the changes, or widen the bound. Each change was within the bound on its own.',
   settings: {
     'keys?': nonEmptyStringList,

@@ -5,7 +5,7 @@ export const deletedSpace = defineRule({
   name: 'deleted-space',
   description: 'these writes were concurrent with the deletion of the space',
   severity: 'high',
-  decides: 'person',
+  needsPerson: true,
   advice: 'Decide keep-both to restore these writes, or dismiss to discard them.',
   hasOneSide: true,
 })

@@ -200,7 +200,7 @@ describe.each(['lock/card/1', 'card/1/lock'])('the claim %s', (key) => {
 
 test.each<[string, InitialState, Work, string]>([
   ['ends a day after the leases', {}, () => undefined, 'closed'],
-  ['stays if it requires a person', { rule: { rule: 'claim', decides: 'person' } }, () => undefined, 'open'],
+  ['stays if it requires a person', { rule: { rule: 'claim', needsPerson: true } }, () => undefined, 'open'],
   ['stays if it is assigned', {}, (site) => void site.triage({ kind: 'assigned', to: 'ada' }), 'open'],
 ])('[M55] a conflict over a claim %s', (_, initial, work, state) => {
   const [history, left] = heldTwice('job', initial)

@@ -16,7 +16,6 @@ export const field = defineRule({
   name: 'field',
   description: 'concurrent writes set one field to different values',
   severity: 'medium',
-  safe: 'keep-last',
   advice:
     'Pick a side, which wins in the fields that collide, or write the right values. Until then the newer value is visible.',
   settings: { 'fields?': fieldNameList },

@@ -135,7 +135,7 @@ export function keysOf(reasons: readonly Finding[]): readonly string[] {
 
 /** Orders rules from the strictest to the most lenient: by who decides, then by whether they hold, then by severity. */
 export function byStrictness(a: ConflictRule, b: ConflictRule): number {
-  const rank = ({ decides, safe, severity }: ConflictRule): number =>
-    (decides === 'person' ? 16 : 0) + (safe === 'hold' ? 8 : 0) + severities.indexOf(severity)
+  const rank = ({ needsPerson, hold, severity }: ConflictRule): number =>
+    (needsPerson ? 16 : 0) + (hold ? 8 : 0) + severities.indexOf(severity)
   return rank(b) - rank(a)
 }

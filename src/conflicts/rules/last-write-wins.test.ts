@@ -71,7 +71,7 @@ test.each(syncMethods)('[M18] additions merge with each other and with newer rul
 })
 
 test('[M18] a declaration also ends the conflicts that only their records keep for a person', () => {
-  const rule = (['field', 'delete'] as const).map((name) => ({ rule: name, decides: 'person' }) as const)
+  const rule = (['field', 'delete'] as const).map((name) => ({ rule: name, needsPerson: true }) as const)
   const [history, left, right, third] = begin({ rule, before })
   collide(left, right)
   third.pullAll(right)

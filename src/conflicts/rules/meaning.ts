@@ -16,7 +16,7 @@ export const meaning = defineRule({
   name: 'meaning',
   description: 'a detector found that two writes contradict each other',
   severity: 'low',
-  decides: 'person',
+  needsPerson: true,
   advice: 'Read both sides, because the detector may be wrong. Pick one, correct the entries, or dismiss the conflict.',
   settings: {
     detector: { ...nonEmptyString, maxLength: limits.detectorNameLength },
@@ -24,8 +24,8 @@ export const meaning = defineRule({
     'fields?': fieldNameList,
     'window?': { ...integer, minimum: 2, maximum: limits.conflictWrites },
   },
-  check: ({ safe = 'keep-both' }) => {
-    if (safe !== 'keep-both') throw invalidSetting('safe', 'keep-both, because a detector must not block writes')
+  check: ({ hold }) => {
+    if (hold === true) throw invalidSetting('hold', 'false, because a detector must not block writes')
   },
 })
 
@@ -34,7 +34,7 @@ export const raised = defineRule({
   name: 'raised',
   description: 'an agent reported a contradiction',
   severity: 'medium',
-  decides: 'person',
+  needsPerson: true,
   advice: 'Check the reason against the entries. Correct them, or dismiss the conflict.',
 })
 

@@ -184,9 +184,9 @@ test('equal corrections are a conflict if they add up', () => {
 
 test.each([
   [{ kind: 'dismiss' }, []],
-  [{ kind: 'pick', side: 'agent-a' }, [{ kind: 'decisions', safe: 'hold' }]],
+  [{ kind: 'pick', side: 'agent-a' }, [{ kind: 'decisions', hold: true }]],
 ] as const)('keep-both and a concurrent %j leave the conflicts %j', (choice, open) => {
-  const [history, left, right] = begin({ rule: { rule: 'field', safe: 'hold' } })
+  const [history, left, right] = begin({ rule: { rule: 'field', hold: true } })
   for (const site of [left, right]) set('k', { a: site.node })(site)
   history.heal()
   accept(left)

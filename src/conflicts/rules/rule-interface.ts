@@ -19,21 +19,20 @@ import type { Value } from '../../base/encoding/value.ts'
 
 export type Severity = 'low' | 'medium' | 'high' | 'critical'
 
-/**
- * How the entries in a conflict are treated until it is decided. `keep-both` keeps both values, `keep-last` shows the
- * newest value, and `hold` blocks local writes to the entries.
- */
-export type SafeOutcome = 'keep-both' | 'hold' | 'keep-last'
-
-/** The kind of agent that should decide a conflict. Only `person` is enforced; the other values are advisory. */
-export type Decider = 'anyone' | 'agent' | 'person'
-
 export const severities: readonly Severity[] = ['low', 'medium', 'high', 'critical']
-export const safeOutcomes: readonly SafeOutcome[] = ['keep-both', 'hold', 'keep-last']
-export const deciders: readonly Decider[] = ['anyone', 'agent', 'person']
+
+/** How a rule's conflicts are treated until they are decided. */
+export interface Handling {
+  /** Local writes to the entries are rejected with `entry_held`. */
+  readonly hold: boolean
+  /** Only an approver, or a policy that names the rule, may decide. */
+  readonly needsPerson: boolean
+  /** Set if the conflicts go to the approvers at once, although any agent may decide them. It cannot be declared. */
+  readonly isEscalated?: true
+}
 
 /** A rule of a space: its kind, with checked settings. */
-export interface ConflictRule extends Pick<RuleKind, 'severity' | 'safe' | 'decides'> {
+export interface ConflictRule extends Handling, Pick<RuleKind, 'severity'> {
   readonly name: string
   readonly kind: RuleKind
   readonly prefix: string
@@ -45,8 +44,8 @@ export interface ConflictRule extends Pick<RuleKind, 'severity' | 'safe' | 'deci
 
 /** Returns a rule of this kind for all keys, with the defaults of the kind. */
 export function plainRule(kind: RuleKind): ConflictRule {
-  const { name, severity, safe, decides } = kind
-  return { name, kind, severity, safe, decides, prefix: '', except: none, settings: {} }
+  const { name, severity, hold, needsPerson } = kind
+  return { name, kind, severity, hold, needsPerson, prefix: '', except: none, settings: {} }
 }
 
 /** Reports whether a rule applies to an entry. Skein's own records are exempt. */
@@ -61,8 +60,8 @@ export interface RuleKind<Name extends string = string, Settings extends SchemaF
   /** What rules of this kind detect, in one line. */
   readonly description: string
   readonly severity: Severity
-  readonly safe: SafeOutcome
-  readonly decides: Decider
+  readonly hold: boolean
+  readonly needsPerson: boolean
   /** What to do about such a conflict, in one line. */
   readonly advice: string
   /** Set if the conflicting writes may have had external effects, which changing a value does not undo. */
@@ -90,7 +89,7 @@ export interface RuleKind<Name extends string = string, Settings extends SchemaF
 }
 
 /** Defaults shared by most kinds. */
-const ruleDefaults = { version: 1, safe: 'keep-both', decides: 'agent', settings: {} } as const
+const ruleDefaults = { version: 1, hold: false, needsPerson: false, settings: {} } as const
 
 type NoSettings = Readonly<Record<never, never>>
 

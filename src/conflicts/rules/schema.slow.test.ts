@@ -55,7 +55,7 @@ test.each(seeds(2, 40))('a wide record is judged as a check of the whole would j
   const random = prng(seed)
   const source = schemas[seed % schemas.length] as Fields
   const whole = new JsonSchema(source)
-  const [history, left, right] = begin({ rule: { rule: 'schema', schema: source, safe: 'keep-both' } })
+  const [history, left, right] = begin({ rule: { rule: 'schema', schema: source, hold: false } })
   left.write('k', record, 'set', { fields: wide(1001) })
   history.heal()
   const valueAt = ({ space }: Site): Fields => record.read(space.entry('k').cells(record.id)).value as Fields

@@ -123,7 +123,7 @@ test('[M53] a write that was overwritten before the merge still has its premises
 })
 
 test('[M12] a rule that holds stale writes does not hold their premises', () => {
-  const [history, left] = actedOnStoppedPlan({ rule: { rule: 'stale', safe: 'hold' } })
+  const [history, left] = actedOnStoppedPlan({ rule: { rule: 'stale', hold: true } })
   history.heal()
   expect(['mail', 'plan'].map((key) => left.write(key, record, 'set', { fields: { note: 1 } }))).toEqual([false, true])
 })

@@ -53,7 +53,8 @@ test('[TA18] a task that exhausted its attempts is one conflict on every node, i
       {
         rule: 'question',
         keys: [key],
-        decides: 'anyone',
+        needsPerson: false,
+        isEscalated: true,
         summary: expect.stringMatching(/^refund\/9: All attempts failed.*timeout\.$/) as string,
         advice: 'Choose one of: retry, drop.',
         sides: [{ agent: 'agent-a' }, { agent: 'agent-b' }],
@@ -145,7 +146,7 @@ test('[TA11] concurrent inputs escalate the task, and a third input reopens the 
   third.isDown = true
   history.heal()
   const [id = ''] = left.ids()
-  expect(left.open()).toMatchObject([{ task: { escalation: { reason: 'input' } }, decides: 'person', sides: [{}, {}] }])
+  expect(left.open()).toMatchObject([{ task: { escalation: { reason: 'input' } }, needsPerson: true, sides: [{}, {}] }])
   left.resolve(id, { kind: 'write', value: 2 })
   history.heal()
   expect([phase(right), right.open()]).toEqual(['open', []])
@@ -193,20 +194,20 @@ test('a declared rule determines who may decide, and others are rejected', () =>
     name: 'refunds',
     prefix: '.skein/task/refund/',
     severity: 'critical',
-    decides: 'person',
+    needsPerson: true,
   } as const
   left.declare([{ rule: 'question', name: 'others', reason: 'other' }, rule], 1, { approvers: ['ann'] })
   fail(left)
   history.heal()
   const [id = ''] = right.ids()
-  expect(right.open()).toMatchObject([{ rule: 'refunds', severity: 'critical', decides: 'person' }])
+  expect(right.open()).toMatchObject([{ rule: 'refunds', severity: 'critical', needsPerson: true }])
   expect(() => right.resolve(id, { kind: 'write', value: 'retry' })).toThrow('must be decided by a person')
   expect(() => right.resolve(id, { kind: 'write', value: 'maybe' }, 'why', 'ann')).toThrow('retry, drop')
   expect(() => right.resolve(id, { kind: 'keep-both' }, 'why', 'ann')).toThrow("one of the task's options")
   expect(phase(right)).toBe('escalated')
   right.resolve(id, { kind: 'write', value: 'drop' }, 'why', 'ann')
   expect([phase(right), right.open()]).toEqual(['cancelled', []])
-  expect(() => left.declare([{ rule: 'question', safe: 'hold' }], 2)).toThrow('must not block writes')
+  expect(() => left.declare([{ rule: 'question', hold: true }], 2)).toThrow('must not block writes')
 })
 
 test('an escalation is detected in a snapshot, and after a restart', () => {
@@ -239,7 +240,7 @@ test('[EF6] an effect that happened three times is escalated until only one rema
   const [first, , third] = history.sites as [Site, Site, Site]
   for (const answer of ['undo re_1', 'undo re_2']) {
     const [conflict] = third.open()
-    expect(conflict).toMatchObject({ task: { escalation: { reason: 'duplicate_effect' } }, decides: 'person' })
+    expect(conflict).toMatchObject({ task: { escalation: { reason: 'duplicate_effect' } }, needsPerson: true })
     expect(conflict?.task?.escalation?.options).toContain(answer)
     third.resolve(conflict?.id ?? '', { kind: 'write', value: answer })
     history.heal()
@@ -255,7 +256,7 @@ test('[EF4] an effect with an unknown outcome is decided by supplying its receip
   history.heal()
   change(right, (entry) => void loseAttempt(entry, { id: attempt, beat: 0 }))
   history.heal()
-  expect(left.open()).toMatchObject([{ task: { escalation: { reason: 'unknown' } }, decides: 'person' }])
+  expect(left.open()).toMatchObject([{ task: { escalation: { reason: 'unknown' } }, needsPerson: true }])
   left.resolve(left.ids()[0] ?? '', { kind: 'write', value: 'done re_51' })
   history.heal()
   expect([phase(right), right.open()]).toEqual(['done', []])
@@ -268,7 +269,7 @@ test('[TA12] a rejected task needs approval again when it is retried', () => {
   expect(phase(left)).toBe('cancelled')
   change(left, (entry) => decideTask(entry, 'retry', { agent: 'eve', nowMs: 5 }))
   expect([phase(left), begin(left)]).toEqual(['escalated', ''])
-  expect(left.open()).toMatchObject([{ decides: 'person', task: { escalation: { reason: 'approve' } } }])
+  expect(left.open()).toMatchObject([{ needsPerson: true, task: { escalation: { reason: 'approve' } } }])
 })
 
 test('two effects of attempts with the same fence are compensated one after the other', () => {

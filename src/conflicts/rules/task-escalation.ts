@@ -4,16 +4,8 @@
  * matching escalations are treated.
  */
 import { none } from '../../base/collections/short-lists.ts'
-import {
-  deciders,
-  defineRule,
-  invalidSetting,
-  nonEmptyString,
-  plainRule,
-  type ConflictRule,
-  type Decider,
-} from './rule-interface.ts'
-import { oneOf } from '../../base/schema.ts'
+import { defineRule, invalidSetting, nonEmptyString, plainRule, type ConflictRule } from './rule-interface.ts'
+import { boolean } from '../../base/schema.ts'
 import { pathOf, type Path } from '../../crdt/cell-model-and-merge.ts'
 import type { Entry } from '../../crdt/change-set.ts'
 import { cite, type Reason } from './finding.ts'
@@ -29,15 +21,15 @@ export const question = defineRule({
   name: 'question',
   description: 'a task is escalated and awaits a decision',
   severity: 'medium',
-  decides: 'person',
+  needsPerson: true,
   advice: 'Decide how the task should proceed.',
   hasOneSide: true,
-  settings: { 'reason?': nonEmptyString, 'decides?': oneOf(deciders) },
-  check: ({ safe = 'keep-both' }) => {
+  // `needsPerson` is repeated here, because its default depends on the escalation.
+  settings: { 'reason?': nonEmptyString, 'needsPerson?': boolean },
+  check: ({ hold }) => {
     // An escalation must not block writes to its task, because a worker that was presumed lost must still be able to
     // record its result.
-    if (safe !== 'keep-both')
-      throw invalidSetting('safe', 'keep-both, because an escalation must not block writes to its task')
+    if (hold === true) throw invalidSetting('hold', 'false, because an escalation must not block writes to its task')
   },
 })
 
@@ -53,8 +45,8 @@ function escalationRuleFor(key: string, reason: string, rules: readonly Conflict
   const rule = rules.find(applies) ?? defaultRule
   // If the task has merely used up its attempts, anyone may decide. The decision needs no knowledge that only
   // a person would have.
-  const defaultDecider: Decider = reason === 'attempts_exhausted' ? 'anyone' : question.decides
-  return { ...rule, decides: (rule.settings['decides'] as Decider | undefined) ?? defaultDecider }
+  const isForAnyone = reason === 'attempts_exhausted' && rule.settings['needsPerson'] === undefined
+  return isForAnyone ? { ...rule, needsPerson: false, isEscalated: true } : rule
 }
 
 const inputPath = pathOf(['input'])

@@ -28,7 +28,7 @@ export const transition = defineRule({
   name: 'transition',
   description: 'concurrent writes moved a field to states that cannot follow each other',
   severity: 'high',
-  safe: 'hold',
+  hold: true,
   advice: 'Find out which state is correct, and pick or write it.',
   settings: {
     'field?': fieldName,
@@ -41,7 +41,7 @@ export const exclusive = defineRule({
   name: 'exclusive',
   description: 'one field was concurrently set to incompatible values',
   severity: 'high',
-  safe: 'hold',
+  hold: true,
   advice: 'Find out which of the two actually happened, and pick or write that value.',
   settings: {
     'field?': fieldName,

@@ -298,7 +298,7 @@ test('requests without a token or permission, over the rate limit, or to a forei
 })
 
 /** Rules whose conflicts only a human approver may resolve. */
-const owned = defineSpace({ rules: [{ rule: 'field', decides: 'person' }], approvers: ['person-*'] })
+const owned = defineSpace({ rules: [{ rule: 'field', needsPerson: true }], approvers: ['person-*'] })
 
 test('invalid decisions and rules get their documented error codes', async () => {
   const [node, , { id, revision }] = await clash(fleet, ['t-1'], owned)

@@ -29,7 +29,7 @@ export const decideTaskTool: Tool = tool({
     }
     const { escalation, summary, input, context: observed } = await context.read('verifyTask', { space, task })
     const conflict = escalation && (await context.read('conflict', { conflict: escalation.conflict }))
-    if (choice !== undefined && conflict?.decides !== 'person' && !isSystemTaskId(task)) {
+    if (choice !== undefined && conflict?.needsPerson !== true && !isSystemTaskId(task)) {
       return context.write('decideTask', { space, task, choice, reason })
     }
     if (escalation === undefined || conflict === undefined) {

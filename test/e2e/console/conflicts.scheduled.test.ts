@@ -16,8 +16,8 @@ const board = defineSpace({
       prefix: 'order',
       field: 'status',
       values: [['sent', 'void']],
-      decides: 'person',
-      safe: 'keep-both',
+      needsPerson: true,
+      hold: false,
     },
   ],
 })

@@ -27,7 +27,7 @@ const shop = defineSpace({
       prefix: 'refund-',
       receipt: 'receipt',
       severity: 'critical',
-      decides: 'person',
+      needsPerson: true,
     },
     { rule: 'field', name: 'fields', prefix: 'order-', severity: 'medium' },
   ],

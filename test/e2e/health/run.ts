@@ -210,9 +210,9 @@ const rules = [
     prefix: 'refund/',
     receipt: 'receipt',
     severity: 'critical',
-    decides: 'person',
+    needsPerson: true,
   },
-  { rule: 'field', name: 'prices', prefix: 'price/', fields: ['amount'], decides: 'agent' },
+  { rule: 'field', name: 'prices', prefix: 'price/', fields: ['amount'], needsPerson: false },
 ]
 await request(one, 'PUT', '/v1/spaces/shop', { rules, version: 1 })
 

@@ -51,7 +51,7 @@ export const conflictFaults: readonly Fault[] = [
   {
     name: "property 4: a policy decides a person's conflict",
     file: 'src/conflicts/resolve/escalation-policy.ts',
-    find: "    if (rule.decides === 'person') return false\n",
+    find: '    if (rule.needsPerson) return false\n',
     replace: '',
     tests: oracle,
   },

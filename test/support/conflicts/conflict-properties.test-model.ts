@@ -256,8 +256,8 @@ export class ConflictOracle {
     const [removed, added] = [without(before, after), without(after, before)]
     const policy = rules.set.escalation.policies.find(({ name }) => agent === `policy:${name}`)
     const isAutomatic = /^(policy|resolver):/.test(agent)
-    const reservedRules = rules.set.rules.flatMap(({ name, decides }) =>
-      isAutomatic && decides === 'person' && policy?.rules?.includes(name) !== true ? [name] : [],
+    const reservedRules = rules.set.rules.flatMap(({ name, needsPerson }) =>
+      isAutomatic && needsPerson && policy?.rules?.includes(name) !== true ? [name] : [],
     )
     const { keys, current } = conflict
     const { key: own = '' } = current[0] ?? {}
@@ -393,7 +393,7 @@ export class ConflictOracle {
     const decidesPremise = ({ kind, prefix }: ConflictRule): boolean =>
       kind.name === 'stale' && !decision.keys.some((key) => key.startsWith(prefix))
     const reserved = rules.set.rules.filter(
-      (rule) => rule.decides === 'person' && decision.reservedRules.includes(rule.name) && !decidesPremise(rule),
+      (rule) => rule.needsPerson && decision.reservedRules.includes(rule.name) && !decidesPremise(rule),
     )
     const label = `${node.name} receives a policy's ${JSON.stringify(decision.choice)} on ${decision.keys.join()}, which`
     this.#checkPersons(
@@ -424,7 +424,7 @@ export class ConflictOracle {
   #admit(node: Observed, change: ChangeSet, admit: () => void): void {
     this.#authored.add(nameOf(change.dot))
     if (!this.#canList(node)) return admit()
-    const holding = node.layer.rules.set.rules.filter(({ safe }) => safe === 'hold')
+    const holding = node.layer.rules.set.rules.filter(({ hold }) => hold)
     const listed = (): readonly Conflict[] => (holding.length === 0 ? [] : this.list(node))
     const holds = ({ rule }: ConflictReason): boolean =>
       holding.some(({ name }) => name === rule || rule === 'decisions')
@@ -533,7 +533,7 @@ export class ConflictOracle {
   }
 
   /** A `field` conflict has rival values. The entry may have lost one that awaits a person. */
-  #checkRivals(node: Observed, { keys, sides, summary, decides }: Conflict, live: Reading): void {
+  #checkRivals(node: Observed, { keys, sides, summary, needsPerson }: Conflict, live: Reading): void {
     const shown = shownValues(sides)
     const stored = live.filter(({ key }) => keys.includes(key))
     const areRivals = (a: CellValue, b: CellValue): boolean => (a.key === b.key && a.type !== b.type) || collide(a, b)
@@ -544,7 +544,7 @@ export class ConflictOracle {
         delta.writes.some((write) => write.expires > 0 && overlap(write, value) && hasDot(write.supersedes, value)),
       )
     if (without(shown, live).some(isMoved)) return this.#report.count('a conflict outlasts a write that expires')
-    if (decides === 'person' && shown.some((a) => shown.some((b) => areRivals(a, b))))
+    if (needsPerson && shown.some((a) => shown.some((b) => areRivals(a, b))))
       return this.#report.count('a conflict outlasts its values, for a person')
     this.#report.violate('conflicts', `${node.name}, ${node.layer.space.name}: no values are rivals, but ${summary}`)
   }

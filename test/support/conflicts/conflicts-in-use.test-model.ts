@@ -177,11 +177,11 @@ export class InUseOracle {
   }
 
   /** Whether the write that is being made deletes or removes something of a conflict that requires a person. */
-  isRemovingFrom({ decides, keys, sides }: Conflict): boolean {
+  isRemovingFrom({ needsPerson, keys, sides }: Conflict): boolean {
     const removesFrom = (operation: Operation): boolean =>
       keys.includes(operation.key) &&
       (operation.type === undefined || shownValues(sides).some((value) => removes(operation, value)))
-    return decides === 'person' && this.#operations.some(removesFrom)
+    return needsPerson && this.#operations.some(removesFrom)
   }
 
   /** Property 11. A write that gives a value another lifetime changes it. A claim rewrites its fence, even on deletion. */
@@ -339,8 +339,7 @@ export class InUseOracle {
       ({ id, seen }) => id === conflict.id && values.every((value) => covers(seen, value)),
     )
     const wasKept =
-      wasRejected ||
-      without(values, conflict.decides === 'person' ? readEntries(node, conflict.keys) : last.live).length > 0
+      wasRejected || without(values, conflict.needsPerson ? readEntries(node, conflict.keys) : last.live).length > 0
     const declarations = last.deltas.filter((delta) => delta.reason === 'rules').length + Number(last.hasMergedSnapshot)
     if ((wasKept || declarations > 1) && !isDeepStrictEqual(last.rules, rules.set.bytes)) return
     // Two sets may give one name to different rules.
@@ -590,7 +589,7 @@ function isGranted(value: CellValue, written: readonly CellValue[]): boolean {
 }
 
 function requiresPerson({ layer }: Observed, { rule }: ConflictReason): boolean {
-  return layer.rules.set.rules.some(({ name, decides }) => name === rule && decides === 'person')
+  return layer.rules.set.rules.some(({ name, needsPerson }) => name === rule && needsPerson)
 }
 
 function isInvariant({ kind }: ConflictReason): boolean {

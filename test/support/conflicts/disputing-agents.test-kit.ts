@@ -34,8 +34,8 @@ const ruleSets: readonly ((version: number) => RuleSet)[] = [
   (version) =>
     declareRules(
       [
-        { rule: 'field', name: 'status', fields: ['status'], safe: 'hold', decides: 'person' },
-        { rule: 'unique', name: 'seat', prefix: 'card/', field: 'seat', decides: 'person' },
+        { rule: 'field', name: 'status', fields: ['status'], hold: true, needsPerson: true },
+        { rule: 'unique', name: 'seat', prefix: 'card/', field: 'seat', needsPerson: true },
       ],
       version,
       { approvers, policies: [accept, { name: 'last', resolution: 'keep-last' }] },
@@ -48,9 +48,9 @@ const ruleSets: readonly ((version: number) => RuleSet)[] = [
   (version) =>
     declareRules(
       [
-        { rule: 'exclusive', name: 'outcome', field: 'status', values: [['done', 'cancelled']], decides: 'person' },
-        { rule: 'delete', name: 'deletion', prefix: 'card/0', decides: 'person' },
-        { rule: 'claim', name: 'lock', decides: 'person' },
+        { rule: 'exclusive', name: 'outcome', field: 'status', values: [['done', 'cancelled']], needsPerson: true },
+        { rule: 'delete', name: 'deletion', prefix: 'card/0', needsPerson: true },
+        { rule: 'claim', name: 'lock', needsPerson: true },
       ],
       version,
       {
@@ -63,13 +63,13 @@ const ruleSets: readonly ((version: number) => RuleSet)[] = [
       },
     ),
   (version) =>
-    declareRules([{ rule: 'field', name: 'amount', fields: ['amount'], safe: 'hold' }], version, {
+    declareRules([{ rule: 'field', name: 'amount', fields: ['amount'], hold: true }], version, {
       disable: ['stale'],
     }),
   (version) =>
     declareRules(
       [
-        { rule: 'stale', name: 'premise', prefix: 'card/', decides: 'person' },
+        { rule: 'stale', name: 'premise', prefix: 'card/', needsPerson: true },
         { rule: 'unique', name: 'seat', prefix: 'card/', field: 'seat' },
       ],
       version,

@@ -11,8 +11,8 @@ export const modelRules: readonly RuleDeclaration[] = [
   { rule: 'unique', prefix: 'job-', field: 'mail' },
   { rule: 'reference', prefix: 'job-', field: 'plan', to: 'plan-' },
   { rule: 'schema', prefix: 'job-', schema: { dependentRequired: { done: ['owner'] } } },
-  { rule: 'bound', keys: ['stock-0', 'stock-1'], min: 0, safe: 'keep-both' },
-  { rule: 'effect', prefix: 'pay-', receipt: 'receipt', safe: 'keep-both' },
+  { rule: 'bound', keys: ['stock-0', 'stock-1'], min: 0, hold: false },
+  { rule: 'effect', prefix: 'pay-', receipt: 'receipt', hold: false },
 ]
 
 /** Returns the violations of `modelRules`, each as the rule's name and the sorted keys involved. */

@@ -130,7 +130,7 @@ test('a small update that the node would reject reaches no other editor', async 
 
 test('under a rule that can reject a write, each key is stored before others see it', async () => {
   await using it = await start()
-  it.fleet.nodes[0].space('docs', defineSpace({ rules: [{ rule: 'text', safe: 'hold' }] }))
+  it.fleet.nodes[0].space('docs', defineSpace({ rules: [{ rule: 'text', hold: true }] }))
   await it.fleet.nodes[0].flush()
   it.ada.type('a')
   await until(() => expect(it.ada.isSaved).toBe(true))
