@@ -52,8 +52,8 @@ const runtime = object(
   {
     'image?': described(line, 'The container image.'),
     'command?': described({ ...names, minItems: 1 }, 'The command and its arguments, as a list.'),
-    'memory?': described(size, 'The memory limit.'),
-    'cpus?': described(number, 'The CPU limit, such as 0.5.'),
+    'memory?': described(size, 'The memory limit. Only Docker and systemd enforce it.'),
+    'cpus?': described(number, 'The CPU limit, such as 0.5. Only Docker and systemd enforce it.'),
     'volume?': described(line, 'A directory that persists when the container is replaced.'),
     'env?': described(mapOf(variable), 'Environment variables. Each is a string, a number, or `{ secret: NAME }`.'),
     'host?': described(line, 'The initial host. The default is the capable host with the fewest agents.'),

@@ -219,6 +219,21 @@ test.each(unsafe)('%s is rejected', (_, wrong, finding) => {
   expect(errors.map(({ message }) => message).join('\n')).toMatch(finding)
 })
 
+test.each([
+  [{ httpCert: 'c', httpKey: 'k', http: 'none' }, { http: '127.0.0.1:7401' }],
+  [{ jwtAudience: 'prod' }, { jwtKeys: 'issuer.key.pub' }],
+  [{ arbiterKeyFile: 'k' }, { arbiter: 'postgres://skein@db/locks' }],
+  [{ consoleUrl: 'https://skein.example/' }, { conflictTargets: 'log' }],
+  [{ conflictSecret: 's'.repeat(16) }, { conflictTargets: 'https://hooks.example' }],
+])('%j is reported as having no effect without %j', (settings, prerequisite) => {
+  const unusedIn = (file: object): unknown[] =>
+    resolveConfig({ file: { path: 'f', text: JSON.stringify(file) } })
+      .warnings.filter(({ message }) => message.startsWith('has no effect'))
+      .map(({ setting }) => setting)
+  expect(unusedIn(settings)).toEqual(Object.keys(settings).slice(0, 1))
+  expect(unusedIn({ ...settings, ...prerequisite })).toEqual([])
+})
+
 test('a node may listen on all interfaces if it has a join token and an address to advertise', () => {
   const text = JSON.stringify({ listen: '0.0.0.0:7400', joinToken: key, advertise: 'host-a:7400' })
   const { config, errors, warnings } = resolveConfig({ file: { path: 'f', text } })

@@ -542,6 +542,17 @@ function checkCombinations(
       'every user on this host can read command lines: omit the password, and use PGPASSWORD or arbiterKeyFile'
     errors.push(problemAt('arbiter', message))
   }
+  const prerequisites = [
+    ['httpCert', http !== undefined, 'an address in http'],
+    ['jwtAudience', config.jwtKeys !== undefined, 'jwtKeys'],
+    ['arbiterKeyFile', config.arbiter?.startsWith('postgres') === true, 'a PostgreSQL arbiter'],
+    ['consoleUrl', config.conflictTargets.length > 0, 'conflictTargets'],
+    ['conflictSecret', webhooks.length > 0, 'a webhook'],
+  ] as const
+  for (const [setting, isMet, prerequisite] of prerequisites) {
+    if (!isMet && sources[setting] !== 'default')
+      warnings.push(problemAt(setting, `has no effect without ${prerequisite}`))
+  }
   if (config.durability === 'memory') {
     warnings.push(
       problemAt('durability', 'writes count as durable before they reach any disk, so a crash may lose them'),

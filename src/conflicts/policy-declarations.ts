@@ -116,6 +116,8 @@ export function checkEscalationPolicy(
   const names = new Set<string>()
   for (const policy of policies ?? []) {
     checkCombination(policy)
+    if (policy.resolution === 'person' && (approvers ?? []).length === 0)
+      throw invalidSetting('approvers', `set, because policy ${policy.name} picks what one of them wrote`)
     if (names.has(policy.name)) throw invalidSetting(`policy ${policy.name}`, 'uniquely named')
     names.add(policy.name)
     for (const rule of policy.rules ?? []) {

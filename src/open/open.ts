@@ -149,7 +149,7 @@ export interface OpenOptions {
    * none.
    */
   readonly plugins?: readonly NodePlugin[]
-  /** Custom transports, which replace the built-in ones. */
+  /** Custom transports, which replace the built-in ones. They must listen and authenticate peers themselves. */
   readonly transports?: readonly Transport[]
   /**
    * The targets that are notified of conflicts, the resolvers that propose decisions, and the actions that undo
@@ -465,6 +465,7 @@ function networkingOf(options: OpenOptions): ((owner: TransportOwner) => Promise
   }
   if (utf8Length(zone) > limits.zoneBytes) throw invalid(`zone must be at most ${limits.zoneBytes} bytes`)
   const names = spaces === 'all' ? ['*'] : listOf('spaces', spaces)
+  if (transports !== undefined) checkCustomTransports(options)
   if (isMounted) checkMountOptions(options, listen)
   const needsLibp2p = isMounted || options.libp2p?.discover === true
   // The node has no network only if none of the network options is set. `listen: []` counts as set: such a node does
@@ -485,17 +486,23 @@ function networkingOf(options: OpenOptions): ((owner: TransportOwner) => Promise
   return async (owner) => ({
     ...base,
     join,
-    // Custom transports do not use the node's keys.
-    admission: transports === undefined ? owner.admission : undefined,
+    admission: owner.admission,
     transports: transports ?? (await openTransports({ listen, join, advertise, ...owner }, options)),
   })
 }
 
+/** Rejects the options that only the built-in transports use. A join token, above all, would keep no peer out. */
+function checkCustomTransports(options: OpenOptions): void {
+  for (const name of ['joinToken', 'listen', 'advertise', 'transport', 'libp2p'] as const) {
+    if (options[name] === undefined) continue
+    throw invalid(`${name} cannot be used with transports, which must listen and authenticate peers themselves`)
+  }
+}
+
 /** Rejects the options that only apply to a libp2p node that Skein creates. */
-function checkMountOptions({ libp2p, transports }: OpenOptions, listen: readonly string[]): void {
+function checkMountOptions({ libp2p }: OpenOptions, listen: readonly string[]): void {
   if (libp2p?.node?.status !== 'started')
     throw invalid('libp2p.node must be a started node, as createLibp2p returns it')
-  if (transports !== undefined) throw invalid('libp2p.node cannot be used with transports')
   if (libp2p.relay === true)
     throw invalid('libp2p.relay cannot be used with libp2p.node: add circuitRelayServer() to that node')
   const address = listen.find(isMultiaddress)

@@ -554,6 +554,7 @@ test('[M22] invalid policies are rejected', () => {
   const bad: readonly unknown[] = [
     { policies: [{ name: 'x', resolution: 'never' }] },
     { policies: [{ name: 'x', resolution: 'accept' }] },
+    { policies: [{ name: 'x', resolution: 'person' }] },
     { policies: [{ name: 'x', resolution: 'compensate' }] },
     { policies: [{ name: 'x', resolution: 'dismiss', rules: ['unknown'] }] },
     { policies: [{ name: 'x', resolution: 'dismiss', confidence: 1 }] },

@@ -8,7 +8,7 @@ import { describe, expect, test } from 'vitest'
 import * as Y from 'yjs'
 import { z } from 'zod'
 import { handleOf } from '../../support/handle-of-type.ts'
-import { SkeinError, backup, defineSpace, errorTable, openNode, restore } from '../../../src/index.ts'
+import { SkeinError, backup, defineSpace, errorTable, newJoinToken, openNode, restore } from '../../../src/index.ts'
 import type { TypeName } from '../../../src/crdt/types/all-types.ts'
 import type {
   ErrorCode,
@@ -764,6 +764,11 @@ test('[A7] every call on a closed node fails with the code closed', async () => 
     await expect(act()).rejects.toThrow(closed)
   }
   expect(node.status().state).toBe('closed')
+})
+
+test('options that custom transports would ignore are rejected', async () => {
+  for (const unused of [{ joinToken: newJoinToken() }, { listen: '127.0.0.1:0' }, { libp2p: { relay: true } }])
+    await expect(openNode({ memory: true, transports: [], ...unused })).rejects.toThrow('used with transports')
 })
 
 describe('[A8] durability', () => {
