@@ -283,7 +283,7 @@ export const conflictFaults: readonly Fault[] = [
   {
     name: 'conflicts: a rule of a newer version is run as an old one',
     file: 'src/conflicts/rule-set.ts',
-    find: "if (kind === undefined || Number(declaration['judged']) > kind.version) return undefined",
+    find: "if (kind === undefined || Number(stored['judged']) > kind.version) return undefined",
     replace: 'if (kind === undefined) return undefined',
     tests,
   },
