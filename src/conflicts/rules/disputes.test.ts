@@ -6,6 +6,7 @@ import { pathOf } from '../../crdt/cell-model-and-merge.ts'
 import { hiddenAmong, type FieldNotes } from '../../crdt/field-notes.ts'
 import { overlaps, type FieldDot } from '../../crdt/field-overlap.ts'
 import { record } from '../../crdt/types/record.ts'
+import type { OriginId } from '../../crdt/version-vector.ts'
 import { digestOfHidden, disputeOf } from './disputes.ts'
 import { byTime, cite, type CitedValue, type Dispute } from './finding.ts'
 
@@ -25,7 +26,7 @@ function exampleOf(seed: number): Example {
   const random = prng(seed)
   const someOf = <Item>(items: readonly Item[], share: number): Item[] => items.filter(() => random.chance(share))
   const values = [1, 2, 3, 4, 5, 6].map((seq) => {
-    const write = { origin: 'a'.repeat(16), seq, time: seq, agent: 'ann', value: encodeValue(seq).slice() }
+    const write = { origin: 'a'.repeat(16) as OriginId, seq, time: seq, agent: 'ann', value: encodeValue(seq).slice() }
     return cite({ key, type: record.id, path: random.pick(paths) }, write)
   })
   const live = someOf(values, 0.5)
@@ -84,21 +85,21 @@ test('a live value is left out if and only if it is hidden, and a pick that is i
   }
 })
 
-test('a copy is left out only if a listed value stands for it, and always if that one is live', () => {
+test('a copy is left out if and only if a listed live value or older copy stands for it', () => {
   for (const [seed, { live, copies, notes, dispute }] of examples.entries()) {
     const listed = [...live, ...copies].filter((value) =>
       dispute.values.some(({ seq, isRemoved }) => seq === value.seq && isRemoved === value.isRemoved),
     )
     for (const copy of copies) {
-      const standIns = listed.filter((value) => {
+      const hasStandIn = listed.some((value) => {
+        if (value.isRemoved && value.time >= copy.time) return false
         const [ofValue, ofCopy] = [originalOf(value, notes), originalOf(copy, notes)]
         const isVersion = value.seq === copy.seq || ofValue === copy.seq || ofCopy === value.seq
         const isNewerOverwrite = ofValue === ofCopy && value.time > copy.time
         const isRecordedBeside = !overlaps(value, copy) && seqsOf(copies).includes(value.seq)
         return (isVersion || isNewerOverwrite) && !isRecordedBeside
       })
-      if (listed.includes(copy)) expect(liveOf(standIns), `seed ${seed}`).toEqual([])
-      else expect(standIns, `seed ${seed}`).not.toEqual([])
+      expect(listed.includes(copy), `seed ${seed}`).toBe(!hasStandIn)
     }
   }
 })

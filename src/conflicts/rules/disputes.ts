@@ -91,8 +91,7 @@ function groupByField(values: readonly CitedValue[]): ReadonlyMap<Path, CitedVal
  *
  * 1. `shown` has exactly the live values that a read shows. All other values of the result are `hidden`.
  * 2. A hidden live value is left out if and only if a pick has rejected it, and the picks of the field are in effect.
- * 3. A copy is left out only if a value of its line stands for it in the result. It is never listed beside itself, nor
- *    beside the live value that has overwritten it.
+ * 3. A copy is left out if and only if the result has a live value or an older copy that stands for it (`standsFor`).
  * 4. A live value has an `original` only while `hidden` is what its writer left in place.
  *
  * `disputes.test.ts` checks each clause. `histories/picks.txt` and `histories/later-writes.txt` have examples.
