@@ -34,7 +34,7 @@ test.each([
   { safe: 'keep-both', decides: 'agent', hold: false, needsPerson: false },
 ])('hold and needsPerson are stored as $safe and $decides', ({ safe, decides, ...handling }) => {
   const { bytes, declared } = declareRules([{ ...field, ...handling }])
-  expect(decodeValue(bytes)).toEqual({ version: 1, rules: [{ ...field, safe, decides, judged: expect.any(Number) }] })
+  expect(decodeValue(bytes)).toEqual({ version: 1, rules: [{ ...field, safe, decides, judged: 1 }] })
   const reasons = reasonsValue(declared.map((rule) => ({ rule, cited: [] })))
   expect(reasons).toMatchObject([{ safe, decides }])
   expect(parseReasons(reasons)).toMatchObject([{ rule: handling }])
@@ -52,7 +52,9 @@ test.each([
   expect(site.write('order', record, 'set', { fields: { note: 'late' } })).toBe(!handling.hold)
   // The upgraded application need not increase the version of its rules.
   expect(site.declare([{ ...field, ...handling }], 1, options)).toBe('known')
-  expect(() => site.declare([{ ...field, ...handling, hold: !handling.hold }], 1, options)).toThrow('increase the version')
+  expect(() => site.declare([{ ...field, ...handling, hold: !handling.hold }], 1, options)).toThrow(
+    'increase the version',
+  )
 })
 
 test('a stored keep-last overrides a kind that holds by default', () => {
