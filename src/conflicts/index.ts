@@ -18,6 +18,7 @@ export {
   otherEntriesText,
   previewText,
   provenanceText,
+  resetWarning,
   signedText,
   totalsText,
   uncombinedText,
