@@ -51,7 +51,7 @@ export const conflictFaults: readonly Fault[] = [
   {
     name: "property 4: a policy decides a person's conflict",
     file: 'src/conflicts/resolve/escalation-policy.ts',
-    find: "    if (rule.decides === 'person') return false\n",
+    find: '    if (rule.needsPerson) return false\n',
     replace: '',
     tests: oracle,
   },
@@ -283,7 +283,7 @@ export const conflictFaults: readonly Fault[] = [
   {
     name: 'conflicts: a rule of a newer version is run as an old one',
     file: 'src/conflicts/rule-set.ts',
-    find: "if (kind === undefined || Number(declaration['judged']) > kind.version) return undefined",
+    find: "if (kind === undefined || Number(stored['judged']) > kind.version) return undefined",
     replace: 'if (kind === undefined) return undefined',
     tests,
   },
