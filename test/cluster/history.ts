@@ -195,7 +195,7 @@ export interface Result {
   readonly granted?: number
   readonly spent?: number
   readonly overspent?: number
-  /** Whether a conditional write says that it went ahead without its turn. A node of 0.6 does not say. */
+  /** Whether a conditional write says that it went ahead without its turn. */
   readonly withoutTurn?: boolean | undefined
   /** The value or holder that the rejection of a swap names. */
   readonly found?: string | null

@@ -137,7 +137,6 @@ export class TestMember extends ProcessMember {
       ],
       environment: {
         ...environment,
-        // A variable instead of a flag, because earlier versions do not have this setting.
         SKEIN_HTTP_AUTH: 'none',
         // As the systemd unit and the image start it.
         ...(isInstalled && { MALLOC_ARENA_MAX: '1' }),

@@ -16,13 +16,6 @@ import {
   type Span,
 } from './operations.ts'
 
-/** Reports whether an `acquire` has renewed its own owner's claim, as it does on a node of 0.6. */
-export function isRenewalByName({ check, evidence }: Anomaly): boolean {
-  const [first, second] = of(evidence, 'acquire', 'renew').filter(isOk)
-  if (check !== 'fence' || first === undefined || second === undefined) return false
-  return first.work.owner === second.work.owner && first.result.fence === second.result.fence
-}
-
 export function fences(operations: readonly Operation[]): Anomaly[] {
   const found: Anomaly[] = []
   const all = of(operations, 'acquire', 'renew', 'read-claim').filter(isOk)

@@ -1,4 +1,6 @@
 /** Sends requests to a node of either version. */
+import assert from 'node:assert/strict'
+import { setTimeout as sleep } from 'node:timers/promises'
 import type { TestMember } from '../../cluster/member.ts'
 
 export type Body = Readonly<Record<string, unknown>>
@@ -19,6 +21,19 @@ export function requesterOf(member: TestMember): Requester {
       throw new Error(`node ${member.index}: ${method} ${path}: ${JSON.stringify(response)}`)
     }
     return response.body
+  }
+}
+
+/** Waits until the result of `read` has the `expected` fields, and returns it. */
+export async function eventually(read: () => Promise<Body>, expected: Body): Promise<Body> {
+  for (const untilMs = performance.now() + hangTimeoutMs; ; await sleep(50)) {
+    try {
+      const actual = await read()
+      assert.partialDeepStrictEqual(actual, expected)
+      return actual
+    } catch (error) {
+      if (performance.now() > untilMs) throw error
+    }
   }
 }
 

@@ -1,7 +1,6 @@
 /** Tasks that one node starts and a node of another version continues. Both must read each record alike. */
 import assert from 'node:assert/strict'
-import { setTimeout as sleep } from 'node:timers/promises'
-import { hangTimeoutMs, type Body, type Requester } from './api.ts'
+import { eventually, type Body, type Requester } from './api.ts'
 
 /** The task API of one node, for one space. */
 class Tasks {
@@ -38,18 +37,6 @@ class Tasks {
   /** Waits until the task has the `expected` fields, and returns it. */
   until(task: string, expected: Body): Promise<Body> {
     return eventually(() => this.#request('GET', `${this.#path}/${encodeURIComponent(task)}`), expected)
-  }
-}
-
-async function eventually(read: () => Promise<Body>, expected: Body): Promise<Body> {
-  for (const untilMs = performance.now() + hangTimeoutMs; ; await sleep(50)) {
-    try {
-      const actual = await read()
-      assert.partialDeepStrictEqual(actual, expected)
-      return actual
-    } catch (error) {
-      if (performance.now() > untilMs) throw error
-    }
   }
 }
 

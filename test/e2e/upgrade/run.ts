@@ -12,7 +12,6 @@ import { isDeepStrictEqual, parseArgs } from 'node:util'
 import { prng } from '../../../src/base/prng.ts'
 import { stackOf } from '../../cluster/campaign.ts'
 import { check } from '../../cluster/checker.ts'
-import { isRenewalByName } from '../../cluster/checks/claims.ts'
 import { TestCluster, type TransportKind } from '../../cluster/cluster.ts'
 import { History } from '../../cluster/history.ts'
 import type { TestMember } from '../../cluster/member.ts'
@@ -22,6 +21,7 @@ import { hangTimeoutMs, requesterOf, snapshotsReceived, type Requester } from '.
 import { Applications } from './applications.ts'
 import { checkHandovers } from './handovers.ts'
 import { fill, readState } from './sample-data.ts'
+import { UnfinishedWork } from './unfinished-work.ts'
 import { current, previousReleaseCommit, runCommand, versionAt, type CommandResult, type Version } from './versions.ts'
 import { Writers, largeBytes } from './writers.ts'
 import { skippedExitCode } from '../../support/exit-codes.ts'
@@ -236,12 +236,14 @@ async function upgrade(before: Version, home: string, transport: TransportKind):
   ) as [Client, ...Client[]]
   const applications = new Applications(cluster.members)
   const racers = cluster.members.map((member) => new Racer(member, history, raceIntervalMs))
+  const unfinished = new UnfinishedWork(cluster)
   let isOver = false
   const run = new Upgrade(cluster, applications, before, () => isOver)
   try {
     for (const member of cluster.members) member.program = before.program
     await cluster.startAll()
     await cluster.awaitFullMesh()
+    await unfinished.begin()
     await fill(run.requester(0))
     for (const key of budgets) await reader.do({ f: 'grant', key, amount: 100 }, { node: 0 })
     await applications.open(before, run.requester(0))
@@ -251,6 +253,7 @@ async function upgrade(before: Version, home: string, transport: TransportKind):
     await sleep(stepPauseMs)
     await run.restart(0, current)
     await run.checkMixed(0, 1, 'upgraded')
+    await unfinished.check()
     await run.restart(1, current)
     await run.restart(1, before)
     // The rolled-back node now reads a directory that the current version has written.
@@ -265,6 +268,8 @@ async function upgrade(before: Version, home: string, transport: TransportKind):
     await run.restart(1, before)
     await run.checkMixed(1, 2, 'large')
     await run.restart(1, current)
+    await unfinished.finish()
+    run.log(`the conflicts and the attempts that began on ${before.number} have ended with the right data`)
     isOver = true
     await Promise.all(working)
     await applications.finish(run.requester(0))
@@ -289,8 +294,7 @@ async function upgrade(before: Version, home: string, transport: TransportKind):
   for (const [name, count] of [...races, ...[...run.writers.counts].sort(([a], [b]) => a.localeCompare(b))])
     print(`${String(count).padStart(16)} ${name}`)
   if (stats['winners, in turn'] === undefined) run.problems.push('no conditional write had its turn')
-  const found = anomalies.filter((anomaly) => !isRenewalByName(anomaly))
-  return [...run.problems, ...found.map(({ check: name, message }) => `${name}: ${message}`)]
+  return [...run.problems, ...anomalies.map(({ check: name, message }) => `${name}: ${message}`)]
 }
 
 async function main(): Promise<number> {
