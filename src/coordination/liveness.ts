@@ -27,8 +27,7 @@ export class Liveness {
   /** The latest ping to each peer that is being checked, or is silent. */
   readonly #probes = new Map<NodeId, Probe>()
   readonly #silent = new Set<NodeId>()
-  readonly #canRelay = new WeakMap<Peer, boolean>()
-  /** The links on which this node has said that it relays. */
+  /** The links on which this node has said that it relays. Every node does, but one of 0.7 waits to be told. */
   readonly #offered = new WeakSet<Peer>()
   /** When the latest ping that was answered on a link had been sent. */
   readonly #confirmedMs = new WeakMap<Peer, number>()
@@ -69,11 +68,6 @@ export class Liveness {
     return (this.#confirmedMs.get(peer) ?? -Infinity) >= sinceMs
   }
 
-  /** Reports whether the peer accepts `forward`. Returns undefined until it has answered a ping on this link. */
-  canRelay(peer: Peer): boolean | undefined {
-    return this.#canRelay.get(peer)
-  }
-
   /** Pings a peer on which this node is waiting, unless it has just done so. */
   check(node: NodeId, nowMs: number, timeoutMs?: number): void {
     if (node !== this.#context.node && !this.#probes.has(node)) this.#ping(node, nowMs, timeoutMs)
@@ -95,13 +89,8 @@ export class Liveness {
     this.#send(peer.node, { kind: 'pong', id })
   }
 
-  offersToRelay(peer: Peer): void {
-    this.#canRelay.set(peer, true)
-  }
-
   answered(peer: Peer, id: number, nowMs: number): void {
     const { node } = peer
-    if (!this.#canRelay.has(peer)) this.#canRelay.set(peer, false)
     const probe = this.#probes.get(node)
     if (probe?.id !== id) return
     probe.isAnswered = true

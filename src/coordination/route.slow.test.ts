@@ -171,16 +171,3 @@ test("[OW1] a relay's answer to a new home includes the write of a job that had 
   const origins = received.mock.calls.flatMap(([, message]) => (message?.kind === 'vector' ? message.dots.length : []))
   expect(origins).toEqual([2])
 })
-
-test('[OW1] jobs whose hosts do not relay, as in 0.6, ask the home', () => {
-  const fleet = new RacingFleet(3, 6)
-  for (const machine of fleet.machines) {
-    const turns = machine.protocolOf(TurnProtocol)
-    const receive = turns.receive.bind(turns)
-    turns.receive = (peer, message, nowMs) =>
-      receive(peer, message?.kind === 'relays' || message?.kind === 'forward' ? undefined : message, nowMs)
-  }
-  expect(fleet.race(fleet.jobs, Infinity)).toMatchObject(
-    fleet.jobs.map((_, at) => ({ value: at + 1, withoutTurn: false })),
-  )
-})

@@ -92,11 +92,11 @@ export class Route {
 
   /** Sends a request and returns its id. If the hop cannot be asked yet, contacts it and returns undefined. */
   ask({ written, read }: TurnKeys, precedence: Precedence, nowMs: number): number | undefined {
-    const { node: self, liveness, replicaSets, send, nextId } = this.#context
+    const { node: self, replicaSets, send, nextId } = this.#context
     const { node, link, isRelay } = this.hop as Hop
     this.#searchDetours(nowMs)
     if (node !== self) {
-      if (link === undefined || (isRelay && liveness.canRelay(link) !== true)) {
+      if (link === undefined) {
         this.#check(node, nowMs)
         return undefined
       }
@@ -158,10 +158,9 @@ export class Route {
   /** Prefers a leaf's own host, and then the present relay, because a change costs every request its place in the queue. */
   #chooseRelay(relays: readonly NodeId[]): NodeId | undefined {
     const { liveness, membership } = this.#context
-    const usable = relays.filter((node) => {
-      const link = this.#linkTo(node)
-      return link && liveness.canRelay(link) !== false && !liveness.isSilent(node) && !this.#nonHolders.has(node)
-    })
+    const usable = relays.filter(
+      (node) => this.#linkTo(node) !== undefined && !liveness.isSilent(node) && !this.#nonHolders.has(node),
+    )
     return (
       usable.find((node) => node === membership.host) ?? usable.find((node) => node === this.hop?.node) ?? usable[0]
     )

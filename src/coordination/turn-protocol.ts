@@ -117,8 +117,7 @@ export class TurnProtocol implements Protocol<TurnMessage | undefined> {
       detours.heardFrom(peer)
     } else if (message.kind === 'seek') detours.asked(peer.node, message.home, clockMs)
     else if (message.kind === 'sought') detours.reported(peer, message)
-    else if (message.kind === 'relays') liveness.offersToRelay(peer)
-    else this.#receive(peer.node, message, clockMs)
+    else if (message.kind !== 'relays') this.#receive(peer.node, message, clockMs)
   }
 
   #activate(): void {

@@ -532,13 +532,13 @@ describe('[G7] a peer that lists a departed member as alive is told, although no
 describe('[G21] the record of a leaf', () => {
   const leaf = { ...update(c, 'alive', 0), address: '' }
 
-  test('regains the host that a node of 0.6 has left out', () => {
+  test('gains its first host within one incarnation, and keeps it', () => {
     const machine = alone([b])
     deliverUpdates(machine, b, [leaf, { ...leaf, host: b }, leaf], 1)
     expect(machine.member(c)?.host).toBe(b)
   })
 
-  test('is not refuted when a node of 0.6 returns it without the host', () => {
+  test('is not refuted when a peer returns it without the host', () => {
     const machine = new Membership({ self: leaf, random: prng(1) })
     machine.handle({ kind: 'linked', node: b, address: 'ws://b' }, 0)
     deliverUpdates(machine, b, [leaf], 1)

@@ -634,7 +634,7 @@ export class Membership {
       if (state === 'suspect') this.#suspect(added, incarnation, update.by)
       return
     }
-    // A release that does not know the field `host` passes the record of a leaf on without it.
+    // A leaf takes its first host without raising its incarnation, so its record may be known without one.
     if (incarnation === member.incarnation) member.host ??= update.host
     // A member that has restarted with other metadata raises its incarnation once it sees its old record.
     const hasRestarted = from === node && state === 'alive' && !hasSameInfo(member, update)

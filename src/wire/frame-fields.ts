@@ -312,7 +312,7 @@ function fieldsOf<T extends object>(parts: PartsOf<T>): Part<T> & { readonly cou
 
 /**
  * Encodes an object as an array of its properties. Further fields, from a later release, are skipped by readers.
- * `optional` is a last property that is left out if it is undefined, and that earlier releases do not send.
+ * `optional` is a last property that is left out if it is undefined.
  */
 export function recordPart<T extends object, Optional extends keyof T = never>(
   parts: PartsOf<Omit<T, Optional>>,

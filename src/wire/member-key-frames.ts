@@ -63,8 +63,8 @@ export const memberKeyFrames: FrameCodecs<'member-keys'> = {
     },
     read(reader) {
       const lists = { tokens: tokens.read(reader), rotations: rotations.read(reader), members: members.read(reader) }
-      const flags = reader.done ? 0 : readFlags(reader)
-      const digests = reader.done ? new Uint8Array(0) : reader.bin()
+      const flags = readFlags(reader)
+      const digests = reader.bin()
       return {
         kind: 'member-keys',
         ...lists,

@@ -450,7 +450,7 @@ export const syncFrames: FrameCodecs<
       bounded(sums.length, wireLimits.leafSumBytes, 'bytes of leaf sums')
       if (sums.length % 8 !== 0) reader.fail('an incomplete leaf sum')
       const after = reader.string()
-      const compares = !reader.done && bool.read(reader)
+      const compares = bool.read(reader)
       return { kind: 'snapshot-request', space, session, vector, sums, after, ...(compares && { compares }) }
     },
   },
@@ -502,7 +502,7 @@ export const syncFrames: FrameCodecs<
       const session = reader.uint()
       const seq = reader.uint()
       const cells = reader.bin()
-      const omitted = reader.done ? new Uint8Array(0) : reader.bin()
+      const omitted = reader.bin()
       return { kind: 'snapshot-chunk', space, last, session, seq, cells, ...(omitted.length > 0 && { omitted }) }
     },
   },

@@ -1,6 +1,5 @@
-/** Peers of another protocol version. Those of version 1 are played back from the bytes that a real node sent. */
+/** Peers of another protocol version. */
 import { expect, test } from 'vitest'
-import { fromHex } from '../../base/encoding/bytes.ts'
 import { encodeValue } from '../../base/encoding/encode-value.ts'
 import type { Opened } from '../../transport/transport-interface.ts'
 import { openWsTransport } from '../../transport/ws.ts'
@@ -8,14 +7,8 @@ import { decodePacket, protocolVersion } from '../../wire/codec.ts'
 import type { Frame } from '../../wire/frame-types.ts'
 import { openNode } from '../../open/open.ts'
 
-/** The `hello`, `spaces` and `members` of a Skein 0.4 node of the default fleet, which has the space `notes`. */
-const version1Packets = [
-  '99000103c408cd09e05435f41f8cc408e268ec11bb8a0720c408c03b3ab5691c8d2ccb427a2b5c1d90f000b477733a2f2f3132372e302e302e313a343630373301',
-  '920292a56e6f74657301',
-  '930c0196c408e268ec11bb8a0720b477733a2f2f3132372e302e302e313a34363037330000a4006f6c64ceee72cd0b',
-].map(fromHex)
-
-const olderReason = /uses protocol version 1, .* Skein 0\.4 and earlier cannot join: .*skein export/
+const version1Packets = [encodeValue([0, 1, { unknown: true }]), encodeValue([2, ['notes', 1]])]
+const olderReason = /(\S+) uses protocol version 1, .* Upgrade \1/
 
 /** A peer that sends these packets on every link. `received` resolves when the first link has closed. */
 function playBack(packets: readonly Uint8Array[]): { opened: Opened; received: Promise<readonly Frame[]> } {

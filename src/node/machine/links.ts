@@ -798,9 +798,7 @@ function isRequested(frame: Frame): boolean {
 
 function versionReason(remote: string, version: number, node: NodeId): string {
   const mismatch = `${remote} uses protocol version ${version}, but ${node} uses version ${protocolVersion}`
-  return version < protocolVersion
-    ? `${mismatch}. Nodes of Skein 0.4 and earlier cannot join: move their data with \`skein export\` and \`skein import\``
-    : `${mismatch}. Upgrade ${node}`
+  return `${mismatch}. Upgrade ${version < protocolVersion ? remote : node}`
 }
 
 function detachedReason(node: NodeId): string {
