@@ -16,7 +16,7 @@ import { encodeValue } from '../base/encoding/encode-value.ts'
 import { fromForeignJson } from '../base/encoding/json.ts'
 import { Reader, Writer, tryDecodeValue } from '../base/encoding/msgpack.ts'
 import type { RowRange, RowReader } from '../base/row-interfaces.ts'
-import { isObject, type Value } from '../base/encoding/value.ts'
+import type { Value } from '../base/encoding/value.ts'
 import { sha256 } from '../crdt/type-helpers/sha256.ts'
 import { localKey, prefixRange } from './rows/row-keys.ts'
 import { digestOf } from '../base/encoding/value-digest.ts'
@@ -258,7 +258,7 @@ function summarizePage(page: Uint8Array | undefined): { readonly lines: number; 
  * breaks there, or undefined. Each line is rehashed, so both modified and missing lines are detected.
  */
 export function findChainBreak(line: AuditLine, before: AuditLine | undefined): string | undefined {
-  const variants = [fromForeignJson(line.details), line.details, restoreBytes(line.details)]
+  const variants = [fromForeignJson(line.details), line.details]
   if (!variants.some((details) => hashOf({ ...line, details }) === line.hash))
     return 'its hash does not match its content'
   // The hash does not cover the line number, so check the number separately.
@@ -272,16 +272,6 @@ function hashOf(line: AuditLine): string {
   beginHashed(line.previous)
   writeLine(hashInput, line, line.at)
   return digest()
-}
-
-/** Restores the byte strings that an export of 0.5 or earlier has as `{ base64 }` objects. */
-function restoreBytes(value: Value): Value {
-  if (Array.isArray(value)) return (value as readonly Value[]).map(restoreBytes)
-  if (!isObject(value)) return value
-  const { base64, ...others } = value
-  if (typeof base64 === 'string' && Object.keys(others).length === 0)
-    return new Uint8Array(Buffer.from(base64, 'base64'))
-  return Object.fromEntries(Object.entries(value).map(([name, field]) => [name, restoreBytes(field)]))
 }
 
 /** Yields the lines of a page. At an unreadable line, yields undefined and stops. */

@@ -177,14 +177,13 @@ test('[M27] verifying an exported copy locates a modified or missing line (A-14)
   ])
 })
 
-test('[M27] an exported line with bytes is intact, also in the form of 0.5', () => {
+test('[M27] an exported line with bytes is intact', () => {
   const [, a] = scenario()
   const fact = { what: 'decided', space: 's', id: 'x', rule: 'field', agent: 'ada', revision: '' }
   const details = { value: Uint8Array.of(0, 255) }
   a.replica.audit.append({ ...fact, reason: undefined, dot: undefined, details }, 1)
   const [before, line] = lines(a).slice(-2) as [AuditLine, AuditLine]
-  for (const value of [{ $base64: 'AP8=' }, { base64: 'AP8=' }])
-    expect(findChainBreak({ ...line, details: { value } }, before)).toBeUndefined()
+  expect(findChainBreak({ ...line, details: { value: { $base64: 'AP8=' } } }, before)).toBeUndefined()
   for (const value of [{ $base64: 'AP4=' }, { $base64: '?' }])
     expect(findChainBreak({ ...line, details: { value } }, before)).toBe('its hash does not match its content')
 })

@@ -3,7 +3,7 @@
  * they omit authors, concurrent writes, spent amounts and Skein's own records. `backup` preserves everything.
  *
  * A large log, set or list takes several lines. All but the last have `more`, and all but the first have `items` in
- * place of `value`. Skein 0.5 therefore fails at the second, rather than report success with a part of the entry.
+ * place of `value`.
  */
 import { isReservedKey, reservedPrefix } from '../../base/reserved-keys.ts'
 import { utf8Length } from '../../base/encoding/bytes.ts'
@@ -354,26 +354,6 @@ function warn({ lines, warnings }: ImportCount, key: string, message: string): v
   else known.entries++
 }
 
-/** Says what the import of a line may lose. A line cannot show this for certain, so it is imported as it stands. */
-function possibleLoss(line: Line): string | undefined {
-  const { key, type, value } = line
-  if (type === 'record' && /^task\/[^/]+\/./s.test(key) && Array.isArray(asFields(value)['input']))
-    return 'tasks were imported as ordinary records: they will not run, and their receipts will not stop an effect from running again'
-  if (/^(?:seen\/|pays\/|history\/(?:agent|plan|ran)\/|skein:)/.test(key))
-    return 'what reconcilers and agent controllers had recorded was imported as ordinary entries, which they do not read: they observe their resources anew'
-  if (type === 'text' && value === '')
-    return 'empty texts were not created: an export lacks what an editor stores outside the plain text'
-  return hasExportedBytes(contentOf(line)) ? 'bytes were imported as {"base64": …} objects' : undefined
-}
-
-/** Exports of 0.5 and earlier wrote bytes in a form that an ordinary object may have too. */
-function hasExportedBytes(value: unknown, depth: number = 0): boolean {
-  if (typeof value !== 'object' || value === null || depth > limits.valueDepth) return false
-  const parts: readonly unknown[] = Object.values(value)
-  if (parts.length === 1 && typeof asFields(value)['base64'] === 'string') return true
-  return parts.some((part) => hasExportedBytes(part, depth + 1))
-}
-
 const deletion: WeightedOperation = { operation: { op: 'delete' }, weight: cellWeight }
 
 /** Reports which of these entries of a space exist. */
@@ -443,7 +423,7 @@ async function* allSteps(
   }
   let previous: Line | undefined
   /** What the earlier lines of the current entry have brought. */
-  let earlier = { items: 0, hasSteps: false, hasLoss: false }
+  let earlier = { items: 0, hasSteps: false }
   for await (const text of source) {
     count.lines++
     if (text.trim() === '') continue
@@ -452,7 +432,7 @@ async function* allSteps(
     try {
       line = parseLine(text, count.lines, into)
       checkSequence(previous, line, count.lines)
-      if (line.items === undefined) earlier = { items: 0, hasSteps: false, hasLoss: false }
+      if (line.items === undefined) earlier = { items: 0, hasSteps: false }
       operations = operationsFor(line, earlier.items, count.lines)
     } catch (error) {
       yield flush()
@@ -470,9 +450,8 @@ async function* allSteps(
       if (isFirstLine) warn(count, key, `keys that begin with ${reservedPrefix} are reserved, and were not imported`)
       continue
     }
-    const loss = earlier.hasLoss ? undefined : possibleLoss(line)
-    if (loss !== undefined) warn(count, key, loss)
-    earlier.hasLoss ||= loss !== undefined
+    if (line.type === 'text' && line.value === '')
+      warn(count, key, 'empty texts were not created: an export lacks what an editor stores outside the plain text')
     if (line.more === true) earlier.items += (contentOf(line) as readonly unknown[]).length
     if (isFirstLine) count.entries++
     // If the current group already writes this entry, end the group first, so that this line sees the earlier line's
