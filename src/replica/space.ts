@@ -4,7 +4,7 @@ import { toHex } from '../base/encoding/bytes.ts'
 import { Reader, Writer } from '../base/encoding/msgpack.ts'
 import type { RowReader, RowSink } from '../base/row-interfaces.ts'
 import { appended, none, sortShortList } from '../base/collections/short-lists.ts'
-import { cellKey, nextVersion } from '../crdt/change-set.ts'
+import { cellKey } from '../crdt/change-set.ts'
 import {
   compareSiblings,
   hasDot,
@@ -303,20 +303,6 @@ export class Space implements SpaceBase {
       if (!hasDot(this.entries.get(key).at(sibling.name), sibling)) this.expiries.remove(key, sibling.name, sibling)
     })
     return true
-  }
-
-  /**
-   * Summarises an entry that version 0.5 has written, until `hasTime` returns false. Returns true once that is done,
-   * and the next batch then stores the summaries.
-   */
-  summarize(entry: StoredEntry, hasTime: () => boolean): boolean {
-    if (entry.isSummarized) return true
-    // Mark the entry at every step, which keeps it in the cache, and stores the progress. Its rows change, so a view
-    // from before must not share it.
-    entry.version = nextVersion()
-    this.entries.changed(entry, entry.empty, this.#deps.batch)
-    this.#deps.dirty.add(this)
-    return entry.summarize(hasTime)
   }
 
   /** Writes a cell and updates the Merkle tree. */

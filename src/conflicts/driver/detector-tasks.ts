@@ -172,7 +172,6 @@ export class Detection {
     let pairs: readonly CandidatePair[] | undefined
     try {
       await node.scans.awaitMerge(space, [group.key])
-      await node.scans.summarize(space, group.key, 'skein')
       pairs = isFact
         ? await this.#pairsWithNeighbours(space, rule, group.key)
         : pairsWithin(space.id, rule, space.entry(group.key)).filter(({ time }) => time >= group.since)

@@ -71,19 +71,6 @@ export class EntryScans {
     }
   }
 
-  /**
-   * Upgrades a large entry that version 0.5 has written, incrementally; see `StoredEntry.isSummarized`. It can then be
-   * read and written without waiting.
-   */
-  async summarize(space: Space, key: string, caller: string): Promise<void> {
-    const { replica, scheduler } = this.#node
-    for (;;) {
-      this.#node.checkReadable()
-      if (space.deleted || space.summarize(replica.read(space).entry(key), () => scheduler.hasTime())) return
-      await scheduler.enter(caller)
-    }
-  }
-
   /** Loads a long list in steps; see `CrdtType.load`. If that keeps starting over, the next use loads it at once. */
   async load(space: Space, key: string, caller: string): Promise<void> {
     const { replica, scheduler } = this.#node
@@ -106,12 +93,6 @@ export class EntryScans {
   async pause(caller: string): Promise<void> {
     if (!this.#node.scheduler.tryContinue(caller)) await this.#node.scheduler.enter(caller)
     this.#node.checkReadable()
-  }
-
-  /** Like `summarize`, for the scan's own copy of an entry. */
-  async #summarizeCopy(copy: StoredEntry, caller: string): Promise<StoredEntry> {
-    while (!copy.summarize(() => this.#node.scheduler.hasTime())) await this.#node.scheduler.enter(caller)
-    return copy
   }
 
   /**
@@ -161,7 +142,7 @@ export class EntryScans {
   /**
    * Calls `read` on each entry under a prefix, in key order, starting after the key `after`, and yields the results.
    * The scan sees a consistent snapshot regardless of concurrent writes. `read` must not keep the entry object, which
-   * may change after the call. If `caller` is given, large entries of version 0.5 are summarised incrementally.
+   * may change after the call.
    */
   entries<T>(
     space: Space,
@@ -248,12 +229,10 @@ export class EntryScans {
         if (hidden !== undefined && found.key.startsWith(hidden)) continue
         if (needsValue === true && !found.exists) continue
         const entry = isKept?.(found) === true ? frozen.copyOf(found.key) : found
-        const isReady = caller === undefined || entry.isSummarized
-        const loaded = isReady ? entry : await this.#summarizeCopy(entry.copy(snapshot), caller)
-        const visible = hidesExpired ? loaded.withoutExpired(nowMs) : loaded
-        if (visible === loaded || visible.exists) {
+        const visible = hidesExpired ? entry.withoutExpired(nowMs) : entry
+        if (visible === entry || visible.exists) {
           const result = read(visible)
-          space.entries.releaseEntry(loaded)
+          space.entries.releaseEntry(entry)
           yield result
         }
         // Yield to other callers. An in-memory store never waits for I/O, so one listing would otherwise block all

@@ -112,7 +112,6 @@ export class SortedView {
     for (const key of keys) {
       if (!selectsKey(prefix, key)) continue
       const entry = this.#unstored.get(key) ?? entries.get(key)
-      while (!entry.isSummarized && !entry.summarize(() => false)) await pause()
       const visible = entry.withoutExpired(nowMs)
       this.#unstored.set(key, visible.exists ? visible : undefined)
       await pause()

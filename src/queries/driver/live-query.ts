@@ -5,13 +5,10 @@ import { EventReader } from '../../base/async/event-reader.ts'
 import { restartToken, type LiveEvent } from '../../crdt/handles/live-query.ts'
 import type { QueryRow } from '../../crdt/handles/query.ts'
 import { updatable, type RecordAccess } from '../../crdt/handles/record-update.ts'
-import type { EntryScans } from '../../node/storage/entry-scans.ts'
 import type { NodeCore } from '../../node/driver/node-core-interface.ts'
 import type { LiveResult } from './live-result.ts'
 
-export interface LiveQueryHost extends Pick<NodeCore, 'replica' | 'scheduler' | 'now'> {
-  readonly scans: Pick<EntryScans, 'summarize'>
-}
+export type LiveQueryHost = Pick<NodeCore, 'replica' | 'scheduler' | 'now'>
 
 interface Attachment {
   readonly result: LiveResult
@@ -103,21 +100,18 @@ export class LiveQuery<Row extends QueryRow = QueryRow> extends EventReader<Live
       const key = result.nextKey
       this.#isIdle = key === undefined
       if (key === undefined) break
-      const entry = replica.read(result.space).entry(key)
-      if (this.#turn === 'granted' || (entry.isSummarized && scheduler.tryContinue(result.caller))) {
+      if (this.#turn === 'granted' || scheduler.tryContinue(result.caller)) {
         this.#turn = 'none'
-        const event = result.examine(result.space.visibleEntry(key, replica.wall.now(this.#node.now())))
+        const event = result.examine(replica.read(result.space).visibleEntry(key, replica.wall.now(this.#node.now())))
         if (event !== undefined) return event
-      } else this.#awaitTurn(key).catch((error: unknown) => this.#readFailed(error))
+      } else this.#awaitTurn().catch((error: unknown) => this.#readFailed(error))
     }
     return undefined
   }
 
-  async #awaitTurn(key: string): Promise<void> {
-    const { space, caller } = this.#result
+  async #awaitTurn(): Promise<void> {
     this.#turn = 'awaited'
-    await this.#node.scans.summarize(space, key, caller)
-    await this.#node.scheduler.enter(caller)
+    await this.#node.scheduler.enter(this.#result.caller)
     this.#turn = 'granted'
     this.wake()
   }

@@ -106,9 +106,7 @@ export class Queries {
       let sizeBytes = 0
       for (const entry of matches) {
         if (rows.length === limit || sizeBytes >= limits.pageBytes) break
-        if (entry.isChunked)
-          do await view.pause()
-          while (!entry.summarize(() => false))
+        if (entry.isChunked) await view.pause()
         const row = read(entry, select)
         rows.push({ ...row, ...invalidMark(schemas, entry) })
         sizeBytes += roughSize(row)
@@ -154,8 +152,7 @@ export class Queries {
       })
       for (const read of large) {
         const entry = read()
-        do await view.pause()
-        while (!entry.summarize(() => false))
+        await view.pause()
         visit(entry)
       }
       return scan.report

@@ -78,7 +78,7 @@ export function queryHooks(node: SkeinNode): readonly NodeHooks[] {
   const schemasOf = (space: Space): RecordSchemas | undefined =>
     node.hooks.find((hooks) => hooks.recordSchemas !== undefined)?.recordSchemas?.(space)
   const queries = new Queries({ ...core, scans, schemasOf })
-  const liveQueries = new LiveQueries({ ...core, scans, held, queries, schemasOf })
+  const liveQueries = new LiveQueries({ ...core, held, queries, schemasOf })
   const api: NodeHooks = {
     nodeMembers: { queries, liveQueries },
     spaceMembers: spaceMembers(queries, liveQueries, core.whenStored),

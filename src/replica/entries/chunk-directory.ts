@@ -4,7 +4,7 @@
  *
  * A branch is encoded as [first name, id, cells] for each child, then its height, its own summary, and the summary of
  * each child. A summary is nil if it is unknown. Version 0.5 wrote a root of any length, without the height and what
- * follows. It ignores those when it reads, and drops them when it writes, so they are never out of date.
+ * follows. Such a root stays until its entry is written; see "Older forms" in docs/internals/storage.md.
  */
 import { binaryString, fromBinaryString, utf8Length } from '../../base/encoding/bytes.ts'
 import type { Reader, Writer } from '../../base/encoding/msgpack.ts'

@@ -156,26 +156,6 @@ export class Chunks {
     return this.#root.height > 1 || this.#childrenOf(this.#root).length > maxQuickChunks
   }
 
-  /** False for a large entry that version 0.5 has written, until all its chunks have been read once. */
-  get isSummarized(): boolean {
-    return !this.isLarge || canSummarize(this.#root)
-  }
-
-  /** Summarises chunks until `hasTime` returns false, at least one per call. Returns true once `isSummarized`. */
-  summarize(hasTime: () => boolean, node: DirectoryNode = this.#root): boolean {
-    if (node.hasSummary) return true
-    if (node.height > 0) {
-      const children = this.#childrenOf(node)
-      node.isDirty = true
-      for (const child of children) {
-        if (child.hasSummary) continue
-        if (!this.summarize(hasTime, child) || !hasTime()) return false
-      }
-    }
-    this.#summaryOf(node)
-    return true
-  }
-
   #summaryOf(node: DirectoryNode): ChunkSummary {
     let summary = node.summary(this.#owner)
     if (summary !== undefined) return summary

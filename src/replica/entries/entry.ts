@@ -144,7 +144,7 @@ export class StoredEntry extends CellPage implements Entry {
     return this.#chunks === undefined ? this.sizeBytes === 0 : this.#chunks.types.length === 0
   }
 
-  /** Like `CellPage.hasSingleValues`, but false unless the entry `isSummarized`. */
+  /** Like `CellPage.hasSingleValues`, but false if the directory of the entry lacks summaries. */
   override get hasSingleValues(): boolean {
     return this.#chunks?.hasSingleValues ?? super.hasSingleValues
   }
@@ -284,19 +284,6 @@ export class StoredEntry extends CellPage implements Entry {
 
   get isLarge(): boolean {
     return this.#chunks?.isLarge ?? false
-  }
-
-  /**
-   * Whether the entry's version and size are known without a long wait for the disk. They are, unless version 0.5 has
-   * written the entry and it is large.
-   */
-  get isSummarized(): boolean {
-    return this.#chunks?.isSummarized ?? true
-  }
-
-  /** Reads chunks until `hasTime` returns false, at least one per call. Returns true once `isSummarized`. */
-  summarize(hasTime: () => boolean): boolean {
-    return this.#chunks?.summarize(hasTime) ?? true
   }
 
   /** The encoded size of all cells, whether they are in memory or not. */

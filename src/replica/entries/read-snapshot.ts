@@ -125,9 +125,7 @@ export class ReadSnapshot {
   }
 
   #liveOrCopy(copy: StoredEntry): StoredEntry {
-    const live = this.#unchanged(copy.key)
-    // The reader copies an entry to summarise it. The live one may by now refer to rows that the snapshot lacks.
-    return live?.isSummarized === true ? live : copy
+    return this.#unchanged(copy.key) ?? copy
   }
 
   /** Returns the cached entry if it has not changed since the view was created. */

@@ -78,7 +78,7 @@ export class Entries implements EntryOwner {
     return Math.max(0, this.count - this.#unreported.count)
   }
 
-  /** Restores the counts of a stored space. That of the wins has its own row, because Skein 0.6 counts them as entries. */
+  /** Restores the counts of a stored space. That of the wins has its own row. */
   loadCounts(count: number): void {
     const row = this.rows.get(this.#unreportedRowKey)
     this.count = count

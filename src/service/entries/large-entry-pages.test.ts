@@ -8,7 +8,6 @@ import { AgentSockets } from '../http/agent-sockets.ts'
 import { serveNode, temporaryDir, type Requester } from '../../../test/support/service/http/server.test-kit.ts'
 import { StreamClient } from '../../../test/support/service/http/stream.test-kit.ts'
 import { openNodeWithPlugins } from '../../../test/support/node-with-plugins.ts'
-import { writeStoreOf05 } from '../../../test/support/replica/old-directories.test-kit.ts'
 import { maxHttpUnreadBytes } from '../http/request-pipeline.ts'
 
 const count = limits.readCells + 1
@@ -76,7 +75,7 @@ test('a large record is paginated only with `siblings`', async () => {
 })
 
 test(
-  '[R52] a large entry of 0.5 is upgraded incrementally, and later requests on the stream wait for it',
+  'a long list is loaded incrementally, and later requests on the stream wait for it',
   { tags: 'issue' },
   async () => {
     const folder = await temporaryDir()
@@ -84,12 +83,11 @@ test(
     const dir = folder.path('data')
     {
       await using node = await openNodeWithPlugins({ dir })
-      const log = node.space('s').log('log')
-      for (let at = 0; at < 120_000; at += 10_000)
-        log.append(...Array.from({ length: 10_000 }, (_, i) => `item ${at + i}`))
+      const list = node.space('s').list('list')
+      for (let at = 0; at < 60_000; at += 10_000)
+        list.append(...Array.from({ length: 10_000 }, (_, i) => `item ${at + i}`))
       await node.flush()
     }
-    await writeStoreOf05(dir)
     await using it = await serveNode(await openNodeWithPlugins({ dir }))
     await using stream = await StreamClient.open(it.server.url)
     let turns = 0
@@ -100,20 +98,20 @@ test(
         id: 1,
         do: 'op',
         space: 's',
-        key: 'log',
-        operation: { type: 'log', op: 'append', values: ['last'] },
+        key: 'list',
+        operation: { type: 'list', op: 'insert', at: 0, values: ['first'] },
         wait: 'none',
       },
       { id: 2, do: 'op', space: 's', key: 'done', operation: { type: 'flag', op: 'enable' }, wait: 'none' },
-      { id: 3, do: 'get', space: 's', key: 'log', newest: 1 },
+      { id: 3, do: 'get', space: 's', key: 'list', limit: 1 },
     )
     const order: unknown[] = []
     using watch = Object.assign(it.node.space('s').watch(), { [Symbol.dispose]: () => void watch.return() })
     for (let left = 2; left > 0; left--) order.push(((await watch.next()).value as { readonly key: string }).key)
     clearImmediate(next)
-    expect(order).toEqual(['log', 'done'])
+    expect(order).toEqual(['list', 'done'])
     expect(turns).toBeGreaterThan(5)
-    expect(await stream.take(({ id }) => id === 3)).toMatchObject({ ok: { value: ['last'] } })
+    expect(await stream.take(({ id }) => id === 3)).toMatchObject({ ok: { value: ['first'] } })
   },
 )
 

@@ -3,9 +3,7 @@ import { Reader, Writer } from '../../../src/base/encoding/msgpack.ts'
 import { directoryRowKey, readBranch, type DirectoryNode } from '../../../src/replica/entries/chunk-directory.ts'
 import { isChunkDirectory } from '../../../src/replica/entries/entry.ts'
 import { entryKeyOf, spaceNumberOf, table, tableRange } from '../../../src/replica/rows/row-keys.ts'
-import { openLevelStore } from '../../../src/store/level.ts'
-import { allRows } from '../../../src/store/store-interface.ts'
-import { MapRows } from './rows.test-kit.ts'
+import type { MapRows } from './rows.test-kit.ts'
 
 /** Rewrites the directory of each large entry as version 0.5 wrote it: one list of all chunks, without summaries. */
 export function writeDirectoriesOf05(rows: MapRows): void {
@@ -34,16 +32,4 @@ export function writeDirectoriesOf05(rows: MapRows): void {
     }
     rows.put(rowKey, writer.finish())
   }
-}
-
-/** Applies `writeDirectoriesOf05` to the data directory of a stopped node. */
-export async function writeStoreOf05(dir: string): Promise<void> {
-  await using store = await openLevelStore({ dir })
-  const rows = new MapRows()
-  for await (const page of store.range(allRows)) for (const [key, value] of page) rows.put(key, value)
-  const batch = store.batch()
-  for (const [key] of rows.list(tableRange(table.branch))) batch.del(key)
-  writeDirectoriesOf05(rows)
-  for (const [key, value] of rows.list(tableRange(table.entry))) batch.put(key, value)
-  await store.write(batch)
 }
