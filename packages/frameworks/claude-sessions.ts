@@ -155,7 +155,7 @@ function withoutNewerBranches(entries: Entry[], headId: string | undefined): Ent
   if (head === undefined) return entries
   const ancestors = new Set<unknown>()
   for (let id: unknown = headId; linked.has(id) && !ancestors.has(id); id = parentOf(linked.get(id))) ancestors.add(id)
-  // 0.5 appends without moving the head.
+  // Entries that continue from the head belong to its branch.
   const descendants = new Set<unknown>([headId])
   const others = new Set<unknown>()
   for (const [id, entry] of linked) {

@@ -71,7 +71,7 @@ export interface CheckpointRow extends CheckpointRef {
   readonly base: string
   /** A `SavedState` as JSON. */
   readonly state: StoredText
-  /** The thread's head has named this checkpoint, or moved past it. Absent if 0.5 wrote it, which has no head. */
+  /** The thread's head has named this checkpoint, or moved past it. Absent if it was copied without its parent. */
   readonly isTracked?: true
 }
 
@@ -204,12 +204,12 @@ export class SkeinSaver extends BaseCheckpointSaver {
         this.#noteRead(row, { ...head, id: await this.#lastTracked(row, head) })
         return tuple
       }
-      // The checkpoint has been deleted. Either the head has moved on meanwhile, or 0.5 has left it behind.
+      // The checkpoint has been deleted. Either the head has moved on meanwhile, or it names nothing.
       missingId = head.id
     }
   }
 
-  /** Returns the id of the checkpoint itself, or of the ancestor from which 0.5 has continued the thread. */
+  /** Returns the id of the checkpoint itself, or of the ancestor from which untracked ones continue the thread. */
   async #lastTracked(last: CheckpointRow, head: BranchHead): Promise<string> {
     let row: CheckpointRow | undefined = last
     while (row !== undefined && row.isTracked !== true && row.id !== head.id)
@@ -355,7 +355,7 @@ export class SkeinSaver extends BaseCheckpointSaver {
       metadata: await this.#serialize(metadata),
       values,
     }
-    // A thread that is copied newest first has no parent yet. It goes on from its newest checkpoint, as one of 0.5 does.
+    // A thread that is copied newest first has no parent yet. It goes on from its newest checkpoint.
     const isCopy =
       parent !== undefined && before === undefined && Object.keys(this.#stepOf({ ...ref, id: parent })).length === 0
     const isTracked = namespace === '' && !isCopy

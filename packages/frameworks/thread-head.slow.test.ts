@@ -258,7 +258,7 @@ test('[M90] time travel and subgraphs behave as on the stock saver, and raise no
   expect(await conflicts()).toEqual([])
 })
 
-test('[M90] a thread goes on from a host whose clock is behind, and from turns that 0.5 took', async () => {
+test('[M90] a thread goes on from a host whose clock is behind, and from checkpoints that moved no head', async () => {
   const { here, conflicts } = await hosts(1)
   const saver = new SkeinSaver(here, { keep: 1 })
   const ids = Array.from({ length: 9 }, (_, at) => uuid6(at))
@@ -272,7 +272,7 @@ test('[M90] a thread goes on from a host whose clock is behind, and from turns t
       {},
     )
   }
-  /** 0.5 goes on from the newest checkpoint, and neither moves the head nor marks its own. */
+  /** Goes on from the newest checkpoint, and neither moves the head nor marks its own. */
   const putAsOld = async (at: number): Promise<void> => {
     const id = ids[at] as string
     const [newest] = await Array.fromAsync(here.entries({ prefix: 'checkpoints/', limit: 1 }))

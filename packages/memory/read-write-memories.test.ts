@@ -9,8 +9,8 @@ import {
 import { vectorField } from './embedding-codec.ts'
 import { entryOf, keyOfText } from './storage-layout.ts'
 import type { MemoryRow } from './read-write-memories.ts'
-import { notesTypeId } from '../../src/crdt/crdt-type-interface.ts'
-import { listNotes } from '../../src/crdt/entry-notes.ts'
+import { pathOf } from '../../src/crdt/cell-model-and-merge.ts'
+import { record } from '../../src/crdt/types/record.ts'
 import { TokenStore } from '../../src/service/auth/tokens.ts'
 import { openNodeWithPlugins } from '../../test/support/node-with-plugins.ts'
 
@@ -248,8 +248,9 @@ test('a value that is put whole names only the fields that it changes', async ()
     const change = { memories: [{ about: 'ada', key: 'k', value }], reads: { [id]: read }, reason: 'asked' }
     read = { version: (await write(it.request, change)).memories[0]?.['version'], value }
   }
-  const notes = it.node.replica.open('memory').entry(id).cells(notesTypeId)
-  expect([...listNotes(notes, 'repeated')]).toEqual([])
+  const cells = it.node.replica.open('memory').entry(id).cells(record.id)
+  const writtenIn = (field: string): number => cells.get(pathOf(['value', field]))[0]?.seq ?? Number.NaN
+  expect(writtenIn('b')).toBeLessThan(writtenIn('a'))
 })
 
 test('a flood of facts from restricted tokens hides no true facts, and is marked unconfirmed once authors are declared', async () => {

@@ -306,7 +306,7 @@ const hosts = {
   },
   store_older: {
     meaning: 'The data directory or backup has an older format, which this version of Skein cannot read.',
-    action: 'Export the data with the version that wrote it, and import it into a new data directory.',
+    action: 'Open or restore it with Skein 0.7 first, which converts the data or says how to.',
   },
   store_newer: {
     meaning: 'The data directory or backup was written by a newer version of Skein.',

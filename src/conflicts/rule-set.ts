@@ -189,7 +189,7 @@ export function declareRules(declared: unknown, version: unknown = 1, options: R
   check(ruleSetOptions, options)
   const { disable = none, lastWriteWins = none } = options
   checkLastWriteWins(lastWriteWins, 'lastWriteWins')
-  // Fields and entries are stored apart. Rule sets are compared by their bytes, so this must match what 0.6 stores.
+  // Fields and entries are stored apart. Rule sets are compared by their bytes, so this must match what 0.7 stores.
   const fields = lastWriteWins.filter((value) => typeof value === 'string')
   const entries = lastWriteWins.filter((value) => typeof value !== 'string')
   const implied = [...defaultKinds, question.name, schemaKind.name, ...builtInKinds.map(({ name }) => name)]

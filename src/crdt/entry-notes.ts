@@ -8,7 +8,7 @@
  * | nil | the entry exists. Its creation writes this note and updates leave it, so a concurrent deletion removes it |
  * | `[1, time]` | the write at that time had premises; see `based-on.ts` |
  * | `[2, digest]`, `[3, cell]` | a pick and a later write; see `field-notes.ts` |
- * | `[4, cell]` | written by Skein 0.6 for a repeated value. The next write of the entry removes it |
+ * | `[4, cell]` | reserved: old entries may have it, and it is ignored |
  * | `[5, 0]` | the entry was written after its deletion had met an update |
  */
 import { encodeValue } from '../base/encoding/encode-value.ts'
@@ -32,7 +32,7 @@ export const notesType: CrdtType<undefined> = {
   read: () => ({ value: undefined, concurrent: [] }),
 }
 
-const noteKinds = { basedOn: 1, kept: 2, later: 3, repeated: 4, inUse: 5 } as const
+const noteKinds = { basedOn: 1, kept: 2, later: 3, inUse: 5 } as const
 type NoteKind = keyof typeof noteKinds
 
 const encodedTrue = new Uint8Array([0xc3])
@@ -52,7 +52,7 @@ export function isNoteOf(kind: NoteKind, path: Path): boolean {
 /** The paths of the notes of `field-notes.ts` begin with `from`, and sort before `to`. */
 export const fieldNotePaths: { readonly from: Path; readonly to: Path } = {
   from: String.fromCharCode(0x92, noteKinds.kept),
-  to: String.fromCharCode(0x92, noteKinds.repeated + 1),
+  to: String.fromCharCode(0x92, noteKinds.later + 1),
 }
 
 export function listNotes(notes: Cells, kind: NoteKind): (readonly [Path, Siblings])[] {

@@ -29,7 +29,7 @@ import { cellKey, type ChangeSet, type Entry } from './change-set.ts'
 import { notesTypeId, type Cells, type MemoValue, type Written } from './crdt-type-interface.ts'
 import type { CellWrite } from './delta.ts'
 import { dotOf } from './dot-codec.ts'
-import { fieldNotePaths, isNoteOf, keptNotePath, notePath, writeNote } from './entry-notes.ts'
+import { fieldNotePaths, isNoteOf, keptNotePath, notePath } from './entry-notes.ts'
 import { hasFieldDot, overlapping, type Field, type FieldDot } from './field-overlap.ts'
 import { valueOfPath } from './type-helpers/cell-helpers.ts'
 import { cellsOverlapping, hiddenSiblings, namesOfField, record } from './types/record.ts'
@@ -79,11 +79,9 @@ export interface FieldNotes {
   /** The values of `picks`, by which those of a field are found. */
   readonly picked: readonly PickedValue[]
   readonly laterWrites: readonly LaterWriteNote[]
-  /** See `entry-notes.ts`. */
-  readonly obsolete: readonly Path[]
 }
 
-const noFieldNotes: FieldNotes = { picks: none, picked: none, laterWrites: none, obsolete: none }
+const noFieldNotes: FieldNotes = { picks: none, picked: none, laterWrites: none }
 
 /** Returns those of some values, all of one type and oldest first, that a read would not show. */
 export function hiddenAmong<Item extends FieldDot & Pick<NotedValue, 'time' | 'agent' | 'value'>>(
@@ -119,14 +117,12 @@ class ParsedNotes implements MemoValue, FieldNotes {
   readonly picks: PickNote[] = []
   readonly picked: readonly PickedValue[]
   readonly laterWrites: LaterWriteNote[] = []
-  readonly obsolete: Path[] = []
 
   constructor(notes: Cells) {
     this.version = notes.version
     for (const [path, siblings] of notes.all(fieldNotePaths.from)) {
       if (path >= fieldNotePaths.to) break
       const field = isNoteOf('later', path) ? fieldOfNote(path) : undefined
-      if (isNoteOf('repeated', path)) this.obsolete.push(path)
       for (const note of siblings) {
         if (isNoteOf('kept', path)) this.picks.push(...parsePick(path, note))
         else if (field !== undefined) this.laterWrites.push(...parseLaterWrite(field, path, note))
@@ -140,7 +136,7 @@ class ParsedNotes implements MemoValue, FieldNotes {
 
   /** The values are views into the pages of the entry. About half is for the indexes of the lists. */
   get weight(): number {
-    return 512 * (this.picked.length + this.laterWrites.length + this.obsolete.length)
+    return 512 * (this.picked.length + this.laterWrites.length)
   }
 }
 
@@ -285,8 +281,6 @@ export function updateFieldNotes(change: ChangeSet, entry: Entry, writes: readon
     write.value !== undefined && change.wrote(entry, notesTypeId, laterNotePath(write))
   const fields = writes.filter((write) => write.type !== notesTypeId && hasEffect(write) && !isExpiry(write))
   if (fields.every(isLater)) return
-  for (const path of readFieldNotes(entry).obsolete.slice(0, Math.max(0, limits.deltaWrites / 2 - change.stagedCells)))
-    writeNote(change, entry, path, undefined)
   clearFields(change, entry, fields)
 }
 

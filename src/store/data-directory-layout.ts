@@ -21,7 +21,6 @@ import { SkeinError } from '../base/errors.ts'
 import {
   checkFormatVersion,
   formatFile,
-  firstFormatVersion,
   formatText,
   formatVersion,
   parseFormatVersion,
@@ -107,27 +106,20 @@ export async function inspectDirectory(dir: string): Promise<'new' | 'ours'> {
 
 /** Writes the `format` file atomically. Until that file exists, the directory counts as new. */
 export async function createFormat(dir: string): Promise<void> {
-  await writeFormat(dir, formatText(formatVersion, new Date().toISOString()))
-}
-
-/** Raises the directory to the current version of the format, so that a release which cannot read that refuses it. */
-export async function raiseFormat(dir: string): Promise<void> {
-  const text = await readFile(join(dir, names.format), 'utf8')
-  if (parseFormatVersion(text) !== formatVersion) await writeFormat(dir, withFormatVersion(text, formatVersion))
-}
-
-/** Returns a text that is unique to the store, and never changes. */
-export function readStoreIdentity(dir: string): string {
-  return withFormatVersion(readFileSync(join(dir, names.format), 'utf8'), firstFormatVersion)
-}
-
-async function writeFormat(dir: string, text: string): Promise<void> {
   const fresh = join(dir, names.formatNew)
   await using file = await open(fresh, 'w')
-  await file.writeFile(text)
+  await file.writeFile(formatText(formatVersion, new Date().toISOString()))
   await file.sync()
   await rename(fresh, join(dir, names.format))
   await syncDirectory(dir)
+}
+
+/**
+ * Returns a text that is unique to the store, and never changes. It salts the redo log, so it names version 3 whatever
+ * the version of the directory. With another text, the records of existing logs would not be recognised.
+ */
+export function readStoreIdentity(dir: string): string {
+  return withFormatVersion(readFileSync(join(dir, names.format), 'utf8'), 3)
 }
 
 /**

@@ -11,28 +11,25 @@ import { SkeinError } from '../base/errors.ts'
 
 /**
  * Increase it when the previous release can no longer read what this one writes. Every release must still read all
- * versions from 3 on; see "Compatibility" in docs/internals/storage.md.
+ * versions from 4 on; see "Compatibility" in docs/internals/storage.md.
  */
 export const formatVersion = 4
-/** The oldest version that this release reads. Opening such a directory for writing raises it to `formatVersion`. */
-export const firstFormatVersion = 3
 export const formatFile = 'format'
 export const product = 'skein'
 const checkSeed = 0x736b6569 // "skei"
 
 /** Throws `store_older` or `store_newer` unless this release reads the directory or backup at `path`. */
 export function checkFormatVersion(kind: 'directory' | 'backup', path: string, version: number): void {
-  if (version >= firstFormatVersion && version <= formatVersion) return
+  if (version === formatVersion) return
   const details = { [kind === 'directory' ? 'dir' : 'file']: path, version, reads: formatVersion }
   if (version > formatVersion) {
     const message = `${path} has format version ${version}; this version of Skein reads ${formatVersion}.`
     throw new SkeinError('store_newer', message, details)
   }
-  const open = kind === 'directory' ? 'start a node on it' : 'restore it, start a node on the result'
+  const convert = kind === 'directory' ? 'Start and stop a node of Skein 0.7 on it' : 'Restore it with Skein 0.7'
   const message =
-    `${path} was written by Skein 0.4 or earlier, and this version cannot read it; nothing was changed. ` +
-    `With Skein 0.4, ${open} and run \`skein export FILE\`. ` +
-    'Then start this version on a new data directory, and run `skein import FILE`.'
+    `${path} was written before Skein 0.7, and this version cannot read it; nothing was changed. ` +
+    `${convert}, which converts the data or says how to. Then start this version on the result.`
   throw new SkeinError('store_older', message, details)
 }
 
@@ -60,10 +57,7 @@ export function formatText(version: number, created: string): string {
   return body + checkSuffix(body)
 }
 
-/**
- * Returns the content of a `format` file with another version. With `firstFormatVersion`, the result identifies
- * the store, because it stays the same when the version is raised.
- */
+/** Returns the content of a `format` file with another version. */
 export function withFormatVersion(text: string, version: number): string {
   const body = text.slice(0, text.lastIndexOf(',"check":"')).replace(/"version":\d+/, `"version":${version}`)
   return body + checkSuffix(body)

@@ -20,16 +20,13 @@ export interface Fixture {
   readonly answers: Readonly<Record<'data' | 'node', Readonly<Record<string, unknown>>>>
 }
 
-export const frozenDir: string = join(import.meta.dirname, 'frozen')
+const frozenDir = join(import.meta.dirname, 'frozen')
 const suffix = '.json.br'
-
-/** The last release before the format was frozen. Its fixture has only `files`, which are refused. */
-export const refusedRelease = '0.4.0'
 
 /** The releases whose fixtures this version must read. */
 export function frozenReleases(): readonly string[] {
   const files = readdirSync(frozenDir).filter((name) => name.endsWith(suffix))
-  return files.map((name) => name.slice(0, -suffix.length)).filter((release) => release !== refusedRelease)
+  return files.map((name) => name.slice(0, -suffix.length))
 }
 
 export function fixturePath(release: string): string {

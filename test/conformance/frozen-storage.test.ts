@@ -46,14 +46,8 @@ function entriesIn(data: Body): Readonly<Record<string, Body>> {
   return Object.fromEntries(spaces.map(([name, { entries }]) => [name, entries]))
 }
 
-/** Version 0.5 answered with `{ base64 }` for bytes. No fixture has an ordinary object with such a field. */
-function withCurrentBytes(fixture: Fixture): Fixture {
-  const answers = JSON.stringify(fixture.answers).replaceAll('{"base64":', () => '{"$base64":')
-  return { ...fixture, answers: JSON.parse(answers) as Fixture['answers'] }
-}
-
 describe.each(frozenReleases())('the fixture of %s', (release) => {
-  const fixture = withCurrentBytes(readFixture(release))
+  const fixture = readFixture(release)
 
   test.each(sources)('[B6] its %s reads as it did then, and stays consistent', async (source) => {
     using _clock = setClock(fixture.readAtMs)

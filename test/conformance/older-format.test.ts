@@ -1,17 +1,19 @@
-/** The directory and the backup of Skein 0.4.0 hold a record, a counter and an agent's token. */
+/** Data of another format is refused by its version alone, so these tests relabel the fixture of 0.7.0. */
 import { readFileSync, readdirSync, statSync, writeFileSync } from 'node:fs'
 import { join } from 'node:path'
 import { expect, test } from 'vitest'
 import { openOrConnect } from '../../packages/client/local/index.ts'
 import { openNode, restore } from '../../src/index.ts'
-import { formatVersion } from '../../src/store/format-version.ts'
+import { formatVersion, withFormatVersion } from '../../src/store/format-version.ts'
 import { skein } from '../support/cli/cli.test-kit.ts'
 import { temporaryDir } from '../support/service/http/server.test-kit.ts'
-import { frozenDir, readFixture, refusedRelease, unpackDirectory } from './frozen-files.ts'
+import { readFixture, unpackDirectory } from './frozen-files.ts'
 
-const backupFile = join(frozenDir, `${refusedRelease}.skein`)
-const { files } = readFixture(refusedRelease)
-const wayOver = /With Skein 0\.4, .*`skein export FILE`.*new data directory.*`skein import FILE`/s
+const olderVersion = 3
+const fixture = readFixture('0.7.0')
+const format = btoa(withFormatVersion(atob(fixture.files['format'] as string), olderVersion))
+const files = { ...fixture.files, format }
+const wayOver = /nothing was changed\. (Start and stop a node of|Restore it with) Skein 0\.7/
 const rejection = { code: 'store_older', message: expect.stringMatching(wayOver) as string }
 
 /** Returns everything under `dir`. The times of directories also reveal a file that was created and removed again. */
@@ -49,8 +51,11 @@ test.each(['up --quarantine', 'doctor --quarantine', 'key agent new bob'])(
 
 test('[B5] an older or a newer backup is rejected, and nothing is created', async () => {
   await using folder = await temporaryDir()
-  const newer = readFileSync(backupFile, 'latin1').replace('skein-backup 1', `skein-backup ${formatVersion + 1}`)
-  writeFileSync(folder.path('newer'), newer, 'latin1')
+  const backupOf = (version: number): string =>
+    atob(fixture.backup).replace('skein-backup 4', `skein-backup ${version}`)
+  const backupFile = folder.path('older')
+  writeFileSync(backupFile, backupOf(olderVersion), 'latin1')
+  writeFileSync(folder.path('newer'), backupOf(formatVersion + 1), 'latin1')
   const before = snapshot(folder.dir)
   await expect(restore(backupFile, folder.path('data'))).rejects.toMatchObject(rejection)
   await expect(restore(folder.path('newer'), folder.path('data'))).rejects.toMatchObject({ code: 'store_newer' })

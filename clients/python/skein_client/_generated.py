@@ -500,7 +500,7 @@ ERRORS: Final[Mapping[str, ErrorInfo]] = {
     "store_older": ErrorInfo(
         False,
         "unchanged",
-        "Export the data with the version that wrote it, and import it into a new data directory.",
+        "Open or restore it with Skein 0.7 first, which converts the data or says how to.",
     ),
     "store_newer": ErrorInfo(
         False,

@@ -161,7 +161,7 @@ def _without_newer_branches(entries: list[Any], head_id: str | None) -> list[Any
     while id in linked and id not in ancestors:
         ancestors.add(id)
         id = _parent_of(linked[id])
-    descendants: set[object] = {head_id}  # 0.5 appends without moving the head.
+    descendants: set[object] = {head_id}  # Entries that continue from the head belong to its branch.
     others: set[object] = set()
     for id, entry in linked.items():
         if _parent_of(entry) in descendants:

@@ -52,14 +52,9 @@ export function pendingCalls(conflict: DerivedConflict): readonly ResolverCall[]
   return listCalls(conflict).filter(isPending)
 }
 
-/**
- * Reports whether the task of a call should still run. A decision removes the call's status. A task that Skein 0.5 has
- * added has no status, and stands for one signature.
- */
+/** Reports whether the task of a call should still run. A decision removes the call's status. */
 export function isCallWanted(conflict: DerivedConflict, { resolver, key }: ResolverCall): boolean {
-  return (
-    key === conflict.signature || pendingCalls(conflict).some((call) => call.resolver === resolver && call.key === key)
-  )
+  return pendingCalls(conflict).some((call) => call.resolver === resolver && call.key === key)
 }
 
 /**

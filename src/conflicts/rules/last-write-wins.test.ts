@@ -113,7 +113,7 @@ test('[M7] malformed items are rejected, and skipped if a peer has stored them',
   expect(parseLastWriteWins([...malformed, ...lastWriteWins])).toEqual(lastWriteWins)
 })
 
-test('[M7] the stored `lastWriteWins` has only fields, as in the rule sets that Skein 0.6 declares', () => {
+test('[M7] the stored `lastWriteWins` has only fields, as in the rule sets that Skein 0.7 declares', () => {
   const rules = declareRules([], 1, { lastWriteWins })
   expect(decodeValue(rules.bytes)).toMatchObject({ lastWriteWins: ['seenAt'] })
   expect(ruleSetOptionsOf(rules)).toEqual({ lastWriteWins })

@@ -1,12 +1,9 @@
-/** Large entries on real nodes: what their calls read, the rows that their deletion leaves, and the format version. */
-import { cpSync, readFileSync, writeFileSync } from 'node:fs'
-import { join } from 'node:path'
+/** Large entries on real nodes: what their calls read, and the rows that their deletion leaves. */
 import { expect, test, vi } from 'vitest'
 import { temporaryDir } from '../../../test/support/service/http/server.test-kit.ts'
 import { openNode } from '../../open/open.ts'
 import { table, tableRange } from '../../replica/rows/row-keys.ts'
 import { Space } from '../../replica/space.ts'
-import { parseFormatVersion, withFormatVersion } from '../../store/format-version.ts'
 import type { SkeinNode } from '../node.ts'
 
 /** Enough for 80 chunks or more. */
@@ -116,18 +113,4 @@ test('[R51] the rows of a deleted entry are removed after a restart, and before 
   })
   await node.space('s').purge('k')
   await expect.poll(() => rowsAtCompaction, { timeout: 60_000 }).toEqual([0])
-})
-
-test('[R52] a directory in the format of 0.5 is raised when it is opened, and its redo log outlives the change', async () => {
-  await using folder = await temporaryDir()
-  const dir = folder.path('data')
-  await using node = await openNode({ dir })
-  const space = node.space('s')
-  await space.register('tail').set('in the redo log').durable
-  cpSync(dir, folder.path('crashed'), { recursive: true })
-  const file = join(folder.path('crashed'), 'format')
-  writeFileSync(file, withFormatVersion(readFileSync(file, 'utf8'), 3))
-  await using restarted = await openNode({ dir: folder.path('crashed') })
-  expect(parseFormatVersion(readFileSync(file, 'utf8'))).toBe(4)
-  expect(restarted.space('s').register('tail').get().value).toBe('in the redo log')
 })

@@ -95,7 +95,7 @@ class AsyncSnapshots:
             before = None if entry is None else await self._read(entry["value"])
         origin = self.step(ref._replace(id=parent or ""))
         follows = None if is_deliberate_fork or origin.is_time_travel else origin.head_id or parent or ""
-        # A thread that is copied newest first has no parent yet. It goes on from its newest snapshot, as in 0.5.
+        # A thread that is copied newest first has no parent yet. It goes on from its newest snapshot.
         is_tracked = ref.namespace == "" and (parent is None or before is not None or origin != Step())
         content = state, values, changed, is_followed, messages, follows, is_tracked
         for attempt in range(1, MAX_ATTEMPTS + 1):
@@ -186,11 +186,11 @@ class AsyncSnapshots:
                 return found
             if (found := await self._current(thread, head)) is not None:
                 return found
-            # The snapshot has been deleted. Either the head has moved on meanwhile, or 0.5 has left it behind.
+            # The snapshot has been deleted. Either the head has moved on meanwhile, or it names nothing.
             missing_id = head["id"]
 
     async def _current(self, thread: str, head: Mapping[str, Any]) -> Snapshot | None:
-        """Returns the snapshot that the head names, or a newer one that 0.5 has written without moving the head."""
+        """Returns the snapshot that the head names, or a newer one that was written without moving the head."""
         entry = await anext(self._access.entries(f"checkpoints/{path_of(thread, '')}", 1), None)
         newest = entry["value"] if entry else None
         named = newest if newest and newest["id"] == head["id"] else await self._row(thread, head["id"])
