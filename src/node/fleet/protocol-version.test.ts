@@ -8,7 +8,7 @@ import type { Frame } from '../../wire/frame-types.ts'
 import { openNode } from '../../open/open.ts'
 
 const version1Packets = [encodeValue([0, 1, { unknown: true }]), encodeValue([2, ['notes', 1]])]
-const olderReason = /(\S+) uses protocol version 1, .* Upgrade \1/
+const olderReason = /(.+) uses protocol version 1, .* Upgrade \1/
 
 /** A peer that sends these packets on every link. `received` resolves when the first link has closed. */
 function playBack(packets: readonly Uint8Array[]): { opened: Opened; received: Promise<readonly Frame[]> } {

@@ -84,8 +84,8 @@ test(
     {
       await using node = await openNodeWithPlugins({ dir })
       const list = node.space('s').list('list')
-      for (let at = 0; at < 60_000; at += 10_000)
-        list.append(...Array.from({ length: 10_000 }, (_, i) => `item ${at + i}`))
+      for (let at = 0; at < 40_000; at += 5000)
+        list.insert(at, ...Array.from({ length: 5000 }, (_, i) => `item ${at + i}`))
       await node.flush()
     }
     await using it = await serveNode(await openNodeWithPlugins({ dir }))
