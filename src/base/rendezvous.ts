@@ -18,6 +18,12 @@ export function rendezvousRank(node: string, others: readonly string[], name: st
   return Math.min(before, maxGraces)
 }
 
+/** Reports whether the rank is 0. It stops at the first node that ranks before this one, which is usually early. */
+export function ranksFirst(node: string, others: readonly string[], name: string): boolean {
+  const own = rendezvousWeight(node, name)
+  return others.every((other) => rendezvousWeight(other, name) >= own)
+}
+
 const encoder = new TextEncoder()
 /** A buffer that all calls of `rendezvousWeight` share, because it may be called 100,000 times within seconds. */
 const buffer = new Uint8Array(1024)

@@ -5,7 +5,7 @@
  * own share, and on its part of the *surplus* of the others: the tasks that their owner will not reach within a minute.
  * The whole share of a node without workers is surplus. The nodes that keep up divide it by rendezvous hashing.
  */
-import { rendezvousRank } from '../base/rendezvous.ts'
+import { ranksFirst } from '../base/rendezvous.ts'
 import type { QueuedTask, ReadyQueue } from './ready-queue.ts'
 import type { TaskShares } from './task-shares.ts'
 import type { WorkerPace } from './worker-pace.ts'
@@ -45,7 +45,7 @@ export class TaskOrder {
    * taken from its end. Its owner works from the front, so the two repeat nothing until they meet.
    */
   next(isFair: boolean): string | undefined {
-    const { shares, reserved } = this.#context
+    const { shares } = this.#context
     const notCutOff = this.#queues.filter(({ traits }) => shares.contactWith(traits.owner) !== 'cut-off')
     const available = notCutOff.length > 0 ? notCutOff : this.#queues
     const priority = Math.min(...available.map(({ traits }) => traits.priority))
@@ -54,9 +54,16 @@ export class TaskOrder {
     const oldestFirst = queues.toSorted(byAge)
     if (own !== undefined) {
       const overdue = isFair && oldestFirst.find(({ sinceMs }) => sinceMs + otherShareHandicapMs < own.sinceMs)
-      return overdue ? overdue.first(reserved) : own.key
+      return overdue ? this.#nextOf(overdue) : own.key
     }
-    return oldestFirst.find((queue) => this.#isTakenFromFront(queue))?.first(reserved) ?? oldestFirst[0]?.last(reserved)
+    const isDue = ({ traits }: ReadyQueue): boolean => ['reachable', 'gone'].includes(shares.contactWith(traits.owner))
+    const queue = oldestFirst.find(isDue) ?? oldestFirst[0]
+    return queue && this.#nextOf(queue)
+  }
+
+  #nextOf(queue: ReadyQueue): string | undefined {
+    const { reserved } = this.#context
+    return this.#isTakenFromFront(queue) ? queue.first(reserved) : queue.last(reserved)
   }
 
   /** Returns up to `count` tasks that are likely to follow one of `owner`, if all queues have the same priority. */
@@ -71,8 +78,7 @@ export class TaskOrder {
   }
 
   #isTakenFromFront({ traits }: ReadyQueue): boolean {
-    const contact = this.#context.shares.contactWith(traits.owner)
-    return contact === 'reachable' || contact === 'gone'
+    return this.#context.shares.contactWith(traits.owner) === 'reachable'
   }
 
   /** Returns the oldest `count` tasks of this node's share and of its part of the surplus. */
@@ -86,8 +92,12 @@ export class TaskOrder {
     const headMs = share[0]?.sinceMs ?? Infinity
     if (this.#isStarting(headMs)) return share
     const lagging = queues.filter((queue) => this.#surplus(queue, headMs).next().done !== true)
-    const untilMs = share[count - 1]?.sinceMs ?? Infinity
-    return oldest([...share, ...queues.flatMap((queue) => this.#ownPart(queue, lagging, untilMs, count))], count)
+    let found = share
+    for (const queue of queues) {
+      const part = this.#ownPart(queue, lagging, found[count - 1]?.sinceMs ?? Infinity, count)
+      if (part.length > 0) found = oldest([...found, ...part], count)
+    }
+    return found
   }
 
   /** Whether this node has only just begun to work, and is still busy with the backlog that it found. */
@@ -103,7 +113,7 @@ export class TaskOrder {
     let helpers: readonly string[] | undefined
     for (const task of this.#surplus(queue, untilMs)) {
       helpers ??= this.#helpers(queue, lagging)
-      if (rendezvousRank(this.#context.node, helpers, task.key) === 0) part.push(task)
+      if (ranksFirst(this.#context.node, helpers, task.key)) part.push(task)
       if (part.length === count) break
     }
     return part

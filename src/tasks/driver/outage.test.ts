@@ -236,6 +236,17 @@ test('[TA10] a side that has finished its share takes the other share from its e
   expect(fleet.repeated).toEqual([])
 })
 
+test('[TA10] so it does after more than five minutes', async () => {
+  await fleet.join(2)
+  await fleet.add('', 100)
+  fleet.partition(0, 1)
+  fleet.work(0, 6_000)
+  fleet.work(1, 25_000)
+  await pass(420_000)
+  expect(fleet.runs.length).toBeGreaterThan(75)
+  expect(fleet.repeated).toEqual([])
+})
+
 test('[TA10] a node that joins gets its share of the tasks that were ready before', async () => {
   await fleet.join(1)
   await fleet.add('', 60)
