@@ -56,3 +56,13 @@ test('[R28] the health of a job says that its writes cannot leave, and does not 
   job.halt(nameTaken())
   expect(problems()).toMatchObject([{ kind: 'data_loss', remedy: 'Restart it.' }])
 })
+
+test('[R28] a job that loses its name in the step in which a host is retired halts, and its process goes on', async () => {
+  const host = await openHost()
+  const job = await openJob(host)
+  onTestFinished(() => job.close().catch(() => undefined))
+  const halt = vi.spyOn(job, 'halt')
+  job.replica.fail(nameTaken())
+  job.event({ kind: 'retired', node: host.id as NodeId })
+  expect(halt).toHaveBeenCalledWith(job.replica.broken)
+})
