@@ -26,7 +26,7 @@ import type {
   RuleSet,
   SnoozeOptions,
 } from '@skein/core'
-import { invalidOption, rejectCallback, toDeclaredRule } from '@skein/core/handles'
+import { invalidOption, rejectCallback } from '@skein/core/handles'
 import type { CallOptions } from './remote-handles.ts'
 import { call, pages } from './typed-requests.ts'
 import { checkJson } from './check-json.ts'
@@ -229,17 +229,16 @@ export class ClientConflicts {
 }
 
 /** Converts a rule set to the arguments of the `declare` operation. */
-export function declarationOf({ bytes, lastWriteWins }: RuleSet): Readonly<Record<string, Value>> {
-  const { rules, escalation, lastWriteWinsEntries, ...options } = decodeValue(bytes) as {
+export function declarationOf({ bytes, declarations, lastWriteWins }: RuleSet): Readonly<Record<string, Value>> {
+  const { escalation, lastWriteWinsEntries, ...options } = decodeValue(bytes) as {
     readonly lastWriteWinsEntries?: Value
-    readonly rules: readonly Readonly<Record<string, Value>>[]
     readonly escalation?: Readonly<Record<string, Value>>
   }
   return {
     ...options,
     ...(lastWriteWinsEntries !== undefined && { lastWriteWins: lastWriteWins as unknown as Value }),
     ...escalation,
-    rules: rules.map(toDeclaredRule),
+    rules: declarations,
   }
 }
 

@@ -92,6 +92,8 @@ export interface RuleSet {
   /** The rules in force: the declared ones, then the default rules that are not disabled. */
   readonly rules: readonly ConflictRule[]
   readonly declared: readonly ConflictRule[]
+  /** The stored rules in the terms of the API, without their defaults. A client sends these. */
+  readonly declarations: readonly Fields[]
   /** What was declared with the set, then `addedLastWriteWins`. */
   readonly lastWriteWins: readonly LastWriteWins[]
   /** The items that were added to the space apart from any set. They are not in `bytes`. */
@@ -145,6 +147,7 @@ export const defaultRuleSet: RuleSet = {
   declared: none,
   lastWriteWins: none,
   addedLastWriteWins: none,
+  declarations: none,
   notEvaluated: none,
   escalation: defaultEscalationPolicy,
   bytes: new Uint8Array(0),
@@ -265,8 +268,9 @@ function readRules(bytes: Uint8Array): RuleSet {
   if (!isObject(value) || typeof value['version'] !== 'number' || !Array.isArray(value['rules'])) return defaultRuleSet
   const rules: ConflictRule[] = []
   const notEvaluated: string[] = []
-  for (const declaration of (value['rules'] as readonly Value[]).slice(0, limits.rules)) {
-    if (!isObject(declaration) || typeof declaration['name'] !== 'string') continue
+  const stored = (value['rules'] as readonly Value[]).slice(0, limits.rules).filter(isObject)
+  for (const declaration of stored) {
+    if (typeof declaration['name'] !== 'string') continue
     const rule = parseRule(declaration['name'], declaration)
     if (rule === undefined) notEvaluated.push(declaration['name'])
     else rules.push(rule)
@@ -279,6 +283,7 @@ function readRules(bytes: Uint8Array): RuleSet {
     version: value['version'],
     rules: [...rules, ...defaults.filter(({ name }) => !disabled.includes(name))],
     declared: rules,
+    declarations: stored.map(toDeclaredRule),
     lastWriteWins: declaredLastWriteWins(value),
     addedLastWriteWins: none,
     notEvaluated,

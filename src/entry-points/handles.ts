@@ -2,7 +2,6 @@
  * The entry point `@skein/core/handles`: the CRDT handles, which an embedded node and a client share. It runs in
  * browsers.
  */
-export { toDeclaredRule } from '../conflicts/rules/stored-handling.ts'
 export { dotsOf, versionOf } from '../crdt/entry-version.ts'
 export type { Access } from '../crdt/handles/access-interface.ts'
 export {
