@@ -50,6 +50,9 @@ class Agent:
         read = {name: value for name, value in card.items() if name != "updatedAt"}
         self.record(agent=self.name, card=self.card, read=read, fields=fields)
         self.is_pending = True
+        # An update gives a field exactly the returned value, so it must return all of a nested object.
+        if "review" in fields:
+            fields = {"review": {**card["review"], **fields["review"]}}
         return {**fields, "updatedAt": int(time.time() * 1000)}
 
     def await_turn(self):

@@ -6,7 +6,12 @@ import type { Access, Assignment } from './agent.ts'
 export function recordAccess(space: AnySpace, { isBlind }: Assignment): Access {
   return {
     async turn(key, think, random) {
-      const decide = (card: AnyFields | undefined) => think(card) as Promise<AnyFields>
+      async function decide(card: AnyFields | undefined): Promise<AnyFields> {
+        const fields = (await think(card)) as AnyFields
+        // An update gives a field exactly the returned value, so it must return all of a nested object.
+        const review = { ...(card?.['review'] as AnyFields), ...(fields['review'] as AnyFields) }
+        return 'review' in fields ? { ...fields, review } : fields
+      }
       const record = space.record(key)
       if (isBlind) return await record.set(await decide((await record.get()).value))
       if (random.chance(1 / 3)) return void (await record.update(decide))
