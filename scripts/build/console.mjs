@@ -24,6 +24,8 @@ const unreceivedCodes = [
   'store_(?:locked|permission|newer|older|foreign)|listen_failed|name_taken',
   // From calls that only applications make
   'update_\\w+|writes_lost|idempotency_conflict|checkpoint_incomplete',
+  // Between nodes
+  'peer_protocol',
   // For malformed HTTP requests
   'method_not_allowed|unsupported_media',
 ]
