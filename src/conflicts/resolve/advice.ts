@@ -1,4 +1,4 @@
-/** What to do about a conflict, given the present state of its entries. It reads no log, so all nodes advise alike. */
+/** What to do about a conflict, given the present state of its entries. Only advice on a claim depends on the clock. */
 import { none } from '../../base/collections/short-lists.ts'
 import { countText, listText } from '../../base/text/format.ts'
 import { numberIn } from '../../crdt/number-changes.ts'
