@@ -176,7 +176,10 @@ class Races {
   async #decide({ id }: Conflict): Promise<number> {
     const { members } = this.#cluster
     const { revision, sides } = (await this.#cluster.member(0).handle.conflicts.get(id, { space })) as Conflict
-    const picks = sides.filter(({ canPick }) => canPick).map(({ name }) => ({ kind: 'pick', side: name }) as const)
+    // Each choice must end the conflict, which a pick does not if it announces a dispute between others.
+    const picks = sides
+      .filter(({ canPick, leavesOpen }) => canPick && leavesOpen === undefined)
+      .map(({ name }) => ({ kind: 'pick', side: name }) as const)
     const outcomes = members.map(({ index, handle }) => {
       const choice = picks[index] ?? ({ kind: index % 2 === 0 ? 'keep-both' : 'dismiss' } as const)
       return succeeds(
