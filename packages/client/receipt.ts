@@ -72,7 +72,7 @@ export class ClientReceipt<Result = undefined> extends AwaitableWrite<Result> {
     return outcomeBeforeCommit(op, resultKinds.get(`${type} ${op}`), this)
   }
 
-  /** False if the write changed nothing, and so wrote no delta. */
+  /** False if the write changed no value. */
   get changed(): Promise<boolean> {
     return this.#observe(({ changed }) => changed)
   }

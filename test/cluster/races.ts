@@ -65,6 +65,8 @@ type Phase = 'connected' | 'apart' | 'healing'
 interface CountedWinner extends Winner {
   readonly phase: Phase
   readonly withoutTurn: boolean
+  /** A write that only confirms present values may have won too, but its caller cannot tell. */
+  readonly changed: boolean
 }
 
 class Races {
@@ -125,16 +127,20 @@ class Races {
       },
       isBased ? { basedOn } : undefined,
     )
-    if (!(await succeeds(receipt)) || !(await receipt.changed)) return
+    if (!(await succeeds(receipt))) return
+    const changed = await receipt.changed
+    if (!changed && operations.every(({ op }) => op === 'delete')) return
     const withoutTurn = (await receipt.withoutTurn) === true
-    for (const key of conditionalKeys(operations, basedOn)) this.#winners.push({ key, agent, phase, withoutTurn })
+    for (const key of conditionalKeys(operations, basedOn))
+      this.#winners.push({ key, agent, phase, withoutTurn, changed })
   }
 
   /** Callers know that writes on isolated nodes are concurrent. Of a write in the heal or in a stall, they cannot tell. */
   #judge(conflicts: readonly Conflict[]): void {
     const findings = this.#findings
     const winners = this.#winners
-    const certain = racersAmong(winners, (a, b) => a.agent !== b.agent && a.phase === 'apart' && b.phase === 'apart')
+    const changers = winners.filter(({ changed }) => changed)
+    const certain = racersAmong(changers, (a, b) => a.agent !== b.agent && a.phase === 'apart' && b.phase === 'apart')
     const stalled = new Set(
       winners.filter((each) => each.phase === 'connected' && each.withoutTurn).map(({ key }) => key),
     )
