@@ -229,18 +229,16 @@ export class ClientConflicts {
 }
 
 /** Converts a rule set to the arguments of the `declare` operation. */
-export function declarationOf({ bytes, lastWriteWins }: RuleSet): Readonly<Record<string, Value>> {
-  const { rules, escalation, lastWriteWinsEntries, ...options } = decodeValue(bytes) as {
+export function declarationOf({ bytes, declarations, lastWriteWins }: RuleSet): Readonly<Record<string, Value>> {
+  const { escalation, lastWriteWinsEntries, ...options } = decodeValue(bytes) as {
     readonly lastWriteWinsEntries?: Value
-    readonly rules: readonly Readonly<Record<string, Value>>[]
     readonly escalation?: Readonly<Record<string, Value>>
   }
-  // Omit each rule's `judged` field, which says how the rule is evaluated. The node decides that itself.
   return {
     ...options,
     ...(lastWriteWinsEntries !== undefined && { lastWriteWins: lastWriteWins as unknown as Value }),
     ...escalation,
-    rules: rules.map(({ judged: _judged, ...rule }) => rule),
+    rules: declarations,
   }
 }
 

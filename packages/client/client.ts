@@ -57,7 +57,7 @@ const defaultTimeoutMs = 10_000
 const defaultSyncTimeoutMs = 10_000
 const defaultCloseTimeoutMs = 5_000
 const redeclareIntervalMs = 1_000
-/** The pause before a node that is still catching up is asked again, during which `flush` can end. Untuned. */
+/** The pause before a node that is still catching up is asked again, during which `flush` can end. */
 const declarationRetryMs = 1_000
 
 /** The parts of a space's definition that are stored with the space. */
@@ -334,7 +334,8 @@ export class SkeinClient implements AsyncDisposable {
 
   /**
    * Waits until every request so far has completed. Throws the error of the first failed write that was not awaited.
-   * It does not wait for the later requests of a call that makes several, such as `update` with a function.
+   * It does not wait for the later requests of a call that makes several, such as `update` with a function, nor for
+   * a call with `waitMs`, such as that of an idle worker.
    */
   flush(): Promise<void> {
     return this.#session.unawaited.throwAfter(async () => {

@@ -10,7 +10,7 @@ import { asFields, asList, type SkeinError } from '@skein/core/base'
 import type { Session, SessionRouter } from './reconnecting-session.ts'
 import type { NewRequest, Request, RequestOutcome } from './request-queue.ts'
 
-/** How long a rejected request waits for the connections to the other nodes. Untuned. */
+/** How long a rejected request waits for the connections to the other nodes. */
 const connectTimeoutMs = 5_000
 
 interface Route {
@@ -115,7 +115,7 @@ export class HolderRouter implements SessionRouter {
  * them under those numbers, so they are resent here until they are durable.
  */
 function repeat(holder: Session, request: Request, isForwarded: boolean, onNotHeld: () => void): void {
-  const { text, kind, space, write, isAnsweredOnce, hasDeadline, weight, settle } = request
+  const { text, kind, space, write, isAnsweredOnce, hasDeadline, isLongPoll, weight, settle } = request
   const { id: _id, ...message } = JSON.parse(text) as Record<string, unknown>
   // If the caller aborts the request from now on, its outcome is unknown.
   request.wasSent = true
@@ -136,6 +136,7 @@ function repeat(holder: Session, request: Request, isForwarded: boolean, onNotHe
       write: once,
       isAnsweredOnce,
       hasDeadline,
+      isLongPoll,
       weight,
       settle: onOutcome,
       isForwarded,

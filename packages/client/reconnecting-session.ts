@@ -87,15 +87,15 @@ const tickMs = 250
  */
 const minSilenceMs = 2.25 * limits.streamKeepaliveMs
 const maxSilenceMs = 30_000
-/** How long a request waits for a node that is catching up, if the client has another to move to. Untuned. */
+/** How long a request waits for a node that is catching up, if the client has another to move to. */
 const catchUpPatienceMs = 1_000
-/** The delay before a late write is resent, in which the responses to the requests behind it arrive. Untuned. */
+/** The delay before a late write is resent, in which the responses to the requests behind it arrive. */
 const lateRetryMs = 50
-/** How long to wait for the response to a cancelled request, which normally arrives immediately. Untuned. */
+/** How long to wait for the response to a cancelled request, which normally arrives immediately. */
 const cancelTimeoutMs = 2_000
 /**
  * Once this many requests are queued, they are sent without waiting for the end of the tick. Processing that many
- * requests costs far more than an extra frame. Untuned.
+ * requests costs far more than an extra frame.
  */
 const eagerFlushRequests = 32
 /**
@@ -422,6 +422,7 @@ export class Session implements WatchHost {
       isAnsweredOnce,
       hasDeadline: once !== undefined && writesWithDeadline.has(message['do']),
       isDeletion,
+      isLongPoll: typeof message['waitMs'] === 'number' && message['waitMs'] > 0,
     })
     this.#sendSoon(this.#requests.unsent >= eagerFlushRequests)
     return request
@@ -643,7 +644,7 @@ export class Session implements WatchHost {
     }))
   }
 
-  /** Resolves when every request so far has received a response. */
+  /** Resolves when every request so far has received a response, except for long polls. */
   flush(): Promise<void> {
     this.#requests.endGroup()
     this.#scheduleFlush()

@@ -36,7 +36,7 @@ import type {
   SerializerProtocol,
 } from '@langchain/langgraph-checkpoint'
 import { base64Of, bytesOf, SkeinError } from '@skein/core/base'
-import { fromUtf8 } from '@skein/core/primitives'
+import { checkOptions, fromUtf8 } from '@skein/core/primitives'
 import type { PurgeOptions } from '@skein/core'
 import type { ClientSpace, ClientTransaction, HoldOptions, Work } from '@skein/client'
 import {
@@ -71,7 +71,7 @@ export interface CheckpointRow extends CheckpointRef {
   readonly base: string
   /** A `SavedState` as JSON. */
   readonly state: StoredText
-  /** The thread's head has named this checkpoint, or moved past it. Absent if 0.5 wrote it, which has no head. */
+  /** The thread's head has named this checkpoint, or moved past it. Absent if it was copied without its parent. */
   readonly isTracked?: true
 }
 
@@ -128,16 +128,16 @@ type Serialized = readonly [type: string, text: string]
 
 /**
  * Channel values longer than this are split into pieces that are stored as separate entries. Later checkpoints refer to
- * the pieces instead of repeating the value. Untuned.
+ * the pieces instead of repeating the value.
  */
 const maxInlineChannelCharacters = 4000
-/** Number of threads whose last checkpoint is cached. Untuned. */
+/** Number of threads whose last checkpoint is cached. */
 const maxCachedThreads = 100
-/** Number of a thread's checkpoints that may be sent before the first of them is durable. Untuned. */
+/** Number of a thread's checkpoints that may be sent before the first of them is durable. */
 const maxCheckpointsInFlight = 64
 /**
- * Maximum number of checkpoints tracked in `#steps`. It is large because a graph with trivial steps can run a
- * few thousand steps ahead of the checkpoints that have been written. Untuned.
+ * Maximum number of checkpoints tracked in `#steps`. It is large because a graph with trivial steps can run a few
+ * thousand steps ahead of the checkpoints that have been written.
  */
 const maxTrackedCheckpoints = 10_000
 
@@ -161,7 +161,8 @@ export class SkeinSaver extends BaseCheckpointSaver {
   /** By thread, namespace and checkpoint id. The empty id stands for the start of a thread. */
   readonly #steps = new Map<string, Step>()
 
-  constructor(space: ClientSpace, { keep, serde }: SaverOptions = {}) {
+  constructor(space: ClientSpace, options: SaverOptions = {}) {
+    const { keep, serde } = checkOptions(options, ['keep', 'serde'])
     super(serde)
     if (keep !== undefined && !(Number.isInteger(keep) && keep > 0)) {
       throw new SkeinError('invalid_argument', `keep is a number of checkpoints, not ${keep}`, { argument: 'keep' })
@@ -203,12 +204,12 @@ export class SkeinSaver extends BaseCheckpointSaver {
         this.#noteRead(row, { ...head, id: await this.#lastTracked(row, head) })
         return tuple
       }
-      // The checkpoint has been deleted. Either the head has moved on meanwhile, or 0.5 has left it behind.
+      // The checkpoint has been deleted. Either the head has moved on meanwhile, or it names nothing.
       missingId = head.id
     }
   }
 
-  /** Returns the id of the checkpoint itself, or of the ancestor from which 0.5 has continued the thread. */
+  /** Returns the id of the checkpoint itself, or of the ancestor from which untracked ones continue the thread. */
   async #lastTracked(last: CheckpointRow, head: BranchHead): Promise<string> {
     let row: CheckpointRow | undefined = last
     while (row !== undefined && row.isTracked !== true && row.id !== head.id)
@@ -354,7 +355,7 @@ export class SkeinSaver extends BaseCheckpointSaver {
       metadata: await this.#serialize(metadata),
       values,
     }
-    // A thread that is copied newest first has no parent yet. It goes on from its newest checkpoint, as one of 0.5 does.
+    // A thread that is copied newest first has no parent yet. It goes on from its newest checkpoint.
     const isCopy =
       parent !== undefined && before === undefined && Object.keys(this.#stepOf({ ...ref, id: parent })).length === 0
     const isTracked = namespace === '' && !isCopy

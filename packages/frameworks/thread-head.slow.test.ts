@@ -27,7 +27,7 @@ import { SkeinChat } from './ai.ts'
 import { SkeinSessionStore } from './claude-sessions.ts'
 import { SkeinSaver } from './langgraph-checkpointer.ts'
 import { SkeinSession } from './openai-session.ts'
-import { moveHead, type BranchHead } from './thread-head.ts'
+import { moveHead, readHeads, type BranchHead } from './thread-head.ts'
 
 /** All clients have one agent name, as the copies of a program do. */
 async function hosts(count: number) {
@@ -181,6 +181,14 @@ test('[M90] runs that go on while their conflict is open each keep one side', as
   expect(await here.register('head').get()).toMatchObject({ value: { id: 'b2' }, concurrent: [] })
 })
 
+test.each(['c', undefined])('[M90] all branches are read after a further turn that follows %s', async (follows) => {
+  const { here, sides } = await hosts(1)
+  for (const id of ['a', 'b', 'c']) await here.transact((tx) => moveHead(tx, 'head', { id, messages: [] }, ''))
+  await sides()
+  await here.transact((tx) => moveHead(tx, 'head', { id: 'd', messages: [] }, follows))
+  expect((await readHeads(here, 'head')).map(({ id }) => id)).toEqual(['d', 'b', 'a'])
+})
+
 test.each([
   ['the visible value', {}, 'b'],
   ['a value that expires', { ttlMs: 1 }, 'c'],
@@ -250,7 +258,7 @@ test('[M90] time travel and subgraphs behave as on the stock saver, and raise no
   expect(await conflicts()).toEqual([])
 })
 
-test('[M90] a thread goes on from a host whose clock is behind, and from turns that 0.5 took', async () => {
+test('[M90] a thread goes on from a host whose clock is behind, and from checkpoints that moved no head', async () => {
   const { here, conflicts } = await hosts(1)
   const saver = new SkeinSaver(here, { keep: 1 })
   const ids = Array.from({ length: 9 }, (_, at) => uuid6(at))
@@ -264,7 +272,7 @@ test('[M90] a thread goes on from a host whose clock is behind, and from turns t
       {},
     )
   }
-  /** 0.5 goes on from the newest checkpoint, and neither moves the head nor marks its own. */
+  /** Goes on from the newest checkpoint, and neither moves the head nor marks its own. */
   const putAsOld = async (at: number): Promise<void> => {
     const id = ids[at] as string
     const [newest] = await Array.fromAsync(here.entries({ prefix: 'checkpoints/', limit: 1 }))

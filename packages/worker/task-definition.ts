@@ -202,11 +202,11 @@ export interface TaskDefinition {
   describe(input: unknown, options: AddOptions | undefined): NewTask
 }
 
-/** Default maximum duration of an attempt. Untuned: after this long, a hung worker is more likely than slow work. */
+/** Default maximum duration of an attempt. After this long, a hung worker is more likely than slow work. */
 const defaultTimeoutMs = 3_600_000
 /**
- * Default maximum duration of an attempt at an effect, after which the provider is considered hung. Untuned: Stripe's
- * own client waits for 80 s.
+ * Default maximum duration of an attempt at an effect, after which the provider is considered hung. Stripe's own client
+ * waits for 80 s.
  */
 const effectTimeoutMs = 60_000
 /**
@@ -215,8 +215,8 @@ const effectTimeoutMs = 60_000
  */
 const defaultVisibilityDelayMs = 60_000
 /**
- * Default time to wait for the receipt of an accepted call. Untuned: providers that deliver mail or money
- * asynchronously do so within a day.
+ * Default time to wait for the receipt of an accepted call. Providers that deliver mail or money asynchronously do so
+ * within a day.
  */
 const defaultReceiptWithinMs = 86_400_000
 
@@ -320,8 +320,8 @@ export function defineTask<Input, Result, Tx>(name: string, options: AnyOptions<
       ...(leaseMs !== undefined && { leaseMs }),
       ...(version > 0 && { version }),
       ...(undo !== undefined && { undo: true }),
-      ...(exclusive === true && { exclusive }),
-      ...(approve?.(input as Input) === true && { approve: true }),
+      ...flag('exclusive', exclusive),
+      ...flag('approve', approve?.(input as Input)),
       ...(spend !== undefined && { spend: spend(input as Input) }),
       ...(once !== undefined && {
         effect: {
@@ -450,6 +450,14 @@ export function defineQuestion<Input, Answer extends string>(
   }
 }
 
+/** Returns a protective setting if it is on. Any other truthy value, such as a promise, must not count as off. */
+function flag(name: 'approve' | 'exclusive', value: unknown): Pick<NewTask, typeof name> {
+  if (!value) return {}
+  if (value === true) return { [name]: true }
+  const given = value instanceof Promise ? 'a promise' : `of type ${typeof value}`
+  throw new SkeinError('invalid_argument', `${name} must be true or false, but is ${given}`)
+}
+
 function done(result: unknown): { readonly result: Value } {
   return { result: (result ?? null) as Value }
 }
@@ -458,7 +466,7 @@ function newTask(input: unknown, { notBefore, approve, ...rest }: AddOptions = {
   return {
     input: input as Value,
     ...rest,
-    ...(approve === true && { approve }),
+    ...flag('approve', approve),
     ...(notBefore !== undefined && { notBefore: notBefore.getTime() }),
   }
 }

@@ -6,7 +6,7 @@
 
 import { checksum32 } from './encoding/murmur-hash.ts'
 
-/** The wait per higher-ranked node. Untuned: a few round trips. */
+/** The wait per higher-ranked node. This allows for a few round trips. */
 export const graceMs = 2_000
 /** Maximum number of grace periods that a node waits because of its rank. */
 const maxGraces = 8
@@ -16,6 +16,12 @@ export function rendezvousRank(node: string, others: readonly string[], name: st
   let before = 0
   for (const other of others) if (rendezvousWeight(other, name) < own) before++
   return Math.min(before, maxGraces)
+}
+
+/** Reports whether the rank is 0. It stops at the first node that ranks before this one, which is usually early. */
+export function ranksFirst(node: string, others: readonly string[], name: string): boolean {
+  const own = rendezvousWeight(node, name)
+  return others.every((other) => rendezvousWeight(other, name) >= own)
 }
 
 const encoder = new TextEncoder()

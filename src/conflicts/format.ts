@@ -2,31 +2,30 @@
 import { asFields, isStringArray } from '../base/encoding/value.ts'
 import { countText, listText, valueText } from '../base/text/format.ts'
 import type { Conflict, ConflictSide, DecisionEvidence, DisputedValue, EntryPreview } from './resolve/evidence.ts'
+import type { DisputedNumber } from './resolve/logged-evidence.ts'
 import type { Choice, EntryOperation } from './record/choice.ts'
 import type { ConflictVerdict } from './record/verdicts.ts'
 import { jsonOf } from '../base/encoding/json.ts'
 
-export const safeOutcomeLabels: Readonly<Record<Conflict['safe'], string>> = {
-  'keep-both': 'both values are kept until the conflict is decided',
-  hold: 'writes to its entries are blocked until the conflict is decided',
-  'keep-last': 'the newest value is visible until the conflict is decided',
+export function holdText(hold: boolean): string {
+  return hold ? 'writes to its entries are blocked until the conflict is decided' : 'writes to its entries continue'
 }
 
-export const deciderLabels: Readonly<Record<Conflict['decides'], string>> = {
-  anyone: 'anyone may decide',
-  agent: 'an agent may decide',
-  person: 'a person must decide',
+export function deciderText(needsPerson: boolean): string {
+  return needsPerson ? 'a person must decide' : 'an agent may decide'
 }
 
 /**
  * Reports whether a human should decide the conflict now. A snoozed conflict never qualifies. Any other conflict does
  * if:
- * - its rule does not leave the decision to an agent,
+ * - its rule requires a person,
  * - it is overdue, or
- * - it blocks writes and no policy will decide it.
+ * - it is escalated, for example because it blocks writes and no policy will decide it.
  */
-export function needsHumanDecision(conflict: Pick<Conflict, 'decides' | 'overdue' | 'stage' | 'isEscalated'>): boolean {
-  return conflict.stage !== 'snoozed' && (conflict.decides !== 'agent' || conflict.overdue || conflict.isEscalated)
+export function needsHumanDecision(
+  conflict: Pick<Conflict, 'needsPerson' | 'overdue' | 'stage' | 'isEscalated'>,
+): boolean {
+  return conflict.stage !== 'snoozed' && (conflict.needsPerson || conflict.overdue || conflict.isEscalated)
 }
 
 /** Describes a decision or proposal. */
@@ -34,7 +33,10 @@ export function choiceText(choice: Choice): string {
   const { kind, side, value, entries, operations, action = '' } = choice
   switch (kind) {
     case 'pick':
+      if (side === undefined) return passagesText(choice)
       return side === 'deletion' ? 'keep the deletion' : `keep the side of ${side}`
+    case 'combine':
+      return `combine ${choice.fields?.join(', ')}`
     case 'write':
       if (isOrdinaryWrite(choice)) return 'an ordinary write'
       return operations === undefined
@@ -50,6 +52,12 @@ export function choiceText(choice: Choice): string {
       // A kind introduced by a later version.
       return kind
   }
+}
+
+function passagesText({ passages = {}, keepOnce }: Choice): string {
+  const byName = Map.groupBy(Object.values(passages), (name) => name)
+  const parts = Array.from(byName, ([name, { length }]) => `“${name}” in ${countText(length, 'passage')}`)
+  return `keep ${listText(keepOnce === true ? ['identical edits once', ...parts] : parts)}`
 }
 
 /** Reports whether a decision only records that a write ended the conflict. */
@@ -117,6 +125,12 @@ export function discardsText({ discards = [] }: ConflictSide): string | undefine
   return `discards ${countText(writes.length, 'later write')}: ${writes.join(', ')}`
 }
 
+/** Names the disputes between other sides that this pick would leave open, if there are any. */
+export function leavesOpenText({ leavesOpen = [] }: ConflictSide): string | undefined {
+  const disputes = leavesOpen.map(({ what, sides }) => `${what} (${sides.join(', ')})`)
+  return disputes.length === 0 ? undefined : `leaves open: ${listText(disputes)}`
+}
+
 /** Names the fields in which this pick would leave what other sides wrote, if there are any. */
 export function mixtureText({ result = [] }: ConflictSide): string | undefined {
   const fields = result.flatMap(({ key, fromOtherSides = [] }) =>
@@ -144,4 +158,62 @@ export function previewText({ key, exists, value }: EntryPreview): string {
 export function verdictText({ agent, model, score, reason }: ConflictVerdict): string {
   const facts = [`raised by ${agent}`, model && `model ${model}`, score !== undefined && `score ${score}`]
   return facts.filter(Boolean).join(', ') + (reason === undefined ? '' : ` (${reason})`)
+}
+
+/** Returns the name that a disputed field or register has in `numbers`. */
+export function numberNameOf({ path }: Pick<DisputedValue, 'path'>): string {
+  return isStringArray(path) && path.length > 0 ? path.join('.') : 'value'
+}
+
+/** Formats a change of a number with its sign, and without the noise of floating-point sums. */
+export function signedText(by: number): string {
+  return `${by < 0 ? '' : '+'}${Number.isInteger(by) ? by : Number(by.toPrecision(12))}`
+}
+
+/** Says where a number started and what each agent did to it, as in `from 10: ada +3, bob +2`. */
+export function numberChangesText(number: DisputedNumber): string {
+  const { start = 0, changes } = number
+  const text = `from ${start}: ${changes.map(({ agent, by }) => `${agent} ${signedText(by)}`).join(', ')}`
+  const warning = resetWarning(number)
+  return warning === undefined ? text : `${text} (${warning})`
+}
+
+/** Two resets log the same changes as two withdrawals of everything, which must both count. Only the decider can tell. */
+export function resetWarning({ start = 0, changes }: DisputedNumber): string | undefined {
+  const { length } = changes.filter(({ by }) => start !== 0 && by === -start)
+  return length > 1 ? `${length} agents each took it to 0; do not combine resets` : undefined
+}
+
+/**
+ * Says which changes of a number are lost if it ends as `kept`, if any are. A number that a decider has left out of
+ * `combine` is no amount, and naming a loss would invite adding it.
+ */
+export function uncombinedText({ combined }: DisputedNumber, kept: unknown, isCombining: boolean): string | undefined {
+  if (isCombining) return kept === combined ? undefined : 'is not combined'
+  if (combined === undefined || typeof kept !== 'number') return 'may lose changes'
+  return kept === combined ? undefined : `loses ${signedText(combined - kept)}`
+}
+
+/** Returns the names of the numbers that `combine` accepts in at least one of the conflicts. */
+export function combinableFields(conflicts: readonly Pick<Conflict, 'numbers'>[]): string[] {
+  const numbers = conflicts.flatMap((conflict) => conflict.numbers ?? [])
+  return [...new Set(numbers.flatMap(({ field, refusal }) => (refusal === undefined ? field : [])))].sort()
+}
+
+interface PreviewedLoss {
+  readonly key: string
+  readonly field: string
+  readonly loss?: string | undefined
+  readonly isDeleted?: boolean | undefined
+}
+
+/** Sums up what these decisions would delete or give up, in sentences. */
+export function lossWarnings(previews: readonly { readonly rows: readonly PreviewedLoss[] }[]): string[] {
+  const rows = previews.flatMap((preview) => preview.rows)
+  const deleted = [...new Set(rows.flatMap(({ key, isDeleted }) => (isDeleted === true ? key : [])))]
+  const fields = [...new Set(rows.flatMap(({ field, loss }) => (loss === undefined ? [] : field)))]
+  return [
+    deleted.length > 0 && `It deletes ${countText(deleted.length, 'entry', 'entries')}: ${listText(deleted)}.`,
+    fields.length > 0 && `It keeps only one side of ${listText(fields, 8)}. What the others wrote there is lost.`,
+  ].filter((warning) => warning !== false)
 }

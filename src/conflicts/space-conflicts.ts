@@ -5,14 +5,14 @@ import { asList, type Fields } from '../base/encoding/value.ts'
 import { isBusy, SkeinError } from '../base/errors.ts'
 import { ModuleLoadError } from '../base/lazy-module.ts'
 import { limits } from '../base/limits.ts'
-import { isSystemKey, idOfTask, isPolicyAgent, systemAgent } from '../base/reserved-keys.ts'
+import { isSystemKey, idOfTask, isPolicyAgent, systemAgent, purgePrefix } from '../base/reserved-keys.ts'
 import { sameDot } from '../crdt/cell-model-and-merge.ts'
 import type { ChangeSet, Entry } from '../crdt/change-set.ts'
 import type { CellWrite } from '../crdt/delta.ts'
 import { requireOperation } from '../crdt/types/all-types.ts'
 import { valueOfPath } from '../crdt/type-helpers/cell-helpers.ts'
 import type { Dot } from '../crdt/version-vector.ts'
-import { purgePrefix, purgeType, type Purge } from '../replica/erasure/purge-record.ts'
+import { purgeType, type Purge } from '../replica/erasure/purge-record.ts'
 import type { AppliedDelta, Committed } from '../replica/replica.ts'
 import type { Space } from '../replica/space.ts'
 import { ActiveRules } from './active-rules.ts'
@@ -63,11 +63,11 @@ interface SpaceConflictsConfig extends ConflictsConfig {
   wake(): void
 }
 
-/** Rows that one step evaluates: a few milliseconds of work. Untuned. */
+/** Rows that one step evaluates: a few milliseconds of work. */
 const maxRowsPerStep = 200
-/** How often work that waits for a snapshot merge, the disk or another node is tried again. Untuned. */
+/** How often work that waits for a snapshot merge, the disk or another node is tried again. */
 const retryMs = 100
-/** How long the edits that were read for a comparison stay in memory after the last one. Untuned. */
+/** How long the edits that were read for a comparison stay in memory after the last one. */
 const keepEditsMs = 10_000
 
 export class SpaceConflicts {
@@ -186,7 +186,7 @@ export class SpaceConflicts {
     if (declared.length === 0 && this.rules.schemas.all.length === 0) return
     const admission = this.index.invariants.admit(change)
     if (admission?.recordsEffect === true) return
-    if (this.index.rows.size > 0 && declared.some(({ safe }) => safe === 'hold'))
+    if (this.index.rows.size > 0 && declared.some(({ hold }) => hold))
       change.eachChanged(({ key }) => this.#checkNotHeld(key, admission))
     if (rejection !== undefined) throw rejection
     if (admission?.error !== undefined) throw admission.error
@@ -198,7 +198,7 @@ export class SpaceConflicts {
   mayReject(key: string): boolean {
     const rejects = ({ kind }: ConflictRule): boolean => kind.forbids !== undefined || kind.invariant !== undefined
     const { declared } = this.rules.set
-    return declared.some((rule) => watches(rule, key) && (rule.safe === 'hold' || rejects(rule)))
+    return declared.some((rule) => watches(rule, key) && (rule.hold || rejects(rule)))
   }
 
   #spareDisputes(change: ChangeSet): SkeinError | undefined {
@@ -217,7 +217,7 @@ export class SpaceConflicts {
   #checkNotHeld(key: string, admission: Admission | undefined): void {
     for (const { id, subject, reasons } of this.index.conflictsOn(key, ({ isHeld }) => isHeld)) {
       const holds = (reason: Reason): boolean =>
-        reason.rule.safe === 'hold' &&
+        reason.rule.hold &&
         (reason.heldKeys ?? keysOf([reason])).includes(key) &&
         admission?.repairs(reason.rule, subject) !== true
       if (reasons.some(holds))
@@ -368,7 +368,7 @@ export class SpaceConflicts {
     if (transition !== undefined && transition.kind !== 'closed') return this.#report(transition, nowMs)
     const by = this.deciderOf(agent)
     this.#config.event({ ...this.#describe(decided), change: 'closed', local: own, by, waitedMs: nowMs - sinceMs })
-    if (decided.decides === 'person') this.#resumePolicies(decided.keys)
+    if (decided.needsPerson) this.#resumePolicies(decided.keys)
   }
 
   /** Checks the other conflicts on these entries again, whose policies may have waited for a person. */

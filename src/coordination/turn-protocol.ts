@@ -18,7 +18,7 @@ import { Tickets } from './tickets.ts'
 import { probeTimeoutMs, tickMs } from './timing.ts'
 import type { TurnContext } from './turn-context.ts'
 
-/** A timer may be this late before the delay counts as a stall of this node. Untuned. */
+/** A timer may be this late before the delay counts as a stall of this node. */
 const maxLatenessMs = 25
 /** A node with peers takes a step about every second, so a longer gap reveals a stall of an idle node. */
 const maxGapMs = 1_200
@@ -117,8 +117,7 @@ export class TurnProtocol implements Protocol<TurnMessage | undefined> {
       detours.heardFrom(peer)
     } else if (message.kind === 'seek') detours.asked(peer.node, message.home, clockMs)
     else if (message.kind === 'sought') detours.reported(peer, message)
-    else if (message.kind === 'relays') liveness.offersToRelay(peer)
-    else this.#receive(peer.node, message, clockMs)
+    else if (message.kind !== 'relays') this.#receive(peer.node, message, clockMs)
   }
 
   #activate(): void {

@@ -46,6 +46,15 @@ export async function checkRaces(seed: number, settings: Omit<TestClusterSetting
   return { anomalies, problems, stats, faults: [] }
 }
 
+export async function countMissedTurns({ members }: TestCluster): Promise<number> {
+  let count = 0
+  for (const { url } of members) {
+    const metrics = await (await fetch(`${url}/metrics`)).text()
+    count += Number(/^skein_conditional_writes_total\{.*"without_turn".*\} (\d+)/m.exec(metrics)?.[1] ?? 0)
+  }
+  return count
+}
+
 interface Subject {
   readonly type: ProgramType
   readonly key: string
@@ -56,6 +65,8 @@ type Phase = 'connected' | 'apart' | 'healing'
 interface CountedWinner extends Winner {
   readonly phase: Phase
   readonly withoutTurn: boolean
+  /** A write that only confirms present values may have won too, but its caller cannot tell. */
+  readonly changed: boolean
 }
 
 class Races {
@@ -116,16 +127,20 @@ class Races {
       },
       isBased ? { basedOn } : undefined,
     )
-    if (!(await succeeds(receipt)) || !(await receipt.changed)) return
+    if (!(await succeeds(receipt))) return
+    const changed = await receipt.changed
+    if (!changed && operations.every(({ op }) => op === 'delete')) return
     const withoutTurn = (await receipt.withoutTurn) === true
-    for (const key of conditionalKeys(operations, basedOn)) this.#winners.push({ key, agent, phase, withoutTurn })
+    for (const key of conditionalKeys(operations, basedOn))
+      this.#winners.push({ key, agent, phase, withoutTurn, changed })
   }
 
   /** Callers know that writes on isolated nodes are concurrent. Of a write in the heal or in a stall, they cannot tell. */
   #judge(conflicts: readonly Conflict[]): void {
     const findings = this.#findings
     const winners = this.#winners
-    const certain = racersAmong(winners, (a, b) => a.agent !== b.agent && a.phase === 'apart' && b.phase === 'apart')
+    const changers = winners.filter(({ changed }) => changed)
+    const certain = racersAmong(changers, (a, b) => a.agent !== b.agent && a.phase === 'apart' && b.phase === 'apart')
     const stalled = new Set(
       winners.filter((each) => each.phase === 'connected' && each.withoutTurn).map(({ key }) => key),
     )
@@ -144,7 +159,7 @@ class Races {
   async #decideAll(conflicts: readonly Conflict[]): Promise<void> {
     const findings = this.#findings
     const decided = new Set<string>()
-    let missedTurns = await this.#countMissedTurns()
+    let missedTurns = await countMissedTurns(this.#cluster)
     for (const conflict of conflicts) {
       const winners = await this.#decide(conflict)
       if (winners === 1) {
@@ -153,7 +168,7 @@ class Races {
       }
       // A busy machine can stall a node. The response to a decision does not say whether it had its turn.
       const before = missedTurns
-      missedTurns = await this.#countMissedTurns()
+      missedTurns = await countMissedTurns(this.#cluster)
       if (winners > 1 && missedTurns > before) findings.count('conflicts decided without a turn')
       else findings.report('one decider', `${winners} agents have decided the conflict of ${conflict.keys.join()}`)
     }
@@ -167,7 +182,10 @@ class Races {
   async #decide({ id }: Conflict): Promise<number> {
     const { members } = this.#cluster
     const { revision, sides } = (await this.#cluster.member(0).handle.conflicts.get(id, { space })) as Conflict
-    const picks = sides.filter(({ canPick }) => canPick).map(({ name }) => ({ kind: 'pick', side: name }) as const)
+    // Each choice must end the conflict, which a pick does not if it announces a dispute between others.
+    const picks = sides
+      .filter(({ canPick, leavesOpen }) => canPick && leavesOpen === undefined)
+      .map(({ name }) => ({ kind: 'pick', side: name }) as const)
     const outcomes = members.map(({ index, handle }) => {
       const choice = picks[index] ?? ({ kind: index % 2 === 0 ? 'keep-both' : 'dismiss' } as const)
       return succeeds(
@@ -175,15 +193,6 @@ class Races {
       )
     })
     return (await Promise.all(outcomes)).filter(Boolean).length
-  }
-
-  async #countMissedTurns(): Promise<number> {
-    let count = 0
-    for (const { url } of this.#cluster.members) {
-      const metrics = await (await fetch(`${url}/metrics`)).text()
-      count += Number(/^skein_conditional_writes_total\{.*"without_turn".*\} (\d+)/m.exec(metrics)?.[1] ?? 0)
-    }
-    return count
   }
 
   async #openConflicts(): Promise<Conflict[]> {

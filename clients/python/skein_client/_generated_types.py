@@ -39,6 +39,8 @@ __all__ = [
     "ConflictHistoryItem",
     "ConflictMissing",
     "ConflictNotification",
+    "ConflictNumber",
+    "ConflictNumberChange",
     "ConflictPage",
     "ConflictPassage",
     "ConflictPassageSide",
@@ -46,8 +48,10 @@ __all__ = [
     "ConflictProposal",
     "ConflictReason",
     "ConflictSide",
+    "ConflictSideLeavesOpen",
     "ConflictSideWon",
     "ConflictSnoozed",
+    "ConflictStarted",
     "ConflictStats",
     "ConflictStatsClosedBy",
     "ConflictVerdict",
@@ -163,8 +167,8 @@ FieldRule = TypedDict(
         "prefix": NotRequired[str],
         "except": NotRequired[list[str]],
         "severity": NotRequired[Literal["low", "medium", "high", "critical"]],
-        "safe": NotRequired[Literal["keep-both", "hold", "keep-last"]],
-        "decides": NotRequired[Literal["anyone", "agent", "person"]],
+        "hold": NotRequired[bool],
+        "needsPerson": NotRequired[bool],
         "name": NotRequired[str],
         "fields": NotRequired[list[str]],
     },
@@ -179,8 +183,8 @@ DeleteRule = TypedDict(
         "prefix": NotRequired[str],
         "except": NotRequired[list[str]],
         "severity": NotRequired[Literal["low", "medium", "high", "critical"]],
-        "safe": NotRequired[Literal["keep-both", "hold", "keep-last"]],
-        "decides": NotRequired[Literal["anyone", "agent", "person"]],
+        "hold": NotRequired[bool],
+        "needsPerson": NotRequired[bool],
         "name": NotRequired[str],
     },
 )
@@ -194,8 +198,8 @@ RaceRule = TypedDict(
         "prefix": NotRequired[str],
         "except": NotRequired[list[str]],
         "severity": NotRequired[Literal["low", "medium", "high", "critical"]],
-        "safe": NotRequired[Literal["keep-both", "hold", "keep-last"]],
-        "decides": NotRequired[Literal["anyone", "agent", "person"]],
+        "hold": NotRequired[bool],
+        "needsPerson": NotRequired[bool],
         "name": NotRequired[str],
     },
 )
@@ -209,8 +213,8 @@ ClaimRule = TypedDict(
         "prefix": NotRequired[str],
         "except": NotRequired[list[str]],
         "severity": NotRequired[Literal["low", "medium", "high", "critical"]],
-        "safe": NotRequired[Literal["keep-both", "hold", "keep-last"]],
-        "decides": NotRequired[Literal["anyone", "agent", "person"]],
+        "hold": NotRequired[bool],
+        "needsPerson": NotRequired[bool],
         "name": NotRequired[str],
     },
 )
@@ -224,8 +228,8 @@ StaleRule = TypedDict(
         "prefix": NotRequired[str],
         "except": NotRequired[list[str]],
         "severity": NotRequired[Literal["low", "medium", "high", "critical"]],
-        "safe": NotRequired[Literal["keep-both", "hold", "keep-last"]],
-        "decides": NotRequired[Literal["anyone", "agent", "person"]],
+        "hold": NotRequired[bool],
+        "needsPerson": NotRequired[bool],
         "name": NotRequired[str],
     },
 )
@@ -239,8 +243,8 @@ TextRule = TypedDict(
         "prefix": NotRequired[str],
         "except": NotRequired[list[str]],
         "severity": NotRequired[Literal["low", "medium", "high", "critical"]],
-        "safe": NotRequired[Literal["keep-both", "hold", "keep-last"]],
-        "decides": NotRequired[Literal["anyone", "agent", "person"]],
+        "hold": NotRequired[bool],
+        "needsPerson": NotRequired[bool],
         "name": NotRequired[str],
     },
 )
@@ -254,8 +258,8 @@ ExclusiveRule = TypedDict(
         "prefix": NotRequired[str],
         "except": NotRequired[list[str]],
         "severity": NotRequired[Literal["low", "medium", "high", "critical"]],
-        "safe": NotRequired[Literal["keep-both", "hold", "keep-last"]],
-        "decides": NotRequired[Literal["anyone", "agent", "person"]],
+        "hold": NotRequired[bool],
+        "needsPerson": NotRequired[bool],
         "name": NotRequired[str],
         "field": NotRequired[str],
         "values": list[list[str]],
@@ -271,8 +275,8 @@ TransitionRule = TypedDict(
         "prefix": NotRequired[str],
         "except": NotRequired[list[str]],
         "severity": NotRequired[Literal["low", "medium", "high", "critical"]],
-        "safe": NotRequired[Literal["keep-both", "hold", "keep-last"]],
-        "decides": NotRequired[Literal["anyone", "agent", "person"]],
+        "hold": NotRequired[bool],
+        "needsPerson": NotRequired[bool],
         "name": NotRequired[str],
         "field": NotRequired[str],
         # Maps each state to the states that may follow it.
@@ -289,8 +293,8 @@ EffectRule = TypedDict(
         "prefix": NotRequired[str],
         "except": NotRequired[list[str]],
         "severity": NotRequired[Literal["low", "medium", "high", "critical"]],
-        "safe": NotRequired[Literal["keep-both", "hold", "keep-last"]],
-        "decides": NotRequired[Literal["anyone", "agent", "person"]],
+        "hold": NotRequired[bool],
+        "needsPerson": NotRequired[bool],
         "name": NotRequired[str],
         "receipt": str,
         "key": NotRequired[str],
@@ -306,8 +310,8 @@ UniqueRule = TypedDict(
         "prefix": NotRequired[str],
         "except": NotRequired[list[str]],
         "severity": NotRequired[Literal["low", "medium", "high", "critical"]],
-        "safe": NotRequired[Literal["keep-both", "hold", "keep-last"]],
-        "decides": NotRequired[Literal["anyone", "agent", "person"]],
+        "hold": NotRequired[bool],
+        "needsPerson": NotRequired[bool],
         "name": NotRequired[str],
         "field": str,
     },
@@ -322,8 +326,8 @@ BoundRule = TypedDict(
         "prefix": NotRequired[str],
         "except": NotRequired[list[str]],
         "severity": NotRequired[Literal["low", "medium", "high", "critical"]],
-        "safe": NotRequired[Literal["keep-both", "hold", "keep-last"]],
-        "decides": NotRequired[Literal["anyone", "agent", "person"]],
+        "hold": NotRequired[bool],
+        "needsPerson": NotRequired[bool],
         "name": NotRequired[str],
         "keys": NotRequired[list[str]],
         "together": NotRequired[bool],
@@ -342,8 +346,8 @@ ReferenceRule = TypedDict(
         "prefix": NotRequired[str],
         "except": NotRequired[list[str]],
         "severity": NotRequired[Literal["low", "medium", "high", "critical"]],
-        "safe": NotRequired[Literal["keep-both", "hold", "keep-last"]],
-        "decides": NotRequired[Literal["anyone", "agent", "person"]],
+        "hold": NotRequired[bool],
+        "needsPerson": NotRequired[bool],
         "name": NotRequired[str],
         "field": str,
         # The key prefix of the referenced entries.
@@ -360,8 +364,8 @@ SchemaRule = TypedDict(
         "prefix": NotRequired[str],
         "except": NotRequired[list[str]],
         "severity": NotRequired[Literal["low", "medium", "high", "critical"]],
-        "safe": NotRequired[Literal["keep-both", "hold", "keep-last"]],
-        "decides": NotRequired[Literal["anyone", "agent", "person"]],
+        "hold": NotRequired[bool],
+        "needsPerson": NotRequired[bool],
         "name": NotRequired[str],
         "schema": Any,
     },
@@ -376,8 +380,8 @@ DocumentRule = TypedDict(
         "prefix": NotRequired[str],
         "except": NotRequired[list[str]],
         "severity": NotRequired[Literal["low", "medium", "high", "critical"]],
-        "safe": NotRequired[Literal["keep-both", "hold", "keep-last"]],
-        "decides": NotRequired[Literal["anyone", "agent", "person"]],
+        "hold": NotRequired[bool],
+        "needsPerson": NotRequired[bool],
         "name": NotRequired[str],
     },
 )
@@ -392,8 +396,8 @@ MeaningRule = TypedDict(
         "prefix": NotRequired[str],
         "except": NotRequired[list[str]],
         "severity": NotRequired[Literal["low", "medium", "high", "critical"]],
-        "safe": NotRequired[Literal["keep-both", "hold", "keep-last"]],
-        "decides": NotRequired[Literal["anyone", "agent", "person"]],
+        "hold": NotRequired[bool],
+        "needsPerson": NotRequired[bool],
         "name": NotRequired[str],
         "detector": str,
         "threshold": NotRequired[float],
@@ -411,8 +415,8 @@ QuestionRule = TypedDict(
         "prefix": NotRequired[str],
         "except": NotRequired[list[str]],
         "severity": NotRequired[Literal["low", "medium", "high", "critical"]],
-        "safe": NotRequired[Literal["keep-both", "hold", "keep-last"]],
-        "decides": NotRequired[Literal["anyone", "agent", "person"]],
+        "hold": NotRequired[bool],
+        "needsPerson": NotRequired[bool],
         "name": NotRequired[str],
         "reason": NotRequired[str],
     },
@@ -674,6 +678,8 @@ class PurgeResult(Outcome):
     """The number of selected entries that existed, or of which the history had a value."""
     keys: list[str]
     """Those of the first 1,000 that the caller may read."""
+    spared_budgets: int | None
+    """Set if the purge is incomplete: the number of budgets under the prefixes, which cannot be deleted."""
     done: list[str]
     waiting: list[str]
 
@@ -818,7 +824,7 @@ Policy = TypedDict(
     "Policy",
     {
         "name": str,
-        "resolution": Literal["accept", "person", "keep-first", "keep-last", "keep-both", "dismiss", "compensate"],
+        "resolution": Literal["accept", "person", "combine", "keep-first", "keep-last", "keep-both", "dismiss", "compensate"],
         # Applies only to conflicts of these rules. The default is every rule that does not require a person.
         "rules": NotRequired[list[str]],
         "severities": NotRequired[list[Literal["low", "medium", "high", "critical"]]],
@@ -832,6 +838,8 @@ Policy = TypedDict(
         "confidence": NotRequired[float],
         # For `accept`: the resolver to call for a proposal, by the name under which nodes register it.
         "resolver": NotRequired[str],
+        # For `combine`: the numbers whose changes add up, such as `points` or `stats.runs`. A register is `value`.
+        "fields": NotRequired[list[str]],
         # For `compensate`: the action to run.
         "action": NotRequired[str],
     },
@@ -917,6 +925,8 @@ class Attempt(View):
     error: str | None
     note: Any
     receipt: str | None
+    result: Any
+    """Set only if the task ran more than once."""
 
 
 class EscalationChoice(View):
@@ -1014,6 +1024,8 @@ class Task(View):
     escalation: Escalation | None
     result: Any
     done_at: int | None
+    runs: int | None
+    """How often a task that is done ran, not counting failed attempts. Set only if more than once."""
     receipt: str | None
     links: list[TaskLink] | None
     """The provider's page for each resource that the task created."""
@@ -1028,6 +1040,37 @@ class Task(View):
     """The conversations whose purge erases this task."""
     spend: TaskSpend | None
     """The amount that is spent from a budget when the task is done."""
+
+
+class ConflictNumberChange(View):
+    agent: str
+    side: str | None
+    """The name of its side, if the agent is one."""
+    by: float
+    """The sum of its changes since the sides parted."""
+    writes: int
+
+
+class ConflictNumber(View):
+    field: str
+    """Its name for `combine`."""
+    value: float | None
+    """What a read shows now."""
+    start: float | None
+    """Where the sides started. Omitted if they each created it, which counts from 0."""
+    changes: list[ConflictNumberChange]
+    """What each agent did to it. Empty without `combined`."""
+    combined: float | None
+    """What `combine` would write now. Omitted after hundreds of changes in a listing, and otherwise after thousands."""
+    refusal: str | None
+    """Why this node cannot combine it."""
+
+
+class ConflictStarted(View):
+    path: Any
+    """As in the values of the sides."""
+    value: Any
+    """Omitted if the field did not exist."""
 
 
 class DisputedValueOriginal(View):
@@ -1068,6 +1111,11 @@ class ConflictSideWon(View):
     """They wrote more entries than `keys` names."""
 
 
+class ConflictSideLeavesOpen(View):
+    what: str
+    sides: list[str]
+
+
 class EntryStateFromOtherSide(View):
     path: list[str]
     side: str
@@ -1095,6 +1143,9 @@ class ConflictSide(View):
     can_pick: bool
     discards: list[DisputedValue] | None
     """What was written after the collision had merged, and picking this side would undo."""
+    leaves_open: list[ConflictSideLeavesOpen] | None
+    """The disputes between other sides, which stay open if this one is picked. Passages are listed only if the conflict
+    is read by its id."""
     result: list[EntryState] | None
     """The entries as picking this side would leave them."""
 
@@ -1112,6 +1163,8 @@ class ConflictPremise(View):
 
 
 class ConflictPassageSide(View):
+    name: str
+    """Names this version in a pick."""
     agent: str
     dots: list[Dot]
     """This writer's conflicting edits, oldest first."""
@@ -1122,9 +1175,13 @@ class ConflictPassageSide(View):
 
 
 class ConflictPassage(View):
+    id: str
+    """Names it in the `passages` of a pick. It changes if a further edit collides here."""
     key: str
     merged: str
     """The passage as it reads now."""
+    is_same_edit: bool
+    """All sides made the same edit, which `keepOnce` keeps once."""
     sides: list[ConflictPassageSide]
 
 
@@ -1140,13 +1197,20 @@ class ConflictVerdict(View):
 
 
 class Choice(TypedDict):
-    """`pick` keeps one side in the disputed fields. `write` corrects the entries, with one of `value`, `entries` and
-    `operations`. `compensate` names an external action and, optionally, the side that it undoes. `dismiss` requires a
-    reason."""
+    """`pick` keeps one side in the disputed fields. `combine` applies what every side did to the numbers in `fields`.
+    `write` corrects the entries, with one of `value`, `entries` and `operations`. `compensate` names an external action
+    and, optionally, the side that it undoes. `dismiss` requires a reason."""
 
-    kind: Literal["pick", "write", "keep-both", "compensate", "dismiss"]
+    kind: Literal["pick", "combine", "write", "keep-both", "compensate", "dismiss"]
     side: NotRequired[str]
     """The name of a side."""
+    passages: NotRequired[dict[str, str]]
+    """For a pick in a text, instead of `side`: by the id of a passage, the name of the version to keep, or `merged`.
+    Other passages stay open."""
+    keepOnce: NotRequired[bool]
+    """For a pick in a text, instead of `side`: where all sides made the same edit, keep it once."""
+    fields: NotRequired[list[str]]
+    """For `combine`: the numbers whose changes add up, such as `points` or `stats.runs`. A register is `value`."""
     value: NotRequired[Any]
     """The right value of the one disputed field, or the correction of the only entry, as in `entries`."""
     entries: NotRequired[dict[str, Any]]
@@ -1162,9 +1226,9 @@ class ConflictDecision(View):
     reason: str | None
     dot: Dot
     choice: Choice
-    """`pick` keeps one side in the disputed fields. `write` corrects the entries, with one of `value`, `entries` and
-    `operations`. `compensate` names an external action and, optionally, the side that it undoes. `dismiss` requires a
-    reason."""
+    """`pick` keeps one side in the disputed fields. `combine` applies what every side did to the numbers in `fields`.
+    `write` corrects the entries, with one of `value`, `entries` and `operations`. `compensate` names an external action
+    and, optionally, the side that it undoes. `dismiss` requires a reason."""
     revision: str
     """The revision of the conflict on which it is based."""
     values: list[DisputedValue] | None
@@ -1193,9 +1257,9 @@ class ConflictProposal(View):
     reason: str | None
     dot: Dot
     choice: Choice
-    """`pick` keeps one side in the disputed fields. `write` corrects the entries, with one of `value`, `entries` and
-    `operations`. `compensate` names an external action and, optionally, the side that it undoes. `dismiss` requires a
-    reason."""
+    """`pick` keeps one side in the disputed fields. `combine` applies what every side did to the numbers in `fields`.
+    `write` corrects the entries, with one of `value`, `entries` and `operations`. `compensate` names an external action
+    and, optionally, the side that it undoes. `dismiss` requires a reason."""
     revision: str
     """The revision of the conflict on which it is based."""
     confidence: float | None
@@ -1242,9 +1306,10 @@ class Conflict(View):
     summary: str
     """What happened, in one sentence that names the agents and entries involved."""
     severity: Literal["low", "medium", "high", "critical"]
-    safe: Literal["keep-both", "hold", "keep-last"]
-    """How the entries are treated until the conflict is decided."""
-    decides: Literal["anyone", "agent", "person"]
+    hold: bool
+    """Writes to the entries are rejected until the conflict is decided."""
+    needs_person: bool
+    """Only an approver, or a policy that names the rule, may decide."""
     state: Literal["open", "closed"]
     revision: str
     """Identifies what is shown. A decision on it stays valid until the dispute changes, or what the decision would
@@ -1253,6 +1318,13 @@ class Conflict(View):
     """For an open task escalation: the task, with its attempts and the available options."""
     keys: list[str]
     """The keys of the entries involved."""
+    disputed_key: str | None
+    """The one of `keys` that is in dispute, unless it is about several."""
+    numbers: list[ConflictNumber] | None
+    """For an open conflict: the numbers of `disputedKey` that conditional writes changed concurrently."""
+    started: list[ConflictStarted] | None
+    """For an open conflict that is read by its id: the disputed fields before the sides parted, if the log of this node
+    has them."""
     sides: list[ConflictSide]
     """Ordered by their times, oldest first."""
     is_truncated: bool
@@ -1280,7 +1352,8 @@ class Conflict(View):
     repeats: int
     """The number of earlier decisions on this subject."""
     is_escalated: bool
-    """The conflict blocks writes and no policy or resolver will decide it, so it needs an approver."""
+    """The conflict goes to the approvers at once: it blocks writes and no policy or resolver will decide it, or its
+    task has no attempts left."""
     is_repeated: bool
     """The conflict recurs so often that its cause should be fixed."""
     stage: Literal["open", "acknowledged", "assigned", "proposed", "snoozed", "resolved", "dismissed"]
@@ -1307,12 +1380,15 @@ class ConflictPage(Outcome):
 
 
 class BulkChoice(TypedDict):
-    """`keep-first` and `keep-last` pick the side that wrote first or last, except in a text, against a deletion, and in
-    a race that spans entries or has no differing field. No pick is made that would discard a later write."""
+    """`keep-first` and `keep-last` pick the side that wrote first or last, except in a text, against a deletion, in
+    what a detector found, and in a race that spans entries or has no differing field. No pick is made that would
+    discard a later write. `keep-once` keeps one copy of each edit that all sides made alike in a text."""
 
-    kind: Literal["pick", "keep-first", "keep-last", "keep-both", "dismiss"]
+    kind: Literal["pick", "combine", "keep-first", "keep-last", "keep-once", "keep-both", "dismiss"]
     side: NotRequired[str]
     """For `pick`: the name of the side, which is an agent or `deletion`."""
+    fields: NotRequired[list[str]]
+    """For `combine`: the numbers whose changes add up, such as `points` or `stats.runs`. A register is `value`."""
 
 
 class ConflictHistoryItem(View):
@@ -1343,7 +1419,7 @@ class ConflictStats(Outcome):
     closed: int
     """Decided conflicts whose records are still kept."""
     pending: int
-    """Changes that this node has yet to evaluate."""
+    """Changes that this node has yet to evaluate, or that wait for a detector."""
     unexamined: int
     """Writes that a detector failed on, or had no room for."""
     rules_version: int
@@ -1501,6 +1577,8 @@ class TaskDetails(View):
     escalation: Escalation | None
     result: Any
     done_at: int | None
+    runs: int | None
+    """How often a task that is done ran, not counting failed attempts. Set only if more than once."""
     receipt: str | None
     links: list[TaskLink] | None
     """The provider's page for each resource that the task created."""

@@ -35,7 +35,7 @@ const titles: Readonly<Record<TaskState, string>> = {
 }
 
 const pageSize = 20
-/** Maximum number of lists shown at once, each of which costs a request. Untuned. */
+/** Maximum number of lists shown at once, each of which costs a request. */
 const maxLists = 12
 
 export function TasksScreen(): VNode {
@@ -111,7 +111,7 @@ function Kinds({
     return html`<a
       href=${to(['tasks', ...path], { ...query, kind })}
       aria-current=${chosen === kind ? 'true' : undefined}
-      >${label}<b>${ready + waiting + running + escalated}</b></a
+      >${label}<b>${ready + waiting + running + escalated} open</b></a
     >`
   }
   return html`<nav class="tabs" aria-label="Kind">

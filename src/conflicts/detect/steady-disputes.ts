@@ -1,7 +1,17 @@
 /**
- * A fast path for entries with an open conflict. A write is *steady* if it leaves the conflict as it is, and so needs
- * no evaluation. Nearly all writes are: they change another field, or overwrite a value that was itself written after
- * the collision.
+ * A fast path for writes to an entry that has an open conflict. Without it, each such write would make the node
+ * evaluate the entry again, at a cost that grows with the number of rival values.
+ *
+ * A write is *steady* if it leaves the conflict as it is. Suppose that Ann and Bob concurrently set `status`, and Bob's
+ * value is the visible one. A write of `title` is steady, because that field is not in dispute. The next write of
+ * `status` is not: it replaces one of the rivals, and must keep Bob's value in a note (see `field-notes.ts`). Further
+ * writes of `status` are steady again, because they replace only the previous write, and copy its note.
+ *
+ * - `steadyFieldsOf` runs after an evaluation, and returns what the other two need to know about the disputed fields.
+ * - `spareSteadily` runs before a local write commits, and keeps it from overwriting the hidden value, here Ann's.
+ * - `areSteady` runs after a delta has been applied, and tells the conflict index whether it can skip the evaluation.
+ *
+ * If in doubt, each returns undefined or false, and the caller takes the general path.
  */
 import { none } from '../../base/collections/short-lists.ts'
 import { equalBytes } from '../../base/encoding/bytes.ts'
@@ -10,7 +20,7 @@ import { hasDot, sameDot, type Siblings } from '../../crdt/cell-model-and-merge.
 import { cellKey, type ChangeSet, type Entry } from '../../crdt/change-set.ts'
 import { notesTypeId } from '../../crdt/crdt-type-interface.ts'
 import type { CellWrite } from '../../crdt/delta.ts'
-import { hasEffect, laterNotePath, readFieldNotes } from '../../crdt/field-notes.ts'
+import { hasEffect, isPlainRegisterWrite, laterNotePath, readFieldNotes } from '../../crdt/field-notes.ts'
 import { overlapping, type Field } from '../../crdt/field-overlap.ts'
 import type { Dot } from '../../crdt/version-vector.ts'
 import type { StoredEntry } from '../../replica/entries/entry.ts'
@@ -26,7 +36,7 @@ import type { Evaluation } from './evaluator.ts'
 /** A field that had rival values when its row was last evaluated. */
 export interface SteadyField extends Field {
   /** Set if the visible value was written after the collision. The next write can copy its note unchanged. */
-  readonly later?: { readonly note: Uint8Array; readonly values: number }
+  readonly later?: { readonly note: Uint8Array; readonly values: number; readonly isPlainRegister: boolean }
 }
 
 /** Returns undefined if any write may change the conflict. */
@@ -40,7 +50,7 @@ export function steadyFieldsOf(
   if (!all.every(isSteady)) return undefined
   // Such a rule may find something new in the next value, or need that value for its record.
   const needsValues = (rule: ConflictRule): boolean =>
-    watches(rule, entry.key) && (rule.kind.forbids !== undefined || (rule.kind === field && rule.decides === 'person'))
+    watches(rule, entry.key) && (rule.kind.forbids !== undefined || (rule.kind === field && rule.needsPerson))
   const open = new Set(rules.some(needsValues) ? none : own.map(({ dispute }) => dispute))
   return disputes.map((dispute) => {
     const { type, path } = dispute
@@ -56,10 +66,13 @@ function continuationOf(entry: Entry, dispute: Dispute): SteadyField['later'] {
   const isInCell = (value: CitedValue): boolean => value.path === path && !isObjectMarker(value)
   const live = values.filter(({ isRemoved }) => !isRemoved)
   if (!values.every(isInCell) || entry.cells(type).get(path).length !== live.length) return undefined
-  const { picked } = readFieldNotes(entry)
+  const { picked, laterWrites } = readFieldNotes(entry)
   const note = entry.cells(notesTypeId).get(laterNotePath(dispute)).at(-1)
   if (note === undefined || !sameDot(note, shown[0]) || overlapping(picked, dispute).length > 0) return undefined
-  return { note: note.value.slice(), values: live.length }
+  const isPlainRegister = overlapping(laterWrites, dispute).some(
+    (each) => each.isPlainRegister && sameDot(each.note, note),
+  )
+  return { note: note.value.slice(), values: live.length, isPlainRegister }
 }
 
 function continues(write: CellWrite, { path, later }: SteadyField): boolean {
@@ -80,6 +93,7 @@ export function spareSteadily(
       const isWhole = siblings.length === each.later?.values && write.supersedes.length === siblings.length
       const outlivesAll = siblings.every(({ expires }) => (expires || Infinity) <= (write.expires || Infinity))
       if (!isWhole || !outlivesAll || !continues(write, each)) return false
+      if (each.later.isPlainRegister !== isPlainRegisterWrite(change, entry, write)) return false
       continued.push({ write, note: each.later.note, siblings })
     }
   }

@@ -56,6 +56,7 @@ import type { FirstCatchUp } from '../../node/fleet/first-catch-up.ts'
 import type { EntryScans } from '../../node/storage/entry-scans.ts'
 import type { HistoryPage } from '../../node/api/entry-history.ts'
 import { byDueTime, filterOf, requestedState, type ConflictOptions } from './conflict-filter.ts'
+import { question } from '../rules/task-escalation.ts'
 import { needsHumanDecision } from '../format.ts'
 import { GroupTally, type ConflictGroup } from './conflict-groups.ts'
 import { EventReader } from '../../base/async/event-reader.ts'
@@ -142,7 +143,7 @@ export const conflictStats = object({
   space: string,
   open: integer,
   closed: { ...integer, description: 'Decided conflicts whose records are still kept.' },
-  pending: { ...integer, description: 'Changes that this node has yet to evaluate.' },
+  pending: { ...integer, description: 'Changes that this node has yet to evaluate, or that wait for a detector.' },
   unexamined: { ...integer, description: 'Writes that a detector failed on, or had no room for.' },
   rulesVersion: integer,
   rules: listOf(string),
@@ -222,23 +223,22 @@ class ConflictWatch extends EventReader<ConflictEvent | ConflictGap> {
 const callOptions = ['space', 'agent', 'reason', 'durability'] as const
 const raiseOptions = [...callOptions, 'keys', 'dots', 'severity'] as const
 /**
- * A conflict's history has at most `itemsAround` items, of which at most `itemsBefore` precede the first disputed write. That
- * gives enough context and still fits on one screen. Untuned.
+ * A conflict's history has at most `itemsAround` items, of which at most `itemsBefore` precede the first disputed
+ * write. That gives enough context and still fits on one screen.
  */
 const itemsBefore = 10
 const itemsAround = 50
 /**
- * Limits on the work for a conflict's history: the number of entries whose history is read, and the number of sides
- * for which `seenBy` is computed. Each entry costs one log scan, and each side costs up to one scan per origin.
- * Untuned.
+ * Limits on the work for a conflict's history: the number of entries whose history is read, and the number of sides for
+ * which `seenBy` is computed. Each entry costs one log scan, and each side costs up to one scan per origin.
  */
 const maxHistoryKeys = 8
 const maxHistorySides = 8
-/** Open conflicts read per event loop tick. Untuned: a few milliseconds of work. */
+/** Open conflicts read per event loop tick. That is a few milliseconds of work. */
 const conflictsPerTick = 64
-/** Rows of the index that are counted per tick, without reading their entries. Untuned. */
+/** Rows of the index that are counted per tick, without reading their entries. */
 const rowsPerTick = 4096
-/** How a listing waits for a snapshot merge or an index build, either of which may hide conflicts. Untuned. */
+/** How a listing waits for a snapshot merge or an index build, either of which may hide conflicts. */
 const completePollMs = 10
 const maxCompleteWaitMs = 30_000
 /** Decisions of `resolveAll` between two waits for the disk, and the problems that it lists. */
@@ -375,7 +375,9 @@ export class NodeConflicts {
     if (space === undefined) return
     const { index, decisions, rules } = this.#conflicts.of(space)
     const nowMs = this.#node.now()
-    const forAgents = new Set(rules.inForce.rules.flatMap((rule) => (rule.decides === 'agent' ? rule.name : none)))
+    const forAgents = new Set(
+      rules.inForce.rules.flatMap((rule) => (rule.needsPerson || rule.isEscalated ? none : rule.name)),
+    )
     const ids = new Set(firstItems(index.rows.dirty, conflictsPerTick).map(({ id }) => id))
     for (const { id, label, sinceMs } of index.rows.all()) {
       if (label === undefined) continue
@@ -470,7 +472,8 @@ export class NodeConflicts {
    * A decision is a conditional write: it waits for its turn, so its receipt must be awaited. Of two connected deciders,
    * the second gets `conflict_closed`.
    *
-   * The result is the state that the conflict is then in. It stays open only if the choice leaves a rule violated.
+   * The result is the state that the conflict is then in. It stays open if the choice leaves a rule violated, or is a
+   * pick that leaves other fields or passages in dispute.
    */
   resolve(id: string, options: ResolveOptions): Receipt<'open' | 'closed'> {
     const given = copyArguments(checkOptions(options, ['revision', 'choice', ...callOptions]))
@@ -494,7 +497,7 @@ export class NodeConflicts {
   resolveInTurn(
     id: string,
     options: ResolveOptions,
-    scope: Pick<Resolution, 'isPartial'> = {},
+    scope: Pick<Resolution, 'isPartial' | 'isOneOfMany'> = {},
   ): Receipt<'open' | 'closed'> {
     const { revision, choice, ...rest } = checkOptions(options, ['revision', 'choice', ...callOptions])
     return this.#write(id, rest, ({ index, decisions }, { agent, reason, nowMs }) => {
@@ -530,15 +533,16 @@ export class NodeConflicts {
     const leave = ({ space, id }: Conflict, message: string): void => {
       if (++remaining <= maxListedProblems) problems.push({ space, id, message })
     }
-    // Different sides may have written first in different fields, so that takes one pick after another.
-    const scope = choice.kind === 'keep-first' ? ({ isPartial: true } as const) : {}
+    // Different sides may have written first or last in different fields, so that takes one pick after another.
+    const isByTime = choice.kind === 'keep-first' || choice.kind === 'keep-last'
+    const scope = choice.kind === 'keep-first' ? ({ isPartial: true } as const) : ({ isOneOfMany: true } as const)
     const decide = async (conflict: Conflict, picksLeft: number): Promise<void> => {
       const { id, space, revision } = conflict
       try {
         const options = guard(conflict, () => ({ ...settings, space, revision, choice: choiceFor(conflict, choice) }))
         const write = (): Receipt<'open' | 'closed'> => guard(conflict, () => this.resolveInTurn(id, options, scope))
         if ((await writeInTurn(this.#turnToDecide(id, space), write)) === 'closed') return void resolved++
-        const rest = scope.isPartial && picksLeft > 1 ? this.get(id, { space }) : undefined
+        const rest = isByTime && picksLeft > 1 ? this.get(id, { space }) : undefined
         if (rest?.state === 'open') return await decide(rest, picksLeft - 1)
         leave(conflict, 'the decision was applied, but the entries still show a conflict')
       } catch (error) {
@@ -708,7 +712,7 @@ export class NodeConflicts {
         space: space.name,
         open,
         closed,
-        pending: conflicts.pending,
+        pending: conflicts.pending + conflicts.groups.size,
         unexamined: conflicts.groups.missed,
         rulesVersion: version,
         rules: [...new Set(rules.map(({ name }) => name))],
@@ -792,14 +796,15 @@ export class NodeConflicts {
       ...ruleSetOptionsOf(set),
       ...(addedLastWriteWins.length > 0 && { addedLastWriteWins: structuredClone(addedLastWriteWins) }),
       version,
-      rules: declared.map(({ name, kind, prefix, except, severity, safe, decides, settings }) => ({
+      rules: declared.map(({ name, kind, prefix, except, severity, hold, needsPerson, settings }) => ({
         rule: kind.name,
         name,
         prefix,
         ...(except.length > 0 && { except: [...except] }),
         severity,
-        safe,
-        decides,
+        hold,
+        // A question has no single default. If it declares the setting, that is among its own.
+        ...(kind !== question && { needsPerson }),
         ...structuredClone(settings),
       })) as readonly RuleDeclaration[],
       notEvaluated,

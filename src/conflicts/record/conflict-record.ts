@@ -54,9 +54,11 @@ import type { DerivedConflict } from './derived-conflict.ts'
 import { dotName, dotValue, parseDots } from '../../crdt/dot-codec.ts'
 import { recordKey } from '../system-keys.ts'
 import { choiceDigest, choiceValue, parseChoice, type Choice } from './choice.ts'
+import { isCombinedField } from './combined-fields.ts'
+import { race } from '../rules/race.ts'
 import { isActionJob, jobNameAt } from './job-names.ts'
 import { parseReasons, reasonsValue } from './reason-codec.ts'
-import { systemTypes } from '../../base/reserved-keys.ts'
+import { isPolicyAgent, systemTypes } from '../../base/reserved-keys.ts'
 
 export const recordType: Pick<CrdtType, 'id'> = { id: systemTypes.conflict }
 
@@ -72,12 +74,12 @@ export type RecordCell =
   | 'job'
   | 'verdict'
 
-/** Decisions that a record keeps. The audit log has the older ones. Untuned. */
+/** Decisions that a record keeps. The audit log has the older ones. */
 const maxDecisions = 16
 /** Keys that the head lists. Further keys are not lost, because each recorded value is stored with its own. */
 const maxHeadKeys = 16
 
-/** Each evaluation reads the record, so one of this size stays parsed. Untuned. */
+/** Each evaluation reads the record, so one of this size stays parsed. */
 const minMemoizedBytes = 1024
 
 interface ParsedRecord extends MemoValue {
@@ -121,7 +123,7 @@ export function recordPath(cell: RecordCell, ...names: readonly (string | number
 
 /** A decision on a lenient rule does not accept the same values under a rule of that name that requires a person. */
 function acceptanceName({ rule, mark = '', isKept, dispute }: Reason): string {
-  const name = `${rule.name} ${rule.decides === 'person'} ${mark}`
+  const name = `${rule.name} ${rule.needsPerson} ${mark}`
   // The name includes the field, because one field of an entry can be settled while another stays open.
   return isKept === true ? `kept ${digestOf(fieldNamesOf(dispute?.path ?? rootPath)).slice(0, 8)} ${name}` : name
 }
@@ -220,6 +222,9 @@ export class ConflictRecord {
       !choices.some((each) => knows(each, a) && knows(each, b)) &&
       a.marks.some((mark) => b.marks.includes(mark)) &&
       !(isAcceptance(a) && isAcceptance(b)) &&
+      !(a.choice.kind === 'combine' && b.choice.kind === 'combine') &&
+      !combinesBeside(a, b) &&
+      !combinesBeside(b, a) &&
       (choiceDigest(a.choice) !== choiceDigest(b.choice) || !isIdempotent(a.choice))
     return (this.#rivalDecisions = choices.filter((decision) => choices.some((other) => areRivals(decision, other))))
   }
@@ -263,6 +268,12 @@ export class ConflictRecord {
 /** `keep-both` and `dismiss` leave the entries as they are, except that one restores rescued values and the other does not. */
 function isAcceptance({ choice: { kind }, reasons }: RecordedDecision): boolean {
   return (kind === 'keep-both' || kind === 'dismiss') && reasons[0]?.rule.kind !== deletedSpace
+}
+
+/** A policy that combines decides only the race and its numbers, so it contradicts no decision about the rest. */
+function combinesBeside({ agent, choice: { fields } }: RecordedDecision, other: RecordedDecision): boolean {
+  if (fields === undefined || !isPolicyAgent(agent)) return false
+  return !other.reasons.some(({ rule, dispute }) => rule.kind === race || (dispute && isCombinedField(fields, dispute)))
 }
 
 /** A correction that two nodes make alike is applied twice if it increments or inserts. */
@@ -413,6 +424,8 @@ export class ConflictRecordWriter {
   ): void {
     this.#putDecision(this.change.time, conflict, accepted, {
       ...choiceValue(choice),
+      // Skein 0.7 ignores a decision of an unknown kind, and would keep the race open.
+      ...(choice.kind === 'combine' && { kind: 'write' }),
       ...(request !== undefined && request !== choiceDigest(choice) && { request }),
       ...(reason !== undefined && { reason }),
       revision,

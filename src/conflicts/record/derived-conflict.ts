@@ -11,15 +11,7 @@ import { dotName } from '../../crdt/dot-codec.ts'
 import { deedOf, deletedText, isWinner, race, rivalDecisions, spansEntries } from '../rules/race.ts'
 import type { ConflictRecord } from './conflict-record.ts'
 import { isSameValue } from '../rules/disputes.ts'
-import {
-  deciders,
-  severities,
-  type ConflictRule,
-  type Decider,
-  type RuleKind,
-  type SafeOutcome,
-  type Severity,
-} from '../rules/rule-interface.ts'
+import { severities, type ConflictRule, type RuleKind, type Severity } from '../rules/rule-interface.ts'
 import { doubleClaim } from '../rules/double-claim.ts'
 import { isBetweenFacts } from '../rules/meaning.ts'
 import { question } from '../rules/task-escalation.ts'
@@ -62,7 +54,7 @@ export function isOnSide(side: Side, value: CitedValue): boolean {
   return writesOfSides.get(side)?.has(valueNameOf(value)) === true
 }
 
-/** How many of the colliding writes are named to recognize a conflict again. One match is enough. Untuned. */
+/** How many of the colliding writes are named to recognize a conflict again. One match is enough. */
 const maxMarks = 16
 
 /** A conflict as the state shows it or, once it is closed, as its last decision recorded it. */
@@ -101,16 +93,22 @@ export class DerivedConflict {
     return (this.reasons[0] as Reason).rule
   }
 
+  /** The entry that the conflict is about, unless it is about several. */
+  get disputedKey(): string | undefined {
+    const [kind, key] = this.subject
+    return (kind === 'entry' || kind === 'claim') && this.keys.includes(key) ? key : undefined
+  }
+
   get severity(): Severity {
     return severities.findLast((severity) => this.reasons.some(({ rule }) => rule.severity === severity)) ?? 'low'
   }
 
-  get safe(): SafeOutcome {
-    return this.reasons.some(({ rule }) => rule.safe === 'hold') ? 'hold' : this.rule.safe
+  get hold(): boolean {
+    return this.reasons.some(({ rule }) => rule.hold)
   }
 
-  get decides(): Decider {
-    return deciders.findLast((decider) => this.reasons.some(({ rule }) => rule.decides === decider)) ?? 'agent'
+  get needsPerson(): boolean {
+    return this.reasons.some(({ rule }) => rule.needsPerson)
   }
 
   /** Returns the reasons of this kind, except those that the entries no longer show. */

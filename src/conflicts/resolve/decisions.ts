@@ -7,11 +7,11 @@ import { timeToMs } from '../../crdt/hybrid-clock.ts'
 import type { Committed, Replica, WriteOptions } from '../../replica/replica.ts'
 import type { Space } from '../../replica/space.ts'
 import { decideTask } from '../../tasks/decisions.ts'
-import type { CitedValue } from '../rules/finding.ts'
+import type { CitedValue, Reason } from '../rules/finding.ts'
 import { deletionSide, type DerivedConflict } from '../record/derived-conflict.ts'
 import type { ConflictIndex } from '../detect/conflict-index.ts'
 import { spareDisputes } from '../detect/spare-disputes.ts'
-import { choiceDigest, type Choice } from '../record/choice.ts'
+import { changesEntries, choiceDigest, picksPassages, type Choice } from '../record/choice.ts'
 import { ConflictRecord, ConflictRecordWriter, type RecordedDecision } from '../record/conflict-record.ts'
 import { resolveRescued } from '../record/deleted-space-writes.ts'
 import { jobNameAt, parseResolverJob } from '../record/job-names.ts'
@@ -30,6 +30,7 @@ import { watches } from '../rules/rule-interface.ts'
 import { textOverlap } from '../rules/text.ts'
 import { ruleView, type SpaceView } from '../rules/space-view.ts'
 import { question } from '../rules/task-escalation.ts'
+import { RacedNumbers } from './combine.ts'
 import { includesAgent, nextPolicyStep, type PolicyStep } from './escalation-policy.ts'
 import type { EscalationPolicy } from '../policy-declarations.ts'
 import { buildEvidence, type Conflict, type EvidenceOptions } from './evidence.ts'
@@ -37,6 +38,7 @@ import { actionTasks, readCompensation, taskEntry } from './external-tasks.ts'
 import { canPick, discardedBy } from './pick.ts'
 import { isCurrent, revisionOf } from './revision.ts'
 import { acceptedReasons, admitChoice, canWriteValue, sideOf, stageDecision } from './stage-decision.ts'
+import { unknownPassages } from './text-conflicts.ts'
 
 export interface Resolution {
   readonly choice: Choice
@@ -47,6 +49,8 @@ export interface Resolution {
   readonly automatic?: true
   /** The decision leaves open what its choice does not settle, for the next one. An automatic decision always does. */
   readonly isPartial?: true
+  /** The choice is that of a group, and may name fields that only other entries have. */
+  readonly isOneOfMany?: true
 }
 
 /** Who writes to the record of a conflict, why and when. */
@@ -79,9 +83,11 @@ export class Decisions {
     if (conflict.state === 'open') this.#index.shown(conflict)
     const revision = this.revision(conflict)
     const triage = this.triage(conflict, nowMs, revision)
-    const isBlocking = conflict.state === 'open' && conflict.safe === 'hold'
-    const isEscalated = isBlocking && this.step(conflict, triage).kind === 'nothing'
-    return buildEvidence(this.#view, conflict, { revision, triage, isEscalated }, options)
+    const isEscalated =
+      conflict.state === 'open' &&
+      (conflict.reasons.every(({ rule }) => rule.isEscalated) ||
+        (conflict.hold && this.step(conflict, triage).kind === 'nothing'))
+    return buildEvidence(this.#view, conflict, { revision, triage, isEscalated, nowMs }, options)
   }
 
   /** Returns what operators and agents are doing about a conflict, and when it is due. */
@@ -106,7 +112,13 @@ export class Decisions {
       this.#discardsLaterWrite(conflict, choice) ||
       this.#reservingRule(conflict, choice) !== undefined ||
       this.#isWatchedForPerson(conflict, choice, except)
-    return nextPolicyStep(conflict, triage, this.escalation, { isReserved })
+    const isAboutNumbers = (fields: readonly string[]): boolean =>
+      conflict.subject[0] === 'entry' &&
+      new RacedNumbers(this.#view, conflict).concern(fields, this.#rules.set.lastWriteWins)
+    const hasChangedNumbers = (): boolean =>
+      conflict.subject[0] === 'entry' &&
+      new RacedNumbers(this.#view, conflict).haveChanges(this.#rules.set.lastWriteWins)
+    return nextPolicyStep(conflict, triage, this.escalation, { isReserved, isAboutNumbers, hasChangedNumbers })
   }
 
   /** Reports whether a choice is a pick that would undo a write which was made after the collision had merged. */
@@ -116,10 +128,10 @@ export class Decisions {
   }
 
   /** Returns the rule of another open conflict that requires a person, and that this choice could end. */
-  #reservingRule(conflict: DerivedConflict, { kind }: Choice): string | undefined {
-    if (kind !== 'pick' && kind !== 'write') return undefined
+  #reservingRule(conflict: DerivedConflict, choice: Choice): string | undefined {
+    if (!changesEntries(choice)) return undefined
     const others = conflict.keys.flatMap((key) => this.#index.conflictsOn(key, ({ needsPerson }) => needsPerson))
-    return others.find(({ id, decides }) => id !== conflict.id && decides === 'person')?.rule.name
+    return others.find(({ id, needsPerson }) => id !== conflict.id && needsPerson)?.rule.name
   }
 
   /**
@@ -127,10 +139,10 @@ export class Decisions {
    * conflict under that rule which this node cannot see yet.
    */
   #isWatchedForPerson(conflict: DerivedConflict, choice: Choice, except: readonly string[]): boolean {
-    if (choice.kind !== 'pick' && choice.kind !== 'write') return false
+    if (!changesEntries(choice)) return false
     const isWholeEntry = choice.operations !== undefined || sideOf(conflict, choice) === deletionSide
     return this.#rules.set.rules.some((rule) => {
-      if (rule.decides !== 'person' || except.includes(rule.name)) return false
+      if (!rule.needsPerson || except.includes(rule.name)) return false
       const { invariant } = this.#index.invariants.active.find((active) => active.rule === rule) ?? {}
       const reads = ({ key, type, path }: CitedValue): boolean =>
         watches(rule, key) &&
@@ -165,6 +177,7 @@ export class Decisions {
    * changed is reported as stale.
    */
   admitChoice(conflict: DerivedConflict, choice: Choice, seen: string): Choice {
+    if (picksPassages(choice)) return this.#admitPassages(conflict, choice, seen)
     this.checkRevision(conflict, seen, {
       kind: 'keep-both',
       ...(typeof choice.side === 'string' && { side: choice.side }),
@@ -178,6 +191,17 @@ export class Decisions {
     const admitted = admitChoice(this.#view, conflict, choice)
     this.checkRevision(conflict, seen, admitted)
     return admitted
+  }
+
+  /** The id of a passage says what the decider was shown, so a collision elsewhere in a busy text makes no choice stale. */
+  #admitPassages(conflict: DerivedConflict, choice: Choice, seen: string): Choice {
+    if (conflict.isContradictory || conflict.reasonsOf(textOverlap).length === 0) this.checkRevision(conflict, seen)
+    const admitted = admitChoice(this.#view, conflict, choice)
+    const [unknown] = unknownPassages(this.#view, conflict, admitted)
+    if (unknown === undefined) return admitted
+    const { id } = conflict
+    const message = `conflict ${id} has no passage ${unknown}, which may have changed or been decided`
+    throw new SkeinError('version_mismatch', message, { id, revision: this.revision(conflict) })
   }
 
   /** Changes the triage of an open conflict. `make` may throw to reject the change. */
@@ -217,11 +241,12 @@ export class Decisions {
     return this.#replica.transact(this.#space, author, (change) => {
       const isEscalation = conflict.rule.kind === question
       const isFinal = automatic !== true && resolution.isPartial !== true
-      if (!isEscalation) stageDecision(change, this.#view, conflict, choice, isFinal)
+      const settled = choice.fields && this.#combine(change, conflict, choice.fields, resolution)
+      if (!isEscalation && settled === undefined) stageDecision(change, this.#view, conflict, choice, isFinal)
       this.writerOf(change, conflict).addDecision(
         conflict,
         { choice, reason, revision, request },
-        acceptedReasons(conflict, choice, isFinal),
+        settled ?? acceptedReasons(conflict, choice, isFinal),
       )
       if (isEscalation) {
         const entry = taskEntry(change, this.#space, conflict.subject[1])
@@ -241,13 +266,30 @@ export class Decisions {
     })
   }
 
+  /**
+   * Stages the combined numbers. A policy decides nothing else, so for that this returns the reasons that are settled. A
+   * caller's decision goes on to close the conflict.
+   */
+  #combine(
+    change: ChangeSet,
+    conflict: DerivedConflict,
+    fields: readonly string[],
+    { automatic, isOneOfMany }: Resolution,
+  ): readonly Reason[] | undefined {
+    const numbers = new RacedNumbers(this.#view, conflict)
+    if (automatic !== true && isOneOfMany !== true) numbers.requireFields(fields)
+    numbers.stage(change, fields)
+    if (automatic !== true) numbers.requireRivals(fields)
+    return automatic && numbers.settle(change, fields, this.#rules.set.lastWriteWins)
+  }
+
   /** Throws if the space lists its approvers, and the choice decides what a rule reserves for them. */
   #checkApprover(conflict: DerivedConflict, choice: Choice, agent: string): void {
     const { approvers } = this.escalation
     if (approvers.length === 0 || includesAgent(approvers, agent)) return
-    const { id, decides } = conflict
-    const other = decides === 'person' ? undefined : this.#reservingRule(conflict, choice)
-    if (decides !== 'person' && other === undefined) return
+    const { id, needsPerson } = conflict
+    const other = needsPerson ? undefined : this.#reservingRule(conflict, choice)
+    if (!needsPerson && other === undefined) return
     const cause = other === undefined ? '' : ` because of rule ${other}`
     const message = `conflict ${id} must be decided by a person${cause}, and ${agent} is not listed in approvers`
     throw new SkeinError('not_permitted', message, { id, agent })

@@ -14,8 +14,10 @@ import {
   type Serializable,
   type ValueOf,
 } from '../../base/schema.ts'
-import { countText, listText } from '../../base/text/format.ts'
+import { listText } from '../../base/text/format.ts'
 import type { Premise } from '../../crdt/based-on.ts'
+import { alarmText } from '../meaning/alarm-text.ts'
+import { meaning } from '../rules/meaning.ts'
 import { timeToMs } from '../../crdt/hybrid-clock.ts'
 import { typeOf } from '../../crdt/types/all-types.ts'
 import { fitsInto, valueOfPath, fieldNamesOf } from '../../crdt/type-helpers/cell-helpers.ts'
@@ -25,6 +27,7 @@ import { record } from '../../crdt/types/record.ts'
 import { covers, nodeOf, type Dot } from '../../crdt/version-vector.ts'
 import { duplicateRisk } from '../../tasks/escalation-choices.ts'
 import { taskView, viewOf, type TaskView } from '../../tasks/task-view.ts'
+import { adviseOnConflict, countDropped } from './advice.ts'
 import { field } from '../rules/field.ts'
 import {
   byTime,
@@ -38,7 +41,7 @@ import {
 } from '../rules/finding.ts'
 import { deletionSide, type DerivedConflict, type Side, escalationReasonOf } from '../record/derived-conflict.ts'
 import { dotName, plainDot } from '../../crdt/dot-codec.ts'
-import { passage } from '../meaning/passage.ts'
+import { disputedPassage } from '../meaning/passage.ts'
 import { rivalFactKeys } from '../meaning/facts.ts'
 import { loggedWrite, writtenValue } from '../meaning/load-written-values.ts'
 import { groupNameOf } from '../record/group-name.ts'
@@ -47,16 +50,25 @@ import { conflictVerdict, listVerdicts } from '../record/verdicts.ts'
 import { deletion } from '../rules/deletion.ts'
 import { doubleClaim } from '../rules/double-claim.ts'
 import { deedOf, isWinner, race, rivalDecisions, spansEntries } from '../rules/race.ts'
-import { deciders, safeOutcomes, severities, type RuleKind } from '../rules/rule-interface.ts'
+import { severities, type RuleKind } from '../rules/rule-interface.ts'
 import type { SpaceView } from '../rules/space-view.ts'
 import { stale } from '../rules/stale-premise.ts'
 import { question, readEscalation } from '../rules/task-escalation.ts'
 import { textOverlap } from '../rules/text.ts'
 import { repeatsOf } from './escalation-policy.ts'
-import { canPick, cellsAfterPick, discardedBy, fieldPicks, fieldsOfOtherSides, type FieldPick } from './pick.ts'
+import { disputedNumber, evidenceFromLog, startingValue } from './logged-evidence.ts'
+import {
+  canPick,
+  cellsAfterPick,
+  describeReasonsOfOthers,
+  discardedBy,
+  fieldPicks,
+  fieldsOfOtherSides,
+  type FieldPick,
+} from './pick.ts'
 import { canWriteValue } from './stage-decision.ts'
-import { adviseOnRecurrence } from './recurrence.ts'
-import { passagesOfConflict } from './text-conflicts.ts'
+import { textPreviewOf } from './text-conflicts.ts'
+import type { TextPreview } from './text-picks.ts'
 import { dot } from '../../crdt/entry-version.ts'
 
 const disputedValue = object({
@@ -108,6 +120,11 @@ export const conflictSide = object({
     ...listOf(disputedValue),
     description: 'What was written after the collision had merged, and picking this side would undo.',
   },
+  'leavesOpen?': {
+    ...listOf(object({ what: string, sides: listOf(string) })),
+    description:
+      'The disputes between other sides, which stay open if this one is picked. Passages are listed only if the conflict is read by its id.',
+  },
   'result?': { ...listOf(entryPreview), description: 'The entries as picking this side would leave them.' },
 })
 
@@ -131,7 +148,7 @@ const premiseChange = object({
 
 export interface PremiseChange extends Serializable<ValueOf<typeof premiseChange>> {}
 
-/** Values that an earlier decision shows. A conflict has up to 16 decisions, and a model may read them all. Untuned. */
+/** Values that an earlier decision shows. A conflict has up to 16 decisions, and a model may read them all. */
 const maxDecidedValues = 16
 
 const decision = object({
@@ -156,8 +173,8 @@ export const conflictFields = {
   reasons: { ...listOf(conflictReason), description: 'Everything that is wrong, the strictest rule first.' },
   summary: { ...string, description: 'What happened, in one sentence that names the agents and entries involved.' },
   severity: oneOf(severities),
-  safe: oneOf(safeOutcomes, 'How the entries are treated until the conflict is decided.'),
-  decides: oneOf(deciders),
+  hold: { ...boolean, description: 'Writes to the entries are rejected until the conflict is decided.' },
+  needsPerson: { ...boolean, description: 'Only an approver, or a policy that names the rule, may decide.' },
   state: oneOf(['open', 'closed']),
   revision: {
     ...string,
@@ -169,6 +186,16 @@ export const conflictFields = {
     description: 'For an open task escalation: the task, with its attempts and the available options.',
   },
   keys: { ...listOf(string), description: 'The keys of the entries involved.' },
+  'disputedKey?': { ...string, description: 'The one of `keys` that is in dispute, unless it is about several.' },
+  'numbers?': {
+    ...listOf(disputedNumber),
+    description: 'For an open conflict: the numbers of `disputedKey` that conditional writes changed concurrently.',
+  },
+  'started?': {
+    ...listOf(startingValue),
+    description:
+      'For an open conflict that is read by its id: the disputed fields before the sides parted, if the log of this node has them.',
+  },
   sides: { ...listOf(conflictSide), description: 'Ordered by their times, oldest first.' },
   isTruncated: { ...boolean, description: 'More values are in dispute than are shown.' },
   droppedValues: {
@@ -184,7 +211,7 @@ export const conflictFields = {
     description: 'For a `stale` conflict that is read by its id: what the author read, and what was true by then.',
   },
   'passages?': {
-    ...listOf(passage),
+    ...listOf(disputedPassage),
     description:
       "For an open `text` conflict that is read by its id: each disputed paragraph, with every writer's version.",
   },
@@ -203,7 +230,8 @@ export const conflictFields = {
   repeats: { ...integer, description: 'The number of earlier decisions on this subject.' },
   isEscalated: {
     ...boolean,
-    description: 'The conflict blocks writes and no policy or resolver will decide it, so it needs an approver.',
+    description:
+      'The conflict goes to the approvers at once: it blocks writes and no policy or resolver will decide it, or its task has no attempts left.',
   },
   isRepeated: { ...boolean, description: 'The conflict recurs so often that its cause should be fixed.' },
   ...triageFields,
@@ -213,12 +241,12 @@ export const conflict = { ...object(conflictFields), title: 'Conflict' }
 
 export interface Conflict extends Serializable<ValueOf<typeof conflict>> {}
 
-/** Entries that a conflict previews, and the stored bytes of an entry whose value is shown. Untuned. */
+/** Entries that a conflict previews, and the stored bytes of an entry whose value is shown. */
 const maxPreviews = 8
 const maxPreviewBytes = 16_384
-/** Total bytes of the long values that a resolver receives in full. Untuned. */
+/** Total bytes of the long values that a resolver receives in full. */
 const maxFullValueBytes = 4_194_304
-/** Overwrites of one cell that are traced back through the log to the value that was read. Untuned. */
+/** Overwrites of one cell that are traced back through the log to the value that was read. */
 const maxTracedWrites = 64
 
 export interface EvidenceOptions {
@@ -231,10 +259,15 @@ export interface EvidenceOptions {
 export function buildEvidence(
   space: SpaceView & { readonly name: string },
   derived: DerivedConflict,
-  { revision, triage, isEscalated }: Pick<Conflict, 'revision' | 'isEscalated'> & { readonly triage: TriageState },
+  {
+    revision,
+    triage,
+    isEscalated,
+    nowMs,
+  }: Pick<Conflict, 'revision' | 'isEscalated'> & { readonly triage: TriageState; readonly nowMs: number },
   { hasDetails = false, hasFullValues = false }: EvidenceOptions,
 ): Conflict {
-  const { id, rule, state, keys, severity, safe, decides, isContradictory } = derived
+  const { id, rule, state, keys, disputedKey, severity, hold, needsPerson, isContradictory } = derived
   const isOpen = state === 'open'
   const reasons = describeReasons(derived)
   const task = isOpen && rule.kind === question ? escalatedTask(space, derived.subject[1]) : undefined
@@ -242,7 +275,8 @@ export function buildEvidence(
   const isRepeated = repeats >= limits.repeatedConflicts
   const verdicts = listVerdicts(derived)
   const budget = { leftBytes: hasFullValues ? maxFullValueBytes : 0 }
-  const sides = derived.sides.map((side) => describeSide(space, derived, side, budget))
+  const text = hasDetails && isOpen ? textPreviewOf(space, derived) : undefined
+  const sides = derived.sides.map((side) => describeSide(space, derived, side, budget, text))
   const hasDetailsOf = (kind: RuleKind): boolean => hasDetails && isOpen && derived.reasonsOf(kind).length > 0
   const hasEffects = derived.reasons.some((reason) => reason.rule.kind.hasExternalEffects === true)
   return {
@@ -258,21 +292,23 @@ export function buildEvidence(
     reasons,
     summary: task === undefined ? summaryOf(derived, reasons) : `${task.id}: ${task.summary}`,
     severity,
-    safe,
-    decides,
+    hold,
+    needsPerson,
     state,
     revision,
     keys,
+    ...(disputedKey !== undefined && { disputedKey }),
+    ...evidenceFromLog(space, derived, nowMs, hasDetails),
     sides,
     ...(task !== undefined && { task }),
     isTruncated: derived.sides.some(({ values }) => values.length > limits.conflictWrites),
     droppedValues: countDropped(derived),
     current: isOpen && task === undefined ? previewEntries(space, derived, undefined) : none,
     ...(hasDetailsOf(stale) && { premises: describePremises(space, derived) }),
-    ...(hasDetailsOf(textOverlap) && { passages: passagesOfConflict(space, derived) }),
+    ...(hasDetailsOf(textOverlap) && { passages: text?.passages ?? none }),
     ...(verdicts.length > 0 && { verdicts }),
     duplicateRisk: rule.kind === question ? duplicateRisk(escalationReasonOf(derived)) : hasEffects ? 'high' : 'none',
-    advice: task?.escalation?.advice ?? adviceOf(derived, isRepeated),
+    advice: task?.escalation?.advice ?? adviseOnConflict(space, derived, isRepeated, nowMs),
     canWriteValue: canWriteValue(derived),
     decisions: describeDecisions(space, derived, hasDetails),
     contradictory: isContradictory,
@@ -307,20 +343,6 @@ function describeDecisions(space: SpaceView, derived: DerivedConflict, hasDetail
 function escalatedTask(space: Pick<SpaceView, 'entry'> & { readonly name: string }, key: string): TaskView | undefined {
   const { task } = readEscalation(space.entry(key)) ?? {}
   return task && viewOf(space.name, key, task, () => ({ state: 'ready', waitMs: 0 }))
-}
-
-function adviceOf(derived: DerivedConflict, isRepeated: boolean): string {
-  const { kind } = derived.rule
-  const advice =
-    kind === field && derived.hasUnpickableRace
-      ? `A pick would not undo what the loser wrote to other entries. ${race.advice}`
-      : kind.advice
-  const recurrence = adviseOnRecurrence(derived)
-  const next =
-    isRepeated && recurrence === undefined && !derived.isContradictory
-      ? 'This conflict keeps recurring. Find and fix its cause.'
-      : advice
-  return [sinceThen(derived), next, recurrence ?? none].flat().join(' ')
 }
 
 function disputedNames(reasons: readonly Reason[]): readonly string[] {
@@ -368,6 +390,8 @@ function findingText(derived: DerivedConflict, description: string): string {
   switch (rule.kind) {
     case stale:
       return description
+    case meaning:
+      return alarmText(reasons[0] as Reason) ?? `${place}: ${description}`
     case deletion:
       return `${listText(agents)} updated ${place} while it was deleted on another node`
     case doubleClaim:
@@ -395,30 +419,12 @@ function deedsText(winners: readonly CitedValue[], writers: string): string {
   return deeds.length === 2 ? deeds.join(', and ') : listText(deeds)
 }
 
-function countDropped({ disputes }: DerivedConflict): number {
-  return disputes.reduce((sum, { dropped }) => sum + dropped, 0)
-}
-
-/** Returns sentences about what has happened since the collision. */
-function sinceThen(derived: DerivedConflict): string[] {
-  const later = new Set(derived.cited.flatMap(({ original, agent }) => (original === undefined ? none : agent)))
-  const dropped = countDropped(derived)
-  const isGone = ({ isKept, dispute }: Reason): boolean =>
-    isKept === true || dispute?.hidden.every(({ isRemoved }) => isRemoved) === true
-  return [
-    ...(later.size > 0 ? [`It has since been written by ${listText([...later])}.`] : none),
-    ...(dropped > 0 ? [`At least ${countText(dropped, 'further value')} had to be dropped.`] : none),
-    ...(derived.state === 'open' && derived.decides === 'person' && derived.reasons.some(isGone)
-      ? ['A later write has removed the cause, but a person must still decide.']
-      : none),
-  ]
-}
-
 function describeSide(
   space: SpaceView,
   derived: DerivedConflict,
   side: Side,
   budget: { leftBytes: number },
+  text: TextPreview | undefined,
 ): ConflictSide {
   const { name } = side
   const wins =
@@ -430,6 +436,10 @@ function describeSide(
   const describe = (values: readonly CitedValue[]): DisputedValue[] =>
     values.slice(-limits.conflictWrites).map((citedValue) => describeValue(space, citedValue, budget))
   const discarded = isPickable ? discardedBy(derived, side) : none
+  const leavesOpen =
+    isPickable && side !== deletionSide
+      ? [...describeReasonsOfOthers(derived, side), ...(text?.leftOpenBy(side) ?? none)]
+      : none
   return {
     name,
     ...(last !== undefined && { agent: last.agent, at: timeToMs(last.time) }),
@@ -437,6 +447,7 @@ function describeSide(
     ...describeWins(wins, derived),
     canPick: isPickable,
     ...(discarded.length > 0 && { discards: describe(discarded) }),
+    ...(leavesOpen.length > 0 && { leavesOpen }),
     ...(isPickable && { result: previewEntries(space, derived, side) }),
   }
 }

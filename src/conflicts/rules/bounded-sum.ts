@@ -23,7 +23,7 @@ import { liveValues } from './entry-state.ts'
 
 /**
  * Entries named by one conflict of a `bound` rule, which limits the sum of the values under a key prefix. The conflict
- * names the most recently changed entries, and blocks writes to those entries. Untuned.
+ * names the most recently changed entries, and blocks writes to those entries.
  */
 const maxNamedEntries = 16
 
@@ -39,7 +39,7 @@ export const bound = defineRule({
   name: 'bound',
   description: 'a sum is out of bounds',
   severity: 'high',
-  safe: 'hold',
+  hold: true,
   advice: 'Revert one of the changes, or widen the bound. Each change was within the bound on its own.',
   settings: {
     'keys?': nonEmptyStringList,

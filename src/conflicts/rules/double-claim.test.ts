@@ -200,7 +200,7 @@ describe.each(['lock/card/1', 'card/1/lock'])('the claim %s', (key) => {
 
 test.each<[string, InitialState, Work, string]>([
   ['ends a day after the leases', {}, () => undefined, 'closed'],
-  ['stays if it requires a person', { rule: { rule: 'claim', decides: 'person' } }, () => undefined, 'open'],
+  ['stays if it requires a person', { rule: { rule: 'claim', needsPerson: true } }, () => undefined, 'open'],
   ['stays if it is assigned', {}, (site) => void site.triage({ kind: 'assigned', to: 'ada' }), 'open'],
 ])('[M55] a conflict over a claim %s', (_, initial, work, state) => {
   const [history, left] = heldTwice('job', initial)
@@ -212,4 +212,15 @@ test.each<[string, InitialState, Work, string]>([
   history.nowMs += 3_600_000
   history.pass(2)
   expect(history.agreed()).toMatchObject([{ state, decisions: state === 'open' ? [] : [{ agent: 'policy:expiry' }] }])
+})
+
+test('the advice tells an agent to stop only while two hold the claim', () => {
+  const [history, left] = heldTwice()
+  expect(left.only().advice).toContain('The other agent stops')
+  history.nowMs += 2 * ttlMs
+  expect(left.only().advice).toContain('no agent needs to stop')
+  acquire(left)
+  expect(left.only().advice).toContain('one holder again')
+  releaseCurrent(left)
+  expect(left.only().advice).toContain('no agent needs to stop')
 })

@@ -71,7 +71,7 @@ test.each(syncMethods)('[M18] additions merge with each other and with newer rul
 })
 
 test('[M18] a declaration also ends the conflicts that only their records keep for a person', () => {
-  const rule = (['field', 'delete'] as const).map((name) => ({ rule: name, decides: 'person' }) as const)
+  const rule = (['field', 'delete'] as const).map((name) => ({ rule: name, needsPerson: true }) as const)
   const [history, left, right, third] = begin({ rule, before })
   collide(left, right)
   third.pullAll(right)
@@ -113,7 +113,7 @@ test('[M7] malformed items are rejected, and skipped if a peer has stored them',
   expect(parseLastWriteWins([...malformed, ...lastWriteWins])).toEqual(lastWriteWins)
 })
 
-test('[M7] the stored `lastWriteWins` has only fields, as in the rule sets that Skein 0.6 declares', () => {
+test('[M7] the stored `lastWriteWins` has only fields, as in the rule sets that Skein 0.7 declares', () => {
   const rules = declareRules([], 1, { lastWriteWins })
   expect(decodeValue(rules.bytes)).toMatchObject({ lastWriteWins: ['seenAt'] })
   expect(ruleSetOptionsOf(rules)).toEqual({ lastWriteWins })

@@ -36,11 +36,11 @@ import { routeSyncOutputs, type SyncTargets } from './sync-outputs.ts'
 import { WriterNames } from './writer-names.ts'
 
 /**
- * A machine that has not been called for this long is assumed to have been suspended. Untuned: by then its peers are
- * about to declare it dead.
+ * A machine that has not been called for this long is assumed to have been suspended. By then its peers are about to
+ * declare it dead.
  */
 const suspendedMs = 10_000
-/** How long a delta stays in the causal buffer before it is dropped. Untuned: many anti-entropy rounds. */
+/** How long a delta stays in the causal buffer before it is dropped. This allows for many anti-entropy rounds. */
 const maxWaitMs = 120_000
 
 const framesWithData: ReadonlySet<Frame['kind']> = new Set(['deltas', 'snapshot-begin', 'snapshot-chunk'])
@@ -574,6 +574,11 @@ export class Machine {
     const gossip = Math.min(this.membership.wakeAt, this.#gossip.broadcast.wakeAt, this.presence.wakeAt)
     const others = Math.min(this.#links.wakeAt, this.#sync.wakeAt, this.names.wakeAt, this.#protocols.wakeAt)
     return Math.min(Math.min(gossip, others, this.#checkAt) - this.#aheadMs, this.#expiry.wakeAt)
+  }
+
+  /** The time of the last step, on the monotonic clock of the protocols. */
+  get lastStepMs(): number {
+    return this.#lastMs
   }
 
   /** Converts wall-clock time to the monotonic time that timers use, and drops all links after a suspension. */

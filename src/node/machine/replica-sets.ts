@@ -21,7 +21,7 @@ interface ReplicaSetsHost {
 
 /**
  * For this long after this node announces a new space, every live member is assumed to replicate it. After that, the
- * members that do replicate it should have announced it too. Untuned: a few transoceanic round trips.
+ * members that do replicate it should have announced it too. This allows for a few transoceanic round trips.
  */
 const joinsMs = 1_000
 
@@ -131,6 +131,16 @@ export class ReplicaSets {
   possibleHosts({ id }: Space): NodeId[] {
     const { frontier } = this.#host
     return frontier.roster.filter((node) => this.isListed(id, frontier.spacesOf(node)) !== false)
+  }
+
+  /** Like `of`, but includes the members that are unreachable, and the hosts of which only the roster knows. */
+  includingUnreachable(space: Space): NodeId[] {
+    const { members } = this.#host
+    const dead = [...members.members()].filter(
+      ({ node, state }) => state === 'dead' && this.holds(space, node) !== false,
+    )
+    const unknown = this.possibleHosts(space).filter((node) => members.member(node) === undefined)
+    return [...this.of(space), ...dead].map(({ node }) => node).concat(unknown)
   }
 
   /** Like `holds`, given the member's last list. */

@@ -24,9 +24,9 @@ import { ChunkSummary } from './chunk-summary.ts'
 export const chunkBytes = 4096
 /** The children of a branch, whose row is then about as large as a chunk. */
 const maxChildren = 64
-/** The memory that an entry keeps for nodes that it could read again from the store. Untuned. */
+/** The memory that an entry keeps for nodes that it could read again from the store. */
 export const maxLoadedBytes: number = 512 * 1024
-/** An entry with at most this many chunks is read in one step, which takes a few milliseconds. Untuned. */
+/** An entry with at most this many chunks is read in one step, which takes a few milliseconds. */
 const maxQuickChunks = 50
 
 /** A chunk with the names that it covers: from `start`, and below `end` unless it is the last chunk. */
@@ -154,26 +154,6 @@ export class Chunks {
 
   get isLarge(): boolean {
     return this.#root.height > 1 || this.#childrenOf(this.#root).length > maxQuickChunks
-  }
-
-  /** False for a large entry that version 0.5 has written, until all its chunks have been read once. */
-  get isSummarized(): boolean {
-    return !this.isLarge || canSummarize(this.#root)
-  }
-
-  /** Summarises chunks until `hasTime` returns false, at least one per call. Returns true once `isSummarized`. */
-  summarize(hasTime: () => boolean, node: DirectoryNode = this.#root): boolean {
-    if (node.hasSummary) return true
-    if (node.height > 0) {
-      const children = this.#childrenOf(node)
-      node.isDirty = true
-      for (const child of children) {
-        if (child.hasSummary) continue
-        if (!this.summarize(hasTime, child) || !hasTime()) return false
-      }
-    }
-    this.#summaryOf(node)
-    return true
   }
 
   #summaryOf(node: DirectoryNode): ChunkSummary {

@@ -15,10 +15,17 @@ import type { Space } from '../../replica/space.ts'
 import type { NodeCore } from '../../node/driver/node-core-interface.ts'
 import type { Fleet, ReachOptions } from '../../node/fleet/replication-progress.ts'
 import type { Peers } from '../../node/fleet/peer-status.ts'
+import type { PlannedWrite, WriteTurn } from '../../node/hooks.ts'
 import type { EntryScans } from '../../node/storage/entry-scans.ts'
 import type { ExclusiveWork } from './arbiter/exclusive-tasks.ts'
 import { compensateStep, decideTask } from '../decisions.ts'
-import type { AppliedTransaction, DispatcherOperation, DispatcherOutput, TaskEnd } from '../dispatcher/input-output.ts'
+import type {
+  AppliedTransaction,
+  DispatcherOperation,
+  DispatcherOutput,
+  TaskEnd,
+  TurnRequest,
+} from '../dispatcher/input-output.ts'
 import type { ExclusiveTasks } from '../dispatcher/exclusive-tasks.ts'
 import { TaskDispatcher, requireTaskKey } from '../dispatcher/task-dispatcher.ts'
 import { openTaskEntry } from '../dispatcher/open-task-record.ts'
@@ -27,6 +34,7 @@ import type { Clocks, KindCounts, UntakenTasks } from '../task-index.ts'
 import type { Breaker, TakenTask, TaskPage, TaskQuery } from '../task-queue-interface.ts'
 import { graceMs, rendezvousRank } from '../../base/rendezvous.ts'
 import type { Task } from '../task-record.ts'
+import { taskShares } from '../task-shares.ts'
 import { taskOf } from '../dispatcher/task-listing-index.ts'
 import { kindOf, stuckView, taskTitle, viewOf, type SchedulingState, type TaskView } from '../task-view.ts'
 import type { Receipt } from '../../node/api/receipt.ts'
@@ -67,8 +75,8 @@ const fullScanIntervalMs = 86_400_000
 const firstFullScanDelayMs = 60_000
 /**
  * The delay between finding tasks that are past their retention and deleting them. The retention is checked again
- * before the deletion, in case the clock was wrong during the scan. Untuned: a host that has just booted should have a
- * correct clock by then.
+ * before the deletion, in case the clock was wrong during the scan. A host that has just booted should have a correct
+ * clock by then.
  */
 const deletionDelayMs = 60_000
 /** How long a node that was suspended waits to catch up with a peer. */
@@ -93,6 +101,7 @@ export interface SpaceTasksParts extends Pick<NodeCore, 'id' | 'replica' | 'mach
   readonly conflicts: TaskConflicts | undefined
   hasSeeds(): boolean
   handleOf(space: Space): SpaceHandle
+  turnFor(space: Space, write: PlannedWrite): WriteTurn | undefined
   synced(options: ReachOptions & { readonly spaces?: readonly string[] }): Promise<void>
   ended(space: Space, key: string, end: TaskEnd): void
   taken(name: string, waitedMs: number): void
@@ -116,8 +125,6 @@ export class SpaceTasks {
   /** Monotonic time of the next full scan. */
   #nextFullScanMs = monotonicMs() + fullScanIntervalMs
   readonly #listing: TaskListing
-  /** Caches the last task read, because one step reads the same task many times. */
-  #lastRead: { readonly version: number; readonly task?: Task | undefined } = { version: 0 }
   /**
    * The sync with peers that follows this node's most recent absence, such as a host suspend. All task operations after
    * the same absence wait for this one sync.
@@ -138,10 +145,18 @@ export class SpaceTasks {
         return parts.replica.origin
       },
       run: parts.run,
+      shares: taskShares({
+        node: parts.id,
+        replicas: () => parts.machine.replicaSets.includingUnreachable(of),
+        member: (node) => parts.machine.membership.member(node),
+        nowMs: () => parts.machine.lastStepMs,
+      }),
       clocks: () => this.#clocks(),
       read: (key) => this.#read(key),
       rank: (key) => this.#rank(key),
       isMember: (member) => parts.peers.isMember(parts.machine.names.memberOf(member)),
+      hasPeers: () => parts.machine.hasPeers,
+      prepareTurn: (key) => this.#turnFor(key)?.prepare(),
       locks: () => parts.exclusive.locks(of),
       isStoredEverywhere: (dot) => parts.fleet.isStoredEverywhere(of, dot),
       pauseOf: (name) => pauseOf(space, name),
@@ -284,6 +299,8 @@ export class SpaceTasks {
         return receiptOf(output.write)
           .reached({ peers: 'alive', timeoutMs: output.timeoutMs })
           .catch(() => undefined)
+      case 'turn':
+        return this.#writeInTurn(output)
       case 'time':
         return sleep(output.ms)
       case 'catch-up':
@@ -296,6 +313,27 @@ export class SpaceTasks {
       case 'read':
       case 'write':
         return this.#parts.exclusive.request(output)
+    }
+  }
+
+  #turnFor(key: string): WriteTurn | undefined {
+    const { agent } = this.#space
+    return this.#parts.turnFor(this.#of, { operations: [], versions: undefined, announced: [key], agent })
+  }
+
+  async #writeInTurn(request: TurnRequest): Promise<void> {
+    const turn = this.#turnFor(request.key)
+    try {
+      while (request.isWanted()) {
+        const pause = turn?.wait()
+        if (pause === undefined) {
+          const hasWritten = request.write()
+          return turn?.end(hasWritten)
+        }
+        await pause
+      }
+    } finally {
+      turn?.end(false)
     }
   }
 
@@ -470,11 +508,7 @@ export class SpaceTasks {
 
   #read(key: string): Task | undefined {
     try {
-      const entry = this.#space.entry(key)
-      if (this.#lastRead.version !== entry.version) {
-        this.#lastRead = { version: entry.version, task: taskOf(entry) }
-      }
-      return this.#lastRead.task
+      return taskOf(this.#space.entry(key))
     } catch (error) {
       if (isBusy(error)) this.#reloadSoon()
       throw error

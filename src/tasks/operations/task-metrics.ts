@@ -1,17 +1,15 @@
 /** The gauges of tasks, of the arbiter and of drift. */
+import { taskName } from '../../base/reserved-keys.ts'
 import type { SkeinNode } from '../../node/node.ts'
 import type { PluginMetric } from '../../service/plugin.ts'
 import { readyFraction, type Sweep } from '../drift/resource-state-codec.ts'
 
 /**
  * If a reconciler's last sweep of its resources is older than this, the resources' state counts as unknown. This is
- * many times the default sweep interval. Untuned.
+ * many times the default sweep interval.
  */
 const staleSweepMs = 3_600_000
-/**
- * The default target for the fraction of resources in their desired state: one in a hundred may be under repair.
- * Untuned.
- */
+/** The default target for the fraction of resources in their desired state: one in a hundred may be under repair. */
 const defaultTarget = 0.99
 
 export const taskMetrics: readonly PluginMetric[] = [
@@ -36,6 +34,18 @@ export const taskMetrics: readonly PluginMetric[] = [
       [...node.tasks.inUse.values()].flatMap((tasks) =>
         [...tasks.stuck()].map(([name, count]) => [{ name }, count] as const),
       ),
+  },
+  {
+    name: 'repeated_tasks',
+    kind: 'gauge',
+    labels: ['name'],
+    help: 'Retained tasks that are done and ran more than once, in a partition or after a lost attempt. Those from before a restart are counted a minute after the tasks of their space are first accessed.',
+    read: (node) =>
+      [...node.tasks.inUse.values()].flatMap(({ dispatcher: { index } }) => {
+        const repeated = Map.groupBy(index.repeated, taskName)
+        const names = new Set([...index.counts().keys(), ...repeated.keys()])
+        return [...names].map((name) => [{ name }, repeated.get(name)?.length ?? 0] as const)
+      }),
   },
   {
     name: 'task_breakers',

@@ -10,6 +10,8 @@
  * 6. Once a rule is withdrawn, it holds no entry and has no open conflict.
  *
  * 13. If two deciders choose differently between the same values, the conflict is open until a decision has seen both.
+ * 14. A pick decides only what its side took part in. A dispute between others stays open, and the preview says so. A
+ *     conflict of two sides ends with one pick.
  *
  * Promises 7 to 12, about entries that stay in use, are in `conflicts-in-use.test-model.ts`.
  *
@@ -24,7 +26,7 @@ import { Evaluator } from '../../../src/conflicts/detect/evaluator.ts'
 import type { Choice } from '../../../src/conflicts/record/choice.ts'
 import { ConflictRecord } from '../../../src/conflicts/record/conflict-record.ts'
 import type { Resolution } from '../../../src/conflicts/resolve/decisions.ts'
-import type { Conflict, ConflictReason } from '../../../src/conflicts/resolve/evidence.ts'
+import type { Conflict, ConflictReason, ConflictSide } from '../../../src/conflicts/resolve/evidence.ts'
 import type { ConflictRule } from '../../../src/conflicts/rules/rule-interface.ts'
 import { recordIdOf } from '../../../src/conflicts/system-keys.ts'
 import { hasDot, sameDot } from '../../../src/crdt/cell-model-and-merge.ts'
@@ -65,6 +67,7 @@ import {
   type Reporter,
   type Write,
 } from './observed-values.test-model.ts'
+import { sharedPartOf } from './shared-part.ts'
 
 interface Decision extends Write {
   readonly choice: Choice
@@ -253,8 +256,8 @@ export class ConflictOracle {
     const [removed, added] = [without(before, after), without(after, before)]
     const policy = rules.set.escalation.policies.find(({ name }) => agent === `policy:${name}`)
     const isAutomatic = /^(policy|resolver):/.test(agent)
-    const reservedRules = rules.set.rules.flatMap(({ name, decides }) =>
-      isAutomatic && decides === 'person' && policy?.rules?.includes(name) !== true ? [name] : [],
+    const reservedRules = rules.set.rules.flatMap(({ name, needsPerson }) =>
+      isAutomatic && needsPerson && policy?.rules?.includes(name) !== true ? [name] : [],
     )
     const { keys, current } = conflict
     const { key: own = '' } = current[0] ?? {}
@@ -332,10 +335,48 @@ export class ConflictOracle {
       this.#checkPersons(label, reservedRules, listed, still)
       const isUnsettled = ({ kind }: ConflictReason): boolean =>
         leavesValues(choice) || (!isAutomatic && ['field', 'race', 'decisions'].includes(kind))
-      if (still.some((each) => each.id === id && each.reasons.some(isUnsettled)))
+      const rest = still.find((each) => each.id === id)
+      const picked = conflict.sides.find(({ name }) => choice.kind === 'pick' && name === choice.side)
+      if (picked !== undefined) this.#checkOthers(node, label, { conflict, picked, before, rest })
+      if (picked?.leavesOpen === undefined && rest?.reasons.some(isUnsettled) === true)
         this.#report.violate('conflicts', `${label} leaves the conflict open`)
     }
     return committed
+  }
+
+  /** Promise 14. `rest` is the conflict after the pick, if it is still open. */
+  #checkOthers(
+    node: Observed,
+    label: string,
+    {
+      conflict,
+      picked,
+      before,
+      rest,
+    }: { conflict: Conflict; picked: ConflictSide; before: Reading; rest: Conflict | undefined },
+  ): void {
+    const violate = (message: string): void => this.#report.violate('conflicts', `${label} ${message}`)
+    // A claim that guarded the entry goes on as a conflict of its own.
+    const goesOn = ({ id, kind, keys }: Conflict): boolean =>
+      id === conflict.id || (kind === 'claim' && keys.some((key) => conflict.keys.includes(key)))
+    if (picked.leavesOpen !== undefined && (!this.list(node).some(goesOn) || conflict.sides.length <= 2))
+      violate('wrongly announces a dispute between others')
+    // Other rules also cite values whose dispute has been accepted.
+    if (!conflict.reasons.every(({ kind }) => kind === 'field' || kind === 'race')) return
+    const own = shownValues([picked])
+    const ofOthers = conflict.sides.flatMap((side) =>
+      before
+        .filter((value) => has(shownValues([side]), value) && !own.some((each) => overlap(each, fieldOf(value))))
+        .map((value) => ({ side, value })),
+    )
+    const remaining = shownValues(rest?.sides ?? [])
+    for (const [a, b] of pairsOf(ofOthers)) {
+      if (a.side === b.side || !collide(a.value, b.value) || isEqual(a.value, b.value) || !isCompared(node, a.value))
+        continue
+      if (!has(remaining, a.value) || !has(remaining, b.value))
+        violate(`decides between ${a.value.id} and ${b.value.id}`)
+      if (picked.leavesOpen === undefined) violate(`does not announce that ${a.value.id} stays in dispute`)
+    }
   }
 
   /** A policy's decision must not close a person's conflict on the nodes that receive it either. */
@@ -352,7 +393,7 @@ export class ConflictOracle {
     const decidesPremise = ({ kind, prefix }: ConflictRule): boolean =>
       kind.name === 'stale' && !decision.keys.some((key) => key.startsWith(prefix))
     const reserved = rules.set.rules.filter(
-      (rule) => rule.decides === 'person' && decision.reservedRules.includes(rule.name) && !decidesPremise(rule),
+      (rule) => rule.needsPerson && decision.reservedRules.includes(rule.name) && !decidesPremise(rule),
     )
     const label = `${node.name} receives a policy's ${JSON.stringify(decision.choice)} on ${decision.keys.join()}, which`
     this.#checkPersons(
@@ -383,7 +424,7 @@ export class ConflictOracle {
   #admit(node: Observed, change: ChangeSet, admit: () => void): void {
     this.#authored.add(nameOf(change.dot))
     if (!this.#canList(node)) return admit()
-    const holding = node.layer.rules.set.rules.filter(({ safe }) => safe === 'hold')
+    const holding = node.layer.rules.set.rules.filter(({ hold }) => hold)
     const listed = (): readonly Conflict[] => (holding.length === 0 ? [] : this.list(node))
     const holds = ({ rule }: ConflictReason): boolean =>
       holding.some(({ name }) => name === rule || rule === 'decisions')
@@ -492,7 +533,7 @@ export class ConflictOracle {
   }
 
   /** A `field` conflict has rival values. The entry may have lost one that awaits a person. */
-  #checkRivals(node: Observed, { keys, sides, summary, decides }: Conflict, live: Reading): void {
+  #checkRivals(node: Observed, { keys, sides, summary, needsPerson }: Conflict, live: Reading): void {
     const shown = shownValues(sides)
     const stored = live.filter(({ key }) => keys.includes(key))
     const areRivals = (a: CellValue, b: CellValue): boolean => (a.key === b.key && a.type !== b.type) || collide(a, b)
@@ -503,14 +544,14 @@ export class ConflictOracle {
         delta.writes.some((write) => write.expires > 0 && overlap(write, value) && hasDot(write.supersedes, value)),
       )
     if (without(shown, live).some(isMoved)) return this.#report.count('a conflict outlasts a write that expires')
-    if (decides === 'person' && shown.some((a) => shown.some((b) => areRivals(a, b))))
+    if (needsPerson && shown.some((a) => shown.some((b) => areRivals(a, b))))
       return this.#report.count('a conflict outlasts its values, for a person')
     this.#report.violate('conflicts', `${node.name}, ${node.layer.space.name}: no values are rivals, but ${summary}`)
   }
 
   #compare(node: Observed, listed: readonly Conflict[]): void {
     const root = node.layer.space.tree.root.join()
-    const conflicts = listed.map(({ raisedAt: _since, dueAt: _due, overdue: _overdue, ...shared }) => shared)
+    const conflicts = listed.map(sharedPartOf)
     const first = this.#listings.get(root)
     if (first === undefined) return void this.#listings.set(root, { by: node.name, conflicts })
     if (first.by !== node.name && conflicts.length > 0)

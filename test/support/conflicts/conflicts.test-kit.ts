@@ -41,6 +41,7 @@ import { buildIndexes } from '../../../packages/testing/sim/node-driver.ts'
 import { MapRows, cellsOf, commit, openReplica } from '../replica/rows.test-kit.ts'
 import type { Space } from '../../../src/replica/space.ts'
 import { headOf, positionsOf } from '../../../src/replica/log/origin-position-codec.ts'
+import { sharedPartOf } from './shared-part.ts'
 
 export const startMs = 1_800_000_000_000
 
@@ -87,6 +88,7 @@ export class Site {
   isPaused: boolean = false
   #capabilities: ConflictCapabilities | undefined
   #needsRescan = false
+  readonly #duePolicies: { readonly space: Space; readonly id: string }[] = []
   readonly #history: History
 
   constructor(history: History, number: number) {
@@ -130,6 +132,7 @@ export class Site {
 
   #onWork(event: ConflictWorkEvent): void {
     if (event.kind === 'job') this.jobs.push(event.job)
+    if (event.kind === 'policy') this.#duePolicies.push(event)
     if (event.kind === 'rescan') this.#needsRescan = true
   }
 
@@ -368,9 +371,10 @@ export class Site {
     this.step()
   }
 
-  /** Performs the work that is due at the current time. */
-  due(): void {
-    this.conflicts.due(this.#history.nowMs, this.#history.nowMs)
+  /** Performs the work that is due at the current time. A policy gets its turn at once. */
+  due(wallMs: number = this.#history.nowMs): void {
+    this.conflicts.due(this.#history.nowMs, wallMs)
+    for (const { space, id } of this.#duePolicies.splice(0)) this.conflicts.jobs.decideInTurn(space, id, wallMs)
     this.step()
   }
 
@@ -426,12 +430,9 @@ export class Site {
     throw new Error(`expected one open conflict, but found ${JSON.stringify(open.map(({ summary }) => summary))}`)
   }
 
-  /** Returns the conflicts without the times that are local to this site, so that equal replicas give equal results. */
-  shared(): Omit<Conflict, 'raisedAt' | 'dueAt' | 'overdue'>[] {
-    return this.all().map((conflict) => {
-      const { raisedAt: _, dueAt: __, overdue: ___, ...shared } = conflict
-      return shared
-    })
+  /** Returns the conflicts without what comes from this site's clock or log, so that equal replicas give equal results. */
+  shared(): ReturnType<typeof sharedPartOf>[] {
+    return this.all().map(sharedPartOf)
   }
 
   /** Changes the triage of the only conflict. A proposal is on its present revision. Returns false if nothing changed. */

@@ -30,19 +30,19 @@ from .purges import purge_conversation
 from .texts import AsyncTexts, Operation, delete_all, delete_keys, deletion, read_text, setting, transact
 
 REPEATED_CHARACTERS = 4_000
-"""Longer values are stored once, and later snapshots refer to them. Untuned."""
+"""Longer values are stored once, and later snapshots refer to them."""
 MAX_CACHED_THREADS = 100
-"""Maximum threads whose last snapshot is cached as the base of the next one. Untuned."""
+"""Maximum threads whose last snapshot is cached as the base of the next one."""
 MAX_STEPS = 10_000
-"""Maximum snapshots that are remembered as a `Step`. A graph can run thousands of steps ahead of its writes. Untuned."""
+"""Maximum snapshots that are remembered as a `Step`. A graph can run thousands of steps ahead of its writes."""
 HOLD_S = 0.02
-"""How long short results wait for the next snapshot of their thread, to share its transaction. Untuned."""
+"""How long short results wait for the next snapshot of their thread, to share its transaction."""
 MAX_CARRIED_RESULTS = 16
-"""Maximum results in the transaction of a snapshot, each of at most `REPEATED_CHARACTERS`. Untuned."""
+"""Maximum results in the transaction of a snapshot, each of at most `REPEATED_CHARACTERS`."""
 BARRIER_MS = 2_000
-"""How long pruning waits for members that appear alive. It does not wait for unreachable ones. Untuned."""
+"""How long pruning waits for members that appear alive. It does not wait for unreachable ones."""
 MAX_ATTEMPTS = 3
-"""Maximum attempts to store a snapshot while its thread keeps being deleted. Untuned."""
+"""Maximum attempts to store a snapshot while its thread keeps being deleted."""
 
 
 class _HeldResults(NamedTuple):
@@ -95,7 +95,7 @@ class AsyncSnapshots:
             before = None if entry is None else await self._read(entry["value"])
         origin = self.step(ref._replace(id=parent or ""))
         follows = None if is_deliberate_fork or origin.is_time_travel else origin.head_id or parent or ""
-        # A thread that is copied newest first has no parent yet. It goes on from its newest snapshot, as in 0.5.
+        # A thread that is copied newest first has no parent yet. It goes on from its newest snapshot.
         is_tracked = ref.namespace == "" and (parent is None or before is not None or origin != Step())
         content = state, values, changed, is_followed, messages, follows, is_tracked
         for attempt in range(1, MAX_ATTEMPTS + 1):
@@ -186,11 +186,11 @@ class AsyncSnapshots:
                 return found
             if (found := await self._current(thread, head)) is not None:
                 return found
-            # The snapshot has been deleted. Either the head has moved on meanwhile, or 0.5 has left it behind.
+            # The snapshot has been deleted. Either the head has moved on meanwhile, or it names nothing.
             missing_id = head["id"]
 
     async def _current(self, thread: str, head: Mapping[str, Any]) -> Snapshot | None:
-        """Returns the snapshot that the head names, or a newer one that 0.5 has written without moving the head."""
+        """Returns the snapshot that the head names, or a newer one that was written without moving the head."""
         entry = await anext(self._access.entries(f"checkpoints/{path_of(thread, '')}", 1), None)
         newest = entry["value"] if entry else None
         named = newest if newest and newest["id"] == head["id"] else await self._row(thread, head["id"])
