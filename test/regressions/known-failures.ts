@@ -10,4 +10,10 @@ interface KnownFailure {
 }
 
 /** Histories of the conflict oracle. `node scripts/test/shrink-history.ts SEED` shows the steps that fail. */
-export const failingHistories: readonly KnownFailure[] = [{ seed: 41001168, violates: 'lasting conflicts' }]
+export const failingHistories: readonly KnownFailure[] = [
+  { seed: 41001168, violates: 'lasting conflicts' },
+  { seed: 74000053, violates: 'repeated values' },
+  { seed: 74000145, violates: 'decidable conflicts' },
+  { seed: 74000149, violates: 'later writes' },
+  { seed: 74000477, violates: 'decidable conflicts' },
+]
