@@ -314,7 +314,7 @@ export class Applications {
       if (spent !== refunds || held !== 0 || overspent !== 0) {
         findings.push(`node ${node}: ${refunds} refunds cost ${spent}, ${held} are reserved and ${overspent} overspent`)
       }
-      const { conflicts } = await request('GET', '/v1/conflicts?space=orders&limit=500')
+      const conflicts = await allPages(request, '/v1/conflicts?space=orders&limit=500', 'conflicts')
       const text = JSON.stringify(conflicts)
       const undetected = this.#disputes.filter((key) => !text.includes(`"${key}"`))
       if (undetected.length > 0) findings.push(`node ${node} has no conflict for ${undetected.join(', ')}`)
