@@ -33,6 +33,7 @@ Workloads, all in a space that declares no rules:
   watch        a program writes to one daemon and watches a second; the programs count too (limit 1.10)
   uncontended  ten agents on three daemons write to keys of their own; only the daemons count (limit 1.05)
   hot-key      ten agents on three daemons write to one field of one key; only the daemons count (limit 1.25)
+  conditional  as uncontended, but each write is an update that also adds to a number (limit 1.10)
 `
 
 /** The running daemons and programs of one tree. */
@@ -48,6 +49,11 @@ interface Host {
   readonly connect: (agent: string) => Promise<SkeinClient>
 }
 
+type Space = ReturnType<SkeinClient['space']>
+
+/** Makes the write with this number, for one agent. */
+type AgentWrite = (space: Space, agent: number, write: number) => PromiseLike<unknown>
+
 interface Workload {
   readonly daemons: number
   /** V8 compiles the hot code during some ten thousand writes. */
@@ -61,6 +67,18 @@ interface Workload {
 
 const sum = (values: readonly number[]): number => values.reduce((total, each) => total + each, 0)
 const mean = (values: readonly number[]): number => sum(values) / values.length
+
+const ownKey = (agent: number, write: number): string => `key-${agent}-${write % keysPerAgent}`
+const statusOf = (agent: number, write: number): string => `${agent} ${write} ${value}`
+
+function setStatus(keyOf: (agent: number, write: number) => string): AgentWrite {
+  return (space, agent, write) => space.record(keyOf(agent, write)).set({ status: statusOf(agent, write) }).durable
+}
+
+const countAndSetStatus: AgentWrite = (space, agent, write) =>
+  space
+    .record(ownKey(agent, write))
+    .update((old) => ({ status: statusOf(agent, write), writes: Number(old?.['writes'] ?? 0) + 1 }))
 
 const workloads: Readonly<Record<string, Workload>> = {
   // Background load only ever makes blocks slower, so the lower quartile is the most stable figure.
@@ -78,7 +96,7 @@ const workloads: Readonly<Record<string, Workload>> = {
     warmingWrites: 10_000,
     blockWrites: 1_000,
     maxRatio: 1.05,
-    open: (daemons) => openAgents(daemons, (agent, write) => `key-${agent}-${write % keysPerAgent}`),
+    open: (daemons) => openAgents(daemons, setStatus(ownKey)),
     summarize: mean,
   },
   'hot-key': {
@@ -86,7 +104,19 @@ const workloads: Readonly<Record<string, Workload>> = {
     warmingWrites: 10_000,
     blockWrites: 1_000,
     maxRatio: 1.25,
-    open: (daemons) => openAgents(daemons, () => 'hot'),
+    open: (daemons) =>
+      openAgents(
+        daemons,
+        setStatus(() => 'hot'),
+      ),
+    summarize: mean,
+  },
+  conditional: {
+    daemons: 3,
+    warmingWrites: 10_000,
+    blockWrites: 1_000,
+    maxRatio: 1.1,
+    open: (daemons) => openAgents(daemons, countAndSetStatus),
     summarize: mean,
   },
 }
@@ -175,7 +205,7 @@ async function openWatcher(daemons: readonly Host[]): Promise<Side> {
  * Each agent has its own connection and awaits each write before the next. The daemons' time also counts between
  * blocks, because they defer some conflict detection.
  */
-async function openAgents(daemons: readonly Host[], keyOf: (agent: number, write: number) => string): Promise<Side> {
+async function openAgents(daemons: readonly Host[], writeOne: AgentWrite): Promise<Side> {
   const clients = await Promise.all(
     Array.from({ length: agentCount }, (_, agent) => daemons[agent % daemons.length]!.connect(`agent-${agent}`)),
   )
@@ -189,9 +219,7 @@ async function openAgents(daemons: readonly Host[], keyOf: (agent: number, write
     written += count / agentCount
     await Promise.all(
       spaces.map(async (space, agent) => {
-        for (let next = from; next < written; next++) {
-          await space.record(keyOf(agent, next)).set({ status: `${agent} ${next} ${value}` }).durable
-        }
+        for (let next = from; next < written; next++) await writeOne(space, agent, next)
       }),
     )
     // Delivery is causal, so a daemon that has a marker also has the earlier writes of the marker's daemon.
