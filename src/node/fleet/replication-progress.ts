@@ -17,6 +17,7 @@ import { GapAges } from './missing-delta-ages.ts'
 import { RollCall } from './roll-call.ts'
 import { SimilarWaits, type WaitInterest } from './similar-waits.ts'
 import { SpaceRequests } from './space-requests.ts'
+import { UnansweredRequests } from './unanswered-requests.ts'
 import { isActive } from '../../gossip/member-table.ts'
 import type { NodeCore } from '../driver/node-core-interface.ts'
 import type { Driver } from '../driver/driver.ts'
@@ -783,26 +784,28 @@ export class Fleet {
       return unconfirmedOf(replicas, isOnlyCopy ? 1 : peers, (node) => isInSync(stage, node))
     }
     using requests = new SpaceRequests<(typeof stages)[number]>(machine.links)
-    const asked = new Set<NodeId>()
+    const unanswered = new UnansweredRequests(machine.links, this.#rollCall)
     const startMs = performance.now()
-    const ask = (stage: (typeof stages)[number]): void => {
+    const ask = (stage: (typeof stages)[number], isRepeat: boolean): void => {
       const { space, dots } = stage
       bySpace.set(space, stage)
       const awaited = new Set(replicasOf(space))
       const replicas = (space.deleted ? [] : this.#liveReplicas(space)).filter(
         (node) => awaited.has(node) || this.#isLinked(node),
       )
-      const nodes = typeof peers === 'number' ? this.#nearest(this.#counted(replicas, peers), peers, startMs) : replicas
+      const chosen =
+        typeof peers === 'number' ? this.#nearest(this.#counted(replicas, peers), peers, startMs) : replicas
+      const nodes = chosen.filter((node) => !isInSync(stage, node) && !(isRepeat && unanswered.has(node)))
       const open = dots.filter((dot) => nodes.some((node) => !this.#hasStored(space, node, [dot])))
       this.#requestStored(space, [], nodes)
       if (open.length > 0) this.#requestStored(space, open, nodes)
       driver.feed({ kind: 'compare', space, nodes })
-      for (const node of nodes) asked.add(node)
+      for (const node of nodes) unanswered.add(node)
     }
     const end = (): void => {
-      round ??= this.#rollCall.begin()
-      this.#rollCall.ping([...asked], round)
-      asked.clear()
+      const latest = this.#rollCall.begin()
+      round ??= latest
+      unanswered.endPass(latest)
     }
     const isSynced = (stage: (typeof stages)[number]): boolean => isEmpty(lagging(stage))
     const request = (): void => requests.send({ open: () => stages.filter((stage) => !isSynced(stage)), ask, end })

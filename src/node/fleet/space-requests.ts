@@ -9,8 +9,8 @@ const maxRetriedSpaces = 100
 interface Pass<Item> {
   /** Returns the spaces that the wait still has open. */
   open(): readonly Item[]
-  /** Sends the requests for one space. */
-  ask(item: Item): void
+  /** Sends the requests for one space. `isRepeat` is false in a pass that covers all spaces. */
+  ask(item: Item, isRepeat: boolean): void
   /** Called after the last request of the pass. */
   end?(): void
 }
@@ -32,24 +32,25 @@ export class SpaceRequests<Item> implements Disposable {
    * first after a link has opened. Other passes cover a few of them in turn.
    */
   send(pass: Pass<Item>): void {
-    if (this.#nextTurn === undefined) this.#continue(pass, this.#select(pass.open()))
-  }
-
-  #select(open: readonly Item[]): readonly Item[] {
+    if (this.#nextTurn !== undefined) return
+    const open = pass.open()
     const peers = [...this.#links.peers]
     const isRepeat = this.#asked !== undefined && peers.every((peer) => this.#asked?.includes(peer))
     this.#asked = peers
-    if (!isRepeat) return open
+    this.#continue(pass, isRepeat ? this.#selectRetried(open) : open, isRepeat)
+  }
+
+  #selectRetried(open: readonly Item[]): readonly Item[] {
     const first = this.#retryAt < open.length ? this.#retryAt : 0
     this.#retryAt = first + maxRetriedSpaces
     return open.slice(first, this.#retryAt)
   }
 
-  #continue(pass: Pass<Item>, items: readonly Item[]): void {
+  #continue(pass: Pass<Item>, items: readonly Item[], isRepeat: boolean): void {
     this.#nextTurn = undefined
-    for (const item of items.slice(0, spacesPerTurn)) pass.ask(item)
+    for (const item of items.slice(0, spacesPerTurn)) pass.ask(item, isRepeat)
     if (items.length <= spacesPerTurn) return pass.end?.()
-    this.#nextTurn = setImmediate(() => this.#continue(pass, items.slice(spacesPerTurn)))
+    this.#nextTurn = setImmediate(() => this.#continue(pass, items.slice(spacesPerTurn), isRepeat))
   }
 
   [Symbol.dispose](): void {
