@@ -322,13 +322,20 @@ export class InUseOracle {
       decision.grounds.includes(name) &&
       originals.some((dot) => dot !== undefined && covers(decision.seen, dot))
     if (reason.kind === 'delete' && this.#decisions.some(hadDecided)) return
-    // The same for a field, if the later write was decided too, by someone who did not have this rule yet.
-    const hasSeenAll = ({ seen, rules: then }: Decision): boolean =>
-      !isDeepStrictEqual(then, rules.set.bytes) && values.every((value) => covers(seen, value))
-    if (this.#decisions.some(hadDecided) && onSubject.some(hasSeenAll)) return
+    // The same for a field, if someone who did not have this rule yet has decided its collision again.
+    const hasSeenUnderOtherRules = ({ seen, rules: then }: Decision, dots: readonly Dot[]): boolean =>
+      !isDeepStrictEqual(then, rules.set.bytes) && dots.every((dot) => covers(seen, dot))
+    // The decider need not have seen a later write, provided that it has survived.
+    const survivors = conflict.sides
+      .flatMap((side) => side.values)
+      .filter((value) => has(readEntries(node, [value.key]), cellValueOf(value)))
+    const collision = values.map(
+      (value) => survivors.find((each) => cellValueOf(each).id === value.id)?.original?.dot ?? value,
+    )
+    if (this.#decisions.some(hadDecided) && onSubject.some((each) => hasSeenUnderOtherRules(each, collision))) return
     // A decision that accepts an entry as it is also covers those of its values that only newer rules dispute.
     const accepts = (decision: Decision): boolean =>
-      ['keep-both', 'dismiss'].includes(decision.choice.kind) && hasSeenAll(decision)
+      ['keep-both', 'dismiss'].includes(decision.choice.kind) && hasSeenUnderOtherRules(decision, values)
     if (!requiresPerson(node, reason) && onSubject.some(accepts)) return
     const rule = rules.inForce.rules.find((each) => each.name === reason.rule)
     const causes = last.deltas.filter(({ writes, clears }) =>
