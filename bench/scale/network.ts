@@ -156,7 +156,7 @@ export class LanPort implements Transport {
     if (listener === undefined) throw failure('connection refused')
     const { port: peer, accept } = listener
     for (let waitMs = synRetransmitMs; !this.lan.carries(this, peer); waitMs *= 2) {
-      await sleep(Math.min(waitMs, deadlineMs - performance.now()))
+      await sleep(Math.max(0, Math.min(waitMs, deadlineMs - performance.now())))
       if (signal.aborted || performance.now() >= deadlineMs) throw failure('no response')
     }
     if (signal.aborted || this.#isClosed || peer.#isClosed) throw failure('closed')
