@@ -169,6 +169,9 @@ class Endurance {
         current.heal(),
         this.#lasting.readWhileBusy(reader),
       ])
+      log(
+        `${this.#time} round ${number}: the wait for all nodes to sync took ${current.stats['ms to sync under load']} ms`,
+      )
       const isLast = number >= minRounds && performance.now() >= endMs
       round = isLast ? undefined : await this.#startRound(number + 1)
       await this.#finishRound(current, number, anomalies)
