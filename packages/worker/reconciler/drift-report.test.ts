@@ -271,6 +271,7 @@ test("reports tolerate arbitrary content under the reconciler's keys", async () 
     const { status, body } = await it.request('GET', `/v1/drift/cloud${query}`)
     expect([200, 404], JSON.stringify(body)).toContain(status)
   }
+  expect((await it.request('GET', `/v1/drift/cloud?kind=${'x'.repeat(512)}`)).status).toBe(200)
   expect((await it.request('GET', `/v1/drift/cloud?id=${long}${long}`)).status).toBeLessThan(500)
   for (const resource of ['a/b%2Fc', 'access/t-1', 'vm/t-1', `${long}/${long}`, `a/${long.slice(0, 480)}`]) {
     const { status, body } = await it.request('GET', `/v1/drift/cloud/${resource}`)

@@ -229,7 +229,7 @@ export class DriftReport {
   async #readKind(kind: string): Promise<KindReport> {
     const key = recordedStatePrefix + kind
     const { isSystem, ...sweep } =
-      (this.#space.has(key, 'record') && decodeSweep(this.#space.record(key).get().value)) || {}
+      (isKey(key) && this.#space.has(key, 'record') && decodeSweep(this.#space.record(key).get().value)) || {}
     const name = reconcilerTaskPrefix(kind, isSystem)
     const repair = `${name}:repair`
     const pause = isKey(`pause/${repair}`) ? pauseOf(this.#space, repair) : undefined
