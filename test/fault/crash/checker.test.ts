@@ -21,6 +21,7 @@ const tables = { entry: 5, writer: 7, log: 8, segment: 9, leaf: 10, expiry: 11 }
 let node: SkeinNode
 let rows: readonly Row[]
 let ledger: Ledger
+let writes = 0
 
 beforeAll(async () => {
   node = await openNode({ memory: true })
@@ -35,13 +36,19 @@ beforeAll(async () => {
     workload.made(made, outcome)
     await durable
     ledger.acknowledge(name)
+    writes++
   }
   for (let i = 1; i <= 400; i++) await write(workload.next(node), `t.${i}`)
   const common = { kind: 'write', space: 'work', agent: 'ann', durability: 'memory' } as const
   await write({ ...common, ttlMs: 60_000, parts: [{ kind: 'set', key: 'ttl/late', value: 1 }] }, 't.ttl')
   await write({ ...common, parts: [{ kind: 'acquire', key: 'claim/0', ttlMs: 60_000 }] }, 't.claim')
-  await write({ ...common, parts: [{ kind: 'set', key: 'register/end', value: 'the end' }] }, 't.end')
-  rows = await rowsOf(node)
+  // Some tests take the newest delta for this write. The node's own removal of an expired entry must not follow it.
+  const lastSeq = (): number => node.replica.find('work')?.vector.get(node.replica.origin) ?? 0
+  for (let endSeq = 0; endSeq !== lastSeq();) {
+    endSeq = lastSeq() + 1
+    await write({ ...common, parts: [{ kind: 'set', key: 'register/end', value: endSeq }] }, `t.end.${endSeq}`)
+    rows = await rowsOf(node)
+  }
 })
 
 afterAll(async () => {
@@ -77,7 +84,7 @@ test('a run without a fault has no findings', async () => {
   const { findings, model, survivors, acknowledged } = ledger.settle(stored)
   expect(findings).toEqual([])
   expect(survivors).toBeGreaterThan(200)
-  expect(acknowledged).toBe(403)
+  expect(acknowledged).toBe(writes)
   expect(await model.compare(node)).toEqual([])
   const memory = new RunHistory()
   expect([...memory.observe(stored), ...memory.observe(stored)]).toEqual([])
@@ -177,7 +184,7 @@ describe('finds a fault in the surviving writes:', () => {
       const otherLedger = new Ledger()
       for (const item of ledger.items) {
         otherLedger.issue(item.name, item.operation)
-        const outcome = item.name === 't.end' ? change(item) : item.outcome
+        const outcome = item.name.startsWith('t.end') ? change(item) : item.outcome
         if (outcome !== undefined) otherLedger.made(item.name, outcome)
       }
       return found(otherLedger.settle(stored()).findings)
