@@ -190,6 +190,9 @@ test('a scan decodes only the rows whose bytes may match, lets other work run, a
   let nowMs = performance.now()
   const clock = vi.spyOn(performance, 'now').mockImplementation(() => (nowMs += 6))
   onTestFinished(() => clock.mockRestore())
+  // A tick is also measured in processor time, of which a quick scan could take too little.
+  const usage = vi.spyOn(process, 'cpuUsage').mockReturnValue({ user: 1_000_000, system: 0 })
+  onTestFinished(() => usage.mockRestore())
   const stop = new AbortController()
   setImmediate(() => stop.abort())
   await expect(space.count({ where: { status: 'none' }, signal: stop.signal })).rejects.toMatchObject({
