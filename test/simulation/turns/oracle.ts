@@ -22,8 +22,6 @@ const maxWaitForOneFaultMs = 1_000
 /** An uncontended write that takes longer has paid for a fault. A node may pay when it begins, and when it ends. */
 const slowMs = 450
 const maxSlowCalls = 2
-/** How often a node pings a silent peer. */
-const pingIntervalMs = 1_000
 /** The least share of the increments that a node gets, as a fraction of an equal share. */
 const minShare = 1 / 2
 const incrementsPerNode = 8
@@ -46,7 +44,6 @@ export class TurnOracle {
   #totalIncrements = 0
   /** By node index. Until every node has made one increment, no node's further ones are counted. */
   readonly #increments = new Map<number, number>()
-  readonly #lastIdleSendMs = new Map<number, number>()
   readonly #advancedMs = new Map<number, number>()
   readonly #slowCalls = new Map<number, number>()
   /** The nodes that have had no turn since the faults ended. */
@@ -120,28 +117,29 @@ export class TurnOracle {
     if (now <= this.#lastCallMs + maxWaitMs && frames.some(({ kind }) => kind === 'hello')) this.#lastLinkMs = now
     if (now <= Math.max(this.#lastCallMs, this.#lastLinkMs) + quietAfterMs) return
     if (!frames.some((frame) => frame.kind === 'channel' && frame.channel === 'turns')) return
-    this.#lastIdleSendMs.set(host.index, now)
     if (this.#climate === 'calm' && this.#openCalls === 0)
       this.#context.violate('idle turns', `node ${host.index} uses the channel without a conditional write`)
   }
 
   pendingWork(): string | undefined {
     const [host] = this.#awaitingTurn
-    return host && `the conditional writes of node ${host.index} still have no turn`
+    if (host !== undefined) return `the conditional writes of node ${host.index} still have no turn`
+    // In chaos, a half-open link can outlast the faults. The peer behind it is pinged until the link has been replaced.
+    return this.#climate === 'chaos' ? this.#leftoverWork() : undefined
   }
 
   quiescent(): void {
-    const context = this.#context
-    // A node keeps pinging a peer that is a member and does not answer.
-    const hasSilentPeer = this.#climate === 'old peer' || context.options.lost.length > 0
-    for (const { index, current } of context.hosts) {
-      // In chaos, a half-open link can outlast the run. The peer behind it is silent too.
-      const isPinging =
-        this.#climate === 'chaos' && context.now - (this.#lastIdleSendMs.get(index) ?? -Infinity) <= pingIntervalMs
-      if (!hasSilentPeer && !isPinging && current !== undefined && current.turns.wakeAt !== Infinity)
-        context.violate('idle turns', `node ${index} still has a request or a timer`)
-    }
+    const leftover = this.#leftoverWork()
+    if (leftover !== undefined) this.#context.violate('idle turns', leftover)
     if (this.#climate === 'calm') this.#checkHealthyOutcome()
+  }
+
+  #leftoverWork(): string | undefined {
+    const { hosts, options } = this.#context
+    // A node keeps pinging a peer that is a member and does not answer.
+    if (this.#climate === 'old peer' || options.lost.length > 0) return undefined
+    const host = hosts.find(({ current }) => current !== undefined && current.turns.wakeAt !== Infinity)
+    return host && `node ${host.index} still has a request or a timer`
   }
 
   #incremented({ index }: Host): void {
