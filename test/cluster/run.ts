@@ -322,10 +322,10 @@ class Runs {
   }
 
   async endurance(nodes: number, seed: number): Promise<void> {
+    if (!hasPython) return skipPart(`endurance: ${noPythonReason}`)
     const home = join(this.#dir, `endurance-${seed}`)
     const { inject, minutes, isAged, transport = 'ws' } = this.#settings
     print(`\nendurance, ${nodes} nodes over ${transport}, seed ${seed}, ${minutes} minutes`)
-    if (!hasPython) skipPart(noPythonReason)
     const foundBefore = this.found
     const report = (part: Campaign): void => this.#print(part)
     const lengthMs = minutes * 60_000
