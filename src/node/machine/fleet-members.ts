@@ -44,7 +44,7 @@ export class FleetMembers {
   readonly #self: NodeId
   readonly #position: RingMember
   #neighbours: ReadonlySet<NodeId> = new Set()
-  /** For each neighbour without a link, the number of consecutive checks that found none. */
+  /** For each neighbour without a link and each dead host, the number of consecutive checks that found no link. */
   #unlinkedChecks = new Map<NodeId, number>()
   #departure: DepartureStage = 'none'
   #checks = 0
@@ -289,16 +289,29 @@ export class FleetMembers {
       }
     }
     // A leaf may be behind an ingress that leads to only one host.
-    const unlinked = isLeaf(this.#config) ? [] : [...this.#neighbours].filter((node) => links.peer(node) === undefined)
-    const counted = unlinked.map((node) => [node, (this.#unlinkedChecks.get(node) ?? 0) + 1] as const)
-    // A host that only jobs still reach is declared dead and refutes that in turn, which must not restart its count.
-    const paused = [...this.#unlinkedChecks].filter(([node]) => this.membership.member(node)?.state === 'dead')
-    this.#unlinkedChecks = new Map([...paused, ...counted])
+    if (!isLeaf(this.#config)) this.#countUnlinked()
     this.retired.correctVersions(this.#deps.fleetTime(nowMs))
     // Resend the retirements to one peer in turn, because they may have been lost although the link stayed up.
     const turn = this.#checks / checksPerRetiredList
     const next = Number.isInteger(turn) ? [...links.peers][turn % links.count] : undefined
     if (next !== undefined) this.#sendRetired(next)
+  }
+
+  /**
+   * A host that only jobs still reach is declared dead and refutes that in turn, so the checks that find it dead count too.
+   * They never complete the count, because a host that really was down is known to be alive a moment before it is linked.
+   */
+  #countUnlinked(): void {
+    const before = this.#unlinkedChecks
+    this.#unlinkedChecks = new Map()
+    for (const member of this.membership.members()) {
+      if (member.state !== 'dead' || isLeaf(member)) continue
+      const checks = before.get(member.node) ?? 0
+      this.#unlinkedChecks.set(member.node, checks + 1 < checksUntilBroken ? checks + 1 : checks)
+    }
+    for (const node of this.#neighbours) {
+      if (this.#deps.links.peer(node) === undefined) this.#unlinkedChecks.set(node, (before.get(node) ?? 0) + 1)
+    }
   }
 
   /** Sends all records of retirements to a peer, unless there is nothing to send. */
