@@ -3,6 +3,7 @@ import { expect, test, vi } from 'vitest'
 import { SkeinError } from '../../base/errors.ts'
 import { counter } from '../../crdt/types/counter.ts'
 import { record } from '../../crdt/types/record.ts'
+import { ConflictIndex } from '../detect/conflict-index.ts'
 import type { Choice } from '../record/choice.ts'
 import type { Conflict } from './evidence.ts'
 import type { PolicyDeclaration, EscalationDeclaration } from '../policy-declarations.ts'
@@ -393,6 +394,21 @@ test('[M22] a resumed node acts on older conflicts only after catching up with i
     history.pass(2 * 60)
     expect(agreed(history)).toMatchObject({ state: 'closed', decisions: [{ agent: 'ada' }] })
   }
+})
+
+test('a node that waits to catch up evaluates its conflicts once, and compares its peers once per step', () => {
+  const [history, a, b, c] = clash({})
+  const keys = Array.from({ length: 20 }, (_, at) => `item-${at}`)
+  for (const key of keys) for (const site of [a, b]) site.write(key, record, 'set', { fields: { owner: site.node } })
+  history.pass(5)
+  c.restart()
+  c.replica.frontier.roster = [a.node, b.node] as NodeId[]
+  using reads = vi.spyOn(ConflictIndex.prototype, 'read')
+  using comparisons = vi.spyOn(c.replica.frontier, 'waitedFor')
+  for (let second = 0; second < 30; second++, history.nowMs += 1_000) c.due()
+  expect(c.conflicts.jobs.size).toBe(keys.length + 1)
+  expect(reads).toHaveBeenCalledTimes(keys.length + 1)
+  expect(comparisons.mock.calls.length).toBeLessThan(60)
 })
 
 test('[M24] a node that crashed during a job repeats it', () => {

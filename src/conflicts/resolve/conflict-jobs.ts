@@ -88,6 +88,8 @@ interface TrackedConflict {
   seenMs: number | undefined
   /** The last decision, and when this node first checked the conflict after it. */
   round: { readonly decision: string | undefined; readonly sinceMs: number } | undefined
+  /** Wall-clock time of the conflict's last write. Undefined until the check that follows a change. */
+  lastWriteMs: number | undefined
   /** When the disputed values last changed. Infinity until the check that follows the change. */
   changedAtMs: number
   /** Since when checks have been postponed because of changes. Infinity if they are not. */
@@ -189,6 +191,8 @@ export class ConflictJobs {
   #claims: JobClaim[] = []
   /** When this node began catching up with its peers in each space, or undefined once it has caught up. */
   #catchUpSince = new WeakMap<Space, number | undefined>()
+  /** The spaces in which this step has found that the node is still catching up. */
+  readonly #behind = new Set<Space>()
   /**
    * Wall-clock time at which this node started or resumed. Other nodes may already have done the jobs of any conflict
    * between earlier writes.
@@ -246,6 +250,7 @@ export class ConflictJobs {
         waits: new Map(),
         seenMs: undefined,
         round: undefined,
+        lastWriteMs: undefined,
         changedAtMs: -Infinity,
         postponedSinceMs: Infinity,
         isAwaitingTurn: false,
@@ -261,6 +266,7 @@ export class ConflictJobs {
   #watch(space: Space, id: string): void {
     const subject = this.#track(space, id)
     subject.awaitsChange = false
+    subject.lastWriteMs = undefined
     this.#ready.add(subject)
     this.wakeAt = -Infinity
   }
@@ -298,6 +304,7 @@ export class ConflictJobs {
       if (atMs === undefined) this.#forget(subject)
       else this.#schedule(subject, atMs)
     }
+    this.#behind.clear()
     const claimsBySpace = Map.groupBy(this.#claims, ({ subject }) => subject.space)
     for (const [space, claims] of claimsBySpace) this.#claim(space, claims, nowMs, wallMs)
     this.wakeAt = this.#ready.size > 0 ? nowMs : this.#nextCheckAt
@@ -317,10 +324,13 @@ export class ConflictJobs {
     subject.changedAtMs = -Infinity
     subject.postponedSinceMs = Infinity
     if (space.snapshotMerge !== undefined) return nowMs + tickMs
+    // Reading every conflict again on each tick would take the time that the node needs to catch up.
+    if (subject.lastWriteMs !== undefined && !this.#isCurrent(space, subject.lastWriteMs, nowMs)) return nowMs + tickMs
     const { index, decisions } = this.#config.conflicts(space)
     const conflict = index.read(id)
     if (conflict === undefined) return undefined
-    if (!this.#isCurrent(space, timeToMs(conflict.cited.at(-1)?.time ?? 0), nowMs)) return nowMs + tickMs
+    subject.lastWriteMs = timeToMs(conflict.cited.at(-1)?.time ?? 0)
+    if (!this.#isCurrent(space, subject.lastWriteMs, nowMs)) return nowMs + tickMs
     const revision = decisions.revision(conflict)
     const triage = decisions.triage(conflict, wallMs, revision)
     const step = decisions.step(conflict, triage)
@@ -580,6 +590,7 @@ export class ConflictJobs {
   #hasCaughtUp(space: Space, nowMs: number): boolean {
     const fromMs = this.#catchUpSince.has(space) ? this.#catchUpSince.get(space) : nowMs
     if (fromMs === undefined) return true
+    if (this.#behind.has(space)) return false
     const { frontier } = this.#config.replica
     const awaited = frontier.waitedFor(space.id).filter((node) => !frontier.isDistant(node))
     const livePeers = this.#config.livePeers(space).filter((node) => awaited.includes(node as NodeId))
@@ -590,6 +601,7 @@ export class ConflictJobs {
     const isOver =
       nowMs >= fromMs + maxCatchUpMs || awaited.length === 0 || (livePeers.length > 0 && livePeers.every(isCovered))
     this.#catchUpSince.set(space, isOver ? undefined : fromMs)
+    if (!isOver) this.#behind.add(space)
     return isOver
   }
 
