@@ -1,6 +1,7 @@
 import { expect, test } from 'vitest'
 import { idOf } from '../../../test/support/coordination/racing-fleet.test-kit.ts'
 import { TestCluster } from '../../../test/support/machine/machine.test-kit.ts'
+import type { Machine } from './machine.ts'
 
 function startFleet(): TestCluster {
   const fleet = new TestCluster()
@@ -41,4 +42,17 @@ test('no link is broken while hosts start, are cut off, and return', () => {
     fleet.heal(1)
     expect(brokenDuring(fleet, 20)).toEqual([])
   }
+})
+
+test('a host that only a job reaches is dead or has a broken link, from its first death on', () => {
+  const fleet = startFleet()
+  const [cutOff, witness] = [idOf(0), fleet.machines[1] as Machine]
+  fleet.advanceMs(5_000)
+  for (const host of [1, 2, 3]) fleet.breakLink(0, host)
+  const reports = Array.from({ length: 240 }, () => {
+    fleet.advanceMs(1_000)
+    if (witness.membership.member(cutOff)?.state === 'dead') return 'dead'
+    return witness.isLinkBroken(cutOff) ? 'broken' : 'healthy'
+  })
+  expect(new Set(reports.slice(reports.indexOf('dead')))).toEqual(new Set(['dead', 'broken']))
 })

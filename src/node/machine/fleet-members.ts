@@ -44,8 +44,10 @@ export class FleetMembers {
   readonly #self: NodeId
   readonly #position: RingMember
   #neighbours: ReadonlySet<NodeId> = new Set()
-  /** For each neighbour without a link and each dead host, the number of consecutive checks that found no link. */
+  /** For each neighbour without a link, the number of consecutive checks that found none. */
   #unlinkedChecks = new Map<NodeId, number>()
+  /** The members that were declared dead, and have not been linked since. */
+  readonly #unlinkedSinceDeath = new Set<NodeId>()
   #departure: DepartureStage = 'none'
   #checks = 0
 
@@ -90,9 +92,13 @@ export class FleetMembers {
     return this.rings.size < lanBroadcast.meshMembers
   }
 
-  /** Reports whether this node has long failed to link to a neighbour, although other members still reach it. */
+  /**
+   * Reports whether this node has long failed to link to a neighbour, although other members still reach it. A host that
+   * only jobs reach is declared dead and refutes that in turn, so only a link ends the report that began with its death.
+   */
   isLinkBroken(node: NodeId): boolean {
-    return (this.#unlinkedChecks.get(node) ?? 0) >= checksUntilBroken && !this.membership.hasDeparted(node)
+    if (isLeaf(this.#config) || !this.#neighbours.has(node) || this.membership.hasDeparted(node)) return false
+    return this.#unlinkedSinceDeath.has(node) || (this.#unlinkedChecks.get(node) ?? 0) >= checksUntilBroken
   }
 
   isInOtherZone(node: NodeId): boolean {
@@ -116,6 +122,7 @@ export class FleetMembers {
           const { member, before } = output
           deps.event({ kind: 'member', member, before })
           this.#updateRings(member)
+          if (member.state === 'dead') this.#unlinkedSinceDeath.add(member.node)
           if (member.state === 'dead' || member.state === 'left') {
             this.rings.delete(member.node)
             deps.departed(member.node, nowMs)
@@ -193,6 +200,7 @@ export class FleetMembers {
   linkUp(peer: Peer, nowMs: number): void {
     const { node, address, isDiskless } = peer
     this.#unlinkedChecks.delete(node)
+    this.#unlinkedSinceDeath.delete(node)
     this.#sendRetired(peer, this.#config.hasUniqueName === true ? (this.#config.name ?? '') : '')
     this.handle({ kind: 'linked', node, address, isDiskless }, nowMs)
   }
@@ -289,29 +297,13 @@ export class FleetMembers {
       }
     }
     // A leaf may be behind an ingress that leads to only one host.
-    if (!isLeaf(this.#config)) this.#countUnlinked()
+    const unlinked = isLeaf(this.#config) ? [] : [...this.#neighbours].filter((node) => links.peer(node) === undefined)
+    this.#unlinkedChecks = new Map(unlinked.map((node) => [node, (this.#unlinkedChecks.get(node) ?? 0) + 1]))
     this.retired.correctVersions(this.#deps.fleetTime(nowMs))
     // Resend the retirements to one peer in turn, because they may have been lost although the link stayed up.
     const turn = this.#checks / checksPerRetiredList
     const next = Number.isInteger(turn) ? [...links.peers][turn % links.count] : undefined
     if (next !== undefined) this.#sendRetired(next)
-  }
-
-  /**
-   * A host that only jobs still reach is declared dead and refutes that in turn, so the checks that find it dead count too.
-   * They never complete the count, because a host that really was down is known to be alive a moment before it is linked.
-   */
-  #countUnlinked(): void {
-    const before = this.#unlinkedChecks
-    this.#unlinkedChecks = new Map()
-    for (const member of this.membership.members()) {
-      if (member.state !== 'dead' || isLeaf(member)) continue
-      const checks = before.get(member.node) ?? 0
-      this.#unlinkedChecks.set(member.node, checks + 1 < checksUntilBroken ? checks + 1 : checks)
-    }
-    for (const node of this.#neighbours) {
-      if (this.#deps.links.peer(node) === undefined) this.#unlinkedChecks.set(node, (before.get(node) ?? 0) + 1)
-    }
   }
 
   /** Sends all records of retirements to a peer, unless there is nothing to send. */
@@ -335,6 +327,7 @@ export class FleetMembers {
 
   #dropped(node: NodeId): void {
     const { frontier } = this.#deps.replica
+    this.#unlinkedSinceDeath.delete(node)
     if (frontier.formerDiskless.delete(node)) this.#deps.links.forgetAddress(node)
     // Forget the member's version vector unless it is on the roster. Log pruning waits for absent roster members, so it
     // needs their last known vectors.
