@@ -203,7 +203,9 @@ export class TurnOracle {
       .get(keysOf(call)[0] ?? '')
       ?.findLast((other) => other.host === host && isDeepStrictEqual(keysOf(other), keysOf(call)))
     const blockedMs = endedMs - Math.max(startedMs, this.#advancedMs.get(host.index) ?? 0, ahead?.endedMs ?? 0)
-    if (isOneFault ? waitedMs > maxWaitForOneFaultMs : blockedMs > maxWaitMs)
+    // A client's queue of transactions keeps its turn for several runs, so waiting behind others is no cost of the fault.
+    const paidMs = call.retry === undefined ? waitedMs : blockedMs
+    if (isOneFault ? paidMs > maxWaitForOneFaultMs : blockedMs > maxWaitMs)
       context.violate('bounded waits', `${describe(call)} has waited for ${waitedMs} ms`)
     if (!isOneFault || waitedMs <= slowMs || keysOf(call)[0]?.startsWith(probePrefix) !== true) return
     this.#count('an uncontended write paid for a fault')
