@@ -12,6 +12,10 @@
  * entries therefore never displace them. If they exceed that budget, the same second-chance eviction applies. Long
  * edit journals and long lists that are being edited are in that ring too.
  *
+ * Short entries share slabs (see cell-page.ts), and their weight counts only their own bytes. An entry that stays would
+ * keep the bytes of its rewritten and evicted neighbours in memory too. A second hand therefore goes around each
+ * ring, as fast as slabs are filled, and moves each entry to the newest slab. That frees the older ones.
+ *
  * Eviction happens only in `trim`, which is called between operations, so an entry in use is never removed.
  */
 import type { StoredEntry } from './entry.ts'
@@ -20,6 +24,11 @@ import type { StoredEntry } from './entry.ts'
 const smallRingFraction = 1 / 16
 /** Fraction of the limit down to which the main ring is trimmed. */
 const trimTargetFraction = 0.75
+/**
+ * The second hand completes a round while writes and reads put this fraction of the cache's limit into slabs. That is
+ * about the most that slabs hold of obsolete bytes. A lower value makes reads from the disk slower.
+ */
+const repackRoundFraction = 1 / 2
 
 /** Holds 1,000 edited documents of 10 KB, which take about 330 KB each, with room to grow. */
 const defaultDocumentCacheBytes = 512 * 1024 * 1024
@@ -33,6 +42,10 @@ export class Ring {
   weight = 0
   #futileBatch = -1
   #futileWeight = 0
+  /** The second hand: the entry that `repack` moves next. */
+  #nextToRepack: StoredEntry | undefined = undefined
+  /** The weight that the second hand has yet to pass. Negative if a heavy entry took it further than was due. */
+  #repackWeight = 0
 
   constructor(limitBytes: number) {
     this.limitBytes = limitBytes
@@ -52,7 +65,7 @@ export class Ring {
     if (next === undefined) {
       entry.next = entry
       entry.previous = entry
-      this.hand = entry
+      this.hand = this.#nextToRepack = entry
     } else {
       entry.next = next
       entry.previous = next.previous
@@ -64,11 +77,12 @@ export class Ring {
   }
 
   remove(entry: StoredEntry): void {
-    if (--this.size === 0) this.hand = undefined
+    if (--this.size === 0) this.hand = this.#nextToRepack = undefined
     else {
       entry.previous.next = entry.next
       entry.next.previous = entry.previous
       if (this.hand === entry) this.hand = entry.next
+      if (this.#nextToRepack === entry) this.#nextToRepack = entry.next
     }
     this.weight -= entry.weighed
     entry.ring = undefined
@@ -77,6 +91,17 @@ export class Ring {
     // entries.
     entry.next = entry
     entry.previous = entry
+  }
+
+  /** Advances the second hand by a fraction of a round, and moves the entries that it passes to the newest slab. */
+  repack(fraction: number): void {
+    this.#repackWeight = Math.min(this.#repackWeight + fraction * this.weight, this.weight)
+    while (this.#repackWeight > 0 && this.#nextToRepack !== undefined) {
+      const entry = this.#nextToRepack
+      if (entry.settledBytes > 0) entry.settle()
+      this.#repackWeight -= entry.weighed
+      this.#nextToRepack = entry.next
+    }
   }
 
   /** Evicts entries by second chance if the ring exceeds its limit. `storedBatch` is the last batch on disk. */
@@ -109,6 +134,8 @@ export class EntryCache {
   readonly #small: Ring
   readonly #main: Ring
   readonly #pinned: Ring
+  /** The bytes that entries have put into slabs since the last `trim`. */
+  #settledBytes = 0
   /**
    * The number of the last batch of writes that is on disk. Entries with changes in a later batch cannot be evicted.
    */
@@ -144,6 +171,11 @@ export class EntryCache {
     entry.weighed = weight
   }
 
+  /** Must be called when an entry was read or flushed, which puts a short one into a slab. */
+  countSettled(entry: StoredEntry): void {
+    this.#settledBytes += entry.settledBytes
+  }
+
   remove(entry: StoredEntry): void {
     entry.ring?.remove(entry)
   }
@@ -165,5 +197,12 @@ export class EntryCache {
     }
     this.#main.trim(this.storedBatch)
     this.#pinned.trim(this.storedBatch)
+    if (this.#settledBytes > 0) this.#repack()
+  }
+
+  #repack(): void {
+    const fraction = Math.min(1, this.#settledBytes / (this.#main.limitBytes * repackRoundFraction))
+    this.#settledBytes = 0
+    for (const ring of [this.#small, this.#main, this.#pinned]) ring.repack(fraction)
   }
 }

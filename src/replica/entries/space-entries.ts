@@ -97,6 +97,7 @@ export class Entries implements EntryOwner {
       if (entry === undefined) {
         entry = new StoredEntry(this, key, hash)
         if (this.#mayHaveRow(key, hash)) entry.read()
+        this.#cache.countSettled(entry)
         this.#table.add(entry)
         this.#cache.add(entry, this.#pins.has(key))
         return (this.#latest = entry)
@@ -241,6 +242,7 @@ export class Entries implements EntryOwner {
     this.droppedBranches.flush(sink)
     for (const entry of this.#dirty) {
       entry.flush(sink)
+      this.#cache.countSettled(entry)
       this.#cache.weigh(entry)
     }
     this.#inFlight = this.#dirty

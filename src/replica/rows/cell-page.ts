@@ -62,7 +62,8 @@ export class StoredSibling implements Sibling {
  * separate buffer would cost more than the page itself. One live page keeps its whole slab in memory, so there are two
  * kinds of slab:
  *
- * - Long-lived pages go into small slabs, which limits the memory that one page can retain.
+ * - Long-lived pages go into small slabs, which limits the memory that one page can retain. The cache moves them on to
+ *   new slabs as their neighbours become obsolete (see entry-cache.ts).
  * - Pages that are still being written go into large slabs, which are cheaper to allocate. Each cell write leaves an
  *   obsolete copy of the page there. The final copy is moved out when the batch is written, which frees the slab.
  *
@@ -126,6 +127,11 @@ export class CellPage {
 
   get sizeBytes(): number {
     return this.#to - this.#from
+  }
+
+  /** The bytes of a slab that `settle` takes. */
+  get settledBytes(): number {
+    return this.sizeBytes > shortBytes ? 0 : this.sizeBytes
   }
 
   get bytes(): Uint8Array {
