@@ -134,7 +134,7 @@ export class EntryCache {
   readonly #small: Ring
   readonly #main: Ring
   readonly #pinned: Ring
-  /** The bytes that entries have put into slabs since the last `trim`. */
+  /** The bytes that entries have put into slabs since the last `repack`. */
   #settledBytes = 0
   /**
    * The number of the last batch of writes that is on disk. Entries with changes in a later batch cannot be evicted.
@@ -197,11 +197,13 @@ export class EntryCache {
     }
     this.#main.trim(this.storedBatch)
     this.#pinned.trim(this.storedBatch)
-    if (this.#settledBytes > 0) this.#repack()
+    if (this.#settledBytes > 0) this.repack()
   }
 
-  #repack(): void {
-    const fraction = Math.min(1, this.#settledBytes / (this.#main.limitBytes * repackRoundFraction))
+  /** Advances the second hands. A flush calls it at once, so that the next write does not wait for that work. */
+  repack(): void {
+    const roundBytes = Math.max(1, this.#main.limitBytes * repackRoundFraction)
+    const fraction = this.#settledBytes / roundBytes
     this.#settledBytes = 0
     for (const ring of [this.#small, this.#main, this.#pinned]) ring.repack(fraction)
   }

@@ -96,8 +96,10 @@ export class Entries implements EntryOwner {
       entry = this.#table.get(key, hash)
       if (entry === undefined) {
         entry = new StoredEntry(this, key, hash)
-        if (this.#mayHaveRow(key, hash)) entry.read()
-        this.#cache.countSettled(entry)
+        if (this.#mayHaveRow(key, hash)) {
+          entry.read()
+          this.#cache.countSettled(entry)
+        }
         this.#table.add(entry)
         this.#cache.add(entry, this.#pins.has(key))
         return (this.#latest = entry)
@@ -245,6 +247,7 @@ export class Entries implements EntryOwner {
       this.#cache.countSettled(entry)
       this.#cache.weigh(entry)
     }
+    this.#cache.repack()
     this.#inFlight = this.#dirty
     this.#dirty = []
   }
