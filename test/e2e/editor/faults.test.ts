@@ -18,6 +18,9 @@ test('two browsers lose no acknowledged key through a partition and a kill -9 of
   await ada.type(1, ' Linked.')
   await bob.shows('Linked.')
   await bob.page.locator('.collaboration-carets__label', { hasText: 'Ada' }).waitFor()
+  // Keys that Bob's node has only shown would reach it from his browser after its crash, and count as his edit.
+  await ada.reaches('saved')
+  await demo.fleet.converged({ timeoutMs: timeout })
 
   await click(ada.page, 'Cut')
   await bob.page.getByText('partitioned').waitFor()
