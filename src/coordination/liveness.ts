@@ -31,6 +31,8 @@ export class Liveness {
   readonly #offered = new WeakSet<Peer>()
   /** When the latest ping that was answered on a link had been sent. */
   readonly #confirmedMs = new WeakMap<Peer, number>()
+  /** When the first link since this node's start could be used. A peer is a member earlier, from its hello on. */
+  #firstLinkMs = Infinity
   #lastId = 0
 
   constructor(
@@ -80,6 +82,7 @@ export class Liveness {
 
   /** The peer has a new link, on which it may answer. */
   linked(node: NodeId, nowMs: number): void {
+    this.#firstLinkMs = Math.min(this.#firstLinkMs, nowMs)
     if (this.#probes.has(node)) this.#ping(node, nowMs)
   }
 
@@ -121,9 +124,12 @@ export class Liveness {
 
   #dueMs(node: NodeId, { sentMs, timeoutMs, isAnswered }: Probe): number {
     if (isAnswered) return sentMs + probeAfterMs
+    if (!this.#silent.has(node)) {
+      // After a start, the links open together, so the others may be just behind the first.
+      const linksUpMs = Math.min(sentMs + firstLinkTimeoutMs, this.#firstLinkMs + probeTimeoutMs)
+      return Math.max(sentMs + timeoutMs, linksUpMs)
+    }
     const { links, membership } = this.#context
-    if (!this.#silent.has(node))
-      return sentMs + (membership.members().next().done === true ? firstLinkTimeoutMs : timeoutMs)
     // A node that was never heard of, or has been forgotten, has no address.
     return (links.peer(node) ?? membership.member(node)) === undefined ? Infinity : sentMs + repeatMs
   }

@@ -6,7 +6,7 @@ export const probeAfterMs = 100
 export const probeTimeoutMs = 400
 /** The same for a home that must be dialled, in a large space. It has the handshakes of dozens of hosts to answer. */
 export const homeDialTimeoutMs = 1_000
-/** The same on a node that has just started, and has met no peer yet. Its first link takes several round trips. */
+/** The same on a node that has just started, and has had no link yet. Its first takes several round trips. */
 export const firstLinkTimeoutMs = 1_500
 /** The longest wait for a peer that has failed, or for a write that does not arrive. */
 export const silenceMs: number = probeAfterMs + probeTimeoutMs

@@ -98,7 +98,8 @@ export class TurnProtocol implements Protocol<TurnMessage | undefined> {
   }
 
   peerArrived({ node }: Peer): void {
-    if (this.step !== undefined) this.#arrived.push(node)
+    // Before the first use, `Liveness` needs to learn only that there has been a link.
+    if (this.step !== undefined || this.#arrived.length === 0) this.#arrived.push(node)
   }
 
   needsLink(node: NodeId, nowMs: number): boolean {
