@@ -28,9 +28,7 @@ export class RacingFleet extends TestCluster {
       const isJob = at >= hosts
       const job = { address: '', isDiskless: true, join: [`node-${at % hosts}`] }
       const roster = Array.from({ length: hosts }, (_, host) => idOf(host)).filter((node) => node !== idOf(at))
-      this.add(isJob ? job : { join: [`node-${at >> 1}`], roster, holdsAll: true }).attach(
-        (context) => new TurnProtocol(context),
-      )
+      this.add(isJob ? job : { join: [`node-${at >> 1}`], roster, holdsAll: true })
       this[isJob ? 'jobs' : 'hosts'].push(at)
       if (at === hosts - 1) {
         this.idle(5_000)
@@ -42,6 +40,11 @@ export class RacingFleet extends TestCluster {
     this.idle(3_000)
     this.slowLink = { bytesPerSecond: Infinity, delayMs: stepMs }
     this.handshakeMs = 6
+  }
+
+  protected override attachProtocols(machine: Machine): void {
+    super.attachProtocols(machine)
+    machine.attach((context) => new TurnProtocol(context))
   }
 
   idle(ms: number): void {

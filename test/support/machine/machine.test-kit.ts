@@ -80,12 +80,17 @@ export class TestCluster {
       holds: () => true,
       ...more,
     })
-    machine.attach((context) => new BudgetRights(context))
-    machine.attach((context) => new ConflictProtocol(context))
+    this.attachProtocols(machine)
     this.machines.push(machine)
     this.#rows.push(rows)
     this.feed(at, { kind: 'timer' })
     return machine
+  }
+
+  /** As on a real node, this precedes the first step, so that a protocol sees every link come up. */
+  protected attachProtocols(machine: Machine): void {
+    machine.attach((context) => new BudgetRights(context))
+    machine.attach((context) => new ConflictProtocol(context))
   }
 
   requestRights(at: number, key: string, needed: number): void {
