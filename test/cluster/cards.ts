@@ -248,7 +248,7 @@ export function listedConflictOf(conflict: Conflict): ListedConflict {
     isOpen: state === 'open',
     kinds: [...new Set(reasons.map(({ kind }) => kind))],
     values: sides.flatMap(({ name, values }) =>
-      values.map((each) => ({ ...fieldValueOf(each), side: name, dot: JSON.stringify(each.dot) })),
+      values.map((each) => ({ ...fieldValueOf(each), side: name, agent: each.agent, dot: JSON.stringify(each.dot) })),
     ),
     winners: sides.flatMap(({ won }) => (won === undefined ? [] : JSON.stringify(won.dot))),
     current: (current.find(({ key }) => key === cardOf(conflict))?.value ?? {}) as Fields,

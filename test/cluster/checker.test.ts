@@ -114,7 +114,7 @@ const decide = (ms: number, shown: ListedConflict, choice: CardChoice): Line => 
 const disputed = (...owners: readonly string[]): ListedConflict => ({
   isOpen: true,
   kinds: ['field'],
-  values: owners.map((value) => ({ field: 'owner', value, side: value, dot: value })),
+  values: owners.map((value) => ({ field: 'owner', value, side: value, agent: value, dot: value })),
   winners: [],
   current: { owner: owners.at(-1) },
   discards: {},
@@ -506,7 +506,7 @@ test('finds a decision that discards more than it was shown as losing', () => {
 test('a decision may give up a hidden value in another field only if it was shown', () => {
   const lines = [...race, update(10, {}, { note: 'x' }), update(10, {}, { note: 'y' })]
   const owners = { ...disputed('a', 'b'), current: { owner: 'b', note: 'y' } }
-  const notes = ['x', 'y'].map((value) => ({ field: 'note', value, side: value, dot: value }))
+  const notes = ['x', 'y'].map((value) => ({ field: 'note', value, side: value, agent: value, dot: value }))
   const both = { ...owners, values: [...owners.values, ...notes] }
   const judge = (shown: ListedConflict, note: string): string[] =>
     found([
@@ -532,7 +532,7 @@ test('a correction may replace an undisputed value only if it was shown', () => 
 
 test('a picked side that has two values in a field must keep the later one', () => {
   const shown = disputed('a', 'c')
-  const values = [...shown.values, { field: 'owner', value: 'b', side: 'a', dot: 'b' }]
+  const values = [...shown.values, { field: 'owner', value: 'b', side: 'a', agent: 'a', dot: 'b' }]
   const lines = [...race, update(10, {}, { owner: 'c' }), decide(20, { ...shown, values }, { kind: 'pick', side: 'a' })]
   expect(found([...lines, ...cardEnds({ owner: 'b' }, closed(shown, {}))])).toEqual([])
   expect(found([...lines, ...cardEnds({ owner: 'a' }, closed(shown, {}))])).toEqual(['pick'])
@@ -616,6 +616,18 @@ test('finds a repeated value that does not race a change, hides it, or is in dis
   const twice = disputed('a', 'a')
   const repeats = [set(1, read), update(10, read, read), update(10, read, read)]
   expect(found([...repeats, review(20, twice), ...cardEnds(read, twice)])).toEqual(['repeated value'])
+})
+
+test('tells a repeated value from the stale write that it came from', () => {
+  const read = { owner: 'a' }
+  const raced = [update(1, {}, read), update(10, read, { owner: 'b' }), update(20, read, read)]
+  const judge = (agent: string, ...kinds: string[]): string[] => {
+    const values = [{ field: 'owner', value: 'a', side: agent, agent, dot: 'a' }]
+    return found([...raced, ...cardEnds({ owner: 'b' }, { ...disputed('b'), kinds, values })])
+  }
+  expect(judge('c0', 'stale', 'race')).toEqual([])
+  expect(judge('c1', 'stale', 'race')).toEqual(['repeated value'])
+  expect(judge('c0', 'field', 'race')).toEqual(['repeated value'])
 })
 
 test('finds a later write that a policy undoes, or a pick that was not shown that', () => {

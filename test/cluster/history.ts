@@ -80,6 +80,7 @@ export interface FieldValue {
 
 export interface DisputedValue extends FieldValue {
   readonly side: string
+  readonly agent: string
   /** Identifies the write, which the value does not if it is repeated. */
   readonly dot: string
 }

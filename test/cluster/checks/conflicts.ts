@@ -2,7 +2,7 @@
  * Checks that a collision on a card stays a conflict until it is decided, whatever agents write meanwhile. The numbers are
  * those of the properties in docs/internals/decisions/conflicts.md.
  */
-import type { FieldValue, ListedConflict } from '../history.ts'
+import type { DisputedValue, FieldValue, ListedConflict } from '../history.ts'
 import {
   cardHistories,
   isAboutFields,
@@ -22,7 +22,7 @@ const maxEvidence = 40
 /** The latest time at which an operation may have taken effect. */
 const lastMs = (op: Operation): number => (isOk(op) ? op.endMs : Infinity)
 const requiresPerson = ({ key }: CardHistory): boolean => /^(?:order|refund)\//.test(key)
-const openValues = ({ conflict }: CardHistory): readonly FieldValue[] => (conflict?.isOpen ? conflict.values : [])
+const openValues = ({ conflict }: CardHistory): readonly DisputedValue[] => (conflict?.isOpen ? conflict.values : [])
 
 /**
  * An acknowledged value is left at the end, visible or in a conflict, unless an update had read it, a removal followed it,
@@ -184,7 +184,9 @@ export function repeatedValues(operations: readonly Operation[], count: Count): 
         count('repeats that raced a change')
         if (conflict?.isOpen !== true || !conflict.kinds.includes('race'))
           report(`${field} was changed and concurrently repeated, and that is no race`, change, repeat)
-        if (openValues(card).some((value) => value.field === field && value.value === old))
+        if (
+          openValues(card).some((value) => value.field === field && value.value === old && !isOfStaleWrite(card, value))
+        )
           report(`the repeated value of ${field} is in dispute`, change, repeat)
       }
     }
@@ -195,6 +197,13 @@ export function repeatedValues(operations: readonly Operation[], count: Count): 
     }
   }
   return found
+}
+
+/** A `stale` conflict keeps showing what an update wrote on a changed premise, also after that has been replaced. */
+function isOfStaleWrite({ conflict, writes }: CardHistory, { value, agent }: DisputedValue): boolean {
+  const wroteIt = (op: Of<'update'>): boolean =>
+    op.client === agent && newValues(op).some((each) => each.value === value)
+  return conflict?.kinds.includes('stale') === true && of(writes, 'update').some(wroteIt)
 }
 
 /** Returns the number of hidden values for each disputed field. */
