@@ -1,6 +1,6 @@
 import { expect, test, vi } from 'vitest'
 import type { Delta } from '../crdt/delta.ts'
-import type { OriginId } from '../crdt/version-vector.ts'
+import type { Dot, OriginId } from '../crdt/version-vector.ts'
 import type { Space } from '../replica/space.ts'
 import type { NodeId } from '../wire/frame-types.ts'
 import { Home } from './home.ts'
@@ -9,8 +9,8 @@ import { Tickets, type TicketKeys } from './tickets.ts'
 import { lingerMs, maxHoldMs, maxShareMs, maxWaitMs, tickMs } from './timing.ts'
 import type { TurnContext } from './turn-context.ts'
 
-/** A node that is its own home. Each message takes one tick. */
-function ownHome() {
+/** A node that is its own home. Each message takes one tick. Each grant names the `lost` writes, which never arrive. */
+function ownHome(lost: readonly Dot[] = []) {
   const node = 'self' as NodeId
   const space = { id: 'space', vector: new Map(), entry: () => ({ storedTypes: [] }) } as unknown as Space
   const sent: TurnMessage[] = []
@@ -33,7 +33,7 @@ function ownHome() {
       if (message.kind === 'ask') home.ask(node, message, nowMs)
       if (message.kind === 'release') home.release(node, message, nowMs)
       if (message.kind === 'defer') home.defer(node, message.id)
-      if (message.kind === 'grant') tickets.granted(node, message, nowMs)
+      if (message.kind === 'grant') tickets.granted(node, { ...message, dots: [...message.dots, ...lost] }, nowMs)
       if (message.kind === 'advanced') tickets.advanced(node, message, nowMs)
     }
     for (const role of [home, tickets]) {
@@ -64,6 +64,36 @@ test('[OW1] no call in a long queue that advances goes on without its turn', () 
     expect(tickets.enter(keys, wake)).toBe(false)
     tickets.used(keys, true)
   }
+})
+
+test.for([
+  { queue: 'one entry', keysAt: () => ['k'] },
+  { queue: 'a chain of entries', keysAt: (at: number) => [`${at}`, `${at + 1}`] },
+])('[OW1] no rider goes on without its turn behind slow clients, on $queue', ({ keysAt }) => {
+  for (const holdMs of [20, 100, 200]) {
+    const { tickets, tick } = ownHome()
+    const length = (3 * maxWaitMs) / holdMs
+    const calls = Array.from({ length }, (_, at) => ({ written: keysAt(at), read: [], caller: `${at}` }))
+    for (const keys of calls) tickets.enter(keys, wake)
+    for (const keys of calls) {
+      while (tickets.enter(keys, wake) === undefined) tick()
+      expect(tickets.enter(keys, wake)).toBe(false)
+      for (let ms = 0; ms < holdMs; ms += tickMs) tick()
+      tickets.used(keys, true)
+    }
+  }
+})
+
+test('[OW2] a rider waits no longer than the turn before it, while no turn can begin', () => {
+  const { tickets, tick } = ownHome([{ origin: 'writer' as OriginId, seq: 1 }])
+  const calls = ['first', 'rider'].map((caller) => ({ written: ['k'], read: [], caller }))
+  for (const keys of calls) tickets.enter(keys, wake)
+  for (let ms = 0; ms <= maxWaitMs; ms += tickMs) {
+    // As if the home changed.
+    if (ms % 200 === 100) tickets.requeueAll()
+    tick()
+  }
+  expect(calls.map((keys) => tickets.enter(keys, wake))).toEqual([true, true])
 })
 
 test('[OW1] a faster client of the same node does not take the turn that is kept for a retry', () => {

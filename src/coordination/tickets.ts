@@ -469,9 +469,14 @@ export class Tickets {
   #openInOrder(ticket: Ticket, state: TicketState & { kind: 'granted' }, nowMs: number): void {
     const request = ticket.request as Request
     const rivals = (): Request[] => [...new Set(this.#granted.rivalsOf(request))]
-    const isNext = (): boolean => !this.#active.wouldBlock(request) && rivals().every(({ id }) => id >= request.id)
-    if (this.#active.has(request) || isNext()) return this.#openIfCaughtUp(ticket, state, nowMs)
-    ticket.blockedSinceMs = undefined
+    if (this.#active.has(request)) return this.#openIfCaughtUp(ticket, state, nowMs)
+    if (this.#active.wouldBlock(request)) ticket.blockedSinceMs = undefined
+    else {
+      const ahead = rivals().filter(({ id }) => id < request.id)
+      if (ahead.length === 0) return this.#openIfCaughtUp(ticket, state, nowMs)
+      // It is blocked for as long as they are. If it began anew, riders that swap places would prolong each other's waits.
+      ticket.blockedSinceMs = Math.max(...[request, ...ahead].map((each) => each.ticket.blockedSinceMs ?? nowMs))
+    }
     if (nowMs - state.sinceMs < maxHoldMs) return
     const behind = rivals().filter((rival) => rival.id > request.id && !this.#active.has(rival))
     for (const rider of [request, ...behind]) {
