@@ -1,4 +1,4 @@
-import { expect, test } from 'vitest'
+import { expect, test, vi } from 'vitest'
 import type { OriginId } from '../crdt/version-vector.ts'
 import type { Space } from '../replica/space.ts'
 import type { NodeId } from '../wire/frame-types.ts'
@@ -136,6 +136,16 @@ test('[OW11] a node waits once for a transfer that does not begin', () => {
   const { waitedMs, withoutTurn } = write('job')
   expect([waitedMs >= maxTransferGapMs, waitedMs < maxWaitMs, withoutTurn]).toEqual([true, true, true])
   expect(write('job').waitedMs).toBeLessThan(silenceMs)
+})
+
+test('[OW11] the wait for missed writes does not use up the time that a write has for its turn', () => {
+  const { tickets, tick, write } = startedNode((nowMs) => nowMs < 1_000, Infinity)
+  tickets.enter({ written: ['job'], read: [] }, () => undefined)
+  for (let ms = 0; ms < 1_000; ms += tickMs) tick()
+  expect(tickets.isCatchingUp).toBe(true)
+  // Another node has the turn.
+  vi.spyOn(tickets, 'granted').mockReturnValue()
+  expect(write('other').waitedMs).toBeGreaterThan(maxWaitMs + maxTransferGapMs / 2)
 })
 
 test('[OW2] a node that had caught up does not wait for the transfer after a partition', () => {

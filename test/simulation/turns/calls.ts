@@ -49,6 +49,8 @@ export interface Outcome {
   readonly withoutTurn: boolean
   /** Whether a bulk transfer into the node advanced during the call. */
   readonly sawTransfer: boolean
+  /** Whether the node was already waiting for missed writes when the call began. */
+  readonly joinedCatchUp: boolean
   readonly error: SkeinError | undefined
 }
 
@@ -128,9 +130,11 @@ function commitInTurn(
   commit: (run: NodeRun) => Committed<void>,
   then: (outcome: Outcome) => void,
 ): void {
-  const { machine } = host.current as NodeRun
+  const { machine, turns } = host.current as NodeRun
   const startedMs = context.now
   const steps = machine.catchUpProgress?.steps
+  const needsTurn = planned !== undefined && !space.deleted && machine.hasPeers === true
+  const joinedCatchUp = needsTurn && turns.ticketsOf(space).isCatchingUp
   const write = (withoutTurn: boolean): boolean => {
     let dot: Dot | undefined
     let error: SkeinError | undefined
@@ -141,7 +145,8 @@ function commitInTurn(
       error = thrown
     }
     const sawTransfer = machine.catchUpProgress?.steps !== steps
-    then({ startedMs, endedMs: context.now, vector: new Map(space.vector), dot, withoutTurn, sawTransfer, error })
+    const vector = new Map(space.vector)
+    then({ startedMs, endedMs: context.now, vector, dot, withoutTurn, sawTransfer, joinedCatchUp, error })
     return dot !== undefined
   }
   if (planned !== undefined) return simulateTurn(context, host, space, planned, write)

@@ -19,6 +19,8 @@ export const programPrefix = 'program/'
 /** The longest wait under any faults, and under a single one. */
 const maxWaitMs = 2_100
 const maxWaitForOneFaultMs = 1_000
+/** The wait for missed writes outlasts the last step of their transfer by this long. */
+const transferGapMs = 1_500
 /** An uncontended write that takes longer has paid for a fault. A node may pay when it begins, and when it ends. */
 const slowMs = 450
 const maxSlowCalls = 2
@@ -205,7 +207,8 @@ export class TurnOracle {
     const blockedMs = endedMs - Math.max(startedMs, this.#advancedMs.get(host.index) ?? 0, ahead?.endedMs ?? 0)
     // A client's queue of transactions keeps its turn for several runs, so waiting behind others is no cost of the fault.
     const paidMs = call.retry === undefined ? waitedMs : blockedMs
-    if (isOneFault ? paidMs > maxWaitForOneFaultMs : blockedMs > maxWaitMs)
+    const catchUpMs = this.#climate === 'chaos' && call.joinedCatchUp ? transferGapMs : 0
+    if (isOneFault ? paidMs > maxWaitForOneFaultMs : blockedMs > maxWaitMs + catchUpMs)
       context.violate('bounded waits', `${describe(call)} has waited for ${waitedMs} ms`)
     if (!isOneFault || waitedMs <= slowMs || keysOf(call)[0]?.startsWith(probePrefix) !== true) return
     this.#count('an uncontended write paid for a fault')
