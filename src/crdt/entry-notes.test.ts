@@ -33,6 +33,7 @@ const keep: Edit = (change, entry) => {
 
 /** A replica with one entry, whose deltas reach another replica only through `sendTo`. */
 class Side {
+  nowMs: number = nowMs
   readonly #replica: Replica
   readonly #key: string
 
@@ -47,7 +48,7 @@ class Side {
 
   /** Applies the edits as one transaction. */
   write(...edits: readonly Edit[]): this {
-    this.#replica.transact(this.#replica.open('s'), { nowMs, agent: 'a', reason: undefined }, (change) => {
+    this.#replica.transact(this.#replica.open('s'), { nowMs: this.nowMs, agent: 'a', reason: undefined }, (change) => {
       for (const edit of edits) edit(change, this.entry)
     })
     return this
@@ -107,8 +108,11 @@ test.each<[string, Edit]>([
   expect(side.write(edit).entry.empty).toBe(true)
 })
 
-test('the note does not outlive the last lasting value', () => {
-  expect(hasExistenceNote(new Side().write(set({ x: 1 })).write(set({ x: 2 }, 1_000)).entry)).toBe(false)
+test('the note lasts as long as the values', () => {
+  const side = new Side().write(set({ x: 1, y: 1 })).write(set({ x: 2, y: 2 }, 1_000))
+  expect(hasExistenceNote(side.entry)).toBe(true)
+  side.nowMs += 1_000
+  expect(hasExistenceNote(side.write(unset('x')).entry)).toBe(false)
 })
 
 test.each([
@@ -128,6 +132,8 @@ test.each<[string, readonly Edit[], readonly Edit[], boolean]>([
   ['two updates', [set({ y: 1 })], [set({ x: 1 })], false],
   ['two deletions', [remove], [remove], false],
   ['a deletion and an update that expires', [remove], [set({ x: 1 }, 1_000)], false],
+  ['a lifetime and an update', [set({ x: 0, y: 0 }, 1_000)], [set({ x: 1 })], false],
+  ['a lifetime and a new field', [set({ x: 0, y: 0 }, 1_000)], [set({ z: 1 })], false],
   ['a deletion and a new creation', [remove], [remove, set({ x: 1 })], false],
   ['the removal of one field and an update', [unset('y')], [set({ x: 1 })], false],
 ])('whether %s leave an entry that is deleted and updated', (_, left, right, expected) => {

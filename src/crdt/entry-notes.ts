@@ -16,7 +16,7 @@ import { tryDecodeValue } from '../base/encoding/msgpack.ts'
 import { asList, isNonNegativeInteger } from '../base/encoding/value.ts'
 import { isReservedKey } from '../base/reserved-keys.ts'
 import { pathOf, rootPath, type Path, type Sibling, type Siblings, type TypeId } from './cell-model-and-merge.ts'
-import { cellKey, type ChangeSet, type Entry } from './change-set.ts'
+import { cellKey, lastExpiryOf, type ChangeSet, type Entry } from './change-set.ts'
 import { notesTypeId, type Cells, type CrdtType } from './crdt-type-interface.ts'
 import { bytesToWrite, type CellWrite } from './delta.ts'
 import { dotOf } from './dot-codec.ts'
@@ -128,21 +128,21 @@ export function wasCreatedAfter(entry: Entry, time: number): boolean {
 
 /**
  * Reports whether the entry was deleted concurrently with an update: the update's values are live, but the note of the
- * entry's creation is gone. Values with a time to live do not count, because the note would have to expire with them,
- * unless they have replaced an update that was known to have met the deletion.
+ * entry's creation is gone. Values with a time to live do not count, because an entry that is created with them gets no
+ * note, unless they have replaced an update that was known to have met the deletion.
  */
 export function isDeletedAndUpdated(entry: Entry): boolean {
   if (isReservedKey(entry.key) || !entry.types().some(notesExistence) || hasExistenceNote(entry)) return false
-  return hasLastingValue(entry.types(), (type) => entry.cells(type)) || readInUse(entry) !== undefined
+  return hasLastingValue(entry) || readInUse(entry) !== undefined
 }
 
 export function notesExistence(type: TypeId): boolean {
   return typeOf(type)?.notesExistence === true
 }
 
-function hasLastingValue(types: readonly TypeId[], cellsOf: (type: TypeId) => Cells): boolean {
-  for (const type of types.filter(notesExistence)) {
-    for (const [, siblings] of cellsOf(type).all()) if (siblings.some(({ expires }) => expires === 0)) return true
+function hasLastingValue(entry: Entry): boolean {
+  for (const type of entry.types().filter(notesExistence)) {
+    for (const [, siblings] of entry.cells(type).all()) if (siblings.some(({ expires }) => expires === 0)) return true
   }
   return false
 }
@@ -158,7 +158,7 @@ export function updateNotes(
   change.eachChanged((entry, writes, isCleared) => {
     if (isReservedKey(entry.key)) return
     if (entry.hasFieldNotes !== false) updateFieldNotes(change, entry, writes)
-    if (isCleared || writes.some(isRemovalOrExpiring)) removeObsoleteNotes(change, entry, writes, isCleared)
+    if (isCleared || writes.some(isRemovalOrExpiring)) removeObsoleteNotes(change, entry)
     if (!writes.some(isLastingWrite) || hasExistenceNote(isCleared ? change.after(entry) : entry)) return
     // A write that is merged with a deletion has removed the note on purpose; see `merge-write.ts`.
     if (change.wrote(entry, notesTypeId, rootPath)) return
@@ -181,35 +181,21 @@ export function isLastingWrite({ type, value, expires }: CellWrite): boolean {
   return value !== undefined && expires === 0 && notesExistence(type)
 }
 
-function isPick({ type, path, value }: CellWrite): boolean {
-  return type === notesTypeId && value !== undefined && isNoteOf('kept', path)
-}
-
 function isRemovalOrExpiring({ type, value, expires }: CellWrite): boolean {
   return type !== notesTypeId && (value === undefined || expires !== 0)
 }
 
-function stagedCells(change: ChangeSet, entry: Entry): (type: TypeId) => Cells {
-  return (id) => change.cells(entry, { id })
-}
-
-function removeObsoleteNotes(change: ChangeSet, entry: Entry, writes: readonly CellWrite[], isCleared: boolean): void {
+/**
+ * Removes all notes of an entry that has no value left. The note of existence goes as soon as all values have expired,
+ * because nodes may remove those concurrently, and none of them would then remove the last.
+ */
+function removeObsoleteNotes(change: ChangeSet, entry: Entry): void {
   if (entry.cells(notesTypeId).empty) return
-  const cellsOf = stagedCells(change, entry)
   const types = change.types(entry)
-  const replacesLastingValue = ({ type, path }: CellWrite): boolean =>
-    entry
-      .cells(type)
-      .get(path)
-      .some(({ expires }) => expires === 0)
-  const isObsolete = (path: Path): boolean => {
-    if (types.length === 0) return true
-    // A write that was concurrent with the decision leaves this note behind. It must not outlast that of existence.
-    if (path === inUsePath) return !isDeletedAndUpdated(entry) && (entry.types().length === 0 || isObsolete(rootPath))
-    // A pick of a value that expires deletes nothing, although it may remove the last lasting value.
-    const isReplaced = path === rootPath && (isCleared || writes.some(replacesLastingValue))
-    return isReplaced && !hasLastingValue(types, cellsOf) && !writes.some(isPick)
-  }
-  const obsolete = Array.from(cellsOf(notesTypeId).all(), ([path]) => path).filter(isObsolete)
+  if (types.some((id) => lastExpiryOf(change.cells(entry, { id })) > change.nowMs)) return
+  // A write that was concurrent with a decision leaves the note of use behind. It must not outlast that of existence.
+  const isObsolete = (path: Path): boolean =>
+    types.length === 0 || path === rootPath || (path === inUsePath && !isDeletedAndUpdated(entry))
+  const obsolete = Array.from(change.cells(entry, notesType).all(), ([path]) => path).filter(isObsolete)
   for (const path of obsolete) writeNote(change, entry, path, undefined)
 }
