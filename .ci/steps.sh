@@ -1,6 +1,6 @@
 # What `.ci/run` and `.ci/issue` share. Steps run one at a time, because the verdicts of some depend on elapsed time.
 # The last line is `N passed, N failed` (and `, N skipped`): each test counts as one, and so does each other step.
-# Whatever could not run counts as failed. Skipped are only known failures, and cases of a contract that do not apply.
+# Whatever could not run counts as failed. Skipped are only cases of a contract that do not apply.
 set -uo pipefail
 cd "$(dirname "${BASH_SOURCE[0]}")/.." || exit 1
 # shellcheck source=.ci/tools.sh

@@ -63,7 +63,7 @@ test('[M65] the conflict has the value of every writer that changed a field from
     return next
   }
   const [, second = ''] = [1, 2, 3].map((a) => write('', {}, a))
-  // A write that expires moves the hidden value that it replaces to the record of the conflict.
+  // This write expires first, but leaves a rival. It must not remove the hidden values, because no ending would record them.
   write(second, { a: 2 }, 4, 60_000)
   const disputed = site.only().sides.flatMap((side) => side.values.map(({ value }) => value))
   expect(disputed).toEqual(expect.arrayContaining([1, 2, 3, 4]))

@@ -1,6 +1,13 @@
 import { expect, test } from 'vitest'
-import { failingHistories } from '../../test/regressions/known-failures.ts'
-import { History, begin, clash, set, unset, type Site } from '../../test/support/conflicts/conflicts.test-kit.ts'
+import {
+  History,
+  begin,
+  clash,
+  set,
+  setExpiring,
+  unset,
+  type Site,
+} from '../../test/support/conflicts/conflicts.test-kit.ts'
 import { hotFieldEvents } from '../../test/support/conflicts/disputing-agents.test-kit.ts'
 import { Draws, runHistory, runHotHistory } from '../../test/support/conflicts/random-history.test-kit.ts'
 import { coversRareEvents, seeds, sized } from '../../test/support/random-runs.ts'
@@ -23,8 +30,7 @@ const setA = { key: 'k', type: 'record', op: 'set', fields: { a: 3 } }
 
 test('[M1] [M16] [M17] the properties of conflicts hold in random histories', () => {
   const counts = new Map<string, number>()
-  const knownToFail = new Set(failingHistories.map(({ seed }) => seed))
-  for (const seed of seeds(9, 300)) if (!knownToFail.has(seed)) runHistory(new Draws(seed), counts)
+  for (const seed of seeds(9, 300)) runHistory(new Draws(seed), counts)
   if (!coversRareEvents) return
   // A property says nothing unless its premise occurs.
   expect([...counts.keys()]).toEqual(
@@ -38,6 +44,7 @@ test('[M1] [M16] [M17] the properties of conflicts hold in random histories', ()
       'a write to a held entry is rejected',
       'an ordinary write changes a disputed field',
       'an expiry ends a conflict',
+      'a write removes a lasting value that no read showed',
       'a decision is accepted after a write to a disputed field',
       'a decision is accepted after a write to another field',
       'a decision is rejected as stale',
@@ -364,4 +371,105 @@ test('the end of a dispute is recorded although a decision arrives while a snaps
   third.merge(right, () => third.pullAll(left))
   history.heal()
   expect(third.all()[0]?.decisions).toHaveLength(2)
+})
+
+test("what a node with older rules has recorded does not close a person's conflict", () => {
+  const rule = { rule: 'unique', field: 'seat' } as const
+  const [history, left, right] = begin({ rule })
+  set('a', { seat: 3 })(left)
+  set('b', { seat: 3 })(right)
+  history.heal()
+  set('b', { seat: 1 })(right)
+  right.settle()
+  left.declare([{ ...rule, needsPerson: true }], 2, { approvers: ['pia'] })
+  expect(left.only().needsPerson).toBe(true)
+  left.merge(right)
+  expect(left.only().needsPerson).toBe(true)
+})
+
+test("a policy's concurrent keep-both never hides what awaits a person", () => {
+  const rule = { rule: 'exclusive', field: 'a', values: [['done', 'cancelled']], needsPerson: true } as const
+  const [history, left, right] = begin({ rule, options: { policies: [{ name: 'both', resolution: 'keep-both' }] } })
+  set('k', { a: 'done' })(left)
+  set('k', { a: 'open' })(right)
+  history.exchange()
+  set('k', { a: 'cancelled' })(left)
+  setExpiring('k', { a: 'new' })(right)
+  left.pullAll(right)
+  expect(left.only().needsPerson).toBe(true)
+  left.isDown = true
+  history.pass(30)
+  left.isPaused = true
+  left.pullAll(right)
+  expect(left.only().needsPerson).toBe(true)
+})
+
+test("the end of a person's conflict is recorded again after a late pick has reopened it", () => {
+  const [history, left, right, third] = begin({
+    rule: { rule: 'exclusive', field: 'a', values: [['done', 'cancelled']], needsPerson: true },
+    before: set('k', { name: 'x' }),
+  })
+  set('k', { a: 'done' })(third)
+  set('k', { a: 'open' })(left)
+  history.heal()
+  left.pick('agent-c')
+  set('k', { a: 'cancelled' })(third)
+  right.pick('agent-a')
+  third.pullAll(right)
+  third.resolve(third.only().id, { kind: 'write', entries: { k: { name: 'y' } } })
+  third.pullAll(left)
+  expect(third.only().reasons.map(({ kind }) => kind)).toContain('exclusive')
+  unset('k', 'a')(right)
+  third.pullAll(right)
+  const { id } = third.only()
+  const ended = third.layer.index.asDecided(id, ({ isEnding, agent }) => isEnding && agent === 'agent-b')
+  expect(ended?.reasons.map(({ rule }) => rule.name)).toContain('exclusive')
+})
+
+test('a pick shows a hidden later write that it gives up', () => {
+  const [history, left, right, third] = begin()
+  for (const site of [right, third]) set('k', { a: site.number })(site)
+  right.pullAll(third)
+  set('k', { a: 'later' })(right)
+  setExpiring('k', { a: 'expires' })(left)
+  set('k', { a: 'newest' })(third)
+  history.heal()
+  expect(left.only().sides.find(({ name }) => name === 'agent-a')?.discards).toMatchObject([{ value: 'later' }])
+})
+
+test('a write is not taken for the repeat of a value that a pick has rejected', () => {
+  const [history, left, right, third] = begin()
+  set('k', { to: 'work' })(right)
+  set('k', { to: { city: 'Oslo' } })(third)
+  set('k', { to: 'home' })(left)
+  history.heal()
+  third.pick('agent-a')
+  set('k', { to: { city: 'Rome' } })(left)
+  history.heal()
+  set('k', { to: 'work' })(right)
+  expect(right.read('k', record)).toEqual({ to: 'work' })
+})
+
+test('a pick also decides the report about the earlier values of its field, and does not announce otherwise', () => {
+  const [history, left, right, third] = begin({
+    rule: { rule: 'field', needsPerson: true },
+    before: set('k', { b: 0 }),
+  })
+  for (const site of [left, right]) set('k', { a: site.number })(site)
+  right.pullAll(left)
+  right.only()
+  unset('k', 'a')(left)
+  set('k', { a: 2 })(third)
+  right.pullAll(left)
+  history.heal()
+  expect(right.only().sides.find(({ name }) => name === 'agent-c')).not.toHaveProperty('leavesOpen')
+  expect(right.pick('agent-c')).toBe('closed')
+})
+
+test.for([
+  ['a write to a disputed register whose value has expired is a later write', 52000074],
+  ['a pick of a side that has lost its rival is stale', 52001403],
+  ['a conflict that was decided more than once does not end without a record', 52001056],
+] as const)('%s (history %i)', ([, seed]) => {
+  expect(() => runHistory(new Draws(seed), new Map())).not.toThrow()
 })

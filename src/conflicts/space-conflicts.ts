@@ -207,7 +207,7 @@ export class SpaceConflicts {
       const steady = isCleared ? undefined : this.index.rows.steadyFields(entry.key)
       if (steady !== undefined && spareSteadily(change, entry, steady, writes)) return
       const conflict = this.index.beforeWrite(entry.key)
-      const error = conflict && spareDisputes(change, this.space, conflict, entry, writes, isCleared)
+      const error = conflict && spareDisputes(change, conflict, entry, writes, isCleared)
       rejection ??= error
     })
     return rejection

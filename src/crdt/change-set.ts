@@ -630,15 +630,15 @@ export class ChangeSet {
   }
 
   /**
-   * Keeps the `spared` siblings of a cell that the transaction writes or removes. If it only repeats the value of the
-   * cell's newest sibling, the cell is left as it is.
+   * Keeps the `spared` siblings of a cell that the transaction writes or removes. If it only repeats a value that is
+   * `visible`, the cell is left as it is.
    */
-  spare(entry: Entry, type: TypeId, path: Path, spared: readonly Dot[]): void {
+  spare(entry: Entry, type: TypeId, path: Path, spared: readonly Dot[], visible: readonly Dot[]): void {
     const staged = this.#stage(entry)
     const cell = staged.pending.get(cellKey(type, path))
     if (cell === undefined) return
     const value = ensureEncoded(cell)
-    const shown = cell.base.filter((sibling) => !hasDot(spared, sibling)).slice(-1)
+    const shown = cell.base.filter((sibling) => hasDot(visible, sibling)).slice(-1)
     const isRepeated = value !== undefined && holdsOnly(shown, value, cell.expires)
     if (isRepeated) {
       cell.value = undefined

@@ -236,7 +236,7 @@ export const alterations: Readonly<Record<string, Alteration>> = {
     edits: [
       {
         file: 'src/conflicts/detect/spare-disputes.ts',
-        from: 'change.spare(entry, type, path, byCell.get(path) ?? none)',
+        from: 'change.spare(entry, type, path, byCell.get(path) ?? none, inField(shown, { type, path }))',
         to: 'void path',
       },
     ],

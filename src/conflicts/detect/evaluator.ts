@@ -5,6 +5,7 @@ import { limits } from '../../base/limits.ts'
 import { isReservedKey, taskPrefix } from '../../base/reserved-keys.ts'
 import { hasDot } from '../../crdt/cell-model-and-merge.ts'
 import { wasCreatedAfter } from '../../crdt/entry-notes.ts'
+import { fieldNamesOf } from '../../crdt/type-helpers/cell-helpers.ts'
 import { typeOf } from '../../crdt/types/all-types.ts'
 import { racersOf, winsKey, winsType } from '../../crdt/wins.ts'
 import type { Space } from '../../replica/space.ts'
@@ -114,20 +115,8 @@ export class Evaluator {
     const records = [record, ...guarded]
     const isOpen = (reason: Reason): boolean => !records.some((each) => each.accepts(reason))
     const recorded = record.found.filter((reason) => isRecorded(reason) || reason.rule.kind === stale)
-    // A write may have moved hidden values from the entry to the record. Pass them to the rules as if the entry still
-    // had them.
-    const isKeptDispute = (reason: Reason): boolean =>
-      reason.dispute !== undefined && reason.rule.kind.inspect !== undefined
-    const kept = recorded.filter(isKeptDispute).flatMap((reason) => {
-      const rule = this.#ruleInForce(subject, reason)
-      return rule !== undefined && isOpen({ ...reason, rule })
-        ? { ...reason, rule, cited: reason.cited.filter(({ key }) => key === subject[1]) }
-        : none
-    })
-    const shown = this.#findInState(subject, kept)
-    const valid = recorded
-      .filter((reason) => !isKeptDispute(reason))
-      .flatMap((reason) => this.#ifStillValid(subject, withDispute(reason, shown.disputes)))
+    const shown = this.#findInState(subject)
+    const valid = recorded.flatMap((reason) => this.#ifStillValid(subject, withDispute(reason, shown.disputes)))
     const further = shown.reasons.filter(
       (reason) => reason.rule.kind !== stale || !valid.some((other) => includes(other, reason)),
     )
@@ -166,7 +155,7 @@ export class Evaluator {
     return [{ rule: { ...plainRule(rivalDecisions), severity, ...handling }, cited, keys, heldKeys }]
   }
 
-  #findInState(subject: Subject, recorded: readonly Reason[]): StateFindings {
+  #findInState(subject: Subject): StateFindings {
     const [kind, key] = subject
     const nothing = { reasons: none, isContested: false, keys: none, hasPremises: false }
     if (kind === 'report') return nothing
@@ -180,7 +169,7 @@ export class Evaluator {
       const reasons = rules.flatMap((rule) => (rule.kind === doubleClaim ? reasonsOf(rule, findings) : none))
       return { ...nothing, reasons, isContested: findings.length > 0, keys: guardedKeys(key) }
     }
-    const state = new EntryState(entry, (other) => this.#space.entry(other), this.#rules.lastWriteWins, recorded)
+    const state = new EntryState(entry, (other) => this.#space.entry(other), this.#rules.lastWriteWins)
     const inspected = rules.flatMap((rule) => reasonsOf(rule, rule.kind.inspect?.(state, rule) ?? none))
     return {
       reasons: [...inspected, ...this.#invariants.find(subject)],
@@ -251,10 +240,15 @@ function reasonsOf(rule: ConflictRule, findings: readonly Finding[]): Reason[] {
  * anything.
  */
 function withDispute(recorded: Reason, disputes: readonly Dispute[] = none): Reason {
-  const { dispute: _, ...reason } = recorded
+  const { dispute: former, ...reason } = recorded
   // A stale write may also share a field with the write that it missed. Picking a value there would not make it less
   // stale.
-  if (reason.rule.kind === stale || (reason.isKept === true && recorded.dispute === undefined)) return reason
+  if (reason.rule.kind === stale) return reason
+  if (reason.isKept === true) {
+    if (former === undefined) return reason
+    const detail = `${fieldNamesOf(former.path).join('.') || 'it'} had rival values`
+    return { ...reason, detail, reportedPath: former.path }
+  }
   const dispute = disputes.find(
     ({ values }) =>
       values.filter((value) => [value, collided(value)].some((each) => hasDot(reason.cited, each))).length > 1,

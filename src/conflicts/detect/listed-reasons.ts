@@ -97,14 +97,16 @@ export class ListedReasons {
     if (before === undefined) return none
     // A new decision explains only the disappearance of what its author was shown.
     const decided = decisions.flatMap((each) => (before.decisionTimes.includes(each.time) ? none : each.reasons))
+    // What a write has ended under a lenient rule on another node may still await a person here.
+    const lenient = new Set(decisions.flatMap((each) => (each.isEnding ? each.reasons.map(({ rule }) => rule) : none)))
+    const explains = (other: ConflictRule, rule: ConflictRule): boolean =>
+      other.name === rule.name && other.kind === rule.kind && !(rule.needsPerson && lenient.has(other))
     const remaining = decided.length === 0 ? own : [...all, ...decided]
     const disputed = remaining.flatMap((each) =>
       each.dispute === undefined ? none : { type: each.dispute.type, path: each.dispute.path, rule: each.rule },
     )
     const continues = ({ rule, dispute }: Reason): boolean =>
-      (dispute === undefined ? remaining : overlapping(disputed, dispute)).some(
-        (other) => other.rule.name === rule.name && other.rule.kind === rule.kind,
-      )
+      (dispute === undefined ? remaining : overlapping(disputed, dispute)).some((other) => explains(other.rule, rule))
     if (this.#rows.inherited.has(row)) return before.reasons.filter((reason) => !continues(reason)).map(asInherited)
     return before.reasons.filter((reason, at) => !continues(reason) && this.#isInForce(row, reason, before.bases[at]))
   }
@@ -112,15 +114,6 @@ export class ListedReasons {
   forget(row: ConflictRow): void {
     this.#recent.delete(row)
     if (row.isListed) this.#rows.store(row, { listed: null })
-  }
-
-  /**
-   * Returns a digest of the rules whose change would explain that this finding is gone. That is normally its own rule.
-   * But a value that only the record holds may have been copied there for any rule, so then it is all of them.
-   */
-  #basisOf({ rule, cited }: Reason): string {
-    const isRecorded = cited.some(({ isRemoved }) => isRemoved)
-    return (isRecorded ? undefined : this.#digests.get(rule)) ?? this.#digestOfAll
   }
 
   #isInForce({ subject }: ConflictRow, { rule: { kind }, dispute }: Reason, basis: Value | undefined): boolean {
@@ -138,7 +131,7 @@ export class ListedReasons {
 
   #remember(row: ConflictRow, evaluation: Evaluation, reasons: readonly Reason[], before: Listing | undefined): void {
     const decisionTimes = evaluation.decisions.map(({ time }) => time)
-    const bases = reasons.map((reason) => this.#basisOf(reason))
+    const bases = reasons.map(({ rule }) => this.#digests.get(rule) ?? this.#digestOfAll)
     // A copy, because the result is a view of the encoder's buffer.
     const encoded = encodeValue([decisionTimes, bases, reasonsValue(reasons, maxValueBytes), listingFormat]).slice()
     // After a crash, replaying the deltas computes this listing again, unless it is the first or the rules have

@@ -13,7 +13,6 @@ import { limits } from '../../base/limits.ts'
 import { pathOf } from '../../crdt/cell-model-and-merge.ts'
 import { cellKey } from '../../crdt/change-set.ts'
 import { notesTypeId } from '../../crdt/crdt-type-interface.ts'
-import { requireOperation } from '../../crdt/types/all-types.ts'
 import { record } from '../../crdt/types/record.ts'
 import { register } from '../../crdt/types/register.ts'
 import type { Choice } from '../record/choice.ts'
@@ -52,38 +51,31 @@ describe('a later write', () => {
     expect(left.only().sides).toMatchObject([{ values: [{ value: 0 }] }, { values: [{ original: { value: 1 } }] }])
   })
 
-  test('[M84] that expires does not uncover a hidden value, which can still be picked', () => {
+  test('[M84] that would expire before a hidden value removes it, and ends the conflict on record', () => {
     const [history, left, right] = clash()
     setExpiring('k', { a: 3 })(left)
-    const name = cellKey(record.id, pathOf(['a']))
-    history.nowMs += 61_000
-    left.replica.expire(left.space, [{ key: 'k', name, dot: left.space.entry('k').at(name).at(-1)! }], history.nowMs)
     history.heal()
-    expect(right.read('k', record)).toEqual({})
-    expect([right.pick('agent-a'), right.read('k', record)]).toEqual(['closed', { a: 1 }])
+    expect(right.siblings('k', record, pathOf(['a']))).toBe(1)
+    const sides = [{ values: [{ value: 1 }] }, { values: [{ value: 2 }] }]
+    expect(history.agreed()).toMatchObject([{ state: 'closed', sides, decisions: [{ agent: 'agent-a' }] }])
   })
 
-  test('that will expire replaces the value of a writer whose clock was far ahead', () => {
+  test('[M84] that would expire before a hidden value is rejected if a person must decide', () => {
+    const [history, left, right] = begin({ rule: { rule: 'field', needsPerson: true } })
+    for (const site of [left, right]) set('k', { a: site.number })(site)
+    history.heal()
+    setExpiring('k', { a: 3 })(left)
+    expect([left.rejection?.code, left.read('k', record)]).toEqual(['entry_held', { a: 1 }])
+  })
+
+  test('[M84] that outlives the hidden value leaves the conflict open, and a pick keeps the lifetime of that value', () => {
     const [history, left, right] = begin()
-    set('k', { a: 1 })(left)
-    history.nowMs += 300_000
-    set('k', { a: 2 })(right)
-    history.nowMs -= 300_000
-    history.exchange()
-    setExpiring('k', { a: 3 })(left)
-    expect(left.only().sides).toMatchObject([
-      { values: [{ value: 1 }] },
-      { values: [{ value: 3, original: { value: 2 } }] },
-    ])
-  })
-
-  test('[M84] that will expire does not keep a deletion from ending the conflict', () => {
-    const [history, left] = clash()
-    setExpiring('k', { a: 3 })(left)
+    for (const site of [left, right]) setExpiring('k', { a: site.number })(site)
     history.heal()
-    left.remove('k')
-    history.heal()
-    expect(history.agreed()).toMatchObject([{ state: 'closed', decisions: [{ agent: 'agent-a' }] }])
+    const cell = (): unknown => left.space.entry('k').at(cellKey(record.id, pathOf(['a'])))
+    const [first] = cell() as readonly unknown[]
+    setExpiring('k', { a: 3 })(left)
+    expect([left.pick('agent-a'), cell()]).toEqual(['closed', [first]])
   })
 
   test('[M84] keeps at most 64 hidden values, the oldest, and counts the others', () => {
@@ -224,27 +216,6 @@ describe('a transaction that names the present value', () => {
   })
 })
 
-test('[M84] a write that expires does not end a conflict that has opened again after a pick', () => {
-  const [history, left, right] = clash()
-  left.pick('agent-a')
-  set('k', { a: 3 })(right)
-  history.heal()
-  setExpiring('k', { a: 4 })(left)
-  expect(left.open()).toHaveLength(1)
-})
-
-test('a pick keeps the newest value of its side, although a write that expires has moved it out of the entry', () => {
-  const [history, left, right] = begin()
-  for (const site of [left, right]) setExpiring('k', { a: site.number })(site)
-  history.heal()
-  set('k', { a: 3 })(left)
-  set('k', { a: 4 })(right)
-  history.heal()
-  setExpiring('k', { a: 5 })(right)
-  right.pick('agent-a')
-  expect(right.read('k', record)).toEqual({ a: 3 })
-})
-
 test('a write that expires keeps a hidden field of an object to which another was added', () => {
   const [history, left, right, third] = begin()
   set('k', { to: 'home' })(left)
@@ -274,21 +245,3 @@ test.each(['overwrite', 'remove'])(
     expect(third.only().kind).toBe('exclusive')
   },
 )
-
-test('the states that one side writes in turn are not incompatible with each other', () => {
-  const [history, left, right, third] = begin({
-    rule: { rule: 'exclusive', field: 'a', values: [['done', 'cancelled']] },
-  })
-  const write = (site: Site, a: string, ttlMs?: number): void =>
-    void site.change(`agent-${site.number}`, (change) =>
-      change.run(site.space.entry('k'), record, requireOperation(record, 'set'), { fields: { a } }, ttlMs),
-    )
-  write(left, 'new')
-  write(right, 'started', 100_000)
-  write(third, 'done')
-  history.heal()
-  write(third, 'open', 200_000)
-  write(third, 'cancelled', 200_000)
-  write(third, 'open', 50_000)
-  expect(third.only().kind).toBe('field')
-})

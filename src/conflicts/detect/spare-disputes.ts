@@ -14,8 +14,6 @@ import { clearFields, hasEffect, noteLaterWrite, readFieldNotes } from '../../cr
 import { encloses, inField, overlapping, overlaps } from '../../crdt/field-overlap.ts'
 import { fieldNamesOf } from '../../crdt/type-helpers/cell-helpers.ts'
 import { register } from '../../crdt/types/register.ts'
-import type { Space } from '../../replica/space.ts'
-import { ConflictRecordWriter } from '../record/conflict-record.ts'
 import type { DerivedConflict } from '../record/derived-conflict.ts'
 import { builtInKinds } from '../rules/all-rules.ts'
 import { deletion } from '../rules/deletion.ts'
@@ -24,16 +22,13 @@ import { siblingOf, byTime, collided, keysOf, type Dispute, type Reason, type Ci
 import { meaning } from '../rules/meaning.ts'
 import { race } from '../rules/race.ts'
 
-/** Bytes of values that a write moves into the record of a conflict, for one field. Well below what a finding holds. */
-const maxMovedBytes = 32_768
-
 /**
- * Changes the staged writes of an entry so that its hidden values survive. Deleting the entry or removing a field still
- * removes them. If only a person may decide about those values, this returns the error with which to reject the write.
+ * Changes the staged writes of an entry so that its hidden values survive. Deleting the entry, removing a field, or giving
+ * it a shorter lifetime still removes them. If only a person may decide about those values, this returns the error with
+ * which to reject the write.
  */
 export function spareDisputes(
   change: ChangeSet,
-  space: Space,
   conflict: DerivedConflict,
   entry: Entry,
   writes: readonly CellWrite[],
@@ -42,23 +37,15 @@ export function spareDisputes(
   const isDeleted = isCleared
     ? !entry.types().some((type) => survives(change, entry, type))
     : change.types(entry).length === 0
-  const removed = new Set(conflict.disputes.filter((dispute) => isDeleted || isRemoved(change, entry, dispute, writes)))
-  const reasonsByDispute = Map.groupBy(conflict.reasons, ({ dispute }) => dispute)
+  const removed = new Set(
+    conflict.disputes.filter(
+      (dispute) =>
+        isDeleted || isRemoved(change, entry, dispute, writes) || expiresFirst(change, entry, dispute, writes),
+    ),
+  )
   for (const dispute of conflict.disputes.filter((each) => !removed.has(each))) {
     const own = overlapping(writes, dispute)
-    if (own.length === 0 || leavesVisibleValue(entry, dispute, own)) continue
-    const findings = (reasonsByDispute.get(dispute) ?? none).map((reason): Reason => ({
-      ...reason,
-      cited: dispute.values,
-      isKept: true,
-    }))
-    // Do not move values to the record if an earlier decision covers them. They would count as accepted there, and be
-    // lost.
-    const canRecord = !findings.some((finding) => conflict.record.accepts(finding))
-    const outliving = canRecord ? outlivingValues(entry, dispute, own) : none
-    for (const finding of outliving.length === 0 ? none : findings)
-      new ConflictRecordWriter(change, space, conflict.subject, conflict.keys).addFinding(finding)
-    spare(change, entry, dispute, own, outliving)
+    if (own.length > 0 && !leavesVisibleValue(entry, dispute, own)) spare(change, entry, dispute, own)
   }
   const [updated] = conflict.reasonsOf(deletion)
   if (!isDeleted && updated !== undefined && writes.some(hasEffect)) {
@@ -73,13 +60,10 @@ export function spareDisputes(
   // A report is an opinion, which must not block a write.
   const isReport = ({ rule: { kind } }: Reason): boolean => kind === meaning || builtInKinds.includes(kind)
   const reserved = conflict.reasons.find((reason) => reason.rule.needsPerson && !isReport(reason) && isEnded(reason))
-  // A removal takes the hidden values of its field with it, including those that the record keeps in place of the entry.
-  const kept = reserved === undefined ? conflict.record.keptIn([...removed]) : none
-  for (const path of kept) new ConflictRecordWriter(change, space, conflict.subject, conflict.keys).remove(path)
   if (reserved === undefined) return undefined
   const { key } = entry
   const place = isDeleted ? key : `${fieldNamesOf(reserved.dispute?.path ?? '').join('.')} of ${key}`
-  const message = `${place} must not be removed until a person has decided conflict ${conflict.id}`
+  const message = `${place} must not be removed, or expire sooner, until a person has decided conflict ${conflict.id}`
   return new SkeinError('entry_held', message, { key, conflict: conflict.id })
 }
 
@@ -115,52 +99,39 @@ function isRemoved(change: ChangeSet, entry: Entry, dispute: Dispute, writes: re
 }
 
 /**
- * Returns the hidden values that would become visible when a write expires. The record of the conflict keeps them
- * instead of the entry, provided that it has room.
+ * Reports whether a write replaces all values of a dispute, and would expire before a hidden one. Sparing that value would
+ * uncover it later, so the write counts as a removal. One that leaves a rival is spared like any other: the dispute then
+ * goes on, and no ending would record what it had replaced.
  */
-function outlivingValues(
-  entry: Entry,
-  { hidden, values }: Dispute,
-  writes: readonly CellWrite[],
-): readonly CitedValue[] {
-  const sizes = values.map(({ value }) => value?.length ?? 0)
-  if (Math.max(...sizes) > limits.conflictValueBytes || sizes.reduce((sum, size) => sum + size) > maxMovedBytes)
-    return none
-  return hidden.filter((value) => {
-    const [write] = inField(writes, value)
-    const sibling = siblingOf(entry, value)
-    return (
-      write?.value !== undefined &&
-      write.expires > 0 &&
-      sibling !== undefined &&
-      (sibling.expires || Infinity) > write.expires
+function expiresFirst(change: ChangeSet, entry: Entry, dispute: Dispute, writes: readonly CellWrite[]): boolean {
+  const outlives = (value: CitedValue): boolean =>
+    inField(writes, value).some(
+      (write) =>
+        write.value !== undefined &&
+        write.expires > 0 &&
+        (siblingOf(entry, value)?.expires || Infinity) > write.expires,
     )
-  })
+  if (!dispute.hidden.some(outlives)) return false
+  const cells = change.cells(entry, { id: dispute.type })
+  return !dispute.values.some((value) => !isObjectMarker(value) && hasDot(cells.get(value.path), value))
 }
 
-function spare(
-  change: ChangeSet,
-  entry: Entry,
-  dispute: Dispute,
-  writes: readonly CellWrite[],
-  recorded: readonly CitedValue[],
-): void {
+function spare(change: ChangeSet, entry: Entry, dispute: Dispute, writes: readonly CellWrite[]): void {
   const { type, shown } = dispute
   // If there are too many values, keep the oldest. Acknowledgements and notifications recognize the conflict by them.
-  const hidden = dispute.hidden.filter(({ isRemoved }, at) => at < limits.conflictWrites || isRemoved)
+  const hidden = dispute.hidden.slice(0, limits.conflictWrites)
   // A plain value such as `to: "home"` may hide the fields of a concurrent object, such as `to.city`. Keep it too, or
   // writing `to.zip` would remove it and close the conflict.
   const plain = writes.filter((write) => write.type === type && write.value !== undefined && !isObjectMarker(write))
   const covering = shown.filter(
     ({ path }) => hidden.some((value) => encloses(path, value.path)) && !plain.some((write) => write.path === path),
   )
-  const live = [...hidden.filter((value) => value.isRemoved !== true && !recorded.includes(value)), ...covering]
-  const byCell = Map.groupBy(live, ({ path }) => path)
+  const byCell = Map.groupBy([...hidden, ...covering], ({ path }) => path)
   // A cell without hidden values counts too, because a write that repeats its value must not replace it.
   for (const path of new Set([...byCell.keys(), ...shown.map((value) => value.path)]))
-    change.spare(entry, type, path, byCell.get(path) ?? none)
+    change.spare(entry, type, path, byCell.get(path) ?? none, inField(shown, { type, path }))
   const own = writes.filter(hasEffect)
-  const dropped = new Set(dispute.hidden.slice(limits.conflictWrites).filter(({ isRemoved }) => !isRemoved))
+  const dropped = new Set(dispute.hidden.slice(limits.conflictWrites))
   const spared = dispute.values.filter((value) => !dropped.has(value))
   // If the visible value is one that a pick has rejected, all picks of the field are ignored (see `picksInEffect`). Keep
   // the note of that pick, or the others would take effect again.

@@ -61,18 +61,16 @@ export function steadyFieldsOf(
 
 function continuationOf(entry: Entry, dispute: Dispute): SteadyField['later'] {
   const { type, path, shown, hidden, values } = dispute
-  if (shown[0]?.original === undefined || hidden.slice(limits.conflictWrites).some(({ isRemoved }) => !isRemoved))
-    return undefined
+  if (shown[0]?.original === undefined || hidden.length > limits.conflictWrites) return undefined
   const isInCell = (value: CitedValue): boolean => value.path === path && !isObjectMarker(value)
-  const live = values.filter(({ isRemoved }) => !isRemoved)
-  if (!values.every(isInCell) || entry.cells(type).get(path).length !== live.length) return undefined
+  if (!values.every(isInCell) || entry.cells(type).get(path).length !== values.length) return undefined
   const { picked, laterWrites } = readFieldNotes(entry)
   const note = entry.cells(notesTypeId).get(laterNotePath(dispute)).at(-1)
   if (note === undefined || !sameDot(note, shown[0]) || overlapping(picked, dispute).length > 0) return undefined
   const isPlainRegister = overlapping(laterWrites, dispute).some(
     (each) => each.isPlainRegister && sameDot(each.note, note),
   )
-  return { note: note.value.slice(), values: live.length, isPlainRegister }
+  return { note: note.value.slice(), values: values.length, isPlainRegister }
 }
 
 function continues(write: CellWrite, { path, later }: SteadyField): boolean {
@@ -100,7 +98,7 @@ export function spareSteadily(
   // The copies in the notes must not make the transaction too large.
   if (continued.reduce((sum, { note }) => sum + note.length, change.stagedBytes) > limits.deltaBytes / 2) return false
   for (const { write, note, siblings } of continued) {
-    change.spare(entry, write.type, write.path, siblings.slice(0, -1))
+    change.spare(entry, write.type, write.path, siblings.slice(0, -1), siblings.slice(-1))
     if (hasEffect(write))
       change.repair(entry, cellKey(notesTypeId, laterNotePath(write)), siblings.slice(-1), note, write.expires)
   }

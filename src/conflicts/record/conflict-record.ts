@@ -31,7 +31,7 @@ import {
 import { cellKey, holdsOnly, type ChangeSet, type Entry } from '../../crdt/change-set.ts'
 import type { Cells, CrdtType, MemoValue } from '../../crdt/crdt-type-interface.ts'
 import { summarizeCells } from '../../crdt/entry-summary.ts'
-import { overlapping, overlaps, type Field } from '../../crdt/field-overlap.ts'
+import { overlaps } from '../../crdt/field-overlap.ts'
 import { timeToMs } from '../../crdt/hybrid-clock.ts'
 import { fieldNamesOf, valueOfPath } from '../../crdt/type-helpers/cell-helpers.ts'
 import { typeNamed } from '../../crdt/types/all-types.ts'
@@ -122,10 +122,10 @@ export function recordPath(cell: RecordCell, ...names: readonly (string | number
 }
 
 /** A decision on a lenient rule does not accept the same values under a rule of that name that requires a person. */
-function acceptanceName({ rule, mark = '', isKept, dispute }: Reason): string {
+function acceptanceName({ rule, mark = '', isKept, dispute, reportedPath = rootPath }: Reason): string {
   const name = `${rule.name} ${rule.needsPerson} ${mark}`
   // The name includes the field, because one field of an entry can be settled while another stays open.
-  return isKept === true ? `kept ${digestOf(fieldNamesOf(dispute?.path ?? rootPath)).slice(0, 8)} ${name}` : name
+  return isKept === true ? `kept ${digestOf(fieldNamesOf(dispute?.path ?? reportedPath)).slice(0, 8)} ${name}` : name
 }
 
 export class ConflictRecord {
@@ -191,15 +191,6 @@ export class ConflictRecord {
 
   get found(): readonly Reason[] {
     return (this.#found ??= this.list('found').flatMap(([, siblings]) => parseReasons(newestValue(siblings))))
-  }
-
-  /** Returns the cells of this record that hold copies of values of these fields. */
-  keptIn(fields: readonly Field[]): readonly Path[] {
-    if (fields.length === 0) return none
-    return this.list('found').flatMap(([path, siblings]) => {
-      const [{ isKept, dispute } = {}] = parseReasons(newestValue(siblings))
-      return isKept === true && dispute !== undefined && overlapping(fields, dispute).length > 0 ? [path] : none
-    })
   }
 
   /** Oldest first. */

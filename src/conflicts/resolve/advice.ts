@@ -45,8 +45,15 @@ function mayHaveNumbers(space: SpaceView, key: string): boolean {
   return false
 }
 
+/** The evidence of a race expires, but its advice still holds. */
+function isReport({ isKept, rule }: Reason): boolean {
+  return isKept === true && rule.kind !== race
+}
+
 function adviseOnRule(space: SpaceView, derived: DerivedConflict, nowMs: number): string {
-  const { kind } = derived.rule
+  const { kind } = derived.reasons.find((reason) => !isReport(reason))?.rule ?? {}
+  if (kind === undefined)
+    return 'No side can be picked, because the entries no longer have these values. Write what is right, or accept the entries as they are.'
   if (kind === doubleClaim) return adviseOnClaim(space, derived, nowMs)
   if (kind !== field || !hasRace(derived)) return kind.advice
   return derived.hasUnpickableRace
@@ -75,12 +82,10 @@ export function countDropped({ disputes }: DerivedConflict): number {
 function sinceThen(derived: DerivedConflict): string[] {
   const later = new Set(derived.cited.flatMap(({ original, agent }) => (original === undefined ? none : agent)))
   const dropped = countDropped(derived)
-  const isGone = ({ isKept, dispute }: Reason): boolean =>
-    isKept === true || dispute?.hidden.every(({ isRemoved }) => isRemoved) === true
   return [
     ...(later.size > 0 ? [`It has since been written by ${listText([...later])}.`] : none),
     ...(dropped > 0 ? [`At least ${countText(dropped, 'further value')} had to be dropped.`] : none),
-    ...(derived.state === 'open' && derived.needsPerson && derived.reasons.some(isGone)
+    ...(derived.state === 'open' && derived.needsPerson && derived.reasons.some(({ isKept }) => isKept)
       ? ['A later write has removed the cause, but a person must still decide.']
       : none),
   ]

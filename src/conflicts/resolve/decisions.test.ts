@@ -103,10 +103,8 @@ test('[M5] a write that leaves a violation leaves the conflict open, and one tha
   expect([add(0), site.all()[0]?.decisions.length, add(1)]).toEqual(['open', 1, 'closed'])
 })
 
-describe.each<Choice>([
-  { kind: 'pick', side: 'agent-a' },
-  { kind: 'write', value: 9 },
-])("a $kind in a person's conflict whose field another node removes", (choice) => {
+describe("a decision on a person's conflict whose field another node removes", () => {
+  const correction: Choice = { kind: 'write', value: 9 }
   /** Returns the site that has the conflict, and a function that makes it receive the removal. */
   function removedElsewhere(): [History, Site, () => void] {
     const [history, left, right, third] = begin({
@@ -119,14 +117,15 @@ describe.each<Choice>([
     for (const site of [left, right]) unset('k', 'a')(site)
     return [history, third, () => [left, right].forEach((site) => third.pullAll(site))]
   }
-  const decide = (history: History, site: Site, { id, revision }: Conflict): unknown =>
+  const decide = (history: History, site: Site, { id, revision }: Conflict, choice: Choice): unknown =>
     site.layer.decisions.resolve(id, { choice, revision, agent: 'p', reason: 'why' }, ++history.nowMs)
 
   test('[M5] is stale if the decider was not shown the removal', () => {
     const [history, site, receiveRemoval] = removedElsewhere()
     const shown = site.only()
     receiveRemoval()
-    expect(() => decide(history, site, shown)).toThrow(failure('version_mismatch'))
+    for (const choice of [correction, { kind: 'pick', side: 'agent-a' } as const])
+      expect(() => decide(history, site, shown, choice)).toThrow(failure('version_mismatch'))
   })
 
   test('[M5] is accepted if the decider was, although another field has been added since', () => {
@@ -135,8 +134,8 @@ describe.each<Choice>([
     receiveRemoval()
     const shown = site.only()
     set('k', { updatedAt: 1 })(site)
-    decide(history, site, shown)
-    expect([site.read('k', record), site.open()]).toEqual([{ name: 'x', a: choice.value ?? 1, updatedAt: 1 }, []])
+    decide(history, site, shown, correction)
+    expect([site.read('k', record), site.open()]).toEqual([{ name: 'x', a: 9, updatedAt: 1 }, []])
   })
 })
 

@@ -256,9 +256,7 @@ export class Decisions {
       change.eachChanged((entry, writes, isCleared) => {
         const other = this.#index.beforeWrite(entry.key)
         const rejection =
-          other === undefined || other.id === id
-            ? undefined
-            : spareDisputes(change, this.#space, other, entry, writes, isCleared)
+          other === undefined || other.id === id ? undefined : spareDisputes(change, other, entry, writes, isCleared)
         if (rejection !== undefined) throw rejection
       })
       const { error } = this.#index.invariants.admit(change) ?? {}

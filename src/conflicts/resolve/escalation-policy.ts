@@ -24,7 +24,7 @@ import { countEarlierCalls, nextCall, resolverAgent, type ResolverCall } from '.
 import { question } from '../rules/task-escalation.ts'
 import { textOverlap } from '../rules/text.ts'
 import { deletion } from '../rules/deletion.ts'
-import { canPick, fieldPicks } from './pick.ts'
+import { canPick } from './pick.ts'
 import type { EscalationPolicy, Policy } from '../policy-declarations.ts'
 
 export function detectorAgent(name: string): string {
@@ -163,11 +163,8 @@ function choiceBy(
     case 'accept':
       return acceptedChoice(policy, triage.proposals)
     case 'keep-first':
-    case 'keep-last': {
-      const side = pickableSides(conflict).at(policy.resolution === 'keep-first' ? 0 : -1)
-      // Do not bring back a value that the entry no longer has merely because it was written first or last.
-      return side && fieldPicks(conflict, side).some(({ written }) => written.length > 0) ? undefined : pick(side)
-    }
+    case 'keep-last':
+      return pick(pickableSides(conflict).at(policy.resolution === 'keep-first' ? 0 : -1))
     case 'combine':
       return { kind: 'combine', fields: policy.fields ?? none }
     case 'compensate':

@@ -79,12 +79,14 @@ describe.each(syncMethods)('a side that is withdrawn on a node without the confl
   })
 })
 
-test('[M85] a value that the record keeps for a person can be picked', () => {
+test('[M85] a value that the record keeps for a person is shown, and must be written instead of picked', () => {
   const [history, left, right, third] = seenByThird(forPerson)
   unset('k', 'a')(right)
   history.heal()
-  expect(third.only().advice).toContain('a person must still decide')
-  expect(third.pick('agent-b')).toBe('closed')
+  const { id, advice, sides } = third.only()
+  expect(advice).toMatch(/a person must still decide\. No side can be picked/)
+  expect(sides).toMatchObject([1, 2].map((value) => ({ canPick: false, values: [{ value }] })))
+  expect(third.resolve(id, { kind: 'write', value: 2 })).toBe('closed')
   history.heal()
   expect([left.read('k', record), left.open()]).toEqual([{ a: 2, title: 't' }, []])
 })

@@ -190,14 +190,12 @@ export class EvidenceRecorder {
       const kept = (reason: Reason): Reason => ({ ...reason, isKept: true })
       // Some problems stay open although the entries no longer show them: those that a person must decide, and races.
       // The evidence of a race disappears only by expiring, which repairs nothing.
-      const reserved = all.filter(
-        (reason) => reason.isKept === true || reason.rule.kind === race || this.#needsPerson(reason),
-      )
+      // A late write may have reopened one that was decided already. It then ends like any other.
+      const reserved = all
+        .filter((reason) => reason.isKept === true || reason.rule.kind === race || this.#needsPerson(reason))
+        .filter((reason) => reason.isKept === true || !stored.accepts(kept(reason)))
       add(reserved.map(kept))
-      // If a lenient rule has found the same problem as one that stays open, do not record it as ended.
-      const isSame = (a: Reason, b: Reason): boolean =>
-        a.dispute === undefined ? a.rule.kind === b.rule.kind : a.dispute.path === b.dispute?.path
-      const reasons = all.filter((reason) => !reserved.some((other) => isSame(reason, other)))
+      const reasons = all.filter((reason) => !reserved.includes(reason))
       if (!reasons.every((reason) => stored.hasEnded(reason, write?.time))) {
         const ended = new DerivedConflict(
           subject,

@@ -57,15 +57,7 @@ import { question, readEscalation } from '../rules/task-escalation.ts'
 import { textOverlap } from '../rules/text.ts'
 import { repeatsOf } from './escalation-policy.ts'
 import { disputedNumber, evidenceFromLog, startingValue } from './logged-evidence.ts'
-import {
-  canPick,
-  cellsAfterPick,
-  describeReasonsOfOthers,
-  discardedBy,
-  fieldPicks,
-  fieldsOfOtherSides,
-  type FieldPick,
-} from './pick.ts'
+import { canPick, cellsAfterPick, describeReasonsOfOthers, discardedBy, fieldsOfOtherSides } from './pick.ts'
 import { canWriteValue } from './stage-decision.ts'
 import { textPreviewOf } from './text-conflicts.ts'
 import type { TextPreview } from './text-picks.ts'
@@ -513,9 +505,7 @@ function previewEntries(space: SpaceView, derived: DerivedConflict, side: Side |
   const deleted = side === deletionSide ? [derived.subject[1]] : side ? rivalFactKeys(derived, side) : none
   return ownFirst.slice(0, maxPreviews).map((key) => {
     const entry = space.entry(key)
-    // A pick may write the only value of an entry.
-    const writes = (pick: FieldPick): boolean => pick.dispute.key === key && pick.written.length > 0
-    const id = entry.types().at(-1) ?? (side && fieldPicks(derived, side).find(writes)?.dispute.type)
+    const id = entry.types().at(-1)
     if (id === undefined || deleted.includes(key)) return { key, exists: false }
     const type = typeOf(id)
     if (type === undefined || type.isDocument === true || !fitsInto(entry.cells(id), maxPreviewBytes))

@@ -5,22 +5,13 @@
  * The oldest value of a field thus survives, so two opposite picks in a partition do not leave the field empty, unless
  * one of them keeps a value that expires first. See `histories/picks.txt`.
  *
- * A pick writes no value, except to bring one back that had been moved to the record of the conflict.
+ * A pick writes no value.
  */
 import { none } from '../../base/collections/short-lists.ts'
 import { listText } from '../../base/text/format.ts'
 import { CellMap } from '../../crdt/cell-map.ts'
-import {
-  compareSiblings,
-  hasDot,
-  noSiblings,
-  rootPath,
-  sameDot,
-  type Path,
-  type Sibling,
-  type TypeId,
-} from '../../crdt/cell-model-and-merge.ts'
-import { cellKey, type ChangeSet, type Entry } from '../../crdt/change-set.ts'
+import { hasDot, rootPath, sameDot, type Path, type Sibling, type TypeId } from '../../crdt/cell-model-and-merge.ts'
+import type { ChangeSet, Entry } from '../../crdt/change-set.ts'
 import { notesTypeId, type Cells } from '../../crdt/crdt-type-interface.ts'
 import { clearFields, hiddenAmong, hiddenRejections, notePick } from '../../crdt/field-notes.ts'
 import { hasFieldDot, inField, overlapping } from '../../crdt/field-overlap.ts'
@@ -41,31 +32,21 @@ export interface FieldPick {
   readonly dispute: Dispute
   readonly kept: readonly CitedValue[]
   readonly rejected: readonly CitedValue[]
-  /** The kept values that the entry does not have. */
-  readonly written: readonly CitedValue[]
-  /** The rejected values to remove from the entry, because they would hide a kept value or compete with a restored one. */
+  /** The rejected values to remove from the entry, because they would hide a kept value. */
   readonly removed: readonly CitedValue[]
 }
 
 /**
  * Plans to keep the values `own` in one field, or the newest of them if they collide with each other. Returns nothing if
- * no value competes with them, or if their content is lost.
+ * no value competes with them.
  */
 function pickIn(dispute: Dispute, own: readonly CitedValue[]): FieldPick[] {
-  const isLive = ({ isRemoved }: CitedValue): boolean => isRemoved !== true
-  const isLost = (value: CitedValue): boolean => !isLive(value) && value.value === undefined
-  const outranks = (a: CitedValue, b: CitedValue): boolean => (isLost(a) === isLost(b) ? byTime(a, b) > 0 : isLost(b))
-  const kept = own.filter((value) => !collidingWith(own, value).some((other) => outranks(other, value)))
-  const written = kept.filter((value) => !isLive(value))
+  const kept = own.filter((value) => !collidingWith(own, value).some((other) => byTime(other, value) > 0))
   const rejected = dispute.values.filter(
     (value) => !inField(kept, value).includes(value) && collidingWith(kept, value).length > 0,
   )
-  const mustYieldTo = (value: CitedValue, other: CitedValue): boolean => !isLive(other) || byTime(other, value) < 0
-  const removed = rejected.filter(
-    (value) => isLive(value) && collidingWith(kept, value).some((other) => mustYieldTo(value, other)),
-  )
-  const isPossible = rejected.length > 0 && !kept.some(isLost)
-  return isPossible ? [{ dispute, kept, rejected, written, removed }] : none
+  const removed = rejected.filter((value) => collidingWith(kept, value).some((other) => byTime(other, value) < 0))
+  return rejected.length > 0 ? [{ dispute, kept, rejected, removed }] : none
 }
 
 export function fieldPicks({ disputes }: DerivedConflict, side: Side): FieldPick[] {
@@ -109,7 +90,10 @@ function haveOthersRaced({ sides }: DerivedConflict, picked: Side): boolean {
  */
 export function reasonsOfOthers(conflict: DerivedConflict, picked: Side): readonly Reason[] {
   if (picked === deletionSide || conflict.sides.length <= 2 || conflict.reasons.some(isBetweenFacts)) return none
+  const own = conflict.disputes.filter(({ values }) => values.some((value) => isOnSide(picked, value)))
   const isBetweenOthers = (reason: Reason): boolean => {
+    // To decide a field is also to decide the report about its earlier values.
+    if (reason.isKept === true && reason.cited.some((value) => overlapping(own, value).length > 0)) return false
     const parties = partiesTo(conflict, reason)
     return parties.length > 1 && !parties.includes(picked)
   }
@@ -143,13 +127,16 @@ export function describeReasonsOfOthers(conflict: DerivedConflict, picked: Side)
   })
 }
 
-/** Returns the values that picking a side would remove although they were written after the collision had merged. */
+/**
+ * Returns the values that picking a side would give up although they were written after the collision had merged. A pick
+ * of what a read shows gives up none: a hidden later write has lost a collision of its own.
+ */
 export function discardedBy(conflict: DerivedConflict, side: Side): readonly CitedValue[] {
-  const removed =
+  const lost =
     side === deletionSide
       ? (conflict.reasonsOf(deletion)[0]?.cited ?? none)
-      : fieldPicks(conflict, side).flatMap((pick) => pick.removed)
-  return removed.filter(({ isLater }) => isLater)
+      : fieldPicks(conflict, side).flatMap(({ removed, rejected }) => (removed.length === 0 ? none : rejected))
+  return lost.filter(({ isLater }) => isLater)
 }
 
 /** Stages what a pick does to the values of the conflict's entry. */
@@ -164,7 +151,6 @@ export function stageVisibleValues(change: ChangeSet, entry: Entry, disputes: re
     dispute,
     kept: dispute.shown,
     rejected: dispute.hidden,
-    written: none,
     removed: none,
   }))
   stageFieldPicks(
@@ -175,28 +161,16 @@ export function stageVisibleValues(change: ChangeSet, entry: Entry, disputes: re
 }
 
 function stageFieldPicks(change: ChangeSet, entry: Entry, picks: readonly FieldPick[]): void {
-  for (const { dispute, kept, rejected, written, removed } of picks) {
-    const { type } = dispute
-    const expiryOf = (value: CitedValue): number => siblingOf(entry, value)?.expires ?? 0
-    const endOf = (value: CitedValue): number => expiryOf(value) || Infinity
+  for (const { dispute, kept, rejected, removed } of picks) {
+    const endOf = (value: CitedValue): number => siblingOf(entry, value)?.expires || Infinity
     const expires = Math.max(...kept.map(endOf))
     // A rival must not become visible when the kept value expires.
-    const outliving = rejected.filter((value) => value.isRemoved !== true && endOf(value) > expires)
-    for (const value of [...removed, ...outliving]) change.removeSibling(entry, type, value.path, value)
-    for (const each of written)
-      change.repair(entry, cellKey(type, each.path), noSiblings, each.value?.slice(), expiryOf(each))
-    clearFields(
-      change,
-      entry,
-      [dispute],
-      dispute.values.filter((value) => value.isRemoved !== true),
-    )
-    const asWritten = (value: CitedValue): CitedValue => ({ ...value, ...change.dot, time: change.time })
+    const gone = new Set([...removed, ...rejected.filter((value) => endOf(value) > expires)])
+    for (const value of gone) change.removeSibling(entry, dispute.type, value.path, value)
+    clearFields(change, entry, [dispute], dispute.values)
     // Other agents may have written further fields of the same object. Those that a read shows after the pick count as
     // kept, and the others as rejected.
-    const isGone = (value: CitedValue): boolean => removed.includes(value) || outliving.includes(value)
-    const live = dispute.values.filter((value) => value.isRemoved !== true && !isGone(value))
-    const remaining = [...live, ...written.map(asWritten)]
+    const remaining = dispute.values.filter((value) => !gone.has(value))
     const hidden = new Set(hiddenAmong(remaining))
     const losers = [...rejected, ...hidden]
     const note = {
@@ -220,13 +194,6 @@ export function cellsAfterPick(entry: Entry, type: TypeId, conflict: DerivedConf
     cells.set(
       path,
       siblings.filter((sibling) => removed.get(path)?.some((value) => sameDot(value, sibling)) !== true),
-    )
-  for (const { path, value = new Uint8Array(), ...write } of picks.flatMap(({ written }) => written))
-    cells.set(
-      path,
-      [...(cells.get(path) ?? none), { ...write, value, expires: 0, time: Number.MAX_SAFE_INTEGER }].sort(
-        compareSiblings,
-      ),
     )
   const remaining = [...cells].filter(([, siblings]) => siblings.length > 0).sort(([a], [b]) => (a < b ? -1 : 1))
   return new CellMap(entry.key, new Map(remaining))

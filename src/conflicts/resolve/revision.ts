@@ -68,8 +68,8 @@ export function revisionOf(space: Entries, conflict: DerivedConflict): string {
 }
 
 /** Names the disputed fields that have no value, as in a conflict that awaits a person although its cause is gone. */
-function removedFields(space: Entries, { disputes }: DerivedConflict): readonly string[] {
-  const removed = disputes.flatMap(({ values }) => values.filter(({ isRemoved }) => isRemoved))
+function removedFields(space: Entries, { reasons }: DerivedConflict): readonly string[] {
+  const removed = reasons.flatMap(({ isKept, cited }) => (isKept === true ? cited : none))
   const cells = new Map(removed.map((value) => [cellNameOf(value), value]))
   return Array.from(cells)
     .slice(0, maxRemovedFields)
@@ -144,9 +144,6 @@ function targetsOf(conflict: DerivedConflict, choice: Choice): readonly Target[]
   if (side === deletionSide) return [{ key: conflict.subject[1] }]
   return [
     ...rivalFactKeys(conflict, side).map((key) => ({ key })),
-    ...fieldPicks(conflict, side).flatMap(({ dispute: { key }, removed, written }) => [
-      { key, removed },
-      ...written.map((field) => ({ key, field })),
-    ]),
+    ...fieldPicks(conflict, side).map(({ dispute: { key }, removed }) => ({ key, removed })),
   ]
 }

@@ -4,7 +4,7 @@ import { encodeValue } from '../../base/encoding/encode-value.ts'
 import { prng } from '../../base/prng.ts'
 import { pathOf } from '../../crdt/cell-model-and-merge.ts'
 import { hiddenAmong, type FieldNotes } from '../../crdt/field-notes.ts'
-import { overlaps, type FieldDot } from '../../crdt/field-overlap.ts'
+import type { FieldDot } from '../../crdt/field-overlap.ts'
 import { record } from '../../crdt/types/record.ts'
 import type { OriginId } from '../../crdt/version-vector.ts'
 import { digestOfHidden, disputeOf } from './disputes.ts'
@@ -16,7 +16,6 @@ const paths = [field.path, field.path, pathOf(['to', 'city']), pathOf(['to', 'zi
 
 interface Example {
   readonly live: readonly CitedValue[]
-  readonly copies: readonly CitedValue[]
   readonly notes: FieldNotes
   readonly dispute: Dispute
 }
@@ -30,11 +29,6 @@ function exampleOf(seed: number): Example {
     return cite({ key, type: record.id, path: random.pick(paths) }, write)
   })
   const live = someOf(values, 0.5)
-  const copies = someOf(values, 0.3).map((value): CitedValue => ({
-    ...value,
-    isRemoved: true,
-    ...(random.chance(0.5) && { original: random.pick(values) }),
-  }))
   const picks = someOf(values, 0.2).map((note) => ({
     note,
     kept: [random.pick(values)],
@@ -54,15 +48,14 @@ function exampleOf(seed: number): Example {
     isPlainRegister: false,
   }))
   const notes = { picks, picked, laterWrites, obsolete: [] }
-  return { live, copies, notes, dispute: disputeOf(key, field, [...live, ...copies].sort(byTime), notes) }
+  return { live, notes, dispute: disputeOf(key, field, live, notes) }
 }
 
 const examples = Array.from({ length: 1000 }, (_, seed) => exampleOf(seed))
 const seqsOf = (values: readonly FieldDot[]): number[] => values.map(({ seq }) => seq)
-const liveOf = (values: readonly CitedValue[]): CitedValue[] => values.filter(({ isRemoved }) => !isRemoved)
 
 function originalOf(value: CitedValue, { laterWrites }: FieldNotes): number {
-  return (value.original ?? laterWrites.find(({ note }) => note.seq === value.seq)?.original ?? value).seq
+  return (laterWrites.find(({ note }) => note.seq === value.seq)?.original ?? value).seq
 }
 
 test('the shown values are those that a read shows, and no value is listed twice', () => {
@@ -81,33 +74,14 @@ test('a live value is left out if and only if it is hidden, and a pick that is i
       (value) => kept.has(value.seq) || !(rejected.has(value.seq) || rejected.has(originalOf(value, notes))),
     )
     const expected = seqsOf(hiddenAmong(live)).filter((seq) => !(areInEffect && rejected.has(seq)))
-    expect(seqsOf(liveOf(dispute.hidden)), `seed ${seed}`).toEqual(expected)
-  }
-})
-
-test('a copy is left out if and only if a listed live value or older copy stands for it', () => {
-  for (const [seed, { live, copies, notes, dispute }] of examples.entries()) {
-    const listed = [...live, ...copies].filter((value) =>
-      dispute.values.some(({ seq, isRemoved }) => seq === value.seq && isRemoved === value.isRemoved),
-    )
-    for (const copy of copies) {
-      const hasStandIn = listed.some((value) => {
-        if (value.isRemoved && value.time >= copy.time) return false
-        const [ofValue, ofCopy] = [originalOf(value, notes), originalOf(copy, notes)]
-        const isVersion = value.seq === copy.seq || ofValue === copy.seq || ofCopy === value.seq
-        const isNewerOverwrite = ofValue === ofCopy && value.time > copy.time
-        const isRecordedBeside = !overlaps(value, copy) && seqsOf(copies).includes(value.seq)
-        return (isVersion || isNewerOverwrite) && !isRecordedBeside
-      })
-      expect(listed.includes(copy), `seed ${seed}`).toBe(!hasStandIn)
-    }
+    expect(seqsOf(dispute.hidden), `seed ${seed}`).toEqual(expected)
   }
 })
 
 test('a later write has an original only while the hidden values are those that its writer left', () => {
   for (const [seed, { live, notes, dispute }] of examples.entries()) {
     const isAsLeft = seqsOf(dispute.hidden).join() === seqsOf(hiddenAmong(live)).join()
-    for (const { seq, isLater = false, original } of liveOf(dispute.values)) {
+    for (const { seq, isLater = false, original } of dispute.values) {
       const later = notes.laterWrites.find(({ note }) => note.seq === seq)
       expect(isLater, `seed ${seed}`).toBe(later !== undefined)
       expect(original?.seq, `seed ${seed}`).toBe(isAsLeft ? later?.original?.seq : undefined)

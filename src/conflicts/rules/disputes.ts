@@ -1,13 +1,13 @@
 /**
- * Finds the fields of an entry that have concurrent values, of which a read shows only one. The values come from the
- * entry itself, and from copies in the record of its conflict. The entry's notes (`crdt/field-notes.ts`) say which of
- * them a pick has rejected, and which were written after the collision.
+ * Finds the fields of an entry that have concurrent values, of which a read shows only one. A value is in dispute only
+ * while the entry has it. The entry's notes (`crdt/field-notes.ts`) say which values a pick has rejected, and which were
+ * written after the collision.
  */
-import { appended, none } from '../../base/collections/short-lists.ts'
+import { none } from '../../base/collections/short-lists.ts'
 import { equalBytes } from '../../base/encoding/bytes.ts'
 import { digestOf } from '../../base/encoding/value-digest.ts'
 import { conditionalWrites, isMergedValue } from '../../crdt/based-on.ts'
-import { sameDot, type Path, type Siblings, type TypeId } from '../../crdt/cell-model-and-merge.ts'
+import { sameDot, type Path } from '../../crdt/cell-model-and-merge.ts'
 import type { Entry } from '../../crdt/change-set.ts'
 import { dotName } from '../../crdt/dot-codec.ts'
 import {
@@ -17,51 +17,27 @@ import {
   type LaterWriteNote,
   type PickNote,
 } from '../../crdt/field-notes.ts'
-import {
-  encloses,
-  hasFieldDot,
-  inField,
-  overlapping,
-  overlaps,
-  type Field,
-  type FieldDot,
-} from '../../crdt/field-overlap.ts'
+import { encloses, hasFieldDot, inField, overlapping, type Field, type FieldDot } from '../../crdt/field-overlap.ts'
 import { fieldNamesOf } from '../../crdt/type-helpers/cell-helpers.ts'
 import { contestedCells, record } from '../../crdt/types/record.ts'
 import { register } from '../../crdt/types/register.ts'
 import { isReservedField } from './delta-edits.ts'
 import { byTime, cite, type Dispute, type CitedValue } from './finding.ts'
 
-/** `recorded` are the copies in the record of the conflict. They count even if the entry no longer has those values. */
-export function disputesOf(entry: Entry, recorded: readonly CitedValue[] = none): Dispute[] {
+export function disputesOf(entry: Entry): Dispute[] {
   const { key } = entry
   const notes = readFieldNotes(entry)
-  const copies = recorded.map((value): CitedValue => ({ ...value, isRemoved: true }))
   return [record.id, register.id].flatMap((type) => {
-    const ofType = copies.filter((value) => value.type === type)
-    if (ofType.length === 0 && !entry.types().includes(type)) return none
-    const live = candidateCells(entry, type, ofType).flatMap(([path, siblings]) =>
+    if (!entry.types().includes(type)) return none
+    const cells = type === record.id ? contestedCells(entry.cells(type)) : [...entry.cells(type).all()]
+    const live = cells.flatMap(([path, siblings]) =>
       isReservedField({ type, path }) ? none : siblings.map((sibling) => cite({ key, type, path }, sibling)),
     )
-    return Array.from(groupByField([...live, ...ofType])).flatMap(([path, values]) => {
+    return Array.from(groupByField(live)).flatMap(([path, values]) => {
       const dispute = disputeOf(key, { type, path }, values.sort(byTime), notes)
       return areRivals(entry, dispute.values, notes) ? [dispute] : none
     })
   })
-}
-
-function candidateCells(
-  entry: Entry,
-  type: TypeId,
-  copies: readonly CitedValue[],
-): readonly (readonly [Path, Siblings])[] {
-  const cells = entry.cells(type)
-  if (type !== record.id) return [...cells.all()]
-  const contested = contestedCells(cells)
-  if (copies.length === 0) return contested
-  const paths = new Set(contested.map(([path]) => path))
-  const isCopied = (path: Path): boolean => overlapping(copies, { type, path }).length > 0
-  return [...cells.all()].filter(([path]) => paths.has(path) || isCopied(path))
 }
 
 /** Groups values by their cell. Those of a nested field join the outermost field that also holds a plain value. */
@@ -84,30 +60,20 @@ function groupByField(values: readonly CitedValue[]): ReadonlyMap<Path, CitedVal
 }
 
 /**
- * Works out which values of one field still compete. `candidates` are its live values and the recorded copies, oldest
- * first.
+ * Works out which of the live values of one field, oldest first, still compete.
  *
- * Invariant: every candidate is in the result exactly once, unless a pick or another value accounts for it.
- *
- * 1. `shown` has exactly the live values that a read shows. All other values of the result are `hidden`.
- * 2. A hidden live value is left out if and only if a pick has rejected it, and the picks of the field are in effect.
- * 3. A copy is left out if and only if the result has a live value or an older copy that stands for it (`standsFor`).
- * 4. A live value has an `original` only while `hidden` is what its writer left in place.
+ * 1. `shown` has exactly the values that a read shows. All other values of the result are `hidden`.
+ * 2. A hidden value is left out if and only if a pick has rejected it, and the picks of the field are in effect.
+ * 3. A value has an `original` only while `hidden` is what its writer left in place.
  *
  * `disputes.test.ts` checks each clause. `histories/picks.txt` and `histories/later-writes.txt` have examples.
  */
-export function disputeOf(key: string, field: Field, candidates: readonly CitedValue[], notes: FieldNotes): Dispute {
-  const live = candidates.filter(({ isRemoved }) => isRemoved !== true)
-  const copies = candidates.filter(({ isRemoved }) => isRemoved === true)
-
+export function disputeOf(key: string, field: Field, live: readonly CitedValue[], notes: FieldNotes): Dispute {
   const hiddenLive = new Set(hiddenAmong(live))
   const visible = live.filter((value) => !hiddenLive.has(value))
 
   const picks = picksInEffect(field, visible, notes)
-  const undecided = [...hiddenLive].filter((value) => !isRejectedBy(picks, value))
-
-  const restored = copiesToRestore(copies, [...visible, ...undecided], notes)
-  const rivals = [...undecided, ...restored].sort(byTime)
+  const rivals = [...hiddenLive].filter((value) => !isRejectedBy(picks, value))
 
   const digest = notes.laterWrites.length === 0 ? '' : digestOfHidden(rivals)
   const shown = visible.map((value) => markLaterWrite(key, value, digest, notes))
@@ -127,7 +93,7 @@ function laterWriteOf(value: CitedValue, { laterWrites }: FieldNotes): LaterWrit
  * Values whose lines intersect are versions of one side of the dispute.
  */
 function lineOf(value: CitedValue, notes: FieldNotes): readonly FieldDot[] {
-  const original = value.original ?? laterWriteOf(value, notes)?.original
+  const original = laterWriteOf(value, notes)?.original
   return original === undefined ? [value] : [value, original]
 }
 
@@ -145,56 +111,6 @@ function picksInEffect(field: Field, visible: readonly CitedValue[], notes: Fiel
 
 function isRejectedBy(picks: readonly PickNote[], value: FieldDot): boolean {
   return picks.some(({ rejected }) => hasFieldDot(rejected, value))
-}
-
-/** Returns the copies for which neither a live value nor an earlier restored copy stands. */
-function copiesToRestore(
-  copies: readonly CitedValue[],
-  live: readonly CitedValue[],
-  notes: FieldNotes,
-): readonly CitedValue[] {
-  if (copies.length === 0) return none
-  const counted = new LineIndex(notes)
-  for (const value of live) counted.add(value)
-  const restored: CitedValue[] = []
-  for (const copy of copies) {
-    if (counted.sharingLineWith(copy).some((value) => standsFor(value, copy, copies, notes))) continue
-    restored.push(copy)
-    counted.add(copy)
-  }
-  return restored
-}
-
-/** Reports whether a value makes a copy redundant. Their lines must intersect. */
-function standsFor(value: CitedValue, copy: CitedValue, copies: readonly CitedValue[], notes: FieldNotes): boolean {
-  // Writing `to.zip` puts it in the line of `to.city`, without replacing that. The record then has copies of both.
-  if (!overlaps(value, copy) && hasFieldDot(copies, value)) return false
-  // They are the same, or one is the original of the other. Times would mislead if the first writer's clock was ahead.
-  if (hasFieldDot(lineOf(copy, notes), value) || hasFieldDot(lineOf(value, notes), copy)) return true
-  // Both have overwritten one value.
-  return byTime(value, copy) > 0
-}
-
-/** Finds values by their lines. An object in dispute can have thousands of values, too many to compare in pairs. */
-class LineIndex {
-  readonly #notes: FieldNotes
-  readonly #values = new Map<string, CitedValue[]>()
-
-  constructor(notes: FieldNotes) {
-    this.#notes = notes
-  }
-
-  add(value: CitedValue): void {
-    for (const name of this.#namesOf(value)) this.#values.set(name, appended(this.#values.get(name) ?? none, value))
-  }
-
-  sharingLineWith(value: CitedValue): readonly CitedValue[] {
-    return this.#namesOf(value).flatMap((name) => this.#values.get(name) ?? none)
-  }
-
-  #namesOf(value: CitedValue): readonly string[] {
-    return lineOf(value, this.#notes).map((version) => `${dotName(version)} ${version.path}`)
-  }
 }
 
 /**
@@ -224,7 +140,6 @@ function areRivals(entry: Entry, values: readonly CitedValue[], { laterWrites }:
   // Equal values are normally no conflict. But overwriting the visible value must not close an open conflict, even with
   // a value that equals the hidden one. A note with an empty `hidden` comes from a pick of 0.6, which did close it.
   const leftDispute = (value: CitedValue): boolean =>
-    (value.isRemoved === true && value.isLater === true) ||
     inField(laterWrites, value).some(({ note, hidden }) => sameDot(note, value) && hidden !== '')
   if (values.some((value) => leftDispute(value) || !isEqual(value, first))) return true
   // Two writers may both read 1 and write 2, which loses an increment. The `race` rule does not see merge writes, so

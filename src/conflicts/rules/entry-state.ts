@@ -15,16 +15,7 @@ import { journalKey, journalType } from '../../crdt/types/text/text-sidecars.ts'
 import { covers, type OriginId } from '../../crdt/version-vector.ts'
 import { racersOf, winsKey, winsType, type Win } from '../../crdt/wins.ts'
 import type { StoredEntry } from '../../replica/entries/entry.ts'
-import {
-  siblingOf,
-  byTime,
-  isUserKey,
-  withoutValue,
-  cite,
-  type Dispute,
-  type Reason,
-  type CitedValue,
-} from './finding.ts'
+import { siblingOf, byTime, isUserKey, withoutValue, cite, type Dispute, type CitedValue } from './finding.ts'
 import type { LastWriteWins } from './last-write-wins.ts'
 import { isReservedField } from './delta-edits.ts'
 import { disputesOf } from './disputes.ts'
@@ -43,27 +34,16 @@ export class EntryState {
   readonly lastWriteWins: readonly LastWriteWins[]
   readonly conditionalWrites: readonly ConditionalWrite[]
   readonly disputes: readonly Dispute[]
-  /** The disputes that the record of the conflict keeps, and that no decision has accepted. */
-  readonly recorded: readonly Reason[]
   readonly racers: readonly Win[]
   readonly stalePremises: readonly StalePremise[]
   /** The edit journal, if the entry is a text in which edits collide. */
   readonly disputedJournal: Cells | undefined
 
-  constructor(
-    entry: Entry,
-    entryOf: (key: string) => Entry,
-    lastWriteWins: readonly LastWriteWins[],
-    recorded: readonly Reason[] = none,
-  ) {
+  constructor(entry: Entry, entryOf: (key: string) => Entry, lastWriteWins: readonly LastWriteWins[]) {
     this.entry = entry
     this.lastWriteWins = lastWriteWins
     this.conditionalWrites = conditionalWrites(entry)
-    this.recorded = recorded
-    this.disputes = disputesOf(
-      entry,
-      recorded.flatMap(({ cited }) => cited),
-    )
+    this.disputes = disputesOf(entry)
     this.racers = racersOf(entryOf(winsKey(entry.key)).cells(winsType.id))
     this.stalePremises =
       entry.types().length === 0

@@ -41,8 +41,6 @@ export interface CitedValue extends Timed {
    * 3, the `original` of 3 is Bob's 2.
    */
   readonly original?: CitedValue
-  /** Set if the entry no longer has the value, and the record of the conflict keeps it. */
-  readonly isRemoved?: true
 }
 
 /** Returns the value that first collided, which stays the same however often it has been overwritten since. */
@@ -125,8 +123,10 @@ export interface Finding {
 
 export interface Reason extends Finding {
   readonly rule: ConflictRule
-  /** Set if the entries no longer show it, and the record keeps it until it is decided. */
+  /** Set if the entries no longer show it. The record keeps it as a *report*, in which no side can be picked, until it is decided. */
   readonly isKept?: true
+  /** For a report: the field that was in dispute. */
+  readonly reportedPath?: Path
 }
 
 export function keysOf(reasons: readonly Finding[]): readonly string[] {

@@ -76,7 +76,7 @@ function checkSteps(
 ): Required<Pick<RuleKind, 'readsCell' | 'inspect' | 'forbids'>> {
   return {
     readsCell: isStateCell,
-    inspect: ({ disputes, recorded }, rule) =>
+    inspect: ({ disputes }, rule) =>
       disputes.flatMap((dispute) => {
         if (!isStateCell(dispute.type, dispute.path, rule)) return none
         const machine = machineOf(rule)
@@ -86,9 +86,8 @@ function checkSteps(
             .flatMap((value) => (value.path === dispute.path ? (stateIn(value) ?? none) : none))
           return states.some((from, at) => states.slice(at + 1).some((to) => from !== to && !machine.leadsTo(from, to)))
         }
-        // Later writes may have replaced the states that collided. If two did so concurrently, only the record has those.
-        const earlier = recorded.filter((reason) => reason.rule === rule).map(({ cited }) => cited)
-        const versions = [dispute.values, ...earlier].flatMap((values) => [values, values.map(collided)])
+        // Later writes may have replaced the states that collided.
+        const versions = [dispute.values, dispute.values.map(collided)]
         return versions.some(isIllegal) ? [{ cited: dispute.values, dispute }] : none
       }),
     forbids: (before, after, rule) => {

@@ -80,7 +80,7 @@ export const conflictFaults: readonly Fault[] = [
   {
     name: 'property 7: a write replaces the hidden values too',
     file: 'src/conflicts/detect/spare-disputes.ts',
-    find: 'change.spare(entry, type, path, byCell.get(path) ?? none)',
+    find: 'change.spare(entry, type, path, byCell.get(path) ?? none, inField(shown, { type, path }))',
     replace: 'void [path, byCell]',
     tests: oracle,
   },
@@ -108,8 +108,8 @@ export const conflictFaults: readonly Fault[] = [
   {
     name: 'property 10: a write keeps all hidden values',
     file: 'src/conflicts/detect/spare-disputes.ts',
-    find: 'at < limits.conflictWrites || isRemoved',
-    replace: 'at >= 0 || isRemoved',
+    find: 'const hidden = dispute.hidden.slice(0, limits.conflictWrites)',
+    replace: 'const { hidden } = dispute',
     tests: oracle,
   },
   {

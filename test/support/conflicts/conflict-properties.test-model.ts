@@ -12,6 +12,7 @@
  * 13. If two deciders choose differently between the same values, the conflict is open until a decision has seen both.
  * 14. A pick decides only what its side took part in. A dispute between others stays open, and the preview says so. A
  *     conflict of two sides ends with one pick.
+ * 15. A write removes a lasting value that a rival hides only if the record of a conflict shows that value.
  *
  * Promises 7 to 12, about entries that stay in use, are in `conflicts-in-use.test-model.ts`.
  *
@@ -19,17 +20,20 @@
  * their history, the declared rules, the listed conflicts, and the outcomes of calls. The one exception is `#checkIndex`.
  */
 import { isDeepStrictEqual } from 'node:util'
+import { tryDecodeValue } from '../../../src/base/encoding/msgpack.ts'
+import { isObject } from '../../../src/base/encoding/value.ts'
 import { SkeinError } from '../../../src/base/errors.ts'
 import { isReservedKey, taskPrefix } from '../../../src/base/reserved-keys.ts'
 import { conflictId, type Subject } from '../../../src/conflicts/record/subject.ts'
 import { Evaluator } from '../../../src/conflicts/detect/evaluator.ts'
 import type { Choice } from '../../../src/conflicts/record/choice.ts'
 import { ConflictRecord } from '../../../src/conflicts/record/conflict-record.ts'
+import { parseReasons } from '../../../src/conflicts/record/reason-codec.ts'
 import type { Resolution } from '../../../src/conflicts/resolve/decisions.ts'
 import type { Conflict, ConflictReason, ConflictSide } from '../../../src/conflicts/resolve/evidence.ts'
 import type { ConflictRule } from '../../../src/conflicts/rules/rule-interface.ts'
 import { recordIdOf } from '../../../src/conflicts/system-keys.ts'
-import { hasDot, sameDot } from '../../../src/crdt/cell-model-and-merge.ts'
+import { sameDot } from '../../../src/crdt/cell-model-and-merge.ts'
 import type { ChangeSet } from '../../../src/crdt/change-set.ts'
 import type { Delta } from '../../../src/crdt/delta.ts'
 import { typeOf } from '../../../src/crdt/types/all-types.ts'
@@ -38,7 +42,7 @@ import { record } from '../../../src/crdt/types/record.ts'
 import { register } from '../../../src/crdt/types/register.ts'
 import { covers, type Dot, type ReadonlyVector } from '../../../src/crdt/version-vector.ts'
 import type { Committed } from '../../../src/replica/replica.ts'
-import { InUseOracle, type Operation, type Showing } from './conflicts-in-use.test-model.ts'
+import { InUseOracle, maxHiddenValues, type Operation, type Showing } from './conflicts-in-use.test-model.ts'
 import {
   areConcurrent,
   collide,
@@ -46,6 +50,7 @@ import {
   has,
   hasExpired,
   hasSameValues,
+  idOf,
   isAboutRivals,
   isEqual,
   isOverwritten,
@@ -99,6 +104,10 @@ export class ConflictOracle {
   readonly #listings = new Map<string, { readonly by: string; readonly conflicts: readonly object[] }>()
   /** The last listing of each node, until the node changes or takes a step. */
   readonly #lastListed = new WeakMap<Observed, readonly Conflict[]>()
+  /** The lasting values that were hidden when a write removed them, each with that write. */
+  readonly #unread = new Map<string, Dot>()
+  /** The values that the record of a conflict has ever shown. */
+  readonly #recorded = new Set<string>()
   readonly #inUse: InUseOracle
 
   constructor(report: Reporter) {
@@ -169,6 +178,12 @@ export class ConflictOracle {
   /** Call this for every delta. `seen` is what its writer had. */
   written(delta: Delta, seen: ReadonlyVector): void {
     this.#writes.set(nameOf(delta), { delta, seen })
+    for (const { key, value } of delta.writes) {
+      if (value === undefined || recordIdOf(key) === undefined) continue
+      const stored = tryDecodeValue(value)
+      for (const { cited } of parseReasons(isObject(stored) ? stored['reasons'] : stored))
+        for (const each of cited) this.#recorded.add(idOf(each, each))
+    }
   }
 
   /** Returns the values of an entry that an application can read. */
@@ -217,7 +232,10 @@ export class ConflictOracle {
     if (readings.size > 0)
       this.#report.count(`a conditional write, based on ${changed === undefined ? 'the present' : 'an old'} version`)
     if (!this.#isSound) return write()
+    const keys = [...new Set(operations.map(({ key }) => key))]
+    const before = readEntries(node, keys)
     const committed = this.#inUse.write(node, operations, [...readings.keys()], this.#canList(node), write)
+    if (committed.dot !== undefined) this.#noteUnread(node, committed.dot, before, readEntries(node, keys))
     for (const { key, op } of operations)
       if (committed.dot !== undefined && (readings.has(key) || op === 'acquire' || op === 'renew'))
         this.#winners.set(key, [...(this.#winners.get(key) ?? []), committed.dot])
@@ -229,6 +247,18 @@ export class ConflictOracle {
         `${node.name} accepts a write although ${changed[0]} changed since it was read`,
       )
     return committed
+  }
+
+  /** Promise 15. A cell with too many values drops some, which promise 10 covers. */
+  #noteUnread(node: Observed, write: Dot, before: Reading, after: Reading): void {
+    for (const value of without(before, after)) {
+      const rivals = before.filter((other) => collide(other, value))
+      const isShown = rivals.some((other) => !other.isHidden && isEqual(other, value))
+      if (!value.isHidden || isShown || value.expires > 0 || !isCompared(node, value)) continue
+      if (rivals.length > maxHiddenValues) continue
+      this.#report.count('a write removes a lasting value that no read showed')
+      this.#unread.set(value.id, write)
+    }
   }
 
   #decide(node: Observed, id: string, resolution: Resolution, resolve: () => Committed<void>): Committed<void> {
@@ -254,6 +284,7 @@ export class ConflictOracle {
     this.#inUse.decided(node, resolution, { ...committed.dot, seen }, shown, now)
     const after = this.#readAll(node)
     const [removed, added] = [without(before, after), without(after, before)]
+    this.#noteUnread(node, committed.dot, before, after)
     const policy = rules.set.escalation.policies.find(({ name }) => agent === `policy:${name}`)
     const isAutomatic = /^(policy|resolver):/.test(agent)
     const reservedRules = rules.set.rules.flatMap(({ name, needsPerson }) =>
@@ -277,14 +308,11 @@ export class ConflictOracle {
     // To keep the writes to a deleted space is to write the values that the conflict shows.
     const changed = conflict.kind === 'deleted-space' ? [] : [...removed, ...added]
     for (const value of changed) {
-      if (isExplicit(value, choice, conflict) || isDisputed(value, choice, conflict, before, after)) continue
+      if (isExplicit(value, choice, conflict) || isDisputed(value, choice, conflict, after)) continue
       this.#report.violate('disputed cells', `${label} changes ${value.id}`)
     }
-    if (choice.kind === 'pick' && added.some(isOverwritten)) {
-      this.#report.count('a pick writes a value that only the record had')
-      if (policy?.resolution === 'keep-first' || policy?.resolution === 'keep-last')
-        this.#report.violate('discarded writes', `${label} writes a value that it chose by time`)
-    }
+    if (choice.kind === 'pick' && added.some(isOverwritten))
+      this.#report.violate('disputed cells', `${label} writes a value`)
     const { result = [] } = conflict.sides.find(({ name }) => choice.kind === 'pick' && name === choice.side) ?? {}
     for (const { key, value } of result) {
       const entry = space.entry(key)
@@ -315,9 +343,9 @@ export class ConflictOracle {
         const inCell = (values: Reading): Reading =>
           values.filter((other) => other.id === value.id || (isOverwritten(value) ? collide : overlap)(other, value))
         const [read, found] = [inCell(readAt(basis)), inCell(before)]
-        return (
-          predates(found, basis) && without(read, found).every((each) => !covers(seen, each) || hasExpired(node, each))
-        )
+        // A decision must not undo the removal of a field. It may replace a value that has only lost its rival.
+        const wasRemoved = found.length === 0 && read.some((each) => covers(seen, each) && !hasExpired(node, each))
+        return predates(found, basis) && !wasRemoved
       })
     if (!bases.some(isCoveredBy))
       this.#report.violate('later writes', `${label} changes a cell that was written after its revision`)
@@ -538,12 +566,6 @@ export class ConflictOracle {
     const stored = live.filter(({ key }) => keys.includes(key))
     const areRivals = (a: CellValue, b: CellValue): boolean => (a.key === b.key && a.type !== b.type) || collide(a, b)
     if (stored.some((a) => stored.some((b) => areRivals(a, b)))) return
-    // A write moves hidden values out of the entry if it expires before them.
-    const isMoved = (value: CellValue): boolean =>
-      [...this.#writes.values()].some(({ delta }) =>
-        delta.writes.some((write) => write.expires > 0 && overlap(write, value) && hasDot(write.supersedes, value)),
-      )
-    if (without(shown, live).some(isMoved)) return this.#report.count('a conflict outlasts a write that expires')
     if (needsPerson && shown.some((a) => shown.some((b) => areRivals(a, b))))
       return this.#report.count('a conflict outlasts its values, for a person')
     this.#report.violate('conflicts', `${node.name}, ${node.layer.space.name}: no values are rivals, but ${summary}`)
@@ -656,6 +678,13 @@ export class ConflictOracle {
     const isPick = ({ delta }: Write): boolean => picks.some((pick) => pick.delta === delta)
     const violate = (message: string): void => this.#report.violate('later writes', `${node.name}: ${message}`)
 
+    for (const [id, write] of this.#unread)
+      if (covers(vector, write) && !this.#recorded.has(id))
+        this.#report.violate(
+          'lasting conflicts',
+          `${nameOf(write)} has removed the hidden ${id}, which no record shows`,
+        )
+
     for (const { delta } of history) {
       for (const cell of delta.writes) {
         if (cell.value === undefined || cell.expires !== 0 || !isOverwritten(cell) || isReservedKey(cell.key)) continue
@@ -747,7 +776,7 @@ function isExplicit(value: LiveValue, { kind, operations }: Choice, conflict: Co
 }
 
 /** Whether a choice may change a value. `before` and `after` are what the entries hold around the decision. */
-function isDisputed(value: LiveValue, choice: Choice, conflict: Conflict, before: Reading, after: Reading): boolean {
+function isDisputed(value: LiveValue, choice: Choice, conflict: Conflict, after: Reading): boolean {
   const hasReason = (kind: string): boolean =>
     conflict.keys.includes(value.key) && conflict.reasons.some((reason) => reason.kind === kind)
   if (value.type === claim.id && hasReason('claim')) return true
@@ -758,14 +787,8 @@ function isDisputed(value: LiveValue, choice: Choice, conflict: Conflict, before
   if (choice.side === 'deletion')
     return hasReason('delete') && conflict.sides.some(({ values }) => values.some(({ key }) => key === value.key))
   if (typeOf(value.type)?.isDocument === true) return hasReason('text')
-  // A pick writes only a value of its side that the entry does not hold. It removes a value only in favour of a rival on
-  // its side.
+  // A pick removes a value only in favour of a rival on its side.
   const side = valuesOfSide(conflict, choice.side)
-  // The entry may still hide a value that an earlier pick has rejected. That one counts as gone.
-  const wasPicked = conflict.decisions.some((decision) => decision.choice.kind === 'pick')
-  const held = before.filter(({ isHidden }) => !(isHidden && wasPicked))
-  const isRestored = (other: LiveValue): boolean =>
-    !has(before, other) && without(side, held).some((own) => isEqual(own, other))
-  if (has(after, value)) return isRestored(value)
-  return isShown(value, conflict) && after.some((kept) => (has(side, kept) || isRestored(kept)) && collide(kept, value))
+  if (has(after, value)) return false
+  return isShown(value, conflict) && after.some((kept) => has(side, kept) && collide(kept, value))
 }

@@ -6,9 +6,8 @@
  *    expires, that is recorded like a decision, with the author and the values that lost. If the rule requires a person,
  *    no other agent can end it in any of these ways.
  * 8. It reaches its targets, policies and resolvers within a bounded time, however often its entry changes.
- * 9. It can be decided while its entry is in use. Only a change to what the decider was shown as disputed, or to what the
- *    decision would overwrite, makes a decision stale. So may a later write that changes the sides, the shape of a
- *    disputed field, or what a stale premise shows, and a reading from a node that was ahead.
+ * 9. It can be decided while its entry is in use: a write to a field that is neither in dispute nor overwritten by the
+ *    decision does not make the decision stale.
  * 10. Its size is bounded. If hidden values must be dropped, the conflict says how many.
  * 11. A caller that has read an entry writes what it changed. A transaction that has not read it writes what it names.
  * 12. No policy or bulk decision discards a write that was made after the collision had merged. A person who picks the
@@ -35,7 +34,6 @@ import {
   cellValueOf,
   collide,
   emptyObject,
-  encloses,
   fieldOf,
   has,
   hasExpired,
@@ -113,6 +111,8 @@ interface Decision extends Dot {
   readonly seen: ReadonlyVector
   readonly keys: readonly string[]
   readonly grounds: readonly string[]
+  /** The rules that had found something. */
+  readonly reasons: readonly string[]
   readonly choice: Choice
   readonly rules: Uint8Array
 }
@@ -120,7 +120,7 @@ interface Decision extends Dot {
 /** The reason that agents give for a decision that they make as `resolveAll` does. */
 export const bulkReason: string = 'in bulk'
 /** The documented bound on the hidden values of a field. */
-const maxHiddenValues = 64
+export const maxHiddenValues: number = 64
 
 export class InUseOracle {
   readonly #known: Knowledge
@@ -164,7 +164,12 @@ export class InUseOracle {
     const { dot } = committed
     if (dot === undefined) return committed
     const after = readEntries(node, keys)
-    const isChange = (value: CellValue): boolean => sameDot(value, dot) && !isShownIn(before, value)
+    // A read shows a hidden value once its rival has expired.
+    const isUncovered = (value: CellValue): boolean =>
+      before.some((other) => isEqual(other, value)) &&
+      before.some((other) => overlap(other, value) && hasExpired(node, other))
+    const isChange = (value: CellValue): boolean =>
+      sameDot(value, dot) && !isShownIn(before, value) && !isUncovered(value)
     for (const operation of operations) {
       // One operation on an entry may take back what another has done.
       if (operations.some((other) => other !== operation && other.key === operation.key)) continue
@@ -180,7 +185,8 @@ export class InUseOracle {
   isRemovingFrom({ needsPerson, keys, sides }: Conflict): boolean {
     const removesFrom = (operation: Operation): boolean =>
       keys.includes(operation.key) &&
-      (operation.type === undefined || shownValues(sides).some((value) => removes(operation, value)))
+      (operation.type === undefined ||
+        shownValues(sides).some((value) => removes(operation, value) || expiresIn(operation, value)))
     return needsPerson && this.#operations.some(removesFrom)
   }
 
@@ -220,6 +226,13 @@ export class InUseOracle {
       before.some((live) => live.id === value.id && hasExpired(node, live))
     for (const { name, conflict, reason, field, values } of listed.flatMap(certainGroundsOf)) {
       if (isInvariant(reason) || reason.kind === 'claim' || values.some(mayEnd)) continue
+      // A write that expires before a hidden value is a removal of it.
+      const expiresFirst = (value: Reading[number]): boolean =>
+        after.some(
+          (own) =>
+            sameDot(own, dot) && overlap(own, value) && own.expires > 0 && own.expires < (value.expires || Infinity),
+        )
+      if (before.some((value) => value.isHidden && has(values, value) && expiresFirst(value))) continue
       if (conflict.keys.some((key) => operations.some((each) => each.key === key && deletes(each, after)))) continue
       // A known gap: a write of an object grants what a `{}` had asked for. That ending must still be recorded.
       const written = after.filter((value) => sameDot(value, dot))
@@ -243,12 +256,10 @@ export class InUseOracle {
       const hidden = before.filter(
         (value) => value.isHidden && hasRival(value) && overlap(value, field) && !(isStale && wasPicked(value)),
       )
-      // A write may take a value out of the entry if it expires, or if a pick has rejected that value, provided that the
-      // conflict still shows it.
-      const isExpiring = written.some((value) => overlap(value, field) && value.expires > 0)
+      // A write may take a value out of the entry if a pick has rejected it, provided that the conflict still shows it.
       const moved = still
         .flatMap(({ sides }) => shownValues(sides))
-        .filter((value) => overlap(value, field) && (isExpiring || wasPicked(value)))
+        .filter((value) => overlap(value, field) && wasPicked(value))
       const lost = without(without(hidden, after), moved).filter((value) => has(values, value) || conflict.isTruncated)
       const left = after.filter((value) => value.isHidden && overlap(value, field))
       if (left.some(({ path }) => left.filter((value) => value.path === path).length > maxHiddenValues))
@@ -393,7 +404,15 @@ export class InUseOracle {
     if (reason.kind === 'field' && causes.some(isLaterWrite)) authors.push('skein')
     if (ending.isOwn && causes.length > 0 && !last.hasMergedSnapshot && !authors.includes(ending.agent))
       this.#report.violate('lasting conflicts', `${label} by ${authors.join()}, but its record names ${ending.agent}`)
-    if (requiresPerson(node, reason) && !rules.set.escalation.approvers.includes(ending.agent))
+    // A late write has reopened what was decided under this rule, and no value has joined it.
+    const wasDecided = this.#decisions.some(
+      (decision) =>
+        covers(space.vector, decision) &&
+        decision.id === conflict.id &&
+        decision.reasons.includes(reason.rule) &&
+        values.every((value) => covers(decision.seen, value)),
+    )
+    if (requiresPerson(node, reason) && !wasDecided && !rules.set.escalation.approvers.includes(ending.agent))
       this.#report.violate('lasting conflicts', `${label} by a write of ${ending.agent}, although it requires a person`)
   }
 
@@ -431,37 +450,17 @@ export class InUseOracle {
     if (!isDeepStrictEqual(outline(shown), outline(now))) return true
     const [before, after] = [shownValues(shown.conflict.sides), shownValues(now.conflict.sides)]
     // The sides of a double claim are past tenures, but its revision also covers who holds the claim now.
-    const holdersOf = ({ values }: Showing): Set<string> =>
-      new Set(values.filter(({ type }) => type === claim.id).map(({ origin }) => origin))
+    const holdersOf = ({ values, conflict }: Showing): unknown => [
+      new Set(values.filter(({ type }) => type === claim.id).map(({ origin }) => origin)),
+      conflict.current.flatMap(({ value }) =>
+        isFields(value) && 'fence' in value ? [value['fence'], value['holder']] : [],
+      ),
+    ]
     if (!isDeepStrictEqual(holdersOf(shown), holdersOf(now))) return true
     // A violation that awaits a person shows its values from the record, after a write has replaced them.
     const isReplaced = (value: CellValue): boolean => has(shown.values, value) && !has(now.values, value)
     if (now.conflict.reasons.some(isInvariant) && before.some(isReplaced)) return true
-    if (hasSameValues(before, after)) return false
-    if (now.conflict.reasons.some((reason) => isInvariant(reason) || ['claim', 'stale'].includes(reason.kind)))
-      return true
-    // A value that continues a visible one, written by an agent whose node had the whole dispute, is no new side.
-    const isLaterWrite = (value: CellValue): boolean => {
-      const { seen = new Map() } = this.#known.writes.get(nameOf(value)) ?? {}
-      const knew = this.#listedAtWrite.get(nameOf(value))?.some(({ id }) => id === shown.conflict.id) === true
-      const isVisible = now.values.some((live) => live.id === value.id && !live.isHidden)
-      // A write of a field inside a visible plain value does not replace it, but hides it as one more rival.
-      const isDisplaced = (outer: Reading[number]): boolean =>
-        !outer.isHidden &&
-        outer.path !== value.path &&
-        encloses(outer, value) &&
-        collide(outer, value) &&
-        has(now.values, outer)
-      return knew && isVisible && before.every((each) => covers(seen, each)) && !shown.values.some(isDisplaced)
-    }
-    const added = without(after, before)
-    const changesShape = (value: CellValue): boolean =>
-      before.some((other) => overlap(other, value) && other.path !== value.path)
-    if (added.some(changesShape)) return true
-    if (before.some((value) => isGranted(value, without(now.values, shown.values)))) return true
-    const isContinued = (value: CellValue): boolean =>
-      shown.values.some((live) => live.id === value.id && !live.isHidden) && added.some((each) => overlap(each, value))
-    return !added.every(isLaterWrite) || !without(before, after).every(isContinued)
+    return !hasSameValues(before, after)
   }
 
   /** Properties 9 and 12: call this after a decision on what was `shown`. `now` is what it found. */
@@ -481,6 +480,7 @@ export class InUseOracle {
       choice,
       rules: now.rules,
       grounds: groundsOf(conflict).map(({ name }) => name),
+      reasons: conflict.reasons.map(({ rule }) => rule),
     })
     const isAutomatic = /^(policy|resolver):/.test(agent) || reason === bulkReason
     if (isAutomatic) this.#reach(id, 'a policy')
@@ -676,6 +676,10 @@ function removes(operation: Operation, value: Cell): boolean {
   if (op === 'replace' || isExact) return !leavesOf(operation).some((leaf) => leaf.path === value.path)
   const paths = (args['paths'] ?? args['unset'] ?? []) as readonly (string | readonly string[])[]
   return paths.some((path) => overlap(cellOf(key, record.id, [path].flat()), value))
+}
+
+function expiresIn(operation: Operation, value: Cell): boolean {
+  return operation.ttlMs !== undefined && leavesOf(operation).some((leaf) => overlap(leaf, value))
 }
 
 /** Removing the last field of a record deletes it too. */
