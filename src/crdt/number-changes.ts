@@ -20,7 +20,7 @@ import { cellKey, type ChangeSet, type Entry } from './change-set.ts'
 import type { CellWrite } from './delta.ts'
 import { dotValue, parseDots } from './dot-codec.ts'
 import { inField, type Field } from './field-overlap.ts'
-import { record } from './types/record.ts'
+import { contestedCells, record } from './types/record.ts'
 import { register } from './types/register.ts'
 import type { Dot } from './version-vector.ts'
 
@@ -54,6 +54,15 @@ export function numberIn(value: Uint8Array | undefined): number | undefined {
 
 export function writtenNumber({ type, value }: CellWrite): number | undefined {
   return type === record.id || type === register.id ? numberIn(value) : undefined
+}
+
+/** Returns the fields that have concurrent values, of which one is a number. */
+export function contestedNumbers(entry: Entry): readonly Field[] {
+  const ofRegister = entry.cells(register.id).get(rootPath)
+  return [
+    ...contestedCells(entry.cells(record.id)).map(([path, siblings]) => ({ type: record.id, path, siblings })),
+    ...(ofRegister.length > 1 ? [{ type: register.id, path: rootPath, siblings: ofRegister }] : none),
+  ].filter(({ siblings }) => siblings.some(({ value }) => numberIn(value) !== undefined))
 }
 
 /** Returns the list of changes for the win of these staged writes. */

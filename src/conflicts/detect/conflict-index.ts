@@ -10,6 +10,8 @@ import { selectorOf, type KeySelection } from '../../replica/erasure/purge-selec
 import type { Delta } from '../../crdt/delta.ts'
 import { hiddenRejections } from '../../crdt/field-notes.ts'
 import { isSameFieldDot } from '../../crdt/field-overlap.ts'
+import { contestedNumbers, readOverwrites } from '../../crdt/number-changes.ts'
+import { winsKey, winsType } from '../../crdt/wins.ts'
 import type { IndexDefinition, SecondaryIndex, TermsChange } from '../../replica/indexes/secondary-index.ts'
 import type { IndexObserver } from '../../replica/indexes/space-indexes.ts'
 import type { Space } from '../../replica/space.ts'
@@ -21,6 +23,7 @@ import { groupNameOf } from '../record/group-name.ts'
 import type { RuleSet } from '../rule-set.ts'
 import { doubleClaim } from '../rules/double-claim.ts'
 import { doubleEffect } from '../rules/duplicate-effect.ts'
+import { isLastWriteWins } from '../rules/last-write-wins.ts'
 import { keyOfSubject, type ConflictLabel, type ConflictRow, type ConflictRows } from './conflict-rows.ts'
 import { Dependents, premiseIndex } from './dependents.ts'
 import { Evaluator, type Evaluation } from './evaluator.ts'
@@ -340,6 +343,20 @@ export class ConflictIndex implements IndexObserver {
     return { kind: label === undefined || signature === row.signature ? 'touched' : 'changed', conflict }
   }
 
+  /** Reports whether an open conflict needs the log. A row that has yet to be evaluated, as after a restart, may. */
+  needsLog(): boolean {
+    for (const { label } of this.rows.all()) if (label?.needsLog === true) return true
+    return this.rows.dirty.size > 0
+  }
+
+  #hasRivalNumbers({ subject: [kind, key] }: DerivedConflict): boolean {
+    if (kind !== 'entry' || !this.#space.mayHold(winsKey(key))) return false
+    const wins = this.#space.entry(winsKey(key))
+    if (wins.cells(winsType.id).empty) return false
+    const numbers = [...contestedNumbers(this.#space.entry(key)), ...readOverwrites(wins)]
+    return numbers.some(({ type, path }) => !isLastWriteWins(this.#rules.lastWriteWins, { key, type, path }))
+  }
+
   #labelOf(conflict: DerivedConflict): ConflictLabel {
     const { rule, severity, hold, needsPerson } = conflict
     const label = {
@@ -348,9 +365,10 @@ export class ConflictIndex implements IndexObserver {
       severity,
       isHeld: hold,
       needsPerson,
+      needsLog: this.#hasRivalNumbers(conflict),
       escalationReason: escalationReasonOf(conflict),
     }
-    const name = `${label.rule} ${severity} ${hold} ${needsPerson} ${label.group}`
+    const name = `${label.rule} ${severity} ${hold} ${needsPerson} ${label.needsLog} ${label.group}`
     if (this.#labels.size >= maxSharedLabels) this.#labels.clear()
     if (!this.#labels.has(name)) this.#labels.set(name, label)
     return this.#labels.get(name) as ConflictLabel

@@ -61,6 +61,8 @@ export class History implements Omit<SpaceBase, 'agents'> {
    * pruned, because the peer will request them next.
    */
   readonly pins: Set<ReadonlyVector> = new Set()
+  /** Reports whether an open conflict needs the log to be decided. The log is then kept for longer. */
+  isEvidence: () => boolean = () => false
   /**
    * The number of deltas applied on this node. Each delta takes the next number as its position in the local apply
    * order.

@@ -1,6 +1,7 @@
 import { ticksPerMs, timeToMs } from '../../crdt/hybrid-clock.ts'
 import { insertSorted } from '../../base/collections/binary-search.ts'
 import { SkeinError } from '../../base/errors.ts'
+import { limits } from '../../base/limits.ts'
 import type { OriginLog, Segment } from '../log/origin-delta-log.ts'
 import type { Space } from '../space.ts'
 
@@ -46,6 +47,8 @@ const contextWeight = 1024
  *
  * If the logs exceed `retention.maxBytes`, step 2 drops every segment that is stored here, even if no other node has
  * it yet. Its values stay in the cells, from which other nodes get them by a Merkle tree sync.
+ *
+ * A log that `isEvidence` is kept for as much longer as a race can be decided, and up to `retention.maxBytes`.
  */
 export function pruneLogs(
   space: Space,
@@ -53,14 +56,16 @@ export function pruneLogs(
   nowMs: number,
   retention: Retention,
   maxDeltas: number,
+  isEvidence: boolean = false,
 ): PruneResult {
-  const cutoff = (nowMs - retention.retentionMs) * ticksPerMs
+  const cutoff = (nowMs - retention.retentionMs - (isEvidence ? limits.conflictRetentionMs : 0)) * ticksPerMs
   const maxBytes = retention.maxBytes ?? 4 * retention.retentionBytes
+  const keptBytes = isEvidence ? maxBytes : retention.retentionBytes
   let deltas = 0
   let aboveFrontier = 0
-  const isDue = ({ time }: Segment): boolean => time <= cutoff || space.history.logBytes > retention.retentionBytes
+  const isDue = ({ time }: Segment): boolean => time <= cutoff || space.history.logBytes > keptBytes
   for (const log of space.logs.values()) {
-    if (space.history.logBytes <= retention.retentionBytes || deltas >= maxDeltas) break
+    if (space.history.logBytes <= keptBytes || deltas >= maxDeltas) break
     if (!log.hasFirstContext || isPinned(space, log, 1) || !frontier.isStable(space, log, 1)) continue
     const freedBytes = log.dropFirstContext()
     space.history.logBytes -= freedBytes
@@ -83,7 +88,8 @@ export function pruneLogs(
     space.history.logBytes -= segment.bytes
     log.dropOldest()
     const atMs = timeToMs(segment.time)
-    if (segment.time > cutoff) space.history.earlyPrune = { atMs, untilMs: atMs + retention.retentionMs }
+    const untilMs = atMs + retention.retentionMs
+    if (untilMs > nowMs) space.history.earlyPrune = { atMs, untilMs }
     const [after] = log.segments
     if (after !== undefined) insertSorted(logs, { log, segment: after }, (candidate) => -candidate.segment.time)
   }
