@@ -10,12 +10,16 @@ export interface CountedChange {
   readonly dot: Dot
   readonly agent: string
   readonly by: number
-  /** Whether the visible value includes it. */
-  readonly isIncluded: boolean
+  /** The number that it wrote. */
+  readonly result: number
+  /** Whether the number did not exist before. */
+  readonly isCreation: boolean
+  /** A bit for each rival value that includes it. The visible value has the lowest. */
+  readonly heads: bigint
 }
 
 export interface NumberHistory {
-  /** Undefined if each side created the number. */
+  /** Undefined if each side created the number, and no opening value is declared. */
   readonly start: number | undefined
   /** Newest first. */
   readonly changes: readonly CountedChange[]
@@ -29,6 +33,8 @@ interface TracedNumber extends Field {
   readonly heads: readonly Dot[]
   /** The racing writes of the entry that no decision has seen, and those before them that may have written the number. */
   readonly racers: readonly Dot[]
+  /** What a creation counts from, if that is declared. The default is 0. */
+  readonly opening: number | undefined
 }
 
 export const combineRefusals = {
@@ -55,8 +61,8 @@ export function traceNumber(log: EntryLog, number: TracedNumber, nowMs: number):
     const { dot, heads } = next
     const step = readStep(log, dot, number, nowMs)
     if (typeof step === 'string') return step
-    const { agent, from, by } = step
-    if (by !== undefined) changes.push({ dot, agent, by, isIncluded: (heads & 1n) === 1n })
+    const { agent, from, result, by } = step
+    if (by !== undefined) changes.push({ dot, agent, by, result, isCreation: from.length === 0, heads })
     if (from.length === 0) creations.push(dot)
     visited.push(dot)
     ancestry.replace(next, from)
@@ -70,28 +76,45 @@ export function traceNumber(log: EntryLog, number: TracedNumber, nowMs: number):
   const refusal = findUntracedRival(log, ancestry, number, visited)
   if (refusal !== undefined) return refusal
 
-  const lost = changes.filter(({ isIncluded }) => !isIncluded)
-  const combined = number.value + sumOfChanges(lost)
+  const lost = changes.filter(({ heads }) => (heads & 1n) === 0n)
+  const combined = sumOfChanges(lost, number.value)
   const magnitude = lost.reduce((sum, { by }) => sum + Math.abs(by), 0)
   if (Math.max(magnitude, Math.abs(number.value), Math.abs(combined)) > Number.MAX_SAFE_INTEGER)
     return combineRefusals.inexact
   const [base, ...otherBases] = bases
-  const logged = base !== undefined && otherBases.length === 0 ? numberIn(log.writeAt(base, number)?.value) : undefined
-  return { start: base && (logged ?? combined - sumOfChanges(changes)), changes, combined }
+  if (base === undefined) return { start: number.opening, changes, combined }
+  const logged = otherBases.length === 0 ? numberIn(log.writeAt(base, number)?.value) : undefined
+  return { start: logged ?? 0 - sumOfChanges(changes, -combined), changes, combined }
 }
 
-/** Adds in an order that is the same on every node, so that fractions round alike. */
-export function sumOfChanges(changes: readonly CountedChange[]): number {
-  return changes.toSorted((a, b) => a.by - b.by).reduce((sum, { by }) => sum + by, 0)
+/** Of the nearly 16 digits of a float, a sum keeps so many. The others are the errors of its operands. */
+const significantDigits = 14
+
+/**
+ * Adds changes to a number, so that amounts in cents give an amount in cents. The order is the same on every node, and
+ * Neumaier's compensation keeps the error independent of the number of changes.
+ */
+export function sumOfChanges(changes: readonly CountedChange[], from: number = 0): number {
+  let [sum, error, scale] = [from, 0, Math.abs(from)]
+  for (const { by, result } of changes.toSorted((a, b) => a.by - b.by)) {
+    const next = sum + by
+    error += Math.abs(sum) >= Math.abs(by) ? sum - next + by : by - next + sum
+    sum = next
+    scale = Math.max(scale, Math.abs(result), Math.abs(result - by))
+  }
+  sum += error
+  const decimals = significantDigits - Math.ceil(Math.log10(Math.max(scale, Math.abs(sum))))
+  // Rounding must not cost a large amount its cents.
+  return changes.length === 0 || decimals < 2 || decimals > 100 ? sum : Number(sum.toFixed(decimals)) + 0
 }
 
 /** `by` is absent for a decision to combine, which is no change itself. */
 function readStep(
   log: EntryLog,
   dot: Dot,
-  field: Field,
+  field: TracedNumber,
   nowMs: number,
-): { readonly agent: string; readonly from: readonly Dot[]; readonly by?: number } | string {
+): { readonly agent: string; readonly from: readonly Dot[]; readonly result: number; readonly by?: number } | string {
   if (log.isExhausted) return combineRefusals.tooLong
   const agent = log.at(dot)?.agent
   if (agent === undefined) return combineRefusals.missing
@@ -103,17 +126,18 @@ function readStep(
   const { from } = source
   const values = [write, ...from.map((parent) => log.writeAt(parent, field))]
   if (values.some((each) => each !== undefined && hasExpired(each, nowMs))) return combineRefusals.expired
-  if (source.kind === 'combined') return { agent, from }
+  const step = { agent, from, result: value }
+  if (source.kind === 'combined') return step
   const [read] = from
-  if (read === undefined) return { agent, from, by: value }
+  if (read === undefined) return { ...step, by: value - (field.opening ?? 0) }
   if (log.at(read) === undefined && !log.isPurged(read))
-    return source.by === undefined ? combineRefusals.missing : { agent, from, by: source.by }
+    return source.by === undefined ? combineRefusals.missing : { ...step, by: source.by }
   const before = numberIn(log.writeAt(read, field)?.value)
   // The change would tell a value that was purged.
   if (before === undefined) return combineRefusals.removed
   const by = value - before
   // The repair of a fork writes a value and its win again, over another value.
-  return by === (source.by ?? by) ? { agent, from, by } : overwrittenBy(agent)
+  return by === (source.by ?? by) ? { ...step, by } : overwrittenBy(agent)
 }
 
 /**
