@@ -178,9 +178,10 @@ export function groupLines(similar: ConflictGroup): string[] {
   const lines = [
     ...examples
       .slice(0, isLarge ? 1 : count)
-      .flatMap(({ id, summary, numbers = [] }) => [
+      .flatMap(({ id, summary, numbers = [], policyRefusal }) => [
         `${short(id)} ${summary}`,
         ...numbers.map((number) => `  ${numberLine(number)}`),
+        ...(policyRefusal === undefined ? [] : [`  ${policyRefusal}`]),
       ]),
     ...(isLarge ? [`list all: ${programName} conflicts ls ${filter}`] : []),
     ...(severity === 'critical' ? [] : suggestionLines(similar, resolve)),
@@ -223,7 +224,10 @@ export function dryRunLines(previews: readonly DecisionPreview[]): string[] {
   const counts = severities
     .toReversed()
     .flatMap((each) => (bySeverity.has(each) ? `${bySeverity.get(each)?.length} ${each}` : []))
-  const left = decided.length < previews.length ? `, and leave ${previews.length - decided.length} open` : ''
+  const partial = previews.filter(({ isPartial }) => isPartial).length
+  const open = previews.length - decided.length
+  const left =
+    open === 0 ? '' : `, and leave ${open} open${partial === 0 ? '' : `, ${partial} of them decided in part`}`
   return [
     ...shown.flatMap(({ id, summary, rows, staysOpen }) =>
       [...(rows.length > 0 ? rows.map(rowText) : [summary]), ...(staysOpen ? [`stays open: ${staysOpen}`] : [])].map(

@@ -184,14 +184,24 @@ export function resetWarning({ start = 0, changes }: DisputedNumber): string | u
   return length > 1 ? `${length} agents each took it to 0; do not combine resets` : undefined
 }
 
-/**
- * Says which changes of a number are lost if it ends as `kept`, if any are. A number that a decider has left out of
- * `combine` is no amount, and naming a loss would invite adding it.
- */
-export function uncombinedText({ combined }: DisputedNumber, kept: unknown, isCombining: boolean): string | undefined {
-  if (isCombining) return kept === combined ? undefined : 'is not combined'
+/** Says which changes of a number are lost if it ends as `kept`, if any are. */
+export function uncombinedText({ combined }: DisputedNumber, kept: unknown): string | undefined {
   if (combined === undefined || typeof kept !== 'number') return 'may lose changes'
   return kept === combined ? undefined : `loses ${signedText(combined - kept)}`
+}
+
+/** Reports whether `combine` with these fields covers a name in `numbers` or `undecided`. */
+export function isNamedIn(fields: readonly string[], name: string): boolean {
+  return fields.some((field) => name === field || name.startsWith(`${field}.`))
+}
+
+/** Names what combining these fields would leave open, if anything. */
+export function combineLeavesOpenText(
+  { undecided = [] }: Pick<Conflict, 'undecided'>,
+  fields: readonly string[],
+): string | undefined {
+  const others = undecided.filter((name) => !isNamedIn(fields, name))
+  return others.length === 0 ? undefined : `leaves open: ${listText(others)}`
 }
 
 /** Returns the names of the numbers that `combine` accepts in at least one of the conflicts. */

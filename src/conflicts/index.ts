@@ -2,6 +2,7 @@
 export {
   choiceText,
   combinableFields,
+  combineLeavesOpenText,
   deciderText,
   discardsText,
   earlierDisputeText,

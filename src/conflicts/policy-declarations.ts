@@ -25,7 +25,7 @@ import {
  * How a policy can resolve a conflict:
  * - `accept`: apply a proposal.
  * - `person`: a human's decision or write wins over concurrent writes by agents.
- * - `combine`: apply what every side did to the numbers in `fields`.
+ * - `combine`: apply what every side did to the numbers in `fields`, if those are plainly additions (`resolve/additions.ts`).
  * - `keep-first`, `keep-last`: pick the side whose newest disputed value is the oldest or the newest.
  * - `compensate`: run an action that undoes an external effect.
  */
@@ -68,6 +68,13 @@ const policyFields = object({
     description: 'For `accept`: the resolver to call for a proposal, by the name under which nodes register it.',
   },
   'fields?': combinedFields,
+  'opening?': {
+    ...number,
+    minimum: Number.MIN_SAFE_INTEGER,
+    maximum: Number.MAX_SAFE_INTEGER,
+    description:
+      'For `combine`: what the numbers under `prefix` count from before they exist. Without it, a number that several sides created is left to a person.',
+  },
   'action?': { ...nonEmptyString, description: 'For `compensate`: the action to run.' },
 })
 export interface PolicyDeclaration extends ValueOf<typeof policyFields> {}
@@ -128,7 +135,15 @@ export function checkEscalationPolicy(
 }
 
 /** Rejects settings that are valid individually but not in combination. */
-function checkCombination({ resolution, from, confidence, resolver, fields, action }: PolicyDeclaration): void {
+function checkCombination({
+  resolution,
+  from,
+  confidence,
+  resolver,
+  fields,
+  opening,
+  action,
+}: PolicyDeclaration): void {
   const isAccept = resolution === 'accept'
   if (isAccept && (from ?? resolver) === undefined) throw invalidSetting('accept', 'combined with from or resolver')
   if (!isAccept && (from ?? resolver ?? confidence) !== undefined) {
@@ -137,6 +152,7 @@ function checkCombination({ resolution, from, confidence, resolver, fields, acti
   if ((resolution === 'combine') !== (fields !== undefined)) {
     throw invalidSetting('fields', 'set if and only if resolution is combine')
   }
+  if (resolution !== 'combine' && opening !== undefined) throw invalidSetting('opening', 'used only with combine')
   if ((resolution === 'compensate') !== (action !== undefined)) {
     throw invalidSetting('action', 'set if and only if resolution is compensate')
   }

@@ -103,6 +103,7 @@ export class SpaceConflicts {
     const notify = (): void => config.requestWork({ kind: 'detect', space })
     const { detectors, facts } = config.capabilities ?? {}
     this.groups = new PendingGroups({ space, replica, detectors, facts, notify })
+    space.history.isEvidence = () => this.index.needsLog()
     this.#useRules()
     if (hasRules || space.vector.size > 0) this.#requestRescan()
   }
@@ -300,6 +301,7 @@ export class SpaceConflicts {
   #refreshRules(nowMs: number): void {
     if (this.rules.refresh()) {
       this.index.use(this.rules.inForce)
+      this.#config.jobs.rulesChanged(this.space)
       this.#useRules()
       this.#requestRescan()
     }

@@ -102,6 +102,11 @@ function racersAmong(all: readonly Win[], wins: Cells): readonly Win[] {
   return racers.filter((win, at) => at < maxRacers || win === rival)
 }
 
+/** Reports whether a write to an entry of wins is the win of a write that created the entry. */
+export function isWinOfCreation({ path, value }: CellWrite): boolean {
+  return path === rootPath && value !== undefined && asFields(tryDecodeValue(value))['effect'] === 'created'
+}
+
 /** A cheap test of whether an applied write has left the racers as they were. */
 export function leavesRacers(wins: Cells, { path, value, supersedes }: CellWrite): boolean {
   if (path !== rootPath || value === undefined || supersedes.length > 1) return false

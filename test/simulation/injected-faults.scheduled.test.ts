@@ -398,8 +398,8 @@ test('decidable conflicts: any write to the entry makes a decision stale', () =>
 
 test('bounded conflicts: a write keeps all hidden values', () => {
   const { spare } = Object.getOwnPropertyDescriptors(ChangeSet.prototype)
-  vi.spyOn(ChangeSet.prototype, 'spare').mockImplementation(function (this: ChangeSet, entry, type, path) {
-    spare.value?.call(this, entry, type, path, entry.cells(type).get(path).slice(0, -1))
+  vi.spyOn(ChangeSet.prototype, 'spare').mockImplementation(function (this: ChangeSet, entry, type, path, _, visible) {
+    spare.value?.call(this, entry, type, path, entry.cells(type).get(path).slice(0, -1), visible)
   })
   expect(brokenWhileHot('bounded conflicts', 1)).toContain('bounded conflicts')
 })

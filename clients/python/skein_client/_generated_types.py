@@ -840,6 +840,9 @@ Policy = TypedDict(
         "resolver": NotRequired[str],
         # For `combine`: the numbers whose changes add up, such as `points` or `stats.runs`. A register is `value`.
         "fields": NotRequired[list[str]],
+        # For `combine`: what the numbers under `prefix` count from before they exist. Without it, a number that several
+        # sides created is left to a person.
+        "opening": NotRequired[float],
         # For `compensate`: the action to run.
         "action": NotRequired[str],
     },
@@ -1057,7 +1060,8 @@ class ConflictNumber(View):
     value: float | None
     """What a read shows now."""
     start: float | None
-    """Where the sides started. Omitted if they each created it, which counts from 0."""
+    """Where the sides started. If they each created it, the `opening` of its policy. Without one it is omitted, and
+    counts as 0."""
     changes: list[ConflictNumberChange]
     """What each agent did to it. Empty without `combined`."""
     combined: float | None
@@ -1322,6 +1326,10 @@ class Conflict(View):
     """The one of `keys` that is in dispute, unless it is about several."""
     numbers: list[ConflictNumber] | None
     """For an open conflict: the numbers of `disputedKey` that conditional writes changed concurrently."""
+    undecided: list[str] | None
+    """With `numbers`: the fields, and any other findings, that keep the conflict open unless `combine` names them."""
+    policy_refusal: str | None
+    """Why the `combine` policy of the space leaves this conflict open, and what to declare."""
     started: list[ConflictStarted] | None
     """For an open conflict that is read by its id: the disputed fields before the sides parted, if the log of this node
     has them."""

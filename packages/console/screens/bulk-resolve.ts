@@ -85,6 +85,8 @@ function isPastClaim({ reasons, sides, current }: Conflict): boolean {
 
 /** Returns advice that holds for the whole group. That of one member may name its own writers and values. */
 function groupAdvice(conflicts: readonly Conflict[]): string {
+  const refusal = conflicts.find(({ policyRefusal }) => policyRefusal !== undefined)?.policyRefusal
+  if (refusal !== undefined) return refusal
   if (combinableFields(conflicts).length > 0)
     return 'Several sides changed the same numbers. Combine the counts and amounts: any other choice loses updates.'
   const [advice, another] = new Set(conflicts.map((conflict) => conflict.advice))

@@ -48,9 +48,10 @@ export function numberEffects(
       const warning = resetWarning(number)
       return [warning === undefined ? ['ok', `${effect}.`] : ['warn', `${effect}: ${warning}.`]]
     }
+    if (kind === 'combine') return []
     const kept =
       picked?.values.findLast((own) => own.key === disputedKey && numberNameOf(own) === field)?.value ?? value
-    const loss = uncombinedText(number, kept, kind === 'combine')
+    const loss = uncombinedText(number, kept)
     return loss === undefined ? [] : [['warn', `${field} ends as ${valueText(kept ?? 'absent')}, and ${loss}.`]]
   })
 }

@@ -10,6 +10,7 @@ import type { Choice, Conflict, EntryPreview } from '@skein/core'
 import {
   choiceText,
   combinableFields,
+  combineLeavesOpenText,
   discardsText,
   earlierDisputeText,
   isOrdinaryWrite,
@@ -102,14 +103,16 @@ export function Decide({ conflict, next, hasNext }: Props): VNode {
   const isStillOpen = outcome.value?.result === 'open'
   const picked =
     option?.choice.kind === 'pick' ? conflict.sides.find(({ name }) => name === option.choice.side) : undefined
-  const warnings =
-    picked === undefined ? [] : [discardsText(picked), mixtureText(picked), leavesOpenText(picked)].filter(Boolean)
   const isGone = chosen.value !== '' && option === undefined
   const lacksText = option?.field !== undefined && text.value.trim() === ''
   const lacksEdits = option?.isCorrection === true && correction.operations.length === 0
   const lacksReason = option?.choice.kind === 'dismiss' && reason.value.trim() === ''
   const isCombining = option?.choice.kind === 'combine'
   const lacksAmounts = isCombining && amounts.value.length === 0
+  const warnings = [
+    ...(picked === undefined ? [] : [discardsText(picked), mixtureText(picked), leavesOpenText(picked)]),
+    isCombining && !lacksAmounts && combineLeavesOpenText(conflict, amounts.value),
+  ].filter(Boolean)
   const isComplete = option !== undefined && !lacksAmounts && !lacksText && !lacksEdits && !lacksReason
   const canSend = isComplete && !isBusy && connection.value.kind === 'live'
   const decide = async (): Promise<void> => {

@@ -16,7 +16,7 @@ import type {
   StagedEntry,
   ViolationKey,
 } from '../rules/invariant-interface.ts'
-import { watches, type ConflictRule } from '../rules/rule-interface.ts'
+import { watches, type ConflictRule, type RuleKind } from '../rules/rule-interface.ts'
 import { recordKey } from '../system-keys.ts'
 import { StagedState, committedState, stagedEntries } from './invariant-state.ts'
 
@@ -115,8 +115,11 @@ export class Invariants {
     }
   }
 
-  /** Evaluates the state that a transaction would produce. Returns undefined if the space has no invariants. */
-  admit(change: ChangeSet): Admission | undefined {
+  /**
+   * Evaluates the state that a transaction would produce. Returns undefined if the space has no invariants. Rules of the
+   * kind `tolerated` reject nothing, and report their violations afterwards.
+   */
+  admit(change: ChangeSet, tolerated?: RuleKind): Admission | undefined {
     if (this.active.length === 0) return undefined
     const space = this.#space
     const entries = stagedEntries(change)
@@ -133,6 +136,7 @@ export class Invariants {
       let error: SkeinError | undefined
       let rejection: SkeinError | undefined
       for (const active of this.active) {
+        if (active.rule.kind === tolerated) continue
         if (active.invariant.rejects !== undefined) {
           for (const entry of entries.values())
             if (watches(active.rule, entry.key)) rejection ??= active.invariant.rejects(space.entry(entry.key), entry)

@@ -12,6 +12,7 @@ import type { Dot } from '../../crdt/version-vector.ts'
 import { copyArguments, writeInTurn } from '../../node/api/conditional-receipt.ts'
 import type { PlannedWrite, WriteTurn } from '../../node/hooks.ts'
 import type { DeclaredSchemas, SchemaPlan } from '../declared-schemas.ts'
+import { combineLeavesOpenText } from '../format.ts'
 import type { Choice } from '../record/choice.ts'
 import type { Conflict } from '../resolve/evidence.ts'
 import type { Durability } from '../../base/row-interfaces.ts'
@@ -544,7 +545,8 @@ export class NodeConflicts {
         if ((await writeInTurn(this.#turnToDecide(id, space), write)) === 'closed') return void resolved++
         const rest = isByTime && picksLeft > 1 ? this.get(id, { space }) : undefined
         if (rest?.state === 'open') return await decide(rest, picksLeft - 1)
-        leave(conflict, 'the decision was applied, but the entries still show a conflict')
+        const others = choice.fields && combineLeavesOpenText(conflict, choice.fields)
+        leave(conflict, `the decision was applied, but ${others ?? 'the entries still show a conflict'}`)
       } catch (error) {
         if (!(error instanceof SkeinError) || error.retryable || error.code === 'closed') failures.push(error)
         else if (error.code !== 'conflict_closed' && error.code !== 'not_found') leave(conflict, error.message)

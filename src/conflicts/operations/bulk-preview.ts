@@ -8,7 +8,14 @@ import { countText, listText } from '../../base/text/format.ts'
 import { claim } from '../../crdt/types/claim.ts'
 import { record } from '../../crdt/types/record.ts'
 import { register } from '../../crdt/types/register.ts'
-import { leavesOpenText, numberChangesText, numberNameOf, uncombinedText } from '../format.ts'
+import {
+  combineLeavesOpenText,
+  isNamedIn,
+  leavesOpenText,
+  numberChangesText,
+  numberNameOf,
+  uncombinedText,
+} from '../format.ts'
 import { isDeletedSpace } from '../record/deleted-space-writes.ts'
 import { severities } from '../rules/rule-interface.ts'
 import { textOverlap } from '../rules/text.ts'
@@ -35,6 +42,7 @@ export const decisionPreview = object({
   summary: string,
   rows: { ...listOf(previewRow), description: 'The values in dispute, as text for a person.' },
   'staysOpen?': { ...string, description: 'Why the choice would not end this conflict.' },
+  'isPartial?': { ...boolean, description: 'With `staysOpen`: the choice is applied, and decides a part.' },
 })
 
 export interface DecisionPreview extends ValueOf<typeof decisionPreview> {}
@@ -56,8 +64,10 @@ export function previewDecision(conflict: Conflict, requested: BulkChoice | unde
   const deletions = deletionRows(conflict, choice)
   const others = [...fieldRows(conflict, choice), ...passageRows(conflict, choice)]
   const rows = [...deletions, ...others.filter(({ key }) => !deletions.some((deleted) => deleted.key === key))]
-  const staysOpen = refusal ?? (choice && remainderOf(conflict, choice))
-  return { space, id, severity, summary, rows, ...(staysOpen !== undefined && { staysOpen }) }
+  const remainder = choice && remainderOf(conflict, choice)
+  const preview = { space, id, severity, summary, rows }
+  if (remainder !== undefined) return { ...preview, staysOpen: remainder, isPartial: true }
+  return { ...preview, ...(refusal !== undefined && { staysOpen: refusal }) }
 }
 
 function refusalOf(conflict: Conflict, choice: BulkChoice): string | undefined {
@@ -80,6 +90,10 @@ function refusalOf(conflict: Conflict, choice: BulkChoice): string | undefined {
 
 /** Says what a choice leaves undecided although it applies. */
 function remainderOf(conflict: Conflict, choice: BulkChoice): string | undefined {
+  if (choice.fields !== undefined) {
+    const others = combineLeavesOpenText(conflict, choice.fields)
+    return others && `combining ${listText(choice.fields)} ${others}`
+  }
   if (choice.kind === 'keep-once') {
     const differing = conflict.passages?.filter(({ isSameEdit }) => !isSameEdit).length ?? 0
     if (differing > 0)
@@ -95,7 +109,7 @@ function remainderOf(conflict: Conflict, choice: BulkChoice): string | undefined
 }
 
 function isCombined({ field }: DisputedNumber, { fields = none }: BulkChoice): boolean {
-  return fields.some((name) => field === name || field.startsWith(`${name}.`))
+  return isNamedIn(fields, field)
 }
 
 function pickedSide(conflict: Conflict, choice: BulkChoice | undefined): ConflictSide | undefined {
@@ -167,16 +181,18 @@ function fieldRows(conflict: Conflict, choice: BulkChoice | undefined): PreviewR
   const winners = choice && winnersOf(conflict, choice, fields)
   const rivalsOf = ({ field }: DisputedNumber): Rivals | undefined =>
     fields.find((rivals) => rivals.some((value) => value.key === disputedKey && numberNameOf(value) === field))
-  // A pick leaves the fields undecided in which its side has no value.
+  // A pick leaves the fields undecided in which its side has no value, and `combine` gives up nothing.
   const isDecided = (rivals: Rivals | undefined): boolean =>
-    choice !== undefined && (winners?.size === 0 || rivals === undefined || winners?.has(rivals) === true)
+    choice !== undefined &&
+    choice.kind !== 'combine' &&
+    (winners?.size === 0 || rivals === undefined || winners?.has(rivals) === true)
   const numberRows = numbers.map((number): PreviewRow => {
     const rivals = rivalsOf(number)
     const winner = rivals && winners?.get(rivals)
     const kept = rivals?.findLast(({ side }) => side === winner)?.value ?? number.value
     const isNamed = choice !== undefined && isCombined(number, choice)
     const after = isNamed ? number.combined : kept
-    const loss = isDecided(rivals) ? uncombinedText(number, after, choice?.kind === 'combine') : undefined
+    const loss = isDecided(rivals) ? uncombinedText(number, after) : undefined
     return {
       key: disputedKey,
       field: number.field,

@@ -10,11 +10,11 @@ export function groupNameOf(conflict: DerivedConflict): string {
   const { subject, keys, reasons } = conflict
   const key = subject[0] === 'entry' ? subject[1] : (keys[0] ?? '')
   const escalation = escalationReasonOf(conflict)
-  if (escalation !== undefined) return `task-${escalation}:${firstSegmentOf(key.slice(taskPrefix.length))}`
-  return `${[...new Set(reasons.map(({ rule }) => rule.name))].join('+')}:${firstSegmentOf(key)}`
+  if (escalation !== undefined) return `task-${escalation}:${keyPrefixOf(key.slice(taskPrefix.length))}`
+  return `${[...new Set(reasons.map(({ rule }) => rule.name))].join('+')}:${keyPrefixOf(key)}`
 }
 
 /** The rest of a key is often a name or a URL, with separators of its own. A segment with a digit is taken for an id. */
-function firstSegmentOf(key: string): string {
+export function keyPrefixOf(key: string): string {
   return (/^\D+?[/:]/.exec(key) ?? /^\D+?[-._]/.exec(key))?.[0] ?? ''
 }

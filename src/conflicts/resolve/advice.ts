@@ -1,21 +1,22 @@
-/** What to do about a conflict, given the present state of its entries. Only advice on a claim depends on the clock. */
+/** What to do about a conflict, given the present state of its entries. Advice on a claim depends on the clock, and that on numbers on the log. */
 import { none } from '../../base/collections/short-lists.ts'
 import { countText, listText } from '../../base/text/format.ts'
-import { numberIn } from '../../crdt/number-changes.ts'
+import { fieldNamesOf } from '../../crdt/type-helpers/cell-helpers.ts'
 import { claim, type ClaimState } from '../../crdt/types/claim.ts'
 import { record } from '../../crdt/types/record.ts'
-import { register } from '../../crdt/types/register.ts'
 import type { DerivedConflict } from '../record/derived-conflict.ts'
 import { doubleClaim } from '../rules/double-claim.ts'
 import { field } from '../rules/field.ts'
 import { keysOf, type Reason } from '../rules/finding.ts'
 import { race } from '../rules/race.ts'
 import type { SpaceView } from '../rules/space-view.ts'
+import type { DisputedNumber, LoggedEvidence } from './logged-evidence.ts'
 import { adviseOnRecurrence } from './recurrence.ts'
 
 export function adviseOnConflict(
   space: SpaceView,
   derived: DerivedConflict,
+  logged: LoggedEvidence,
   isRepeated: boolean,
   nowMs: number,
 ): string {
@@ -24,26 +25,46 @@ export function adviseOnConflict(
     isRepeated && recurrence === undefined && !derived.isContradictory
       ? 'This conflict keeps recurring. Find and fix its cause.'
       : adviseOnRule(space, derived, nowMs)
-  const combine =
-    hasRace(derived) && mayHaveNumbers(space, derived.subject[1])
-      ? 'If the sides changed a count or an amount, combine it: keeping one side loses updates.'
-      : none
-  return [sinceThen(derived), combine, next, recurrence ?? none].flat().join(' ')
+  return [adviseOnNumbers(logged), sinceThen(derived), next, adviseOnArrays(derived), recurrence ?? none]
+    .flat()
+    .join(' ')
+}
+
+export function adviseOnNumbers({
+  numbers = none,
+  policyRefusal,
+}: {
+  readonly numbers?: readonly DisputedNumber[] | undefined
+  readonly policyRefusal?: string | undefined
+}): readonly string[] {
+  const refused = numbers.flatMap(({ field: name, refusal }) => (refusal === undefined ? none : name))
+  const ofRefused = `This node cannot add up the changes of ${listText(refused)}. Work out what is right, and write it.`
+  const ofOthers = 'If the sides added to a count or an amount, combine it: keeping one side loses updates.'
+  return [
+    policyRefusal ?? none,
+    refused.length > 0 ? ofRefused : none,
+    refused.length < numbers.length ? ofOthers : none,
+  ].flat()
+}
+
+/** Every write replaces a whole array, so a pick loses the items that the other sides added. */
+function adviseOnArrays({ state, disputes }: DerivedConflict): readonly string[] {
+  const arrays = disputes.filter(
+    ({ type, values }) => type === record.id && values.every(({ value }) => value !== undefined && isArray(value)),
+  )
+  if (state === 'closed' || arrays.length === 0) return none
+  const names = listText(arrays.map(({ path }) => fieldNamesOf(path).join('.')))
+  return [
+    `Arrays do not merge, so a pick loses what the others added to ${names}. To avoid such conflicts, keep the items in an object, each under its id.`,
+  ]
+}
+
+/** Reports whether an encoded value begins with one of MessagePack's tags for arrays. */
+function isArray([tag = 0]: Uint8Array): boolean {
+  return (tag >= 0x90 && tag <= 0x9f) || tag === 0xdc || tag === 0xdd
 }
 
 const hasRace = ({ reasons }: DerivedConflict): boolean => reasons.some(({ rule }) => rule.kind === race)
-
-/** A record with more fields is assumed to have a number. */
-const maxSearchedFields = 64
-
-function mayHaveNumbers(space: SpaceView, key: string): boolean {
-  let searched = 0
-  for (const { id } of [record, register]) {
-    for (const [, siblings] of space.entry(key).cells(id).all())
-      if (++searched > maxSearchedFields || siblings.some(({ value }) => numberIn(value) !== undefined)) return true
-  }
-  return false
-}
 
 /** The evidence of a race expires, but its advice still holds. */
 function isReport({ isKept, rule }: Reason): boolean {

@@ -5,7 +5,7 @@ import { decodeDelta, type CellWrite } from '../../crdt/delta.ts'
 import type { Field } from '../../crdt/field-overlap.ts'
 import { isSameField, sourcesOfNumbers, type NumberSource } from '../../crdt/number-changes.ts'
 import { covers, type Dot, type OriginId } from '../../crdt/version-vector.ts'
-import { winsKey, type Win } from '../../crdt/wins.ts'
+import { isWinOfCreation, winsKey, type Win } from '../../crdt/wins.ts'
 import { purgeKey, purgeType } from '../../replica/erasure/purge-record.ts'
 import type { Dispute } from '../rules/finding.ts'
 import { sawUpTo, type SpaceView } from '../rules/space-view.ts'
@@ -82,6 +82,10 @@ export class EntryLog {
     const position = writes.findIndex((write) => isSameField(write, field))
     if (position >= 0) this.#positions.set(field.path, position)
     return position
+  }
+
+  hasCreatedEntry(dot: Dot): boolean {
+    return this.at(dot)?.notes.some(isWinOfCreation) === true
   }
 
   /** Reports whether a purge of this entry alone covers a write. The record of a wider purge cannot be found by key. */

@@ -4,13 +4,15 @@ import {
   begin,
   remove,
   set,
+  startMs,
   unset,
   type InitialState,
   type Site,
   type Work,
 } from '../../../test/support/conflicts/conflicts.test-kit.ts'
-import { addTo, addUnlogged, combining, numberAt } from '../../../test/support/conflicts/numbers.test-kit.ts'
+import { addTo, addUnlogged, combining, numberAt, update } from '../../../test/support/conflicts/numbers.test-kit.ts'
 import { decodeValue } from '../../base/encoding/msgpack.ts'
+import { prng } from '../../base/prng.ts'
 import { rootPath } from '../../crdt/cell-model-and-merge.ts'
 import { requireOperation } from '../../crdt/types/all-types.ts'
 import { record } from '../../crdt/types/record.ts'
@@ -33,15 +35,6 @@ function raced(state: InitialState = {}): ReturnType<typeof begin> {
   add(b, 2)
   history.exchange()
   return [history, a, b, c]
-}
-
-function update(site: Site, fields: object, ttlMs?: number): void {
-  const setFields = requireOperation(record, 'set')
-  site.change(
-    `agent-${site.node[0]}`,
-    (change) => void change.run(site.space.entry('k'), record, setFields, { fields }, ttlMs),
-    ['k'],
-  )
 }
 
 function updateRegister(site: Site, value: number): void {
@@ -133,16 +126,14 @@ describe('[M92] each change is counted once', () => {
     expect([combine(a), valueAt(a)]).toEqual(['closed', 220])
   })
 
-  test.each([['stats.runs'], ['stats']])(
-    'in the nested field %s, while other fields keep their visible values',
-    (name) => {
-      const [history, a, b] = begin({ before: set('k', { stats: { runs: 1.5 }, at: 1 }) })
-      update(a, { at: 7, stats: { runs: 2 } })
-      update(b, { stats: { runs: -300 }, at: 8 })
-      history.heal()
-      expect([combine(a, [name]), a.read('k', record)]).toEqual(['closed', { at: 8, stats: { runs: -299.5 } }])
-    },
-  )
+  test.each([['stats.runs'], ['stats']])('in the nested field %s, while other fields stay in dispute', (name) => {
+    const [history, a, b] = begin({ before: set('k', { stats: { runs: 1.5 }, at: 1 }) })
+    update(a, { at: 7, stats: { runs: 2 } })
+    update(b, { stats: { runs: -300 }, at: 8 })
+    history.heal()
+    expect([combine(a, [name]), a.read('k', record)]).toEqual(['open', { at: 8, stats: { runs: -299.5 } }])
+    expect([a.pick('agent-a'), a.read('k', record)]).toEqual(['closed', { at: 7, stats: { runs: -299.5 } }])
+  })
 
   test('in a register', () => {
     const [history, a, b] = begin({ before: (site) => updateRegister(site, 10) })
@@ -296,8 +287,9 @@ describe('[M92] the policy', () => {
     const [history, a, b] = fromTen({
       options: { policies: [...options.policies, { name: 'rest', resolution: 'keep-last' }] },
     })
-    update(a, { n: 13, by: 'a' })
-    update(b, { n: 12, by: 'b' })
+    add(a, 3)
+    add(b, 2)
+    for (const site of [a, b]) update(site, { by: site.node })
     history.exchange()
     for (let round = 0; round < 8; round++) {
       history.nowMs += 30_000
@@ -317,16 +309,17 @@ describe('[M92] the policy', () => {
   })
 
   test.each([
-    ['different results', { n: 13, m: 1 }, { n: 12, m: 2 }, { n: 15, m: 3 }],
-    ['equal results', { n: 13, m: 1, by: 'a' }, { n: 12, m: 1, by: 'b' }, { n: 15, m: 2 }],
-    ['no change of the named one', { m: 1 }, { m: 2 }, { n: 10, m: 3 }],
+    ['different results', [{ n: 13 }, { m: 1 }], [{ n: 12 }, { m: 2 }], { n: 15, m: 3 }],
+    ['equal results', [{ n: 13 }, { m: 1 }], [{ n: 12 }, { m: 1 }], { n: 15, m: 2 }],
+    ['no change of the named one', [{ m: 1 }], [{ m: 2 }], { n: 10, m: 3 }],
   ])('leaves another number to a person, and not to keep-last: %s', (_, ofA, ofB, result) => {
     const [history, a, b] = fromTen({
       options: { policies: [...options.policies, { name: 'rest', resolution: 'keep-last' }] },
     })
-    update(a, ofA)
-    update(b, ofB)
+    for (const fields of ofA) update(a, fields)
+    for (const fields of ofB) update(b, fields)
     history.heal()
+    expect(a.only().policyRefusal).toMatch(/^No policy names m\./)
     expect([combine(a, ['m']), a.read('k', record)]).toMatchObject(['closed', result])
   })
 
@@ -342,27 +335,151 @@ describe('[M92] the policy', () => {
     expect([a.read('k', record), a.open()]).toEqual([{ n: 12, at: 1, priority: 1 }, []])
   })
 
-  test('leaves a result that breaks an invariant to a person, and not to the next policy', () => {
+  test('writes a result beyond a bound, whose rule then reports it and holds the entry', () => {
+    const [history, a] = raced({ rule: { rule: 'bound', field: 'n', max: 14 }, options })
+    history.heal()
+    expect([valueAt(a), a.only()]).toMatchObject([15, { reasons: [{ kind: 'bound' }], hold: true, isEscalated: true }])
+  })
+
+  test('leaves a result that breaks another invariant to a person, and not to the next policy', () => {
     const [history, a] = raced({
-      rule: { rule: 'bound', field: 'n', max: 14 },
+      rule: { rule: 'schema', schema: { properties: { n: { maximum: 14 } } } },
       options: { policies: [...options.policies, { name: 'rest', resolution: 'keep-last' }] },
     })
     history.heal()
     expect([valueAt(a), a.only().decisions]).toEqual([12, []])
-    expect(() => combine(a)).toThrow(expect.objectContaining({ code: 'constraint_violation' }))
+    expect(a.only().policyRefusal).toMatch(/^Policy sums: the sum is rejected, because .*14/)
+    expect(() => combine(a)).toThrow(expect.objectContaining({ code: 'schema_violation' }))
   })
 
   test.each([
-    ['another disputed field', { n: 11, by: 'a' }, { n: 11, by: 'b' }, 12, 'field'],
-    ['equal results in another number', { n: 11, m: 1 }, { n: 11, m: 1 }, 12, 'race'],
-    ['a race over something else', { state: 'taken' }, { state: 'taken' }, 10, 'race'],
-  ])('leaves open %s', (_, ofA, ofB, value, rule) => {
+    ['another disputed field', { by: 'a' }, { by: 'b' }, 'field'],
+    ['equal results in another number', { m: 1 }, { m: 1 }, 'race'],
+    ['a job that both sides took', { state: 'taken' }, { state: 'taken' }, 'race'],
+    ['an order that was shipped and refunded', { shippedAt: 1 }, { refundedAt: 2 }, 'race'],
+  ])('adds up later writes, but leaves open %s', (_, ofA, ofB, rule) => {
     const [history, a, b] = fromTen({ options })
     update(a, ofA)
     update(b, ofB)
+    for (const site of [a, b]) add(site, 1)
     history.heal()
-    expect([valueAt(a), a.only().reasons]).toMatchObject([value, [{ rule }]])
+    const { reasons, decisions, policyRefusal } = a.only()
+    expect([valueAt(a), reasons, decisions.length]).toMatchObject([12, [{ rule }], 1])
+    expect(policyRefusal).toContain(Object.keys(ofA)[0])
   })
+
+  test('leaves open a race over something else, about which it has nothing to say', () => {
+    const [history, a, b] = fromTen({ options })
+    for (const site of [a, b]) update(site, { state: 'taken' })
+    history.heal()
+    expect([a.only().decisions, a.only().policyRefusal]).toEqual([[], undefined])
+    expect(a.only().advice).not.toContain('combine')
+  })
+})
+
+describe('[M92] a decision settles only what it names', () => {
+  test.each([
+    ['a disputed field', { stage: 'demo' }, { stage: 'won' }, ['field']],
+    ['a race that left equal values', { stage: 'taken' }, { stage: 'taken' }, ['race']],
+  ])('and its preview names %s', (_, ofA, ofB, kinds) => {
+    const [history, a, b] = fromTen()
+    update(a, { n: 13, ...ofA })
+    update(b, { n: 12, ...ofB })
+    history.heal()
+    const { staysOpen, isPartial, rows } = previewDecision(a.only(), { kind: 'combine', fields: ['n'] })
+    expect([staysOpen, isPartial]).toEqual(['combining n leaves open: stage', true])
+    expect(rows.filter(({ loss }) => loss !== undefined)).toEqual([])
+    expect([combine(a), valueAt(a), a.only().reasons.map(({ kind }) => kind)]).toEqual(['open', 15, kinds])
+    expect(() => combine(a)).toThrow(/nothing to combine|not about that/)
+    expect([a.resolve(a.only().id, { kind: 'keep-both' }), valueAt(a)]).toEqual(['closed', 15])
+  })
+
+  test.each([
+    ['different results', 2],
+    ['equal results', 1],
+  ])('so a second number with %s can be combined afterwards', (_, ofB) => {
+    const [history, a, b] = fromTen()
+    update(a, { n: 13, m: 1 })
+    update(b, { n: 12, m: ofB })
+    history.heal()
+    expect([combine(a), add(a, 100), combine(a, ['m'])]).toEqual(['open', true, 'closed'])
+    expect(a.read('k', record)).toEqual({ n: 115, m: 1 + ofB })
+  })
+})
+
+describe('[M93] the log', () => {
+  const dayMs = 86_400_000
+  /** That of the test kit. */
+  const retentionMs = 1e12
+  /** Prunes as the periodic check does some days after the retention, and returns whether the writer's first delta is left. */
+  const survives = (site: Site, writer: Site, days: number): boolean => {
+    site.commit()
+    while (site.replica.prune(startMs + retentionMs + days * dayMs).more) site.commit()
+    return site.space.logs.get(writer.replica.origin)?.entry(1) !== undefined
+  }
+
+  test('is kept beyond its retention until the numbers are combined, also after a restart', () => {
+    const [, a, b] = raced()
+    a.isPaused = true
+    a.restart()
+    expect(survives(a, b, 2)).toBe(true)
+    a.isPaused = false
+    a.settle()
+    expect([survives(a, b, 2), combine(a), valueAt(a)]).toEqual([true, 'closed', 15])
+    expect(survives(a, b, 2)).toBe(false)
+  })
+
+  test('is kept for at most a week longer', () => {
+    const [, a, b] = raced()
+    expect(survives(a, b, 8)).toBe(false)
+  })
+
+  test.each<[string, Work]>([
+    ['a race without numbers', (site) => update(site, { owner: site.node })],
+    ['a race with a declared timestamp', (site) => update(site, { at: site.number })],
+    ['numbers of plain writes', (site) => set('k', { n: site.number })(site)],
+  ])('is not kept for %s', (_, work) => {
+    const [history, a, b] = fromTen({ options: { lastWriteWins: ['at'] } })
+    for (const site of [a, b]) work(site)
+    history.heal()
+    expect([a.open().length, survives(a, b, 2)]).toEqual([1, false])
+  })
+
+  test('that lacks a change leads to advice that does not say to combine', () => {
+    const [, a] = raced()
+    expect(a.only().advice).toContain('combine it')
+    a.prune()
+    expect(a.only().advice).toMatch(/^This node cannot add up the changes of n\./)
+    expect(a.only().advice).not.toContain('combine')
+  })
+})
+
+test.each([
+  [3, 20_000],
+  [3, 90_000_000_000_000],
+  [2_000, 20_000],
+])('[M92] %i changes on each side leave an amount of about %i cents exact', (count, cents) => {
+  const random = prng(count)
+  for (let run = 0; run < 60 / count; run++) {
+    const [history, a, b] = begin({ before: set('k', { n: cents / 100 }) })
+    let sum = cents
+    for (const site of [a, b]) {
+      for (let done = 0; done < count; done++) {
+        const by = random.below(4_000) - 2_000
+        update(site, { n: Math.round(valueAt(site) * 100 + by) / 100 })
+        sum += by
+      }
+    }
+    history.exchange()
+    expect([combine(a), valueAt(a)]).toEqual(['closed', sum / 100])
+  }
+})
+
+test('the advice on a disputed array says how to store its items', () => {
+  const [history, a, b] = begin()
+  for (const site of [a, b]) set('k', { tags: [site.node], owner: site.node })(site)
+  history.heal()
+  expect(a.only().advice).toMatch(/added to tags\. .* in an object, each under its id\.$/)
 })
 
 test('[M94] a conflict shows where the sides started, and which key is in dispute', () => {
@@ -406,7 +523,7 @@ test('a read gives up on a long history, which the decision still adds up', () =
   add(b, 2)
   history.exchange()
   expect(a.only().numbers).toEqual([{ field: 'n', value: 12, changes: [] }])
-  expect([combine(a), valueAt(a)]).toEqual(['closed', 62])
+  expect([combine(a), valueAt(a)]).toEqual(['open', 62])
 })
 
 test.each([

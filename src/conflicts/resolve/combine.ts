@@ -1,16 +1,17 @@
 /**
  * `combine` sets each named number to its visible value, plus every change that this value does not include. If it cannot
- * count each of them exactly once, it is refused. See `histories/combining.txt`.
+ * count each of them exactly once, it is refused. It decides nothing else, so other disputes stay open. See `histories/combining.txt`.
  */
 import { none } from '../../base/collections/short-lists.ts'
 import { encodeValue } from '../../base/encoding/encode-value.ts'
 import { SkeinError } from '../../base/errors.ts'
 import { listText } from '../../base/text/format.ts'
-import { hasDot, rootPath, sameDot, type Path } from '../../crdt/cell-model-and-merge.ts'
+import { hasDot, sameDot, type Path } from '../../crdt/cell-model-and-merge.ts'
 import { cellKey, type ChangeSet, type Entry } from '../../crdt/change-set.ts'
 import { hiddenRejections, liveValuesOf } from '../../crdt/field-notes.ts'
-import { inField, type Field, type FieldDot } from '../../crdt/field-overlap.ts'
+import { inField, overlapping, type Field, type FieldDot } from '../../crdt/field-overlap.ts'
 import {
+  contestedNumbers,
   keepOverwrites,
   maxOverwrites,
   noteCombined,
@@ -18,20 +19,19 @@ import {
   readOverwrites,
   writtenNumber,
 } from '../../crdt/number-changes.ts'
-import { fieldNamesOf } from '../../crdt/type-helpers/cell-helpers.ts'
-import { contestedCells, isMarker, record } from '../../crdt/types/record.ts'
+import { isMarker, record } from '../../crdt/types/record.ts'
 import { register } from '../../crdt/types/register.ts'
 import { covers, type Dot } from '../../crdt/version-vector.ts'
 import { racersOf, settleRace, undecidedRacers, winsKey, winsType } from '../../crdt/wins.ts'
-import { isCombinedField, registerField } from '../record/combined-fields.ts'
+import { isCombinedField, nameOfField } from '../record/combined-fields.ts'
 import type { RecordedDecision } from '../record/conflict-record.ts'
 import type { DerivedConflict } from '../record/derived-conflict.ts'
 import { deletion } from '../rules/deletion.ts'
 import { isReservedField } from '../rules/delta-edits.ts'
 import type { Reason } from '../rules/finding.ts'
-import { isLastWriteWins, type LastWriteWins } from '../rules/last-write-wins.ts'
-import { race } from '../rules/race.ts'
+import { race, rivalDecisions } from '../rules/race.ts'
 import type { SpaceView } from '../rules/space-view.ts'
+import { DeclaredFields, type NumberRules } from './additions.ts'
 import { EntryLog, winsSinceParting, type Ancestor } from './ancestry.ts'
 import { combineRefusals, traceNumber, type NumberHistory } from './number-history.ts'
 
@@ -45,6 +45,11 @@ interface RacedNumber extends Field {
   readonly value: number | undefined
   /** The hidden and overwritten values that no decision has given up. */
   readonly rivals: readonly Dot[]
+}
+
+/** A number with rivals, and what `combine` writes in their place. */
+export interface CombinedNumber extends RacedNumber {
+  readonly combined: number
 }
 
 function refused(message: string): SkeinError {
@@ -62,12 +67,13 @@ function decisionsOnRaces({ record: stored }: DerivedConflict): readonly Recorde
 
 /** The numbers in the entry of an open conflict. */
 export class RacedNumbers {
+  readonly declared: DeclaredFields
+  readonly log: EntryLog
   /** Those that are found without following the log, which include all that have rivals. */
   readonly #evident: readonly RacedNumber[]
   #all: readonly RacedNumber[] | undefined
   #earlierWins: readonly Ancestor[] | undefined
   readonly #decisions: readonly RecordedDecision[]
-  readonly #log: EntryLog
   readonly #conflict: DerivedConflict
   readonly #entry: Entry
   readonly #wins: Entry
@@ -75,9 +81,10 @@ export class RacedNumbers {
   readonly #rejected: readonly FieldDot[]
   readonly #overwrites: ReturnType<typeof readOverwrites>
 
-  constructor(space: SpaceView, conflict: DerivedConflict, log?: EntryLog) {
+  constructor(space: SpaceView, conflict: DerivedConflict, rules: NumberRules, maxBytes: number) {
     const [, key] = conflict.subject
-    this.#log = log ?? new EntryLog(space, key, maxTracedBytes.decision)
+    this.declared = new DeclaredFields(rules, key)
+    this.log = new EntryLog(space, key, maxBytes)
     this.#conflict = conflict
     this.#entry = space.entry(key)
     this.#wins = space.entry(winsKey(key))
@@ -86,7 +93,7 @@ export class RacedNumbers {
     this.#overwrites = readOverwrites(this.#wins)
     this.#decisions = decisionsOnRaces(conflict)
     this.#evident = this.#describeAll([
-      ...this.#contestedNumbers(),
+      ...contestedNumbers(this.#entry),
       ...conflict.disputes.flatMap(({ values }) => values.filter(({ value }) => numberIn(value) !== undefined)),
       ...this.#overwrites,
       ...this.#racers.flatMap((dot) => this.#numbersWrittenBy(dot)),
@@ -106,7 +113,7 @@ export class RacedNumbers {
   /** If a side has changed a number and then removed it, no value leads to those changes, but its wins do. */
   get #winsSinceParting(): readonly Ancestor[] {
     const isDecided = (dot: Dot): boolean => this.#decisions.some(({ seen }) => covers(seen, dot))
-    return (this.#earlierWins ??= winsSinceParting(this.#log, racersOf(this.#wins.cells(winsType.id)), isDecided))
+    return (this.#earlierWins ??= winsSinceParting(this.log, racersOf(this.#wins.cells(winsType.id)), isDecided))
   }
 
   /** Returns the fields that still exist, and to which more than one side has written a number. */
@@ -125,23 +132,15 @@ export class RacedNumbers {
 
   /** Returns the conditional writes of a number since the sides parted, unless only one side can have made any. */
   #rivalWritesOf(number: Field): readonly Dot[] {
-    const log = this.#log
+    const { log } = this
     const wins = this.#winsSinceParting.filter(
       ({ dot }) => log.writeAt(dot, number) !== undefined || log.at(dot) === undefined,
     )
     return wins.some(({ heads }) => heads !== wins[0]?.heads) ? wins.map(({ dot }) => dot) : none
   }
 
-  #contestedNumbers(): Field[] {
-    const ofRegister = this.#entry.cells(register.id).get(rootPath)
-    return [
-      ...contestedCells(this.#entry.cells(record.id)).map(([path, siblings]) => ({ type: record.id, path, siblings })),
-      ...(ofRegister.length > 1 ? [{ type: register.id, path: rootPath, siblings: ofRegister }] : none),
-    ].filter(({ siblings }) => siblings.some(({ value }) => numberIn(value) !== undefined))
-  }
-
   #numbersWrittenBy(dot: Dot): readonly Field[] {
-    return this.#log.at(dot)?.writes.filter((write) => writtenNumber(write) !== undefined) ?? none
+    return this.log.at(dot)?.writes.filter((write) => writtenNumber(write) !== undefined) ?? none
   }
 
   #describe({ type, path }: Field): RacedNumber {
@@ -153,8 +152,7 @@ export class RacedNumbers {
     const rivals = [...disputed, ...concurrent.flatMap((values) => this.#undecidedAmong(values))].filter(
       (dot, at, all) => !(visible && sameDot(dot, visible)) && !hasDot(all.slice(0, at), dot),
     )
-    const name = type === register.id ? registerField : fieldNamesOf(path).join('.')
-    return { type, path, name, value: numberIn(visible?.value), rivals }
+    return { type, path, name: nameOfField({ type, path }), value: numberIn(visible?.value), rivals }
   }
 
   /** Returns the hidden ones of concurrent values. A decision that saw one behind a newer value has given it up. */
@@ -179,39 +177,69 @@ export class RacedNumbers {
     const noted = inField(this.#overwrites, number).reduce((sum, { dots }) => sum + dots.length - 1, 0)
     if (this.#overwrites.length >= maxOverwrites || inField(disputes, number).some(({ dropped }) => dropped > noted))
       return combineRefusals.tooManyRivals
-    if (this.#log.isExhausted) return combineRefusals.tooLong
+    if (this.log.isExhausted) return combineRefusals.tooLong
     const racers = [...this.#racers, ...this.#rivalWritesOf(number)]
-    return traceNumber(this.#log, { type, path, value, heads: [visible, ...rivals], racers }, nowMs)
+    const { opening } = this.declared.openerOf(number) ?? {}
+    return traceNumber(this.log, { type, path, value, heads: [visible, ...rivals], racers, opening }, nowMs)
   }
 
   /** Reports whether a policy for these fields has something to decide. It must not close a race over anything else. */
-  concern(fields: readonly string[], lastWriteWins: readonly LastWriteWins[]): boolean {
+  concern(fields: readonly string[]): boolean {
     const isNamed = (field: Field): boolean => isCombinedField(fields, field)
     if (this.#evident.some((number) => isNamed(number) && number.rivals.length > 0)) return true
     const racers = this.#conflict.reasonsOf(race).flatMap(({ cited }) => cited)
     const haveAllChangedOne = racers.length > 0 && racers.every((dot) => this.#numbersWrittenBy(dot).some(isNamed))
-    return haveAllChangedOne && !this.#hasOtherLosses(fields, lastWriteWins)
+    return haveAllChangedOne && this.#endsRace(fields)
   }
 
   /** Reports whether a number has rival values, one of which may come from a conditional write. */
-  haveChanges(lastWriteWins: readonly LastWriteWins[]): boolean {
+  haveChanges(): boolean {
     if (this.#wins.cells(winsType.id).empty) return false
-    const isPlain = (dot: Dot): boolean => this.#log.at(dot)?.notes.length === 0
+    const isPlain = (dot: Dot): boolean => this.log.at(dot)?.notes.length === 0
     return this.#evident.some((number) => {
       const { type, path, rivals } = number
-      if (rivals.length === 0 || isLastWriteWins(lastWriteWins, { ...number, key: this.#entry.key })) return false
+      if (rivals.length === 0 || this.declared.isLastWriteWins(number)) return false
       return ![...rivals, ...this.#entry.cells(type).get(path).slice(-1)].every(isPlain)
     })
   }
 
-  /** Reports whether a number that is not named has lost a change, and only the race shows that. */
-  #hasOtherLosses(fields: readonly string[], lastWriteWins: readonly LastWriteWins[]): boolean {
-    return this.#evident.some((number) => {
-      if (isCombinedField(fields, number) || isLastWriteWins(lastWriteWins, { ...number, key: this.#entry.key }))
-        return false
-      const disputed = inField(this.#conflict.disputes, number).flatMap(({ values }) => values)
-      return number.rivals.some((rival) => !hasDot(disputed, rival))
+  /**
+   * The fields about which only the race tells. Those are numbers that have lost a change, and whatever else the winners
+   * changed without leaving a dispute: both may have taken one job, or one shipped what the other refunded.
+   */
+  get #racedFields(): readonly Field[] {
+    const { declared, log } = this
+    const { disputes, record: stored } = this.#conflict
+    const lost = this.#evident.filter((number) => {
+      const disputed = inField(disputes, number).flatMap(({ values }) => values)
+      return !declared.isLastWriteWins(number) && number.rivals.some((rival) => !hasDot(disputed, rival))
     })
+    const combined = stored.decisions.flatMap(({ choice }) => choice.fields ?? none)
+    const changed = this.#winsSinceParting
+      .flatMap(({ dot }) => (log.hasCreatedEntry(dot) ? none : declared.otherWrites(log.at(dot)?.writes ?? none)))
+      .filter((write) => !isCombinedField(combined, write) && overlapping(disputes, write).length === 0)
+    return [...lost, ...changed]
+  }
+
+  #endsRace(fields: readonly string[]): boolean {
+    return this.#racedFields.every((field) => isCombinedField(fields, field)) && !this.log.isExhausted
+  }
+
+  /** Returns the fields that keep the conflict open unless `combine` names them. */
+  get undecidedFields(): readonly Field[] {
+    return [...this.#conflict.disputes, ...this.#racedFields]
+  }
+
+  /** Names those fields, and then the findings that no `combine` decides. */
+  get undecided(): readonly string[] {
+    const nameOf = (field: Field): string =>
+      this.#evident.some((number) => inField([number], field).length > 0)
+        ? nameOfField(field)
+        : this.declared.shortNameOf(field)
+    const findings = this.#conflict.reasons.flatMap(({ rule: { kind }, dispute }) =>
+      dispute === undefined && kind !== race && kind !== rivalDecisions ? `the ${kind.name} conflict` : none,
+    )
+    return [...new Set([...this.undecidedFields.map(nameOf).sort(), ...findings])]
   }
 
   /** Throws if the entry lacks one of these fields. A misspelt name must not close the conflict of the right one. */
@@ -227,55 +255,65 @@ export class RacedNumbers {
     if (unknown.length > 0) throw refused(`${this.#entry.key} has no number named ${listText(unknown)}${this.#hint}`)
   }
 
-  /** Throws if a decision would combine nothing, and only give up the rivals of other fields. */
+  /** Throws if a decision would change nothing, because the conflict is about other fields. */
   requireRivals(fields: readonly string[]): void {
-    const contested = this.all.filter(({ rivals }) => rivals.length > 0)
-    if (contested.some((number) => isCombinedField(fields, number))) return
-    if (contested.length + this.#conflict.disputes.length > 0)
-      throw refused(
-        `there is nothing to combine in ${listText(fields)} of ${this.#entry.key}, and other fields are in dispute`,
-      )
+    const hasRivals = this.all.some((number) => number.rivals.length > 0 && isCombinedField(fields, number))
+    if (hasRivals || (this.#conflict.disputes.length === 0 && this.#endsRace(fields))) return
+    const message = `there is nothing to combine in ${listText(fields)} of ${this.#entry.key}, and other fields are in dispute`
+    throw refused(message)
   }
 
   get #hint(): string {
     return this.all.length === 0 ? '' : `; the sides changed ${listText(this.all.map(({ name }) => name))}`
   }
 
-  /** Stages the combined numbers. Throws `invalid_argument` if one of them cannot be combined. */
-  stage(change: ChangeSet, fields: readonly string[]): void {
+  /**
+   * Returns the named numbers that have rivals, each with its result, or why one of them cannot be combined. A policy
+   * combines only what is plainly an addition.
+   */
+  combine(fields: readonly string[], nowMs: number, by: 'caller' | 'policy'): readonly CombinedNumber[] | string {
     const { key } = this.#entry
     const named = this.all.filter((number) => isCombinedField(fields, number))
     if (named.length === 0) {
-      const isKnown = this.#racers.every((dot) => this.#log.at(dot) !== undefined)
+      const isKnown = this.#racers.every((dot) => this.log.at(dot) !== undefined)
       const reason = isKnown ? `this conflict is not about that${this.#hint}` : combineRefusals.missing
-      throw refused(`${listText(fields)} of ${key} cannot be combined, because ${reason}`)
+      return `${listText(fields)} of ${key} cannot be combined, because ${reason}`
     }
-    const combined = named.flatMap((number) => {
-      const { type, path, name, rivals } = number
-      const history = this.trace(number, change.nowMs)
-      if (typeof history === 'string') throw refused(`${name} of ${key} cannot be combined, because ${history}`)
-      if (rivals.length === 0) return none
+    const results: CombinedNumber[] = []
+    for (const number of named) {
+      const history = this.trace(number, nowMs)
+      if (typeof history === 'string') return `${number.name} of ${key} cannot be combined, because ${history}`
+      if (number.rivals.length === 0) continue
+      const doubt = by === 'policy' ? this.declared.findDoubt(this.log, number, history.changes) : undefined
+      if (doubt !== undefined) return `${number.name} of ${key} is left to a person, because ${doubt}`
+      results.push({ ...number, combined: history.combined })
+    }
+    return results
+  }
+
+  /** Stages the result of `combine`. Throws `invalid_argument` if that is a refusal. */
+  stage(change: ChangeSet, numbers: readonly CombinedNumber[] | string): void {
+    if (typeof numbers === 'string') throw refused(numbers)
+    const combined = numbers.map(({ type, path, rivals, combined: result }) => {
       const live = this.#entry.cells(type).get(path)
       // Write even an unchanged value, because it now includes other changes.
-      change.repair(this.#entry, cellKey(type, path), live, encodeValue(history.combined), live.at(-1)?.expires ?? 0)
+      change.repair(this.#entry, cellKey(type, path), live, encodeValue(result), live.at(-1)?.expires ?? 0)
       return { type, path, dots: [...live.slice(-1), ...rivals] }
     })
     if (combined.length === 0) return
     noteCombined(change, this.#wins, combined)
     // A concurrent update may arrive at the same value, and must then still be a race.
-    change.win(key)
+    change.win(this.#entry.key)
   }
 
-  /** Ends the race unless it has lost other changes, and returns the reasons that a policy has thus decided. */
-  settle(change: ChangeSet, fields: readonly string[], lastWriteWins: readonly LastWriteWins[]): readonly Reason[] {
-    if (this.#hasOtherLosses(fields, lastWriteWins)) {
-      const others = this.#overwrites.filter((field) => !isCombinedField(fields, field))
-      keepOverwrites(change, this.#wins, others)
-      return none
-    }
-    settleRace(change, this.#wins)
+  /** Ends the race unless it alone tells of other fields, and returns the reasons that are thus decided. */
+  settle(change: ChangeSet, fields: readonly string[]): readonly Reason[] {
+    const endsRace = this.#endsRace(fields)
+    const otherOverwrites = this.#overwrites.filter((field) => !isCombinedField(fields, field))
+    if (endsRace) settleRace(change, this.#wins)
+    else keepOverwrites(change, this.#wins, otherOverwrites)
     const decided = this.#conflict.reasons.filter(({ rule, dispute }) =>
-      dispute === undefined ? rule.kind === race : isCombinedField(fields, dispute),
+      dispute === undefined ? endsRace && rule.kind === race : isCombinedField(fields, dispute),
     )
     return decided.map((reason) => ({ ...reason, isKept: true }))
   }

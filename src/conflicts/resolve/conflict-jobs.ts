@@ -271,6 +271,15 @@ export class ConflictJobs {
     this.wakeAt = -Infinity
   }
 
+  /** Ends the backoff of the policies that were rejected. The new rules may declare what they had asked for. */
+  rulesChanged(space: Space): void {
+    for (const subject of this.#tracked.values()) {
+      if (subject.space !== space || subject.rejected === undefined) continue
+      subject.rejected = undefined
+      subject.waits.delete('resolve')
+    }
+  }
+
   spaceDeleted(space: Space): void {
     for (const subject of this.#tracked.values()) if (subject.space === space) this.#forget(subject)
   }

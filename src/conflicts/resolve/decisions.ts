@@ -2,7 +2,8 @@
 import { none } from '../../base/collections/short-lists.ts'
 import { isObject } from '../../base/encoding/value.ts'
 import { SkeinError } from '../../base/errors.ts'
-import { cellKey, type ChangeSet } from '../../crdt/change-set.ts'
+import { systemAgent } from '../../base/reserved-keys.ts'
+import { cellKey, ChangeSet } from '../../crdt/change-set.ts'
 import { timeToMs } from '../../crdt/hybrid-clock.ts'
 import type { Committed, Replica, WriteOptions } from '../../replica/replica.ts'
 import type { Space } from '../../replica/space.ts'
@@ -25,17 +26,20 @@ import {
   type TriageState,
 } from '../record/triage.ts'
 import type { RuleSet } from '../rule-set.ts'
+import { bound } from '../rules/bounded-sum.ts'
 import { deletedSpace } from '../rules/deleted-space.ts'
 import { watches } from '../rules/rule-interface.ts'
 import { textOverlap } from '../rules/text.ts'
 import { ruleView, type SpaceView } from '../rules/space-view.ts'
 import { question } from '../rules/task-escalation.ts'
-import { RacedNumbers } from './combine.ts'
+import { maxTracedBytes, RacedNumbers } from './combine.ts'
 import { includesAgent, nextPolicyStep, type PolicyStep } from './escalation-policy.ts'
 import type { EscalationPolicy } from '../policy-declarations.ts'
 import { buildEvidence, type Conflict, type EvidenceOptions } from './evidence.ts'
 import { actionTasks, readCompensation, taskEntry } from './external-tasks.ts'
+import { evidenceFromLog } from './logged-evidence.ts'
 import { canPick, discardedBy } from './pick.ts'
+import { explainPolicy } from './policy-refusal.ts'
 import { isCurrent, revisionOf } from './revision.ts'
 import { acceptedReasons, admitChoice, canWriteValue, sideOf, stageDecision } from './stage-decision.ts'
 import { unknownPassages } from './text-conflicts.ts'
@@ -87,7 +91,38 @@ export class Decisions {
       conflict.state === 'open' &&
       (conflict.reasons.every(({ rule }) => rule.isEscalated) ||
         (conflict.hold && this.step(conflict, triage).kind === 'nothing'))
-    return buildEvidence(this.#view, conflict, { revision, triage, isEscalated, nowMs }, options)
+    const logged = evidenceFromLog(this.#view, conflict, this.#rules.set, {
+      nowMs,
+      hasDetails: options.hasDetails === true,
+      explainPolicy: (numbers) =>
+        explainPolicy(conflict, numbers, nowMs, {
+          step: () => this.step(conflict, triage),
+          rejectionOf: (stage) => this.#rejectionOfNumbers(stage, nowMs),
+        }),
+    })
+    return buildEvidence(this.#view, conflict, { revision, triage, isEscalated, logged, nowMs }, options)
+  }
+
+  /** Returns the error with which an invariant would reject these combined numbers. Nothing is written. */
+  #rejectionOfNumbers(stage: (change: ChangeSet) => void, nowMs: number): SkeinError | undefined {
+    const { invariants } = this.#index
+    if (invariants.active.every(({ rule }) => rule.kind === bound)) return undefined
+    const { origin, clock } = this.#replica
+    const change = new ChangeSet({
+      origin,
+      seq: (this.#space.vector.get(origin) ?? 0) + 1,
+      time: clock.peek(nowMs),
+      nowMs,
+      agent: systemAgent,
+      retired: () => false,
+      unchangedMs: () => 0,
+    })
+    try {
+      stage(change)
+      return invariants.admit(change, bound)?.error
+    } finally {
+      change.abandon()
+    }
   }
 
   /** Returns what operators and agents are doing about a conflict, and when it is due. */
@@ -112,12 +147,14 @@ export class Decisions {
       this.#discardsLaterWrite(conflict, choice) ||
       this.#reservingRule(conflict, choice) !== undefined ||
       this.#isWatchedForPerson(conflict, choice, except)
-    const isAboutNumbers = (fields: readonly string[]): boolean =>
-      conflict.subject[0] === 'entry' &&
-      new RacedNumbers(this.#view, conflict).concern(fields, this.#rules.set.lastWriteWins)
-    const hasChangedNumbers = (): boolean =>
-      conflict.subject[0] === 'entry' &&
-      new RacedNumbers(this.#view, conflict).haveChanges(this.#rules.set.lastWriteWins)
+    let numbers: RacedNumbers | undefined
+    // This runs after each change of the conflict, so it reads little of the log.
+    const numbersOf = (): RacedNumbers | undefined =>
+      conflict.subject[0] === 'entry'
+        ? (numbers ??= new RacedNumbers(this.#view, conflict, this.#rules.set, maxTracedBytes.listing))
+        : undefined
+    const isAboutNumbers = (fields: readonly string[]): boolean => numbersOf()?.concern(fields) === true
+    const hasChangedNumbers = (): boolean => numbersOf()?.haveChanges() === true
     return nextPolicyStep(conflict, triage, this.escalation, { isReserved, isAboutNumbers, hasChangedNumbers })
   }
 
@@ -221,7 +258,8 @@ export class Decisions {
 
   /**
    * Decides a conflict, in one delta. Repeating the same decision on the same revision has no effect. Like any write, a
-   * decision is rejected if it would violate an invariant.
+   * decision is rejected if it would violate an invariant. The exception is a combined number that is out of bounds: it is
+   * the sum of accepted writes, and hiding it would let more be sold.
    */
   resolve(id: string, resolution: Resolution, nowMs: number): Committed<void> {
     const { revision, agent, reason, automatic } = resolution
@@ -259,26 +297,23 @@ export class Decisions {
           other === undefined || other.id === id ? undefined : spareDisputes(change, other, entry, writes, isCleared)
         if (rejection !== undefined) throw rejection
       })
-      const { error } = this.#index.invariants.admit(change) ?? {}
+      const { error } = this.#index.invariants.admit(change, choice.kind === 'combine' ? bound : undefined) ?? {}
       if (error !== undefined) throw error
     })
   }
 
-  /**
-   * Stages the combined numbers. A policy decides nothing else, so for that this returns the reasons that are settled. A
-   * caller's decision goes on to close the conflict.
-   */
+  /** Stages the combined numbers, and returns the reasons that this settles. */
   #combine(
     change: ChangeSet,
     conflict: DerivedConflict,
     fields: readonly string[],
     { automatic, isOneOfMany }: Resolution,
-  ): readonly Reason[] | undefined {
-    const numbers = new RacedNumbers(this.#view, conflict)
+  ): readonly Reason[] {
+    const numbers = new RacedNumbers(this.#view, conflict, this.#rules.set, maxTracedBytes.decision)
     if (automatic !== true && isOneOfMany !== true) numbers.requireFields(fields)
-    numbers.stage(change, fields)
+    numbers.stage(change, numbers.combine(fields, change.nowMs, automatic === true ? 'policy' : 'caller'))
     if (automatic !== true) numbers.requireRivals(fields)
-    return automatic && numbers.settle(change, fields, this.#rules.set.lastWriteWins)
+    return numbers.settle(change, fields)
   }
 
   /** Throws if the space lists its approvers, and the choice decides what a rule reserves for them. */

@@ -56,7 +56,7 @@ import { stale } from '../rules/stale-premise.ts'
 import { question, readEscalation } from '../rules/task-escalation.ts'
 import { textOverlap } from '../rules/text.ts'
 import { repeatsOf } from './escalation-policy.ts'
-import { disputedNumber, evidenceFromLog, startingValue } from './logged-evidence.ts'
+import { disputedNumber, startingValue, type LoggedEvidence } from './logged-evidence.ts'
 import { canPick, cellsAfterPick, describeReasonsOfOthers, discardedBy, fieldsOfOtherSides } from './pick.ts'
 import { canWriteValue } from './stage-decision.ts'
 import { textPreviewOf } from './text-conflicts.ts'
@@ -183,6 +183,15 @@ export const conflictFields = {
     ...listOf(disputedNumber),
     description: 'For an open conflict: the numbers of `disputedKey` that conditional writes changed concurrently.',
   },
+  'undecided?': {
+    ...listOf(string),
+    description:
+      'With `numbers`: the fields, and any other findings, that keep the conflict open unless `combine` names them.',
+  },
+  'policyRefusal?': {
+    ...string,
+    description: 'Why the `combine` policy of the space leaves this conflict open, and what to declare.',
+  },
   'started?': {
     ...listOf(startingValue),
     description:
@@ -255,8 +264,13 @@ export function buildEvidence(
     revision,
     triage,
     isEscalated,
+    logged,
     nowMs,
-  }: Pick<Conflict, 'revision' | 'isEscalated'> & { readonly triage: TriageState; readonly nowMs: number },
+  }: Pick<Conflict, 'revision' | 'isEscalated'> & {
+    readonly triage: TriageState
+    readonly logged: LoggedEvidence
+    readonly nowMs: number
+  },
   { hasDetails = false, hasFullValues = false }: EvidenceOptions,
 ): Conflict {
   const { id, rule, state, keys, disputedKey, severity, hold, needsPerson, isContradictory } = derived
@@ -290,7 +304,7 @@ export function buildEvidence(
     revision,
     keys,
     ...(disputedKey !== undefined && { disputedKey }),
-    ...evidenceFromLog(space, derived, nowMs, hasDetails),
+    ...logged,
     sides,
     ...(task !== undefined && { task }),
     isTruncated: derived.sides.some(({ values }) => values.length > limits.conflictWrites),
@@ -300,7 +314,7 @@ export function buildEvidence(
     ...(hasDetailsOf(textOverlap) && { passages: text?.passages ?? none }),
     ...(verdicts.length > 0 && { verdicts }),
     duplicateRisk: rule.kind === question ? duplicateRisk(escalationReasonOf(derived)) : hasEffects ? 'high' : 'none',
-    advice: task?.escalation?.advice ?? adviseOnConflict(space, derived, isRepeated, nowMs),
+    advice: task?.escalation?.advice ?? adviseOnConflict(space, derived, logged, isRepeated, nowMs),
     canWriteValue: canWriteValue(derived),
     decisions: describeDecisions(space, derived, hasDetails),
     contradictory: isContradictory,

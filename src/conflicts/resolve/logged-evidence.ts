@@ -19,6 +19,7 @@ import type { DerivedConflict } from '../record/derived-conflict.ts'
 import { collided } from '../rules/finding.ts'
 import { race } from '../rules/race.ts'
 import type { SpaceView } from '../rules/space-view.ts'
+import type { NumberRules } from './additions.ts'
 import { EntryLog, startOfDispute } from './ancestry.ts'
 import { maxTracedBytes, RacedNumbers } from './combine.ts'
 import { combineRefusals, sumOfChanges, type CountedChange } from './number-history.ts'
@@ -35,7 +36,8 @@ export const disputedNumber = object({
   'value?': { ...number, description: 'What a read shows now.' },
   'start?': {
     ...number,
-    description: 'Where the sides started. Omitted if they each created it, which counts from 0.',
+    description:
+      'Where the sides started. If they each created it, the `opening` of its policy. Without one it is omitted, and counts as 0.',
   },
   changes: { ...listOf(numberChange), description: 'What each agent did to it. Empty without `combined`.' },
   'combined?': {
@@ -55,24 +57,45 @@ export const startingValue = object({
 
 export interface StartingValue extends Serializable<ValueOf<typeof startingValue>> {}
 
+export interface LoggedEvidence {
+  readonly numbers?: DisputedNumber[]
+  readonly undecided?: readonly string[]
+  readonly policyRefusal?: string
+  readonly started?: StartingValue[]
+}
+
+interface LoggedEvidenceOptions {
+  readonly nowMs: number
+  readonly hasDetails: boolean
+  /** Returns why no `combine` policy ends the conflict. */
+  readonly explainPolicy: (numbers: RacedNumbers) => string | undefined
+}
+
 export function evidenceFromLog(
   space: SpaceView,
   conflict: DerivedConflict,
-  nowMs: number,
-  hasDetails: boolean,
-): { readonly numbers?: DisputedNumber[]; readonly started?: StartingValue[] } {
+  rules: NumberRules,
+  { nowMs, hasDetails, explainPolicy }: LoggedEvidenceOptions,
+): LoggedEvidence {
   const [kind, key] = conflict.subject
   if (conflict.state === 'closed' || kind !== 'entry') return {}
   const isRace = conflict.reasons.some(({ rule }) => rule.kind === race)
-  // A policy may have ended the race, and left a number in dispute.
+  // A decision may have ended the race, and left a number in dispute.
   const mayHaveRaced = isRace || (conflict.record.exists && !space.entry(winsKey(key)).cells(winsType.id).empty)
-  const log = new EntryLog(space, key, maxTracedBytes[hasDetails ? 'details' : 'listing'])
-  const raced = mayHaveRaced ? new RacedNumbers(space, conflict, log) : undefined
+  const maxBytes = maxTracedBytes[hasDetails ? 'details' : 'listing']
+  const raced = mayHaveRaced ? new RacedNumbers(space, conflict, rules, maxBytes) : undefined
   const numbers = (raced === undefined ? none : describeNumbers(raced, conflict, nowMs)).filter(
     ({ refusal }) => isRace || refusal === undefined,
   )
-  const started = hasDetails ? describeStarts(log, conflict, nowMs) : none
-  return { ...(numbers.length > 0 && { numbers }), ...(started.length > 0 && { started }) }
+  const policyRefusal = raced && explainPolicy(raced)
+  const undecided = numbers.length > 0 || policyRefusal !== undefined ? raced?.undecided : undefined
+  const started = hasDetails ? describeStarts(raced?.log ?? new EntryLog(space, key, maxBytes), conflict, nowMs) : none
+  return {
+    ...(numbers.length > 0 && { numbers }),
+    ...(undecided !== undefined && { undecided: undecided.slice(0, limits.conflictWrites) }),
+    ...(policyRefusal !== undefined && { policyRefusal }),
+    ...(started.length > 0 && { started }),
+  }
 }
 
 function describeNumbers(raced: RacedNumbers, conflict: DerivedConflict, nowMs: number): DisputedNumber[] {

@@ -42,7 +42,6 @@ import type { SpaceView } from '../rules/space-view.ts'
 import { stale } from '../rules/stale-premise.ts'
 import { question } from '../rules/task-escalation.ts'
 import { textOverlap } from '../rules/text.ts'
-import { isCombinedField } from '../record/combined-fields.ts'
 import { correctionOf } from './corrections.ts'
 import { canPick, fieldPicks, reasonsOfOthers, stagePick, stageVisibleValues } from './pick.ts'
 import { stageTextDecision } from './text-conflicts.ts'
@@ -275,7 +274,6 @@ function decidesField(conflict: DerivedConflict, choice: Choice): (dispute: Disp
   const targets = choice.operations?.flatMap(targetsOfOperation)
   return (dispute) => {
     if (choice.kind === 'pick') return side === deletionSide || picked.has(dispute.path)
-    if (choice.fields !== undefined) return isCombinedField(choice.fields, dispute)
     return targets?.some(({ key, field = dispute }) => key === dispute.key && overlaps(field, dispute)) ?? true
   }
 }

@@ -36,7 +36,7 @@ interface LostField {
 const emptyObject = new Uint8Array([0x80])
 
 /** Reports whether a value is `{}`, which only marks its field as an object. */
-export function isMarker(sibling: Sibling): boolean {
+export function isMarker(sibling: Pick<Sibling, 'value'>): boolean {
   return sibling.value.length === 1 && sibling.value[0] === 0x80
 }
 

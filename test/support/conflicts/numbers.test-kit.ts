@@ -35,3 +35,13 @@ export function addUnlogged(site: Site, ...additions: readonly Addition[]): bool
 export function combining(...fields: readonly string[]): Required<Pick<RuleSetOptions, 'policies'>> {
   return { policies: [{ name: 'sums', resolution: 'combine', fields }] }
 }
+
+/** Sets fields of the record `k` in a conditional write. */
+export function update(site: Site, fields: object, ttlMs?: number): void {
+  const setFields = requireOperation(record, 'set')
+  site.change(
+    `agent-${site.node[0]}`,
+    (change) => void change.run(site.space.entry('k'), record, setFields, { fields }, ttlMs),
+    ['k'],
+  )
+}
