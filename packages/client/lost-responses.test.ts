@@ -78,7 +78,7 @@ test.each([
   expect([await written, counter.get().value]).toEqual([outcome, 1])
 })
 
-test('[RS1] concurrent writes for a task are applied once, although its node recognizes only the latest', async () => {
+test('[RS1] concurrent writes for a task are applied once, although their responses are lost', async () => {
   await using it = await serveNode(await openNodeWithPlugins({ memory: true }))
   await using proxy = await startProxy(it.server.port)
   await using client = await connect({ node: proxy.url })

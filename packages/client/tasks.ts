@@ -106,7 +106,7 @@ export class ClientTasks implements TaskQueue<ClientTransaction> {
     return { ...page, ...(next !== undefined && { next }) }
   }
 
-  /** Sends a write after the attempt's earlier ones. The node recognizes only the latest write if it is resent. */
+  /** Sends a write after the attempt's earlier ones. The latest is recognized however late it is resent. */
   async #inOrder(attempt: string, send: () => Promise<unknown>): Promise<void> {
     const { mainSession } = this.#access
     const writes = lastWrites.get(mainSession) ?? new Map<string, Promise<unknown>>()

@@ -177,7 +177,10 @@ export interface TaskQueue<Tx> {
     write?: (tx: Tx) => unknown,
     options?: AttemptWriteOptions,
   ): Promise<void>
-  /** Writes on behalf of the attempt, once for each `request`. Throws `stale_fence` if the attempt does not hold the task. */
+  /**
+   * Writes on behalf of the attempt, unless its previous write had the same `request`. Through a client, earlier ids are
+   * recognized too. Throws `stale_fence` if the attempt does not hold the task.
+   */
   write(
     id: string,
     attempt: string,

@@ -95,6 +95,16 @@ export type WriteOutcome<Result = AppliedWrite> = Result &
     readonly replayed?: boolean
   }
 
+interface KeyedWrite {
+  readonly session: SessionResponses
+  readonly number: number
+}
+
+/** Runs a synchronous commit, or throws if that must not happen. */
+export type CommitGuard = <T>(commit: () => T) => T
+
+const alreadyApplied = new Error('an earlier request has applied this write')
+
 export class Writes {
   readonly #node: SkeinNode
   readonly #fleet: FleetView
@@ -349,13 +359,35 @@ export class Writes {
     }
   }
 
-  /** Identifies a write by its Idempotency-Key, as the only write of that key's session. */
-  #onceByKey(
+  /**
+   * Applies a write that has no result at most once for an idempotency key. `write` may wait, and must pass its commit
+   * through `guard`. Once any call with the key has committed, the others succeed too, whatever else stands in their way.
+   */
+  async once(
     caller: Caller,
     agent: string | undefined,
     key: string,
-    request: readonly unknown[],
-  ): { readonly session: SessionResponses; readonly number: number } {
+    write: (guard: CommitGuard) => Promise<void>,
+  ): Promise<void> {
+    const lookUp = (): KeyedWrite => this.#onceByKey(caller, agentOf(caller, agent), key, [])
+    try {
+      await write((commit) => {
+        const { session, number } = lookUp()
+        if (session.replay(number) !== undefined) throw alreadyApplied
+        const receipt = commit()
+        session.retain(number, null)
+        return receipt
+      })
+    } catch (error) {
+      const { session, number } = lookUp()
+      const replay = session.replay(number)
+      if (replay === undefined) throw error
+      await replay.durable()
+    }
+  }
+
+  /** Identifies a write by its Idempotency-Key, as the only write of that key's session. */
+  #onceByKey(caller: Caller, agent: string | undefined, key: string, request: readonly unknown[]): KeyedWrite {
     // Without tokens, all requests have the same caller id, so append the agent's name to give each agent its own quota.
     const holder = caller.agent === undefined && agent !== undefined ? `${caller.id} ${agent}` : caller.id
     return { session: this.#sessions.forKey(caller.id, key, [agent, request], holder), number: 1 }

@@ -295,7 +295,7 @@ export class TaskDispatcher<Tx extends EntryHandles = EntryHandles> {
     yield* waitFor({ kind: 'stored', write })
   }
 
-  /** Runs a transaction on behalf of an attempt. Retries with the same `request` id are applied only once. */
+  /** Runs a transaction on behalf of an attempt. It is skipped if the previous one had the same `request` id. */
   *write(
     space: AttemptSpace<Tx>,
     id: string,

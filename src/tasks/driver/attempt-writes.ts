@@ -10,20 +10,24 @@ import { changeOf, forApplication, requireVersions, type Transaction } from '../
 import { nextTurn } from '../../node/driver/group-commit.ts'
 import type { WriteTurn } from '../../node/hooks.ts'
 import type { Space } from '../../replica/space.ts'
+import type { CommitGuard } from '../../service/entries/writes.ts'
 import type { AttemptSpace } from '../dispatcher/input-output.ts'
 import type { AttemptWriteOptions } from '../task-queue-interface.ts'
 
 type Work = (tx: Transaction) => unknown
 
 /** The function of a request, which reads nothing, and whose operations are known without running it. */
-export type RequestWork = Work & { readonly plan: Omit<PreparedWrites, 'versions' | 'work'> }
+export type RequestWork = Work & {
+  readonly plan: Omit<PreparedWrites, 'versions' | 'work'>
+  readonly guard: CommitGuard | undefined
+}
 
 /** Runs the dispatcher's `write` or `finish`, which skips `work` for a repeated request. */
 type Dispatch = (space: AttemptSpace<Transaction>, work: Work | undefined) => Promise<void>
 
 /**
- * The last pending write of each attempt, from its first conditional one on. Only the latest write is recognized when it
- * is repeated, so none may overtake one that waits for its turn.
+ * The last pending write of each attempt, from its first conditional one on. No later write, and no `finish`, may
+ * overtake one that waits for its turn.
  */
 const lastWrites = new WeakMap<Space, Map<string, Promise<void>>>()
 
@@ -37,6 +41,8 @@ export async function writeAsAttempt(
   const { access } = caller
   const { basedOn } = checkOptions(options ?? {}, ['basedOn'])
   const named = basedOn === undefined ? undefined : versionsOf(checkBasedOn(basedOn), undefined)
+  const guard = work !== undefined && 'plan' in work ? work.guard : undefined
+  const target = guard === undefined ? space : guarded(space, guard)
   const commit = ({ work: stage, ...write }: PreparedWrites): Promise<void> => {
     const { operations, versions } = write
     const restricted: Work = (tx) => {
@@ -48,13 +54,17 @@ export async function writeAsAttempt(
     const needsTurn = isConditional && access.takesTurns
     const turn = needsTurn ? access.host.turnFor(access.space, { ...write, agent: access.agent }) : undefined
     if (turn !== undefined)
-      return inOrder(access.space, attempt, () => dispatchInTurn(turn, space, restricted, dispatch))
-    const start = (): Promise<void> => dispatch(space, work === undefined && !isConditional ? undefined : restricted)
+      return inOrder(access.space, attempt, () => dispatchInTurn(turn, target, restricted, dispatch))
+    const start = (): Promise<void> => dispatch(target, work === undefined && !isConditional ? undefined : restricted)
     return lastWrites.get(access.space)?.has(attempt) === true ? inOrder(access.space, attempt, start) : start()
   }
   if (work === undefined) return commit({ operations: [], versions: named, work: () => undefined })
   if (!('plan' in work)) return transactWithin(access, work, named, commit)
   return commit({ ...work.plan, versions: named, work })
+}
+
+function guarded(space: AttemptSpace<Transaction>, guard: CommitGuard): AttemptSpace<Transaction> {
+  return { agent: space.agent, atomically: (stage) => guard(() => space.atomically(stage)) }
 }
 
 async function inOrder(space: Space, attempt: string, start: () => Promise<void>): Promise<void> {
@@ -74,7 +84,12 @@ const mustWait = new Error('the write must wait for its turn')
  * The dispatcher's checks may wait too, and both they and the turn must hold at the moment of the write. So the turn is
  * asked for at that moment, and the dispatcher starts again after each pause.
  */
-async function dispatchInTurn(turn: WriteTurn, space: SpaceHandle, work: Work, dispatch: Dispatch): Promise<void> {
+async function dispatchInTurn(
+  turn: WriteTurn,
+  space: AttemptSpace<Transaction>,
+  work: Work,
+  dispatch: Dispatch,
+): Promise<void> {
   let pause: Promise<void> | undefined
   /** Thrown in place of the writes, so that a repeated request still succeeds. */
   let failure: SkeinError | undefined
@@ -88,7 +103,7 @@ async function dispatchInTurn(turn: WriteTurn, space: SpaceHandle, work: Work, d
         failure = error
       }
       if (pause !== undefined) throw mustWait
-      const receipt = (space as AttemptSpace<Transaction>).atomically(stage)
+      const receipt = space.atomically(stage)
       turn.end(receipt.dot !== undefined)
       return receipt
     },

@@ -38,6 +38,43 @@ test('a task goes through `add`, `next`, `heartbeat` and `finish`, which writes 
   expect(it.node.space('fleet').record('pr/40').get().value).toEqual({ state: 'approved' })
 })
 
+/** Begins a task, and returns a function that adds to the counter `n` on behalf of its attempt. */
+async function incrementsOf({ request }: { readonly request: Requester }, task: string) {
+  const { body } = await request('POST', `${tasks}/begin`, { body: { task, input: null, leaseMs: 600_000 } })
+  const held = { task, attempt: (body['task'] as { readonly attempt: string }).attempt }
+  const increment = async (id: string, by: number, more = {}, via = request): Promise<unknown> => {
+    const operations = [{ key: 'n', type: 'counter', op: 'incr', by }]
+    const response = await via('POST', `${tasks}/write`, { body: { ...held, operations, request: id, ...more } })
+    return response.body['code'] ?? response.body['written']
+  }
+  return { held, increment }
+}
+
+test('[TA15] a write is applied once, although later writes, the end of its attempt or a restart precede its retry', async () => {
+  await using folder = await temporaryDir()
+  await using before = await serveNode(await openNodeWithPlugins({ dir: folder.dir }))
+  const { held, increment } = await incrementsOf(before, 'job/1')
+  const both = (via?: Requester) => [increment('a', 1, {}, via), increment('b', 10, {}, via)]
+  expect(await Promise.all([...both(), ...both()])).toEqual([true, true, true, true])
+  await before[Symbol.asyncDispose]()
+  await using it = await serveNode(await openNodeWithPlugins({ dir: folder.dir }))
+  expect(await Promise.all(both(it.request))).toEqual([true, true])
+  await it.request('POST', `${tasks}/finish`, { body: { ...held, result: null } })
+  expect(await Promise.all(both(it.request))).toEqual([true, true])
+  expect(await increment('c', 100, {}, it.request)).toBe('stale_fence')
+  expect(it.node.space('fleet').counter('n').get().value).toBe(11)
+})
+
+test('[TA15] a `request` is used up only by a write that was applied, and only for its attempt', async () => {
+  await using it = await serveNode(await openNodeWithPlugins({ memory: true }))
+  const [{ increment }, other] = [await incrementsOf(it, 'job/1'), await incrementsOf(it, 'job/2')]
+  const ifAbsent = { basedOn: { n: '' } }
+  expect([await increment('a', 1, ifAbsent), await increment('b', 10, ifAbsent)]).toEqual([true, 'version_mismatch'])
+  expect([await increment('b', 10), await increment('a', 1, ifAbsent)]).toEqual([true, true])
+  await other.increment('a', 100)
+  expect(it.node.space('fleet').counter('n').get().value).toBe(111)
+})
+
 test('a worker that disconnects while waiting is not assigned a task', async () => {
   await using it = await serveNode(await openNodeWithPlugins({ memory: true }))
   const gone = new AbortController()

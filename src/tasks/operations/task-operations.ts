@@ -37,6 +37,7 @@ import { existingTasksOf } from './existing-tasks-lookup.ts'
 import { runInTransaction, type KeyedOperation } from '../../service/entries/client-transaction.ts'
 import { turnTokenOf } from '../../service/entries/request-turn.ts'
 import { defaultTimeoutMs } from '../../service/entries/write-concern.ts'
+import type { CommitGuard } from '../../service/entries/writes.ts'
 import type { RequestWork } from '../driver/attempt-writes.ts'
 import { keyedOperations } from '../../service/operations/entries.ts'
 import { isSystemTaskId, keyOfTask } from '../../base/reserved-keys.ts'
@@ -348,13 +349,12 @@ export const taskOperations = [
     applies: ({ operations }) => operations,
     async run(service, caller, { space, agent, task, attempt: attemptId, operations, basedOn, request: name }) {
       for (const write of operations) requireWritePermission(caller, 'write', space, write)
-      await tasksFor(service, caller, { space, agent }, 'work', [task]).write(
-        task,
-        attemptId,
-        writesOf(caller, operations),
-        name,
-        { basedOn },
-      )
+      const tasks = tasksFor(service, caller, { space, agent }, 'work', [task])
+      const write = (guard?: CommitGuard): Promise<void> =>
+        tasks.write(task, attemptId, writesOf(caller, operations, guard), name, { basedOn })
+      // The task's record has only the latest id. That one outlasts its key, which the client libraries rely on.
+      if (name === undefined) await write()
+      else await service.writes.once(caller, agent, JSON.stringify([space, task, attemptId, name]), write)
       return { written: true, version: versionOfTask(service, space, task) }
     },
   }),
@@ -553,10 +553,11 @@ function versionOfTask(service: Service, space: string, id: string): string {
   return service.requireSpace(space).version(keyOfTask(id))
 }
 
-function writesOf(caller: Caller, operations: readonly KeyedOperation[]): RequestWork {
+function writesOf(caller: Caller, operations: readonly KeyedOperation[], guard?: CommitGuard): RequestWork {
   const stage = (tx: Transaction): unknown => runInTransaction(tx, operations)
   const token = turnTokenOf(caller, true)
-  return Object.assign(stage, { plan: { operations, token, timeoutMs: defaultTimeoutMs, stage: runInTransaction } })
+  const plan = { operations, token, timeoutMs: defaultTimeoutMs, stage: runInTransaction }
+  return Object.assign(stage, { plan, guard })
 }
 
 // Tracks the tasks that the worker on a connection is running, so that they are soon reassigned when it disconnects.

@@ -127,7 +127,7 @@ class AsyncTask(Attempt, Guided):
 
     @asynccontextmanager
     async def _turn(self) -> AsyncGenerator[None]:
-        """Waits for the attempt's earlier writes. The node recognizes only the latest write if it is resent."""
+        """Waits for the attempt's earlier writes. The latest is recognized however late it is resent."""
         turn = object()
         self._turns.append(turn)
         try:

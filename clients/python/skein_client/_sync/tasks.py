@@ -128,7 +128,7 @@ class Task(Attempt, Guided):
 
     @contextmanager
     def _turn(self) -> Generator[None]:
-        """Waits for the attempt's earlier writes. The node recognizes only the latest write if it is resent."""
+        """Waits for the attempt's earlier writes. The latest is recognized however late it is resent."""
         turn = object()
         self._turns.append(turn)
         try:
