@@ -91,7 +91,7 @@ export class Home {
     this.#relayed = relayed
     this.#context = context
     this.#space = space
-    this.#removals = new Removals(space.vector)
+    this.#removals = new Removals(space)
   }
 
   get isIdle(): boolean {
@@ -171,7 +171,7 @@ export class Home {
 
   /** The replica has applied a delta, or merged a snapshot, which does not say what was removed. */
   changed(delta: Delta | undefined, nowMs: number): void {
-    if (delta === undefined) this.#removals = new Removals(this.#space.vector)
+    if (delta === undefined) this.#removals = new Removals(this.#space)
     else this.#removals.applied(delta, nowMs)
   }
 

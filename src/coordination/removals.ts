@@ -1,24 +1,29 @@
 /**
- * The writes that have removed cells of a space. They leave no dot in their entries, and a turn must still follow them.
+ * The writes that a turn must follow although its keys show no dot of them: those that have removed cells, and those
+ * that have changed a sum, which the entries that still count towards it need not show.
  * Recent ones are kept by key, so that a turn waits for no unrelated write. One version vector covers all the others.
  */
 import type { Delta } from '../crdt/delta.ts'
 import { joinVector, type Dot, type ReadonlyVector, type Vector } from '../crdt/version-vector.ts'
+import { termKey } from '../replica/indexes/term-keys.ts'
+import type { Space } from '../replica/space.ts'
 import { rememberMs } from './timing.ts'
 
 /** A generation with this many keys ends early. */
 const maxKeys = 20_000
 
 export class Removals {
-  /** Covers every removal that `of` does not return. It is replaced when it advances, and never modified. */
+  /** Covers every such write that `of` does not return. It is replaced when it advances, and never modified. */
   baseline: ReadonlyVector
+  readonly #space: Space
   #current = new Map<string, Vector>()
   #previous = new Map<string, Vector>()
   #rotatedMs = -Infinity
 
   /** Any of the writes that the replica already has may be a removal. */
-  constructor(vector: ReadonlyVector) {
-    this.baseline = new Map(vector)
+  constructor(space: Space) {
+    this.#space = space
+    this.baseline = new Map(space.vector)
   }
 
   of(key: string): Dot[] {
@@ -28,10 +33,14 @@ export class Removals {
 
   applied(delta: Delta, nowMs: number): void {
     const { origin, seq, clears, writes } = delta
-    if (clears.length === 0 && writes.every(({ value }) => value !== undefined)) return
-    const keys = new Set([...clears, ...writes].map(({ key }) => key))
+    const changed = new Set([...clears, ...writes].map(({ key }) => key))
+    const keys = new Set(
+      [...changed].flatMap((key) => this.#space.indexes.summing(key)).map((sum) => termKey(sum, null)),
+    )
     // An entry in which the delta has also put a value has its dot.
-    for (const { key, value } of writes) if (value !== undefined) keys.delete(key)
+    for (const { key, value } of writes) if (value !== undefined) changed.delete(key)
+    for (const key of changed) keys.add(key)
+    if (keys.size === 0) return
     if (nowMs - this.#rotatedMs >= rememberMs || this.#current.size >= maxKeys) this.#rotate(nowMs)
     for (const key of keys) this.#current.set(key, (this.#current.get(key) ?? new Map()).set(origin, seq))
   }

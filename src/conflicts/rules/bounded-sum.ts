@@ -85,7 +85,7 @@ function boundInvariant({ prefix, settings }: ConflictRule): Invariant {
       .filter(({ type, path }) => isCounted(type, path))
   return {
     prefix: keys === undefined ? prefix : '',
-    ...(isShared ? { takesTurns: true } : { isPerEntry: true }),
+    ...(isShared ? { takesTurns: true, isSummed: (key) => isUserKey(key) && isWatched(key) } : { isPerEntry: true }),
     ...(together && { sumSubject: [prefix] }),
     isWhole: true,
     partOf: (cell) => (isCounted(cell.charCodeAt(0), cell.slice(1)) ? '' : undefined),

@@ -447,6 +447,24 @@ test('[OW8] the last host of a fleet has its turns once it has given up the othe
   expect((await record.get().update({ n: 1 })).withoutTurn).toBe(false)
 })
 
+test.for([
+  ['deleted', (space: SpaceHandle) => space.delete('seats/old')],
+  ['left without a number', (space: SpaceHandle) => space.register('seats/old').set(null)],
+] as const)(
+  '[OW10] a turn on a sum follows the write by which an entry was %s, and no unrelated one',
+  async ([, free]) => {
+    const { fleet, spaces } = await threeNodes(withRules)
+    await spaces[0]!.as({ basedOn: '' }).register('seats/old').set(1)
+    // The home remembers no turn of a plain write, just as it remembers none after five seconds.
+    const { dot } = free(spaces[0]!)
+    spaces[0]!.register('unrelated').set(1)
+    await fleet.converged()
+    using granted = vi.spyOn(Tickets.prototype, 'granted')
+    await spaces[1]!.as({ basedOn: '' }).register('seats/new').set(1)
+    expect(granted.mock.calls[0]?.[1].dots).toEqual([dot])
+  },
+)
+
 test('[OW10] [OW11] a restarted node does not win a deleted job, as the home or not, although its link is slow to open', async () => {
   await using fleet = await cluster(2)
   // Each node is the home of some of these.

@@ -57,6 +57,8 @@ export interface IndexDefinition {
    * without them after a change of these cells.
    */
   readonly staysUnlisted?: (entry: Entry, changed: Iterable<string>) => boolean
+  /** Set if the index keeps one sum, under the value null. Returns whether an entry with this key can count towards it. */
+  readonly isSummed?: (key: string) => boolean
 }
 
 export type Posting = readonly [key: string, part: string]

@@ -129,6 +129,13 @@ export class SpaceIndexes {
     return this.#sorted
   }
 
+  /** Returns the signatures of the indexes whose sum depends on the entry with this key. */
+  summing(key: string): readonly string[] {
+    return this.#indexes.flatMap((index) =>
+      index instanceof SecondaryIndex && index.definition.isSummed?.(key) === true ? index.definition.signature : none,
+    )
+  }
+
   find(signature: string): AnyIndex | undefined {
     return this.#indexes.find(({ definition }) => definition.signature === signature)
   }
