@@ -265,6 +265,39 @@ test("[M60] an editor that saw the agent's edit before it went offline opens no 
   expectEverywhere(history, 'Terms\nPay by May.\nSigned')
 })
 
+describe("an editor that resends another's keys, which its node had only shown before it crashed,", () => {
+  /** Ada keeps typing in the line of those keys, beyond a partition. */
+  function resend(editOffline: (bob: YjsClient) => void): [History, Site] {
+    const [history, a, b] = start()
+    const [ada, bob] = [new YjsClient(history, a, 'ada'), new YjsClient(history, b, 'bob')]
+    ada.retype('7', '30')
+    Y.applyUpdate(bob.doc, Y.encodeStateAsUpdate(ada.doc), bob)
+    bob.disconnect()
+    ada.retype('.', ' net.')
+    editOffline(bob)
+    bob.connect(b)
+    return [history, a]
+  }
+
+  test('[M62] opens no conflict if it made no edit of its own', () => {
+    const [history] = resend(() => {})
+    expectEverywhere(history, 'Terms\nPay within 30 days net.\nSigned')
+  })
+
+  test('[M60] opens a conflict if it typed in that line', () => {
+    const [history] = resend((bob) => bob.text.insert('Terms\nPay'.length, ' us'))
+    expect(versionsOf(onlyConflict(history))).toEqual([
+      { ada: 'Pay within 30 days net.', bob: 'Pay us within 30 days.' },
+    ])
+  })
+
+  test('loses nothing if it typed in another line, although that opens a needless conflict', () => {
+    const [history, a] = resend((bob) => bob.text.insert(0, 'Our '))
+    a.resolve(onlyConflict(history).id, { kind: 'dismiss' })
+    expectEverywhere(history, 'Our Terms\nPay within 30 days net.\nSigned')
+  })
+})
+
 test("[M60] an editor that deletes the sentence around the agent's edit opens a conflict", () => {
   const [history, a] = start()
   const ada = new YjsClient(history, a, 'ada')
