@@ -291,6 +291,11 @@ describe("an editor that resends another's keys, which its node had only shown b
     ])
   })
 
+  test('[M60] opens a conflict if it only deleted in that line', () => {
+    const [history] = resend((bob) => bob.retype('within ', ''))
+    expect(versionsOf(onlyConflict(history))).toEqual([{ ada: 'Pay within 30 days net.', bob: 'Pay 30 days.' }])
+  })
+
   test('loses nothing if it typed in another line, although that opens a needless conflict', () => {
     const [history, a] = resend((bob) => bob.text.insert(0, 'Our '))
     a.resolve(onlyConflict(history).id, { kind: 'dismiss' })

@@ -228,9 +228,20 @@ export class TextCollisions {
   #hadReceived(writer: EditRecord, edit: EditRecord): boolean {
     const field = identityOf(edit)
     const received = this.#received(writer, edit)
-    if (areEqual(edit[field], received) || (identityOf(writer) === field && areEqual(edit[field], writer[field])))
-      return true
-    return subtractRanges(edit[field], received).length === 0
+    const hadIds =
+      areEqual(edit[field], received) ||
+      (identityOf(writer) === field && areEqual(edit[field], writer[field])) ||
+      subtractRanges(edit[field], received).length === 0
+    // Beside the insertions that it resends, a client may send deletions of its own.
+    return hadIds && (!edit.isSync || field === 'deleted' || this.#hadDeletions(writer, edit))
+  }
+
+  /** Reports whether a writer had all deletions of an edit from other records, or made them too. */
+  #hadDeletions(writer: EditRecord, edit: EditRecord): boolean {
+    if (edit.deleted.length === 0) return true
+    const seen = this.unseenBy(edit).filter((other) => hadSeenEdit(writer, other))
+    const known = [writer, ...seen].flatMap(({ deleted }) => deleted)
+    return subtractRanges(edit.deleted, known).length === 0
   }
 
   /** Returns the ids of an edit that a writer had from the records that repeat it. */
