@@ -335,6 +335,15 @@ describe('the documents', () => {
     expect(types.map(({ name }) => name).filter((name) => !sections.includes(name))).toEqual([])
   })
 
+  test('the guarantees have at most 30 exceptions, each with what to do', async () => {
+    const tables = (await read('docs/reference/guarantees.md')).match(/(?:^\|.*\n)+/gm) ?? []
+    const lines = tables.map((table) => table.trimEnd().split('\n'))
+    expect(new Set(lines.map(([heading]) => heading))).toEqual(new Set(['| When | What you see | What to do |']))
+    const rows = lines.flatMap((table) => table.slice(2))
+    expect(rows.filter((row) => !/^(?:\| [^|]+ ){3}\|$/.test(row))).toEqual([])
+    expect(rows.length, 'CONTRIBUTING.md says which rows belong on the page').toBeLessThanOrEqual(30)
+  })
+
   test('links, headings and files that a page names exist', async () => {
     const dangling: string[] = []
     for (const path of pages) {
