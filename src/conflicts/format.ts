@@ -200,7 +200,7 @@ export function combineLeavesOpenText(
   { undecided = [] }: Pick<Conflict, 'undecided'>,
   fields: readonly string[],
 ): string | undefined {
-  const others = undecided.filter((name) => !isNamedIn(fields, name))
+  const others = undecided.flatMap(({ name, isNumber }) => (isNumber && isNamedIn(fields, name) ? [] : name))
   return others.length === 0 ? undefined : `leaves open: ${listText(others)}`
 }
 

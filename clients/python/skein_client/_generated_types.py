@@ -54,6 +54,7 @@ __all__ = [
     "ConflictStarted",
     "ConflictStats",
     "ConflictStatsClosedBy",
+    "ConflictUndecided",
     "ConflictVerdict",
     "DecideTaskResponse",
     "DeclareResponse",
@@ -1070,6 +1071,11 @@ class ConflictNumber(View):
     """Why this node cannot combine it."""
 
 
+class ConflictUndecided(View):
+    name: str
+    is_number: bool
+
+
 class ConflictStarted(View):
     path: Any
     """As in the values of the sides."""
@@ -1326,8 +1332,9 @@ class Conflict(View):
     """The one of `keys` that is in dispute, unless it is about several."""
     numbers: list[ConflictNumber] | None
     """For an open conflict: the numbers of `disputedKey` that conditional writes changed concurrently."""
-    undecided: list[str] | None
-    """With `numbers`: the fields, and any other findings, that keep the conflict open unless `combine` names them."""
+    undecided: list[ConflictUndecided] | None
+    """With `numbers`: the fields and other findings that keep the conflict open. `combine` decides the numbers that it
+    names."""
     policy_refusal: str | None
     """Why the `combine` policy of the space leaves this conflict open, and what to declare."""
     started: list[ConflictStarted] | None

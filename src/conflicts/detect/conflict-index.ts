@@ -24,6 +24,7 @@ import type { RuleSet } from '../rule-set.ts'
 import { doubleClaim } from '../rules/double-claim.ts'
 import { doubleEffect } from '../rules/duplicate-effect.ts'
 import { isLastWriteWins } from '../rules/last-write-wins.ts'
+import { race } from '../rules/race.ts'
 import { keyOfSubject, type ConflictLabel, type ConflictRow, type ConflictRows } from './conflict-rows.ts'
 import { Dependents, premiseIndex } from './dependents.ts'
 import { Evaluator, type Evaluation } from './evaluator.ts'
@@ -365,7 +366,7 @@ export class ConflictIndex implements IndexObserver {
       severity,
       isHeld: hold,
       needsPerson,
-      needsLog: this.#hasRivalNumbers(conflict),
+      needsLog: this.#hasRivalNumbers(conflict) || isPartlyCombined(conflict),
       escalationReason: escalationReasonOf(conflict),
     }
     const name = `${label.rule} ${severity} ${hold} ${needsPerson} ${label.needsLog} ${label.group}`
@@ -373,6 +374,13 @@ export class ConflictIndex implements IndexObserver {
     if (!this.#labels.has(name)) this.#labels.set(name, label)
     return this.#labels.get(name) as ConflictLabel
   }
+}
+
+/** The next changes of a number are followed back to the beginning of a race that `combine` has left open. */
+function isPartlyCombined(conflict: DerivedConflict): boolean {
+  return (
+    conflict.reasonsOf(race).length > 0 && conflict.record.decisions.some(({ choice }) => choice.kind === 'combine')
+  )
 }
 
 function namedKeys({ keys, subject }: ConflictRow): readonly string[] {

@@ -33,7 +33,7 @@ export interface ConflictLabel {
   readonly severity: Severity
   readonly isHeld: boolean
   readonly needsPerson: boolean
-  /** Whether conditional writes have left rival numbers, which only the log can add up. */
+  /** Whether conditional writes have raced over numbers, which only the log can add up. */
   readonly needsLog: boolean
   /** Why a task was escalated. Undefined for other conflicts. */
   readonly escalationReason: string | undefined

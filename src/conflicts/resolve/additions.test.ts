@@ -3,6 +3,7 @@ import { describe, expect, test } from 'vitest'
 import { begin, set, type Site } from '../../../test/support/conflicts/conflicts.test-kit.ts'
 import { addTo, combining, numberAt, update } from '../../../test/support/conflicts/numbers.test-kit.ts'
 import { record } from '../../crdt/types/record.ts'
+import { previewDecision } from '../operations/bulk-preview.ts'
 import type { PolicyDeclaration } from '../policy-declarations.ts'
 import { declareRules, type RuleSetOptions } from '../rule-set.ts'
 
@@ -23,18 +24,28 @@ const numbers = (...values: readonly number[]): object[] => values.map((n) => ({
 
 describe('[M95] a policy leaves to a person', () => {
   test.each<[string, object | undefined, object[], object[], RegExp]>([
-    ['a daily reset', { n: 9, day: 1 }, [{ n: 1, day: 2 }], [{ n: 1, day: 2 }, { n: 2 }], /with day, .*\["day"\]/],
+    ['a daily reset', { n: 9, day: 1 }, [{ n: 5, day: 2 }], [{ n: 5, day: 2 }, { n: 6 }], /with day, .*\["day"\]/],
     ['a charge behind a flag', { n: 99 }, [{ n: 69, isPaid: true }], [{ n: 69, isPaid: true }], /with isPaid/],
     ['a flag on one side', { n: 99 }, [{ n: 69, isPaid: true }], numbers(98), /because agent-a changed it/],
     ['a map beside the number', { n: 1 }, [{ n: 2, seen: { a: 1 } }], numbers(3), /\["seen"\]/],
     ['a field beside a nested number', { n: 1 }, [{ n: 2, stats: { at: 1 } }], numbers(3), /\["stats\.at"\]/],
     ['two resets', { n: 9 }, numbers(0, 1), numbers(10, 0), /agent-a and agent-b each took it to 0/],
+    ['two counts that restart at 1', { n: 9 }, numbers(1, 2), numbers(10, 1), /each took it to 0 or 1/],
     ['two resets from 1', { n: 1 }, numbers(0, 1), numbers(0), /each took it to 0/],
     ['an opening balance', undefined, numbers(95), numbers(95, 90), /created it, .* opening: 0/],
   ])('%s', (_, start, ofA, ofB, reason) => {
     const { decisions, policyRefusal = '', advice } = outage(start, [ofA, ofB]).only()
     expect([decisions, policyRefusal]).toEqual([[], expect.stringMatching(reason)])
     expect(advice).toContain(policyRefusal)
+  })
+
+  test('a flag in an object that the policy names', () => {
+    const charge = [{ wallet: { balance: 70, isPaid: true } }]
+    const site = outage({ wallet: { balance: 100 } }, [charge, charge], combining('wallet'))
+    expect(site.only().policyRefusal).toMatch(/\["wallet\.isPaid"\]/)
+    const fields = ['wallet']
+    expect(previewDecision(site.only(), { kind: 'combine', fields }).staysOpen).toMatch(/leaves open: wallet/)
+    expect(site.resolve(site.only().id, { kind: 'combine', fields })).toBe('open')
   })
 
   test('a receipt that both sides created, if `opening` has no prefix', () => {
@@ -73,6 +84,20 @@ describe('[M95] a policy adds up', () => {
   ])('%s', (_, start, ofA, ofB, sum, options) => {
     const site = outage(start, [ofA, ofB], options)
     expect([numberAt(site, 'k', 'n'), site.open()]).toEqual([sum, []])
+  })
+
+  test.each(['keep-both', 'dismiss'] as const)('before an earlier policy to %s closes the race', (resolution) => {
+    const policies = [{ name: 'harmless', resolution, rules: ['race'] }, sums]
+    const site = outage({ n: 10 }, [numbers(11), numbers(11)], { policies })
+    expect([numberAt(site, 'k', 'n'), site.open()]).toEqual([12, []])
+  })
+
+  test('writes that renew the lifetime of their record', () => {
+    const before = (site: Site): void => update(site, { n: 10, name: 'x' }, 3_600_000)
+    const [history, a, b] = begin({ options: combining('n'), before })
+    for (const site of [a, b]) update(site, { n: 11, name: 'x' }, 3_600_000)
+    history.heal()
+    expect([numberAt(a, 'k', 'n'), a.open()]).toEqual([12, []])
   })
 
   test('transfers whose transactions also write a receipt', () => {

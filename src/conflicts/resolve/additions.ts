@@ -3,13 +3,16 @@
  * opening balance or a charge behind a flag makes one too. A policy leaves those to a person, and says why.
  */
 import { none } from '../../base/collections/short-lists.ts'
+import { equalBytes } from '../../base/encoding/bytes.ts'
 import { listText } from '../../base/text/format.ts'
 import type { CellWrite } from '../../crdt/delta.ts'
 import { hasEffect } from '../../crdt/field-notes.ts'
 import type { Field } from '../../crdt/field-overlap.ts'
+import { writtenNumber } from '../../crdt/number-changes.ts'
 import { fieldNamesOf } from '../../crdt/type-helpers/cell-helpers.ts'
 import { isMarker, record } from '../../crdt/types/record.ts'
 import { register } from '../../crdt/types/register.ts'
+import type { Dot } from '../../crdt/version-vector.ts'
 import type { Policy } from '../policy-declarations.ts'
 import { isCombinedField, nameOfField } from '../record/combined-fields.ts'
 import { keyPrefixOf } from '../record/group-name.ts'
@@ -49,18 +52,21 @@ export class DeclaredFields {
     return this.policies.find(({ fields = none, opening }) => opening !== undefined && isCombinedField(fields, number))
   }
 
-  /** Returns the writes that changed a field which is neither an amount nor last-write-wins. */
-  otherWrites(writes: readonly CellWrite[]): readonly CellWrite[] {
-    return writes.filter(
-      (write) => changesField(write) && !isCombinedField(this.amounts, write) && !this.isLastWriteWins(write),
-    )
+  /** Returns what a logged write changed in the entry, apart from these numbers, declared ones and last-write-wins fields. */
+  otherWrites(log: EntryLog, dot: Dot, numbers: readonly string[] = none): readonly CellWrite[] {
+    const isAmount = (write: CellWrite): boolean =>
+      writtenNumber(write) !== undefined && (isCombinedField(this.amounts, write) || isCombinedField(numbers, write))
+    const writes = log.at(dot)?.writes ?? none
+    return writes.filter((write) => !isAmount(write) && changesField(log, write) && !this.isLastWriteWins(write))
   }
 
   /** Returns the outermost name of a field that does not also cover an amount. */
   shortNameOf(field: Field): string {
     const names = fieldNamesOf(field.path)
     const outer = names.map((_, at) => names.slice(0, at + 1).join('.'))
-    return outer.find((name) => !this.amounts.some((amount) => amount.startsWith(`${name}.`))) ?? nameOfField(field)
+    return (
+      outer.find((name) => !this.amounts.some((amount) => `${amount}.`.startsWith(`${name}.`))) ?? nameOfField(field)
+    )
   }
 
   /** Returns why these changes of a number need not all be additions, and what to declare if they are. */
@@ -72,10 +78,10 @@ export class DeclaredFields {
       return `${agentsOf(creations)} created it, perhaps with an opening balance. Declare what it counts from, as in a policy with prefix: ${prefix} and opening: 0`
     const resets = concurrentResets(changes)
     if (resets.length > 0)
-      return `${agentsOf(resets)} each took it to 0, which may be one reset. If it was, write the right number`
+      return `${agentsOf(resets)} each took it to 0 or 1, which may be one reset. If it was, write the right number, and otherwise combine it`
 
     const isCreation = ({ dot }: CountedChange): boolean => log.hasCreatedEntry(dot)
-    const othersOf = ({ dot }: CountedChange): readonly CellWrite[] => this.otherWrites(log.at(dot)?.writes ?? none)
+    const othersOf = ({ dot }: CountedChange): readonly CellWrite[] => this.otherWrites(log, dot)
     const mixed = changes.filter((change) => othersOf(change).length > 0)
     const updates = mixed.filter((change) => !isCreation(change))
     // A receipt that both sides wrote is created with other fields too. Only a prefix tells it from an account.
@@ -83,29 +89,34 @@ export class DeclaredFields {
       return `${agentsOf(mixed)} created it together with other fields. If such entries are accounts, declare opening in a policy with prefix: ${prefix}`
     if (updates.length === 0) return undefined
     const names = [...new Set(updates.flatMap(othersOf).map((write) => this.shortNameOf(write)))].sort()
-    return `${agentsOf(updates)} changed it together with ${listText(names, maxNamedFields)}, so it may have been reset or charged twice. ${declarationsFor(names)}`
+    return `${agentsOf(updates)} changed it together with ${listText(names, maxNamedFields)}, so it may have been reset or charged twice. If it was not, combine it. ${declarationsFor(names)}`
   }
 }
 
 /** Says how to declare fields that have kept a policy from deciding. */
 export function declarationsFor(names: readonly string[]): string {
   const items = names.slice(0, maxNamedFields).map((name) => JSON.stringify(name))
-  return `If the last write may win there, as in a timestamp, declare lastWriteWins: [${items.join(', ')}]. Add an amount to the fields of the policy`
+  return `If that is only a timestamp or a label, and no flag or period on which a number depends, declare lastWriteWins: [${items.join(', ')}]. If it is an amount, add it to the fields of the policy`
 }
 
-/** A write to a disputed field also writes notes, and one to a nested field may mark its objects. */
-function changesField(write: CellWrite): boolean {
-  const { type, value, supersedes } = write
+/** A write may also leave notes, mark the objects around a nested field, and repeat values to renew their lifetime. */
+function changesField(log: EntryLog, write: CellWrite): boolean {
+  const { type, value, supersedes, expires } = write
   if ((type !== record.id && type !== register.id) || isReservedField(write) || !hasEffect(write)) return false
-  return value === undefined || supersedes.length > 0 || !isMarker({ value })
+  if (value === undefined) return true
+  if (supersedes.length === 0) return !isMarker({ value })
+  const isRenewed = (dot: Dot): boolean => equalBytes(log.writeAt(dot, write)?.value ?? new Uint8Array(), value)
+  return expires === 0 || !supersedes.every(isRenewed)
 }
 
-/** Returns the changes that took a number to 0, if several sides made one. */
+/** Returns the changes that took a number to 0, or back to a first count of 1, if several sides made one. */
 function concurrentResets(changes: readonly CountedChange[]): readonly CountedChange[] {
   // A count that is seen to move by single steps passes 0 without being reset.
   const steps = new Set(changes.flatMap(({ by, result }) => (Math.abs(by) === 1 && result !== 0 ? by : none)))
-  const toZero = changes.filter(({ by, result, isCreation }) => result === 0 && by !== 0 && !isCreation)
-  const bySides = [...Map.groupBy(toZero, ({ heads }) => heads)]
+  const restarts = changes.filter(
+    ({ by, result, isCreation }) => !isCreation && (result === 0 ? by !== 0 : result === 1 && by < -1),
+  )
+  const bySides = [...Map.groupBy(restarts, ({ heads }) => heads)]
   return bySides.flatMap(([heads, own]) => {
     const rivals = bySides.flatMap(([other, theirs]) => ((heads & other) === 0n ? theirs : none))
     return rivals.length > 0 && [...own, ...rivals].some(({ by }) => !steps.has(by)) ? own : none

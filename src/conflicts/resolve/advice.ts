@@ -43,7 +43,7 @@ export function adviseOnNumbers({
   return [
     policyRefusal ?? none,
     refused.length > 0 ? ofRefused : none,
-    refused.length < numbers.length ? ofOthers : none,
+    refused.length < numbers.length && policyRefusal === undefined ? ofOthers : none,
   ].flat()
 }
 

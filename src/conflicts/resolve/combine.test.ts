@@ -429,6 +429,13 @@ describe('[M93] the log', () => {
     expect(survives(a, b, 2)).toBe(false)
   })
 
+  test('is kept while a race stays open whose numbers are combined', () => {
+    const [history, a, b] = fromTen()
+    for (const site of [a, b]) update(site, { n: 11, state: 'taken' })
+    history.heal()
+    expect([combine(a), survives(a, b, 2)]).toEqual(['open', true])
+  })
+
   test('is kept for at most a week longer', () => {
     const [, a, b] = raced()
     expect(survives(a, b, 8)).toBe(false)

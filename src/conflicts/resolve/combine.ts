@@ -52,6 +52,12 @@ export interface CombinedNumber extends RacedNumber {
   readonly combined: number
 }
 
+/** A field or finding of an open conflict. `combine` can decide only a number. */
+export interface Undecided {
+  readonly name: string
+  readonly isNumber: boolean
+}
+
 function refused(message: string): SkeinError {
   return new SkeinError('invalid_argument', `resolve: ${message}`)
 }
@@ -216,30 +222,38 @@ export class RacedNumbers {
     })
     const combined = stored.decisions.flatMap(({ choice }) => choice.fields ?? none)
     const changed = this.#winsSinceParting
-      .flatMap(({ dot }) => (log.hasCreatedEntry(dot) ? none : declared.otherWrites(log.at(dot)?.writes ?? none)))
-      .filter((write) => !isCombinedField(combined, write) && overlapping(disputes, write).length === 0)
+      .flatMap(({ dot }) => (log.hasCreatedEntry(dot) ? none : declared.otherWrites(log, dot, combined)))
+      .filter((write) => overlapping(disputes, write).length === 0)
     return [...lost, ...changed]
   }
 
+  #isNumber({ type, path }: Field): boolean {
+    return numberIn(this.#entry.cells(type).get(path).at(-1)?.value) !== undefined
+  }
+
+  /** The name of an object covers its numbers, and none of its other fields. */
+  #isNamed(fields: readonly string[], field: Field): boolean {
+    return isCombinedField(fields, field) && this.#isNumber(field)
+  }
+
   #endsRace(fields: readonly string[]): boolean {
-    return this.#racedFields.every((field) => isCombinedField(fields, field)) && !this.log.isExhausted
+    return this.#racedFields.every((field) => this.#isNamed(fields, field)) && !this.log.isExhausted
   }
 
-  /** Returns the fields that keep the conflict open unless `combine` names them. */
-  get undecidedFields(): readonly Field[] {
-    return [...this.#conflict.disputes, ...this.#racedFields]
-  }
-
-  /** Names those fields, and then the findings that no `combine` decides. */
-  get undecided(): readonly string[] {
-    const nameOf = (field: Field): string =>
-      this.#evident.some((number) => inField([number], field).length > 0)
-        ? nameOfField(field)
-        : this.declared.shortNameOf(field)
-    const findings = this.#conflict.reasons.flatMap(({ rule: { kind }, dispute }) =>
-      dispute === undefined && kind !== race && kind !== rivalDecisions ? `the ${kind.name} conflict` : none,
+  /** Lists what keeps the conflict open: fields, and then other findings. */
+  get undecided(): readonly Undecided[] {
+    const { disputes, reasons } = this.#conflict
+    const fields = [...disputes, ...this.#racedFields].map((field) => {
+      const isNumber = this.#isNumber(field)
+      return { name: isNumber ? nameOfField(field) : this.declared.shortNameOf(field), isNumber }
+    })
+    const findings = reasons.flatMap(({ rule: { kind }, dispute }) =>
+      dispute === undefined && kind !== race && kind !== rivalDecisions
+        ? { name: `the ${kind.name} conflict`, isNumber: false }
+        : none,
     )
-    return [...new Set([...this.undecidedFields.map(nameOf).sort(), ...findings])]
+    const all = [...fields.sort((a, b) => (a.name < b.name ? -1 : 1)), ...findings]
+    return [...new Map(all.map((each) => [`${each.isNumber} ${each.name}`, each])).values()]
   }
 
   /** Throws if the entry lacks one of these fields. A misspelt name must not close the conflict of the right one. */
@@ -313,7 +327,7 @@ export class RacedNumbers {
     if (endsRace) settleRace(change, this.#wins)
     else keepOverwrites(change, this.#wins, otherOverwrites)
     const decided = this.#conflict.reasons.filter(({ rule, dispute }) =>
-      dispute === undefined ? endsRace && rule.kind === race : isCombinedField(fields, dispute),
+      dispute === undefined ? endsRace && rule.kind === race : this.#isNamed(fields, dispute),
     )
     return decided.map((reason) => ({ ...reason, isKept: true }))
   }

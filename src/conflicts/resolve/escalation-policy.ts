@@ -59,6 +59,9 @@ const nothing: PolicyStep = { kind: 'nothing' }
 /** The calls for which later policies wait. A conflict may change faster than its resolver responds. */
 const maxAwaitedCalls = 3
 
+/** The resolutions that give up changes of numbers without looking at them. `combine` comes before these. */
+const blindResolutions: readonly string[] = ['keep-first', 'keep-last', 'keep-both', 'dismiss']
+
 interface PolicyInputs {
   /**
    * Reports whether a choice is for a person: it would discard a later write, or could end or prevent a conflict
@@ -86,11 +89,11 @@ export function nextPolicyStep(
   const combines = ({ resolution, prefix }: Policy): boolean =>
     resolution === 'combine' && conflict.subject[1].startsWith(prefix)
   // A number that no policy names may be a timestamp, or an amount that was forgotten. Only a person can tell.
-  const mayPickByTime = (): boolean => !matching.some(combines) && !(policies.some(combines) && hasChangedNumbers())
+  const mayDropChanges = (): boolean => !matching.some(combines) && !(policies.some(combines) && hasChangedNumbers())
   for (const policy of matching) {
     // Combining loses nothing, however often it is needed.
     if (policy.resolution !== 'combine' && needsHumanReview(repeatsOf(conflict))) continue
-    if ((policy.resolution === 'keep-first' || policy.resolution === 'keep-last') && !mayPickByTime()) continue
+    if (blindResolutions.includes(policy.resolution) && !mayDropChanges()) continue
     const choice = choiceBy(policy, conflict, triage, approvers)
     if (choice !== undefined && !isReserved(choice, policy.rules ?? none)) {
       return { kind: 'resolve', policy: policy.name, choice, atMs: triage.raisedAt + policy.afterMs }

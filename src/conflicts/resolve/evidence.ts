@@ -184,9 +184,9 @@ export const conflictFields = {
     description: 'For an open conflict: the numbers of `disputedKey` that conditional writes changed concurrently.',
   },
   'undecided?': {
-    ...listOf(string),
+    ...listOf(object({ name: string, isNumber: boolean })),
     description:
-      'With `numbers`: the fields, and any other findings, that keep the conflict open unless `combine` names them.',
+      'With `numbers`: the fields and other findings that keep the conflict open. `combine` decides the numbers that it names.',
   },
   'policyRefusal?': {
     ...string,

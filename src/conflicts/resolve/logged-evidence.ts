@@ -21,7 +21,7 @@ import { race } from '../rules/race.ts'
 import type { SpaceView } from '../rules/space-view.ts'
 import type { NumberRules } from './additions.ts'
 import { EntryLog, startOfDispute } from './ancestry.ts'
-import { maxTracedBytes, RacedNumbers } from './combine.ts'
+import { maxTracedBytes, RacedNumbers, type Undecided } from './combine.ts'
 import { combineRefusals, sumOfChanges, type CountedChange } from './number-history.ts'
 
 const numberChange = object({
@@ -59,7 +59,7 @@ export interface StartingValue extends Serializable<ValueOf<typeof startingValue
 
 export interface LoggedEvidence {
   readonly numbers?: DisputedNumber[]
-  readonly undecided?: readonly string[]
+  readonly undecided?: readonly Undecided[]
   readonly policyRefusal?: string
   readonly started?: StartingValue[]
 }

@@ -50,6 +50,6 @@ function explainInaction(conflict: DerivedConflict, numbers: RacedNumbers): stri
   const combined = conflict.record.decisions.flatMap(({ choice, marks }) =>
     conflict.hasAnyOf(marks) ? (choice.fields ?? none) : none,
   )
-  const others = combined.length === 0 ? none : numbers.undecided
+  const others = combined.length === 0 ? none : numbers.undecided.map(({ name }) => name)
   return others.length === 0 ? undefined : `The numbers are combined. That does not decide ${listText(others)}.`
 }

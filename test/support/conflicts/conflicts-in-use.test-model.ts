@@ -111,7 +111,7 @@ interface Decision extends Dot {
   readonly seen: ReadonlyVector
   readonly keys: readonly string[]
   readonly grounds: readonly string[]
-  /** The rules that had found something. */
+  /** The rules whose findings it has settled. */
   readonly reasons: readonly string[]
   readonly choice: Choice
   readonly rules: Uint8Array
@@ -473,6 +473,9 @@ export class InUseOracle {
   ): void {
     const { conflict, values: before } = now
     const { id, keys } = conflict
+    const remaining = this.#known
+      .list(node)
+      .flatMap((each) => (each.id === id ? each.reasons.map(({ rule }) => rule) : []))
     this.#decisions.push({
       ...made,
       id,
@@ -480,7 +483,7 @@ export class InUseOracle {
       choice,
       rules: now.rules,
       grounds: groundsOf(conflict).map(({ name }) => name),
-      reasons: conflict.reasons.map(({ rule }) => rule),
+      reasons: conflict.reasons.map(({ rule }) => rule).filter((rule) => !remaining.includes(rule)),
     })
     const isAutomatic = /^(policy|resolver):/.test(agent) || reason === bulkReason
     if (isAutomatic) this.#reach(id, 'a policy')
