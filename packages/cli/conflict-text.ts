@@ -10,6 +10,7 @@ import type {
   PremiseChange,
 } from '@skein/core'
 import {
+  adviceWithoutRefusal,
   choiceText,
   combinableFields,
   deciderText,
@@ -128,15 +129,23 @@ function exampleChoice({ kind, sides, numbers, passages, current: [first] }: Con
   return `--entries ${shellQuote(`{${jsonText(first.key)}: …}`)}`
 }
 
+/** Where a policy has refused to combine, a correction comes first. */
+function exampleChoices(conflict: Conflict): string[] {
+  if (combinableFields([conflict]).length === 0) return [exampleChoice(conflict)]
+  return conflict.policyRefusal === undefined ? [combineChoice] : [exampleChoice(conflict), combineChoice]
+}
+
 /** Formats a conflict: its reasons, sides, verdicts, proposals and decisions, and the command that resolves it. */
 export function conflictLines(conflict: ShownConflict, nowMs: number): string[] {
   const { id, revision, space, severity, summary, reasons, sides, proposals, decisions, task } = conflict
   const { verdicts = [], premises = [], passages = [] } = conflict
   const current = conflict.current.filter(({ key }) => !passages.some((passage) => passage.key === key))
-  const decide =
+  const commands =
     task?.escalation === undefined
-      ? `conflicts resolve ${short(id)} --revision ${shellQuote(revision)} ${combinableFields([conflict]).length > 0 ? combineChoice : exampleChoice(conflict)}`
-      : `tasks decide ${space} ${task.id} ${task.escalation.options.join('|') || 'CHOICE'}`
+      ? exampleChoices(conflict).map(
+          (choice) => `conflicts resolve ${short(id)} --revision ${shellQuote(revision)} ${choice}`,
+        )
+      : [`tasks decide ${space} ${task.id} ${task.escalation.options.join('|') || 'CHOICE'}`]
   return [
     `conflict ${short(id)} in ${space}, ${severity}, ${stageText(conflict, nowMs)}`,
     summary,
@@ -160,7 +169,11 @@ export function conflictLines(conflict: ShownConflict, nowMs: number): string[] 
       return [decided, earlierDisputeText(decision) ?? []].flat().join('; ')
     }),
     ...(conflict.state === 'open'
-      ? [`${conflict.advice} ${sentence(deciderText(conflict.needsPerson))}`, `${programName} ${decide} --reason '…'`]
+      ? [
+          ...(conflict.policyRefusal === undefined ? [] : [conflict.policyRefusal]),
+          `${adviceWithoutRefusal(conflict)} ${sentence(deciderText(conflict.needsPerson))}`,
+          ...commands.map((command) => `${programName} ${command} --reason '…'`),
+        ]
       : []),
   ].map(oneLine)
 }
@@ -194,6 +207,12 @@ export function groupLines(similar: ConflictGroup): string[] {
 function suggestionLines({ count, choices, examples }: ConflictGroup, resolve: string): string[] {
   const has = (kind: string): boolean => examples.some(({ reasons }) => reasons.some((reason) => reason.kind === kind))
   const fields = combinableFields(examples)
+  if (fields.length > 0 && examples.some(({ policyRefusal }) => policyRefusal !== undefined)) {
+    return [
+      `check each: ${programName} conflicts show ID`,
+      `  Only if every change was an addition, and none a reset or an opening balance, use ${combineChoice}`,
+    ]
+  }
   if (fields.length > 0) {
     return [
       `combine: ${resolve} ${combineChoice}`,
@@ -226,8 +245,12 @@ export function dryRunLines(previews: readonly DecisionPreview[]): string[] {
     .flatMap((each) => (bySeverity.has(each) ? `${bySeverity.get(each)?.length} ${each}` : []))
   const partial = previews.filter(({ isPartial }) => isPartial).length
   const open = previews.length - decided.length
-  const left =
-    open === 0 ? '' : `, and leave ${open} open${partial === 0 ? '' : `, ${partial} of them decided in part`}`
+  const effects = [
+    ...(decided.length === 0 && partial > 0
+      ? []
+      : [countText(decided.length, 'conflict') + because(counts.join(', ') || undefined)]),
+    ...(partial === 0 ? [] : [`a part of ${countText(partial, 'conflict')}`]),
+  ]
   return [
     ...shown.flatMap(({ id, summary, rows, staysOpen }) =>
       [...(rows.length > 0 ? rows.map(rowText) : [summary]), ...(staysOpen ? [`stays open: ${staysOpen}`] : [])].map(
@@ -235,7 +258,7 @@ export function dryRunLines(previews: readonly DecisionPreview[]): string[] {
       ),
     ),
     ...(shown.length < previews.length ? [`and ${previews.length - shown.length} more, which --json shows`] : []),
-    `--yes would decide ${countText(decided.length, 'conflict')}${because(counts.join(', ') || undefined)}${left}.`,
+    `--yes would decide ${effects.join(' and ')}${open === 0 ? '' : `, and leave ${open} open`}.`,
     ...lossWarnings(previews),
   ].map(oneLine)
 }

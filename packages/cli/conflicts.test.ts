@@ -4,6 +4,7 @@ import { expect, onTestFinished, test } from 'vitest'
 import type { Conflict } from '../../src/conflicts/resolve/evidence.ts'
 import { cluster } from '../testing/cluster/index.ts'
 import { defaultPlugins } from './daemon/plugins.ts'
+import { defineSpace } from '../../src/index.ts'
 import type { SkeinNode } from '../../src/node/node.ts'
 import { clash } from '../../test/support/node/conflicts/clash.test-kit.ts'
 import { decidedPlan, openDisputedPlan } from '../../test/support/node/conflicts/disputed-plan.test-kit.ts'
@@ -147,8 +148,35 @@ test('where numbers raced, the suggested command combines the named ones, and ot
   expect(shown).toMatch(/^started as: .* n = 10/m)
   expect(shown).toMatch(/loses updates.*\n.* --combine FIELD,\.\.\. /)
   await skein('conflicts', 'resolve', id, '--revision', revision, '--combine', 'n')
-  expect((await skein(...command, '--combine', 'n', '--yes')).text).toBe('decided 1 conflict')
+  expect((await skein(...command, '--combine', 'n')).text).toMatch(
+    /stays open: combining n does not decide at\n--yes would decide a part of 1 conflict, and leave 1 open/,
+  )
+  expect((await skein(...command, '--combine', 'n', '--yes')).text).toContain('was applied, but does not decide at')
+  expect((await skein('conflicts', 'resolve', '--all', '--keep-both', '--yes')).text).toBe('decided 2 conflicts')
   for (const key of keys) expect(space.record(key).get().value).toEqual({ n: 15, at: 102 })
+})
+
+test('where a policy suspects a reset, no command is offered that combines the whole group', async () => {
+  await using fleet = await cluster(2, { node: () => ({ plugins: defaultPlugins() }) })
+  const definition = defineSpace({ version: 1, policies: [{ name: 'sums', resolution: 'combine', fields: ['n'] }] })
+  await fleet.nodes[0].space('s', definition).record('quota/a').set({ day: 'mon', n: 10 })
+  await fleet.converged()
+  await fleet.partition([0], [1], { mode: 'reset' })
+  for (const node of fleet.nodes)
+    await node
+      .space('s')
+      .record('quota/a')
+      .update(() => ({ day: 'tue', n: 1 }))
+  await fleet.heal()
+  await fleet.converged()
+  const skein = await cliFor(fleet.nodes[0])
+  const { text } = await skein('conflicts')
+  expect(text).toMatch(/may have been reset.*\n +check each: /)
+  expect(text).not.toContain('resolve --all --space')
+  const [{ id }] = (await skein('conflicts', 'ls')).data as [Conflict]
+  expect((await skein('conflicts', 'show', id)).text).toMatch(
+    /^Policy sums: .* of the policy\.\nIf the sides added .*\n.* --entries .*\n.* --combine /m,
+  )
 })
 
 test('show has the sides with their results and a stale premise, and resolve corrects both entries', async () => {

@@ -190,18 +190,26 @@ export function uncombinedText({ combined }: DisputedNumber, kept: unknown): str
   return kept === combined ? undefined : `loses ${signedText(combined - kept)}`
 }
 
+/** Returns the advice without the `policyRefusal` with which it begins, for a view that shows that apart. */
+export function adviceWithoutRefusal({
+  advice,
+  policyRefusal = '',
+}: Pick<Conflict, 'advice' | 'policyRefusal'>): string {
+  return advice.startsWith(policyRefusal) ? advice.slice(policyRefusal.length).trimStart() : advice
+}
+
 /** Reports whether `combine` with these fields covers a name in `numbers` or `undecided`. */
 export function isNamedIn(fields: readonly string[], name: string): boolean {
   return fields.some((field) => name === field || name.startsWith(`${field}.`))
 }
 
-/** Names what combining these fields would leave open, if anything. */
+/** Names what combining these fields would not decide, if anything. */
 export function combineLeavesOpenText(
   { undecided = [] }: Pick<Conflict, 'undecided'>,
   fields: readonly string[],
 ): string | undefined {
   const others = undecided.filter((name) => !isNamedIn(fields, name))
-  return others.length === 0 ? undefined : `leaves open: ${listText(others)}`
+  return others.length === 0 ? undefined : `does not decide ${listText(others)}`
 }
 
 /** Returns the names of the numbers that `combine` accepts in at least one of the conflicts. */

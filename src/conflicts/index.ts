@@ -1,5 +1,6 @@
 /** The entry point `@skein/core/conflicts`: the presentation of conflicts. It runs in browsers. */
 export {
+  adviceWithoutRefusal,
   choiceText,
   combinableFields,
   combineLeavesOpenText,

@@ -124,8 +124,13 @@ function DecideEntries({
     html`<span role="status"
       >Decided ${count(result.resolved, 'conflict')}${result.remaining > 0 && `; ${result.remaining} still open`}.</span
     >`
+  // A conflict that is decided in part may move to another group.
+  const reason = result?.problems[0]?.message
   if (group === undefined)
-    return html`<${Heading} title="No conflict of this group is open" subtitle=${outcome} />
+    return html`<${Heading}
+        title=${reason ? 'The rest needs another decision' : 'No conflict of this group is open'}
+        subtitle=${html`${outcome} ${reason && sentence(reason)}`}
+      />
       <a class="btn" href=${to(['conflicts'])}>Back to the list <kbd>esc</kbd></a>`
   const done = (response: BulkResult): void => {
     setResult(response)

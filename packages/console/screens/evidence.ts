@@ -4,7 +4,14 @@
  */
 import type { VNode } from 'preact'
 import type { Conflict, ConflictHistoryItem, ConflictSide, DisputedValue } from '@skein/core'
-import { discardsText, locationName, otherEntriesText, provenanceText, totalsText } from '@skein/core/conflicts'
+import {
+  adviceWithoutRefusal,
+  discardsText,
+  locationName,
+  otherEntriesText,
+  provenanceText,
+  totalsText,
+} from '@skein/core/conflicts'
 import { attemptRow } from '@skein/core/tasks'
 import { historyTexts } from '@skein/core/views'
 import { html } from '../html.ts'
@@ -24,7 +31,8 @@ function useHistory({ id, space, current }: Conflict): readonly ConflictHistoryI
 export function ConflictEvidence({ conflict }: { readonly conflict: Conflict }): VNode {
   const items = useHistory(conflict)
   if (conflict.kind === 'question') return html`<${EscalationEvidence} conflict=${conflict} />`
-  const { isTruncated, duplicateRisk, contradictory, isRepeated, advice, state } = conflict
+  const { isTruncated, duplicateRisk, contradictory, isRepeated, policyRefusal, state } = conflict
+  const advice = adviceWithoutRefusal(conflict)
   const risk = duplicateRisk === 'high' && html`<b>Each side may have had external effects.</b> `
   return html`<div>
     <${Reasons} conflict=${conflict} />
@@ -33,6 +41,7 @@ export function ConflictEvidence({ conflict }: { readonly conflict: Conflict }):
     ${conflict.passages && html`<${Passages} data=${conflict.passages} />`}
     ${hasColumns(conflict) && html`<${Sides} conflict=${conflict} items=${items ?? []} />`}
     ${isTruncated && html`<p class="soft small">More values are in dispute than are shown.</p>`}
+    ${policyRefusal && html`<p class="note"><b>No policy has decided this.</b> ${policyRefusal}</p>`}
     ${state === 'open' && html`<p class="note">${risk}${contradictory || isRepeated ? html`<b>${advice}</b>` : advice}</p>`}
   </div>`
 }

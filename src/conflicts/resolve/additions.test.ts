@@ -30,7 +30,7 @@ describe('[M95] a policy leaves to a person', () => {
     ['a field beside a nested number', { n: 1 }, [{ n: 2, stats: { at: 1 } }], numbers(3), /\["stats\.at"\]/],
     ['two resets', { n: 9 }, numbers(0, 1), numbers(10, 0), /agent-a and agent-b each took it to 0/],
     ['two resets from 1', { n: 1 }, numbers(0, 1), numbers(0), /each took it to 0/],
-    ['an opening balance', undefined, numbers(95), numbers(95, 90), /created it, .* opening: 0/],
+    ['an opening balance', undefined, numbers(95), numbers(95, 90), /created it, .* declare that as opening/],
   ])('%s', (_, start, ofA, ofB, reason) => {
     const { decisions, policyRefusal = '', advice } = outage(start, [ofA, ofB]).only()
     expect([decisions, policyRefusal]).toEqual([[], expect.stringMatching(reason)])

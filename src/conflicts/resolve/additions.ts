@@ -69,7 +69,7 @@ export class DeclaredFields {
     const prefix = JSON.stringify(keyPrefixOf(this.#key) || this.#key)
     const creations = changes.filter(({ isCreation }) => isCreation)
     if (creations.length > 0 && opener === undefined)
-      return `${agentsOf(creations)} created it, perhaps with an opening balance. Declare what it counts from, as in a policy with prefix: ${prefix} and opening: 0`
+      return `${agentsOf(creations)} created it, perhaps with an opening balance. If it always counts from one value, such as 0, declare that as opening in a policy with prefix: ${prefix}`
     const resets = concurrentResets(changes)
     if (resets.length > 0)
       return `${agentsOf(resets)} each took it to 0, which may be one reset. If it was, write the right number`
@@ -90,7 +90,7 @@ export class DeclaredFields {
 /** Says how to declare fields that have kept a policy from deciding. */
 export function declarationsFor(names: readonly string[]): string {
   const items = names.slice(0, maxNamedFields).map((name) => JSON.stringify(name))
-  return `If the last write may win there, as in a timestamp, declare lastWriteWins: [${items.join(', ')}]. Add an amount to the fields of the policy`
+  return `If that is only a timestamp or the like, declare lastWriteWins: [${items.join(', ')}]. If it is an amount, add it to the fields of the policy`
 }
 
 /** A write to a disputed field also writes notes, and one to a nested field may mark its objects. */

@@ -387,7 +387,7 @@ describe('[M92] a decision settles only what it names', () => {
     update(b, { n: 12, ...ofB })
     history.heal()
     const { staysOpen, isPartial, rows } = previewDecision(a.only(), { kind: 'combine', fields: ['n'] })
-    expect([staysOpen, isPartial]).toEqual(['combining n leaves open: stage', true])
+    expect([staysOpen, isPartial]).toEqual(['combining n does not decide stage', true])
     expect(rows.filter(({ loss }) => loss !== undefined)).toEqual([])
     expect([combine(a), valueAt(a), a.only().reasons.map(({ kind }) => kind)]).toEqual(['open', 15, kinds])
     expect(() => combine(a)).toThrow(/nothing to combine|not about that/)

@@ -72,7 +72,7 @@ describeInBrowser('an outage', (stage) => {
     await expect.poll(() => fleet.nodes.map((node) => order(node).value)).toEqual([{ owner: 'ada' }, { owner: 'ada' }])
   })
 
-  test('of counters, transfers, claims and a plan takes five decisions, and the data is right', async () => {
+  test('of counters, transfers, claims and a plan takes six decisions, and the data is right', async () => {
     await using fleet = await cluster(2, {
       node: (index) => ({ name: `h${index + 1}`, agent: index === 0 ? 'ada' : 'bob', plugins: defaultPlugins() }),
     })
@@ -101,13 +101,14 @@ describeInBrowser('an outage', (stage) => {
     await page.reload()
     const open = (name: RegExp): Promise<void> => page.getByRole('link', { name }).click()
     const choose = (label: string | RegExp): Promise<void> => page.locator('.option').getByText(label).click()
-    const confirm = async (): Promise<void> => {
+    const confirm = async (heading?: string): Promise<void> => {
       expect(await page.evaluate('document.documentElement.scrollWidth')).toBeLessThanOrEqual(1280)
       await page.locator('.panel .btn.main').click()
       await page
         .getByText(/^Decided/)
         .first()
         .waitFor()
+      if (heading !== undefined) await page.getByRole('heading', { name: heading }).waitFor()
       await page.locator('.crumb').getByRole('link', { name: 'Conflicts', exact: true }).click()
     }
     const pointsOfAnn = (): Promise<string[]> =>
@@ -126,6 +127,10 @@ describeInBrowser('an outage', (stage) => {
     if (process.env['UPDATE_DOCS'] === '1') await page.screenshot({ path: picture })
     // The agents do not wait for the decision.
     for (const name of names) await addPoints(bob, name, 100, startMs + 20_000)
+    await confirm('The rest needs another decision')
+
+    await open(/similar conflicts under customer/)
+    await choose('Keep the newest side')
     await confirm()
 
     await open(/similar conflicts under account/)
