@@ -268,7 +268,7 @@ async function upgrade(before: Version, home: string, transport: TransportKind):
     await run.restart(1, before)
     await run.checkMixed(1, 2, 'large')
     await run.restart(1, current)
-    await unfinished.finish()
+    await unfinished.finish(before.number)
     run.log(`the conflicts and the attempts that began on ${before.number} have ended with the right data`)
     isOver = true
     await Promise.all(working)

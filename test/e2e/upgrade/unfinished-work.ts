@@ -84,7 +84,9 @@ export class UnfinishedWork {
   }
 
   /** Decides the conflicts and finishes the attempts. Throws unless every node then has the right data. */
-  async finish(): Promise<void> {
+  async finish(previousVersion: string): Promise<void> {
+    // Skein 0.7 does not log by how much a write changes a number, so a sum would be a guess.
+    const canCombine = !previousVersion.startsWith('0.7.')
     await this.check()
     const [, decider] = this.#requesters
     for (const [key, { id }] of Object.entries(this.#conflicts as Record<string, Body>)) {
@@ -92,15 +94,23 @@ export class UnfinishedWork {
       const { revision, sides } = await decider('GET', `${path}?space=${space}`)
       const decide = (choice: Body): Promise<Body> =>
         decider('POST', `${path}/resolve?space=${space}`, { revision, choice })
-      // Skein 0.7 does not log by how much a write changes a number, so a sum would be a guess.
-      if (key === 'stock') await assert.rejects(decide({ kind: 'combine', fields: ['count'] }), /Skein 0\.7/)
+      const combine = { kind: 'combine', fields: ['count'] }
+      if (key === 'stock' && canCombine) {
+        await decide(combine)
+        continue
+      }
+      if (key === 'stock') await assert.rejects(decide(combine), /Skein 0\.7/)
       await decide({ kind: 'pick', side: (sides as readonly Body[]).find(({ agent }) => agent === 'ada')?.['name'] })
     }
     for (const { task, attempt, request } of this.#attempts) {
       await request('POST', `${tasks}/heartbeat`, { task, attempt })
       await request('POST', `${tasks}/finish`, { task, attempt, result: 'paid', receipt: task })
     }
-    const values = { ...picked, money: { spent: price * this.#attempts.length, held: 0 } }
+    const values = {
+      ...picked,
+      ...(canCombine && { stock: { count: 5 } }),
+      money: { spent: price * this.#attempts.length, held: 0 },
+    }
     for (const request of this.#requesters) {
       for (const [key, value] of Object.entries(values))
         await eventually(() => request('GET', `${entries}/${key}`), { value })
