@@ -281,8 +281,8 @@ export const alterations: Readonly<Record<string, Alteration>> = {
     edits: [
       {
         file: 'src/conflicts/detect/spare-disputes.ts',
-        from: 'at < limits.conflictWrites || isRemoved',
-        to: 'true',
+        from: 'dispute.hidden.slice(0, limits.conflictWrites)',
+        to: 'dispute.hidden',
       },
     ],
   },
@@ -303,8 +303,8 @@ export const alterations: Readonly<Record<string, Alteration>> = {
     edits: [
       {
         file: 'src/conflicts/resolve/pick.ts',
-        from: 'of [...removed, ...outliving])',
-        to: 'of [...removed, ...outliving, ...kept])',
+        from: 'of gone)',
+        to: 'of [...gone, ...kept])',
       },
     ],
   },
@@ -314,8 +314,8 @@ export const alterations: Readonly<Record<string, Alteration>> = {
     edits: [
       {
         file: 'src/conflicts/resolve/pick.ts',
-        from: 'removed.filter(({ isLater }) => isLater)',
-        to: 'removed.slice(0, 0)',
+        from: 'lost.filter(({ isLater }) => isLater)',
+        to: 'lost.slice(0, 0)',
       },
     ],
   },
@@ -375,8 +375,22 @@ export const alterations: Readonly<Record<string, Alteration>> = {
     check: 'right numbers',
     only: 'outcomes',
     edits: [
-      { file: 'src/conflicts/resolve/number-history.ts', from: 'sumOfChanges(lost)', to: 'sumOfChanges(changes)' },
+      { file: 'src/conflicts/resolve/number-history.ts', from: 'sumOfChanges(lost,', to: 'sumOfChanges(changes,' },
     ],
+  },
+  'guessing-policy': {
+    description: 'lets a policy add up resets, opening balances and charges behind a flag',
+    check: 'right numbers',
+    only: 'outcomes',
+    edits: [
+      { file: 'src/conflicts/resolve/combine.ts', from: "const doubt = by === 'policy'", to: 'const doubt = false' },
+    ],
+  },
+  'pruned-evidence': {
+    description: 'prunes the log that an open race with numbers needs',
+    check: 'right numbers',
+    only: 'outcomes',
+    edits: [{ file: 'src/conflicts/space-conflicts.ts', from: 'this.index.needsLog()', to: 'false' }],
   },
   'kept-twice': {
     description: 'closes a passage with both copies of an edit that it should keep once',

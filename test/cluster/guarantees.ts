@@ -62,7 +62,8 @@ export const guarantees = {
   'Picking a side changes only what is disputed': {
     pick: 'A decision discards only values that the decider was shown as disputed, and as losing.',
     'later write': 'A pick undoes a later write only if it was shown that, and a policy or bulk decision never does.',
-    'right numbers': 'After a policy or the offered commands, each number is the sum of its acknowledged changes.',
+    'right numbers':
+      'After a policy or the offered commands, each number equals the ledgers, or its conflict says why it is open.',
     'right plan': 'After the offered commands, a text has each acknowledged line once.',
   },
   'A budget is not overspent': {

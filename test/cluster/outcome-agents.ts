@@ -4,6 +4,7 @@ import type { SkeinClient } from '../../packages/client/index.ts'
 import { createWorker } from '../../packages/worker/index.ts'
 import type { Prng } from '../../src/base/prng.ts'
 import { SkeinError } from '../../src/index.ts'
+import type { Pattern } from './outcome-patterns.ts'
 
 export type AgentSpace = ReturnType<SkeinClient['space']>
 
@@ -19,18 +20,37 @@ export class Ledger {
   /** Whether each step of the plan has been ticked. */
   readonly steps = new Map<string, boolean>()
   readonly tasks = new Set<string>()
+  /** By the key of a pattern: how many agents have made its first write. */
+  readonly firstWrites = new Map<string, number>()
+  /** Those that the agents run in this space. */
+  readonly patterns: readonly Pattern[]
   changes = 0
+
+  constructor(patterns: readonly Pattern[]) {
+    this.patterns = patterns
+  }
 
   add(key: string, field: string, by: number): void {
     this.numbers.set(key, { field, value: (this.numbers.get(key)?.value ?? 0) + by })
     this.changes++
   }
+
+  /** A reset, a charge or an opening balance counts once, however many sides made it. The first use of each still counts. */
+  addUse(key: string, { first, step, isFirstAUse }: Pattern, isFirst: boolean): void {
+    if (!this.numbers.has(key)) this.add(key, 'n', first.n - (isFirstAUse ? step : 0))
+    if (isFirst) this.firstWrites.set(key, (this.firstWrites.get(key) ?? 0) + 1)
+    if (!isFirst || isFirstAUse) this.add(key, 'n', step)
+  }
 }
 
 export const planLine = (step: string, isTicked: boolean): string => `- [${isTicked ? 'x' : ' '}] ${step}`
 
-export async function openBooks(space: AgentSpace): Promise<Ledger> {
-  const ledger = new Ledger()
+export async function openBooks(space: AgentSpace, patterns: readonly Pattern[], outages: number): Promise<Ledger> {
+  const ledger = new Ledger(patterns)
+  for (const { prefix, before } of patterns) {
+    if (before === undefined) continue
+    for (let epoch = 0; epoch <= outages; epoch++) await space.record(prefix + epoch).set(before)
+  }
   for (const key of accounts) {
     await space.record(key).set({ balance: openingBalance })
     ledger.add(key, 'balance', openingBalance)
@@ -55,11 +75,12 @@ export class LedgerAgent {
     this.#random = random
   }
 
-  /** `epoch` names a count that is new in each outage, so that several sides create its record. */
+  /** `epoch` names the entries that are new in each outage, so that several sides make their first write. */
   async write(epoch: () => number, signal: AbortSignal): Promise<void> {
     for (; !signal.aborted; this.rounds++) {
       const count = this.#random.chance(0.5) ? 'count/all' : `count/epoch-${epoch()}`
-      await Promise.all([this.#transfer(), this.#count(count), this.#editPlan(), this.#addTask()])
+      const uses = this.#ledger.patterns.map((pattern) => this.#use(pattern, pattern.prefix + epoch()))
+      await Promise.all([this.#transfer(), this.#count(count), this.#editPlan(), this.#addTask(), ...uses])
       await sleep(this.#below(maxPauseMs))
     }
   }
@@ -94,6 +115,15 @@ export class LedgerAgent {
   async #count(key: string): Promise<void> {
     await this.#space.record(key).update((old) => ({ n: Number(old?.['n'] ?? 0) + 1, lastBy: this.#name }))
     this.#ledger.add(key, 'n', 1)
+  }
+
+  async #use(pattern: Pattern, key: string): Promise<void> {
+    let isFirst = false
+    await this.#space.record(key).update((old) => {
+      isFirst = pattern.isFirst(old)
+      return isFirst ? pattern.first : { n: Number(old?.['n']) + pattern.step }
+    })
+    this.#ledger.addUse(key, pattern, isFirst)
   }
 
   /** Ticks one of the first open steps, so that the sides of an outage often tick the same, or appends a step. */

@@ -1,20 +1,26 @@
 /**
  * Judges the data after outages by the agents' ledgers, and not by what was flagged. Agents on three daemons work in two
  * spaces, through the outages and the decisions. One space declares a policy that combines its numbers, and no one
- * decides there. In the other, an operator runs the commands that `skein conflicts` prints.
+ * decides there. Its agents also write what is no addition, which the policy must get right or leave open with the reason.
+ * In the other, an operator runs the commands that `skein conflicts` prints, after the retention of the log has passed.
  */
 import { mkdirSync } from 'node:fs'
 import { setTimeout as sleep } from 'node:timers/promises'
 import { prng, type Prng } from '../../src/base/prng.ts'
-import { defineSpace } from '../../src/index.ts'
+import { defineSpace, type Conflict } from '../../src/index.ts'
 import { runCommand, type Version } from '../e2e/upgrade/versions.ts'
 import { stackOf, type Campaign } from './campaign.ts'
 import { TestCluster, type TestClusterSettings } from './cluster.ts'
 import { Findings } from './findings.ts'
 import { LedgerAgent, openBooks, planKey, planLine, type AgentSpace, type Ledger } from './outcome-agents.ts'
+import { declaredOpening, patternOf, patterns } from './outcome-patterns.ts'
 
 const withPolicy = 'with-policy'
 const withOperator = 'with-operator'
+/** A space without conflicts, whose log shows when the retention has passed. */
+const calendar = 'calendar'
+/** Stands for the default of a day. */
+const retentionMs = 2_000
 const fields = ['balance', 'n']
 const agentsPerNode = 2
 /** A phase lasts until each agent has done this many rounds, so a slow machine tests as much as a fast one. */
@@ -22,9 +28,11 @@ const roundsPerPhase = 4
 const timeoutMs = 60_000
 const pollMs = 200
 /** How often the operator lists the conflicts and runs what is offered, after one outage. */
-const maxPasses = 3
+const maxPasses = 4
+const operatorCommands = 'commands of the operator'
+const outlivedRaces = 'races decided after the retention'
 
-export interface OutcomeSettings extends Omit<TestClusterSettings, 'random' | 'count'> {
+export interface OutcomeSettings extends Omit<TestClusterSettings, 'random' | 'count' | 'args'> {
   readonly outages: number
   /** Of the daemons and the operator's command line. */
   readonly version: Version
@@ -33,7 +41,8 @@ export interface OutcomeSettings extends Omit<TestClusterSettings, 'random' | 'c
 export async function checkOutcomes(seed: number, settings: OutcomeSettings): Promise<Campaign> {
   mkdirSync(settings.home, { recursive: true })
   const random = prng(seed)
-  const cluster = await TestCluster.open({ ...settings, count: 3, random: random.fork(1) })
+  const args = (): string[] => ['--retention-ms', String(retentionMs)]
+  const cluster = await TestCluster.open({ ...settings, count: 3, random: random.fork(1), args })
   const findings = new Findings()
   try {
     for (const member of cluster.members) member.program = settings.version.program
@@ -67,7 +76,7 @@ class Outcomes {
   }
 
   async run(outages: number): Promise<void> {
-    await this.#prepare()
+    await this.#prepare(outages)
     const [writing, taking] = [new AbortController(), new AbortController()]
     const report = (error: unknown): void => void this.#findings.problems.push(`an agent failed: ${stackOf(error)}`)
     const writers = this.#agents.map((agent) => agent.write(() => this.#outage, writing.signal).catch(report))
@@ -75,8 +84,11 @@ class Outcomes {
     try {
       while (this.#outage < outages) {
         await this.#workThroughOutage()
+        const races = await this.#markRaces()
         // Every other outage begins with the conflicts of the one before still open.
-        if ((outages - this.#outage) % 2 === 0) await this.#followAdvice()
+        if ((outages - this.#outage) % 2 === 1) await this.#workThroughOutage()
+        await this.#awaitRetention(races)
+        await this.#followAdvice()
       }
       await this.#awaitRounds()
       writing.abort()
@@ -95,15 +107,22 @@ class Outcomes {
     await this.#judge()
   }
 
-  async #prepare(): Promise<void> {
+  async #prepare(outages: number): Promise<void> {
     const { handle } = this.#cluster.member(0)
-    const definition = defineSpace({ version: 1, policies: [{ name: 'sums', resolution: 'combine', fields }] })
+    const sums = { resolution: 'combine', fields } as const
+    const definition = defineSpace({
+      version: 1,
+      lastWriteWins: ['lastBy'],
+      policies: [
+        { ...sums, name: 'counts', prefix: 'count/', opening: 0 },
+        { ...sums, name: 'wallets', ...declaredOpening },
+        { ...sums, name: 'sums' },
+      ],
+    })
     for (const name of [withPolicy, withOperator]) {
       try {
-        this.#ledgers.set(
-          name,
-          await openBooks(name === withPolicy ? handle.space(name, definition) : handle.space(name)),
-        )
+        const space = name === withPolicy ? handle.space(name, definition) : handle.space(name)
+        this.#ledgers.set(name, await openBooks(space, name === withPolicy ? patterns : [], outages))
       } catch (error) {
         this.#findings.problems.push(`${name} could not be created: ${(error as Error).message}`)
       }
@@ -140,18 +159,41 @@ class Outcomes {
     if (late.length > 0) throw new Error(`${late.length} agents have stopped working`)
   }
 
+  /** Returns the operator's open races with numbers, and marks the present in the calendar. */
+  async #markRaces(): Promise<ReadonlySet<string>> {
+    const { handle } = this.#cluster.member(0)
+    const open = await this.#openConflicts(withOperator)
+    await handle.space(calendar).register('mark').set(this.#outage)
+    return new Set(open.filter(({ numbers }) => numbers !== undefined).map(({ id }) => id))
+  }
+
+  /** Waits until every node has pruned the mark, which is newer than the writes of these races. */
+  async #awaitRetention(races: ReadonlySet<string>): Promise<void> {
+    const logged = async (): Promise<unknown[]> =>
+      (await Promise.all(this.#replicasOf(calendar).map((space) => space.history('mark')))).flat()
+    if ((await untilNone(logged)).length > 0) throw new Error('the log is not pruned after its retention')
+    const open = await this.#openConflicts(withOperator)
+    this.#findings.count(outlivedRaces, open.filter(({ id }) => races.has(id)).length)
+  }
+
+  #openConflicts(space: string, node: number = 0): Promise<Conflict[]> {
+    return Array.fromAsync(this.#cluster.member(node).handle.conflicts.list({ space }))
+  }
+
   /** The operator knows the names of the fields, and confirms every command. */
   async #followAdvice(): Promise<void> {
     const node = ['--node', this.#cluster.member(this.#random.uint32() % 3).url ?? '']
     for (let pass = 0; pass < maxPasses; pass++) {
       const { output } = await runCommand(this.#version, ['conflicts', withOperator, ...node])
-      const commands = output.match(/conflicts resolve --all .*/g) ?? []
+      const commands = output.match(/conflicts resolve --all .*/g) ?? commandsForLoneLastBy(output)
       if (commands.length === 0) return
       for (const command of commands) {
         const words = command.replace('FIELD,...', fields.join()).replaceAll("'", '').split(' ')
         const result = await runCommand(this.#version, [...words, '--yes', ...node])
-        this.#findings.count('commands of the operator')
-        if (result.code !== 0) this.#findings.problems.push(`skein ${command} failed:\n${result.output}`)
+        this.#findings.count(operatorCommands)
+        // Combining a count leaves `lastBy` to the next pass.
+        if (result.code !== 0 && !isOnlyLastByLeft(result.output))
+          this.#findings.problems.push(`skein ${command} failed:\n${result.output}`)
       }
     }
   }
@@ -168,8 +210,10 @@ class Outcomes {
   async #judge(): Promise<void> {
     const findings = this.#findings
     for (const [name, ledger] of this.#ledgers) {
+      const judgeNode = async (space: AgentSpace, node: number): Promise<string[]> =>
+        wrongNumbers(space, ledger, name === withPolicy ? await this.#openConflicts(name, node) : [])
       const compare = async (): Promise<string[]> => [
-        ...new Set((await Promise.all(this.#replicasOf(name).map((space) => wrongNumbers(space, ledger)))).flat()),
+        ...new Set((await Promise.all(this.#replicasOf(name).map(judgeNode))).flat()),
       ]
       // A policy acts in its own time.
       const wrong = await (name === withPolicy ? untilNone(compare) : compare())
@@ -177,14 +221,16 @@ class Outcomes {
       findings.count('numbers', ledger.numbers.size)
       findings.count('changes of numbers', ledger.changes)
       findings.count('tasks', ledger.tasks.size)
+      for (const [key, agents] of ledger.firstWrites) if (agents > 1) findings.count(`${patternOf(key)?.name}`)
     }
     const { handle } = this.#cluster.member(0)
     const ledger = this.#ledgers.get(withOperator) as Ledger
     for (const message of await wrongLines(handle.space(withOperator), ledger)) findings.report('right plan', message)
     findings.count('ticked lines', [...ledger.steps.values()].filter(Boolean).length)
-    for await (const { summary } of handle.conflicts.list({ space: withOperator }))
+    for (const { summary } of await this.#openConflicts(withOperator))
       findings.problems.push(`the offered commands have left a conflict: ${summary}`)
-    if (findings.stats['commands of the operator'] === undefined) findings.problems.push('no command was offered')
+    for (const name of [operatorCommands, outlivedRaces, ...patterns.map((pattern) => pattern.name)])
+      if (!findings.stats[name]) findings.problems.push(`the run had no ${name}`)
   }
 }
 
@@ -196,11 +242,30 @@ async function untilNone<T>(find: () => Promise<T[]>): Promise<T[]> {
   }
 }
 
-async function wrongNumbers(space: AgentSpace, { numbers }: Ledger): Promise<string[]> {
+/** The list offers no command for a single dispute, so the operator types it. */
+function commandsForLoneLastBy(list: string): string[] {
+  const group = 'field:count/'
+  return list.includes(`group ${group}`)
+    ? [`conflicts resolve --all --space ${withOperator} --group ${group} --keep-last`]
+    : []
+}
+
+function isOnlyLastByLeft(output: string): boolean {
+  const problems = output.split('\n').filter((line) => line.includes(` in ${withOperator}: `))
+  return problems.length > 0 && problems.every((line) => line.endsWith('does not decide lastBy'))
+}
+
+/** A number must equal the ledger and have no conflict, unless its pattern allows one that gives the right reason. */
+async function wrongNumbers(space: AgentSpace, { numbers }: Ledger, open: readonly Conflict[]): Promise<string[]> {
   const wrong: string[] = []
   for (const [key, { field, value }] of numbers) {
     const found = (await space.record(key).get()).value?.[field]
-    if (found !== value) wrong.push(`${field} of ${key} is ${JSON.stringify(found)}, and ${value} by the ledger`)
+    const conflict = open.find(({ disputedKey }) => disputedKey === key)
+    const state = `${field} of ${key} is ${JSON.stringify(found)}, and ${value} by the ledger`
+    if (conflict === undefined) {
+      if (found !== value) wrong.push(state)
+    } else if (patternOf(key)?.reason?.test(conflict.policyRefusal ?? '') !== true)
+      wrong.push(`${state}. Its conflict is open: ${conflict.policyRefusal ?? 'no reason is given'}`)
   }
   return wrong
 }
