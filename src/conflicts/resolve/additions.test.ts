@@ -32,7 +32,7 @@ describe('[M95] a policy leaves to a person', () => {
     ['two resets', { n: 9 }, numbers(0, 1), numbers(10, 0), /agent-a and agent-b each took it to 0/],
     ['two counts that restart at 1', { n: 9 }, numbers(1, 2), numbers(10, 1), /each took it to 0 or 1/],
     ['two resets from 1', { n: 1 }, numbers(0, 1), numbers(0), /each took it to 0/],
-    ['an opening balance', undefined, numbers(95), numbers(95, 90), /created it, .* opening: 0/],
+    ['an opening balance', undefined, numbers(95), numbers(95, 90), /created it, .* declare that as opening/],
   ])('%s', (_, start, ofA, ofB, reason) => {
     const { decisions, policyRefusal = '', advice } = outage(start, [ofA, ofB]).only()
     expect([decisions, policyRefusal]).toEqual([[], expect.stringMatching(reason)])
@@ -44,7 +44,7 @@ describe('[M95] a policy leaves to a person', () => {
     const site = outage({ wallet: { balance: 100 } }, [charge, charge], combining('wallet'))
     expect(site.only().policyRefusal).toMatch(/\["wallet\.isPaid"\]/)
     const fields = ['wallet']
-    expect(previewDecision(site.only(), { kind: 'combine', fields }).staysOpen).toMatch(/leaves open: wallet/)
+    expect(previewDecision(site.only(), { kind: 'combine', fields }).staysOpen).toMatch(/does not decide wallet/)
     expect(site.resolve(site.only().id, { kind: 'combine', fields })).toBe('open')
   })
 
@@ -77,6 +77,7 @@ describe('[M95] a policy adds up', () => {
   test.each<[string, object | undefined, object[], object[], number, RuleSetOptions?]>([
     ['an account that one side has emptied', { n: 9 }, numbers(0), numbers(12), 3],
     ['a count that passes 0 by single steps', { n: 2 }, numbers(1, 0), numbers(1, 0, 1), -1],
+    ['a balance that its usual debits use up', { n: 6 }, numbers(3, 0), numbers(3, 0), -6],
     ['writes with a declared timestamp', { n: 9 }, [{ n: 10, at: 1 }], [{ n: 11, at: 2 }], 12, withTimestamp],
     ['writes with the number of another policy', { n: 9, m: 1 }, [{ n: 10, m: 2 }], [{ n: 11, m: 2 }], 12, separately],
     ['counts from a declared 0', undefined, numbers(1), numbers(1, 2), 3, opened({ opening: 0 })],

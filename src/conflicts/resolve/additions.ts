@@ -75,7 +75,7 @@ export class DeclaredFields {
     const prefix = JSON.stringify(keyPrefixOf(this.#key) || this.#key)
     const creations = changes.filter(({ isCreation }) => isCreation)
     if (creations.length > 0 && opener === undefined)
-      return `${agentsOf(creations)} created it, perhaps with an opening balance. Declare what it counts from, as in a policy with prefix: ${prefix} and opening: 0`
+      return `${agentsOf(creations)} created it, perhaps with an opening balance. If it always counts from one value, such as 0, declare that as opening in a policy with prefix: ${prefix}`
     const resets = concurrentResets(changes)
     if (resets.length > 0)
       return `${agentsOf(resets)} each took it to 0 or 1, which may be one reset. If it was, write the right number, and otherwise combine it`
@@ -111,11 +111,11 @@ function changesField(log: EntryLog, write: CellWrite): boolean {
 
 /** Returns the changes that took a number to 0, or back to a first count of 1, if several sides made one. */
 function concurrentResets(changes: readonly CountedChange[]): readonly CountedChange[] {
-  // A count that is seen to move by single steps passes 0 without being reset.
-  const steps = new Set(changes.flatMap(({ by, result }) => (Math.abs(by) === 1 && result !== 0 ? by : none)))
-  const restarts = changes.filter(
-    ({ by, result, isCreation }) => !isCreation && (result === 0 ? by !== 0 : result === 1 && by < -1),
-  )
+  const isRestart = ({ by, result, isCreation }: CountedChange): boolean =>
+    !isCreation && (result === 0 ? by !== 0 : result === 1 && by < -1)
+  const restarts = changes.filter(isRestart)
+  // A number that is seen to move in such steps passes 0 without being reset.
+  const steps = new Set(changes.flatMap((change) => (isRestart(change) ? none : change.by)))
   const bySides = [...Map.groupBy(restarts, ({ heads }) => heads)]
   return bySides.flatMap(([heads, own]) => {
     const rivals = bySides.flatMap(([other, theirs]) => ((heads & other) === 0n ? theirs : none))
