@@ -171,11 +171,11 @@ test('where a policy suspects a reset, no command is offered that combines the w
   await fleet.converged()
   const skein = await cliFor(fleet.nodes[0])
   const { text } = await skein('conflicts')
-  expect(text).toMatch(/may have been reset.*\n +check each: /)
+  expect(text).toMatch(/may be one reset.*\n +check each: /)
   expect(text).not.toContain('resolve --all --space')
   const [{ id }] = (await skein('conflicts', 'ls')).data as [Conflict]
   expect((await skein('conflicts', 'show', id)).text).toMatch(
-    /^Policy sums: .* of the policy\.\nIf the sides added .*\n.* --entries .*\n.* --combine /m,
+    /^Policy sums: .* otherwise combine it\.\nCheck whether .*\n.* --entries .*\n.* --combine /m,
   )
 })
 
