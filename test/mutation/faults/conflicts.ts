@@ -22,9 +22,9 @@ export const conflictFaults: readonly Fault[] = [
   {
     name: 'property 2: a pick removes all fields that the other sides wrote',
     file: 'src/conflicts/resolve/pick.ts',
-    find: '    const expiryOf = ',
+    find: '    const endOf = ',
     replace:
-      '    for (const [path, siblings] of entry.cells(type).all())\n      if (siblings.every((each) => removed.some((value) => sameDot(value, each)))) change.repair(entry, cellKey(type, path), siblings, undefined, 0)\n    const expiryOf = ',
+      '    for (const [path, siblings] of entry.cells(dispute.type).all())\n      if (siblings.every((each) => removed.some((value) => sameDot(value, each))))\n        for (const each of siblings) change.removeSibling(entry, dispute.type, path, each)\n    const endOf = ',
     tests: oracle,
   },
   {
@@ -35,10 +35,17 @@ export const conflictFaults: readonly Fault[] = [
     tests: oracle,
   },
   {
+    name: 'property 15: a write that expires first removes a hidden value without a record',
+    file: 'src/conflicts/detect/spare-disputes.ts',
+    find: 'return !dispute.values.some((value) => !isObjectMarker(value) && hasDot(cells.get(value.path), value))',
+    replace: 'return cells !== undefined',
+    tests: ['src/conflicts/conflicts-merge-write.test.ts'],
+  },
+  {
     name: 'property 3: opposite picks leave the cell empty',
     file: 'src/conflicts/resolve/pick.ts',
-    find: '!isLive(other) || byTime(other, value) < 0',
-    replace: '!isLive(other) || byTime(other, value) !== 0',
+    find: 'byTime(other, value) < 0',
+    replace: 'byTime(other, value) !== 0',
     tests: oracle,
   },
   {
