@@ -1,5 +1,6 @@
 /** An expiry removes nothing else: it only supersedes siblings that have a time to live. */
 import { notesTypeId } from '../../../src/crdt/crdt-type-interface.ts'
+import { timeToMs } from '../../../src/crdt/hybrid-clock.ts'
 import { chronicleOf } from '../chronicle.ts'
 import type { Checker, CheckerContext } from '../../../packages/testing/sim/checker-interface.ts'
 
@@ -9,8 +10,8 @@ export function expiry(context: CheckerContext): Checker {
       if (!own || delta.reason !== 'expired') return
       const chronicle = chronicleOf(context, space)
       for (const { key, type, path, supersedes } of delta.writes) {
-        // Notes are no values, and go with the last value of their entry.
-        if (type === notesTypeId && space.entry(key).types().length === 0) continue
+        // Notes are no values, and go once the last value of their entry has expired.
+        if (type === notesTypeId && space.visibleEntry(key, timeToMs(delta.time)).types().length === 0) continue
         for (const dot of supersedes) {
           const log = space.logs.get(dot.origin)
           const writes = (log && chronicle.inHistory(log, dot.seq))?.delta.writes ?? []
