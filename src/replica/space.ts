@@ -37,6 +37,7 @@ import { writeHex } from '../wire/frame-fields.ts'
 import { spaceIdOf } from '../wire/short-ids.ts'
 import type { SpaceId } from '../wire/frame-types.ts'
 import type { OriginLog, Position } from './log/origin-delta-log.ts'
+import type { ReplacedRecorder } from './log/replaced-values.ts'
 import type { InternTable } from './rows/intern-table.ts'
 import { KeyWriter, table } from './rows/row-keys.ts'
 import type { SpaceBase, SpaceIdentity } from './rows/space-base.ts'
@@ -201,18 +202,28 @@ export class Space implements SpaceBase {
     return this.#deps.indexSources.flatMap((source) => source(this))
   }
 
-  /** Reads every row that applying this delta will need, so that a corrupt row throws before anything changes. */
-  prepare(delta: Delta, own: boolean): void {
+  /**
+   * Reads every row that applying this delta will need, so that a corrupt row throws before anything changes. Records
+   * in `replaced` what must be read before the change.
+   */
+  prepare(delta: Delta, own: boolean, replaced: ReplacedRecorder): void {
     for (const clear of delta.clears) {
       const entry = this.entry(clear.key)
+      if (entry.exists) replaced.clearing(entry, clear, this.#seenBy(delta, own))
+      else replaced.mark('absentBefore', clear.key)
       if (this.#dropsChunks(entry, clear)) entry.prepareDrop(coverageOf(clear, this.#seenBy(delta, own)))
       else for (const _ of entry.cellsFrom(clearStartName(clear.type))) continue
       this.tree.touch(entry.leaf)
     }
-    for (const { key, type, path } of delta.writes) {
-      const entry = this.entry(key)
+    let entry: StoredEntry | undefined
+    for (let at = 0; at < delta.writes.length; at++) {
+      const { key, type, path } = delta.writes[at] as CellWrite
+      if (entry?.key !== key) {
+        entry = this.entry(key)
+        this.tree.touch(entry.leaf)
+        if (entry.empty || !entry.exists) replaced.mark('absentBefore', key, at)
+      }
       entry.touch(cellKey(type, path))
-      this.tree.touch(entry.leaf)
     }
   }
 
@@ -221,7 +232,7 @@ export class Space implements SpaceBase {
    * disk. If the delta is invalid (see `voidReason`), it enters the log but changes no cell, and the reason is
    * returned.
    */
-  apply(delta: Delta, body: Uint8Array, own: boolean, batch: number): string | undefined {
+  apply(delta: Delta, body: Uint8Array, own: boolean, batch: number, replaced: ReplacedRecorder): string | undefined {
     const { origin, seq } = delta
     const log = this.history.log(origin)
     assert(seq === log.seq + 1, 'deltas of an origin are applied in order, once')
@@ -231,15 +242,17 @@ export class Space implements SpaceBase {
     if (fault === undefined) {
       if (delta.clears.length > 0) this.#clear(delta, batch, this.#seenBy(delta, own))
       let entry: StoredEntry | undefined
-      for (const write of delta.writes) {
+      for (let at = 0; at < delta.writes.length; at++) {
+        const write = delta.writes[at] as CellWrite
         if (entry?.key !== write.key) entry = this.entry(write.key)
         const wasEmpty = entry.empty
-        this.#write(entry, write, delta)
+        this.#write(entry, delta, at, replaced)
         this.entries.changed(entry, wasEmpty, batch)
       }
       this.indexes.update()
+      for (const key of emptiedBy(this, delta)) replaced.mark('absentAfter', key)
     }
-    this.history.append(log, delta, body, own)
+    this.history.append(log, delta, body, fault === undefined ? replaced.finish() : undefined, own)
     return fault
   }
 
@@ -305,14 +318,22 @@ export class Space implements SpaceBase {
     return true
   }
 
-  /** Writes a cell and updates the Merkle tree. */
-  #write(entry: StoredEntry, write: CellWrite, { origin, seq, time, agent }: Delta): void {
+  /** Applies the delta's write with this index, and updates the Merkle tree. */
+  #write(
+    entry: StoredEntry,
+    { origin, seq, time, agent, writes }: Delta,
+    at: number,
+    replaced: ReplacedRecorder,
+  ): void {
+    const write = writes[at] as CellWrite
     const name = cellKey(write.type, write.path)
     const { value, expires } = write
     let after: Sibling[] = none
     for (const other of entry.at(name)) {
-      if (hasDot(write.supersedes, other)) this.#remove(entry, name, other)
-      else after = appended(after, other)
+      if (hasDot(write.supersedes, other)) {
+        replaced.superseded(write, at, other)
+        this.#remove(entry, name, other)
+      } else after = appended(after, other)
     }
     if (value !== undefined) {
       const sibling = { origin, seq, time, agent, expires, value }
@@ -565,6 +586,15 @@ export class Space implements SpaceBase {
     }
     this.entries.droppedBranches.load(reader)
   }
+}
+
+/** Returns the keys of the entries that a delta deleted or removed values from, and that are now empty. */
+export function emptiedBy(space: Space, { clears, writes }: Delta): readonly string[] {
+  let emptied: string[] = none
+  for (const { key } of clears) if (!space.entry(key).exists) emptied = appended(emptied, key)
+  for (const { key, value } of writes)
+    if (value === undefined && key !== emptied.at(-1) && !space.entry(key).exists) emptied = appended(emptied, key)
+  return emptied
 }
 
 /** Returns a test of whether a deletion removes all the summarised cells. */

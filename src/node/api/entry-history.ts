@@ -3,12 +3,11 @@ import { decodeValue } from '../../base/encoding/msgpack.ts'
 import { pathValue } from '../../crdt/cell-model-and-merge.ts'
 import { timeToMs } from '../../crdt/hybrid-clock.ts'
 import { notesTypeId } from '../../crdt/crdt-type-interface.ts'
-import { decodeDelta } from '../../crdt/delta.ts'
 import { keptNotePath } from '../../crdt/entry-notes.ts'
 import { typeOf } from '../../crdt/types/all-types.ts'
 import type { HistoryItem } from '../../crdt/handles/access-interface.ts'
 import type { Space } from '../../replica/space.ts'
-import { LogMergeReader, keyPrefilter, type LoggedDelta } from '../watch/log-replay.ts'
+import { readLog, type LoggedChange } from './logged-changes.ts'
 
 /** Selects a page of a history: at most `limit` items after a given item. */
 export interface HistoryPageOptions {
@@ -24,24 +23,6 @@ export interface HistoryPage {
   readonly items: readonly HistoryItem[]
   /** Whether the page ended at its byte limit, in which case more items may follow. */
   readonly isTruncated: boolean
-}
-
-/** Yields the deltas that may affect an entry, in local apply order. */
-export async function* deltasMentioning(
-  space: Space,
-  key: string,
-  mayRead: () => Promise<void>,
-  from: number = 0,
-): AsyncGenerator<LoggedDelta, void, void> {
-  const isWorthReading = keyPrefilter(key)
-  await mayRead()
-  const past = new LogMergeReader(space.logs.values(), from, space.history.lastLocalSeq)
-  for (;;) {
-    if (past.isSliceExhausted()) await mayRead()
-    const delta = past.take()
-    if (delta === undefined) return
-    if (isWorthReading(delta.body)) yield delta
-  }
 }
 
 /**
@@ -60,21 +41,21 @@ export async function historyOf(
   const from = after && space.logs.get(after.dot.origin)?.entryOrRemainder(after.dot.seq)?.localSeq
   let sizeBytes = 0
   let isTruncated = false
-  for await (const delta of deltasMentioning(space, key, mayRead, from)) {
-    const item = itemOf(delta, key)
+  for await (const change of readLog(space, { keys: [key], after: from }, mayRead)) {
+    const item = itemOf(change, key)
     if (item === undefined || (from === undefined && after !== undefined && item.at <= after.at)) continue
     items.push(item)
     // Once `maxBytes` is reached, the page takes one more item and then ends.
     isTruncated = sizeBytes >= maxBytes
-    sizeBytes += delta.body.length
+    sizeBytes += change.sizeBytes
     if (isTruncated || items.length >= limit) break
   }
   return { items, isTruncated }
 }
 
 /** The changes that a delta made to an entry. */
-function itemOf({ origin, seq, body, isPurged }: LoggedDelta, key: string): HistoryItem | undefined {
-  const delta = decodeDelta(origin, seq, body)
+function itemOf({ delta, isPurged }: LoggedChange, key: string): HistoryItem | undefined {
+  const { origin, seq } = delta
   const writes = delta.writes.filter((write) => write.key === key && write.type !== notesTypeId)
   const cleared = delta.clears.some((clear) => clear.key === key)
   if (writes.length === 0 && !cleared) return undefined

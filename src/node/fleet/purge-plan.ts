@@ -14,6 +14,7 @@ import type { StoredEntry } from '../../replica/entries/entry.ts'
 import type { Purge } from '../../replica/erasure/purge-record.ts'
 import { purgeRecordOf, selectorOf, type KeySelection } from '../../replica/erasure/purge-selection.ts'
 import { sidecarsOf, visitLog, writePurge } from '../../replica/erasure/purge.ts'
+import { decodeReplaced } from '../../replica/log/replaced-values.ts'
 import type { WriteOptions } from '../../replica/replica.ts'
 import type { Space } from '../../replica/space.ts'
 import type { NodeCore } from '../driver/node-core-interface.ts'
@@ -62,8 +63,6 @@ export async function planPurge(node: PlanHost, space: Space, selection: KeySele
   const exists = (key: string): boolean => !node.replica.read(space).entry(key).empty
   const needsLog = selection.prefixes.length > 0 || !selection.keys.every(exists)
   const upTo = new Map(needsLog ? space.vector : [])
-  const logged = await loggedKeys(node, space, upTo, (key) => isSelected(key) || isSystemKey(key))
-
   const keys = new Set(selection.keys.flatMap((key) => [key, ...allSidecarsOf(node, space, key)]))
   const prefixes = [...selection.prefixes, ...selection.prefixes.map(winsKey)]
   for (const hooks of node.hooks) {
@@ -71,6 +70,9 @@ export async function planPurge(node: PlanHost, space: Space, selection: KeySele
     for (const key of own?.keys ?? []) keys.add(key)
     prefixes.push(...(own?.prefixes ?? []))
   }
+
+  const searched = { keys: [...keys], prefixes: selection.prefixes }
+  const logged = await loggedKeys(node, space, upTo, searched, (key) => isSelected(key) || isSystemKey(key))
 
   const live = new Set<string>()
   const spared = new Set<string>()
@@ -162,7 +164,7 @@ function lateKeys(node: PlanHost, { prefixes }: PurgePlan, { space, written }: L
 export async function withLoggedSidecars(node: PlanHost, space: Space, purge: Purge): Promise<Purge> {
   const { prefixes, upTo } = purge
   if (prefixes.length === 0) return purge
-  const { written, cleared } = await loggedKeys(node, space, upTo, selectorOf({ keys: [], prefixes }))
+  const { written, cleared } = await loggedKeys(node, space, upTo, purge, selectorOf({ keys: [], prefixes }))
   const keys = [...purge.keys]
   for (const key of new Set([...written, ...cleared])) {
     keys.push(...allSidecarsOf(node, space, key))
@@ -176,23 +178,25 @@ function allSidecarsOf({ hooks }: PlanHost, space: Space, key: string): readonly
   return [...sidecarsOf(key), ...hooks.flatMap((component) => component.sidecarsOf?.(space, key) ?? [])]
 }
 
-/** Returns the wanted keys that the deltas within `upTo` write, and those that they delete or have had purged. */
+/**
+ * Returns the wanted keys of which the deltas within `upTo` have values, and those that they delete or have had purged.
+ * Only the deltas that name a `searched` entry are sure to be read.
+ */
 async function loggedKeys(
   node: PlanHost,
   space: Space,
   upTo: ReadonlyVector,
+  searched: KeySelection,
   isWanted: (key: string) => boolean,
 ): Promise<{ readonly written: ReadonlySet<string>; readonly cleared: ReadonlySet<string> }> {
   const written = new Set<string>()
   const cleared = new Set<string>()
-  const steps = visitLog(
-    space,
-    (log) => Math.min(log.seq, upTo.get(log.origin) ?? 0),
-    ({ writes, clears }) => {
-      for (const { key } of writes) if (isWanted(key)) written.add(key)
-      for (const { key } of clears) if (isWanted(key)) cleared.add(key)
-    },
-  )
+  const steps = visitLog(space, upTo, searched, (delta, { replaced }) => {
+    for (const { key } of delta.writes) if (isWanted(key)) written.add(key)
+    if (!delta.clears.some(({ key }) => isWanted(key))) return
+    for (const { key } of delta.clears) if (isWanted(key)) cleared.add(key)
+    for (const { key } of decodeReplaced(space, delta, replaced).values) if (isWanted(key)) written.add(key)
+  })
   for (const _step of steps) await node.scans.pause(caller)
   return { written, cleared }
 }

@@ -3,7 +3,7 @@ import { utf8 } from '../../base/encoding/bytes.ts'
 import { rootPath } from '../../crdt/cell-model-and-merge.ts'
 import { encodeDelta } from '../../crdt/delta.ts'
 import type { OriginId } from '../../crdt/version-vector.ts'
-import type { Segment } from '../../replica/log/origin-delta-log.ts'
+import type { LogRow, Segment } from '../../replica/log/origin-delta-log.ts'
 import { LogKeys, LogMergeReader, keyPrefilter } from './log-replay.ts'
 import { fc } from '../../../test/support/fast-check.ts'
 
@@ -16,9 +16,8 @@ interface TestLog {
   readonly segments: Segment[]
   /** How often it was read. */
   reads: number
-  entryOrRemainder(
-    seq: number,
-  ): { readonly localSeq: number; readonly body: Uint8Array; readonly isPurged: boolean } | undefined
+  entryOrRemainder(seq: number): LogRow | undefined
+  nextNaming(keys: unknown, seq: number): number
 }
 
 /** The key that the delta at a local sequence number writes to. */
@@ -45,8 +44,11 @@ function logOf(at: number): TestLog {
     entryOrRemainder(seq) {
       this.reads++
       const localSeq = seq < this.floor ? undefined : places[seq - 1]
-      return localSeq === undefined ? undefined : { localSeq, body: bodyAt(origin, seq, localSeq), isPurged: false }
+      return localSeq === undefined
+        ? undefined
+        : { localSeq, body: bodyAt(origin, seq, localSeq), isPurged: false, replaced: undefined }
     },
+    nextNaming: (_keys, seq) => seq,
   }
 }
 

@@ -2,8 +2,11 @@
  * Reads the deltas that a space applied in a range of its local apply order, by a k-way merge of the per-origin logs.
  * Each log is already in that order, so only one delta per log is in memory, however long the range.
  */
+import { firstIndex } from '../../base/collections/binary-search.ts'
 import { binaryString, utf8 } from '../../base/encoding/bytes.ts'
-import type { OriginLog, Segment } from '../../replica/log/origin-delta-log.ts'
+import type { KeyFilter } from '../../replica/log/key-prints.ts'
+import { readTime, sizeOfRow, type LogRow, type OriginLog, type Segment } from '../../replica/log/origin-delta-log.ts'
+import type { History } from '../../replica/log/space-causal-state.ts'
 import { decodeDelta } from '../../crdt/delta.ts'
 
 /**
@@ -17,23 +20,21 @@ const sliceBytes = 262_144
 /** Fixed cost of reading a row, in bytes, added to its size. */
 const rowWeight = 512
 
-type Log = Pick<OriginLog, 'origin' | 'seq' | 'floor' | 'localSeq' | 'entryOrRemainder' | 'segments'>
+type Log = Pick<OriginLog, 'origin' | 'seq' | 'floor' | 'localSeq' | 'entryOrRemainder' | 'segments' | 'nextNaming'>
 
-/** Restricts the read to deltas that mention this key or key prefix. False positives are possible. */
-interface Search {
+/** Restricts the read to deltas that mention a key prefix, or one of some keys. False positives are possible. */
+type Search = PrefixSearch | { readonly filter: KeyFilter }
+
+interface PrefixSearch {
   readonly key: string
   readonly keys: LogKeys
 }
 
 /** A delta as stored in a log. */
-export interface LoggedDelta {
+export interface LoggedDelta extends LogRow {
   readonly log: Log
   readonly origin: Log['origin']
   readonly seq: number
-  readonly localSeq: number
-  readonly body: Uint8Array
-  /** The delta was purged, so its values are missing. */
-  readonly isPurged: boolean
   /**
    * The reader must read this log sequentially up to this sequence number. Beyond it, a search for a key may again skip
    * the log segments that do not mention the key.
@@ -54,7 +55,7 @@ export class LogMergeReader {
   constructor(logs: Iterable<Log>, from: number, until: number, search?: Search) {
     this.#until = until
     // An empty key matches everything.
-    this.#search = search?.key === '' ? undefined : search
+    this.#search = search !== undefined && 'key' in search && search.key === '' ? undefined : search
     let count = 0
     for (const log of logs) {
       if (log.localSeq <= from) continue
@@ -101,14 +102,16 @@ export class LogMergeReader {
     if (fromSeq < log.floor) this.#hasGap = true
     let seq = Math.max(fromSeq, log.floor)
     let to = readTo
-    if (this.#search !== undefined && seq > readTo) [seq, to] = this.#skipSegment(this.#search, log, seq)
+    const search = this.#search
+    if (search !== undefined && 'filter' in search) seq = log.nextNaming(search.filter, seq)
+    else if (search !== undefined && seq > readTo) [seq, to] = this.#skipSegment(search, log, seq)
     const entry = log.entryOrRemainder(seq)
     if (entry === undefined || entry.localSeq > this.#until) return
-    const { localSeq, body, isPurged } = entry
-    this.#readBytes += body.length + rowWeight
+    const { localSeq, body, isPurged, replaced } = entry
+    this.#readBytes += sizeOfRow(entry) + rowWeight
     let at = 0
     while (at < this.#next.length && (this.#next[at] as LoggedDelta).localSeq < localSeq) at++
-    this.#next.splice(at, 0, { log, origin: log.origin, seq, localSeq, body, isPurged, readTo: to })
+    this.#next.splice(at, 0, { log, origin: log.origin, seq, localSeq, body, isPurged, replaced, readTo: to })
   }
 
   /**
@@ -117,7 +120,7 @@ export class LogMergeReader {
    * - The next delta to read. For a skipped segment, this is the segment's last delta.
    * - The last delta to which the decision applies. The reader calls this method again after that delta.
    */
-  #skipSegment({ key, keys }: Search, log: Log, seq: number): readonly [number, number] {
+  #skipSegment({ key, keys }: PrefixSearch, log: Log, seq: number): readonly [number, number] {
     const segment = findSegment(log, seq)
     if (segment === undefined) return [seq, seq]
     const unread = keys.unread(segment)
@@ -146,14 +149,29 @@ function findSegment({ segments }: Log, seq: number): Segment | undefined {
  * sequence number if there is none.
  */
 function firstAfter(log: Log, localSeq: number): number {
-  let [low, high] = [log.floor, log.seq + 1]
-  while (low < high) {
-    const middle = Math.floor((low + high) / 2)
-    const entry = log.entryOrRemainder(middle)
-    if (entry !== undefined && entry.localSeq > localSeq) high = middle
-    else low = middle + 1
+  return localSeq === 0 ? log.floor : firstWhere(log, (row) => row.localSeq > localSeq)
+}
+
+function firstWhere(log: Log, isLate: (row: LogRow) => boolean): number {
+  const isLateAt = (at: number): boolean => {
+    const row = log.entryOrRemainder(log.floor + at)
+    return row !== undefined && isLate(row)
   }
-  return low
+  return log.floor + firstIndex(log.seq + 1 - log.floor, isLateAt)
+}
+
+/**
+ * Returns the position in the local apply order after which all logged deltas with this hybrid time or a later one were
+ * applied. Older deltas may follow it, if they arrived late.
+ */
+export function positionBefore({ logs, lastLocalSeq }: History, time: number): number {
+  let position = lastLocalSeq
+  for (const log of logs.values()) {
+    if (log.time < time) continue
+    const first = log.entryOrRemainder(firstWhere(log, ({ body }) => readTime(body) >= time))
+    if (first !== undefined) position = Math.min(position, first.localSeq - 1)
+  }
+  return position
 }
 
 /**

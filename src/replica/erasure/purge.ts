@@ -3,18 +3,21 @@
  *
  * 1. One ordinary delta deletes the live cells and records the purge. It replicates like any other delta.
  * 2. Each node erases the values from its own log, by replacing each affected delta with a redacted copy. The copy
- *    keeps the delta's chain hash, so the log's hash chain can still be checked.
+ *    keeps the delta's chain hash, so the log's hash chain can still be checked. The values also leave the rows of the
+ *    deltas that replaced them.
  *
  * See docs/internals/decisions/node.md#purging.
  */
 import { decodeDelta, encodeDelta, type Delta } from '../../crdt/delta.ts'
-import type { Dot } from '../../crdt/version-vector.ts'
+import { covers, type Dot, type ReadonlyVector } from '../../crdt/version-vector.ts'
 import { typeOf } from '../../crdt/types/all-types.ts'
 import { journalKey, versionsKey } from '../../crdt/types/text/text-sidecars.ts'
 import { winsKey } from '../../crdt/wins.ts'
 import { purgeKey, purgeType, type Purge } from './purge-record.ts'
 import { selectorOf, type KeySelection } from './purge-selection.ts'
-import type { OriginLog } from '../log/origin-delta-log.ts'
+import { KeyFilter } from '../log/key-prints.ts'
+import { sizeOfRow, type LogRow, type OriginLog } from '../log/origin-delta-log.ts'
+import { decodeReplaced, encodeReplaced } from '../log/replaced-values.ts'
 import type { Committed, Replica, WriteOptions } from '../replica.ts'
 import { isSystemKey } from '../../base/reserved-keys.ts'
 import type { Space } from '../space.ts'
@@ -81,32 +84,51 @@ export function recordPurgesDone(
  */
 export function* purgeLog(space: Space, purge: Purge): Generator<number, void, void> {
   const isPurged = selectorOf(purge)
+  const isErased = (key: string, dot: Dot): boolean => isPurged(key) && covers(purge.upTo, dot)
   let changed = 0
-  const lastSeqOf = (log: OriginLog): number => Math.min(log.storedSeq, purge.upTo.get(log.origin) ?? 0)
-  const steps = visitLog(space, lastSeqOf, (delta, log) => {
-    if (!delta.writes.some(({ key }) => isPurged(key))) return
-    log.purge(delta.seq, remainder(delta, isPurged))
+  // A deletion, or a write that the purge had not seen, stays intact, but loses the purged values that it replaced.
+  const visit = (delta: Delta, row: LogRow, log: OriginLog): void => {
+    if (![...delta.writes, ...delta.clears].some(({ key }) => isPurged(key))) return
+    const isRedacted = delta.writes.some(({ key }) => isErased(key, delta))
+    const replaced = decodeReplaced(space, delta, row.replaced)
+    const erased = replaced.values.filter((old) => isErased(old.key, old))
+    if (!isRedacted && erased.length === 0) return
+    const values = replaced.values.filter((old) => !isErased(old.key, old))
+    const incomplete = [...replaced.incomplete, ...erased.map(({ key }) => key)]
+    log.purge(delta.seq, {
+      body: isRedacted ? remainder(delta, isPurged) : row.body,
+      isPurged: isRedacted || row.isPurged,
+      replaced: encodeReplaced(space, delta.time, { ...replaced, values, incomplete }),
+    })
     space.touch()
     changed++
-  })
-  for (const _step of steps) {
+  }
+  const stored = space.history.durableVector()
+  for (const _step of visitLog(space, stored, purge, visit)) {
     yield changed
     changed = 0
   }
 }
 
-/** Calls `visit` with the deltas of each log up to `lastSeqOf`, or their redacted copies. Pauses after each step. */
+/**
+ * Calls `visit` with the deltas within `upTo`, or their redacted copies. It may leave out those that name no selected
+ * entry. Pauses after each step.
+ */
 export function* visitLog(
   space: Space,
-  lastSeqOf: (log: OriginLog) => number,
-  visit: (delta: Delta, log: OriginLog) => void,
+  upTo: ReadonlyVector,
+  { keys, prefixes }: KeySelection,
+  visit: (delta: Delta, row: LogRow, log: OriginLog) => void,
 ): Generator<void, void, void> {
+  const filter = prefixes.length === 0 ? new KeyFilter(keys) : undefined
   for (const log of space.logs.values()) {
+    const next = (seq: number): number =>
+      filter === undefined ? Math.max(seq, log.floor) : log.nextNaming(filter, seq)
     let readBytes = 0
-    for (let seq = log.floor; seq <= lastSeqOf(log); seq++) {
+    for (let seq = next(1); seq <= Math.min(log.seq, upTo.get(log.origin) ?? 0); seq = next(seq + 1)) {
       const row = log.entryOrRemainder(seq)
-      if (row !== undefined) visit(decodeDelta(log.origin, seq, row.body), log)
-      readBytes += deltaWeight + (row?.body.length ?? 0)
+      if (row !== undefined) visit(decodeDelta(log.origin, seq, row.body), row, log)
+      readBytes += deltaWeight + (row === undefined ? 0 : sizeOfRow(row))
       if (readBytes > stepBytes) {
         yield
         readBytes = 0
@@ -130,5 +152,5 @@ function remainder(delta: Delta, isPurged: (key: string) => boolean): Uint8Array
     clears: [...clears, ...Array.from(touched, (key) => ({ key, type: 0, keep: [] }))],
     writes: delta.writes.filter(({ key }) => !isPurged(key)),
   }
-  return encodeDelta(redacted).slice()
+  return encodeDelta(redacted)
 }

@@ -1,24 +1,35 @@
 /**
  * The delta log of one origin in one space, with the origin's last sequence number and hash chain. Catch-up and history
- * queries read the log. It holds the deltas from `floor` to `seq` in their original encoding.
+ * queries read the log. It holds the deltas from `floor` to `seq` in their original encoding, each with the values that
+ * it replaced here.
  *
  * Deltas can be missing from the log for three reasons:
  *
- * - Pruning removes old deltas in segments of 256. Each segment records its size and the time of its last delta, so
+ * - Pruning removes old deltas in segments of up to 256. Each segment records its size and the time of its last delta, so
  *   pruning reads deltas only in the segment in which the retention ends.
  * - A purge replaces a delta with a redacted copy, which is never sent to peers.
  * - A snapshot transfers an origin's state without its deltas. The sender includes the chain hashes of the most recent
  *   deltas, called the *trail*. The receiver can then still detect a fork in that range of sequence numbers.
  */
 import { assert } from '../../base/assert.ts'
+import { firstIndex } from '../../base/collections/binary-search.ts'
 import { hash128, lanes } from '../../base/encoding/murmur-hash.ts'
 import { Reader, Writer } from '../../base/encoding/msgpack.ts'
 import type { RowSink } from '../../base/row-interfaces.ts'
-import { decodeDelta, encodeDelta, chainHashBytes, chainHashOf, startChain, type Chain } from '../../crdt/delta.ts'
+import {
+  decodeDelta,
+  encodeDelta,
+  chainHashBytes,
+  chainHashOf,
+  startChain,
+  type Chain,
+  type Delta,
+} from '../../crdt/delta.ts'
 import { originToBytes, type Dot, type OriginId } from '../../crdt/version-vector.ts'
 import type { Fork } from '../../wire/frame-types.ts'
 import { OriginContext } from './context-anchors.ts'
 import type { Context } from './causal-context.ts'
+import { decodePrints, printsOf, writePrints, type KeyFilter } from './key-prints.ts'
 import type { History } from './space-causal-state.ts'
 import { KeyWriter, Views, table } from '../rows/row-keys.ts'
 
@@ -27,6 +38,10 @@ import { KeyWriter, Views, table } from '../rows/row-keys.ts'
  * fine-grained pruning, and large enough that segments are few.
  */
 const segmentDeltas = 256
+/** A segment also ends at this many prints, because every batch rewrites those of the last segment. */
+const segmentPrints = 2048
+/** A search for keys examines this many segments in one step, which takes about a millisecond. */
+const searchedSegments = 1024
 
 export interface LogEntry {
   /** Position in the order in which this node applied the space's deltas. */
@@ -34,11 +49,19 @@ export interface LogEntry {
   readonly body: Uint8Array
 }
 
+export interface LogRow extends LogEntry {
+  /** `body` is a redacted copy of the delta. */
+  readonly isPurged: boolean
+  /** What the delta replaced on this node. See replaced-values.ts. */
+  readonly replaced: Uint8Array | undefined
+}
+
 /**
- * Marks a log row that holds a redacted copy of a purged delta. The row consists of the `localSeq`, this byte and the
- * copy. No encoded delta begins with this byte.
+ * A stored row consists of the `localSeq`, then `replacedTag` and the replaced values if there are any, then `purgedTag`
+ * if the body is a redacted copy, and the body. No encoded delta begins with either byte.
  */
 const purgedTag = 0xc0
+const replacedTag = 0xc1
 
 /** How far a replica has applied the deltas of one origin. */
 export interface Position {
@@ -71,13 +94,15 @@ export interface Segment {
 type GrowingSegment = { -readonly [K in keyof Segment]: Segment[K] } & {
   /** No delta of the segment is older. It is not stored, so it is unknown until the first delta has been read. */
   firstTime?: number
+  /** See key-prints.ts. Empty if Skein 0.8 or earlier wrote the segment. */
+  prints: string
 }
 
 const keys = new KeyWriter()
 const row = new Writer()
 const views = new Views()
 const noTrail: Trail = { to: 0, links: new Uint8Array(0) }
-const noBatch = { first: 1, bodies: [] as readonly Uint8Array[], localSeqs: [] as readonly number[] }
+const noBatch = { first: 1, rows: [] as readonly LogRow[] }
 
 export class OriginLog implements Dot {
   readonly origin: OriginId
@@ -89,6 +114,8 @@ export class OriginLog implements Dot {
   localSeq = 0
   /** The first sequence number still in the log, or `seq + 1` if the log is empty. */
   floor = 1
+  /** The log has every delta with a later hybrid time than this, with the values that it replaced. 0 if none is lost. */
+  lostTime = 0
   bytes = 0
   /** The origin's causal context as of its last delta. */
   readonly context: OriginContext
@@ -99,9 +126,8 @@ export class OriginLog implements Dot {
   #digestSeq = 0
   #digest1 = 0
   #digest2 = 0
-  /** Deltas that no batch has stored yet, and their positions in this node's apply order. */
-  readonly #pending: Uint8Array[] = []
-  readonly #localSeqs: number[] = []
+  /** Deltas that no batch has stored yet. */
+  readonly #pending: LogRow[] = []
   /** The number of pending deltas that are in the batch being written. */
   #inFlight = 0
   /**
@@ -110,7 +136,7 @@ export class OriginLog implements Dot {
    */
   #outgoing = noBatch
   #segments: GrowingSegment[] = []
-  #closed: Segment[] = []
+  #closed: GrowingSegment[] = []
   #toDelete: Segment[] = []
   /**
    * Overrides `storedSeq` temporarily. `adopt` advances `seq` to another replica's position before that position is on
@@ -127,10 +153,10 @@ export class OriginLog implements Dot {
   /** Whether `dropFirstContext` has already stripped the causal context from the first delta. */
   #isTrimmed = false
   /**
-   * `#purged` holds the redacted copies of purged deltas until they are stored. `#purging` lists the sequence numbers
-   * of the copies that are being written.
+   * `#purged` holds the rows that a purge has rewritten until they are stored. `#purging` lists the sequence numbers
+   * of the rows that are being written.
    */
-  readonly #purged = new Map<number, LogEntry>()
+  readonly #purged = new Map<number, LogRow>()
   #purging: number[] = []
   #lastLookup: { readonly seq: number; readonly localSeq: number } | undefined = undefined
 
@@ -142,23 +168,41 @@ export class OriginLog implements Dot {
     this.context = new OriginContext(origin, history.anchors, history.origins)
   }
 
-  append(body: Uint8Array, localSeq: number, time: number, context: readonly Dot[]): void {
+  append(delta: Delta, logged: LogRow): void {
+    const { time } = delta
+    const bytes = sizeOfRow(logged)
     this.seq++
     this.time = time
-    this.localSeq = localSeq
-    this.bytes += body.length
+    this.localSeq = logged.localSeq
+    this.bytes += bytes
     this.dirty = true
-    this.context.add(context, this.seq === 1)
-    this.#pending.push(body)
-    this.#localSeqs.push(localSeq)
+    this.context.add(delta.context, this.seq === 1)
+    this.#pending.push(logged)
     let segment = this.#segments.at(-1)
-    if (segment === undefined || segment.last - segment.first + 1 >= segmentDeltas) {
+    if (segment === undefined || isFull(segment)) {
       if (segment !== undefined) this.#closed.push(segment)
-      this.#segments.push((segment = { first: this.seq, last: this.seq, bytes: 0, time, firstTime: time }))
+      this.#segments.push((segment = { first: this.seq, last: this.seq, bytes: 0, time, firstTime: time, prints: '' }))
     }
     segment.last = this.seq
-    segment.bytes += body.length
+    segment.bytes += bytes
     segment.time = time
+    segment.prints += printsOf(delta)
+  }
+
+  /**
+   * Returns the first sequence number from `seq` on whose delta may name one of the keys, without reading a row. It may
+   * be beyond the end of the log.
+   */
+  nextNaming(keys: KeyFilter, seq: number): number {
+    const segments = this.#segments
+    const start = firstIndex(segments.length, (at) => (segments[at] as Segment).last >= seq)
+    for (let at = start; at < segments.length; at++) {
+      const { first, last, prints } = segments[at] as GrowingSegment
+      const from = Math.max(first, seq)
+      const found = prints === '' || at - start >= searchedSegments ? from : keys.firstIn(prints, last, from)
+      if (found !== undefined) return found
+    }
+    return this.seq + 1
   }
 
   /** Returns a delta from the log, or undefined if it has been pruned or purged, or has not been applied yet. */
@@ -183,36 +227,36 @@ export class OriginLog implements Dot {
    * Returns a delta from the log or, if it was purged, its redacted copy. Use this for history queries, watches and
    * purges. A redacted copy must never be replicated.
    */
-  entryOrRemainder(seq: number): (LogEntry & { readonly isPurged: boolean }) | undefined {
+  entryOrRemainder(seq: number): LogRow | undefined {
     return this.#row(seq)
   }
 
-  #row(seq: number): (LogEntry & { readonly isPurged: boolean }) | undefined {
+  #row(seq: number): LogRow | undefined {
     if (seq < this.floor || seq > this.seq) return undefined
-    const purged = this.#purged.get(seq)
-    if (purged !== undefined) return { ...purged, isPurged: true }
-    const at = seq - (this.seq - this.#pending.length) - 1
-    const pending = this.#pending[at]
-    if (pending !== undefined) return { localSeq: this.#localSeqs[at] as number, body: pending, isPurged: false }
-    const { first, bodies, localSeqs } = this.#outgoing
-    const outgoing = bodies[seq - first]
-    if (outgoing !== undefined) return { localSeq: localSeqs[seq - first] as number, body: outgoing, isPurged: false }
+    const unstored =
+      this.#purged.get(seq) ??
+      this.#pending[seq - (this.seq - this.#pending.length) - 1] ??
+      this.#outgoing.rows[seq - this.#outgoing.first]
+    if (unstored !== undefined) return unstored
     const bytes = this.#history.rows.get(this.#logKey(seq))
     if (bytes === undefined) return undefined
     const reader = new Reader(bytes)
     const localSeq = reader.uint()
-    const isPurged = bytes[reader.at] === purgedTag
-    return { localSeq, body: bytes.subarray(reader.at + (isPurged ? 1 : 0)), isPurged }
+    const hasReplaced = reader.peek() === replacedTag
+    if (hasReplaced) reader.byte()
+    const replaced = hasReplaced ? reader.bin() : undefined
+    const isPurged = reader.peek() === purgedTag
+    return { localSeq, body: bytes.subarray(reader.at + (isPurged ? 1 : 0)), isPurged, replaced }
   }
 
-  /**
-   * Replaces a stored delta with `remainder`, a redacted copy of it. The copy must begin with the same time and chain
-   * hash as the delta.
-   */
-  purge(seq: number, remainder: Uint8Array): void {
+  /** Rewrites a stored row. A redacted copy must begin with the same time and chain hash as the delta. */
+  purge(seq: number, remainder: Omit<LogRow, 'localSeq'>): void {
     const row = this.#row(seq)
     assert(row !== undefined && seq <= this.storedSeq, 'only stored deltas are purged')
-    this.#purged.set(seq, { localSeq: row.localSeq, body: remainder })
+    const { body, isPurged, replaced } = remainder
+    // Copies, because a view would keep the purged values in memory.
+    this.#purged.set(seq, { localSeq: row.localSeq, body: body.slice(), isPurged, replaced: replaced?.slice() })
+    this.#purging = this.#purging.filter((other) => other !== seq)
     this.#outgoing = noBatch
     this.#lastLookup = undefined
     this.dirty = true
@@ -239,7 +283,7 @@ export class OriginLog implements Dot {
     // in that format a clear means that the entry was purged.
     if (delta.clears.length > 0 || context.length === delta.context.length) return 0
     const remainder = encodeDelta({ ...delta, context })
-    this.purge(1, remainder)
+    this.purge(1, { body: remainder, isPurged: true, replaced: row.replaced })
     const freedBytes = row.body.length - remainder.length
     segment.bytes -= freedBytes
     this.bytes -= freedBytes
@@ -311,12 +355,12 @@ export class OriginLog implements Dot {
     this.#purged.clear()
     this.#isTrimmed = false
     this.#pending.length = 0
-    this.#localSeqs.length = 0
     this.#outgoing = noBatch
     this.#inFlight = 0
     this.bytes = 0
     this.seq = seq
     this.floor = seq + 1
+    this.lostTime = Math.max(this.lostTime, time)
     this.chain.set(chain)
     this.time = time
     this.localSeq = localSeq
@@ -348,6 +392,7 @@ export class OriginLog implements Dot {
     const segment = this.#segments.shift()
     assert(segment !== undefined, 'a segment exists when one is dropped')
     this.floor = segment.last + 1
+    this.lostTime = Math.max(this.lostTime, segment.time)
     this.bytes -= segment.bytes
     this.dirty = true
     this.#lastLookup = undefined
@@ -361,18 +406,19 @@ export class OriginLog implements Dot {
   trimOldest(cutoff: number, mayDrop: (seq: number) => boolean): void {
     const [segment] = this.#segments
     if (segment === undefined || (segment.firstTime ?? cutoff) > cutoff) return
-    let [seq, bytes, time] = [segment.first, 0, 0]
+    let [seq, bytes, time, droppedTime] = [segment.first, 0, 0, 0]
     for (; seq < segment.last && mayDrop(seq); seq++) {
-      const body = this.#row(seq)?.body
-      if (body === undefined) break
-      time = readTime(body)
+      const oldest = this.#row(seq)
+      if (oldest === undefined) break
+      time = readTime(oldest.body)
       if (time > cutoff) break
-      bytes += body.length
+      bytes += sizeOfRow(oldest)
+      droppedTime = time
     }
     segment.firstTime = time
     if (seq === segment.first) return
     // A purged delta is counted with its original size, which its redacted copy may exceed.
-    const dropped = { first: segment.first, last: seq - 1, bytes: Math.min(bytes, segment.bytes), time }
+    const dropped = { ...segment, last: seq - 1, bytes: Math.min(bytes, segment.bytes), time: droppedTime }
     segment.first = seq
     segment.bytes -= dropped.bytes
     // The row of a completed segment is keyed by its first delta, so it must be written again.
@@ -390,21 +436,14 @@ export class OriginLog implements Dot {
       sink.del(this.#segmentKey(segment.first))
     }
     this.#toDelete = []
-    for (const [seq, { localSeq, body }] of this.#purged) {
+    for (const [seq, purged] of this.#purged) {
       this.#purging.push(seq)
-      if (seq >= this.floor) this.#put(sink, seq, localSeq, body, true)
+      if (seq >= this.floor) this.#put(sink, seq, purged)
     }
     const first = this.seq - this.#pending.length + 1
     for (; this.#inFlight < this.#pending.length; this.#inFlight++) {
       const seq = first + this.#inFlight
-      if (seq < this.floor) continue
-      this.#put(
-        sink,
-        seq,
-        this.#localSeqs[this.#inFlight] as number,
-        this.#pending[this.#inFlight] as Uint8Array,
-        false,
-      )
+      if (seq >= this.floor) this.#put(sink, seq, this.#pending[this.#inFlight] as LogRow)
     }
     for (const segment of this.#closed) {
       if (segment.last < this.floor) continue
@@ -412,6 +451,7 @@ export class OriginLog implements Dot {
       row.number(segment.last)
       row.number(segment.bytes)
       row.number(segment.time)
+      writePrints(row, segment.prints)
       sink.put(this.#segmentKey(segment.first), row.bytes.subarray(0, row.at))
     }
     this.#closed = []
@@ -423,9 +463,13 @@ export class OriginLog implements Dot {
     this.#isNewHeadFlushed = this.#storedBefore !== undefined
   }
 
-  #put(sink: RowSink, seq: number, localSeq: number, body: Uint8Array, isPurged: boolean): void {
+  #put(sink: RowSink, seq: number, { localSeq, body, isPurged, replaced }: LogRow): void {
     row.rewind()
     row.number(localSeq)
+    if (replaced !== undefined) {
+      row.byte(replacedTag)
+      row.bin(replaced)
+    }
     if (isPurged) row.byte(purgedTag)
     row.raw(body)
     sink.put(this.#logKey(seq), views.first(row.bytes, row.at))
@@ -447,7 +491,7 @@ export class OriginLog implements Dot {
   stored(): void {
     const count = this.#inFlight
     const first = this.seq - this.#pending.length + 1
-    const batch = { first, bodies: this.#pending.splice(0, count), localSeqs: this.#localSeqs.splice(0, count) }
+    const batch = { first, rows: this.#pending.splice(0, count) }
     this.#outgoing = this.#history.unpersistedFrom.has(this.origin) ? batch : noBatch
     this.#inFlight = 0
     for (const seq of this.#purging) this.#purged.delete(seq)
@@ -470,6 +514,9 @@ export class OriginLog implements Dot {
     row.number(open?.first ?? 0)
     row.number(open?.bytes ?? 0)
     this.context.write(row)
+    row.nil()
+    row.number(this.lostTime)
+    writePrints(row, open?.prints ?? '')
     if (this.fork !== undefined) {
       row.number(this.fork.seq)
       row.number(this.fork.at)
@@ -492,16 +539,21 @@ export class OriginLog implements Dot {
     this.bytes = reader.uint()
     const first = reader.uint()
     const bytesOpen = reader.uint()
-    if (first > 0 && first >= this.floor) {
-      this.#segments.push({ first, last: this.seq, bytes: bytesOpen, time: this.time })
-    }
     this.context.read(reader)
+    // A row of format 4 lacks the nil and the two fields after it, and its log has no replaced values.
+    const isCurrent = reader.nil()
+    this.lostTime = isCurrent ? reader.uint() : this.time
+    const prints = isCurrent ? decodePrints(reader.bin()) : ''
+    if (first > 0 && first >= this.floor) {
+      this.#segments.push({ first, last: this.seq, bytes: bytesOpen, time: this.time, prints })
+    }
     if (reader.at < bytes.length) this.fork = { seq: reader.uint(), at: reader.uint(), link: reader.bin().slice() }
   }
 
   loadSegment(first: number, bytes: Uint8Array): void {
     const reader = new Reader(bytes)
-    const segment = { first, last: reader.uint(), bytes: reader.uint(), time: reader.uint() }
+    const segment = { first, last: reader.uint(), bytes: reader.uint(), time: reader.uint(), prints: '' }
+    if (!reader.done) segment.prints = decodePrints(reader.bin())
     // Completed segments arrive in order. Insert each before the last, still growing segment, which `load` has already
     // added.
     const open = this.#segments.pop()
@@ -522,8 +574,16 @@ export class OriginLog implements Dot {
   }
 }
 
+export function sizeOfRow({ body, replaced }: Pick<LogRow, 'body' | 'replaced'>): number {
+  return body.length + (replaced?.length ?? 0)
+}
+
+function isFull({ first, last, prints }: GrowingSegment): boolean {
+  return last - first + 1 >= segmentDeltas || prints.length >= segmentPrints || prints === ''
+}
+
 /** Reads the time from an encoded delta, of which it is the first field. */
-function readTime(body: Uint8Array): number {
+export function readTime(body: Uint8Array): number {
   const reader = new Reader(body)
   reader.array()
   return reader.uint()

@@ -6,6 +6,7 @@ import { bigEndianBytes } from '../../base/encoding/bytes.ts'
 import type { RowReader, RowSink } from '../../base/row-interfaces.ts'
 import { none } from '../../base/collections/short-lists.ts'
 import { startChain, type Chain, type Delta } from '../../crdt/delta.ts'
+import { timeToMs } from '../../crdt/hybrid-clock.ts'
 import {
   covers,
   type Dot,
@@ -17,7 +18,7 @@ import {
 import type { ChainHead } from '../../wire/frame-types.ts'
 import { Anchors } from './context-anchors.ts'
 import { Context } from './causal-context.ts'
-import { OriginLog, type LogEntry, type Position } from './origin-delta-log.ts'
+import { OriginLog, sizeOfRow, type LogEntry, type Position } from './origin-delta-log.ts'
 import type { InternTable } from '../rows/intern-table.ts'
 import { Ranks } from './origin-order.ts'
 import type { SpaceBase } from '../rows/space-base.ts'
@@ -105,12 +106,24 @@ export class History implements Omit<SpaceBase, 'agents'> {
   }
 
   /** Records a delta whose writes were just applied. The caller must already have advanced the hash chain of `log`. */
-  append(log: OriginLog, { origin, seq, time, context }: Delta, body: Uint8Array, own: boolean): void {
+  append(log: OriginLog, delta: Delta, body: Uint8Array, replaced: Uint8Array | undefined, own: boolean): void {
+    const { origin, seq } = delta
     this.#advance(origin, seq)
     if (!own) this.#advancedSinceWrite.add(origin)
     else if (this.#advancedSinceWrite.size > 0) this.#advancedSinceWrite.clear()
-    log.append(body, ++this.lastLocalSeq, time, context)
-    this.logBytes += body.length
+    const row = { localSeq: ++this.lastLocalSeq, body, isPurged: false, replaced }
+    log.append(delta, row)
+    this.logBytes += sizeOfRow(row)
+  }
+
+  /**
+   * The log has every delta that this node has applied and that was written at this time or later, with the values that
+   * it replaced. Earlier ones may have been pruned, or have arrived in a snapshot. 0 if the log lacks nothing.
+   */
+  get completeSinceMs(): number {
+    let lostTime = 0
+    for (const log of this.logs.values()) lostTime = Math.max(lostTime, log.lostTime)
+    return lostTime === 0 ? 0 : timeToMs(lostTime) + 1
   }
 
   #advance(origin: OriginId, seq: number): void {

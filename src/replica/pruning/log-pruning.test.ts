@@ -4,6 +4,7 @@ import { deltaAt, ruleView, sawUpTo } from '../../conflicts/rules/space-view.ts'
 import { register } from '../../crdt/types/register.ts'
 import type { TypeOperation } from '../../crdt/crdt-type-interface.ts'
 import { table } from '../rows/row-keys.ts'
+import { sizeOfRow } from '../log/origin-delta-log.ts'
 import { missingDeltas } from '../log/missing-deltas.ts'
 
 test('[R7] the contexts of first deltas are stripped from a full log before any delta is pruned', () => {
@@ -70,7 +71,9 @@ test.each([
     const log = space.logs.get(origin)!
     expect([log.floor, rowsIn(rows, table.log)]).toEqual([expired + 1, writes - expired])
     expect(rowsIn(rows, table.segment)).toBe(expired < 256 ? 1 : 0)
-    const sizes = Array.from({ length: writes }, (_, at) => log.entry(at + 1)?.body.length ?? 0)
+    const sizes = Array.from({ length: writes }, (_, at) => log.entryOrRemainder(at + 1)).map((row) =>
+      row ? sizeOfRow(row) : 0,
+    )
     expect(space.history.logBytes).toBe(sizes.reduce((sum, size) => sum + size))
     expect(faults(rows, space)).toEqual([])
   }
