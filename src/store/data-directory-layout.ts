@@ -104,11 +104,25 @@ export async function inspectDirectory(dir: string): Promise<'new' | 'ours'> {
   return 'ours'
 }
 
-/** Writes the `format` file atomically. Until that file exists, the directory counts as new. */
-export async function createFormat(dir: string): Promise<void> {
+/** Writes the `format` file. Until that file exists, the directory counts as new. */
+export function createFormat(dir: string): Promise<void> {
+  return writeFormat(dir, formatText(formatVersion, new Date().toISOString()), new Date())
+}
+
+/** Gives an older directory this release's format version. It must precede the first write, which older releases misread. */
+export async function raiseFormat(dir: string): Promise<void> {
+  const path = join(dir, names.format)
+  const text = await readFile(path, 'utf8')
+  // The file keeps its time, which stands for the store's creation.
+  if (parseFormatVersion(text) !== formatVersion)
+    await writeFormat(dir, withFormatVersion(text, formatVersion), (await stat(path)).mtime)
+}
+
+async function writeFormat(dir: string, text: string, time: Date): Promise<void> {
   const fresh = join(dir, names.formatNew)
   await using file = await open(fresh, 'w')
-  await file.writeFile(formatText(formatVersion, new Date().toISOString()))
+  await file.writeFile(text)
+  await file.utimes(time, time)
   await file.sync()
   await rename(fresh, join(dir, names.format))
   await syncDirectory(dir)

@@ -13,14 +13,16 @@ import { SkeinError } from '../base/errors.ts'
  * Increase it when the previous release can no longer read what this one writes. Every release must still read all
  * versions from 4 on; see "Compatibility" in docs/internals/storage.md.
  */
-export const formatVersion = 4
+export const formatVersion = 5
+/** That of Skein 0.7 and 0.8. Its rows are read as they are, so such a directory only needs the new number. */
+const oldestVersion = 4
 export const formatFile = 'format'
 export const product = 'skein'
 const checkSeed = 0x736b6569 // "skei"
 
 /** Throws `store_older` or `store_newer` unless this release reads the directory or backup at `path`. */
 export function checkFormatVersion(kind: 'directory' | 'backup', path: string, version: number): void {
-  if (version === formatVersion) return
+  if (version >= oldestVersion && version <= formatVersion) return
   const details = { [kind === 'directory' ? 'dir' : 'file']: path, version, reads: formatVersion }
   if (version > formatVersion) {
     const message = `${path} has format version ${version}; this version of Skein reads ${formatVersion}.`

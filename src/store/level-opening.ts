@@ -18,6 +18,7 @@ import {
   makeDirectory,
   quarantineDirectory,
   quarantineRedoLog,
+  raiseFormat,
   names,
   removeLeftovers,
   syncDirectory,
@@ -356,6 +357,7 @@ export async function openDirectory(
     const last = lastOf(opened)
     let mark: HighWaterMark | undefined
     try {
+      await raiseFormat(dir)
       // When LevelDB opened, it wrote its log into synced tables, so even a batch that a crash interrupted is on disk.
       mark = new HighWaterMark(join(dir, names.mark), reading.sequence, last)
       const redo = new RedoLog(join(dir, names.redo), tail)
