@@ -1,6 +1,6 @@
 /** Follows the values of a field back through the log to where they parted, as Git finds a merge base. */
 import { none } from '../../base/collections/short-lists.ts'
-import { hasExpired, rootPath, sameDot, type Path } from '../../crdt/cell-model-and-merge.ts'
+import { hasDot, hasExpired, rootPath, sameDot, type Path, type Sibling } from '../../crdt/cell-model-and-merge.ts'
 import { decodeDelta, type CellWrite } from '../../crdt/delta.ts'
 import type { Field } from '../../crdt/field-overlap.ts'
 import { isSameField, sourcesOfNumbers, type NumberSource } from '../../crdt/number-changes.ts'
@@ -63,6 +63,18 @@ export class EntryLog {
   writeAt(dot: Dot, field: Field): CellWrite | undefined {
     const delta = this.at(dot)
     return delta?.writes[this.#positionIn(delta, field)]
+  }
+
+  /** Returns the value with this dot, if one of the `successors` replaced it here. Its own write may have been pruned. */
+  replacedAt(dot: Dot, field: Field, successors: readonly Dot[]): Sibling | undefined {
+    for (const successor of successors) {
+      if (!hasDot(this.writeAt(successor, field)?.supersedes ?? none, dot)) continue
+      const values = this.#space.replacedBy(successor)
+      this.#leftBytes -= values.reduce((sum, { value }) => sum + stepBytes + value.length, lookupBytes)
+      const found = values.find((old) => old.key === this.#key && sameDot(old, dot) && isSameField(old, field))
+      if (found !== undefined) return found
+    }
+    return undefined
   }
 
   /** Returns how a write arrived at its number, if it has logged that. */
@@ -205,11 +217,16 @@ export function startOfDispute(log: EntryLog, dispute: Dispute, nowMs: number): 
   if (dispute.values.some(({ path }) => path !== dispute.path)) return none
   const ancestry = new Ancestry(log, dispute.values)
   const creations: Dot[] = []
+  const visited: Dot[] = []
   for (let next = ancestry.newest; next !== undefined; next = ancestry.newest) {
     const write = log.writeAt(next.dot, dispute)
+    if (ancestry.hasMet) {
+      const start = write ?? log.replacedAt(next.dot, dispute, visited)
+      const isKnown = start?.value !== undefined && !log.isExhausted && ancestry.frontier.length === 1
+      return isKnown && !hasExpired(start, nowMs) ? [{ value: start.value }] : none
+    }
     if (write?.value === undefined || log.isExhausted) return none
-    if (ancestry.hasMet)
-      return ancestry.frontier.length > 1 || hasExpired(write, nowMs) ? none : [{ value: write.value }]
+    visited.push(next.dot)
     if (write.supersedes.length === 0) creations.push(next.dot)
     ancestry.replace(next, write.supersedes)
   }

@@ -1,6 +1,7 @@
 /** The read-only view of a space that conflict detection uses: current values, and the deltas in its logs. */
 import { decodeDelta, type Delta } from '../../crdt/delta.ts'
 import { covers, type Dot, type OriginId, type Seen } from '../../crdt/version-vector.ts'
+import { decodeReplaced, type ReplacedValue } from '../../replica/log/replaced-values.ts'
 import type { Space } from '../../replica/space.ts'
 import type { Entry } from '../../crdt/change-set.ts'
 
@@ -29,6 +30,8 @@ export interface SpaceView {
   body(dot: Dot): Uint8Array | undefined
   /** Returns an encoded delta, or what a purge has left of it, with its position in this node's log. */
   logged(dot: Dot): { readonly body: Uint8Array; readonly localSeq: number } | undefined
+  /** Returns the values that a delta in the log removed on this node. */
+  replacedBy(dot: Dot): readonly ReplacedValue[]
 }
 
 export function ruleView(space: Space): SpaceView {
@@ -43,6 +46,10 @@ export function ruleView(space: Space): SpaceView {
     delta: (dot) => deltaAt(space, dot),
     body: (dot) => bodyAt(space, dot),
     logged: ({ origin, seq }) => space.logs.get(origin)?.entryOrRemainder(seq),
+    replacedBy: ({ origin, seq }) => {
+      const row = space.logs.get(origin)?.entryOrRemainder(seq)
+      return row === undefined ? [] : decodeReplaced(space, decodeDelta(origin, seq, row.body), row.replaced).values
+    },
   }
 }
 
