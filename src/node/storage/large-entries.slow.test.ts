@@ -53,6 +53,8 @@ test('[R50] [R51] with an empty cache and a watcher, a call reads a few rows of 
     await node.flush()
     node.replica.open('s').entries.leaveCache()
     get.mockClear()
+    // These entries are small enough for the log to keep their values, unless the disk is short of room.
+    if (name.startsWith('delete')) vi.spyOn(node.replica.room, 'isShort', 'get').mockReturnValue(true)
     await call()
     await watch.next()
     await node.flush()

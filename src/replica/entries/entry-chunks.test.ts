@@ -1,4 +1,5 @@
 import { describe, expect, test, vi } from 'vitest'
+import { limits } from '../../base/limits.ts'
 import { State } from '../../../test/support/crdt/state.test-model.ts'
 import { seeds } from '../../../test/support/random-runs.ts'
 import { writeDirectoriesOf05 } from '../../../test/support/replica/old-directories.test-kit.ts'
@@ -150,7 +151,8 @@ describe('a long log', () => {
 
   test('[R51] a deletion reads and writes a few rows, on a peer too, and spares what its writer had not seen', () => {
     const [a, b] = [new Side('a'), new Side('b')]
-    a.append(0, 800, 3_600_000)
+    a.append(0, 2000, 3_600_000)
+    expect(a.entry.cellBytes).toBeGreaterThan(limits.replacedBytes)
     b.pull(a)
     b.write(log, 'append', { values: ['concurrent'] })
     for (const side of [a, b]) side.restart()

@@ -88,7 +88,7 @@ export function* purgeLog(space: Space, purge: Purge): Generator<number, void, v
   let changed = 0
   // A deletion, or a write that the purge had not seen, stays intact, but loses the purged values that it replaced.
   const visit = (delta: Delta, row: LogRow, log: OriginLog): void => {
-    if (![...delta.writes, ...delta.clears].some(({ key }) => isPurged(key))) return
+    if (delta.seq > log.storedSeq || ![...delta.writes, ...delta.clears].some(({ key }) => isPurged(key))) return
     const isRedacted = delta.writes.some(({ key }) => isErased(key, delta))
     const replaced = decodeReplaced(space, delta, row.replaced)
     const erased = replaced.values.filter((old) => isErased(old.key, old))
@@ -103,8 +103,7 @@ export function* purgeLog(space: Space, purge: Purge): Generator<number, void, v
     space.touch()
     changed++
   }
-  const stored = space.history.durableVector()
-  for (const _step of visitLog(space, stored, purge, visit)) {
+  for (const _step of visitLog(space, new Map(space.vector), purge, visit)) {
     yield changed
     changed = 0
   }

@@ -38,7 +38,9 @@ import { KeyWriter, Views, table } from '../rows/row-keys.ts'
  * fine-grained pruning, and large enough that segments are few.
  */
 const segmentDeltas = 256
-/** A segment also ends at this many prints, because every batch rewrites those of the last segment. */
+/** A segment also ends at this size, so that pruning it does not take much of the log. */
+const segmentBytes = 1_048_576
+/** And at this many prints, because every batch rewrites those of the last segment. */
 const segmentPrints = 2048
 /** A search for keys examines this many segments in one step, which takes about a millisecond. */
 const searchedSegments = 1024
@@ -578,8 +580,8 @@ export function sizeOfRow({ body, replaced }: Pick<LogRow, 'body' | 'replaced'>)
   return body.length + (replaced?.length ?? 0)
 }
 
-function isFull({ first, last, prints }: GrowingSegment): boolean {
-  return last - first + 1 >= segmentDeltas || prints.length >= segmentPrints || prints === ''
+function isFull({ first, last, bytes, prints }: GrowingSegment): boolean {
+  return last - first + 1 >= segmentDeltas || bytes >= segmentBytes || prints.length >= segmentPrints || prints === ''
 }
 
 /** Reads the time from an encoded delta, of which it is the first field. */

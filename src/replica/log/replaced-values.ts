@@ -17,6 +17,7 @@ import { isReservedKey } from '../../base/reserved-keys.ts'
 import { hasDot, hasExpired, type Path, type Sibling, type TypeId } from '../../crdt/cell-model-and-merge.ts'
 import type { CellWrite, ClearEntry, Delta } from '../../crdt/delta.ts'
 import { timeToMs } from '../../crdt/hybrid-clock.ts'
+import { budget } from '../../crdt/types/budget/budget.ts'
 import { counter } from '../../crdt/types/counter.ts'
 import { flag } from '../../crdt/types/flag.ts'
 import { list } from '../../crdt/types/list.ts'
@@ -58,7 +59,9 @@ const firstOriginTag = 8
  * The types whose cells hold an application's values. A text or doc rewrites its cells when it is compacted, so those are
  * kept only when the entry is deleted.
  */
-const valueTypes: ReadonlySet<TypeId> = new Set([register, record, counter, set, flag, log, list].map(({ id }) => id))
+const valueTypes: ReadonlySet<TypeId> = new Set(
+  [register, record, counter, set, flag, log, list, budget].map(({ id }) => id),
+)
 
 const writer = new Writer()
 const nothing: Replaced = { values: [], absentBefore: [], absentAfter: [], incomplete: [] }

@@ -316,8 +316,8 @@ export const replicaFaults: readonly Fault[] = [
   {
     name: 'purge: the log loses the purge when it is reopened',
     file: 'src/replica/log/origin-delta-log.ts',
-    find: 'if (seq >= this.floor) this.#put(sink, seq, localSeq, body, true)',
-    replace: 'if (seq < this.floor) this.#put(sink, seq, localSeq, body, true)',
+    find: 'if (seq >= this.floor) this.#put(sink, seq, purged)',
+    replace: 'if (seq < this.floor) this.#put(sink, seq, purged)',
     tests: purge,
   },
   {
