@@ -165,8 +165,7 @@ export const settings = {
   },
   retentionBytes: {
     reader: bytes,
-    fallback: '64MiB',
-    help: 'The size of the log that each space retains. It can grow to four times as much while a node is unreachable, and further if no other disk has the changes.',
+    help: 'The size of the log that each space retains. The default is 1 GiB where the disk allows, and at least 64 MiB. It can grow to four times as much while a node is unreachable, and further if no other disk has the changes.',
   },
   auditMs: {
     reader: duration,

@@ -31,8 +31,8 @@ async function expectHealthy(host: Daemon, peers: readonly Daemon[]): Promise<vo
 
 async function nodeProblems(host: Daemon): Promise<readonly unknown[]> {
   const { problems } = (await json(host, 'health')) as { problems: { kind: string }[] }
-  // The small log shortens the history, which is a problem of the kind `maintenance`.
-  return problems.filter(({ kind }) => kind !== 'maintenance')
+  // The small log shortens the history, which is a problem of its own.
+  return problems.filter(({ kind }) => kind !== 'history')
 }
 
 test('[FL18] a single host is unaffected by a diskless node that read and closed', async () => {

@@ -233,15 +233,20 @@ test('a paying customer who was not provisioned is affected', async () => {
   })
 })
 
-test('history shorter than the configured retention is reported', async () => {
+test('a history of under an hour is reported with the agent that wrote most, and a longer one as maintenance', async () => {
   const { node, report } = await openService()
   const space = node.space('shop')
-  for (let at = 0; at < 1_000; at++) space.register('k').set(String(at).repeat(200))
+  for (let at = 0; at < 1_000; at++) {
+    space.as({ agent: 'busy' }).counter('n').incr(1)
+    if (at % 10 === 0) space.as({ agent: 'rogue' }).register('k').set(String(at).repeat(2_000))
+  }
   await node.prune({ retentionBytes: 20_000 })
+  const summary = expect.stringMatching(/^The history of shop goes back only .*, and rogue wrote 9\d% /) as string
+  expect(await report()).toMatchObject({ problems: [{ kind: 'history', summary, page: ['changes', 'shop'] }] })
+  const history = node.replica.open('shop').history
+  history.earlyPrune = { atMs: node.now() - 7_200_000, untilMs: node.now() + 7_200_000 }
   expect(await report()).toMatchObject({
-    problems: [
-      { kind: 'maintenance', summary: expect.stringContaining('The history of shop goes back only') as string },
-    ],
+    problems: [{ kind: 'maintenance', summary: 'The history of shop goes back only 2 h' }],
   })
 })
 

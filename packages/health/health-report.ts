@@ -2,7 +2,7 @@
  * Builds the health report: the fleet's current problems, most severe first. The console, the CLI, the metrics and the
  * alerts all use this list. Each root cause is reported once, at the severity of its worst effect.
  */
-import { asList, countText, durationText, listText, SkeinError, valueText } from '@skein/core/base'
+import { asList, countText, durationText, listText, shellQuote, SkeinError, valueText } from '@skein/core/base'
 import { idOfTask, taskPrefix } from '@skein/core/primitives'
 import { driftText } from './event-text.ts'
 import type { Conflict } from '@skein/core'
@@ -39,6 +39,9 @@ declare module '@skein/core/plugin' {
   }
 }
 
+/** With less history than this, an operator who is called to an incident finds its start missing. */
+const minHistoryMs = 3_600_000
+
 /** The kinds of problem, most severe first. Plugins may add more. */
 const problemKinds = [
   'isolated',
@@ -49,6 +52,7 @@ const problemKinds = [
   'redundancy',
   'node',
   'lag',
+  'history',
   'tasks',
   'decision',
   'budget',
@@ -559,18 +563,21 @@ async function screensFor(
 
 function retentionProblems({ node }: Service, spaces: readonly string[]): readonly HealthProblem[] {
   return spaces.flatMap((space) => {
-    const { atMs = 0, untilMs = 0 } = node.replica.find(space)?.history.earlyPrune ?? {}
+    const history = node.replica.find(space)?.history
+    const { atMs = 0, untilMs = 0 } = history?.earlyPrune ?? {}
     if (untilMs < node.now()) return []
-    const summary = `The history of ${space} goes back only ${durationText(node.now() - atMs)}`
-    const detail = 'Its log exceeds `retentionBytes`, or was shortened because the disk was full.'
-    return [
-      createProblem(
-        'maintenance',
-        [summary, detail, 'Raise `retentionBytes` if the disk has room, or reduce the write rate.'],
-        ['data', space],
-        { space },
-      ),
-    ]
+    const reachMs = node.now() - atMs
+    const summary = `The history of ${space} goes back only ${durationText(reachMs)}`
+    const cause = 'Its log exceeds `retentionBytes`, or was shortened because the disk was full.'
+    const remedy = 'Raise `retentionBytes` if the disk has room, or reduce the write rate.'
+    if (reachMs >= minHistoryMs)
+      return [createProblem('maintenance', [summary, cause, remedy], ['data', space], { space })]
+    const writer = history?.writers.largest
+    const most =
+      writer === undefined ? '' : `, and ${writer.agent} wrote ${Math.round(100 * writer.share)}% of the recent bytes`
+    const detail = `${cause} Older changes can be neither listed nor undone.`
+    const check = `See what the agents write: \`skein log ${shellQuote(space)}\`. If that is intended, raise \`retentionBytes\`.`
+    return [createProblem('history', [summary + most, detail, check], ['changes', space], { space })]
   })
 }
 

@@ -18,7 +18,7 @@ import {
   string,
   type Schema,
 } from '../base/schema.ts'
-import type { Retention } from '../replica/pruning/log-pruning.ts'
+import { minRetentionBytes, type Retention } from '../replica/pruning/log-pruning.ts'
 import type { SkeinNode } from '../node/node.ts'
 import { openComposed } from './features.ts'
 import type { NetworkConfig } from '../node/config.ts'
@@ -61,7 +61,8 @@ export interface OpenOptions {
   readonly durability?: Durability
   /**
    * Retention settings:
-   * - `retentionMs` and `retentionBytes` limit the delta log of each space. The defaults are one day and 64 MiB.
+   * - `retentionMs` and `retentionBytes` limit the delta log of each space. The defaults are one day and 1 GiB, or less
+   *   if the disk has little room or many spaces have large logs, but at least 64 MiB. Without a disk it is 64 MiB.
    * - `auditMs` applies to the audit log, which by default keeps its newest 500,000 lines.
    * - `tasksMs` applies to finished tasks. The default is 30 days, but tasks with a receipt for their effect are kept
    *   for ten years.
@@ -271,7 +272,8 @@ async function open(options: OpenOptions): Promise<SkeinNode> {
   const { durability = memory ? 'memory' : 'disk' } = options
   if (memory && durability !== 'memory')
     throw invalid(`durability ${durability} requires a dir, and cannot be used with memory: true`)
-  const { auditMs, tasksMs, ...retention } = { retentionMs: dayMs, retentionBytes: 64 * 1024 * 1024, ...options.log }
+  const { auditMs, tasksMs, ...retention } = { retentionMs: dayMs, ...options.log }
+  if (memory) retention.retentionBytes ??= minRetentionBytes
   const joinToken = options.joinToken === undefined ? undefined : parseJoinToken(options.joinToken)
   const networking = networkingOf(options)
   const { arbiterSessionMs: sessionMs } = options

@@ -211,7 +211,12 @@ export async function start(
     onCorruption,
     agent: 'operator',
     durability: config.durability,
-    log: { retentionMs, retentionBytes, tasksMs, ...(auditMs !== undefined && { auditMs }) },
+    log: {
+      retentionMs,
+      tasksMs,
+      ...(retentionBytes !== undefined && { retentionBytes }),
+      ...(auditMs !== undefined && { auditMs }),
+    },
     cacheBytes: config.cacheBytes,
     documentCacheBytes: config.documentCacheBytes,
     documentBytes: config.documentBytes,

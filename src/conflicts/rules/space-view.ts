@@ -115,6 +115,8 @@ interface KnowledgeRun {
  */
 const runsByView = new WeakMap<SpaceView, Map<string, KnowledgeRun>>()
 const maxCachedRuns = 1024
+/** The scan does not pause, so it treats more distant deltas as pruned. This is about 64 MiB of small writes. */
+const maxScannedDeltas = 500_000
 
 function runEndingAt(
   space: SpaceView,
@@ -124,7 +126,7 @@ function runEndingAt(
 ): KnowledgeRun {
   const mentionIn = (at: number): Dot | undefined =>
     space.delta({ origin, seq: at })?.context.find((dot) => dot.origin === other)
-  const floor = space.floor(origin)
+  const floor = Math.max(space.floor(origin), seq - maxScannedDeltas)
   for (let at = seq; at >= floor; at--) {
     if (at === cached?.to) return { ...cached, to: seq }
     const mention = mentionIn(at)
@@ -139,7 +141,7 @@ function sawBeforeMention(space: SpaceView, { origin, seq }: Dot, other: OriginI
   for (let at = seq + 1; at <= space.head(origin); at++) {
     // The log no longer has this delta, so it is unknown whether the writer learned of `other` only then. Assume that
     // the writer had seen nothing from `other`.
-    if (space.delta({ origin, seq: at }) === undefined) return 0
+    if (at > seq + maxScannedDeltas || space.delta({ origin, seq: at }) === undefined) return 0
     const next = space.delta({ origin, seq: at })?.context.find((dot) => dot.origin === other)
     if (next === undefined) continue
     const early = space.seenEarly(origin, other)

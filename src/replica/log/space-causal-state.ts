@@ -21,6 +21,7 @@ import { Context } from './causal-context.ts'
 import { OriginLog, sizeOfRow, type LogEntry, type Position } from './origin-delta-log.ts'
 import type { InternTable } from '../rows/intern-table.ts'
 import { Ranks } from './origin-order.ts'
+import { RecentWriters } from './recent-writers.ts'
 import type { SpaceBase } from '../rows/space-base.ts'
 
 /**
@@ -77,6 +78,7 @@ export class History implements Omit<SpaceBase, 'agents'> {
    * `untilMs` is when its retention period would have ended.
    */
   earlyPrune: { readonly atMs: number; readonly untilMs: number } | undefined
+  readonly writers: RecentWriters = new RecentWriters()
   /** A counter that increases whenever the result of `durableVector` may have changed. */
   durableVersion = 0
   /**

@@ -20,6 +20,29 @@ export interface Retention {
   readonly maxBytes?: number
 }
 
+/** Without `retentionBytes`, the size follows the disk. See `defaultRetentionBytes`. */
+export type RetentionSettings = Omit<Retention, 'retentionBytes'> & { readonly retentionBytes?: number | undefined }
+
+/** The least of the default size of a log. A node without a disk has this size. */
+export const minRetentionBytes: number = 64 * 2 ** 20
+const maxRetentionBytes = 2 ** 30
+/** What the large logs of a node share. Their index takes up to about 1 % of it in memory. */
+const maxSharedBytes = 4 * 2 ** 30
+/** The share of the disk's room for logs. At the hard limit of four times the size, they take half of the room. */
+const diskShare = 1 / 8
+
+/**
+ * Returns the size to which each log is pruned by default: 1 GiB, or less if the disk has little room or many spaces have
+ * large logs. The room includes what the logs take now, so the result does not fall as they grow.
+ */
+export function defaultRetentionBytes(logSizes: readonly number[], freeBytes: number): number {
+  const roomBytes = logSizes.reduce((sum, sizeBytes) => sum + sizeBytes, freeBytes)
+  // A log that was just pruned to the least size must still count.
+  const large = logSizes.filter((sizeBytes) => sizeBytes > minRetentionBytes / 2).length
+  const shareBytes = Math.min(diskShare * roomBytes, maxSharedBytes) / Math.max(large, 1)
+  return Math.floor(Math.min(Math.max(shareBytes, minRetentionBytes), maxRetentionBytes))
+}
+
 export interface PruneFrontier {
   /** Reports whether every roster member has stored the log up to this sequence number. */
   isStable(space: Space, log: OriginLog, seq: number): boolean
