@@ -106,6 +106,7 @@ export type {
   CellSibling,
   HistoryChange,
   HistoryItem,
+  HistoryValue,
   Read,
   TextFormat,
   TextReadOptions,

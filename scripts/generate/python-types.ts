@@ -22,6 +22,7 @@ const typeSources: Readonly<Record<string, string>> = {
   ChildPrefix: 'prefixes.prefixes',
   HistoryPage: 'history',
   HistoryItem: 'history.items',
+  HistoryValue: 'history.items.replaced',
   CellChange: 'history.items.changes',
   WriteResponse: 'op',
   Reached: 'op.reached',

@@ -100,7 +100,14 @@ export const historyFields = {
   cleared: boolean,
   'purged?': boolean,
   'picked?': boolean,
-  changes: listOf(object({ type: string, path: anything, 'value?': anything, supersedes: listOf(dot) })),
+  changes: listOf(
+    object({ type: string, path: anything, 'value?': anything, 'expired?': boolean, supersedes: listOf(dot) }),
+  ),
+  'replaced?': {
+    ...listOf(object({ type: string, path: anything, value: anything, agent: string, at: integer })),
+    description: 'The values that the change overwrote or deleted, oldest first, with their authors.',
+  },
+  'partial?': { ...boolean, description: '`replaced` lacks values that were too large, purged or not kept.' },
 }
 
 const entryChanged = object({

@@ -76,6 +76,8 @@ REPETITION: Final[Mapping[str, Repetition]] = {
     "list": "read",
     "listPresence": "read",
     "listTasks": "read",
+    "log": "read",
+    "logCounts": "read",
     "me": "read",
     "memories": "read",
     "nextTask": "idempotent",

@@ -80,6 +80,7 @@ __all__ = [
     "Grant",
     "HistoryItem",
     "HistoryPage",
+    "HistoryValue",
     "Identity",
     "IndexStatus",
     "LastWriteWinsEntries",
@@ -520,7 +521,16 @@ class CellChange(View):
     type: str
     path: Any
     value: Any
+    expired: bool | None
     supersedes: list[Dot]
+
+
+class HistoryValue(View):
+    type: str
+    path: Any
+    value: Any
+    agent: str
+    at: int
 
 
 class HistoryItem(View):
@@ -532,6 +542,10 @@ class HistoryItem(View):
     purged: bool | None
     picked: bool | None
     changes: list[CellChange]
+    replaced: list[HistoryValue] | None
+    """The values that the change overwrote or deleted, oldest first, with their authors."""
+    partial: bool | None
+    """`replaced` lacks values that were too large, purged or not kept."""
 
 
 class HistoryPage(Outcome):
@@ -1409,6 +1423,10 @@ class ConflictHistoryItem(View):
     purged: bool | None
     picked: bool | None
     changes: list[CellChange]
+    replaced: list[HistoryValue] | None
+    """The values that the change overwrote or deleted, oldest first, with their authors."""
+    partial: bool | None
+    """`replaced` lacks values that were too large, purged or not kept."""
     is_disputed: bool
     seen_by: list[str]
 

@@ -63,6 +63,14 @@ class WithSpace(unittest.TestCase):
 
 
 class Handles(WithSpace):
+    def test_history_has_the_replaced_values(self):
+        task = self.space.as_(agent="scout").record("t/replaced")
+        for status in ("todo", "done"):
+            task.set({"status": status})
+        created, changed = task.history()
+        self.assertIsNone(created.replaced)
+        self.assertEqual([(old.value, old.agent) for old in changed.replaced], [("todo", "scout")])
+
     def test_reads_and_receipts_have_attributes(self):
         task = self.space.as_(agent="scout", reason="für Ada").record("t/1")
         receipt = task.set({"status": "todo"})

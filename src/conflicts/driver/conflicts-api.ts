@@ -421,7 +421,8 @@ export class NodeConflicts {
     const all: (HistoryItem & { readonly key: string })[] = []
     for (const key of keys.slice(0, maxHistoryKeys)) {
       const { items } = await this.#node.history(space, key)
-      for (const item of items) all.push({ key, ...item })
+      // A conflict is sent to webhooks and models with its history, which the replaced values would double.
+      for (const { replaced: _replaced, partial: _partial, ...item } of items) all.push({ key, ...item })
     }
     all.sort((a, b) => a.at - b.at)
     const first = all.findIndex(({ dot }) => hasDot(disputed, dot))

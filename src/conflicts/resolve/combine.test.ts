@@ -54,7 +54,7 @@ describe('[M92] each change is counted once', () => {
       { side: 'agent-b', by: 2, writes: 1 },
     ]
     expect(a.only().numbers).toMatchObject([{ field: 'n', start: 10, value: 12, changes, combined: 15 }])
-    expect(a.only().started, 'the log lacks the first value').toBeUndefined()
+    for (const site of [a, b]) expect(site.only().started).toEqual([{ path: ['n'], value: 10 }])
     expect([combine(a), valueAt(a)]).toEqual(['closed', 15])
   })
 

@@ -130,9 +130,18 @@ export interface HistoryChange {
   readonly type: string
   /** The location in the entry: the field path in a record, or the element in a set. */
   readonly path: Value
-  /** Undefined for a removal. */
+  /** Undefined for a removal, and for a value that has expired. */
   readonly value: Value | undefined
+  readonly expired?: true
   readonly supersedes: readonly Dot[]
+}
+
+/** A value that a change overwrote or deleted. */
+export interface HistoryValue extends Pick<HistoryChange, 'type' | 'path'> {
+  readonly value: Value
+  /** Who had written it, and when. */
+  readonly agent: string
+  readonly at: number
 }
 
 export interface HistoryItem {
@@ -148,4 +157,8 @@ export interface HistoryItem {
   /** Set if the change picked a side of a conflict. It removed rival values, and their fields remain. */
   readonly picked?: true
   readonly changes: readonly HistoryChange[]
+  /** The values that the change overwrote or deleted, oldest first, except those that have expired. Absent if none. */
+  readonly replaced?: readonly HistoryValue[]
+  /** Set if `replaced` lacks values, because they were too large or were purged, or the disk was nearly full. */
+  readonly partial?: true
 }

@@ -16,12 +16,15 @@ interface HistoryText {
   readonly purged?: boolean
   readonly picked?: boolean
   readonly changes: readonly HistoryChange[]
+  readonly replaced?: readonly Omit<HistoryChange, 'supersedes'>[]
+  readonly partial?: boolean
 }
 
 interface HistoryChange {
   readonly type: string
   readonly path: unknown
   readonly value?: unknown
+  readonly expired?: boolean
   readonly supersedes: readonly unknown[]
 }
 
@@ -83,23 +86,43 @@ const describers: Readonly<Record<string, Describer>> = {
 /** Returns a description of each history item. The items must be sorted from oldest to newest. */
 export function historyTexts(items: readonly HistoryText[]): string[] {
   const lastValues = new Map<string, unknown>()
-  return items.map(({ key = '', cleared, purged, picked, changes }) => {
+  return items.map(({ key = '', cleared, purged, picked, changes, replaced = [] }) => {
+    const cellOf = ({ type, path }: Omit<HistoryChange, 'supersedes'>): string => `${type} ${nameOf(path)} ${key}`
+    if (!cleared) for (const old of replaced) lastValues.set(cellOf(old), old.value)
     const actions: Action[] = []
     if (cleared) actions.push(...describeClear(changes[0]?.type))
     if (purged === true) actions.push(['(purged)'])
     for (const change of changes) {
-      const cell = `${change.type} ${nameOf(change.path)} ${key}`
-      actions.push(
-        ...(describers[change.type] ?? (picked === true ? pickActions : fieldActions))(
-          change,
-          lastValues.get(cell),
-          changes,
-        ),
-      )
+      const cell = cellOf(change)
+      const describe = describers[change.type] ?? (picked === true ? pickActions : fieldActions)
+      if (change.expired === true) actions.push(['wrote a value that has expired'])
+      else actions.push(...describe(change, lastValues.get(cell), changes))
       lastValues.set(cell, change.value)
     }
     return joinActions(actions)
   })
+}
+
+/** Describes a change without its neighbours in the entry's history. */
+export function changeText(item: HistoryText): string {
+  return historyTexts([item]).join('')
+}
+
+/** Describes what a change replaced, such as `stage = lead`. It is empty if the change's own description says it all. */
+export function replacedText({ cleared, replaced = [], partial }: HistoryText): string {
+  const texts = replaced.flatMap(({ type, path, value }) => {
+    if (type === 'record' || type === 'register')
+      return joinActions(fieldActions({ type, path, value, supersedes: [] }))
+    if (type === 'log' || (type === 'list' && partsOf(path)[0] === 'v')) return valueText(value)
+    if (type === 'flag') return value === true ? 'enabled' : 'disabled'
+    return cleared && type === 'set' && value === true ? valueText(path) : []
+  })
+  const totals = cleared ? replaced.filter(({ type }) => type === 'counter') : []
+  if (totals.length > 0) texts.push(String(totals.reduce((sum, { value }) => sum + balanceOf(value), 0)))
+  const document = replaced.find(({ type }) => type === 'text' || type === 'doc')
+  if (document !== undefined) texts.push(`a ${document.type}`)
+  if (partial === true) texts.push(texts.length === 0 ? '(not kept)' : '(and more)')
+  return texts.join(', ')
 }
 
 /**

@@ -1,13 +1,14 @@
-/** The history of an entry, read from this node's log: each change with its agent, time and reason. */
+/** The history of an entry, read from this node's log: each change with its agent, time, reason and what it replaced. */
+import { limits } from '../../base/limits.ts'
 import { decodeValue } from '../../base/encoding/msgpack.ts'
-import { pathValue } from '../../crdt/cell-model-and-merge.ts'
+import { compareSiblings, hasExpired, pathValue, type TypeId } from '../../crdt/cell-model-and-merge.ts'
 import { timeToMs } from '../../crdt/hybrid-clock.ts'
 import { notesTypeId } from '../../crdt/crdt-type-interface.ts'
 import { keptNotePath } from '../../crdt/entry-notes.ts'
 import { typeOf } from '../../crdt/types/all-types.ts'
 import type { HistoryItem } from '../../crdt/handles/access-interface.ts'
 import type { Space } from '../../replica/space.ts'
-import { readLog, type LoggedChange } from './logged-changes.ts'
+import { changesByEntry, readLog, type EntryChange } from './logged-changes.ts'
 
 /** Selects a page of a history: at most `limit` items after a given item. */
 export interface HistoryPageOptions {
@@ -32,6 +33,7 @@ export interface HistoryPage {
 export async function historyOf(
   space: Space,
   key: string,
+  nowMs: number,
   mayRead: () => Promise<void>,
   { after, limit = Infinity, maxBytes = Infinity }: HistoryPageOptions = {},
 ): Promise<HistoryPage> {
@@ -41,43 +43,62 @@ export async function historyOf(
   const from = after && space.logs.get(after.dot.origin)?.entryOrRemainder(after.dot.seq)?.localSeq
   let sizeBytes = 0
   let isTruncated = false
-  for await (const change of readLog(space, { keys: [key], after: from }, mayRead)) {
-    const item = itemOf(change, key)
+  for await (const logged of readLog(space, { keys: [key], after: from }, mayRead)) {
+    const change = changesByEntry(logged).find((each) => each.key === key)
+    const item = change && historyItemOf(change, nowMs)
     if (item === undefined || (from === undefined && after !== undefined && item.at <= after.at)) continue
     items.push(item)
     // Once `maxBytes` is reached, the page takes one more item and then ends.
     isTruncated = sizeBytes >= maxBytes
-    sizeBytes += change.sizeBytes
+    sizeBytes += logged.sizeBytes
     if (isTruncated || items.length >= limit) break
   }
   return { items, isTruncated }
 }
 
-/** The changes that a delta made to an entry. */
-function itemOf({ delta, isPurged }: LoggedChange, key: string): HistoryItem | undefined {
-  const { origin, seq } = delta
-  const writes = delta.writes.filter((write) => write.key === key && write.type !== notesTypeId)
-  const cleared = delta.clears.some((clear) => clear.key === key)
-  if (writes.length === 0 && !cleared) return undefined
+/** Leaves out the values that have expired by `nowMs`. */
+export function historyItemOf(change: EntryChange, nowMs: number): HistoryItem {
+  const { delta, isCleared } = change
+  const writes = change.writes.filter(({ type }) => type !== notesTypeId)
   const notes = new Set(
-    delta.writes.flatMap((write) =>
-      write.key === key && write.type === notesTypeId && write.value !== undefined ? write.path : [],
-    ),
+    change.writes.flatMap(({ type, path, value }) => (type === notesTypeId && value !== undefined ? path : [])),
   )
   const isPick = notes.size > 0 && writes.some(({ type, path }) => notes.has(keptNotePath(type, path)))
+  // In a redacted copy, a clear that deleted nothing marks a purged entry.
+  const isPurged = change.isPurged && isCleared && change.replaced.length === 0
+  const live = change.replaced.filter((old) => !hasExpired(old, nowMs))
+  // An item must fit in a response, as the writes of a delta do.
+  let leftBytes = limits.deltaBytes
+  const replaced = live
+    .filter(({ path, value }, at) => at < limits.deltaWrites && (leftBytes -= path.length + value.length) >= 0)
+    .sort(compareSiblings)
+    .map(({ type, path, value, agent, time }) => ({
+      type: typeName(type),
+      path: pathValue(path),
+      value: decodeValue(value),
+      agent,
+      at: timeToMs(time),
+    }))
   return {
-    dot: { origin, seq },
+    dot: { origin: delta.origin, seq: delta.seq },
     at: timeToMs(delta.time),
     agent: delta.agent,
     reason: delta.reason,
-    cleared: cleared && !isPurged,
-    ...(isPurged && cleared && { purged: true as const }),
+    cleared: isCleared && !isPurged,
+    ...(isPurged && { purged: true as const }),
     ...(isPick && { picked: true as const }),
     changes: writes.map((write) => ({
-      type: typeOf(write.type)?.name ?? `unknown ${write.type}`,
+      type: typeName(write.type),
       path: pathValue(write.path),
-      value: write.value && decodeValue(write.value),
+      value: write.value === undefined || hasExpired(write, nowMs) ? undefined : decodeValue(write.value),
+      ...(write.value !== undefined && hasExpired(write, nowMs) && { expired: true as const }),
       supersedes: write.supersedes,
     })),
+    ...(replaced.length > 0 && { replaced }),
+    ...(!isPurged && (change.isIncomplete || replaced.length < live.length) && { partial: true as const }),
   }
+}
+
+function typeName(id: TypeId): string {
+  return typeOf(id)?.name ?? `unknown ${id}`
 }

@@ -1,9 +1,10 @@
 /** Reads a space's log for people and tools: each delta with what it replaced on this node. */
-import { decodeDelta, type Delta } from '../../crdt/delta.ts'
+import { notesTypeId } from '../../crdt/crdt-type-interface.ts'
+import { decodeDelta, type CellWrite, type Delta } from '../../crdt/delta.ts'
 import { ticksPerMs } from '../../crdt/hybrid-clock.ts'
 import { KeyFilter } from '../../replica/log/key-prints.ts'
 import { readTime, sizeOfRow } from '../../replica/log/origin-delta-log.ts'
-import { decodeReplaced, type Replaced } from '../../replica/log/replaced-values.ts'
+import { decodeReplaced, type Replaced, type ReplacedValue } from '../../replica/log/replaced-values.ts'
 import type { Space } from '../../replica/space.ts'
 import { LogMergeReader, positionBefore, type LoggedDelta } from '../watch/log-replay.ts'
 
@@ -75,4 +76,39 @@ export async function* readLog(
     if (change === undefined) await mayRead()
     else yield change
   }
+}
+
+/** What one delta did to one entry. */
+export interface EntryChange extends Pick<LoggedChange, 'delta' | 'isPurged'> {
+  readonly key: string
+  readonly writes: readonly CellWrite[]
+  readonly isCleared: boolean
+  readonly replaced: readonly ReplacedValue[]
+  readonly isAbsentBefore: boolean
+  readonly isAbsentAfter: boolean
+  /** Some of the replaced values were not kept. */
+  readonly isIncomplete: boolean
+}
+
+/** Splits a delta by entry. It leaves out the entries of which only Skein's notes were written. */
+export function changesByEntry({ delta, isPurged, replaced }: LoggedChange): readonly EntryChange[] {
+  const keyOf = ({ key }: { readonly key: string }): string => key
+  const writes = Map.groupBy(delta.writes, keyOf)
+  const values = Map.groupBy(replaced.values, keyOf)
+  const cleared = new Set(delta.clears.map(keyOf))
+  const absentBefore = new Set(replaced.absentBefore)
+  const absentAfter = new Set(replaced.absentAfter)
+  const incomplete = new Set(replaced.incomplete)
+  const written = delta.writes.filter(({ type }) => type !== notesTypeId).map(keyOf)
+  return Array.from(new Set([...cleared, ...written]), (key) => ({
+    delta,
+    isPurged,
+    key,
+    writes: writes.get(key) ?? [],
+    isCleared: cleared.has(key),
+    replaced: values.get(key) ?? [],
+    isAbsentBefore: absentBefore.has(key),
+    isAbsentAfter: absentAfter.has(key),
+    isIncomplete: incomplete.has(key),
+  }))
 }

@@ -133,7 +133,7 @@ export const workTools: readonly Tool[] = [
   tool({
     name: 'history',
     access: 'read',
-    description: 'Show who changed an entry or a task, when and why: the newest changes, in order.',
+    description: 'Show who changed an entry or a task, when, why and from what: the newest changes, in order.',
     input: object({ key: string, 'limit?': limit, 'space?': string }),
     async run(context, { key, space = defaultToolSpace, limit: maxItems = defaultHistoryItems }) {
       const items = await newestChanges(context, { space, key }, maxItems)
