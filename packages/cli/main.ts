@@ -11,9 +11,10 @@ const frequentCommands: Readonly<Record<string, () => Promise<readonly Command[]
   up: async () => [(await import('./daemon/commands.ts')).upCommand],
   mcp: async () => [(await import('./daemon/mcp-command.ts')).mcpCommand],
   watch: async () => [(await import('./commands/watch.ts')).watchCommand],
+  log: async () => [(await import('./commands/log.ts')).logCommand],
   tasks: async () => (await import('./commands/tasks.ts')).taskCommands,
   ...Object.fromEntries(
-    ['get', 'set', 'del', 'ls', 'log', 'incr', 'claim', 'release'].map((name) => [name, loadEntryCommands]),
+    ['get', 'set', 'del', 'ls', 'incr', 'claim', 'release'].map((name) => [name, loadEntryCommands]),
   ),
 }
 
@@ -35,7 +36,10 @@ await runProgram({
   introduction: [
     { heading: 'See it work', commands: ['demo'] },
     { heading: 'Run a node on each agent host', commands: ['up', 'down', 'status', 'peers', 'verify', 'ui'] },
-    { heading: 'Read, write and resolve conflicts', commands: ['set', 'get', 'ls', 'query', 'watch', 'conflicts'] },
+    {
+      heading: 'Read, write and resolve conflicts',
+      commands: ['set', 'get', 'ls', 'query', 'watch', 'log', 'conflicts'],
+    },
     {
       heading: 'Embed a node in an agent',
       text: "import { openNode } from 'skein' // docs/guide/embedding.md installs it",

@@ -449,7 +449,7 @@ test('the log of an entry describes each change, for all types', async () => {
   const changesOf = async (key: string): Promise<unknown[]> => {
     const result = await runCommand(['log', 's', key], { client: () => client })
     const { rows } = result!.text as Table
-    return rows.map((row) => row[2])
+    return rows.map((row) => row[3])
   }
   const space = node.space('s')
 

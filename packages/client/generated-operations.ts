@@ -38,6 +38,8 @@ export const reads: ReadonlySet<unknown> = new Set([
   'list',
   'listPresence',
   'listTasks',
+  'log',
+  'logCounts',
   'me',
   'memories',
   'peers',

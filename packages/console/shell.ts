@@ -19,6 +19,7 @@ const parents: Readonly<Record<string, string>> = {
   timeline: 'fleet',
   conflict: 'conflicts',
   similar: 'conflicts',
+  changes: 'data',
   replication: 'fleet',
   agents: 'fleet',
   agent: 'fleet',

@@ -15,6 +15,7 @@ import { doctorCommand } from './doctor.ts'
 import { documentCommands } from './documents.ts'
 import { driftCommands } from './drift.ts'
 import { entryCommands } from './entries.ts'
+import { logCommand } from './log.ts'
 import { backupCommands } from './backup.ts'
 import { fleetCommands } from './fleet-status.ts'
 import { joinTokenCommands } from './join-tokens.ts'
@@ -42,6 +43,7 @@ export const commands: readonly Command[] = [
   findCommand,
   mcpCommand,
   ...entryCommands,
+  logCommand,
   ...documentCommands,
   ...queryCommands,
   watchCommand,

@@ -1,13 +1,7 @@
 /** Commands for texts that agents and people edit together. */
 import { UsageError, type Command } from '../command.ts'
 import { ifFound } from '../http-client.ts'
-import {
-  applyEntryOperation,
-  entryNotFound,
-  nonExpiringOptions,
-  parseDurationArgument,
-  writeResult,
-} from './entries.ts'
+import { applyEntryOperation, entryNotFound, nonExpiringOptions, parseSince, writeResult } from './entries.ts'
 
 const entry = [{ name: 'SPACE' }, { name: 'KEY' }] as const
 
@@ -101,12 +95,3 @@ export const documentCommands: readonly Command[] = [
     },
   },
 ]
-
-function parseSince(text: string | undefined): number {
-  if (text === undefined) return 0
-  // The error `invalid_operation` suggests a time in milliseconds since the epoch.
-  if (/^\d{13}$/.test(text)) return Number(text)
-  const sinceMs = /^\d{4}-/.test(text) ? Date.parse(text) : Date.now() - parseDurationArgument(text, 's')
-  if (Number.isNaN(sinceMs)) throw new UsageError(`--since must be a duration or an ISO 8601 time, not ${text}`)
-  return Math.max(0, Math.floor(sinceMs))
-}

@@ -10,7 +10,6 @@ import {
   integerOption,
   parseValue,
   parseIntegerArgument,
-  rejectWithout,
 } from '../command.ts'
 import type { CommandResult, Call, Command, Options, Table } from '../command.ts'
 import { duration } from '../parse-sizes-and-durations.ts'
@@ -253,60 +252,6 @@ export const entryCommands: readonly Command[] = [
       return { data: entries, text: tableOf(entries) }
     },
   },
-  {
-    name: 'log',
-    summary: 'show the history of an entry; with --audit, the audit log of conflicts and external actions',
-    description:
-      'The audit log lists what this node detected, decided and did, in SPACE or in all spaces. `verify --audit` checks that it is complete. An export resumes after the previous export to the same file, and exits with 1 if lines were altered or are missing.',
-    args: [
-      { name: 'SPACE', optional: true },
-      { name: 'KEY', optional: true },
-    ],
-    options: {
-      limit: { placeholder: 'N', help: 'Only the last N changes.' },
-      audit: { help: 'Show the audit log.' },
-      export: { placeholder: 'FILE', help: 'With --audit: append new lines to this file, as JSON Lines.' },
-    },
-    examples: [
-      'skein log tasks t-42',
-      'skein log --audit orders',
-      'skein log --audit --export /srv/audit/node-5.jsonl',
-    ],
-    singleNode: (call) => call.has('audit'),
-    async run(call) {
-      if (call.has('audit')) {
-        const { auditLog, exportToFile } = await import('./audit.ts')
-        if (call.args.length > 1) throw new UsageError('--audit takes a space, not an entry')
-        if (call.has('export')) return exportToFile(call)
-        return auditLog(call)
-      }
-      rejectWithout(call, 'export', '--audit')
-      const [space] = call.args
-      if (call.args.length < 2) {
-        const lists =
-          space === undefined ? '`skein spaces` lists the spaces' : `\`skein ls ${space}\` lists the entries`
-        throw new UsageError(
-          `SPACE and KEY are required: ${lists}, and \`skein log SPACE KEY\` shows the history of one`,
-        )
-      }
-      const pages = pagesOf(call.client(), 'history', { ...entryOf(call), limit: 1000 })
-      const items = ((await ifFound(Array.fromAsync(pages))) ?? []).flatMap((page) => page.items)
-      // Loaded on demand, since the other commands of this file are run often and must start quickly.
-      const { historyTexts } = await import('@skein/core/views')
-      const texts = historyTexts(items)
-      const limit = countOption(call, 'limit')
-      const recent = items.slice(-limit)
-      const rows = items
-        .map(({ at, agent, reason = '' }, index) => [new Date(at).toISOString(), agent, texts[index] ?? '', reason])
-        .slice(-limit)
-      const none = `no history of ${call.args[1] ?? ''} in the log`
-      return {
-        data: recent,
-        text: { columns: ['at', 'agent', 'change', 'reason'], rows, none },
-        ok: recent.length > 0,
-      }
-    },
-  },
 ]
 
 /** An editor keeps its content in named roots, and usually leaves the entry's own value empty. */
@@ -420,4 +365,14 @@ export function writeResult(response: WriteOutcome, call: Call): CommandResult {
 export function withoutTurnNote({ changed, withoutTurn }: WriteOutcome): Pick<CommandResult, 'note'> {
   if (!changed || withoutTurn !== true) return {}
   return { note: 'written without its turn: some nodes did not answer, so a write on another node may have won too' }
+}
+
+/** Parses `--since`, and returns a time in milliseconds. */
+export function parseSince(text: string | undefined): number {
+  if (text === undefined) return 0
+  // The error `invalid_operation` suggests a time in milliseconds since the epoch.
+  if (/^\d{13}$/.test(text)) return Number(text)
+  const sinceMs = /^\d{4}-/.test(text) ? Date.parse(text) : Date.now() - parseDurationArgument(text, 's')
+  if (Number.isNaN(sinceMs)) throw new UsageError(`--since must be a duration or an ISO 8601 time, not ${text}`)
+  return Math.max(0, Math.floor(sinceMs))
 }

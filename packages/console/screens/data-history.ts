@@ -2,7 +2,7 @@
 import type { VNode } from 'preact'
 import { useEffect, useRef, useState } from 'preact/hooks'
 import type { HistoryItem } from '@skein/core'
-import { historyTexts } from '@skein/core/views'
+import { historyTexts, replacedText } from '@skein/core/views'
 import { html } from '../html.ts'
 import { queryNode, type Problem } from '../connection.ts'
 import type { Loaded } from '../use-query.ts'
@@ -42,6 +42,7 @@ export function HistoryList({ changes }: { readonly changes: readonly HistoryIte
   const newest = changes
     .map((change, index) => ({ ...change, description: texts[index] }))
     .slice(-limit)
+    .map((change) => ({ ...change, before: replacedText(change) }))
     .reverse()
   return html`<div class="section"><h2>History</h2></div>
     ${changes.length === 0 && html`<p class="small soft">This entry's changes have been pruned from this node's log.</p>`}
@@ -51,6 +52,7 @@ export function HistoryList({ changes }: { readonly changes: readonly HistoryIte
           html`<li>
             <span class="l"><b class="strong">${change.agent}</b><${Time} at=${change.at} /></span>
             <code>${change.description}</code>
+            ${change.before && html`<span class="soft">was <code>${change.before}</code></span>`}
             ${change.reason && html`<span class="soft">“${change.reason}”</span>`}
           </li>`,
       )}

@@ -71,7 +71,9 @@ function SpaceBrowser({ all, space }: { readonly all: readonly SpaceStatus[]; re
   useRowKeys()
   const listedCount = page.back === undefined && page.next === undefined ? page.value?.entries.length : undefined
   const totalCount = all.find(({ name }) => name === space)?.entries
-  return html`<${Heading} title=${titleOf(space, isQuery ? records.count : listedCount, totalCount)} />
+  return html`<${Heading} title=${titleOf(space, isQuery ? records.count : listedCount, totalCount)}>
+      <a class="btn" href=${to(['changes', space])}>Who changed what</a>
+    <//>
     <div class=${key === undefined ? 'browser' : 'browser chosen'}>
       <${Tree} all=${all} space=${space} />
       <div>

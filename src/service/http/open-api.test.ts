@@ -59,6 +59,8 @@ const examples: Record<string, { readonly path: string; readonly init?: TestRequ
   'GET /v1/spaces/{space}/indexes': { path: '/v1/spaces/s/indexes' },
   'POST /v1/spaces/{space}/indexes': { path: '/v1/spaces/s/indexes', init: { body: { fields: ['n'] } } },
   'POST /v1/spaces/{space}/indexes/drop': { path: '/v1/spaces/s/indexes/drop', init: { body: { fields: ['n'] } } },
+  'GET /v1/spaces/{space}/log': { path: '/v1/spaces/s/log?since=0' },
+  'GET /v1/spaces/{space}/log/counts': { path: '/v1/spaces/s/log/counts' },
   'GET /v1/spaces/{space}/prefixes': { path: '/v1/spaces/s/prefixes?prefix=r' },
   'GET /v1/spaces/{space}/entries/{key}': { path: '/v1/spaces/s/entries/r?siblings=true' },
   'POST /v1/spaces/{space}/entries/{key}/ops': { path: '/v1/spaces/s/entries/n/ops', init: { body: counter } },

@@ -44,6 +44,21 @@ describeWithFleet('data', (stage) => {
     expect(tab.errors).toEqual([])
   })
 
+  test('the changes of a space are counted by agent, and listed with the values before and after', async () => {
+    const space = stage.fleet.one.space('sales')
+    for (const key of ['a-1', 'a-2']) space.as({ agent: 'ada' }).record(key).set({ stage: 'lead' })
+    space.as({ agent: 'rogue' }).record('a-1').set({ stage: 'lost' })
+    space.as({ agent: 'rogue' }).delete('a-2')
+    await using tab = await openTab(stage.browser, `${stage.fleet.urls[0]}#/data/sales`)
+    const { page } = tab
+    await page.getByRole('link', { name: 'Who changed what' }).click()
+    await page.getByRole('heading', { name: '2 agents made 4 changes in sales in the last hour' }).waitFor()
+    await page.getByRole('link', { name: 'rogue' }).click()
+    await page.getByRole('row', { name: /a-1 stage = lead stage = lost/ }).waitFor()
+    await page.getByRole('row', { name: /a-2 stage = lead deleted/ }).waitFor()
+    expect(tab.errors).toEqual([])
+  })
+
   test('records are filtered, sorted and counted, and the page names the index', async () => {
     const space = stage.fleet.one.space('jobs')
     await space.createIndex({ fields: ['status', 'at'] })

@@ -56,6 +56,7 @@ describeWithFleet('every screen', (stage) => {
       'data',
       'data/shop',
       'data/shop/order-311',
+      'changes/shop?by=support-3',
       'audit',
       'budgets',
       'budgets/shop/refunds',
