@@ -4,7 +4,7 @@ import { join } from 'node:path'
 import { expect, test } from 'vitest'
 import { openOrConnect } from '../../packages/client/local/index.ts'
 import { openNode, restore } from '../../src/index.ts'
-import { formatVersion, withFormatVersion } from '../../src/store/format-version.ts'
+import { formatVersion, parseFormatVersion, withFormatVersion } from '../../src/store/format-version.ts'
 import { skein } from '../support/cli/cli.test-kit.ts'
 import { temporaryDir } from '../support/service/http/server.test-kit.ts'
 import { readFixture, unpackDirectory } from './frozen-files.ts'
@@ -63,4 +63,14 @@ test('[B5] an older or a newer backup is rejected, and nothing is created', asyn
   expect(code).not.toBe(0)
   expect(err).toMatch(wayOver)
   expect(snapshot(folder.dir)).toEqual(before)
+})
+
+test('[B5] a directory of format 4 gets the present number, and its log counts as lacking replaced values', async () => {
+  await using folder = await temporaryDir()
+  unpackDirectory(readFixture('0.8.0').files, folder.path('data'))
+  const version = (): number | undefined => parseFormatVersion(readFileSync(folder.path('data/format'), 'utf8'))
+  expect(version()).toBe(4)
+  await using node = await openNode({ dir: folder.path('data'), log: { retentionMs: Number.MAX_SAFE_INTEGER } })
+  expect(version()).toBe(formatVersion)
+  expect(node.replica.spaces.some(({ history }) => history.completeSinceMs > 0)).toBe(true)
 })
