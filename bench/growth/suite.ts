@@ -2,6 +2,7 @@
 import type { Suite } from '../harness/scenario.ts'
 import { cleanUp } from './clean-up.ts'
 import { firstJoin } from './first-join.ts'
+import { fullLog } from './full-log.ts'
 import { longLogJoin } from './long-log-join.ts'
 import { longLogRows, longLogs } from './long-logs.ts'
 import { scrapes } from './scrapes.ts'
@@ -19,6 +20,7 @@ export const growth: Suite = {
     firstJoin,
     longLogs,
     longLogRows,
+    fullLog,
     scrapes,
     simulatedLink,
     tail,

@@ -21,6 +21,7 @@ const windowWrites = 256
 const minRounds = 10
 const agentCount = 10
 const keysPerAgent = 500
+const overwritesAtOnce = 50
 const arrivalMs = 60_000
 const archiveBytes = 2 ** 28
 const value = 'v'.repeat(128)
@@ -34,6 +35,8 @@ Workloads, all in a space that declares no rules:
   uncontended  ten agents on three daemons write to keys of their own; only the daemons count (limit 1.05)
   hot-key      ten agents on three daemons write to one field of one key; only the daemons count (limit 1.25)
   conditional  as uncontended, but each write is an update that also adds to a number (limit 1.10)
+  overwrite    as uncontended, but a write overwrites three short fields of 50 records, pipelined (limit 1.15)
+  step         as uncontended, but a write is a step: a query, 10 reads, 2 writes and a conditional write (limit 1.10)
 `
 
 /** The running daemons and programs of one tree. */
@@ -80,6 +83,24 @@ const countAndSetStatus: AgentWrite = (space, agent, write) =>
     .record(ownKey(agent, write))
     .update((old) => ({ status: statusOf(agent, write), writes: Number(old?.['writes'] ?? 0) + 1 }))
 
+/** Pipelined, so that the cost of a commit does not hide that of a write. */
+const overwriteMany: AgentWrite = (space, agent, write) =>
+  Promise.all(
+    Array.from({ length: overwritesAtOnce }, (_, at) => {
+      const fields = { stage: `stage-${write}`, owner: `owner-${write}`, credits: write }
+      return space.record(ownKey(agent, write * overwritesAtOnce + at)).set(fields).durable
+    }),
+  )
+
+const takeStep: AgentWrite = async (space, agent, write) => {
+  const cards = Array.from({ length: 10 }, (_, at) => ownKey(agent, write + at))
+  await space.query({ prefix: `key-${agent}-`, limit: 10 })
+  for (const key of cards) await space.record(key).get()
+  for (const name of ['note', 'result'])
+    await space.record(`${name}-${ownKey(agent, write)}`).set({ text: statusOf(agent, write) })
+  await countAndSetStatus(space, agent, write)
+}
+
 const workloads: Readonly<Record<string, Workload>> = {
   // Background load only ever makes blocks slower, so the lower quartile is the most stable figure.
   watch: {
@@ -119,6 +140,22 @@ const workloads: Readonly<Record<string, Workload>> = {
     open: (daemons) => openAgents(daemons, countAndSetStatus),
     summarize: mean,
   },
+  overwrite: {
+    daemons: 3,
+    warmingWrites: 600,
+    blockWrites: 40,
+    maxRatio: 1.15,
+    open: (daemons) => openAgents(daemons, overwriteMany),
+    summarize: mean,
+  },
+  step: {
+    daemons: 3,
+    warmingWrites: 5_000,
+    blockWrites: 200,
+    maxRatio: 1.1,
+    open: (daemons) => openAgents(daemons, takeStep),
+    summarize: mean,
+  },
 }
 
 /** The processor time of a process with all of its threads, in µs. */
@@ -155,6 +192,11 @@ async function startDaemons(tree: string, dir: string, count: number, stack: Asy
 }
 
 const daemonsUsedUs = (daemons: readonly Host[]): number => sum(daemons.map(({ daemon }) => usedUs(daemon)))
+
+async function sentDeltaBytes(daemons: readonly Host[]): Promise<number> {
+  const pages = await Promise.all(daemons.map(async ({ daemon }) => (await fetch(`${daemon.url}/metrics`)).text()))
+  return sum(pages.map((page) => Number(/^skein_delta_bytes_total\{direction="sent"\} (\S+)/m.exec(page)?.[1])))
+}
 
 async function untilArrived(hasArrived: () => boolean | Promise<boolean>): Promise<void> {
   const deadlineMs = performance.now() + arrivalMs
@@ -257,10 +299,13 @@ async function compared(
 ): Promise<readonly number[]> {
   await using stack = new AsyncDisposableStack()
   const sides: Side[] = []
+  const fleets: Host[][] = []
   for (const [at, name] of ['this tree', ...commits].entries()) {
     const tree = at === 0 ? root : join(dir, `tree-${at}`)
     if (at > 0) extractCommit(name, tree)
-    sides.push(await workload.open(await startDaemons(tree, join(dir, `data-${at}`), workload.daemons, stack)))
+    const daemons = await startDaemons(tree, join(dir, `data-${at}`), workload.daemons, stack)
+    fleets.push(daemons)
+    sides.push(await workload.open(daemons))
   }
   const { warmingWrites, blockWrites } = workload
   for (const { write } of sides) await write(warmingWrites)
@@ -273,9 +318,12 @@ async function compared(
     for (const [at, side] of sides.entries()) costs[at]!.push((side.usedUs() - beforeUs[at]!) / blockWrites)
   }
   const [own, ...others] = costs as [number[], ...number[][]]
-  const describe = (rounds: readonly number[]): string => {
+  const sentBytes = await Promise.all(fleets.map(sentDeltaBytes))
+  const describe = (side: number): string => {
+    const rounds = costs[side]!
+    const sizeBytes = sentBytes[side]! / (warmingWrites + rounds.length * blockWrites)
     const quartiles = [0.25, 0.75].map((share) => percentile(rounds, share).toFixed(1)).join(' to ')
-    return `${workload.summarize(rounds).toFixed(1)} µs a write (quartiles ${quartiles})`
+    return `${workload.summarize(rounds).toFixed(1)} µs a write (quartiles ${quartiles}), and ${sizeBytes.toFixed(1)} bytes of deltas sent`
   }
   return others.map((other, at) => {
     const ratio = workload.summarize(own) / workload.summarize(other)
@@ -283,8 +331,8 @@ async function compared(
     process.stdout.write(
       `${commits[at]}: ${ratio.toFixed(3)} ± ${margin.toFixed(3)} x the processor time, ${own.length} rounds
 ` +
-        `  this tree: ${describe(own)}
-  ${commits[at]}: ${describe(other)}
+        `  this tree: ${describe(0)}
+  ${commits[at]}: ${describe(at + 1)}
 `,
     )
     return ratio
