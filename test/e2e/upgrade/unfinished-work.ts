@@ -10,13 +10,16 @@ const tasks = `/v1/tasks/${space}`
 const leaseMs = 3_600_000
 const price = 3
 
-/** The disputed entries, each with what it must read once ada's side is picked. Bob writes later, so his side is visible. */
+/**
+ * The disputed entries, each with what it must read once ada's side is picked, or the number is combined. Bob writes
+ * later, so his side is visible.
+ */
 const picked: Readonly<Record<string, unknown>> = {
   card: { owner: 'ada' },
   deleted: { owner: 'ada' },
   lock: { holder: 'ada' },
   setting: 'ada',
-  stock: { count: 7 },
+  stock: { count: 5 },
 }
 
 const setting = (fields: Body): Body => ({ type: 'record', op: 'set', fields })
@@ -92,9 +95,8 @@ export class UnfinishedWork {
       const { revision, sides } = await decider('GET', `${path}?space=${space}`)
       const decide = (choice: Body): Promise<Body> =>
         decider('POST', `${path}/resolve?space=${space}`, { revision, choice })
-      // Skein 0.7 does not log by how much a write changes a number, so a sum would be a guess.
-      if (key === 'stock') await assert.rejects(decide({ kind: 'combine', fields: ['count'] }), /Skein 0\.7/)
-      await decide({ kind: 'pick', side: (sides as readonly Body[]).find(({ agent }) => agent === 'ada')?.['name'] })
+      const side = (sides as readonly Body[]).find(({ agent }) => agent === 'ada')?.['name']
+      await decide(key === 'stock' ? { kind: 'combine', fields: ['count'] } : { kind: 'pick', side })
     }
     for (const { task, attempt, request } of this.#attempts) {
       await request('POST', `${tasks}/heartbeat`, { task, attempt })
