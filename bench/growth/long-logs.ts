@@ -139,5 +139,6 @@ function countRows(items: number): Figure[] {
 export const longLogRows: Scenario = {
   name: 'rows of a long log',
   measures: 'The rows that a call on a log and its checkpoint read and write, with an empty cache.',
-  run: () => Promise.resolve({ figures: [3000, 30_000].flatMap(countRows) }),
+  // The delta log keeps the values of the shorter one when it is deleted. The longer exceeds `limits.replacedBytes`.
+  run: () => Promise.resolve({ figures: [3000, 39_000].flatMap(countRows) }),
 }
