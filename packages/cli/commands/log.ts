@@ -2,6 +2,7 @@
 import { countText, shellQuote } from '@skein/core/base'
 import type { HistoryItem } from '@skein/core'
 import type { ResponseOf } from '@skein/core/plugin'
+import { changeCount, changeText, historyTexts, replacedText, sumLogCounts } from '@skein/core/views'
 import { UsageError, countOption, rejectWithout, type Call, type Command, type CommandResult } from '../command.ts'
 import { ifFound, pagesOf } from '../http-client.ts'
 import { parseSince } from './entries.ts'
@@ -56,8 +57,6 @@ export const logCommand: Command = {
   },
 }
 
-// Loaded on demand, since every command loads this file and must start quickly.
-const loadViews = (): Promise<typeof import('@skein/core/views')> => import('@skein/core/views')
 const timeText = (atMs: number): string => new Date(atMs).toISOString()
 
 async function entryHistory(call: Call, space: string, key: string): Promise<CommandResult> {
@@ -65,7 +64,6 @@ async function entryHistory(call: Call, space: string, key: string): Promise<Com
   const [since, by, limit] = [parseSince(call.text('since')), call.text('by'), countOption(call, 'limit')]
   const pages = pagesOf(call.client(), 'history', { space, key, limit: pageItems })
   const items: readonly HistoryItem[] = ((await ifFound(Array.fromAsync(pages))) ?? []).flatMap((page) => page.items)
-  const { historyTexts, replacedText } = await loadViews()
   const texts = historyTexts(items)
   const shown = items
     .map((item, index) => ({ item, text: texts[index] ?? '' }))
@@ -95,7 +93,6 @@ function selectionOf(call: Call, space: string): { space: string; since: number;
 async function agentCounts(call: Call, space: string): Promise<CommandResult> {
   rejectWithout(call, 'limit', '--by or KEY')
   const selection = selectionOf(call, space)
-  const { sumLogCounts, changeCount } = await loadViews()
   let total = sumLogCounts([])
   for await (const page of pagesOf(call.client(), 'logCounts', selection)) {
     call.stop.throwIfAborted()
@@ -132,7 +129,6 @@ async function agentChanges(call: Call, space: string): Promise<CommandResult> {
     reach = { isComplete: page.isComplete, completeSince: page.completeSince }
     if (page.cursor !== undefined) call.screen.progress(`${countText(count, 'change')} …`)
   }
-  const { changeText, replacedText } = await loadViews()
   const rows = items.map((item) => [
     timeText(item.at),
     item.key,
