@@ -90,8 +90,8 @@ function Counts(props: { readonly space: string; readonly since: string; readonl
   }
   ${
     counts.agents.length > 0 &&
-    html`<table class="list">
-      ${thead('Agent', ['Created', 'r'], ['Changed', 'r'], ['Deleted', 'r'], ['Last change', 'r'])}
+    html`<table class="list change-counts">
+      ${thead('Agent', ['Created', 'r'], ['Changed', 'r'], ['Deleted', 'r'], ['Last change', 'r optional'])}
       <tbody>
         ${counts.agents.map(
           ({ agent, created, changed, deleted, lastAt }) =>
@@ -100,7 +100,7 @@ function Counts(props: { readonly space: string; readonly since: string; readonl
                 <a class="link row-link" href=${to(['changes', space], { since, by: agent })}>${agent}</a>
               </td>
               ${[created, changed, deleted].map((sum) => html`<td class="r num">${number.format(sum)}</td>`)}
-              <td class="r"><${Time} at=${lastAt} /></td>
+              <td class="r optional"><${Time} at=${lastAt} /></td>
             </tr>`,
         )}
       </tbody>
@@ -116,7 +116,7 @@ function AgentChanges(props: { readonly space: string; readonly sinceMs: number;
       ${({ items }: ResponseOf<'log'>) =>
         items.length === 0
           ? html`<p class="small soft">There are no more changes in this period.</p>`
-          : html`<table class="list changes">
+          : html`<table class="list change-list">
               ${thead('Time', 'Entry', 'Before', 'After')}
               <tbody>
                 ${items.map(
