@@ -128,7 +128,7 @@ export interface WatchOptions {
 
 export interface HistoryChange {
   readonly type: string
-  /** The location in the entry: the field path in a record, or the element in a set. */
+  /** The location in the entry: the field path in a record, or the element in a set, unless it has expired. */
   readonly path: Value
   /** Undefined for a removal, and for a value that has expired. */
   readonly value: Value | undefined
@@ -159,6 +159,6 @@ export interface HistoryItem {
   readonly changes: readonly HistoryChange[]
   /** The values that the change overwrote or deleted, oldest first, except those that have expired. Absent if none. */
   readonly replaced?: readonly HistoryValue[]
-  /** Set if `replaced` lacks values, because they were too large or were purged, or the disk was nearly full. */
+  /** Set if `replaced` lacks values, for one of the reasons in docs/reference/operations.md#who-changed-what. */
   readonly partial?: true
 }

@@ -42,7 +42,8 @@ const describers: Readonly<Record<string, Describer>> = {
     if (value === undefined) return []
     const total = balanceOf(value)
     if (before === undefined && supersedes.length > 0) return [[`${total} in total by its node`]]
-    const by = total - balanceOf(before)
+    // A total that supersedes nothing starts at zero, also after a deletion.
+    const by = total - (supersedes.length > 0 ? balanceOf(before) : 0)
     return [[by < 0 ? `${by}` : `+${by}`]]
   },
   set: ({ value, path }) => [[value === true ? 'added' : 'removed', valueText(path)]],
@@ -95,7 +96,7 @@ export function historyTexts(items: readonly HistoryText[]): string[] {
     for (const change of changes) {
       const cell = cellOf(change)
       const describe = describers[change.type] ?? (picked === true ? pickActions : fieldActions)
-      if (change.expired === true) actions.push(['wrote a value that has expired'])
+      if (change.expired === true) actions.push(['(expired)'])
       else actions.push(...describe(change, lastValues.get(cell), changes))
       lastValues.set(cell, change.value)
     }

@@ -4,7 +4,8 @@ import { decodeValue } from '../../base/encoding/msgpack.ts'
 import { limits } from '../../base/limits.ts'
 import type { Value } from '../../base/encoding/value.ts'
 import { requireOperation, requireType, typeOf } from '../../crdt/types/all-types.ts'
-import { scanLog, type LoggedChange, type LogSelection } from '../../node/api/logged-changes.ts'
+import { historyItemOf } from '../../node/api/entry-history.ts'
+import { changesByEntry, scanLog, type LoggedChange, type LogSelection } from '../../node/api/logged-changes.ts'
 import { beginPurge, purgeLog } from '../erasure/purge.ts'
 import { purgeKey, purgeType, type Purge } from '../erasure/purge-record.ts'
 import { defaultRetentionBytes } from '../pruning/log-pruning.ts'
@@ -148,6 +149,17 @@ describe('[R60] a log row has what its delta replaced', () => {
     site.nowMs += 10
     site.delete('k')
     expect(site.holds('secret')).toBe(false)
+  })
+
+  test('or history says that it is missing, as in a row of 0.8', () => {
+    const site = new Site()
+    for (const value of ['old', 'new']) site.set('k', value)
+    site.delete('k')
+    const partials = (changes: readonly LoggedChange[]): unknown =>
+      changes.flatMap(changesByEntry).map((change) => historyItemOf(change, site.nowMs).partial)
+    const replaced = { values: [], absentBefore: [], absentAfter: [], incomplete: [] }
+    expect(partials(site.changes())).toEqual([undefined, undefined, undefined])
+    expect(partials(site.changes().map((change) => ({ ...change, replaced })))).toEqual([undefined, true, true])
   })
 
   test('or says that the values were too large', () => {

@@ -63,6 +63,11 @@ const valueTypes: ReadonlySet<TypeId> = new Set(
   [register, record, counter, set, flag, log, list, budget].map(({ id }) => id),
 )
 
+/** Reports whether the log keeps the values that this write supersedes. */
+export function keepsSuperseded({ key, type }: CellWrite): boolean {
+  return valueTypes.has(type) && !isReservedKey(key)
+}
+
 const writer = new Writer()
 const nothing: Replaced = { values: [], absentBefore: [], absentAfter: [], incomplete: [] }
 
@@ -90,9 +95,9 @@ export class ReplacedRecorder {
   }
 
   /** Records a value that the write with this index supersedes. */
-  superseded({ key, type, path }: CellWrite, index: number, old: Sibling): void {
-    if (!valueTypes.has(type) || isReservedKey(key)) return
-    if (this.#take(key, old.value.length)) this.value(index, type, path, old)
+  superseded(write: CellWrite, index: number, old: Sibling): void {
+    if (keepsSuperseded(write) && this.#take(write.key, old.value.length))
+      this.value(index, write.type, write.path, old)
   }
 
   /** Reads the values that a clear is about to remove. An entry that is too large to be kept is not read. */

@@ -3,6 +3,7 @@ import { connect } from '../../../packages/client/index.ts'
 import { skein } from '../../../test/support/cli/cli.test-kit.ts'
 import { openNodeWithPlugins } from '../../../test/support/node-with-plugins.ts'
 import { serveNode, temporaryDir, type Requester } from '../../../test/support/service/http/server.test-kit.ts'
+import { historyTexts } from '../../crdt/handles/describe-entry-history.ts'
 import type { SkeinNode } from '../../index.ts'
 import { TokenStore } from '../auth/tokens.ts'
 
@@ -113,4 +114,40 @@ test('[R60] history shows no value after its expiry, whether written or replaced
   const history = await space.history('k')
   expect(history).toMatchObject([{ changes: [{ expired: true }] }, { changes: [{ value: 'new' }] }])
   expect(JSON.stringify(history)).not.toContain('secret')
+})
+
+test('[R60] history shows no element of a set after its expiry, whoever removed it', async () => {
+  await using node = await openNodeWithPlugins({ memory: true })
+  const space = node.space('s')
+  await space.as({ ttlMs: 20 }).set('swept').add('secret')
+  await expect.poll(async () => (await space.history('swept')).length, { timeout: 10_000 }).toBe(2)
+  await space.as({ ttlMs: 60_000 }).set('removed').add('secret')
+  await space.set('removed').remove('secret')
+  expect(historyTexts(await space.history('removed'))).toEqual(['added secret', 'removed secret'])
+  vi.spyOn(node, 'now').mockReturnValue(node.now() + 60_000)
+  for (const key of ['swept', 'removed']) expect(JSON.stringify(await space.history(key))).not.toContain('secret')
+})
+
+test('[R63] an expiry is no deletion by the writer, and that reason hides no deletion', async () => {
+  await using it = await serveNode(await openNodeWithPlugins({ memory: true }))
+  const space = it.node.space('s')
+  await space.as({ agent: 'ada', ttlMs: 20 }).register('k').set(1)
+  await expect.poll(async () => (await space.history('k')).length, { timeout: 10_000 }).toBe(2)
+  await space.as({ agent: 'ada' }).set('tags').add('a')
+  await space.as({ agent: 'rogue', reason: 'expired' }).set('tags').remove('a')
+  expect(await get(it.request, 'log/counts')).toMatchObject({
+    agents: [
+      { agent: 'ada', created: 2, changed: 0, deleted: 0 },
+      { agent: 'rogue', deleted: 1 },
+    ],
+  })
+})
+
+test('history shows the step of a counter that was deleted and begun again', async () => {
+  await using node = await openNodeWithPlugins({ memory: true })
+  const space = node.space('s')
+  await space.counter('n').incr(7)
+  await space.delete('n')
+  await space.counter('n').incr(5)
+  expect(historyTexts(await space.history('n'))).toEqual(['+7', 'deleted', '+5'])
 })

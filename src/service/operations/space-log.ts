@@ -5,7 +5,7 @@ import { PageItems } from '../../base/page-collector.ts'
 import { isReservedKey } from '../../base/reserved-keys.ts'
 import { boolean, integer, listOf, object, oneOf, string, type ValueOf } from '../../base/schema.ts'
 import { timeToMs } from '../../crdt/hybrid-clock.ts'
-import { historyItemOf } from '../../node/api/entry-history.ts'
+import { historyItemOf, isExpiry } from '../../node/api/entry-history.ts'
 import { changesByEntry, scanLog, type EntryChange } from '../../node/api/logged-changes.ts'
 import { hasPermission, requirePermissionInSpace, type Caller } from '../auth/authorize.ts'
 import { localState, paging } from '../common-parameters.ts'
@@ -130,7 +130,7 @@ async function readPage(
     } else {
       position = logged.localSeq
       if (by !== undefined && logged.delta.agent !== by) continue
-      for (const change of changesByEntry(logged)) if (isListed(change)) isFull = add(change)
+      for (const change of changesByEntry(logged)) if (isListed(change) && !isExpiry(change)) isFull = add(change)
     }
   }
   const completeSince = space.history.completeSinceMs
