@@ -1,5 +1,5 @@
 /** The budget operations: permissions, spenders, rights holders and blocked tasks. */
-import { expect, onTestFinished, test } from 'vitest'
+import { expect, onTestFinished, test, vi } from 'vitest'
 import { trustedCaller, type Caller } from '../../src/service/auth/authorize.ts'
 import type { BudgetView, BudgetDetail } from './budget-reports.ts'
 import { Sessions } from '../../src/service/dedup/sessions.ts'
@@ -37,6 +37,21 @@ test('a budget report lists its spenders, blocked tasks and rights holders', asy
     waiting: [{ id: 'ticket/1' }],
   })
   await expect(call('budget', { space: 'shop', key: 'euros' })).rejects.toMatchObject({ code: 'not_found' })
+})
+
+test("the last hour's spenders are found, also if the earlier totals were pruned", async () => {
+  const { node, call } = await openService()
+  const budget = (agent: string) => node.space('shop').as({ agent }).budget('tokens')
+  const spenders = async (): Promise<unknown> =>
+    ((await call('budget', { space: 'shop', key: 'tokens' })) as BudgetDetail).spenders
+  budget('ada').grant(100)
+  budget('ada').spend(1)
+  vi.spyOn(node, 'now').mockReturnValue(node.now() + 7_200_000)
+  budget('ben').spend(5)
+  expect(await spenders()).toEqual([{ agent: 'ben', amount: 5 }])
+  await node.prune({ retentionMs: 0, retentionBytes: 0 })
+  budget('cy').spend(7)
+  expect(await spenders()).toEqual([{ agent: 'cy', amount: 7 }])
 })
 
 test('exhausted budgets are listed first, and a token sees only those that it may read', async () => {

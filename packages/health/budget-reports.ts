@@ -122,19 +122,16 @@ async function spendersOf({ node }: Service, caller: Caller, space: string, key:
   const { items } = await node
     .space(space)
     .as({ local: true })
-    .historyPage(key, { limit: maxChangesScanned, caller: caller.id })
-  const lastTotals = new Map<string, number>()
+    .historyPage(key, { sinceMs: node.now() - hourMs, limit: maxChangesScanned, caller: caller.id })
   const byAgent = new Map<string, number>()
-  const sinceMs = node.now() - hourMs
-  for (const { at, agent, changes } of items.toSorted((a, b) => a.at - b.at)) {
+  for (const { agent, changes, replaced = [] } of items) {
+    const lastTotals = new Map(replaced.map(({ path, value }) => decodeSpent(path, value)))
     for (const { path, value, supersedes } of changes) {
       const [account, spent] = decodeSpent(path, value)
       if (account === undefined) continue
-      // The amount spent is the difference from the account's previous total. If the scanned history does not include
-      // the previous total, the amount is unknown and counts as zero.
+      // If the log has not kept the previous total, the amount is unknown and counts as zero.
       const last = lastTotals.get(account) ?? (supersedes.length === 0 ? 0 : spent)
-      lastTotals.set(account, spent)
-      if (spent > last && at > sinceMs) byAgent.set(agent, (byAgent.get(agent) ?? 0) + spent - last)
+      if (spent > last) byAgent.set(agent, (byAgent.get(agent) ?? 0) + spent - last)
     }
   }
   return Array.from(byAgent, ([agent, amount]) => ({ agent, amount }))
