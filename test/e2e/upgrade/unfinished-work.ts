@@ -10,13 +10,16 @@ const tasks = `/v1/tasks/${space}`
 const leaseMs = 3_600_000
 const price = 3
 
-/** The disputed entries, each with what it must read once ada's side is picked. Bob writes later, so his side is visible. */
+/**
+ * The disputed entries, each with what it must read once ada's side is picked, or the number is combined. Bob writes
+ * later, so his side is visible.
+ */
 const picked: Readonly<Record<string, unknown>> = {
   card: { owner: 'ada' },
   deleted: { owner: 'ada' },
   lock: { holder: 'ada' },
   setting: 'ada',
-  stock: { count: 7 },
+  stock: { count: 5 },
 }
 
 const setting = (fields: Body): Body => ({ type: 'record', op: 'set', fields })
@@ -84,9 +87,7 @@ export class UnfinishedWork {
   }
 
   /** Decides the conflicts and finishes the attempts. Throws unless every node then has the right data. */
-  async finish(previousVersion: string): Promise<void> {
-    // Skein 0.7 does not log by how much a write changes a number, so a sum would be a guess.
-    const canCombine = !previousVersion.startsWith('0.7.')
+  async finish(): Promise<void> {
     await this.check()
     const [, decider] = this.#requesters
     for (const [key, { id }] of Object.entries(this.#conflicts as Record<string, Body>)) {
@@ -94,23 +95,14 @@ export class UnfinishedWork {
       const { revision, sides } = await decider('GET', `${path}?space=${space}`)
       const decide = (choice: Body): Promise<Body> =>
         decider('POST', `${path}/resolve?space=${space}`, { revision, choice })
-      const combine = { kind: 'combine', fields: ['count'] }
-      if (key === 'stock' && canCombine) {
-        await decide(combine)
-        continue
-      }
-      if (key === 'stock') await assert.rejects(decide(combine), /Skein 0\.7/)
-      await decide({ kind: 'pick', side: (sides as readonly Body[]).find(({ agent }) => agent === 'ada')?.['name'] })
+      const side = (sides as readonly Body[]).find(({ agent }) => agent === 'ada')?.['name']
+      await decide(key === 'stock' ? { kind: 'combine', fields: ['count'] } : { kind: 'pick', side })
     }
     for (const { task, attempt, request } of this.#attempts) {
       await request('POST', `${tasks}/heartbeat`, { task, attempt })
       await request('POST', `${tasks}/finish`, { task, attempt, result: 'paid', receipt: task })
     }
-    const values = {
-      ...picked,
-      ...(canCombine && { stock: { count: 5 } }),
-      money: { spent: price * this.#attempts.length, held: 0 },
-    }
+    const values = { ...picked, money: { spent: price * this.#attempts.length, held: 0 } }
     for (const request of this.#requesters) {
       for (const [key, value] of Object.entries(values))
         await eventually(() => request('GET', `${entries}/${key}`), { value })
