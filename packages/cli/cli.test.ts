@@ -713,8 +713,8 @@ describe('keys and settings', () => {
     expect(await json(['get', 'tasks', 't'], withToken)).toMatchObject({ by: { agent: 'agent-7' } })
     expect((await run(['set', 'other', 't', 'a=2'], withToken)).err).toMatch(/^forbidden: /)
     await succeed(['status'], at({ SKEIN_NODE: `unix:${other.ready.socket}` }))
-    expect(await succeed(['key', 'agent', 'revoke', created.id, '--dir', 'guarded'])).toBe(`${created.id} is revoked\n`)
-    expect((await run(['key', 'agent', 'revoke', created.id, '--dir', 'guarded'])).code).toBe(1)
+    await succeed(['revoke', '--token-id', created.id, '--node', `unix:${other.ready.socket}`])
+    expect((await run(['get', 'tasks', 't'], withToken)).err).toMatch(/^unauthenticated: /)
   })
 
   test('a signed token works on every node, until any node revokes it', { tags: 'issue' }, async () => {
@@ -726,8 +726,7 @@ describe('keys and settings', () => {
     const on = ({ ready }: Daemon): RunOptions => ({ environment: { SKEIN_NODE: ready.http, SKEIN_TOKEN: token } })
     await succeed(['set', 'tasks', 't', 'a=1', '--wait', 'peers:1'], on(b))
     expect(await succeed(['get', 'tasks', 't'], on(a))).toContain('1')
-    expect(await succeed(['spaces', '--node', `unix:${a.ready.socket}`])).toContain('skein.revocations')
-    await succeed(['jwt', 'revoke', 'agent-7', '--node', `unix:${a.ready.socket}`])
+    await succeed(['revoke', 'agent-7', '--node', `unix:${a.ready.socket}`])
     expect((await run(['get', 'tasks', 't'], on(b))).err).toMatch(/^unauthenticated: the token was revoked/)
   })
 

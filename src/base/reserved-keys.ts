@@ -25,7 +25,8 @@ export const purgePrefix: string = `${systemPrefix}purge/`
 export const taskPrefix: string = `${reservedPrefix}task/`
 
 /**
- * The space that holds the revocations of signed tokens, and the only one that is Skein's own. Grants for `*` do not
+ * The space that holds the revocations of tokens. It is the only one that is Skein's own, and every node holds it.
+ * Grants for `*` do not
  * cover it, so a token cannot undo its own revocation. It does not count toward `limits.spaces`, so a token cannot
  * prevent its revocation by creating spaces.
  */

@@ -11,6 +11,7 @@ import { documentsPlugin } from '../documents/plugin.ts'
 import { budgetsPlugin } from '../budgets/plugin.ts'
 import type { TaskRuntimeSettings } from '../tasks/driver/task-runtime.ts'
 import { tasksPlugin } from '../tasks/plugin.ts'
+import { revocationsPlugin } from '../revocations/plugin.ts'
 import { conflictsPlugin, type ConflictSettings } from '../conflicts/plugin.ts'
 
 /** The settings of the core, and those of the features. */
@@ -24,6 +25,7 @@ export function features(config: Partial<ComposedConfig> = {}): readonly Plugin[
     documentsPlugin,
     budgetsPlugin,
     tasksPlugin(config),
+    revocationsPlugin,
     conflictsPlugin(config),
   ]
 }

@@ -34,6 +34,7 @@ import { ownVersion } from '../node/package-version.ts'
 import type { ConflictEndpointOptions } from '../conflicts/driver/endpoint-options.ts'
 import { loadEndpoints } from '../conflicts/plugin.ts'
 import type { NodePlugin } from '../node/plugin.ts'
+import { revocationSpace } from '../base/reserved-keys.ts'
 import { limits } from '../base/limits.ts'
 import { openMemoryStore } from '../store/memory-store.ts'
 import type { Store } from '../store/store-interface.ts'
@@ -464,7 +465,7 @@ function networkingOf(options: OpenOptions): ((owner: TransportOwner) => Promise
     if (!text.isWellFormed()) throw invalid(`${name} must not contain a lone surrogate`)
   }
   if (utf8Length(zone) > limits.zoneBytes) throw invalid(`zone must be at most ${limits.zoneBytes} bytes`)
-  const names = spaces === 'all' ? ['*'] : listOf('spaces', spaces)
+  const names = spaces === 'all' ? ['*'] : [...listOf('spaces', spaces), revocationSpace]
   if (transports !== undefined) checkCustomTransports(options)
   if (isMounted) checkMountOptions(options, listen)
   const needsLibp2p = isMounted || options.libp2p?.discover === true

@@ -160,7 +160,7 @@ describe.skipIf(spawnSync('helm', ['version']).status !== 0)('the Helm chart, if
     await writeFile(join(folder.dir, 'tokens'), secret['tokens'] ?? '')
     const tokens = new ProvisionedTokens(join(folder.dir, 'tokens'))
     expect(tokens.find(other['agent.token'] ?? '')).toBeUndefined()
-    expect(tokens.find(secret['bot.token'] ?? '')).toMatchObject({
+    expect(tokens.find(secret['bot.token'] ?? '')?.caller).toMatchObject({
       agent: 'bot',
       grants: [
         { space: '*', prefix: '', permissions: ['read'] },

@@ -98,7 +98,7 @@ REPETITION: Final[Mapping[str, Repetition]] = {
     "replication": "read",
     "resolve": "numbered",
     "resolveAll": "never",
-    "revokeJwt": "never",
+    "revoke": "never",
     "rollbackAgent": "never",
     "roster": "read",
     "rotateJoinToken": "never",

@@ -73,27 +73,6 @@ export const signedTokenCommands: readonly Command[] = [
       return { data: { token, id, agent, expiresMs: issuedMs + lifetimeMs }, text: token }
     },
   },
-  {
-    name: 'jwt revoke',
-    summary: 'revoke signed tokens on every node, and end their streams',
-    description:
-      'With AGENT, revokes all tokens that have been issued to that agent so far. With --token-id, revokes one token. Run it once, on any node: nodes that are down learn of it when they return. Exits with 1 while a member has not confirmed.',
-    args: [{ name: 'AGENT', optional: true }],
-    options: { 'token-id': { placeholder: 'ID', help: 'The `jti` claim of one token.' } },
-    examples: ['skein jwt revoke agent-7', 'skein jwt revoke --token-id 3f1c9a52'],
-    async run(call) {
-      const [subject] = call.args
-      const id = call.text('token-id')
-      if ((subject === undefined) === (id === undefined)) throw new UsageError('give either AGENT or --token-id')
-      const data = await call
-        .client()
-        .call('revokeJwt', id === undefined ? { subject: subject ?? '' } : { tokenId: id })
-      const revoked = id === undefined ? `the tokens issued to ${subject} so far` : `token ${id}`
-      if (data.unconfirmed.length === 0) return { data, text: `Revoked ${revoked}.` }
-      const pending = `Not confirmed by ${data.unconfirmed.join(', ')}, which may accept it until they catch up.`
-      return { data, text: `Revoked ${revoked}. ${pending}`, ok: false }
-    },
-  },
 ]
 
 async function readPrivateKey(file: string | undefined): Promise<KeyObject> {

@@ -7,6 +7,7 @@ import { allPermissions, parseGrant, type Grant } from '@skein/core/permissions'
 import type { TokenStore } from '@skein/core/auth'
 import { countText } from '@skein/core/base'
 import { UnreachableError, UsageError, nodeDirOption, type Call, type Command } from '../command.ts'
+import { longRequestTimeoutMs } from '../http-client.ts'
 import { programName } from '../program-name.ts'
 import { tokensPath } from '@skein/core/data-dir'
 import { checkDirectoryFormat } from '@skein/core/format-version'
@@ -69,16 +70,36 @@ export const tokenCommands: readonly Command[] = [
     },
   },
   {
-    name: 'key agent revoke',
-    summary: 'revoke a token; the node rejects it within a second',
-    args: [{ name: 'ID' }],
-    options: nodeDirOption,
-    examples: ['skein key agent revoke 1f2e3d4c5b6a'],
-    local: true,
+    name: 'revoke',
+    summary: 'stop an agent: end its tokens, leases, claims and reservations on all hosts',
+    description:
+      'Run it once, on any node. It covers every token that AGENT has been issued so far, of any kind, and ends its streams. Hosts that are down follow when they return. Exits with 1, and names them, while some have not confirmed. To let the agent work again, give it a new token; in a token file, that needs `issued=TIME`.',
+    args: [{ name: 'AGENT', optional: true }],
+    options: {
+      'token-id': {
+        placeholder: 'ID',
+        help: 'Revoke only this token: an id from `key agent list`, or the `jti` claim of a signed one.',
+      },
+      timeout: { placeholder: 'TIME', help: 'How long to wait for the hosts to confirm (10s).' },
+    },
+    examples: ['skein revoke agent-7', 'skein revoke --token-id 1f2e3d4c5b6a'],
     async run(call) {
-      const [id = ''] = call.args
-      const revoked = (await openTokenStore(call)).revoke(id)
-      return { data: { id, revoked }, text: revoked ? `${id} is revoked` : `there is no token ${id}`, ok: revoked }
+      const [subject] = call.args
+      const tokenId = call.text('token-id')
+      if ((subject === undefined) === (tokenId === undefined)) throw new UsageError('give either AGENT or --token-id')
+      const timeoutMs = parseDurationArgument(call.text('timeout') ?? '10s', 'ms')
+      const revoked = tokenId === undefined ? { subject: subject ?? '' } : { tokenId }
+      call.screen.progress('waiting for the hosts …')
+      const data = await call.client().call('revoke', { ...revoked, timeoutMs }, { timeoutMs: longRequestTimeoutMs })
+      const what = tokenId === undefined ? `the agent ${subject}` : `the token ${tokenId}`
+      const hint = data.isUnknown && { note: `this node has seen no write by ${subject}: check the spelling` }
+      if (data.unconfirmed.length > 0) {
+        const pending = `Not confirmed by ${data.unconfirmed.join(', ')}: it may still work there.`
+        const advice = 'A host follows by itself once it is reachable and runs Skein 0.9 or later.'
+        return { data, text: `Revoked ${what}, but not everywhere. ${pending}\n${advice}`, ...hint, ok: false }
+      }
+      const ended = `Its tokens, task leases, claims and reservations have ended.\nTo let it work again, give it a new token, as with \`${programName} key agent new\`.`
+      return { data, text: `Revoked ${what} on all hosts.${tokenId === undefined ? ` ${ended}` : ''}`, ...hint }
     },
   },
 ]

@@ -30,7 +30,7 @@ import {
   registerHealthGauge,
 } from './http-metrics.ts'
 import { registerNodeGauges, createObserver, transportEventReporter } from '../telemetry/log-and-metrics-observer.ts'
-import { allPermissions, revocationSpace } from '@skein/core/permissions'
+import { allPermissions } from '@skein/core/permissions'
 import { printedCodeValidMs, ProvisionedTokens, replaceSecretFile, SignedTokens, TokenStore } from '@skein/core/auth'
 import { bindNodeId, openLog, type Loggers } from '../telemetry/log.ts'
 import { openMetrics, type Metrics } from '../telemetry/metrics.ts'
@@ -226,8 +226,7 @@ export async function start(
     ...(config.name !== undefined && { name: config.name }),
     uniqueName: config.uniqueName === 'on',
     zone: config.zone,
-    // A node that accepts signed tokens must know which of them were revoked.
-    spaces: config.jwtKeys === undefined ? config.spaces : [...config.spaces, revocationSpace],
+    spaces: config.spaces,
     conflicts: conflictOptionsOf(config, log),
     plugins: [...defaultPlugins(embeddings && { embeddings }), ...plugins],
     ...(config.arbiter !== undefined && { arbiter: config.arbiter }),
@@ -396,12 +395,6 @@ function openSignedTokens(
   log: Loggers,
 ): SignedTokens | undefined {
   if (jwtKeys === undefined) return undefined
-  try {
-    // Create the space now. A token could otherwise prevent its own revocation by exhausting the limit of spaces.
-    node.space(revocationSpace)
-  } catch (error) {
-    log.http.error({ err: error }, 'signed tokens cannot be revoked on this node')
-  }
   const onKeyFileError = ({ message }: Error): void => log.http.error(`all signed tokens are rejected: ${message}`)
   return new SignedTokens(node, { keyFile: jwtKeys, audience: jwtAudience, onKeyFileError })
 }

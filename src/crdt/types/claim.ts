@@ -17,7 +17,7 @@
 import { SkeinError } from '../../base/errors.ts'
 import { asString, isNonNegativeInteger, type Value } from '../../base/encoding/value.ts'
 import { hasDot, pathOf, rootPath, sameDot, type Sibling, type Siblings } from '../cell-model-and-merge.ts'
-import type { Cells, Change, CrdtType } from '../crdt-type-interface.ts'
+import type { Cells, Change, CrdtType, TypeOperation } from '../crdt-type-interface.ts'
 import { hasArgument, integerArgument, keyArgument, type Arguments } from '../argument-validators.ts'
 import { mostRecentFirst, valueOf, type Loser } from '../type-helpers/cell-helpers.ts'
 import { timeToMs } from '../hybrid-clock.ts'
@@ -217,6 +217,19 @@ function requireHolder(cells: Cells, change: Change, fence: number, owner: strin
   const message = `fence ${fence} is stale: two processes named ${owner} acquired the claim, and the one at node ${pin} holds it`
   throw new SkeinError('stale_fence', message, { fence, holder: owner })
 }
+
+/**
+ * Returns the node through which an agent holds the claim, under its own name or another owner's. Undefined if it does
+ * not hold it.
+ */
+export function holdingNodeOf(cells: Cells, agent: string): string | undefined {
+  const lease = highestLease(cells.get(rootPath))
+  if (lease === undefined || lease.owner === null) return undefined
+  return lease.owner === agent || lease.sibling.agent === agent ? nodeOf(lease.sibling.origin) : undefined
+}
+
+/** Releases the claim, whoever holds it. Unlike a deletion, it leaves other types under the key alone. */
+export const forcedRelease: TypeOperation = { parameters: [], run: (cells, change) => claim.delete?.(cells, change) }
 
 export const claim: CrdtType<ClaimState> = {
   id: 8,

@@ -633,7 +633,7 @@ export class Fleet {
     const isRequired = (node: NodeId): boolean => !this.#isJob(node) || this.#isLinked(node)
     const members = (): NodeId[] =>
       peers === 'all'
-        ? this.#allMembers().filter(isRequired)
+        ? this.allMembers().filter(isRequired)
         : this.#counted(this.#reachableMembers().filter(isAwaited), peers)
     const silent = await this.#callRoll(round, members, peers, leftMs(), signal)
     if (!isEmpty(silent)) throw explain(silent)
@@ -970,7 +970,7 @@ export class Fleet {
    * Returns the roster, the live members, and the diskless members that have not been dropped. A leaf leaves out the
    * diskless leaves, which it can never ask, and which keep nothing for long.
    */
-  #allMembers(): NodeId[] {
+  allMembers(): NodeId[] {
     if (this.#closed) throw new SkeinError('closed', 'the node is closed')
     const { membership, replica, disklessMembers } = this.#node.machine
     const live = [...membership.members()].filter(isActive).map(({ node }) => node)
@@ -1001,7 +1001,7 @@ export class Fleet {
   #possibleReplicas(space: Space, round: number = this.#rollCall.roundOf(space)): NodeId[] {
     const { replicaSets } = this.#node.machine
     const awaited = new Set(this.#expectedReplicas(space))
-    return this.#allMembers().filter(
+    return this.allMembers().filter(
       (node) => (replicaSets.holds(space, node) ?? awaited.has(node)) || !this.#rollCall.hasAnswered(node, round),
     )
   }

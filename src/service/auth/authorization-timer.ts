@@ -1,6 +1,6 @@
 /** Ends streams and waiting requests whose token has expired or was revoked. */
 
-const intervalMs = 1000
+export const recheckIntervalMs = 1000
 
 /**
  * Calls `recheck` once a second. When it throws, stops and passes the error to `onLost`. Returns a function that stops
@@ -14,6 +14,6 @@ export function whileAuthorized(recheck: () => unknown, onLost: (error: unknown)
       clearInterval(timer)
       onLost(error)
     }
-  }, intervalMs).unref()
+  }, recheckIntervalMs).unref()
   return () => clearInterval(timer)
 }

@@ -1,24 +1,26 @@
 /**
  * Tokens that an operator provides in a read-only file, such as a Kubernetes Secret. All nodes that are given the same
- * file accept the same tokens. Each line is `AGENT TOKEN GRANT...`; blank lines and lines that start with `#` are
- * ignored.
+ * file accept the same tokens. Each line is `AGENT TOKEN GRANT...`, with options such as `issued=TIME` among the
+ * grants. Blank lines and lines that start with `#` are ignored.
  */
 import { createHash } from 'node:crypto'
 import { readFileSync } from 'node:fs'
 import { SkeinError } from '../../base/errors.ts'
 import { limits } from '../../base/limits.ts'
 import { checkName } from '../../crdt/handles/write-settings.ts'
-import type { Caller } from './authorize.ts'
 import { parseGrant } from './permissions.ts'
+import type { RevocableToken } from './revocations.ts'
 import { tokenPattern, validateGrants } from './tokens.ts'
 
 const reloadIntervalMs = 1000
+/** How far the clock of the file's author may be ahead of this node's. */
+const clockToleranceMs = 30_000
 
 export class ProvisionedTokens {
   readonly #path: string
   readonly #onError: (error: SkeinError) => void
   /** Keyed by hash, so that the timing of a lookup reveals nothing about valid tokens. */
-  #byHash: ReadonlyMap<string, Caller>
+  #byHash: ReadonlyMap<string, RevocableToken>
   #lastReadMs = performance.now()
   #lastText: string
   #lastError = ''
@@ -34,8 +36,8 @@ export class ProvisionedTokens {
     this.#byHash = parseTokens(this.#lastText, path)
   }
 
-  /** The caller that owns this token. A change to the file takes effect within a second. */
-  find(token: string): Caller | undefined {
+  /** A change to the file takes effect within a second. */
+  find(token: string): RevocableToken | undefined {
     if (performance.now() - this.#lastReadMs >= reloadIntervalMs) this.#reload()
     return this.#byHash.get(hashOf(token))
   }
@@ -68,16 +70,31 @@ function readText(path: string): string {
   }
 }
 
+/**
+ * A token without a time is older than every revocation. A time in the future is invalid, because the token would
+ * outlive a revocation.
+ */
+function parseIssued(text: string | undefined): number | undefined {
+  if (text === undefined) return 0
+  const issuedMs = /T.*(?:Z|[+-]\d\d:\d\d)$/.test(text) ? Date.parse(text) : Number.NaN
+  return issuedMs <= Date.now() + clockToleranceMs ? issuedMs : undefined
+}
+
 /** An error names the line but never quotes it, because any of its fields could be a misplaced token. */
-function parseTokens(text: string, path: string): Map<string, Caller> {
-  const byHash = new Map<string, Caller>()
+function parseTokens(text: string, path: string): Map<string, RevocableToken> {
+  const byHash = new Map<string, RevocableToken>()
   for (const [index, line] of text.split('\n').entries()) {
-    const [agent = '', token = '', ...grantTexts] = line.trim().split(/\s+/)
+    const [agent = '', token = '', ...words] = line.trim().split(/\s+/)
     if (agent === '' || agent.startsWith('#')) continue
     const invalid = (reason: string): SkeinError => new SkeinError('malformed', `${path}, line ${index + 1}: ${reason}`)
     if (!tokenPattern.test(token)) {
       throw invalid('must be AGENT TOKEN GRANT..., where TOKEN is skt1_ followed by 43 base64url characters')
     }
+    const option = (name: string): string | undefined =>
+      words.find((word) => word.startsWith(`${name}=`))?.slice(name.length + 1)
+    const issuedMs = parseIssued(option('issued'))
+    if (issuedMs === undefined) throw invalid('issued must be a time in the past, such as 2026-01-31T12:00:00Z')
+    const grantTexts = words.filter((word) => !/^(?:issued)=/.test(word))
     const grants = grantTexts.map(parseGrant).filter((grant) => grant !== undefined)
     if (grants.length === 0 || grants.length < grantTexts.length) {
       throw invalid('the token must be followed by grants of the form PERMISSIONS[:SPACE[/PREFIX]]')
@@ -87,12 +104,8 @@ function parseTokens(text: string, path: string): Map<string, Caller> {
     if (byHash.size === limits.agentTokens) throw invalid(`the file must have at most ${limits.agentTokens} tokens`)
     try {
       checkName(agent, 'agent name', limits.agentBytes)
-      byHash.set(hash, {
-        id: `token:${agent}-${hash.slice(0, 12)}`,
-        agent,
-        isAgent: true,
-        grants: validateGrants(grants),
-      })
+      const caller = { id: `token:${agent}-${hash.slice(0, 12)}`, agent, isAgent: true, grants: validateGrants(grants) }
+      byHash.set(hash, { caller, issuedMs })
     } catch {
       throw invalid('the agent name or a space name is invalid, or there are too many grants')
     }

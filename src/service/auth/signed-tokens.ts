@@ -14,7 +14,7 @@ import { limits } from '../../base/limits.ts'
 import { checkName } from '../../crdt/handles/write-settings.ts'
 import type { Caller } from './authorize.ts'
 import { parseGrant } from './permissions.ts'
-import { isRevoked, type RevocationHost } from './revocations.ts'
+import { isRevoked, requireKnownRevocations, revokedError, type RevocationHost } from './revocations.ts'
 import { validateGrants } from './tokens.ts'
 import { isPolicyAgent } from '../../base/reserved-keys.ts'
 
@@ -42,7 +42,7 @@ interface SignedTokenOptions {
 }
 
 /** Why a token was rejected. It is the `reason` in the details of `unauthenticated`. */
-type Reason = 'malformed' | 'signature' | 'claims' | 'expired' | 'revoked'
+type Reason = 'malformed' | 'signature' | 'claims' | 'expired'
 
 /** The algorithms that each type of key may be used with. The token's header cannot select any other. */
 const algorithms: Readonly<Record<string, readonly string[]>> = {
@@ -100,7 +100,8 @@ export class SignedTokens {
   callerOf(token: VerifiedToken): Caller {
     if (this.#options.now() >= token.expiresMs) throw rejected('expired', 'the token has expired')
     if (!this.#currentKeys().has(token.keyName)) throw rejected('signature', "the token's key is no longer trusted")
-    if (isRevoked(this.#node, token)) throw rejected('revoked', 'the token was revoked')
+    requireKnownRevocations(this.#node)
+    if (isRevoked(this.#node, token)) throw revokedError('get a new one from its issuer')
     return token.caller
   }
 

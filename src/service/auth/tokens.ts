@@ -10,11 +10,24 @@ import { SkeinError } from '../../base/errors.ts'
 import { limits } from '../../base/limits.ts'
 import { checkName } from '../../crdt/handles/write-settings.ts'
 import { allPermissions, type Caller, type Grant } from './authorize.ts'
+import {
+  isRevoked,
+  requireKnownRevocations,
+  revokedError,
+  type RevocableToken,
+  type RevocationHost,
+} from './revocations.ts'
+import type { ProvisionedTokens } from './provisioned-tokens.ts'
 import { check, listOf, number, object, oneOf, string, boolean, type Schema, type ValueOf } from '../../base/schema.ts'
 import { replaceSecretFile } from '../../node/security/secret-file.ts'
 
 type StoredToken = ValueOf<typeof tokenFile>['tokens'][number]
 type TokenInfo = Omit<StoredToken, 'hash'>
+
+interface TokenRecord {
+  readonly stored: StoredToken
+  readonly caller: RevocableToken['caller']
+}
 
 interface NewToken {
   readonly agent: string
@@ -49,8 +62,8 @@ export class TokenStore {
   readonly #path: string
   readonly #now: () => number
   readonly #isMetricsToken: (token: string) => boolean
-  readonly #provisioned: Pick<TokenStore, 'find'> | undefined
-  #byHash = new Map<string, { readonly stored: StoredToken; readonly caller: Caller }>()
+  readonly #provisioned: Pick<ProvisionedTokens, 'find'> | undefined
+  #byHash = new Map<string, TokenRecord>()
   #stamp = ''
   #lastCheckMs = -Infinity
 
@@ -62,7 +75,7 @@ export class TokenStore {
     path: string,
     now: () => number = Date.now,
     isMetricsToken: (token: string) => boolean = () => false,
-    provisioned?: Pick<TokenStore, 'find'>,
+    provisioned?: Pick<ProvisionedTokens, 'find'>,
   ) {
     this.#provisioned = provisioned
     this.#path = path
@@ -126,11 +139,30 @@ export class TokenStore {
     return true
   }
 
-  /** The caller that owns this token, if it is valid. */
-  find(token: string): Caller | undefined {
+  /** Removes the tokens that the node knows to be revoked, so that they are no longer listed. */
+  removeRevoked(node: RevocationHost): void {
+    this.#refresh(true)
+    const records = [...this.#byHash.values()].filter((record) => isRevoked(node, revocableOf(record)))
+    const ids = new Set(records.map(({ stored }) => stored.id))
+    if (ids.size > 0) this.#change((tokens) => tokens.filter(({ id }) => !ids.has(id)))
+  }
+
+  /** Returns when the agent's newest token was created, or 0 if it has none. */
+  lastCreatedMs(agent: string): number {
+    this.#refresh()
+    return Math.max(0, ...this.#stored().flatMap((stored) => (stored.agent === agent ? stored.createdMs : [])))
+  }
+
+  /** The caller that owns this token, if it is valid. With `node`, throws if the fleet has revoked the token. */
+  find(token: string, node?: RevocationHost): Caller | undefined {
     if (!tokenPattern.test(token)) return this.#isMetricsToken(token) ? metricsReader : undefined
     const provisioned = this.#provisioned?.find(token)
-    if (provisioned !== undefined) return provisioned
+    if (provisioned !== undefined) {
+      if (node !== undefined) requireKnownRevocations(node)
+      if (node !== undefined && isRevoked(node, provisioned))
+        throw revokedError('put a new one in the token file, with issued=TIME')
+      return provisioned.caller
+    }
     this.#refresh()
     const hash = hashOf(token)
     // The map is searched by the token's hash, so the timing of the lookup reveals nothing useful about valid tokens.
@@ -140,6 +172,8 @@ export class TokenStore {
     if (!this.#byHash.has(name)) this.#refresh(true)
     const record = this.#byHash.get(name)
     if (record === undefined || !timingSafeEqual(hash, Buffer.from(record.stored.hash, 'hex'))) return undefined
+    if (node !== undefined && isRevoked(node, revocableOf(record)))
+      throw revokedError('create a new one with `skein key agent new`')
     const { expiresMs } = record.stored
     return expiresMs !== undefined && expiresMs <= this.#now() ? undefined : record.caller
   }
@@ -183,6 +217,10 @@ export class TokenStore {
     replaceSecretFile(this.#path, content, dirname(this.#path))
     this.#refresh(true)
   }
+}
+
+function revocableOf({ stored, caller }: TokenRecord): RevocableToken {
+  return { id: stored.id, caller, issuedMs: stored.createdMs }
 }
 
 function hashOf(token: string): Buffer {

@@ -16,6 +16,7 @@ import { SkeinError } from '../../base/errors.ts'
 import { limits } from '../../base/limits.ts'
 import type { HttpOptions } from './create-http-api.ts'
 import { isJwt, type SignedTokens, type VerifiedToken } from '../auth/signed-tokens.ts'
+import { isRevoked, type RevocableToken, type RevocationHost } from '../auth/revocations.ts'
 import type { TokenStore } from '../auth/tokens.ts'
 import { trustedCaller, type Caller } from '../auth/authorize.ts'
 import { TokenBuckets } from '../token-buckets.ts'
@@ -24,6 +25,8 @@ import { TokenBuckets } from '../token-buckets.ts'
 const maxInvalidTokenAddresses = 1024
 
 interface AdmissionOptions extends Required<Pick<HttpOptions, 'auth' | 'names' | 'origins' | 'requestsPerSecond'>> {
+  /** The node whose revocations apply. */
+  readonly node?: RevocationHost
   readonly tokens: TokenStore | undefined
   readonly signedTokens?: SignedTokens | undefined
   readonly now: () => number
@@ -35,6 +38,7 @@ export class RequestAdmission {
   readonly #auth: AdmissionOptions['auth']
   readonly #names: ReadonlySet<string>
   readonly #origins: ReadonlySet<string>
+  readonly #node: RevocationHost | undefined
   readonly #tokens: TokenStore | undefined
   readonly #signedTokens: SignedTokens | undefined
   /** The signed tokens that `verify` has accepted, by request. */
@@ -46,7 +50,8 @@ export class RequestAdmission {
   /** The last Host header that was accepted. Nearly all requests repeat it, so they skip the check. */
   #lastHost: string | undefined = undefined
 
-  constructor({ auth, names, origins, tokens, signedTokens, requestsPerSecond, now }: AdmissionOptions) {
+  constructor({ node, auth, names, origins, tokens, signedTokens, requestsPerSecond, now }: AdmissionOptions) {
+    this.#node = node
     this.#auth = auth
     this.#names = new Set(['localhost', '127.0.0.1', '::1', ...names].map((name) => name.toLowerCase()))
     this.#origins = new Set(origins)
@@ -154,13 +159,15 @@ export class RequestAdmission {
   ): Caller {
     if (token === undefined) {
       if (owner !== undefined) {
+        if (owner.agent !== undefined) this.#checkSocket({ ...owner, agent: owner.agent })
         if (requests !== 0 && owner.grants !== undefined) this.#requests.spend(owner.id, requests)
         return owner
       }
       if (this.#auth === 'none' && isLoopback(socket.remoteAddress ?? '')) return localCaller
       throw new SkeinError('unauthenticated', 'an agent token is required')
     }
-    const caller = verified === undefined ? this.#tokens?.find(token) : this.#signedTokens?.callerOf(verified)
+    const caller =
+      verified === undefined ? this.#tokens?.find(token, this.#node) : this.#signedTokens?.callerOf(verified)
     if (caller === undefined) {
       if (requests > 0) this.#authFailures.spend(socket.remoteAddress ?? '', 1)
       const message = isJwt(token)
@@ -170,6 +177,15 @@ export class RequestAdmission {
     }
     if (requests !== 0) this.#requests.spend(caller.id, requests)
     return caller
+  }
+
+  /** The socket of a managed agent has no secret that could be replaced. It is as old as the agent's newest token. */
+  #checkSocket(caller: RevocableToken['caller']): void {
+    const node = this.#node
+    if (node === undefined || !isRevoked(node, { caller, issuedMs: 0 })) return
+    if (!isRevoked(node, { caller, issuedMs: this.#tokens?.lastCreatedMs(caller.agent) ?? 0 })) return
+    const message = `${caller.agent} was revoked: \`skein key agent new\` on this host admits it again`
+    throw new SkeinError('unauthenticated', message, { reason: 'revoked' })
   }
 }
 

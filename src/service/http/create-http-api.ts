@@ -9,6 +9,8 @@ import type { AddressInfo } from 'node:net'
 import { dirname } from 'node:path'
 import { SkeinError } from '../../base/errors.ts'
 import { limits } from '../../base/limits.ts'
+import { revocationSpace } from '../../base/reserved-keys.ts'
+import { recheckIntervalMs } from '../auth/authorization-timer.ts'
 import type { mcpServer } from '../mcp/server.ts'
 import type { SkeinNode } from '../../node/node.ts'
 import type { SignedTokens } from '../auth/signed-tokens.ts'
@@ -146,6 +148,7 @@ export async function createHttp(options: HttpOptions): Promise<HttpServer> {
     throw new SkeinError('invalid_argument', 'a server without a port must have a socket', { argument: 'socketPath' })
   }
   const admission = new RequestAdmission({
+    node,
     auth,
     names: [host, ...(options.names ?? [])],
     origins: options.origins ?? [],
@@ -226,8 +229,11 @@ export async function createHttp(options: HttpOptions): Promise<HttpServer> {
     })
   }
 
+  const stopRemoving = removeRevokedTokens(options)
+
   let closing: Promise<void> | undefined
   const close = async (): Promise<void> => {
+    stopRemoving()
     const ended = Promise.all([closeServer(main), closeServer(admin), closeAgents()])
     service.close()
     await Promise.all([events.close(), streams.close(graceMs), sockets.close()])
@@ -276,6 +282,23 @@ export async function createHttp(options: HttpOptions): Promise<HttpServer> {
     close: () => (closing ??= close()),
     [Symbol.asyncDispose]: () => (closing ??= close()),
   }
+}
+
+/** Keeps revoked tokens out of the token file, which the command line lists. Returns a function that stops. */
+function removeRevokedTokens({ node, tokens, logger }: HttpOptions): () => void {
+  let seen = ''
+  const timer = setInterval(() => {
+    const vector = node.replica.find(revocationSpace)?.vector
+    const state = [...(vector ?? [])].join()
+    if (state === seen || !node.isOpen) return
+    seen = state
+    try {
+      tokens?.removeRevoked(node)
+    } catch (error) {
+      logger?.error(error)
+    }
+  }, recheckIntervalMs).unref()
+  return () => clearInterval(timer)
 }
 
 function addressOf(

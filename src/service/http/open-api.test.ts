@@ -219,7 +219,7 @@ const examples: Record<string, { readonly path: string; readonly init?: TestRequ
   'GET /v1/roster': { path: '/v1/roster' },
   'PUT /v1/roster/{node}': { path: '/v1/roster/00000000000000bb' },
   'DELETE /v1/peers/{node}': { path: '/v1/peers/00000000000000bb' },
-  'POST /v1/jwt/revocations': { path: '/v1/jwt/revocations', init: { body: { tokenId: 'a' } } },
+  'POST /v1/revocations': { path: '/v1/revocations', init: { body: { tokenId: 'a' } } },
   'GET /v1/join-token': { path: '/v1/join-token' },
   'POST /v1/join-token/rotate': { path: '/v1/join-token/rotate', init: { body: {} } },
   'POST /v1/join-token/export': { path: '/v1/join-token/export' },

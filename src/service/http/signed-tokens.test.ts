@@ -54,7 +54,7 @@ test('a signed token has the permissions of its grants, and writes as its subjec
   expect(await it.node.space('tasks').history('k')).toMatchObject([{ agent: 'ada' }])
   await expect(client.space('other').register('k').set(1).durable).rejects.toMatchObject({ code: 'forbidden' })
   expect((await it.send(jwt(), 'POST', '/v1/spaces/tasks/entries/j/ops', write)).status).toBe(200)
-  expect((await it.send(jwt(), 'POST', '/v1/jwt/revocations', { subject: 'bob' })).status).toBe(403)
+  expect((await it.send(jwt(), 'POST', '/v1/revocations', { subject: 'bob' })).status).toBe(403)
 })
 
 const [header, payload, signature] = jwt().split('.')
@@ -225,7 +225,7 @@ test.each(['/v1/stream', '/mcp?suffix=a'])('an upgrade of %s that overlaps a shu
 test('a client of the stream revokes one token', async () => {
   await using it = await serve()
   await using admin = await connect({ node: it.url, token: jwt({ sub: 'operator', grants: ['admin'] }) })
-  expect(await admin.call('revokeJwt', { tokenId: 'first' })).toEqual({ unconfirmed: [] })
+  expect(await admin.call('revoke', { tokenId: 'first' })).toEqual({ unconfirmed: [] })
   expect([await it.statusOf(jwt({ jti: 'first' })), await it.statusOf(jwt({ jti: 'second' }))]).toEqual([401, 200])
 })
 
@@ -237,11 +237,11 @@ test('a revocation on one node ends the streams on another, and binds a node tha
   const [first, second] = [jwt({ jti: 'first' }), jwt({ jti: 'second' })]
   const admin = jwt({ sub: 'operator', grants: ['admin'] })
   const events = await fetch(`${b.url}/v1/watch?space=tasks`, { headers: bearer(first) })
-  expect((await a.send(admin, 'POST', '/v1/jwt/revocations', { tokenId: 'first' })).body).toEqual({ unconfirmed: [] })
+  expect((await a.send(admin, 'POST', '/v1/revocations', { tokenId: 'first' })).body).toEqual({ unconfirmed: [] })
   expect([await b.statusOf(first), await b.statusOf(second)]).toEqual([401, 200])
   await expect(events.text()).rejects.toThrow('terminated')
 
-  await b.send(admin, 'POST', '/v1/jwt/revocations', { subject: 'ada' })
+  await b.send(admin, 'POST', '/v1/revocations', { subject: 'ada' })
   await using c = await serve({ join })
   await expect.poll(() => c.statusOf(admin)).toBe(200)
   expect([await a.statusOf(second), await c.statusOf(second)]).toEqual([401, 401])
@@ -255,12 +255,10 @@ test('a revocation names a job that has not confirmed it', async () => {
   await using job = await openNode({ memory: true, join: host.node.status().addresses, listen: [], name: 'job' })
   await Promise.all(job.driver.transports.map((transport) => transport.close()))
   await using admin = await connect({ node: host.url, token: jwt({ sub: 'operator', grants: ['admin'] }) })
-  expect(await admin.call('revokeJwt', { subject: 'ada', timeoutMs: 100 })).toEqual({ unconfirmed: ['job'] })
+  expect(await admin.call('revoke', { subject: 'ada', timeoutMs: 2_500 })).toMatchObject({ unconfirmed: ['job'] })
 })
 
 test('a node that cannot know the revocations accepts no signed token', async () => {
-  await using partial = await serve({ listen: 'ws://127.0.0.1:0', spaces: ['tasks'] })
-  expect((await partial.send(jwt(), 'GET', '/v1/me')).body).toMatchObject({ code: 'not_held' })
   await using joining = await serve()
   vi.spyOn(joining.node.firstCatchUp, 'isUnderWay').mockReturnValue(true)
   expect((await joining.send(jwt(), 'GET', '/v1/me')).body).toMatchObject({ code: 'catching_up' })
@@ -269,7 +267,7 @@ test('a node that cannot know the revocations accepts no signed token', async ()
 test('a token for all spaces cannot undo a revocation', async () => {
   await using it = await serve()
   const all = jwt({ sub: 'bob', grants: ['read,write,resolve,admin'] })
-  await it.send(all, 'POST', '/v1/jwt/revocations', { subject: 'ada' })
+  await it.send(all, 'POST', '/v1/revocations', { subject: 'ada' })
   for (const path of ['', '/entries/agent%2Fada'])
     expect((await it.send(all, 'DELETE', `/v1/spaces/${revocationSpace}${path}`)).status).toBe(403)
   const space = revocationSpace
@@ -293,7 +291,7 @@ test('a token cannot prevent its revocation by creating spaces, and the revocati
   using _limit = vi.spyOn(limits, 'spaces', 'get').mockReturnValue(3 as never)
   for (let at = 0; at < limits.spaces; at++) replica.open(`job-${at}`)
   const admin = jwt({ sub: 'bob', grants: ['admin'] })
-  expect((await it.send(admin, 'POST', '/v1/jwt/revocations', { subject: 'ada' })).status).toBe(200)
+  expect((await it.send(admin, 'POST', '/v1/revocations', { subject: 'ada' })).status).toBe(200)
   expect(await it.statusOf(jwt())).toBe(401)
 
   expect(() => replica.open('one more')).toThrow(expect.objectContaining({ code: 'too_large' }))

@@ -358,6 +358,18 @@ export class TaskDispatcher<Tx extends EntryHandles = EntryHandles> {
     this.#markLost(key, running)
   }
 
+  /**
+   * Marks an attempt as lost before its lease expires, and waits until that is stored. An exclusive task is left to the
+   * node that has its lock.
+   */
+  *endLease(key: string, id: string): DispatcherOperation<void> {
+    yield* this.current()
+    const attempt = this.#host.read(key)?.attempts.find((candidate) => candidate.id === id)
+    if (attempt === undefined || (attempt.node ?? this.#node) !== this.#node) return
+    const write = this.#lose(key, attempt)
+    if (write !== undefined) yield* waitFor({ kind: 'stored', write })
+  }
+
   *release(id: string, from: string): DispatcherOperation<void> {
     const key = requireTaskKey(id)
     const task = this.#host.read(key)
@@ -789,15 +801,20 @@ export class TaskDispatcher<Tx extends EntryHandles = EntryHandles> {
     try {
       const task = this.#host.read(key)
       const attempt = expired ?? (task && unfinishedAttempt(task))
-      const write = attempt && this.#host.space.atomically((tx) => loseAttempt(openTaskEntry(tx, key), attempt))
-      if (write?.result === true) {
-        if (this.#isExclusive(key)) this.#host.start(this.exclusive.free(key))
-        return this.#host.ended(key, 'lost')
-      }
+      if (attempt !== undefined && this.#lose(key, attempt) !== undefined) return
     } catch {
       // The disk is full, or a conflict blocks the task. Retry later.
     }
     this.index.changed(key, this.#clocks)
+  }
+
+  /** Returns undefined if the attempt has ended or sent a heartbeat in the meantime. */
+  #lose(key: string, attempt: ExpiredLease['attempt']): AppliedTransaction | undefined {
+    const write = this.#host.space.atomically((tx) => loseAttempt(openTaskEntry(tx, key), attempt))
+    if (!write.result) return undefined
+    if (this.#isExclusive(key)) this.#host.start(this.exclusive.free(key))
+    this.#host.ended(key, 'lost')
+    return write
   }
 
   get #clocks(): Clocks {

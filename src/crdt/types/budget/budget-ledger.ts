@@ -10,6 +10,7 @@
  * - `['p']`: the refill schedule. Each period then has its own entry (budgets/driver/budget-periods.ts).
  * - `['r', origin]`: the running total that the origin has reimbursed. Its account also counts this amount as granted.
  * - `['v', origin]`: the ids of the origin's reservations that a reclaim has released.
+ * - `['o', id]`: marks an open reservation. The agent that wrote the cell has made it.
  * - `['c']`: null while a node is about to reclaim. Afterwards the record of what it reclaimed, or false if nothing.
  */
 import { toHex } from '../../../base/encoding/bytes.ts'
@@ -130,6 +131,7 @@ export const nothingCarried: CarriedTotals = { ...zeroTotals, born: 0 }
 export const accountPath = (origin: OriginId): Path => pathOf(['s', originToBytes(origin)])
 export const transferPath = (from: OriginId, to: OriginId): Path =>
   pathOf(['t', originToBytes(from), originToBytes(to)])
+export const ownerPath = (id: string): Path => pathOf(['o', id])
 export const reimbursedPath = (origin: OriginId): Path => pathOf(['r', originToBytes(origin)])
 export const initialGrantPath = (origin: OriginId): Path => pathOf(['g', originToBytes(origin)])
 export const takeoverPath = (origin: OriginId): Path => pathOf(['x', originToBytes(origin)])
@@ -475,4 +477,14 @@ export function reservationEnd(id: string): number {
  */
 export function rightsOf(cells: Cells, origin: OriginId): number {
   return Number(sumsOf(decodeLedger(cells)).rights.get(origin) ?? 0n)
+}
+
+/** Returns the open reservations that an agent has made, each with the origin that may close it. */
+export function reservationsBy(cells: Cells, agent: string): { readonly id: string; readonly origin: OriginId }[] {
+  const ledger = decodeLedger(cells)
+  return [...ledger.accounts].flatMap(([origin, account]) =>
+    [...ownReservations(ledger, origin, account).keys()]
+      .filter((id) => cells.get(ownerPath(id)).some((sibling) => sibling.agent === agent))
+      .map((id) => ({ id, origin })),
+  )
 }

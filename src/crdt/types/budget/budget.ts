@@ -57,6 +57,7 @@ import {
   max,
   nothingCarried,
   overflow,
+  ownerPath,
   poolOrigin,
   decodeRefill,
   refillPath,
@@ -116,6 +117,8 @@ class BudgetEdit {
    * runs it last, when the operation can no longer fail.
    */
   #reserve: ((held: Reservations) => void) | undefined = undefined
+  /** The ids of the reservations that this operation closes. */
+  readonly #closed: string[] = []
 
   constructor(cells: Cells, change: Change) {
     this.#cells = cells
@@ -155,12 +158,23 @@ class BudgetEdit {
 
   hold(id: string, amount: number): void {
     this.account = { ...this.account, next: this.account.next + 1 }
-    this.#reserve = (held) => held.hold(id, amount)
+    this.#reserve = (held) => {
+      this.#change.put(ownerPath(id), true)
+      held.hold(id, amount)
+    }
   }
 
   release(id: string, spent: number): void {
     this.account = { ...this.account, spent: this.account.spent + spent }
+    this.#closed.push(id)
     this.#reserve = (held) => held.release(id)
+  }
+
+  dropExpired(nowMs: number): void {
+    const { held } = this.account
+    if (held.endsMs > nowMs) return
+    for (const id of held.keys()) if (reservationEnd(id) <= nowMs) this.#closed.push(id)
+    this.account = { ...this.account, held: Reservations.of([...held].filter(([id]) => reservationEnd(id) > nowMs)) }
   }
 
   get granted(): bigint {
@@ -277,6 +291,7 @@ class BudgetEdit {
       change.put(path, [time, amount]),
     )
     stage(before.reimbursed, reimbursed, reimbursedPath, putTotal)
+    for (const id of this.#closed) change.remove(ownerPath(id))
     this.#reserve?.(this.account.held)
     const weight = 1024 + 128 * this.account.held.size
     this.#cells.memo.value = { delta: new WeakRef(change.delta), ledger: this.#ledger, weight } satisfies CachedLedger
@@ -509,10 +524,7 @@ export const budget: CrdtType<BudgetState> = {
       result: 'value',
       ...accountOperation(['amount', 'ttlMs'], (edit, args, change) => {
         const amount = amountOf(args)
-        if (edit.account.held.endsMs <= change.nowMs) {
-          const open = [...edit.account.held].filter(([id]) => reservationEnd(id) > change.nowMs)
-          edit.account = { ...edit.account, held: Reservations.of(open) }
-        }
+        edit.dropExpired(change.nowMs)
         edit.requireConfirmedRights(amount)
         const until = hasArgument(args, 'ttlMs')
           ? `.${Math.floor(change.nowMs) + integerArgument(args, 'ttlMs', { min: 1, max: limits.ttlMs })}`

@@ -9,7 +9,8 @@ import { serveNode, temporaryDir } from '../../../../../test/support/service/htt
 import { serveTwo } from '../../../../../test/support/service/two-servers.test-kit.ts'
 import { connectEditor, protocols, until } from '../../../../../test/support/service/yjs-clients.test-kit.ts'
 import { openNode } from '../../../../open/open.ts'
-import { revoke } from '../../../../service/auth/revocations.ts'
+import { revocationSpace } from '../../../../base/reserved-keys.ts'
+import { revocationKey } from '../../../../service/auth/revocations.ts'
 import { SignedTokens } from '../../../../service/auth/signed-tokens.ts'
 
 const issuer = generateKeyPairSync('ed25519')
@@ -170,7 +171,10 @@ describe.each(protocols)('%s', (protocol) => {
     using ada = connectEditor(protocol, it.url, { token: jwt('ada', 'read,write:docs') })
     using bob = connectEditor(protocol, it.url, { token: jwt('bob', 'read,write:docs') })
     await until(() => expect([ada.isSynced, bob.isSynced]).toEqual([true, true]))
-    revoke(it.node, { agent: 'ada' }, startS * 1000)
+    it.node
+      .space(revocationSpace)
+      .set(revocationKey({ agent: 'ada' }))
+      .add(startS * 1000)
     await until(() => expect(ada.endings[0]).toBe('4401 unauthenticated'))
     expect(bob.endings).toEqual([])
     it.clock.nowS += 60
