@@ -80,7 +80,7 @@ const rejectedWrites = {
     meaning: 'This node does not hold enough escrow rights to spend that amount.',
     retry: true,
     action:
-      'If the whole fleet has too little, spend less or grant more. Otherwise retry later: unreachable nodes keep their rights, and `skein budget` lists them. An embedded node waits for rights only with `waitMs`.',
+      'If the whole fleet has too little, spend less, or ask an operator to grant more. Otherwise retry later: unreachable nodes keep their rights, and `skein budget` lists them. An embedded node waits for rights only with `waitMs`.',
   },
   reservation_pending: {
     meaning:

@@ -510,8 +510,9 @@ function requireCorrectionPermission(caller: Caller, conflict: Conflict, choice:
   if (choice.kind !== 'write' || conflict.kind === question.name) return
   const { entries = {}, operations = [] } = choice
   if (choice.value !== undefined) requirePermissionOnAll(caller, 'write', conflict)
-  for (const key of [...Object.keys(entries), ...operations.map((operation) => operation.key)])
-    requireWritePermission(caller, 'write', conflict.space, { key })
+  for (const key of Object.keys(entries)) requireWritePermission(caller, 'write', conflict.space, { key })
+  for (const { key, type, op } of operations)
+    requireWritePermission(caller, 'write', conflict.space, { key, ...(type === 'budget' && { type, op }) })
 }
 
 function spaceNotFound(space: string): SkeinError {

@@ -2,6 +2,10 @@
 import { idOfTask, isSystemTaskId, reservedPrefix, taskName, taskPrefix } from '../../base/reserved-keys.ts'
 import { premiseKeys, type BasedOn } from '../../base/based-on-validation.ts'
 import { SkeinError } from '../../base/errors.ts'
+import type { Cells } from '../../crdt/crdt-type-interface.ts'
+import { checkKey } from '../../crdt/handles/write-settings.ts'
+import { budget } from '../../crdt/types/budget/budget.ts'
+import { decodeRefill } from '../../crdt/types/budget/budget-ledger.ts'
 import { controllerMarkerKey, revocationSpace, type Grant, type Permission } from './permissions.ts'
 import type { SkeinNode } from '../../node/node.ts'
 
@@ -28,6 +32,8 @@ export interface Caller {
   readonly grants: readonly Grant[] | undefined
   /** Reports whether a space is a controller's, which restricts the grants in it. `bindCaller` sets it. */
   readonly isControllerSpace?: (space: string) => boolean
+  /** Reports whether an entry is a budget, or one period of a budget that refills. `bindCaller` sets it. */
+  readonly budgetAt?: (space: string, key: string) => 'budget' | 'period' | undefined
 }
 
 /** Returns a caller that needs no token, because it is on this host or uses the node's own socket. */
@@ -146,7 +152,8 @@ export function requirePermission(
     ? missingProtectedPermission(caller, permission, space, key, isPrefix)
     : undefined
   if (missing === undefined) throw forbidden(caller, permission, where, { space })
-  throw forbidden(caller, missing, `${where}: it belongs to the agent controller`, { space })
+  const reason = isRestraint(key) ? 'it restrains tasks' : 'it belongs to the agent controller'
+  throw forbidden(caller, missing, `${where}: ${reason}`, { space })
 }
 
 /**
@@ -193,7 +200,23 @@ interface WriteTarget {
 const spendOperations: readonly unknown[] = ['spend', 'reserve', 'settle', 'refund']
 
 /**
- * Throws unless the caller has the permissions for a write. Writes that concern tasks need more than `permission`:
+ * Throws unless the caller may apply this operation to a budget. Whatever changes the amount that agents can spend needs
+ * `admin`, and so does a period that is named directly, which may not be the current one.
+ */
+function requireBudgetPermission(caller: Caller, space: string, key: string, op: string | undefined): void {
+  const isSpending = spendOperations.includes(op)
+  requirePermission(caller, isSpending && !hasPermission(caller, 'write', space, key) ? 'spend' : 'write', space, key)
+  if (hasPermission(caller, 'admin', space, key)) return
+  const found = caller.budgetAt?.(space, key)
+  // A `grantOnce` that changes nothing is allowed, so that every agent of an application can call it at its start.
+  if (isSpending ? found !== 'period' : op === 'grantOnce' && found === 'budget') return
+  const action = isSpending ? 'naming one of its periods' : op === 'grantOnce' ? 'creating it' : op
+  throw forbidden(caller, 'admin', `budget ${key} in space ${space}: ${action} changes what agents can spend`, { space })
+}
+
+/**
+ * Throws unless the caller has the permissions for a write. Writes that concern budgets or tasks need more than
+ * `permission`:
  * - Writing a task's record directly needs `admin`, because it bypasses the task operations, which check who may take
  *   and decide the task.
  * - Adding a task that spends from a budget needs permission to spend from that budget.
@@ -206,16 +229,14 @@ export function requireWritePermission(
   space: string,
   { key, type, op, spend }: WriteTarget,
 ): void {
-  const isSpending = permission === 'write' && type === 'budget' && spendOperations.includes(op)
-  if (isSpending && !hasPermission(caller, permission, space, key))
-    return requirePermission(caller, 'spend', space, key)
+  if (permission === 'write' && type === 'budget') return requireBudgetPermission(caller, space, key, op)
   requirePermission(caller, permission, space, key)
   if (type === 'task') {
     if (taskName(key).endsWith(':undo')) requirePermission(caller, 'resolve', space, key)
     if (isSystemTaskId(idOfTask(key))) requirePermission(caller, 'admin', space, key)
-    const { budget } = Object(spend) as { readonly budget?: unknown }
-    if (typeof budget === 'string')
-      requireWritePermission(caller, permission, space, { key: budget, type: 'budget', op: 'spend' })
+    const { budget: paidFrom } = Object(spend) as { readonly budget?: unknown }
+    if (typeof paidFrom === 'string')
+      requireWritePermission(caller, permission, space, { key: paidFrom, type: 'budget', op: 'spend' })
   } else if (permission === 'write' && key.startsWith(taskPrefix)) requirePermission(caller, 'admin', space, key)
 }
 
@@ -292,6 +313,11 @@ const customerPrefixes = [`${reservedPrefix}pays/`, `${reservedPrefix}link/`]
 /** The holds that stop or pause an agent. Whoever may deploy agents may also place these. */
 const holdPrefix = 'hold/agent/'
 
+/** The flags that pause tasks, and the records that limit their rates. The agents that they restrain cannot change them. */
+function isRestraint(key: string): boolean {
+  return key.startsWith('pause/') || key.startsWith('rate/')
+}
+
 /** The permission that a change to a controller's record needs in addition to the usual one. */
 interface Protection {
   readonly permission: 'run' | 'admin'
@@ -303,7 +329,7 @@ interface Protection {
 function protectionOf(permission: Permission, key: string): Protection | undefined {
   if (permission !== 'write' && permission !== 'resolve' && permission !== 'work') return undefined
   if (executableKeys.test(key)) return { permission: 'run', isInEverySpace: true }
-  if (key === controllerMarkerKey || customerPrefixes.some((prefix) => key.startsWith(prefix)))
+  if (isRestraint(key) || key === controllerMarkerKey || customerPrefixes.some((prefix) => key.startsWith(prefix)))
     return { permission: 'admin', isInEverySpace: true }
   if (key.startsWith(holdPrefix)) return { permission: 'run', isInEverySpace: false }
   const isSystemTask = key.startsWith(taskPrefix) && isSystemTaskId(idOfTask(key))
@@ -318,7 +344,22 @@ type MarkerHost = Pick<SkeinNode, 'replica' | 'space' | 'firstCatchUp'>
 export function bindCaller(node: MarkerHost, caller: Caller): Caller {
   return caller.grants === undefined
     ? caller
-    : { ...caller, isControllerSpace: (name) => isControllerSpace(node, name) }
+    : {
+        ...caller,
+        isControllerSpace: (name) => isControllerSpace(node, name),
+        budgetAt: (name, key) => budgetAt(node, name, key),
+      }
+}
+
+/** Throws `catching_up` while the budget may not have arrived yet. */
+function budgetAt(node: MarkerHost, name: string, key: string): 'budget' | 'period' | undefined {
+  const space = node.replica.find(name)
+  const cellsOf = (at: string): Cells | undefined => space && node.replica.read(space).entry(at).cells(budget.id)
+  const plain = key.lastIndexOf('@') > 0 ? cellsOf(checkKey(key).slice(0, key.lastIndexOf('@'))) : undefined
+  if (plain !== undefined && decodeRefill(plain) !== undefined) return 'period'
+  if (cellsOf(checkKey(key))?.empty === false) return 'budget'
+  node.firstCatchUp.check(name, key)
+  return undefined
 }
 
 /** Throws `catching_up` while the marker of the space may not have arrived yet. */

@@ -221,7 +221,7 @@ class BudgetEdit {
     const cause =
       granted === 0n
         ? '; no grant has reached it'
-        : `, ${inFleet} in the whole fleet; ${amount <= inFleet ? elsewhere : 'grant more, or wait until reservations are settled'}`
+        : `, ${inFleet} in the whole fleet; ${amount <= inFleet ? elsewhere : 'ask an operator to grant more, or wait until reservations are settled'}`
     throw new SkeinError('budget_exceeded', `${amount} requested, ${free} available on this node${cause}`, {
       available: free,
       asked: amount,

@@ -1,0 +1,104 @@
+/** The token that the fleet guide gives to agents cannot loosen what restrains it. */
+import { expect, test } from 'vitest'
+import { serveNode, temporaryDir } from '../../../test/support/service/http/server.test-kit.ts'
+import { openNode } from '../../open/open.ts'
+import { TokenStore } from './tokens.ts'
+
+async function serve() {
+  await using stack = new AsyncDisposableStack()
+  const tokens = new TokenStore(stack.use(await temporaryDir()).path('tokens.json'))
+  const { node, request } = stack.use(await serveNode(await openNode({ memory: true }), { tokens }))
+  const space = node.space('s')
+  await space.budget('cents').grantOnce(100)
+  const clientOf = (agent: string, ...more: readonly 'admin'[]) => {
+    const grants = [{ space: 's', permissions: ['read', 'write', 'work', 'resolve', ...more] }] as const
+    const headers = { authorization: `Bearer ${tokens.create({ agent, grants }).token}` }
+    return async (name: string, body: object) =>
+      (await request('POST', `/v1/call/${name}`, { headers, body: { ...(name !== 'revoke' && { space: 's' }), ...body } })).body
+  }
+  return Object.assign(stack.move(), { node, space, call: clientOf('rogue'), asAdmin: clientOf('ada', 'admin') })
+}
+
+const forbidden = { code: 'forbidden', details: { permission: 'admin' } }
+
+test.each([
+  ['grant', { amount: 1_000 }],
+  ['refill', { amount: 1_000, every: '* * * * *' }],
+  ['reimburse', { amount: 10 }],
+  ['revoke', { amount: 10 }],
+  ['transfer', { amount: 10, to: 'a'.repeat(32) }],
+])('no write path lets an agent %s a budget', async (op, args) => {
+  await using it = await serve()
+  await it.space.budget('cents').spend(10)
+  await it.space.tasks.add('job/1', { input: 1 })
+  await it.space.register('note').set(1)
+  const { task } = (await it.call('nextTask', { names: ['job'], waitMs: 5_000 })) as { task: { attempt: string } }
+  const { result: id } = await it.call('raise', { keys: ['note', 'cents'], reason: 'wrong' })
+  const operation = { type: 'budget', op, ...args }
+  const operations = [{ key: 'cents', ...operation }]
+  const inTask = { task: 'job/1', attempt: task.attempt, operations }
+  for (const [name, body] of Object.entries({
+    op: { key: 'cents', operation },
+    transact: { operations },
+    writeForTask: inTask,
+    finishTask: inTask,
+    resolve: { id, choice: { kind: 'write', operations } },
+    propose: { id, choice: { kind: 'write', operations } },
+  })) {
+    expect([name, await it.call(name, body)]).toMatchObject([name, forbidden])
+  }
+  expect(await it.call('ops', { rows: [['cents', 'budget', op, args]] })).toMatchObject({ others: { 0: { problem: forbidden } } })
+  await it.call('resolve', { id, choice: { kind: 'write', entries: { cents: 1_000 } } })
+  expect(it.space.budget('cents').get().value).toMatchObject({ granted: 100, available: 90 })
+  expect(await it.asAdmin('op', { key: 'cents', operation })).toMatchObject({ changed: true })
+})
+
+test('an agent spends from a budget, but neither creates, deletes nor bypasses one', async () => {
+  await using it = await serve()
+  const run = (key: string, op: string) => it.call('op', { key, operation: { type: 'budget', op, amount: 5 } })
+  expect(await run('cents', 'grantOnce')).toMatchObject({ changed: false })
+  expect(await run('cents', 'spend')).toMatchObject({ changed: true })
+  expect(await run('other', 'grantOnce')).toMatchObject(forbidden)
+  expect(await it.call('delete', { key: 'cents' })).toMatchObject({ code: 'invalid_operation' })
+
+  const daily = { type: 'budget', op: 'refill', amount: 100, every: '0 0 * * *' }
+  await it.asAdmin('op', { key: 'daily', operation: daily })
+  await it.space.budget('daily@2020-01-01').grant(100)
+  expect(await run('daily@2020-01-01', 'spend')).toMatchObject(forbidden)
+  expect(await run('daily@2099-01-01', 'grantOnce')).toMatchObject(forbidden)
+})
+
+test.each([
+  ['pause/all', { type: 'flag', op: 'disable' }],
+  ['rate/mail', { type: 'record', op: 'set', fields: { limit: 1_000 } }],
+])('an agent cannot change %s', async (key, operation) => {
+  await using it = await serve()
+  await it.space.flag('pause/all').enable()
+  expect(await it.call('op', { key, operation })).toMatchObject(forbidden)
+  expect(await it.call('delete', { key })).toMatchObject(forbidden)
+  expect(await it.asAdmin('op', { key, operation })).toMatchObject({ changed: true })
+})
+
+test('an agent cannot administer its space, or approve its own task', async () => {
+  await using it = await serve()
+  for (const [name, body] of Object.entries({
+    declare: { rules: [], version: 9 },
+    declareSchemas: { schemas: { 'a/': { record: { type: 'object' } } } },
+    lastWriteWins: { add: ['a/'] },
+    purge: { key: 'cents' },
+    deleteSpace: {},
+    revoke: { subject: 'ada' },
+    op: { key: 'k', operation: { type: 'register', op: 'set', value: 1 }, agent: 'ada' },
+    delete: { key: '.skein/task/pay/1', allowReserved: true },
+  })) {
+    expect([name, await it.call(name, body)]).toMatchObject([name, { code: 'forbidden' }])
+  }
+  await it.call('addTask', { task: 'pay/1', input: 1, approve: true })
+  const id = (await it.space.tasks.get('pay/1'))?.escalation?.conflict
+  for (const choice of ['yes', 'retry', 'done']) await it.call('decideTask', { task: 'pay/1', choice })
+  for (const value of ['yes', ['yes'], 1, true]) await it.call('resolve', { id, choice: { kind: 'write', value } })
+  for (const side of [0, 1]) await it.call('resolve', { id, choice: { kind: 'pick', side } })
+  expect((await it.space.tasks.get('pay/1'))?.state).toBe('escalated')
+  for (const choice of ['no', 'retry']) await it.call('decideTask', { task: 'pay/1', choice })
+  expect((await it.space.tasks.get('pay/1'))?.state).toBe('escalated')
+})
