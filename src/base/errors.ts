@@ -173,6 +173,12 @@ const requests = {
     retry: true,
     action: 'Wait for the time in Retry-After. Batch writes with transact, or use the stream.',
   },
+  allowance_exceeded: {
+    meaning: 'The agent has written as many bytes as its token allows per hour.',
+    retry: true,
+    action:
+      'Wait for `retryAfterMs` in the details, and write less. An operator can issue a token with a larger allowance.',
+  },
   method_not_allowed: {
     meaning: 'The path exists, but not with this HTTP method.',
     action: 'Use a method that the `Allow` header lists.',

@@ -63,7 +63,7 @@ export function migrateToGeneration(replica: Replica, space: Space, generation: 
     let batch: MigratedSibling[] = []
     let sizeBytes = 0
     const write = (): void => {
-      replica.transact(next, { nowMs, agent, reason: 'moved' }, (change) => {
+      replica.transact(next, { nowMs, agent, reason: 'moved', isCopy: true }, (change) => {
         for (const { key, sibling } of batch) {
           change.repair(next.entry(key), sibling.name, [], sibling.value, sibling.expires)
         }

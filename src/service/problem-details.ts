@@ -43,6 +43,7 @@ export const statusOf: Readonly<Partial<Record<ErrorCode, number>>> = {
   idempotency_conflict: 422,
   schema_violation: 422,
   rate_limited: 429,
+  allowance_exceeded: 429,
   store_corrupt: 500,
   dependency_failed: 503,
   replica_behind: 503,

@@ -6,7 +6,7 @@ import { UsageError, type Command } from '../command.ts'
 import { programName } from '../program-name.ts'
 import { parseDurationArgument } from './entries.ts'
 import { writeNew } from './join-tokens.ts'
-import { parseGrantOption } from './tokens.ts'
+import { allowanceOf, allowanceOption, parseGrantOption } from './tokens.ts'
 
 export const signedTokenCommands: readonly Command[] = [
   {
@@ -46,6 +46,7 @@ export const signedTokenCommands: readonly Command[] = [
         help: "Whose edits the holder's Yjs client makes (person). An agent's can be undone.",
       },
       expires: { placeholder: 'TIME', help: 'The token expires after this time (1h).' },
+      ...allowanceOption,
       audience: { placeholder: 'NAME', help: 'The --jwt-audience of the nodes (skein).' },
     },
     examples: ['skein jwt sign agent-7 --kind agent --key issuer.key --grant read,write:tasks --expires 8h'],
@@ -62,7 +63,11 @@ export const signedTokenCommands: readonly Command[] = [
       const id = randomUUID()
       // `iat` keeps its fraction of a second, so that a token issued right after a revocation is valid.
       const issuedMs = Date.now()
-      const token = await new SignJWT({ kind, grants: grants.length > 0 ? grants : ['read,write'] })
+      const token = await new SignJWT({
+        kind,
+        allowance: allowanceOf(call),
+        grants: grants.length > 0 ? grants : ['read,write'],
+      })
         .setProtectedHeader({ alg: 'EdDSA', typ: 'JWT' })
         .setSubject(agent)
         .setAudience(call.text('audience') ?? 'skein')

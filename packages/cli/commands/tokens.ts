@@ -8,12 +8,20 @@ import type { TokenStore } from '@skein/core/auth'
 import { countText } from '@skein/core/base'
 import { UnreachableError, UsageError, nodeDirOption, type Call, type Command } from '../command.ts'
 import { longRequestTimeoutMs } from '../http-client.ts'
+import { bytes } from '../parse-sizes-and-durations.ts'
 import { programName } from '../program-name.ts'
 import { tokensPath } from '@skein/core/data-dir'
 import { checkDirectoryFormat } from '@skein/core/format-version'
 import { renderResultPage } from '../render-result-page.ts'
 import { parseDurationArgument } from './entries.ts'
 import { dataDirOf } from '../select-node.ts'
+
+export const allowanceOption = {
+  allowance: {
+    placeholder: 'SIZE',
+    help: 'How much the agent may write per hour at a node, such as `16MiB` (default: no limit).',
+  },
+}
 
 export const tokenCommands: readonly Command[] = [
   {
@@ -30,8 +38,12 @@ export const tokenCommands: readonly Command[] = [
         help: 'Its permissions (default: read,write for all spaces).',
       },
       expires: { placeholder: 'TIME', help: 'The token expires after this time, such as `30d`.' },
+      ...allowanceOption,
     },
-    examples: ['skein key agent new agent-7', 'skein key agent new reader --grant read:tasks --expires 30d'],
+    examples: [
+      'skein key agent new agent-7 --allowance 16MiB',
+      'skein key agent new reader --grant read:tasks --expires 30d',
+    ],
     local: true,
     async run(call) {
       const [agent = ''] = call.args
@@ -39,6 +51,7 @@ export const tokenCommands: readonly Command[] = [
       const expires = call.text('expires')
       const created = (await openTokenStore(call)).create({
         agent,
+        allowanceBytes: allowanceOf(call),
         ...(grants.length > 0 && { grants }),
         ...(expires !== undefined && { expiresMs: Date.now() + parseDurationArgument(expires, 'ms') }),
       })
@@ -57,12 +70,13 @@ export const tokenCommands: readonly Command[] = [
     local: true,
     async run(call) {
       const all = (await openTokenStore(call)).list()
-      const rows = all.map(({ id, agent, grants, createdMs, expiresMs }) => ({
+      const rows = all.map(({ id, agent, grants, createdMs, expiresMs, allowanceBytes }) => ({
         id,
         agent,
         grants: grants.map(grantText).join(' '),
         created: { time: createdMs },
         expires: expiresMs === undefined ? 'never' : { time: expiresMs },
+        allowance: allowanceBytes === undefined ? 'unlimited' : `${bytes.show?.(allowanceBytes)}/h`,
       }))
       const message = 'There are no tokens'
       const empty = { message, label: 'make one', command: 'key agent new', args: ['AGENT'] }
@@ -106,6 +120,18 @@ export const tokenCommands: readonly Command[] = [
 
 const grantText = ({ permissions, space, prefix }: Grant): string =>
   `${permissions.join(',')}:${space}${prefix === '' ? '' : `/${prefix}`}`
+
+export function allowanceOf(call: Call): number | undefined {
+  const text = call.text('allowance')
+  if (text === undefined) return undefined
+  try {
+    const allowanceBytes = bytes.read(text)
+    if (allowanceBytes > 0) return allowanceBytes
+  } catch (error) {
+    throw new UsageError(`--allowance: ${(error as Error).message}`)
+  }
+  throw new UsageError('--allowance must be more than 0')
+}
 
 export function parseGrantOption(text: string): Partial<Grant> & Pick<Grant, 'permissions'> {
   const grant = parseGrant(text)

@@ -30,6 +30,8 @@ export interface Caller {
   readonly isAgent?: boolean
   /** Undefined grants all permissions. */
   readonly grants: readonly Grant[] | undefined
+  /** How many bytes the agent may write per hour at this node. Undefined sets no limit. */
+  readonly allowanceBytes?: number | undefined
   /** Reports whether a space is a controller's, which restricts the grants in it. `bindCaller` sets it. */
   readonly isControllerSpace?: (space: string) => boolean
   /** Reports whether an entry is a budget, or one period of a budget that refills. `bindCaller` sets it. */
@@ -211,7 +213,9 @@ function requireBudgetPermission(caller: Caller, space: string, key: string, op:
   // A `grantOnce` that changes nothing is allowed, so that every agent of an application can call it at its start.
   if (isSpending ? found !== 'period' : op === 'grantOnce' && found === 'budget') return
   const action = isSpending ? 'naming one of its periods' : op === 'grantOnce' ? 'creating it' : op
-  throw forbidden(caller, 'admin', `budget ${key} in space ${space}: ${action} changes what agents can spend`, { space })
+  throw forbidden(caller, 'admin', `budget ${key} in space ${space}: ${action} changes what agents can spend`, {
+    space,
+  })
 }
 
 /**
@@ -340,8 +344,12 @@ function protectionOf(permission: Permission, key: string): Protection | undefin
 
 type MarkerHost = Pick<SkeinNode, 'replica' | 'space' | 'firstCatchUp'>
 
-/** Returns the caller with its grants subject to the node's controller spaces. Every request passes through it. */
+/**
+ * Returns the caller with its grants subject to the node's state, and puts its allowance in force. Every request passes
+ * through it.
+ */
 export function bindCaller(node: MarkerHost, caller: Caller): Caller {
+  if (caller.agent !== undefined) node.replica.allowances.set(caller.agent, caller.allowanceBytes)
   return caller.grants === undefined
     ? caller
     : {

@@ -14,7 +14,12 @@ async function serve() {
     const grants = [{ space: 's', permissions: ['read', 'write', 'work', 'resolve', ...more] }] as const
     const headers = { authorization: `Bearer ${tokens.create({ agent, grants }).token}` }
     return async (name: string, body: object) =>
-      (await request('POST', `/v1/call/${name}`, { headers, body: { ...(name !== 'revoke' && { space: 's' }), ...body } })).body
+      (
+        await request('POST', `/v1/call/${name}`, {
+          headers,
+          body: { ...(name !== 'revoke' && { space: 's' }), ...body },
+        })
+      ).body
   }
   return Object.assign(stack.move(), { node, space, call: clientOf('rogue'), asAdmin: clientOf('ada', 'admin') })
 }
@@ -47,7 +52,9 @@ test.each([
   })) {
     expect([name, await it.call(name, body)]).toMatchObject([name, forbidden])
   }
-  expect(await it.call('ops', { rows: [['cents', 'budget', op, args]] })).toMatchObject({ others: { 0: { problem: forbidden } } })
+  expect(await it.call('ops', { rows: [['cents', 'budget', op, args]] })).toMatchObject({
+    others: { 0: { problem: forbidden } },
+  })
   await it.call('resolve', { id, choice: { kind: 'write', entries: { cents: 1_000 } } })
   expect(it.space.budget('cents').get().value).toMatchObject({ granted: 100, available: 90 })
   expect(await it.asAdmin('op', { key: 'cents', operation })).toMatchObject({ changed: true })

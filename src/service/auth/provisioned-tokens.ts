@@ -1,6 +1,6 @@
 /**
  * Tokens that an operator provides in a read-only file, such as a Kubernetes Secret. All nodes that are given the same
- * file accept the same tokens. Each line is `AGENT TOKEN GRANT...`, with options such as `issued=TIME` among the
+ * file accept the same tokens. Each line is `AGENT TOKEN GRANT...`, with `issued=TIME` or `allowance=SIZE` among the
  * grants. Blank lines and lines that start with `#` are ignored.
  */
 import { createHash } from 'node:crypto'
@@ -80,6 +80,12 @@ function parseIssued(text: string | undefined): number | undefined {
   return issuedMs <= Date.now() + clockToleranceMs ? issuedMs : undefined
 }
 
+/** Returns NaN unless the text is a positive integer, optionally followed by KiB, MiB or GiB. */
+function parseSize(text: string): number {
+  const [, number, unit] = /^([1-9]\d{0,11})(?:([KMG])iB)?$/.exec(text) ?? []
+  return Number(number) * 1024 ** (unit === undefined ? 0 : 1 + 'KMG'.indexOf(unit))
+}
+
 /** An error names the line but never quotes it, because any of its fields could be a misplaced token. */
 function parseTokens(text: string, path: string): Map<string, RevocableToken> {
   const byHash = new Map<string, RevocableToken>()
@@ -94,7 +100,10 @@ function parseTokens(text: string, path: string): Map<string, RevocableToken> {
       words.find((word) => word.startsWith(`${name}=`))?.slice(name.length + 1)
     const issuedMs = parseIssued(option('issued'))
     if (issuedMs === undefined) throw invalid('issued must be a time in the past, such as 2026-01-31T12:00:00Z')
-    const grantTexts = words.filter((word) => !/^(?:issued)=/.test(word))
+    const allowance = option('allowance')
+    const allowanceBytes = allowance === undefined ? undefined : parseSize(allowance)
+    if (Number.isNaN(allowanceBytes)) throw invalid('allowance must be a size, such as 16MiB')
+    const grantTexts = words.filter((word) => !/^(?:issued|allowance)=/.test(word))
     const grants = grantTexts.map(parseGrant).filter((grant) => grant !== undefined)
     if (grants.length === 0 || grants.length < grantTexts.length) {
       throw invalid('the token must be followed by grants of the form PERMISSIONS[:SPACE[/PREFIX]]')
@@ -104,7 +113,13 @@ function parseTokens(text: string, path: string): Map<string, RevocableToken> {
     if (byHash.size === limits.agentTokens) throw invalid(`the file must have at most ${limits.agentTokens} tokens`)
     try {
       checkName(agent, 'agent name', limits.agentBytes)
-      const caller = { id: `token:${agent}-${hash.slice(0, 12)}`, agent, isAgent: true, grants: validateGrants(grants) }
+      const caller = {
+        id: `token:${agent}-${hash.slice(0, 12)}`,
+        agent,
+        isAgent: true,
+        grants: validateGrants(grants),
+        allowanceBytes,
+      }
       byHash.set(hash, { caller, issuedMs })
     } catch {
       throw invalid('the agent name or a space name is invalid, or there are too many grants')

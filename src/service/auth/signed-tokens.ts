@@ -15,7 +15,7 @@ import { checkName } from '../../crdt/handles/write-settings.ts'
 import type { Caller } from './authorize.ts'
 import { parseGrant } from './permissions.ts'
 import { isRevoked, requireKnownRevocations, revokedError, type RevocationHost } from './revocations.ts'
-import { validateGrants } from './tokens.ts'
+import { validateAllowance, validateGrants } from './tokens.ts'
 import { isPolicyAgent } from '../../base/reserved-keys.ts'
 
 /** Signed tokens from one address that wait for their first verification. */
@@ -164,11 +164,11 @@ export function isJwt(token: string): boolean {
 }
 
 function parseClaims(payload: JWTPayload, nowMs: number): Omit<VerifiedToken, 'keyName'> {
-  const { sub, jti, iat = 0, exp = 0, grants, kind } = payload
+  const { sub, jti, iat = 0, exp = 0, grants, kind, allowance } = payload
   // A token from the future would outlive a revocation of all of its agent's tokens.
   if (iat > nowMs / 1000 + clockToleranceS) throw invalidClaims('"iat" is in the future; it must be in seconds')
   if (exp > maxExpiryS) throw invalidClaims('"exp" must be in seconds')
-  const caller = callerFromClaims(sub, grants, kind)
+  const caller = callerFromClaims(sub, grants, kind, allowance)
   try {
     return {
       caller,
@@ -181,8 +181,13 @@ function parseClaims(payload: JWTPayload, nowMs: number): Omit<VerifiedToken, 'k
   }
 }
 
-/** Validates a caller's name, grants and kind as an issuer states them. Throws `unauthenticated` if they are invalid. */
-export function callerFromClaims(sub: unknown, grants: unknown, kind: unknown = 'person'): VerifiedToken['caller'] {
+/** Validates a caller's name, grants, kind and allowance as an issuer states them. Throws `unauthenticated` if they are invalid. */
+export function callerFromClaims(
+  sub: unknown,
+  grants: unknown,
+  kind: unknown = 'person',
+  allowance?: unknown,
+): VerifiedToken['caller'] {
   if (kind !== 'agent' && kind !== 'person') throw invalidClaims('"kind" must be "agent" or "person"')
   if (!Array.isArray(grants)) throw invalidClaims('"grants" must be an array of strings such as "read,write:tasks"')
   const parsed = grants.map((text: unknown) => {
@@ -195,7 +200,13 @@ export function callerFromClaims(sub: unknown, grants: unknown, kind: unknown = 
     // Conflict detection exempts the writes of Skein's own agents, and an issuer may take `sub` from a user's input.
     if (isPolicyAgent(agent)) throw new Error(`the agent name ${agent} is reserved`)
     // All tokens of an agent share one id, so a renewed token keeps its rate limit and its idempotency keys.
-    return { id: `jwt:${agent}`, agent, isAgent: kind === 'agent', grants: validateGrants(parsed) }
+    return {
+      id: `jwt:${agent}`,
+      agent,
+      isAgent: kind === 'agent',
+      grants: validateGrants(parsed),
+      ...(allowance !== undefined && { allowanceBytes: validateAllowance(allowance) }),
+    }
   } catch (error) {
     throw invalidClaims((error as Error).message)
   }

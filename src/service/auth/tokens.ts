@@ -34,6 +34,8 @@ interface NewToken {
   /** By default, the token may read and write everything. */
   readonly grants?: readonly (Partial<Pick<Grant, 'space' | 'prefix'>> & Pick<Grant, 'permissions'>)[]
   readonly expiresMs?: number
+  /** See `Caller.allowanceBytes`. */
+  readonly allowanceBytes?: number | undefined
   /** Whether the token is for a browser, and so is revoked by `endSessions`. */
   readonly isSession?: boolean
 }
@@ -94,6 +96,7 @@ export class TokenStore {
     agent,
     grants = [{ permissions: ['read', 'write'] }],
     expiresMs,
+    allowanceBytes,
     isSession = false,
   }: NewToken): TokenInfo & { readonly token: string } {
     checkName(agent, 'agent name', limits.agentBytes)
@@ -111,6 +114,7 @@ export class TokenStore {
       grants: validateGrants(grants),
       createdMs: this.#now(),
       ...(expiresMs !== undefined && { expiresMs }),
+      ...(allowanceBytes !== undefined && { allowanceBytes: validateAllowance(allowanceBytes) }),
     }
     this.#change((tokens) => [...tokens.filter(isValid), { ...info, hash: hashOf(token).toString('hex') }])
     return { ...info, token }
@@ -198,7 +202,16 @@ export class TokenStore {
     this.#byHash = new Map(
       tokens.map((stored) => [
         stored.hash,
-        { stored, caller: { id: `token:${stored.id}`, agent: stored.agent, isAgent: true, grants: stored.grants } },
+        {
+          stored,
+          caller: {
+            id: `token:${stored.id}`,
+            agent: stored.agent,
+            isAgent: true,
+            grants: stored.grants,
+            allowanceBytes: stored.allowanceBytes,
+          },
+        },
       ]),
     )
     this.#stamp = stamp
@@ -245,6 +258,11 @@ export function validateGrants(grants: NonNullable<NewToken['grants']>): Grant[]
   })
 }
 
+export function validateAllowance(bytes: unknown): number {
+  if (typeof bytes === 'number' && Number.isSafeInteger(bytes) && bytes > 0) return bytes
+  throw new SkeinError('invalid_argument', 'an allowance must be a positive number of bytes', { argument: 'allowance' })
+}
+
 function readTokenFile(path: string): string {
   try {
     return readFileSync(path, 'utf8')
@@ -278,6 +296,7 @@ const tokenFile = object({
       hash: string,
       createdMs: number,
       'expiresMs?': number,
+      'allowanceBytes?': { ...number, minimum: 1 },
       grants: grantsSchema,
     }),
   ),

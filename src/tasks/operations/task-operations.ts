@@ -45,6 +45,7 @@ import { isSystemTaskId, keyOfTask } from '../../base/reserved-keys.ts'
 const codes: readonly ErrorCode[] = [
   'invalid_argument',
   'too_large',
+  'allowance_exceeded',
   'entry_held',
   'constraint_violation',
   'schema_violation',

@@ -25,6 +25,8 @@ export interface SyncIdentity {
   readonly grants: readonly string[]
   /** When the socket is closed, in milliseconds since the epoch. */
   readonly expiresMs?: number
+  /** How many bytes the agent may write per hour. By default there is no limit. */
+  readonly allowance?: number
 }
 
 /** An `IncomingMessage` of Node.js. It is described here so that Skein's declarations do not need `@types/node`. */
@@ -121,8 +123,8 @@ function identifierOf({ node, authenticate, jwt }: SyncHandlerOptions): Identify
   return async (request, token) => {
     const identity = await authenticate({ request, token })
     if (identity === undefined) throw new SkeinError('unauthenticated', 'the application rejected the credentials')
-    const { agent, grants, kind, expiresMs = Infinity } = identity
-    const caller = callerFromClaims(agent, grants, kind)
+    const { agent, grants, kind, allowance, expiresMs = Infinity } = identity
+    const caller = callerFromClaims(agent, grants, kind, allowance)
     return () => {
       if (Date.now() >= expiresMs) throw new SkeinError('unauthenticated', 'the credentials have expired')
       return caller
