@@ -84,7 +84,8 @@ export type DispatcherOutput =
   /** Resumes after the write, or when it is no longer wanted. Throws `catching_up` as a conditional write does. */
   | TurnRequest
   /** Resumes after `ms` milliseconds. */
-  | { readonly kind: 'time'; readonly ms: number }
+  /** With `isUnattended`, no caller awaits the operation, and the wait must not keep the process alive. */
+  | { readonly kind: 'time'; readonly ms: number; readonly isUnattended?: boolean }
   /**
    * Resumes when this node has caught up with a live member, or after a short time if there is none. `absence` is a
    * counter that identifies the startup or process stall after which the node is catching up.

@@ -353,7 +353,7 @@ export class TaskDispatcher<Tx extends EntryHandles = EntryHandles> {
     const { settings, attempts } = this.#host.read(key) ?? {}
     const running = attempts?.find((candidate) => candidate.id === attempt && candidate.end === undefined)
     if (running === undefined || settings?.effect !== undefined || settings?.exclusive === true) return
-    yield* waitFor({ kind: 'time', ms: renewAfter * running.leaseMs + reconnectMs })
+    yield* waitFor({ kind: 'time', ms: renewAfter * running.leaseMs + reconnectMs, isUnattended: true })
     yield* this.current()
     this.#markLost(key, running)
   }

@@ -302,7 +302,7 @@ export class SpaceTasks {
       case 'turn':
         return this.#writeInTurn(output)
       case 'time':
-        return sleep(output.ms)
+        return sleep(output.ms, undefined, { ref: !('isUnattended' in output && output.isUnattended) })
       case 'catch-up':
         if (this.#lastCatchUp?.absence !== output.absence) {
           this.#lastCatchUp = { absence: output.absence, done: this.#catchUp() }

@@ -8,6 +8,25 @@ import { openNode } from '../../open/open.ts'
 import type { SkeinNode } from '../../node/node.ts'
 import { temporaryDir } from '../../../test/support/service/http/server.test-kit.ts'
 
+/** Closes its node while that waits for a disconnected worker with a long lease. */
+const closingNode = `
+import { openNode } from '${new URL('../../open/open.ts', import.meta.url).href}'
+
+const node = await openNode({ memory: true })
+const { tasks } = node.space('fleet')
+await tasks.add('review/1', { input: 1 })
+const { id, attempt } = await tasks.next(['review'], { leaseMs: 600_000, isRemote: true })
+const driver = await node.tasks.of(node.replica.find('fleet'))
+driver.run(driver.dispatcher.workerDisconnected(id, attempt)).catch(() => undefined)
+await node.close()
+`
+
+test('the wait for a disconnected worker does not keep a closed node alive', async () => {
+  const child = spawn(process.execPath, ['--input-type=module', '-e', closingNode], { stdio: 'inherit' })
+  onTestFinished(() => void child.kill('SIGKILL'))
+  expect(await once(child, 'exit')).toEqual([0, null])
+})
+
 /** Embeds a node, takes one task, prints its id, and finishes it after reading a line from stdin. */
 const worker = `
 import { createInterface } from 'node:readline'
