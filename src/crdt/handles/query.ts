@@ -154,7 +154,7 @@ const defaultLimit = 100
 /** Validates the options of `count`. */
 export function checkCountQuery(input: object): CheckedFilter {
   const { prefix = '', where = {} } = checkOptions(input as CountQuery, ['prefix', 'where', 'signal'])
-  return { prefix: checkPrefix(prefix), where: checkWhere(where) }
+  return { prefix: checkQueryPrefix(prefix), where: checkWhere(where) }
 }
 
 /** Returns the number, and warns of fields that may be misspelt, which a number cannot show. */
@@ -176,7 +176,7 @@ export function checkQuery(input: object): CheckedQuery {
     throw invalid('limit', `must be an integer from 1 to ${limits.pageItems}; continue with the cursor for more rows`)
   if (cursor !== undefined && typeof cursor !== 'string') throw invalid('cursor', 'must be a string')
   return {
-    prefix: checkPrefix(prefix),
+    prefix: checkQueryPrefix(prefix),
     where: checkWhere(where),
     orderBy: checkFields(typeof orderBy === 'string' ? [orderBy] : orderBy, 'orderBy', limits.indexFields),
     order,
@@ -200,6 +200,12 @@ export function checkIndex(input: object): Required<IndexDeclaration> {
 
 export function indexName({ prefix, fields }: Required<IndexDeclaration>): string {
   return `${prefix}(${fields.join(',')})`
+}
+
+function checkQueryPrefix(prefix: unknown): string {
+  const checked = checkPrefix(prefix)
+  if (!checked.endsWith('*')) return checked
+  throw invalid('prefix', `is not a pattern: write ${JSON.stringify(checked.replace(/\*+$/, ''))}, without the *`)
 }
 
 function checkPrefix(prefix: unknown): string {

@@ -22,6 +22,8 @@ export interface Operators<T = Scalar> {
   readonly lt?: Bound<T>
   readonly lte?: Bound<T>
   readonly exists?: boolean
+  /** Matches an array that has this item. */
+  readonly contains?: Scalar
 }
 
 type Bound<T> = T extends string ? string : T extends number ? number : never
@@ -31,13 +33,13 @@ export type Where = { readonly [field: string]: Scalar | Operators }
 
 /** One operator on one field. */
 export type Condition = { readonly field: string } & (
-  | { readonly operator: 'eq' | 'ne'; readonly operand: Scalar }
+  | { readonly operator: 'eq' | 'ne' | 'contains'; readonly operand: Scalar }
   | { readonly operator: 'in'; readonly operand: readonly (Scalar | undefined)[] }
   | { readonly operator: 'gt' | 'gte' | 'lt' | 'lte'; readonly operand: string | number }
   | { readonly operator: 'exists'; readonly operand: boolean }
 )
 
-const operators = ['eq', 'ne', 'in', 'gt', 'gte', 'lt', 'lte', 'exists'] as const
+const operators = ['eq', 'ne', 'in', 'gt', 'gte', 'lt', 'lte', 'exists', 'contains'] as const
 
 /** Validates a filter from an untyped caller. */
 export function checkWhere(where: Where): Where {
@@ -72,6 +74,7 @@ function checkOperators(conditions: Readonly<Record<string, unknown>>, name: str
     switch (operator) {
       case 'eq':
       case 'ne':
+      case 'contains':
         checkScalar(operand, argument)
         break
       case 'in':
@@ -163,6 +166,8 @@ export function satisfies({ operator, operand }: Condition, value: unknown): boo
       return compare(value, operand) <= 0
     case 'exists':
       return (value !== undefined) === operand
+    case 'contains':
+      return Array.isArray(value) && value.includes(operand)
   }
 }
 

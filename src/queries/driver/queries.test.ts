@@ -328,6 +328,25 @@ test('a space has a limited number of indexes', async () => {
   await expect(node.space('shop').createIndex({ fields: ['more'] })).rejects.toMatchObject({ code: 'too_large' })
 })
 
+test('a query that can match nothing says what to write instead', async () => {
+  await using node = await openNode({ memory: true })
+  const space = node.space('shop')
+  space.record('account/1').set({ tags: ['saas', 'eu'] })
+  space.record('account/2').set({ tags: ['retail'] })
+  await node.flush()
+  await expect(async () => space.query({ prefix: 'account/*' })).rejects.toThrow('write "account/"')
+  await expect(async () => space.count({ prefix: 'account/*' })).rejects.toThrow('write "account/"')
+  await expect(space.query({ where: { tags: 'saas' } })).rejects.toThrow('{"tags":{"contains":"saas"}}')
+  const contains = { where: { tags: { contains: 'saas' } } }
+  expect((await space.query(contains)).rows).toMatchObject([{ key: 'account/1' }])
+  await space.createIndex({ fields: ['tags'] })
+  expect(await space.count(contains)).toBe(1)
+
+  space.record('card/1').set({ status: ['todo'] })
+  space.record('card/2').set({ status: 'done' })
+  expect(await space.count({ where: { status: 'todo' } })).toBe(0)
+})
+
 test('a result names the fields that no examined record has', async () => {
   await using node = await openNode({ memory: true })
   const space = node.space('shop', defineSpace({ indexes: [byStatus] }))

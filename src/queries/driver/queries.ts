@@ -45,7 +45,7 @@ import {
 } from '../../node/storage/sorted-scan.ts'
 import { entryVersion } from '../../node/api/untyped-entry-read.ts'
 import type { NodeCore } from '../../node/driver/node-core-interface.ts'
-import { MissingFields, RecordFilter } from '../record-filter.ts'
+import { ComparedArrays, MissingFields, RecordFilter } from '../record-filter.ts'
 import { planIndex, type IndexPlan } from './query-plan.ts'
 import { chunkBytes } from '../../replica/entries/entry-chunks.ts'
 import type { RecordSchemas } from './record-schemas.ts'
@@ -282,6 +282,7 @@ class QueryScan {
   readonly filter: RecordFilter
   readonly #view: SortedView
   readonly #missing: MissingFields
+  readonly #arrays: ComparedArrays
 
   constructor(
     view: SortedView,
@@ -292,6 +293,7 @@ class QueryScan {
     this.source = source
     this.filter = new RecordFilter(where)
     this.#view = view
+    this.#arrays = new ComparedArrays(equalitiesOf(where).filter(([field]) => !source.fields.includes(field)))
     const named = [...Object.keys(where), ...orderBy, ...select]
     this.#missing = new MissingFields(
       named.filter((field) => !source.fields.includes(field) && schemas?.lists(prefix, field) !== true),
@@ -299,15 +301,24 @@ class QueryScan {
   }
 
   /** Visits a superset of the matching records. `part.ranges` must lie within those of the source. */
-  run(visit: Visitor, part: Partial<Pick<ScanOptions, 'ranges' | 'isReversed' | 'expectedRows'>> = {}): Promise<void> {
+  async run(
+    visit: Visitor,
+    part: Partial<Pick<ScanOptions, 'ranges' | 'isReversed' | 'expectedRows'>> = {},
+  ): Promise<void> {
     const { index, head } = this.source
-    const missing = this.#missing
+    const [missing, arrays] = [this.#missing, this.#arrays]
     const ranges = (part.ranges ?? this.source.ranges).map(({ gte, lt }) => ({ gte: head + gte, lt: head + lt }))
-    const mayMatch = (row: Uint8Array): boolean => this.filter.mayMatch(row) || missing.mayBeIn(row)
-    return this.#view.scan({ ...part, index, ranges, mayMatch }, (key, read) => {
-      if (!missing.areAllSeen) missing.examine(read())
+    const mayMatch = (row: Uint8Array): boolean =>
+      this.filter.mayMatch(row) || missing.mayBeIn(row) || arrays.mayBeIn(row)
+    await this.#view.scan({ ...part, index, ranges, mayMatch }, (key, read) => {
+      if (!missing.areAllSeen || !arrays.areAllCleared) {
+        const entry = read()
+        missing.examine(entry)
+        arrays.examine(entry)
+      }
       return visit(key, read)
     })
+    arrays.check()
   }
 
   get report(): QueryPlanReport {

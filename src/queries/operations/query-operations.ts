@@ -18,7 +18,7 @@ import { checkLiveQuery } from '../../crdt/handles/live-query.ts'
 const where: Schema<Where> = {
   type: 'object',
   description:
-    'Conditions by field; dots select nested fields. A value tests equality. An object has the operators `eq`, `ne`, `in`, `gt`, `gte`, `lt`, `lte` and `exists`.',
+    'Conditions by field; dots select nested fields. A value tests equality. An object has the operators `eq`, `ne`, `in`, `gt`, `gte`, `lt`, `lte`, `exists` and `contains`.',
   examples: [{ status: 'failed', priority: { gte: 2 } }],
 }
 
