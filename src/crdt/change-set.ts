@@ -508,7 +508,9 @@ export class ChangeSet {
   ): Value | undefined {
     const staged = this.#stage(entry)
     const types = staged.touched && !staged.mayHaveOtherType(type.id) ? none : staged.types()
-    if (types.length > 0 && !types.includes(type.id)) {
+    const isOtherType = types.length > 0 && !types.includes(type.id)
+    const vacant = isOtherType ? vacantTypeOf(this.after(entry), this.nowMs, typeOf) : undefined
+    if (isOtherType && vacant === undefined) {
       const live = types.map((id) => typeOf?.(id)?.name ?? `unknown ${id}`)
       throw new SkeinError('type_mismatch', `the entry exists as ${live.join(' and as ')}, not as ${type.name}`, {
         type: type.name,
@@ -525,6 +527,7 @@ export class ChangeSet {
     const change = new EntryChange(this, this.#stamp, staged, type, expires)
     const wins = this.#won?.size
     try {
+      vacant?.vacancy?.vacate(this.#cells(staged, vacant.id), new EntryChange(this, this.#stamp, staged, vacant, 0))
       const result = operation.run(this.#cells(staged, type.id), change, args) as Value | undefined
       if (this.#won?.size !== wins)
         assert(operation.conditional === 'write', 'an operation that wins declares `conditional`')
@@ -936,6 +939,17 @@ class EntryChange implements Change {
   mayHold(memoryBytes: number, grownBytes: number, inputBytes: number): void {
     this.#set.mayHold(this.#staged, this.#type.id, memoryBytes, grownBytes, inputBytes)
   }
+}
+
+/** Returns the entry's only type, if the entry is vacant. See `CrdtType.vacancy`. */
+export function vacantTypeOf(
+  entry: Entry,
+  nowMs: number,
+  typeOf: ((id: TypeId) => CrdtType | undefined) | undefined,
+): CrdtType | undefined {
+  const [id, other] = entry.types()
+  const type = id === undefined || other !== undefined ? undefined : typeOf?.(id)
+  return type?.vacancy?.isVacant(entry.cells(type.id), nowMs) === true ? type : undefined
 }
 
 function megabytes(bytes: number): string {

@@ -308,6 +308,11 @@ export interface CrdtType<T = unknown> {
    */
   readonly sidecars?: readonly { readonly type: CrdtType; keyOf(key: string): string }[]
   /**
+   * For a type whose entry outlasts its use. To other types, a vacant entry is absent: their first write runs `vacate`,
+   * which must remove its cells.
+   */
+  readonly vacancy?: { isVacant(cells: Cells, nowMs: number): boolean; vacate(cells: Cells, change: Change): void }
+  /**
    * Picks the sibling whose value is kept when a repair collapses a cell to one value. The default is the newest
    * sibling. A type that is not last-writer-wins must provide this method. For example, the newest sibling of a claim
    * may have a lower fencing token than an older sibling.

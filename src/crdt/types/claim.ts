@@ -7,6 +7,9 @@
  * A claim expires when `until` has passed on the acquiring node's clock, or when that node has observed it unchanged
  * for `ttlMs`. The second rule expires a claim that was taken while a clock was ahead.
  *
+ * A write of another type replaces a claim that is free. The last fence then moves to a sidecar, so that a later claim
+ * under the key continues from it.
+ *
  * A claim is not a lock across a partition: both sides may acquire it. This is reported as `concurrent` (a double
  * claim), and the losing side gets `stale_fence` at its next renewal. Every acquisition and renewal is a win, so the
  * conflict outlasts both leases; see `wins.ts`.
@@ -16,6 +19,7 @@
  */
 import { SkeinError } from '../../base/errors.ts'
 import { asString, isNonNegativeInteger, type Value } from '../../base/encoding/value.ts'
+import { systemPrefix } from '../../base/reserved-keys.ts'
 import { hasDot, pathOf, rootPath, sameDot, type Sibling, type Siblings } from '../cell-model-and-merge.ts'
 import type { Cells, Change, CrdtType, TypeOperation } from '../crdt-type-interface.ts'
 import { hasArgument, integerArgument, keyArgument, type Arguments } from '../argument-validators.ts'
@@ -151,6 +155,16 @@ function release(change: Change, { fence }: Lease): void {
   change.put(rootPath, { fence, owner: null, until: 0 })
 }
 
+/** The last fence of a claim that was replaced under this key, or 0. The sidecar holds it as a released claim. */
+function replacedFence(change: Change): number {
+  return highestLease(change.sidecar()?.cells.get(rootPath) ?? [])?.fence ?? 0
+}
+
+function removeCells(cells: Cells, change: Change): void {
+  if (cells.get(overlapPath).length > 0) change.remove(overlapPath)
+  change.remove(rootPath)
+}
+
 function ownerOf(change: Change, args: Arguments): string {
   return hasArgument(args, 'owner') ? keyArgument(args, 'owner') : change.agent
 }
@@ -237,6 +251,18 @@ export const claim: CrdtType<ClaimState> = {
   merge: 'the highest fence wins; a second live holder is reported as concurrent',
   sendsAfterDurable: true,
   tracksAge: true,
+  get sidecars() {
+    return [{ type: claim, keyOf: (key: string) => `${systemPrefix}fences/${key}` }]
+  },
+  vacancy: {
+    isVacant: (cells, nowMs) => leasesOf(cells).every(({ owner, until }) => owner === null || until < nowMs),
+    vacate(cells, change) {
+      const [lease, sidecar] = [highestLease(cells.get(rootPath)), change.sidecar()]
+      if (lease !== undefined && sidecar !== undefined && lease.fence > replacedFence(change))
+        release(sidecar.change, lease)
+      removeCells(cells, change)
+    },
+  },
   operations: {
     /** Never renews, because an owner's name may be that of several processes. */
     acquire: {
@@ -250,7 +276,7 @@ export const claim: CrdtType<ClaimState> = {
         const lease = highestLease(cells.get(rootPath))
         const live = activeLease(lease, change)
         if (live !== undefined) throw claimHeld(live, change.nowMs, owner)
-        const fence = (lease?.fence ?? 0) + 1
+        const fence = Math.max(lease?.fence ?? 0, replacedFence(change)) + 1
         if (fence > Number.MAX_SAFE_INTEGER) {
           throw new SkeinError('out_of_range', 'the fence would exceed the safe integer range')
         }
@@ -316,8 +342,8 @@ export const claim: CrdtType<ClaimState> = {
         const lease = highestLease(cells.get(rootPath))
         const live = activeLease(lease, change)
         if (live !== undefined) throw claimHeld(live, change.nowMs)
-        if (cells.get(overlapPath).length > 0) change.remove(overlapPath)
-        change.remove(rootPath)
+        removeCells(cells, change)
+        if (replacedFence(change) > 0) change.sidecar()?.change.remove(rootPath)
       },
     },
   },

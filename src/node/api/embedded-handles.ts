@@ -163,7 +163,7 @@ export abstract class EntryAccess implements Access<Embedded> {
     rejectReadOptions('get', options)
     const type = requireType(name)
     const entry = this.entry(key)
-    checkType(key, entry.types(), type)
+    checkType(entry, type, this)
     const cells = entry.cells(type.id)
     const { value: own, concurrent } = requireReadable(type.read(cells), name, key)
     const value = this.visibleValue(key, type, own)
@@ -188,14 +188,14 @@ export abstract class EntryAccess implements Access<Embedded> {
 
   newest(key: string, count: number, ...options: readonly unknown[]): readonly unknown[] {
     rejectReadOptions('newest', options)
-    checkType(key, this.entry(key).types(), log)
+    checkType(this.entry(key), log, this)
     return newestOf(log, this.cells(key, log), count) as readonly unknown[]
   }
 
   hasElement(key: string, value: unknown, ...options: readonly unknown[]): boolean {
     rejectReadOptions('has', options)
     const entry = this.entry(key)
-    checkType(key, entry.types(), set)
+    checkType(entry, set, this)
     return isElement(entry.cells(set.id), value)
   }
 
@@ -213,7 +213,7 @@ export abstract class EntryAccess implements Access<Embedded> {
     rejectReadOptions('read', options)
     const { fragment, versionName } = query
     const format = choiceArgument({ ...query }, 'format', ['text', 'markdown', 'yjs'], 'text')
-    checkType(key, this.entry(key).types(), text)
+    checkType(this.entry(key), text, this)
     const cells = versionName === undefined ? this.cells(key, text) : this.cells(versionsKey(key), versionsType)
     if (versionName === undefined && cells.empty) throw new SkeinError('not_found', `there is no text ${key}`, { key })
     const content =

@@ -8,7 +8,7 @@
  */
 import { SkeinError, type ErrorCode } from '../../base/errors.ts'
 import { decodeValue } from '../../base/encoding/msgpack.ts'
-import type { Entry } from '../../crdt/change-set.ts'
+import { vacantTypeOf, type Entry } from '../../crdt/change-set.ts'
 import { summarizeCells } from '../../crdt/entry-summary.ts'
 import { pathValue, type SiblingWrite, type TypeId } from '../../crdt/cell-model-and-merge.ts'
 import { SiblingSummary } from '../../crdt/sibling-summary.ts'
@@ -88,9 +88,11 @@ export function stampOf(entry: Entry, type: TypeId): Pick<EntryRead, 'by' | 'ver
   }
 }
 
-/** Throws `type_mismatch` if an entry with the `live` types exists, but not as the type that the caller reads. */
-export function checkType(key: string, live: readonly TypeId[], type: CrdtType): void {
-  if (live.length === 0 || live.includes(type.id)) return
+/** Throws `type_mismatch` if the entry exists, but not as the type that the caller reads, and is not vacant. */
+export function checkType(entry: Entry, type: CrdtType, clock: { nowMs(): number }): void {
+  const { key } = entry
+  const live = entry.types()
+  if (live.length === 0 || live.includes(type.id) || vacantTypeOf(entry, clock.nowMs(), typeOf) !== undefined) return
   const names = live.map((id) => typeOf(id)?.name ?? `unknown ${id}`)
   const message = `${key} exists as ${names.join(' and as ')}, not as ${type.name}`
   throw new SkeinError('type_mismatch', message, { key, type: type.name, live: names })

@@ -91,7 +91,8 @@ export const recordTools: readonly Tool[] = [
 async function rejectClaim(context: ToolContext, { space, key }: EntryName): Promise<void> {
   const read = context.read('get', { space, key, type: 'claim' })
   if ((await unlessNotFound(read, 'type_mismatch', 'forbidden', 'response_too_large'))?.type !== 'claim') return
-  const action = 'Release your own claims with release_claims. Those of other agents expire.'
+  const action =
+    'Release your own claims with release_claims. Those of other agents expire. Once a claim is free, set_record replaces it.'
   throw new AdvisedError('type_mismatch', `${key} is a claim, not a record.`, action, { key })
 }
 
