@@ -181,6 +181,7 @@ ErrorCode = Literal[
     "unauthenticated",
     "forbidden",
     "rate_limited",
+    "allowance_exceeded",
     "method_not_allowed",
     "unsupported_media",
     "conflict_closed",
@@ -280,7 +281,7 @@ ERRORS: Final[Mapping[str, ErrorInfo]] = {
     "budget_exceeded": ErrorInfo(
         True,
         "unchanged",
-        "If the whole fleet has too little, spend less or grant more. Otherwise retry later: unreachable nodes keep their rights, and `skein budget` lists them. An embedded node waits for rights only with `waitMs`.",
+        "If the whole fleet has too little, spend less, or ask an operator to grant more. Otherwise retry later: unreachable nodes keep their rights, and `skein budget` lists them. An embedded node waits for rights only with `waitMs`.",
     ),
     "reservation_pending": ErrorInfo(
         True,
@@ -376,6 +377,11 @@ ERRORS: Final[Mapping[str, ErrorInfo]] = {
         True,
         "unchanged",
         "Wait for the time in Retry-After. Batch writes with transact, or use the stream.",
+    ),
+    "allowance_exceeded": ErrorInfo(
+        True,
+        "unchanged",
+        "Wait for `retryAfterMs` in the details, and write less. An operator can issue a token with a larger allowance.",
     ),
     "method_not_allowed": ErrorInfo(
         False,

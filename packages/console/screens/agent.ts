@@ -87,7 +87,7 @@ function AgentInSpace({
     <div class="split wide">
       <div>${sections}</div>
       <aside>
-        ${flags && isUserPermitted('write') && html`<${ActionPanel} data=${[pauseAction(space, key, isPaused, `${taskName} tasks`)]} />`}
+        ${flags && isUserPermitted('admin') && html`<${ActionPanel} data=${[pauseAction(space, key, isPaused, `${taskName} tasks`)]} />`}
         <p class="actions"><${TerminalCommand} argv=${['skein', 'drift', 'show', space, name]} /></p>
       </aside>
     </div>`

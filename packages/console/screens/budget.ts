@@ -26,7 +26,7 @@ export function BudgetScreen({ space, name }: { readonly space: string; readonly
         html`<${PageView}
           data=${budgetPage(budget)}
           command=${['skein', 'budget', space, name]}
-          aside=${isUserPermitted('write') && html`<${Grant} data=${budget} done=${loaded.refresh} />`}
+          aside=${isUserPermitted('admin') && html`<${Grant} data=${budget} done=${loaded.refresh} />`}
         />`}
     <//>`
 }

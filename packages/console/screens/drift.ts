@@ -222,7 +222,7 @@ function KindDialog({ data, close }: { readonly data: Kind; readonly close: () =
   }
   const repairs = pauseAction(space, pause ?? `pause/${kind}`, pause !== undefined, `repairs of ${kind}`)
   return html`<${Dialog} title=${`${kind} in ${space}`} close=${close}>
-    <${ActionPanel} data=${[observe, repairs]} done=${close} />
+    <${ActionPanel} data=${isUserPermitted('admin') ? [observe, repairs] : [observe]} done=${close} />
   <//>`
 }
 

@@ -21,7 +21,8 @@ async function serve() {
         })
       ).body
   }
-  return Object.assign(stack.move(), { node, space, call: clientOf('rogue'), asAdmin: clientOf('ada', 'admin') })
+  const decisionOn = (conflict: unknown) => ({ conflict, revision: node.conflicts.get(String(conflict))?.revision })
+  return Object.assign(stack.move(), { space, decisionOn, call: clientOf('rogue'), asAdmin: clientOf('ada', 'admin') })
 }
 
 const forbidden = { code: 'forbidden', details: { permission: 'admin' } }
@@ -36,9 +37,11 @@ test.each([
   await using it = await serve()
   await it.space.budget('cents').spend(10)
   await it.space.tasks.add('job/1', { input: 1 })
-  await it.space.register('note').set(1)
+  for (const key of ['a', 'b']) await it.space.register(key).set(1)
   const { task } = (await it.call('nextTask', { names: ['job'], waitMs: 5_000 })) as { task: { attempt: string } }
-  const { result: id } = await it.call('raise', { keys: ['note', 'cents'], reason: 'wrong' })
+  const raised = await it.call('raise', { keys: ['a', 'b'], reason: 'wrong' })
+  expect(raised).toMatchObject({ changed: true })
+  const decision = it.decisionOn(raised['result'])
   const operation = { type: 'budget', op, ...args }
   const operations = [{ key: 'cents', ...operation }]
   const inTask = { task: 'job/1', attempt: task.attempt, operations }
@@ -47,15 +50,15 @@ test.each([
     transact: { operations },
     writeForTask: inTask,
     finishTask: inTask,
-    resolve: { id, choice: { kind: 'write', operations } },
-    propose: { id, choice: { kind: 'write', operations } },
+    resolve: { ...decision, choice: { kind: 'write', operations } },
+    propose: { ...decision, choice: { kind: 'write', operations } },
   })) {
     expect([name, await it.call(name, body)]).toMatchObject([name, forbidden])
   }
   expect(await it.call('ops', { rows: [['cents', 'budget', op, args]] })).toMatchObject({
     others: { 0: { problem: forbidden } },
   })
-  await it.call('resolve', { id, choice: { kind: 'write', entries: { cents: 1_000 } } })
+  await it.call('resolve', { ...decision, choice: { kind: 'write', entries: { cents: 1_000 } } })
   expect(it.space.budget('cents').get().value).toMatchObject({ granted: 100, available: 90 })
   expect(await it.asAdmin('op', { key: 'cents', operation })).toMatchObject({ changed: true })
 })
@@ -91,7 +94,7 @@ test('an agent cannot administer its space, or approve its own task', async () =
   for (const [name, body] of Object.entries({
     declare: { rules: [], version: 9 },
     declareSchemas: { schemas: { 'a/': { record: { type: 'object' } } } },
-    lastWriteWins: { add: ['a/'] },
+    lastWriteWins: { add: [{ prefix: 'a/' }] },
     purge: { key: 'cents' },
     deleteSpace: {},
     revoke: { subject: 'ada' },
@@ -101,10 +104,12 @@ test('an agent cannot administer its space, or approve its own task', async () =
     expect([name, await it.call(name, body)]).toMatchObject([name, { code: 'forbidden' }])
   }
   await it.call('addTask', { task: 'pay/1', input: 1, approve: true })
-  const id = (await it.space.tasks.get('pay/1'))?.escalation?.conflict
+  const decision = it.decisionOn((await it.space.tasks.get('pay/1'))?.escalation?.conflict)
+  const approval = { ...decision, choice: { kind: 'write', value: 'yes' } }
+  expect(await it.call('resolve', approval)).toMatchObject({ code: 'not_permitted' })
   for (const choice of ['yes', 'retry', 'done']) await it.call('decideTask', { task: 'pay/1', choice })
-  for (const value of ['yes', ['yes'], 1, true]) await it.call('resolve', { id, choice: { kind: 'write', value } })
-  for (const side of [0, 1]) await it.call('resolve', { id, choice: { kind: 'pick', side } })
+  for (const value of [['yes'], 1, true]) await it.call('resolve', { ...decision, choice: { kind: 'write', value } })
+  for (const side of [0, 1]) await it.call('resolve', { ...decision, choice: { kind: 'pick', side } })
   expect((await it.space.tasks.get('pay/1'))?.state).toBe('escalated')
   for (const choice of ['no', 'retry']) await it.call('decideTask', { task: 'pay/1', choice })
   expect((await it.space.tasks.get('pay/1'))?.state).toBe('escalated')
