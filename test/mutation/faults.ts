@@ -120,7 +120,7 @@ export const faults: readonly Fault[] = [
   {
     name: 'crdt: a reacquired claim reuses the old fencing token',
     file: 'src/crdt/types/claim.ts',
-    find: 'const fence = (lease?.fence ?? 0) + 1',
+    find: 'const fence = Math.max(lease?.fence ?? 0, replacedFence(change)) + 1',
     replace: 'const fence = lease?.fence ?? 1',
     tests: crdt,
   },
@@ -384,7 +384,7 @@ export const faults: readonly Fault[] = [
   {
     name: 'sim: a reacquired claim reuses the old fencing token',
     file: 'src/crdt/types/claim.ts',
-    find: 'const fence = (lease?.fence ?? 0) + 1',
+    find: 'const fence = Math.max(lease?.fence ?? 0, replacedFence(change)) + 1',
     replace: 'const fence = lease?.fence ?? 1',
     tests: fleet,
   },
