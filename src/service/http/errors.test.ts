@@ -280,6 +280,9 @@ test('requests without a token or permission, over the rate limit, or to a forei
   check(await it.request('GET', '/v1/spaces'), 'unauthenticated')
   const headers = { authorization: `Bearer ${token}` }
   check(await it.request('POST', op('k'), { ...set(1), headers }), 'forbidden')
+  const sparing = { authorization: `Bearer ${tokens.create({ agent: 'b', allowanceBytes: 1 }).token}` }
+  await it.request('POST', op('k'), { ...set(1), headers: sparing })
+  check(await it.request('POST', op('k'), { ...set(2), headers: sparing }), 'allowance_exceeded')
   const responses = await Promise.all(Array.from({ length: 5 }, () => it.request('GET', '/v1/spaces', { headers })))
   const limited = responses.find(({ status }) => status === 429) as TestResponse
   check(limited, 'rate_limited')
