@@ -11,3 +11,6 @@ export const defaultLeaseMs = 30_000
  */
 export const renewAfter: number = 1 / 3
 export const retryAfter: number = 1 / 12
+
+/** How often a stream or a waiting request checks that its token is still valid. */
+export const recheckIntervalMs = 1000

@@ -32,6 +32,13 @@ export const taskPrefix: string = `${reservedPrefix}task/`
  */
 export const revocationSpace = 'skein.revocations'
 
+/** One token by its id, or all tokens that have been issued to an agent so far. */
+export type Revoked = { readonly id: string } | { readonly agent: string }
+
+export function revocationKey(revoked: Revoked): string {
+  return 'id' in revoked ? `token/${revoked.id}` : `agent/${revoked.agent}`
+}
+
 /**
  * The ids of the types that hold Skein's own data, and that applications cannot read. Like those in
  * `src/crdt/types/all-types.ts`, they identify cells on the wire and on disk, and are never reused.

@@ -80,6 +80,8 @@ test('the leases, claims and reservations of a revoked agent end, and those of o
     { holder: 'somebody' },
   ])
   expect(space.budget('cents').get().value.held).toBe(7 + 2)
+  const owners = space.siblings('cents', 'budget').filter(({ path }) => Array.isArray(path) && path[0] === 'o')
+  expect(owners).toHaveLength(3)
   expect((await space.tasks.get('job/1'))?.state).not.toBe('running')
   expect((await space.tasks.get('job/2'))?.state).toBe('running')
   await rogue.close()

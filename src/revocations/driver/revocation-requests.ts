@@ -6,15 +6,14 @@
 import { setTimeout as sleep } from 'node:timers/promises'
 import { randomId } from '../../base/async/random-id.ts'
 import { asFields, asString } from '../../base/encoding/value.ts'
-import { revocationSpace } from '../../base/reserved-keys.ts'
+import { recheckIntervalMs } from '../../base/lease-timing.ts'
+import { revocationKey, revocationSpace, type Revoked } from '../../base/reserved-keys.ts'
 import { timeToMs } from '../../crdt/hybrid-clock.ts'
 import { readEntry } from '../../node/api/untyped-entry-read.ts'
 import type { NodeHooks } from '../../node/hooks.ts'
 import type { SkeinNode } from '../../node/node.ts'
 import type { AppliedDelta } from '../../replica/replica.ts'
 import type { Space } from '../../replica/space.ts'
-import { recheckIntervalMs } from '../../service/auth/authorization-timer.ts'
-import { revocationKey, type Revoked } from '../../service/auth/revocations.ts'
 
 interface RevokeOptions {
   /** The agent that revokes. */

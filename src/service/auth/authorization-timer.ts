@@ -1,6 +1,5 @@
 /** Ends streams and waiting requests whose token has expired or was revoked. */
-
-export const recheckIntervalMs = 1000
+import { recheckIntervalMs } from '../../base/lease-timing.ts'
 
 /**
  * Calls `recheck` once a second. When it throws, stops and passes the error to `onLost`. Returns a function that stops

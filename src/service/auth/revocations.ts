@@ -3,23 +3,16 @@
  * part of every backup. Each entry is a set of revocation times, so concurrent revocations merge without a conflict.
  */
 import { SkeinError } from '../../base/errors.ts'
+import { revocationKey, revocationSpace } from '../../base/reserved-keys.ts'
 import type { SkeinNode } from '../../node/node.ts'
 import type { Caller } from './authorize.ts'
-import { revocationSpace } from './permissions.ts'
 
 export type RevocationHost = Pick<SkeinNode, 'handleOf' | 'replica' | 'firstCatchUp'>
-
-/** One token by its id, or all tokens that have been issued to an agent so far. */
-export type Revoked = { readonly id: string } | { readonly agent: string }
 
 export interface RevocableToken {
   readonly id?: string | undefined
   readonly caller: Caller & { readonly agent: string }
   readonly issuedMs: number
-}
-
-export function revocationKey(revoked: Revoked): string {
-  return 'id' in revoked ? `token/${revoked.id}` : `agent/${revoked.agent}`
 }
 
 /** Throws `catching_up` on a new node, which must not accept a token that the fleet revoked before it joined. */

@@ -131,7 +131,7 @@ export const nothingCarried: CarriedTotals = { ...zeroTotals, born: 0 }
 export const accountPath = (origin: OriginId): Path => pathOf(['s', originToBytes(origin)])
 export const transferPath = (from: OriginId, to: OriginId): Path =>
   pathOf(['t', originToBytes(from), originToBytes(to)])
-export const ownerPath = (id: string): Path => pathOf(['o', id])
+export const reserverPath = (id: string): Path => pathOf(['o', id])
 export const reimbursedPath = (origin: OriginId): Path => pathOf(['r', originToBytes(origin)])
 export const initialGrantPath = (origin: OriginId): Path => pathOf(['g', originToBytes(origin)])
 export const takeoverPath = (origin: OriginId): Path => pathOf(['x', originToBytes(origin)])
@@ -484,7 +484,7 @@ export function reservationsBy(cells: Cells, agent: string): { readonly id: stri
   const ledger = decodeLedger(cells)
   return [...ledger.accounts].flatMap(([origin, account]) =>
     [...ownReservations(ledger, origin, account).keys()]
-      .filter((id) => cells.get(ownerPath(id)).some((sibling) => sibling.agent === agent))
+      .filter((id) => cells.get(reserverPath(id)).some((sibling) => sibling.agent === agent))
       .map((id) => ({ id, origin })),
   )
 }

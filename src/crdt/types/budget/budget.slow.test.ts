@@ -511,7 +511,8 @@ describe('takeover', () => {
       world.crash(a)
       world.heal()
       const cells = [...world.cells(a).all()]
-      max = Math.max(max, cells.length)
+      // Each open reservation has one cell for its owner.
+      max = Math.max(max, cells.length - Object.keys(world.read(a).reservations).length)
       if (n % 10 === 0) for (const node of world.nodes) world.check(node)
     }
     world.run(a, 'revoke', { amount: 1 })

@@ -57,7 +57,7 @@ import {
   max,
   nothingCarried,
   overflow,
-  ownerPath,
+  reserverPath,
   poolOrigin,
   decodeRefill,
   refillPath,
@@ -159,7 +159,7 @@ class BudgetEdit {
   hold(id: string, amount: number): void {
     this.account = { ...this.account, next: this.account.next + 1 }
     this.#reserve = (held) => {
-      this.#change.put(ownerPath(id), true)
+      this.#change.put(reserverPath(id), true)
       held.hold(id, amount)
     }
   }
@@ -291,7 +291,7 @@ class BudgetEdit {
       change.put(path, [time, amount]),
     )
     stage(before.reimbursed, reimbursed, reimbursedPath, putTotal)
-    for (const id of this.#closed) change.remove(ownerPath(id))
+    for (const id of this.#closed) change.remove(reserverPath(id))
     this.#reserve?.(this.account.held)
     const weight = 1024 + 128 * this.account.held.size
     this.#cells.memo.value = { delta: new WeakRef(change.delta), ledger: this.#ledger, weight } satisfies CachedLedger

@@ -9,8 +9,7 @@ import { serveNode, temporaryDir } from '../../../../../test/support/service/htt
 import { serveTwo } from '../../../../../test/support/service/two-servers.test-kit.ts'
 import { connectEditor, protocols, until } from '../../../../../test/support/service/yjs-clients.test-kit.ts'
 import { openNode } from '../../../../open/open.ts'
-import { revocationSpace } from '../../../../base/reserved-keys.ts'
-import { revocationKey } from '../../../../service/auth/revocations.ts'
+import { revocationKey, revocationSpace } from '../../../../base/reserved-keys.ts'
 import { SignedTokens } from '../../../../service/auth/signed-tokens.ts'
 
 const issuer = generateKeyPairSync('ed25519')
