@@ -43,7 +43,10 @@ test('a caller that may write but not read can increment a counter', { tags: 'is
   const dir = join(folder.dir, 'data')
   await using node = await daemon(['--dir', dir])
   const where = { environment: { SKEIN_DIR: dir } }
-  const created = await skein(['key', 'agent', 'new', 'writer', '--grant', 'write:stats'], where)
+  const created = await skein(
+    ['key', 'agent', 'new', 'writer', '--grant', 'write:stats', '--grant', 'admin:stats/eur'],
+    where,
+  )
   // The token includes its trailing newline, as in a mounted secret.
   const environment = { SKEIN_NODE: node.ready.http, SKEIN_TOKEN: created.out }
   const add = () => skein(['incr', 'stats', 'n'], { environment })

@@ -511,8 +511,13 @@ function requireCorrectionPermission(caller: Caller, conflict: Conflict, choice:
   const { entries = {}, operations = [] } = choice
   if (choice.value !== undefined) requirePermissionOnAll(caller, 'write', conflict)
   for (const key of Object.keys(entries)) requireWritePermission(caller, 'write', conflict.space, { key })
-  for (const { key, type, op } of operations)
-    requireWritePermission(caller, 'write', conflict.space, { key, ...(type === 'budget' && { type, op }) })
+  for (const operation of operations)
+    requireWritePermission(
+      caller,
+      'write',
+      conflict.space,
+      operation.type === 'budget' ? operation : { key: operation.key },
+    )
 }
 
 function spaceNotFound(space: string): SkeinError {

@@ -5,7 +5,7 @@ import { SkeinError } from '../../base/errors.ts'
 import type { Cells } from '../../crdt/crdt-type-interface.ts'
 import { checkKey } from '../../crdt/handles/write-settings.ts'
 import { budget } from '../../crdt/types/budget/budget.ts'
-import { decodeRefill } from '../../crdt/types/budget/budget-ledger.ts'
+import { decodeRefill, reserverPath } from '../../crdt/types/budget/budget-ledger.ts'
 import { controllerMarkerKey, revocationSpace, type Grant, type Permission } from './permissions.ts'
 import type { SkeinNode } from '../../node/node.ts'
 
@@ -36,6 +36,8 @@ export interface Caller {
   readonly isControllerSpace?: (space: string) => boolean
   /** Reports whether an entry is a budget, or one period of a budget that refills. `bindCaller` sets it. */
   readonly budgetAt?: (space: string, key: string) => 'budget' | 'period' | undefined
+  /** Returns the agent that has made an open reservation, if that is known. `bindCaller` sets it. */
+  readonly reserverOf?: (space: string, key: string, id: string) => string | undefined
 }
 
 /** Returns a caller that needs no token, because it is on this host or uses the node's own socket. */
@@ -191,9 +193,11 @@ function redactViolation(caller: Caller, error: SkeinError): SkeinError {
 /** The attributes of a write that determine which permissions it needs. */
 interface WriteTarget {
   readonly key: string
-  readonly type?: string
+  readonly type?: string | undefined
   /** The operation on the entry. */
   readonly op?: string
+  /** The reservation that an operation on a budget closes. */
+  readonly id?: unknown
   /** The budget that a new task spends from. */
   readonly spend?: unknown
 }
@@ -203,12 +207,17 @@ const spendOperations: readonly unknown[] = ['spend', 'reserve', 'settle', 'refu
 
 /**
  * Throws unless the caller may apply this operation to a budget. Whatever changes the amount that agents can spend needs
- * `admin`, and so does a period that is named directly, which may not be the current one.
+ * `admin`. So do the reservations of other agents, and a period that is named directly, which may not be the current one.
  */
-function requireBudgetPermission(caller: Caller, space: string, key: string, op: string | undefined): void {
+function requireBudgetPermission(caller: Caller, space: string, { key, op, id }: WriteTarget): void {
   const isSpending = spendOperations.includes(op)
   requirePermission(caller, isSpending && !hasPermission(caller, 'write', space, key) ? 'spend' : 'write', space, key)
   if (hasPermission(caller, 'admin', space, key)) return
+  const reserver = typeof id === 'string' ? caller.reserverOf?.(space, key, id) : undefined
+  if (reserver !== undefined && reserver !== caller.agent)
+    throw forbidden(caller, 'admin', `budget ${key} in space ${space}: another agent has made that reservation`, {
+      space,
+    })
   const found = caller.budgetAt?.(space, key)
   // A `grantOnce` that changes nothing is allowed, so that every agent of an application can call it at its start.
   if (isSpending ? found !== 'period' : op === 'grantOnce' && found === 'budget') return
@@ -231,9 +240,10 @@ export function requireWritePermission(
   caller: Caller,
   permission: Permission,
   space: string,
-  { key, type, op, spend }: WriteTarget,
+  target: WriteTarget,
 ): void {
-  if (permission === 'write' && type === 'budget') return requireBudgetPermission(caller, space, key, op)
+  const { key, type, spend } = target
+  if (permission === 'write' && type === 'budget') return requireBudgetPermission(caller, space, target)
   requirePermission(caller, permission, space, key)
   if (type === 'task') {
     if (taskName(key).endsWith(':undo')) requirePermission(caller, 'resolve', space, key)
@@ -356,7 +366,16 @@ export function bindCaller(node: MarkerHost, caller: Caller): Caller {
         ...caller,
         isControllerSpace: (name) => isControllerSpace(node, name),
         budgetAt: (name, key) => budgetAt(node, name, key),
+        reserverOf: (name, key, id) => reserverOf(node, name, key, id),
       }
+}
+
+function reserverOf(node: MarkerHost, name: string, key: string, id: string): string | undefined {
+  const space = node.replica.find(name)
+  // In a budget that refills, the id ends with `@` and the period.
+  const [plainId = '', period] = id.split('@')
+  const entry = space && node.replica.read(space).entry(checkKey(period === undefined ? key : `${key}@${period}`))
+  return entry?.cells(budget.id).get(reserverPath(plainId))[0]?.agent
 }
 
 /** Throws `catching_up` while the budget may not have arrived yet. */

@@ -78,6 +78,18 @@ test('an agent spends from a budget, but neither creates, deletes nor bypasses o
   expect(await run('daily@2099-01-01', 'grantOnce')).toMatchObject(forbidden)
 })
 
+test("an agent closes its own reservations, but not another's", async () => {
+  await using it = await serve()
+  const reserve = { key: 'cents', operation: { type: 'budget', op: 'reserve', amount: 10 } }
+  const { result: own } = await it.call('op', reserve)
+  const { result: foreign } = await it.asAdmin('op', reserve)
+  const refund = (id: unknown) => ({ key: 'cents', operation: { type: 'budget', op: 'refund', ...(id as object) } })
+  expect(await it.call('op', refund(foreign))).toMatchObject(forbidden)
+  const rows = [['cents', 'budget', 'settle', { ...(foreign as object), amount: 0 }]]
+  expect(await it.call('ops', { rows })).toMatchObject({ others: { 0: { problem: forbidden } } })
+  expect(await it.call('op', refund(own))).toMatchObject({ changed: true })
+})
+
 test.each([
   ['pause/all', { type: 'flag', op: 'disable' }],
   ['rate/mail', { type: 'record', op: 'set', fields: { limit: 1_000 } }],

@@ -173,7 +173,7 @@ export class Writes {
       this.#inSpace(space, once, () => this.#node.firstCatchUp.checkWritable(space))
     const handle = this.#node.servedSpace(space).withOnly({ ...checkSettings(settings), deadline, skipsTurn: true })
     const run = (on: SpaceHandle | Transaction, [key, type, op, args]: GroupRow): Receipt<unknown> => {
-      requireWritePermission(caller, 'write', space, { key, ...(type === 'budget' && { type, op }) })
+      requireWritePermission(caller, 'write', space, { key, ...(type === 'budget' && { type, op, id: args['id'] }) })
       rejectUnknownArguments(type, op, args)
       if (local !== true && isConditionalOperation(type, op))
         throw invalid('rows', `must not contain ${op} of a ${type}, which needs a turn: send it with op or transact`)
