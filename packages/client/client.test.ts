@@ -561,7 +561,9 @@ test('a spend waits for escrow rights, and is rejected at once if the whole flee
   await client.space('s').counter('n').incr()
   await it.node.space('s').budget('tokens').grant(10)
   await tokens.settle((await reserved).id, 4).durable
-  await expect(tokens.spend(7, { waitMs: 60_000 })).rejects.toThrow(/7 requested, .* 6 in the whole fleet; grant more/)
+  await expect(tokens.spend(7, { waitMs: 60_000 })).rejects.toThrow(
+    /7 requested, .* 6 in the whole fleet; ask an operator to grant more/,
+  )
 })
 
 test('a client finds the node that `skein run` names in the environment', async () => {

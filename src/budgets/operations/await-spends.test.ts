@@ -29,7 +29,7 @@ test('[FL45] a spend right after a grant on another node waits for the rights, b
   }
   await mcp.close()
 
-  expect((await post('http', 11)).body['detail']).toContain('10 in the whole fleet; grant more')
+  expect((await post('http', 11)).body['detail']).toContain('10 in the whole fleet; ask an operator to grant more')
   await a.space('http').budget('money').grant(100).reached({ peers: 1 })
   await fleet.partition([0], [1])
   expect((await post('http', 100)).body['detail']).toMatch(/110 in the whole fleet; .* partitioned/)

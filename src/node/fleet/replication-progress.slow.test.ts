@@ -462,7 +462,7 @@ test('[FL4] a spend with waitMs obtains rights from peers, and reports the short
   tokens.settle(id, 500)
   expect(tokens.get().value).toMatchObject({ spent: 600, available: 400 })
   await expect(tokens.spend(500, { waitMs: 60_000 })).rejects.toThrow(
-    /^budget "tokens" in space "fleet": 500 requested, \d+ available on this node, 400 in the whole fleet; grant more/,
+    /^budget "tokens" in space "fleet": 500 requested, \d+ available on this node, 400 in the whole fleet; ask an operator to grant more/,
   )
   expect(() => b.space('fleet').transact((tx) => void tx.budget('tokens').spend(1, { waitMs: 1 }))).toThrow(
     'spend with waitMs cannot be used in a transaction',
