@@ -18,7 +18,7 @@ import { read } from './files.ts'
 // The last program of the page starts nodes of its own.
 const [taskBoard = ''] = read('docs/guide/task-board.md').split('## Test a partition')
 const fleetGuide = read('docs/guide/fleet.md').replaceAll(' \\\n', ' ')
-const [, agent = '', grants = ''] = /^skein key agent new (\S+) --grant (.*)$/m.exec(fleetGuide) ?? []
+const [, agent = '', grants = ''] = /^skein key agent new (\S+) --grant (.*) --allowance \S+$/m.exec(fleetGuide) ?? []
 
 function run(
   language: string,
@@ -44,6 +44,8 @@ test.runIf(hasPython).each([
   const admin = tokens.create({ agent, grants: [parseGrant('read,write,work,admin:board')!] })
   await using it = await serveNode(await openNodeWithPlugins({ memory: true }), { tokens })
 
+  await expect(run(own, it.server.url, token)).rejects.toThrow('admin permission for budget tokens')
+  await it.node.space('board').budget('tokens').grantOnce(1_000)
   const before = await run(own, it.server.url, token)
   expect(before.stdout).toMatch(/card\/2 looks good\n.*card\/1.*done/)
   expect(before.stderr).toContain('admin permission')
