@@ -67,6 +67,7 @@ describe('entries', () => {
       err: expect.stringMatching(/is a prefix.* ls tasks star\/\n/) as string,
     })
     expect((await run(['ls', 'tasks', '*'])).err).toContain(' ls tasks\n')
+    expect((await run(['watch', 'tasks', 'star/*'])).err).toContain('write "star/", without the *')
   })
 
   test('a record can be set, read, listed, shown with its history, and deleted', async () => {

@@ -40,6 +40,7 @@ export {
   type FirstQuery,
   type SchemaRestrictions,
   type TypedRow,
+  checkPlainPrefix,
 } from '../crdt/handles/query.ts'
 export { updatable, type Updated } from '../crdt/handles/record-update.ts'
 export { checkDefinition, checkOperation, warnOfSuperseded } from '../crdt/handles/schema-validation.ts'

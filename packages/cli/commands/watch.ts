@@ -1,5 +1,6 @@
 /** Prints changes as they happen. The client resumes a broken connection, and reports any gap. */
 import { fromJson, jsonOf, oneLine, valueText } from '@skein/core/base'
+import { checkPlainPrefix } from '@skein/core/handles'
 import type { LiveEvent, WatchEvent } from '@skein/core'
 import { countOption, UsageError, whereOption, type Call, type Command } from '../command.ts'
 import { fieldsOption, selectOption, warnOfMissingFields, whereOf } from './queries.ts'
@@ -24,7 +25,8 @@ export const watchCommand: Command = {
     'skein watch tasks t- --json | while read -r change; do …; done',
   ],
   async run(call) {
-    const [space = '', prefix = ''] = call.args
+    const [space = ''] = call.args
+    const prefix = checkPlainPrefix(call.args[1] ?? '')
     const [key, since, maxEvents] = [call.text('key'), call.text('since'), countOption(call, 'count')]
     const isLive = call.has('where') || call.has('initial')
     const select = fieldsOption(call, 'select')

@@ -154,7 +154,7 @@ const defaultLimit = 100
 /** Validates the options of `count`. */
 export function checkCountQuery(input: object): CheckedFilter {
   const { prefix = '', where = {} } = checkOptions(input as CountQuery, ['prefix', 'where', 'signal'])
-  return { prefix: checkQueryPrefix(prefix), where: checkWhere(where) }
+  return { prefix: checkPlainPrefix(prefix), where: checkWhere(where) }
 }
 
 /** Returns the number, and warns of fields that may be misspelt, which a number cannot show. */
@@ -176,7 +176,7 @@ export function checkQuery(input: object): CheckedQuery {
     throw invalid('limit', `must be an integer from 1 to ${limits.pageItems}; continue with the cursor for more rows`)
   if (cursor !== undefined && typeof cursor !== 'string') throw invalid('cursor', 'must be a string')
   return {
-    prefix: checkQueryPrefix(prefix),
+    prefix: checkPlainPrefix(prefix),
     where: checkWhere(where),
     orderBy: checkFields(typeof orderBy === 'string' ? [orderBy] : orderBy, 'orderBy', limits.indexFields),
     order,
@@ -202,7 +202,8 @@ export function indexName({ prefix, fields }: Required<IndexDeclaration>): strin
   return `${prefix}(${fields.join(',')})`
 }
 
-function checkQueryPrefix(prefix: unknown): string {
+/** Validates a prefix, and rejects one that was meant as a pattern. */
+export function checkPlainPrefix(prefix: unknown): string {
   const checked = checkPrefix(prefix)
   if (!checked.endsWith('*')) return checked
   throw invalid('prefix', `is not a pattern: write ${JSON.stringify(checked.replace(/\*+$/, ''))}, without the *`)

@@ -134,6 +134,8 @@ test('[M75] a row or a change counts as a read only if it shows the whole record
   const { token: since } = (await call(client, 'wait_for_changes', { waitMs: 0 })) as { token: string }
   card.set({ notes: 'x'.repeat(40_000) })
   await call(client, 'wait_for_changes', { since })
+  const pattern = await client.callTool({ name: 'wait_for_changes', arguments: { prefix: 'a/*', waitMs: 0 } })
+  expect(JSON.stringify(pattern)).toContain('without the *')
   expect(await take()).toMatchObject({ error: 'version_mismatch' })
   card.unset('notes', 'owner')
   await call(client, 'wait_for_changes', { since })

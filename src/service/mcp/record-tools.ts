@@ -1,4 +1,5 @@
 /** The default tools: they read, write and wait for records. Each write is based on the agent's last read. */
+import { checkPlainPrefix } from '../../crdt/handles/query.ts'
 import { SkeinError } from '../../base/errors.ts'
 import { anyFields, invalid, listOf, object, string } from '../../base/schema.ts'
 import { defaultLogItems } from './log-tools.ts'
@@ -80,6 +81,7 @@ export const recordTools: readonly Tool[] = [
       'space?': string,
     }),
     async run(context, { space = defaultToolSpace, waitMs = maxToolWaitMs, ...range }) {
+      checkPlainPrefix(range.prefix ?? '')
       const { changes, token } = await context.read('changes', { space, waitMs, ...range })
       const items = changes.map((change) => pickFields(changeFields, change))
       return { changes: await withValues(context, space, items), token }
