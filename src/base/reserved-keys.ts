@@ -26,9 +26,8 @@ export const taskPrefix: string = `${reservedPrefix}task/`
 
 /**
  * The space that holds the revocations of tokens. It is the only one that is Skein's own, and every node holds it.
- * Grants for `*` do not
- * cover it, so a token cannot undo its own revocation. It does not count toward `limits.spaces`, so a token cannot
- * prevent its revocation by creating spaces.
+ * Grants for `*` do not cover it, so a token cannot undo its own revocation. It does not count toward `limits.spaces`,
+ * so a token cannot prevent its revocation by creating spaces.
  */
 export const revocationSpace = 'skein.revocations'
 

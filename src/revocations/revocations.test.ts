@@ -1,4 +1,5 @@
 /** Revoking an agent: its tokens of every kind, and what it holds, end on all nodes. */
+import { createHash } from 'node:crypto'
 import { writeFile } from 'node:fs/promises'
 import { connect } from '@skein/client'
 import { expect, test, vi } from 'vitest'
@@ -53,6 +54,15 @@ test("a node's own token is revoked by its id, and the agent's others stay", asy
   const [{ id, token }, other] = [a.tokens.create({ agent: 'ada' }), a.newToken('ada')]
   await a.operator.call('revoke', { tokenId: id })
   expect([await a.statusOf(token), await a.statusOf(other)]).toEqual([401, 200])
+})
+
+test('a file token is revoked by the id that the logs show, and no token by its secret', async () => {
+  await using a = await host('a')
+  for (const revoked of [{ tokenId: fileToken }, { subject: fileToken }])
+    await expect(a.operator.call('revoke', revoked)).rejects.toMatchObject({ code: 'invalid_argument' })
+  const tokenId = `rogue-${createHash('sha256').update(fileToken).digest('hex').slice(0, 12)}`
+  await a.operator.call('revoke', { tokenId })
+  expect(await a.statusOf(fileToken)).toBe(401)
 })
 
 test('the leases, claims and reservations of a revoked agent end, and those of others stay', async () => {

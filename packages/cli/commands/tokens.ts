@@ -112,7 +112,7 @@ export const tokenCommands: readonly Command[] = [
         const advice = 'A host follows by itself once it is reachable and runs Skein 0.9 or later.'
         return { data, text: `Revoked ${what}, but not everywhere. ${pending}\n${advice}`, ...hint, ok: false }
       }
-      const ended = `Its tokens, task leases, claims and reservations have ended.\nTo let it work again, give it a new token, as with \`${programName} key agent new\`.`
+      const ended = `Its tokens, task leases, claims and reservations have ended.\nA program that needs no token, as under the node's own account, must be stopped by hand.\nTo let it work again, give it a new token, as with \`${programName} key agent new\`.`
       return { data, text: `Revoked ${what} on all hosts.${tokenId === undefined ? ` ${ended}` : ''}`, ...hint }
     },
   },

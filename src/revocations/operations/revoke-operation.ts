@@ -36,6 +36,9 @@ export const revocationOperations = [
     async run(service, caller, { tokenId: id, subject, timeoutMs: waitMs = defaultTimeoutMs }) {
       if ((id === undefined) === (subject === undefined))
         throw new SkeinError('invalid_argument', 'exactly one of subject and tokenId must be given')
+      // Revoking the secret would end nothing, and would copy it to every node.
+      if (/^(?:skt1_|eyJ[\w-]+\.)/.test(id ?? subject ?? ''))
+        throw new SkeinError('invalid_argument', 'that is a token itself: give the name of its agent, or its id')
       const name = checkName(id ?? subject, 'subject or tokenId', limits.agentBytes)
       const unconfirmed = await service.node
         .hooksOf(RevocationRequests)

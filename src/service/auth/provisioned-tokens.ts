@@ -113,14 +113,15 @@ function parseTokens(text: string, path: string): Map<string, RevocableToken> {
     if (byHash.size === limits.agentTokens) throw invalid(`the file must have at most ${limits.agentTokens} tokens`)
     try {
       checkName(agent, 'agent name', limits.agentBytes)
+      const id = `${agent}-${hash.slice(0, 12)}`
       const caller = {
-        id: `token:${agent}-${hash.slice(0, 12)}`,
+        id: `token:${id}`,
         agent,
         isAgent: true,
         grants: validateGrants(grants),
         allowanceBytes,
       }
-      byHash.set(hash, { caller, issuedMs })
+      byHash.set(hash, { id, caller, issuedMs })
     } catch {
       throw invalid('the agent name or a space name is invalid, or there are too many grants')
     }
