@@ -71,3 +71,16 @@ test('an allowance returns evenly over an hour', () => {
   )
   allowances.spend('ada', 1, 10_001)
 })
+
+test('an agent beyond its allowance does not hold tasks back from other workers', async () => {
+  await using folder = await temporaryDir()
+  const tokens = new TokenStore(folder.path('tokens'))
+  await using served = await serveNode(await openNode({ memory: true }), { tokens })
+  const { token } = tokens.create({ agent: 'rogue', grants: [{ permissions: ['write', 'work'] }], allowanceBytes })
+  await using rogue = await connect({ node: served.server.url, token })
+  await rogue.space('s').register('a').set('x'.repeat(20_000))
+  const { tasks } = served.node.space('s')
+  await tasks.add('job/1', { input: 1 })
+  await expect(rogue.call('nextTask', { space: 's', names: ['job'] })).rejects.toMatchObject(exceeded)
+  expect(await tasks.next(['job'])).toMatchObject({ id: 'job/1' })
+})

@@ -636,7 +636,8 @@ export class TaskDispatcher<Tx extends EntryHandles = EntryHandles> {
   }
 
   #postponeOrFail(key: string, error: unknown): TakeOperation | undefined {
-    if (!(error instanceof SkeinError) || isNodeWide(error)) return failed(error)
+    // An exhausted allowance concerns only this worker, and must not hold the task back from the others.
+    if (!(error instanceof SkeinError) || isNodeWide(error) || error.code === 'allowance_exceeded') return failed(error)
     // Postpone only this task, and let the other tasks proceed. The error is specific to the task: a conflict blocks
     // it, its budget is short, or its record cannot be written.
     this.#postpone(key, error)
