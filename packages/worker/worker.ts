@@ -5,7 +5,7 @@
 import type { WorkerEntries } from './reconciler/resource-store.ts'
 import { SkeinError, type ErrorCode } from '@skein/core/base'
 import { checkOptions, equalBytes, keyOfTask, runOperation, sleep } from '@skein/core/primitives'
-import { withoutUndefined, type ScheduleSpec, type WorkerRequirements } from '@skein/core/tasks'
+import { coversSpend, withoutUndefined, type ScheduleSpec, type WorkerRequirements } from '@skein/core/tasks'
 import type { NewTask, Outcome, TakenTask, TaskQueue, TaskView } from '@skein/core'
 import { workerRetryMs } from './attempt-machine.ts'
 import { Attempt, type Steps } from './attempt.ts'
@@ -182,9 +182,18 @@ export class TaskWorker<Tx extends TaskWriter> {
   async #setRates(): Promise<void> {
     for (const [name, rate] of this.#rates) {
       const key = `rate/${name}`
-      const { value } = (await this.#space.record(key).get()) as { readonly value?: { readonly version?: unknown } }
-      const isNewer = typeof value?.version !== 'number' || value.version < rate.version
-      if (isNewer) await this.#space.transact((tx) => void tx.run(key, 'record', 'set', { fields: rate })).durable
+      const { value } = (await this.#space.record(key).get()) as { readonly value?: Readonly<Record<string, unknown>> }
+      const isNewer = typeof value?.['version'] !== 'number' || value['version'] < rate.version
+      try {
+        if (isNewer) await this.#space.transact((tx) => void tx.run(key, 'record', 'set', { fields: rate })).durable
+      } catch (error) {
+        if (!(error instanceof SkeinError && error.code === 'forbidden')) throw error
+        // A token without `admin` can work under a limit that is in force, but must not work without its limit.
+        if (value?.['limit'] !== rate.limit || value['perMs'] !== rate.perMs) {
+          const advice = `To store the rate limit of ${name}, run this worker once under the account that runs the node`
+          throw new SkeinError('forbidden', `${error.message}. ${advice}`, error.details, error)
+        }
+      }
       this.#rates.delete(name)
     }
   }
@@ -400,7 +409,8 @@ export class TaskWorker<Tx extends TaskWriter> {
     definition: TaskDefinition,
     { id, input, settings = {} }: TakenTask,
   ): WorkerRequirements | undefined {
-    const requirements = this.#pendingRequirements.get(id) ?? requirementsOf(definition.describe(input, undefined))
+    const requirements =
+      this.#pendingRequirements.get(id) ?? requirementsOf(definition.describe(input, undefined), settings)
     this.#pendingRequirements.delete(id)
     if (meetsRequirements(requirements, settings)) return undefined
     // Remember the requirements, and check the next attempt against them instead of recomputing them. The task's
@@ -422,7 +432,11 @@ export function createWorker<Tx extends TaskWriter>(space: WorkerSpace<Tx>, ...e
 // The requirements that a worker's task definition imposes on a task, such as approval or exclusivity, and their
 // comparison with the requirements in the task's record.
 
-function requirementsOf({ effect, exclusive, approve, spend, undo }: WorkerRequirements): WorkerRequirements {
+/** Keeps a recorded `spend` that covers the worker's own, because lowering it needs `admin`. */
+function requirementsOf(defined: WorkerRequirements, recorded: WorkerRequirements): WorkerRequirements {
+  const { effect, exclusive, approve, undo } = defined
+  const isCovered = defined.spend && recorded.spend && coversSpend(recorded.spend, defined.spend)
+  const spend = isCovered === true ? undefined : defined.spend
   return withoutUndefined({ effect, exclusive, approve, spend, undo }) as WorkerRequirements
 }
 

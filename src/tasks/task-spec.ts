@@ -79,6 +79,12 @@ export const spend = object(
 )
 export type Spend = ValueOf<typeof spend>
 
+/** Reports whether `charge` takes at least as much as `other`, from the same budget. */
+export function coversSpend(charge: Spend, other: Spend): boolean {
+  const isAsFinal = charge.nonRefundable === true || other.nonRefundable !== true
+  return charge.budget === other.budget && charge.amount >= other.amount && isAsFinal
+}
+
 export const newTask = {
   input: jsonValue,
   'context?': {

@@ -8,7 +8,6 @@ import type { SkeinNode } from '../../node/node.ts'
 import type { StoredEntry } from '../../replica/entries/entry.ts'
 import type { Space } from '../../replica/space.ts'
 import { taskOf } from '../../tasks/dispatcher/task-listing-index.ts'
-import { openReservations } from '../../tasks/task-record.ts'
 import { holderOf } from '../../tasks/task-state.ts'
 
 /**
@@ -21,7 +20,7 @@ type Reach = 'this-node' | 'any-node'
 export async function endHoldings(node: SkeinNode, agent: string, reach: Reach): Promise<void> {
   const isReached = (through: string | undefined): boolean => reach === 'any-node' || through === node.id
   for (const space of node.replica.spaces) {
-    const reservedForTasks = await endLeases(node, space, agent, isReached)
+    await endLeases(node, space, agent, isReached)
     const handle = node.handleOf(space, { agent: systemAgent, reason: `${agent} was revoked` })
     const select = (entry: StoredEntry): string | undefined =>
       entry.types().some((type) => type === claim.id || type === budget.id) ? entry.key : undefined
@@ -32,33 +31,28 @@ export async function endHoldings(node: SkeinNode, agent: string, reach: Reach):
         await handle.access.runInternal(key, claim, forcedRelease).durable
       // Only the node that has made a reservation can close it.
       const refundable = reservationsBy(space.entry(key).cells(budget.id), agent).filter(
-        ({ id, origin }) => nodeOf(origin) === node.id && !reservedForTasks.has(id),
+        ({ origin }) => nodeOf(origin) === node.id,
       )
       await Promise.all(refundable.map(({ id }) => handle.budget(key).refund(id).durable))
     }
   }
 }
 
-/** Returns the ids of the reservations that belong to tasks, without their periods. The next attempt needs them. */
 async function endLeases(
   node: SkeinNode,
   space: Space,
   agent: string,
   isReached: (through: string | undefined) => boolean,
-): Promise<ReadonlySet<string>> {
-  const reserved = new Set<string>()
+): Promise<void> {
   for await (const [key, task] of node.scans.entries(
     space,
     taskPrefix,
     '',
     (entry) => [entry.key, taskOf(entry)] as const,
   )) {
-    if (task === undefined) continue
-    for (const id of openReservations(task)) reserved.add(id.replace(/@.*/, ''))
-    const attempt = holderOf(task)
+    const attempt = task && holderOf(task)
     if (attempt?.by !== agent || !isReached(attempt.runner)) continue
     const tasks = await node.tasks.of(space)
     await tasks.run(tasks.dispatcher.endLease(key, attempt.id))
   }
-  return reserved
 }

@@ -1,11 +1,18 @@
 /** Callers and their permissions. `authorize` checks them before an operation runs. */
-import { idOfTask, isSystemTaskId, reservedPrefix, taskName, taskPrefix } from '../../base/reserved-keys.ts'
+import {
+  idOfTask,
+  isReservedKey,
+  isSystemTaskId,
+  reservedPrefix,
+  taskName,
+  taskPrefix,
+} from '../../base/reserved-keys.ts'
 import { premiseKeys, type BasedOn } from '../../base/based-on-validation.ts'
 import { SkeinError } from '../../base/errors.ts'
 import type { Cells } from '../../crdt/crdt-type-interface.ts'
 import { checkKey } from '../../crdt/handles/write-settings.ts'
 import { budget } from '../../crdt/types/budget/budget.ts'
-import { decodeRefill, reserverPath } from '../../crdt/types/budget/budget-ledger.ts'
+import { decodeRefill, reserverIn } from '../../crdt/types/budget/budget-ledger.ts'
 import { controllerMarkerKey, revocationSpace, type Grant, type Permission } from './permissions.ts'
 import type { SkeinNode } from '../../node/node.ts'
 
@@ -207,17 +214,24 @@ const spendOperations: readonly unknown[] = ['spend', 'reserve', 'settle', 'refu
 
 /**
  * Throws unless the caller may apply this operation to a budget. Whatever changes the amount that agents can spend needs
- * `admin`. So do the reservations of other agents, and a period that is named directly, which may not be the current one.
+ * `admin`. So do the reservations of other agents and of tasks, Skein's own budgets, which enforce rate limits, and a
+ * period that is named directly, which may not be the current one.
  */
 function requireBudgetPermission(caller: Caller, space: string, { key, op, id }: WriteTarget): void {
   const isSpending = spendOperations.includes(op)
   requirePermission(caller, isSpending && !hasPermission(caller, 'write', space, key) ? 'spend' : 'write', space, key)
+  if (isReservedKey(key)) requirePermission(caller, 'admin', space, key)
   if (hasPermission(caller, 'admin', space, key)) return
   const reserver = typeof id === 'string' ? caller.reserverOf?.(space, key, id) : undefined
   if (reserver !== undefined && reserver !== caller.agent)
-    throw forbidden(caller, 'admin', `budget ${key} in space ${space}: another agent has made that reservation`, {
-      space,
-    })
+    throw forbidden(
+      caller,
+      'admin',
+      `budget ${key} in space ${space}: that reservation belongs to another agent or a task`,
+      {
+        space,
+      },
+    )
   const found = caller.budgetAt?.(space, key)
   // A `grantOnce` that changes nothing is allowed, so that every agent of an application can call it at its start.
   if (isSpending ? found !== 'period' : op === 'grantOnce' && found === 'budget') return
@@ -375,7 +389,7 @@ function reserverOf(node: MarkerHost, name: string, key: string, id: string): st
   // In a budget that refills, the id ends with `@` and the period.
   const [plainId = '', period] = id.split('@')
   const entry = space && node.replica.read(space).entry(checkKey(period === undefined ? key : `${key}@${period}`))
-  return entry?.cells(budget.id).get(reserverPath(plainId))[0]?.agent
+  return entry && reserverIn(entry.cells(budget.id), plainId)
 }
 
 /** Throws `catching_up` while the budget may not have arrived yet. */

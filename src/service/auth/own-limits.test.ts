@@ -1,4 +1,6 @@
 /** The token that the fleet guide gives to agents cannot loosen what restrains it. */
+import { connect } from '@skein/client'
+import { createWorker } from '@skein/worker'
 import { expect, test } from 'vitest'
 import { serveNode, temporaryDir } from '../../../test/support/service/http/server.test-kit.ts'
 import { openNode } from '../../open/open.ts'
@@ -7,7 +9,7 @@ import { TokenStore } from './tokens.ts'
 async function serve() {
   await using stack = new AsyncDisposableStack()
   const tokens = new TokenStore(stack.use(await temporaryDir()).path('tokens.json'))
-  const { node, request } = stack.use(await serveNode(await openNode({ memory: true }), { tokens }))
+  const { node, request, server } = stack.use(await serveNode(await openNode({ memory: true }), { tokens }))
   const space = node.space('s')
   await space.budget('cents').grantOnce(100)
   const clientOf = (agent: string, ...more: readonly 'admin'[]) => {
@@ -22,7 +24,15 @@ async function serve() {
       ).body
   }
   const decisionOn = (conflict: unknown) => ({ conflict, revision: node.conflicts.get(String(conflict))?.revision })
-  return Object.assign(stack.move(), { space, decisionOn, call: clientOf('rogue'), asAdmin: clientOf('ada', 'admin') })
+  const { token } = tokens.create({ agent: 'good', grants: [{ space: 's', permissions: ['read', 'write', 'work'] }] })
+  const good = stack.use(await connect({ node: server.url, token })).space('s')
+  return Object.assign(stack.move(), {
+    space,
+    good,
+    decisionOn,
+    call: clientOf('rogue'),
+    asAdmin: clientOf('ada', 'admin'),
+  })
 }
 
 const forbidden = { code: 'forbidden', details: { permission: 'admin' } }
@@ -125,4 +135,56 @@ test('an agent cannot administer its space, or approve its own task', async () =
   expect((await it.space.tasks.get('pay/1'))?.state).toBe('escalated')
   for (const choice of ['no', 'retry']) await it.call('decideTask', { task: 'pay/1', choice })
   expect((await it.space.tasks.get('pay/1'))?.state).toBe('escalated')
+})
+
+test('a worker can raise the cost of its task, but neither lower it nor free its reservation', async () => {
+  await using it = await serve()
+  await it.space.budget('other').grantOnce(100)
+  const spend = { budget: 'cents', amount: 50, nonRefundable: true }
+  await it.space.tasks.add('job/1', { input: 1, spend })
+  const { task } = (await it.call('nextTask', { names: ['job'], waitMs: 5_000 })) as { task: { attempt: string } }
+  const [id] = Object.keys(it.space.budget('cents').get().value.reservations)
+  expect(await it.call('op', { key: 'cents', operation: { type: 'budget', op: 'refund', id } })).toMatchObject(
+    forbidden,
+  )
+  const require = (change: object) =>
+    it.call('finishTask', {
+      task: 'job/1',
+      attempt: task.attempt,
+      laterMs: 0,
+      settings: { spend: { ...spend, ...change } },
+    })
+  for (const change of [{ amount: 1 }, { budget: 'other' }, { nonRefundable: false }])
+    expect(await require(change)).toMatchObject(forbidden)
+  expect(await require({ amount: 60 })).toMatchObject({ finished: true })
+})
+
+test('a worker whose price has fallen runs an older task at its recorded cost', async () => {
+  await using it = await serve()
+  await it.space.tasks.add('job/1', { input: 1, spend: { budget: 'cents', amount: 50 } })
+  const spend = () => ({ budget: 'cents', amount: 10 })
+  await createWorker(it.good).task<number>('job', { spend, run() {}, undo() {} })(1)
+  expect(it.space.budget('cents').get().value).toMatchObject({ spent: 50, held: 0 })
+})
+
+test('a worker cannot take back the attempts that its rate limit has counted', async () => {
+  await using it = await serve()
+  await it.space.record('rate/job').set({ limit: 1, perMs: 60_000 })
+  await it.space.tasks.add('job/1', { input: 1 })
+  await it.call('nextTask', { names: ['job'], waitMs: 5_000 })
+  const key = '.skein/rate/job'
+  const [id] = Object.keys(it.space.budget(key).get().value.reservations)
+  const operation = { type: 'budget', op: 'refund', id }
+  expect(await it.call('op', { key, operation, allowReserved: true })).toMatchObject(forbidden)
+})
+
+test('a worker without admin works only under the rate limit that it defines', async () => {
+  await using it = await serve()
+  const rate = { limit: 5, perMs: 1_000 }
+  const stop = new AbortController()
+  const worker = createWorker(it.good)
+  await worker.task<number>('job', { rate, version: 2, run: () => stop.abort() }).add(1)
+  await expect(worker.work()).rejects.toThrow('run this worker once under the account that runs the node')
+  await it.space.record('rate/job').set({ ...rate, version: 1 })
+  await worker.work({ signal: stop.signal })
 })

@@ -8,7 +8,7 @@
  */
 import type { TaskEntry } from '../task-transitions.ts'
 import { isBudgetExceeded } from '../../crdt/types/budget/budget.ts'
-import type { EntryHandles } from './input-output.ts'
+import type { EntryHandles, TransactionHandles } from './input-output.ts'
 import { phaseOf, resourceIdOf, createdResources } from '../task-state.ts'
 import { hasMatchingReservation, parseTask, type Attempt, type Task } from '../task-record.ts'
 import type { Spend } from '../task-spec.ts'
@@ -121,11 +121,11 @@ function applyAdjustment(
  * reserves nothing and returns undefined.
  */
 export function reserveOnce(
-  tx: EntryHandles,
+  tx: TransactionHandles,
   { budget, amount }: Spend,
   earlier: readonly string[],
 ): string | undefined {
-  const handle = tx.budget(budget)
-  const { reservations } = handle.get().value
-  return earlier.some((id) => Object.hasOwn(reservations, id)) ? undefined : handle.reserve(amount).result.id
+  const { reservations } = tx.budget(budget).get().value
+  if (earlier.some((id) => Object.hasOwn(reservations, id))) return undefined
+  return (tx.run(budget, 'budget', 'reserve', { amount, forTask: true }).result as { readonly id: string }).id
 }

@@ -22,6 +22,10 @@ export interface EntryHandles {
   budget(key: string): BudgetEntry
 }
 
+export interface TransactionHandles extends EntryHandles {
+  run(key: string, type: string, operation: string, args: Fields): { readonly result: unknown }
+}
+
 interface RecordEntry {
   get(): {
     readonly exists: boolean

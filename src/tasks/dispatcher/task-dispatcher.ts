@@ -31,7 +31,7 @@ import { waitFor } from './input-output.ts'
 import type {
   AttemptSpace,
   DispatcherHost,
-  EntryHandles,
+  TransactionHandles,
   DispatcherOperation,
   WritingSpace,
   AppliedTransaction,
@@ -90,7 +90,7 @@ const shortfallBackoffMs = 10_000
 type TakeOptions = Pick<NextOptions, 'leaseMs' | 'versions' | 'isRemote' | 'signal'>
 type TakeOperation = DispatcherOperation<TakenTask | undefined>
 
-interface Waiter<Tx extends EntryHandles> {
+interface Waiter<Tx extends TransactionHandles> {
   readonly space: WritingSpace<Tx>
   readonly names: readonly string[]
   readonly options: NextOptions
@@ -98,7 +98,7 @@ interface Waiter<Tx extends EntryHandles> {
   begun: TakeOperation | undefined
 }
 
-export class TaskDispatcher<Tx extends EntryHandles = EntryHandles> {
+export class TaskDispatcher<Tx extends TransactionHandles = TransactionHandles> {
   readonly index: TaskIndex
   readonly exclusive: ExclusiveTasks
   readonly rates: RateLimiter

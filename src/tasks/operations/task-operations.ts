@@ -16,7 +16,7 @@ import {
   type Permission,
 } from '../../service/auth/authorize.ts'
 import { operation } from '../../service/operation.ts'
-import { workerRequirements, leaseMs, newTask, taskId as task, type NewTask } from '../task-spec.ts'
+import { coversSpend, workerRequirements, leaseMs, newTask, taskId as task, type NewTask } from '../task-spec.ts'
 import { attemptId as attempt, breaker, takenTaskSchema, type Outcome } from '../task-queue-interface.ts'
 import { authorship, basedOnVersions, paging } from '../../service/common-parameters.ts'
 import {
@@ -319,10 +319,14 @@ export const taskOperations = [
     applies: ({ operations = [] }) => operations,
     async run(service, caller, { space, agent, task, attempt: attemptId, operations = [], basedOn, ...rest }) {
       for (const write of operations) requireWritePermission(caller, 'write', space, write)
-      const { spend } = rest.settings ?? {}
-      if (spend !== undefined)
-        requireWritePermission(caller, 'write', space, { key: spend.budget, type: 'budget', op: 'spend' })
       const tasks = tasksFor(service, caller, { space, agent }, 'work', [task])
+      const { spend } = rest.settings ?? {}
+      if (spend !== undefined) {
+        requireWritePermission(caller, 'write', space, { key: spend.budget, type: 'budget', op: 'spend' })
+        const recorded = (await tasks.get(task))?.spend
+        if (recorded !== undefined && !coversSpend(spend, recorded))
+          requirePermission(caller, 'admin', space, recorded.budget)
+      }
       const writes = operations.length === 0 && basedOn === undefined ? undefined : writesOf(caller, operations)
       await tasks.finish(task, attemptId, parseOutcome(rest), writes, { basedOn })
       return { finished: true, version: versionOfTask(service, space, task) }

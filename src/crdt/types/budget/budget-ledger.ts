@@ -10,9 +10,10 @@
  * - `['p']`: the refill schedule. Each period then has its own entry (budgets/driver/budget-periods.ts).
  * - `['r', origin]`: the running total that the origin has reimbursed. Its account also counts this amount as granted.
  * - `['v', origin]`: the ids of the origin's reservations that a reclaim has released.
- * - `['o', id]`: marks an open reservation. The agent that wrote the cell has made it.
+ * - `['o', id]`: marks an open reservation. If true, it belongs to the agent that wrote the cell, otherwise to a task.
  * - `['c']`: null while a node is about to reclaim. Afterwards the record of what it reclaimed, or false if nothing.
  */
+import { systemAgent } from '../../../base/reserved-keys.ts'
 import { toHex } from '../../../base/encoding/bytes.ts'
 import { SkeinError } from '../../../base/errors.ts'
 import { isFields, isNonNegativeInteger, asList, type Value } from '../../../base/encoding/value.ts'
@@ -479,12 +480,18 @@ export function rightsOf(cells: Cells, origin: OriginId): number {
   return Number(sumsOf(decodeLedger(cells)).rights.get(origin) ?? 0n)
 }
 
+/** Returns the agent to which an open reservation belongs: Skein for that of a task, and undefined if 0.8 has made it. */
+export function reserverIn(cells: Cells, id: string): string | undefined {
+  const [marker] = cells.get(reserverPath(id))
+  return marker && (valueOf(marker) === true ? marker.agent : systemAgent)
+}
+
 /** Returns the open reservations that an agent has made, each with the origin that may close it. */
 export function reservationsBy(cells: Cells, agent: string): { readonly id: string; readonly origin: OriginId }[] {
   const ledger = decodeLedger(cells)
   return [...ledger.accounts].flatMap(([origin, account]) =>
     [...ownReservations(ledger, origin, account).keys()]
-      .filter((id) => cells.get(reserverPath(id)).some((sibling) => sibling.agent === agent))
+      .filter((id) => reserverIn(cells, id) === agent)
       .map((id) => ({ id, origin })),
   )
 }

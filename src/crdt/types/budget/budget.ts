@@ -156,10 +156,10 @@ class BudgetEdit {
     this.#ledger.accounts.set(this.#me, account)
   }
 
-  hold(id: string, amount: number): void {
+  hold(id: string, amount: number, isAgents: boolean): void {
     this.account = { ...this.account, next: this.account.next + 1 }
     this.#reserve = (held) => {
-      this.#change.put(reserverPath(id), true)
+      this.#change.put(reserverPath(id), isAgents)
       held.hold(id, amount)
     }
   }
@@ -530,7 +530,8 @@ export const budget: CrdtType<BudgetState> = {
           ? `.${Math.floor(change.nowMs) + integerArgument(args, 'ttlMs', { min: 1, max: limits.ttlMs })}`
           : ''
         const id = `${reservationPrefix(change.origin)}${edit.account.next}${until}`
-        edit.hold(id, amount)
+        // `forTask` is not among the parameters, so only the node itself can pass it.
+        edit.hold(id, amount, args['forTask'] !== true)
         return { id }
       }),
     },
