@@ -80,7 +80,7 @@ const rejectedWrites = {
     meaning: 'This node does not hold enough escrow rights to spend that amount.',
     retry: true,
     action:
-      'If the whole fleet has too little, spend less or grant more. Otherwise retry later: unreachable nodes keep their rights, and `skein budget` lists them. An embedded node waits for rights only with `waitMs`.',
+      'If the whole fleet has too little, spend less, or ask an operator to grant more. Otherwise retry later: unreachable nodes keep their rights, and `skein budget` lists them. An embedded node waits for rights only with `waitMs`.',
   },
   reservation_pending: {
     meaning:
@@ -172,6 +172,12 @@ const requests = {
     meaning: 'The caller sent too many requests or invalid tokens, or has too many open streams.',
     retry: true,
     action: 'Wait for the time in Retry-After. Batch writes with transact, or use the stream.',
+  },
+  allowance_exceeded: {
+    meaning: 'The agent has written as many bytes as its token allows per hour.',
+    retry: true,
+    action:
+      'Wait for `retryAfterMs` in the details, and write less. An operator can issue a token with a larger allowance.',
   },
   method_not_allowed: {
     meaning: 'The path exists, but not with this HTTP method.',

@@ -510,8 +510,14 @@ function requireCorrectionPermission(caller: Caller, conflict: Conflict, choice:
   if (choice.kind !== 'write' || conflict.kind === question.name) return
   const { entries = {}, operations = [] } = choice
   if (choice.value !== undefined) requirePermissionOnAll(caller, 'write', conflict)
-  for (const key of [...Object.keys(entries), ...operations.map((operation) => operation.key)])
-    requireWritePermission(caller, 'write', conflict.space, { key })
+  for (const key of Object.keys(entries)) requireWritePermission(caller, 'write', conflict.space, { key })
+  for (const operation of operations)
+    requireWritePermission(
+      caller,
+      'write',
+      conflict.space,
+      operation.type === 'budget' ? operation : { key: operation.key },
+    )
 }
 
 function spaceNotFound(space: string): SkeinError {

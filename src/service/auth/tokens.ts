@@ -10,17 +10,32 @@ import { SkeinError } from '../../base/errors.ts'
 import { limits } from '../../base/limits.ts'
 import { checkName } from '../../crdt/handles/write-settings.ts'
 import { allPermissions, type Caller, type Grant } from './authorize.ts'
+import {
+  isRevoked,
+  requireKnownRevocations,
+  revokedError,
+  type RevocableToken,
+  type RevocationHost,
+} from './revocations.ts'
+import type { ProvisionedTokens } from './provisioned-tokens.ts'
 import { check, listOf, number, object, oneOf, string, boolean, type Schema, type ValueOf } from '../../base/schema.ts'
 import { replaceSecretFile } from '../../node/security/secret-file.ts'
 
 type StoredToken = ValueOf<typeof tokenFile>['tokens'][number]
 type TokenInfo = Omit<StoredToken, 'hash'>
 
+interface TokenRecord {
+  readonly stored: StoredToken
+  readonly caller: RevocableToken['caller']
+}
+
 interface NewToken {
   readonly agent: string
   /** By default, the token may read and write everything. */
   readonly grants?: readonly (Partial<Pick<Grant, 'space' | 'prefix'>> & Pick<Grant, 'permissions'>)[]
   readonly expiresMs?: number
+  /** See `Caller.allowanceBytes`. */
+  readonly allowanceBytes?: number | undefined
   /** Whether the token is for a browser, and so is revoked by `endSessions`. */
   readonly isSession?: boolean
 }
@@ -49,8 +64,8 @@ export class TokenStore {
   readonly #path: string
   readonly #now: () => number
   readonly #isMetricsToken: (token: string) => boolean
-  readonly #provisioned: Pick<TokenStore, 'find'> | undefined
-  #byHash = new Map<string, { readonly stored: StoredToken; readonly caller: Caller }>()
+  readonly #provisioned: Pick<ProvisionedTokens, 'find'> | undefined
+  #byHash = new Map<string, TokenRecord>()
   #stamp = ''
   #lastCheckMs = -Infinity
 
@@ -62,7 +77,7 @@ export class TokenStore {
     path: string,
     now: () => number = Date.now,
     isMetricsToken: (token: string) => boolean = () => false,
-    provisioned?: Pick<TokenStore, 'find'>,
+    provisioned?: Pick<ProvisionedTokens, 'find'>,
   ) {
     this.#provisioned = provisioned
     this.#path = path
@@ -81,6 +96,7 @@ export class TokenStore {
     agent,
     grants = [{ permissions: ['read', 'write'] }],
     expiresMs,
+    allowanceBytes,
     isSession = false,
   }: NewToken): TokenInfo & { readonly token: string } {
     checkName(agent, 'agent name', limits.agentBytes)
@@ -98,6 +114,7 @@ export class TokenStore {
       grants: validateGrants(grants),
       createdMs: this.#now(),
       ...(expiresMs !== undefined && { expiresMs }),
+      ...(allowanceBytes !== undefined && { allowanceBytes: validateAllowance(allowanceBytes) }),
     }
     this.#change((tokens) => [...tokens.filter(isValid), { ...info, hash: hashOf(token).toString('hex') }])
     return { ...info, token }
@@ -126,11 +143,30 @@ export class TokenStore {
     return true
   }
 
-  /** The caller that owns this token, if it is valid. */
-  find(token: string): Caller | undefined {
+  /** Removes the tokens that the node knows to be revoked, so that they are no longer listed. */
+  removeRevoked(node: RevocationHost): void {
+    this.#refresh(true)
+    const records = [...this.#byHash.values()].filter((record) => isRevoked(node, revocableOf(record)))
+    const ids = new Set(records.map(({ stored }) => stored.id))
+    if (ids.size > 0) this.#change((tokens) => tokens.filter(({ id }) => !ids.has(id)))
+  }
+
+  /** Returns when the agent's newest token was created, or 0 if it has none. */
+  lastCreatedMs(agent: string): number {
+    this.#refresh()
+    return Math.max(0, ...this.#stored().flatMap((stored) => (stored.agent === agent ? stored.createdMs : [])))
+  }
+
+  /** The caller that owns this token, if it is valid. With `node`, throws if the fleet has revoked the token. */
+  find(token: string, node?: RevocationHost): Caller | undefined {
     if (!tokenPattern.test(token)) return this.#isMetricsToken(token) ? metricsReader : undefined
     const provisioned = this.#provisioned?.find(token)
-    if (provisioned !== undefined) return provisioned
+    if (provisioned !== undefined) {
+      if (node !== undefined) requireKnownRevocations(node)
+      if (node !== undefined && isRevoked(node, provisioned))
+        throw revokedError('put a new one in the token file, with issued=TIME')
+      return provisioned.caller
+    }
     this.#refresh()
     const hash = hashOf(token)
     // The map is searched by the token's hash, so the timing of the lookup reveals nothing useful about valid tokens.
@@ -140,6 +176,8 @@ export class TokenStore {
     if (!this.#byHash.has(name)) this.#refresh(true)
     const record = this.#byHash.get(name)
     if (record === undefined || !timingSafeEqual(hash, Buffer.from(record.stored.hash, 'hex'))) return undefined
+    if (node !== undefined && isRevoked(node, revocableOf(record)))
+      throw revokedError('create a new one with `skein key agent new`')
     const { expiresMs } = record.stored
     return expiresMs !== undefined && expiresMs <= this.#now() ? undefined : record.caller
   }
@@ -164,7 +202,16 @@ export class TokenStore {
     this.#byHash = new Map(
       tokens.map((stored) => [
         stored.hash,
-        { stored, caller: { id: `token:${stored.id}`, agent: stored.agent, isAgent: true, grants: stored.grants } },
+        {
+          stored,
+          caller: {
+            id: `token:${stored.id}`,
+            agent: stored.agent,
+            isAgent: true,
+            grants: stored.grants,
+            allowanceBytes: stored.allowanceBytes,
+          },
+        },
       ]),
     )
     this.#stamp = stamp
@@ -183,6 +230,10 @@ export class TokenStore {
     replaceSecretFile(this.#path, content, dirname(this.#path))
     this.#refresh(true)
   }
+}
+
+function revocableOf({ stored, caller }: TokenRecord): RevocableToken {
+  return { id: stored.id, caller, issuedMs: stored.createdMs }
 }
 
 function hashOf(token: string): Buffer {
@@ -205,6 +256,11 @@ export function validateGrants(grants: NonNullable<NewToken['grants']>): Grant[]
     }
     return { space, prefix, permissions: [...new Set(permissions)] }
   })
+}
+
+export function validateAllowance(bytes: unknown): number {
+  if (typeof bytes === 'number' && Number.isSafeInteger(bytes) && bytes > 0) return bytes
+  throw new SkeinError('invalid_argument', 'an allowance must be a positive number of bytes', { argument: 'allowance' })
 }
 
 function readTokenFile(path: string): string {
@@ -240,6 +296,7 @@ const tokenFile = object({
       hash: string,
       createdMs: number,
       'expiresMs?': number,
+      'allowanceBytes?': { ...number, minimum: 1 },
       grants: grantsSchema,
     }),
   ),

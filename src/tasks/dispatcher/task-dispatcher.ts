@@ -31,7 +31,7 @@ import { waitFor } from './input-output.ts'
 import type {
   AttemptSpace,
   DispatcherHost,
-  EntryHandles,
+  TransactionHandles,
   DispatcherOperation,
   WritingSpace,
   AppliedTransaction,
@@ -90,7 +90,7 @@ const shortfallBackoffMs = 10_000
 type TakeOptions = Pick<NextOptions, 'leaseMs' | 'versions' | 'isRemote' | 'signal'>
 type TakeOperation = DispatcherOperation<TakenTask | undefined>
 
-interface Waiter<Tx extends EntryHandles> {
+interface Waiter<Tx extends TransactionHandles> {
   readonly space: WritingSpace<Tx>
   readonly names: readonly string[]
   readonly options: NextOptions
@@ -98,7 +98,7 @@ interface Waiter<Tx extends EntryHandles> {
   begun: TakeOperation | undefined
 }
 
-export class TaskDispatcher<Tx extends EntryHandles = EntryHandles> {
+export class TaskDispatcher<Tx extends TransactionHandles = TransactionHandles> {
   readonly index: TaskIndex
   readonly exclusive: ExclusiveTasks
   readonly rates: RateLimiter
@@ -353,9 +353,21 @@ export class TaskDispatcher<Tx extends EntryHandles = EntryHandles> {
     const { settings, attempts } = this.#host.read(key) ?? {}
     const running = attempts?.find((candidate) => candidate.id === attempt && candidate.end === undefined)
     if (running === undefined || settings?.effect !== undefined || settings?.exclusive === true) return
-    yield* waitFor({ kind: 'time', ms: renewAfter * running.leaseMs + reconnectMs })
+    yield* waitFor({ kind: 'time', ms: renewAfter * running.leaseMs + reconnectMs, isUnattended: true })
     yield* this.current()
     this.#markLost(key, running)
+  }
+
+  /**
+   * Marks an attempt as lost before its lease expires, and waits until that is stored. An exclusive task is left to the
+   * node that has its lock.
+   */
+  *endLease(key: string, id: string): DispatcherOperation<void> {
+    yield* this.current()
+    const attempt = this.#host.read(key)?.attempts.find((candidate) => candidate.id === id)
+    if (attempt === undefined || (attempt.node ?? this.#node) !== this.#node) return
+    const write = this.#lose(key, attempt)
+    if (write !== undefined) yield* waitFor({ kind: 'stored', write })
   }
 
   *release(id: string, from: string): DispatcherOperation<void> {
@@ -624,7 +636,8 @@ export class TaskDispatcher<Tx extends EntryHandles = EntryHandles> {
   }
 
   #postponeOrFail(key: string, error: unknown): TakeOperation | undefined {
-    if (!(error instanceof SkeinError) || isNodeWide(error)) return failed(error)
+    // An exhausted allowance concerns only this worker, and must not hold the task back from the others.
+    if (!(error instanceof SkeinError) || isNodeWide(error) || error.code === 'allowance_exceeded') return failed(error)
     // Postpone only this task, and let the other tasks proceed. The error is specific to the task: a conflict blocks
     // it, its budget is short, or its record cannot be written.
     this.#postpone(key, error)
@@ -789,15 +802,20 @@ export class TaskDispatcher<Tx extends EntryHandles = EntryHandles> {
     try {
       const task = this.#host.read(key)
       const attempt = expired ?? (task && unfinishedAttempt(task))
-      const write = attempt && this.#host.space.atomically((tx) => loseAttempt(openTaskEntry(tx, key), attempt))
-      if (write?.result === true) {
-        if (this.#isExclusive(key)) this.#host.start(this.exclusive.free(key))
-        return this.#host.ended(key, 'lost')
-      }
+      if (attempt !== undefined && this.#lose(key, attempt) !== undefined) return
     } catch {
       // The disk is full, or a conflict blocks the task. Retry later.
     }
     this.index.changed(key, this.#clocks)
+  }
+
+  /** Returns undefined if the attempt has ended or sent a heartbeat in the meantime. */
+  #lose(key: string, attempt: ExpiredLease['attempt']): AppliedTransaction | undefined {
+    const write = this.#host.space.atomically((tx) => loseAttempt(openTaskEntry(tx, key), attempt))
+    if (!write.result) return undefined
+    if (this.#isExclusive(key)) this.#host.start(this.exclusive.free(key))
+    this.#host.ended(key, 'lost')
+    return write
   }
 
   get #clocks(): Clocks {
