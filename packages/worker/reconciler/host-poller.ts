@@ -1,5 +1,5 @@
 /** Polls the resources of a host to detect changes promptly, because a process that exits sends no notification. */
-import { sleep } from '@skein/core/primitives'
+import { sleep, unlessAborted } from '@skein/core/primitives'
 import { errorText } from '../effect.ts'
 import type { ResourceAdapter } from './adapter-interface.ts'
 import type { ObservedResource } from './resource-types.ts'
@@ -31,7 +31,8 @@ export class HostWatch {
   async run(observe: () => Promise<unknown>, signal: AbortSignal): Promise<void> {
     while (!signal.aborted) {
       const startMs = Date.now()
-      const state = await this.#readState(signal).catch(errorText)
+      const listing = AbortSignal.any([signal, AbortSignal.timeout(listTimeoutMs)])
+      const state = await unlessAborted(this.#readState(listing), listing).catch(errorText)
       const pauseMs = Math.max(pollMs, (Date.now() - startMs) / maxDutyCycle)
       if (state !== this.#lastState) {
         this.#lastState = state
@@ -41,9 +42,8 @@ export class HostWatch {
     }
   }
 
-  async #readState(signal: AbortSignal): Promise<string> {
+  async #readState(listing: AbortSignal): Promise<string> {
     const resources: Omit<ObservedResource, 'activity'>[] = []
-    const listing = AbortSignal.any([signal, AbortSignal.timeout(listTimeoutMs)])
     for (const adapter of this.#adapters) {
       for await (const { activity: _, ...resource } of adapter.list({ signal: listing })) resources.push(resource)
     }

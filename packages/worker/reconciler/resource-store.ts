@@ -3,7 +3,7 @@
  * providers.
  */
 import { limits, SkeinError, valueText, type Fields } from '@skein/core/base'
-import { utf8Length } from '@skein/core/primitives'
+import { unlessAborted, utf8Length } from '@skein/core/primitives'
 import { encodeValue } from '@skein/core/codecs'
 import { decodeDesiredState, desiredStatePrefix, recordedStatePrefix } from '@skein/core/tasks'
 import { errorText, listingFailures } from '../effect.ts'
@@ -113,14 +113,19 @@ export class ResourceStore<Tx extends TaskWriter> {
       Object.entries(this.#adapters).map(async ([name, implementation]) => {
         const id = externalIds?.[name]
         const options = only === undefined ? {} : { only: { desiredId: only, ...(id !== undefined && { id }) } }
-        try {
+        const list = async (): Promise<void> => {
           for await (const resource of implementation.list({ signal, ...options })) {
+            signal.throwIfAborted()
             try {
               assign(name, resource)
             } catch (error) {
               failed[name] = reasonOf(error)
             }
           }
+        }
+        try {
+          // Few database drivers take a signal, so an adapter cannot be relied on to end its listing.
+          await unlessAborted(list(), signal)
         } catch (error) {
           for (const [scope, cause] of listingFailures(name, error)) failed[scope] = reasonOf(cause)
         }
