@@ -16,6 +16,7 @@ import {
   isDestructive,
   isEqual,
   isSameDifference,
+  satisfies,
   type DriftRules,
   type Observation,
   type ObservedResource,
@@ -300,7 +301,7 @@ class Comparison {
   #compareFields(adapter: string, fields: Fields, resource?: ObservedResource): void {
     const { values, sourceOf, confidenceOf } = this.#reference
     const differing = Object.keys(fields).filter(
-      (field) => Object.hasOwn(values, field) && sourceOf(field) !== adapter && !isEqual(fields[field], values[field]),
+      (field) => Object.hasOwn(values, field) && sourceOf(field) !== adapter && !satisfies(fields[field], values[field]),
     )
     if (differing.length === 0) return
     const isOutOfBand =
@@ -381,7 +382,7 @@ class Comparison {
     const baseline: Record<string, Value> = { ...this.#recorded.baseline }
     for (const field of new Set(sides.flatMap((fields) => Object.keys(fields ?? {})))) {
       const values = sides.flatMap((fields) => (fields?.[field] === undefined ? [] : [fields[field]]))
-      if (values.every((value) => isEqual(value, values[0]))) baseline[field] = values[0] as Value
+      if (values.every((value) => satisfies(value, values[0]))) baseline[field] = values[0] as Value
     }
     return baseline
   }

@@ -48,6 +48,7 @@ import type { Callable, Rate, TaskRegistry, TaskWriter } from '../task-definitio
 import {
   desiredSource,
   emptyRecordedState,
+  followsRecord,
   isEqual,
   isSameDifference,
   type DriftRules,
@@ -445,9 +446,18 @@ export class Reconciler<Tx extends TaskWriter> {
     })
   }
 
-  /** Sets the desired state of a resource to these fields, and schedules an observation. */
+  /**
+   * Replaces the desired state of a resource, and starts its repair. A key that is left out of a map is removed. A field
+   * that was desired and is left out becomes null, so that the adapter clears it. Fields whose authority is an adapter
+   * keep their values.
+   */
   async setDesired(id: string, fields: Fields = {}): Promise<void> {
-    await this.#writeDesired([this.#resources.desiredKey(id), 'set', encodeDesiredState(fields)], id)
+    const before = (await this.#resources.records(id)).get(id)?.desired ?? {}
+    const omitted = Object.entries(before)
+      .filter(([field]) => !Object.hasOwn(fields, field) || fields[field] === undefined)
+      .map(([field, value]) => [field, followsRecord(field, this.#rules) ? null : value] as const)
+    const whole = { ...fields, ...Object.fromEntries(omitted) }
+    await this.#writeDesired([this.#resources.desiredKey(id), 'replace', encodeDesiredState(whole)], id)
   }
 
   /** Deletes the desired state of a resource. */

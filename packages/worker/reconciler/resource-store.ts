@@ -33,7 +33,7 @@ export interface ResourceState {
   readonly found: Map<string, ObservedResource[]>
 }
 
-export type RecordWrite = readonly [key: string, operation: 'set' | 'delete', fields?: Fields]
+export type RecordWrite = readonly [key: string, operation: 'set' | 'replace' | 'delete', fields?: Fields]
 
 /** Maximum records per transaction. */
 const writeBatchSize = 200

@@ -76,6 +76,11 @@ export interface DriftRules {
 /** The name that stands for the desired state wherever an adapter is named. */
 export const desiredSource = 'want'
 
+/** Reports whether no adapter is the authority for the field. */
+export function followsRecord(field: string, { authority }: Pick<DriftRules, 'authority'>): boolean {
+  return (authority(field) ?? desiredSource) === desiredSource
+}
+
 export function isDestructive(action: RepairAction | undefined): boolean {
   return action === 'remove' || action === 'restart'
 }
@@ -95,6 +100,13 @@ export function isEqual(a: Value | undefined, b: Value | undefined): boolean {
   if (a === b) return true
   return isPresent(a) && isPresent(b) && equalBytes(encodeValue(a), encodeValue(b))
 }
+
+/** Reports whether an observed value is the desired one. A desired null is also met by false and by an empty value. */
+export function satisfies(observed: Value | undefined, desired: Value | undefined): boolean {
+  return isEqual(observed, desired) || (desired === null && emptyValues.some((empty) => isEqual(observed, empty)))
+}
+
+const emptyValues: readonly Value[] = [false, '', [], {}]
 
 /**
  * Reports whether a field has a value. Functions do not count, because a missing field named `constructor` reads as the
