@@ -9,6 +9,7 @@ import {
   taskDecisionOption,
   currentObservation,
 } from './escalation-choices.ts'
+import { repairOfTask } from './drift/repair-task.ts'
 import { providerKey } from './task-transitions.ts'
 import type { Schedule } from './schedule.ts'
 import { phaseOf, escalationReasons, receiptsOf, runCount, type Phase, type Escalation } from './task-state.ts'
@@ -192,7 +193,9 @@ export function viewOf(space: string, key: string, task: Task, schedulingOf: () 
         duplicateRisk: duplicateRisk(phase.escalation.reason),
         ...(settings.ask?.owner !== undefined && { owner: settings.ask.owner }),
         ...(settings.effect?.visibilityDelayMs !== undefined &&
-          !taskName(key).endsWith(':undo') && { canVerify: true }),
+          !taskName(key).endsWith(':undo') &&
+          // The `find` of a repair looks for the difference, not for the resource.
+          repairOfTask(key, task) === undefined && { canVerify: true }),
       },
     }),
     ...(decision !== undefined && {

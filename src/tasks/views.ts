@@ -1,5 +1,6 @@
 /** Views of tasks: why each is in its state, which attempts were made, and which decisions are available. */
 import { repairApprovalPrompt } from './drift/repair-approval.ts'
+import { decodeRepair } from './drift/repair-task.ts'
 import type { ResponseOf } from '../service/operation-types.ts'
 import {
   sentence,
@@ -113,10 +114,11 @@ export function taskPage(space: string, task: TaskResponse, others: readonly Par
     facts: {
       state: task.state,
       kind: task.kind,
-      input: { value: task.input },
-      context: task.context === undefined ? undefined : { value: task.context },
+      input: repair === undefined ? { value: task.input } : undefined,
+      context: task.context === undefined || repair !== undefined ? undefined : { value: task.context },
       result: task.result === undefined ? undefined : { value: task.result },
-      'current state': observation?.state === undefined ? undefined : { value: observation.state },
+      'current state':
+        observation?.state === undefined || repair !== undefined ? undefined : { value: observation.state },
       receipt: task.receipt,
       'provider page': links.length === 0 ? undefined : links.map(({ url }) => ({ url })),
       decided: decision && sentence`${decision.choice}, by ${decision.by}${decision.reason && `: ${decision.reason}`}`,
@@ -131,6 +133,7 @@ export function taskPage(space: string, task: TaskResponse, others: readonly Par
       },
     },
     lists: [
+      ...(repair === undefined ? [] : [{ name: 'Fields', rows: differingFields(task) }]),
       {
         name: 'After',
         rows: after.map((dependency) =>
@@ -142,6 +145,18 @@ export function taskPage(space: string, task: TaskResponse, others: readonly Par
     ],
     next: escalation && decisionActions(space, id, escalation),
   }
+}
+
+/** Lists what a repair would change, as it was observed when the repair was requested. */
+function differingFields(task: TaskResponse): readonly Facts[] {
+  const { class: kind, to = {}, from = {} } = decodeRepair(task)?.difference ?? {}
+  if (kind === 'missing') return [{ field: 'exists', desired: 'yes', observed: 'no' }]
+  if (kind === 'extra') return [{ field: 'exists', desired: 'no', observed: 'yes' }]
+  return Object.entries(to).map(([field, value]) => ({
+    field,
+    desired: { value },
+    observed: { value: from[field] ?? null },
+  }))
 }
 
 function decisionActions(

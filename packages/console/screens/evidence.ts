@@ -5,13 +5,16 @@
 import type { VNode } from 'preact'
 import type { Conflict, ConflictHistoryItem, ConflictSide, DisputedValue } from '@skein/core'
 import { discardsText, locationName, otherEntriesText, provenanceText, totalsText } from '@skein/core/conflicts'
-import { attemptRow } from '@skein/core/tasks'
+import { attemptRow, decodeRepair, stripSystemPrefix } from '@skein/core/tasks'
+import type { ResourceDetails } from '@skein/worker/reports'
 import { historyTexts } from '@skein/core/views'
 import { html } from '../html.ts'
 import { useQuery } from '../use-query.ts'
-import { Time, ValueBlock, count, thead, valueText } from '../components.ts'
+import { repairOf } from '../conflict-summary.ts'
+import { QueryResult, Time, ValueBlock, count, thead, valueText } from '../components.ts'
 import { to } from '../route.ts'
 import { FactTable } from '../render-result-page.ts'
+import { FieldTable } from './drift-fields.ts'
 import { EntryPreviews } from './entry-previews.ts'
 import { Passages } from './passages.ts'
 import { StartingPoint } from './starting-point.ts'
@@ -188,6 +191,7 @@ function EscalationEvidence({ conflict }: { readonly conflict: Conflict }): VNod
       </p>
     </div>`
   }
+  if (repairOf(task) !== undefined) return html`<${RepairEvidence} space=${space} task=${task} />`
   const { observation, duplicateRisk, reason } = task.escalation ?? {}
   // If a question is about a resource, the task's input only repeats the question's text, so do not show the input.
   const hidesInput = reason === 'ask' && observation?.state !== undefined
@@ -230,6 +234,35 @@ function EscalationEvidence({ conflict }: { readonly conflict: Conflict }): VNod
       }
     </dl>
     <div class="secondary"><${FactTable} data=${{ name: 'Attempts', rows: task.attempts.map(attemptRow) }} /></div>
+  </div>`
+}
+
+/** Shows the resource whose repair awaits approval, as the drift screen does. */
+function RepairEvidence({
+  space,
+  task,
+}: {
+  readonly space: string
+  readonly task: NonNullable<Conflict['task']>
+}): VNode {
+  const kind = stripSystemPrefix(task.id.slice(0, task.id.indexOf(':repair/')))
+  const { observation } = task.escalation ?? {}
+  const details = useQuery('driftResource', { space, kind, resource: decodeRepair(task)?.id ?? '' }, { everyMs: 2_000 })
+  return html`<div>
+    <dl class="details">
+      ${
+        observation &&
+        html`<dt>now</dt>
+          <dd>
+            ${observation.summary} <span class="faint"><${Time} at=${observation.at} /></span>
+          </dd>`
+      }
+      <dt>task</dt>
+      <dd><a class="link" href=${to(['tasks', space, task.id])}>${task.id}</a> in ${space}</dd>
+    </dl>
+    <div class="secondary">
+      <${QueryResult} from=${details}>${(data: ResourceDetails) => html`<${FieldTable} data=${data} />`}<//>
+    </div>
   </div>`
 }
 

@@ -5,7 +5,7 @@ import { pathOf } from '../../crdt/cell-model-and-merge.ts'
 import { record } from '../../crdt/types/record.ts'
 import { asFields } from '../../base/encoding/value.ts'
 import { decodeDetected, decodeSweep, type Detected, type Sweep } from '../drift/resource-state-codec.ts'
-import { decodeRepair, type Repair } from '../drift/repair-task.ts'
+import { repairOfTask, type Repair } from '../drift/repair-task.ts'
 import { recordedStatePrefix, repairSuffix } from '../drift/resource-keys.ts'
 import type { AppliedDelta } from '../../replica/replica.ts'
 import type { Space } from '../../replica/space.ts'
@@ -89,7 +89,7 @@ export class DriftTracker {
     if (!name.endsWith(repairSuffix)) return
     const task = parseTask(record.read(space.entry(key).cells(record.id)))
     const phase = task && phaseOf(task)
-    const repair = decodeRepair({ input: task?.inputs[0], context: task?.settings.context })
+    const repair = repairOfTask(key, task)
     if (phase?.kind !== 'done' || repair === undefined || asFields(phase.result)['did'] === 'nothing') return
     this.#parts.observer.driftRepaired?.(name.slice(0, -repairSuffix.length), {
       ...repair,
