@@ -22,6 +22,7 @@ export {
   type Sweep,
 } from './drift/resource-state-codec.ts'
 export { adviceOf, optionsAfterObservation, type CurrentObservation } from './escalation-choices.ts'
+export { outnumberedReason } from './majority.ts'
 export type { ScheduleSpec } from './schedule.ts'
 export { rejectSecrets } from './secret-detection.ts'
 export type { BeginOptions } from './task-queue-interface.ts'

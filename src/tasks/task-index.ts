@@ -372,7 +372,7 @@ export class TaskIndex {
   }
 
   /** Returns the keys of the tasks that are in the given state. */
-  keysOf(state: 'running' | 'escalated'): readonly string[] {
+  keysOf(state: Row['state']): readonly string[] {
     return [...this.#rows.values()].filter((row) => row.state === state).map(({ key }) => key)
   }
 

@@ -109,6 +109,7 @@ export class DispatcherDriver<Stage extends DispatcherStage = DispatcherStage> {
       isStoredEverywhere: (dot) =>
         context.hosts.every((one) => one.node === node || this.#has(one.node as NodeId, [dot])),
       pauseOf: () => undefined,
+      isOutnumbered: () => false,
       add: (entry, task) => addTask(entry, task),
       runsInMs: () => undefined,
       addRuns: () => undefined,
@@ -295,6 +296,8 @@ export class DispatcherDriver<Stage extends DispatcherStage = DispatcherStage> {
         return this.#writeInTurn(output, reply)
       case 'time':
         return this.after(output.ms, reply)
+      case 'majority':
+        throw new Error('the simulation has no reconcilers')
       case 'catch-up':
         return this.#askForNews(output.absence, reply)
       case 'wake': {

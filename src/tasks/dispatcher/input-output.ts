@@ -90,6 +90,8 @@ export type DispatcherOutput =
    * counter that identifies the startup or process stall after which the node is catching up.
    */
   | { readonly kind: 'catch-up'; readonly absence: number }
+  /** Resumes when this node has the writes of a majority of the hosts. Throws if that takes longer than `timeoutMs`. */
+  | { readonly kind: 'majority'; readonly timeoutMs: number }
   /** Resumes when the host's `wake` is called for `waiter`, after `timeoutMs`, or when `signal` aborts. */
   | {
       readonly kind: 'wake'
@@ -139,6 +141,8 @@ export interface DispatcherHost<Tx extends EntryHandles> extends TaskIndexHost {
    * Returns the key of the flag that currently pauses effects with this task name, or undefined if they are not paused.
    */
   pauseOf(name: string): string | undefined
+  /** Reports whether this node is on the smaller side of a partition. See `peersForMajority`. */
+  isOutnumbered(): boolean
   /** Adds a task, or a schedule. */
   add(entry: TaskEntry, task: NewTask): boolean
   /** Adds a task for each run of the schedule that is due. */

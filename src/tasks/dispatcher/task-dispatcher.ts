@@ -21,6 +21,7 @@ import {
 } from '../task-transitions.ts'
 import { balanceCharges, reserveOnce } from './budget-charges.ts'
 import { addStep } from '../decisions.ts'
+import { needsMajority, outnumberedReason } from '../majority.ts'
 import { holderOf, phaseOf, unfinishedAttempt } from '../task-state.ts'
 import { rejectSecrets } from '../secret-detection.ts'
 import { TaskIndex, type Clocks, type ExpiredLease, type UntakenTasks } from '../task-index.ts'
@@ -617,9 +618,11 @@ export class TaskDispatcher<Tx extends EntryHandles = EntryHandles> {
   }
 
   #postponeIfPaused(key: string): boolean {
-    const pause = this.#host.read(key)?.settings.effect && this.#host.pauseOf(taskName(key))
-    if (pause === undefined) return false
-    this.index.postpone(key, this.#clocks, `external effects are paused by the flag ${pause}`, pausedRetryMs)
+    const task = this.#host.read(key)
+    const pause = task?.settings.effect && this.#host.pauseOf(taskName(key))
+    if (pause === undefined && !(needsMajority(key, task) && this.#host.isOutnumbered())) return false
+    const reason = pause === undefined ? outnumberedReason : `external effects are paused by the flag ${pause}`
+    this.index.postpone(key, this.#clocks, reason, pausedRetryMs)
     return true
   }
 
@@ -645,8 +648,16 @@ export class TaskDispatcher<Tx extends EntryHandles = EntryHandles> {
     const isUnkeyedEffect = effect !== undefined && effect.idempotencyWindowMs === undefined
     const isUnprotected = (isUnkeyedEffect || isSystemTaskId(taken.id)) && exclusive !== true
     yield* waitFor({ kind: 'stored', write })
-    // The attempt sends no heartbeats during the two waits below, so limit each wait to a quarter of its lease.
+    // The attempt sends no heartbeats during the waits below, so limit each wait to a quarter of its lease.
     const timeoutMs = Math.min(replicationTimeoutMs, taken.leaseMs / 4)
+    if (needsMajority(key, before)) {
+      // Hosts count as alive for a while after a partition has begun, and again before their writes have arrived.
+      try {
+        yield* waitFor({ kind: 'majority', timeoutMs })
+      } catch {
+        return this.#requeue(key, taken.attempt, pausedRetryMs)
+      }
+    }
     if (isUnprotected) yield* waitFor({ kind: 'replicated', write, timeoutMs })
     for (let leftMs = timeoutMs; ; leftMs -= competitorPollMs) {
       yield* this.current()
@@ -667,13 +678,13 @@ export class TaskDispatcher<Tx extends EntryHandles = EntryHandles> {
    * Ends an attempt that was never handed to its worker, and returns the task to the queue. The attempt does not count
    * as a failure.
    */
-  #requeue(key: string, attempt: string): undefined {
+  #requeue(key: string, attempt: string, waitMs = 0): undefined {
     const recorded = this.#host.read(key)?.attempts.find(({ id }) => id === attempt)
     // Do not overwrite an outcome that is already recorded. The worker may have learned of the attempt by reading the
     // task's record, and ended it.
     if (recorded?.end !== undefined) return
     if (this.breakers.requeued(key, taskName(key))) this.index.refresh(taskName(key))
-    const end = [{ kind: 'later', at: this.#clocks.wallMs, waitMs: 0 }]
+    const end = [{ kind: 'later', at: this.#clocks.wallMs, waitMs }]
     if (recorded !== undefined)
       this.#host.space.atomically((tx) => openTaskEntry(tx, key).set({ attempts: { [attempt]: { end } } }))
   }

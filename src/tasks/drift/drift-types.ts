@@ -47,6 +47,11 @@ export const difference = object({
   'from?': { ...anyFields, description: 'The current values of those fields.' },
   'externalId?': { ...string, description: "The provider's id for the resource." },
   'isOutOfBand?': { ...boolean, description: 'The resource was changed at the provider, not through Skein.' },
+  'wanted?': {
+    ...listOf(string),
+    description:
+      'The fields, or `exists`, that differ because their desired value has changed. Their repair starts at once, also while the triage is `lag`.',
+  },
   'skipReason?': { ...string, description: 'Why it is not repaired automatically.' },
   'notBefore?': { ...integer, description: 'The resource is too recent to be removed before this time.' },
   'options?': { ...listOf(string), description: 'The decisions available in addition to those of its class.' },

@@ -26,9 +26,11 @@ import type {
   TaskEnd,
   TurnRequest,
 } from '../dispatcher/input-output.ts'
+import { repairSuffix } from '../drift/resource-keys.ts'
 import type { ExclusiveTasks } from '../dispatcher/exclusive-tasks.ts'
 import { TaskDispatcher, requireTaskKey } from '../dispatcher/task-dispatcher.ts'
 import { openTaskEntry } from '../dispatcher/open-task-record.ts'
+import { needsMajority, outnumberedReason, peersForMajority } from '../majority.ts'
 import { holderOf, phaseOf } from '../task-state.ts'
 import type { Clocks, KindCounts, UntakenTasks } from '../task-index.ts'
 import type { Breaker, TakenTask, TaskPage, TaskQuery } from '../task-queue-interface.ts'
@@ -160,6 +162,7 @@ export class SpaceTasks {
       locks: () => parts.exclusive.locks(of),
       isStoredEverywhere: (dot) => parts.fleet.isStoredEverywhere(of, dot),
       pauseOf: (name) => pauseOf(space, name),
+      isOutnumbered: () => this.#peersForMajority() === undefined,
       add: (entry, task) => addTaskOrSchedule(entry, task, parts.now()),
       runsInMs: (key, task) => {
         const nowMs = space.nowMs()
@@ -308,6 +311,8 @@ export class SpaceTasks {
           this.#lastCatchUp = { absence: output.absence, done: this.#catchUp() }
         }
         return this.#lastCatchUp.done
+      case 'majority':
+        return this.#syncWithMajority(output.timeoutMs)
       case 'wake':
         return this.#waits.wait(output.waiter, output.timeoutMs, output.signal)
       case 'read':
@@ -341,6 +346,28 @@ export class SpaceTasks {
   async #catchUp(): Promise<void> {
     if (this.#isAlone) return
     await this.#parts.synced({ spaces: [this.#of.name], peers: 1, timeoutMs: catchUpTimeoutMs }).catch(() => undefined)
+  }
+
+  #peersForMajority(): number | undefined {
+    const { id, machine } = this.#parts
+    const hosts = machine.replicaSets.possibleHosts(this.#of)
+    return peersForMajority(id, new Map(hosts.map((node) => [node, machine.membership.member(node)?.state])))
+  }
+
+  async #syncWithMajority(timeoutMs: number): Promise<void> {
+    const peers = this.#peersForMajority()
+    if (peers === undefined) throw new SkeinError('peer_unreachable', outnumberedReason)
+    if (peers > 0) await this.#parts.synced({ spaces: [this.#of.name], peers, timeoutMs })
+  }
+
+  /** Returns the ids of the repairs that this node postpones because it is on the smaller side of a partition. */
+  async postponedRepairs(): Promise<readonly string[]> {
+    await this.#loaded
+    if (this.#peersForMajority() !== undefined) return []
+    return this.dispatcher.index
+      .keysOf('waiting')
+      .filter((key) => taskName(key).endsWith(repairSuffix) && needsMajority(key, this.#read(key)))
+      .map(idOfTask)
   }
 
   get exclusive(): Pick<ExclusiveTasks, 'waiting'> & { close(): Promise<void> } {

@@ -1,9 +1,10 @@
 /** What tasks add to the health report. */
 import { isSystemTaskId } from '../../base/reserved-keys.ts'
-import { countText } from '../../base/text/format.ts'
+import { countText, sentence } from '../../base/text/format.ts'
 import { hasPermission, type Caller } from '../../service/auth/authorize.ts'
 import { createProblem, type HealthChecks, type HealthFindings, type PluginProblem } from '../../service/health.ts'
 import type { Service } from '../../service/service.ts'
+import { outnumberedReason } from '../majority.ts'
 import { existingTasksOf } from './existing-tasks-lookup.ts'
 
 declare module '../../service/health.ts' {
@@ -16,7 +17,8 @@ export const taskHealth: HealthChecks = {
   async inspect(service, caller, { spaces }) {
     const readable = spaces.filter((space) => hasPermission(caller, 'read', space))
     const effects = await Promise.all(readable.map((space) => unhandledTasks(service, space)))
-    return { problems: blockedTasks(service, caller), effects: effects.flat() }
+    const postponed = await Promise.all(readable.map((space) => postponedRepairs(service, space)))
+    return { problems: [...blockedTasks(service, caller), ...postponed.flat()], effects: effects.flat() }
   },
 }
 
@@ -40,6 +42,17 @@ function blockedTasks({ node }: Service, caller: Caller): readonly PluginProblem
     problems.push(createProblem('tasks', texts, ['tasks'], { count, space }))
   }
   return problems
+}
+
+async function postponedRepairs(service: Service, space: string): Promise<readonly PluginProblem[]> {
+  const { length: count } = (await (await existingTasksOf(service, space))?.postponedRepairs()) ?? []
+  if (count === 0) return []
+  const texts = [
+    `${countText(count, 'repair')} in ${space} ${count === 1 ? 'is' : 'are'} postponed`,
+    sentence(outnumberedReason),
+    'Reconnect the hosts. If they are down, run each repair with `skein drift repair`, or remove them from the fleet.',
+  ] as const
+  return [createProblem('tasks', texts, ['drift', space], { count, space })]
 }
 
 /** Reports tasks that no worker handles. */
