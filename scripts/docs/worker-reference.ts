@@ -1,5 +1,6 @@
 /** Generates `docs/reference/worker.md` from the types that `skein/worker` exports, and from their comments. */
 import { parseSync } from 'oxc-parser'
+import { difference } from '../../src/tasks/drift/drift-types.ts'
 
 /** In reading order. */
 const parts: readonly (readonly [path: string, names: readonly string[]])[] = [
@@ -20,8 +21,9 @@ const parts: readonly (readonly [path: string, names: readonly string[]])[] = [
   ],
   ['packages/worker/attempt.ts', ['Attempt']],
   ['packages/worker/effect.ts', ['RejectedError']],
-  ['packages/worker/reconciler/reconciler.ts', ['ReconcilerOptions', 'Reconciler', 'Plan']],
-  ['packages/worker/reconciler/adapter-interface.ts', ['ResourceAdapter', 'ListOptions']],
+  ['packages/worker/reconciler/reconciler.ts', ['ReconcilerOptions', 'Reconciler', 'Plan', 'RepairDecision']],
+  ['packages/worker/reconciler/adapter-interface.ts', ['ResourceAdapter', 'ListOptions', 'RepairAttempt']],
+  ['packages/worker/reconciler/resource-types.ts', ['ObservedResource', 'Activity']],
 ]
 
 interface Node {
@@ -63,6 +65,11 @@ export async function workerSections(read: (path: string) => Promise<string>): P
     for (const name of names) {
       const exported = declarations.find(({ declaration }) => declaration.id.name === name)
       if (exported === undefined) throw new Error(`${path} exports no ${name}`)
+      const { type, start, end } = exported.declaration
+      if (type === 'TSTypeAliasDeclaration') {
+        sections.push(`## ${name}\n\n${exported.description}\n\n\`${source.slice(start, end)}\`\n`)
+        continue
+      }
       const members = exported.declaration.body.body
         // The implementation signature of an overloaded method is omitted.
         .filter((member, at, all) => !isBodyOf(member, all[at - 1]))
@@ -77,7 +84,32 @@ export async function workerSections(read: (path: string) => Promise<string>): P
       )
     }
   }
-  return sections.join('\n')
+  return [...sections, differenceSection()].join('\n')
+}
+
+interface Property {
+  readonly type?: string
+  readonly enum?: readonly string[]
+  readonly items?: Property
+  readonly description?: string
+}
+
+/** `Difference` is derived from a schema, which has its descriptions. */
+function differenceSection(): string {
+  const { properties, required } = difference as unknown as {
+    readonly properties: Readonly<Record<string, Property>>
+    readonly required: readonly string[]
+  }
+  const typeOf = ({ type = '', enum: values, items }: Property): string => {
+    if (values !== undefined) return values.map((value) => `'${value}'`).join(' | ')
+    return items === undefined ? ({ integer: 'number', object: 'Fields' }[type] ?? type) : `${typeOf(items)}[]`
+  }
+  const rows = Object.entries(properties).map(([name, property]) => {
+    const signature = `${name}${required.includes(name) ? '' : '?'}: ${typeOf(property)}`
+    return `| \`${escaped(signature)}\` | ${escaped(property.description ?? '')} |\n`
+  })
+  const description = 'How a resource differs from its desired state. A `Drift` also has the `id` of the resource.'
+  return `## Difference\n\n${description}\n\n| member | |\n| --- | --- |\n${rows.join('')}`
 }
 
 /** Returns a member's source without its body, or undefined if it is private. */

@@ -105,7 +105,7 @@ export const driftCommands: readonly Command[] = [
   },
   {
     name: 'drift repair',
-    summary: 'repair one resource that the policy skips',
+    summary: 'repair one resource that the policy skips, or whose repair is postponed',
     description:
       'The reconciler observes the resource again, and repairs it only if the recorded difference still exists. It rejects a repair that could do harm. Requires the resolve permission.',
     args: [space, { name: 'KIND' }, { name: 'ID' }],

@@ -29,7 +29,7 @@ function isLag({ triage }: Difference): boolean {
  */
 export function nextActionText(
   space: string,
-  { tasks: name, id, repairs }: ResourceReport,
+  { kind, tasks: name, id, repairs }: ResourceReport,
   { class: driftClass, adapter, plannedAction, skipReason, escalation }: Difference,
   { pause, stale }: Partial<KindReport> = {},
 ): string {
@@ -41,6 +41,9 @@ export function nextActionText(
   if (skipReason !== undefined) return `skipped: ${skipReason}`
   if (stale !== undefined) return `none: ${stale}`
   if (pause !== undefined) return `paused by ${pause}`
+  if (repair?.postponed !== undefined) {
+    return `postponed: ${repair.postponed}. To run it: ${programName} drift repair ${[space, kind, id].map((word) => quoted(word)).join(' ')}`
+  }
   if (repair !== undefined) return `repair in progress: ${repair.summary}`
   return `repair pending: ${plannedAction ?? 'observe'} ${adapter === 'want' ? 'the record' : adapter}`
 }

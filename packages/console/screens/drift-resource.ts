@@ -33,14 +33,16 @@ export function ResourceScreen({
     ${
       isUserPermitted('resolve') &&
       isUserPermitted('write') &&
-      differences.filter(mayBeRepaired).map(
-        (difference) =>
-          html`<p class="footnote">
-            <button type="button" class="btn" onClick=${() => setRepairing(difference)}>
-              Repair: ${repairText(difference)}
-            </button>
-          </p>`,
-      )
+      differences
+        .filter((difference) => mayBeRepaired(resource, difference))
+        .map(
+          (difference) =>
+            html`<p class="footnote">
+              <button type="button" class="btn" onClick=${() => setRepairing(difference)}>
+                Repair: ${repairText(difference)}
+              </button>
+            </p>`,
+        )
     }
     ${repairing && html`<${RepairDialog} space=${space} resource=${resource} difference=${repairing} close=${() => setRepairing(undefined)} />`}
     <${QueryResult} from=${details}>
@@ -54,10 +56,18 @@ export function ResourceScreen({
 
 /**
  * Reports whether to offer a manual repair. That is the case if the reconciler knows a repair for this drift but
- * skipped it, and the drift has not been escalated. The reconciler still decides whether to run the repair.
+ * skipped or postponed it, and the drift has not been escalated. The reconciler still decides whether to run the repair.
  */
-const mayBeRepaired = ({ skipReason, plannedAction, escalation, triage }: Difference): boolean =>
-  skipReason !== undefined && plannedAction !== undefined && escalation === undefined && triage === 'drift'
+function mayBeRepaired(resource: ResourceReport, difference: Difference): boolean {
+  const { plannedAction, escalation, triage } = difference
+  const isSkipped = skipReasonOf(resource, difference) !== undefined
+  return isSkipped && plannedAction !== undefined && escalation === undefined && triage === 'drift'
+}
+
+function skipReasonOf({ tasks, id, repairs }: ResourceReport, difference: Difference): string | undefined {
+  const prefix = `${tasks}:repair/${id}/${difference.class}/${difference.adapter}/`
+  return difference.skipReason ?? repairs.find((repair) => repair.id.startsWith(prefix))?.postponed
+}
 
 const repairText = ({ plannedAction, adapter }: Difference): string =>
   `${plannedAction} ${adapter === 'want' ? 'the desired state' : `it in ${adapter}`}`
@@ -74,11 +84,16 @@ interface RepairProps {
  * the user, and adds an observation task that cites the approval. The task records therefore show who asked for the
  * repair.
  */
-function RepairDialog({ space, resource: { kind, tasks, id }, difference, close }: RepairProps): VNode {
+function RepairDialog({ space, resource, difference, close }: RepairProps): VNode {
+  const { kind, tasks, id } = resource
   // Capture the request id once, so that retries cause only one repair. Capture the difference too, so that the repair
   // applies to the difference that the user saw.
-  const [{ request, displayed }] = useState({ request: randomId(), displayed: difference })
-  const { class: name, adapter, since, reason, skipReason } = displayed
+  const [{ request, displayed, skipReason }] = useState({
+    request: randomId(),
+    displayed: difference,
+    skipReason: skipReasonOf(resource, difference),
+  })
+  const { class: name, adapter, since, reason } = displayed
   const task = `${kind}:mend/${request}`
   const ask = { question: `May ${kind} ${id} be repaired? ${reason}`, options: ['repair', 'leave'] }
   return html`<${Dialog} title=${`Repair ${id}`} close=${close}>

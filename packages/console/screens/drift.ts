@@ -170,6 +170,7 @@ function Next({ space, resource, difference, kind }: RowProps & { readonly diffe
   if (skipReason !== undefined) return html`skipped: ${skipReason}`
   if (kind?.stale !== undefined) return html`none: ${kind.stale}`
   if (kind?.pause !== undefined) return html`repairs are paused`
+  if (repair?.postponed !== undefined) return html`postponed: ${repair.postponed}`
   if (repair !== undefined) return link(repair.id, 'is being repaired')
   return html`${plannedAction ?? 'check'} ${adapter === 'want' ? 'the desired state' : `it in ${adapter}`}`
 }

@@ -19,8 +19,11 @@ export interface ResourceAdapter {
    * any field that it does not know.
    */
   create?(desiredId: string, fields: Fields, attempt: RepairAttempt): Promise<ObservedResource>
+  /** Writes `fields`, which are only those that differ. Each replaces the whole field, and null clears it. */
   update?(resource: ObservedResource, fields: Fields, attempt: RepairAttempt): Promise<unknown>
+  /** Removes the resource. It should succeed if the resource is already gone. */
   remove?(resource: ObservedResource, attempt: RepairAttempt): Promise<unknown>
+  /** Restarts a resource that is stuck. */
   restart?(resource: ObservedResource, attempt: RepairAttempt): Promise<unknown>
   /** Stops the resource, preserves its data, and marks it so that `list` reports `isQuarantined`. */
   quarantine?(resource: ObservedResource, attempt: RepairAttempt): Promise<unknown>
@@ -43,9 +46,11 @@ export interface ResourceAdapter {
 }
 
 export interface ListOptions {
+  /** Aborts when the listing has timed out. Anything that is yielded later is ignored. */
   readonly signal: AbortSignal
   /** `id` is the provider's id for the resource, if it has been recorded. */
   readonly only?: { readonly desiredId: string; readonly id?: string }
 }
 
+/** The members of the repair's `Attempt` that an adapter receives. */
 export type RepairAttempt = Pick<Attempt<unknown, unknown, never>, 'idempotencyKey' | 'signal' | 'fence'>

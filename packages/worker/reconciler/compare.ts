@@ -8,7 +8,7 @@
  * reason is unchanged, and the reason is hashed into the id of the escalation.
  */
 import type { Fields, Value } from '@skein/core/base'
-import type { Difference, Triage } from '@skein/core/tasks'
+import type { Difference, DriftClass, Triage } from '@skein/core/tasks'
 import { followPrefix, keepDecisions } from './decisions.ts'
 import { referenceOf, type Reference } from './field-authority.ts'
 import {
@@ -60,6 +60,9 @@ type NewDifference = Omit<Difference, 'since' | 'triage' | 'skipReason'> & { rea
 
 /** Maximum number of resources named in one message. They fill about one screen. */
 const maxNamedResources = 10
+
+/** The classes of difference that only a desired resource has. */
+const classesOfDesired: readonly DriftClass[] = ['missing', 'different', 'unlinked', 'stuck']
 
 class Comparison {
   readonly drift: Difference[] = []
@@ -198,7 +201,44 @@ class Comparison {
     )
     if (before !== undefined) return before.notBefore
     const wasThere = this.#recorded.observed[adapter]?.some((resource) => resource.id === id) === true
-    return wasThere ? undefined : createdMs + this.#rules.minAgeMs
+    const wasDesired = this.#earlier(adapter, 'missing') !== undefined
+    return wasThere || wasDesired ? undefined : createdMs + this.#rules.minAgeMs
+  }
+
+  /** Returns the difference of this class that the last observation found at the provider. */
+  #earlier(adapter: string, kind: DriftClass): Difference | undefined {
+    return this.#recorded.drift.find((before) => before.adapter === adapter && before.class === kind)
+  }
+
+  /** Reports whether a resource is missing because it is newly desired, rather than because it has vanished. */
+  #isCreationWanted(adapter: string): boolean {
+    if (this.#existenceAuthority !== desiredSource) return false
+    const recordedId = this.#recorded.externalIds[adapter]
+    const before = this.#earlier(adapter, 'missing')
+    if (before !== undefined) return before.wanted !== undefined && before.externalId === recordedId
+    if (this.#earlier(adapter, 'extra') !== undefined) return true
+    return recordedId === undefined && this.#recorded.observed[adapter] === undefined
+  }
+
+  /** Reports whether a recorded resource is extra because its desired state was deleted. */
+  #isRemovalWanted(adapter: string): boolean {
+    if (this.#existenceAuthority !== desiredSource) return false
+    const before = this.#recorded.drift.filter((difference) => difference.adapter === adapter)
+    return before.every(({ class: kind, wanted }) => wanted !== undefined || classesOfDesired.includes(kind))
+  }
+
+  /**
+   * Reports whether the field's desired value has changed since the provider last had it. The value that was desired at
+   * the last observation is the one that its repair would write, or else the one that the provider had.
+   */
+  #isUpdateWanted(adapter: string, field: string): boolean {
+    const { values, sourceOf } = this.#reference
+    if (adapter === desiredSource || sourceOf(field) !== desiredSource) return false
+    const { wanted = [], to = {} } = this.#earlier(adapter, 'different') ?? this.#earlier(adapter, 'missing') ?? {}
+    if (wanted.includes(field) || wanted.includes('exists')) return true
+    const { observed, baseline } = this.#recorded
+    const last = [to, observed[adapter]?.[0]?.fields ?? {}, baseline].find((fields) => Object.hasOwn(fields, field))
+    return !satisfies(last?.[field], values[field])
   }
 
   #notBefore(atMs: number | undefined): Pick<Difference, 'notBefore'> {
@@ -229,6 +269,7 @@ class Comparison {
         plannedAction: 'create',
         to: this.#reference.values,
         ...(recordedId !== undefined && { externalId: recordedId }),
+        ...(this.#isCreationWanted(adapter) && { wanted: ['exists'] }),
         confidence: 1,
         reason,
       })
@@ -285,6 +326,7 @@ class Comparison {
         externalId: resource.id,
         confidence: 1,
         reason,
+        ...(notBefore === undefined && this.#isRemovalWanted(adapter) && { wanted: ['exists'] }),
         ...this.#notBefore(notBefore),
         ...lossOf(resource),
       })
@@ -301,11 +343,15 @@ class Comparison {
   #compareFields(adapter: string, fields: Fields, resource?: ObservedResource): void {
     const { values, sourceOf, confidenceOf } = this.#reference
     const differing = Object.keys(fields).filter(
-      (field) => Object.hasOwn(values, field) && sourceOf(field) !== adapter && !satisfies(fields[field], values[field]),
+      (field) =>
+        Object.hasOwn(values, field) && sourceOf(field) !== adapter && !satisfies(fields[field], values[field]),
     )
     if (differing.length === 0) return
+    const wanted = differing.filter((field) => this.#isUpdateWanted(adapter, field))
     const isOutOfBand =
-      adapter !== desiredSource && differing.every((field) => isEqual(this.#recorded.baseline[field], values[field]))
+      adapter !== desiredSource &&
+      wanted.length === 0 &&
+      differing.every((field) => isEqual(this.#recorded.baseline[field], values[field]))
     const reasons = differing.map((field) => {
       const here = `${field} is ${valueText(fields[field])} in ${sideText(adapter)}`
       return `${here}, and ${valueText(values[field])} in ${sideText(sourceOf(field))}`
@@ -318,6 +364,7 @@ class Comparison {
       from: pick(fields, differing),
       ...(resource !== undefined && { externalId: resource.id }),
       ...(isOutOfBand && { isOutOfBand }),
+      ...(wanted.length > 0 && { wanted }),
       confidence: Math.min(...differing.map(confidenceOf)),
       reason: `${reasons.join('; ')}${isOutOfBand ? '; it was changed outside' : ''}`,
       ...(resource !== undefined && lossOf(resource)),
@@ -409,7 +456,7 @@ function namesOf(ids: readonly string[]): string {
   return `${ids.slice(0, maxNamedResources).join(', ')}${ids.length > maxNamedResources ? ' and more' : ''}`
 }
 
-function pick(fields: Fields, names: readonly string[]): Fields {
+export function pick(fields: Fields, names: readonly string[]): Fields {
   return Object.fromEntries(names.map((name) => [name, fields[name] ?? null]))
 }
 

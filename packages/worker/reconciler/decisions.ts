@@ -11,6 +11,12 @@ export interface DriftDecision {
   readonly description: string
 }
 
+/**
+ * The reason that is stored when the reconciler withdraws an escalation or a repair. Withdrawn tasks are recognized by
+ * this text, so do not reword it.
+ */
+export const differenceGoneReason = 'the difference has gone'
+
 /** Prefix of the decisions that accept the values of one adapter or of the desired state, such as `follow-stripe`. */
 export const followPrefix = 'follow-'
 export const keepDecisions = ['keep-newest', 'keep-oldest'] as const

@@ -23,10 +23,12 @@ import {
   decodeSweep,
   desiredStatePrefix,
   entryOfTask,
+  outnumberedReason,
   recordedStatePrefix,
   type Difference,
 } from '@skein/core/tasks'
 import { resourceStatus } from './conditions.ts'
+import { differenceGoneReason } from './decisions.ts'
 import type { SpaceHandle, TaskView } from '@skein/core'
 import type { driftResponse, kindReport, openTask, resourceReport } from './responses.ts'
 import type { ValueOf } from '@skein/core/schema'
@@ -72,6 +74,7 @@ export class DriftReport {
   readonly #caller: Caller
   readonly #node: Service['node']
   readonly #kinds = new Map<string, Promise<KindReport>>()
+  #postponed: Promise<ReadonlySet<string>> | undefined
 
   constructor(space: SpaceHandle, caller: Caller, node: Service['node']) {
     this.#space = space
@@ -174,10 +177,14 @@ export class DriftReport {
     const repairs = tasks.filter((task) => {
       const repair = decodeRepair(task)
       if (repair?.id !== id || task.state === 'done') return false
-      return task.state !== 'cancelled' || drift.some(({ since }) => since === repair.difference.since)
+      if (task.state !== 'cancelled') return true
+      return (
+        task.decision?.reason !== differenceGoneReason && drift.some(({ since }) => since === repair.difference.since)
+      )
     })
     const escalations = await this.#openEscalations(drift)
-    const open = repairs.filter(({ state }) => state !== 'cancelled')
+    const postponed = await (this.#postponed ??= this.#postponedRepairs())
+    const open = repairs.filter((task) => task.state !== 'cancelled' && !postponed.has(task.id))
     const escalated = open.filter(({ state }) => state === 'escalated').length
     const status = resourceStatus(drift, {
       repairs: pause === undefined ? open.length - escalated : 0,
@@ -193,8 +200,15 @@ export class DriftReport {
       ...status,
       ...(sinceMs > 0 && { sinceMs }),
       differences: drift,
-      repairs: this.#readable([...repairs, ...escalations]),
+      repairs: this.#readable([...repairs, ...escalations]).map((task) =>
+        postponed.has(task.id) ? { ...task, postponed: outnumberedReason } : task,
+      ),
     }
+  }
+
+  async #postponedRepairs(): Promise<ReadonlySet<string>> {
+    const tasks = await this.#node.tasks.of(this.#space.access.space)
+    return new Set(await tasks.postponedRepairs())
   }
 
   /**

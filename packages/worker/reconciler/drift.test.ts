@@ -148,14 +148,19 @@ test('[DR7] a repair is repeated only after the previous one is visible, and rep
     countRepeatedRepairs(
       hours.map((at) => repair(at * hour)),
       100 * hour,
-      difference.to,
+      difference,
     )
   expect([times(), times(99), times(99, 98), times(99, 98, 97), times(70), times(99, 70)]).toEqual([0, 1, 2, 2, 0, 1])
   expect(
-    countRepeatedRepairs([repair(99 * hour, { hasActed: false }), repair(98 * hour)], 100 * hour, difference.to),
+    countRepeatedRepairs([repair(99 * hour, { hasActed: false }), repair(98 * hour)], 100 * hour, difference),
   ).toBe(1)
   // A repair toward a new desired state is not a repeat.
-  expect(countRepeatedRepairs([repair(99 * hour), repair(98 * hour)], 100 * hour, { size: 'another' })).toBe(0)
+  expect(
+    countRepeatedRepairs([repair(99 * hour), repair(98 * hour)], 100 * hour, {
+      ...difference,
+      to: { size: 'another' },
+    }),
+  ).toBe(0)
 })
 
 test.each([

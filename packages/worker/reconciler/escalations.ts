@@ -4,13 +4,13 @@
  */
 import { digestOf } from '@skein/core/codecs'
 import { asFields, sentence, type Value } from '@skein/core/base'
-import { decisionOptions } from './decisions.ts'
+import { decisionOptions, differenceGoneReason } from './decisions.ts'
 import { shouldEscalate, type RepairPolicy } from './repair-policy.ts'
 import type { Difference, Drift, DriftClass } from '@skein/core/tasks'
 import type { TaskQueue } from '@skein/core'
 import type { Plan } from './reconciler.ts'
 import type { Callable, TaskRegistry, TaskWriter } from '../task-definition.ts'
-import type { RecordedState } from './resource-types.ts'
+import { desiredSource, type RecordedState } from './resource-types.ts'
 
 /** The input of an escalation task. Many similar differences can share one escalation. */
 interface EscalationSubject {
@@ -42,6 +42,8 @@ interface Options {
   readonly owner: string | undefined
   readonly policy: RepairPolicy
   readonly graceMs: number
+  /** The adapter that decides whether a resource should exist, or `want`. */
+  readonly existenceAuthority: string
   /** Records the differences of these resources. */
   readonly record: (records: readonly (readonly [id: string, drift: readonly Difference[]])[]) => Promise<void>
   /**
@@ -59,12 +61,6 @@ const maxIndividualEscalations = 5
 /** Maximum number of resources named in one escalation. They fill about one screen. */
 const maxNamedResources = 10
 
-/**
- * The reason that is stored when an escalation is withdrawn. The `decisions` method recognizes withdrawn escalations by
- * this text, so do not reword it.
- */
-export const differenceGoneReason = 'the difference has gone'
-
 interface OpenEscalation {
   readonly id: string
   readonly about: Partial<EscalationSubject>
@@ -77,13 +73,13 @@ export class DriftEscalations<Tx extends TaskWriter> {
   readonly #escalation: Callable<EscalationSubject, unknown>
 
   constructor(worker: TaskRegistry<Tx>, tasks: TaskQueue<Tx>, options: Options) {
-    const { name, owner } = options
+    const { name, owner, existenceAuthority } = options
     this.#options = options
     this.#tasks = tasks
     this.#name = `${name}:choice`
     this.#escalation = worker.question(this.#name, {
       key: keyOf,
-      ask: escalationText,
+      ask: (subject) => escalationText(subject, existenceAuthority),
       options: ({ options: offered }) =>
         Object.fromEntries(offered.map(({ decision, description }) => [decision, sentence(description)])),
       ...(owner !== undefined && { owner }),
@@ -249,9 +245,14 @@ function keyOf(subject: EscalationSubject): string {
   return `${count === 1 ? ids[0] : '*'}/${kind}/${adapter}/${since}-${digest}`
 }
 
-function escalationText({ count, ids, reason, all, adapter }: EscalationSubject): string {
+function escalationText(
+  { class: kind, count, ids, reason, all, adapter }: EscalationSubject,
+  existenceAuthority: string,
+): string {
   const others = `${count}${all === undefined ? '' : ` of ${all}`} resources are affected: ${namesOf(ids, count)}. The first: `
-  const caveat = all === undefined ? '' : `. With so many affected, ${adapter} may have returned wrong data`
+  const suspect = kind === 'extra' ? existenceAuthority : adapter
+  const doubt = suspect === desiredSource ? 'the desired state may be wrong' : `${suspect} may have returned wrong data`
+  const caveat = all === undefined ? '' : `. With so many affected, ${doubt}`
   return `${count === 1 ? '' : others}${reason}${caveat}. What should happen to ${count === 1 ? 'it' : 'them'}?`
 }
 

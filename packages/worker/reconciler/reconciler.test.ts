@@ -220,7 +220,7 @@ test('[DR7] the third repair requires approval even if it was added without that
   await it.space
     .as({ allowReserved: true })
     .record('.skein/seen/access/t-12')
-    .set({ externalIds: { shop: 'a' } }).durable
+    .set({ externalIds: { shop: 'a' }, baseline: [{ plan: 'team' }] }).durable
   const to = { plan: 'team' }
   const difference = { class: 'different', adapter: 'shop', to, triage: 'drift', confidence: 1, reason: '', since: 0 }
   const states: unknown[] = []
@@ -546,7 +546,9 @@ test('[DR8] a repair that the independent verification does not confirm is escal
 
 test('[DR7] the third repair of one resource and class within a day requires approval', async () => {
   await using it = await setUp({ repair: ['different'], everyMs: 50 })
+  it.shop.resources.set('a', resource('a', 't-1', { plan: 'team' }))
   await it.access.setDesired('t-1', { plan: 'team' })
+  await it.access.plan()
   for (let round = 1; round <= 2; round++) {
     it.shop.resources.set('a', resource('a', 't-1', { plan: 'free' }))
     await expect.poll(() => it.shop.resources.get('a')?.fields, soon).toEqual({ plan: 'team' })

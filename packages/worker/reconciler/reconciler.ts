@@ -14,14 +14,16 @@ import {
 import { limits, SkeinError, type Fields } from '@skein/core/base'
 import { checkOptions, keyOfTask } from '@skein/core/primitives'
 import { digestOf } from '@skein/core/codecs'
-import { applyDecision, followPrefix } from './decisions.ts'
+import { applyDecision, differenceGoneReason, followPrefix } from './decisions.ts'
 import {
   countRepeatedRepairs,
   countsTowardRepairLimit,
   defaultEscalatedClasses,
   earlierRepair,
   exceedsRepairLimit,
+  isRemovalAhead,
   mayRepairAgain,
+  mayUndoWish,
   repairSkipReason,
   shouldEscalate,
   type EarlierRepair,
@@ -35,13 +37,14 @@ import {
   type Difference,
   type Drift,
   type DriftClass,
+  type RepairAction,
   type Sweep,
 } from '@skein/core/tasks'
-import { compare, lagMs, evidenceSources } from './compare.ts'
+import { compare, lagMs, evidenceSources, pick } from './compare.ts'
 import { resolveDisputes } from './field-authority.ts'
 import type { Outcome, TaskQueue, TaskView } from '@skein/core'
 import type { Attempt } from '../attempt.ts'
-import { DriftEscalations, differenceGoneReason, withDecision, type RepairDecisions } from './escalations.ts'
+import { DriftEscalations, withDecision, type RepairDecisions } from './escalations.ts'
 import { HostWatch } from './host-poller.ts'
 import type { ResourceAdapter } from './adapter-interface.ts'
 import type { Callable, Rate, TaskRegistry, TaskWriter } from '../task-definition.ts'
@@ -98,7 +101,10 @@ export interface ReconcilerOptions {
   readonly verify?: (id: string, difference: Difference, signal: AbortSignal) => Promise<boolean>
   /** The interval between sweeps: 5 minutes by default. */
   readonly everyMs?: number
-  /** How long a difference may take to resolve by itself: a minute by default. */
+  /**
+   * How long a difference may take to resolve by itself: a minute by default. A change of the desired state is repaired
+   * without this wait.
+   */
   readonly graceMs?: number
   /**
    * How long a running resource may go without a heartbeat or progress before it counts as stuck: 10 minutes by
@@ -107,7 +113,7 @@ export interface ReconcilerOptions {
   readonly stuckMs?: number | ((id: string) => number | undefined)
   /**
    * Maximum number of resources that one sweep may create, remove or restart without an operator's approval: by default
-   * 10, or a tenth of all resources.
+   * 10, or a tenth of all resources if that is more.
    */
   readonly maxRepairsPerSweep?: number
   /** Fleet-wide rate limit for repairs of this kind. */
@@ -157,6 +163,11 @@ export interface Plan {
   readonly differences: readonly Drift[]
 }
 
+interface Survey extends Plan {
+  /** The number of resources that the authority on existence has listed, if that is an adapter. */
+  readonly listedByAuthority: number | undefined
+}
+
 /** The input of an observation task. Clients add these tasks directly. */
 interface ObserveRequest {
   /** If absent, all resources are observed. */
@@ -177,6 +188,9 @@ interface ConfirmedDifference {
   readonly found: readonly ObservedResource[]
   readonly failed: Plan['failed']
 }
+
+/** Begins the request of an observation of all resources that the reconciler schedules for itself. */
+const followUpPrefix = 'all/'
 
 const defaultEveryMs = 300_000
 const defaultGraceMs = 60_000
@@ -276,10 +290,10 @@ export class Reconciler<Tx extends TaskWriter> {
   /** The last sweep that this process recorded. */
   #reported: { readonly at: number; readonly sweep: ObservationSummary | undefined } = { at: 0, sweep: undefined }
   /**
-   * The times at which an observation of a single resource has led to a repair, since the last full sweep. These
-   * repairs count toward `maxRepairsPerSweep`.
+   * The repairs that count toward `maxRepairsPerSweep`, and that this process has started between sweeps: their times,
+   * by action and resource id.
    */
-  #singleRepairTimes: readonly number[] = []
+  readonly #repairsSinceSweep = new Map<RepairAction | undefined, Map<string, number>>()
   /**
    * Passes a difference from the `find` step of a repair attempt, which observes it, to the `run` step, which repairs
    * it. Keyed by the attempt.
@@ -398,7 +412,7 @@ export class Reconciler<Tx extends TaskWriter> {
     })
     this.#observeTask = worker.task(`${name}:look`, {
       key: ({ request }: ObserveRequest) => request,
-      run: async ({ id, isLookOnly = false, question, approved }, attempt) => {
+      run: async ({ id, request, isLookOnly = false, question, approved }, attempt) => {
         if (question !== undefined && (await this.#tasks.get(question))?.state === 'escalated') {
           await attempt.end({ laterMs: 0, blockedBy: question })
           return null
@@ -409,7 +423,9 @@ export class Reconciler<Tx extends TaskWriter> {
             approved,
             (await this.#resources.records(id)).get(id)?.recorded.drift ?? [],
           )
-        const { resourceCount, failed, differences } = await (isLookOnly ? this.plan(id) : this.#sweep(id))
+        const isSweep = id === undefined && !String(request).startsWith(followUpPrefix)
+        const observed = isLookOnly ? this.plan(id) : isSweep ? this.#sweep() : this.#followUp(id)
+        const { resourceCount, failed, differences } = await observed
         return { resourceCount, failed, ...summarizeDrift(differences) }
       },
     })
@@ -418,6 +434,7 @@ export class Reconciler<Tx extends TaskWriter> {
       owner,
       policy: this.#policy,
       graceMs,
+      existenceAuthority: authorityOf('exists') ?? desiredSource,
       record: async (records) => {
         const writes = records.map(([id, drift]): RecordWrite => {
           return [this.#resources.recordedKey(id), 'set', encodeRecordedState({ drift })]
@@ -468,22 +485,22 @@ export class Reconciler<Tx extends TaskWriter> {
   async #writeDesired(write: RecordWrite, id: string): Promise<void> {
     const { durable, version } = this.#space.transact((tx) => runWrite(tx, write))
     await durable
-    await this.#scheduleObservation(id, await version)
+    // The short wait lets a bulk change arrive whole, so that it is judged as one.
+    await this.#scheduleObservation(id, await version, Math.min(debounceMs, this.#rules.graceMs))
   }
 
   /**
    * Schedules an observation. `change` identifies its cause and is part of the task key, so two processes that see the
    * same change add only one task.
    */
-  async #scheduleObservation(
-    id: string | undefined,
-    change: string,
-    waitMs: number = this.#rules.graceMs,
-  ): Promise<void> {
+  async #scheduleObservation(id: string | undefined, change: string, waitMs: number = 0): Promise<void> {
     if (this.#hostStartedMs !== undefined)
-      return void setTimeout(() => void this.#sweep(id).catch(() => undefined), waitMs)
+      return void setTimeout(() => void this.#followUp(id).catch(() => undefined), waitMs)
     const notBefore = new Date(Date.now() + waitMs)
-    await this.#observeTask.add({ ...(id !== undefined && { id }), request: `${id ?? 'all'}/${change}` }, { notBefore })
+    await this.#observeTask.add(
+      { ...(id !== undefined && { id }), request: id === undefined ? followUpPrefix + change : `${id}/${change}` },
+      { notBefore },
+    )
   }
 
   /**
@@ -494,8 +511,15 @@ export class Reconciler<Tx extends TaskWriter> {
     const prefix = this.#resources.desiredKey('')
     try {
       for await (const event of this.#space.watch({ prefix, signal })) {
-        if (event.kind !== 'change') continue
-        this.#noteChange(event.key.slice(prefix.length), `${event.dot.origin}-${event.dot.seq.toString(36)}`)
+        const arrival = `arrived/${Math.floor(Date.now() / debounceMs)}`
+        if (event.kind === 'gap') {
+          await this.#scheduleObservation(undefined, arrival)
+          continue
+        }
+        // A change that arrives late has been observed on its own side of a partition, and may have been undone since.
+        const isLate = Date.now() - event.at > debounceMs
+        const change = isLate ? arrival : `${event.dot.origin}-${event.dot.seq.toString(36)}`
+        this.#noteChange(event.key.slice(prefix.length), change)
       }
     } catch {
       // The watch failed because the node is closing, or because this worker may not read the space. Periodic sweeps
@@ -525,7 +549,7 @@ export class Reconciler<Tx extends TaskWriter> {
     this.#changed.clear()
     if (changes.length <= maxIndividualObservations)
       for (const [id, change] of changes) await this.#scheduleObservation(id, change)
-    else await this.#scheduleObservation(undefined, changes.at(-1)?.[1] ?? '', 0)
+    else await this.#scheduleObservation(undefined, changes.at(-1)?.[1] ?? '')
   }
 
   /**
@@ -533,10 +557,13 @@ export class Reconciler<Tx extends TaskWriter> {
    * running, the observation follows it.
    */
   plan(id?: string): Promise<Plan> {
-    return this.#enqueue(() => this.#planNow(id))
+    return this.#enqueue(async () => {
+      const { listedByAuthority: _, ...plan } = await this.#planNow(id)
+      return plan
+    })
   }
 
-  async #planNow(id: string | undefined): Promise<Plan> {
+  async #planNow(id: string | undefined): Promise<Survey> {
     const nowMs = Date.now()
     const { resources, failed } = await this.#resources.observe(id, AbortSignal.timeout(listTimeoutMs))
     const decisions = await this.#escalations.decisions(resources.values())
@@ -564,7 +591,12 @@ export class Reconciler<Tx extends TaskWriter> {
     await this.#resources.writeAll([...writes, ...report], failed)
     if (id === undefined) this.#lastSweepDurationMs = Date.now() - nowMs
     if (id === undefined && report.length > 0) this.#reported = { at: nowMs, sweep: summary }
-    return { at: nowMs, resourceCount: resources.size, failed, differences }
+    const authority = this.#rules.authority('exists') ?? desiredSource
+    const listedByAuthority =
+      authority === desiredSource
+        ? undefined
+        : [...resources.values()].filter(({ found }) => found.has(authority)).length
+    return { at: nowMs, resourceCount: resources.size, failed, differences, listedByAuthority }
   }
 
   /**
@@ -617,45 +649,40 @@ export class Reconciler<Tx extends TaskWriter> {
   async #addRepair(id: string, difference: Difference, observedMs: number): Promise<boolean> {
     const { last, earlier: history } = await this.#repairsOf(id, difference)
     const [before, ...others] = history
-    // Cancel the previous repair if the desired state has changed while that repair was waiting. The exception is a
-    // `create` whose outcome is unknown: it may already have created the resource, so a new repair could create a
-    // duplicate.
+    const needsMajority = this.#hostStartedMs === undefined && mayUndoWish(difference, this.#rules)
+    // Cancel the previous repair if it is still waiting, and the desired state has changed or an operator has asked for
+    // the repair since. The exception is a `create` whose outcome is unknown: it may already have created the resource,
+    // so a new repair could create a duplicate.
     const mayCancel =
       before?.state === 'waiting' || (before?.state === 'doubtful' && difference.plannedAction !== 'create')
-    const isOutdated = mayCancel && before.difference !== undefined && !isSameDifference(difference, before.difference)
+    const isOutdated =
+      mayCancel &&
+      before.difference !== undefined &&
+      (!isSameDifference(difference, before.difference) || (before.needsMajority === true && !needsMajority))
     if (isOutdated)
       await this.#tasks
         .decide(this.#repairId(id, difference, last), 'drop', differenceGoneReason)
         .catch(() => undefined)
     const earlier = isOutdated ? others : history
-    if (
-      !mayRepairAgain(difference, earlier[0], observedMs - this.#rules.visibleAfterMs(difference.adapter), Date.now())
-    )
+    const [previous] = earlier
+    const visibleAfterMs = this.#rules.visibleAfterMs(difference.adapter)
+    if (!mayRepairAgain(difference, previous, observedMs - visibleAfterMs, Date.now())) {
+      if (previous?.state === 'done') {
+        const visibleMs = previous.at + visibleAfterMs + 1
+        await this.#scheduleObservation(id, `visible/${visibleMs}`, Math.max(0, visibleMs - Date.now()))
+      }
       return false
+    }
     // A repair that has been repeated too often needs an operator's approval, so count the recent repeats. The count is
     // skipped if an operator has already decided on this difference.
-    const repeats =
-      difference.decision === undefined ? await this.#countRepeats(id, difference, earlier, observedMs) : 0
-    const { input, context } = encodeRepair({ id, difference, number: last + 1, repeats })
+    const repeats = difference.decision === undefined ? this.#countRepeats(difference, earlier, observedMs) : 0
+    const { input, context } = encodeRepair({ id, difference, number: last + 1, repeats, needsMajority })
     await this.#repair.add(input, { context, approve: repeats === limits.repeatedRepairs })
     return true
   }
 
-  /**
-   * Counts how often this repair has recently been repeated. For a missing resource, only creations since its last
-   * deliberate removal count, because recreating a resource that was removed on purpose is no sign of failure.
-   */
-  async #countRepeats(
-    id: string,
-    difference: Difference,
-    earlier: readonly EarlierRepair[],
-    nowMs: number,
-  ): Promise<number> {
-    const startedMs = this.#hostStartedMs?.() ?? 0
-    const count = countRepeatedRepairs(earlier, nowMs, difference.to, startedMs)
-    if (count === 0 || difference.class !== 'missing') return count
-    const [removal] = (await this.#repairsOf(id, { ...difference, class: 'extra' })).earlier
-    return countRepeatedRepairs(earlier, nowMs, difference.to, Math.max(startedMs, removal?.at ?? 0))
+  #countRepeats(difference: Difference, earlier: readonly EarlierRepair[], nowMs: number): number {
+    return countRepeatedRepairs(earlier, nowMs, difference, this.#hostStartedMs?.())
   }
 
   #repairId(id: string, difference: Difference, number: number | ''): string {
@@ -696,53 +723,96 @@ export class Reconciler<Tx extends TaskWriter> {
     return plan
   }
 
-  #sweep(id?: string): Promise<Plan> {
-    if (id !== undefined) this.#host.forget()
-    return this.#enqueue(() => this.#sweepNow(id))
+  #sweep(): Promise<Plan> {
+    return this.#enqueue(() => {
+      this.#repairsSinceSweep.clear()
+      return this.#reconcile(undefined)
+    })
   }
 
-  async #sweepNow(id: string | undefined): Promise<Plan> {
+  /** Reconciles one resource, or all, between two sweeps. */
+  #followUp(id: string | undefined): Promise<Plan> {
+    if (id !== undefined) this.#host.forget()
+    return this.#enqueue(() => this.#reconcile(id))
+  }
+
+  async #reconcile(id: string | undefined): Promise<Plan> {
     // List the open escalations before observing, because only these may be withdrawn below. An escalation that another
     // process creates during the observation may concern a difference that this sweep has missed.
     const open = id === undefined ? await this.#escalations.open() : []
-    const repairs =
-      id === undefined ? await this.#tasks.list({ name: `${this.#name}:repair`, state: 'escalated' }) : undefined
+    const repairs = id === undefined ? await this.#heldRepairs() : []
     const plan = await this.#planNow(id)
     await this.#escalations.withdraw(open, plan.differences)
-    await this.#withdrawRepairs(repairs?.tasks ?? [], plan.differences)
-    // Schedule a second observation of the new differences. Nothing is removed, restarted or escalated until a second
-    // observation has confirmed the difference.
+    await this.#withdrawRepairs(repairs, plan.differences)
+    // Observe the new differences again once their grace period is over.
     const isNew = (drift: Drift): boolean =>
       drift.since === plan.at && (drift.triage === 'lag' || shouldEscalate(drift, this.#policy))
     for (const waitMs of new Set(plan.differences.filter(isNew).map((drift) => lagMs(drift, this.#rules))))
       await this.#scheduleObservation(id, `again/${plan.at}/${waitMs}`, waitMs)
-    const counted = new Set(
-      plan.differences.filter((drift) => countsTowardRepairLimit(drift, this.#hostStartedMs !== undefined)),
+    const counted = plan.differences.filter((drift) =>
+      countsTowardRepairLimit(drift, this.#hostStartedMs !== undefined),
     )
-    const count = new Set(Array.from(counted, (drift) => drift.id)).size
-    // Count the repairs of all single-resource observations since the last full sweep against one shared limit. One
-    // such observation never exceeds the limit by itself. Without a shared count, a provider that wrongly returns empty
-    // lists could cause any number of repairs.
-    this.#singleRepairTimes =
-      id === undefined ? [] : this.#singleRepairTimes.filter((at) => plan.at - at < this.#everyMs)
+    // An observation of one resource cannot tell whether a list lacks this resource or all of them.
+    const needsOverview = ({ plannedAction, wanted, skipReason }: Drift): boolean =>
+      skipReason === undefined && (plannedAction !== 'create' || wanted === undefined)
+    if (id !== undefined && counted.some(needsOverview)) return this.#reconcile(undefined).then(() => plan)
+    const excess = id === undefined && this.#isMassChange(plan, counted) ? new Set(counted) : undefined
     const total = id === undefined ? plan.resourceCount : await this.#lastSweepSize()
-    const isHeld = exceedsRepairLimit(this.#singleRepairTimes.length + count, total, this.#maxRepairsPerSweep)
-    if (!isHeld && id !== undefined && count > 0) this.#singleRepairTimes = [...this.#singleRepairTimes, plan.at]
-    const held = isHeld ? counted : undefined
-    await this.#repairAll(plan, Infinity, held)
-    // Only a full sweep escalates repairs that the repair limit has held back. A single-resource observation leaves
-    // them for the next full sweep.
-    await this.#escalations.escalate(plan, id === undefined ? held : undefined)
+    await this.#repairAll(plan, Infinity, excess ?? this.#deferToSweep(counted, total, plan.at))
+    await this.#escalations.escalate(plan, excess)
     return plan
   }
 
-  /** Withdraws pending approvals for repairs whose difference no longer exists. */
-  async #withdrawRepairs(escalated: readonly TaskView[], present: readonly Drift[]): Promise<void> {
-    for (const { id: task, input, context, escalation } of escalated) {
-      const repair = decodeRepair({ input, context })
-      if (escalation?.reason !== 'approve' || repair === undefined) continue
+  /** Reports whether the repairs exceed the limit, or follow an authority that lacks most of its resources. */
+  #isMassChange(
+    { differences, resourceCount, listedByAuthority = Infinity }: Survey,
+    counted: readonly Drift[],
+  ): boolean {
+    const removals = differences.filter((drift) => isRemovalAhead(drift, this.#policy))
+    return (
+      resourcesIn(removals) > listedByAuthority ||
+      exceedsRepairLimit(resourcesIn([...counted, ...removals]), resourceCount, this.#maxRepairsPerSweep)
+    )
+  }
+
+  /**
+   * Returns the repairs that must wait for the next sweep, because as many of their action as the limit allows have been
+   * started since the last. A mass change that arrives piecemeal thus accumulates, and is escalated.
+   */
+  #deferToSweep(counted: readonly Drift[], total: number, nowMs: number): ReadonlySet<Drift> {
+    const deferred = counted.filter(({ id, plannedAction, skipReason }) => {
+      if (skipReason !== undefined) return false
+      const started = this.#repairsSinceSweep.get(plannedAction) ?? new Map<string, number>()
+      this.#repairsSinceSweep.set(plannedAction, started)
+      // The sweeps may be running in another process.
+      for (const [other, atMs] of started) if (Math.abs(nowMs - atMs) >= this.#everyMs) started.delete(other)
+      if (started.has(id)) return false
+      if (exceedsRepairLimit(started.size + 1, total, this.#maxRepairsPerSweep)) return true
+      started.set(id, nowMs)
+      return false
+    })
+    return new Set(deferred)
+  }
+
+  /** Returns the repairs that await an approval or a majority. */
+  async #heldRepairs(): Promise<readonly TaskView[]> {
+    const name = `${this.#name}:repair`
+    const escalated = await this.#tasks.list({ name, state: 'escalated' })
+    const waiting = await this.#tasks.list({ name, state: 'waiting' })
+    return [
+      ...escalated.tasks.filter(({ escalation }) => escalation?.reason === 'approve'),
+      ...waiting.tasks.filter((task) => task.attempts.length === 0 && decodeRepair(task)?.needsMajority === true),
+    ]
+  }
+
+  /** Withdraws the repairs whose difference no longer exists. */
+  async #withdrawRepairs(repairs: readonly TaskView[], present: readonly Drift[]): Promise<void> {
+    for (const task of repairs) {
+      const repair = decodeRepair(task)
+      if (repair === undefined) continue
       if (present.some((drift) => drift.id === repair.id && isSameDifference(drift, repair.difference))) continue
-      await this.#tasks.decide(task, 'no', differenceGoneReason).catch(() => undefined)
+      const choice = task.state === 'escalated' ? 'no' : 'drop'
+      await this.#tasks.decide(task.id, choice, differenceGoneReason).catch(() => undefined)
     }
   }
 
@@ -819,12 +889,15 @@ export class Reconciler<Tx extends TaskWriter> {
 
   async #runRepair({ id }: RepairInput, attempt: Attempt<RepairInput, unknown, Tx>): Promise<RepairResult> {
     const { present, found: [found, ...others] = [], failed = {} } = this.#confirmed.get(attempt) ?? {}
-    const { plannedAction, adapter: name = '', to = {} } = present ?? {}
+    const { plannedAction, adapter: name = '', to: all = {}, wanted, externalId } = present ?? {}
+    // Drift beside a wanted change keeps its grace period, and its need for a majority.
+    const to =
+      plannedAction === 'update' && wanted !== undefined && present?.decision === undefined ? pick(all, wanted) : all
     const implementation = this.#adapters[name]
     if (present === undefined || implementation === undefined || plannedAction === undefined) return { did: 'nothing' }
     const isApproved = attempt.taken.isApproved === true || present.decision !== undefined
     const earlier = isApproved ? [] : (await this.#repairsOf(id, present, attempt.id)).earlier
-    if ((await this.#countRepeats(id, present, earlier, Date.now())) === limits.repeatedRepairs) {
+    if (this.#countRepeats(present, earlier, Date.now()) === limits.repeatedRepairs) {
       // This repair has been repeated too often, but its task does not require approval, because another client added
       // the task without counting the repeats. Postpone the task and make it require approval.
       return endWith(attempt, { laterMs: 0, settings: { approve: true } })
@@ -840,11 +913,14 @@ export class Reconciler<Tx extends TaskWriter> {
       ],
     }
     if (plannedAction === 'create') {
+      const link = (providerId: string): RecordWrite => {
+        return [this.#resources.recordedKey(id), 'set', encodeRecordedState({ externalIds: { [name]: providerId } })]
+      }
+      // Rewrite a recorded id, so that it survives a concurrent deletion of the record. The resource would otherwise
+      // pass for a new one, and outlive its desired state by `minAgeMs`. Writing an equal value alone changes nothing.
+      if (externalId !== undefined) await this.#resources.write([link(''), link(externalId)])
       const created = await implementation.create?.(id, to, attempt)
-      if (created !== undefined)
-        await this.#resources.write([
-          [this.#resources.recordedKey(id), 'set', encodeRecordedState({ externalIds: { [name]: created.id } })],
-        ])
+      if (created !== undefined) await this.#resources.write([link(created.id)])
       return { did: plannedAction, at: Date.now(), after: to, ...proof }
     }
     if (found === undefined) return { did: 'nothing' }
@@ -903,6 +979,10 @@ export class Reconciler<Tx extends TaskWriter> {
     const baselineWrite: RecordWrite = [this.#resources.recordedKey(id), 'set', encodeRecordedState({ baseline })]
     await this.#resources.write([baselineWrite, ...(desired === undefined ? [] : [setDesired(values)])], explanation)
   }
+}
+
+function resourcesIn(differences: readonly Drift[]): number {
+  return new Set(differences.map(({ id }) => id)).size
 }
 
 function repairKey(

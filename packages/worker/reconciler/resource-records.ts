@@ -17,7 +17,7 @@ import {
   type RepairAction,
   type Sweep,
 } from '@skein/core/tasks'
-import { isEqual, type RecordedState } from './resource-types.ts'
+import { satisfies, type RecordedState } from './resource-types.ts'
 
 const texts = mapOf(string)
 const observedResource = object({
@@ -46,7 +46,7 @@ export function hasUnobservedChange(
 ): boolean {
   if (desired === undefined) return drift.length === 0 && Object.keys(observed).length > 0
   return Object.entries(desired).some(
-    ([field, value]) => !isEqual(value, baseline[field]) && !drift.some(({ to = {} }) => Object.hasOwn(to, field)),
+    ([field, value]) => !satisfies(baseline[field], value) && !drift.some(({ to = {} }) => Object.hasOwn(to, field)),
   )
 }
 
@@ -145,12 +145,12 @@ export interface RepairResult {
 export interface RepairInput extends Pick<Repair, 'id' | 'number'>, Pick<Difference, 'class' | 'adapter'> {}
 
 /** Splits a repair into its task's input and context. The context holds what depends on the observer. */
-export function encodeRepair({ id, difference, number, repeats }: Repair): {
+export function encodeRepair({ id, difference, number, repeats, needsMajority }: Repair): {
   readonly input: RepairInput
   readonly context: Fields
 } {
   return {
     input: { id, class: difference.class, adapter: difference.adapter, number },
-    context: { difference, repeats },
+    context: { difference, repeats, ...(needsMajority === true && { needsMajority }) },
   }
 }

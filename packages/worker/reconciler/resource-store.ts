@@ -24,7 +24,12 @@ export interface WorkerEntries<Tx> {
 }
 
 type EntryEvent =
-  | { readonly kind: 'change'; readonly key: string; readonly dot: { readonly origin: string; readonly seq: number } }
+  | {
+      readonly kind: 'change'
+      readonly key: string
+      readonly at: number
+      readonly dot: { readonly origin: string; readonly seq: number }
+    }
   | { readonly kind: 'gap' }
 
 export interface ResourceState {

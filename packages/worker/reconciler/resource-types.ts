@@ -10,6 +10,7 @@ export interface ObservedResource {
   readonly id: string
   /** The id of the desired resource that this resource belongs to, as read from its ownership tag. */
   readonly desiredId?: string
+  /** The current values. A desired field that is absent here is not compared, so list an empty field too. */
   readonly fields: Fields
   /** The resource's page in the provider's web interface. */
   readonly link?: string
@@ -26,6 +27,7 @@ export interface ObservedResource {
   readonly loss?: string
 }
 
+/** The signs of life of a resource. Times are wall-clock milliseconds. */
 export interface Activity {
   /** Time of the last heartbeat, or 0 if the resource has been unresponsive for an unknown time. */
   readonly lastHeartbeatMs?: number

@@ -8,6 +8,7 @@ export const openTask = object({
   state: oneOf(taskStateNames),
   summary: string,
   'waitsUntil?': { ...integer, description: 'The earliest time at which the task can start.' },
+  'postponed?': { ...string, description: 'Why this node does not start the repair until an operator requests it.' },
   'options?': { ...listOf(string), description: 'The available decisions, if the task is escalated.' },
 })
 
