@@ -81,13 +81,13 @@ export const suites: Readonly<Record<string, Suite>> = {
     file: 'test/fault/overload/run.ts',
   },
   reconcilers: {
-    purpose: 'reconcilers are killed while their provider returns false observations',
-    minutes: 10,
+    purpose: 'roles in a real PostgreSQL through partitions, killed workers and wrong lists, then a provider that lies',
+    minutes: 13,
     file: 'test/fault/reconcilers/run.ts',
-    explore: (seed) => [`--minutes 1 --seed ${seed}`],
+    explore: (seed) => [`--only postgres --short --seed ${seed}`, `--only provider --minutes 1 --seed ${seed}`],
   },
   agents: {
-    purpose: 'the same for the agent controller, with 100 manifests on two hosts',
+    purpose: 'kills and false observations for the agent controller, with 100 manifests on two hosts',
     minutes: 10,
     file: 'test/fault/reconcilers/agents.ts',
   },

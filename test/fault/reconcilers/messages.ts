@@ -32,3 +32,6 @@ export type ReconcilerCommand =
   | { readonly kind: 'want'; readonly id: string; readonly fields: Fields | undefined }
   | { readonly kind: 'answer'; readonly id: string; readonly answer: string }
   | { readonly kind: 'escalations' }
+
+/** The intervals with which the PostgreSQL story sees several sweeps in each of its phases. */
+export const quickTiming = { everyMs: 1_500, graceMs: 1_000 } as const

@@ -1,7 +1,8 @@
 /**
- * npm run test:suite -- reconcilers: two reconcilers and a provider run as real processes and are killed at random, and
- * the provider returns wrong responses. Once the faults stop, every resource must reach its desired state or have an
- * open escalation. No untagged resource may be touched, and no repair may run twice.
+ * npm run test:suite -- reconcilers has two parts. `postgres` is the story in postgres-story.ts, on three daemons and on
+ * two. In `provider`, two reconcilers and a provider run as real processes and are killed at random, and the provider
+ * returns wrong responses. Once the faults stop, every resource must reach its desired state or have an open
+ * escalation. No untagged resource may be touched, and no repair may run twice.
  */
 import { fork, type ChildProcess } from 'node:child_process'
 import { once } from 'node:events'
@@ -14,17 +15,23 @@ import { fileURLToPath } from 'node:url'
 import { isDeepStrictEqual, parseArgs } from 'node:util'
 import { prng } from '../../../src/base/prng.ts'
 import type { Fields, ObservedResource } from '../../../packages/worker/index.ts'
+import { postgres } from '../../support/postgres.ts'
+import { postgresStory } from './postgres-story.ts'
 import { faults, type Entry, type ProviderCommand, type ReconcilerCommand, type Settings } from './messages.ts'
 
 const { values } = parseArgs({
   options: {
-    minutes: { type: 'string', default: '10' },
+    minutes: { type: 'string', default: '5' },
     seed: { type: 'string' },
+    only: { type: 'string' },
+    short: { type: 'boolean', default: false },
     help: { type: 'boolean', short: 'h' },
   },
 })
 if (values.help === true) {
-  process.stdout.write('npm run test:suite -- reconcilers [--minutes 10] [--seed 1]\n')
+  process.stdout.write(
+    'npm run test:suite -- reconcilers [--only postgres|provider] [--minutes 5] [--short] [--seed 1]\n',
+  )
   process.exit(0)
 }
 const minutes = Number(values.minutes)
@@ -33,6 +40,24 @@ if (!(minutes > 0)) {
   process.exit(2)
 }
 const seed = Number(values.seed ?? 1)
+if (![undefined, 'postgres', 'provider'].includes(values.only)) {
+  console.error(`--only must be postgres or provider, not ${values.only}`)
+  process.exit(2)
+}
+
+if (values.only !== 'provider') {
+  const missing = postgres.missing()
+  if (missing !== undefined) {
+    console.error(missing)
+    process.exit(77)
+  }
+  process.stdout.write(`PostgreSQL, seed ${seed}\n`)
+  const options = { seed, minutes: values.short ? 0 : minutes, isShort: values.short }
+  const found = (await Promise.all([3, 2].map((nodes) => postgresStory({ ...options, nodes })))).flat()
+  process.stdout.write(`${found.map((violation) => `VIOLATION ${violation}\n`).join('')}${found.length} violations\n`)
+  if (found.length > 0 || values.only === 'postgres') process.exit(found.length === 0 ? 0 : 1)
+}
+
 const chance = prng(seed)
 const below = (count: number): number => chance.uint32() % count
 
