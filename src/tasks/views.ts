@@ -1,6 +1,7 @@
 /** Views of tasks: why each is in its state, which attempts were made, and which decisions are available. */
 import { repairApprovalPrompt } from './drift/repair-approval.ts'
 import { decodeRepair } from './drift/repair-task.ts'
+import { valueText } from '../base/text/format.ts'
 import type { ResponseOf } from '../service/operation-types.ts'
 import {
   sentence,
@@ -150,12 +151,12 @@ export function taskPage(space: string, task: TaskResponse, others: readonly Par
 /** Lists what a repair would change, as it was observed when the repair was requested. */
 function differingFields(task: TaskResponse): readonly Facts[] {
   const { class: kind, to = {}, from = {} } = decodeRepair(task)?.difference ?? {}
-  if (kind === 'missing') return [{ field: 'exists', desired: 'yes', observed: 'no' }]
-  if (kind === 'extra') return [{ field: 'exists', desired: 'no', observed: 'yes' }]
+  if (kind === 'missing') return [{ field: 'exists', desired: 'desired: yes', observed: 'observed: no' }]
+  if (kind === 'extra') return [{ field: 'exists', desired: 'desired: no', observed: 'observed: yes' }]
   return Object.entries(to).map(([field, value]) => ({
     field,
-    desired: { value },
-    observed: { value: from[field] ?? null },
+    desired: `desired: ${valueText(value)}`,
+    observed: `observed: ${valueText(from[field])}`,
   }))
 }
 

@@ -14,6 +14,19 @@ type Values = Readonly<Record<string, unknown>>
  */
 type Column = readonly [title: string, values: Values | undefined]
 
+/** Returns the texts of a column by row name. Each key of a map has a row, and an empty value has none. */
+function cellsOf(values: Values = {}): ReadonlyMap<string, { readonly field: string; readonly text: string }> {
+  const cells = new Map<string, { readonly field: string; readonly text: string }>()
+  const add = (field: string, name: string, value: unknown): void => {
+    if (Array.isArray(value)) {
+      if (value.length > 0) cells.set(name, { field, text: value.map((item) => valueText(item)).join(', ') })
+    } else if (typeof value !== 'object') cells.set(name, { field, text: valueText(value) })
+    else for (const [key, inner] of Object.entries(value ?? {})) add(field, `${name}.${key}`, inner)
+  }
+  for (const [field, value] of Object.entries(values)) add(field, field, value)
+  return cells
+}
+
 export function FieldTable({
   data: { desired, baseline, observed, observedAt },
 }: {
@@ -24,17 +37,16 @@ export function FieldTable({
       ? [[`In ${adapter}`, undefined]]
       : resources.map(({ id, fields }) => [`In ${adapter}: ${id}`, fields]),
   )
-  const names = [
-    ...new Set(
-      [desired, baseline, ...observedColumns.map(([, values]) => values)].flatMap((values) =>
-        Object.keys(values ?? {}),
-      ),
-    ),
-  ].sort()
+  const all = [desired, baseline, ...observedColumns.map(([, values]) => values)]
+  const rows = new Map(all.flatMap((values) => [...cellsOf(values)].map(([name, { field }]) => [name, field] as const)))
+  const names = [...rows.keys()].sort()
+  const desiredCells = cellsOf(desired)
   const cell = (name: string, values: Values | undefined, isObserved = false): VNode => {
-    const text = values?.[name] === undefined ? undefined : valueText(values[name])
-    const hasDrifted =
-      isObserved && text !== undefined && desired?.[name] !== undefined && text !== valueText(desired[name])
+    const field = rows.get(name) ?? name
+    const text = cellsOf(values).get(name)?.text
+    const isCompared = isObserved && values?.[field] !== undefined && desired?.[field] !== undefined
+    const isCleared = desired?.[field] === null && !values?.[field]
+    const hasDrifted = isCompared && !isCleared && text !== desiredCells.get(name)?.text
     return html`<td class=${hasDrifted ? 'drifted' : text === undefined ? 'faint' : undefined}>${text ?? '–'}</td>`
   }
   const exists = (values: Values | undefined): string => (values === undefined ? 'no' : 'yes')

@@ -246,17 +246,9 @@ function RepairEvidence({
   readonly task: NonNullable<Conflict['task']>
 }): VNode {
   const kind = stripSystemPrefix(task.id.slice(0, task.id.indexOf(':repair/')))
-  const { observation } = task.escalation ?? {}
   const details = useQuery('driftResource', { space, kind, resource: decodeRepair(task)?.id ?? '' }, { everyMs: 2_000 })
   return html`<div>
     <dl class="details">
-      ${
-        observation &&
-        html`<dt>now</dt>
-          <dd>
-            ${observation.summary} <span class="faint"><${Time} at=${observation.at} /></span>
-          </dd>`
-      }
       <dt>task</dt>
       <dd><a class="link" href=${to(['tasks', space, task.id])}>${task.id}</a> in ${space}</dd>
     </dl>

@@ -3,7 +3,7 @@
  * text.
  */
 import { asFields } from '../../base/encoding/value.ts'
-import { countText } from '../../base/text/format.ts'
+import { countText, listText } from '../../base/text/format.ts'
 import type { RepairTask } from './repair-task.ts'
 
 const verbs: Readonly<Record<string, string>> = {
@@ -37,7 +37,7 @@ interface RepairApprovalPrompt {
 export function repairApprovalPrompt(task: RepairTask | undefined): RepairApprovalPrompt | undefined {
   const { id } = asFields(task?.input)
   const { difference, repeats } = asFields(task?.context)
-  const { plannedAction, reason, adapter }: Readonly<Record<string, unknown>> = asFields(difference)
+  const { plannedAction, reason, adapter, to, from, triage }: Readonly<Record<string, unknown>> = asFields(difference)
   const verb = typeof plannedAction === 'string' ? verbs[plannedAction] : undefined
   if (typeof id !== 'string' || typeof reason !== 'string' || verb === undefined) return undefined
   const times = typeof repeats === 'number' ? repeats : 0
@@ -49,9 +49,16 @@ export function repairApprovalPrompt(task: RepairTask | undefined): RepairApprov
   const childResource = typeof adapter === 'string' ? childResources[adapter] : undefined
   const subject = childResource === undefined ? id : `${childResource} of ${id} in ${String(adapter)}`
   const before = times > 0 ? `, although it was repaired ${countText(times, 'time')} within a day` : ''
+  // The reason of an update quotes maps and lists as JSON. The page shows their values in a table.
+  const hasNested = [to, from].some((fields) => Object.values(asFields(fields)).some((value) => value instanceof Object))
+  const fields = Object.keys(asFields(to))
+  const cause =
+    plannedAction === 'update' && hasNested && triage !== 'danger'
+      ? `it differs from its desired state in ${listText(fields)}`
+      : reason
   return {
     title: `${verb} ${subject}${times > 0 ? ' again' : ''}?`,
-    detail: `${reason}${before}`,
+    detail: `${cause}${before}`,
     alike,
     ...(plannedAction === 'remove' && { harmless: 'no' }),
   }
