@@ -2,6 +2,7 @@
 import { setTimeout as sleep } from 'node:timers/promises'
 import { expect, test, vi } from 'vitest'
 import type { SpaceHandle } from '../../../src/node/api/space-handle.ts'
+import type { SkeinNode } from '../../../src/node/node.ts'
 import { openNode } from '../../../src/open/open.ts'
 import { openNodeWithPlugins } from '../../../test/support/node-with-plugins.ts'
 import { serveNode } from '../../../test/support/service/http/server.test-kit.ts'
@@ -203,7 +204,7 @@ async function halves() {
   await fleet.converged()
   await fleet.partition([0], { mode: 'reset' })
   db.log.length = 0
-  return Object.assign(stack.move(), { fleet, db, larger, smaller })
+  return Object.assign(stack.move(), { fleet, db, larger, smaller, smallerNode: nodes[1] as SkeinNode })
 }
 
 test('[DR19] the smaller side does not undo a change, before or after it rejoins', async () => {
@@ -224,6 +225,18 @@ test('[DR19] the smaller side does not undo a change, before or after it rejoins
   expect(it.db.log.toSorted()).toEqual(['remove bob', 'update ada {"login":false}'])
 })
 
+test('[DR19] a node that has yet to notice a partition does not undo a change', async () => {
+  await using it = await halves()
+  const { membership } = it.smallerNode.core.machine
+  const [other] = membership.members()
+  using _ = vi.spyOn(membership, 'member').mockReturnValue(other && { ...other, state: 'alive' })
+  it.db.state.set('ada', { login: false })
+  await it.smaller.look()
+  const attempts = async () => (await it.smaller.space.tasks.get('role:repair/ada/different/db/1'))?.attempts[0]?.end
+  await expect.poll(async () => (await attempts()) ?? 'running', soon).not.toBe('running')
+  expect(it.db.log).toEqual([])
+})
+
 test('[DR19] what the larger side has undone is applied again after the partition', async () => {
   await using it = await halves()
   await it.smaller.roles.setDesired('ada', { login: false })
@@ -232,6 +245,8 @@ test('[DR19] what the larger side has undone is applied again after the partitio
   await expect.poll(async () => (await it.smaller.roles.plan()).differences, soon).toEqual([])
   await it.larger.look()
   await expect.poll(() => it.db.log, soon).toHaveLength(4)
+  // The smaller side's view, in which bob is a new resource, must be the later write.
+  await sleep(1_500)
   await it.smaller.look()
   await sleep(1_500)
   await it.smaller.look()
