@@ -16,7 +16,7 @@ import {
   isDestructive,
   isEqual,
   isSameDifference,
-  satisfies,
+  isAsDesired,
   type DriftRules,
   type Observation,
   type ObservedResource,
@@ -238,7 +238,7 @@ class Comparison {
     if (wanted.includes(field) || wanted.includes('exists')) return true
     const { observed, baseline } = this.#recorded
     const last = [to, observed[adapter]?.[0]?.fields ?? {}, baseline].find((fields) => Object.hasOwn(fields, field))
-    return !satisfies(last?.[field], values[field])
+    return !isAsDesired(last?.[field], values[field])
   }
 
   #notBefore(atMs: number | undefined): Pick<Difference, 'notBefore'> {
@@ -344,7 +344,7 @@ class Comparison {
     const { values, sourceOf, confidenceOf } = this.#reference
     const differing = Object.keys(fields).filter(
       (field) =>
-        Object.hasOwn(values, field) && sourceOf(field) !== adapter && !satisfies(fields[field], values[field]),
+        Object.hasOwn(values, field) && sourceOf(field) !== adapter && !isAsDesired(fields[field], values[field]),
     )
     if (differing.length === 0) return
     const wanted = differing.filter((field) => this.#isUpdateWanted(adapter, field))
@@ -429,7 +429,7 @@ class Comparison {
     const baseline: Record<string, Value> = { ...this.#recorded.baseline }
     for (const field of new Set(sides.flatMap((fields) => Object.keys(fields ?? {})))) {
       const values = sides.flatMap((fields) => (fields?.[field] === undefined ? [] : [fields[field]]))
-      if (values.every((value) => satisfies(value, values[0]))) baseline[field] = values[0] as Value
+      if (values.every((value) => isAsDesired(value, values[0]))) baseline[field] = values[0] as Value
     }
     return baseline
   }

@@ -17,7 +17,7 @@ import {
   type RepairAction,
   type Sweep,
 } from '@skein/core/tasks'
-import { satisfies, type RecordedState } from './resource-types.ts'
+import { isAsDesired, type RecordedState } from './resource-types.ts'
 
 const texts = mapOf(string)
 const observedResource = object({
@@ -46,7 +46,7 @@ export function hasUnobservedChange(
 ): boolean {
   if (desired === undefined) return drift.length === 0 && Object.keys(observed).length > 0
   return Object.entries(desired).some(
-    ([field, value]) => !satisfies(baseline[field], value) && !drift.some(({ to = {} }) => Object.hasOwn(to, field)),
+    ([field, value]) => !isAsDesired(baseline[field], value) && !drift.some(({ to = {} }) => Object.hasOwn(to, field)),
   )
 }
 

@@ -104,7 +104,7 @@ export function isEqual(a: Value | undefined, b: Value | undefined): boolean {
 }
 
 /** Reports whether an observed value is the desired one. A desired null is also met by false and by an empty value. */
-export function satisfies(observed: Value | undefined, desired: Value | undefined): boolean {
+export function isAsDesired(observed: Value | undefined, desired: Value | undefined): boolean {
   return isEqual(observed, desired) || (desired === null && emptyValues.some((empty) => isEqual(observed, empty)))
 }
 

@@ -50,7 +50,9 @@ export function repairApprovalPrompt(task: RepairTask | undefined): RepairApprov
   const subject = childResource === undefined ? id : `${childResource} of ${id} in ${String(adapter)}`
   const before = times > 0 ? `, although it was repaired ${countText(times, 'time')} within a day` : ''
   // The reason of an update quotes maps and lists as JSON. The page shows their values in a table.
-  const hasNested = [to, from].some((fields) => Object.values(asFields(fields)).some((value) => value instanceof Object))
+  const hasNested = [to, from].some((fields) =>
+    Object.values(asFields(fields)).some((value) => value instanceof Object),
+  )
   const fields = Object.keys(asFields(to))
   const cause =
     plannedAction === 'update' && hasNested && triage !== 'danger'
