@@ -163,6 +163,23 @@ test.concurrent('[DR6] deletions that arrive one by one remove no more than the 
   expect(state.size).toBeGreaterThanOrEqual(4)
 })
 
+test.concurrent('[DR6] a resource that is deleted during an empty list is removed when it is listed again', async ({
+  expect,
+}) => {
+  await using node = await openNode({ memory: true, agent: 'ann' })
+  const { state, adapter } = provider()
+  await using it = reconcile(node.space('s'), { adapters: { db: adapter } })
+  for (const id of ['ada', 'bob']) await it.roles.setDesired(id)
+  await expect.poll(async () => state.size === 2 && (await it.roles.plan()).differences, soon).toEqual([])
+  state.clear()
+  await it.roles.deleteDesired('bob')
+  await it.look('bob')
+  await it.look()
+  for (const id of ['ada', 'bob']) state.set(id, {})
+  await it.look()
+  await expect.poll(() => [...state.keys()], soon).toEqual(['ada'])
+})
+
 test('[DR5] a listing that ignores its signal times out', async () => {
   await using node = await openNode({ memory: true, agent: 'ann' })
   const db: ResourceAdapter = {

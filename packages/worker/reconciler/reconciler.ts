@@ -513,7 +513,7 @@ export class Reconciler<Tx extends TaskWriter> {
       for await (const event of this.#space.watch({ prefix, signal })) {
         const arrival = `arrived/${Math.floor(Date.now() / debounceMs)}`
         if (event.kind === 'gap') {
-          await this.#scheduleObservation(undefined, arrival)
+          await this.#scheduleObservation(undefined, arrival).catch(() => undefined)
           continue
         }
         // A change that arrives late has been observed on its own side of a partition, and may have been undone since.
@@ -570,12 +570,20 @@ export class Reconciler<Tx extends TaskWriter> {
     const writes: RecordWrite[] = []
     const differences: Drift[] = []
     const detected: Drift[] = []
+    // The agent controller ends a deletion only once the recorded state is gone, so it must not be kept for a sweep.
+    const isListDoubtful = this.#constant.isSystem !== true && (id !== undefined || this.#lacksMostResources(resources))
     for (const [resourceId, resource] of resources) {
       const { recorded } = resource
+      // A resource that is forgotten because of a wrong list would return as a new one, and be spared for `minAgeMs`.
+      const isRemoved = id !== undefined && recorded.drift.some((difference) => difference.class === 'extra')
+      const mayForget = !isListDoubtful || isRemoved || Object.keys(recorded.externalIds).length === 0
       const current = this.#compare(resourceId, resource, failed, nowMs, decisions)
       const key = this.#resources.recordedKey(resourceId)
       const isGone =
-        resource.desired === undefined && Object.keys(current.observed).length === 0 && current.drift.length === 0
+        mayForget &&
+        resource.desired === undefined &&
+        Object.keys(current.observed).length === 0 &&
+        current.drift.length === 0
       if (isGone && recorded !== emptyRecordedState) writes.push([key, 'delete'])
       else if (!isGone && !isEqual(encodeRecordedState(current), encodeRecordedState(recorded)))
         writes.push([key, 'set', encodeRecordedState(current)])
@@ -597,6 +605,16 @@ export class Reconciler<Tx extends TaskWriter> {
         ? undefined
         : [...resources.values()].filter(({ found }) => found.has(authority)).length
     return { at: nowMs, resourceCount: resources.size, failed, differences, listedByAuthority }
+  }
+
+  /** Reports whether a provider lacks most of the desired resources that it is recorded to have. */
+  #lacksMostResources(resources: ReadonlyMap<string, ResourceState>): boolean {
+    return Object.keys(this.#adapters).some((name) => {
+      const expected = [...resources.values()].filter(
+        ({ desired, recorded }) => desired !== undefined && recorded.externalIds[name] !== undefined,
+      )
+      return 2 * expected.filter(({ found }) => !found.has(name)).length > expected.length
+    })
   }
 
   /**
