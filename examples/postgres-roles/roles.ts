@@ -3,10 +3,12 @@ import type { Sql } from 'postgres'
 import {
   createWorker,
   type Fields,
+  type Reconciler,
   type ReconcilerOptions,
   type ResourceAdapter,
-  type WorkerSpace,
+  type TaskWorker,
   type TaskWriter,
+  type WorkerSpace,
 } from 'skein/worker'
 
 /** Manages the roles whose comment is `tag`, and sees no others. */
@@ -63,7 +65,7 @@ export function reconcileRoles<Tx extends TaskWriter>(
   space: WorkerSpace<Tx> & { readonly name: string },
   sql: Sql,
   timing: Pick<ReconcilerOptions, 'everyMs' | 'graceMs'> = {},
-) {
+): { readonly worker: TaskWorker<Tx>; readonly roles: Reconciler<Tx> } {
   const worker = createWorker(space)
   const roles = worker.reconciler('role', {
     adapters: { postgres: postgresRoles(sql, `managed by Skein in ${space.name}`) },
