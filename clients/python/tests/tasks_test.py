@@ -125,6 +125,22 @@ class Work(unittest.TestCase):
         self.assertEqual(space.tasks.get("remove/1", wait_ms=10_000).state, "done")
         self.assertEqual(calls, ["a", "a"])
 
+    def test_a_worker_requires_approval_however_its_task_was_added(self) -> None:
+        paid = []
+        for name, approve, amounts in (("pay", lambda amount: amount > 100, (500, 600, 5)), ("wire", True, (7,))):
+            for amount in amounts:
+                space.tasks.add(f"{name}/{amount}", amount, approve=False)
+            self.work(name, lambda task: paid.append(task.input), approve=approve, effect={})
+        for task in ("pay/500", "pay/600", "wire/7"):
+            self.assertEqual(space.tasks.get(task, wait_ms=10_000).escalation.reason, "approve")
+        self.assertEqual(space.tasks.get("pay/5", wait_ms=10_000).state, "done")
+        self.assertEqual(paid, [5])
+        operator = connect(agent="operator").space(space.name)
+        operator.tasks.decide("pay/600", "no")
+        operator.tasks.decide("pay/500", "yes")
+        self.assertEqual(space.tasks.get("pay/500", wait_ms=10_000).state, "done")
+        self.assertEqual(paid, [5, 500])
+
 
 class Asynchronous(unittest.IsolatedAsyncioTestCase):
     async def test_a_worker_runs_a_coroutine_function(self) -> None:

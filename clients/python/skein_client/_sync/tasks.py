@@ -27,6 +27,8 @@ from .listings import listing
 
 _POLL_MS = 20_000
 """How long one request of a worker waits for a task."""
+_MAX_RECEIPT_TRIES = 3_600
+"""How often the result of an effect is reported, a second apart, as in `packages/worker/attempt-machine.ts`."""
 
 
 class Task(Attempt, Guided):
@@ -68,7 +70,7 @@ class Task(Attempt, Guided):
     ) -> None:
         """
         Completes the task, atomically with the transaction `write`. For an effect, `receipt` is the provider's id for
-        the created resource.
+        the created resource. It is the only proof of the effect, so this waits an hour or more for an unavailable node.
         """
         operations = None if write is None else stage_operations(self._access.scope, write) or None
         self._end(result=result, **omit_none(receipt=receipt, operations=operations, basedOn=based_on))
@@ -121,10 +123,23 @@ class Task(Attempt, Guided):
         self._is_ending = True
         try:
             with self._turn():
-                self._send("finishTask", **outcome)
+                self._report(outcome)
             self.is_over = True
         finally:
             self._is_ending = False
+
+    def _report(self, outcome: Mapping[str, Any]) -> None:
+        is_proof = "receipt" in outcome or ("result" in outcome and "effect" in self.settings)
+        for tries_left in reversed(range(_MAX_RECEIPT_TRIES if is_proof else 1)):
+            try:
+                return self._send("finishTask", **outcome)
+            except SkeinError as failure:
+                # A new call may reach another node, which would apply the transaction a second time.
+                may_repeat = failure.code == "outcome_unknown" and "operations" not in outcome
+                if tries_left == 0 or not (failure.retryable or may_repeat):
+                    raise
+                log.warning("%s: its result is not recorded yet: %s", self.id, failure)
+                driver.sleep(1)
 
     @contextmanager
     def _turn(self) -> Generator[None]:
@@ -242,6 +257,7 @@ class Tasks(Guided):
         find: Handler | None = None,
         visibility_delay_ms: int = 5_000,
         effect: types.Effect | None = None,
+        approve: bool | Callable[[Any], driver.MaybeAwaitable[bool]] = False,
         lease_ms: int = DEFAULT_LEASE_MS,
         stop: Stop | None = None,
     ) -> None:
@@ -251,9 +267,10 @@ class Tasks(Guided):
         `task.found` if the resource exists; a new resource must be visible after `visibility_delay_ms`. Without `find`,
         a task whose earlier attempt may have taken effect is escalated. `effect` overrides the settings with which the
         task was added: for the task `NAME:undo`, `{"idempotencyWindowMs": 2**53 - 1}` declares the call idempotent.
+        If `approve` is true, or returns true for a task's input, the task waits for approval, however it was added.
         """
         # Otherwise every task of the queue would use up its attempts.
-        driver.check_functions(do, find)
+        driver.check_functions(do, find, approve)
         while stop is None or not stop.is_set():
             try:
                 task = self.next(name, wait_ms=_POLL_MS, lease_ms=lease_ms, stop=stop)
@@ -268,8 +285,10 @@ class Tasks(Guided):
                 continue
             try:
                 with task:
-                    if effect is not None and task.settings.get("effect") != effect:
-                        raise Later(0, settings={"effect": effect})
+                    needs_approval = driver.result_of(approve(task.input)) if callable(approve) else approve
+                    required = omit_none(effect=effect, approve=True if needs_approval else None)
+                    if any(task.settings.get(setting) != value for setting, value in required.items()):
+                        raise Later(0, settings=required)
                     attempt(task, do, find, visibility_delay_ms)
             except Later:
                 pass
