@@ -26,6 +26,10 @@ export function grantsOf({ agent, plan, models, rights: extra = [] }: ResolvedAg
     { space, prefix: `agent/${agent}/`, permissions: ['read', 'write'] },
     { space, prefix: errorsPrefix + agent, isKey: true, permissions: ['read', 'write'] },
     { space, prefix: `${taskPrefix}${agent}/`, permissions: ['read', 'write', 'work'] },
+    // A worker also takes the compensations of its tasks, and the lookups of its effects.
+    ...['undo', 'find'].map((suffix): Grant => {
+      return { space, prefix: `${taskPrefix}${agent}:${suffix}/`, permissions: ['read', 'work'] }
+    }),
     { space, prefix: `tokens/${agent}`, isKey: true, permissions: ['read', 'spend'] },
     ...records.map((prefix): Grant => ({ space, prefix, isKey: true, permissions: ['read'] })),
     ...extra.flatMap((written): Grant[] => {

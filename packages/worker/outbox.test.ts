@@ -169,7 +169,7 @@ test('a worker needs only the grants that the reference names', async () => {
   await using it = await serveNode(await openNodeWithPlugins({ memory: true }), { tokens: store })
   const { token } = store.create({
     agent: 'reviewer',
-    grants: ['review/', 'review:', 'skein:timer/'].map((name) => ({
+    grants: ['review/', 'review:'].map((name) => ({
       space: 'shop',
       prefix: `.skein/task/${name}`,
       permissions: ['read', 'work'],

@@ -335,9 +335,11 @@ export class TaskWorker<Tx extends TaskWriter> {
   }
 
   async #workLoop(signal: AbortSignal | undefined): Promise<void> {
-    for (;;) {
+    for (let takesTimers = true; ;) {
       if (signal?.aborted === true) return
-      const runnable = [...this.#definitions.values()].filter(({ run }) => run !== undefined)
+      const runnable = [...this.#definitions.values()].filter(
+        ({ name, run }) => run !== undefined && (takesTimers || name !== timerName),
+      )
       if (!runnable.some(({ name }) => name !== timerName && !/:(?:undo|find)$/.test(name))) {
         throw new SkeinError('invalid_argument', 'this worker defines no task with `run`')
       }
@@ -352,8 +354,12 @@ export class TaskWorker<Tx extends TaskWriter> {
         const definition = taken && this.#definitionOf(taken.id)
         if (taken !== undefined && definition !== undefined) await this.#run(definition, taken)
       } catch (error) {
-        if (error instanceof SkeinError && permanentErrors.includes(error.code)) throw error
-        await sleep(workerRetryMs)
+        const code = error instanceof SkeinError ? error.code : undefined
+        // All workflows of a space share the timers' queue, so a token for one task need not cover it. Without that
+        // permission, `attempt.sleep` fails.
+        if (code === 'forbidden' && takesTimers) takesTimers = false
+        else if (code !== undefined && permanentErrors.includes(code)) throw error
+        else await sleep(workerRetryMs)
       }
     }
   }
