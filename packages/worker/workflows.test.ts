@@ -231,3 +231,33 @@ test('[WF7] a workflow whose step was cancelled fails immediately with the reaso
   stop.abort()
   await working
 })
+
+test('a corrected order is told to use new keys, for the workflow and for its steps', async () => {
+  await using node = await openNode({ memory: true })
+  const space = node.space('shop')
+  const worker = createWorker(space)
+  const mailboxes = new Set<string>()
+  const key = ({ order }: { order: string; address: string }) => order
+  const mailbox = worker.task('mailbox', {
+    key,
+    run: ({ address }) => void mailboxes.add(address),
+    undo: ({ input }) => mailboxes.delete(input.address),
+  })
+  const hire = worker.task('hire', {
+    key,
+    run: async (input, attempt) => {
+      await attempt.do(mailbox, input)
+      if (input.address === 'wrong') throw new RejectedError('no such address')
+    },
+  })
+  const stop = new AbortController()
+  const working = worker.work({ signal: stop.signal })
+  await expect(hire({ order: '1', address: 'wrong' })).rejects.toThrow('no such address')
+  await expect.poll(() => mailboxes.size).toBe(0)
+  for (const task of [hire, mailbox])
+    await expect(task({ order: '1', address: 'right' })).rejects.toThrow(/needs a new key.*order number/)
+  await hire({ order: '2', address: 'right' })
+  expect([...mailboxes]).toEqual(['right'])
+  stop.abort()
+  await working
+})

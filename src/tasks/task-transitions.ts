@@ -67,7 +67,11 @@ export function addTask(entry: TaskEntry, task: NewTask): boolean {
     // For a question that has no input, compare the text of the question instead. An answer is valid only for the text
     // that was asked.
     if (!isSameInput || (input === null && existing.settings.ask?.question !== options.ask?.question)) {
-      const problem = `already exists with a different ${isSameInput ? 'question' : 'input'}: use another key`
+      const difference = `a different ${isSameInput ? 'question' : 'input'}`
+      const problem =
+        phaseOf(existing).kind === 'cancelled'
+          ? `was cancelled or undone, but its key stays bound to ${difference}. A correction needs a new key, as does each workflow step whose input changes: put an order number into these keys`
+          : `already exists with ${difference}: use another key`
       throw new SkeinError('idempotency_conflict', `${entry.key} ${problem}`, { key: entry.key })
     }
     // If any caller declares the task exclusive, it becomes exclusive.
