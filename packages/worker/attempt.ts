@@ -4,8 +4,10 @@ import { SkeinError, type Value } from '@skein/core/base'
 import { maxTimerMs, monotonicClock, runOperation, sleep } from '@skein/core/primitives'
 import { AttemptProtocol, type WorkStep } from './attempt-machine.ts'
 import type { AttemptView, AttemptWriteOptions, Outcome, TakenTask, TaskQueue } from '@skein/core'
-import { failureOf } from './effect.ts'
-import type { AddOptions, AnswerOptions, Callable, TaskDefinition } from './task-definition.ts'
+import { failureOf, RejectedError } from './effect.ts'
+import type { Reconciler } from './reconciler/reconciler.ts'
+import { waitRequest, type WaitOptions } from './reconciler/resource-wait.ts'
+import type { AddOptions, AnswerOptions, Callable, TaskDefinition, TaskWriter } from './task-definition.ts'
 
 const monotonicMs = monotonicClock(() => 1_000 * uptime())
 
@@ -32,6 +34,8 @@ export class Attempt<Input, Result, Tx> implements AsyncDisposable {
   readonly #abort = new AbortController()
   readonly #deadline: NodeJS.Timeout | undefined
   readonly #resolveOver: () => void
+  /** How often this attempt has waited for each resource. A replay counts the same, and so finds the same steps. */
+  readonly #waits = new Map<string, number>()
   #renewal: NodeJS.Timeout | undefined
   /** @internal */
   readonly protocol: AttemptProtocol
@@ -145,6 +149,20 @@ export class Attempt<Input, Result, Tx> implements AsyncDisposable {
    */
   async ask(name: string, question: string, options: AnswerOptions = []): Promise<string> {
     return this.#whileHeld(() => this.#steps.ask(this, name, question, options))
+  }
+
+  /**
+   * Waits, without occupying a worker, until the reconciler has observed the resource `id` in its desired state at every
+   * provider. At the deadline it throws a `RejectedError` that says what still differs, which cancels the workflow
+   * unless it is caught.
+   */
+  async waitFor(reconciler: Reconciler<Tx & TaskWriter>, id: string, options: WaitOptions = {}): Promise<void> {
+    const { waitStep } = reconciler
+    const resource = `${waitStep.definition.name}/${id}`
+    const number = (this.#waits.get(resource) ?? 0) + 1
+    this.#waits.set(resource, number)
+    const { problem } = await this.do(waitStep, waitRequest(this.id, id, number, options))
+    if (problem !== undefined) throw new RejectedError(problem)
   }
 
   /**

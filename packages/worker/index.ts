@@ -19,6 +19,7 @@ export type {
 } from './task-definition.ts'
 export type { Attempt } from './attempt.ts'
 export type { Plan, Reconciler, ReconcilerOptions } from './reconciler/reconciler.ts'
+export type { WaitOptions } from './reconciler/resource-wait.ts'
 export type { ListOptions, RepairAttempt, ResourceAdapter } from './reconciler/adapter-interface.ts'
 export type { BeginOptions, Difference, Drift, DriftClass, TaskState } from '@skein/core/tasks'
 export type {

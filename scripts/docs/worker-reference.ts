@@ -19,6 +19,7 @@ const parts: readonly (readonly [path: string, names: readonly string[]])[] = [
     ],
   ],
   ['packages/worker/attempt.ts', ['Attempt']],
+  ['packages/worker/reconciler/resource-wait.ts', ['WaitOptions']],
   ['packages/worker/effect.ts', ['RejectedError']],
   ['packages/worker/reconciler/reconciler.ts', ['ReconcilerOptions', 'Reconciler', 'Plan']],
   ['packages/worker/reconciler/adapter-interface.ts', ['ResourceAdapter', 'ListOptions']],

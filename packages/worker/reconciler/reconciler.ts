@@ -43,6 +43,7 @@ import type { Outcome, TaskQueue, TaskView } from '@skein/core'
 import type { Attempt } from '../attempt.ts'
 import { DriftEscalations, differenceGoneReason, withDecision, type RepairDecisions } from './escalations.ts'
 import { HostWatch } from './host-poller.ts'
+import { defineWaitStep, type WaitStep } from './resource-wait.ts'
 import type { ResourceAdapter } from './adapter-interface.ts'
 import type { Callable, Rate, TaskRegistry, TaskWriter } from '../task-definition.ts'
 import {
@@ -250,6 +251,8 @@ const optionNames = [
 ] as const
 
 export class Reconciler<Tx extends TaskWriter> {
+  /** @internal The workflow step behind `Attempt.waitFor`. */
+  readonly waitStep: WaitStep
   readonly #kind: string
   /** The prefix of this reconciler's task names. */
   readonly #name: string
@@ -437,6 +440,12 @@ export class Reconciler<Tx extends TaskWriter> {
         await this.#sweep().catch((error: unknown) => attempt.note(`the last sweep failed: ${reasonOf(error)}`))
         await attempt.later(everyMs)
       },
+    })
+    this.waitStep = defineWaitStep(worker, name, async (id, signal) => {
+      const { resources, failed } = await this.#resources.observe(id, signal)
+      const resource = resources.get(id)
+      const drift = resource && this.#compare(id, resource, failed, Date.now(), new Map()).drift
+      return { isDesired: resource?.desired !== undefined, drift: drift ?? [], failed }
     })
     onStart((signal) => {
       void this.#watchDesired(signal)
