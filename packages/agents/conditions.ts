@@ -72,7 +72,7 @@ export interface AgentObservation {
   /** A host that may be running the agent and whose controller has stopped sending heartbeats. */
   readonly unreachableHost?: string
   /**
-   * The open escalation about the agent as a whole, such as a deletion that needs approval. Escalations about child
+   * The open escalation about the agent as a whole, such as a deletion or a crash loop. Other escalations about child
    * resources are in `observations`.
    */
   readonly escalation?: Pick<Difference, 'escalation' | 'reason'>
@@ -270,7 +270,7 @@ function ready(
   const [first] = Object.entries(findings).filter(([, { is }]) => is !== 'yes')
   const isOutdated =
     refusal !== undefined ||
-    observations[runtimeKind(agent.host ?? '')]?.recorded.drift.some((difference) => !isMerelyBusy(difference)) === true
+    observations[runtimeKind(agent.host ?? '')]?.recorded.drift.some(({ class: kind }) => kind !== 'stuck') === true
   if (first === undefined && !isOutdated) return yes('ready', 'it is ready')
   const message = first === undefined ? 'the latest revision is not in effect yet' : `${first[0]}: ${first[1].says}`
   const wasReady = before.Ready?.is === 'yes' || ['degraded', 'asks'].includes(before.Ready?.reason ?? '')

@@ -58,7 +58,10 @@ const runtime = object(
     'env?': described(mapOf(variable), 'Environment variables. Each is a string, a number, or `{ secret: NAME }`.'),
     'host?': described(line, 'The initial host. The default is the capable host with the fewest agents.'),
     'restart?': object({
-      'stuckAfter?': described(span, 'An agent that makes no progress for this long is restarted.'),
+      'stuckAfter?': described(
+        span,
+        'An agent that makes no progress for this long is restarted, even in the middle of a task.',
+      ),
     }),
   },
   'The container or process.',

@@ -1,10 +1,10 @@
 import { writeFile } from 'node:fs/promises'
 import { join } from 'node:path'
-import { expect, test } from 'vitest'
+import { expect, test, vi } from 'vitest'
 import { openNodeWithPlugins } from '../../../test/support/node-with-plugins.ts'
 import { serveNode, temporaryDir } from '../../../test/support/service/http/server.test-kit.ts'
 import { withHeartbeats, processes } from './index.ts'
-import { createWorker, type ResourceAdapter } from '../../worker/index.ts'
+import { createWorker, type ResourceAdapter, type TaskView } from '../../worker/index.ts'
 import type { ObservedResource } from '../../worker/reconciler/resource-types.ts'
 
 /** An adapter for agents that reports no progress of its own. */
@@ -103,4 +103,27 @@ test('the wrapper keeps the settings of the adapter', async () => {
   await using node = await openNodeWithPlugins({ memory: true })
   const settings = { match: 'email', visibilityDelayMs: 5 }
   expect(withHeartbeats(Object.assign(new Host(), settings), { space: node.space('fleet') })).toMatchObject(settings)
+})
+
+test('[DR9] silence counts from the last heartbeat, without the time in which the agent was not observed', async () => {
+  using clock = vi.spyOn(Date, 'now')
+  const host = new Host()
+  host.agents.set('ada', { id: 'pid', desiredId: 'ada', fields: {}, createdMs: 500 })
+  await using node = await openNodeWithPlugins({ memory: true })
+  const page = await node.space('fleet').tasks.list()
+  const attempts = [{ attempt: '1', by: 'ada', at: 400, end: 'running' }]
+  const ofEarlierProcess = { ...page, tasks: [{ id: 'ada/1', attempts } as unknown as TaskView] }
+  let present: { agent: string; leftMs: number }[] = []
+  const space = { presence: { list: () => present }, tasks: { list: async () => ofEarlierProcess } }
+  const watched = withHeartbeats(host, { space })
+  const silentMs = async (nowMs: number, leftMs?: number): Promise<number> => {
+    clock.mockReturnValue(nowMs)
+    present = leftMs === undefined ? [] : [{ agent: 'ada', leftMs }]
+    const [resource] = await Array.fromAsync(watched.list({ signal: new AbortController().signal }))
+    return nowMs - (resource?.activity?.lastHeartbeatMs ?? NaN)
+  }
+  expect([await silentMs(1_000, 30_000), await silentMs(11_000, 30_000), await silentMs(40_000, 1_000)]).toEqual([
+    0, 0, 0,
+  ])
+  expect([await silentMs(900_000), await silentMs(903_000)]).toEqual([29_000, 32_000])
 })

@@ -16,6 +16,8 @@ export interface HeartbeatOptions {
    * announce itself.
    */
   readonly agent?: (id: string) => string | undefined
+  /** Restarts an agent whose running tasks make no progress. By default it is only reported, as it may just be slow. */
+  readonly interruptsTasks?: boolean
 }
 
 export interface HeartbeatSpace {
@@ -23,17 +25,41 @@ export interface HeartbeatSpace {
   readonly tasks: Pick<TaskQueue<never>, 'list'>
 }
 
-type PresenceList = readonly { readonly agent: string }[]
+type PresenceList = readonly { readonly agent: string; readonly leftMs: number }[]
+
+/** What one listing shows of an agent. */
+interface Signs {
+  /** The attempts and notes of its running tasks, if it has any. */
+  readonly work: string | undefined
+  /** When its presence expires, if it is present. */
+  readonly expiresMs: number | undefined
+}
+
+interface Liveness extends Signs {
+  readonly observedMs: number
+  /** Since when the agent has been observed without a new sign. */
+  readonly quietSinceMs: number
+}
+
+/** A later expiry counts as a heartbeat only beyond this, because the latency of a listing shifts it too. */
+const expiryJitterMs = 250
 
 const adapterMethods = ['create', 'update', 'remove', 'restart', 'quarantine', 'logs'] as const
 
 /**
  * Wraps an adapter so that a reconciler can detect hung agents. The wrapper adds each agent's liveness to the resource
- * that runs it. A resource then counts as stuck if its agent publishes no presence, runs no task, and shows no progress
- * to the wrapped adapter.
+ * that runs it. An idle agent is alive while it publishes presence. An agent with running tasks is alive when it starts
+ * or ends one, or leaves a new note: its heartbeats prove nothing, because they continue during a call that never
+ * returns.
  */
 export function withHeartbeats(adapter: ResourceAdapter, options: HeartbeatOptions): ResourceAdapter {
-  const { space, agent: agentOf = (id: string): string | undefined => id } = checkOptions(options, ['space', 'agent'])
+  const {
+    space,
+    agent: agentOf = (id: string): string | undefined => id,
+    interruptsTasks = false,
+  } = checkOptions(options, ['space', 'agent', 'interruptsTasks'])
+  /** By the id and creation time of a resource, so that a replacement starts afresh. */
+  let known = new Map<string, Liveness>()
   const supported = adapterMethods.filter((method) => adapter[method] !== undefined)
   return {
     ...Object.fromEntries(supported.map((method) => [method, adapter[method]?.bind(adapter)])),
@@ -42,26 +68,59 @@ export function withHeartbeats(adapter: ResourceAdapter, options: HeartbeatOptio
     async *list(listOptions) {
       const resources: ObservedResource[] = []
       for await (const resource of adapter.list(listOptions)) resources.push(resource)
-      const present = new Set((await space.presence.list()).map(({ agent }) => agent))
-      const isPresent = ({ desiredId }: ObservedResource): boolean => {
-        const agent = desiredId === undefined ? undefined : agentOf(desiredId)
-        return agent === undefined || present.has(agent)
-      }
-      const busy = resources.every(isPresent) ? new Set<string>() : await agentsAtWork(space)
-      for (const resource of resources) {
-        const agent = resource.desiredId === undefined ? undefined : agentOf(resource.desiredId)
-        // Replace the adapter's heartbeat with the agent's presence, because a process can be running while its agent
-        // hangs.
-        const liveness = agent && { lastHeartbeatMs: present.has(agent) ? Date.now() : 0, isBusy: busy.has(agent) }
-        yield liveness ? { ...resource, activity: { ...resource.activity, ...liveness } } : resource
-      }
+      const agents = resources.map(({ desiredId }) => (desiredId === undefined ? undefined : agentOf(desiredId)))
+      if (agents.every((agent) => agent === undefined)) return yield* resources
+      const running = Map.groupBy(await runningAttempts(space), ({ by }) => by)
+      const present = await space.presence.list()
+      const nowMs = Date.now()
+      const expiries = new Map(present.map(({ agent, leftMs }) => [agent, nowMs + leftMs]))
+      const before = known
+      if (listOptions.only === undefined) known = new Map()
+      yield* resources.map((resource, at) => {
+        const agent = agents[at]
+        if (agent === undefined) return resource
+        const key = `${resource.id} ${resource.createdMs}`
+        // An attempt of an earlier process counts as running until its lease expires.
+        const own = running.get(agent)?.filter((attempt) => attempt.at >= (resource.createdMs ?? 0)) ?? []
+        const work =
+          own.length === 0
+            ? undefined
+            : own
+                .map(({ progress }) => progress)
+                .sort()
+                .join()
+        const signs = { work, expiresMs: expiries.get(agent) }
+        const quietSinceMs = quietSince(before.get(key), signs, nowMs)
+        known.set(key, { ...signs, observedMs: nowMs, quietSinceMs })
+        // Replace the adapter's heartbeat, because a process can be running while its agent hangs.
+        const lastHeartbeatMs = signs.work === undefined && signs.expiresMs !== undefined ? nowMs : quietSinceMs
+        const isBusy = signs.work !== undefined && !interruptsTasks
+        return { ...resource, activity: { ...resource.activity, lastHeartbeatMs, isBusy } }
+      })
     },
   }
 }
 
-async function agentsAtWork({ tasks }: HeartbeatSpace): Promise<ReadonlySet<string>> {
-  const agents = new Set<string>()
-  for await (const { attempts } of allTasks(tasks, { state: 'running' }))
-    for (const { by, end } of attempts) if (end === 'running') agents.add(by)
-  return agents
+function quietSince(before: Liveness | undefined, { work, expiresMs }: Signs, nowMs: number): number {
+  if (before === undefined || before.work !== work) return nowMs
+  if (work !== undefined) return before.quietSinceMs
+  if (expiresMs !== undefined) return expiresMs > (before.expiresMs ?? 0) + expiryJitterMs ? nowMs : before.quietSinceMs
+  // If the presence has just lapsed, the time since the last listing does not count: the node may have been down.
+  return before.quietSinceMs + (before.expiresMs === undefined ? 0 : nowMs - before.observedMs)
+}
+
+interface RunningAttempt {
+  readonly by: string
+  readonly at: number
+  /** Changes when the attempt leaves a new note. */
+  readonly progress: string
+}
+
+async function runningAttempts({ tasks }: HeartbeatSpace): Promise<readonly RunningAttempt[]> {
+  const running: RunningAttempt[] = []
+  for await (const { id, attempts } of allTasks(tasks, { state: 'running' })) {
+    for (const { by, at, end, attempt, note } of attempts)
+      if (end === 'running') running.push({ by, at, progress: JSON.stringify([id, attempt, note]) })
+  }
+  return running
 }

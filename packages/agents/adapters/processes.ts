@@ -57,6 +57,8 @@ const optionNames = ['by', 'name', 'start', 'call', 'folder', 'sandbox', 'secret
 /** Time allowed for the shell to exec its program, or for PM2 to start the process. */
 const startTimeoutMs = 2_000
 const pollMs = 50
+/** Part of the error for a process that ran too briefly to be seen. The controller recognizes a crash loop by it. */
+export const earlyExitText = 'exited right after it was started'
 
 interface RunningProcess extends ObservedResource {
   readonly fields: { readonly pid: number; readonly since: string }
@@ -165,9 +167,7 @@ export function processes(options: ProcessOptions = {}): Required<Omit<ResourceA
     }
     const late = await find(name, signal)
     if (late !== undefined) return late
-    throw new Error(
-      `${name} exited right after it was started. Last output: ${await logs(name, 1, signal).catch(() => 'none')}`,
-    )
+    throw new Error(`${name} ${earlyExitText}. Last output: ${await logs(name, 1, signal).catch(() => 'none')}`)
   }
 
   async function logs(name: string, lines: number, signal: AbortSignal): Promise<string> {

@@ -7,6 +7,7 @@ import type { ChildResource } from '../child-resources.ts'
 import { planFor, parseRollout } from '../plan-rollout.ts'
 import { decodeDesiredState, decodeSweep, desiredStatePrefix, recordedStatePrefix } from '@skein/core/tasks'
 import type { Fields } from '@skein/core/base'
+import { reservedPrefix } from '@skein/core/primitives'
 import { decodeRecordedState, encodeDesiredState, isEqual } from '@skein/worker/drift'
 import { memoizeByIdentity, type WatchedEntries } from './watched-entry-cache.ts'
 
@@ -14,6 +15,11 @@ export const agentPrefix: string = `${desiredStatePrefix}agent/`
 export const planPrefix: string = `${desiredStatePrefix}plan/`
 export const conditionsPrefix: string = `${recordedStatePrefix}agent/`
 export const holdPrefix = 'hold/agent/'
+/**
+ * Key prefix of the records that hold, for each agent, the runtime settings that last worked, the settings that failed
+ * to start, and the open question about a crash loop. Only callers that may start processes can write under this prefix.
+ */
+export const ranPrefix: string = `${reservedPrefix}history/ran/`
 
 // The parsers are memoized, because the controller reads all of these records each time it reconciles an agent.
 const parseAgent = memoizeByIdentity(agents.parseAgent)

@@ -122,7 +122,11 @@ export async function buildReconcilers(options: KindOptions): Promise<Reconciled
   }
   // Check an agent's heartbeats only if its manifest or plan sets `stuckAfter`. Other agents may publish no presence at
   // all, and would always look unresponsive.
-  const watched = withHeartbeats(adapter, { space, agent: (id) => (stuckAfter(id) === undefined ? undefined : id) })
+  const watched = withHeartbeats(adapter, {
+    space,
+    agent: (id) => (stuckAfter(id) === undefined ? undefined : id),
+    interruptsTasks: true,
+  })
   const stuckMs = (id: string): number | undefined => {
     const span = stuckAfter(id)
     return span === undefined ? undefined : spanMs(span)
@@ -134,6 +138,7 @@ export async function buildReconcilers(options: KindOptions): Promise<Reconciled
       graceMs: 0,
       stuckMs,
       hostStartedMs: options.startedMs,
+      keepsRestarting: true,
     },
   }
   const { stripe } = settings.adapters ?? {}

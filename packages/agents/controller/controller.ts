@@ -29,17 +29,20 @@ import {
 } from '../child-resources.ts'
 import { moneyText, parsePayment, isSubscriptionPaying, paymentsPrefix } from '../customer-payments.ts'
 import { parseRollout, advanceRollout } from '../plan-rollout.ts'
-import { asFields, durationText, SkeinError, type Fields, type Value } from '@skein/core/base'
-import { reservedPrefix, sleep, systemTaskPrefix } from '@skein/core/primitives'
+import { asFields, durationText, limits, SkeinError, type Fields, type Value } from '@skein/core/base'
+import { sleep, systemTaskPrefix } from '@skein/core/primitives'
 import {
   decodeRepair,
   desiredStatePrefix,
   recordedStatePrefix,
   repairApprovalPrompt,
   type Difference,
+  type Repair,
 } from '@skein/core/tasks'
+import type { TaskView } from '@skein/core'
 import type { ClientSpace, ClientTransaction, SkeinClient } from '@skein/client'
 import { createWorker, type ReconcilerOptions, type ResourceAdapter, type TaskWorker } from '@skein/worker'
+import { earlyExitText } from '../adapters/processes.ts'
 import type { SendEmail } from '../adapters/email.ts'
 import { errorText } from '@skein/worker/effect'
 import type { RepairDecision } from '@skein/worker/internal'
@@ -58,10 +61,12 @@ import {
   conditionsPrefix,
   holdPrefix,
   planPrefix,
+  ranPrefix,
   readAgentSnapshot,
   type AgentSnapshot,
   type ControllerWrite,
 } from './agent-recorded-state.ts'
+import { crashLoopOf, followCrashLoop, runtimeDigest, type DelayedRestart } from './crash-loops.ts'
 import { askOperator, deletionTaskName, lostHostTaskName } from './escalations.ts'
 import { WatchedEntries } from './watched-entry-cache.ts'
 import { startProvisioning } from './start-provisioning.ts'
@@ -155,12 +160,6 @@ const maxLoggedRefusals = 100
  */
 const provenMs = 60_000
 
-/**
- * Key prefix of the records that hold, for each agent, the runtime settings that last worked and the settings that
- * failed to start. Only callers that may start processes can write under this prefix.
- */
-const ranPrefix = `${reservedPrefix}history/ran/`
-
 /** The error recorded for a task attempt whose controller died. */
 const killedError = 'the controller was killed'
 /** Returns the agent name under which a host's controller acts. Listings recognise controllers by its prefix. */
@@ -168,7 +167,7 @@ export function controllerAgentName(host: string): string {
   return `controller@${host}`
 }
 
-/** A repair that is failing or escalated. */
+/** A repair that is failing, escalated, or delayed by a crash loop. */
 interface RepairProblem {
   readonly task: string
   readonly message: string
@@ -176,6 +175,7 @@ interface RepairProblem {
   readonly to: Fields
   readonly failures: number
   readonly isEscalated: boolean
+  readonly restart?: DelayedRestart
 }
 
 export class AgentController {
@@ -332,7 +332,8 @@ export class AgentController {
 
   /** Marks the agents that a changed entry affects, and wakes the control loop. */
   #onEntryChanged(key?: string): void {
-    const [, id] = /^(?:(?:want|\.skein\/seen|hold|outside)\/[^/]+|tokens)\/([^@]+)/.exec(key ?? '') ?? []
+    const [, id] =
+      /^(?:(?:want|\.skein\/seen|hold|outside)\/[^/]+|\.skein\/history\/ran|tokens)\/([^@]+)/.exec(key ?? '') ?? []
     if (id !== undefined && this.#entries.read(agentPrefix + id) !== undefined) this.#changed.add(id)
     else if (key === undefined || /^(?:want|\.skein\/seen|hold)\//.test(key)) this.#isAllChanged = true
     const isHold = key?.startsWith('hold/') === true
@@ -389,6 +390,7 @@ export class AgentController {
         waitMs = Math.min(waitMs, await idle)
         if (await this.#finalizeDeletions()) waitMs = problemPollMs
         if (await this.#confirmDeletions()) waitMs = problemPollMs
+        if (await this.#followCrashLoops()) waitMs = problemPollMs
         await this.#write([
           ...(await this.#hosts.escalateLostHosts()),
           ...this.#rollOut(Date.now()),
@@ -479,6 +481,10 @@ export class AgentController {
       : `host ${agent.host} is unreachable`
     const refusal = full && agent.host === host ? this.#checkRuntime?.(id, runtimeFields(full)) : undefined
     if (refusal !== undefined) this.#logRefusal(refusal)
+    const escalation =
+      escalationId === undefined
+        ? crashLoopOf(this.#entries, id)
+        : { escalation: escalationId, reason: escalationReason }
     const conditionsNow = agentConditionsOf({
       ...current,
       observations: this.#withErrors(id, current, missing),
@@ -487,7 +493,7 @@ export class AgentController {
       ...(remainingTokens !== undefined && { tokensLeft: remainingTokens }),
       ...(refusal !== undefined && { refusal }),
       isIdle: this.#idle.has(id),
-      ...(escalationId !== undefined && { escalation: { escalation: escalationId, reason: escalationReason } }),
+      ...(escalation !== undefined && { escalation }),
     })
     const desired =
       childResourcesOf({ ...current, conditions: conditionsNow, nowMs })?.map((child) => this.#withHostEnv(child)) ??
@@ -583,6 +589,22 @@ export class AgentController {
         const isAgreed = state === 'done' && result === 'yes'
         await this.#write([[agentPrefix + id, 'set', { deleting: isAgreed ? { isAgreed } : null }]])
       }
+    }
+    return isOpen
+  }
+
+  /** Follows the questions about agents that keep failing. Returns whether any is open. */
+  async #followCrashLoops(): Promise<boolean> {
+    const { host, settings } = this.#options
+    const entries = this.#entries
+    const options = { space: this.#space, entries, kind: runtimeKind(host), owner: settings.owner }
+    let isOpen = false
+    for (const id of [...entries.keysUnder(agentPrefix)]) {
+      const restart = this.#problems.get(`${options.kind}/${id}`)?.restart
+      if (restart === undefined && crashLoopOf(entries, id) === undefined) continue
+      if (readAgentSnapshot(entries, id)?.agent.host !== host) continue
+      isOpen = true
+      await this.#write(await followCrashLoop(options, id, restart))
     }
     return isOpen
   }
@@ -687,7 +709,7 @@ export class AgentController {
       }
     }
     if (problem !== undefined && isForThisRevision && worked !== undefined && !isEqual(worked, fields)) {
-      if (!problem.isEscalated && problem.failures < maxFailedStarts) return unchanged
+      if (!problem.isEscalated && problem.restart === undefined && problem.failures < maxFailedStarts) return unchanged
       this.#options.log(`rolling ${id} back to its previous revision: ${problem.message}`)
       if (problem.isEscalated)
         void this.#space.tasks
@@ -760,25 +782,10 @@ export class AgentController {
     for (const kind of kinds) {
       for (const state of ['escalated', 'waiting'] as const) {
         const { tasks } = await this.#space.tasks.list({ name: `${systemTaskPrefix}${kind}:repair`, state })
-        for (const { id: task, input, context, attempts, summary, escalation } of tasks) {
-          const failed = attempts.filter(
-            ({ end, error }) => (end === 'failed' || end === 'unknown') && error !== killedError,
-          )
-          const isEscalated = escalation !== undefined
-          if (failed.length === 0 && !isEscalated) continue
-          const { id, difference: { to = {} } = {} } = decodeRepair({ input, context }) ?? {}
-          const previous = this.#problems.get(`${kind}/${id}`)
-          const escalationText =
-            previous?.task === task
-              ? previous.message
-              : await this.#describeEscalation(kind, id, repairApprovalPrompt({ input, context })?.detail ?? summary)
-          problems.set(`${kind}/${id}`, {
-            task,
-            message: failed.at(-1)?.error ?? (isEscalated ? escalationText : summary),
-            to,
-            failures: failed.length,
-            isEscalated,
-          })
+        for (const task of tasks) {
+          const repair = decodeRepair(task)
+          const problem = repair && (await this.#problemOf(kind, task, repair))
+          if (problem !== undefined) problems.set(`${kind}/${repair?.id}`, problem)
         }
       }
     }
@@ -792,9 +799,51 @@ export class AgentController {
     return kinds.length > 0
   }
 
+  /** Returns the problem of a waiting or escalated repair, if it has one. */
+  async #problemOf(
+    kind: string,
+    view: TaskView,
+    { id, difference, repeats }: Repair,
+  ): Promise<RepairProblem | undefined> {
+    const { id: task, attempts, summary, escalation } = view
+    const { plannedAction, since, to = {} } = difference
+    const failed = attempts.filter(({ end, error }) => (end === 'failed' || end === 'unknown') && error !== killedError)
+    const error = failed.at(-1)?.error
+    const previous = this.#problems.get(`${kind}/${id}`)
+    const problem = { task, to, failures: failed.length, isEscalated: escalation !== undefined }
+    const exitsAtOnce = failed.length >= maxFailedStarts && error?.includes(earlyExitText) === true
+    const isDelayed = escalation === undefined && repeats === limits.repeatedRepairs
+    const isStart = kind === this.#runtime?.kind && (plannedAction === 'create' || plannedAction === 'restart')
+    if (isStart && (exitsAtOnce || isDelayed)) {
+      const { drift } = decodeRecordedState(this.#entries.read(`${recordedStatePrefix}${kind}/${id}`))
+      const isCurrent = drift.some((present) => present.class === difference.class && present.since === since)
+      // A delay must not outlast a stop and a start, and a crash loop must outlast the attempts of its task.
+      if ((!isCurrent && failed.length === 0) || escalation !== undefined) {
+        const choice = escalation?.options.includes('repeat') === true ? 'repeat' : 'retry'
+        await this.#space.tasks.decide(task, choice, 'its agent must not stay down').catch(() => undefined)
+        return undefined
+      }
+      const text = `it keeps ${plannedAction === 'create' ? 'exiting' : 'hanging'}, and is restarted with a growing delay`
+      const {
+        reason = await this.#describeEscalation(kind, id, text),
+        runtime = runtimeDigest(this.#entries, kind, id),
+      } = (previous?.task === task ? previous.restart : undefined) ?? {}
+      return {
+        ...problem,
+        message: error ?? reason,
+        restart: { task, failure: `${since}-${failed.length}`, reason, runtime },
+      }
+    }
+    if (error !== undefined) return { ...problem, message: error }
+    if (escalation === undefined) return undefined
+    const prompt = repairApprovalPrompt(view)?.detail ?? summary
+    const message = previous?.task === task ? previous.message : await this.#describeEscalation(kind, id, prompt)
+    return { ...problem, message }
+  }
+
   /** Describes why a repair is escalated. For a process that keeps exiting, adds the most telling line of its log. */
-  async #describeEscalation(kind: string, id: string | undefined, description: string): Promise<string> {
-    if (kind !== this.#runtime?.kind || id === undefined) return description
+  async #describeEscalation(kind: string, id: string, description: string): Promise<string> {
+    if (kind !== this.#runtime?.kind) return description
     const line = await lastErrorLine(this.#runtime, id, this.#options.signal)
     return line === undefined ? description : `${description}. From its log: ${line}`
   }

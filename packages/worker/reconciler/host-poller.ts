@@ -12,11 +12,13 @@ const listTimeoutMs = 30_000
 
 export class HostWatch {
   readonly #adapters: readonly ResourceAdapter[]
+  readonly #stuckMs: (id: string) => number
   /** The state of the host at the last complete observation. */
   #lastState = ''
 
-  constructor(adapters: readonly ResourceAdapter[]) {
+  constructor(adapters: readonly ResourceAdapter[], stuckMs: (id: string) => number) {
     this.#adapters = adapters
+    this.#stuckMs = stuckMs
   }
 
   /**
@@ -27,7 +29,7 @@ export class HostWatch {
     this.#lastState = ''
   }
 
-  /** Calls `observe` whenever the host's state has changed. Resolves when the signal aborts. */
+  /** Calls `observe` whenever the host's state has changed, and at every poll while a resource looks stuck. Resolves when the signal aborts. */
   async run(observe: () => Promise<unknown>, signal: AbortSignal): Promise<void> {
     while (!signal.aborted) {
       const startMs = Date.now()
@@ -43,10 +45,16 @@ export class HostWatch {
 
   async #readState(signal: AbortSignal): Promise<string> {
     const resources: Omit<ObservedResource, 'activity'>[] = []
+    let isAnyStuck = false
     const listing = AbortSignal.any([signal, AbortSignal.timeout(listTimeoutMs)])
     for (const adapter of this.#adapters) {
-      for await (const { activity: _, ...resource } of adapter.list({ signal: listing })) resources.push(resource)
+      for await (const { activity, ...resource } of adapter.list({ signal: listing })) {
+        resources.push(resource)
+        if (activity === undefined || resource.desiredId === undefined) continue
+        const { lastHeartbeatMs = 0, lastProgressMs = 0 } = activity
+        isAnyStuck ||= Date.now() - Math.max(lastHeartbeatMs, lastProgressMs) > this.#stuckMs(resource.desiredId)
+      }
     }
-    return JSON.stringify(resources)
+    return JSON.stringify([resources, isAnyStuck && Date.now()])
   }
 }

@@ -44,6 +44,7 @@ import type { Attempt } from '../attempt.ts'
 import { DriftEscalations, differenceGoneReason, withDecision, type RepairDecisions } from './escalations.ts'
 import { HostWatch } from './host-poller.ts'
 import { defineWaitStep, type WaitStep } from './resource-wait.ts'
+import { restartDelayMs } from './restart-backoff.ts'
 import type { ResourceAdapter } from './adapter-interface.ts'
 import type { Callable, Rate, TaskRegistry, TaskWriter } from '../task-definition.ts'
 import {
@@ -131,6 +132,11 @@ export interface ReconcilerOptions {
    * repeated repairs.
    */
   readonly hostStartedMs?: number
+  /**
+   * A resource that keeps disappearing or hanging is started again after a delay that doubles from 10 s to 5 minutes,
+   * instead of waiting for approval. The agent controller sets this, and asks an operator meanwhile.
+   */
+  readonly keepsRestarting?: boolean
   /**
    * Marks the reconciler's tasks as system tasks: adding one requires the `admin` permission, and agents cannot add one
    * over MCP. The agent controller sets this.
@@ -247,6 +253,7 @@ const optionNames = [
   'rate',
   'timeoutMs',
   'hostStartedMs',
+  'keepsRestarting',
   'isSystem',
 ] as const
 
@@ -265,6 +272,8 @@ export class Reconciler<Tx extends TaskWriter> {
   /** Returns the wall time at which the host started. Undefined unless the adapters are local to this host. */
   readonly #hostStartedMs: (() => number) | undefined
   readonly #host: HostWatch
+  /** Whether a repair that has been repeated too often is delayed, instead of requiring approval. */
+  readonly #backsOff: (difference: Difference) => boolean
   readonly #maxRepairsPerSweep: number | undefined
   readonly #policy: RepairPolicy
   readonly #verify: ReconcilerOptions['verify']
@@ -356,7 +365,9 @@ export class Reconciler<Tx extends TaskWriter> {
       const [upMs, fromMs] = [Date.now() - options.hostStartedMs, performance.now()]
       this.#hostStartedMs = () => Date.now() - upMs - (performance.now() - fromMs)
     }
-    this.#host = new HostWatch(Object.values(adapters))
+    this.#host = new HostWatch(Object.values(adapters), this.#stuckMs)
+    this.#backsOff = ({ plannedAction }) =>
+      options.keepsRestarting === true && (plannedAction === 'create' || plannedAction === 'restart')
     this.#policy = {
       repair,
       escalate,
@@ -636,7 +647,10 @@ export class Reconciler<Tx extends TaskWriter> {
     const repeats =
       difference.decision === undefined ? await this.#countRepeats(id, difference, earlier, observedMs) : 0
     const { input, context } = encodeRepair({ id, difference, number: last + 1, repeats })
-    await this.#repair.add(input, { context, approve: repeats === limits.repeatedRepairs })
+    await this.#repair.add(input, {
+      context,
+      approve: repeats === limits.repeatedRepairs && !this.#backsOff(difference),
+    })
     return true
   }
 
@@ -826,7 +840,9 @@ export class Reconciler<Tx extends TaskWriter> {
     if ((await this.#countRepeats(id, present, earlier, Date.now())) === limits.repeatedRepairs) {
       // This repair has been repeated too often, but its task does not require approval, because another client added
       // the task without counting the repeats. Postpone the task and make it require approval.
-      return endWith(attempt, { laterMs: 0, settings: { approve: true } })
+      if (!this.#backsOff(present)) return endWith(attempt, { laterMs: 0, settings: { approve: true } })
+      // Only the first attempt waits, so that an operator's `retry` skips the delay.
+      if (attempt.fence === 1) return endWith(attempt, { laterMs: restartDelayMs(present, earlier) })
     }
     if (this.#verify !== undefined && !(await this.#verify(id, present, attempt.signal))) {
       return endWith(attempt, { isUnknown: true, error: 'the independent verification did not confirm the difference' })

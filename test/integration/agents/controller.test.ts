@@ -89,9 +89,9 @@ test.concurrent('an agent is started, restarted when its process exits, and esca
   expect(runtime.calls).toEqual(['create ada', 'create ada', 'create ada'])
   // The host's next controller keeps the recorded time, and writes nothing.
   const escalated = conditions(space, 'ada')['Ready']
-  expect(escalated?.says).toBe('it has exited 3 times within a day')
+  expect(escalated?.says).toBe('it keeps exiting, and is restarted with a growing delay')
   const [task] = (await space.tasks.list({ state: 'escalated' })).tasks
-  expect(task?.escalation?.advice).toBe('Choose “yes”: A worker runs the task.')
+  expect(task?.escalation?.options).toEqual(['restart', 'stop'])
   const changes: unknown[] = []
   const stop = new AbortController()
   void (async () => {
