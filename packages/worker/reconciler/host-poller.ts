@@ -29,7 +29,10 @@ export class HostWatch {
     this.#lastState = ''
   }
 
-  /** Calls `observe` whenever the host's state has changed, and at every poll while a resource looks stuck. Resolves when the signal aborts. */
+  /**
+   * Calls `observe` whenever the host's state has changed, and at every poll while a resource looks stuck. Resolves when
+   * the signal aborts.
+   */
   async run(observe: () => Promise<unknown>, signal: AbortSignal): Promise<void> {
     while (!signal.aborted) {
       const startMs = Date.now()

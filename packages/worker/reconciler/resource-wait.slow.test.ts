@@ -99,6 +99,19 @@ test('[WF9] a resource that is neither desired nor present is not ready, and one
   expect(await check('ada')).toContain('it is still desired')
 })
 
+test('[WF9] a listing that hangs does not hold a wait beyond its deadline', async () => {
+  await using node = await openNodeWithPlugins({ memory: true })
+  const worker = createWorker(node.space('shop'))
+  const hanging: ResourceAdapter = {
+    async *list() {
+      yield await new Promise<never>(() => undefined)
+    },
+  }
+  const role = worker.reconciler('role', { adapters: { hanging } })
+  const check = worker.task('check', { run: (id: string, attempt) => attempt.waitFor(role, id, { timeoutMs: 100 }) })
+  await expect(check('ada')).rejects.toThrow('hanging could not be observed')
+}, 30_000)
+
 test('[WF9] a wait outlives its worker process', async () => {
   await using folder = await temporaryDir()
   await using it = await serveNode(await openNodeWithPlugins({ memory: true }))

@@ -36,8 +36,9 @@ const defaultTimeoutMs = 600_000
 /** The pause between two observations is a quarter of the time waited so far, within these bounds. Untuned. */
 const minPauseMs = 500
 const maxPauseMs = 30_000
-/** A provider that takes longer to answer counts as unobservable. */
-const observeTimeoutMs = 30_000
+/** An observation may last until the deadline, within these bounds. Its provider then counts as unobservable. */
+const minObserveMs = 5_000
+const maxObserveMs = 120_000
 /** A wait loses an attempt whenever its worker is killed, and should end at its deadline rather than be escalated. */
 const attempts = 100
 
@@ -63,7 +64,8 @@ export function defineWaitStep<Tx>(
       const first = previousAttempts[previousAttempts.findLastIndex(({ end }) => end === 'done') + 1]
       const startedMs = first?.at ?? Date.now()
       if (first === undefined) await attempt.note('the wait began')
-      const obstacle = await compare(id, AbortSignal.timeout(observeTimeoutMs)).then(
+      const observeMs = Math.min(Math.max(Math.ceil(startedMs + timeoutMs - Date.now()), minObserveMs), maxObserveMs)
+      const obstacle = await compare(id, AbortSignal.timeout(observeMs)).then(
         (comparison) => obstacleOf(id, comparison, removed),
         errorText,
       )

@@ -227,6 +227,7 @@ const note = (what: string): void => void counts.set(what, (counts.get(what) ?? 
 /** Returns the decision that approves a repeated repair or a bulk repair, or undefined for any other escalation. */
 function approvalOf({ id, escalation }: TaskView): string | undefined {
   if (escalation?.reason === 'approve') return 'yes'
+  if (id.startsWith('skein:crash-loop/')) return 'restart'
   return id.includes(':choice/') && escalation?.options.includes('repair') === true ? 'repair' : undefined
 }
 
