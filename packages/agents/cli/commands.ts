@@ -200,7 +200,8 @@ function holdCommand(
       const { phase, summary: diagnosis } = await call.client().call('explainAgent', targetAgent(call))
       // If the agent is waiting for an operator's decision, print its diagnosis instead of the usual confirmation.
       // Releasing a stop or a pause does not end that wait, so the confirmation would mislead.
-      return { data, text: phase === 'needs_decision' ? diagnosis : `${call.args[0]} ${confirmation}` }
+      const isWaiting = operation === 'releaseAgent' && phase === 'needs_decision'
+      return { data, text: isWaiting ? diagnosis : `${call.args[0]} ${confirmation}` }
     },
   }
 }

@@ -32,7 +32,7 @@ async function setUp() {
   }
   const space = node.space('shop')
   const worker = createWorker(space)
-  const role = worker.reconciler('role', { adapters: { files }, repair: ['missing', 'different', 'extra'], graceMs: 0 })
+  const role = worker.reconciler('role', { adapters: { files }, repair: ['missing', 'different', 'extra'] })
   const grant = worker.task('grant', {
     key: (input: readonly [id: string, grant: string | null]) => input.join(),
     run: ([id, value]) => (value === null ? role.deleteDesired(id) : role.setDesired(id, { grant: value })),

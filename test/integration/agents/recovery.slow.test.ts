@@ -24,9 +24,8 @@ fs.appendFileSync(import.meta.dirname + '/' + agent + '.starts', JSON.stringify(
 if (agent === 'crashing') setTimeout(() => { throw new Error('no database') }, 200)
 const worker = createWorker(space)
 worker.task(agent, {
-  leaseMs: 6000,
   run: async (input, attempt) => {
-    if (input === 'hang' && attempt.fence === 1) await new Promise(() => {})
+    if (input === 'hang' && attempt.fence <= 2) await new Promise(() => {})
     for (let step = 0; input === 'long' && step < 10; step++) await sleep(2000).then(() => attempt.note(step))
     return 'answered'
   },
@@ -105,10 +104,11 @@ test.concurrent('[DR9] a frozen agent is restarted after its `stuckAfter`', slow
 })
 
 test.concurrent('[DR9] an agent that hangs in a call is restarted, and finishes its task', slow, async ({ expect }) => {
-  await space.tasks.add('hanging/1', { input: 'hang' })
+  await space.tasks.add('hanging/1', { input: 'hang', leaseMs: 6_000 })
   await expect.poll(() => space.tasks.get('hanging/1'), soon).toMatchObject({ result: 'answered' })
   const [first] = (await space.tasks.get('hanging/1'))?.attempts ?? []
-  expect(starts('hanging').at(-1)?.at).toBeGreaterThan((first?.at ?? NaN) + stuckMs)
+  expect(starts('hanging')).toHaveLength(3)
+  expect(starts('hanging')[1]?.at).toBeGreaterThan((first?.at ?? NaN) + stuckMs)
 })
 
 test.concurrent(
