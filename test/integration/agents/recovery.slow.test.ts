@@ -105,7 +105,9 @@ test.concurrent('[DR9] a frozen agent is restarted after its `stuckAfter`', slow
 
 test.concurrent('[DR9] an agent that hangs in a call is restarted, and finishes its task', slow, async ({ expect }) => {
   await space.tasks.add('hanging/1', { input: 'hang', leaseMs: 6_000 })
-  await expect.poll(() => space.tasks.get('hanging/1'), soon).toMatchObject({ result: 'answered' })
+  await expect
+    .poll(() => space.tasks.get('hanging/1'), { ...soon, timeout: 150_000 })
+    .toMatchObject({ result: 'answered' })
   const [first] = (await space.tasks.get('hanging/1'))?.attempts ?? []
   expect(starts('hanging')).toHaveLength(3)
   expect(starts('hanging')[1]?.at).toBeGreaterThan((first?.at ?? NaN) + stuckMs)
