@@ -1,13 +1,11 @@
 /** One attempt at a task, as seen by the worker process. It sends heartbeats until it ends. */
 import { uptime } from 'node:os'
 import { SkeinError, type Value } from '@skein/core/base'
-import { maxTimerMs, monotonicClock, runOperation, sleep } from '@skein/core/primitives'
+import { checkOptions, maxTimerMs, monotonicClock, runOperation, sleep } from '@skein/core/primitives'
 import { AttemptProtocol, type WorkStep } from './attempt-machine.ts'
 import type { AttemptView, AttemptWriteOptions, Outcome, TakenTask, TaskQueue } from '@skein/core'
 import { failureOf, RejectedError } from './effect.ts'
-import type { Reconciler } from './reconciler/reconciler.ts'
-import { waitRequest, type WaitOptions } from './reconciler/resource-wait.ts'
-import type { AddOptions, AnswerOptions, Callable, TaskDefinition, TaskWriter } from './task-definition.ts'
+import type { AddOptions, AnswerOptions, Callable, TaskDefinition } from './task-definition.ts'
 
 const monotonicMs = monotonicClock(() => 1_000 * uptime())
 
@@ -22,6 +20,25 @@ export interface Steps<Tx> {
   sleep(workflow: Attempt<unknown, unknown, Tx>, name: string, ms: number): Promise<void>
   ask(workflow: Attempt<unknown, unknown, Tx>, name: string, text: string, options: AnswerOptions): Promise<string>
 }
+
+export interface WaitOptions {
+  /** How long to wait: ten minutes by default. */
+  readonly timeoutMs?: number
+  /** Waits until the desired state is deleted and the resource is gone. By default the resource must exist. */
+  readonly removed?: boolean
+}
+
+export interface WaitRequest extends Required<WaitOptions> {
+  readonly workflow: string
+  readonly id: string
+  /** Distinguishes the waits of one workflow for the same resource. */
+  readonly number: number
+}
+
+/** `problem` is set if the deadline has passed. */
+export type WaitStep = Callable<WaitRequest, { readonly problem?: string }>
+
+const defaultWaitMs = 600_000
 
 export class Attempt<Input, Result, Tx> implements AsyncDisposable {
   /** @internal */
@@ -156,12 +173,15 @@ export class Attempt<Input, Result, Tx> implements AsyncDisposable {
    * provider. At the deadline it throws a `RejectedError` that says what still differs, which cancels the workflow
    * unless it is caught.
    */
-  async waitFor(reconciler: Reconciler<Tx & TaskWriter>, id: string, options: WaitOptions = {}): Promise<void> {
+  async waitFor(reconciler: { readonly waitStep: WaitStep }, id: string, options: WaitOptions = {}): Promise<void> {
+    const { timeoutMs = defaultWaitMs, removed = false } = checkOptions(options, ['timeoutMs', 'removed'])
+    if (!(Number.isFinite(timeoutMs) && timeoutMs >= 0))
+      throw new SkeinError('invalid_argument', `timeoutMs must be a finite number of at least 0, but is ${timeoutMs}`)
     const { waitStep } = reconciler
     const resource = `${waitStep.definition.name}/${id}`
     const number = (this.#waits.get(resource) ?? 0) + 1
     this.#waits.set(resource, number)
-    const { problem } = await this.do(waitStep, waitRequest(this.id, id, number, options))
+    const { problem } = await this.do(waitStep, { workflow: this.id, id, number, timeoutMs, removed })
     if (problem !== undefined) throw new RejectedError(problem)
   }
 

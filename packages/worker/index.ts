@@ -17,9 +17,8 @@ export type {
   UndoOptions,
   UndoInput,
 } from './task-definition.ts'
-export type { Attempt } from './attempt.ts'
+export type { Attempt, WaitOptions } from './attempt.ts'
 export type { Plan, Reconciler, ReconcilerOptions, RepairDecision } from './reconciler/reconciler.ts'
-export type { WaitOptions } from './reconciler/resource-wait.ts'
 export type { ListOptions, RepairAttempt, ResourceAdapter } from './reconciler/adapter-interface.ts'
 export type { BeginOptions, Difference, Drift, DriftClass, TaskState } from '@skein/core/tasks'
 export type {

@@ -43,10 +43,10 @@ import {
 import { compare, lagMs, evidenceSources, pick } from './compare.ts'
 import { resolveDisputes } from './field-authority.ts'
 import type { Outcome, TaskQueue, TaskView } from '@skein/core'
-import type { Attempt } from '../attempt.ts'
+import type { Attempt, WaitStep } from '../attempt.ts'
 import { DriftEscalations, withDecision, type RepairDecisions } from './escalations.ts'
 import { HostWatch } from './host-poller.ts'
-import { defineWaitStep, type WaitStep } from './resource-wait.ts'
+import { defineWaitStep } from './resource-wait.ts'
 import { restartDelayMs } from './restart-backoff.ts'
 import type { ResourceAdapter } from './adapter-interface.ts'
 import type { Callable, Rate, TaskRegistry, TaskWriter } from '../task-definition.ts'
@@ -273,7 +273,7 @@ const optionNames = [
 ] as const
 
 export class Reconciler<Tx extends TaskWriter> {
-  /** @internal The workflow step behind `Attempt.waitFor`. */
+  /** The workflow step that `attempt.waitFor` runs. */
   readonly waitStep: WaitStep
   readonly #kind: string
   /** The prefix of this reconciler's task names. */

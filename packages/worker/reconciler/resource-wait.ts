@@ -2,28 +2,11 @@
  * The step with which a workflow waits for a resource. Each attempt asks the providers, because the recorded state may
  * be older than the desired state. It records nothing about the resource, and so has no influence on its repair.
  */
-import { durationText, SkeinError } from '@skein/core/base'
-import { checkOptions } from '@skein/core/primitives'
+import { durationText } from '@skein/core/base'
 import type { Difference, Sweep } from '@skein/core/tasks'
+import type { WaitRequest, WaitStep } from '../attempt.ts'
 import { errorText } from '../effect.ts'
-import type { Callable, TaskRegistry } from '../task-definition.ts'
-
-export interface WaitOptions {
-  /** How long to wait: ten minutes by default. */
-  readonly timeoutMs?: number
-  /** Waits until the desired state is deleted and the resource is gone. By default the resource must exist. */
-  readonly removed?: boolean
-}
-
-interface WaitRequest extends Required<WaitOptions> {
-  readonly workflow: string
-  readonly id: string
-  /** Distinguishes the waits of one workflow for the same resource. */
-  readonly number: number
-}
-
-/** `problem` is set if the deadline has passed. */
-export type WaitStep = Callable<WaitRequest, { readonly problem?: string }>
+import type { TaskRegistry } from '../task-definition.ts'
 
 /** One observation of one resource. */
 interface Comparison {
@@ -32,7 +15,6 @@ interface Comparison {
   readonly failed: Sweep['failed']
 }
 
-const defaultTimeoutMs = 600_000
 /** The pause between two observations is a quarter of the time waited so far, within these bounds. Untuned. */
 const minPauseMs = 500
 const maxPauseMs = 30_000
@@ -41,13 +23,6 @@ const minObserveMs = 5_000
 const maxObserveMs = 120_000
 /** A wait loses an attempt whenever its worker is killed, and should end at its deadline rather than be escalated. */
 const attempts = 100
-
-export function waitRequest(workflow: string, id: string, number: number, options: WaitOptions): WaitRequest {
-  const { timeoutMs = defaultTimeoutMs, removed = false } = checkOptions(options, ['timeoutMs', 'removed'])
-  if (!(Number.isFinite(timeoutMs) && timeoutMs >= 0))
-    throw new SkeinError('invalid_argument', `timeoutMs must be a finite number of at least 0, but is ${timeoutMs}`)
-  return { workflow, id, number, timeoutMs, removed }
-}
 
 /** `name` is the prefix of the reconciler's task names. */
 export function defineWaitStep<Tx>(
