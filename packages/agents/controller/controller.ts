@@ -599,7 +599,7 @@ export class AgentController {
     const entries = this.#entries
     const options = { space: this.#space, entries, kind: runtimeKind(host), owner: settings.owner }
     let isOpen = false
-    for (const id of [...entries.keysUnder(agentPrefix)]) {
+    for (const id of entries.keysUnder(agentPrefix)) {
       const restart = this.#problems.get(`${options.kind}/${id}`)?.restart
       if (restart === undefined && crashLoopOf(entries, id) === undefined) continue
       if (readAgentSnapshot(entries, id)?.agent.host !== host) continue

@@ -51,7 +51,7 @@ async function setUp() {
 
 test('[WF9] each wait of a workflow ends only when the provider has the state that is desired then', async () => {
   const { worker, role, grant, read } = await setUp()
-  const look = worker.task('look', { run: (_: string) => read('ada') ?? 'absent' })
+  const look = worker.task('look', { run: (_step: string) => read('ada') ?? 'absent' })
   const career = worker.task('career', {
     run: async (id: string, attempt) => {
       const seen: string[] = []
