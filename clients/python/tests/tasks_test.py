@@ -3,7 +3,9 @@
 import asyncio
 import os
 import threading
+import time
 import unittest
+from unittest.mock import patch
 from uuid import uuid4
 
 from skein_client import RejectedError, SkeinError, Stop, Unknown, VersionMismatchError, connect, connect_async
@@ -140,6 +142,42 @@ class Work(unittest.TestCase):
         operator.tasks.decide("pay/500", "yes")
         self.assertEqual(space.tasks.get("pay/500", wait_ms=10_000).state, "done")
         self.assertEqual(paid, [5, 500])
+
+    def test_an_error_in_the_approval_rule_is_no_unknown_outcome(self) -> None:
+        paid = []
+        space.tasks.add("refund/1", {}, effect={}, attempts=1)
+        self.work("refund", paid.append, approve=lambda input: input["amount"] > 100)
+        self.assertEqual(space.tasks.get("refund/1", wait_ms=10_000).escalation.reason, "attempts_exhausted")
+        self.assertEqual(paid, [])
+
+    def test_the_result_of_an_effect_is_reported_although_its_task_was_lost(self) -> None:
+        lost = threading.Event()
+
+        def send(task):
+            task.on_lost = lost.set
+            space.tasks.decide(task.id, "drop")
+            lost.wait(60)
+            return "letter-7"
+
+        space.tasks.add("letter/1", effect={})
+        self.work("letter", send, lease_ms=1_500)
+        self.assertTrue(lost.wait(60))
+        for _ in range(100):
+            if space.tasks.get("letter/1").state == "done":
+                break
+            time.sleep(0.1)
+        self.assertEqual(space.tasks.get("letter/1").result, "letter-7")
+
+    def test_a_rejected_transaction_does_not_hold_up_a_receipt(self) -> None:
+        space.budget("stamps").grant(1)
+        space.tasks.add("parcel/1", effect={})
+        no_retry = patch("skein_client._sync.tasks.driver.sleep", side_effect=AssertionError("it was retried"))
+        with no_retry, space.tasks.next("parcel") as task:
+            with self.assertRaises(SkeinError) as rejected:
+                task.finish(receipt="p-1", write=lambda tx: tx.budget("stamps").spend(2))
+            task.finish(receipt="p-1")
+        self.assertEqual(rejected.exception.code, "budget_exceeded")
+        self.assertEqual(space.tasks.get("parcel/1").receipt, "p-1")
 
 
 class Asynchronous(unittest.IsolatedAsyncioTestCase):

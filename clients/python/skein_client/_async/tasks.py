@@ -28,6 +28,8 @@ _POLL_MS = 20_000
 """How long one request of a worker waits for a task."""
 _MAX_RECEIPT_TRIES = 3_600
 """How often the result of an effect is reported, a second apart, as in `packages/worker/attempt-machine.ts`."""
+_TRANSACTION_ERRORS = ("budget_exceeded", "claim_held", "reservation_pending")
+"""Retryable errors that concern the caller's transaction, not the node. The caller decides whether to wait for them."""
 
 
 class AsyncTask(Attempt, Guided):
@@ -135,7 +137,8 @@ class AsyncTask(Attempt, Guided):
             except SkeinError as failure:
                 # A new call may reach another node, which would apply the transaction a second time.
                 may_repeat = failure.code == "outcome_unknown" and "operations" not in outcome
-                if tries_left == 0 or not (failure.retryable or may_repeat):
+                is_unavailable = failure.retryable and failure.code not in _TRANSACTION_ERRORS
+                if tries_left == 0 or not (is_unavailable or may_repeat):
                     raise
                 log.warning("%s: its result is not recorded yet: %s", self.id, failure)
                 await driver.sleep(1)
@@ -284,7 +287,10 @@ class AsyncTasks(Guided):
                 continue
             try:
                 async with task:
-                    needs_approval = await driver.result_of(approve(task.input)) if callable(approve) else approve
+                    try:
+                        needs_approval = await driver.result_of(approve(task.input)) if callable(approve) else approve
+                    except Exception as failure:
+                        raise RejectedError(f"`approve` raised {failure!r}") from failure
                     required = omit_none(effect=effect, approve=True if needs_approval else None)
                     if any(task.settings.get(setting) != value for setting, value in required.items()):
                         raise Later(0, settings=required)
@@ -304,7 +310,9 @@ async def attempt(task: AsyncTask, do: AsyncHandler, find: AsyncHandler | None, 
         raise Unknown("an earlier attempt may have taken effect, and this worker cannot query the provider")
     if not task.is_over:
         result: Value = await driver.result_of(do(task))
-        if not task.is_over:
+        # The node records the result of an effect even from an attempt that has lost its task.
+        is_lost = task._loss is not None  # pyright: ignore[reportPrivateUsage]
+        if not task.is_over or (is_lost and "effect" in task.settings):
             await task.finish(result)
 
 
