@@ -28,11 +28,13 @@ export interface WaitOptions {
   readonly removed?: boolean
 }
 
-export interface WaitRequest extends Required<WaitOptions> {
+/** The input of a wait. Its timeout is the task's context, because a replay may compute another. */
+export interface WaitRequest {
   readonly workflow: string
   readonly id: string
   /** Distinguishes the waits of one workflow for the same resource. */
   readonly number: number
+  readonly removed: boolean
 }
 
 /** `problem` is set if the deadline has passed. */
@@ -181,7 +183,7 @@ export class Attempt<Input, Result, Tx> implements AsyncDisposable {
     const resource = `${waitStep.definition.name}/${id}`
     const number = (this.#waits.get(resource) ?? 0) + 1
     this.#waits.set(resource, number)
-    const { problem } = await this.do(waitStep, { workflow: this.id, id, number, timeoutMs, removed })
+    const { problem } = await this.do(waitStep, { workflow: this.id, id, number, removed }, { context: timeoutMs })
     if (problem !== undefined) throw new RejectedError(problem)
   }
 

@@ -474,7 +474,7 @@ export class Reconciler<Tx extends TaskWriter> {
       const { resources, failed } = await this.#resources.observe(id, signal)
       const resource = resources.get(id)
       const drift = resource && this.#compare(id, resource, failed, Date.now(), new Map()).drift
-      return { isDesired: resource?.desired !== undefined, drift: drift ?? [], failed }
+      return { isDesired: resource?.desired !== undefined, drift: drift ?? [], adapters: Object.keys(adapters), failed }
     })
     onStart((signal) => {
       void this.#watchDesired(signal)

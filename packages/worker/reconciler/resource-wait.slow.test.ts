@@ -99,6 +99,35 @@ test('[WF9] a resource that is neither desired nor present is not ready, and one
   expect(await check('ada')).toContain('it is still desired')
 })
 
+test('[WF9] a replay may compute another timeout', async () => {
+  const { worker, role, grant, read } = await setUp()
+  let leftMs = 30_000
+  const hire = worker.task('hire', {
+    attempts: 1,
+    run: async (id: string, attempt) => {
+      await attempt.do(grant, [id, 'orders'])
+      await attempt.waitFor(role, id, { timeoutMs: leftMs-- })
+      return read(id)
+    },
+  })
+  expect(await hire('ada')).toBe('orders')
+  expect(leftMs).toBeLessThan(29_999)
+}, 60_000)
+
+test('[WF9] a wait that fails says why nothing repairs the difference', async () => {
+  await using node = await openNodeWithPlugins({ memory: true })
+  const worker = createWorker(node.space('shop'))
+  const role = worker.reconciler('role', { adapters: { files: { async *list() {} } } })
+  const check = worker.task('check', { run: (id: string, attempt) => attempt.waitFor(role, id, { timeoutMs: 0 }) })
+  await role.setDesired('ada')
+  await expect(check('ada')).rejects.toThrow('the policy does not repair the class missing')
+  const files = { async *list() {}, create: () => new Promise<never>(() => undefined) }
+  const user = worker.reconciler('user', { adapters: { files }, repair: ['missing'] })
+  const slow = worker.task('slow', { run: (id: string, attempt) => attempt.waitFor(user, id, { timeoutMs: 0 }) })
+  await user.setDesired('ada')
+  await expect(slow('ada')).rejects.toThrow('held back by maxRepairsPerSweep')
+})
+
 test('[WF9] a listing that hangs does not hold a wait beyond its deadline', async () => {
   await using node = await openNodeWithPlugins({ memory: true })
   const worker = createWorker(node.space('shop'))

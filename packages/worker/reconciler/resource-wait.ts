@@ -7,11 +7,13 @@ import type { Difference, Sweep } from '@skein/core/tasks'
 import type { WaitRequest, WaitStep } from '../attempt.ts'
 import { errorText } from '../effect.ts'
 import type { TaskRegistry } from '../task-definition.ts'
+import { observationFailure } from './resource-records.ts'
 
 /** One observation of one resource. */
 interface Comparison {
   readonly isDesired: boolean
   readonly drift: readonly Difference[]
+  readonly adapters: readonly string[]
   readonly failed: Sweep['failed']
 }
 
@@ -33,7 +35,8 @@ export function defineWaitStep<Tx>(
   return worker.task(`${name}:wait`, {
     key: ({ workflow, id, number }: WaitRequest) => `${workflow}/${id}/${number}`,
     attempts,
-    run: async ({ id, timeoutMs, removed }, attempt) => {
+    run: async ({ id, removed }, attempt) => {
+      const timeoutMs = typeof attempt.context === 'number' ? attempt.context : 0
       // A postponed attempt is kept only if it has a note. The first one leaves a note, and so dates the wait.
       const { previousAttempts } = attempt
       const first = previousAttempts[previousAttempts.findLastIndex(({ end }) => end === 'done') + 1]
@@ -59,10 +62,19 @@ export function defineWaitStep<Tx>(
   })
 }
 
-function obstacleOf(id: string, { isDesired, drift, failed }: Comparison, removed: boolean): string | undefined {
-  const failure = Object.entries(failed).find(([scope]) => !scope.includes('/') || scope.endsWith(`/${id}`))
-  if (failure !== undefined) return `${failure[0]} could not be observed: ${failure[1]}`
+function obstacleOf(
+  id: string,
+  { isDesired, drift, adapters, failed }: Comparison,
+  removed: boolean,
+): string | undefined {
+  for (const adapter of adapters) {
+    const failure = observationFailure(failed, adapter, id)
+    if (failure !== undefined) return `${adapter} could not be observed: ${failure}`
+  }
   if (isDesired === removed) return removed ? 'it is still desired' : 'it has no desired state'
   // An id that is not recorded yet makes no difference at the provider.
-  return drift.find((difference) => difference.class !== 'unlinked')?.reason
+  const difference = drift.find(({ class: kind }) => kind !== 'unlinked')
+  if (difference === undefined) return undefined
+  const { reason, skipReason = 'its repair may be slow, failing, or held back by maxRepairsPerSweep' } = difference
+  return `${reason} (not repaired: ${skipReason})`
 }
