@@ -60,7 +60,7 @@ const runtime = object(
     'restart?': object({
       'stuckAfter?': described(
         span,
-        'An agent that makes no progress for this long is restarted, even in the middle of a task.',
+        'An agent that makes no progress for this long is restarted, even in the middle of a task. While idle, it must publish presence.',
       ),
     }),
   },
