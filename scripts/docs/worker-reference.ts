@@ -19,7 +19,7 @@ const parts: readonly (readonly [path: string, names: readonly string[]])[] = [
       'EffectResult',
     ],
   ],
-  ['packages/worker/attempt.ts', ['Attempt']],
+  ['packages/worker/attempt.ts', ['Attempt', 'WaitOptions']],
   ['packages/worker/effect.ts', ['RejectedError']],
   ['packages/worker/reconciler/reconciler.ts', ['ReconcilerOptions', 'Reconciler', 'Plan', 'RepairDecision']],
   ['packages/worker/reconciler/adapter-interface.ts', ['ResourceAdapter', 'ListOptions', 'RepairAttempt']],
