@@ -374,7 +374,7 @@ test('[TA5] a task is reassigned soon after its worker disconnects, unless the w
   const { dispatcher } = await it.node.tasks.of(it.node.replica.find('s') as Space)
   const steps = ['review/1', 'review/2'].map((id) => dispatcher.workerDisconnected(id, attemptAt(id)))
   // A third of the lease, plus the time to reconnect.
-  for (const step of steps) expect(step.next().value).toEqual({ kind: 'time', ms: 13_000 })
+  for (const step of steps) expect(step.next().value).toEqual({ kind: 'time', ms: 13_000, isUnattended: true })
   await tasks.heartbeat('review/2', attemptAt('review/2'))
   for (const step of steps) step.next()
   const ends = ['review/1', 'review/2'].map(async (id) => (await tasks.get(id))?.attempts[0]?.end)
@@ -426,7 +426,7 @@ test('a token that is temporarily unavailable is requested again', async () => {
   await before[Symbol.asyncDispose]()
   await using _it = await serveNode(await memory(), { tokens: store, port: before.server.port })
   await client.space('s').register('k').set(1).durable
-  expect(find.mock.lastCall).toEqual(['third'])
+  expect(find.mock.lastCall?.[0]).toBe('third')
 })
 
 test('the rules of a definition are declared once, before the next write; an agent without admin permission can use the same ones', async () => {

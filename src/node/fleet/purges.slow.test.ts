@@ -245,7 +245,7 @@ test('a step of a purge reads only a few large deltas', async () => {
   const { logs, vector } = node.replica.open('s')
   const [log] = logs.values()
   const reads = vi.spyOn(log as OriginLog, 'entryOrRemainder')
-  const purge = { dot: { origin: node.replica.origin, seq: 21 }, keys: ['none'], prefixes: [], upTo: vector }
+  const purge = { dot: { origin: node.replica.origin, seq: 21 }, keys: [], prefixes: ['none'], upTo: vector }
   const steps = Array.from(purgeLog(node.replica.open('s'), purge), () => reads.mock.calls.length)
   expect(Math.max(...steps.map((count, at) => count - (steps[at - 1] ?? 0)))).toBeLessThan(10)
   expect(reads).toHaveBeenCalledTimes(20)

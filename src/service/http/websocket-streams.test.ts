@@ -181,7 +181,8 @@ test('a history with long values has several pages', async () => {
     counts.push(page.items.length)
     cursor = page.cursor
   }
-  expect(counts).toEqual(Array.from({ length: 10 }, () => 2))
+  // Every change but the first also has the value that it replaced.
+  expect(counts).toEqual([2, ...Array.from({ length: 18 }, () => 1)])
 })
 
 test('requests above the rate limit are delayed, and keep their order', async () => {
