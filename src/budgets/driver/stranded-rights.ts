@@ -156,13 +156,6 @@ export class StrandedRights {
     return { report, selected }
   }
 
-  /** Reports whether a member has a disk and is not forgotten. A forgotten host may still be listed as a member. */
-  #isHost(node: NodeId): boolean {
-    const { machine } = this.#parts
-    const isForgotten = machine.retired.has(node) && machine.links.peer(node) === undefined
-    return !isForgotten && !machine.isDiskless(node)
-  }
-
   async #execute(space: Space, first: Plan, options: ReclaimOptions): Promise<BudgetReclaim> {
     const { key, covered } = first.report
     const { agent, reason } = options
@@ -191,7 +184,8 @@ export class StrandedRights {
   }
 
   async #exchangeWithHosts(space: Space, key: string, options: ReclaimOptions): Promise<void> {
-    const missing = await this.#parts.fleet.barrier(space, options, (member) => this.#isHost(member))
+    const { fleet } = this.#parts
+    const missing = await fleet.barrier(space, options, (member) => fleet.isHost(member))
     if (missing.length === 0) return
     const message = `budget ${key} was not reclaimed, because every host of space ${space.name} must confirm, and ${missing.join(', ')} did not: start them, or remove those that are permanently gone with \`skein peers forget\``
     throw new SkeinError('replication_timeout', message, { nodes: missing })

@@ -1058,6 +1058,13 @@ export class Fleet {
     return (await this.#exchange([space], holders, 'all', leftMs, signal)).nodes
   }
 
+  /** Reports whether a member has a disk and is not forgotten. A forgotten host may still be listed as a member. */
+  isHost(node: NodeId): boolean {
+    const { machine } = this.#node
+    const isForgotten = machine.retired.has(node) && machine.links.peer(node) === undefined
+    return !isForgotten && !machine.isDiskless(node)
+  }
+
   /** Returns the members that may replicate the space, and are not both reachable and alive. */
   absentMembers(space: Space): readonly NodeId[] {
     const { membership } = this.#node.machine
