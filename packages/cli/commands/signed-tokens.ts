@@ -6,7 +6,7 @@ import { UsageError, type Command } from '../command.ts'
 import { programName } from '../program-name.ts'
 import { parseDurationArgument } from './entries.ts'
 import { writeNew } from './join-tokens.ts'
-import { parseGrantOption } from './tokens.ts'
+import { allowanceOf, allowanceOption, parseGrantOption } from './tokens.ts'
 
 export const signedTokenCommands: readonly Command[] = [
   {
@@ -46,6 +46,7 @@ export const signedTokenCommands: readonly Command[] = [
         help: "Whose edits the holder's Yjs client makes (person). An agent's can be undone.",
       },
       expires: { placeholder: 'TIME', help: 'The token expires after this time (1h).' },
+      ...allowanceOption,
       audience: { placeholder: 'NAME', help: 'The --jwt-audience of the nodes (skein).' },
     },
     examples: ['skein jwt sign agent-7 --kind agent --key issuer.key --grant read,write:tasks --expires 8h'],
@@ -62,7 +63,11 @@ export const signedTokenCommands: readonly Command[] = [
       const id = randomUUID()
       // `iat` keeps its fraction of a second, so that a token issued right after a revocation is valid.
       const issuedMs = Date.now()
-      const token = await new SignJWT({ kind, grants: grants.length > 0 ? grants : ['read,write'] })
+      const token = await new SignJWT({
+        kind,
+        allowance: allowanceOf(call),
+        grants: grants.length > 0 ? grants : ['read,write'],
+      })
         .setProtectedHeader({ alg: 'EdDSA', typ: 'JWT' })
         .setSubject(agent)
         .setAudience(call.text('audience') ?? 'skein')
@@ -71,27 +76,6 @@ export const signedTokenCommands: readonly Command[] = [
         .setExpirationTime(Math.ceil((issuedMs + lifetimeMs) / 1000))
         .sign(key)
       return { data: { token, id, agent, expiresMs: issuedMs + lifetimeMs }, text: token }
-    },
-  },
-  {
-    name: 'jwt revoke',
-    summary: 'revoke signed tokens on every node, and end their streams',
-    description:
-      'With AGENT, revokes all tokens that have been issued to that agent so far. With --token-id, revokes one token. Run it once, on any node: nodes that are down learn of it when they return. Exits with 1 while a member has not confirmed.',
-    args: [{ name: 'AGENT', optional: true }],
-    options: { 'token-id': { placeholder: 'ID', help: 'The `jti` claim of one token.' } },
-    examples: ['skein jwt revoke agent-7', 'skein jwt revoke --token-id 3f1c9a52'],
-    async run(call) {
-      const [subject] = call.args
-      const id = call.text('token-id')
-      if ((subject === undefined) === (id === undefined)) throw new UsageError('give either AGENT or --token-id')
-      const data = await call
-        .client()
-        .call('revokeJwt', id === undefined ? { subject: subject ?? '' } : { tokenId: id })
-      const revoked = id === undefined ? `the tokens issued to ${subject} so far` : `token ${id}`
-      if (data.unconfirmed.length === 0) return { data, text: `Revoked ${revoked}.` }
-      const pending = `Not confirmed by ${data.unconfirmed.join(', ')}, which may accept it until they catch up.`
-      return { data, text: `Revoked ${revoked}. ${pending}`, ok: false }
     },
   },
 ]

@@ -1,6 +1,5 @@
 /** Ends streams and waiting requests whose token has expired or was revoked. */
-
-const intervalMs = 1000
+import { recheckIntervalMs } from '../../base/lease-timing.ts'
 
 /**
  * Calls `recheck` once a second. When it throws, stops and passes the error to `onLost`. Returns a function that stops
@@ -14,6 +13,6 @@ export function whileAuthorized(recheck: () => unknown, onLost: (error: unknown)
       clearInterval(timer)
       onLost(error)
     }
-  }, intervalMs).unref()
+  }, recheckIntervalMs).unref()
   return () => clearInterval(timer)
 }
