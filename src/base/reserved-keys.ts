@@ -124,7 +124,17 @@ export function isPolicyAgent(agent: string): boolean {
   return agent.startsWith('policy:') || agent === systemAgent
 }
 
+/** An undo of the agent NAME writes as `undo:NAME`. */
+export const undoAgentPrefix = 'undo:'
+
 /** Reports whether an agent name is reserved for the system's own writes, and so forbidden to applications. */
 export function isReservedAgent(agent: string): boolean {
-  return agent.startsWith('policy:') || agent.startsWith('resolver:') || agent.startsWith('detector:')
+  return reservedAgentPattern.test(agent)
+}
+
+const reservedAgentPattern = /^(?:policy|resolver|detector|undo):/
+
+/** Throws `invalid_argument` unless an application or a token may have this agent name. */
+export function rejectReservedAgent(agent: string): void {
+  if (isReservedAgent(agent)) throw new SkeinError('invalid_argument', `the agent name ${agent} is reserved for Skein`)
 }

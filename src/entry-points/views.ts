@@ -17,3 +17,4 @@ export {
   type Sentence,
   type Shape,
 } from '../service/views/presentation-model.ts'
+export { undoPlaceText, undoProgressText, undoRemarks, undoTitle, undoValueText } from '../undo/views.ts'

@@ -13,6 +13,7 @@ import type { TaskRuntimeSettings } from '../tasks/driver/task-runtime.ts'
 import { tasksPlugin } from '../tasks/plugin.ts'
 import { revocationsPlugin } from '../revocations/plugin.ts'
 import { conflictsPlugin, type ConflictSettings } from '../conflicts/plugin.ts'
+import { undoPlugin } from '../undo/plugin.ts'
 
 /** The settings of the core, and those of the features. */
 export interface ComposedConfig extends NodeConfig, TaskRuntimeSettings, ConflictSettings {}
@@ -27,6 +28,7 @@ export function features(config: Partial<ComposedConfig> = {}): readonly Plugin[
     tasksPlugin(config),
     revocationsPlugin,
     conflictsPlugin(config),
+    undoPlugin,
   ]
 }
 

@@ -2,7 +2,7 @@
  * The public API for a node's conflicts: list them with their evidence, watch for changes, and decide them. Each is
  * derived from its entries on demand.
  */
-import { rejectReservedKey, isReservedAgent } from '../../base/reserved-keys.ts'
+import { rejectReservedKey, rejectReservedAgent } from '../../base/reserved-keys.ts'
 import { compareUtf8 } from '../../base/encoding/bytes.ts'
 import { SkeinError } from '../../base/errors.ts'
 import { limits } from '../../base/limits.ts'
@@ -654,9 +654,7 @@ export class NodeConflicts {
   } {
     const node = this.#node
     const { agent = node.settings.agent, reason, durability = node.settings.durability } = checkSettings(settings)
-    if (isReservedAgent(agent)) {
-      throw new SkeinError('invalid_argument', `the agent name ${agent} is reserved for the system`)
-    }
+    rejectReservedAgent(agent)
     node.checkWritable(durability)
     return { agent, reason, durability }
   }

@@ -94,7 +94,7 @@ const significantDigits = 14
  * Adds changes to a number, so that amounts in cents give an amount in cents. The order is the same on every node, and
  * Neumaier's compensation keeps the error independent of the number of changes.
  */
-export function sumOfChanges(changes: readonly CountedChange[], from: number = 0): number {
+export function sumOfChanges(changes: readonly Pick<CountedChange, 'by' | 'result'>[], from: number = 0): number {
   let [sum, error, scale] = [from, 0, Math.abs(from)]
   for (const { by, result } of changes.toSorted((a, b) => a.by - b.by)) {
     const next = sum + by

@@ -34,6 +34,8 @@ export interface WriteSettings {
    * grants no permission. An application that sets it can corrupt tasks and reconcilers.
    */
   readonly allowReserved?: boolean
+  /** @internal The node writes under one of its own names. No caller can set this, because `as` rejects it. */
+  readonly allowReservedAgent?: boolean
   /** @internal The time by this node's clock after which the write fails with `deadline_exceeded`. */
   readonly deadline?: number | undefined
   /** @internal See `PlannedWrite.retry`. */

@@ -238,6 +238,10 @@ export function decodePosition(bytes: Uint8Array, id: ItemId): ItemPosition {
 const valueHead = '\x92\xa1v'
 const positionHead = '\x92\xa1p'
 
+export function isPositionPath(path: Path): boolean {
+  return path.startsWith(positionHead)
+}
+
 /**
  * Returns the encoded id of an item, which is the common suffix of the paths of its value cell and its position cell.
  */

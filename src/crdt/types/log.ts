@@ -11,7 +11,7 @@
  * so an append never supersedes existing siblings. Items with equal times are grouped by delta, in dot order.
  */
 import { limits } from '../../base/limits.ts'
-import { isNonNegativeInteger, type Value } from '../../base/encoding/value.ts'
+import { asList, isNonNegativeInteger, type Value } from '../../base/encoding/value.ts'
 import { compareSiblings, noSiblings, pathOf, type Path, type Sibling, type Siblings } from '../cell-model-and-merge.ts'
 import { maxTime } from '../hybrid-clock.ts'
 import type { Dot } from '../version-vector.ts'
@@ -106,6 +106,18 @@ function valuesOf(all: readonly Item[]): readonly Written<Value>[] {
     const value = valueOf(sibling)
     return value === undefined ? [] : [written(sibling, value)]
   })
+}
+
+/**
+ * Returns the cells that were appended together with the item at `path`, and after it. Items with one time are ordered by
+ * their writes, so whoever writes that item again must write these too.
+ */
+export function* laterInAppend(cells: Cells, path: Path): Generator<readonly [Path, Siblings], void, void> {
+  const timeAt = (at: Path): unknown => asList(valueOfPath(at))[0]
+  for (const cell of cells.all(path)) {
+    if (timeAt(cell[0]) !== timeAt(path)) return
+    if (cell[0] !== path) yield cell
+  }
 }
 
 /** If more items than this are removed, it may be shorter to clear the entry and list the surviving items instead. */

@@ -7,6 +7,7 @@ import { createHash } from 'node:crypto'
 import { readFileSync } from 'node:fs'
 import { SkeinError } from '../../base/errors.ts'
 import { limits } from '../../base/limits.ts'
+import { rejectReservedAgent } from '../../base/reserved-keys.ts'
 import { checkName } from '../../crdt/handles/write-settings.ts'
 import { parseGrant } from './permissions.ts'
 import type { RevocableToken } from './revocations.ts'
@@ -112,7 +113,7 @@ function parseTokens(text: string, path: string): Map<string, RevocableToken> {
     if (byHash.has(hash)) throw invalid('an earlier line has the same token')
     if (byHash.size === limits.agentTokens) throw invalid(`the file must have at most ${limits.agentTokens} tokens`)
     try {
-      checkName(agent, 'agent name', limits.agentBytes)
+      rejectReservedAgent(checkName(agent, 'agent name', limits.agentBytes))
       const caller = {
         id: `token:${agent}-${hash.slice(0, 12)}`,
         agent,

@@ -16,7 +16,7 @@ import type { Caller } from './authorize.ts'
 import { parseGrant } from './permissions.ts'
 import { isRevoked, requireKnownRevocations, revokedError, type RevocationHost } from './revocations.ts'
 import { validateAllowance, validateGrants } from './tokens.ts'
-import { isPolicyAgent } from '../../base/reserved-keys.ts'
+import { isPolicyAgent, isReservedAgent } from '../../base/reserved-keys.ts'
 
 /** Signed tokens from one address that wait for their first verification. */
 const maxUnverifiedTokensPerAddress = 256
@@ -198,7 +198,7 @@ export function callerFromClaims(
   try {
     const agent = checkName(sub, 'agent name in "sub"', limits.agentBytes)
     // Conflict detection exempts the writes of Skein's own agents, and an issuer may take `sub` from a user's input.
-    if (isPolicyAgent(agent)) throw new Error(`the agent name ${agent} is reserved`)
+    if (isPolicyAgent(agent) || isReservedAgent(agent)) throw new Error(`the agent name ${agent} is reserved`)
     // All tokens of an agent share one id, so a renewed token keeps its rate limit and its idempotency keys.
     return {
       id: `jwt:${agent}`,

@@ -8,6 +8,7 @@ import { readFileSync, statSync } from 'node:fs'
 import { dirname } from 'node:path'
 import { SkeinError } from '../../base/errors.ts'
 import { limits } from '../../base/limits.ts'
+import { rejectReservedAgent } from '../../base/reserved-keys.ts'
 import { checkName } from '../../crdt/handles/write-settings.ts'
 import { allPermissions, type Caller, type Grant } from './authorize.ts'
 import {
@@ -99,7 +100,7 @@ export class TokenStore {
     allowanceBytes,
     isSession = false,
   }: NewToken): TokenInfo & { readonly token: string } {
-    checkName(agent, 'agent name', limits.agentBytes)
+    rejectReservedAgent(checkName(agent, 'agent name', limits.agentBytes))
     this.#refresh(true)
     const isValid = ({ expiresMs: endMs = Infinity }: TokenInfo): boolean => endMs > this.#now()
     if (this.#stored().filter(isValid).length >= limits.agentTokens) {

@@ -51,7 +51,7 @@ export interface SessionResponses {
 /** The arguments that all writes have in common. */
 export interface WriteRequest extends Omit<
   WriteSettings,
-  'basedOn' | 'allowRaces' | 'deadline' | 'retry' | 'skipsTurn'
+  'basedOn' | 'allowRaces' | 'deadline' | 'retry' | 'skipsTurn' | 'allowReservedAgent'
 > {
   readonly idempotencyKey?: string
   readonly deadline?: number

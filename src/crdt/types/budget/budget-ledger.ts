@@ -185,6 +185,14 @@ function decodeAccount(value: Value | undefined, seq: number): Account | undefin
   return { born, next, granted, revoked, spent, held: reservations, seq }
 }
 
+/** Returns the total that a cell shows as spent, less what it shows as reimbursed. */
+export function spentIn({ path, value }: { readonly path: Path; readonly value: Uint8Array | undefined }): number {
+  const [kind] = asList(valueOfPath(path))
+  const content = value && valueOf({ value })
+  if (kind === 's') return decodeAccount(content, 0)?.spent ?? 0
+  return kind === 'r' && isNonNegativeInteger(content) ? -content : 0
+}
+
 export function encodeTakeover({ to, seq, since, born, next, granted, revoked, spent, carried }: Takeover): Value {
   const summed = carried.born === 0 ? [] : [carried.born, carried.granted, carried.revoked, carried.spent]
   return [originToBytes(to), seq, since, born, next, granted, revoked, spent, ...summed]

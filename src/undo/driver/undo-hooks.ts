@@ -1,0 +1,77 @@
+/** Gives every space the method `undo`. The code that does the work is loaded at its first call. */
+import { checkOptions } from '../../base/check-options.ts'
+import { limits } from '../../base/limits.ts'
+import { undoAgentPrefix } from '../../base/reserved-keys.ts'
+import { check, invalid, object } from '../../base/schema.ts'
+import { checkKey, checkName } from '../../crdt/handles/write-settings.ts'
+import type { SpaceSchemas } from '../../crdt/handles/space-schema-types.ts'
+import type { SpaceHandle } from '../../node/api/space-handle.ts'
+import type { NodeHooks } from '../../node/hooks.ts'
+import type { Space } from '../../replica/space.ts'
+import { undoParameters, type UndoProgress, type UndoReport, type UndoRequest } from '../report.ts'
+import type { UndoHost, UndoRun } from './undo-run.ts'
+
+export interface UndoOptions extends UndoRequest {
+  readonly signal?: AbortSignal
+}
+
+declare module '../../node/api/space-handle.ts' {
+  interface SpaceHandle<Schemas extends SpaceSchemas> {
+    /**
+     * Reverses what one agent has written since a time, and keeps the writes of all others. The report lists what a person
+     * must check. It is safe to repeat or interrupt, and `by: 'undo:NAME'` undoes it in turn. Throws `invalid_operation` if this
+     * node's log does not reach back to `since`.
+     */
+    undo(options: UndoOptions): Promise<UndoReport>
+  }
+}
+
+const optionNames = ['by', 'since', 'key', 'prefix', 'amounts', 'split', 'dryRun', 'timeoutMs', 'signal'] as const
+
+export class Undos implements NodeHooks {
+  readonly spaceMembers: object
+  readonly #host: UndoHost
+  readonly #running = new Map<UndoRun, Space>()
+
+  constructor(host: UndoHost) {
+    this.#host = host
+    const undo = (handle: SpaceHandle, options: UndoOptions): Promise<UndoReport> => this.#undo(handle, options)
+    this.spaceMembers = {
+      undo(this: SpaceHandle, options: UndoOptions) {
+        return undo(this, options)
+      },
+    }
+  }
+
+  progressIn(space: Space): UndoProgress[] {
+    return Array.from(this.#running).flatMap(([run, of]) => (of === space ? [run.progress] : []))
+  }
+
+  async #undo(handle: SpaceHandle, options: UndoOptions): Promise<UndoReport> {
+    const { signal, ...request } = checkOptions(options, optionNames)
+    check(object(undoParameters), request)
+    const { by, since, key, prefix = '', amounts = [], split = false, dryRun = false, timeoutMs } = request
+    checkName(by, 'agent name', limits.agentBytes)
+    checkName(undoAgentPrefix + by, 'name under which the undo writes', limits.agentBytes)
+    if (key !== undefined && request.prefix !== undefined) throw invalid('key', 'must not be given with a prefix')
+    if (key !== undefined) checkKey(key)
+    const { access } = handle
+    access.checkAlive()
+    // Seconds since the epoch, or a duration, would select all of the log.
+    if (since !== 0 && (since < minSinceMs || since > access.nowMs()))
+      throw invalid('since', `must be a past time in milliseconds since the epoch, not ${since}`)
+    if (access.isCatchingUp) await access.caughtUp(signal)
+    const isSelected = (other: string): boolean => (key === undefined ? other.startsWith(prefix) : other === key)
+    const { UndoRun } = await import('./undo-run.ts')
+    const settings = { by, sinceMs: since, isSelected, amounts, split, dryRun, timeoutMs, signal }
+    const run = new UndoRun(this.#host, handle, settings)
+    this.#running.set(run, access.space)
+    try {
+      return await run.run()
+    } finally {
+      this.#running.delete(run)
+    }
+  }
+}
+
+const minSinceMs = Date.UTC(2001, 0)

@@ -1,0 +1,340 @@
+/** Runs one undo: exchanges writes with the other hosts, plans each entry in its turn, and repeats until nothing is left. */
+import { retryWhileBusy } from '../../base/async/timers.ts'
+import { none } from '../../base/collections/short-lists.ts'
+import { dryRun } from '../../base/dry-run.ts'
+import { SkeinError, type ErrorCode } from '../../base/errors.ts'
+import { isReservedKey, taskPrefix } from '../../base/reserved-keys.ts'
+import { conflictsOf } from '../../conflicts/protocol.ts'
+import { isCombinedField } from '../../conflicts/record/combined-fields.ts'
+import { DeclaredFields } from '../../conflicts/resolve/additions.ts'
+import { cellKey } from '../../crdt/change-set.ts'
+import { typeOf } from '../../crdt/types/all-types.ts'
+import { doc } from '../../crdt/types/doc/doc.ts'
+import { text } from '../../crdt/types/text/text.ts'
+import { undecidedRacers, winsKey, winsType } from '../../crdt/wins.ts'
+import type { SpaceHandle } from '../../node/api/space-handle.ts'
+import { changeOf, type Transaction } from '../../node/api/transaction.ts'
+import type { SkeinNode } from '../../node/node.ts'
+import type { Space } from '../../replica/space.ts'
+import type { NodeId } from '../../wire/frame-types.ts'
+import { shareOf, transactionsOf, type Part } from '../batches.ts'
+import { describeFinding, describeSteps, findingOf, heldBack } from '../describe-plan.ts'
+import { planEntry, type EntryPlan } from '../entry-rule.ts'
+import { ReportBuilder } from '../report-builder.ts'
+import type { UndoProgress, UndoReport } from '../report.ts'
+import { undoAgentOf, undoReason } from '../undo-agent.ts'
+import { IncidentLog, type IncidentScope, type TouchedEntry } from './incident-log.ts'
+import { undoTask } from './undo-task.ts'
+
+export type UndoHost = Pick<SkeinNode, 'core' | 'machine' | 'fleet' | 'peers' | 'turnFor'>
+
+export interface UndoSettings extends IncidentScope {
+  readonly amounts: readonly string[]
+  readonly split: boolean
+  readonly dryRun: boolean
+  readonly timeoutMs: number | undefined
+  readonly signal: AbortSignal | undefined
+}
+
+/** The second pass normally writes nothing. If the last still does, something keeps changing the entries. */
+const maxPasses = 4
+
+/** The errors that concern one write, and leave the undo able to go on. */
+const refusals: ReadonlySet<ErrorCode> = new Set([
+  'constraint_violation',
+  'schema_violation',
+  'entry_held',
+  'type_mismatch',
+  'out_of_range',
+  'invalid_operation',
+  'too_large',
+])
+
+/** The parts that one delta writes. */
+interface Unit {
+  readonly parts: readonly Part[]
+  /** The agent wrote other entries in the same transactions, so nothing is written if one needs a person. */
+  readonly isTied: boolean
+  /** One of those others is not selected, or is known to need a person. */
+  readonly isBlocked: boolean
+}
+
+interface PlannedPart extends Part {
+  readonly plan: EntryPlan
+}
+
+export class UndoRun {
+  progress: UndoProgress
+  readonly #host: UndoHost
+  readonly #caller: SpaceHandle
+  readonly #space: Space
+  readonly #settings: UndoSettings
+  readonly #report = new ReportBuilder()
+  #incident: IncidentLog
+  #absent: readonly string[] = none
+
+  constructor(host: UndoHost, caller: SpaceHandle, settings: UndoSettings) {
+    this.#host = host
+    this.#caller = caller
+    this.#space = caller.access.space
+    this.#settings = settings
+    this.#incident = new IncidentLog(this.#space, settings)
+    this.progress = { by: settings.by, pass: 1, stage: 'syncing', done: 0, total: 0 }
+  }
+
+  async run(): Promise<UndoReport> {
+    const report = this.#report
+    const isPreview = this.#settings.dryRun
+    for (let pass = 1; ; pass++) {
+      this.progress = { ...this.progress, pass, stage: 'syncing', done: 0 }
+      const absent = (this.#absent = await this.#exchange())
+      await this.#read(pass === 1)
+      report.beginPass()
+      await this.#undoEntries()
+      const isSettled = isPreview || (report.writtenInPass.size === 0 && !this.#incident.isOutdated)
+      if (!isSettled && pass < maxPasses) continue
+      if (!isSettled) for (const key of report.writtenInPass) report.list(findingOf(key, 'changing'))
+      const { size: touched } = this.#incident.entries
+      return report.finish({ dryRun: isPreview, complete: isSettled && absent.length === 0, absent, touched })
+    }
+  }
+
+  /** Exchanges all writes so far with the members that are present. Returns the names of the hosts that are not. */
+  async #exchange(): Promise<string[]> {
+    const { fleet, peers } = this.#host
+    const { timeoutMs, signal } = this.#settings
+    const absent = fleet.absentMembers(this.#space)
+    const wait = { ...(timeoutMs !== undefined && { timeoutMs }), ...(signal && { signal }) }
+    const late = await fleet.barrier(this.#space, wait, (member) => !absent.includes(member))
+    const hosts = [...absent, ...late].filter((member) => fleet.isHost(member as NodeId))
+    return hosts.map((member) => peers.nameOf(member)).sort()
+  }
+
+  async #read(isFirst: boolean): Promise<void> {
+    this.progress = { ...this.progress, stage: 'reading' }
+    if (!isFirst) await this.#inSlices(this.#incident.catchUp())
+    if (isFirst || this.#incident.isOutdated) {
+      this.#incident = new IncidentLog(this.#space, this.#settings)
+      await this.#inSlices(this.#incident.load())
+    }
+    this.progress = { ...this.progress, stage: 'writing', total: this.#incident.entries.size }
+  }
+
+  async #undoEntries(): Promise<void> {
+    const { entries, ties } = this.#incident
+    const visited = new Set<readonly string[]>()
+    let [batch, share] = [[] as Unit[], 0]
+    // Tasks come first, because a worker may take one at any moment.
+    const { own = none, ordinary = none } = Object.groupBy(entries.keys(), (key) =>
+      isReservedKey(key) ? 'own' : 'ordinary',
+    )
+    for (const key of own) await this.#undoOwnRecord(entries.get(key) as TouchedEntry)
+    await this.#stored()
+    for (const key of ordinary) {
+      const group = this.#settings.split ? [key] : ties.groupOf(key)
+      if (visited.has(group)) continue
+      if (group.length > 1) visited.add(group)
+      for (const unit of await this.#unitsOf(group)) {
+        if ((share += shareOf(unit.parts)) > 1) {
+          await this.#undoBatch(batch)
+          ;[batch, share] = [[], shareOf(unit.parts)]
+        }
+        batch.push(unit)
+      }
+    }
+    await this.#undoBatch(batch)
+    for (const key of ordinary) await this.#undoRest(entries.get(key) as TouchedEntry)
+  }
+
+  async #unitsOf(group: readonly string[]): Promise<Unit[]> {
+    const histories = group.flatMap((key) => this.#incident.entries.get(key)?.history ?? none)
+    const transactions = transactionsOf(histories)
+    const isTied = group.length > 1
+    let isBlocked = histories.length < group.length
+    for (const parts of isTied && transactions.length > 1 ? transactions : none) {
+      await this.#inSlices(this.#incident.catchUp())
+      isBlocked ||= needsPerson(this.#plan(parts))
+    }
+    return transactions.map((parts) => ({ parts, isTied, isBlocked }))
+  }
+
+  /** Takes one turn for all units that have something to write, and writes each in a transaction of its own. */
+  async #undoBatch(batch: readonly Unit[]): Promise<void> {
+    await this.#inSlices(this.#incident.catchUp())
+    this.#catchUpNow()
+    const due: Unit[] = []
+    for (const unit of batch) {
+      const planned = this.#plan(unit.parts)
+      if (this.#settings.dryRun || isHeldBack(unit, planned) || !planned.some(hasWrites)) this.#undoUnit(unit, planned)
+      else due.push(unit)
+    }
+    const keys = new Set(due.flatMap(({ parts }) => parts.map(({ history }) => history.key)))
+    if (keys.size > 0)
+      await this.#inTurn([...keys], () => due.forEach((unit) => this.#undoUnit(unit, this.#plan(unit.parts))))
+    const done = new Set(batch.flatMap(({ parts }) => parts.map(({ history }) => history))).size
+    this.progress = { ...this.progress, done: Math.min(this.progress.done + done, this.progress.total) }
+  }
+
+  /** Calls `write` in a turn on the keys, with the history up to date. Resolves once its writes are stored. */
+  async #inTurn(announced: readonly string[], write: () => void): Promise<void> {
+    const agent = undoAgentOf(this.#settings.by)
+    const { history } = this.#space
+    await retryWhileBusy(async () => {
+      const turn = this.#host.turnFor(this.#space, { operations: [], versions: undefined, announced, agent })
+      let before = Infinity
+      try {
+        for (let pause = turn?.wait(); pause !== undefined; pause = turn?.wait()) await pause
+        this.#checkRunning()
+        this.#catchUpNow()
+        before = history.lastLocalSeq
+        write()
+      } finally {
+        turn?.end(history.lastLocalSeq > before)
+      }
+    })
+    await this.#stored()
+  }
+
+  #stored(): Promise<void> {
+    const { core } = this.#host
+    return core.whenStored(core.batchToAwait(this.#caller.durability))
+  }
+
+  #plan(parts: readonly Part[]): PlannedPart[] {
+    const { by, amounts } = this.#settings
+    const { access } = this.#caller
+    const rules = conflictsOf(this.#host.machine).of(this.#space).rules.set
+    const nowMs = access.nowMs()
+    return parts.map(({ history, cells }) => {
+      const declared = new DeclaredFields(rules, history.key)
+      const plan = planEntry(history, cells, access.entry(history.key, nowMs), {
+        by,
+        nowMs,
+        isAmount: (field) => isCombinedField(amounts, field) || isCombinedField(declared.amounts, field),
+        isLastWriteWins: (field) => declared.isLastWriteWins(field),
+        isRaced: () => undecidedRacers(this.#space.entry(winsKey(history.key)).cells(winsType.id)).length > 0,
+      })
+      return { history, cells, plan }
+    })
+  }
+
+  /** Writes and reports a plan that was made in this step. */
+  #undoUnit(unit: Unit, planned: readonly PlannedPart[]): void {
+    const entryOf = ({ history }: Part): ReturnType<SpaceHandle['entry']> => this.#caller.access.entry(history.key)
+    const writing = planned.filter(hasWrites)
+    const changes = writing.flatMap((part) => describeSteps(entryOf(part), part.plan))
+    if (isHeldBack(unit, planned)) {
+      for (const change of changes) this.#report.list(heldBack(change))
+    } else if (writing.length > 0) {
+      const keys = writing.map(({ history }) => history.key)
+      this.#attempt(keys, (writer) => {
+        if (this.#settings.dryRun || writer.atomically((tx) => this.#stage(tx, writing)).dot !== undefined)
+          this.#report.wrote(keys, changes)
+        else for (const key of keys) this.#report.list(findingOf(key, 'conflict'))
+      })
+    }
+    for (const part of planned)
+      for (const finding of part.plan.findings) this.#report.list(describeFinding(entryOf(part), finding))
+  }
+
+  #stage(tx: Transaction, parts: readonly PlannedPart[]): void {
+    const change = changeOf(tx)
+    for (const { history, plan } of parts) {
+      const { key } = history
+      if (plan.steps.some(({ type }) => typeOf(type)?.overwrites === true)) {
+        change.markRead(key)
+        change.win(key)
+      }
+      for (const { type, path, value, supersedes } of plan.steps)
+        change.repair(this.#space.entry(key), cellKey(type, path), supersedes, value?.value, value?.expires ?? 0)
+      if (plan.increment !== 0) tx.counter(key).incr(plan.increment)
+    }
+  }
+
+  /** Handles what has no cells to restore: the edits of texts and docs, and spending. */
+  async #undoRest({ history: { key }, sinceMs, types, hasLostEdits, spent }: TouchedEntry): Promise<void> {
+    const { by, dryRun: isPreview } = this.#settings
+    if (spent !== 0) this.#report.spent(key, spent)
+    if (hasLostEdits) this.#report.list(findingOf(key, 'not_kept', 'its edits before it deleted the text remain'))
+    if (types.has(doc.id)) this.#report.list(findingOf(key, 'unsupported', 'an edit of a doc'))
+    if (!types.has(text.id)) return
+    if (by.startsWith(undoAgentOf(''))) return this.#report.list(findingOf(key, 'unsupported', 'an undo in a text'))
+    await this.#pause()
+    if (!this.#caller.has(key, 'text')) return
+    const undo = (tx: Pick<Transaction, 'text'>): number =>
+      tx.text(key).undo({ agent: by, since: sinceMs }).result.edits
+    let edits = 0
+    this.#attempt([key], (writer) => (edits = dryRun(writer, undo)))
+    if (edits === 0) return
+    // If an undo on the other side of a partition restored the same words, no later pass could remove the copy.
+    if (this.#absent.length > 0) this.#report.list(findingOf(key, 'postponed'))
+    else if (isPreview) this.#report.wrote([key], [{ key }])
+    else
+      await this.#inTurn([key], () =>
+        this.#attempt([key], (writer) => undo(writer) > 0 && this.#report.wrote([key], [{ key }])),
+      )
+  }
+
+  async #undoOwnRecord(entry: TouchedEntry): Promise<void> {
+    const { key } = entry.history
+    await this.#pause()
+    if (key.startsWith(taskPrefix))
+      await retryWhileBusy(() =>
+        this.#attempt([key], (writer) => undoTask(writer, entry, this.#settings, this.#report)),
+      )
+    else this.#report.list(findingOf(key, 'unsupported', "one of Skein's own records, such as the rules of the space"))
+    this.progress = { ...this.progress, done: this.progress.done + 1 }
+  }
+
+  /** Calls `write` with a handle that has the undo's name. If the write is refused, lists the keys. */
+  #attempt(keys: readonly string[], write: (writer: SpaceHandle) => void): void {
+    const sinceMs = Math.min(...keys.map((key) => (this.#incident.entries.get(key) as TouchedEntry).sinceMs))
+    const writer = this.#caller.withOnly({
+      agent: undoAgentOf(this.#settings.by),
+      reason: undoReason(sinceMs, this.#caller.agent, this.#caller.access.settings.reason),
+      durability: this.#caller.durability,
+      allowReserved: true,
+      allowReservedAgent: true,
+    })
+    try {
+      write(writer)
+    } catch (error) {
+      if (!(error instanceof SkeinError && refusals.has(error.code))) throw error
+      for (const key of keys) this.#report.list(findingOf(key, 'refused', error.message))
+    }
+  }
+
+  /** Reads the few deltas that have arrived since the last pause, so that the history matches the entries. */
+  #catchUpNow(): void {
+    for (const _ of this.#incident.catchUp());
+  }
+
+  async #inSlices(work: Iterable<void>): Promise<void> {
+    await this.#pause()
+    for (const _ of work) await this.#pause()
+  }
+
+  async #pause(): Promise<void> {
+    await this.#host.core.yieldToScheduler('undo')
+    this.#checkRunning()
+  }
+
+  #checkRunning(): void {
+    this.#caller.access.checkAlive()
+    const { signal } = this.#settings
+    if (signal?.aborted === true)
+      throw new SkeinError('aborted', 'the undo was interrupted: repeat it to finish', {}, signal.reason)
+  }
+}
+
+function hasWrites({ plan }: PlannedPart): boolean {
+  return plan.steps.length > 0 || plan.increment !== 0
+}
+
+function needsPerson(planned: readonly PlannedPart[]): boolean {
+  return planned.some(({ plan }) => plan.findings.some(({ cause }) => cause !== 'overwritten'))
+}
+
+function isHeldBack({ isTied, isBlocked }: Unit, planned: readonly PlannedPart[]): boolean {
+  return isBlocked || (isTied && needsPerson(planned))
+}

@@ -1,0 +1,94 @@
+/** The lines of the rule that concern concurrent writes and absent hosts. */
+import { cluster } from '@skein/testing/cluster'
+import { expect, onTestFinished, test } from 'vitest'
+import { nextMillisecond } from '../../test/support/next-millisecond.ts'
+import type { SpaceHandle, UndoOptions, UndoReport } from '../index.ts'
+
+type Write = (left: SpaceHandle, right: SpaceHandle) => unknown
+
+async function incident(prepare: Write) {
+  const fleet = await cluster(2, { node: { durability: 'memory' } })
+  onTestFinished(() => fleet.close())
+  const [left, right] = [fleet.nodes[0].space('s'), fleet.nodes[1].space('s')] as [SpaceHandle, SpaceHandle]
+  await prepare(left, right)
+  await fleet.converged()
+  await nextMillisecond()
+  const since = Date.now()
+  /** Each write is newer than the one before. */
+  async function apart(...writes: readonly Write[]): Promise<void> {
+    await fleet.converged()
+    await fleet.partition([0], [1], { mode: 'reset' })
+    for (const write of writes) {
+      await write(left, right)
+      await nextMillisecond()
+    }
+    await fleet.heal()
+    await fleet.awaitFullMesh()
+    await fleet.converged()
+  }
+  const undo = (space: SpaceHandle, options: Partial<UndoOptions> = {}): Promise<UndoReport> =>
+    space.undo({ by: 'rogue', since, ...options })
+  return { fleet, left, right, apart, undo }
+}
+
+const rogue = (space: SpaceHandle): SpaceHandle => space.as({ agent: 'rogue' })
+
+test('a concurrent value is uncovered, and a displaced or hidden one is listed', async () => {
+  const keys = ['uncovered', 'displaced', 'hidden', 'picked']
+  const { fleet, left, apart, undo } = await incident((space) => keys.map((key) => space.record(key).set({ a: 'old' })))
+  await apart(
+    (space) => [space.record('displaced').set({ a: 'left' }), rogue(space).record('hidden').set({ a: 'BAD' })],
+    (_, space) => keys.map((key) => space.record(key).set({ a: 'right' })),
+    (space) => ['uncovered', 'displaced', 'picked'].map((key) => rogue(space).record(key).set({ a: 'BAD' })),
+  )
+  const { conflicts } = fleet.nodes[0]
+  const picked = (await Array.fromAsync(conflicts.list())).find((conflict) => conflict.keys.includes('picked'))
+  await conflicts.resolve(picked?.id ?? '', {
+    revision: picked?.revision ?? '',
+    choice: { kind: 'pick', side: 'rogue' },
+  })
+  const { review } = await undo(left)
+  expect(keys.map((key) => left.record(key).get().value)).toEqual(keys.map(() => ({ a: 'right' })))
+  expect(review.toSorted((a, b) => a.key.localeCompare(b.key))).toMatchObject([
+    { key: 'displaced', cause: 'rival', before: 'left' },
+    { key: 'hidden', cause: 'conflict' },
+  ])
+  expect(left.read('uncovered')?.conflicts).toBeUndefined()
+})
+
+test('[UN3] undos on both sides of a partition are incomplete, and the next corrects or lists what both reversed', async () => {
+  const { left, apart, undo } = await incident((space) => {
+    space.record('account').set({ n: 100 })
+    space.text('text').append('seven days')
+  })
+  rogue(left).counter('counter').incr(1_000)
+  rogue(left).text('text').replace('seven', 'no')
+  await rogue(left)
+    .record('account')
+    .update(() => ({ n: 5_000 }))
+  const options = { amounts: ['n'], timeoutMs: 100 }
+  await apart(
+    async (space) => expect(await undo(space, options)).toMatchObject({ complete: false, absent: ['node-1'] }),
+    async (_, space) =>
+      expect((await undo(space, options)).review).toMatchObject([{ key: 'text', cause: 'postponed' }]),
+  )
+  expect(await undo(left, { amounts: ['n'] })).toMatchObject({
+    complete: true,
+    review: [{ key: 'account', cause: 'conflict' }],
+  })
+  expect(['counter', 'text', 'account'].map((key) => left.read(key)?.value)).toEqual([0, 'seven days', { n: 100 }])
+})
+
+test('a restored amount is not subtracted on a node where the deletion found nothing to remove', async () => {
+  const { right, apart, undo } = await incident((space) => space.record('account').set({ n: 100 }))
+  await apart(
+    (_, space) => space.record('account').set({ n: 100.5 }),
+    async (space) => {
+      rogue(space).delete('account')
+      await undo(space, { timeoutMs: 100 })
+      await space.record('account').update(() => ({ n: 102 }))
+    },
+  )
+  await undo(right, { amounts: ['n'] })
+  expect(right.record('account').get().value).toEqual({ n: 102 })
+})

@@ -1,0 +1,108 @@
+/** The request for an undo, and what it reports. */
+import { limits } from '../base/limits.ts'
+import { boolean, count, integer, jsonValue, listOf, object, oneOf, string, type ValueOf } from '../base/schema.ts'
+
+/** Why a change is listed. Only `overwritten` needs no person. */
+export const causes = {
+  overwritten: 'another agent has overwritten it',
+  builds_on: 'a later write may build on the damage',
+  lifetime: 'a later write has inherited the lifetime that the agent set, and expires with it',
+  conflict: 'the damage is in an open conflict; decide that, and undo again',
+  rival: 'the agent displaced this value, and a concurrent one has taken its place',
+  created: 'the agent created the record, and another has written to it',
+  reused: 'the agent deleted the entry, and another has created a different one',
+  deleted_counter: 'the counter was deleted, so its right value is unknown',
+  not_kept: 'the log has not kept all that the agent replaced',
+  tied: 'the same transaction wrote an entry that is listed or not selected; split the undo to ignore that',
+  refused: 'the write was refused',
+  unsupported: 'this kind of change cannot be undone',
+  postponed: 'a text is undone only while all hosts are present',
+  changing: 'the agent may still be writing; revoke it, and undo again',
+} as const
+export type Cause = keyof typeof causes
+
+const place = {
+  key: string,
+  'field?': { ...string, description: 'In a record. Dots separate nested names.' },
+}
+
+const change = object({
+  ...place,
+  'from?': { ...jsonValue, description: 'The value that the undo removes.' },
+  'to?': { ...jsonValue, description: 'The value that it restores.' },
+})
+export interface UndoChange extends ValueOf<typeof change> {}
+
+const finding = object({
+  ...place,
+  cause: oneOf(Object.keys(causes) as Cause[]),
+  reason: string,
+  'before?': { ...jsonValue, description: 'The value that the agent replaced.' },
+  'damage?': { ...jsonValue, description: 'The last value that the agent wrote, or its net effect on a counter.' },
+  'now?': jsonValue,
+  'writer?': { ...string, description: 'The other agent that is involved.' },
+})
+export interface UndoFinding extends ValueOf<typeof finding> {}
+
+export const undoReport = object(
+  {
+    dryRun: boolean,
+    complete: {
+      ...boolean,
+      description: 'False if a host is absent or the agent is still writing. The undo must then be repeated.',
+    },
+    absent: { ...listOf(string), description: 'The names of the hosts whose writes may be missing.' },
+    counts: object(
+      {
+        touched: count('The entries that the agent has changed.'),
+        restored: count('The entries that this undo has written, or would write.'),
+        review: integer,
+        overwritten: integer,
+        cancelledTasks: integer,
+        startedTasks: integer,
+      },
+      'Each list has at most 1,000 items. These are the full numbers.',
+    ),
+    changes: listOf(change),
+    review: { ...listOf(finding), description: 'What a person must check.' },
+    overwritten: { ...listOf(finding), description: 'Damage that other agents have replaced with new values.' },
+    cancelledTasks: { ...listOf(string), description: 'The ids of its tasks that had not started.' },
+    startedTasks: {
+      ...listOf(object({ id: string, state: string })),
+      description: 'The tasks that it added and that have started, and those that it worked on.',
+    },
+    spending: { ...listOf(object({ key: string, amount: integer })), description: 'By budget. It is not refunded.' },
+  },
+  'What an undo has restored, and what it has left. A value of over 1 kB is replaced by a note of its size.',
+)
+export interface UndoReport extends ValueOf<typeof undoReport> {}
+
+export const undoProgress = object({
+  by: string,
+  pass: integer,
+  stage: oneOf(['syncing', 'reading', 'writing']),
+  done: count('The entries that this pass has finished.'),
+  total: integer,
+})
+export interface UndoProgress extends ValueOf<typeof undoProgress> {}
+
+export const undoParameters = {
+  by: { ...string, description: 'The agent whose writes are reversed. `undo:NAME` reverses an earlier undo.' },
+  since: count('The start of the incident, in milliseconds since the epoch.'),
+  'key?': { ...string, description: 'Only this entry.' },
+  'prefix?': { ...string, description: 'Only the entries whose keys begin with this.' },
+  'amounts?': {
+    ...listOf(string),
+    maxItems: limits.conflictWrites,
+    description:
+      "Numbers that agents only add to or subtract from, such as `balance`, besides the `fields` of the space's `combine` policies. The agent's share is subtracted. A register is `value`.",
+  },
+  'split?': {
+    ...boolean,
+    description: 'Undo each entry on its own, even if the agent wrote it together with one that cannot be undone.',
+  },
+  'dryRun?': { ...boolean, description: 'Only report what would be done.' },
+  'timeoutMs?': count('How long each pass waits for the other hosts. The default is 10,000.', limits.waitMs),
+}
+const undoRequest = object(undoParameters)
+export interface UndoRequest extends ValueOf<typeof undoRequest> {}

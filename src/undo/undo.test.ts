@@ -1,0 +1,345 @@
+/** The lines of the rule, through `space.undo` on one node. The seeded incidents of `test/fault/undo` add partitions. */
+import { setTimeout as sleep } from 'node:timers/promises'
+import { expect, onTestFinished, test } from 'vitest'
+import { defineSpace, openNode, type SpaceHandle, type UndoOptions, type UndoReport } from '../index.ts'
+
+/** Writes the state from before the incident, and prunes it from the log. */
+async function incident(prepare: (space: SpaceHandle) => unknown, definition = defineSpace({})) {
+  const node = await openNode({ memory: true, agent: 'operator' })
+  onTestFinished(() => node.close())
+  const space = node.space('s', definition) as unknown as SpaceHandle
+  await prepare(space.as({ agent: 'founder' }))
+  await node.prune({ retentionMs: 0, retentionBytes: 0 })
+  await sleep(3)
+  const since = Date.now()
+  const undo = (options: Partial<UndoOptions> = {}): Promise<UndoReport> =>
+    space.undo({ by: 'rogue', since, ...options })
+  const value = (key: string): unknown => space.read(key)?.value
+  return { node, space, since, undo, value, rogue: space.as({ agent: 'rogue' }), good: space.as({ agent: 'good' }) }
+}
+
+const causesOf = (findings: UndoReport['review']): string[] =>
+  findings.map(({ key, field, cause }) => [key, field, cause].filter(Boolean).join(' ')).sort()
+
+const add = (space: SpaceHandle, key: string, by: number): Promise<unknown> =>
+  space.record<{ n: number }>(key).update((old) => ({ n: (old?.n ?? 0) + by }))
+
+const transfer = (space: SpaceHandle, from: string, to: string, amount: number): PromiseLike<unknown> =>
+  space.transact((tx) => {
+    for (const [key, by] of [
+      [from, -amount],
+      [to, amount],
+    ] as const)
+      tx.record(key).set({ n: (tx.record<{ n: number }>(key).get().value?.n ?? 0) + by })
+  })
+
+test('[UN2] every type is restored, a preview and a repetition write nothing, and the undo can be undone', async () => {
+  const { space, rogue, undo, value } = await incident((space) => {
+    for (const key of ['changed', 'deleted']) space.record(key).set({ a: 1, to: { city: 'Oslo', zip: '0150' } })
+    space.register('register').set('right')
+    space.counter('counter').incr(5)
+    space.set('set').add('a', 'b')
+    space.flag('flag').enable()
+    space.list('list').append('a', 'b', 'c')
+    space.log('log').append('a', 'b', 'c')
+  })
+  const keys = ['changed', 'deleted', 'created', 'register', 'counter', 'set', 'flag', 'list', 'log']
+  const right = keys.map(value)
+  rogue.record('changed').replace({ to: 'nowhere', junk: true })
+  rogue.record('deleted').delete()
+  rogue.record('created').set({ a: 1 })
+  rogue.register('register').delete()
+  rogue.record('register').set({ other: 'type' })
+  rogue.counter('counter').incr(1_000)
+  rogue.set('set').removePermanently('a')
+  rogue.set('set').add('x')
+  rogue.flag('flag').disable()
+  rogue.list('list').remove(1, 1)
+  rogue.list('list').move(0, 1)
+  rogue.list('list').append('x')
+  rogue.log('log').appendKeeping(2, 'x')
+  const damaged = keys.map(value)
+
+  const preview = await undo({ dryRun: true })
+  expect(keys.map(value)).toEqual(damaged)
+  expect(preview.changes).toContainEqual({ key: 'counter', from: 1_005, to: 5 })
+  const report = await undo()
+  expect(keys.map(value)).toEqual(right)
+  expect(report).toEqual({ ...preview, dryRun: false })
+  expect(report).toMatchObject({ complete: true, counts: { touched: 9, restored: 9, review: 0 } })
+  expect((await space.history('deleted')).at(-1)).toMatchObject({
+    agent: 'undo:rogue',
+    reason: expect.stringMatching(/by operator/) as string,
+  })
+  expect((await undo()).counts.restored).toBe(0)
+
+  await undo({ by: 'undo:rogue' })
+  expect(keys.map(value)).toEqual(damaged)
+  await undo()
+  expect(keys.map(value)).toEqual(right)
+})
+
+test('a later write stays, and needs a person only if it may build on the damage', async () => {
+  const fields = { plain: 'a', read: 'a', quoted: 'a', number: 1, removed: 'a', twice: 'a', at: 1 }
+  const { rogue, good, undo, value } = await incident(
+    (space) => space.record('r').set(fields),
+    defineSpace({ lastWriteWins: ['at'] }),
+  )
+  rogue.record('r').set({ plain: 'BAD', read: 'BAD', quoted: 'BAD', number: 99, removed: 'BAD', twice: 'BAD', at: 2 })
+  good.record('r').set({ plain: 'new', quoted: 'BAD!', number: 100, twice: 'new', at: 3 })
+  await good.record('r').update(() => ({ read: 'new' }))
+  good.record('r').unset('removed')
+  rogue.record('r').set({ twice: 'WORSE' })
+  const { review, overwritten } = await undo()
+  expect(value('r')).toEqual({ plain: 'new', read: 'new', quoted: 'BAD!', number: 100, twice: 'new', at: 3 })
+  expect(causesOf(review)).toEqual(['r number builds_on', 'r quoted builds_on', 'r read builds_on'])
+  expect(causesOf(overwritten)).toEqual([
+    'r at overwritten',
+    'r plain overwritten',
+    'r removed overwritten',
+    'r twice overwritten',
+  ])
+  expect(review).toContainEqual(expect.objectContaining({ before: 1, damage: 99, now: 100, writer: 'good' }))
+})
+
+test('a doubtful value that an undo has restored stays doubtful in later writes', async () => {
+  const { rogue, good, undo } = await incident((space) => space.record('r').set({ n: 100 }))
+  rogue.delete('r')
+  await add(good, 'r', 8)
+  rogue.delete('r')
+  await undo({ amounts: ['n'] })
+  await add(good, 'r', 5)
+  expect((await undo({ amounts: ['n'] })).review).toMatchObject([{ cause: 'builds_on', before: 100, now: 13 }])
+})
+
+test('what another agent deleted stays deleted, and what it wrote to a created record stays', async () => {
+  const { rogue, good, undo, value } = await incident((space) => {
+    for (const key of ['deleted', 'reused']) space.record(key).set({ a: 1, b: 2 })
+    space.counter('counter').incr(5)
+  })
+  rogue.record('deleted').unset('a')
+  good.record('deleted').delete()
+  rogue.record('reused').delete()
+  good.register('reused').set('new')
+  rogue.record('created').set({ a: 'BAD' })
+  good.record('created').set({ b: 'new' })
+  rogue.counter('counter').delete()
+  const { review } = await undo()
+  expect(['deleted', 'reused', 'created'].map(value)).toEqual([undefined, 'new', { a: 'BAD', b: 'new' }])
+  expect(causesOf(review)).toEqual(['counter deleted_counter', 'created created', 'reused reused'])
+})
+
+test("the agent's share is subtracted from an amount, unless a later write is no addition", async () => {
+  const policies = [{ name: 'sums', resolution: 'combine', fields: ['n'], prefix: 'declared' }] as const
+  const keys = ['declared', 'named', 'reset', 'zeroed', 'huge']
+  const { rogue, good, undo, value } = await incident(
+    (space) => keys.map((key) => space.record(key).set({ n: 10.1 })),
+    defineSpace({ policies }),
+  )
+  for (const key of keys) rogue.record(key).set({ n: key === 'huge' ? 1e20 : 5_000.7 })
+  for (const key of keys) await add(good, key, 0.2 + (key === 'huge' ? 1e5 : 0))
+  good.record('reset').set({ n: 7 })
+  await good.record('zeroed').update(() => ({ n: 0 }))
+  expect(causesOf((await undo()).review)).toContain('named n builds_on')
+  expect(value('declared')).toEqual({ n: 10.3 })
+  const { review } = await undo({ amounts: ['n'] })
+  expect(['named', 'reset', 'zeroed'].map(value)).toEqual([{ n: 10.3 }, { n: 7 }, { n: 0 }])
+  expect(causesOf(review)).toEqual(['huge n builds_on', 'reset n builds_on', 'zeroed n builds_on'])
+})
+
+test('a transaction is undone whole or not at all, unless it is split', async () => {
+  const keys = ['a', 'b', 'c', 'd']
+  const { rogue, good, undo, value } = await incident((space) => keys.map((key) => space.record(key).set({ n: 100 })))
+  const balances = (): unknown[] => keys.map((key) => (value(key) as { n: number }).n)
+  await transfer(rogue, 'a', 'b', 50)
+  await transfer(rogue, 'c', 'd', 50)
+  await add(good, 'b', 1)
+  expect(causesOf((await undo({ key: 'c' })).review)).toEqual(['c n tied'])
+  expect(causesOf((await undo()).review)).toEqual(['a n tied', 'b n builds_on'])
+  expect(balances()).toEqual([50, 151, 100, 100])
+  await undo({ split: true })
+  expect(balances()).toEqual([100, 151, 100, 100])
+})
+
+test('a held transaction lists all its fields, and writes that were merely sent together are not held', async () => {
+  const { rogue, good, undo, value } = await incident((space) =>
+    ['a', 'b', 'c', 'd'].map((key) => space.record(key).set({ n: 1 })),
+  )
+  await rogue.transact((tx) =>
+    ['a', 'b'].forEach((key) => tx.record(key).get().exists && tx.record(key).set({ n: 9, junk: 1 })),
+  )
+  rogue.atomically((tx) => ['c', 'd'].forEach((key) => tx.record(key).set({ n: 9 })))
+  for (const key of ['a', 'c']) await add(good, key, 1)
+  expect(causesOf((await undo()).review)).toEqual([
+    'a junk tied',
+    'a n builds_on',
+    'b junk tied',
+    'b n tied',
+    'c n builds_on',
+  ])
+  expect(value('d')).toEqual({ n: 1 })
+})
+
+test('a transaction or an entry that is too large for one delta is undone in parts', async () => {
+  const items = Array.from({ length: 12_000 }, (_, at) => at)
+  const keys = items.slice(0, 300).map((at) => `r/${at}`)
+  const { rogue, undo, value } = await incident((space) => {
+    for (let at = 0; at < items.length; at += 2_000) space.log('log').append(...items.slice(at, at + 2_000))
+    for (const key of keys) space.register(key).set(key.padEnd(5_000))
+  })
+  rogue.log('log').delete()
+  await rogue.transact((tx) => keys.forEach((key) => tx.register(key).get().exists && tx.delete(key)))
+  expect((await undo()).counts).toMatchObject({ restored: 301, review: 0 })
+  expect(value('log')).toEqual(items)
+  expect(keys.map(value)).toEqual(keys.map((key) => key.padEnd(5_000)))
+})
+
+test('an entry of which the log has not kept all values is listed', async () => {
+  const { rogue, undo } = await incident((space) => {
+    for (let at = 0; at < 25; at++) space.log('log').append('x'.repeat(200_000))
+  })
+  rogue.log('log').delete()
+  expect(causesOf((await undo()).review)).toEqual(['log not_kept'])
+})
+
+test('a value keeps its expiry, and one that has expired does not come back', async () => {
+  const { space, rogue, undo, value } = await incident((space) => {
+    space.register('lasting').set('right', { ttlMs: 3_600_000 })
+    space.register('brief').set('right', { ttlMs: 300 })
+    space.register('permanent').set('right')
+  })
+  const expiry = (): unknown => space.entry('lasting').cells(1).get('\xc0')[0]?.expires
+  const before = expiry()
+  for (const key of ['lasting', 'brief']) rogue.register(key).set('BAD')
+  rogue.register('permanent').set('BAD', { ttlMs: 1 })
+  await sleep(320)
+  await undo()
+  expect(['lasting', 'brief', 'permanent'].map(value)).toEqual(['right', undefined, 'right'])
+  expect(expiry()).toBe(before)
+})
+
+test('a write that met an expiring or expired value of the agent is no deletion, and an inherited lifetime is listed', async () => {
+  const keys = ['expiring', 'expired']
+  const { rogue, good, undo, value } = await incident((space) => keys.map((key) => space.record(key).set({ a: 1 })))
+  rogue.record('expiring').replace({ junk: 1 }, { ttlMs: 3_600_000 })
+  rogue.record('expired').replace({ junk: 1 }, { ttlMs: 1 })
+  // The node must not get to remove the expired value first.
+  for (const endMs = Date.now() + 3; Date.now() < endMs;);
+  for (const key of keys) good.record(key).set({ b: 2 })
+  expect(causesOf((await undo()).review)).toEqual(['expiring b lifetime'])
+  expect(keys.map(value)).toEqual(keys.map(() => ({ a: 1, b: 2 })))
+})
+
+test('edits of a text are undone, a deleted text or doc comes back, and the rest is listed', async () => {
+  const { rogue, good, undo, value } = await incident((space) => {
+    for (const key of ['edited', 'deleted', 'both']) space.text(key).append('Pay within 7 days.')
+    for (const key of ['doc', 'deleted-doc']) space.doc(key).set(['a'], 1)
+  })
+  for (const key of ['edited', 'both']) rogue.text(key).replace('7', '300')
+  good.text('edited').append(' Signed.')
+  for (const key of ['deleted', 'both', 'deleted-doc']) rogue.delete(key)
+  rogue.text('scratch').append('BAD')
+  rogue.delete('scratch')
+  rogue.doc('doc').set(['a'], 2)
+  const { review } = await undo()
+  expect(['edited', 'deleted', 'both', 'deleted-doc', 'scratch'].map(value)).toEqual([
+    'Pay within 7 days. Signed.',
+    'Pay within 7 days.',
+    'Pay within 300 days.',
+    { a: 1 },
+    undefined,
+  ])
+  expect(causesOf(review)).toEqual(['both not_kept', 'doc unsupported'])
+  good.text('deleted').append(' Signed.')
+  expect((await undo()).counts.restored).toBe(0)
+  expect(value('deleted')).toBe('Pay within 7 days. Signed.')
+})
+
+test('tasks that have not started are cancelled, and the others are listed with the spending', async () => {
+  const { space, rogue, good, undo } = await incident((space) => {
+    space.budget('tokens').grant(1_000)
+    space.budget('tokens').spend(7)
+  })
+  await rogue.tasks.add('mail/started', { input: 1 })
+  await good.tasks.next(['mail'])
+  await rogue.tasks.add('mail/waiting', { input: 2 })
+  await rogue.tasks.add('pay/unapproved', { input: 3, approve: true })
+  await good.tasks.add('mail/good', { input: 4 })
+  rogue.budget('tokens').spend(300)
+  good.budget('tokens').spend(11)
+  rogue.budget('tokens').spend(20)
+  const states = async (): Promise<unknown[]> =>
+    Promise.all(['mail/waiting', 'pay/unapproved', 'mail/good'].map(async (id) => (await space.tasks.get(id))?.state))
+  await undo({ dryRun: true })
+  expect(await states()).toEqual(['ready', 'escalated', 'ready'])
+  expect(await undo()).toMatchObject({
+    complete: true,
+    review: [],
+    cancelledTasks: ['mail/waiting', 'pay/unapproved'],
+    startedTasks: [{ id: 'mail/started', state: 'running' }],
+    spending: [{ key: 'tokens', amount: 320 }],
+  })
+  expect(await states()).toEqual(['cancelled', 'cancelled', 'ready'])
+  expect(await undo({ by: 'undo:rogue' })).toMatchObject({ complete: true, review: [] })
+  expect(await states()).toEqual(['ready', 'escalated', 'ready'])
+  await undo()
+  expect(await states()).toEqual(['cancelled', 'cancelled', 'ready'])
+})
+
+test('a write that a rule refuses is listed, and the rest is undone', async () => {
+  const rules = [{ rule: 'unique', name: 'one owner', prefix: 'user/', field: 'mail' }] as const
+  const { rogue, good, undo, value } = await incident((space) => {
+    space.record('user/1').set({ mail: 'a' })
+    space.record('user/2').set({ mail: 'b' })
+  }, defineSpace({ rules }))
+  for (const key of ['user/1', 'user/2']) rogue.delete(key)
+  good.record('user/3').set({ mail: 'a' })
+  expect(causesOf((await undo()).review)).toEqual(['user/1 refused'])
+  expect(['user/1', 'user/2'].map(value)).toEqual([undefined, { mail: 'b' }])
+})
+
+test('a later start does not reverse an earlier undo, nor widen the undo of other entries', async () => {
+  const { rogue, undo, value } = await incident((space) => ['a', 'b'].map((key) => space.register(key).set('right')))
+  for (const key of ['a', 'b']) rogue.register(key).set('early')
+  await sleep(3)
+  const since = Date.now()
+  await undo({ key: 'a' })
+  rogue.register('b').set('late')
+  await undo({ since })
+  expect(['a', 'b'].map(value)).toEqual(['right', 'early'])
+})
+
+test('an interrupted undo is finished by repeating it, and lets other work run', async () => {
+  const keys = Array.from({ length: 3_000 }, (_, at) => `c/${at}`)
+  const { space, rogue, undo, value } = await incident(() => undefined)
+  for (const key of keys) rogue.counter(key).incr(5)
+  const stop = new AbortController()
+  const watch = space.watch({ prefix: 'c/' })
+  const interrupted = undo({ signal: stop.signal })
+  for await (const _ of watch) break
+  stop.abort()
+  await expect(interrupted).rejects.toMatchObject({ code: 'aborted' })
+  expect(new Set(keys.map(value))).toEqual(new Set([0, 5]))
+  await undo()
+  expect(new Set(keys.map(value))).toEqual(new Set([0]))
+})
+
+test('an agent that keeps writing leaves the undo incomplete', async () => {
+  const { node, space, rogue, undo } = await incident(() => undefined)
+  rogue.register('r').set(0)
+  // It writes again before each pass.
+  const barrier = node.fleet.barrier.bind(node.fleet)
+  node.fleet.barrier = (...args) => (rogue.register('r').set(space.version('r')), barrier(...args))
+  expect(await undo()).toMatchObject({ complete: false, review: [{ key: 'r', cause: 'changing' }] })
+})
+
+test('[UN3][UN4] it refuses a time that the log does not reach, and no caller may use its name', async () => {
+  const { space, since, undo } = await incident((space) => space.register('r').set(1))
+  await expect(undo({ since: since - 60_000 })).rejects.toMatchObject({
+    code: 'invalid_operation',
+    message: expect.stringMatching(/does not reach back/) as string,
+  })
+  await expect(undo({ since: Math.floor(since / 1000) })).rejects.toThrow(/milliseconds since the epoch/)
+  expect(() => space.as({ agent: 'undo:rogue' }).register('r').set(2)).toThrow(/reserved/)
+  expect(() => space.as({ allowReservedAgent: true })).toThrow(/allowReservedAgent/)
+})
