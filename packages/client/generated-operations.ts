@@ -62,6 +62,7 @@ export const reads: ReadonlySet<unknown> = new Set([
   'task',
   'taskCounts',
   'timeline',
+  'undoProgress',
   'verify',
   'verifyAudit',
   'verifyTask',
@@ -80,6 +81,7 @@ export const idempotentChanges: ReadonlySet<unknown> = new Set([
   'lastWriteWins',
   'nextTask',
   'setPresence',
+  'undo',
 ])
 
 /** The writes that a node recognizes by their number in the session. */

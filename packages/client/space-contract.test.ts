@@ -109,6 +109,23 @@ async function setUpFor(kind: Kind, size: number) {
 function scenarios(kind: Kind): void {
   const setUp = (size: number = 1) => setUpFor(kind, size)
 
+  test("an undo reverses one agent's writes, after a preview that changes nothing", async () => {
+    await using it = await setUp()
+    const [ada, rogue] = [await it.open('ada'), await it.open('rogue')]
+    await ada.record('r').set({ stage: 'lead', credits: 100 })
+    const since = Date.now()
+    await rogue.record('r').set({ stage: 'lost', credits: 0 })
+    await ada.record('r').update(() => ({ credits: 5 }))
+    const preview = await ada.undo({ by: 'rogue', since, dryRun: true })
+    expect(preview.changes).toEqual([{ key: 'r', field: 'stage', from: 'lost', to: 'lead' }])
+    expect(preview.review).toMatchObject([{ field: 'credits', cause: 'builds_on', before: 100, damage: 0, now: 5 }])
+    expect(await ada.undo({ by: 'rogue', since, key: 'r', amounts: ['credits'] })).toMatchObject({
+      complete: true,
+      review: [],
+    })
+    expect((await ada.record('r').get()).value).toEqual({ stage: 'lead', credits: 105 })
+  })
+
   test('an entry that does not exist reads as the empty value of its type', async () => {
     await using it = await setUp()
     const ada = await it.open('ada')

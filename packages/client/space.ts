@@ -17,6 +17,8 @@ import type {
   QueryPage,
   SpaceSchemas,
   TaskQueue,
+  UndoOptions,
+  UndoReport,
   WatchOptions,
 } from '@skein/core'
 import {
@@ -162,6 +164,17 @@ export class ClientSpace<Schemas extends SpaceSchemas = SpaceSchemas> extends Ha
     const { agent, reason } = this.access.settings
     this.access.checkWaiting()
     return call(this.access.session, 'purgeAll', { space: this.name, keys, prefixes, agent, reason, ...rest }, signal)
+  }
+
+  /**
+   * Reverses what one agent has written since a time, and keeps the writes of all others. The report lists what a person
+   * must check. It requires `admin`, and is safe to repeat or interrupt. Throws `invalid_operation` if the node's log does not
+   * reach back to `since`.
+   */
+  async undo({ signal, ...request }: UndoOptions): Promise<UndoReport> {
+    this.access.checkWaiting()
+    const { agent, reason } = this.access.settings
+    return call(this.access.session, 'undo', { ...request, space: this.name, agent, reason }, signal)
   }
 
   /** Watches the changes to one entry. */

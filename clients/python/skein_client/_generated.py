@@ -119,6 +119,8 @@ REPETITION: Final[Mapping[str, Repetition]] = {
     "taskCounts": "read",
     "timeline": "read",
     "transact": "numbered",
+    "undo": "idempotent",
+    "undoProgress": "read",
     "verify": "read",
     "verifyAudit": "read",
     "verifyTask": "read",

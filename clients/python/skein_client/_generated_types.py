@@ -136,7 +136,9 @@ __all__ = [
     "SpaceVerdictPeer",
     "SpacesNotHeld",
     "Spend",
+    "Spending",
     "StaleRule",
+    "StartedTask",
     "StoredMemory",
     "TakenTask",
     "Task",
@@ -153,6 +155,10 @@ __all__ = [
     "TransactResponse",
     "TransitionRule",
     "Triage",
+    "UndoChange",
+    "UndoCounts",
+    "UndoFinding",
+    "UndoReport",
     "UniqueRule",
     "Visibility",
     "WatchEvent",
@@ -696,6 +702,77 @@ class PurgeResult(Outcome):
     """Set if the purge is incomplete: the number of budgets under the prefixes, which cannot be deleted."""
     done: list[str]
     waiting: list[str]
+
+
+class UndoCounts(View):
+    """Each list has at most 1,000 items. These are the full numbers."""
+
+    touched: int
+    """The entries that the agent has changed."""
+    restored: int
+    """The entries that this undo has written, or would write."""
+    review: int
+    overwritten: int
+    cancelled_tasks: int
+    started_tasks: int
+
+
+class UndoChange(View):
+    key: str
+    field: str | None
+    """In a record. Dots separate nested names."""
+    from_: Any
+    """The value that the undo removes."""
+    to: Any
+    """The value that it restores."""
+
+
+class UndoFinding(View):
+    key: str
+    field: str | None
+    """In a record. Dots separate nested names."""
+    cause: Literal["overwritten", "builds_on", "conflict", "rival", "created", "reused", "deleted_counter", "not_kept", "tied", "refused", "unsupported", "postponed", "changing"]
+    reason: str
+    before: Any
+    """The value that the agent replaced."""
+    damage: Any
+    """The last value that the agent wrote, or its net effect on a counter."""
+    now: Any
+    writer: str | None
+    """The other agent that is involved."""
+
+
+class StartedTask(View):
+    id: str
+    state: str
+
+
+class Spending(View):
+    key: str
+    amount: int
+
+
+class UndoReport(Outcome):
+    """What an undo has restored, and what it has left. A value of over 1 kB is replaced by a note of its size."""
+
+    dry_run: bool
+    complete: bool
+    """False if a host is absent or the agent is still writing. The undo must then be repeated."""
+    absent: list[str]
+    """The names of the hosts whose writes may be missing."""
+    counts: UndoCounts
+    """Each list has at most 1,000 items. These are the full numbers."""
+    changes: list[UndoChange]
+    review: list[UndoFinding]
+    """What a person must check."""
+    overwritten: list[UndoFinding]
+    """Damage that other agents have replaced with new values."""
+    cancelled_tasks: list[str]
+    """The ids of its tasks that had not started."""
+    started_tasks: list[StartedTask]
+    """The tasks that it added and that have started, and those that it worked on."""
+    spending: list[Spending]
+    """By budget. It is not refunded."""
 
 
 class Reservation(View):

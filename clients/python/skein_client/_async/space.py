@@ -107,6 +107,30 @@ class AsyncSpace(HasScope, AsyncEntries):
         """
         return types.PurgeResult(await purge(self._access, keys, prefixes, options))
 
+    async def undo(
+        self,
+        *,
+        by: str,
+        since: int,
+        key: str | None = None,
+        prefix: str | None = None,
+        amounts: Sequence[str] = (),
+        split: bool = False,
+        dry_run: bool = False,
+        timeout_ms: int | None = None,
+    ) -> types.UndoReport:
+        """
+        Reverses what the agent `by` has written since a time, in milliseconds since the epoch, and keeps the writes of
+        all others. The report lists what a person must check. It requires `admin`, and is safe to repeat or interrupt.
+        Fails with the code `invalid_operation` if the log does not reach back to `since`.
+        """
+        if isinstance(amounts, str):
+            raise TypeError("amounts must be a list of field names")
+        selection = {"by": by, "since": since, "key": key, "prefix": prefix, "amounts": [*amounts], "split": split}
+        author = {"agent": self._scope.agent, "reason": self._scope.settings.get("reason")}
+        response = await self._access.request("undo", **selection, **author, dryRun=dry_run, timeoutMs=timeout_ms)
+        return types.UndoReport(response)
+
     @listing
     async def entries(self, prefix: str = "", *, limit: int | None = None) -> AsyncIterator[types.Entry]:
         """Yields the entries under a prefix in key order, page by page. To select records by fields, use `query`."""
