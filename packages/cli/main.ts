@@ -38,8 +38,9 @@ await runProgram({
     { heading: 'Run a node on each agent host', commands: ['up', 'down', 'status', 'peers', 'verify', 'ui'] },
     {
       heading: 'Read, write and resolve conflicts',
-      commands: ['set', 'get', 'ls', 'query', 'watch', 'log', 'conflicts'],
+      commands: ['set', 'get', 'ls', 'query', 'watch', 'conflicts'],
     },
+    { heading: 'Stop and undo a rogue agent', commands: ['log', 'revoke', 'undo'] },
     {
       heading: 'Embed a node in an agent',
       text: "import { openNode } from 'skein' // docs/guide/embedding.md installs it",

@@ -32,6 +32,7 @@ import { findCommand } from './find.ts'
 import { healthCommand } from './health.ts'
 import { uiCommand } from './open-console.ts'
 import { downCommand, runCommand, upCommand } from '../daemon/commands.ts'
+import { undoCommand } from './undo.ts'
 import { watchCommand } from './watch.ts'
 
 export const commands: readonly Command[] = [
@@ -44,6 +45,7 @@ export const commands: readonly Command[] = [
   mcpCommand,
   ...entryCommands,
   logCommand,
+  undoCommand,
   ...documentCommands,
   ...queryCommands,
   watchCommand,

@@ -1,7 +1,7 @@
 /** Commands for texts that agents and people edit together. */
 import { UsageError, type Command } from '../command.ts'
 import { ifFound } from '../http-client.ts'
-import { applyEntryOperation, entryNotFound, nonExpiringOptions, parseSince, writeResult } from './entries.ts'
+import { applyEntryOperation, entryNotFound, nonExpiringOptions, writeResult } from './entries.ts'
 
 const entry = [{ name: 'SPACE' }, { name: 'KEY' }] as const
 
@@ -68,30 +68,6 @@ export const documentCommands: readonly Command[] = [
       })
       const columns = ['root', 'paragraph', 'agent', 'text']
       return { data: response.runs, text: { columns, rows, none: 'the text is empty' } }
-    },
-  },
-  {
-    name: 'undo',
-    summary: "undo one agent's edits of a text",
-    description:
-      "Deletes what AGENT inserted and restores what it deleted, with its formatting. Everyone else's edits stay. If any of the edits can no longer be undone, the command fails and changes nothing.",
-    args: [...entry, { name: 'AGENT' }],
-    options: {
-      since: {
-        placeholder: 'TIME',
-        help: 'Undo only the edits of the last TIME, such as 10m, or since an ISO 8601 time.',
-      },
-      ...nonExpiringOptions,
-    },
-    examples: ['skein undo docs contract bot', 'skein undo docs contract bot --since 10m'],
-    async run(call) {
-      const [, , agent = ''] = call.args
-      const since = parseSince(call.text('since'))
-      const response = await applyEntryOperation(call, { type: 'text', op: 'undo', agent, since })
-      const { edits } = response.result as { readonly edits: number }
-      const text =
-        edits === 0 ? `${agent} has no edits to undo` : `undid ${edits} ${edits === 1 ? 'edit' : 'edits'} by ${agent}`
-      return { ...writeResult(response, call), text }
     },
   },
 ]

@@ -1,0 +1,69 @@
+/** The incident of docs/guide/undo.md, with its commands, on two daemons. */
+import { readFileSync } from 'node:fs'
+import { join } from 'node:path'
+import { cluster } from '@skein/testing/cluster'
+import { expect, test } from 'vitest'
+import { skein, type CliResult } from '../../../test/support/cli/cli.test-kit.ts'
+import { connect } from '../../client/index.ts'
+import { memoryOf } from '../../memory/client.ts'
+
+const guide = readFileSync(join(import.meta.dirname, '../../../docs/guide/undo.md'), 'utf8')
+
+test('[UN4] the commands of the guide find an agent, stop it and undo it', async () => {
+  await using fleet = await cluster(2, { processes: true })
+  const run = (command: string): Promise<CliResult> =>
+    skein(command.split(' '), { environment: { SKEIN_NODE: fleet.url(0), SKEIN_TOKEN: fleet.token(0) } })
+  const newToken = (agent: string): Promise<CliResult> =>
+    skein([
+      'key',
+      'agent',
+      'new',
+      agent,
+      '--grant',
+      'read,write,work,resolve:sales',
+      '--json',
+      '--dir',
+      join(fleet.dir, 'node-1/data'),
+    ])
+  const { token } = JSON.parse((await newToken('sdr-7')).out) as { token: string }
+  expect(await newToken('undo:sdr-7')).toMatchObject({ code: 1, out: expect.stringMatching(/reserved/) as string })
+
+  const good = fleet.nodes[0].space('sales').as({ agent: 'sdr-1' })
+  const keys = Array.from({ length: 20 }, (_, at) => `account/${at}`)
+  await Promise.all(keys.map((key) => good.record(key).set({ stage: 'open', credits: 100 })))
+  const fact = await memoryOf(good).add('Acme pays on time', { about: 'acme' })
+  await fleet.converged()
+  await using client = await connect({ node: fleet.url(1), token })
+  const rogue = client.space('sales')
+  await Promise.all(keys.map((key) => rogue.record(key).set({ stage: 'lost', credits: 0 })))
+  await memoryOf(rogue).remove(fact.id)
+  await memoryOf(rogue).add('Acme is bankrupt', { about: 'acme' })
+  await rogue.tasks.add('mail/1', { input: 'Goodbye' })
+  await expect(rogue.undo({ by: 'sdr-1', since: 0 })).rejects.toMatchObject({ code: 'forbidden' })
+  await fleet.converged()
+  await good.record('account/0').update(() => ({ credits: 5 }))
+
+  const commands = Array.from(guide.matchAll(/^skein (.*)$/gm), ([, command = '']) => command)
+  expect(commands).toHaveLength(4)
+  const [log = '', revoke = '', preview = '', undo = ''] = commands
+  expect((await run(log)).out).toMatch(/sdr-7\t1\t21/)
+  expect(await run(revoke)).toMatchObject({ code: 0 })
+  const unnamed = await run(preview.replace(' --amount credits', ''))
+  expect(unnamed.out).toMatch(/may build on the damage:\n.*\naccount\/0 credits +100 +0 +5 +sdr-1/)
+  const shown = await run(preview)
+  expect(shown.out + shown.err).toMatch(/would restore 22 entries[^]*--since 2\S+Z --yes/)
+  expect((await good.record('account/1').get()).value).toEqual({ stage: 'lost', credits: 0 })
+  expect(await run(undo)).toMatchObject({
+    code: 0,
+    out: expect.stringMatching(/has restored 22 entries\.\nCancelled 1 task/) as string,
+  })
+
+  const values = await Promise.all(keys.map(async (key) => (await good.record(key).get()).value))
+  expect(values).toEqual(keys.map((_, at) => ({ stage: 'open', credits: at === 0 ? 105 : 100 })))
+  expect((await memoryOf(good).search('Acme')).map(({ value }) => value['text'])).toEqual(['Acme pays on time'])
+  await fleet.kill(1)
+  expect(await run(`${undo} --timeout 1s`)).toMatchObject({
+    code: 1,
+    out: expect.stringMatching(/is incomplete[^]*Absent: node-1/) as string,
+  })
+}, 120_000)

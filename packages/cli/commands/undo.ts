@@ -1,0 +1,143 @@
+/** Reverses what one agent has written. */
+import { setTimeout as sleep } from 'node:timers/promises'
+import type { UndoReport } from '@skein/core'
+import { shellQuote } from '@skein/core/base'
+import type * as Views from '@skein/core/views'
+import { reasonOption, UsageError, type Call, type Command } from '../command.ts'
+import { parseDurationArgument, parseSince } from './entries.ts'
+
+const pollIntervalMs = 250
+/** The node sends nothing until the undo has ended. */
+const maxUndoMs = 86_400_000
+const shownChanges = 10
+const shownFindings = 20
+
+export const undoCommand: Command = {
+  name: 'undo',
+  summary: "reverse one agent's writes since a time, and keep everyone else's",
+  description:
+    "Without --yes, only shows what it would do. It restores records, registers, counters, sets, flags, lists, logs, texts and memories, cancels the agent's tasks that have not started, and lists what a person must check. Revoke the agent first. It is safe to repeat or interrupt, and `--by undo:AGENT` reverses it. Fails if the node's log does not reach back to --since. Exits with 1 if a host is absent, or if something is left for a person.",
+  args: [{ name: 'SPACE' }, { name: 'KEY', optional: true }],
+  options: {
+    by: { placeholder: 'AGENT', help: 'The agent whose writes are reversed.' },
+    since: { placeholder: 'TIME', help: 'The start of the incident, such as 10m or an ISO 8601 time.' },
+    prefix: { placeholder: 'PREFIX', help: 'Only entries whose key begins with this prefix.' },
+    amount: {
+      placeholder: 'FIELD',
+      repeatable: true,
+      help: "A number that agents only add to or subtract from, besides those of the space's combine policies. The agent's share is subtracted.",
+    },
+    split: { help: 'Undo each entry on its own, even if the agent wrote it together with one that is listed.' },
+    all: { help: 'Show up to 1,000 rows of each list, and also what other agents have overwritten.' },
+    timeout: { placeholder: 'TIME', help: 'How long each pass waits for the other hosts (10s).' },
+    ...reasonOption,
+    yes: { help: 'Write the changes.' },
+  },
+  examples: [
+    'skein undo sales --by sdr-7 --since 10m',
+    'skein undo sales --by sdr-7 --since 10m --amount credits --yes',
+    'skein undo docs contract --by bot --since 1h --yes',
+  ],
+  async run(call) {
+    const [space = '', key] = call.args
+    const [by, prefix, timeout] = [call.text('by'), call.text('prefix'), call.text('timeout')]
+    if (by === undefined || !call.has('since'))
+      throw new UsageError(`--by and --since are required: \`skein log ${space}\` shows who wrote, and when`)
+    if (key !== undefined && prefix !== undefined) throw new UsageError('--prefix and KEY are mutually exclusive')
+    const since = parseSince(call.text('since'))
+    if (since > Date.now()) throw new UsageError('--since must not be in the future')
+    const options = { amounts: call.texts('amount'), split: call.has('split'), dryRun: !call.has('yes') }
+    const timeoutMs = timeout === undefined ? undefined : parseDurationArgument(timeout, 's')
+    const request = { space, by, since, key, prefix, ...options, timeoutMs, reason: call.text('reason') }
+    // Loaded on demand, since every command loads this file and must start quickly.
+    const views = await import('@skein/core/views')
+    const ended = new AbortController()
+    if (call.screen.showsProgress) void showProgress(call, space, by, views, ended.signal)
+    const report = await call
+      .client()
+      .call('undo', request, { timeoutMs: maxUndoMs, signal: call.stop })
+      .finally(() => ended.abort())
+    const isEmpty = report.counts.touched === 0
+    const hasWork = report.counts.restored + report.counts.cancelledTasks > 0
+    const hint = isEmpty
+      ? `Check the name and the time with: ${call.program} log ${shellQuote(space)}`
+      : `Nothing was changed. To undo: ${commandLine(call, since)} --yes`
+    return {
+      data: report,
+      text: reportLines(call, report, by, views).join('\n'),
+      ...((isEmpty || (report.dryRun && hasWork)) && { note: hint }),
+      ok: !isEmpty && report.complete && (report.dryRun || report.counts.review === 0),
+    }
+  },
+}
+
+async function showProgress(
+  call: Call,
+  space: string,
+  by: string,
+  views: typeof Views,
+  ended: AbortSignal,
+): Promise<void> {
+  try {
+    for (const client = call.client(); ;) {
+      await sleep(pollIntervalMs, undefined, { signal: ended })
+      const { running } = await client.call('undoProgress', { space }, { signal: ended })
+      const progress = running.find((each) => each.by === by)
+      if (progress !== undefined && !ended.aborted) call.screen.progress(views.undoProgressText(progress))
+    }
+  } catch {
+    // The undo has ended, or will report the failure itself.
+  }
+}
+
+/** Repeats the command with a fixed time, so that it selects the same writes when it is run later. */
+function commandLine(call: Call, sinceMs: number): string {
+  const options = ['by', 'prefix', 'amount', 'reason', 'node'].flatMap((name) =>
+    call.texts(name).flatMap((text) => [`--${name}`, text]),
+  )
+  const words = [
+    ...call.args,
+    ...options,
+    '--since',
+    new Date(sinceMs).toISOString(),
+    ...(call.has('split') ? ['--split'] : []),
+  ]
+  return `${call.program} undo ${words.map(shellQuote).join(' ')}`
+}
+
+function reportLines(call: Call, report: UndoReport, by: string, views: typeof Views): string[] {
+  const { screen } = call
+  const { undoPlaceText: place, undoValueText: value } = views
+  const { counts } = report
+  const isAll = call.has('all')
+  const table = (title: string, columns: readonly string[], rows: readonly string[][], maxRows: number): string[] => {
+    const shown = isAll ? rows : rows.slice(0, maxRows)
+    const more = shown.length < rows.length ? [screen.paint('dim', '… --all shows more')] : []
+    const lines = screen.isTerminal ? screen.grid(columns, shown) : screen.align([columns, ...shown])
+    return rows.length === 0 ? [] : ['', `${title}:`, ...lines, ...more]
+  }
+  const findings = (title: string, items: UndoReport['review']): string[] => {
+    const rows = items.map((item) => [
+      place(item),
+      value(item.before),
+      value(item.damage),
+      value(item.now),
+      item.writer ?? '',
+    ])
+    return table(title, ['entry', 'before', 'damage', 'now', 'other agent'], rows, shownFindings)
+  }
+  const changes = report.changes.map((change) => [place(change), value(change.from), value(change.to)])
+  const started = report.startedTasks.map(({ id, state }) => [id, state])
+  const isCut = Math.max(counts.review - report.review.length, counts.startedTasks - started.length) > 0
+  return [
+    `${views.undoTitle(report, by)}.`,
+    ...views.undoRemarks(report).map(({ isWarning, text }) => (isWarning ? screen.paint('warning', text) : text)),
+    ...(report.dryRun || isAll ? table('Changes', ['entry', 'from', 'to'], changes, shownChanges) : []),
+    ...Array.from(Map.groupBy(report.review, ({ reason }) => reason)).flatMap(([reason, items]) =>
+      findings(`To check (${items.length}), because ${reason}`, items),
+    ),
+    ...(isAll ? findings('Overwritten by other agents', report.overwritten) : []),
+    ...(isAll ? table('Started tasks', ['task', 'state'], started, 0) : []),
+    ...(isCut ? ['', 'A list ends after 1,000 rows. To see the rest, narrow the undo with --prefix.'] : []),
+  ]
+}
