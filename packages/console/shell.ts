@@ -20,6 +20,7 @@ const parents: Readonly<Record<string, string>> = {
   conflict: 'conflicts',
   similar: 'conflicts',
   changes: 'data',
+  undo: 'data',
   replication: 'fleet',
   agents: 'fleet',
   agent: 'fleet',

@@ -16,6 +16,7 @@ export const screens: Readonly<Record<string, () => Promise<ComponentType>>> = {
   audit: async () => (await import('./audit.ts')).AuditScreen,
   data: async () => (await import('./data.ts')).DataScreen,
   changes: async () => (await import('./changes.ts')).ChangesScreen,
+  undo: async () => (await import('./undo.ts')).UndoScreen,
   memory: async () => (await import('./memory.ts')).MemoryScreen,
   budgets: async () => (await import('./budgets.ts')).BudgetsScreen,
   replication: async () => (await import('./replication.ts')).ReplicationScreen,

@@ -9,6 +9,7 @@ import { html } from '../html.ts'
 import { Pager, usePages, useRowKeys } from '../pagination.ts'
 import { route, to } from '../route.ts'
 import type { Loaded } from '../use-query.ts'
+import { isUserPermitted } from '../user-name.ts'
 
 const periods = [
   { since: '10m', name: '10 minutes', ms: 600_000 },
@@ -111,7 +112,10 @@ function Counts(props: { readonly space: string; readonly since: string; readonl
 function AgentChanges(props: { readonly space: string; readonly sinceMs: number; readonly by: string }): VNode {
   const { space, sinceMs, by } = props
   const page = usePages('log', { space, since: sinceMs, by, limit: pageSize })
-  return html`<div class="section"><h2>Changes by ${by}, oldest first</h2></div>
+  return html`<div class="section">
+      <h2>Changes by ${by}, oldest first</h2>
+      ${isUserPermitted('admin') && html`<a class="btn trailing" href=${to(['undo', space], { by, since: String(sinceMs) })}>Undo them…</a>`}
+    </div>
     <${QueryResult} from=${page}>
       ${({ items }: ResponseOf<'log'>) =>
         items.length === 0

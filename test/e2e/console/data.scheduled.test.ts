@@ -59,6 +59,26 @@ describeWithFleet('data', (stage) => {
     expect(tab.errors).toEqual([])
   })
 
+  test("an agent's changes are previewed and undone", async () => {
+    const space = stage.fleet.one.space('accounts')
+    const [ada, rogue] = [space.as({ agent: 'ada' }), space.as({ agent: 'rogue' })]
+    ada.record('a-1').set({ stage: 'lead', credits: 100 })
+    rogue.record('a-1').set({ stage: 'lost', credits: 0 })
+    await ada.record('a-1').update(() => ({ credits: 5 }))
+    await using tab = await openTab(stage.browser, `${stage.fleet.urls[0]}#/changes/accounts?by=rogue`)
+    const { page } = tab
+    await page.getByRole('link', { name: 'Undo them' }).click()
+    await page.getByRole('row', { name: 'a-1 credits 100 0 5 ada' }).waitFor()
+    await page.getByLabel('Fields that agents only add to').fill('credits')
+    await page.keyboard.press('Enter')
+    await page.getByRole('row', { name: 'a-1 credits 5 105' }).waitFor()
+    expect(space.record('a-1').get().value).toEqual({ stage: 'lost', credits: 5 })
+    await page.getByRole('button', { name: 'Undo' }).click()
+    await page.getByRole('heading', { name: 'The undo of rogue has restored 1 entry' }).waitFor()
+    expect(space.record('a-1').get().value).toEqual({ stage: 'lead', credits: 105 })
+    expect(tab.errors).toEqual([])
+  })
+
   test('records are filtered, sorted and counted, and the page names the index', async () => {
     const space = stage.fleet.one.space('jobs')
     await space.createIndex({ fields: ['status', 'at'] })

@@ -57,6 +57,7 @@ describeWithFleet('every screen', (stage) => {
       'data/shop',
       'data/shop/order-311',
       'changes/shop?by=support-3',
+      'undo/shop?by=ada&since=0',
       'audit',
       'budgets',
       'budgets/shop/refunds',

@@ -1,0 +1,142 @@
+/** Previews the undo of one agent, runs it, and shows what is left for a person. */
+import type { VNode } from 'preact'
+import { useEffect, useState } from 'preact/hooks'
+import type { UndoReport } from '@skein/core'
+import { sentence } from '@skein/core/base'
+import { undoPlaceText, undoProgressText, undoRemarks, undoTitle, undoValueText } from '@skein/core/views'
+import { Failure, Heading, TerminalCommand, Time, thead } from '../components.ts'
+import { Confirm } from '../confirm-footer.ts'
+import { queryNode, type Problem } from '../connection.ts'
+import { Consequences, TextField } from '../form.ts'
+import { html } from '../html.ts'
+import { route, to } from '../route.ts'
+import { useQuery } from '../use-query.ts'
+
+const shownChanges = 20
+const progressIntervalMs = 500
+
+export function UndoScreen(): VNode {
+  const { path, query } = route.value
+  const [space = ''] = path
+  const { by = '' } = query
+  const since = Number(query['since'])
+  const [typed, setTyped] = useState('')
+  const [amounts, setAmounts] = useState<readonly string[]>([])
+  const [split, setSplit] = useState(false)
+  const [state, setState] = useState<{ readonly report?: UndoReport; readonly problem?: Problem }>({})
+  const args = { space, by, since, amounts, split }
+  useEffect(() => {
+    let isCancelled = false
+    setState({})
+    queryNode('undo', { ...args, dryRun: true }).then(
+      (report) => isCancelled || setState({ report }),
+      (problem: Problem) => isCancelled || setState({ problem }),
+    )
+    return () => void (isCancelled = true)
+  }, [JSON.stringify(args)])
+  const { report, problem } = state
+  const running = useQuery('undoProgress', { space }, { everyMs: progressIntervalMs }).value?.running
+  const progress = running?.find((each) => each.by === by)
+  if (!Number.isSafeInteger(since) || Number.isNaN(new Date(since).getTime()))
+    return html`<${Heading} title="This address names no time to undo from" />`
+  const remarks = (report === undefined ? [] : undoRemarks(report)).map(({ isWarning, text }) => [
+    isWarning ? 'warn' : 'ok',
+    text,
+  ])
+  const hasWork =
+    report !== undefined &&
+    (report.dryRun ? report.counts.restored + report.counts.cancelledTasks > 0 : !report.complete)
+  const options = [...amounts.flatMap((name) => ['--amount', name]), ...(split ? ['--split'] : [])]
+  return html`<${Heading}
+      title=${report === undefined ? `Undo ${by}` : undoTitle(report, by)}
+      subtitle=${html`In ${space}, since <${Time} at=${since} />.${' '}
+        <a class="link" href=${to(['changes', space], { by })}>Show its changes</a>`}
+    />
+    ${problem && html`<${Failure} problem=${problem} />`}
+    <div class="split group">
+      <div>${report && html`<${Lists} space=${space} report=${report} />`}</div>
+      <form class="panel" aria-label="Undo" onSubmit=${(event: Event) => event.preventDefault()}>
+        <h2>Undo ${by}</h2>
+        <p class="small soft">
+          Stop the agent first, with <code>skein revoke ${by}</code>. Other agents can go on writing.
+        </p>
+        ${remarks.length > 0 && html`<${Consequences} title=${report?.dryRun ? 'Consequences' : 'Result'} data=${remarks} />`}
+        <${TextField}
+          id="amounts"
+          label="Fields that agents only add to, such as balance, credits"
+          value=${typed}
+          set=${setTyped}
+          onChange=${() => setAmounts(typed.split(/[\s,]+/).filter(Boolean))}
+        />
+        ${
+          (split || report?.review.some(({ cause }) => cause === 'tied')) &&
+          html`<label class="field-label undo-split"
+            ><input type="checkbox" checked=${split} onChange=${() => setSplit(!split)} /> Split its transactions</label
+          >`
+        }
+        <${Confirm}
+          submitLabel=${report?.complete === false && !report.dryRun ? 'Undo again' : 'Undo'}
+          isReady=${hasWork}
+          operation="undo"
+          args=${args}
+          done=${(result: UndoReport) => setState({ report: result })}
+        />
+        <p class="small soft" role="status">${progress && undoProgressText(progress)}</p>
+      </form>
+    </div>
+    <${TerminalCommand}
+      argv=${['skein', 'undo', space, '--by', by, '--since', new Date(since).toISOString(), ...options]}
+    />`
+}
+
+function Lists({ space, report }: { readonly space: string; readonly report: UndoReport }): VNode {
+  const { review, overwritten, changes, startedTasks, counts, dryRun } = report
+  const row = (item: UndoReport['changes'][number], values: readonly unknown[], ...texts: readonly string[]): VNode =>
+    html`<tr>
+      <td><a class="link" href=${to(['data', space, item.key])}>${undoPlaceText(item)}</a></td>
+      ${values.map((value) => html`<td><code>${undoValueText(value)}</code></td>`)}
+      ${texts.map((text) => html`<td>${text}</td>`)}
+    </tr>`
+  const findings = (items: UndoReport['review']): VNode =>
+    html`<table class="list undo">
+      ${thead('Entry', 'Before', 'Damage', 'Now', 'Other agent')}
+      <tbody>
+        ${items.map((item) => row(item, [item.before, item.damage, item.now], item.writer ?? ''))}
+      </tbody>
+    </table>`
+  return html`${Array.from(
+    Map.groupBy(review, ({ reason }) => reason),
+    ([reason, items]) =>
+      html`<div class="section"><h2>To check (${items.length})</h2></div>
+        <p class="small soft">${sentence(reason)}</p>
+        ${findings(items)}`,
+  )}
+  ${counts.review > review.length && html`<p class="more">And ${counts.review - review.length} more. In a terminal, --prefix narrows the list.</p>`}
+  ${
+    changes.length > 0 &&
+    html`<div class="section"><h2>${dryRun ? 'Would be restored' : 'Restored'}</h2></div>
+      <table class="list undo">
+        ${thead('Entry', 'From', 'To')}
+        <tbody>
+          ${changes.slice(0, shownChanges).map((change) => row(change, [change.from, change.to]))}
+        </tbody>
+      </table>
+      ${changes.length > shownChanges && html`<p class="more">These are the first ${shownChanges} values.</p>`}`
+  }
+  ${
+    startedTasks.length > 0 &&
+    html`<details>
+      <summary>Tasks that have started (${counts.startedTasks})</summary>
+      <ul>
+        ${startedTasks.map(({ id, state }) => html`<li><a class="link" href=${to(['tasks', space, id])}>${id}</a>: ${state}</li>`)}
+      </ul>
+    </details>`
+  }
+  ${
+    overwritten.length > 0 &&
+    html`<details>
+      <summary>Overwritten by other agents (${counts.overwritten})</summary>
+      ${findings(overwritten)}
+    </details>`
+  }`
+}
