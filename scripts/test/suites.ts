@@ -70,6 +70,12 @@ export const suites: Readonly<Record<string, Suite>> = {
     file: 'test/fault/editors/run.ts',
     explore: (seed) => [`--seeds 1 --seed ${seed}`],
   },
+  undo: {
+    purpose: 'a rogue agent is undone while others write: none of their writes is lost, and no damage stays unlisted',
+    minutes: 5,
+    file: 'test/fault/undo/run.ts',
+    explore: (seed) => [`--seeds 16 --seed ${seed}`],
+  },
   abuse: {
     purpose: 'one token attacks a node while other agents use it',
     minutes: 3,

@@ -10,6 +10,7 @@ import { keyFaults } from './faults/keys.ts'
 import { nodeFaults } from './faults/node.ts'
 import { replicaFaults } from './faults/replica.ts'
 import { taskFaults } from './faults/tasks.ts'
+import { undoFaults } from './faults/undo.ts'
 import { meaningFaults } from './faults/meaning.ts'
 import { resolutionFaults } from './faults/resolution.ts'
 
@@ -338,7 +339,7 @@ export const faults: readonly Fault[] = [
   ...conflictFaults,
   ...resolutionFaults,
   ...meaningFaults,
-  ...taskFaults,
+  ...taskFaults, ...undoFaults,
   ...replicaFaults,
   ...antiEntropyFaults,
   ...gossipFaults,

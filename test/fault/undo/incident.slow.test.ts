@@ -1,0 +1,12 @@
+/** A sample of `npm run test:suite -- undo`. */
+import { expect, test } from 'vitest'
+import { playIncident } from './incident.ts'
+
+test('[UN1][UN2][UN3] a rogue agent is undone beside good ones, through a partition and a restart', async () => {
+  const results = await Promise.all([1, 2, 3, 4, 5, 6].map((seed) => playIncident(seed)))
+  expect(results.flatMap(({ violations }) => violations)).toEqual([])
+  // Listing everything would keep the promise too.
+  const sum = (outcome: 'right' | 'rightAndListed' | 'listed'): number =>
+    results.reduce((total, { counts }) => total + counts[outcome], 0)
+  expect(sum('right')).toBeGreaterThan(2 * (sum('rightAndListed') + sum('listed')))
+}, 240_000)

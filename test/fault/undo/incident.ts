@@ -1,0 +1,205 @@
+/**
+ * One seeded incident on three whole nodes, whose logs were pruned before it. The promise: after the undo, no acknowledged
+ * write of a good agent is lost, no value of the rogue stays unlisted, and transfers keep their sum.
+ */
+import { setTimeout as sleep } from 'node:timers/promises'
+import { cluster, type Cluster } from '@skein/testing/cluster'
+import type { SkeinClient } from '../../../packages/client/index.ts'
+import { prng, type Prng } from '../../../src/base/prng.ts'
+import { SkeinError, type SkeinNode, type UndoOptions, type UndoReport } from '../../../src/index.ts'
+import { definition, GoodAgent, nodes, openBooks, Rogue, rogueName } from './agents.ts'
+import { judge, Ledger, type AnySpace, type Verdict } from './ledger.ts'
+
+const spaceName = 'sales'
+const rogueCallsPerPhase = 30
+const goodCallsPerPhase = 15
+/** The pause of a good agent that has made its calls, while the fleet heals. It keeps a seed cheap. */
+const idlePauseMs = 150
+const timeoutMs = 60_000
+const maxAttempts = 100
+
+export interface IncidentResult extends Verdict {
+  readonly goodCalls: number
+}
+
+export async function playIncident(seed: number, { daemons = false } = {}): Promise<IncidentResult> {
+  // A daemon reads its flags at each start, so the short retention ends with the first restart.
+  const args = ['--retention-ms', '1000']
+  await using fleet = daemons
+    ? await cluster(nodes.length, { processes: true, node: { args } })
+    : await cluster(nodes.length, { node: { durability: 'os' } })
+  const incident = new Incident(fleet as Cluster<SkeinClient>, prng(seed))
+  await incident.prepare(
+    daemons ? undefined : (node) => (node as SkeinNode).prune({ retentionMs: 0, retentionBytes: 0 }),
+  )
+  args.length = 0
+  if (daemons) for (const node of nodes) await fleet.restart(node)
+  return await incident.play()
+}
+
+class Incident {
+  readonly #fleet: Cluster<SkeinClient>
+  readonly #random: Prng
+  readonly #ledger = new Ledger()
+  readonly #good: readonly GoodAgent[]
+  readonly #rogue: Rogue
+  readonly #violations: string[] = []
+  /** The call or restart that is under way on each node. A call's outcome is then always known. */
+  readonly #busy: Promise<unknown>[] = nodes.map(() => Promise.resolve())
+  #goodGoal = 0
+  #since = 0
+
+  constructor(fleet: Cluster<SkeinClient>, random: Prng) {
+    this.#fleet = fleet
+    this.#random = random
+    this.#good = nodes.map((node) => new GoodAgent(node, this.#ledger, random.fork(node)))
+    this.#rogue = new Rogue(this.#ledger, random.fork(nodes.length))
+  }
+
+  /** Writes the data, and waits until no log has it any more. */
+  async prepare(prune?: (node: unknown) => Promise<void>): Promise<void> {
+    await openBooks(this.#fleet.nodes[0]?.space(spaceName, definition) as unknown as AnySpace, this.#ledger)
+    await this.#fleet.converged({ timeoutMs })
+    for (const node of nodes) {
+      await until(`the log of node ${node} is not pruned`, prune ? 50 : 1_000, async () => {
+        await prune?.(this.#fleet.nodes[node])
+        return (await this.#space(node).history('points/7')).length === 0
+      })
+    }
+    const outcome = await this.#undo(0, { since: Date.now() - 3_600_000 }).catch((error: unknown) => error)
+    if (!(outcome instanceof SkeinError))
+      this.#violations.push('an undo from before the start of the log was not refused')
+  }
+
+  async play(): Promise<IncidentResult> {
+    await this.#fleet.awaitFullMesh()
+    await sleep(5)
+    this.#since = Date.now()
+    const stop = new AbortController()
+    const writers = Promise.all(this.#good.map((agent, node) => this.#keepWriting(agent, node, stop.signal)))
+    // A failure is reported when the writers are awaited.
+    writers.catch(() => undefined)
+    let report: UndoReport
+    try {
+      await this.#damageAndFirstUndo()
+      report = await this.#undoCompletely()
+    } finally {
+      stop.abort()
+      await writers
+    }
+    await this.#judge('the undo', report)
+    const second = await this.#undoCompletely()
+    const verdict = await this.#judge('a second undo', second)
+    for (const since of [this.#since, this.#since + 100]) {
+      const { changes } = await this.#undo(this.#random.pick(nodes), { since })
+      // A shorter incident may lack the reason for which an entry was listed.
+      const needless = changes.filter((change) => !second.review.some(({ key }) => key === change.key))
+      if (needless.length > 0) this.#violations.push(`a repeated undo has written ${JSON.stringify(needless)}`)
+    }
+    await this.#undo(1, { by: `undo:${rogueName}` })
+    await this.#judge('undoing the undo, and undoing again', await this.#undoCompletely())
+    const goodCalls = this.#good.reduce((sum, { calls }) => sum + calls, 0)
+    return { violations: this.#violations, counts: verdict.counts, goodCalls }
+  }
+
+  async #damageAndFirstUndo(): Promise<void> {
+    const [fleet, random] = [this.#fleet, this.#random]
+    await this.#damage()
+    for (const agent of [...this.#good, this.#rogue]) agent.isCalm = false
+    await Promise.all(this.#busy)
+    const lone = random.pick(nodes)
+    const other = (lone + 1) % nodes.length
+    const rivals = [lone, other].map((node) => this.#good[node] as GoodAgent)
+    await fleet.partition([lone], { mode: 'reset' })
+    for (const agent of rivals) agent.isRival = true
+    await this.#damage()
+    await this.#restart(random.pick(nodes))
+    await this.#damage()
+    for (const agent of rivals) agent.isRival = false
+    await Promise.all(this.#busy)
+
+    this.#goodGoal += goodCallsPerPhase
+    for (const { complete, absent } of await Promise.all(
+      random.pick([[], [lone], [other], [lone, other]]).map((node) => this.#undo(node, { timeoutMs: 300 })),
+    ))
+      if (complete || absent.length === 0) this.#violations.push('an undo in a partition did not name the absent hosts')
+    await fleet.heal()
+    if (random.chance(0.5)) return
+    const crashed = random.pick(nodes)
+    const interrupted = this.#undo(crashed, { signal: AbortSignal.timeout(1_000) }).catch(() => undefined)
+    await sleep(random.below(60))
+    await this.#restart(crashed)
+    await interrupted
+  }
+
+  async #damage(): Promise<void> {
+    this.#goodGoal += goodCallsPerPhase
+    for (let call = 0; call < rogueCallsPerPhase; call++) {
+      await this.#on(this.#random.pick(nodes), (space) => this.#rogue.act(space))
+      await sleep(this.#random.below(4))
+    }
+  }
+
+  async #keepWriting(agent: GoodAgent, node: number, signal: AbortSignal): Promise<void> {
+    while (!signal.aborted) {
+      await this.#on(node, (space) => agent.act(space))
+      const goal = this.#goodGoal
+      await sleep(1 + (agent.calls % 5))
+      for (let ms = 0; ms < idlePauseMs && agent.calls >= goal && goal === this.#goodGoal; ms += 10) await sleep(10)
+    }
+  }
+
+  #restart(node: number): Promise<unknown> {
+    return this.#on(node, async () => {
+      await this.#fleet.kill(node)
+      await this.#fleet.restart(node)
+    })
+  }
+
+  #on(node: number, work: (space: AnySpace) => Promise<unknown>): Promise<unknown> {
+    return (this.#busy[node] = (this.#busy[node] as Promise<unknown>).then(() => work(this.#space(node))))
+  }
+
+  /** Repeats the undo for as long as it says that it is incomplete, as an operator would. */
+  async #undoCompletely(): Promise<UndoReport> {
+    await this.#fleet.awaitFullMesh()
+    const node = this.#random.pick(nodes)
+    let report: UndoReport | undefined
+    await until('the undo stays incomplete', 200, async () => {
+      this.#goodGoal = Math.max(...this.#good.map(({ calls }) => calls)) + goodCallsPerPhase
+      report = await this.#undo(node)
+      return report.complete
+    })
+    return report as UndoReport
+  }
+
+  #undo(node: number, options: Partial<UndoOptions> = {}): Promise<UndoReport> {
+    return this.#space(node).undo({ by: rogueName, since: this.#since, ...options })
+  }
+
+  async #judge(stage: string, report: UndoReport): Promise<Verdict> {
+    await this.#fleet.converged({ timeoutMs })
+    const space = this.#space(this.#random.pick(nodes))
+    const verdict = await judge(space, this.#ledger, report)
+    for (const violation of verdict.violations.slice(0, this.#violations.length > 0 ? 0 : 3)) {
+      const [key = ''] = violation.split(' ')
+      const history = (await space.history(key)).map(({ dot, agent, cleared, changes }) => {
+        const cells = changes.map(({ path, value }) => `${String(path)}=${JSON.stringify(value)}`)
+        return `\n    ${dot.origin.slice(0, 4)}:${dot.seq} ${agent} ${cleared ? 'deletes ' : ''}${cells.join(' ').slice(0, 200)}`
+      })
+      this.#violations.push(`after ${stage}: ${violation}${history.join('')}`)
+    }
+    return verdict
+  }
+
+  #space(node: number): AnySpace {
+    return (this.#fleet.nodes[node] as SkeinClient).space(spaceName)
+  }
+}
+
+async function until(problem: string, pauseMs: number, isDone: () => Promise<boolean>): Promise<void> {
+  for (let attempt = 0; !(await isDone()); attempt++) {
+    if (attempt === maxAttempts) throw new Error(problem)
+    await sleep(pauseMs)
+  }
+}

@@ -1,0 +1,35 @@
+/** Faults in the rule of an undo. The seeded incidents must find them. */
+import type { Fault } from '../fault.ts'
+
+const tests = ['test/fault/undo/incident.slow.test.ts']
+
+export const undoFaults: readonly Fault[] = [
+  {
+    name: 'undo: a value comes back although another agent has since written or deleted it',
+    file: 'src/undo/entry-rule.ts',
+    find: 'if (statements.findLast(follows) !== undefined) continue',
+    replace: '',
+    tests,
+  },
+  {
+    name: 'undo: a transaction is undone entry by entry',
+    file: 'src/undo/driver/undo-run.ts',
+    find: 'return isBlocked || (isTied && needsPerson(planned))',
+    replace: 'return false',
+    tests,
+  },
+  {
+    name: 'undo: an amount keeps the share of the agent',
+    file: 'src/undo/later-writes.ts',
+    find: 'sumOfChanges(differences, shown)',
+    replace: 'shown',
+    tests,
+  },
+  {
+    name: 'undo: a write that builds on the damage is not listed',
+    file: 'src/undo/entry-rule.ts',
+    find: "return !isCorrected && later.isDamaged(final) ? 'builds_on' : undefined",
+    replace: 'return undefined',
+    tests,
+  },
+]
