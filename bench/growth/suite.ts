@@ -9,6 +9,7 @@ import { scrapes } from './scrapes.ts'
 import { simulatedLink } from './slow-link.ts'
 import { burstTail, tail } from './tail.ts'
 import { transferSteps } from './transfer-steps.ts'
+import { undo } from './undo.ts'
 import { whatFits } from './what-fits.ts'
 
 export const growth: Suite = {
@@ -27,5 +28,6 @@ export const growth: Suite = {
     burstTail,
     whatFits,
     cleanUp,
+    undo,
   ],
 }
