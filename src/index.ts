@@ -136,7 +136,7 @@ export type { SyncObserver } from './documents/operations/sync/sync-sockets.ts'
 
 // Purging
 export type { DropOptions } from './node/fleet/held-spaces.ts'
-export type { UndoOptions } from './undo/driver/undo-hooks.ts'
+export type { AgentUndoOptions } from './undo/driver/undo-hooks.ts'
 export type { UndoReport } from './undo/report.ts'
 export type { PurgeSelection } from './replica/erasure/purge-selection.ts'
 export type { PurgeOptions, PurgeReport, PurgeResult } from './node/fleet/purges.ts'

@@ -17,7 +17,7 @@ import type {
   QueryPage,
   SpaceSchemas,
   TaskQueue,
-  UndoOptions,
+  AgentUndoOptions,
   UndoReport,
   WatchOptions,
 } from '@skein/core'
@@ -171,7 +171,7 @@ export class ClientSpace<Schemas extends SpaceSchemas = SpaceSchemas> extends Ha
    * must check. It requires `admin`, and is safe to repeat or interrupt. Throws `invalid_operation` if the node's log does not
    * reach back to `since`.
    */
-  async undo({ signal, ...request }: UndoOptions): Promise<UndoReport> {
+  async undo({ signal, ...request }: AgentUndoOptions): Promise<UndoReport> {
     this.access.checkWaiting()
     const { agent, reason } = this.access.settings
     return call(this.access.session, 'undo', { ...request, space: this.name, agent, reason }, signal)

@@ -16,7 +16,7 @@ import type { WriteSettings } from '../crdt/handles/write-settings.ts'
 import type { ReachOptions } from '../node/fleet/replication-progress.ts'
 import type { WatchEvent } from '../node/watch/watch.ts'
 import type { EntriesQuery, EntryRow } from '../node/api/space-handle.ts'
-import type { UndoOptions } from '../undo/driver/undo-hooks.ts'
+import type { AgentUndoOptions } from '../undo/driver/undo-hooks.ts'
 import type { UndoReport } from '../undo/report.ts'
 
 /**
@@ -58,7 +58,7 @@ export interface AnySpace<Schemas extends SpaceSchemas = SpaceSchemas> extends P
   watchKey<Key extends string>(key: Key, options?: WatchOptions): AnyWatch<TypedChange<Schemas, Key>>
   has(key: string): Awaitable<boolean>
   history(key: string): Promise<readonly HistoryItem[]>
-  undo(options: UndoOptions): Promise<UndoReport>
+  undo(options: AgentUndoOptions): Promise<UndoReport>
 }
 
 type Awaitable<T> = T | Promise<T>

@@ -4,7 +4,7 @@ import { counter } from '../crdt/types/counter.ts'
 import type { CellHistory, EntryHistory } from './entry-history.ts'
 
 /** Some cells of one entry, and normally all. */
-export interface Part {
+export interface UndoPart {
   readonly history: EntryHistory
   readonly cells: readonly CellHistory[]
 }
@@ -39,7 +39,7 @@ export class Ties {
 }
 
 /** Returns the transactions that undo these entries: one, unless they are too large for that. */
-export function transactionsOf(histories: readonly EntryHistory[]): Part[][] {
+export function transactionsOf(histories: readonly EntryHistory[]): UndoPart[][] {
   const parts = histories.flatMap((history) => {
     const cells = [...history.ownCells]
     const isWhole = cells.length === 0 || cells.some(({ type }) => type === counter.id)
@@ -50,8 +50,8 @@ export function transactionsOf(histories: readonly EntryHistory[]): Part[][] {
 }
 
 /** Returns the share of a step that these parts take. */
-export function shareOf(parts: readonly Part[]): number {
-  const share = ({ history, cells }: Part): number =>
+export function shareOf(parts: readonly UndoPart[]): number {
+  const share = ({ history, cells }: UndoPart): number =>
     Math.max(1 / maxParts, cells.length / maxCells, sizeOf(cells) / maxBytes, history.key.length / maxKeyLength)
   return parts.reduce((sum, part) => sum + share(part), 0)
 }

@@ -11,8 +11,8 @@ import { counter } from '../crdt/types/counter.ts'
 import { isPositionPath, list } from '../crdt/types/list.ts'
 import { record } from '../crdt/types/record.ts'
 import { set } from '../crdt/types/set.ts'
-import type { EntryPlan, Finding } from './entry-rule.ts'
-import { causes, type Cause, type UndoChange, type UndoFinding } from './report.ts'
+import type { EntryPlan, PlanFinding } from './entry-rule.ts'
+import { causes, type UndoCause, type UndoChange, type UndoFinding } from './report.ts'
 import { isReservedField } from '../conflicts/rules/delta-edits.ts'
 
 export const maxShownBytes = 1024
@@ -35,7 +35,7 @@ export function describeSteps(entry: Entry, { steps, increment }: EntryPlan): Un
   return count === undefined ? cells : [...cells, { key, from: count, to: count + increment }]
 }
 
-export function describeFinding(entry: Entry, finding: Finding): UndoFinding {
+export function describeFinding(entry: Entry, finding: PlanFinding): UndoFinding {
   const { cause, cell, writer } = finding
   const written = cell?.own.findLast(({ change }) => change.role === 'damage')?.value
   const before = shown(cell, finding.before)
@@ -64,7 +64,7 @@ export function heldBack({ from, to, ...place }: UndoChange): UndoFinding {
   }
 }
 
-export function findingOf(key: string, cause: Cause, detail?: string): UndoFinding {
+export function findingOf(key: string, cause: UndoCause, detail?: string): UndoFinding {
   return { key, cause, reason: detail === undefined ? causes[cause] : `${causes[cause]}: ${detail}` }
 }
 

@@ -14,7 +14,7 @@ import type { Role } from './undo-agent.ts'
 export type CellValue = Omit<Sibling, 'agent'>
 
 /** One delta, as far as it concerns the entry. */
-export interface EntryChange extends Dot {
+export interface IncidentChange extends Dot {
   readonly time: number
   readonly agent: string
   readonly role: Role
@@ -31,7 +31,7 @@ export interface EntryChange extends Dot {
 }
 
 export interface CellChange extends Field {
-  readonly change: EntryChange
+  readonly change: IncidentChange
   /** Undefined for a removal. */
   readonly value: CellValue | undefined
   readonly supersedes: readonly Dot[]
@@ -49,12 +49,12 @@ export class CellHistory implements Field {
   readonly own: CellChange[] = []
   readonly others: CellChange[] = []
   /** By `dotName`, the changes that removed a value of another agent, unless one of `others` did. */
-  readonly removers: Map<string, EntryChange[]> = new Map()
+  readonly removers: Map<string, IncidentChange[]> = new Map()
   /** For a counter, what the changes in `own` have added. */
   ownCount = 0
   /** Two undos have written it without having seen each other. */
   hasConcurrentRepairs = false
-  #lastRepair: EntryChange | undefined
+  #lastRepair: IncidentChange | undefined
   readonly #replacedByOthers = new Set<string>()
   /** Every value that was written or removed during the incident, by `dotName`. */
   readonly values: Map<string, CellValue> = new Map()
@@ -85,7 +85,7 @@ export class CellHistory implements Field {
     this.own.push(cellChange)
     if (this.type === counter.id) this.ownCount += countIn(value) - countIn(this.readBy(cellChange))
     if (change.role !== 'repair') return
-    this.hasConcurrentRepairs ||= this.#lastRepair !== undefined && !hadSeen(change, this.#lastRepair)
+    this.hasConcurrentRepairs ||= this.#lastRepair !== undefined && !writerHadSeen(change, this.#lastRepair)
     this.#lastRepair = change
   }
 
@@ -105,7 +105,7 @@ export class EntryHistory {
   /** The cells that the agent, or an undo of it, has changed. */
   readonly ownCells: Set<CellHistory> = new Set()
   /** The changes that deleted the entry, or trimmed it if it is a log. */
-  readonly clearings: EntryChange[] = []
+  readonly clearings: IncidentChange[] = []
   /** The hybrid time of the agent's first change. */
   firstOwnTime = Infinity
   /** The hybrid time of the oldest value that is known and not the agent's. */
@@ -123,7 +123,7 @@ export class EntryHistory {
     this.key = key
   }
 
-  add(change: EntryChange): void {
+  add(change: IncidentChange): void {
     const { origin, seq, time, role, replaced = none } = change
     if (role !== 'other') {
       this.firstOwnTime = Math.min(this.firstOwnTime, time)
@@ -200,7 +200,7 @@ export class EntryHistory {
   }
 }
 
-export function hadSeen({ origin, seq, seen }: EntryChange, dot: Dot): boolean {
+export function writerHadSeen({ origin, seq, seen }: IncidentChange, dot: Dot): boolean {
   return dot.origin === origin ? dot.seq < seq : covers(seen, dot)
 }
 

@@ -34,15 +34,15 @@ import { isMarker, record } from '../crdt/types/record.ts'
 import { register } from '../crdt/types/register.ts'
 import { set } from '../crdt/types/set.ts'
 import {
-  hadSeen,
+  writerHadSeen,
   type CellChange,
   type CellHistory,
   type CellValue,
-  type EntryChange,
+  type IncidentChange,
   type EntryHistory,
 } from './entry-history.ts'
 import { LaterWrites } from './later-writes.ts'
-import type { Cause } from './report.ts'
+import type { UndoCause } from './report.ts'
 import { roleOf } from './undo-agent.ts'
 
 /** The types whose cells this rule can restore. */
@@ -64,8 +64,8 @@ export interface CellStep extends Field {
   readonly supersedes: readonly Sibling[]
 }
 
-export interface Finding {
-  readonly cause: Cause
+export interface PlanFinding {
+  readonly cause: UndoCause
   /** Undefined if it concerns the whole entry. */
   readonly cell?: CellHistory
   /** The value that would be there without the agent, if it is known. */
@@ -80,7 +80,7 @@ export interface EntryPlan {
   readonly steps: CellStep[]
   /** What to add to the entry's counter. */
   increment: number
-  readonly findings: Finding[]
+  readonly findings: PlanFinding[]
 }
 
 /** Plans some of `history.ownCells`, so that a large entry can be undone in parts. It must have all cells of a counter. */
@@ -91,7 +91,7 @@ export function planEntry(
   context: RuleContext,
 ): EntryPlan {
   const plan: EntryPlan = { steps: [], increment: 0, findings: [] }
-  const only = (finding: Finding): EntryPlan => ({ steps: [], increment: 0, findings: [finding] })
+  const only = (finding: PlanFinding): EntryPlan => ({ steps: [], increment: 0, findings: [finding] })
   if (history.lacksValues) return only({ cause: 'not_kept' })
   const { counted = none, plain = none } = Object.groupBy(cells, ({ type }) =>
     type === counter.id ? 'counted' : 'plain',
@@ -164,10 +164,23 @@ class CellRule {
       const visible = live.filter((value) => !hidden.includes(value))
       return this.#planField(cell, { statements, live, visible, own, rivals, wanted, later, corrected })
     }
-    const isPresent = (value: CellValue): boolean => rivals.some((rival) => equalBytes(rival.value, value.value))
-    const restored = wanted.findLast((value) => !isPresent(value) && (cell.type === log.id || rivals.length === 0))
+    if (cell.type === log.id) return this.#planItems(cell, own, wanted)
+    const restored = rivals.length === 0 ? wanted.at(-1) : undefined
     if (restored !== undefined && this.#isKeyReused(cell)) this.#plan.findings.push({ cause: 'reused' })
     else if (own.length > 1 || !isSame(own[0], restored)) this.#write(cell, restored, own)
+  }
+
+  /** Each value in a cell of a log is an item. A delta writes one of them, and the next pass another. */
+  #planItems(cell: CellHistory, own: readonly Sibling[], wanted: readonly CellValue[]): void {
+    const surplus = [...own]
+    let missing: CellValue | undefined
+    for (const value of wanted) {
+      const at = surplus.findIndex((copy) => isSame(copy, value))
+      if (at < 0) missing ??= value
+      else surplus.splice(at, 1)
+    }
+    if (missing !== undefined && this.#isKeyReused(cell)) this.#plan.findings.push({ cause: 'reused' })
+    else if (missing !== undefined || surplus.length > 0) this.#write(cell, missing, surplus)
   }
 
   #planField(cell: CellHistory, state: FieldState): void {
@@ -214,7 +227,7 @@ class CellRule {
     const displaced = wanted.findLast(isLost)
     const isCorrected =
       isAmount && kept !== undefined && final?.source !== undefined && later.withoutDamage(kept) !== undefined
-    const cause = (): Cause | undefined => {
+    const cause = (): UndoCause | undefined => {
       if (this.#context.isLastWriteWins(cell)) return undefined
       if (isUndoneTwice || hidden.some(isDamage)) return 'conflict'
       if (displaced !== undefined) return 'rival'
@@ -243,12 +256,13 @@ class CellRule {
       const value = cell.values.get(name)
       if (value === undefined || hasExpired(value, this.#context.nowMs)) continue
       // A value from before the incident counts as seen.
-      const clears = (change: EntryChange): boolean =>
-        change.clears.some(({ keep }) => !hasDot(keep, value)) && (!cell.writers.has(name) || hadSeen(change, value))
+      const clears = (change: IncidentChange): boolean =>
+        change.clears.some(({ keep }) => !hasDot(keep, value)) &&
+        (!cell.writers.has(name) || writerHadSeen(change, value))
       const follows = ({ change }: CellChange): boolean =>
         clears(change) ||
-        removers.some((remover) => hadSeen(change, remover)) ||
-        ownClearings.some((remover) => hadSeen(change, remover) && clears(remover))
+        removers.some((remover) => writerHadSeen(change, remover)) ||
+        ownClearings.some((remover) => writerHadSeen(change, remover) && clears(remover))
       if (statements.findLast(follows) !== undefined) continue
       ;(removers.some(({ isPick }) => isPick) ? rejected : standing).push(value)
     }
@@ -323,7 +337,7 @@ function firstReplaced(cell: CellHistory): CellValue | undefined {
 
 /** Reports whether another agent's change came after damage that no undo had repaired yet. */
 function overwritesDamage(cell: CellHistory, { change: later }: CellChange): boolean {
-  const last = cell.own.findLast(({ change }) => hadSeen(later, change))
+  const last = cell.own.findLast(({ change }) => writerHadSeen(later, change))
   return last?.change.role === 'damage'
 }
 

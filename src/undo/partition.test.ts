@@ -2,7 +2,12 @@
 import { cluster } from '@skein/testing/cluster'
 import { expect, onTestFinished, test } from 'vitest'
 import { nextMillisecond } from '../../test/support/next-millisecond.ts'
-import type { SpaceHandle, UndoOptions, UndoReport } from '../index.ts'
+import { encodeValue } from '../base/encoding/encode-value.ts'
+import { pathOf } from '../crdt/cell-model-and-merge.ts'
+import { cellKey } from '../crdt/change-set.ts'
+import { log } from '../crdt/types/log.ts'
+import { changeOf } from '../node/api/transaction.ts'
+import type { SpaceHandle, AgentUndoOptions, UndoReport } from '../index.ts'
 
 type Write = (left: SpaceHandle, right: SpaceHandle) => unknown
 
@@ -26,7 +31,7 @@ async function incident(prepare: Write) {
     await fleet.awaitFullMesh()
     await fleet.converged()
   }
-  const undo = (space: SpaceHandle, options: Partial<UndoOptions> = {}): Promise<UndoReport> =>
+  const undo = (space: SpaceHandle, options: Partial<AgentUndoOptions> = {}): Promise<UndoReport> =>
     space.undo({ by: 'rogue', since, ...options })
   return { fleet, left, right, apart, undo }
 }
@@ -91,4 +96,17 @@ test('a restored amount is not subtracted on a node where the deletion found not
   )
   await undo(right, { amounts: ['n'] })
   expect(right.record('account').get().value).toEqual({ n: 102 })
+})
+
+test('both items come back if two nodes appended to a log at the same time', async () => {
+  const { left, apart, undo } = await incident(() => undefined)
+  // Equal times give both items one cell.
+  const append = (space: SpaceHandle, item: string): unknown =>
+    space.atomically((tx) =>
+      changeOf(tx).repair(space.entry('log'), cellKey(log.id, pathOf([2 ** 51, 0])), [], encodeValue(item), 0),
+    )
+  await apart((a, b) => [append(a, 'left'), append(b, 'right')])
+  rogue(left).delete('log')
+  expect(await undo(left)).toMatchObject({ complete: true, review: [] })
+  expect(left.log<string>('log').get().value.toSorted()).toEqual(['left', 'right'])
 })

@@ -19,7 +19,7 @@ export const causes = {
   postponed: 'a text is undone only while all hosts are present',
   changing: 'the agent may still be writing; revoke it, and undo again',
 } as const
-export type Cause = keyof typeof causes
+export type UndoCause = keyof typeof causes
 
 const place = {
   key: string,
@@ -35,7 +35,7 @@ export interface UndoChange extends ValueOf<typeof change> {}
 
 const finding = object({
   ...place,
-  cause: oneOf(Object.keys(causes) as Cause[]),
+  cause: oneOf(Object.keys(causes) as UndoCause[]),
   reason: string,
   'before?': { ...jsonValue, description: 'The value that the agent replaced.' },
   'damage?': { ...jsonValue, description: 'The last value that the agent wrote, or its net effect on a counter.' },

@@ -26,7 +26,7 @@ const maxQuotedLength = 280
 
 export function undoReason(sinceMs: number, operator: string, reason: string | undefined): string {
   const quoted = reason === undefined ? '' : `: ${reason.slice(0, maxQuotedLength).toWellFormed()}`
-  return `since ${new Date(sinceMs).toISOString()}, by ${operator}${quoted}`
+  return `since ${sinceMs}, by ${operator}${quoted}`
 }
 
 /** Returns the time from which an undo reversed writes, or undefined if the write is none of an undo of `by`. */
@@ -35,6 +35,6 @@ export function sinceOfUndo(
   by: string,
 ): number | undefined {
   if (agent === by || roleOf(agent, by) === 'other') return undefined
-  const sinceMs = Date.parse(/^since (\S+),/.exec(reason)?.[1] ?? '')
-  return Number.isNaN(sinceMs) ? undefined : sinceMs
+  const [, digits] = /^since (\d{1,15}),/.exec(reason) ?? []
+  return digits === undefined ? undefined : Number(digits)
 }

@@ -1,7 +1,7 @@
 /** The lines of the rule, through `space.undo` on one node. The seeded incidents of `test/fault/undo` add partitions. */
 import { setTimeout as sleep } from 'node:timers/promises'
 import { expect, onTestFinished, test } from 'vitest'
-import { defineSpace, openNode, type SpaceHandle, type UndoOptions, type UndoReport } from '../index.ts'
+import { defineSpace, openNode, type SpaceHandle, type AgentUndoOptions, type UndoReport } from '../index.ts'
 
 /** Writes the state from before the incident, and prunes it from the log. */
 async function incident(prepare: (space: SpaceHandle) => unknown, definition = defineSpace({})) {
@@ -12,7 +12,7 @@ async function incident(prepare: (space: SpaceHandle) => unknown, definition = d
   await node.prune({ retentionMs: 0, retentionBytes: 0 })
   await sleep(3)
   const since = Date.now()
-  const undo = (options: Partial<UndoOptions> = {}): Promise<UndoReport> =>
+  const undo = (options: Partial<AgentUndoOptions> = {}): Promise<UndoReport> =>
     space.undo({ by: 'rogue', since, ...options })
   const value = (key: string): unknown => space.read(key)?.value
   return { node, space, since, undo, value, rogue: space.as({ agent: 'rogue' }), good: space.as({ agent: 'good' }) }
@@ -165,10 +165,12 @@ test('a held transaction lists all its fields, and writes that were merely sent 
   const { rogue, good, undo, value } = await incident((space) =>
     ['a', 'b', 'c', 'd'].map((key) => space.record(key).set({ n: 1 })),
   )
-  await rogue.transact((tx) =>
-    ['a', 'b'].forEach((key) => tx.record(key).get().exists && tx.record(key).set({ n: 9, junk: 1 })),
-  )
-  rogue.atomically((tx) => ['c', 'd'].forEach((key) => tx.record(key).set({ n: 9 })))
+  await rogue.transact((tx) => {
+    for (const key of ['a', 'b']) if (tx.record(key).get().exists) tx.record(key).set({ n: 9, junk: 1 })
+  })
+  rogue.atomically((tx) => {
+    for (const key of ['c', 'd']) tx.record(key).set({ n: 9 })
+  })
   for (const key of ['a', 'c']) await add(good, key, 1)
   expect(causesOf((await undo()).review)).toEqual([
     'a junk tied',
@@ -188,7 +190,9 @@ test('a transaction or an entry that is too large for one delta is undone in par
     for (const key of keys) space.register(key).set(key.padEnd(5_000))
   })
   rogue.log('log').delete()
-  await rogue.transact((tx) => keys.forEach((key) => tx.register(key).get().exists && tx.delete(key)))
+  await rogue.transact((tx) => {
+    for (const key of keys) if (tx.register(key).get().exists) tx.delete(key)
+  })
   expect((await undo()).counts).toMatchObject({ restored: 301, review: 0 })
   expect(value('log')).toEqual(items)
   expect(keys.map(value)).toEqual(keys.map((key) => key.padEnd(5_000)))

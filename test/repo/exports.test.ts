@@ -27,6 +27,7 @@ test('[A1] the exported names are the reviewed ones', async () => {
   )
   expect(types.sort()).toEqual([
     'ActionBody',
+    'AgentUndoOptions',
     'AnySpace',
     'AssignOptions',
     'AttemptView',
@@ -212,6 +213,7 @@ test('[A1] the exported names are the reviewed ones', async () => {
     'Transport',
     'TransportEvent',
     'TriageState',
+    'UndoReport',
     'UnreachableSeed',
     'Value',
     'VerifyResult',

@@ -192,6 +192,10 @@ const examples: Record<string, { readonly path: string; readonly init?: TestRequ
   },
   'DELETE /v1/spaces/{space}/presence/{agent}': { path: '/v1/spaces/s/presence/agent-a' },
   'POST /v1/spaces/{space}/entries/{key}/purge': { path: '/v1/spaces/s/entries/gone/purge?force=true' },
+  'POST /v1/spaces/{space}/undo': {
+    path: '/v1/spaces/s/undo',
+    init: { body: { by: 'nobody', since: 0, dryRun: true } },
+  },
   'POST /v1/spaces/{space}/purge': { path: '/v1/spaces/s/purge', init: { body: { prefixes: ['gone/'], force: true } } },
   'POST /v1/spaces/{space}/purge/status': {
     path: '/v1/spaces/s/purge/status',

@@ -11,7 +11,7 @@ import type { Space } from '../../replica/space.ts'
 import { undoParameters, type UndoProgress, type UndoReport, type UndoRequest } from '../report.ts'
 import type { UndoHost, UndoRun } from './undo-run.ts'
 
-export interface UndoOptions extends UndoRequest {
+export interface AgentUndoOptions extends UndoRequest {
   readonly signal?: AbortSignal
 }
 
@@ -22,7 +22,7 @@ declare module '../../node/api/space-handle.ts' {
      * must check. It is safe to repeat or interrupt, and `by: 'undo:NAME'` undoes it in turn. Throws `invalid_operation` if this
      * node's log does not reach back to `since`.
      */
-    undo(options: UndoOptions): Promise<UndoReport>
+    undo(options: AgentUndoOptions): Promise<UndoReport>
   }
 }
 
@@ -35,9 +35,9 @@ export class Undos implements NodeHooks {
 
   constructor(host: UndoHost) {
     this.#host = host
-    const undo = (handle: SpaceHandle, options: UndoOptions): Promise<UndoReport> => this.#undo(handle, options)
+    const undo = (handle: SpaceHandle, options: AgentUndoOptions): Promise<UndoReport> => this.#undo(handle, options)
     this.spaceMembers = {
-      undo(this: SpaceHandle, options: UndoOptions) {
+      undo(this: SpaceHandle, options: AgentUndoOptions) {
         return undo(this, options)
       },
     }
@@ -47,7 +47,7 @@ export class Undos implements NodeHooks {
     return Array.from(this.#running).flatMap(([run, of]) => (of === space ? [run.progress] : []))
   }
 
-  async #undo(handle: SpaceHandle, options: UndoOptions): Promise<UndoReport> {
+  async #undo(handle: SpaceHandle, options: AgentUndoOptions): Promise<UndoReport> {
     const { signal, ...request } = checkOptions(options, optionNames)
     check(object(undoParameters), request)
     const { by, since, key, prefix = '', amounts = [], split = false, dryRun = false, timeoutMs } = request

@@ -17,7 +17,7 @@ import { changeOf, type Transaction } from '../../node/api/transaction.ts'
 import type { SkeinNode } from '../../node/node.ts'
 import type { Space } from '../../replica/space.ts'
 import type { NodeId } from '../../wire/frame-types.ts'
-import { shareOf, transactionsOf, type Part } from '../batches.ts'
+import { shareOf, transactionsOf, type UndoPart } from '../batches.ts'
 import { describeFinding, describeSteps, findingOf, heldBack } from '../describe-plan.ts'
 import { planEntry, type EntryPlan } from '../entry-rule.ts'
 import { ReportBuilder } from '../report-builder.ts'
@@ -52,14 +52,14 @@ const refusals: ReadonlySet<ErrorCode> = new Set([
 
 /** The parts that one delta writes. */
 interface Unit {
-  readonly parts: readonly Part[]
+  readonly parts: readonly UndoPart[]
   /** The agent wrote other entries in the same transactions, so nothing is written if one needs a person. */
   readonly isTied: boolean
   /** One of those others is not selected, or is known to need a person. */
   readonly isBlocked: boolean
 }
 
-interface PlannedPart extends Part {
+interface PlannedPart extends UndoPart {
   readonly plan: EntryPlan
 }
 
@@ -200,7 +200,7 @@ export class UndoRun {
     return core.whenStored(core.batchToAwait(this.#caller.durability))
   }
 
-  #plan(parts: readonly Part[]): PlannedPart[] {
+  #plan(parts: readonly UndoPart[]): PlannedPart[] {
     const { by, amounts } = this.#settings
     const { access } = this.#caller
     const rules = conflictsOf(this.#host.machine).of(this.#space).rules.set
@@ -220,7 +220,7 @@ export class UndoRun {
 
   /** Writes and reports a plan that was made in this step. */
   #undoUnit(unit: Unit, planned: readonly PlannedPart[]): void {
-    const entryOf = ({ history }: Part): ReturnType<SpaceHandle['entry']> => this.#caller.access.entry(history.key)
+    const entryOf = ({ history }: UndoPart): ReturnType<SpaceHandle['entry']> => this.#caller.access.entry(history.key)
     const writing = planned.filter(hasWrites)
     const changes = writing.flatMap((part) => describeSteps(entryOf(part), part.plan))
     if (isHeldBack(unit, planned)) {

@@ -4,7 +4,7 @@ import type { WriteSettings } from '../../crdt/handles/write-settings.ts'
 import { agentOf, authorize } from '../../service/auth/authorize.ts'
 import { authorship } from '../../service/common-parameters.ts'
 import { operation } from '../../service/operation.ts'
-import { Undos, type UndoOptions } from '../driver/undo-hooks.ts'
+import { Undos, type AgentUndoOptions } from '../driver/undo-hooks.ts'
 import { undoParameters, undoProgress, undoReport } from '../report.ts'
 
 export const undoOperations = [
@@ -32,7 +32,7 @@ export const undoOperations = [
     run(service, caller, { space, agent, reason, ...request }, signal) {
       authorize(caller, 'read', { space, key: request.key, prefix: request.prefix })
       const handle = service.requireSpace(space).as({ agent: agentOf(caller, agent), reason } as WriteSettings)
-      return handle.undo({ ...request, signal } as UndoOptions)
+      return handle.undo({ ...request, signal } as AgentUndoOptions)
     },
   }),
   operation({

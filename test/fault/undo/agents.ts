@@ -25,7 +25,7 @@ const sizes = {
   text: 2,
   account: 8,
   bank: 12,
-  points: 8,
+  points: 6,
 }
 type Kind = keyof typeof sizes
 const range = (length: number): number[] => Array.from({ length }, (_, at) => at)
@@ -121,7 +121,7 @@ abstract class Agent {
 
   /** Returns a transfer between two accounts. Numbers that no policy combines move only while all nodes can talk. */
   protected transferOf(amount: number): (readonly [string, number])[] {
-    const from = this.isCalm ? this.key('bank', 'points') : this.key('bank')
+    const from = this.isCalm ? this.key('bank', 'points', 'points') : this.key('bank')
     const to = this.random.pick(keysOf(from.startsWith('bank/') ? 'bank' : 'points').filter((key) => key !== from))
     return [
       [from, -amount],
@@ -223,6 +223,12 @@ export class Rogue extends Agent {
     const moved = this.transferOf(amount)
     const one = (...choices: readonly (() => PromiseLike<unknown>)[]): (() => PromiseLike<unknown>) =>
       random.pick(choices)
+    const moveMoney = (): PromiseLike<unknown> => {
+      for (const [key] of moved) ledger.damaged.add(key)
+      return transfer(space, moved, value)
+    }
+    // An early transfer gives the good agents time to build on it.
+    if (this.calls <= 2) return [moveMoney]
     return [
       on(record, (key) => space.record(key).set({ [field]: value })),
       on(record, (key) => space.record(key).update(() => ({ [field]: value }))),
@@ -259,10 +265,7 @@ export class Rogue extends Agent {
         on(this.key('account'), (key) => space.record(key).set({ balance: amount })),
         on(this.key('account'), (key) => (random.chance(0.3) ? space.delete(key) : Promise.resolve())),
       ),
-      () => {
-        for (const [key] of moved) ledger.damaged.add(key)
-        return random.chance(0.5) ? transfer(space, moved, value) : Promise.resolve()
-      },
+      moveMoney,
     ]
   }
 }

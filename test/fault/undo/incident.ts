@@ -6,7 +6,7 @@ import { setTimeout as sleep } from 'node:timers/promises'
 import { cluster, type Cluster } from '@skein/testing/cluster'
 import type { SkeinClient } from '../../../packages/client/index.ts'
 import { prng, type Prng } from '../../../src/base/prng.ts'
-import { SkeinError, type SkeinNode, type UndoOptions, type UndoReport } from '../../../src/index.ts'
+import { SkeinError, type SkeinNode, type AgentUndoOptions, type UndoReport } from '../../../src/index.ts'
 import { definition, GoodAgent, nodes, openBooks, Rogue, rogueName } from './agents.ts'
 import { judge, Ledger, type AnySpace, type Verdict } from './ledger.ts'
 
@@ -63,7 +63,7 @@ class Incident {
     for (const node of nodes) {
       await until(`the log of node ${node} is not pruned`, prune ? 50 : 1_000, async () => {
         await prune?.(this.#fleet.nodes[node])
-        return (await this.#space(node).history('points/7')).length === 0
+        return (await this.#space(node).history('points/5')).length === 0
       })
     }
     const outcome = await this.#undo(0, { since: Date.now() - 3_600_000 }).catch((error: unknown) => error)
@@ -173,7 +173,7 @@ class Incident {
     return report as UndoReport
   }
 
-  #undo(node: number, options: Partial<UndoOptions> = {}): Promise<UndoReport> {
+  #undo(node: number, options: Partial<AgentUndoOptions> = {}): Promise<UndoReport> {
     return this.#space(node).undo({ by: rogueName, since: this.#since, ...options })
   }
 
@@ -184,7 +184,7 @@ class Incident {
     for (const violation of verdict.violations.slice(0, this.#violations.length > 0 ? 0 : 3)) {
       const [key = ''] = violation.split(' ')
       const history = (await space.history(key)).map(({ dot, agent, cleared, changes }) => {
-        const cells = changes.map(({ path, value }) => `${String(path)}=${JSON.stringify(value)}`)
+        const cells = changes.map(({ path, value }) => `${JSON.stringify(path)}=${JSON.stringify(value)}`)
         return `\n    ${dot.origin.slice(0, 4)}:${dot.seq} ${agent} ${cleared ? 'deletes ' : ''}${cells.join(' ').slice(0, 200)}`
       })
       this.#violations.push(`after ${stage}: ${violation}${history.join('')}`)
