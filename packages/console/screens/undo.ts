@@ -24,6 +24,7 @@ export function UndoScreen(): VNode {
   const [amounts, setAmounts] = useState<readonly string[]>([])
   const [split, setSplit] = useState(false)
   const [state, setState] = useState<{ readonly report?: UndoReport; readonly problem?: Problem }>({})
+  const typedAmounts = typed.split(/[\s,]+/).filter(Boolean)
   const args = { space, by, since, amounts, split }
   useEffect(() => {
     let isCancelled = false
@@ -36,7 +37,8 @@ export function UndoScreen(): VNode {
   }, [JSON.stringify(args)])
   const { report, problem } = state
   const running = useQuery('undoProgress', { space }, { everyMs: progressIntervalMs }).value?.running
-  const progress = running?.find((each) => each.by === by)
+  const isDone = report?.dryRun === false && report.complete
+  const progress = isDone ? undefined : running?.find((each) => each.by === by)
   if (!Number.isSafeInteger(since) || Number.isNaN(new Date(since).getTime()))
     return html`<${Heading} title="This address names no time to undo from" />`
   const remarks = (report === undefined ? [] : undoRemarks(report)).map(({ isWarning, text }) => [
@@ -66,17 +68,17 @@ export function UndoScreen(): VNode {
           label="Fields that agents only add to, such as balance, credits"
           value=${typed}
           set=${setTyped}
-          onChange=${() => setAmounts(typed.split(/[\s,]+/).filter(Boolean))}
+          onChange=${() => setAmounts(typedAmounts)}
         />
         ${
           (split || report?.review.some(({ cause }) => cause === 'tied')) &&
-          html`<label class="field-label undo-split"
+          html`<label class="field-label"
             ><input type="checkbox" checked=${split} onChange=${() => setSplit(!split)} /> Split its transactions</label
           >`
         }
         <${Confirm}
           submitLabel=${report?.complete === false && !report.dryRun ? 'Undo again' : 'Undo'}
-          isReady=${hasWork}
+          isReady=${hasWork && String(typedAmounts) === String(amounts)}
           operation="undo"
           args=${args}
           done=${(result: UndoReport) => setState({ report: result })}
