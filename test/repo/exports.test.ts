@@ -98,6 +98,7 @@ test('[A1] the exported names are the reviewed ones', async () => {
     'Held',
     'HistoryChange',
     'HistoryItem',
+    'HistoryValue',
     'HoldOptions',
     'ImportOptions',
     'ImportReport',
