@@ -8,7 +8,7 @@ import { encloses, overlapping, type Field } from '../crdt/field-overlap.ts'
 import type { NumberSource } from '../crdt/number-changes.ts'
 import { counter, decodeTotals } from '../crdt/types/counter.ts'
 import { isMarker, record } from '../crdt/types/record.ts'
-import { covers, type Dot, type Seen } from '../crdt/version-vector.ts'
+import { covers, type Dot, type OriginId, type Seen } from '../crdt/version-vector.ts'
 import type { Role } from './undo-agent.ts'
 
 export type CellValue = Omit<Sibling, 'agent'>
@@ -115,6 +115,7 @@ export class EntryHistory {
   /** The latest writes of others that have no lifetime of their own, but that of a record which the agent made expire. */
   readonly inheritors: Map<CellHistory, CellChange> = new Map()
   readonly #damagedExpiries = new Set<number>()
+  readonly #byOrigin = new Map<OriginId, IncidentChange[]>()
   readonly #cells = new Map<string, CellHistory>()
   /** The writes of other agents to the fields of a record. */
   readonly #fieldWrites: CellChange[] = []
@@ -130,7 +131,11 @@ export class EntryHistory {
       this.lacksValues ||= change.replaced === undefined
     }
     if (change.clears.length > 0) this.clearings.push(change)
-    const cleared = Map.groupBy(replaced, (old) => this.#remember(old, old))
+    const isOwnDeletion = role !== 'other' && change.clears.some(({ type }) => type === 0)
+    const removedValues = isOwnDeletion ? [...replaced, ...this.#removedBesides(change)] : replaced
+    const cleared = Map.groupBy(removedValues, (old) => this.#remember(old, old))
+    if (!this.#byOrigin.has(origin)) this.#byOrigin.set(origin, [])
+    this.#byOrigin.get(origin)?.push(change)
     for (const { type, path, value: bytes, expires, supersedes, source } of change.writes) {
       const value = bytes && { origin, seq, time, value: bytes, expires }
       const cell = this.#cell({ type, path })
@@ -167,6 +172,20 @@ export class EntryHistory {
     const { type, path } = cell
     const removals = Array.from(implied, (change) => ({ type, path, change, value: undefined, supersedes: none }))
     return [...cell.others, ...removals].sort((a, b) => a.change.time - b.change.time)
+  }
+
+  /**
+   * Returns the values that a deletion had seen, but that concurrent changes had already removed on this node. Without
+   * them, nodes that applied those in another order would plan differently.
+   */
+  #removedBesides(deletion: IncidentChange): (Field & CellValue)[] {
+    const isSeen = (old: Field & CellValue): boolean =>
+      this.find(old)?.writers.has(dotName(old)) !== true || writerHadSeen(deletion, old)
+    return Array.from(this.#byOrigin.values()).flatMap((changes) =>
+      changes
+        .slice(changes.findLastIndex((change) => writerHadSeen(deletion, change)) + 1)
+        .flatMap(({ replaced = none }) => replaced.filter(isSeen)),
+    )
   }
 
   #cell(field: Field): CellHistory {

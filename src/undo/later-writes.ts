@@ -48,7 +48,7 @@ export class LaterWrites {
         if (isRefill && change.role === 'repair' && !this.isDamaged(write)) continue
         const read = cell.readBy(write)
         const earlier = isRefill ? this.#predecessorsOf(write) : this.#writersOf(read === undefined ? none : [read])
-        // A deletion has no value to show on a node where a concurrent write had already replaced it.
+        // The log does not show how the field came to be empty, or what the write replaced.
         if (isRefill ? earlier.length === 0 && cell.oldestTime < change.time : read === undefined) return undefined
         differences.push({ by: (numberIn(read?.value) ?? 0) - result, result })
         for (const before of earlier) lineage.add(before)

@@ -98,6 +98,20 @@ test('a restored amount is not subtracted on a node where the deletion found not
   expect(right.record('account').get().value).toEqual({ n: 102 })
 })
 
+test('nodes agree on an amount, whichever of a deletion and a concurrent write they applied first', async () => {
+  const { left, right, apart, undo } = await incident((space) => space.record('account').set({ n: 100 }))
+  await apart(
+    (_, space) => space.record('account').update(() => ({ n: 101 })),
+    async (space) => {
+      rogue(space).delete('account')
+      rogue(space).record('account').set({ n: 5_000 })
+      await space.record('account').update(() => ({ n: 5_006 }))
+    },
+  )
+  for (const space of [left, right])
+    expect((await undo(space, { amounts: ['n'], dryRun: true })).changes).toMatchObject([{ from: 5_006, to: 106 }])
+})
+
 test('both items come back if two nodes appended to a log at the same time', async () => {
   const { left, apart, undo } = await incident(() => undefined)
   // Equal times give both items one cell.

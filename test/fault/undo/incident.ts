@@ -93,8 +93,10 @@ class Incident {
     for (const since of [this.#since, this.#since + 100]) {
       const { changes } = await this.#undo(this.#random.pick(nodes), { since })
       // A shorter incident may lack the reason for which an entry was listed.
-      const needless = changes.filter((change) => !second.review.some(({ key }) => key === change.key))
-      if (needless.length > 0) this.#violations.push(`a repeated undo has written ${JSON.stringify(needless)}`)
+      const needless = changes.find((change) => !second.review.some(({ key }) => key === change.key))
+      if (needless === undefined) continue
+      const history = await historyText(this.#space(0), needless.key)
+      this.#violations.push(`an undo since ${since % 100_000} has again written ${JSON.stringify(needless)}${history}`)
     }
     await this.#undo(1, { by: `undo:${rogueName}` })
     await this.#judge('undoing the undo, and undoing again', await this.#undoCompletely())
@@ -183,11 +185,7 @@ class Incident {
     const verdict = await judge(space, this.#ledger, report)
     for (const violation of verdict.violations.slice(0, this.#violations.length > 0 ? 0 : 3)) {
       const [key = ''] = violation.split(' ')
-      const history = (await space.history(key)).map(({ dot, agent, cleared, changes }) => {
-        const cells = changes.map(({ path, value }) => `${JSON.stringify(path)}=${JSON.stringify(value)}`)
-        return `\n    ${dot.origin.slice(0, 4)}:${dot.seq} ${agent} ${cleared ? 'deletes ' : ''}${cells.join(' ').slice(0, 200)}`
-      })
-      this.#violations.push(`after ${stage}: ${violation}${history.join('')}`)
+      this.#violations.push(`after ${stage}: ${violation}${await historyText(space, key)}`)
     }
     return verdict
   }
@@ -195,6 +193,14 @@ class Incident {
   #space(node: number): AnySpace {
     return (this.#fleet.nodes[node] as SkeinClient).space(spaceName)
   }
+}
+
+async function historyText(space: AnySpace, key: string): Promise<string> {
+  const lines = (await space.history(key)).map(({ dot, at, agent, cleared, changes }) => {
+    const cells = changes.map(({ path, value }) => `${JSON.stringify(path)}=${JSON.stringify(value)}`).join(' ')
+    return `\n    ${at % 100_000} ${dot.origin.slice(0, 4)}:${dot.seq} ${agent} ${cleared ? 'clears ' : ''}${cells.slice(0, 200)}`
+  })
+  return lines.join('')
 }
 
 async function until(problem: string, pauseMs: number, isDone: () => Promise<boolean>): Promise<void> {
