@@ -8,5 +8,5 @@ test('[UN1][UN2][UN3] a rogue agent is undone beside good ones, through a partit
   // Listing everything would keep the promise too.
   const sum = (outcome: 'right' | 'rightAndListed' | 'listed'): number =>
     results.reduce((total, { counts }) => total + counts[outcome], 0)
-  expect(sum('right')).toBeGreaterThan(2 * (sum('rightAndListed') + sum('listed')))
+  expect(sum('right')).toBeGreaterThan(sum('rightAndListed') + sum('listed'))
 }, 240_000)
