@@ -74,6 +74,8 @@ describeWithFleet('data', (stage) => {
     await page.getByRole('row', { name: 'a-1 credits 5 105' }).waitFor()
     expect(space.record('a-1').get().value).toEqual({ stage: 'lost', credits: 5 })
     await page.getByRole('button', { name: /^Undo/ }).click()
+    await page.getByLabel('Your name').fill('ben')
+    await page.keyboard.press('Enter')
     await page.getByRole('heading', { name: 'The undo of rogue has restored 1 entry' }).waitFor()
     expect(space.record('a-1').get().value).toEqual({ stage: 'lead', credits: 105 })
     expect(tab.errors).toEqual([])
