@@ -10,6 +10,7 @@ export interface ObservedResource {
   readonly id: string
   /** The id of the desired resource that this resource belongs to, as read from its ownership tag. */
   readonly desiredId?: string
+  /** The current values. A desired field that is absent here is not compared, so list an empty field too. */
   readonly fields: Fields
   /** The resource's page in the provider's web interface. */
   readonly link?: string
@@ -26,6 +27,7 @@ export interface ObservedResource {
   readonly loss?: string
 }
 
+/** The signs of life of a resource. Times are wall-clock milliseconds. */
 export interface Activity {
   /** Time of the last heartbeat, or 0 if the resource has been unresponsive for an unknown time. */
   readonly lastHeartbeatMs?: number
@@ -76,6 +78,11 @@ export interface DriftRules {
 /** The name that stands for the desired state wherever an adapter is named. */
 export const desiredSource = 'want'
 
+/** Reports whether no adapter is the authority for the field. */
+export function followsRecord(field: string, { authority }: Pick<DriftRules, 'authority'>): boolean {
+  return (authority(field) ?? desiredSource) === desiredSource
+}
+
 export function isDestructive(action: RepairAction | undefined): boolean {
   return action === 'remove' || action === 'restart'
 }
@@ -95,6 +102,13 @@ export function isEqual(a: Value | undefined, b: Value | undefined): boolean {
   if (a === b) return true
   return isPresent(a) && isPresent(b) && equalBytes(encodeValue(a), encodeValue(b))
 }
+
+/** Reports whether an observed value is the desired one. A desired null is also met by false and by an empty value. */
+export function isAsDesired(observed: Value | undefined, desired: Value | undefined): boolean {
+  return isEqual(observed, desired) || (desired === null && emptyValues.some((empty) => isEqual(observed, empty)))
+}
+
+const emptyValues: readonly Value[] = [false, '', [], {}]
 
 /**
  * Reports whether a field has a value. Functions do not count, because a missing field named `constructor` reads as the

@@ -387,7 +387,7 @@ describe('[M92] a decision settles only what it names', () => {
     update(b, { n: 12, ...ofB })
     history.heal()
     const { staysOpen, isPartial, rows } = previewDecision(a.only(), { kind: 'combine', fields: ['n'] })
-    expect([staysOpen, isPartial]).toEqual(['combining n leaves open: stage', true])
+    expect([staysOpen, isPartial]).toEqual(['combining n does not decide stage', true])
     expect(rows.filter(({ loss }) => loss !== undefined)).toEqual([])
     expect([combine(a), valueAt(a), a.only().reasons.map(({ kind }) => kind)]).toEqual(['open', 15, kinds])
     expect(() => combine(a)).toThrow(/nothing to combine|not about that/)
@@ -427,6 +427,13 @@ describe('[M93] the log', () => {
     a.settle()
     expect([survives(a, b, 2), combine(a), valueAt(a)]).toEqual([true, 'closed', 15])
     expect(survives(a, b, 2)).toBe(false)
+  })
+
+  test('is kept while a race stays open whose numbers are combined', () => {
+    const [history, a, b] = fromTen()
+    for (const site of [a, b]) update(site, { n: 11, state: 'taken' })
+    history.heal()
+    expect([combine(a), survives(a, b, 2)]).toEqual(['open', true])
   })
 
   test('is kept for at most a week longer', () => {
