@@ -297,8 +297,8 @@ export const conflictFaults: readonly Fault[] = [
   {
     name: 'conflicts: deltas that cannot be read count as seen',
     file: 'src/conflicts/rules/space-view.ts',
-    find: 'if (space.delta({ origin, seq: at }) === undefined) return 0',
-    replace: '',
+    find: ' || space.delta({ origin, seq: at }) === undefined) return 0',
+    replace: ') return 0',
     tests,
   },
   {
