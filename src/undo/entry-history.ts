@@ -1,11 +1,12 @@
 /** What the log says about one entry during an incident, indexed by cell. */
 import { none } from '../base/collections/short-lists.ts'
+import { equalBytes } from '../base/encoding/bytes.ts'
 import { hasDot, type Sibling } from '../crdt/cell-model-and-merge.ts'
 import { cellKey } from '../crdt/change-set.ts'
 import type { CellWrite, ClearEntry } from '../crdt/delta.ts'
 import { dotName } from '../crdt/dot-codec.ts'
 import { encloses, overlapping, type Field } from '../crdt/field-overlap.ts'
-import type { NumberSource } from '../crdt/number-changes.ts'
+import { numberIn, type NumberSource } from '../crdt/number-changes.ts'
 import { counter, decodeTotals } from '../crdt/types/counter.ts'
 import { isMarker, record } from '../crdt/types/record.ts'
 import { covers, type Dot, type OriginId, type Seen } from '../crdt/version-vector.ts'
@@ -54,6 +55,8 @@ export class CellHistory implements Field {
   ownCount = 0
   /** Two undos have written it without having seen each other. */
   hasConcurrentRepairs = false
+  /** Since the last damage, an undo has subtracted the agent's share. A repetition must do so too, or it reverses that. */
+  isCorrectedAmount = false
   #lastRepair: IncidentChange | undefined
   readonly #replacedByOthers = new Set<string>()
   /** Every value that was written or removed during the incident, by `dotName`. */
@@ -84,6 +87,7 @@ export class CellHistory implements Field {
     if (change.role === 'other') return
     this.own.push(cellChange)
     if (this.type === counter.id) this.ownCount += countIn(value) - countIn(this.readBy(cellChange))
+    this.isCorrectedAmount = change.role === 'repair' && (this.isCorrectedAmount || this.#isComputed(cellChange))
     if (change.role !== 'repair') return
     this.hasConcurrentRepairs ||= this.#lastRepair !== undefined && !writerHadSeen(change, this.#lastRepair)
     this.#lastRepair = change
@@ -97,6 +101,13 @@ export class CellHistory implements Field {
   readBy({ supersedes }: CellChange): CellValue | undefined {
     const known = supersedes.flatMap((dot) => this.values.get(dotName(dot)) ?? none)
     return known.reduce<CellValue | undefined>((a, b) => (a === undefined || b.time > a.time ? b : a), undefined)
+  }
+
+  /** Reports whether an undo's write is no mere restoration: it replaced another agent's number, or wrote a new one. */
+  #isComputed({ value, supersedes }: CellChange): boolean {
+    if (value === undefined || numberIn(value.value) === undefined) return false
+    if (supersedes.some((dot) => !this.isOwnValue(dotName(dot)))) return true
+    return !Array.from(this.values.values()).some((known) => equalBytes(known.value, value.value))
   }
 }
 

@@ -52,7 +52,7 @@ export interface RuleContext {
   readonly by: string
   readonly nowMs: number
   /** Reports whether every change of this number is an addition. */
-  isAmount(field: Field): boolean
+  isAmount(cell: CellHistory): boolean
   isLastWriteWins(field: Field): boolean
   /** Reports whether conditional writes of the entry have raced, and no decision has combined them yet. */
   isRaced(): boolean

@@ -147,6 +147,23 @@ test("the agent's share is subtracted from an amount, unless a later write is no
   expect(causesOf(review)).toEqual(['huge n builds_on', 'reset n builds_on', 'zeroed n builds_on'])
 })
 
+test('[UN2] a corrected amount stays if the undo is repeated without its name', async () => {
+  const keys = ['once', 'twice', 'known']
+  const { rogue, good, undo, value } = await incident((space) => keys.map((key) => space.record(key).set({ n: 100 })))
+  for (const key of keys) rogue.record(key).set({ n: 10 })
+  for (const key of keys) await add(good, key, 5)
+  rogue.record('twice').set({ n: 1 })
+  await add(good, 'known', -5)
+  await undo({ amounts: ['n'] })
+  expect((await undo()).counts).toMatchObject({ restored: 0, review: 0 })
+  expect(keys.map(value)).toEqual([{ n: 105 }, { n: 105 }, { n: 100 }])
+
+  // A name that was given by mistake ends with the undo of that undo.
+  await undo({ by: 'undo:rogue' })
+  await undo()
+  expect(keys.map(value)).toEqual([{ n: 15 }, { n: 15 }, { n: 10 }])
+})
+
 test('a transaction is undone whole or not at all, unless it is split', async () => {
   const keys = ['a', 'b', 'c', 'd']
   const { rogue, good, undo, value } = await incident((space) => keys.map((key) => space.record(key).set({ n: 100 })))
