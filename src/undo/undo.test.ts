@@ -276,6 +276,20 @@ test('edits of a text are undone, a deleted text or doc comes back, and the rest
   expect(value('deleted')).toBe('Pay within 7 days. Signed.')
 })
 
+test("a text is listed if the agent undid another's edits, and restored if it replaced the whole entry", async () => {
+  const { rogue, undo, value } = await incident((space) => {
+    for (const key of ['wiped', 'regretted', 'replaced']) space.text(key).append('Pay.')
+  })
+  rogue.text('wiped').undo({ agent: 'founder' })
+  rogue.text('regretted').append('BAD')
+  rogue.text('regretted').undo({ agent: 'rogue' })
+  rogue.delete('replaced')
+  rogue.text('replaced').append('BAD')
+  const { review } = await undo()
+  expect(['wiped', 'regretted', 'replaced'].map(value)).toEqual(['', 'Pay.', 'Pay.'])
+  expect(causesOf(review)).toEqual(['wiped unsupported'])
+})
+
 test('tasks that have not started are cancelled, and the others are listed with the spending', async () => {
   const { space, rogue, good, undo } = await incident((space) => {
     space.budget('tokens').grant(1_000)

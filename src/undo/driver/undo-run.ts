@@ -8,9 +8,11 @@ import { conflictsOf } from '../../conflicts/protocol.ts'
 import { isCombinedField } from '../../conflicts/record/combined-fields.ts'
 import { DeclaredFields } from '../../conflicts/resolve/additions.ts'
 import { cellKey } from '../../crdt/change-set.ts'
+import { timeToMs } from '../../crdt/hybrid-clock.ts'
 import { typeOf } from '../../crdt/types/all-types.ts'
 import { doc } from '../../crdt/types/doc/doc.ts'
-import { text } from '../../crdt/types/text/text.ts'
+import { journalKey, journalType } from '../../crdt/types/text/text-sidecars.ts'
+import { text, textModule } from '../../crdt/types/text/text.ts'
 import { undecidedRacers, winsKey, winsType } from '../../crdt/wins.ts'
 import type { SpaceHandle } from '../../node/api/space-handle.ts'
 import { changeOf, type Transaction } from '../../node/api/transaction.ts'
@@ -261,6 +263,10 @@ export class UndoRun {
     if (by.startsWith(undoAgentOf(''))) return this.#report.list(findingOf(key, 'unsupported', 'an undo in a text'))
     await this.#pause()
     if (!this.#caller.has(key, 'text')) return
+    const { records } = textModule().EditJournal.of(this.#space.entry(journalKey(key)).cells(journalType.id))
+    const own = records.filter(({ agent, time }) => agent === by && timeToMs(time) >= sinceMs)
+    if (own.some(({ revert }) => revert !== undefined && (revert.agent !== by || revert.undone.length === 0)))
+      this.#report.list(findingOf(key, 'unsupported', "it undid or rejected another agent's edits of the text"))
     const undo = (tx: Pick<Transaction, 'text'>): number =>
       tx.text(key).undo({ agent: by, since: sinceMs }).result.edits
     let edits = 0
