@@ -53,10 +53,14 @@ export class CellHistory implements Field {
   readonly removers: Map<string, IncidentChange[]> = new Map()
   /** For a counter, what the changes in `own` have added. */
   ownCount = 0
+  /** For a counter, two of its changes were concurrent. */
+  isForked = false
   /** Two undos have written it without having seen each other. */
   hasConcurrentRepairs = false
   /** Since the last damage, an undo has subtracted the agent's share. A repetition must do so too, or it reverses that. */
   isCorrectedAmount = false
+  #hasChanges = false
+  #lastTotals: CellValue | undefined
   #lastRepair: IncidentChange | undefined
   readonly #replacedByOthers = new Set<string>()
   /** Every value that was written or removed during the incident, by `dotName`. */
@@ -83,6 +87,11 @@ export class CellHistory implements Field {
         this.removers.set(name, [...(this.removers.get(name) ?? none), change])
     }
     if (value !== undefined) this.writers.set(dotName(value), cellChange)
+    if (this.type === counter.id) {
+      this.isForked ||= this.#hasChanges && !this.endsWith(supersedes)
+      this.#hasChanges = true
+      this.#lastTotals = value
+    }
     if (isStatement) this.others.push(cellChange)
     if (change.role === 'other') return
     this.own.push(cellChange)
@@ -91,6 +100,11 @@ export class CellHistory implements Field {
     if (change.role !== 'repair') return
     this.hasConcurrentRepairs ||= this.#lastRepair !== undefined && !writerHadSeen(change, this.#lastRepair)
     this.#lastRepair = change
+  }
+
+  /** For a counter, reports whether the last change has left exactly these values. */
+  endsWith(values: readonly Dot[]): boolean {
+    return this.#lastTotals === undefined ? values.length === 0 : values.length === 1 && hasDot(values, this.#lastTotals)
   }
 
   isOwnValue(name: string): boolean {

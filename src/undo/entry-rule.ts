@@ -12,8 +12,8 @@
  * | an amount to which others have added | its differences are subtracted | |
  * | the creation of a record that others have written to | stays | `created` |
  * | the deletion of an entry whose key now has another type | stays | `reused` |
- * | an increment of a counter | the opposite is added | |
- * | a counter that was also deleted | stays | `deleted_counter` |
+ * | an increment or deletion of a counter | the opposite is added | |
+ * | … if a deletion raced an increment, or another agent deleted it too | stays | `deleted_counter` |
  * | values that the log has not kept | stays | `not_kept` |
  */
 import { none } from '../base/collections/short-lists.ts'
@@ -97,8 +97,7 @@ export function planEntry(
     type === counter.id ? 'counted' : 'plain',
   )
   plan.increment = 0 - counted.reduce((sum, cell) => sum + cell.ownCount, 0)
-  // A concurrent increment brings back all that its origin had counted, so the amount that a deletion removed is unknown.
-  if (counted.length > 0 && history.clearings.length > 0)
+  if (counted.length > 0 && history.clearings.length > 0 && !isDeletionKnown(history, counted, entry))
     return only({ cause: 'deleted_counter', damage: encodeValue(0 - plan.increment) })
 
   const rule = new CellRule(history, entry, context, plan)
@@ -302,6 +301,20 @@ interface FieldState {
   readonly later: LaterWrites
   /** Returns an amount without the agent's share, and any other value as it is. */
   readonly corrected: (value: CellValue) => CellValue
+}
+
+/**
+ * Reports whether adding to a counter makes up for its deletions. A concurrent increment brings back all that its origin had
+ * counted, another agent's later deletion must stay, and an addition has no lifetime.
+ */
+function isDeletionKnown({ clearings }: EntryHistory, cells: readonly CellHistory[], entry: Entry): boolean {
+  const isKnown = (cell: CellHistory): boolean =>
+    !cell.isForked &&
+    cell.endsWith(entry.cells(counter.id).get(cell.path)) &&
+    Array.from(cell.values.values()).every(({ expires }) => expires === 0)
+  const isEarlier = (deletion: IncidentChange): boolean =>
+    cells.every(({ own }) => own.every(({ change }) => writerHadSeen(change, deletion)))
+  return clearings.every((deletion) => deletion.role !== 'other' || isEarlier(deletion)) && cells.every(isKnown)
 }
 
 /** Concurrent writes may have left both a scalar and fields inside it. Only the fields come back. */

@@ -84,6 +84,18 @@ test('[UN3] undos on both sides of a partition are incomplete, and the next corr
   expect(['counter', 'text', 'account'].map((key) => left.read(key)?.value)).toEqual([0, 'seven days', { n: 100 }])
 })
 
+test('a counter is listed if its deletion raced an increment, on whichever node', async () => {
+  const { left, right, apart, undo } = await incident((_, space) => space.counter('c').incr(5))
+  await apart(
+    (space) => rogue(space).delete('c'),
+    (_, space) => space.counter('c').incr(2),
+  )
+  for (const space of [left, right]) {
+    expect((await undo(space)).review).toMatchObject([{ key: 'c', cause: 'deleted_counter' }])
+    expect(space.read('c')?.value).toBe(7)
+  }
+})
+
 test('a restored amount is not subtracted on a node where the deletion found nothing to remove', async () => {
   const { right, apart, undo } = await incident((space) => space.record('account').set({ n: 100 }))
   await apart(

@@ -123,10 +123,27 @@ test('what another agent deleted stays deleted, and what it wrote to a created r
   good.register('reused').set('new')
   rogue.record('created').set({ a: 'BAD' })
   good.record('created').set({ b: 'new' })
-  rogue.counter('counter').delete()
+  rogue.counter('counter').incr(1)
+  good.counter('counter').delete()
   const { review } = await undo()
   expect(['deleted', 'reused', 'created'].map(value)).toEqual([undefined, 'new', { a: 'BAD', b: 'new' }])
   expect(causesOf(review)).toEqual(['counter deleted_counter', 'created created', 'reused reused'])
+})
+
+test('a deleted counter gets its count back, beside what others have added since', async () => {
+  const keys = ['deleted', 'resumed', 'bumped', 'retyped', 'reused']
+  const { rogue, good, undo, value } = await incident((space) => keys.map((key) => space.counter(key).incr(5)))
+  rogue.counter('bumped').incr(1_000)
+  for (const key of keys) rogue.delete(key)
+  good.counter('resumed').incr(2)
+  rogue.record('retyped').set({ a: 'BAD' })
+  good.register('reused').set('new')
+  const { review } = await undo()
+  expect(keys.map(value)).toEqual([5, 7, 5, 5, 'new'])
+  expect(review.map(({ key }) => key)).toEqual(['reused'])
+  expect((await undo()).counts.restored).toBe(0)
+  expect((await undo({ by: 'undo:rogue', key: 'resumed' })).review).toEqual([])
+  expect(value('resumed')).toBe(2)
 })
 
 test("the agent's share is subtracted from an amount, unless a later write is no addition", async () => {
