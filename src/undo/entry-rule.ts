@@ -19,12 +19,15 @@
 import { none } from '../base/collections/short-lists.ts'
 import { equalBytes } from '../base/encoding/bytes.ts'
 import { encodeValue } from '../base/encoding/encode-value.ts'
+import { tryDecodeValue } from '../base/encoding/msgpack.ts'
+import type { Value } from '../base/encoding/value.ts'
 import { isReservedField } from '../conflicts/rules/delta-edits.ts'
 import { compareSiblings, hasDot, hasExpired, type Sibling } from '../crdt/cell-model-and-merge.ts'
 import type { Entry } from '../crdt/change-set.ts'
 import { dotName } from '../crdt/dot-codec.ts'
 import { hiddenAmong, hiddenRejections, liveValuesOf } from '../crdt/field-notes.ts'
 import { encloses, hasFieldDot, overlapping, type Field, type FieldDot } from '../crdt/field-overlap.ts'
+import { fieldNamesOf } from '../crdt/type-helpers/cell-helpers.ts'
 import { typeOf } from '../crdt/types/all-types.ts'
 import { counter } from '../crdt/types/counter.ts'
 import { flag } from '../crdt/types/flag.ts'
@@ -70,7 +73,7 @@ export interface PlanFinding {
   readonly cell?: CellHistory
   /** The value that would be there without the agent, if it is known. */
   readonly before?: Uint8Array | undefined
-  /** For a counter, the net effect of the agent's changes. */
+  /** For a counter, the net effect of the agent's changes. For a record that it created, its fields that remain. */
   readonly damage?: Uint8Array
   /** The agent that wrote afterwards. */
   readonly writer?: string | undefined
@@ -111,7 +114,7 @@ export function planEntry(
   const others = isCreated ? rule.fieldsOfOthers() : none
   if (others.length === 0 || others.some(({ time }) => time < history.firstOwnTime)) return plan
   const user = others.find((value) => !isReservedField(value))
-  if (user !== undefined) return only({ cause: 'created', writer: user.agent })
+  if (user !== undefined) return only({ cause: 'created', writer: user.agent, damage: encodeValue(fieldsRemovedBy(plan)) })
   // A node has added to the record, as it adds an embedding to a memory.
   for (const value of others) plan.steps.push({ ...value, value: undefined, supersedes: [value] })
   return plan
@@ -340,6 +343,15 @@ function keepLogOrder(entry: Entry, { steps }: EntryPlan): void {
         steps.push({ type: log.id, path, value: siblings[0], supersedes: siblings })
     }
   }
+}
+
+function fieldsRemovedBy({ steps }: EntryPlan): Record<string, Value> {
+  const fields = steps.filter((step) => step.type === record.id && !isReservedField(step))
+  return Object.fromEntries(
+    fields.flatMap(({ path, supersedes }) =>
+      supersedes.map(({ value }) => [fieldNamesOf(path).join('.'), tryDecodeValue(value) ?? null] as const),
+    ),
+  )
 }
 
 /** Returns the value that the agent's first change of a cell replaced. */

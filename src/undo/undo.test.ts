@@ -128,6 +128,7 @@ test('what another agent deleted stays deleted, and what it wrote to a created r
   const { review } = await undo()
   expect(['deleted', 'reused', 'created'].map(value)).toEqual([undefined, 'new', { a: 'BAD', b: 'new' }])
   expect(causesOf(review)).toEqual(['counter deleted_counter', 'created created', 'reused reused'])
+  expect(review).toContainEqual(expect.objectContaining({ key: 'created', damage: { a: 'BAD' }, writer: 'good' }))
 })
 
 test('a deleted counter gets its count back, beside what others have added since', async () => {
