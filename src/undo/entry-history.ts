@@ -104,7 +104,9 @@ export class CellHistory implements Field {
 
   /** For a counter, reports whether the last change has left exactly these values. */
   endsWith(values: readonly Dot[]): boolean {
-    return this.#lastTotals === undefined ? values.length === 0 : values.length === 1 && hasDot(values, this.#lastTotals)
+    return this.#lastTotals === undefined
+      ? values.length === 0
+      : values.length === 1 && hasDot(values, this.#lastTotals)
   }
 
   isOwnValue(name: string): boolean {

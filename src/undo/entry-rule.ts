@@ -114,7 +114,8 @@ export function planEntry(
   const others = isCreated ? rule.fieldsOfOthers() : none
   if (others.length === 0 || others.some(({ time }) => time < history.firstOwnTime)) return plan
   const user = others.find((value) => !isReservedField(value))
-  if (user !== undefined) return only({ cause: 'created', writer: user.agent, damage: encodeValue(fieldsRemovedBy(plan)) })
+  if (user !== undefined)
+    return only({ cause: 'created', writer: user.agent, damage: encodeValue(fieldsRemovedBy(plan)) })
   // A node has added to the record, as it adds an embedding to a memory.
   for (const value of others) plan.steps.push({ ...value, value: undefined, supersedes: [value] })
   return plan

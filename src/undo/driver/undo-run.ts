@@ -212,7 +212,8 @@ export class UndoRun {
       const plan = planEntry(history, cells, access.entry(history.key, nowMs), {
         by,
         nowMs,
-        isAmount: (cell) => cell.isCorrectedAmount || isCombinedField(amounts, cell) || isCombinedField(declared.amounts, cell),
+        isAmount: (cell) =>
+          cell.isCorrectedAmount || isCombinedField(amounts, cell) || isCombinedField(declared.amounts, cell),
         isLastWriteWins: (field) => declared.isLastWriteWins(field),
         isRaced: () => undecidedRacers(this.#space.entry(winsKey(history.key)).cells(winsType.id)).length > 0,
       })
