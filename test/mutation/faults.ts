@@ -10,6 +10,7 @@ import { keyFaults } from './faults/keys.ts'
 import { nodeFaults } from './faults/node.ts'
 import { replicaFaults } from './faults/replica.ts'
 import { taskFaults } from './faults/tasks.ts'
+import { undoFaults } from './faults/undo.ts'
 import { meaningFaults } from './faults/meaning.ts'
 import { resolutionFaults } from './faults/resolution.ts'
 
@@ -339,6 +340,7 @@ export const faults: readonly Fault[] = [
   ...resolutionFaults,
   ...meaningFaults,
   ...taskFaults,
+  ...undoFaults,
   ...replicaFaults,
   ...antiEntropyFaults,
   ...gossipFaults,
