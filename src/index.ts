@@ -158,6 +158,7 @@ export type {
   SyncReport,
   VerifyResult,
 } from './node/fleet/replication-progress.ts'
+export type { VerifiedRows, VerifyReport } from './node/fleet/verify-report.ts'
 export type { LeaveOptions, LeaveReport } from './node/fleet/leave.ts'
 export type { Peers, PeerStatus, RemoveOptions } from './node/fleet/peer-status.ts'
 export type { MemberState } from './wire/frame-types.ts'

@@ -319,8 +319,8 @@ export class SkeinClient implements AsyncDisposable {
   }
 
   /**
-   * Has the node compare itself with its peers. Two replicas are equal if they have the same Merkle root at the same
-   * version vector, and therefore the same content.
+   * Has the node check its entries against its Merkle roots (`rows`), and compare those with the roots of its peers.
+   * The peers do not read their own rows for this call.
    */
   async verify(options: CallOptions & { readonly space?: string } = {}): Promise<readonly VerifiedSpace[]> {
     const { space, signal } = checkOptions(options, ['space', 'signal'])

@@ -41,6 +41,7 @@ import {
 import { CatchUpProgress } from './catch-up-progress.ts'
 import { decodeOffer } from './interrupted-snapshot.ts'
 import { PeerBackoff } from './peer-backoff.ts'
+import { RowCheck, type RowCheckRequest } from './row-check.ts'
 import { Scans } from './row-scan.ts'
 
 interface AntiEntropyConfig extends Pick<SyncContext, 'node' | 'replica' | 'random'> {
@@ -71,6 +72,10 @@ export class AntiEntropy {
    * different Merkle root.
    */
   readonly #repairedMs = new WeakMap<Space, number>()
+  /** The checks of rows that are not part of a transfer, by their requests. */
+  readonly #checks = new Map<RowCheckRequest, RowCheck>()
+  /** For each damaged space: the pause before the next check or repair, and when that ends. */
+  readonly #attempts = new WeakMap<Space, { pauseMs: number; atMs: number }>()
   /** Snapshots that are being sent to peers. */
   readonly #senders: SnapshotSender[] = []
   #roundAt = -Infinity
@@ -100,7 +105,6 @@ export class AntiEntropy {
       progress: this.progress,
       outputs: this.outputs,
       activeExchanges: new Set(),
-      damaged: new WeakSet(),
       undrained: new Map(),
       wall,
       isHostOf: (peer) => config.isHostOf?.(peer) === true,
@@ -269,11 +273,9 @@ export class AntiEntropy {
    * requesting another one.
    */
   #reapSessions(nowMs: number): void {
-    for (const sender of this.#senders.filter(({ ended }) => ended)) {
+    for (const sender of this.#senders.filter(({ ended }) => ended))
       this.#senders.splice(this.#senders.indexOf(sender), 1)
-      const peer = this.#peers.get(sender.peer)
-      if (sender.isCorrupt && peer !== undefined) this.#requestSnapshot(peer, sender.space, nowMs)
-    }
+    for (const [request, { hasEnded }] of this.#checks) if (hasEnded) this.#checks.delete(request)
     for (const [space, receiver] of this.#receivers) {
       if (receiver.outcome === 'committed') this.#startApplier(space)
       if (receiver.outcome === undefined || (receiver.outcome === 'committed' && space.snapshotMerge !== undefined))
@@ -353,6 +355,7 @@ export class AntiEntropy {
     const { quiescentSpaces } = limits
     const quiescentMs = limits.quiescentMs * Math.max(1, replica.spaces.length / quiescentSpaces)
     const peers = this.#randomPeers(this.#peers.size)
+    for (const space of replica.shared.damaged) this.#treatDamage(space, peers, nowMs)
     const spaces = this.#takeSpacesToExamine()
     for (const space of spaces) {
       this.#startApplier(space)
@@ -370,6 +373,43 @@ export class AntiEntropy {
       if (other !== undefined) this.compare(other.node, space)
     }
     for (const peer of this.#takeForRound(peers)) this.durability.report(peer, spaces, nowMs)
+  }
+
+  /** Checks the rows of a space in which damage is suspected, and asks a random peer to repair what is confirmed. */
+  #treatDamage(space: Space, peers: readonly SyncPeer[], nowMs: number): void {
+    const { replica, limits } = this.#context
+    const { damage } = space
+    if (space.deleted || !damage.isPresent) {
+      replica.shared.damaged.delete(space)
+      this.#attempts.delete(space)
+      if (!space.deleted) this.outputs.push({ kind: 'event', event: { kind: 'repaired', space } })
+      return
+    }
+    // Only an older release can have finished the merge without saying so.
+    if (space.snapshotMerge === undefined) damage.mergeFinished()
+    const attempt = this.#attempts.get(space) ?? { pauseMs: limits.roundMs / 2, atMs: nowMs }
+    this.#attempts.set(space, attempt)
+    const isChecking = [...this.#checks.values()].some((check) => check.space === space)
+    if (space.catchingUp) attempt.atMs = nowMs + attempt.pauseMs
+    if (isChecking || nowMs < attempt.atMs) return
+    const peer = peers.find(({ spaces }) => spaces.has(space.id))
+    if (!damage.isConfirmed) this.checkRows(space, { progressed: () => undefined, ended: () => undefined })
+    else if (peer === undefined) return
+    else this.#requestSnapshot(peer, space, nowMs, 'repair')
+    attempt.atMs = nowMs + attempt.pauseMs
+    attempt.pauseMs = Math.min(2 * attempt.pauseMs, limits.maxRepairPauseMs)
+  }
+
+  /** Checks the rows of a space against its Merkle tree. A repair follows if they are damaged. */
+  checkRows(space: Space, request: RowCheckRequest): void {
+    const check = new RowCheck(this.#context, this.#scans, this.#storedStates, space, request)
+    this.#checks.set(request, check)
+    check.start()
+  }
+
+  stopCheck(request: RowCheckRequest): void {
+    this.#checks.get(request)?.stop()
+    this.#checks.delete(request)
   }
 
   /** Returns the first `roundPeers` hosts, and as many leaves, so that many leaves do not crowd out the hosts. */
@@ -398,7 +438,7 @@ export class AntiEntropy {
   get awaitsStore(): boolean {
     for (const { awaitsStore } of this.#context.activeExchanges) if (awaitsStore) return true
     for (const { paused } of this.#receivers.values()) if (!paused) return true
-    return this.#appliers.size > 0 || this.#senders.some(({ paused }) => !paused)
+    return this.#appliers.size > 0 || this.#storedStates.isAwaited || this.#senders.some(({ paused }) => !paused)
   }
 
   /** Reports whether a delta exchange is sending to the peer. It goes on until the peer has the newest delta too. */
@@ -530,6 +570,7 @@ export class AntiEntropy {
 
   /** Handles a peer that has applied the same deltas as this node but has different cells. */
   #onRootMismatch(peer: SyncPeer, space: Space, nowMs: number): void {
+    if (space.damage.isPresent) return
     // Comparing cells scans the whole space, so limit how often peers can trigger it.
     if (nowMs - (this.#repairedMs.get(space) ?? -Infinity) < this.#context.limits.repairIntervalMs) return
     this.#repairedMs.set(space, nowMs)
@@ -661,7 +702,7 @@ export class AntiEntropy {
 
   #onDigest(peer: SyncPeer, space: Space, frame: SyncDigest, nowMs: number): void {
     this.#receivers.get(space)?.digestArrived(peer.node, nowMs)
-    if (frame.wantsReply) this.#sendDigest(peer.node, space, frame.space)
+    if (frame.wantsReply) this.#sendDigest(peer.node, space, frame.space, false, true)
     // Record that the peer is responsive and can supply this space; `#isAvoided` uses this to find alternatives to a
     // peer that timed out. A peer that is itself catching up cannot supply the space, so remove its record.
     if (frame.catchingUp) peer.digestReceivedMs.delete(space.id)
@@ -725,6 +766,7 @@ export class AntiEntropy {
   #compareDigest(space: Space, { context, root, count, catchingUp }: SyncDigest): Comparison {
     if (catchingUp || space.catchingUp || this.#receivers.get(space)?.isSetAside === false) return 'catching-up'
     if (!equalBytes(context, space.history.contextDigest())) return 'lagging'
+    if (space.damage.isPresent) return 'unequal'
     const localRoot = space.tree.root
     return count === localRoot[4] && equalBytes(root, rootBytes(localRoot)) ? 'equal' : 'unequal'
   }
@@ -737,8 +779,10 @@ export class AntiEntropy {
     return space.catchingUp || this.#receivers.get(space)?.isFromWinner === true
   }
 
-  #sendDigest(to: NodeId, space: Space, id: SpaceId, wantsReply: boolean = false): void {
+  #sendDigest(to: NodeId, space: Space, id: SpaceId, wantsReply: boolean = false, isReply: boolean = false): void {
     const { root } = space.tree
+    // A damaged replica must not pass for equal. The peer then starts no exchange, so this node needs its digest.
+    const isDamaged = space.damage.isPresent
     const frame: SyncDigest = {
       kind: 'digest',
       space: id,
@@ -746,8 +790,8 @@ export class AntiEntropy {
       root: rootBytes(root),
       count: root[4] as number,
       durable: isDurable(space),
-      catchingUp: this.#isCatchingUp(space),
-      wantsReply,
+      catchingUp: isDamaged || this.#isCatchingUp(space),
+      wantsReply: wantsReply || (isDamaged && !isReply),
     }
     this.outputs.push({ kind: 'send', to, frame })
     this.#unsettled.add(space)

@@ -32,6 +32,10 @@ export class StoredStates {
     else waiting.push(callback)
   }
 
+  get isAwaited(): boolean {
+    return this.#waiting.size > 0
+  }
+
   stored(): void {
     for (const [space, waiting] of this.#waiting) {
       const { checkpoint } = space

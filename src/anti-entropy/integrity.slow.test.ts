@@ -89,7 +89,9 @@ describe('equal contexts and unequal roots', () => {
           if (member.sync.wakeAt <= fleet.nowMs) member.sync.timer(fleet.nowMs)
           fleet.collect(member)
         }
-        if (i % 9 === 0) b.write(`k${fleet.random.below(20)}`, register, 'set', { value: `b${i}` })
+        const key = `k${fleet.random.below(20)}`
+        // A damaged entry refuses writes until it is repaired.
+        if (i % 9 === 0) b.space.damage.unlessDamaged(() => b.write(key, register, 'set', { value: `b${i}` }))
         if (i % 31 === 0) b.remove(`k${20 + fleet.random.below(20)}`)
         if (i % 23 === 0) a.write(`k${fleet.random.below(20)}`, register, 'set', { value: `a${i}` })
       }

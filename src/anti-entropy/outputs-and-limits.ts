@@ -77,6 +77,8 @@ export type SyncEvent =
       readonly message: string
       readonly keys: readonly string[]
     }
+  /** The space's rows were damaged, and are intact again. */
+  | { readonly kind: 'repaired'; readonly space: Space }
   /**
    * A fork: one origin has two histories. The event is emitted when this node detects the fork, and again when it
    * resolves the fork. If both happen at once, there is only one event.
@@ -97,14 +99,17 @@ export type SyncEvent =
       readonly settled: boolean
     }
 
+export type ScannedTable = 'entry' | 'leaf' | 'chunk' | 'branch'
+
 export type SyncOutput =
   | { readonly kind: 'send'; readonly to: NodeId; readonly frame: Frame }
   /**
-   * Take a snapshot of the store now, to scan the entries or leaves of a space. `space` is the space's numeric id on this
-   * node. Each `more` output then requests one page of rows, or only a pause if it is `withoutRows`.
+   * Take a snapshot of the store now, to scan a table of a space. `space` is the space's numeric id on this
+   * node. Each `more` output then requests one page of rows, or only a pause if it is `withoutRows`. A row whose checksum is
+   * wrong must be passed on with an empty value.
    */
-  | { readonly kind: 'scan'; readonly scan: number; readonly space: number; readonly rows: 'entry' | 'leaf' }
-  | { readonly kind: 'more'; readonly scan: number; readonly withoutRows?: true }
+  | { readonly kind: 'scan'; readonly scan: number; readonly space: number; readonly rows: ScannedTable }
+  | { readonly kind: 'more'; readonly scan: number; readonly withoutRows?: true; readonly pauseMs?: number }
   | { readonly kind: 'end-scan'; readonly scan: number }
   | { readonly kind: 'report'; readonly report: AntiEntropyReport }
   | { readonly kind: 'event'; readonly event: SyncEvent }
@@ -128,11 +133,6 @@ export interface SyncContext {
     hasTimedOut(nowMs: number): boolean
     end(outcome: 'timeout', nowMs: number): void
   }>
-  /**
-   * The spaces in which this process has found corrupt rows. Their stored Merkle leaves are no longer trusted: each
-   * snapshot transfer recomputes them from all entries.
-   */
-  readonly damaged: WeakSet<Space>
   /** Bytes of deltas sent to each peer since its link last drained, over all spaces. */
   readonly undrained: Map<NodeId, number>
   /**
@@ -265,6 +265,8 @@ export const defaultSyncLimits = {
   disklessBootstrapLogBytes: 65_536,
   /** Cells that one step of a scan or of a snapshot merge handles, so that steps stay short. See `stepCost`. */
   stepCells: 2048,
+  /** The steps of a background check of the rows. Each takes about as long as one write, which may have to wait for it. */
+  gentlePace: { stepCells: 96, pauseMs: 1 },
   /** Maximum number of snapshots sent concurrently. */
   maxSnapshotSenders: 4,
   /** Interrupted snapshots that a sender keeps besides those. Each holds a window of chunks and a snapshot of the store. */
@@ -278,6 +280,8 @@ export const defaultSyncLimits = {
    * and scans the whole space.
    */
   repairIntervalMs: 10_000,
+  /** The pause between attempts to repair damaged rows begins at `roundMs`, and doubles up to this. */
+  maxRepairPauseMs: 60_000,
   /** Minimum interval between periodic durability reports (`stored` frames) to a peer. */
   storedMs: 5000,
 }

@@ -15,10 +15,11 @@ import { SnapshotWriter } from '../crdt/canonical-snapshot.ts'
 import type { LeafRanges } from '../replica/snapshots/snapshot-merge.ts'
 import { stepCost } from '../replica/snapshots/step-cost.ts'
 import { StoredEntry } from '../replica/entries/entry.ts'
+import { assertIntact } from '../replica/rows/assert-intact.ts'
 import { entryKeyOf } from '../replica/rows/row-keys.ts'
 import type { Space } from '../replica/space.ts'
 import { addDigest, digestEncoded, keyHash, leafCount, leafOfRow, readSum, type Sum } from '../replica/merkle-tree.ts'
-import type { SyncOutput } from './outputs-and-limits.ts'
+import type { ScannedTable, SyncLimits, SyncOutput } from './outputs-and-limits.ts'
 
 /** Receives the entries of a scan in key order. */
 interface Visitor {
@@ -28,7 +29,9 @@ interface Visitor {
    * Called for each part of an entry, with its live siblings in snapshot order. A small entry is one part, and a large
    * one has a part for each of its chunks. No cell spans two parts.
    */
-  entry(entry: StoredEntry, siblings: readonly EncodedSibling[], isFirstPart: boolean): void
+  entry(entry: StoredEntry, siblings: readonly EncodedSibling[], isFirstPart: boolean, isLastPart: boolean): void
+  /** If set, it is called for an entry that cannot be read, even after some of its parts, and the scan goes on. */
+  unreadable?(key: string): void
   /** Called after each step. `done` is true for the last one. */
   page(done: boolean, nowMs: number): void
   /**
@@ -36,16 +39,17 @@ interface Visitor {
    * automatically.
    */
   readonly isPaced?: true
+  /** A result makes the next step shorter than usual, with a pause before it. */
+  pace?(): SyncLimits['gentlePace'] | undefined
   /** Called if the scan ends early because rows are corrupt. */
   failed(reason: string): void
   /** Called if the scan ends early because the store was reopened. The rows are intact, and a new scan can read them. */
   interrupted(): void
 }
 
-/** Receives the rows of a space's Merkle leaves, instead of its entries. */
-interface LeafVisitor extends Pick<Visitor, 'page' | 'failed' | 'interrupted'> {
-  /** The rows are added to these sums. */
-  readonly sums: MerkleSums
+/** Receives the rows of another table than that of the entries. A row whose checksum is wrong is empty. */
+interface RowVisitor extends Pick<Visitor, 'page' | 'failed' | 'interrupted' | 'pace'> {
+  row(key: Uint8Array, row: Uint8Array): void
 }
 
 interface ActiveScan {
@@ -60,7 +64,7 @@ interface ActiveScan {
 export class Scans {
   readonly #outputs: SyncOutput[]
   readonly #running = new Map<number, ActiveScan>()
-  readonly #leafScans = new Map<number, LeafVisitor>()
+  readonly #rowScans = new Map<number, RowVisitor>()
   readonly #stepCells: number
   #next = 1
 
@@ -78,29 +82,30 @@ export class Scans {
     return scan
   }
 
-  /** Like `start`, but scans the stored Merkle leaves. */
-  startLeaves(space: Space, visitor: LeafVisitor): number {
+  /** Like `start`, but passes on the rows of a table as they are. */
+  startRows(space: Space, rows: ScannedTable, visitor: RowVisitor): number {
     const scan = this.#next++
-    this.#leafScans.set(scan, visitor)
-    this.#outputs.push({ kind: 'scan', scan, space: space.number, rows: 'leaf' })
+    this.#rowScans.set(scan, visitor)
+    this.#outputs.push({ kind: 'scan', scan, space: space.number, rows })
     this.more(scan)
     return scan
   }
 
-  #leafPage(scan: number, visitor: LeafVisitor, rows: readonly Row[], isLast: boolean, nowMs: number): void {
-    for (const [key, row] of rows) visitor.sums.addRow(key, row)
+  #rowPage(scan: number, visitor: RowVisitor, rows: readonly Row[], isLast: boolean, nowMs: number): void {
+    for (const [key, row] of rows) visitor.row(key, row)
     if (isLast) this.end(scan)
     else this.more(scan)
     visitor.page(isLast, nowMs)
   }
 
   more(scan: number): void {
+    const pauseMs = this.#visitorOf(scan)?.pace?.()?.pauseMs
     const hasRows = this.#running.get(scan)?.page !== undefined
-    this.#outputs.push({ kind: 'more', scan, ...(hasRows && { withoutRows: true }) })
+    this.#outputs.push({ kind: 'more', scan, ...(hasRows && { withoutRows: true }), ...(pauseMs && { pauseMs }) })
   }
 
   end(scan: number): void {
-    if (this.#running.delete(scan) || this.#leafScans.delete(scan)) this.#outputs.push({ kind: 'end-scan', scan })
+    if (this.#running.delete(scan) || this.#rowScans.delete(scan)) this.#outputs.push({ kind: 'end-scan', scan })
   }
 
   page(scan: number, rows: readonly Row[], isLast: boolean, snapshot: RowReader, nowMs: number): void {
@@ -114,20 +119,20 @@ export class Scans {
     }
   }
 
-  #visitorOf(scan: number): Visitor | LeafVisitor | undefined {
-    return this.#running.get(scan)?.visitor ?? this.#leafScans.get(scan)
+  #visitorOf(scan: number): Visitor | RowVisitor | undefined {
+    return this.#running.get(scan)?.visitor ?? this.#rowScans.get(scan)
   }
 
   #visit(scan: number, rows: readonly Row[], isLast: boolean, snapshot: RowReader, nowMs: number): void {
-    const leafVisitor = this.#leafScans.get(scan)
-    if (leafVisitor !== undefined) return this.#leafPage(scan, leafVisitor, rows, isLast, nowMs)
+    const rowVisitor = this.#rowScans.get(scan)
+    if (rowVisitor !== undefined) return this.#rowPage(scan, rowVisitor, rows, isLast, nowMs)
     const running = this.#running.get(scan)
     if (running === undefined) return
     const { space, visitor } = running
     const { number, origins, agents } = space
     const owner = { number, rows: snapshot, origins, agents, forget: () => {}, weigh: () => {} }
     const page = (running.page ??= { rows, isLast, at: 0 })
-    for (let left = this.#stepCells; left > 0 && page.at < page.rows.length;) {
+    for (let left = visitor.pace?.()?.stepCells ?? this.#stepCells; left > 0 && page.at < page.rows.length;) {
       const [key, bytes] = page.rows[page.at] as Row
       const { rest } = running
       const name = rest?.entry.key ?? entryKeyOf(key)
@@ -139,6 +144,7 @@ export class Scans {
       const entry = rest?.entry ?? new StoredEntry(owner, name, hash)
       const siblings: EncodedSibling[] = []
       try {
+        assertIntact(bytes.length > 0, 'the checksum of a row is wrong')
         if (rest === undefined) entry.decode(bytes)
         const { page: part, end } = entry.chunkAt(rest?.from ?? '')
         // Decode all of the part's siblings now, so that corrupt rows fail here rather than inside the visitor.
@@ -146,11 +152,17 @@ export class Scans {
         left -= stepCost(siblings.length, part.sizeBytes)
         running.rest = end === undefined ? undefined : { entry, from: end }
       } catch (error) {
+        if (visitor.unreadable !== undefined && !isBusy(error)) {
+          running.rest = undefined
+          page.at++
+          visitor.unreadable(name)
+          continue
+        }
         const message = `cannot read an entry: ${error instanceof Error ? error.message : String(error)}`
         return this.fail(scan, isBusy(error) ? error : new SkeinError('store_corrupt', message))
       }
       if (running.rest === undefined) page.at++
-      visitor.entry(entry, siblings, rest === undefined)
+      visitor.entry(entry, siblings, rest === undefined, running.rest === undefined)
       if (!this.#running.has(scan)) return
     }
     if (page.at === page.rows.length) running.page = undefined
@@ -160,7 +172,7 @@ export class Scans {
     if (visitor.isPaced !== true && this.#running.has(scan)) this.more(scan)
   }
 
-  fail(scan: number, error: SkeinError, visitor: Visitor | LeafVisitor | undefined = this.#visitorOf(scan)): void {
+  fail(scan: number, error: SkeinError, visitor: Visitor | RowVisitor | undefined = this.#visitorOf(scan)): void {
     this.end(scan)
     if (error.code === 'busy') visitor?.interrupted()
     else visitor?.failed(error.message)
@@ -168,26 +180,39 @@ export class Scans {
 }
 
 const width = 5
+const rowSum: Sum = new Uint32Array(width)
+
+export function addSiblings(sum: Sum, siblings: readonly EncodedSibling[]): void {
+  for (const sibling of siblings) {
+    digestEncoded(sibling)
+    addDigest(sum, 0, 1)
+  }
+}
 
 /** The leaves and root of a Merkle tree, recomputed from cells or read from the rows of the leaves. */
 export class MerkleSums {
   readonly root: Sum = new Uint32Array(width)
   readonly #leaves = new Uint32Array(width * leafCount)
 
-  /** Adds the digests of an entry's siblings to its leaf and to the root. */
-  add(leaf: number, siblings: readonly EncodedSibling[]): void {
-    for (const sibling of siblings) {
-      digestEncoded(sibling)
-      addDigest(this.#leaves, width * leaf, 1)
-      addDigest(this.root, 0, 1)
+  addSum(leaf: number, sum: Sum): void {
+    for (let i = 0; i < width; i++) {
+      this.#leaves[width * leaf + i] = (this.#leaves[width * leaf + i] as number) + (sum[i] as number)
+      this.root[i] = (this.root[i] as number) + (sum[i] as number)
     }
   }
 
-  /** Adds a leaf from its row. Throws if the row is corrupt. */
+  /** Adds a leaf from its row. An unreadable row gives it a sum that no cells have. */
   addRow(key: Uint8Array, row: Uint8Array): void {
-    const sum = this.leaf(leafOfRow(key))
-    readSum(row, sum)
-    for (let i = 0; i < width; i++) this.root[i] = (this.root[i] as number) + (sum[i] as number)
+    if (row.length > 0) readSum(row, rowSum)
+    else rowSum.set([1, 0, 0, 0, 0])
+    this.addSum(leafOfRow(key), rowSum)
+  }
+
+  leavesThatDiffer(other: MerkleSums): Set<number> {
+    const [mine, theirs] = [this.#leaves, other.#leaves]
+    const leaves = new Set<number>()
+    for (let at = 0; at < mine.length; at++) if (mine[at] !== theirs[at]) leaves.add(Math.floor(at / width))
+    return leaves
   }
 
   /** Returns the combined digest of the leaves from `from` up to, but excluding, `to`. */

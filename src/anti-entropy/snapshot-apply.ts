@@ -55,11 +55,8 @@ export class SnapshotApplier {
         // Request pages one at a time. Two concurrent requests would return the same page and skip the next one.
         isPaced: true,
         wants: (leaf) => ranges.has(leaf),
-        entry: ({ key }) => {
-          if (compareUtf8(key, this.#lastKey) <= 0) return
-          this.#lastKey = key
-          this.#merge.feed([key], false)
-        },
+        entry: ({ key }) => this.#feed(key),
+        unreadable: (key) => this.#feed(key),
         page: (done, nowMs) => {
           this.#isPageRequested = false
           this.#merge.feed([], done)
@@ -69,7 +66,7 @@ export class SnapshotApplier {
           this.#state = 'interrupted'
           this.#isPageRequested = false
         },
-        // The merge can be neither finished nor undone, and no repair can begin before it has ended.
+        // The store cannot list the rows. The merge can be neither finished nor undone, and no repair can begin before it has ended.
         failed: (reason) => {
           const message = `cannot merge a snapshot into space ${this.space.name}: ${reason}`
           this.#context.replica.fail(new SkeinError('store_corrupt', message, { space: this.space.name }))
@@ -77,6 +74,12 @@ export class SnapshotApplier {
       })
       this.#requestPage()
     })
+  }
+
+  #feed(key: string): void {
+    if (compareUtf8(key, this.#lastKey) <= 0) return
+    this.#lastKey = key
+    this.#merge.feed([key], false)
   }
 
   /**
@@ -105,6 +108,7 @@ export class SnapshotApplier {
     }
     this.done = true
     if (this.#merge.hasRootMismatch) {
+      space.damage.suspect()
       const message = 'the merged snapshot does not match the announced Merkle root'
       this.#context.outputs.push({
         kind: 'event',

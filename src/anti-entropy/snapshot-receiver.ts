@@ -7,7 +7,7 @@
  * space does not report itself as equal to any replica.
  *
  * The main states are:
- * - `sum`: read the stored Merkle tree, unless the space is empty. If it may be corrupt, recompute it from the entries.
+ * - `sum`: read the stored Merkle tree, unless the space is empty. If it may be corrupt, check the rows (`RowCheck`).
  * - `request`: send a digest of each leaf range, and then list the local cells in those that differ (see
  *   `BlockLister`). The peer answers with an offer, which gives the snapshot's version vector.
  * - `receive`: validate chunks as they arrive, and stage them as rows.
@@ -18,7 +18,7 @@
  * were found equal must add up to the peer's Merkle root.
  *
  * Anti-entropy step 4 uses the same protocol to repair two replicas with equal vectors but different cells, which only
- * corruption or a bug can cause. The recomputed Merkle tree reveals corruption. If both sides are intact, a
+ * corruption or a bug can cause. The peer's cells replace those of the damaged leaves. If both sides are intact, a
  * deterministic rule gives both the same cells (`reconcileRule`).
  */
 import { compareUtf8 } from '../base/encoding/bytes.ts'
@@ -39,7 +39,7 @@ import {
 } from '../replica/snapshots/snapshot-merge.ts'
 import { compareHeads, chainHashesBefore } from '../replica/forks/fork-detection.ts'
 import { isOverloaded, mayBeLost, recoverFromFork } from '../replica/forks/fork-recovery.ts'
-import type { LeafCorrection, Space } from '../replica/space.ts'
+import type { Space } from '../replica/space.ts'
 import { positionsOf } from '../replica/log/origin-position-codec.ts'
 import { addDigest, digestEncoded, leafOf, type Sum } from '../replica/merkle-tree.ts'
 import type {
@@ -60,6 +60,7 @@ import type { Forks } from './fork-resolution.ts'
 import { encodeOffer, Interruption, type StoredOffer } from './interrupted-snapshot.ts'
 import type { StoredStates } from './await-stored-state.ts'
 import { SessionStats, type SessionReport, type SyncContext } from './outputs-and-limits.ts'
+import { RowCheck, type CheckedRows } from './row-check.ts'
 import { MerkleSums, leafRangeCount, type Scans } from './row-scan.ts'
 import { wireLimits } from '../base/wire-limits.ts'
 
@@ -114,23 +115,10 @@ export class SnapshotReceiver {
   /** Set from the start of a comparison until the last chunk, unless the peer makes its offer without comparing. */
   #lister: BlockLister | undefined
   #stale: StaleCells | undefined
-  /**
-   * Whether the local cells fail to match the local Merkle root. If so, the peer's cells replace the local cells
-   * instead of being merged with them.
-   */
-  #isCorrupt = false
+  #check: RowCheck | undefined
+  /** Set if local entries are wrong. The peer's cells then replace them instead of being merged with them. */
+  #damaged: Pick<CheckedRows, 'stored' | 'correction'> | undefined
   readonly #cause: SnapshotCause
-  /**
-   * How many more times the local rows may be scanned before the session gives up. If a scan finds that the Merkle tree
-   * is wrong, the tree can be corrected only if the space did not change during the scan. Otherwise the scan is
-   * repeated.
-   */
-  #attemptsLeft = 5
-  #corrections: readonly LeafCorrection[] = []
-  /**
-   * A correction for the space's entry count: how many more entries the scan found on disk than the space had counted.
-   */
-  #uncountedEntries = 0
   readonly #heads: Head[] = []
   /**
    * The snapshot's heads (the latest position of each origin), grouped by the `snapshot-begin` frame that carried them.
@@ -218,30 +206,22 @@ export class SnapshotReceiver {
 
   /** A replica that `isNearlyEmpty` requests everything like an empty one, because that transfer outlasts a restart. */
   start(storedStates: StoredStates, isNearlyEmpty: boolean = false): void {
-    const isEmpty = this.space.tree.root[4] === 0 || (isNearlyEmpty && !this.#context.damaged.has(this.space))
-    const isNew = isEmpty && this.#cause === 'behind'
+    const isTrusted = this.#cause === 'behind' && !this.space.damage.isPresent
+    const isNew = isTrusted && (this.space.tree.root[4] === 0 || isNearlyEmpty)
     if (this.isFromWinner || isNew) return this.#requestSnapshot(new Uint8Array(0))
     // Defer all remote deltas until the peer's offer arrives. Applying them would change the local cells, and
     // invalidate the Merkle digests that this node is about to compute and send.
     this.space.target = allDots
-    storedStates.next(this.space, (stored) => {
-      if (this.outcome !== undefined) return
-      if (this.#cause === 'behind' && !this.#context.damaged.has(this.space)) return this.#compare(stored)
-      const sums = new MerkleSums()
-      let entries = 0
-      this.#scan = this.#scans.start(this.space, {
-        entry: ({ leaf }, siblings, isFirstPart) => {
-          if (isFirstPart) entries++
-          sums.add(leaf, siblings)
-        },
-        page: (done, nowMs) => {
-          this.#progressed(nowMs)
-          if (done) this.#onSummed(stored, sums, entries, storedStates)
-        },
-        failed: (reason) => this.#failCorrupt(reason),
-        interrupted: this.#readInterrupted,
+    if (isTrusted) {
+      return storedStates.next(this.space, (stored) => {
+        if (this.outcome === undefined) this.#compare(stored)
       })
+    }
+    this.#check = new RowCheck(this.#context, this.#scans, storedStates, this.space, {
+      progressed: (_, nowMs) => this.#progressed(nowMs),
+      ended: (checked) => (checked === undefined ? this.#readInterrupted() : this.#onChecked(checked)),
     })
+    this.#check.start()
   }
 
   /** Requests a snapshot of only the difference, with the sums of the stored Merkle leaves. */
@@ -263,7 +243,8 @@ export class SnapshotReceiver {
       this.#local = { vector: stored.vector, root: stored.root, sums, width }
       this.#requestSnapshot(sums.rangeSums(width))
     }
-    this.#scan = this.#scans.startLeaves(this.space, { sums, page, failed, interrupted: this.#readInterrupted })
+    const row = (key: Uint8Array, bytes: Uint8Array): void => sums.addRow(key, bytes)
+    this.#scan = this.#scans.startRows(this.space, 'leaf', { row, page, failed, interrupted: this.#readInterrupted })
   }
 
   /** Handles the peer's sums of the subranges, and starts to list the blocks in those that differ. Throws `malformed`. */
@@ -274,23 +255,25 @@ export class SnapshotReceiver {
     this.#lister?.start(frame, this.#local.sums, this.#local.width, nowMs)
   }
 
-  #onSummed(stored: SpaceState, sums: MerkleSums, entries: number, storedStates: StoredStates): void {
-    const { space } = this
-    if (!sameSum(sums.root, stored.root)) {
-      // The rows do not match the Merkle tree, so the tree must be corrected from the rows. That is possible only if
-      // the space has not changed since the scan began. If it has, scan again.
-      if (!this.#context.replica.isStored(space) || !sameSum(space.tree.root, stored.root)) {
-        if (--this.#attemptsLeft === 0) return this.end('timeout', this.progressMs)
-        return this.start(storedStates)
-      }
-      if (!this.#isCorrupt) this.#reportIntegrity('the cells on disk do not match the Merkle root')
-      this.#isCorrupt = true
-      this.#corrections = space.corrections((leaf) => sums.leaf(leaf))
-      this.#uncountedEntries = entries - space.entries.count
-    }
+  #onChecked({ stored, sums, correction }: CheckedRows): void {
+    if (correction !== undefined) this.#damaged = { stored, correction }
     const width = leafRangeCount(sums.root[4] as number)
     this.#local = { vector: stored.vector, root: sums.root.slice(), sums, width }
     this.#requestSnapshot(sums.rangeSums(width))
+  }
+
+  get #isCorrupt(): boolean {
+    return this.#damaged !== undefined
+  }
+
+  /**
+   * Whether the snapshot may be merged, given the local damage. It must have every write to the leaves that it replaces,
+   * and those must be all that are damaged.
+   */
+  get #fitsDamage(): boolean {
+    const { version, frozenAt } = this.space.damage
+    if (this.#damaged === undefined) return frozenAt === undefined || this.isFromWinner
+    return version === this.#damaged.stored.damageVersion && frozenAt !== undefined && isCovered(frozenAt, this.#vector)
   }
 
   /** Whether both replicas are intact and have equal vectors, but their cells differ. */
@@ -308,7 +291,7 @@ export class SnapshotReceiver {
   }
 
   #failCorrupt(reason: string): void {
-    this.#context.damaged.add(this.space)
+    this.space.damage.suspect()
     this.#reportIntegrity(reason)
     this.end('rejected', this.progressMs)
   }
@@ -570,6 +553,7 @@ export class SnapshotReceiver {
       // give up. A later digest will show whether the replicas still differ.
       if (this.#isRepair && !isEqual(this.#local?.vector ?? this.space.vector, this.#vector))
         return this.end('timeout', nowMs)
+      if (!this.#fitsDamage) return this.end('timeout', nowMs)
     }
     if (!this.#hasRoomFor(cells)) return this.#endOversized(nowMs)
     this.#received = seq
@@ -725,14 +709,14 @@ export class SnapshotReceiver {
     const mine = new Map(space.vector)
     const coversLocal = isCovered(mine, this.#vector)
     const rule = this.#isCorrupt ? 'replace' : this.#isRepair ? 'reconcile' : 'join'
-    // Give up on a repair (`replace` or `reconcile`) if this node has deltas that the snapshot lacks. These rules copy
-    // cells from the snapshot, and could restore values that the newer local deltas have overwritten.
-    if (rule !== 'join' && !coversLocal) return this.end('timeout', nowMs)
+    // Give up reconciling if this node has deltas that the snapshot lacks. That rule copies cells from the snapshot, and
+    // could restore values that the newer local deltas have overwritten.
+    if ((rule === 'reconcile' && !coversLocal) || !this.#fitsDamage) return this.end('timeout', nowMs)
     const superseded = this.#supersededKeys()
     if (superseded === undefined || !this.#canRead(superseded)) return
     space.target = undefined
     this.#context.replica.merge(space, this.#context.wall(nowMs), this.#heads, () => {
-      space.correct(this.#corrections, this.#uncountedEntries)
+      if (this.#damaged?.correction !== undefined) space.correct(this.#damaged.correction, true)
       this.#removeSuperseded(superseded)
       const expectedSum =
         rule !== 'reconcile' && coversLocal && this.#root !== undefined
@@ -848,6 +832,7 @@ export class SnapshotReceiver {
       this.#reportIntegrity('cells differ from those of a peer with the same version vector', reconciled)
     this.outcome = outcome
     this.#state = 'done'
+    this.#check?.stop()
     this.#stats.cellsIn = this.#sum[4] as number
     this.#context.outputs.push(this.#stats.report(this.space, this.peer, 'snapshot-receive', outcome, nowMs))
   }

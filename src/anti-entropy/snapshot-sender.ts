@@ -50,8 +50,6 @@ export class SnapshotSender {
   readonly session: number
   progressMs: number
   ended: boolean = false
-  /** The cells on disk do not match the Merkle root, so this node must itself fetch a snapshot from a peer. */
-  isCorrupt: boolean = false
   /** The link to the peer is down. Nothing is sent until the peer repeats its request. */
   paused: boolean = false
   readonly #context: SyncContext
@@ -197,11 +195,12 @@ export class SnapshotSender {
     const width = peerSums.length / 8
     const compares = this.#request.compares === true && width * subrangesPerRange <= leafCount
     const visitor = {
+      row: (key: Uint8Array, row: Uint8Array) => sums.addRow(key, row),
       page: (done: boolean, nowMs: number) => {
         this.progressMs = nowMs
         if (!done) return
         if (!sameSum(sums.root, stored.root))
-          return this.#failIntegrity('the cells on disk do not match the Merkle root')
+          return this.#failIntegrity('the Merkle leaves on disk do not match the root')
         this.#ranges = new LeafRanges(differingRanges(sums.rangeSums(width), peerSums))
         if (compares) this.#sendSums(stored, sums)
         else this.#offer(stored, this.#ranges, sums.within(this.#ranges))
@@ -209,12 +208,7 @@ export class SnapshotSender {
       failed: (reason: string) => this.#failIntegrity(reason),
       interrupted: this.#readInterrupted,
     }
-    // A peer that does not compare may be repairing, and this node may be the corrupt one. So check all rows then.
-    const scan =
-      compares && !this.#context.damaged.has(this.space)
-        ? this.#scans.startLeaves(this.space, { ...visitor, sums })
-        : this.#scans.start(this.space, { ...visitor, entry: ({ leaf }, siblings) => sums.add(leaf, siblings) })
-    this.#openScans.push(scan)
+    this.#openScans.push(this.#scans.startRows(this.space, 'leaf', visitor))
   }
 
   #sendSums(stored: SpaceState, sums: MerkleSums): void {
@@ -374,9 +368,8 @@ export class SnapshotSender {
 
   #failIntegrity(reason: string): void {
     if (this.ended) return
-    this.isCorrupt = true
     const { space } = this
-    this.#context.damaged.add(space)
+    space.damage.suspect()
     this.#context.outputs.push({
       kind: 'event',
       event: { kind: 'integrity', space, peer: undefined, message: reason, keys: [] },

@@ -27,7 +27,7 @@ const everyApplication = {
   },
   catching_up: {
     meaning:
-      'This node has not joined its fleet yet, or is fetching the space for the first time, so an entry that it lacks may exist. A node that its fleet refuses also rejects writes with this code, and a restarted node rejects a conditional write if the writes that it missed are still arriving at the timeout. The message says which, and why.',
+      'This node has not joined its fleet yet, or is fetching the space for the first time, so an entry that it lacks may exist. A node that its fleet refuses also rejects writes with this code, and a restarted node rejects a conditional write if the writes that it missed are still arriving at the timeout. A damaged entry fails with it until a peer has repaired it. The message says which, and why.',
     retry: true,
     action:
       'Retry; clients do so automatically. If a seed is unreachable or rejects the node, correct `join` or the join token. A read of entries can pass `local` to accept the incomplete local state.',

@@ -26,6 +26,8 @@ export interface ScanRange extends RowRange {
   readonly isReversed?: boolean
   /** A hint that the reader will probably stop after this many rows, so that the first page need not be longer. */
   readonly expectedRows?: number | undefined
+  /** Gives a row whose checksum is wrong an empty value, instead of throwing `store_corrupt`. A function selects the rows. */
+  readonly isLenient?: boolean | ((key: Uint8Array) => boolean)
 }
 
 export type Row = readonly [key: Uint8Array, value: Uint8Array]

@@ -137,7 +137,11 @@ export class Conflicts {
     // Delete a row whose space no longer exists. Such a row is left behind if the node stops between deleting a space
     // and deleting its rows.
     if (space === undefined) this.#config.replica.putLocal(key.slice(), undefined)
-    else if (kind === conflictRowsName) {
+    else if (value.length === 0) {
+      // The row is unreadable. The check of the space ends by deriving its conflicts again.
+      this.#config.replica.putLocal(key.slice(), undefined)
+      space.damage.suspect()
+    } else if (kind === conflictRowsName) {
       const unrecorded = this.#rowsOf(space).load(name, value)
       if (unrecorded !== undefined) this.of(space).resumeEndings(unrecorded)
     } else this.of(space).groups.load(new Reader(value))

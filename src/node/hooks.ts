@@ -216,6 +216,8 @@ export interface NodeHooks {
    * The space has merged a snapshot. No `applied` calls report the resulting changes, because a snapshot has no deltas.
    */
   merged?(space: Space): void
+  /** Every entry has been passed to `Space.rederive`, because rows that are derived from entries may be missing. */
+  rederived?(space: Space): void
   /** The space was deleted. */
   spaceDeleted?(space: Space): void
   /** This node has learned of its eviction. Whatever follows its data must end, because no more will arrive. */

@@ -47,6 +47,10 @@ export const nodeStatus = {
   'lastMember?': { ...boolean, description: 'All other members have left or were forgotten.' },
   opening: { type: 'object', additionalProperties: true } as Schema<OpeningReport>,
   'lastScrub?': object({ atMs: integer, damages: integer }, 'The most recent scrub of the store.'),
+  'checking?': object(
+    { entries: integer, total: integer },
+    'How many entries a running `verify` or backup has checked.',
+  ),
   'verified?': object(
     { atMs: integer, equal: boolean },
     'The most recent comparison of all spaces with all peers; see `GET /v1/verify`.',

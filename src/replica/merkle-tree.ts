@@ -10,11 +10,11 @@
  */
 import { checksum32, hash128, lanes } from '../base/encoding/murmur-hash.ts'
 import { Reader, Writer } from '../base/encoding/msgpack.ts'
+import { SkeinError } from '../base/errors.ts'
 import type { RowReader, RowSink } from '../base/row-interfaces.ts'
 import type { Sibling, Stamp } from '../crdt/cell-model-and-merge.ts'
 import type { EncodedSibling } from '../crdt/encoded-sibling.ts'
 import { originToBytes } from '../crdt/version-vector.ts'
-import { assertIntact } from './rows/assert-intact.ts'
 import { KeyWriter, Views, table } from './rows/row-keys.ts'
 
 export const leafCount = 65_536
@@ -148,7 +148,7 @@ export class MerkleTree {
   /** Loads the root from the space's row when the replica opens. */
   load(reader: Reader): void {
     readSumFrom(reader, this.root)
-    this.whole = this.root[4] === 0
+    this.whole = this.root.every((lane) => lane === 0)
     this.#isProven = this.whole
   }
 
@@ -162,14 +162,12 @@ export class MerkleTree {
   /** Subtracts the digest that `digestSibling` computed last from a leaf and from the root. */
   subtract(leaf: number): void {
     const at = this.#markDirty(leaf)
-    assertIntact((this.#sums[at + 4] as number) > 0, 'a Merkle leaf does not count its cells')
     addDigest(this.#sums, at, -1)
     addDigest(this.root, 0, -1)
   }
 
   /** Subtracts the sum of many siblings from a leaf and from the root. */
   subtractSum(leaf: number, sum: Sum): void {
-    assertIntact((this.leaf(leaf)[4] as number) >= (sum[4] as number), 'a Merkle leaf does not count its cells')
     this.shift(
       leaf,
       sum.map((lane) => -lane),
@@ -204,30 +202,29 @@ export class MerkleTree {
     return slot === 0 || this.#rowless[slot - 1] === 1
   }
 
-  /**
-   * Stops assuming that an empty Merkle leaf has no entry rows. Called when the tree's counts have turned out to be
-   * wrong.
-   */
-  distrust(): void {
-    this.whole = false
-    this.#isProven = false
-  }
-
   /** Loads a leaf, so that changing it needs no disk read. */
   touch(leaf: number): void {
     this.#read(leaf)
   }
 
-  /**
-   * Repairs a leaf by adding `by` to it and to the root. `by` is the leaf's correct digest, computed from the entry
-   * rows, minus its current digest in the tree.
-   */
+  /** Adds `by` to a leaf and to the root. */
   shift(leaf: number, by: Sum): void {
     const at = this.#markDirty(leaf)
     for (let i = 0; i < width; i++) {
       this.#sums[at + i] = (this.#sums[at + i] as number) + (by[i] as number)
       this.root[i] = (this.root[i] as number) + (by[i] as number)
     }
+  }
+
+  /** Overwrites some leaves, and adds `rootBy` to the root. */
+  correct(leaves: ReadonlyMap<number, Sum>, rootBy: Sum): void {
+    for (const [leaf, sum] of leaves) {
+      const at = this.#markDirty(leaf)
+      this.#sums.set(sum, at)
+    }
+    for (let i = 0; i < width; i++) this.root[i] = (this.root[i] as number) + (rootBy[i] as number)
+    // An empty leaf no longer proves that it has no entry rows.
+    this.whole = this.#isProven = false
   }
 
   leaf(leaf: number): Sum {
@@ -248,7 +245,17 @@ export class MerkleTree {
   #read(leaf: number): number {
     const slot = this.#slots[this.#find(leaf)] as number
     if (slot !== 0) return slot - 1
-    return this.#insert(leaf, this.whole || this.#hasAllRows ? undefined : this.#rows.get(this.#key(leaf)))
+    return this.#insert(leaf, this.whole || this.#hasAllRows ? undefined : this.#readRow(leaf))
+  }
+
+  /** An unreadable leaf counts as empty. The root stays right, and the next check of the rows rewrites the leaf. */
+  #readRow(leaf: number): Uint8Array | undefined {
+    try {
+      return this.#rows.get(this.#key(leaf))
+    } catch (error) {
+      if (!(error instanceof SkeinError) || error.code !== 'store_corrupt') throw error
+      return undefined
+    }
   }
 
   #insert(leaf: number, row: Uint8Array | undefined): number {
@@ -260,7 +267,7 @@ export class MerkleTree {
       this.#leaves = grown(this.#leaves)
     }
     // Decode the row before registering the leaf, so that nothing has changed if it is corrupt.
-    if (row !== undefined) readSum(row, this.#sums.subarray(slot * width, (slot + 1) * width))
+    if (row !== undefined && row.length > 0) readSum(row, this.#sums.subarray(slot * width, (slot + 1) * width))
     else this.#rowless[slot] = 1
     this.#leaves[slot] = leaf
     if (2 * this.#used > this.#slots.length && this.#slots.length < leafCount) this.#grow()
@@ -296,8 +303,8 @@ export class MerkleTree {
       this.#dirtyFlags[slot] = 0
       const sums = this.#sums
       const at = slot * width
-      if (sums[at + 4] === 0) {
-        for (let i = 0; i < 4; i++) assertIntact(sums[at + i] === 0, 'an empty Merkle leaf has a non-zero sum')
+      // A leaf without siblings has a sum only if a row was wrong. It is kept, so that a check finds the leaf.
+      if (sums[at + 4] === 0 && sums.subarray(at, at + 4).every((lane) => lane === 0)) {
         sink.del(this.#key(leaf))
         continue
       }

@@ -443,7 +443,7 @@ describe('a received delta', () => {
 })
 
 describe('missing rows', () => {
-  test('[R11] are reported as corruption: the write is rejected, and nothing more reaches the disk', () => {
+  test('[R11] of leaves stop no write and leave the root right, and those of names are reported as corruption', () => {
     const rows = new MapRows()
     const replica = openReplica(rows)
     const space = replica.open('s')
@@ -453,11 +453,9 @@ describe('missing rows', () => {
     const again = openReplica(rows)
     const reopened = again.open('s')
     const corrupt: unknown = expect.objectContaining({ code: 'store_corrupt' })
-    const before = rows.clone()
-    expect(() => write(again, reopened, 'k1', register, 'set', { value: 'new' })).toThrow(corrupt)
-    expect(() => write(again, reopened, 'other', register, 'set', { value: 'new' })).toThrow(corrupt)
-    expect(() => again.takeBatch(rows)).toThrow(corrupt)
-    expect(rows.rows).toEqual(before.rows)
+    write(again, reopened, 'k1', register, 'set', { value: 'new' })
+    commit(again, rows)
+    expect([read(reopened, 'k1', register), reopened.tree.root[4]]).toEqual(['new', 20])
     expect(read(reopened, 'k2', register)).toBe(2)
     for (const [key] of rows.list(tableRange(table.agent))) rows.del(key)
     expect(() => read(openReplica(rows).open('s'), 'k3', register)).toThrow(corrupt)

@@ -29,6 +29,7 @@ import type { CellPage, StoredSibling } from './rows/cell-page.ts'
 import type { IsCovered } from './entries/entry-chunks.ts'
 import type { EntryCache } from './entries/entry-cache.ts'
 import { droppedSpaceName, writeDeletion, type SpaceDeletion } from './space-deletions.ts'
+import { Damage, type Correction } from './entries/damage.ts'
 import { Entries } from './entries/space-entries.ts'
 import type { StoredEntry } from './entries/entry.ts'
 import { Expiries } from './indexes/expiry-index.ts'
@@ -41,7 +42,7 @@ import type { InternTable } from './rows/intern-table.ts'
 import { KeyWriter, table } from './rows/row-keys.ts'
 import type { SpaceBase, SpaceIdentity } from './rows/space-base.ts'
 import { SpaceIndexes, anyCell } from './indexes/space-indexes.ts'
-import { MerkleTree, digestEncoded, digestSibling, leafCount, writeSum, type Sum } from './merkle-tree.ts'
+import { MerkleTree, digestEncoded, digestSibling, writeSum } from './merkle-tree.ts'
 import { CausalBuffer, type BufferUsage } from './log/causal-buffer.ts'
 import type { RedoBuffer } from './rows/redo-buffer.ts'
 import type { SortedIndexDefinition } from './indexes/sorted-index.ts'
@@ -63,6 +64,10 @@ export interface SpaceDeps {
   readonly bufferUsage: BufferUsage
   /** Spaces with changes to write. */
   readonly dirty: Set<Space>
+  /** The spaces in which damage was noticed. Anti-entropy removes them once they are repaired. */
+  readonly damaged: Set<Space>
+  /** Whether the roster has another host. */
+  hasPeers(): boolean
   readonly redo: RedoBuffer
   /** The number of the batch in which the current changes will be written to disk. */
   batch: number
@@ -86,11 +91,6 @@ export interface SpaceDeps {
   entryMerged?(space: Space, entry: StoredEntry): void
 }
 
-export interface LeafCorrection {
-  readonly leaf: number
-  readonly by: Sum
-}
-
 const keys = new KeyWriter()
 const row = new Writer()
 
@@ -107,6 +107,7 @@ export class Space implements SpaceBase {
   readonly logs: ReadonlyMap<OriginId, OriginLog>
   readonly entries: Entries
   readonly tree: MerkleTree
+  readonly damage: Damage
   readonly expiries: Expiries
   readonly indexes: SpaceIndexes
   /** The causal buffer: deltas that arrived before their dependencies. */
@@ -160,6 +161,7 @@ export class Space implements SpaceBase {
     this.vector = this.history.vector
     this.logs = this.history.logs
     this.tree = new MerkleTree(number, deps.rows)
+    this.damage = new Damage(this, { hasPeers: () => deps.hasPeers(), noticed: () => deps.damaged.add(this) })
     this.entries = new Entries(this, deps.cache, this.tree, deps.documentBytes)
     this.expiries = new Expiries(number)
     this.causalBuffer = new CausalBuffer(deps.bufferUsage)
@@ -177,7 +179,7 @@ export class Space implements SpaceBase {
    * next, and a caller that can wait should ask again later.
    */
   mustAwaitMerge(key: string): boolean {
-    return this.snapshotMerge?.mustWait(this.entries.get(key)) === true
+    return this.snapshotMerge?.mustWait(key) === true
   }
 
   /**
@@ -198,7 +200,7 @@ export class Space implements SpaceBase {
 
   /** Returns the sorted indexes that the node's features need in this space. */
   featureIndexes(): readonly SortedIndexDefinition[] {
-    return this.#deps.indexSources.flatMap((source) => source(this))
+    return this.#deps.indexSources.flatMap((source) => this.damage.unlessDamaged(() => source(this)) ?? [])
   }
 
   /** Reads every row that applying this delta will need, so that a corrupt row throws before anything changes. */
@@ -328,9 +330,11 @@ export class Space implements SpaceBase {
     this.indexes.cellChanging(entry, name)
     digestSibling(key, name, sibling)
     this.tree.add(leaf)
-    if (sibling.expires !== 0 && this.expiries.add(key, name, sibling)) {
-      this.#deps.nextExpiry = Math.min(this.#deps.nextExpiry, sibling.expires)
-    }
+    if (sibling.expires !== 0) this.#addExpiry(key, name, sibling)
+  }
+
+  #addExpiry(key: string, name: string, sibling: Sibling): void {
+    if (this.expiries.add(key, name, sibling)) this.#deps.nextExpiry = Math.min(this.#deps.nextExpiry, sibling.expires)
   }
 
   #remove(entry: StoredEntry, name: string, sibling: Sibling): void {
@@ -371,7 +375,14 @@ export class Space implements SpaceBase {
   state(): SpaceState {
     const { history, tree } = this
     const context = history.contextDigest()
-    return { positions: history.positions(), vector: new Map(this.vector), context, root: tree.root.slice() }
+    return {
+      positions: history.positions(),
+      vector: new Map(this.vector),
+      context,
+      root: tree.root.slice(),
+      entries: this.entries.count,
+      damageVersion: this.damage.version,
+    }
   }
 
   /** Merges an entry with another replica's copy. Does all reads before the first change. Returns whether anything changed. */
@@ -431,30 +442,26 @@ export class Space implements SpaceBase {
   }
 
   /**
-   * Finds the Merkle leaves that do not match the entry rows, and returns the correction for each. `leafOfRows` returns
-   * a leaf's digest as recomputed from the rows. Also discards the cached entries. All changes to the space must
-   * already be on disk.
+   * Takes the readable entries for the truth, and thaws the damaged leaves. Unless only leaves were wrong, that loses
+   * data, which the caller must bring back by committing a snapshot (`isReplacing`) in the same batch.
    */
-  corrections(leafOfRows: (leaf: number) => Sum): LeafCorrection[] {
-    const corrections: LeafCorrection[] = []
-    for (let leaf = 0; leaf < leafCount; leaf++) {
-      const before = this.tree.leaf(leaf)
-      const by = leafOfRows(leaf).map((lane, at) => lane - (before[at] as number))
-      if (by.some((lane) => lane !== 0)) corrections.push({ leaf, by })
-    }
-    this.entries.distrust()
-    this.tree.distrust()
-    return corrections
+  correct(correction: Correction, isReplacing: boolean = false): void {
+    this.tree.correct(correction.leaves, correction.rootBy)
+    this.entries.correct(correction, this.#deps.batch)
+    this.damage.clear(isReplacing)
+    this.indexes.rebuild()
   }
 
-  /**
-   * Applies the result of `corrections`, so that the Merkle tree matches the entry rows. Each correction is added to
-   * its leaf rather than replacing it, so writes made since the rows were scanned are preserved.
-   */
-  correct(corrections: readonly LeafCorrection[], entries: number): void {
-    for (const { leaf, by } of corrections) this.tree.shift(leaf, by)
-    this.entries.count += entries
-    if (corrections.length > 0) this.indexes.rebuild()
+  /** Adds the expiry rows of an entry again, and has the features examine it as if a snapshot had brought it. */
+  rederive(entry: StoredEntry): void {
+    const names: string[] = []
+    for (const siblings of entry.cellsFrom('')) {
+      const { name } = siblings[0] as StoredSibling
+      names.push(name)
+      for (const sibling of siblings) if (sibling.expires !== 0) this.#addExpiry(entry.key, name, sibling)
+    }
+    this.#deps.cellsMerged?.(this, entry, names, undefined)
+    this.reportMerged(entry)
   }
 
   commitSnapshot(commit: SnapshotCommit, positions: Iterable<Position>): void {
@@ -469,6 +476,7 @@ export class Space implements SpaceBase {
   finishSnapshotMerge(): void {
     this.#finished = this.snapshotMerge
     this.snapshotMerge = undefined
+    this.damage.mergeFinished()
     this.touch()
   }
 
@@ -498,6 +506,7 @@ export class Space implements SpaceBase {
   /** Writes the changed rows. The replica flushes `agents` and `origins` after this. */
   flush(sink: RowSink): void {
     this.entries.flush(sink, this.deleted)
+    this.damage.flush(sink, this.deleted)
     // Delete the chunks of abandoned snapshot transfers first, because a new transfer reuses their row keys.
     this.#abandoned = this.#abandoned.filter((staging) => !staging.flush(sink))
     this.#finished?.finish(sink)
@@ -559,6 +568,7 @@ export class Space implements SpaceBase {
     this.entries.loadCounts(reader.uint())
     this.entries.initials.distrust()
     this.tree.load(reader)
+    this.damage.load()
     if (!reader.done) {
       const nodes = reader.bin()
       for (let at = 0; at < nodes.length; at += 8) this.replicaSet.add(toHex(nodes, at, at + 8))

@@ -80,21 +80,27 @@ export class FleetView {
     )
   }
 
-  /** Compares this node with its peers. */
+  /** Checks this node's rows, and compares it with its peers. */
   async verify(name?: string): Promise<readonly VerifiedSpace[]> {
-    const { spaces } = await this.#compare(name)
-    return spaces.map(({ space, root, members }) => ({
+    const scope = name === undefined ? {} : { spaces: [this.#find(name).name] }
+    const { spaces } = await this.#node.verify({ timeoutMs: compareTimeoutMs, ...scope })
+    return spaces.map(({ space, root, rows, damagedKeys, members }) => ({
       space,
       root,
+      rows,
+      damagedKeys,
       peers: members.map(({ node, result, keys }) => {
         return { node, verdict: verdicts[result], root: result === 'equal' ? root : undefined, keys }
       }),
     }))
   }
 
-  #compare(name: string | undefined): Promise<FleetReport> {
-    const spaces = name === undefined ? {} : { spaces: [this.#find(name).name] }
-    return this.#node.verify({ timeoutMs: compareTimeoutMs, ...spaces })
+  async #compare(name: string | undefined): Promise<FleetReport> {
+    const { fleet, replica, peers, hasSeeds } = this.#node
+    const options = { timeoutMs: compareTimeoutMs }
+    const named = name === undefined ? undefined : [this.#find(name)]
+    if (hasSeeds && peers.roster.length === 0) await fleet.awaitFirstPeer(options)
+    return fleet.verify(named ?? replica.spaces, options)
   }
 
   visibility(name: string, dots: readonly Dot[]): Visibility {

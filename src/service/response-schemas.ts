@@ -36,6 +36,11 @@ export const peer = object({
 export const verdict = object({
   space: string,
   root: string,
+  rows: oneOf(
+    ['intact', 'repaired', 'damaged', 'unread'],
+    "Whether this node's entries on disk match its root. `unread`: the check did not end, as on a full disk.",
+  ),
+  damagedKeys: { ...listOf(string), description: 'The stored entries that fail until they are repaired.' },
   peers: listOf(
     object({
       node: string,

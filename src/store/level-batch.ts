@@ -2,6 +2,7 @@
  * The row format in LevelDB, where each value is followed by a checksum over key and value, and the batch that collects
  * such rows.
  */
+import type { ScanRange } from '../base/row-interfaces.ts'
 import { assert } from '../base/assert.ts'
 import { SkeinError } from '../base/errors.ts'
 import { checksum32, checksumView, hash128, lanes } from '../base/encoding/murmur-hash.ts'
@@ -39,8 +40,13 @@ export function withoutBuffer(buffer: Uint8Array, length: number = buffer.length
   return new Uint8Array(buffer.buffer, buffer.byteOffset, length)
 }
 
-export function checkedValue(key: Uint8Array, stored: Uint8Array): Uint8Array {
+export function checkedValue(
+  key: Uint8Array,
+  stored: Uint8Array,
+  isLenient: ScanRange['isLenient'] = false,
+): Uint8Array {
   if (isIntact(key, stored)) return withoutBuffer(stored, stored.length - CHECKSUM_BYTES)
+  if (typeof isLenient === 'function' ? isLenient(key) : isLenient) return new Uint8Array(0)
   throw new SkeinError('store_corrupt', 'Checksum mismatch in a row on disk.', {
     key: key.slice(),
     firstKey: key.slice(),

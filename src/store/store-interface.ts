@@ -112,7 +112,7 @@ export interface CompactOptions {
 
 export interface ScrubOptions {
   /**
-   * Makes the scrub suitable for the background: it checks only the files, not each row, and pauses most of the time.
+   * Makes the scrub suitable for the background: it pauses most of the time.
    */
   readonly isGentle?: boolean
   readonly signal?: AbortSignal

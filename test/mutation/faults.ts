@@ -254,7 +254,7 @@ export const faults: readonly Fault[] = [
   {
     name: 'replica: a space that had entries when it was opened is treated as initially empty',
     file: 'src/replica/merkle-tree.ts',
-    find: 'this.whole = this.root[4] === 0',
+    find: 'this.whole = this.root.every((lane) => lane === 0)',
     replace: 'this.whole = true',
     tests: replica,
   },

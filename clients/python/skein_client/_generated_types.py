@@ -92,6 +92,7 @@ __all__ = [
     "NewMemory",
     "NodeStatus",
     "NodeStatusArbiter",
+    "NodeStatusChecking",
     "NodeStatusDisk",
     "NodeStatusFleet",
     "NodeStatusLastScrub",
@@ -1915,6 +1916,13 @@ class NodeStatusLastScrub(View):
     damages: int
 
 
+class NodeStatusChecking(View):
+    """How many entries a running `verify` or backup has checked."""
+
+    entries: int
+    total: int
+
+
 class NodeStatusVerified(Outcome):
     """The most recent comparison of all spaces with all peers; see `GET /v1/verify`."""
 
@@ -2030,6 +2038,8 @@ class NodeStatus(View):
     opening: dict[str, Any]
     last_scrub: NodeStatusLastScrub | None
     """The most recent scrub of the store."""
+    checking: NodeStatusChecking | None
+    """How many entries a running `verify` or backup has checked."""
     verified: NodeStatusVerified | None
     """The most recent comparison of all spaces with all peers; see `GET /v1/verify`."""
     spaces: list[SpaceStatus]
@@ -2063,6 +2073,10 @@ class SpaceVerdictPeer(View):
 class SpaceVerdict(Outcome):
     space: str
     root: str
+    rows: Literal["intact", "repaired", "damaged", "unread"]
+    """Whether this node's entries on disk match its root. `unread`: the check did not end, as on a full disk."""
+    damaged_keys: list[str]
+    """The stored entries that fail until they are repaired."""
     peers: list[SpaceVerdictPeer]
 
 

@@ -319,6 +319,7 @@ function reportEvent(event: MachineEvent, log: Loggers, metrics: Metrics): void 
 }
 
 function logSyncProblem(event: SyncEvent, log: Loggers): void {
+  if (event.kind === 'repaired') return log.sync.info({ space: event.space.name }, 'the rows on disk are intact again')
   const fields = { space: event.space.name, peer: event.peer }
   switch (event.kind) {
     case 'integrity':

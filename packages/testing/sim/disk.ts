@@ -5,7 +5,15 @@
  */
 import { SkeinError } from '@skein/core/base'
 import { binaryString } from '@skein/core/primitives'
-import { SortedRows, type Prng, type Row, type RowRange, type RowReader, type RowSink } from '@skein/core/simulator'
+import {
+  SortedRows,
+  type Prng,
+  type Row,
+  type RowRange,
+  type RowReader,
+  type RowSink,
+  type ScanRange,
+} from '@skein/core/simulator'
 import type { OriginId } from '@skein/core'
 
 /** With `os`, a write is acknowledged once the operating system has it, and a power failure may lose it. */
@@ -135,8 +143,10 @@ export class SimDisk implements RowReader {
   }
 
   /** Lists the rows of a range in key order. */
-  list(range: RowRange): readonly Row[] {
+  list(range: ScanRange): readonly Row[] {
     const rows = this.#current.rows.list(range)
+    if (this.#unreadable.size > 0 && range.isLenient === true)
+      return rows.map(([key, row]) => [key, this.#unreadable.has(binaryString(key)) ? new Uint8Array(0) : row])
     if (this.#unreadable.size > 0 && rows.some(([key]) => this.#unreadable.has(binaryString(key)))) {
       throw new SkeinError('store_corrupt', 'A row cannot be read.')
     }

@@ -819,6 +819,7 @@ export class Host implements NetworkHost {
     try {
       return work(run)
     } catch (error) {
+      if (this.disk.corrupt && error instanceof SkeinError && error.details['isDamaged'] === true) return undefined
       if (error instanceof SkeinError && error.code !== 'store_corrupt') throw error
       this.#handleError(error)
       return undefined

@@ -164,7 +164,8 @@ function conflictHooks(node: SkeinNode, manager: Conflicts, { notifier, worker }
     nodeMembers: { conflicts: api },
     async load() {
       for (const rows of conflictRowRanges) {
-        for await (const page of node.store.range(rows)) for (const [key, row] of page) manager.load(key, row)
+        for await (const page of node.store.range({ ...rows, isLenient: true }))
+          for (const [key, row] of page) manager.load(key, row)
       }
       manager.start()
     },
@@ -177,6 +178,10 @@ function conflictHooks(node: SkeinNode, manager: Conflicts, { notifier, worker }
     mayReject: (space, key) => manager.of(space).mayReject(key),
     ruleTurns: (space) => invariantTurns(space, manager.of(space).index.invariants.active),
     merged: () => api.merged(),
+    rederived(space) {
+      const { rows } = manager.of(space).index
+      for (const row of rows.all()) rows.store(row, {})
+    },
     conflictsOn: (space, key) => manager.of(space).index.idsOn(key),
     sidecarsOf: ownRecordsOf,
     async purgedWith(space, selection) {

@@ -197,7 +197,7 @@ export class Driver {
       case 'scan':
         return this.#startScan(output)
       case 'more':
-        return output.withoutRows === true ? this.#pauseScan(output.scan) : void this.#page(output.scan)
+        return this.#continueScan(output)
       case 'end-scan':
         return this.#endScan(output.scan)
       case 'applied':
@@ -334,11 +334,15 @@ export class Driver {
     }
   }
 
-  #pauseScan(number: number): void {
-    setImmediate(() => {
-      const snapshot = this.#scans.get(number)?.snapshot
-      if (snapshot !== undefined) this.feed({ kind: 'page', scan: number, rows: [], done: false, snapshot })
-    })
+  #continueScan({ scan, withoutRows, pauseMs }: Output & { readonly kind: 'more' }): void {
+    const step = (): void => {
+      const snapshot = this.#scans.get(scan)?.snapshot
+      if (withoutRows !== true) void this.#page(scan)
+      else if (snapshot !== undefined) this.feed({ kind: 'page', scan, rows: [], done: false, snapshot })
+    }
+    if (pauseMs !== undefined) setTimeout(step, pauseMs).unref()
+    else if (withoutRows === true) setImmediate(step)
+    else step()
   }
 
   #scanFailed(scan: number, error: unknown): void {

@@ -1,9 +1,11 @@
 /** The state machine's inputs, outputs and events: its entire interface to the driver. */
+import type { ScannedTable } from '../../anti-entropy/outputs-and-limits.ts'
+import type { RowCheckRequest } from '../../anti-entropy/row-check.ts'
 import type { SkeinError } from '../../base/errors.ts'
 import type { Prng } from '../../base/prng.ts'
 import type { Space } from '../../replica/space.ts'
 import type { AntiEntropyReport, SessionReport, SyncEvent, SyncLimits } from '../../anti-entropy/outputs-and-limits.ts'
-import type { Row, RowRange, RowReader } from '../../base/row-interfaces.ts'
+import type { Row, ScanRange, RowReader } from '../../base/row-interfaces.ts'
 import type { Dot } from '../../crdt/version-vector.ts'
 import type { Member } from '../../gossip/member-table.ts'
 import type { PresenceInput, PresenceOutput } from '../../gossip/presence.ts'
@@ -158,6 +160,9 @@ export type Input =
       readonly vector: readonly Dot[]
       readonly nodes?: readonly NodeId[] | undefined
     }
+  /** Check the rows of the space against its Merkle tree. The request's functions must not feed the machine. */
+  | { readonly kind: 'check-rows'; readonly space: Space; readonly request: RowCheckRequest }
+  | { readonly kind: 'stop-check'; readonly request: RowCheckRequest }
   /** Compare the space with `nodes`, by default all live replicas. The results arrive as `peer-report` events. */
   | { readonly kind: 'compare'; readonly space: Space; readonly nodes?: readonly NodeId[] }
   /**
@@ -210,14 +215,14 @@ export type Output =
       readonly kind: 'scan'
       readonly scan: number
       readonly space: number
-      readonly rows: 'entry' | 'leaf' | 'expiry'
+      readonly rows: ScannedTable | 'expiry'
       readonly from?: Uint8Array
     }
   /**
    * Deliver the scan's next page. `withoutRows` means that the machine is still working on the last page, and only
    * pauses: let other work run, and then deliver an empty page.
    */
-  | { readonly kind: 'more'; readonly scan: number; readonly withoutRows?: true }
+  | { readonly kind: 'more'; readonly scan: number; readonly withoutRows?: true; readonly pauseMs?: number }
   | { readonly kind: 'end-scan'; readonly scan: number }
   /** A peer sent keys of members. The machine leaves them to the driver, which can verify signatures. */
   | { readonly kind: 'member-keys'; readonly peer: Peer; readonly frame: MemberKeysFrame }
@@ -269,7 +274,7 @@ export type MachineEvent =
 export const firstRollCallSeq: number = 2 ** 31
 
 /** Returns the keys that a `scan` output covers. */
-export function rangeOfScan({ rows, space, from }: Output & { readonly kind: 'scan' }): RowRange {
+export function rangeOfScan({ rows, space, from }: Output & { readonly kind: 'scan' }): ScanRange {
   const { gte, lt } = spaceRange(table[rows], space)
-  return { gte: from ?? gte, lt }
+  return { gte: from ?? gte, lt, isLenient: rows !== 'expiry' }
 }

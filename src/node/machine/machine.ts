@@ -285,6 +285,10 @@ export class Machine {
           links.send(node, { kind: 'stored-request', space: input.space.id, vector: input.vector }, address)
         }
         break
+      case 'check-rows':
+        return this.#sync.checkRows(input.space, input.request)
+      case 'stop-check':
+        return this.#sync.stopCheck(input.request)
       case 'compare':
         for (const { node } of this.replicaSets.of(input.space)) {
           if (input.nodes?.includes(node) === false) continue

@@ -118,6 +118,7 @@ export class EntryScans {
       await this.#pauseForMerge()
       check()
     }
+    space.damage.checkListable(prefix)
     const pause = (): Promise<void> | undefined => {
       check()
       return scheduler.tryContinue(caller) ? undefined : scheduler.enter(caller).then(check)
@@ -125,7 +126,12 @@ export class EntryScans {
     using rows = store.snapshot()
     using entries = new CopyOnWriteSnapshot(space, rows, prefix)
     const postings = this.#postings
-    return await work(new SortedView({ space, prefix, rows, entries, postings, nowMs: this.#nowMs(), pause }))
+    try {
+      return await work(new SortedView({ space, prefix, rows, entries, postings, nowMs: this.#nowMs(), pause }))
+    } catch (error) {
+      space.damage.notice(error)
+      throw error
+    }
   }
 
   /** Throws if the node has halted, because its merges then never end. */
@@ -200,6 +206,7 @@ export class EntryScans {
       await this.#pauseForMerge()
       this.#node.checkReadable()
     }
+    if (needsValue === true) space.damage.checkListable(prefix)
     if (!space.deleted && !space.entries.initials.mayStartWith(prefix)) {
       // Yield here too, because the caller may be scanning thousands of spaces.
       if (!this.#node.scheduler.tryContinue(caller)) await this.#node.scheduler.enter(caller)
@@ -221,7 +228,7 @@ export class EntryScans {
     const range =
       after !== '' && compareBytes(last, under.gte) >= 0 ? { ...under, gte: Uint8Array.of(...last, 0) } : under
     const ranges = hidden === undefined ? [range] : without(range, rangeOf(hidden))
-    for await (const page of pagesOf(snapshot, ranges)) {
+    for await (const page of pagesOf(space, snapshot, ranges)) {
       this.#node.checkReadable()
       if (space.deleted) throw new SkeinError('space_deleted', `space ${space.name} was deleted during the scan`)
       for (const found of frozen.entries(page)) {
@@ -252,9 +259,14 @@ function without({ gte, lt }: RowRange, gap: RowRange): readonly RowRange[] {
 
 /** Yields the pages of rows in the ranges, and then undefined. */
 async function* pagesOf(
+  { damage }: Space,
   rows: RowScanner,
   ranges: readonly RowRange[],
 ): AsyncGenerator<readonly Row[] | undefined, void, void> {
-  for (const range of ranges) yield* rows.range(range)
+  try {
+    for (const range of ranges) yield* rows.range(range)
+  } catch (error) {
+    throw damage.notice(error) ? damage.error() : error
+  }
   yield undefined
 }

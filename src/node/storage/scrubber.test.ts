@@ -51,6 +51,7 @@ test('[N8] tables that were not verified at startup are scrubbed soon after, and
   await using node = await openComposed({ ...config, store, observer: { scrubbed } })
   expect(node.status().lastScrub).toBeUndefined()
   vi.advanceTimersByTime(60_000)
+  vi.useRealTimers()
   while (node.status().lastScrub === undefined) await nextTurn()
   expect(node.status().lastScrub).toMatchObject({ damages: 1 })
   expect(scrubbed).toHaveBeenCalledWith(expect.objectContaining({ complete: true }))

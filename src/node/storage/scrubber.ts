@@ -1,45 +1,54 @@
 /**
- * Periodically rereads the store's files to detect corruption before the data is needed. If some LevelDB tables were
- * not read when the store was opened, the first scrub runs soon after opening. LevelDB does not verify the checksums of
- * those tables, so a corrupt key would merely appear to be missing.
+ * Periodically rereads the store, to detect corruption before the data is needed: the checksums of its files and rows,
+ * and then the entries of each space against its Merkle tree.
  */
 import { retryWhileBusy } from '../../base/async/timers.ts'
 import { SkeinError } from '../../base/errors.ts'
-import type { ScrubOptions, ScrubReport, Store } from '../../store/store-interface.ts'
+import type { Corruption, ScrubOptions, ScrubReport } from '../../store/store-interface.ts'
+import type { NodeCore } from '../driver/node-core-interface.ts'
+import type { RowIntegrity } from './row-integrity.ts'
+import type { StoreCleaner } from './store-cleaner.ts'
 
 export interface LastScrub {
   /** Wall-clock milliseconds. */
   readonly atMs: number
-  /** The number of corrupt locations. */
+  /** The number of corrupt locations, except for the rows that are reported as the damage of a space. */
   readonly damages: number
 }
 
-/**
- * The delay before the first scrub if opening the store left some files unread. It avoids the busy period right after
- * opening.
- */
-const initialDelayMs = 60_000
-/** The interval between scrubs. Disk arrays are typically scrubbed every week or two. */
-const intervalMs = 7 * 24 * 3_600_000
+interface ScrubberHost extends Pick<NodeCore, 'store' | 'replica' | 'now'> {
+  readonly integrity: RowIntegrity
+  readonly cleaner: StoreCleaner
+  scrubbed(report: ScrubReport): void
+}
+
+/** The delay before the first scrub, which avoids the busy period after a start, and between hastened ones. */
+const minIntervalMs = 60_000
+/** As often as the clean-up, which may copy damage into new files. */
+const intervalMs = 86_400_000
 
 export class Scrubber {
-  readonly #store: Store
-  readonly #now: () => number
-  readonly #onReport: (report: ScrubReport) => void
+  readonly #node: ScrubberHost
   readonly #stop = new AbortController()
   #timer: NodeJS.Timeout | undefined
-  #running: Promise<void> = Promise.resolve()
+  #running: Promise<void> | undefined
+  #isHastened = false
+  #startedMs = -Infinity
   last: LastScrub | undefined
 
-  constructor(store: Store, now: () => number, onReport: (report: ScrubReport) => void) {
-    this.#store = store
-    this.#now = now
-    this.#onReport = onReport
+  constructor(node: ScrubberHost) {
+    this.#node = node
   }
 
   start(): void {
-    if (this.#store.supports.persistent)
-      this.#startIn(this.#store.opening.hasUnread === true ? initialDelayMs : intervalMs)
+    this.#startIn(minIntervalMs)
+  }
+
+  /** Brings the next scrub forward. */
+  hasten(): void {
+    if (this.#isHastened) return
+    this.#isHastened = true
+    if (this.#running === undefined) this.#scheduleNext()
   }
 
   async stop(): Promise<void> {
@@ -49,30 +58,50 @@ export class Scrubber {
   }
 
   async run(options: ScrubOptions): Promise<ScrubReport> {
-    const report = await retryWhileBusy(() => this.#store.scrub(options))
-    // Record the result only if the scrub was complete or found corruption. An incomplete scrub that found nothing does
-    // not show that the store is intact.
-    if (report.complete || report.corruptions.length > 0)
-      this.last = { atMs: this.#now(), damages: report.corruptions.length }
-    this.#onReport(report)
+    const { store, replica, integrity, cleaner } = this.#node
+    const { signal } = options
+    const found = await retryWhileBusy(() => store.scrub(options))
+    const untreated = found.corruptions.filter((corruption) => !integrity.treat(corruption))
+    // The check reads a snapshot of the store, for which a clean-up and a purge have to wait.
+    const isGentle = (): boolean => !cleaner.isWaiting
+    const verdicts = await integrity
+      .check(found.complete ? replica.spaces : [], { signal, ...(options.isGentle === true && { isGentle }) })
+      .catch((error: unknown) => {
+        if (signal?.aborted !== true) throw error
+      })
+    const spaces = [...(verdicts ?? [])].filter(([{ deleted }]) => !deleted)
+    const damaged = spaces.flatMap(([{ name }, verdict]): Corruption[] =>
+      verdict === 'damaged' ? [{ message: `the rows of space ${name} are damaged` }] : [],
+    )
+    const complete = found.complete && verdicts !== undefined && spaces.every(([, verdict]) => verdict !== 'unread')
+    const report = { ...found, corruptions: [...found.corruptions, ...damaged], complete }
+    // An incomplete scrub that found nothing does not show that the store is intact.
+    if (complete || untreated.length > 0) this.last = { atMs: this.#node.now(), damages: untreated.length }
+    this.#node.scrubbed(report)
     return report
   }
 
   #startIn(ms: number): void {
-    this.#timer = setTimeout(() => {
-      this.#running = this.run({ signal: this.#stop.signal, isGentle: true }).then(
-        () => this.#scheduleNext(),
-        (error: unknown) => {
-          // The store was closed, or its files could not be read.
-          if (!(error instanceof SkeinError)) throw error
-          this.#scheduleNext()
-        },
-      )
-    }, ms)
+    clearTimeout(this.#timer)
+    if (this.#stop.signal.aborted || !this.#node.store.supports.persistent) return
+    this.#timer = setTimeout(() => (this.#running = this.#runInBackground()), ms)
     this.#timer.unref()
   }
 
+  async #runInBackground(): Promise<void> {
+    this.#isHastened = false
+    this.#startedMs = performance.now()
+    try {
+      await this.run({ signal: this.#stop.signal, isGentle: true })
+    } catch (error) {
+      // The store was closed, or its files could not be read.
+      if (!(error instanceof SkeinError)) throw error
+    }
+    this.#running = undefined
+    this.#scheduleNext()
+  }
+
   #scheduleNext(): void {
-    if (!this.#stop.signal.aborted) this.#startIn(intervalMs)
+    this.#startIn(this.#isHastened ? Math.max(0, this.#startedMs + minIntervalMs - performance.now()) : intervalMs)
   }
 }

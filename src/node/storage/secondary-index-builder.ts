@@ -69,7 +69,7 @@ export async function removeDroppedIndexes(host: Omit<IndexHost, 'keys'>, space:
     const obsolete = space.indexes.obsolete()
     if (obsolete === undefined) return
     await host.flush()
-    for await (const page of host.store.range(obsolete.rows)) {
+    for await (const page of host.store.range({ ...obsolete.rows, isLenient: true })) {
       for (const [key] of page) host.replica.remove(key)
       await host.flush()
     }

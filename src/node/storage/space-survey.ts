@@ -50,7 +50,7 @@ async function* firstRowsOfSpaces(store: RowScanner, tableId: number): AsyncGene
   }
 }
 
-async function firstPage(pages: AsyncIterable<readonly Row[]>): Promise<readonly Row[]> {
+export async function firstPage(pages: AsyncIterable<readonly Row[]>): Promise<readonly Row[]> {
   for await (const page of pages) return page
   return []
 }

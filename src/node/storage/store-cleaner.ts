@@ -27,6 +27,8 @@ interface CleanerHost extends Pick<NodeCore, 'store'> {
 export class StoreCleaner {
   /** Why the last clean-up failed, unless it only has to wait for a scan. */
   failure: SkeinError | undefined
+  /** Whether the last clean-up had to give way to a scan. */
+  isWaiting = false
   readonly #node: CleanerHost
   readonly #stop = new AbortController()
   #timer: NodeJS.Timeout | undefined
@@ -56,9 +58,11 @@ export class StoreCleaner {
     try {
       await this.#node.store.compact({ isUrgent, signal: this.#stop.signal })
     } catch (error) {
+      this.isWaiting = isBusy(error)
       if (error instanceof SkeinError && !isBusy(error)) this.failure = error
       throw error
     }
+    this.isWaiting = false
     this.failure = undefined
     this.#removedBytes = Math.max(0, this.#removedBytes - removedBytes)
   }

@@ -14,6 +14,7 @@ import { none } from '../../base/collections/short-lists.ts'
 import { compareSiblings, type Siblings, type SiblingWrite, type TypeId } from '../../crdt/cell-model-and-merge.ts'
 import type { EncodedSibling } from '../../crdt/encoded-sibling.ts'
 import { SiblingSummary } from '../../crdt/sibling-summary.ts'
+import type { Sum } from '../merkle-tree.ts'
 import { assertIntact } from '../rows/assert-intact.ts'
 import type { EntryOwner } from './entry.ts'
 import { CellPage, type StoredSibling } from '../rows/cell-page.ts'
@@ -145,6 +146,10 @@ export class Chunks {
   /** The encoded size of all cells. */
   get sizeBytes(): number {
     return this.#summaryOf(this.#root).sizeBytes
+  }
+
+  get summarizedSum(): Sum | undefined {
+    return this.#root.summary(this.#owner)?.sum
   }
 
   /** Whether every cell is known to have exactly one sibling. */
@@ -383,9 +388,11 @@ export class Chunks {
 
   #childrenOf(branch: DirectoryNode): DirectoryNode[] {
     if (branch.children !== undefined) return branch.children
-    const { height, count, children } = readBranch(new Reader(this.#rowOf(branch)))
-    assertIntact(height === branch.height && count === branch.count, 'a branch does not match its directory')
-    branch.children = children as DirectoryNode[]
+    branch.children = this.#readRow(branch, (row) => {
+      const { height, count, children } = readBranch(new Reader(row))
+      assertIntact(height === branch.height && count === branch.count, 'a branch does not match its directory')
+      return children as DirectoryNode[]
+    })
     this.#loaded(branch)
     return branch.children
   }
@@ -400,17 +407,24 @@ export class Chunks {
   /** Returns the cells of a chunk without keeping them in memory. */
   #peek(chunk: DirectoryNode): CellPage {
     if (chunk.page !== undefined) return chunk.page
-    const page = pageOf(this.#rowOf(chunk))
-    const sizeBytes = chunk.summary(this.#owner)?.sizeBytes ?? page.sizeBytes
-    const isMatch = page.cellCount === chunk.count && page.sizeBytes === sizeBytes
-    assertIntact(isMatch, 'a chunk does not match the counts in its directory')
-    return page
+    return this.#readRow(chunk, (row) => {
+      const page = pageOf(row)
+      const sizeBytes = chunk.summary(this.#owner)?.sizeBytes ?? page.sizeBytes
+      const isMatch = page.cellCount === chunk.count && page.sizeBytes === sizeBytes
+      assertIntact(isMatch, 'a chunk does not match the counts in its directory')
+      return page
+    })
   }
 
-  #rowOf(node: DirectoryNode): Uint8Array {
-    const bytes = this.#owner.rows.get(directoryRowKey(this.#owner.number, this.#key, node))
-    assertIntact(bytes !== undefined, 'a chunk in a directory has no row')
-    return bytes
+  #readRow<T>(node: DirectoryNode, decode: (row: Uint8Array) => T): T {
+    const { rows, number, damage } = this.#owner
+    try {
+      const row = rows.get(directoryRowKey(number, this.#key, node))
+      assertIntact(row !== undefined, 'a chunk in a directory has no row')
+      return decode(row)
+    } catch (error) {
+      throw damage?.notice(error) === true ? damage.error(this.#key) : error
+    }
   }
 
   #loaded(node: DirectoryNode): void {

@@ -18,10 +18,13 @@ import type { SiblingSummary } from '../../crdt/sibling-summary.ts'
 import { notesTypeId, type Cells } from '../../crdt/crdt-type-interface.ts'
 import { fieldNotePaths } from '../../crdt/entry-notes.ts'
 import type { Ring } from './entry-cache.ts'
+import type { Sum } from '../merkle-tree.ts'
+import type { Damage } from './damage.ts'
 import type { DroppedBranches } from './dropped-branches.ts'
 import { Chunks, chunkBytes, type DropObserver, type IsCovered } from './entry-chunks.ts'
 import { Memos } from './entry-memos.ts'
 import { CellPage, onlyType, type StoredSibling } from '../rows/cell-page.ts'
+import { assertIntact } from '../rows/assert-intact.ts'
 import { KeyWriter, Views, table } from '../rows/row-keys.ts'
 import type { SpaceBase } from '../rows/space-base.ts'
 
@@ -30,6 +33,8 @@ export interface EntryOwner extends Pick<SpaceBase, 'number' | 'rows' | 'origins
   readonly documentBytes?: number | undefined
   /** Only the owner of cached entries has them. */
   readonly droppedBranches?: DroppedBranches
+  /** Is told of each chunk or branch that cannot be read. */
+  readonly damage?: Pick<Damage, 'notice' | 'error'> | undefined
   forget(entry: StoredEntry): void
   /** Called when the entry has loaded more data, so that the cache can count the additional memory. */
   weigh(entry: StoredEntry): void
@@ -99,9 +104,9 @@ export class StoredEntry extends CellPage implements Entry {
 
   /** Creates an uncached entry that reads its chunks from `rows`. */
   static detached(owner: EntryOwner, rows: RowReader, key: string, hash: number): StoredEntry {
-    const { number, origins, agents, documentBytes } = owner
+    const { number, origins, agents, documentBytes, damage } = owner
     return new StoredEntry(
-      { number, rows, origins, agents, documentBytes, forget: () => {}, weigh: () => {} },
+      { number, rows, origins, agents, documentBytes, damage, forget: () => {}, weigh: () => {} },
       key,
       hash,
     )
@@ -291,6 +296,11 @@ export class StoredEntry extends CellPage implements Entry {
     return this.#chunks?.sizeBytes ?? this.sizeBytes
   }
 
+  /** What a large entry contributes to its Merkle leaf according to its directory, if that has a summary. */
+  get summarizedSum(): Sum | undefined {
+    return this.#chunks?.summarizedSum
+  }
+
   /** Whether a CRDT type keeps a value that it updates from the list of changed cells. */
   get hasMemo(): boolean {
     return (this.#memos?.weight ?? 0) > 0
@@ -332,6 +342,7 @@ export class StoredEntry extends CellPage implements Entry {
   read(): void {
     const bytes = this.#owner.rows.get(this.#rowKey())
     if (bytes === undefined) return
+    assertIntact(bytes.length > 0, 'the row of an entry is empty')
     this.decode(bytes)
     if (this.#chunks === undefined) this.settle()
   }

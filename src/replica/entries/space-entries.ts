@@ -6,6 +6,7 @@ import { encodeValue } from '../../base/encoding/encode-value.ts'
 import { tryDecodeValue } from '../../base/encoding/msgpack.ts'
 import type { RowReader, RowSink } from '../../base/row-interfaces.ts'
 import type { OriginId } from '../../crdt/version-vector.ts'
+import type { Correction, Damage } from './damage.ts'
 import { DroppedBranches } from './dropped-branches.ts'
 import type { EntryCache } from './entry-cache.ts'
 import { StoredEntry, type EntryOwner } from './entry.ts'
@@ -36,6 +37,7 @@ export class Entries implements EntryOwner {
    */
   readonly emptyPrefixes: Map<string, 'empty' | symbol> = new Map()
   readonly droppedBranches: DroppedBranches
+  readonly damage: Damage
   readonly #cache: EntryCache
   readonly #tree: MerkleTree
   #table = new EntryTable()
@@ -54,11 +56,13 @@ export class Entries implements EntryOwner {
   readonly #unreported = { count: 0, stored: 0 }
   /** The number of pins on each pinned key. */
   readonly #pins = new Map<string, number>()
+  /** The rows of unreadable large entries, which the next flush removes. */
+  #orphans: readonly Uint8Array[] = []
   #dirty: StoredEntry[] = []
   #inFlight: readonly StoredEntry[] = []
 
   constructor(
-    { number, rows, origins, agents }: SpaceBase,
+    { number, rows, origins, agents, damage }: SpaceBase & { readonly damage: Damage },
     cache: EntryCache,
     tree: MerkleTree,
     documentBytes?: number,
@@ -67,6 +71,7 @@ export class Entries implements EntryOwner {
     this.rows = rows
     this.origins = origins
     this.agents = agents
+    this.damage = damage
     this.documentBytes = documentBytes
     this.droppedBranches = new DroppedBranches(this)
     this.#cache = cache
@@ -89,17 +94,16 @@ export class Entries implements EntryOwner {
     return localKey(`wins/${this.number}`)
   }
 
+  /** Throws if the entry is damaged. */
   get(key: string): StoredEntry {
+    this.damage.checkReadable(key)
     let entry = this.#latest
     if (entry?.key !== key) {
       const hash = keyHash(key)
       entry = this.#table.get(key, hash)
       if (entry === undefined) {
         entry = new StoredEntry(this, key, hash)
-        if (this.#mayHaveRow(key, hash)) {
-          entry.read()
-          this.#cache.countSettled(entry)
-        }
+        if (this.#mayHaveRow(key, hash)) this.#read(entry)
         this.#table.add(entry)
         this.#cache.add(entry, this.#pins.has(key))
         return (this.#latest = entry)
@@ -108,6 +112,15 @@ export class Entries implements EntryOwner {
     }
     entry.used = true
     return entry
+  }
+
+  #read(entry: StoredEntry): void {
+    try {
+      entry.read()
+    } catch (error) {
+      throw this.damage.notice(error) ? this.damage.error(entry.key) : error
+    }
+    this.#cache.countSettled(entry)
   }
 
   /**
@@ -241,6 +254,9 @@ export class Entries implements EntryOwner {
     if (isDeleted) sink.del(this.#unreportedRowKey)
     else if (unreported.count !== unreported.stored)
       sink.put(this.#unreportedRowKey, encodeValue((unreported.stored = unreported.count)))
+    // An entry that replaces an unreadable one may use the keys of its rows.
+    for (const key of this.#orphans) sink.del(key)
+    this.#orphans = []
     this.droppedBranches.flush(sink)
     for (const entry of this.#dirty) {
       entry.flush(sink)
@@ -262,15 +278,21 @@ export class Entries implements EntryOwner {
     return this.#dirty.length + this.#inFlight.length === 0
   }
 
-  /** Discards the in-memory entries, because the Merkle tree is about to be repaired from the rows. */
-  distrust(): void {
-    // A discarded entry stays in the cache until it is evicted, so it must not remain pinned.
-    for (const key of this.#pins.keys()) {
-      const entry = this.cached(key)
-      if (entry !== undefined) this.#cache.add(entry, false)
+  /** Evicts the entries of the corrected leaves, which may differ from their rows, and empties the unreadable ones. */
+  correct({ leaves, unreadable, orphans, entriesBy }: Correction, batch: number): void {
+    for (const entry of [...this.#table].filter(({ leaf }) => leaves.has(leaf))) {
+      entry.forget()
+      this.#cache.remove(entry)
     }
-    this.#table = new EntryTable()
-    this.#latest = undefined
+    for (const key of unreadable) {
+      const entry = new StoredEntry(this, key, keyHash(key))
+      this.#table.add(entry)
+      this.#cache.add(entry, this.#pins.has(key))
+      this.changed(entry, true, batch)
+    }
+    this.#orphans = [...this.#orphans, ...orphans]
+    this.count += entriesBy
+    this.changes++
     this.#knowsSystem = false
     this.initials.distrust()
     this.emptyPrefixes.clear()

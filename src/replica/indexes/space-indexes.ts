@@ -14,6 +14,7 @@ import { encodeValue } from '../../base/encoding/encode-value.ts'
 import { tryDecodeValue } from '../../base/encoding/msgpack.ts'
 import type { RowRange, RowSink } from '../../base/row-interfaces.ts'
 import { none } from '../../base/collections/short-lists.ts'
+import type { Damage } from '../entries/damage.ts'
 import type { StoredEntry } from '../entries/entry.ts'
 import { prefixRange } from '../rows/row-keys.ts'
 import { SecondaryIndex, indexKey, type IndexDefinition, type TermsChange } from './secondary-index.ts'
@@ -92,6 +93,7 @@ interface ChangedEntry {
 interface IndexedSpace extends SpaceBase {
   readonly entries: Entries
   readonly tree: MerkleTree
+  readonly damage: Damage
   readonly snapshotMerge: SnapshotMerge | undefined
   readonly deleted: boolean
   entry(key: string): StoredEntry
@@ -171,7 +173,9 @@ export class SpaceIndexes {
     if (!this.#isLoaded) this.#load(definitions)
     this.#isLoaded = true
     // In a space that has only declarations, a new index needs no scan.
-    const declarations = this.#declarationKeys.filter((key) => space.mayHold(key) && space.entry(key).exists)
+    const declarations = this.#declarationKeys.filter(
+      (key) => space.mayHold(key) && space.damage.unlessDamaged(() => space.entry(key).exists),
+    )
     const isEmpty = space.entries.count <= declarations.length && space.snapshotMerge === undefined
     const before = this.#indexes
     this.#use(definitions.map((definition) => this.find(definition.signature) ?? this.#create(definition, isEmpty)))
@@ -184,7 +188,7 @@ export class SpaceIndexes {
   }
 
   #readCatalog(): Catalog | undefined {
-    const row = this.#space.rows.get(indexKey(this.#space.number, 0))
+    const row = this.#space.damage.unlessDamaged(() => this.#space.rows.get(indexKey(this.#space.number, 0)))
     const catalog = row && tryDecodeValue(row)
     return Array.isArray(catalog) ? (catalog as unknown as Catalog) : undefined
   }
@@ -237,10 +241,16 @@ export class SpaceIndexes {
     this.#space.touch()
   }
 
-  /** Discards and rebuilds all indexes, because index rows or entry rows are corrupt. */
-  rebuild(): void {
-    if (this.#indexes.length === 0) return
+  /**
+   * Discards and rebuilds all indexes, because index rows or entry rows are corrupt. The rows of the `stored` numbers are
+   * removed too, even if the catalog has lost them.
+   */
+  rebuild(stored: readonly number[] = none): void {
+    if (this.#indexes.length + stored.length === 0) return
     for (const index of this.#indexes) this.#drop(index)
+    this.#dropped = [...new Set([...this.#dropped, ...stored])]
+    this.#nextNumber = Math.max(this.#nextNumber, ...stored.map((number) => number + 1))
+    this.#hasCatalog = true
     this.#use(this.#indexes.map(({ definition }) => this.#create(definition, false)))
     this.#observer?.scanNeeded()
   }

@@ -195,6 +195,7 @@ export const localRowKinds = [
   'budget/',
   'conflict/',
   'continuity/',
+  'damaged/',
   'detect/',
   'dropped-spaces',
   'first-catch-up',

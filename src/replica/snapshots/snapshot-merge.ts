@@ -29,6 +29,7 @@ import { compareSiblings, mergeCell, sameDot, type Sibling, type Siblings } from
 import { covers, readOrigin, writeOrigin, type ReadonlyVector, type Vector } from '../../crdt/version-vector.ts'
 import { winningSibling } from '../../crdt/types/all-types.ts'
 import { assertIntact } from '../rows/assert-intact.ts'
+import type { Damage } from '../entries/damage.ts'
 import { BloomFilter } from '../entries/bloom-filter.ts'
 import type { StoredEntry } from '../entries/entry.ts'
 import { readMergeStep, type MergePosition, type StagedRows } from './entry-merge.ts'
@@ -40,7 +41,7 @@ import type { SpaceBase } from '../rows/space-base.ts'
 import type { Entries } from '../entries/space-entries.ts'
 import { StaleCells } from './stale-cells.ts'
 import { stepCost } from './step-cost.ts'
-import { leafCount, leafOf, type MerkleTree, type Sum } from '../merkle-tree.ts'
+import { keyHash, leafCount, leafOf, type MerkleTree, type Sum } from '../merkle-tree.ts'
 
 export type EntryCells = ReadonlyMap<string, Siblings>
 
@@ -82,6 +83,9 @@ export interface SpaceState {
   readonly vector: ReadonlyVector
   readonly context: Uint8Array
   readonly root: Sum
+  readonly entries: number
+  /** See `Damage.version`. */
+  readonly damageVersion: number
 }
 
 /**
@@ -125,6 +129,13 @@ function replaceRule(theirVector: ReadonlyVector): MergeRule {
     for (const sibling of theirs) merged.push(mine.find((own) => isSame(own, sibling)) ?? sibling)
     return merged.sort(compareSiblings)
   }
+}
+
+/** Returns the merge rule of a repair: it replaces the cells of `leaves`, or of all if there are none, and joins the rest. */
+function repairRule({ mine, theirs }: SnapshotCommit, leaves: ReadonlySet<number> | undefined): MergeRule {
+  const [replace, join] = [replaceRule(theirs), joinRule(mine, theirs)]
+  if (leaves === undefined || leaves.size === 0) return replace
+  return (ours, others, key, name) => (leaves.has(leafOf(key)) ? replace : join)(ours, others, key, name)
 }
 
 /**
@@ -196,6 +207,7 @@ interface UnfinishedEntry extends MergePosition {
 interface MergeTarget extends SpaceBase {
   readonly entries: Entries
   readonly tree: MerkleTree
+  readonly damage: Damage
   mergeCells(entry: StoredEntry, theirs: EntryCells, merge: MergeRule): boolean
   copyEntry(entry: StoredEntry, page: CellPage, ownVector: ReadonlyVector): void
   reportMerged(entry: StoredEntry): void
@@ -252,7 +264,11 @@ export class SnapshotMerge {
     this.#remainingSum = commit.expectedSum?.slice()
     const { rule, mine, theirs, stale } = commit
     const merge =
-      rule === 'join' ? joinRule(mine, theirs) : rule === 'replace' ? replaceRule(theirs) : reconcileRule(theirs)
+      rule === 'join'
+        ? joinRule(mine, theirs)
+        : rule === 'replace'
+          ? repairRule(commit, owner.damage.replaced)
+          : reconcileRule(theirs)
     this.#merge = stale?.restrict(merge, theirs) ?? merge
   }
 
@@ -272,10 +288,11 @@ export class SnapshotMerge {
   }
 
   /** Reports whether `take` would need long for this entry. If so, `advance` merges the entry ahead of its turn. */
-  mustWait(entry: StoredEntry): boolean {
-    const { key } = entry
+  mustWait(key: string): boolean {
     if (this.#unfinished.has(key)) return true
-    if (this.#isMerged(entry)) return false
+    const { entries, damage } = this.#owner
+    const entry = damage.unlessDamaged(() => entries.get(key))
+    if (entry === undefined || this.#isMerged(entry)) return false
     const chunk = this.#firstChunkOf(key)
     const fillsChunk = this.#commit.lastKeys[chunk + 1] === key
     if (!fillsChunk && !entry.isLarge) return false
@@ -309,6 +326,24 @@ export class SnapshotMerge {
     if (next === undefined) this.#finishEntry(entry, hasChanged, isWalking)
     else this.#unfinished.set(key, { ...next, hasChanged })
     return cost
+  }
+
+  /**
+   * Like `#mergeStep`, but gives up a damaged entry, because no repair can begin before the merge has ended. The entry
+   * then lacks what the version vector claims. Its leaf is made to contradict it, so that it cannot pass for intact.
+   */
+  #mergeOrSkip(key: string, maxCells: number, isWalking: boolean): number {
+    const { entries, tree, damage } = this.#owner
+    try {
+      const entry = entries.get(key)
+      return isWalking && this.#isMerged(entry) ? 0 : this.#mergeStep(entry, maxCells, isWalking)
+    } catch (error) {
+      if (!damage.explains(error)) throw error
+      tree.shift(leafOf(key), Uint32Array.of(1, 0, 0, 0, 0))
+      damage.freeze({ leaves: [leafOf(key)], unreadable: [], isUnlocated: false })
+      this.#unfinished.delete(key)
+      return 0
+    }
   }
 
   /** Accounts for the change of the Merkle root since `#rootBefore`. */
@@ -356,11 +391,11 @@ export class SnapshotMerge {
     const isOmitted =
       this.#commit.stale?.has(key) === false && this.#stagedRow(key, this.#firstChunkOf(key)) === undefined
     if (isOmitted) return true
-    if (!this.#mayHaveMarker(entry)) return false
+    if (!this.#mayHaveMarker(entry.hash)) return false
     return this.#markersToWrite.has(key) || this.#owner.rows.get(markerKey(this.#owner.number, key)) !== undefined
   }
 
-  #mayHaveMarker({ hash }: StoredEntry): boolean {
+  #mayHaveMarker(hash: number): boolean {
     return this.#marked?.mayHave(hash) ?? true
   }
 
@@ -423,12 +458,11 @@ export class SnapshotMerge {
   /** Merges up to about `maxCells` cells (see `stepCost`). Returns true when all entries are merged. */
   advance(maxCells: number): boolean {
     const { lastKeys } = this.#commit
-    const { entries } = this.#owner
     this.steps++
     let left = maxCells
     for (const key of this.#unfinished.keys()) {
       if (left <= 0) break
-      left -= 1 + this.#mergeStep(entries.get(key), left, false)
+      left -= 1 + this.#mergeOrSkip(key, left, false)
       // Even a step that changes no cell must lead to a batch, because other work runs only between batches.
       this.#touch()
     }
@@ -441,12 +475,11 @@ export class SnapshotMerge {
       if (local === undefined && staged === undefined) break
       const isStagedFirst = staged !== undefined && (local === undefined || compareUtf8(staged, local) < 0)
       const key = isStagedFirst ? staged : (local as string)
-      const entry = entries.get(key)
-      if (!this.#isMerged(entry)) left -= this.#mergeStep(entry, left, true)
+      left -= this.#mergeOrSkip(key, left, true)
       this.#isDirty = true
       if (this.#unfinished.has(key)) break
       if (!isStagedFirst) localAt++
-      if (this.#mayHaveMarker(entry)) this.#dropMarker(key)
+      if (this.#mayHaveMarker(keyHash(key))) this.#dropMarker(key)
       this.#finished.delete(key)
       this.#cursor = key
       while (this.#firstChunk < lastKeys.length && compareUtf8(lastKeys[this.#firstChunk] as string, key) <= 0) {
