@@ -125,8 +125,11 @@ async function buildReport(service: Service, caller: Caller): Promise<Health> {
   const { node } = service
   const now = node.now()
   if (node.membership.state === 'evicted') return evictedReport(service)
-  // A space in its first catch-up cannot be read yet, and must not hide the report that says why.
-  const isReadable = (name: string): boolean => isSpaceVisible(caller, name) && !node.firstCatchUp.isUnderWay(name)
+  // A space that is damaged or in its first catch-up cannot be read, and must not hide the report that says why.
+  const isReadable = (name: string): boolean =>
+    isSpaceVisible(caller, name) &&
+    !node.firstCatchUp.isUnderWay(name) &&
+    node.replica.find(name)?.damage.isPresent !== true
   const spaces = node.replica.spaces.flatMap(({ name }) => (isReadable(name) ? [name] : []))
   const checks = await healthChecksOf(service)
   const peers = await service.fleet.peers()
@@ -146,6 +149,7 @@ async function buildReport(service: Service, caller: Caller): Promise<Health> {
   const conflictsBySeverity = node.conflicts.counts.bySeverity(isCounted)
   const conflicts = Object.values(conflictsBySeverity).reduce((sum, count) => sum + count, 0)
   const problems = [
+    ...damageProblems(service, caller),
     ...fleet,
     ...(isIsolated ? [] : outageProblems(service, peers, isExplained, redundancy)),
     ...brokenLinkProblems(service, peers),
@@ -249,6 +253,23 @@ function defaultHeadline(
 
 function nodeProblem(id: string, problem: NodeProblem): HealthProblem {
   return { ...problem, count: 1, page: ['node', id] }
+}
+
+function damageProblems(service: Service, caller: Caller): readonly HealthProblem[] {
+  const { id, replica } = service.node
+  return [...replica.shared.damaged].flatMap(({ name: space, damage, deleted }) => {
+    if (deleted || !damage.isPresent || !isSpaceVisible(caller, space)) return []
+    const keys = damage.keys.filter((key) => hasPermission(caller, 'read', space, key))
+    const summary = `${space} has damaged rows on ${service.nameOf(id)}`
+    const detail =
+      damage.failure ??
+      `Until they are repaired, listings and some entries fail there${keys.length === 0 ? '' : `: ${listText(keys)}`}.`
+    const remedy =
+      damage.remedy ??
+      'The node repairs them from a peer. If this persists, start a host that has the space intact, or restore a backup. Check the disk.'
+    const selfHealing = damage.remedy === undefined
+    return [createProblem('data_loss', [summary, detail, remedy], ['node', id], { space, selfHealing })]
+  })
 }
 
 function fleetProblems(

@@ -23,6 +23,9 @@ import {
 import type { SkeinNode } from '../node/node.ts'
 import { restoreIdentity } from '../node/security/identity.ts'
 import { pathExists, syncDirectory } from '../store/data-directory-layout.ts'
+import { spaceMarkedBy } from '../replica/entries/damage.ts'
+import { spaceNumberOf, table } from '../replica/rows/row-keys.ts'
+import { readSpaceIdentity } from '../replica/space.ts'
 import { checkFormatVersion } from '../store/format-version.ts'
 
 const maxHeaderBytes = 32
@@ -32,7 +35,11 @@ const maxValueBytes = 64 * 1024 * 1024
 export interface BackupReport {
   readonly rows: number
   readonly sizeBytes: number
+  /** The spaces whose rows did not match their Merkle trees. A restored node needs a healthy peer to repair them. */
+  readonly damagedSpaces: readonly string[]
 }
+
+type BackupSize = Omit<BackupReport, 'damagedSpaces'>
 
 /** Backs up everything that was written before the call. The file is either complete or does not exist. */
 export async function backup(node: SkeinNode, to: string): Promise<BackupReport> {
@@ -74,10 +81,23 @@ export async function saveBackup(pieces: AsyncIterable<Uint8Array>, to: string):
 
 /** Reads a whole backup, and throws if it is truncated, corrupt or of another format version. */
 async function checkBackup(file: string, signal?: AbortSignal): Promise<BackupReport> {
-  let report: BackupReport | undefined
-  for await (const _ of readBackup(file, (checked) => (report = checked))) signal?.throwIfAborted()
-  if (report === undefined) throw invalid('the trailer is missing')
-  return report
+  let size: BackupSize | undefined
+  const spaceRows = new Map<number, Uint8Array>()
+  const damaged: number[] = []
+  for await (const rows of readBackup(file, (checked) => (size = checked))) {
+    signal?.throwIfAborted()
+    for (const [key, value] of rows) {
+      if (key[0] === table.space) spaceRows.set(spaceNumberOf(key).value, Uint8Array.from(value))
+      const marked = spaceMarkedBy(key)
+      if (marked !== undefined) damaged.push(marked)
+    }
+  }
+  if (size === undefined) throw invalid('the trailer is missing')
+  const damagedSpaces = damaged.flatMap((number) => {
+    const row = spaceRows.get(number)
+    return row === undefined ? [] : readSpaceIdentity(number, row).name
+  })
+  return { ...size, damagedSpaces }
 }
 
 async function mustNotExist(path: string): Promise<void> {
@@ -111,7 +131,7 @@ export async function restore(file: string, to: string, options: RestoreOptions 
       : await readFile(identity, 'utf8').catch((error: unknown) => {
           throw new SkeinError('file_failed', `${identity} cannot be read`, { file: identity }, error)
         })
-  let report = await checkBackup(file, signal)
+  const report = await checkBackup(file, signal)
   let written = 0
   const partial = await withPathInError(dir, mkdtemp(`${dir}.`))
   let owner: Uint8Array | undefined
@@ -119,7 +139,7 @@ export async function restore(file: string, to: string, options: RestoreOptions 
     const { openLevelStore } = await import('../store/level.ts')
     const store = await openLevelStore({ dir: partial })
     try {
-      for await (const rows of readBackup(file, (checked) => (report = checked))) {
+      for await (const rows of readBackup(file, () => undefined)) {
         signal?.throwIfAborted()
         const batch = store.batch()
         for (const [name, value] of rows) batch.put(name, value)
@@ -161,7 +181,7 @@ async function withPathInError<T>(path: string, work: Promise<T>): Promise<T> {
 
 async function* readBackup(
   file: string,
-  onVerified: (report: BackupReport) => void,
+  onVerified: (size: BackupSize) => void,
 ): AsyncGenerator<(readonly [Uint8Array, Uint8Array])[], void, void> {
   const handle = await open(file, 'r').catch((error: unknown) => {
     throw new SkeinError('file_failed', `${file} cannot be read`, {}, error)

@@ -1,5 +1,5 @@
 /** Backs up a running node to one file, and restores it. */
-import { countText, sizeText } from '@skein/core/base'
+import { countText, listText, sizeText } from '@skein/core/base'
 import { longRequestTimeoutMs } from '../http-client.ts'
 import {
   UnreachableError,
@@ -17,7 +17,7 @@ export const backupCommands: readonly Command[] = [
     name: 'backup',
     summary: 'back up a running node to a single file',
     description:
-      'Includes history and budgets, of the spaces that the node holds. It names the others. The file appears only when it is complete. An existing file is never overwritten.',
+      'Includes history and budgets, of the spaces that the node holds. It names the others. The file appears only when it is complete. An existing file is never overwritten. Exits with 1 if a space in the backup is damaged.',
     args: [{ name: 'FILE' }],
     examples: ['skein backup before-upgrade.skein'],
     singleNode: true,
@@ -35,9 +35,11 @@ export const backupCommands: readonly Command[] = [
         return undefined
       })
       warnOfSpacesNotHeld(call, 'backup', notHeld)
+      warnOfDamage(call, report.damagedSpaces)
       return {
         data: { ...report, file, notHeld },
         text: `${countText(report.rows, 'row')}, ${sizeText(report.sizeBytes)} in ${file}`,
+        ok: report.damagedSpaces.length === 0,
       }
     },
   },
@@ -65,6 +67,7 @@ export const backupCommands: readonly Command[] = [
       }).catch((error: unknown) => {
         throw error === call.stop.reason ? new CommandRejectedError('stopped', `${dir} was not created`, '') : error
       })
+      warnOfDamage(call, report.damagedSpaces)
       return {
         data: { ...report, dir },
         text: `${countText(report.rows, 'row')} restored into ${dir}`,
@@ -73,6 +76,13 @@ export const backupCommands: readonly Command[] = [
     },
   },
 ]
+
+function warnOfDamage(call: Call, spaces: readonly string[]): void {
+  if (spaces.length === 0) return
+  call.screen.warn(
+    `The backup has damaged entries in ${listText(spaces)}. Prefer a backup of another node, or one taken after the repair.`,
+  )
+}
 
 async function* downloadBackup(call: Call): AsyncGenerator<Uint8Array, void, void> {
   const client = call.client()

@@ -1,7 +1,8 @@
-/** Checks a data directory while its node is stopped, and makes only repairs that lose no data. */
+/** Checks a data directory while its node is stopped, and makes only repairs that lose no data, unless it is told to. */
 import { rmSync } from 'node:fs'
-import { countText, SkeinError, sizeText } from '@skein/core/base'
-import { reservedPrefix, systemPrefix } from '@skein/core/primitives'
+import { countText, listText, SkeinError, sizeText } from '@skein/core/base'
+import { systemPrefix } from '@skein/core/primitives'
+import type { ScrubReport, SkeinNode } from '@skein/core'
 import { readOwner, removeOwner } from '@skein/core/data-dir'
 import type { CommandResult, Call, Cell, Command, Tone } from '../command.ts'
 import { UnreachableError, nodeDirOption } from '../command.ts'
@@ -28,10 +29,11 @@ export const doctorCommand: Command = {
   name: 'doctor',
   summary: 'check a data directory while its node is stopped',
   description:
-    'Reads every file and entry, and cleans up after a crash. Reports corruption and exits with 1. With --quarantine, a corrupt directory is renamed, so that the node can start empty and resync from its peers. If only the redo log is corrupt, only that is set aside. Changes that no peer has can be recovered only from a backup.',
+    'Reads every file, checks the entries against their Merkle trees, rebuilds indexes and the list of conflicts, and cleans up after a crash. Reports corruption and exits with 1. With --quarantine, a corrupt directory is renamed, so that the node can start empty and resync from its peers. If only the redo log is corrupt, only that is set aside. Changes that no peer has can be recovered only from a backup.',
   options: {
     ...nodeDirOption,
     quarantine: { help: 'Rename a corrupt directory. Nothing is deleted.' },
+    'accept-loss': { help: 'On a node without peers: remove unreadable entries, and accept the others as they are.' },
   },
   examples: ['skein doctor --dir /var/lib/skein/node'],
   local: true,
@@ -54,6 +56,7 @@ async function examine(call: Call): Promise<CommandResult> {
   const addFinding = (check: string, status: Finding['status'], message: string): void => {
     findings.push({ check, status, message })
   }
+  let corruptions: ScrubReport['corruptions'] = []
   try {
     const store = await openLevelStore({ dir, onCorruption: call.has('quarantine') ? 'quarantine' : 'fail' })
     {
@@ -69,8 +72,7 @@ async function examine(call: Call): Promise<CommandResult> {
         signal: call.stop,
         onProgress: ({ rows, sizeBytes }) => call.screen.progress(`${rows} rows, ${sizeText(sizeBytes)} …`),
       })
-      for (const { file, message } of report.corruptions)
-        addFinding('checksums', 'failed', `${file ?? 'a row'}: ${message}`)
+      corruptions = report.corruptions
       call.stop.throwIfAborted()
       if (report.corruptions.length === 0) {
         addFinding(
@@ -95,34 +97,12 @@ async function examine(call: Call): Promise<CommandResult> {
       agent: 'doctor',
       log: { retentionMs: Infinity, retentionBytes: Infinity },
     })
-    for (const { name, entries, origins } of node.status().spaces) {
+    // A row that the node can repair is reported with its space.
+    corruptions = corruptions.filter((corruption) => !node.integrity.treat(corruption))
+    for (const { name, origins } of node.status().spaces) {
       const originWarning = originLimitWarning({ name, origins })
       if (originWarning !== undefined) addFinding(`space ${name}`, 'warning', originWarning)
-      // Also read the system entries for rules and conflicts, which listings omit.
-      let systemCount = 0
-      let readCount = 0
-      try {
-        for await (const _ of node.scans.entries(node.replica.open(name), systemPrefix, '', () => undefined))
-          systemCount++
-        for (const prefix of ['', reservedPrefix]) {
-          for await (const _ of node.space(name).entries(prefix)) {
-            if (++readCount % 1000 !== 0) continue
-            call.stop.throwIfAborted()
-            call.screen.progress(`${name}: ${readCount} …`)
-          }
-        }
-        const isComplete = readCount + systemCount === entries
-        addFinding(
-          `space ${name}`,
-          isComplete ? 'ok' : 'warning',
-          isComplete
-            ? countText(readCount, 'entry', 'entries')
-            : `${readCount} of ${entries - systemCount} entries are readable`,
-        )
-      } catch (error) {
-        if (!(error instanceof SkeinError)) throw error
-        addFinding(`space ${name}`, 'failed', `${error.message} (after ${countText(readCount, 'entry', 'entries')})`)
-      }
+      addFinding(`space ${name}`, ...(await examineSpace(call, node, name)))
     }
   } catch (error) {
     if (call.stop.aborted && error === call.stop.reason) addFinding('remaining checks', 'unknown', 'interrupted')
@@ -130,7 +110,38 @@ async function examine(call: Call): Promise<CommandResult> {
       throw explainLockError(error, readOwner(dir))
     else addFinding('directory', 'failed', `${error.message} ${error.hint}`)
   }
+  for (const { file, message } of corruptions) addFinding('checksums', 'failed', `${file ?? 'a row'}: ${message}`)
   return formatFindings(dir, findings)
+}
+
+async function examineSpace(call: Call, node: SkeinNode, name: string): Promise<[Finding['status'], string]> {
+  const { integrity } = node
+  const space = node.replica.open(name)
+  const { damage } = space
+  const verdicts = await integrity
+    .check([space], {
+      signal: call.stop,
+      onProgress: ({ entries, total }) => call.screen.progress(`${name}: ${entries} of ${total} …`),
+    })
+    .finally(() => call.stop.throwIfAborted())
+  if (verdicts.get(space) === 'unread') return ['unknown', 'the entries could not be checked']
+  if (damage.failure !== undefined) return ['failed', `${damage.failure} Use --quarantine, or restore a backup.`]
+  const found = `damaged rows${damage.keys.length === 0 ? '' : ` (${listText(damage.keys)})`}`
+  const isLost = damage.isConfirmed && damage.remedy !== undefined && call.has('accept-loss')
+  if (isLost) await integrity.acceptLoss(space)
+  if (damage.isConfirmed) {
+    const byPeer =
+      'Start the node, and it repairs them from a peer. If none is left, run `skein peers forget` for each, and then `skein doctor --accept-loss`.'
+    return ['failed', `${found}. ${damage.remedy ?? byPeer}`]
+  }
+  await integrity.rebuild(space)
+  if (isLost) return ['repaired', `${found}: kept what was readable`]
+  let { count } = space.entries
+  for await (const _ of node.scans.entries(space, systemPrefix, '', () => undefined)) count--
+  const entries = countText(count, 'entry', 'entries')
+  return verdicts.get(space) === 'intact'
+    ? ['ok', entries]
+    : ['repaired', `${entries}; rebuilt rows that are derived from them`]
 }
 
 function formatFindings(dir: string, findings: readonly Finding[]): CommandResult {

@@ -2,7 +2,7 @@
 import { countText, durationText, errorTable, limits, listText, oneLine, sizeText } from '@skein/core/base'
 import type { SpaceStatus } from '@skein/core'
 import type { ArbiterStatus } from '@skein/core/tasks/node'
-import type { NodeView, PeerView } from '@skein/core/plugin'
+import type { NodeView, PeerView, VerifiedSpace } from '@skein/core/plugin'
 import { liveOwner, type Owner } from '@skein/core/data-dir'
 import { findOutage, outageText } from '@skein/core/views'
 import { pagesOf, longRequestTimeoutMs, type Client } from '../http-client.ts'
@@ -20,6 +20,8 @@ import { namedNodesOf, nodeDirOf, toDialableUrl } from '@skein/client/discovery'
 import { clock, agoText } from '../terminal.ts'
 import { parseDurationArgument } from './entries.ts'
 import { verifyNodeAudit, verifyAuditFile } from './audit.ts'
+
+const progressPollMs = 500
 import { reclaimOffer } from './budgets.ts'
 import { showClocks } from './version-vectors.ts'
 
@@ -262,7 +264,7 @@ export const fleetCommands: readonly Command[] = [
     name: 'verify',
     summary: 'check that all replicas have converged; with --audit, that the audit log is intact',
     description:
-      'Compares Merkle roots, and shows a root only beside the peers that confirmed it. The jobs of other hosts are left out. `undecided`: the version vectors differed, which is normal under write load; retry. `unreachable`: the peer is down, or beyond a partition; if it is permanently gone, use `peers forget`. `name_collision`: the peer has a different space of that name (`space_mismatch`). Exits with 1 unless all replicas are equal.',
+      'Reads the entries of this node and checks them against its Merkle roots. Run it on each node to have all rows read. It then compares the roots, and shows a root only beside the peers that confirmed it. The jobs of other hosts are left out. `undecided`: the version vectors differed, which is normal under write load; retry. `unreachable`: the peer is down, or beyond a partition; if it is permanently gone, use `peers forget`. `name_collision`: the peer has a different space of that name (`space_mismatch`). Exits with 1 unless all replicas are equal.',
     args: [optionalSpace],
     options: {
       audit: { help: 'Check that no line of the audit log was changed, removed or inserted.' },
@@ -279,7 +281,10 @@ export const fleetCommands: readonly Command[] = [
       }
       rejectWithout(call, 'file', '--audit')
       call.screen.progress('verifying …')
-      const response = await call.client().call('verify', { space: call.args[0] }, { timeoutMs: longRequestTimeoutMs })
+      const response = await withCheckProgress(
+        call,
+        call.client().call('verify', { space: call.args[0] }, { timeoutMs: longRequestTimeoutMs }),
+      )
       const members = await call.client().call('peers')
       const names = new Map(members.peers.map(({ node, name }) => [node, name]))
       const tones = {
@@ -289,9 +294,9 @@ export const fleetCommands: readonly Command[] = [
         unreachable: 'warning',
         name_collision: 'bad',
       } as const
-      const rows = response.spaces.flatMap(({ space, root, peers: others }): Cell[][] =>
+      const rows = response.spaces.flatMap(({ space, root, rows: own, peers: others }): Cell[][] =>
         others.length === 0
-          ? [[space, '', { text: 'no peers', tone: 'dim' }, root, '']]
+          ? [[space, '', own === 'damaged' ? { text: own, tone: 'bad' } : { text: 'no peers', tone: 'dim' }, root, '']]
           : others.map(({ node, verdict, root: theirs, keys }) => [
               space,
               names.get(node) ?? node,
@@ -303,11 +308,38 @@ export const fleetCommands: readonly Command[] = [
       return {
         data: response,
         text: { columns: ['space', 'peer', 'verdict', 'root', 'differing keys'], rows, none: 'no spaces yet' },
+        note: [
+          ...response.spaces.flatMap(rowsLine),
+          `Read the rows of this node.${names.size === 0 ? '' : ' Its peers were compared by their roots: run `skein verify` there to read theirs.'}`,
+        ].join('\n'),
         ok: response.equal,
       }
     },
   },
 ]
+
+/** Shows how many entries the node has checked, until `work` has ended. */
+async function withCheckProgress<T>(call: Call, work: Promise<T>): Promise<T> {
+  if (!call.screen.showsProgress) return work
+  let isOver = false
+  const show = ({ checking }: NodeView): void => {
+    if (isOver) return
+    call.screen.progress(checking ? `${checking.entries} of ${checking.total} entries read …` : 'comparing …')
+  }
+  using _poll = setInterval(() => void statusOf(call.client()).then(show, () => undefined), progressPollMs)
+  return await work.finally(() => (isOver = true))
+}
+
+function rowsLine({ space, rows, damagedKeys }: VerifiedSpace): string[] {
+  const keys = damagedKeys.length === 0 ? '' : ` (${listText(damagedKeys)})`
+  const texts = {
+    intact: undefined,
+    repaired: 'had damaged rows on this node, which are repaired now.',
+    damaged: `has damaged rows on this node${keys}. See \`skein health\`.`,
+    unread: 'could not be read from the disk of this node. See `skein health`.',
+  }
+  return texts[rows] === undefined ? [] : [oneLine(`${space} ${texts[rows]}`)]
+}
 
 export async function spacesOf(client: Client): Promise<readonly SpaceStatus[]> {
   return (await Array.fromAsync(pagesOf(client, 'spaces', { limit: 1000 }))).flatMap(({ spaces }) => spaces)
