@@ -62,7 +62,7 @@ export const suites: Readonly<Record<string, Suite>> = {
     purpose: 'SIGKILL, power loss, corrupt and full disks: no acknowledged write is lost',
     minutes: 40,
     file: 'test/fault/crash/run.ts',
-    explore: (seed) => [`--points 20 --cuts 500 --flips 100 --full 0 --tasks 40 --refunds 0 --seed ${seed}`],
+    explore: (seed) => [`--points 20 --cuts 500 --flips 100 --rows 20 --full 0 --tasks 40 --refunds 0 --seed ${seed}`],
   },
   editors: {
     purpose: 'people and agents edit documents through partitions and kills: no saved insertion vanishes',

@@ -26,6 +26,8 @@ export const rules = {
   died: 'The process exits only if it is stopped or killed.',
   silent: 'Corruption is never silent: a read returns the right value or an error.',
   scrub: 'A scrub detects corruption in the files.',
+  heal: "After rows of one node were damaged, all replicas come to equal the writers' ledgers.",
+  spread: 'Damage halts no node, and no other node reports any.',
   effect: 'An effect happens once, or its task is escalated.',
   exclusive:
     'An exclusive refund is made once, unless a process stalls for longer than its session, in which case Skein reports it. The budget is charged for all refunds that exist.',

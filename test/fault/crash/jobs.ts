@@ -1,11 +1,12 @@
 /** The jobs of a phase and their results. They are sent to worker processes as messages, so they are plain data. */
 import type { Finding } from './findings.ts'
 
-export const phases = ['kills', 'cuts', 'flips', 'full', 'clients', 'tasks', 'exclusive'] as const
+export const phases = ['kills', 'cuts', 'flips', 'rows', 'full', 'clients', 'tasks', 'exclusive'] as const
 export type Phase = (typeof phases)[number]
 
 /**
- * Faults injected below the store, to prove that the checks detect them. `ordinary` makes the refunds non-exclusive.
+ * Faults injected below the store, to prove that the checks detect them. `ordinary` makes the refunds non-exclusive, and
+ * `no-scrub` leaves wrong rows unchecked.
  */
 export const injectedFaults = [
   'early-ack',
@@ -18,6 +19,7 @@ export const injectedFaults = [
   'log-row',
   'lost-write',
   'ordinary',
+  'no-scrub',
 ] as const
 export type InjectedFault = (typeof injectedFaults)[number]
 

@@ -26,11 +26,12 @@ import { skipPart } from '../../support/exit-codes.ts'
 
 const help = `npm run test:suite -- crash [PHASE[:JOB]] [options]
 
-  PHASE         only kills, cuts, flips, full, clients, tasks or exclusive; with the number of a job as printed with a violation: kills:3
+  PHASE         only kills, cuts, flips, rows, full, clients, tasks or exclusive; with the number of a job as printed with a violation: kills:3
 
   --points N    SIGKILLs of a process that writes (300)
   --cuts M      power cuts, derived from the states of scripted runs (2000)
   --flips K     bits flipped or files truncated, synced parts too (400)
+  --rows W      times that rows of one node in a fleet are damaged, while all are written (60)
   --full R      times that a small disk is filled (30; needs root on Linux)
   --clients N   SIGKILLs of a node whose client writes, retries and purges (40)
   --tasks T     effects whose process is killed at each step of their protocol (1332)
@@ -50,6 +51,7 @@ const pointsPerJob: Readonly<Record<Phase, number>> = {
   kills: 10,
   cuts: 250,
   flips: 50,
+  rows: 10,
   full: 10,
   clients: 10,
   tasks: killed.length,
@@ -86,6 +88,7 @@ function settingsOf(args: readonly string[]): Settings {
       points: text,
       cuts: text,
       flips: text,
+      rows: text,
       full: text,
       clients: text,
       seed: text,
@@ -133,6 +136,7 @@ function settingsOf(args: readonly string[]): Settings {
       kills: integerOption('points', 300),
       cuts: integerOption('cuts', 2000),
       flips: integerOption('flips', 400),
+      rows: integerOption('rows', 60),
       full: integerOption('full', 30),
       clients: integerOption('clients', 40),
       tasks: integerOption('tasks', 1332),
@@ -257,7 +261,7 @@ function progressReporter(total: Readonly<Record<Phase, number>>): (figures: Cou
 const maxPrinted = 20
 
 function printViolations(violations: readonly Violation[], { seed, points }: Settings): void {
-  const amounts = `--points ${points.kills} --cuts ${points.cuts} --flips ${points.flips} --full ${points.full} --clients ${points.clients} --tasks ${points.tasks} --refunds ${points.exclusive}`
+  const amounts = `--points ${points.kills} --cuts ${points.cuts} --flips ${points.flips} --rows ${points.rows} --full ${points.full} --clients ${points.clients} --tasks ${points.tasks} --refunds ${points.exclusive}`
   for (const { rule, message, phase, job, point, kept, case: id } of violations.slice(0, maxPrinted)) {
     process.stdout.write(
       `\nVIOLATION of "${rule}": ${rules[rule]}\n  ${message}\n  at      ${phase}:${job}, ${point}\n` +
@@ -274,6 +278,7 @@ const tableRows = [
   'closed in order',
   'cuts',
   'flips',
+  'damaged nodes',
   'disks filled',
   'kills under a client',
   'acknowledged writes checked',

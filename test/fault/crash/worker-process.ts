@@ -8,6 +8,7 @@ import { runFlips } from './flips.ts'
 import { runExclusive } from './exclusive/run.ts'
 import { runFull } from './full.ts'
 import { runKills } from './kills.ts'
+import { runRows } from './rows.ts'
 import { runTasks } from './tasks/run.ts'
 
 export type WorkerMessage =
@@ -20,6 +21,7 @@ const run: Readonly<Record<Phase, RunPhase>> = {
   kills: runKills,
   cuts: runCuts,
   flips: runFlips,
+  rows: runRows,
   full: runFull,
   clients: runClients,
   tasks: runTasks,
