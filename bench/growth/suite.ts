@@ -4,6 +4,7 @@ import { cleanUp } from './clean-up.ts'
 import { firstJoin } from './first-join.ts'
 import { longLogJoin } from './long-log-join.ts'
 import { longLogRows, longLogs } from './long-logs.ts'
+import { rowCheck } from './row-check.ts'
 import { scrapes } from './scrapes.ts'
 import { simulatedLink } from './slow-link.ts'
 import { burstTail, tail } from './tail.ts'
@@ -25,5 +26,6 @@ export const growth: Suite = {
     burstTail,
     whatFits,
     cleanUp,
+    rowCheck,
   ],
 }
