@@ -1,14 +1,14 @@
-/** The history of an entry, read from this node's log: each change with its agent, time and reason. */
+/** The history of an entry, read from this node's log: each change with its agent, time, reason and what it replaced. */
+import { limits } from '../../base/limits.ts'
 import { decodeValue } from '../../base/encoding/msgpack.ts'
-import { pathValue } from '../../crdt/cell-model-and-merge.ts'
+import { compareSiblings, hasExpired, pathValue, type TypeId } from '../../crdt/cell-model-and-merge.ts'
 import { timeToMs } from '../../crdt/hybrid-clock.ts'
 import { notesTypeId } from '../../crdt/crdt-type-interface.ts'
-import { decodeDelta } from '../../crdt/delta.ts'
 import { keptNotePath } from '../../crdt/entry-notes.ts'
 import { typeOf } from '../../crdt/types/all-types.ts'
 import type { HistoryItem } from '../../crdt/handles/access-interface.ts'
 import type { Space } from '../../replica/space.ts'
-import { LogMergeReader, keyPrefilter, type LoggedDelta } from '../watch/log-replay.ts'
+import { changesByEntry, readLog, type EntryChange } from './logged-changes.ts'
 
 /** Selects a page of a history: at most `limit` items after a given item. */
 export interface HistoryPageOptions {
@@ -26,24 +26,6 @@ export interface HistoryPage {
   readonly isTruncated: boolean
 }
 
-/** Yields the deltas that may affect an entry, in local apply order. */
-export async function* deltasMentioning(
-  space: Space,
-  key: string,
-  mayRead: () => Promise<void>,
-  from: number = 0,
-): AsyncGenerator<LoggedDelta, void, void> {
-  const isWorthReading = keyPrefilter(key)
-  await mayRead()
-  const past = new LogMergeReader(space.logs.values(), from, space.history.lastLocalSeq)
-  for (;;) {
-    if (past.isSliceExhausted()) await mayRead()
-    const delta = past.take()
-    if (delta === undefined) return
-    if (isWorthReading(delta.body)) yield delta
-  }
-}
-
 /**
  * Returns a page of an entry's history. Reads the log in slices, only as far as necessary, and awaits `mayRead` before
  * each.
@@ -51,6 +33,7 @@ export async function* deltasMentioning(
 export async function historyOf(
   space: Space,
   key: string,
+  nowMs: number,
   mayRead: () => Promise<void>,
   { after, limit = Infinity, maxBytes = Infinity }: HistoryPageOptions = {},
 ): Promise<HistoryPage> {
@@ -60,43 +43,62 @@ export async function historyOf(
   const from = after && space.logs.get(after.dot.origin)?.entryOrRemainder(after.dot.seq)?.localSeq
   let sizeBytes = 0
   let isTruncated = false
-  for await (const delta of deltasMentioning(space, key, mayRead, from)) {
-    const item = itemOf(delta, key)
+  for await (const logged of readLog(space, { keys: [key], after: from }, mayRead)) {
+    const change = changesByEntry(logged).find((each) => each.key === key)
+    const item = change && historyItemOf(change, nowMs)
     if (item === undefined || (from === undefined && after !== undefined && item.at <= after.at)) continue
     items.push(item)
     // Once `maxBytes` is reached, the page takes one more item and then ends.
     isTruncated = sizeBytes >= maxBytes
-    sizeBytes += delta.body.length
+    sizeBytes += logged.sizeBytes
     if (isTruncated || items.length >= limit) break
   }
   return { items, isTruncated }
 }
 
-/** The changes that a delta made to an entry. */
-function itemOf({ origin, seq, body, isPurged }: LoggedDelta, key: string): HistoryItem | undefined {
-  const delta = decodeDelta(origin, seq, body)
-  const writes = delta.writes.filter((write) => write.key === key && write.type !== notesTypeId)
-  const cleared = delta.clears.some((clear) => clear.key === key)
-  if (writes.length === 0 && !cleared) return undefined
+/** Leaves out the values that have expired by `nowMs`. */
+export function historyItemOf(change: EntryChange, nowMs: number): HistoryItem {
+  const { delta, isCleared } = change
+  const writes = change.writes.filter(({ type }) => type !== notesTypeId)
   const notes = new Set(
-    delta.writes.flatMap((write) =>
-      write.key === key && write.type === notesTypeId && write.value !== undefined ? write.path : [],
-    ),
+    change.writes.flatMap(({ type, path, value }) => (type === notesTypeId && value !== undefined ? path : [])),
   )
   const isPick = notes.size > 0 && writes.some(({ type, path }) => notes.has(keptNotePath(type, path)))
+  // In a redacted copy, a clear that deleted nothing marks a purged entry.
+  const isPurged = change.isPurged && isCleared && change.replaced.length === 0
+  const live = change.replaced.filter((old) => !hasExpired(old, nowMs))
+  // An item must fit in a response, as the writes of a delta do.
+  let leftBytes = limits.deltaBytes
+  const replaced = live
+    .filter(({ path, value }, at) => at < limits.deltaWrites && (leftBytes -= path.length + value.length) >= 0)
+    .sort(compareSiblings)
+    .map(({ type, path, value, agent, time }) => ({
+      type: typeName(type),
+      path: pathValue(path),
+      value: decodeValue(value),
+      agent,
+      at: timeToMs(time),
+    }))
   return {
-    dot: { origin, seq },
+    dot: { origin: delta.origin, seq: delta.seq },
     at: timeToMs(delta.time),
     agent: delta.agent,
     reason: delta.reason,
-    cleared: cleared && !isPurged,
-    ...(isPurged && cleared && { purged: true as const }),
+    cleared: isCleared && !isPurged,
+    ...(isPurged && { purged: true as const }),
     ...(isPick && { picked: true as const }),
     changes: writes.map((write) => ({
-      type: typeOf(write.type)?.name ?? `unknown ${write.type}`,
+      type: typeName(write.type),
       path: pathValue(write.path),
-      value: write.value && decodeValue(write.value),
+      value: write.value === undefined || hasExpired(write, nowMs) ? undefined : decodeValue(write.value),
+      ...(write.value !== undefined && hasExpired(write, nowMs) && { expired: true as const }),
       supersedes: write.supersedes,
     })),
+    ...(replaced.length > 0 && { replaced }),
+    ...(!isPurged && (change.isIncomplete || replaced.length < live.length) && { partial: true as const }),
   }
+}
+
+function typeName(id: TypeId): string {
+  return typeOf(id)?.name ?? `unknown ${id}`
 }
