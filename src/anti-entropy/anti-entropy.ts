@@ -391,7 +391,7 @@ export class AntiEntropy {
     this.#attempts.set(space, attempt)
     const isChecking = [...this.#checks.values()].some((check) => check.space === space)
     if (space.catchingUp) attempt.atMs = nowMs + attempt.pauseMs
-    if (isChecking || nowMs < attempt.atMs) return
+    if ((isChecking && !damage.isConfirmed) || nowMs < attempt.atMs) return
     const peer = peers.find(({ spaces }) => spaces.has(space.id))
     if (!damage.isConfirmed) this.checkRows(space, { progressed: () => undefined, ended: () => undefined })
     else if (peer === undefined) return

@@ -125,6 +125,8 @@ export class DeltaExchange {
 
   /** Requests deltas from a peer whose digest showed a causal context different from the local one. */
   start(theirContext: Uint8Array, nowMs: number): void {
+    // What was sent before is usually forgotten at the peer's next request, but a damaged replica gets none.
+    if (this.space.damage.isPresent) this.#close()
     const mine = this.space.history.contextDigest()
     const before = this.#lastContexts
     const same = before !== undefined && equalBytes(before.mine, mine) && equalBytes(before.theirs, theirContext)
