@@ -129,8 +129,8 @@ export class EntryScans {
     try {
       return await work(new SortedView({ space, prefix, rows, entries, postings, nowMs: this.#nowMs(), pause }))
     } catch (error) {
-      space.damage.notice(error)
-      throw error
+      // The row may be one of an index, which a node without peers rebuilds too.
+      throw space.damage.notice(error) && space.damage.remedy === undefined ? space.damage.error() : error
     }
   }
 

@@ -100,9 +100,9 @@ export class RowIntegrity {
     const stop = (): void => resolve(undefined)
     const stopped = AbortSignal.any([this.#closing.signal, ...(signal ? [signal] : [])])
     stopped.addEventListener('abort', stop)
-    // A check waits for a checkpoint, which a store that rejects writes does not take.
+    // A check waits for a checkpoint, which a store that rejects writes does not take, and a halted machine drops it.
     const watch = setInterval(() => {
-      if (this.#node.isStoreRejecting() && !replica.isStored(space)) stop()
+      if (replica.broken !== undefined || (this.#node.isStoreRejecting() && !replica.isStored(space))) stop()
     }, watchMs)
     if (isGentle !== undefined) watch.unref()
     if (space.deleted || stopped.aborted) stop()
