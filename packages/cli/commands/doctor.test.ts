@@ -8,6 +8,7 @@ import { openLevelStore } from '../../../src/entry-points/store.ts'
 import { temporaryDir } from '../../../test/support/service/http/server.test-kit.ts'
 import { tokensPath, writeOwner } from '../../../src/node/storage/data-dir-files.ts'
 import { defineSpace } from '../../../src/open/define-space.ts'
+import { KeyWriter, table } from '../../../src/replica/rows/row-keys.ts'
 import { TokenStore } from '../../../src/service/auth/tokens.ts'
 import { openNode } from '../../../src/open/open.ts'
 import { daemon, skein } from '../../../test/support/cli/cli.test-kit.ts'
@@ -84,6 +85,22 @@ test('system entries of a space are not reported as unreadable', async () => {
   }
   const { out } = await skein(['doctor', '--dir', dir])
   expect(out).toMatch(/^space orders\tok\t1 entry$/m)
+})
+
+test('[AE40] doctor fails on a vanished entry until the operator accepts its loss', async () => {
+  await using folder = await temporaryDir()
+  const dir = join(folder.dir, 'data')
+  {
+    await using node = await openNode({ dir })
+    for (const key of ['o-1', 'o-2']) await node.space('orders').record(key).set({ status: 'paid' })
+    await node.flush()
+    node.replica.remove(new KeyWriter().start(table.entry).short(node.replica.open('orders').number).text('o-1').bytes)
+    await node.flush()
+  }
+  const failed = await skein(['doctor', '--dir', dir])
+  expect([failed.code, failed.out]).toEqual([1, expect.stringMatching(/^space orders\tfailed\t.*--accept-loss/m)])
+  expect((await skein(['doctor', '--dir', dir, '--accept-loss'])).out).toMatch(/^space orders\trepaired/m)
+  expect((await skein(['doctor', '--dir', dir])).out).toMatch(/^space orders\tok\t1 entry$/m)
 })
 
 test('a directory that replaces a quarantined one still requires the existing tokens', { tags: 'issue' }, async () => {

@@ -290,6 +290,8 @@ class Trial {
       const { balance } = space.record(account).get().value as { balance: number }
       expectEqual(`${account}, which has no conflict,`, isDisputed(account) ? 41 : balance, 41)
     }
+    // History may lack the deltas whose rows were lost, but must not fail.
+    await host.node.history(host.stored, 'log')
     if (differences.length > 0) return differences
     const { spaces } = await host.node.verify({ timeoutMs: 1000 })
     return spaces.flatMap(({ equal }) => (equal ? [] : `${dir}: verify does not say equal`))
