@@ -12,7 +12,7 @@
  * A check that finds new damage freezes it and starts over. Its result thus describes rows that can no longer change.
  */
 import { fromUtf8 } from '../base/encoding/bytes.ts'
-import type { Correction, Diagnosis } from '../replica/entries/damage.ts'
+import type { RowCorrection, Diagnosis } from '../replica/entries/damage.ts'
 import { leafOf, type Sum } from '../replica/merkle-tree.ts'
 import { orderedAt, spaceNumberOf } from '../replica/rows/row-keys.ts'
 import type { SpaceState } from '../replica/snapshots/snapshot-merge.ts'
@@ -27,7 +27,7 @@ export interface CheckedRows {
   /** Of the readable entries. */
   readonly sums: MerkleSums
   /** Set if entries are wrong. It is valid while `Damage.version` stays the same. */
-  readonly correction: Correction | undefined
+  readonly correction: RowCorrection | undefined
 }
 
 export interface RowCheckRequest {
@@ -143,7 +143,7 @@ export class RowCheck {
       damage.clear()
       return this.#end({ stored, sums, correction: undefined })
     }
-    const correction: Correction = {
+    const correction: RowCorrection = {
       leaves: new Map(Array.from(damage.leaves, (leaf) => [leaf, sums.leaf(leaf)])),
       rootBy: replaceInSum(sums.root, stored.root, zero),
       entriesBy: pass.entries - stored.entries,

@@ -29,7 +29,7 @@ import type { CellPage, StoredSibling } from './rows/cell-page.ts'
 import type { IsCovered } from './entries/entry-chunks.ts'
 import type { EntryCache } from './entries/entry-cache.ts'
 import { droppedSpaceName, writeDeletion, type SpaceDeletion } from './space-deletions.ts'
-import { Damage, type Correction } from './entries/damage.ts'
+import { Damage, type RowCorrection } from './entries/damage.ts'
 import { Entries } from './entries/space-entries.ts'
 import type { StoredEntry } from './entries/entry.ts'
 import { Expiries } from './indexes/expiry-index.ts'
@@ -466,7 +466,7 @@ export class Space implements SpaceBase {
    * Takes the readable entries for the truth, and thaws the damaged leaves. Unless only leaves were wrong, that loses
    * data, which the caller must bring back by committing a snapshot (`isReplacing`) in the same batch.
    */
-  correct(correction: Correction, isReplacing: boolean = false): void {
+  correct(correction: RowCorrection, isReplacing: boolean = false): void {
     this.tree.correct(correction.leaves, correction.rootBy)
     this.entries.correct(correction, this.#deps.batch)
     this.damage.clear(isReplacing)

@@ -123,11 +123,12 @@ async function kindsIn(fixture: Fixture, source: Source): Promise<readonly strin
 }
 
 test.each<readonly [Source, readonly string[]]>([
-  ['directory', ['local row restored']],
+  // No fixture is of a damaged node.
+  ['directory', ['local row restored', 'local row damaged/']],
   // A backup has no redo log, and a restore without the identity key drops these rows.
   [
     'backup',
-    ['table meta', 'local row first-catch-up', 'local row peers', 'local row retired', ...Object.values(redoKinds)],
+    ['table meta', 'local row damaged/', 'local row first-catch-up', 'local row peers', 'local row retired', ...Object.values(redoKinds)],
   ],
 ])('[B6] every kind of record is in the %s of some fixture', async (source, absent) => {
   const registered = [

@@ -32,7 +32,7 @@ export interface Diagnosis {
 }
 
 /** What makes the Merkle tree and the count of a space match the entries that are readable. */
-export interface Correction {
+export interface RowCorrection {
   /** The sum of each frozen leaf. */
   readonly leaves: ReadonlyMap<number, Sum>
   /** To be added to the root and to the count, so that writes since the check are preserved. */

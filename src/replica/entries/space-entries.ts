@@ -6,7 +6,7 @@ import { encodeValue } from '../../base/encoding/encode-value.ts'
 import { tryDecodeValue } from '../../base/encoding/msgpack.ts'
 import type { RowReader, RowSink } from '../../base/row-interfaces.ts'
 import type { OriginId } from '../../crdt/version-vector.ts'
-import type { Correction, Damage } from './damage.ts'
+import type { RowCorrection, Damage } from './damage.ts'
 import { DroppedBranches } from './dropped-branches.ts'
 import type { EntryCache } from './entry-cache.ts'
 import { StoredEntry, type EntryOwner } from './entry.ts'
@@ -279,7 +279,7 @@ export class Entries implements EntryOwner {
   }
 
   /** Evicts the entries of the corrected leaves, which may differ from their rows, and empties the unreadable ones. */
-  correct({ leaves, unreadable, orphans, entriesBy }: Correction, batch: number): void {
+  correct({ leaves, unreadable, orphans, entriesBy }: RowCorrection, batch: number): void {
     for (const entry of [...this.#table].filter(({ leaf }) => leaves.has(leaf))) {
       entry.forget()
       this.#cache.remove(entry)

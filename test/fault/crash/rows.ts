@@ -136,12 +136,13 @@ class Trial {
   async #write(host: Host): Promise<void> {
     const chance = this.#chance
     const key = `card/${this.hosts.indexOf(host)}/${chance.below(recordsPerWriter)}`
+    const roll = chance.below(6)
     try {
-      if (chance.chance(0.2)) {
+      if (roll === 0) {
         const item = this.#text(1000)
         await host.space.log('log').append(item)
         host.items.push(item)
-      } else if (chance.chance(0.2) && host !== this.#victim) {
+      } else if (roll === 1 && host !== this.#victim) {
         // Until a vanished row is noticed, its node takes a deletion of the entry for one that changes nothing.
         await host.space.delete(key)
         host.cards.delete(key)
