@@ -128,7 +128,14 @@ test.each<readonly [Source, readonly string[]]>([
   // A backup has no redo log, and a restore without the identity key drops these rows.
   [
     'backup',
-    ['table meta', 'local row damaged/', 'local row first-catch-up', 'local row peers', 'local row retired', ...Object.values(redoKinds)],
+    [
+      'table meta',
+      'local row damaged/',
+      'local row first-catch-up',
+      'local row peers',
+      'local row retired',
+      ...Object.values(redoKinds),
+    ],
   ],
 ])('[B6] every kind of record is in the %s of some fixture', async (source, absent) => {
   const registered = [

@@ -214,6 +214,8 @@ test('[A1] the exported names are the reviewed ones', async () => {
     'TriageState',
     'UnreachableSeed',
     'Value',
+    'VerifiedRows',
+    'VerifyReport',
     'VerifyResult',
     'Watch',
     'WatchEvent',

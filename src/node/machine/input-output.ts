@@ -3,7 +3,13 @@ import type { RowCheckRequest } from '../../anti-entropy/row-check.ts'
 import type { SkeinError } from '../../base/errors.ts'
 import type { Prng } from '../../base/prng.ts'
 import type { Space } from '../../replica/space.ts'
-import type { AntiEntropyReport, ScannedTable, SessionReport, SyncEvent, SyncLimits } from '../../anti-entropy/outputs-and-limits.ts'
+import type {
+  AntiEntropyReport,
+  ScannedTable,
+  SessionReport,
+  SyncEvent,
+  SyncLimits,
+} from '../../anti-entropy/outputs-and-limits.ts'
 import type { Row, ScanRange, RowReader } from '../../base/row-interfaces.ts'
 import type { Dot } from '../../crdt/version-vector.ts'
 import type { Member } from '../../gossip/member-table.ts'

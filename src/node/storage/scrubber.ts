@@ -84,7 +84,7 @@ export class Scrubber {
   #startIn(ms: number): void {
     clearTimeout(this.#timer)
     if (this.#stop.signal.aborted || !this.#node.store.supports.persistent) return
-    this.#timer = setTimeout(() => (this.#running = this.#runInBackground()), ms)
+    this.#timer = setTimeout(() => void (this.#running = this.#runInBackground()), ms)
     this.#timer.unref()
   }
 

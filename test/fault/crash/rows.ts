@@ -161,9 +161,9 @@ class Trial {
   /** Damages one node and waits for its repair. Returns what was done. */
   async strike(kind: (typeof kinds)[number]): Promise<string> {
     const victim = this.#chance.pick(this.hosts)
-    let isWriting = true
+    const over = new AbortController()
     const writers = this.hosts.map(async (host) => {
-      while (isWriting) {
+      while (!over.signal.aborted) {
         if (host.isUp) await (host.writing = this.#write(host))
         await sleep(20)
       }
@@ -174,7 +174,7 @@ class Trial {
       if (this.#job.inject !== 'no-scrub') await victim.node.scrub()
       await this.#eventually(async () => (victim.stored.damage.isPresent ? ['the repair does not end'] : []))
     } finally {
-      isWriting = false
+      over.abort()
       await Promise.all(writers)
     }
     await this.#eventually(async () => (await Promise.all(this.hosts.map((host) => this.#differences(host)))).flat())
@@ -283,7 +283,11 @@ class Trial {
     expectEqual('the listing', await query(), new Map(cards))
     for (const status of ['todo', 'done'])
       expectEqual('the index', await query({ status }), new Map(cards.filter(([, card]) => card.status === status)))
-    expectEqual('the log', [...space.log('log').get().value].sort(), this.hosts.flatMap(({ items }) => items).sort())
+    expectEqual(
+      'the log',
+      space.log('log').get().value.map(String).sort(),
+      this.hosts.flatMap(({ items }) => items).sort(),
+    )
     expectEqual('the number of expiry rows', (await host.rows('expiry')).size, expiringRecords)
     const isDisputed = (key: string): boolean => host.node.conflictsOn(host.stored, key).length > 0
     expectEqual('the conflict', isDisputed('disputed'), true)
