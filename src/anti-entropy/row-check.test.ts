@@ -1,5 +1,7 @@
 import { expect, test } from 'vitest'
 import { binaryString } from '../base/encoding/bytes.ts'
+import { budget } from '../crdt/types/budget/budget.ts'
+import { counter } from '../crdt/types/counter.ts'
 import { log } from '../crdt/types/log.ts'
 import { register } from '../crdt/types/register.ts'
 import { leafOf, leafOfRow } from '../replica/merkle-tree.ts'
@@ -75,6 +77,67 @@ test.each(['gone back', 'vanished', 'reappeared', 'unreadable'])(
     expect(b.events.at(-1)?.kind).toBe('repaired')
   },
 )
+
+test.each([
+  ['counter', 'gone back'],
+  ['counter', 'vanished'],
+  ['counter', 'gone back and been written by a peer'],
+  ['budget', 'gone back'],
+  ['budget', 'vanished'],
+])('[AE42] a node does not add to a %s whose row has %s', (name, how) => {
+  const [fleet, a, b] = pair()
+  const add = (member: Member, amount: number): void =>
+    name === 'counter'
+      ? member.write('n', counter, 'incr', { by: amount })
+      : member.write('n', budget, 'grant', { amount })
+  add(b, 5)
+  fleet.pass(2000)
+  const old = b.rows.rows.get(entryRow(b, 'n')) as Uint8Array
+  add(b, 7)
+  fleet.pass(2000)
+  if (how === 'vanished') b.rows.rows.delete(entryRow(b, 'n'))
+  else b.rows.rows.set(entryRow(b, 'n'), old)
+  b.restart()
+  const byPeer = how.endsWith('peer') ? 100 : 0
+  if (byPeer > 0) {
+    add(a, byPeer)
+    const dot = { origin: a.replica.origin, seq: a.space.vector.get(a.replica.origin) as number }
+    expect(
+      b.replica.receive(b.space, dot, a.space.logs.get(dot.origin)?.entry(dot.seq)?.body as Uint8Array, fleet.nowMs),
+    ).toBe('applied')
+    b.commit()
+    b.restart()
+  }
+  expect(() => add(b, 1)).toThrow(/may be damaged/)
+  set(b, 'k8', 'written meanwhile')
+  fleet.link(a, b)
+  expectHealed(fleet, a)
+  b.restart()
+  add(b, 1)
+  fleet.link(a, b)
+  expectHealed(fleet, a)
+  if (name === 'counter') expect(a.read('n', counter)).toBe(13 + byPeer)
+  else expect(a.read('n', budget)).toMatchObject({ granted: 13 })
+})
+
+test('[AE42] a wrong seal costs one check without a peer, and a deletion removes the seal', () => {
+  const [fleet, , b] = pair()
+  b.write('n', counter, 'incr', { by: 5 })
+  b.commit()
+  b.rows.rows.set(binaryString(rowsOf(b, table.seal).at(-1) as Uint8Array), Uint8Array.of(1, 2, 3, 4))
+  b.restart()
+  expect(() => b.write('n', counter, 'incr', { by: 1 })).toThrow(/may be damaged/)
+  fleet.pass(3000)
+  b.restart()
+  b.write('n', counter, 'incr', { by: 1 })
+  b.commit()
+  b.restart()
+  b.remove('n')
+  b.commit()
+  b.restart()
+  b.write('n', counter, 'incr', { by: 1 })
+  expect(b.space.damage.isPresent).toBe(false)
+})
 
 test('[AE10] a repair ends although the node writes after each step, and restores nothing that was overwritten', () => {
   const [fleet, a, b] = pair()

@@ -45,7 +45,7 @@ const watchMs = 200
 const entriesPerBatch = 1_000
 const entryTables: readonly number[] = [table.entry, table.chunk, table.branch, table.leaf]
 /** A node does without a row of these tables. Peers get a snapshot in place of a missing delta. */
-const dispensableTables: readonly number[] = [table.log, table.expiry, table.index]
+const dispensableTables: readonly number[] = [table.log, table.expiry, table.index, table.seal]
 
 export class RowIntegrity {
   readonly #node: IntegrityHost

@@ -4,7 +4,7 @@
  * | State | Entered | Effect |
  * | --- | --- | --- |
  * | none | by a check that finds the rows intact, or at the end of a repair | |
- * | suspected | by a failed read, or by a start in any state but the first | a check follows |
+ * | suspected | by a failed read, a broken seal, or a start in any state but the first | a check follows, and local writes of counters and budgets wait for it |
  * | confirmed | by a check | the damaged Merkle leaves are *frozen*: their entries cannot be read or changed |
  * | being replaced | at the commit of a healthy peer's snapshot | each entry is replaced before it is used |
  *
@@ -92,6 +92,15 @@ export class Damage {
     return this.#leaves
   }
 
+  /** Whether damage is suspected, and no check has found out yet where it is. */
+  get isUnchecked(): boolean {
+    return this.#isSuspected && !this.isConfirmed
+  }
+
+  isReplacing(leaf: number): boolean {
+    return this.replaced !== undefined && (this.replaced.size === 0 || this.replaced.has(leaf))
+  }
+
   suspect(): void {
     if (this.#isSuspected) return
     this.#isSuspected = true
@@ -171,6 +180,14 @@ export class Damage {
 
   checkWritable(): void {
     if (this.#isUnlocated) throw this.error()
+  }
+
+  /** The error for a write that must not build on a row that may be wrong. */
+  uncheckedError(key: string): SkeinError {
+    if (this.failure !== undefined) return this.error(key)
+    const { name: space } = this.#space
+    const message = `entry ${key} of space ${space} may be damaged on this node, which is checking its rows`
+    return new SkeinError('catching_up', message, { space, key, isDamaged: true })
   }
 
   /** Throws unless all damage is known to lie outside the prefix. A listing would otherwise omit a vanished entry. */

@@ -339,12 +339,14 @@ export class StoredEntry extends CellPage implements Entry {
     return keys.start(table.entry).short(this.#owner.number).text(this.key).bytes
   }
 
-  read(): void {
+  /** Loads the entry. Returns its row, if it has one. */
+  read(): Uint8Array | undefined {
     const bytes = this.#owner.rows.get(this.#rowKey())
-    if (bytes === undefined) return
+    if (bytes === undefined) return undefined
     assertIntact(bytes.length > 0, 'the row of an entry is empty')
     this.decode(bytes)
     if (this.#chunks === undefined) this.settle()
+    return bytes
   }
 
   decode(bytes: Uint8Array): void {
@@ -353,7 +355,8 @@ export class StoredEntry extends CellPage implements Entry {
     else this.hold(bytes)
   }
 
-  flush(sink: RowSink): void {
+  /** Returns the row that it has written, if any, which is valid until the next flush of an entry. */
+  flush(sink: RowSink): Uint8Array | undefined {
     if (this.#chunks !== undefined) {
       const page = this.#chunks.flush(sink)
       if (page === undefined) return this.#flushDirectory(this.#chunks, sink)
@@ -365,11 +368,12 @@ export class StoredEntry extends CellPage implements Entry {
       sink.del(this.#rowKey())
       // Even an empty page keeps the slab in memory in which it was written.
       this.hold(emptyBytes)
-    } else {
-      const { bytes } = this
-      sink.put(this.#rowKey(), bytes)
-      this.settle(bytes)
+      return undefined
     }
+    const { bytes } = this
+    sink.put(this.#rowKey(), bytes)
+    this.settle(bytes)
+    return bytes
   }
 
   /** Reports that the batch of the last flush is stored, so that its chunks may be unloaded. */
@@ -379,10 +383,12 @@ export class StoredEntry extends CellPage implements Entry {
     this.#owner.weigh(this)
   }
 
-  #flushDirectory(chunks: Chunks, sink: RowSink): void {
+  #flushDirectory(chunks: Chunks, sink: RowSink): Uint8Array {
     row.rewind()
     chunks.writeDirectory(row)
-    sink.put(this.#rowKey(), views.first(row.bytes, row.at))
+    const bytes = views.first(row.bytes, row.at)
+    sink.put(this.#rowKey(), bytes)
+    return bytes
   }
 }
 

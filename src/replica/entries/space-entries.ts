@@ -12,6 +12,7 @@ import type { EntryCache } from './entry-cache.ts'
 import { StoredEntry, type EntryOwner } from './entry.ts'
 import { EntryTable } from './entry-hash-table.ts'
 import { BloomFilter } from './bloom-filter.ts'
+import { RowSeals } from './row-seals.ts'
 import type { InternTable } from '../rows/intern-table.ts'
 import { localKey } from '../rows/row-keys.ts'
 import type { SpaceBase } from '../rows/space-base.ts'
@@ -40,6 +41,7 @@ export class Entries implements EntryOwner {
   readonly damage: Damage
   readonly #cache: EntryCache
   readonly #tree: MerkleTree
+  readonly #seals: RowSeals
   #table = new EntryTable()
   /** The most recently requested entry, which is usually requested again. */
   #latest: StoredEntry | undefined = undefined
@@ -76,6 +78,7 @@ export class Entries implements EntryOwner {
     this.droppedBranches = new DroppedBranches(this)
     this.#cache = cache
     this.#tree = tree
+    this.#seals = new RowSeals(this, damage)
   }
 
   /** The number of entries that is reported. It omits the wins and the purge records, which outlast deleted entries. */
@@ -116,7 +119,7 @@ export class Entries implements EntryOwner {
 
   #read(entry: StoredEntry): void {
     try {
-      entry.read()
+      this.#seals.check(entry, entry.read())
     } catch (error) {
       throw this.damage.notice(error) ? this.damage.error(entry.key) : error
     }
@@ -258,8 +261,9 @@ export class Entries implements EntryOwner {
     for (const key of this.#orphans) sink.del(key)
     this.#orphans = []
     this.droppedBranches.flush(sink)
+    this.#seals.flush(sink)
     for (const entry of this.#dirty) {
-      entry.flush(sink)
+      this.#seals.write(sink, entry, entry.flush(sink))
       this.#cache.countSettled(entry)
       this.#cache.weigh(entry)
     }
@@ -289,6 +293,7 @@ export class Entries implements EntryOwner {
       this.#table.add(entry)
       this.#cache.add(entry, this.#pins.has(key))
       this.changed(entry, true, batch)
+      this.#seals.remove(key)
     }
     this.#orphans = [...this.#orphans, ...orphans]
     this.count += entriesBy

@@ -25,6 +25,7 @@ export const table = {
   context: 0x11,
   index: 0x12,
   branch: 0x13,
+  seal: 0x14,
 } as const
 
 /** The tables that a replica loads when it opens, in the required order. */
@@ -52,6 +53,7 @@ export const tablesOfSpace: readonly number[] = [
   table.context,
   table.index,
   table.branch,
+  table.seal,
 ]
 
 const encoder = new TextEncoder()

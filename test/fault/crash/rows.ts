@@ -47,6 +47,7 @@ class Host {
   /** The ledger of its writer. Only acknowledged writes enter it. */
   readonly cards = new Map<string, Card>()
   readonly items: string[] = []
+  added = 0
   writing: Promise<void> = Promise.resolve()
   #port = 0
 
@@ -133,16 +134,22 @@ class Trial {
     for (const { node } of this.hosts) await node.synced({ peers: 2, timeoutMs: healMs })
   }
 
+  async #count(host: Host): Promise<void> {
+    await host.space.counter('total').incr(1)
+    host.added++
+  }
+
   async #write(host: Host): Promise<void> {
     const chance = this.#chance
     const key = `card/${this.hosts.indexOf(host)}/${chance.below(recordsPerWriter)}`
-    const roll = chance.below(6)
+    const roll = chance.below(8)
     try {
       if (roll === 0) {
         const item = this.#text(1000)
         await host.space.log('log').append(item)
         host.items.push(item)
-      } else if (roll === 1 && host !== this.#victim) {
+      } else if (roll >= 6) await this.#count(host)
+      else if (roll === 1 && host !== this.#victim) {
         // Until a vanished row is noticed, its node takes a deletion of the entry for one that changes nothing.
         await host.space.delete(key)
         host.cards.delete(key)
@@ -222,9 +229,11 @@ class Trial {
     const other = this.hosts.find((host) => host !== victim) as Host
     const account = `account/${chance.uint32()}`
     await other.space.record(account).set({ balance: 100 })
+    await this.#count(victim)
     await this.#synced()
     const old = await victim.rows(kind)
     await other.space.record(account).set({ balance: 40 })
+    await this.#count(victim)
     await sleep(300)
     await this.#synced()
     const now = await victim.rows(kind)
@@ -244,14 +253,19 @@ class Trial {
     if (kind === 'entry')
       await overwrite(
         victim.dir,
-        [...old.keys()].filter((key) => key.endsWith(account)),
+        [...old.keys()].filter((key) => key.endsWith(account) || key.endsWith('total')),
         old,
       )
 
     await victim.start()
     if (derivedKinds.includes(kind) && how !== 'unreadable' && this.#job.inject !== 'no-scrub')
       await victim.node.integrity.rebuild(victim.stored)
-    if (kind === 'entry') await this.#addOne(victim, account)
+    if (kind === 'entry') {
+      await this.#addOne(victim, account)
+      await this.#count(victim).catch((error: unknown) => {
+        if (!isRefusal(error)) throw error
+      })
+    }
     return `${keys.length} ${kind} rows ${how}`
   }
 
@@ -288,6 +302,8 @@ class Trial {
       space.log('log').get().value.map(String).sort(),
       this.hosts.flatMap(({ items }) => items).sort(),
     )
+    const added = this.hosts.reduce((sum, each) => sum + each.added, 0)
+    expectEqual('the counter', space.counter('total').get().value, added)
     expectEqual('the number of expiry rows', (await host.rows('expiry')).size, expiringRecords)
     const isDisputed = (key: string): boolean => host.node.conflictsOn(host.stored, key).length > 0
     expectEqual('the conflict', isDisputed('disputed'), true)

@@ -129,6 +129,13 @@ export const antiEntropyFaults: readonly Fault[] = [
     tests: ['src/anti-entropy/row-check.test.ts'],
   },
   {
+    name: 'repair: a counter is written before its row has been checked',
+    file: 'src/replica/replica.ts',
+    find: 'throw space.damage.uncheckedError(counting.key)',
+    replace: 'void 0',
+    tests: ['src/anti-entropy/row-check.test.ts'],
+  },
+  {
     name: 'repair: damage that cannot be located is taken to be nowhere',
     file: 'src/anti-entropy/row-check.ts',
     find: '!isIntact && !sameSum(pass.leaves.root, stored.root)',
