@@ -1,4 +1,5 @@
 // @module-tag issue
+import { cpSync } from 'node:fs'
 import { join } from 'node:path'
 import { Level } from 'level'
 import { expect, test, vi } from 'vitest'
@@ -45,7 +46,7 @@ test('[AE40] a node without peers names an unreadable entry, serves the others, 
   await node.space('s').record('b/2').set({ n: 1 })
   expect(await keysOf(node, 'b/')).toEqual(['b/1', 'b/2'])
 
-  await node.integrity.acceptLoss(node.replica.open('s'))
+  expect(await node.integrity.acceptLoss(node.replica.open('s'))).toEqual(['a/1'])
   expect((await node.verify()).spaces).toMatchObject([{ equal: true, rows: 'intact' }])
   expect(await keysOf(node, 'a/', { n: 1 })).toEqual(['a/2'])
 })
@@ -64,6 +65,27 @@ test.each(['vanish', 'garble'] as const)('[AE40] a backup and its restore name a
   expect((await restore(file, restored)).damagedSpaces).toEqual(['s'])
   await using copy = await openNode({ dir: restored })
   expect((await copy.verify()).spaces).toMatchObject([{ equal: false, rows: 'damaged' }])
+})
+
+test('[AE40] a node starts after a crash although its redo log changes an unreadable entry', async () => {
+  await using folder = await temporaryDir()
+  const [dir, crashed] = [join(folder.dir, 'data'), join(folder.dir, 'crashed')]
+  await create(dir)
+  await using peer = await openNode({ dir: join(folder.dir, 'peer'), listen: 'ws://127.0.0.1:0' })
+  const seeds = peer.status().addresses
+  {
+    await using node = await openNode({ dir, join: seeds })
+    await node.synced({ peers: 1 })
+    await node.space('s').record('a/1').set({ n: 2, kept: true })
+    await node.synced({ peers: 1 })
+    await node.flush()
+    await node.space('s').record('a/1').set({ n: 3 })
+    cpSync(dir, crashed, { recursive: true })
+  }
+  await damage(crashed, table.entry, 'a/1', 'garble')
+  await using node = await openNode({ dir: crashed, join: seeds })
+  expect(node.replica.open('s').damage.isPresent).toBe(true)
+  await vi.waitFor(() => expect(node.space('s').record('a/1').get().value).toEqual({ n: 3, kept: true }), 20_000)
 })
 
 test('[AE40] a node starts although all entries of a space are unreadable, including its declarations', async () => {

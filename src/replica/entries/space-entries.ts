@@ -288,19 +288,22 @@ export class Entries implements EntryOwner {
       entry.forget()
       this.#cache.remove(entry)
     }
-    for (const key of unreadable) {
-      const entry = new StoredEntry(this, key, keyHash(key))
-      this.#table.add(entry)
-      this.#cache.add(entry, this.#pins.has(key))
-      this.changed(entry, true, batch)
-      this.#seals.remove(key)
-    }
+    for (const key of unreadable) this.blank(key, batch)
     this.#orphans = [...this.#orphans, ...orphans]
     this.count += entriesBy
     this.changes++
     this.#knowsSystem = false
     this.initials.distrust()
     this.emptyPrefixes.clear()
+  }
+
+  /** Takes an entry that is not cached for empty, and removes its row. The Merkle tree still has its cells. */
+  blank(key: string, batch: number): void {
+    const entry = new StoredEntry(this, key, keyHash(key))
+    this.#table.add(entry)
+    this.#cache.add(entry, this.#pins.has(key))
+    this.changed(entry, true, batch)
+    this.#seals.remove(key)
   }
 
   /** Removes all entries of a deleted space from the cache. A single cached entry would keep the whole space in memory. */
