@@ -99,7 +99,9 @@ test('[AE40] doctor fails on a vanished entry until the operator accepts its los
   }
   const failed = await skein(['doctor', '--dir', dir])
   expect([failed.code, failed.out]).toEqual([1, expect.stringMatching(/^space orders\tfailed\t.*--accept-loss/m)])
-  expect((await skein(['doctor', '--dir', dir, '--accept-loss'])).out).toMatch(/^space orders\trepaired/m)
+  expect((await skein(['doctor', '--dir', dir, '--accept-loss'])).out).toMatch(
+    /^space orders\trepaired.*removed no entry.*may be missing/m,
+  )
   expect((await skein(['doctor', '--dir', dir])).out).toMatch(/^space orders\tok\t1 entry$/m)
 })
 

@@ -33,7 +33,9 @@ export const doctorCommand: Command = {
   options: {
     ...nodeDirOption,
     quarantine: { help: 'Rename a corrupt directory. Nothing is deleted.' },
-    'accept-loss': { help: 'On a node without peers: remove unreadable entries, and accept the others as they are.' },
+    'accept-loss': {
+      help: 'On a node without peers: remove each entry that is unreadable, even in part, and accept the others as they are.',
+    },
   },
   examples: ['skein doctor --dir /var/lib/skein/node'],
   local: true,
@@ -128,14 +130,17 @@ async function examineSpace(call: Call, node: SkeinNode, name: string): Promise<
   if (damage.failure !== undefined) return ['failed', `${damage.failure} Use --quarantine, or restore a backup.`]
   const found = `damaged rows${damage.keys.length === 0 ? '' : ` (${listText(damage.keys)})`}`
   const isLost = damage.isConfirmed && damage.remedy !== undefined && call.has('accept-loss')
-  if (isLost) await integrity.acceptLoss(space)
+  const removed = isLost ? await integrity.acceptLoss(space) : []
   if (damage.isConfirmed) {
     const byPeer =
       'Start the node, and it repairs them from a peer. If none is left, run `skein peers forget` for each, and then `skein doctor --accept-loss`.'
     return ['failed', `${found}. ${damage.remedy ?? byPeer}`]
   }
   await integrity.rebuild(space)
-  if (isLost) return ['repaired', `${found}: kept what was readable`]
+  if (isLost) {
+    const loss = removed.length === 0 ? 'removed no entry' : `removed ${removed.join(', ')}`
+    return ['repaired', `${found}: ${loss}, and kept the rest as it is. Entries may be missing or out of date.`]
+  }
   let { count } = space.entries
   for await (const _ of node.scans.entries(space, systemPrefix, '', () => undefined)) count--
   const entries = countText(count, 'entry', 'entries')

@@ -118,16 +118,17 @@ export class RowIntegrity {
 
   /**
    * Takes the readable rows of a damaged space for the truth, and removes the unreadable entries. The node must have no
-   * peers, because they could not tell its loss from a deletion.
+   * peers, because they could not tell its loss from a deletion. Returns the keys of the removed entries.
    */
-  async acceptLoss(space: Space): Promise<void> {
+  async acceptLoss(space: Space): Promise<readonly string[]> {
     const { replica } = this.#node
     const { correction, stored } = (await this.#checkSpace(space, {}, () => undefined)) ?? {}
-    if (correction === undefined || stored?.damageVersion !== space.damage.version) return
+    if (correction === undefined || stored?.damageVersion !== space.damage.version) return []
     replica.merge(space, this.#node.now(), [], () => space.correct(correction))
     await this.#flush()
     // A scan that has met an unreadable row in the meantime has raised a suspicion.
     await this.check([space])
+    return correction.unreadable
   }
 
   /** Reports whether this is a row of an entry or a leaf, in a space that is marked as damaged. */

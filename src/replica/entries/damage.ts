@@ -238,4 +238,5 @@ export function spaceMarkedBy(rowKey: Uint8Array): number | undefined {
 }
 
 /** What an operator can do about damage that no peer can repair. */
-const wayOut = 'Restore a backup, or stop the node and run `skein doctor --accept-loss`, which keeps what is readable.'
+const wayOut =
+  'Restore a backup, or stop the node and run `skein doctor --accept-loss`, which removes the unreadable entries.'
