@@ -120,6 +120,23 @@ test.each([
   else expect(a.read('n', budget)).toMatchObject({ granted: 13 })
 })
 
+test('[AE42] a node does not add to a large counter whose chunk has gone back', () => {
+  const [, , b] = pair()
+  const addAndRestart = (): void => {
+    b.write('n', counter, 'incr', { by: 1 })
+    b.commit()
+    b.restart()
+  }
+  for (let i = 0; i < 1000 && !b.space.entry('n').isChunked; i++) addAndRestart()
+  // The next addition of this origin leaves the size of its chunk as it is.
+  b.write('n', counter, 'incr', { by: 1 })
+  b.commit()
+  const old = b.rows.list(spaceRange(table.chunk, b.space.number))
+  addAndRestart()
+  for (const [key, row] of old) b.rows.rows.set(binaryString(key), row)
+  expect(addAndRestart).toThrow(/damaged/)
+})
+
 test('[AE42] a wrong seal costs one check without a peer, and a deletion removes the seal', () => {
   const [fleet, , b] = pair()
   b.write('n', counter, 'incr', { by: 5 })
