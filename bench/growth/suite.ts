@@ -5,6 +5,7 @@ import { firstJoin } from './first-join.ts'
 import { fullLog } from './full-log.ts'
 import { longLogJoin } from './long-log-join.ts'
 import { longLogRows, longLogs } from './long-logs.ts'
+import { rowCheck } from './row-check.ts'
 import { scrapes } from './scrapes.ts'
 import { simulatedLink } from './slow-link.ts'
 import { burstTail, tail } from './tail.ts'
@@ -29,5 +30,6 @@ export const growth: Suite = {
     whatFits,
     cleanUp,
     undo,
+    rowCheck,
   ],
 }

@@ -217,6 +217,8 @@ test('[A1] the exported names are the reviewed ones', async () => {
     'UndoReport',
     'UnreachableSeed',
     'Value',
+    'VerifiedRows',
+    'VerifyReport',
     'VerifyResult',
     'Watch',
     'WatchEvent',
