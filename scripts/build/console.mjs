@@ -23,7 +23,7 @@ const unreceivedCodes = [
   // While a node starts or is restored
   'store_(?:locked|permission|newer|older|foreign)|listen_failed|name_taken',
   // From calls that only applications make
-  'update_\\w+|writes_lost|idempotency_conflict|checkpoint_incomplete',
+  'update_\\w+|writes_lost|idempotency_conflict|checkpoint_incomplete|budget_exceeded|reservation_pending',
   // Between nodes
   'peer_protocol',
   // For malformed HTTP requests
