@@ -6,7 +6,7 @@ const prefix = { ...string, description: 'Of the keys' }
 const where: Schema = {
   type: 'object',
   description:
-    'Such as {"status": "todo", "owner.age": {"gte": 2}}. Operators: eq, ne, in, gt, gte, lt, lte, exists, contains',
+    'Such as {"status":"todo","owner.age":{"gte":2}}. Operators: eq ne in gt gte lt lte exists contains',
 }
 
 export const queryTools: readonly Tool[] = [
