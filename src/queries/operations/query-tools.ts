@@ -5,8 +5,7 @@ import { defaultToolSpace, pickFields, tool, type Tool } from '../../service/mcp
 const prefix = { ...string, description: 'Of the keys' }
 const where: Schema = {
   type: 'object',
-  description:
-    'Such as {"status":"todo","owner.age":{"gte":2}}. Operators: eq ne in gt gte lt lte exists contains',
+  description: 'Such as {"status":"todo","owner.age":{"gte":2}}. Operators: eq ne in gt gte lt lte exists contains',
 }
 
 export const queryTools: readonly Tool[] = [
