@@ -5,6 +5,7 @@
  */
 import { afterAll, beforeAll, describe, expect, test } from 'vitest'
 import { openNode, type SkeinNode } from '../../../src/index.ts'
+import { Reader } from '../../../src/base/encoding/msgpack.ts'
 import { prng } from '../../../src/base/prng.ts'
 import type { Row } from '../../../src/base/row-interfaces.ts'
 import type { OriginId } from '../../../src/crdt/version-vector.ts'
@@ -124,6 +125,35 @@ describe('finds a fault in the rows:', () => {
     // The end of a body contains the superseded dots or the value. Either way the chain changes.
     const violated = changed(tables.log, flipLast)
     expect(violated.has('chain') || violated.has('log')).toBe(true)
+  })
+  test('a log row with another replaced value, or with none', () => {
+    const partsOf = (value: Uint8Array) => {
+      const reader = new Reader(value)
+      reader.uint()
+      const start = reader.at
+      return { start, length: reader.byte() === 0xc1 ? reader.bin().length : 0, end: reader.at }
+    }
+    const withValue = (matching: readonly Row[]) => matching.find(([, value]) => partsOf(value).length > 20)
+    const other = (value: Uint8Array): Uint8Array => {
+      const { end } = partsOf(value)
+      return Buffer.concat([flipLast(value.subarray(0, end)), value.subarray(end)])
+    }
+    const without = (value: Uint8Array): Uint8Array => {
+      const { start, end } = partsOf(value)
+      return Buffer.concat([value.subarray(0, start), value.subarray(end)])
+    }
+    expect(changed(tables.log, other, withValue)).toContain('replay')
+    expect(changed(tables.log, without, withValue)).toEqual(new Set(['log', 'replay']))
+  })
+  test('a wrong key print, in a closed segment and in the open one', async () => {
+    await using other = await openNode({ memory: true })
+    for (let i = 0; i < 300; i++) other.space('work').register(`register/${i}`).set(i)
+    const intact = await rowsOf(other)
+    expect(rebuild(intact).findings).toEqual([])
+    for (const table of [tables.segment, tables.writer]) {
+      const corrupted = intact.map(([key, value]): Row => [key, key[0] === table ? flipLast(value) : value])
+      expect(found(rebuild(corrupted).findings)).toEqual(new Set(['log']))
+    }
   })
   test('an outdated writer row', () => {
     const first = rows.find(([key]) => key[0] === tables.writer) as Row

@@ -1,8 +1,8 @@
 /**
  * An independent reader of a directory's rows. It decodes every key and value from a plain scan, sharing only the
  * MessagePack reader and the hash function with src/. It recomputes from scratch everything that the replica maintains
- * incrementally: Merkle tree, counts, hash chains, segments and expiries. It also replays the log into the reference
- * `State` of src/crdt, the oracle for all faster code.
+ * incrementally: Merkle tree, counts, hash chains, segments, key prints and expiries. It also replays the log into the
+ * reference `State` of src/crdt, the oracle for all faster code, which gives the cells and what each delta replaced.
  */
 import { createHash } from 'node:crypto'
 import { compareBytes, equalBytes, toHex } from '../../../src/base/encoding/bytes.ts'
@@ -11,8 +11,9 @@ import { Reader, Writer } from '../../../src/base/encoding/msgpack.ts'
 import type { Row } from '../../../src/base/row-interfaces.ts'
 import { decodeDelta, type Delta } from '../../../src/crdt/delta.ts'
 import type { OriginId } from '../../../src/crdt/version-vector.ts'
-import { encodeSnapshot, State } from '../../support/crdt/state.test-model.ts'
+import { encodeSnapshot, type State } from '../../support/crdt/state.test-model.ts'
 import { Findings, type Finding } from './findings.ts'
+import { readReplaced, replacedDifference, ReplayedState, type Names } from './replaced.ts'
 
 /** The key layout of src/replica/rows/row-keys.ts, deliberately duplicated. */
 const tables = {
@@ -32,9 +33,22 @@ const tables = {
   branch: 19,
 } as const
 
+const replacedTag = 0xc1
+/** The bit that marks the first key print of a delta. */
+const startsDelta = 0x8000
+
 export interface LogRow {
   readonly place: number
+  /** Empty if the delta replaced nothing. */
+  readonly replaced: Uint8Array
   readonly body: Uint8Array
+}
+
+interface StoredSegment {
+  readonly last: number
+  readonly bytes: number
+  readonly time: number
+  readonly prints: Uint8Array
 }
 
 export interface StoredWriter {
@@ -47,6 +61,8 @@ export interface StoredWriter {
   readonly bytes: number
   readonly openFirst: number
   readonly openBytes: number
+  readonly openPrints: Uint8Array
+  readonly lostTime: number
   readonly context: ReadonlyMap<OriginId, number>
 }
 
@@ -93,7 +109,7 @@ interface RawSpace extends StoredSpace {
   /** By key, the branches that deletions have left to be removed, and a bound on the numbers in them. */
   readonly dropped: Map<string, { readonly next: number; readonly ids: readonly number[] }>
   readonly leaves: Map<number, Uint8Array>
-  readonly segments: Map<OriginId, Map<number, { last: number; bytes: number; time: number }>>
+  readonly segments: Map<OriginId, Map<number, StoredSegment>>
   readonly expiries: Set<string>
   /** Anchor contexts by number, each stored as the changes from its parent anchor. Parent 0 is the empty context. */
   readonly anchors: Map<number, { readonly parent: number; readonly changes: readonly (readonly [OriginId, number])[] }>
@@ -210,18 +226,20 @@ export function rebuild(rows: readonly Row[], remembered?: RunHistory): StoredSt
           const space = spaceOf(at.short())
           const origin = originOf(at.ordered())
           const log = space.logs.get(origin) ?? new Map<number, LogRow>()
-          const reader = new Reader(value)
-          const place = reader.uint()
-          space.logs.set(origin, log.set(at.ordered(), { place, body: value.subarray(reader.at) }))
+          space.logs.set(origin, log.set(at.ordered(), readLogRow(value)))
           break
         }
         case tables.segment: {
           const space = spaceOf(at.short())
           const origin = originOf(at.ordered())
-          const segments =
-            space.segments.get(origin) ?? new Map<number, { last: number; bytes: number; time: number }>()
+          const segments = space.segments.get(origin) ?? new Map<number, StoredSegment>()
           const reader = new Reader(value)
-          segments.set(at.ordered(), { last: reader.uint(), bytes: reader.uint(), time: reader.uint() })
+          segments.set(at.ordered(), {
+            last: reader.uint(),
+            bytes: reader.uint(),
+            time: reader.uint(),
+            prints: reader.bin(),
+          })
           reader.finish()
           space.segments.set(origin, segments)
           break
@@ -330,6 +348,19 @@ function readSum(reader: Reader): Uint32Array {
   return sum
 }
 
+function readLogRow(value: Uint8Array): LogRow {
+  const reader = new Reader(value)
+  const place = reader.uint()
+  const hasReplaced = reader.peek() === replacedTag
+  if (hasReplaced) reader.byte()
+  const replaced = hasReplaced ? reader.bin() : new Uint8Array(0)
+  return { place, replaced, body: value.subarray(reader.at) }
+}
+
+function sizeOf({ replaced, body }: LogRow): number {
+  return replaced.length + body.length
+}
+
 function readWriter(
   origin: OriginId,
   value: Uint8Array,
@@ -344,8 +375,10 @@ function readWriter(
   let left = reader.array()
   const begins = left % 2 === 1 ? reader.uint() : 0
   for (left -= left % 2; left > 0; left -= 2) context.set(originOf(reader.uint()), reader.uint())
+  if (!reader.nil()) throw new RangeError('a writer of an older format')
+  const [lostTime, openPrints] = [reader.uint(), reader.bin()]
   reader.finish()
-  return { begins, origin, seq, chain, time, place, floor, bytes, openFirst, openBytes, context }
+  return { begins, origin, seq, chain, time, place, floor, bytes, openFirst, openBytes, openPrints, lostTime, context }
 }
 
 const scratch = new Writer()
@@ -524,11 +557,12 @@ function checkSpace(
   }
   for (const key of space.chunks.keys()) findings.add('rows', `${where}: chunks of ${key}, which is not there`)
   checkCells(space, where, findings)
-  for (const writer of space.writers.values()) checkLog(space, writer, where, remembered, findings)
+  const names = { originOf, agents }
+  for (const writer of space.writers.values()) checkLog(space, writer, names, where, remembered, findings)
   for (const origin of space.logs.keys())
     if (!space.writers.has(origin)) findings.add('log', `${where}: a log of ${origin}, who never wrote`)
   checkPlaces(space, where, findings)
-  checkReplay(space, where, findings)
+  checkReplay(space, names, where, findings)
 }
 
 /** Checks the Merkle tree, counts and expiries, and that the version vector covers every live sibling. */
@@ -600,6 +634,7 @@ function expiryKey(cell: StoredCell, { origin, seq, expires }: StoredSibling): s
 function checkLog(
   space: RawSpace,
   writer: StoredWriter,
+  names: Names,
   where: string,
   remembered: RunHistory | undefined,
   findings: Findings,
@@ -612,6 +647,7 @@ function checkLog(
   const known = remembered?.chain(where, origin)
   let chain = floor === 1 ? startChain(space, origin) : undefined
   const context = new Map<OriginId, number>()
+  const deltas = new Map<number, Delta>()
   let bytes = 0
   let time = 0
   for (let seq = floor; seq <= head; seq++) {
@@ -621,16 +657,18 @@ function checkLog(
       findings.add('log', `${of} is missing ${seq} (it spans ${floor} to ${head})`)
       return
     }
-    bytes += row.body.length
+    bytes += sizeOf(row)
     let delta: Delta
     try {
       delta = decodeDelta(origin, seq, row.body)
+      readReplaced(row.replaced, delta, names)
     } catch (error) {
-      findings.add('log', `${of}: ${seq} is not a valid delta: ${(error as Error).message}`)
+      findings.add('log', `${of}: ${seq} cannot be read: ${(error as Error).message}`)
       return
     }
     if (delta.time <= time) findings.add('log', `${of}: the time of ${seq} does not grow`)
     time = delta.time
+    deltas.set(seq, delta)
     for (const dot of delta.context) context.set(dot.origin, dot.seq)
     if (chain === undefined) continue
     if (delta.prevHashHigh >>> 0 !== chain[0] || delta.prevHashLow >>> 0 !== chain[1])
@@ -646,33 +684,64 @@ function checkLog(
     findings.add('log', `${of}: its last place is not that of its last delta`)
   if (floor === 1 && !sameMap(context, writer.context))
     findings.add('log', `${of}: its context is not what its deltas saw`)
-  checkSegments(space, writer, log, of, findings)
+  const { lostTime } = writer
+  const isBeforeLog = head < floor ? lostTime === writer.time : lostTime < (deltas.get(floor) as Delta).time
+  if (!isBeforeLog || (lostTime === 0) !== (floor === 1))
+    findings.add('log', `${of} begins at ${floor} and is said to have gaps up to the time ${lostTime}`)
+  checkSegments(space, writer, log, deltas, of, findings)
 }
 
-/** The closed segments and the open one cover the log from floor to head without gaps. */
+/** The closed segments and the open one cover the log from floor to head without gaps, and describe it. */
 function checkSegments(
   space: RawSpace,
   writer: StoredWriter,
   log: ReadonlyMap<number, LogRow>,
+  deltas: ReadonlyMap<number, Delta>,
   of: string,
   findings: Findings,
 ): void {
-  const segments = [...(space.segments.get(writer.origin) ?? [])].map(([first, { last, bytes }]) => ({
-    first,
-    last,
-    bytes,
-  }))
-  if (writer.openFirst > 0) segments.push({ first: writer.openFirst, last: writer.seq, bytes: writer.openBytes })
+  const segments = [...(space.segments.get(writer.origin) ?? [])].map(([first, segment]) => ({ first, ...segment }))
+  const { openFirst, openBytes, openPrints } = writer
+  if (openFirst > 0)
+    segments.push({ first: openFirst, last: writer.seq, bytes: openBytes, time: writer.time, prints: openPrints })
   let next = writer.floor
-  for (const { first, last, bytes } of segments.sort((a, b) => a.first - b.first)) {
+  for (const { first, last, bytes, time, prints } of segments.sort((a, b) => a.first - b.first)) {
     if (first !== next) findings.add('log', `${of}: a segment starts at ${first}, expected at ${next}`)
     let sum = 0
-    for (let seq = first; seq <= last; seq++) sum += log.get(seq)?.body.length ?? 0
+    const printed = printsByDelta(prints)
+    for (let seq = first; seq <= last; seq++) {
+      const [row, delta] = [log.get(seq), deltas.get(seq)]
+      if (row === undefined || delta === undefined) continue
+      sum += sizeOf(row)
+      // Counted from the end, because a segment keeps the prints of the deltas that were pruned from its start.
+      const own = printed.at(seq - last - 1)
+      for (const { key } of [...delta.clears, ...delta.writes])
+        if (own?.has(printOf(key)) !== true) findings.add('log', `${of}: the prints of ${seq} do not name ${key}`)
+    }
+    if (time !== deltas.get(last)?.time)
+      findings.add('log', `${of}: the time of the segment from ${first} is not that of its last delta`)
     if (sum !== bytes)
       findings.add('log', `${of}: the segment from ${first} holds ${sum} bytes and is said to hold ${bytes}`)
     next = last + 1
   }
   if (next !== writer.seq + 1) findings.add('log', `${of}: segments end at ${next - 1}, the log at ${writer.seq}`)
+}
+
+/** FNV-1a over the UTF-16 code units, folded to 15 bits. */
+function printOf(key: string): number {
+  let hash = 0x811c9dc5
+  for (let at = 0; at < key.length; at++) hash = Math.imul(hash ^ key.charCodeAt(at), 0x01000193)
+  return (hash ^ (hash >>> 15)) & 0x7fff
+}
+
+function printsByDelta(bytes: Uint8Array): Set<number>[] {
+  const deltas: Set<number>[] = []
+  for (let at = 0; at < bytes.length; at += 2) {
+    const print = ((bytes[at] as number) << 8) | (bytes[at + 1] as number)
+    if (print >= startsDelta) deltas.push(new Set())
+    deltas.at(-1)?.add(print % startsDelta)
+  }
+  return deltas
 }
 
 function checkPlaces(space: RawSpace, where: string, findings: Findings): void {
@@ -697,18 +766,19 @@ function checkPlaces(space: RawSpace, where: string, findings: Findings): void {
   if (count !== heads - pruned) findings.add('log', `${where}: ${count} log rows for ${heads - pruned} deltas`)
 }
 
-function checkReplay(space: RawSpace, where: string, findings: Findings): void {
+function checkReplay(space: RawSpace, names: Names, where: string, findings: Findings): void {
   if ([...space.writers.values()].some(({ floor }) => floor > 1)) return
   const deltas = [...space.logs].flatMap(([origin, log]) => [...log].map(([seq, row]) => ({ origin, seq, ...row })))
   deltas.sort((a, b) => a.place - b.place)
-  const state = new State()
+  const state = new ReplayedState()
   const vector = new Map([...space.writers.values()].map(({ origin, seq }) => [origin, seq]))
   try {
-    for (const { origin, seq, body } of deltas) {
+    for (const { origin, seq, replaced, body } of deltas) {
       const delta = decodeDelta(origin, seq, body)
       if (!state.ready(delta))
         return findings.add('replay', `${where}: ${origin}-${seq} precedes its causal dependencies`)
-      state.apply(delta)
+      const difference = replacedDifference(readReplaced(replaced, delta, names), state.replace(delta))
+      if (difference !== undefined) findings.add('replay', `${where}: the row of ${origin}-${seq} ${difference}`)
     }
     const cells = space.cells.map(({ key, type, path, siblings }) => [key, type, path, siblings] as const)
     if (equalBytes(state.encode(), encodeSnapshot(vector, cells))) return
