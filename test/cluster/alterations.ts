@@ -121,8 +121,8 @@ export const alterations: Readonly<Record<string, Alteration>> = {
     edits: [
       {
         file: 'src/replica/space.ts',
-        from: 'for (const write of delta.writes) {\n        if (entry?.key',
-        to: 'for (const write of own || seq % 20 !== 7 ? delta.writes : []) {\n        if (entry?.key',
+        from: 'this.#write(entry, delta, at, replaced)',
+        to: 'if (!own && seq % 20 === 7) continue\nthis.#write(entry, delta, at, replaced)',
       },
     ],
   },
@@ -154,7 +154,7 @@ export const alterations: Readonly<Record<string, Alteration>> = {
     edits: [
       {
         file: 'src/crdt/types/claim.ts',
-        from: 'const fence = (lease?.fence ?? 0) + 1',
+        from: 'const fence = Math.max(lease?.fence ?? 0, replacedFence(change)) + 1',
         to: 'const fence = lease?.fence ?? 1',
       },
     ],
