@@ -88,7 +88,7 @@ async function checkBackup(file: string, signal?: AbortSignal): Promise<BackupRe
     signal?.throwIfAborted()
     for (const [key, value] of rows) {
       if (key[0] === table.space) spaceRows.set(spaceNumberOf(key).value, Uint8Array.from(value))
-      const marked = spaceMarkedBy(key)
+      const marked = spaceMarkedBy(key, value)
       if (marked !== undefined) damaged.push(marked)
     }
   }

@@ -6,7 +6,8 @@ import { expect, test, vi } from 'vitest'
 import { temporaryDir } from '../../../test/support/service/http/server.test-kit.ts'
 import { binaryString } from '../../base/encoding/bytes.ts'
 import { backup, openNode, restore, type SkeinNode } from '../../index.ts'
-import { table } from '../../replica/rows/row-keys.ts'
+import { localKey, table } from '../../replica/rows/row-keys.ts'
+import { RowIntegrity } from './row-integrity.ts'
 
 /** Alters the rows of a stopped node whose keys end with `suffix`. */
 async function damage(dir: string, tableId: number, suffix: string, how: 'vanish' | 'garble'): Promise<void> {
@@ -86,6 +87,28 @@ test('[AE40] a node starts after a crash although its redo log changes an unread
   await using node = await openNode({ dir: crashed, join: seeds })
   expect(node.replica.open('s').damage.isPresent).toBe(true)
   await vi.waitFor(() => expect(node.space('s').record('a/1').get().value).toEqual({ n: 3, kept: true }), 20_000)
+})
+
+test('[AE41] a restart does not cancel the rebuild that follows a repair', async () => {
+  await using folder = await temporaryDir()
+  const dir = join(folder.dir, 'data')
+  await create(dir)
+  await damage(dir, table.entry, 'b/1', 'garble')
+  {
+    await using node = await openNode({ dir })
+    // The node is closed before the rebuild has begun.
+    vi.spyOn(node.integrity, 'rebuild').mockResolvedValue()
+    await node.verify()
+    await node.integrity.acceptLoss(node.replica.open('s'))
+  }
+  {
+    using rebuild = vi.spyOn(RowIntegrity.prototype, 'rebuild')
+    await using node = await openNode({ dir })
+    expect((await backup(node, join(folder.dir, 'backup'))).damagedSpaces).toEqual([])
+    await vi.waitFor(() => expect(rebuild).toHaveResolved(), 20_000)
+  }
+  await using node = await openNode({ dir })
+  expect(node.store.get(localKey(`damaged/${node.replica.open('s').number}`))).toBeUndefined()
 })
 
 test('[AE40] a node starts although all entries of a space are unreadable, including its declarations', async () => {

@@ -160,6 +160,7 @@ export class RowIntegrity {
    */
   async rebuild(space: Space): Promise<void> {
     const { replica, scans, hooks } = this.#node
+    const { version } = space.damage
     space.indexes.rebuild(await retryWhileBusy(() => this.#storedIndexes(space)))
     let count = 0
     let after = ''
@@ -171,6 +172,7 @@ export class RowIntegrity {
       }
     })
     for (const each of hooks) each.rederived?.(space)
+    space.damage.rebuilt(version)
     await this.#flush(space)
   }
 

@@ -55,6 +55,9 @@ interface DamageHost {
   noticed(): void
 }
 
+/** The value of a space's mark while its entries are intact again, and only its derived rows may be wrong. */
+const repairedMark = 'repaired'
+
 export class Damage {
   /** Increases whenever leaves are frozen or corrected, which makes the findings of earlier scans obsolete. */
   version = 0
@@ -73,6 +76,8 @@ export class Damage {
   #unreadable: readonly string[] = []
   #isSuspected = false
   #isUnlocated = false
+  /** Keeps the space marked on disk until its derived rows are rebuilt, so that a restart begins that again. */
+  #isRebuildDue = false
   #isRowStale = false
 
   constructor(space: DamagedSpace, host: DamageHost) {
@@ -162,8 +167,15 @@ export class Damage {
     this.#changed()
   }
 
-  #changed(): void {
+  /** Reports the end of a rebuild of the derived rows, which began at this `version`. */
+  rebuilt(version: number): void {
+    if (!this.#isRebuildDue || this.isPresent || version !== this.version) return
+    this.#isRebuildDue = false
     this.#isRowStale = true
+  }
+
+  #changed(): void {
+    this.#isRebuildDue = this.#isRowStale = true
     this.#space.touch()
     this.#host.noticed()
   }
@@ -217,24 +229,26 @@ export class Damage {
   load(): void {
     const row = this.#space.rows.get(this.#rowKey)
     if (row === undefined) return
-    const replaced = tryDecodeValue(row)
-    if (Array.isArray(replaced)) this.replaced = new Set(asList(replaced).map(Number))
-    this.#isSuspected = true
+    const mark = tryDecodeValue(row)
+    if (Array.isArray(mark)) this.replaced = new Set(asList(mark).map(Number))
+    this.#isSuspected = mark !== repairedMark
+    this.#isRebuildDue = true
     this.#host.noticed()
   }
 
   flush(sink: RowSink, isDeleted: boolean): void {
-    if (!this.#isRowStale && !(isDeleted && this.isPresent)) return
+    if (!this.#isRowStale && !(isDeleted && this.#isRebuildDue)) return
     this.#isRowStale = false
-    if (isDeleted || !this.isPresent) sink.del(this.#rowKey)
+    if (isDeleted || !this.#isRebuildDue) sink.del(this.#rowKey)
+    else if (!this.isPresent) sink.put(this.#rowKey, encodeValue(repairedMark))
     else sink.put(this.#rowKey, encodeValue(this.replaced === undefined ? null : [...this.replaced]))
   }
 }
 
 /** Returns the number of the space that this row marks as damaged, if it is such a row. */
-export function spaceMarkedBy(rowKey: Uint8Array): number | undefined {
+export function spaceMarkedBy(rowKey: Uint8Array, row: Uint8Array): number | undefined {
   const [, number] = (rowKey[0] === table.local && /^damaged\/(\d+)$/.exec(binaryString(rowKey, 1))) || []
-  return number === undefined ? undefined : Number(number)
+  return number === undefined || tryDecodeValue(row) === repairedMark ? undefined : Number(number)
 }
 
 /** What an operator can do about damage that no peer can repair. */
