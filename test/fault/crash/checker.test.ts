@@ -17,7 +17,7 @@ import { RunHistory, rebuild } from './rebuild.ts'
 import { checkEffect } from './tasks/checker.ts'
 import { make, Model, scratchDeletion, Workload, type Operation } from './workload.ts'
 
-const tables = { entry: 5, writer: 7, log: 8, segment: 9, leaf: 10, expiry: 11 }
+const tables = { entry: 5, writer: 7, log: 8, segment: 9, leaf: 10, expiry: 11, seal: 20 }
 
 let node: SkeinNode
 let rows: readonly Row[]
@@ -119,6 +119,10 @@ describe('finds a fault in the rows:', () => {
   })
   test('an entry with another value', () => {
     expect([...changed(tables.entry, flipLast)].some((rule) => rule === 'tree' || rule === 'rows')).toBe(true)
+  })
+  test('a wrong seal, and a missing one', () => {
+    expect(changed(tables.seal, flipLast)).toContain('rows')
+    expect(changed(tables.seal, remove)).toContain('rows')
   })
   test('a missing log row', () => expect(changed(tables.log, remove)).toContain('log'))
   test('a log row with another body', () => {

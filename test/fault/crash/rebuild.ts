@@ -31,7 +31,12 @@ const tables = {
   local: 15,
   context: 17,
   branch: 19,
+  seal: 20,
 } as const
+
+/** Counters and budgets. */
+const sealedTypes: readonly number[] = [3, 9]
+const sealSeed = 0x7365616c
 
 const replacedTag = 0xc1
 /** The bit that marks the first key print of a delta. */
@@ -109,6 +114,7 @@ interface RawSpace extends StoredSpace {
   /** By key, the branches that deletions have left to be removed, and a bound on the numbers in them. */
   readonly dropped: Map<string, { readonly next: number; readonly ids: readonly number[] }>
   readonly leaves: Map<number, Uint8Array>
+  readonly seals: Map<string, Uint8Array>
   readonly segments: Map<OriginId, Map<number, StoredSegment>>
   readonly expiries: Set<string>
   /** Anchor contexts by number, each stored as the changes from its parent anchor. Parent 0 is the empty context. */
@@ -250,6 +256,9 @@ export function rebuild(rows: readonly Row[], remembered?: RunHistory): StoredSt
           space.leaves.set((high << 8) | low, value)
           break
         }
+        case tables.seal:
+          spaceOf(at.short()).seals.set(text.decode(at.rest()), value)
+          break
         case tables.expiry:
           spaceOf(at.short()).expiries.add(latin1(at.rest()))
           break
@@ -269,7 +278,22 @@ export function rebuild(rows: readonly Row[], remembered?: RunHistory): StoredSt
   const spaces = [...byNumber.values()]
   for (const space of spaces) joinContexts(space, findings)
   for (const space of spaces) if (!space.deleted) checkSpace(space, originOf, agents, remembered, findings)
+  for (const space of spaces) if (!space.deleted) checkSeals(space, findings)
   return { node, spaces, rows: rows.length, findings: findings.list }
+}
+
+/** Exactly the counters and budgets have a seal, which is the checksum of their row. The empty key marks the space. */
+function checkSeals({ name, cells, entries, seals }: RawSpace, findings: Findings): void {
+  const sealed = new Set(cells.filter(({ type }) => sealedTypes.includes(type)).map(({ key }) => key))
+  if (sealed.size > 0 && !seals.has('')) findings.add('rows', `${name}: the mark of its seals is missing`)
+  for (const key of seals.keys())
+    if (key !== '' && !sealed.has(key)) findings.add('rows', `${name}: ${key} has a seal that it does not need`)
+  for (const [key, row] of entries.filter(([each]) => sealed.has(each))) {
+    const expected = (checksum32(row, 0, row.length, sealSeed) >>> 0).toString(16).padStart(8, '0')
+    const seal = seals.get(key)
+    if (seal === undefined || toHex(seal) !== expected)
+      findings.add('rows', `${name}: ${key} lacks the seal of its row`)
+  }
 }
 
 /** Expands the context of each writer from its chain of anchors. */
@@ -332,6 +356,7 @@ function readSpace(number: number, value: Uint8Array): RawSpace {
     chunks: new Map(),
     dropped,
     leaves: new Map(),
+    seals: new Map(),
     segments: new Map(),
     expiries: new Set(),
     anchors: new Map(),
