@@ -59,6 +59,8 @@ export class CellHistory implements Field {
   hasConcurrentRepairs = false
   /** Since the last damage, an undo has subtracted the agent's share. A repetition must do so too, or it reverses that. */
   isCorrectedAmount = false
+  /** A decision has combined it after concurrent undos, and has thereby subtracted the agent's share once for each. */
+  isUndoneTwice = false
   #hasChanges = false
   #lastTotals: CellValue | undefined
   #lastRepair: IncidentChange | undefined
@@ -92,6 +94,7 @@ export class CellHistory implements Field {
       this.#hasChanges = true
       this.#lastTotals = value
     }
+    this.isUndoneTwice ||= this.hasConcurrentRepairs && cellChange.source?.kind === 'combined'
     if (isStatement) this.others.push(cellChange)
     if (change.role === 'other') return
     this.own.push(cellChange)
@@ -117,6 +120,14 @@ export class CellHistory implements Field {
   readBy({ supersedes }: CellChange): CellValue | undefined {
     const known = supersedes.flatMap((dot) => this.values.get(dotName(dot)) ?? none)
     return known.reduce<CellValue | undefined>((a, b) => (a === undefined || b.time > a.time ? b : a), undefined)
+  }
+
+  /** Reports whether an undo has written a number from which this value does not descend. */
+  hasRepairBeside(value: Dot): boolean {
+    const lineage = new Set([this.writers.get(dotName(value))])
+    for (const write of lineage)
+      for (const dot of write?.source?.from ?? write?.supersedes ?? none) lineage.add(this.writers.get(dotName(dot)))
+    return this.own.some((write) => write.change.role === 'repair' && write.value !== undefined && !lineage.has(write))
   }
 
   /** Reports whether an undo's write is no mere restoration: it replaced another agent's number, or wrote a new one. */

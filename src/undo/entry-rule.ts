@@ -10,6 +10,7 @@
  * | … that is hidden in an open conflict | awaits the decision | `conflict` |
  * | a lifetime that a later write has inherited | that write stays | `lifetime` |
  * | an amount to which others have added | its differences are subtracted | |
+ * | … in a race whose other side is already undone | awaits the decision | `conflict` |
  * | the creation of a record that others have written to | stays | `created` |
  * | the deletion of an entry whose key now has another type | stays | `reused` |
  * | an increment or deletion of a counter | the opposite is added | |
@@ -27,6 +28,7 @@ import type { Entry } from '../crdt/change-set.ts'
 import { dotName } from '../crdt/dot-codec.ts'
 import { hiddenAmong, hiddenRejections, liveValuesOf } from '../crdt/field-notes.ts'
 import { encloses, hasFieldDot, overlapping, type Field, type FieldDot } from '../crdt/field-overlap.ts'
+import { numberIn } from '../crdt/number-changes.ts'
 import { fieldNamesOf } from '../crdt/type-helpers/cell-helpers.ts'
 import { typeOf } from '../crdt/types/all-types.ts'
 import { counter } from '../crdt/types/counter.ts'
@@ -190,6 +192,12 @@ class CellRule {
     const { live, own, rivals, wanted, corrected } = state
     const shown = state.visible.findLast(({ path }) => path === cell.path)
     const [rival, newest] = [rivals.at(-1), wanted.at(-1)]
+    const isDamaged =
+      shown !== undefined &&
+      (own.includes(shown) ? state.later.isDamaged(cell.writers.get(dotName(shown))) : !isSame(corrected(shown), shown))
+    // Combining the sides will subtract the agent's share, so subtracting it here too would destroy or create money.
+    if (isDamaged && this.#context.isAmount(cell) && this.#context.isRaced() && cell.hasRepairBeside(shown))
+      return void this.#plan.findings.push({ cause: 'conflict', cell, before: firstReplaced(cell)?.value })
     if (shown !== undefined && !own.includes(shown)) {
       if (!isSame(corrected(shown), shown)) this.#write(cell, corrected(shown), [shown])
       return this.#review(cell, state, shown, live)
@@ -224,7 +232,8 @@ class CellRule {
     const isDamage = (value: Field & Sibling): boolean =>
       own.includes(value) ? !wanted.some((good) => isSame(corrected(good), value)) : !isSame(corrected(value), value)
     // Combining the sides of a race would subtract the agent's share once for each undo.
-    const isUndoneTwice = isAmount && cell.hasConcurrentRepairs && this.#context.isRaced()
+    const isUndoneTwice =
+      (isAmount || numberIn(kept?.value) !== undefined) && cell.hasConcurrentRepairs && this.#context.isRaced()
     const isLost = (value: CellValue): boolean =>
       !isMarker(value) && !isSame(value, kept) && !hidden.some((other) => isSame(other, corrected(value)))
     const displaced = wanted.findLast(isLost)

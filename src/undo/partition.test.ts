@@ -84,6 +84,42 @@ test('[UN3] undos on both sides of a partition are incomplete, and the next corr
   expect(['counter', 'text', 'account'].map((key) => left.read(key)?.value)).toEqual([0, 'seven days', { n: 100 }])
 })
 
+test('a number that both sides undid is listed, and corrected once it is combined, although it is not named', async () => {
+  const { fleet, left, apart, undo } = await incident((space) => space.record('account').set({ n: 100 }))
+  await rogue(left)
+    .record('account')
+    .update(() => ({ n: 5_000 }))
+  await apart(
+    (space) => undo(space, { timeoutMs: 100 }),
+    (_, space) => undo(space, { timeoutMs: 100 }),
+  )
+  expect((await undo(left)).review).toMatchObject([{ key: 'account', cause: 'conflict' }])
+  const { conflicts } = fleet.nodes[0]
+  for await (const { id, revision } of conflicts.list())
+    await conflicts.resolve(id, { revision, choice: { kind: 'combine', fields: ['n'] } })
+  for (let run = 0; run < 2; run++) {
+    expect(await undo(left)).toMatchObject({ complete: true, review: [] })
+    expect(left.record('account').get().value).toEqual({ n: 100 })
+  }
+})
+
+test('an amount that one side of a race has undone is not undone on the other side too', async () => {
+  const { fleet, left, apart, undo } = await incident((space) => space.record('account').set({ n: 100 }))
+  await rogue(left)
+    .record('account')
+    .update(() => ({ n: 5_000 }))
+  await apart(
+    (space) => undo(space, { amounts: ['n'], timeoutMs: 100 }),
+    (_, space) => space.record('account').update(() => ({ n: 5_007 })),
+  )
+  expect((await undo(left, { amounts: ['n'] })).review).toMatchObject([{ key: 'account', cause: 'conflict' }])
+  const { conflicts } = fleet.nodes[0]
+  for await (const { id, revision } of conflicts.list())
+    await conflicts.resolve(id, { revision, choice: { kind: 'combine', fields: ['n'] } })
+  expect(left.record('account').get().value).toEqual({ n: 107 })
+  expect(await undo(left, { amounts: ['n'] })).toMatchObject({ changes: [], review: [] })
+})
+
 test('a counter is listed if its deletion raced an increment, on whichever node', async () => {
   const { left, right, apart, undo } = await incident((_, space) => space.counter('c').incr(5))
   await apart(

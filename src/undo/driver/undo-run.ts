@@ -213,7 +213,10 @@ export class UndoRun {
         by,
         nowMs,
         isAmount: (cell) =>
-          cell.isCorrectedAmount || isCombinedField(amounts, cell) || isCombinedField(declared.amounts, cell),
+          cell.isCorrectedAmount ||
+          cell.isUndoneTwice ||
+          isCombinedField(amounts, cell) ||
+          isCombinedField(declared.amounts, cell),
         isLastWriteWins: (field) => declared.isLastWriteWins(field),
         isRaced: () => undecidedRacers(this.#space.entry(winsKey(history.key)).cells(winsType.id)).length > 0,
       })
