@@ -32,6 +32,9 @@ const range = (length: number): number[] => Array.from({ length }, (_, at) => at
 const keysOf = (kind: Kind): string[] => range(sizes[kind]).map((at) => `${kind}/${at}`)
 const ownerOf = (key: string): number => Number(key.split('/')[1]) % nodes.length
 
+/** The accounts of each bank. Only transfers within the bank change them. */
+export const banks: readonly (readonly string[])[] = [keysOf('bank'), keysOf('points')]
+
 type Amounts = Record<string, number>
 
 export async function openBooks(space: AnySpace, ledger: Ledger): Promise<void> {
@@ -67,7 +70,7 @@ export async function openBooks(space: AnySpace, ledger: Ledger): Promise<void> 
   await Promise.all(writes)
 }
 
-function amountOf(key: string): string {
+export function amountOf(key: string): string {
   return key.startsWith('points/') ? 'points' : 'balance'
 }
 

@@ -8,6 +8,7 @@ import type { SkeinClient } from '../../../packages/client/index.ts'
 import { prng, type Prng } from '../../../src/base/prng.ts'
 import { SkeinError, type SkeinNode, type AgentUndoOptions, type UndoReport } from '../../../src/index.ts'
 import { definition, GoodAgent, nodes, openBooks, Rogue, rogueName } from './agents.ts'
+import { auditBanks, combineAccounts } from './banks.ts'
 import { judge, Ledger, type AnySpace, type Verdict } from './ledger.ts'
 
 const spaceName = 'sales'
@@ -100,6 +101,10 @@ class Incident {
     }
     await this.#undo(1, { by: `undo:${rogueName}` })
     await this.#judge('undoing the undo, and undoing again', await this.#undoCompletely())
+    await combineAccounts(this.#fleet.nodes[0] as SkeinClient, spaceName)
+    await this.#fleet.converged({ timeoutMs })
+    await this.#audit('combining')
+    await this.#judge('combining, and undoing again', await this.#undoCompletely())
     const goodCalls = this.#good.reduce((sum, { calls }) => sum + calls, 0)
     return { violations: this.#violations, counts: verdict.counts, goodCalls }
   }
@@ -187,7 +192,13 @@ class Incident {
       const [key = ''] = violation.split(' ')
       this.#violations.push(`after ${stage}: ${violation}${await historyText(space, key)}`)
     }
+    await this.#audit(stage)
     return verdict
+  }
+
+  async #audit(stage: string): Promise<void> {
+    const violations = await auditBanks(this.#fleet.nodes[0] as SkeinClient, spaceName)
+    this.#violations.push(...violations.map((violation) => `after ${stage}: ${violation}`))
   }
 
   #space(node: number): AnySpace {

@@ -47,7 +47,6 @@ const excuses: ReadonlySet<string> = new Set(['conflict', 'rival', 'created', 't
 export async function judge(space: AnySpace, ledger: Ledger, report: UndoReport): Promise<Verdict> {
   const verdict: Verdict = { violations: [], counts: { right: 0, rightAndListed: 0, listed: 0 } }
   const fail = (problem: string): void => void verdict.violations.push(problem)
-  const books = new Map<string, { surplus: number; isDisputed: boolean }>()
   for (const { key } of report.review) if (!ledger.damaged.has(key)) fail(`${key} is listed, but was not damaged`)
   for (const key of new Set([...ledger.expected.keys(), ...ledger.damaged])) {
     const { fields, hidden, isDisputed } = await readFields(space, key)
@@ -80,14 +79,7 @@ export async function judge(space: AnySpace, ledger: Ledger, report: UndoReport)
     if (listed.length === 0 && hidden.some((value) => JSON.stringify(value).includes(badMark)))
       fail(`${key} hides a value of the rogue, and is not listed`)
     if (ledger.damaged.has(key)) verdict.counts[isRight ? (listed.length > 0 ? 'rightAndListed' : 'right') : 'listed']++
-    const [, bank] = /^(bank|points)\//.exec(key) ?? []
-    if (bank === undefined) continue
-    const book = books.get(bank) ?? { surplus: 0, isDisputed: false }
-    const surplus = book.surplus + Number(fields.get(bank === 'bank' ? 'balance' : 'points')) - openingBalance
-    books.set(bank, { surplus, isDisputed: book.isDisputed || isDisputed })
   }
-  for (const [bank, { surplus, isDisputed }] of books)
-    if (surplus !== 0 && !isDisputed) fail(`the transfers under ${bank}/ have changed their sum by ${surplus}`)
   return verdict
 }
 
