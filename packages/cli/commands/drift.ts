@@ -120,6 +120,8 @@ export const driftCommands: readonly Command[] = [
         ({ plannedAction, escalation, triage }) =>
           plannedAction !== undefined && escalation === undefined && triage === 'drift',
       )
+      // Each approval rewrites the resource's recorded differences, so two workers must not record them at once.
+      const looks: string[] = []
       for (const { class: name, adapter, since, reason } of due) {
         const request = crypto.randomUUID()
         const task = `${kind}:mend/${request}`
@@ -132,7 +134,9 @@ export const driftCommands: readonly Command[] = [
         })
         await decideEscalation(call, 'repair', { task })
         const input = { request, id, approved: task }
-        await client.call('addTask', { space: spaceName, task: `${target?.tasks}:look/${request}`, input })
+        const look = `${target?.tasks}:look/${request}`
+        await client.call('addTask', { space: spaceName, task: look, input, after: looks.slice(-1) })
+        looks.push(look)
       }
       const text =
         due.length === 0

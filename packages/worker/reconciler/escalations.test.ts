@@ -368,6 +368,28 @@ test('[DR12] an operator can request a repair that the policy skips, but only of
   await expect.poll(() => cloud.resources.map(({ fields }) => fields['size']), soon).toEqual(['m', 's'])
 })
 
+test('[DR12] two simultaneous approvals for one resource both take effect', async () => {
+  const cloud = new MemoryAdapter({ id: 'vm-1', desiredId: 'a', fields: { size: 's' } })
+  await using it = await setUp({ adapters: { cloud }, repair: [], escalate: [], everyMs: 3_600_000 })
+  const { tasks } = it.space
+  await it.machines.setDesired('a', { size: 'm' })
+  await it.machines.plan()
+  const { differences } = await it.machines.plan()
+  expect(differences.map((difference) => difference.class)).toEqual(['unlinked', 'different'])
+  for (const { id, class: kind, adapter, since } of differences) {
+    const ask = { question: 'Repair it?', options: ['repair', 'leave'] }
+    await tasks.add(`mend/${kind}`, { input: { id, class: kind, adapter, since }, ask })
+    await tasks.decide(`mend/${kind}`, 'repair')
+  }
+  await Promise.all(
+    differences.map(({ id, class: request }) =>
+      tasks.add(`machine:look/${request}`, { input: { request, id, approved: `mend/${request}` } }),
+    ),
+  )
+  await expect.poll(() => cloud.resources[0]?.fields, soon).toEqual({ size: 'm' })
+  await expect.poll(async () => (await it.machines.plan()).differences, soon).toEqual([])
+})
+
 test('an existing contact that matches is adopted on approval, and is neither duplicated nor removed', async () => {
   const mail = 'ada@acme.example'
   const crm = new MemoryAdapter(

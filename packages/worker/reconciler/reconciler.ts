@@ -431,12 +431,7 @@ export class Reconciler<Tx extends TaskWriter> {
           await attempt.end({ laterMs: 0, blockedBy: question })
           return null
         }
-        if (id !== undefined && approved !== undefined)
-          await this.#escalations.approve(
-            id,
-            approved,
-            (await this.#resources.records(id)).get(id)?.recorded.drift ?? [],
-          )
+        if (id !== undefined && approved !== undefined) await this.#approve(id, approved)
         const isSweep = id === undefined && !String(request).startsWith(followUpPrefix)
         const observed = isLookOnly ? this.plan(id) : isSweep ? this.#sweep() : this.#followUp(id)
         const { resourceCount, failed, differences } = await observed
@@ -757,11 +752,18 @@ export class Reconciler<Tx extends TaskWriter> {
     return { last, earlier }
   }
 
-  /** Runs sweeps and plans one at a time, so that none overwrites what another has recorded. */
-  #enqueue(observe: () => Promise<Plan>): Promise<Plan> {
-    const plan = this.#observing.then(observe)
-    this.#observing = plan.catch(() => undefined)
-    return plan
+  /** Runs sweeps, plans and approvals one at a time, so that none overwrites what another has recorded. */
+  #enqueue<T>(run: () => Promise<T>): Promise<T> {
+    const result = this.#observing.then(run)
+    this.#observing = result.catch(() => undefined)
+    return result
+  }
+
+  #approve(id: string, escalation: string): Promise<void> {
+    return this.#enqueue(async () => {
+      const drift = (await this.#resources.records(id)).get(id)?.recorded.drift ?? []
+      await this.#escalations.approve(id, escalation, drift)
+    })
   }
 
   #sweep(): Promise<Plan> {
