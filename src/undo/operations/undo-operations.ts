@@ -24,7 +24,6 @@ export const undoOperations = [
       'invalid_operation',
       'too_large',
       'catching_up',
-      'aborted',
       'store_full',
       'store_failed',
     ],
