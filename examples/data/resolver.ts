@@ -78,6 +78,7 @@ const reconciler = worker.reconciler('machine', {
   everyMs: 50,
 })
 await reconciler.setDesired('acme', { size: 'large' })
+await reconciler.plan() // sees the machine as desired, so that what follows is drift and not a wanted change
 const stop = new AbortController()
 const working = worker.work({ signal: stop.signal })
 for (let night = 1; night <= 3; night++) {
