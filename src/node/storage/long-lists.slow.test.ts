@@ -38,7 +38,6 @@ test('[R53] a request reads a long list only in steps, and only if it needs the 
     [() => space.transact((tx) => tx.list('k').insert(6001, 6001)), true],
     [async () => expect((await space.list('k').get()).value).toEqual(numbers(0, 6002)), true],
     [() => space.has('k'), false],
-    [() => space.delete('k'), false],
   ]
   for (const [call, needsOrder] of calls) {
     await node.flush()
@@ -50,6 +49,12 @@ test('[R53] a request reads a long list only in steps, and only if it needs the 
     expect(Math.max(otherReads, ...steps), String(call)).toBeLessThan(12)
     expect(steps.length > 10, String(call)).toBe(needsOrder)
   }
+  // A deletion reads the values for the log, within the limit of R51, but does not put them in order.
+  await node.flush()
+  node.replica.open('s').entries.leaveCache()
+  steps = []
+  await space.delete('k')
+  expect(steps).toEqual([])
 })
 
 test('a list whose loading keeps starting over is loaded at once', async () => {
