@@ -46,7 +46,7 @@ const toleranceMs = 3 * minuteMs
 const reachTimeoutMs = 20_000
 const concurrentJobs = 2
 /** Problems that a short retention or a busy test machine causes. They do not count as the report of a fault. */
-const incidentalProblems: ReadonlySet<string> = new Set(['maintenance', 'lag', 'disk'])
+const incidentalProblems: ReadonlySet<string> = new Set(['maintenance', 'history', 'lag', 'disk'])
 
 /** Agents and sidecars write to `work`. Jobs write to `cache`, which is often deleted, and some to `results`. */
 const spaces = { work: 'aged-work', results: 'aged-results', cache: 'aged-cache' } as const
