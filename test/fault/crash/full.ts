@@ -125,6 +125,9 @@ async function onSmallDisk(job: Job, mount: string, progress: Progress): Promise
     // This waits for the clean-up that the node has begun, which would free space after the disk is filled again.
     await node.cleaner.run()
   }
+  // `readWhileFull` needs these registers, which the random workload may not write before the disk first fills.
+  const trio = ['a', 'b', 'c'].map((letter) => ({ kind: 'set', key: `register/tx-${letter}`, value: 'first' }) as const)
+  write({ kind: 'write', space: 'work', agent: 'ann', durability: 'disk', hasKey: true, parts: trio })
   for (let round = 1; round <= job.points && findings.list.length === 0; round++) {
     const end = ends[(round - 1) % ends.length] as (typeof ends)[number]
     const problem = (message: string): void => findings.add('full', `round ${round} (${end}): ${message}`)
