@@ -106,6 +106,7 @@ export type {
   CellSibling,
   HistoryChange,
   HistoryItem,
+  HistoryValue,
   Read,
   TextFormat,
   TextReadOptions,
@@ -135,6 +136,8 @@ export type { SyncObserver } from './documents/operations/sync/sync-sockets.ts'
 
 // Purging
 export type { DropOptions } from './node/fleet/held-spaces.ts'
+export type { AgentUndoOptions } from './undo/driver/undo-hooks.ts'
+export type { UndoReport } from './undo/report.ts'
 export type { PurgeSelection } from './replica/erasure/purge-selection.ts'
 export type { PurgeOptions, PurgeReport, PurgeResult } from './node/fleet/purges.ts'
 
@@ -158,6 +161,7 @@ export type {
   SyncReport,
   VerifyResult,
 } from './node/fleet/replication-progress.ts'
+export type { VerifiedRows, VerifyReport } from './node/fleet/verify-report.ts'
 export type { LeaveOptions, LeaveReport } from './node/fleet/leave.ts'
 export type { Peers, PeerStatus, RemoveOptions } from './node/fleet/peer-status.ts'
 export type { MemberState } from './wire/frame-types.ts'

@@ -2,12 +2,15 @@
 import type { Suite } from '../harness/scenario.ts'
 import { cleanUp } from './clean-up.ts'
 import { firstJoin } from './first-join.ts'
+import { fullLog } from './full-log.ts'
 import { longLogJoin } from './long-log-join.ts'
 import { longLogRows, longLogs } from './long-logs.ts'
+import { rowCheck } from './row-check.ts'
 import { scrapes } from './scrapes.ts'
 import { simulatedLink } from './slow-link.ts'
 import { burstTail, tail } from './tail.ts'
 import { transferSteps } from './transfer-steps.ts'
+import { undo } from './undo.ts'
 import { whatFits } from './what-fits.ts'
 
 export const growth: Suite = {
@@ -19,11 +22,14 @@ export const growth: Suite = {
     firstJoin,
     longLogs,
     longLogRows,
+    fullLog,
     scrapes,
     simulatedLink,
     tail,
     burstTail,
     whatFits,
     cleanUp,
+    undo,
+    rowCheck,
   ],
 }

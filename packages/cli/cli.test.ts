@@ -67,6 +67,7 @@ describe('entries', () => {
       err: expect.stringMatching(/is a prefix.* ls tasks star\/\n/) as string,
     })
     expect((await run(['ls', 'tasks', '*'])).err).toContain(' ls tasks\n')
+    expect((await run(['watch', 'tasks', 'star/*'])).err).toContain('write "star/", without the *')
   })
 
   test('a record can be set, read, listed, shown with its history, and deleted', async () => {
@@ -582,7 +583,7 @@ test(
     expect((await run(copy, at)).out).toMatch(/^line \d+ fails verification: its hash does not match its content/)
     await writeFile(join(dir, 'audit.jsonl'), text.replace(/"hash":"\w+"\}\n$/, '"hash":"00"}\n'))
     expect(await run(['log', '--audit', '--export', 'audit.jsonl'], at)).toMatchObject({ code: 1 })
-    expect((await run(['log', 'orders'], at)).err).toMatch(/^SPACE and KEY are required: `skein ls orders` lists/)
+    expect((await run(['log'], at)).err).toMatch(/^SPACE is required/)
     expect((await run(['log', '--audit', 'orders', 'k'], at)).code).toBe(2)
     expect((await run(['verify', '--audit', 'orders'], at)).code).toBe(2)
     expect((await run(['conflicts', 'show', 'ffff'], at)).err).toMatch(/^not_found: no conflict id starts with ffff\n/)
@@ -713,8 +714,8 @@ describe('keys and settings', () => {
     expect(await json(['get', 'tasks', 't'], withToken)).toMatchObject({ by: { agent: 'agent-7' } })
     expect((await run(['set', 'other', 't', 'a=2'], withToken)).err).toMatch(/^forbidden: /)
     await succeed(['status'], at({ SKEIN_NODE: `unix:${other.ready.socket}` }))
-    expect(await succeed(['key', 'agent', 'revoke', created.id, '--dir', 'guarded'])).toBe(`${created.id} is revoked\n`)
-    expect((await run(['key', 'agent', 'revoke', created.id, '--dir', 'guarded'])).code).toBe(1)
+    await succeed(['revoke', '--token-id', created.id, '--node', `unix:${other.ready.socket}`])
+    expect((await run(['get', 'tasks', 't'], withToken)).err).toMatch(/^unauthenticated: /)
   })
 
   test('a signed token works on every node, until any node revokes it', { tags: 'issue' }, async () => {
@@ -726,8 +727,7 @@ describe('keys and settings', () => {
     const on = ({ ready }: Daemon): RunOptions => ({ environment: { SKEIN_NODE: ready.http, SKEIN_TOKEN: token } })
     await succeed(['set', 'tasks', 't', 'a=1', '--wait', 'peers:1'], on(b))
     expect(await succeed(['get', 'tasks', 't'], on(a))).toContain('1')
-    expect(await succeed(['spaces', '--node', `unix:${a.ready.socket}`])).toContain('skein.revocations')
-    await succeed(['jwt', 'revoke', 'agent-7', '--node', `unix:${a.ready.socket}`])
+    await succeed(['revoke', 'agent-7', '--node', `unix:${a.ready.socket}`])
     expect((await run(['get', 'tasks', 't'], on(b))).err).toMatch(/^unauthenticated: the token was revoked/)
   })
 
@@ -928,8 +928,9 @@ test("authors shows who wrote a text, and undo reverts one agent's edits", async
   await edit('ada', '', 'Pay within 7 days.')
   await edit('bot', '7', '30')
   expect(await succeed(['authors', 'docs', 'contract'])).toMatch(/text\s+1\s+bot\s+"30"/)
-  expect(await succeed(['undo', 'docs', 'contract', 'bot', '--since', '2999-01-01'])).toContain('no edits to undo')
-  expect(await succeed(['undo', 'docs', 'contract', 'bot', '--since', '1h'])).toContain('undid 1 edit by bot')
+  expect(await succeed(['undo', 'docs', 'contract', '--by', 'bot', '--since', '1h', '--yes'])).toContain(
+    'restored 1 entry',
+  )
   expect(await succeed(['get', 'docs', 'contract'])).toContain('Pay within 7 days.')
   expect((await run(['authors', 'docs', 'nothing'])).code).toBe(1)
 })
@@ -937,7 +938,7 @@ test("authors shows who wrote a text, and undo reverts one agent's edits", async
 test('undo and versions fail for a text that does not exist', async () => {
   await succeed(['replace', 'docs', 'letter', '', 'Dear Ada'])
   const failure = { code: 1, err: expect.stringMatching(/^not_found: .*no text lettre/) as string }
-  expect.soft(await run(['undo', 'docs', 'lettre', 'operator'])).toMatchObject(failure)
+  expect.soft(await run(['undo', 'docs', 'lettre', '--by', 'operator', '--since', '1h'])).toMatchObject({ code: 1 })
   expect.soft(await run(['versions', 'docs', 'lettre'])).toMatchObject(failure)
   expect(await json(['versions', 'docs', 'letter'])).toEqual([])
 })

@@ -19,6 +19,8 @@ const parents: Readonly<Record<string, string>> = {
   timeline: 'fleet',
   conflict: 'conflicts',
   similar: 'conflicts',
+  changes: 'data',
+  undo: 'data',
   replication: 'fleet',
   agents: 'fleet',
   agent: 'fleet',

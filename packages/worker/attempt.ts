@@ -1,10 +1,10 @@
 /** One attempt at a task, as seen by the worker process. It sends heartbeats until it ends. */
 import { uptime } from 'node:os'
 import { SkeinError, type Value } from '@skein/core/base'
-import { maxTimerMs, monotonicClock, runOperation, sleep } from '@skein/core/primitives'
+import { checkOptions, maxTimerMs, monotonicClock, runOperation, sleep } from '@skein/core/primitives'
 import { AttemptProtocol, type WorkStep } from './attempt-machine.ts'
 import type { AttemptView, AttemptWriteOptions, Outcome, TakenTask, TaskQueue } from '@skein/core'
-import { failureOf } from './effect.ts'
+import { failureOf, RejectedError } from './effect.ts'
 import type { AddOptions, AnswerOptions, Callable, TaskDefinition } from './task-definition.ts'
 
 const monotonicMs = monotonicClock(() => 1_000 * uptime())
@@ -21,6 +21,27 @@ export interface Steps<Tx> {
   ask(workflow: Attempt<unknown, unknown, Tx>, name: string, text: string, options: AnswerOptions): Promise<string>
 }
 
+export interface WaitOptions {
+  /** How long to wait: ten minutes by default. */
+  readonly timeoutMs?: number
+  /** Waits until the desired state is deleted and the resource is gone. By default the resource must exist. */
+  readonly removed?: boolean
+}
+
+/** The input of a wait. Its timeout is the task's context, because a replay may compute another. */
+export interface WaitRequest {
+  readonly workflow: string
+  readonly id: string
+  /** Distinguishes the waits of one workflow for the same resource. */
+  readonly number: number
+  readonly removed: boolean
+}
+
+/** `problem` is set if the deadline has passed. */
+export type WaitStep = Callable<WaitRequest, { readonly problem?: string }>
+
+const defaultWaitMs = 600_000
+
 export class Attempt<Input, Result, Tx> implements AsyncDisposable {
   /** @internal */
   readonly taken: TakenTask
@@ -32,6 +53,8 @@ export class Attempt<Input, Result, Tx> implements AsyncDisposable {
   readonly #abort = new AbortController()
   readonly #deadline: NodeJS.Timeout | undefined
   readonly #resolveOver: () => void
+  /** How often this attempt has waited for each resource. A replay counts the same, and so finds the same steps. */
+  readonly #waits = new Map<string, number>()
   #renewal: NodeJS.Timeout | undefined
   /** @internal */
   readonly protocol: AttemptProtocol
@@ -145,6 +168,23 @@ export class Attempt<Input, Result, Tx> implements AsyncDisposable {
    */
   async ask(name: string, question: string, options: AnswerOptions = []): Promise<string> {
     return this.#whileHeld(() => this.#steps.ask(this, name, question, options))
+  }
+
+  /**
+   * Waits, without occupying a worker, until the reconciler has observed the resource `id` in its desired state at every
+   * provider. At the deadline it throws a `RejectedError` that says what still differs, which cancels the workflow
+   * unless it is caught.
+   */
+  async waitFor(reconciler: { readonly waitStep: WaitStep }, id: string, options: WaitOptions = {}): Promise<void> {
+    const { timeoutMs = defaultWaitMs, removed = false } = checkOptions(options, ['timeoutMs', 'removed'])
+    if (!(Number.isFinite(timeoutMs) && timeoutMs >= 0))
+      throw new SkeinError('invalid_argument', `timeoutMs must be a finite number of at least 0, but is ${timeoutMs}`)
+    const { waitStep } = reconciler
+    const resource = `${waitStep.definition.name}/${id}`
+    const number = (this.#waits.get(resource) ?? 0) + 1
+    this.#waits.set(resource, number)
+    const { problem } = await this.do(waitStep, { workflow: this.id, id, number, removed }, { context: timeoutMs })
+    if (problem !== undefined) throw new RejectedError(problem)
   }
 
   /**

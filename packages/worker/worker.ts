@@ -5,7 +5,7 @@
 import type { WorkerEntries } from './reconciler/resource-store.ts'
 import { SkeinError, type ErrorCode } from '@skein/core/base'
 import { checkOptions, equalBytes, keyOfTask, runOperation, sleep } from '@skein/core/primitives'
-import { withoutUndefined, type ScheduleSpec, type WorkerRequirements } from '@skein/core/tasks'
+import { coversSpend, withoutUndefined, type ScheduleSpec, type WorkerRequirements } from '@skein/core/tasks'
 import type { NewTask, Outcome, TakenTask, TaskQueue, TaskView } from '@skein/core'
 import { workerRetryMs } from './attempt-machine.ts'
 import { Attempt, type Steps } from './attempt.ts'
@@ -182,9 +182,18 @@ export class TaskWorker<Tx extends TaskWriter> {
   async #setRates(): Promise<void> {
     for (const [name, rate] of this.#rates) {
       const key = `rate/${name}`
-      const { value } = (await this.#space.record(key).get()) as { readonly value?: { readonly version?: unknown } }
-      const isNewer = typeof value?.version !== 'number' || value.version < rate.version
-      if (isNewer) await this.#space.transact((tx) => void tx.run(key, 'record', 'set', { fields: rate })).durable
+      const { value } = (await this.#space.record(key).get()) as { readonly value?: Readonly<Record<string, unknown>> }
+      const isNewer = typeof value?.['version'] !== 'number' || value['version'] < rate.version
+      try {
+        if (isNewer) await this.#space.transact((tx) => void tx.run(key, 'record', 'set', { fields: rate })).durable
+      } catch (error) {
+        if (!(error instanceof SkeinError && error.code === 'forbidden')) throw error
+        // A token without `admin` can work under a limit that is in force, but must not work without its limit.
+        if (value?.['limit'] !== rate.limit || value['perMs'] !== rate.perMs) {
+          const advice = `To store the rate limit of ${name}, run this worker once under the account that runs the node`
+          throw new SkeinError('forbidden', `${error.message}. ${advice}`, error.details, error)
+        }
+      }
       this.#rates.delete(name)
     }
   }
@@ -335,9 +344,11 @@ export class TaskWorker<Tx extends TaskWriter> {
   }
 
   async #workLoop(signal: AbortSignal | undefined): Promise<void> {
-    for (;;) {
+    for (let takesTimers = true; ;) {
       if (signal?.aborted === true) return
-      const runnable = [...this.#definitions.values()].filter(({ run }) => run !== undefined)
+      const runnable = [...this.#definitions.values()].filter(
+        ({ name, run }) => run !== undefined && (takesTimers || name !== timerName),
+      )
       if (!runnable.some(({ name }) => name !== timerName && !/:(?:undo|find)$/.test(name))) {
         throw new SkeinError('invalid_argument', 'this worker defines no task with `run`')
       }
@@ -352,8 +363,12 @@ export class TaskWorker<Tx extends TaskWriter> {
         const definition = taken && this.#definitionOf(taken.id)
         if (taken !== undefined && definition !== undefined) await this.#run(definition, taken)
       } catch (error) {
-        if (error instanceof SkeinError && permanentErrors.includes(error.code)) throw error
-        await sleep(workerRetryMs)
+        const code = error instanceof SkeinError ? error.code : undefined
+        // All workflows of a space share the timers' queue, so a token for one task need not cover it. Without that
+        // permission, `attempt.sleep` fails.
+        if (code === 'forbidden' && takesTimers) takesTimers = false
+        else if (code !== undefined && permanentErrors.includes(code)) throw error
+        else await sleep(workerRetryMs)
       }
     }
   }
@@ -400,7 +415,8 @@ export class TaskWorker<Tx extends TaskWriter> {
     definition: TaskDefinition,
     { id, input, settings = {} }: TakenTask,
   ): WorkerRequirements | undefined {
-    const requirements = this.#pendingRequirements.get(id) ?? requirementsOf(definition.describe(input, undefined))
+    const requirements =
+      this.#pendingRequirements.get(id) ?? requirementsOf(definition.describe(input, undefined), settings)
     this.#pendingRequirements.delete(id)
     if (meetsRequirements(requirements, settings)) return undefined
     // Remember the requirements, and check the next attempt against them instead of recomputing them. The task's
@@ -422,7 +438,11 @@ export function createWorker<Tx extends TaskWriter>(space: WorkerSpace<Tx>, ...e
 // The requirements that a worker's task definition imposes on a task, such as approval or exclusivity, and their
 // comparison with the requirements in the task's record.
 
-function requirementsOf({ effect, exclusive, approve, spend, undo }: WorkerRequirements): WorkerRequirements {
+/** Keeps a recorded `spend` that covers the worker's own, because lowering it needs `admin`. */
+function requirementsOf(defined: WorkerRequirements, recorded: WorkerRequirements): WorkerRequirements {
+  const { effect, exclusive, approve, undo } = defined
+  const isCovered = defined.spend && recorded.spend && coversSpend(recorded.spend, defined.spend)
+  const spend = isCovered === true ? undefined : defined.spend
   return withoutUndefined({ effect, exclusive, approve, spend, undo }) as WorkerRequirements
 }
 

@@ -27,7 +27,7 @@ const everyApplication = {
   },
   catching_up: {
     meaning:
-      'This node has not joined its fleet yet, or is fetching the space for the first time, so an entry that it lacks may exist. A node that its fleet refuses also rejects writes with this code, and a restarted node rejects a conditional write if the writes that it missed are still arriving at the timeout. The message says which, and why.',
+      'This node has not joined its fleet yet, or is fetching the space for the first time, so an entry that it lacks may exist. A node that its fleet refuses also rejects writes with this code, and a restarted node rejects a conditional write if the writes that it missed are still arriving at the timeout. A damaged entry fails with it until a peer has repaired it. The message says which, and why.',
     retry: true,
     action:
       'Retry; clients do so automatically. If a seed is unreachable or rejects the node, correct `join` or the join token. A read of entries can pass `local` to accept the incomplete local state.',
@@ -80,7 +80,7 @@ const rejectedWrites = {
     meaning: 'This node does not hold enough escrow rights to spend that amount.',
     retry: true,
     action:
-      'If the whole fleet has too little, spend less or grant more. Otherwise retry later: unreachable nodes keep their rights, and `skein budget` lists them. An embedded node waits for rights only with `waitMs`.',
+      'If the whole fleet has too little, spend less, or ask an operator to grant more. Otherwise retry later: unreachable nodes keep their rights, and `skein budget` lists them. An embedded node waits for rights only with `waitMs`.',
   },
   reservation_pending: {
     meaning:
@@ -172,6 +172,12 @@ const requests = {
     meaning: 'The caller sent too many requests or invalid tokens, or has too many open streams.',
     retry: true,
     action: 'Wait for the time in Retry-After. Batch writes with transact, or use the stream.',
+  },
+  allowance_exceeded: {
+    meaning: 'The agent has written as many bytes as its token allows per hour.',
+    retry: true,
+    action:
+      'Wait for `retryAfterMs` in the details, and write less. An operator can issue a token with a larger allowance.',
   },
   method_not_allowed: {
     meaning: 'The path exists, but not with this HTTP method.',

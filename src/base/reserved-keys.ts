@@ -25,11 +25,18 @@ export const purgePrefix: string = `${systemPrefix}purge/`
 export const taskPrefix: string = `${reservedPrefix}task/`
 
 /**
- * The space that holds the revocations of signed tokens, and the only one that is Skein's own. Grants for `*` do not
- * cover it, so a token cannot undo its own revocation. It does not count toward `limits.spaces`, so a token cannot
- * prevent its revocation by creating spaces.
+ * The space that holds the revocations of tokens. It is the only one that is Skein's own, and every node holds it.
+ * Grants for `*` do not cover it, so a token cannot undo its own revocation. It does not count toward `limits.spaces`,
+ * so a token cannot prevent its revocation by creating spaces.
  */
 export const revocationSpace = 'skein.revocations'
+
+/** One token by its id, or all tokens that have been issued to an agent so far. */
+export type Revoked = { readonly id: string } | { readonly agent: string }
+
+export function revocationKey(revoked: Revoked): string {
+  return 'id' in revoked ? `token/${revoked.id}` : `agent/${revoked.agent}`
+}
 
 /**
  * The ids of the types that hold Skein's own data, and that applications cannot read. Like those in
@@ -116,7 +123,17 @@ export function isPolicyAgent(agent: string): boolean {
   return agent.startsWith('policy:') || agent === systemAgent
 }
 
+/** An undo of the agent NAME writes as `undo:NAME`. */
+export const undoAgentPrefix = 'undo:'
+
 /** Reports whether an agent name is reserved for the system's own writes, and so forbidden to applications. */
 export function isReservedAgent(agent: string): boolean {
-  return agent.startsWith('policy:') || agent.startsWith('resolver:') || agent.startsWith('detector:')
+  return reservedAgentPattern.test(agent)
+}
+
+const reservedAgentPattern = /^(?:policy|resolver|detector|undo):/
+
+/** Throws `invalid_argument` unless an application or a token may have this agent name. */
+export function rejectReservedAgent(agent: string): void {
+  if (isReservedAgent(agent)) throw new SkeinError('invalid_argument', `the agent name ${agent} is reserved for Skein`)
 }

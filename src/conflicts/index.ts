@@ -1,7 +1,9 @@
 /** The entry point `@skein/core/conflicts`: the presentation of conflicts. It runs in browsers. */
 export {
+  adviceWithoutRefusal,
   choiceText,
   combinableFields,
+  combineLeavesOpenText,
   deciderText,
   discardsText,
   earlierDisputeText,

@@ -29,6 +29,7 @@ import type { CellPage, StoredSibling } from './rows/cell-page.ts'
 import type { IsCovered } from './entries/entry-chunks.ts'
 import type { EntryCache } from './entries/entry-cache.ts'
 import { droppedSpaceName, writeDeletion, type SpaceDeletion } from './space-deletions.ts'
+import { Damage, type RowCorrection } from './entries/damage.ts'
 import { Entries } from './entries/space-entries.ts'
 import type { StoredEntry } from './entries/entry.ts'
 import { Expiries } from './indexes/expiry-index.ts'
@@ -37,11 +38,12 @@ import { writeHex } from '../wire/frame-fields.ts'
 import { spaceIdOf } from '../wire/short-ids.ts'
 import type { SpaceId } from '../wire/frame-types.ts'
 import type { OriginLog, Position } from './log/origin-delta-log.ts'
+import type { ReplacedRecorder } from './log/replaced-values.ts'
 import type { InternTable } from './rows/intern-table.ts'
 import { KeyWriter, table } from './rows/row-keys.ts'
 import type { SpaceBase, SpaceIdentity } from './rows/space-base.ts'
 import { SpaceIndexes, anyCell } from './indexes/space-indexes.ts'
-import { MerkleTree, digestEncoded, digestSibling, leafCount, writeSum, type Sum } from './merkle-tree.ts'
+import { MerkleTree, digestEncoded, digestSibling, writeSum } from './merkle-tree.ts'
 import { CausalBuffer, type BufferUsage } from './log/causal-buffer.ts'
 import type { RedoBuffer } from './rows/redo-buffer.ts'
 import type { SortedIndexDefinition } from './indexes/sorted-index.ts'
@@ -63,6 +65,10 @@ export interface SpaceDeps {
   readonly bufferUsage: BufferUsage
   /** Spaces with changes to write. */
   readonly dirty: Set<Space>
+  /** The spaces in which damage was noticed. Anti-entropy removes them once they are repaired. */
+  readonly damaged: Set<Space>
+  /** Whether the roster has another host. */
+  hasPeers(): boolean
   readonly redo: RedoBuffer
   /** The number of the batch in which the current changes will be written to disk. */
   batch: number
@@ -86,11 +92,6 @@ export interface SpaceDeps {
   entryMerged?(space: Space, entry: StoredEntry): void
 }
 
-export interface LeafCorrection {
-  readonly leaf: number
-  readonly by: Sum
-}
-
 const keys = new KeyWriter()
 const row = new Writer()
 
@@ -107,6 +108,7 @@ export class Space implements SpaceBase {
   readonly logs: ReadonlyMap<OriginId, OriginLog>
   readonly entries: Entries
   readonly tree: MerkleTree
+  readonly damage: Damage
   readonly expiries: Expiries
   readonly indexes: SpaceIndexes
   /** The causal buffer: deltas that arrived before their dependencies. */
@@ -160,6 +162,7 @@ export class Space implements SpaceBase {
     this.vector = this.history.vector
     this.logs = this.history.logs
     this.tree = new MerkleTree(number, deps.rows)
+    this.damage = new Damage(this, { hasPeers: () => deps.hasPeers(), noticed: () => deps.damaged.add(this) })
     this.entries = new Entries(this, deps.cache, this.tree, deps.documentBytes)
     this.expiries = new Expiries(number)
     this.causalBuffer = new CausalBuffer(deps.bufferUsage)
@@ -177,7 +180,7 @@ export class Space implements SpaceBase {
    * next, and a caller that can wait should ask again later.
    */
   mustAwaitMerge(key: string): boolean {
-    return this.snapshotMerge?.mustWait(this.entries.get(key)) === true
+    return this.snapshotMerge?.mustWait(key) === true
   }
 
   /**
@@ -198,21 +201,31 @@ export class Space implements SpaceBase {
 
   /** Returns the sorted indexes that the node's features need in this space. */
   featureIndexes(): readonly SortedIndexDefinition[] {
-    return this.#deps.indexSources.flatMap((source) => source(this))
+    return this.#deps.indexSources.flatMap((source) => this.damage.unlessDamaged(() => source(this)) ?? [])
   }
 
-  /** Reads every row that applying this delta will need, so that a corrupt row throws before anything changes. */
-  prepare(delta: Delta, own: boolean): void {
+  /**
+   * Reads every row that applying this delta will need, so that a corrupt row throws before anything changes. Records
+   * in `replaced` what must be read before the change.
+   */
+  prepare(delta: Delta, own: boolean, replaced: ReplacedRecorder): void {
     for (const clear of delta.clears) {
       const entry = this.entry(clear.key)
+      if (entry.exists) replaced.clearing(entry, clear, this.#seenBy(delta, own))
+      else replaced.mark('absentBefore', clear.key)
       if (this.#dropsChunks(entry, clear)) entry.prepareDrop(coverageOf(clear, this.#seenBy(delta, own)))
       else for (const _ of entry.cellsFrom(clearStartName(clear.type))) continue
       this.tree.touch(entry.leaf)
     }
-    for (const { key, type, path } of delta.writes) {
-      const entry = this.entry(key)
+    let entry: StoredEntry | undefined
+    for (let at = 0; at < delta.writes.length; at++) {
+      const { key, type, path } = delta.writes[at] as CellWrite
+      if (entry?.key !== key) {
+        entry = this.entry(key)
+        this.tree.touch(entry.leaf)
+        if (entry.empty || !entry.exists) replaced.mark('absentBefore', key, at)
+      }
       entry.touch(cellKey(type, path))
-      this.tree.touch(entry.leaf)
     }
   }
 
@@ -221,7 +234,7 @@ export class Space implements SpaceBase {
    * disk. If the delta is invalid (see `voidReason`), it enters the log but changes no cell, and the reason is
    * returned.
    */
-  apply(delta: Delta, body: Uint8Array, own: boolean, batch: number): string | undefined {
+  apply(delta: Delta, body: Uint8Array, own: boolean, batch: number, replaced: ReplacedRecorder): string | undefined {
     const { origin, seq } = delta
     const log = this.history.log(origin)
     assert(seq === log.seq + 1, 'deltas of an origin are applied in order, once')
@@ -231,15 +244,17 @@ export class Space implements SpaceBase {
     if (fault === undefined) {
       if (delta.clears.length > 0) this.#clear(delta, batch, this.#seenBy(delta, own))
       let entry: StoredEntry | undefined
-      for (const write of delta.writes) {
+      for (let at = 0; at < delta.writes.length; at++) {
+        const write = delta.writes[at] as CellWrite
         if (entry?.key !== write.key) entry = this.entry(write.key)
         const wasEmpty = entry.empty
-        this.#write(entry, write, delta)
+        this.#write(entry, delta, at, replaced)
         this.entries.changed(entry, wasEmpty, batch)
       }
       this.indexes.update()
+      for (const key of emptiedBy(this, delta)) replaced.mark('absentAfter', key)
     }
-    this.history.append(log, delta, body, own)
+    this.history.append(log, delta, body, fault === undefined ? replaced.finish() : undefined, own)
     return fault
   }
 
@@ -305,14 +320,22 @@ export class Space implements SpaceBase {
     return true
   }
 
-  /** Writes a cell and updates the Merkle tree. */
-  #write(entry: StoredEntry, write: CellWrite, { origin, seq, time, agent }: Delta): void {
+  /** Applies the delta's write with this index, and updates the Merkle tree. */
+  #write(
+    entry: StoredEntry,
+    { origin, seq, time, agent, writes }: Delta,
+    at: number,
+    replaced: ReplacedRecorder,
+  ): void {
+    const write = writes[at] as CellWrite
     const name = cellKey(write.type, write.path)
     const { value, expires } = write
     let after: Sibling[] = none
     for (const other of entry.at(name)) {
-      if (hasDot(write.supersedes, other)) this.#remove(entry, name, other)
-      else after = appended(after, other)
+      if (hasDot(write.supersedes, other)) {
+        replaced.superseded(write, at, other)
+        this.#remove(entry, name, other)
+      } else after = appended(after, other)
     }
     if (value !== undefined) {
       const sibling = { origin, seq, time, agent, expires, value }
@@ -328,9 +351,11 @@ export class Space implements SpaceBase {
     this.indexes.cellChanging(entry, name)
     digestSibling(key, name, sibling)
     this.tree.add(leaf)
-    if (sibling.expires !== 0 && this.expiries.add(key, name, sibling)) {
-      this.#deps.nextExpiry = Math.min(this.#deps.nextExpiry, sibling.expires)
-    }
+    if (sibling.expires !== 0) this.#addExpiry(key, name, sibling)
+  }
+
+  #addExpiry(key: string, name: string, sibling: Sibling): void {
+    if (this.expiries.add(key, name, sibling)) this.#deps.nextExpiry = Math.min(this.#deps.nextExpiry, sibling.expires)
   }
 
   #remove(entry: StoredEntry, name: string, sibling: Sibling): void {
@@ -371,7 +396,14 @@ export class Space implements SpaceBase {
   state(): SpaceState {
     const { history, tree } = this
     const context = history.contextDigest()
-    return { positions: history.positions(), vector: new Map(this.vector), context, root: tree.root.slice() }
+    return {
+      positions: history.positions(),
+      vector: new Map(this.vector),
+      context,
+      root: tree.root.slice(),
+      entries: this.entries.count,
+      damageVersion: this.damage.version,
+    }
   }
 
   /** Merges an entry with another replica's copy. Does all reads before the first change. Returns whether anything changed. */
@@ -431,30 +463,26 @@ export class Space implements SpaceBase {
   }
 
   /**
-   * Finds the Merkle leaves that do not match the entry rows, and returns the correction for each. `leafOfRows` returns
-   * a leaf's digest as recomputed from the rows. Also discards the cached entries. All changes to the space must
-   * already be on disk.
+   * Takes the readable entries for the truth, and thaws the damaged leaves. Unless only leaves were wrong, that loses
+   * data, which the caller must bring back by committing a snapshot (`isReplacing`) in the same batch.
    */
-  corrections(leafOfRows: (leaf: number) => Sum): LeafCorrection[] {
-    const corrections: LeafCorrection[] = []
-    for (let leaf = 0; leaf < leafCount; leaf++) {
-      const before = this.tree.leaf(leaf)
-      const by = leafOfRows(leaf).map((lane, at) => lane - (before[at] as number))
-      if (by.some((lane) => lane !== 0)) corrections.push({ leaf, by })
-    }
-    this.entries.distrust()
-    this.tree.distrust()
-    return corrections
+  correct(correction: RowCorrection, isReplacing: boolean = false): void {
+    this.tree.correct(correction.leaves, correction.rootBy)
+    this.entries.correct(correction, this.#deps.batch)
+    this.damage.clear(isReplacing)
+    this.indexes.rebuild()
   }
 
-  /**
-   * Applies the result of `corrections`, so that the Merkle tree matches the entry rows. Each correction is added to
-   * its leaf rather than replacing it, so writes made since the rows were scanned are preserved.
-   */
-  correct(corrections: readonly LeafCorrection[], entries: number): void {
-    for (const { leaf, by } of corrections) this.tree.shift(leaf, by)
-    this.entries.count += entries
-    if (corrections.length > 0) this.indexes.rebuild()
+  /** Adds the expiry rows of an entry again, and has the features examine it as if a snapshot had brought it. */
+  rederive(entry: StoredEntry): void {
+    const names: string[] = []
+    for (const siblings of entry.cellsFrom('')) {
+      const { name } = siblings[0] as StoredSibling
+      names.push(name)
+      for (const sibling of siblings) if (sibling.expires !== 0) this.#addExpiry(entry.key, name, sibling)
+    }
+    this.#deps.cellsMerged?.(this, entry, names, undefined)
+    this.reportMerged(entry)
   }
 
   commitSnapshot(commit: SnapshotCommit, positions: Iterable<Position>): void {
@@ -469,6 +497,7 @@ export class Space implements SpaceBase {
   finishSnapshotMerge(): void {
     this.#finished = this.snapshotMerge
     this.snapshotMerge = undefined
+    this.damage.mergeFinished()
     this.touch()
   }
 
@@ -498,6 +527,7 @@ export class Space implements SpaceBase {
   /** Writes the changed rows. The replica flushes `agents` and `origins` after this. */
   flush(sink: RowSink): void {
     this.entries.flush(sink, this.deleted)
+    this.damage.flush(sink, this.deleted)
     // Delete the chunks of abandoned snapshot transfers first, because a new transfer reuses their row keys.
     this.#abandoned = this.#abandoned.filter((staging) => !staging.flush(sink))
     this.#finished?.finish(sink)
@@ -559,12 +589,22 @@ export class Space implements SpaceBase {
     this.entries.loadCounts(reader.uint())
     this.entries.initials.distrust()
     this.tree.load(reader)
+    this.damage.load()
     if (!reader.done) {
       const nodes = reader.bin()
       for (let at = 0; at < nodes.length; at += 8) this.replicaSet.add(toHex(nodes, at, at + 8))
     }
     this.entries.droppedBranches.load(reader)
   }
+}
+
+/** Returns the keys of the entries that a delta deleted or removed values from, and that are now empty. */
+export function emptiedBy(space: Space, { clears, writes }: Delta): readonly string[] {
+  let emptied: string[] = none
+  for (const { key } of clears) if (!space.entry(key).exists) emptied = appended(emptied, key)
+  for (const { key, value } of writes)
+    if (value === undefined && key !== emptied.at(-1) && !space.entry(key).exists) emptied = appended(emptied, key)
+  return emptied
 }
 
 /** Returns a test of whether a deletion removes all the summarised cells. */

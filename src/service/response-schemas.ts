@@ -36,6 +36,11 @@ export const peer = object({
 export const verdict = object({
   space: string,
   root: string,
+  rows: oneOf(
+    ['intact', 'repaired', 'damaged', 'unread'],
+    "Whether this node's entries on disk match its root. `unread`: the check did not end, as on a full disk.",
+  ),
+  damagedKeys: { ...listOf(string), description: 'The stored entries that fail until they are repaired.' },
   peers: listOf(
     object({
       node: string,
@@ -100,7 +105,14 @@ export const historyFields = {
   cleared: boolean,
   'purged?': boolean,
   'picked?': boolean,
-  changes: listOf(object({ type: string, path: anything, 'value?': anything, supersedes: listOf(dot) })),
+  changes: listOf(
+    object({ type: string, path: anything, 'value?': anything, 'expired?': boolean, supersedes: listOf(dot) }),
+  ),
+  'replaced?': {
+    ...listOf(object({ type: string, path: anything, value: anything, agent: string, at: integer })),
+    description: 'The values that the change overwrote or deleted, oldest first, with their authors.',
+  },
+  'partial?': { ...boolean, description: '`replaced` lacks values that were too large, purged or not kept.' },
 }
 
 const entryChanged = object({

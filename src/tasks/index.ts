@@ -22,11 +22,12 @@ export {
   type Sweep,
 } from './drift/resource-state-codec.ts'
 export { adviceOf, optionsAfterObservation, type CurrentObservation } from './escalation-choices.ts'
+export { outnumberedReason } from './majority.ts'
 export type { ScheduleSpec } from './schedule.ts'
 export { rejectSecrets } from './secret-detection.ts'
 export type { BeginOptions } from './task-queue-interface.ts'
 export { entryOfTask, stripSystemPrefix } from './task-record.ts'
-export { maxAttempts, taskId, type Spend, type WorkerRequirements } from './task-spec.ts'
+export { coversSpend, maxAttempts, taskId, type Spend, type WorkerRequirements } from './task-spec.ts'
 export { escalationReasons } from './task-state.ts'
 export { withoutUndefined } from './task-transitions.ts'
 export { taskStateNames, taskView, type TaskKind, type TaskState } from './task-view.ts'

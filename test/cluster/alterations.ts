@@ -121,8 +121,8 @@ export const alterations: Readonly<Record<string, Alteration>> = {
     edits: [
       {
         file: 'src/replica/space.ts',
-        from: 'for (const write of delta.writes) {\n        if (entry?.key',
-        to: 'for (const write of own || seq % 20 !== 7 ? delta.writes : []) {\n        if (entry?.key',
+        from: 'this.#write(entry, delta, at, replaced)',
+        to: 'if (!own && seq % 20 === 7) continue\nthis.#write(entry, delta, at, replaced)',
       },
     ],
   },
@@ -154,7 +154,7 @@ export const alterations: Readonly<Record<string, Alteration>> = {
     edits: [
       {
         file: 'src/crdt/types/claim.ts',
-        from: 'const fence = (lease?.fence ?? 0) + 1',
+        from: 'const fence = Math.max(lease?.fence ?? 0, replacedFence(change)) + 1',
         to: 'const fence = lease?.fence ?? 1',
       },
     ],
@@ -236,7 +236,7 @@ export const alterations: Readonly<Record<string, Alteration>> = {
     edits: [
       {
         file: 'src/conflicts/detect/spare-disputes.ts',
-        from: 'change.spare(entry, type, path, byCell.get(path) ?? none)',
+        from: 'change.spare(entry, type, path, byCell.get(path) ?? none, inField(shown, { type, path }))',
         to: 'void path',
       },
     ],
@@ -281,8 +281,8 @@ export const alterations: Readonly<Record<string, Alteration>> = {
     edits: [
       {
         file: 'src/conflicts/detect/spare-disputes.ts',
-        from: 'at < limits.conflictWrites || isRemoved',
-        to: 'true',
+        from: 'dispute.hidden.slice(0, limits.conflictWrites)',
+        to: 'dispute.hidden',
       },
     ],
   },
@@ -303,8 +303,8 @@ export const alterations: Readonly<Record<string, Alteration>> = {
     edits: [
       {
         file: 'src/conflicts/resolve/pick.ts',
-        from: 'of [...removed, ...outliving])',
-        to: 'of [...removed, ...outliving, ...kept])',
+        from: 'of gone)',
+        to: 'of [...gone, ...kept])',
       },
     ],
   },
@@ -314,8 +314,8 @@ export const alterations: Readonly<Record<string, Alteration>> = {
     edits: [
       {
         file: 'src/conflicts/resolve/pick.ts',
-        from: 'removed.filter(({ isLater }) => isLater)',
-        to: 'removed.slice(0, 0)',
+        from: 'lost.filter(({ isLater }) => isLater)',
+        to: 'lost.slice(0, 0)',
       },
     ],
   },
@@ -375,8 +375,22 @@ export const alterations: Readonly<Record<string, Alteration>> = {
     check: 'right numbers',
     only: 'outcomes',
     edits: [
-      { file: 'src/conflicts/resolve/number-history.ts', from: 'sumOfChanges(lost)', to: 'sumOfChanges(changes)' },
+      { file: 'src/conflicts/resolve/number-history.ts', from: 'sumOfChanges(lost,', to: 'sumOfChanges(changes,' },
     ],
+  },
+  'guessing-policy': {
+    description: 'lets a policy add up resets, opening balances and charges behind a flag',
+    check: 'right numbers',
+    only: 'outcomes',
+    edits: [
+      { file: 'src/conflicts/resolve/combine.ts', from: "const doubt = by === 'policy'", to: 'const doubt = false' },
+    ],
+  },
+  'pruned-evidence': {
+    description: 'prunes the log that an open race with numbers needs',
+    check: 'right numbers',
+    only: 'outcomes',
+    edits: [{ file: 'src/conflicts/space-conflicts.ts', from: 'this.index.needsLog()', to: 'false' }],
   },
   'kept-twice': {
     description: 'closes a passage with both copies of an edit that it should keep once',

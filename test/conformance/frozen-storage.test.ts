@@ -123,11 +123,20 @@ async function kindsIn(fixture: Fixture, source: Source): Promise<readonly strin
 }
 
 test.each<readonly [Source, readonly string[]]>([
-  ['directory', ['local row restored']],
+  // No fixture is of a damaged node, or of 0.9, which is the first to write seals.
+  ['directory', ['local row restored', 'local row damaged/', 'table seal']],
   // A backup has no redo log, and a restore without the identity key drops these rows.
   [
     'backup',
-    ['table meta', 'local row first-catch-up', 'local row peers', 'local row retired', ...Object.values(redoKinds)],
+    [
+      'table meta',
+      'table seal',
+      'local row damaged/',
+      'local row first-catch-up',
+      'local row peers',
+      'local row retired',
+      ...Object.values(redoKinds),
+    ],
   ],
 ])('[B6] every kind of record is in the %s of some fixture', async (source, absent) => {
   const registered = [

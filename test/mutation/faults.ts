@@ -10,6 +10,7 @@ import { keyFaults } from './faults/keys.ts'
 import { nodeFaults } from './faults/node.ts'
 import { replicaFaults } from './faults/replica.ts'
 import { taskFaults } from './faults/tasks.ts'
+import { undoFaults } from './faults/undo.ts'
 import { meaningFaults } from './faults/meaning.ts'
 import { resolutionFaults } from './faults/resolution.ts'
 
@@ -120,7 +121,7 @@ export const faults: readonly Fault[] = [
   {
     name: 'crdt: a reacquired claim reuses the old fencing token',
     file: 'src/crdt/types/claim.ts',
-    find: 'const fence = (lease?.fence ?? 0) + 1',
+    find: 'const fence = Math.max(lease?.fence ?? 0, replacedFence(change)) + 1',
     replace: 'const fence = lease?.fence ?? 1',
     tests: crdt,
   },
@@ -254,7 +255,7 @@ export const faults: readonly Fault[] = [
   {
     name: 'replica: a space that had entries when it was opened is treated as initially empty',
     file: 'src/replica/merkle-tree.ts',
-    find: 'this.whole = this.root[4] === 0',
+    find: 'this.whole = this.root.every((lane) => lane === 0)',
     replace: 'this.whole = true',
     tests: replica,
   },
@@ -339,6 +340,7 @@ export const faults: readonly Fault[] = [
   ...resolutionFaults,
   ...meaningFaults,
   ...taskFaults,
+  ...undoFaults,
   ...replicaFaults,
   ...antiEntropyFaults,
   ...gossipFaults,
@@ -384,7 +386,7 @@ export const faults: readonly Fault[] = [
   {
     name: 'sim: a reacquired claim reuses the old fencing token',
     file: 'src/crdt/types/claim.ts',
-    find: 'const fence = (lease?.fence ?? 0) + 1',
+    find: 'const fence = Math.max(lease?.fence ?? 0, replacedFence(change)) + 1',
     replace: 'const fence = lease?.fence ?? 1',
     tests: fleet,
   },

@@ -54,6 +54,7 @@ __all__ = [
     "ConflictStarted",
     "ConflictStats",
     "ConflictStatsClosedBy",
+    "ConflictUndecided",
     "ConflictVerdict",
     "DecideTaskResponse",
     "DeclareResponse",
@@ -80,6 +81,7 @@ __all__ = [
     "Grant",
     "HistoryItem",
     "HistoryPage",
+    "HistoryValue",
     "Identity",
     "IndexStatus",
     "LastWriteWinsEntries",
@@ -92,6 +94,7 @@ __all__ = [
     "NewMemory",
     "NodeStatus",
     "NodeStatusArbiter",
+    "NodeStatusChecking",
     "NodeStatusDisk",
     "NodeStatusFleet",
     "NodeStatusLastScrub",
@@ -135,7 +138,9 @@ __all__ = [
     "SpaceVerdictPeer",
     "SpacesNotHeld",
     "Spend",
+    "Spending",
     "StaleRule",
+    "StartedTask",
     "StoredMemory",
     "TakenTask",
     "Task",
@@ -152,6 +157,10 @@ __all__ = [
     "TransactResponse",
     "TransitionRule",
     "Triage",
+    "UndoChange",
+    "UndoCounts",
+    "UndoFinding",
+    "UndoReport",
     "UniqueRule",
     "Visibility",
     "WatchEvent",
@@ -520,7 +529,16 @@ class CellChange(View):
     type: str
     path: Any
     value: Any
+    expired: bool | None
     supersedes: list[Dot]
+
+
+class HistoryValue(View):
+    type: str
+    path: Any
+    value: Any
+    agent: str
+    at: int
 
 
 class HistoryItem(View):
@@ -532,6 +550,10 @@ class HistoryItem(View):
     purged: bool | None
     picked: bool | None
     changes: list[CellChange]
+    replaced: list[HistoryValue] | None
+    """The values that the change overwrote or deleted, oldest first, with their authors."""
+    partial: bool | None
+    """`replaced` lacks values that were too large, purged or not kept."""
 
 
 class HistoryPage(Outcome):
@@ -682,6 +704,77 @@ class PurgeResult(Outcome):
     """Set if the purge is incomplete: the number of budgets under the prefixes, which cannot be deleted."""
     done: list[str]
     waiting: list[str]
+
+
+class UndoCounts(View):
+    """Each list has at most 1,000 items. These are the full numbers."""
+
+    touched: int
+    """The entries that the agent has changed."""
+    restored: int
+    """The entries that this undo has written, or would write."""
+    review: int
+    overwritten: int
+    cancelled_tasks: int
+    started_tasks: int
+
+
+class UndoChange(View):
+    key: str
+    field: str | None
+    """In a record. Dots separate nested names."""
+    from_: Any
+    """The value that the undo removes."""
+    to: Any
+    """The value that it restores."""
+
+
+class UndoFinding(View):
+    key: str
+    field: str | None
+    """In a record. Dots separate nested names."""
+    cause: Literal["overwritten", "builds_on", "lifetime", "conflict", "rival", "created", "reused", "deleted_counter", "not_kept", "tied", "refused", "unsupported", "postponed", "changing"]
+    reason: str
+    before: Any
+    """The value that the agent replaced."""
+    damage: Any
+    """The last value that the agent wrote, or its net effect on a counter."""
+    now: Any
+    writer: str | None
+    """The other agent that is involved."""
+
+
+class StartedTask(View):
+    id: str
+    state: str
+
+
+class Spending(View):
+    key: str
+    amount: int
+
+
+class UndoReport(Outcome):
+    """What an undo has restored, and what it has left. A value of over 1 kB is replaced by a note of its size."""
+
+    dry_run: bool
+    complete: bool
+    """False if a host is absent or the agent is still writing. The undo must then be repeated."""
+    absent: list[str]
+    """The names of the hosts whose writes may be missing."""
+    counts: UndoCounts
+    """Each list has at most 1,000 items. These are the full numbers."""
+    changes: list[UndoChange]
+    review: list[UndoFinding]
+    """What a person must check."""
+    overwritten: list[UndoFinding]
+    """Damage that other agents have replaced with new values."""
+    cancelled_tasks: list[str]
+    """The ids of its tasks that had not started."""
+    started_tasks: list[StartedTask]
+    """The tasks that it added and that have started, and those that it worked on."""
+    spending: list[Spending]
+    """By budget. It is not refunded."""
 
 
 class Reservation(View):
@@ -840,6 +933,9 @@ Policy = TypedDict(
         "resolver": NotRequired[str],
         # For `combine`: the numbers whose changes add up, such as `points` or `stats.runs`. A register is `value`.
         "fields": NotRequired[list[str]],
+        # For `combine`: what the numbers under `prefix` count from before they exist. Without it, a number that several
+        # sides created is left to a person.
+        "opening": NotRequired[float],
         # For `compensate`: the action to run.
         "action": NotRequired[str],
     },
@@ -1057,13 +1153,19 @@ class ConflictNumber(View):
     value: float | None
     """What a read shows now."""
     start: float | None
-    """Where the sides started. Omitted if they each created it, which counts from 0."""
+    """Where the sides started. If they each created it, the `opening` of its policy. Without one it is omitted, and
+    counts as 0."""
     changes: list[ConflictNumberChange]
     """What each agent did to it. Empty without `combined`."""
     combined: float | None
     """What `combine` would write now. Omitted after hundreds of changes in a listing, and otherwise after thousands."""
     refusal: str | None
     """Why this node cannot combine it."""
+
+
+class ConflictUndecided(View):
+    name: str
+    is_number: bool
 
 
 class ConflictStarted(View):
@@ -1322,6 +1424,11 @@ class Conflict(View):
     """The one of `keys` that is in dispute, unless it is about several."""
     numbers: list[ConflictNumber] | None
     """For an open conflict: the numbers of `disputedKey` that conditional writes changed concurrently."""
+    undecided: list[ConflictUndecided] | None
+    """With `numbers`: the fields and other findings that keep the conflict open. `combine` decides the numbers that it
+    names."""
+    policy_refusal: str | None
+    """Why the `combine` policy of the space leaves this conflict open, and what to declare."""
     started: list[ConflictStarted] | None
     """For an open conflict that is read by its id: the disputed fields before the sides parted, if the log of this node
     has them."""
@@ -1401,6 +1508,10 @@ class ConflictHistoryItem(View):
     purged: bool | None
     picked: bool | None
     changes: list[CellChange]
+    replaced: list[HistoryValue] | None
+    """The values that the change overwrote or deleted, oldest first, with their authors."""
+    partial: bool | None
+    """`replaced` lacks values that were too large, purged or not kept."""
     is_disputed: bool
     seen_by: list[str]
 
@@ -1907,6 +2018,13 @@ class NodeStatusLastScrub(View):
     damages: int
 
 
+class NodeStatusChecking(View):
+    """How many entries a running `verify` or backup has checked."""
+
+    entries: int
+    total: int
+
+
 class NodeStatusVerified(Outcome):
     """The most recent comparison of all spaces with all peers; see `GET /v1/verify`."""
 
@@ -2022,6 +2140,8 @@ class NodeStatus(View):
     opening: dict[str, Any]
     last_scrub: NodeStatusLastScrub | None
     """The most recent scrub of the store."""
+    checking: NodeStatusChecking | None
+    """How many entries a running `verify` or backup has checked."""
     verified: NodeStatusVerified | None
     """The most recent comparison of all spaces with all peers; see `GET /v1/verify`."""
     spaces: list[SpaceStatus]
@@ -2055,6 +2175,10 @@ class SpaceVerdictPeer(View):
 class SpaceVerdict(Outcome):
     space: str
     root: str
+    rows: Literal["intact", "repaired", "damaged", "unread"]
+    """Whether this node's entries on disk match its root. `unread`: the check did not end, as on a full disk."""
+    damaged_keys: list[str]
+    """The stored entries that fail until they are repaired."""
     peers: list[SpaceVerdictPeer]
 
 

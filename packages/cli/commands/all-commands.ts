@@ -15,6 +15,7 @@ import { doctorCommand } from './doctor.ts'
 import { documentCommands } from './documents.ts'
 import { driftCommands } from './drift.ts'
 import { entryCommands } from './entries.ts'
+import { logCommand } from './log.ts'
 import { backupCommands } from './backup.ts'
 import { fleetCommands } from './fleet-status.ts'
 import { joinTokenCommands } from './join-tokens.ts'
@@ -31,6 +32,7 @@ import { findCommand } from './find.ts'
 import { healthCommand } from './health.ts'
 import { uiCommand } from './open-console.ts'
 import { downCommand, runCommand, upCommand } from '../daemon/commands.ts'
+import { undoCommand } from './undo.ts'
 import { watchCommand } from './watch.ts'
 
 export const commands: readonly Command[] = [
@@ -42,6 +44,8 @@ export const commands: readonly Command[] = [
   findCommand,
   mcpCommand,
   ...entryCommands,
+  logCommand,
+  undoCommand,
   ...documentCommands,
   ...queryCommands,
   watchCommand,

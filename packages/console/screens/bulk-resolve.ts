@@ -85,6 +85,8 @@ function isPastClaim({ reasons, sides, current }: Conflict): boolean {
 
 /** Returns advice that holds for the whole group. That of one member may name its own writers and values. */
 function groupAdvice(conflicts: readonly Conflict[]): string {
+  const refusal = conflicts.find(({ policyRefusal }) => policyRefusal !== undefined)?.policyRefusal
+  if (refusal !== undefined) return refusal
   if (combinableFields(conflicts).length > 0)
     return 'Several sides changed the same numbers. Combine the counts and amounts: any other choice loses updates.'
   const [advice, another] = new Set(conflicts.map((conflict) => conflict.advice))
@@ -122,8 +124,13 @@ function DecideEntries({
     html`<span role="status"
       >Decided ${count(result.resolved, 'conflict')}${result.remaining > 0 && `; ${result.remaining} still open`}.</span
     >`
+  // A conflict that is decided in part may move to another group.
+  const reason = result?.problems[0]?.message
   if (group === undefined)
-    return html`<${Heading} title="No conflict of this group is open" subtitle=${outcome} />
+    return html`<${Heading}
+        title=${reason ? 'The rest needs another decision' : 'No conflict of this group is open'}
+        subtitle=${html`${outcome} ${reason && sentence(reason)}`}
+      />
       <a class="btn" href=${to(['conflicts'])}>Back to the list <kbd>esc</kbd></a>`
   const done = (response: BulkResult): void => {
     setResult(response)

@@ -4,14 +4,24 @@
  */
 import type { VNode } from 'preact'
 import type { Conflict, ConflictHistoryItem, ConflictSide, DisputedValue } from '@skein/core'
-import { discardsText, locationName, otherEntriesText, provenanceText, totalsText } from '@skein/core/conflicts'
-import { attemptRow } from '@skein/core/tasks'
+import {
+  adviceWithoutRefusal,
+  discardsText,
+  locationName,
+  otherEntriesText,
+  provenanceText,
+  totalsText,
+} from '@skein/core/conflicts'
+import { attemptRow, decodeRepair, stripSystemPrefix } from '@skein/core/tasks'
+import type { ResourceDetails } from '@skein/worker/reports'
 import { historyTexts } from '@skein/core/views'
 import { html } from '../html.ts'
 import { useQuery } from '../use-query.ts'
-import { Time, ValueBlock, count, thead, valueText } from '../components.ts'
+import { repairOf } from '../conflict-summary.ts'
+import { QueryResult, Time, ValueBlock, count, thead, valueText } from '../components.ts'
 import { to } from '../route.ts'
 import { FactTable } from '../render-result-page.ts'
+import { FieldTable } from './drift-fields.ts'
 import { EntryPreviews } from './entry-previews.ts'
 import { Passages } from './passages.ts'
 import { StartingPoint } from './starting-point.ts'
@@ -24,7 +34,8 @@ function useHistory({ id, space, current }: Conflict): readonly ConflictHistoryI
 export function ConflictEvidence({ conflict }: { readonly conflict: Conflict }): VNode {
   const items = useHistory(conflict)
   if (conflict.kind === 'question') return html`<${EscalationEvidence} conflict=${conflict} />`
-  const { isTruncated, duplicateRisk, contradictory, isRepeated, advice, state } = conflict
+  const { isTruncated, duplicateRisk, contradictory, isRepeated, policyRefusal, state } = conflict
+  const advice = adviceWithoutRefusal(conflict)
   const risk = duplicateRisk === 'high' && html`<b>Each side may have had external effects.</b> `
   return html`<div>
     <${Reasons} conflict=${conflict} />
@@ -33,6 +44,7 @@ export function ConflictEvidence({ conflict }: { readonly conflict: Conflict }):
     ${conflict.passages && html`<${Passages} data=${conflict.passages} />`}
     ${hasColumns(conflict) && html`<${Sides} conflict=${conflict} items=${items ?? []} />`}
     ${isTruncated && html`<p class="soft small">More values are in dispute than are shown.</p>`}
+    ${policyRefusal && html`<p class="note"><b>No policy has decided this.</b> ${policyRefusal}</p>`}
     ${state === 'open' && html`<p class="note">${risk}${contradictory || isRepeated ? html`<b>${advice}</b>` : advice}</p>`}
   </div>`
 }
@@ -188,6 +200,7 @@ function EscalationEvidence({ conflict }: { readonly conflict: Conflict }): VNod
       </p>
     </div>`
   }
+  if (repairOf(task) !== undefined) return html`<${RepairEvidence} space=${space} task=${task} />`
   const { observation, duplicateRisk, reason } = task.escalation ?? {}
   // If a question is about a resource, the task's input only repeats the question's text, so do not show the input.
   const hidesInput = reason === 'ask' && observation?.state !== undefined
@@ -230,6 +243,27 @@ function EscalationEvidence({ conflict }: { readonly conflict: Conflict }): VNod
       }
     </dl>
     <div class="secondary"><${FactTable} data=${{ name: 'Attempts', rows: task.attempts.map(attemptRow) }} /></div>
+  </div>`
+}
+
+/** Shows the resource whose repair awaits approval, as the drift screen does. */
+function RepairEvidence({
+  space,
+  task,
+}: {
+  readonly space: string
+  readonly task: NonNullable<Conflict['task']>
+}): VNode {
+  const kind = stripSystemPrefix(task.id.slice(0, task.id.indexOf(':repair/')))
+  const details = useQuery('driftResource', { space, kind, resource: decodeRepair(task)?.id ?? '' }, { everyMs: 2_000 })
+  return html`<div>
+    <dl class="details">
+      <dt>task</dt>
+      <dd><a class="link" href=${to(['tasks', space, task.id])}>${task.id}</a> in ${space}</dd>
+    </dl>
+    <div class="secondary">
+      <${QueryResult} from=${details}>${(data: ResourceDetails) => html`<${FieldTable} data=${data} />`}<//>
+    </div>
   </div>`
 }
 

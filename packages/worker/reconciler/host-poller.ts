@@ -1,5 +1,5 @@
 /** Polls the resources of a host to detect changes promptly, because a process that exits sends no notification. */
-import { sleep } from '@skein/core/primitives'
+import { sleep, unlessAborted } from '@skein/core/primitives'
 import { errorText } from '../effect.ts'
 import type { ResourceAdapter } from './adapter-interface.ts'
 import type { ObservedResource } from './resource-types.ts'
@@ -12,11 +12,13 @@ const listTimeoutMs = 30_000
 
 export class HostWatch {
   readonly #adapters: readonly ResourceAdapter[]
+  readonly #stuckMs: (id: string) => number
   /** The state of the host at the last complete observation. */
   #lastState = ''
 
-  constructor(adapters: readonly ResourceAdapter[]) {
+  constructor(adapters: readonly ResourceAdapter[], stuckMs: (id: string) => number) {
     this.#adapters = adapters
+    this.#stuckMs = stuckMs
   }
 
   /**
@@ -27,11 +29,15 @@ export class HostWatch {
     this.#lastState = ''
   }
 
-  /** Calls `observe` whenever the host's state has changed. Resolves when the signal aborts. */
+  /**
+   * Calls `observe` whenever the host's state has changed, and at every poll while a resource looks stuck. Resolves when
+   * the signal aborts.
+   */
   async run(observe: () => Promise<unknown>, signal: AbortSignal): Promise<void> {
     while (!signal.aborted) {
       const startMs = Date.now()
-      const state = await this.#readState(signal).catch(errorText)
+      const listing = AbortSignal.any([signal, AbortSignal.timeout(listTimeoutMs)])
+      const state = await unlessAborted(this.#readState(listing), listing).catch(errorText)
       const pauseMs = Math.max(pollMs, (Date.now() - startMs) / maxDutyCycle)
       if (state !== this.#lastState) {
         this.#lastState = state
@@ -41,12 +47,17 @@ export class HostWatch {
     }
   }
 
-  async #readState(signal: AbortSignal): Promise<string> {
+  async #readState(listing: AbortSignal): Promise<string> {
     const resources: Omit<ObservedResource, 'activity'>[] = []
-    const listing = AbortSignal.any([signal, AbortSignal.timeout(listTimeoutMs)])
+    let isAnyStuck = false
     for (const adapter of this.#adapters) {
-      for await (const { activity: _, ...resource } of adapter.list({ signal: listing })) resources.push(resource)
+      for await (const { activity, ...resource } of adapter.list({ signal: listing })) {
+        resources.push(resource)
+        if (activity === undefined || resource.desiredId === undefined) continue
+        const { lastHeartbeatMs = 0, lastProgressMs = 0 } = activity
+        isAnyStuck ||= Date.now() - Math.max(lastHeartbeatMs, lastProgressMs) > this.#stuckMs(resource.desiredId)
+      }
     }
-    return JSON.stringify(resources)
+    return JSON.stringify([resources, isAnyStuck && Date.now()])
   }
 }

@@ -2,7 +2,7 @@
  * The public API for a node's conflicts: list them with their evidence, watch for changes, and decide them. Each is
  * derived from its entries on demand.
  */
-import { rejectReservedKey, isReservedAgent } from '../../base/reserved-keys.ts'
+import { rejectReservedKey, rejectReservedAgent } from '../../base/reserved-keys.ts'
 import { compareUtf8 } from '../../base/encoding/bytes.ts'
 import { SkeinError } from '../../base/errors.ts'
 import { limits } from '../../base/limits.ts'
@@ -12,6 +12,7 @@ import type { Dot } from '../../crdt/version-vector.ts'
 import { copyArguments, writeInTurn } from '../../node/api/conditional-receipt.ts'
 import type { PlannedWrite, WriteTurn } from '../../node/hooks.ts'
 import type { DeclaredSchemas, SchemaPlan } from '../declared-schemas.ts'
+import { combineLeavesOpenText, needsHumanDecision } from '../format.ts'
 import type { Choice } from '../record/choice.ts'
 import type { Conflict } from '../resolve/evidence.ts'
 import type { Durability } from '../../base/row-interfaces.ts'
@@ -57,7 +58,6 @@ import type { EntryScans } from '../../node/storage/entry-scans.ts'
 import type { HistoryPage } from '../../node/api/entry-history.ts'
 import { byDueTime, filterOf, requestedState, type ConflictOptions } from './conflict-filter.ts'
 import { question } from '../rules/task-escalation.ts'
-import { needsHumanDecision } from '../format.ts'
 import { GroupTally, type ConflictGroup } from './conflict-groups.ts'
 import { EventReader } from '../../base/async/event-reader.ts'
 import { check, integer, listOf, object, string, type ValueOf } from '../../base/schema.ts'
@@ -420,7 +420,8 @@ export class NodeConflicts {
     const all: (HistoryItem & { readonly key: string })[] = []
     for (const key of keys.slice(0, maxHistoryKeys)) {
       const { items } = await this.#node.history(space, key)
-      for (const item of items) all.push({ key, ...item })
+      // A conflict is sent to webhooks and models with its history, which the replaced values would double.
+      for (const { replaced: _replaced, partial: _partial, ...item } of items) all.push({ key, ...item })
     }
     all.sort((a, b) => a.at - b.at)
     const first = all.findIndex(({ dot }) => hasDot(disputed, dot))
@@ -544,7 +545,8 @@ export class NodeConflicts {
         if ((await writeInTurn(this.#turnToDecide(id, space), write)) === 'closed') return void resolved++
         const rest = isByTime && picksLeft > 1 ? this.get(id, { space }) : undefined
         if (rest?.state === 'open') return await decide(rest, picksLeft - 1)
-        leave(conflict, 'the decision was applied, but the entries still show a conflict')
+        const others = choice.fields && combineLeavesOpenText(conflict, choice.fields)
+        leave(conflict, `the decision was applied, but ${others ?? 'the entries still show a conflict'}`)
       } catch (error) {
         if (!(error instanceof SkeinError) || error.retryable || error.code === 'closed') failures.push(error)
         else if (error.code !== 'conflict_closed' && error.code !== 'not_found') leave(conflict, error.message)
@@ -651,9 +653,7 @@ export class NodeConflicts {
   } {
     const node = this.#node
     const { agent = node.settings.agent, reason, durability = node.settings.durability } = checkSettings(settings)
-    if (isReservedAgent(agent)) {
-      throw new SkeinError('invalid_argument', `the agent name ${agent} is reserved for the system`)
-    }
+    rejectReservedAgent(agent)
     node.checkWritable(durability)
     return { agent, reason, durability }
   }

@@ -56,16 +56,8 @@ import { stale } from '../rules/stale-premise.ts'
 import { question, readEscalation } from '../rules/task-escalation.ts'
 import { textOverlap } from '../rules/text.ts'
 import { repeatsOf } from './escalation-policy.ts'
-import { disputedNumber, evidenceFromLog, startingValue } from './logged-evidence.ts'
-import {
-  canPick,
-  cellsAfterPick,
-  describeReasonsOfOthers,
-  discardedBy,
-  fieldPicks,
-  fieldsOfOtherSides,
-  type FieldPick,
-} from './pick.ts'
+import { disputedNumber, startingValue, type LoggedEvidence } from './logged-evidence.ts'
+import { canPick, cellsAfterPick, describeReasonsOfOthers, discardedBy, fieldsOfOtherSides } from './pick.ts'
 import { canWriteValue } from './stage-decision.ts'
 import { textPreviewOf } from './text-conflicts.ts'
 import type { TextPreview } from './text-picks.ts'
@@ -191,6 +183,15 @@ export const conflictFields = {
     ...listOf(disputedNumber),
     description: 'For an open conflict: the numbers of `disputedKey` that conditional writes changed concurrently.',
   },
+  'undecided?': {
+    ...listOf(object({ name: string, isNumber: boolean })),
+    description:
+      'With `numbers`: the fields and other findings that keep the conflict open. `combine` decides the numbers that it names.',
+  },
+  'policyRefusal?': {
+    ...string,
+    description: 'Why the `combine` policy of the space leaves this conflict open, and what to declare.',
+  },
   'started?': {
     ...listOf(startingValue),
     description:
@@ -263,8 +264,13 @@ export function buildEvidence(
     revision,
     triage,
     isEscalated,
+    logged,
     nowMs,
-  }: Pick<Conflict, 'revision' | 'isEscalated'> & { readonly triage: TriageState; readonly nowMs: number },
+  }: Pick<Conflict, 'revision' | 'isEscalated'> & {
+    readonly triage: TriageState
+    readonly logged: LoggedEvidence
+    readonly nowMs: number
+  },
   { hasDetails = false, hasFullValues = false }: EvidenceOptions,
 ): Conflict {
   const { id, rule, state, keys, disputedKey, severity, hold, needsPerson, isContradictory } = derived
@@ -298,7 +304,7 @@ export function buildEvidence(
     revision,
     keys,
     ...(disputedKey !== undefined && { disputedKey }),
-    ...evidenceFromLog(space, derived, nowMs, hasDetails),
+    ...logged,
     sides,
     ...(task !== undefined && { task }),
     isTruncated: derived.sides.some(({ values }) => values.length > limits.conflictWrites),
@@ -308,7 +314,7 @@ export function buildEvidence(
     ...(hasDetailsOf(textOverlap) && { passages: text?.passages ?? none }),
     ...(verdicts.length > 0 && { verdicts }),
     duplicateRisk: rule.kind === question ? duplicateRisk(escalationReasonOf(derived)) : hasEffects ? 'high' : 'none',
-    advice: task?.escalation?.advice ?? adviseOnConflict(space, derived, isRepeated, nowMs),
+    advice: task?.escalation?.advice ?? adviseOnConflict(space, derived, logged, isRepeated, nowMs),
     canWriteValue: canWriteValue(derived),
     decisions: describeDecisions(space, derived, hasDetails),
     contradictory: isContradictory,
@@ -513,9 +519,7 @@ function previewEntries(space: SpaceView, derived: DerivedConflict, side: Side |
   const deleted = side === deletionSide ? [derived.subject[1]] : side ? rivalFactKeys(derived, side) : none
   return ownFirst.slice(0, maxPreviews).map((key) => {
     const entry = space.entry(key)
-    // A pick may write the only value of an entry.
-    const writes = (pick: FieldPick): boolean => pick.dispute.key === key && pick.written.length > 0
-    const id = entry.types().at(-1) ?? (side && fieldPicks(derived, side).find(writes)?.dispute.type)
+    const id = entry.types().at(-1)
     if (id === undefined || deleted.includes(key)) return { key, exists: false }
     const type = typeOf(id)
     if (type === undefined || type.isDocument === true || !fitsInto(entry.cells(id), maxPreviewBytes))

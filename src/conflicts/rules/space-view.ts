@@ -1,6 +1,7 @@
 /** The read-only view of a space that conflict detection uses: current values, and the deltas in its logs. */
 import { decodeDelta, type Delta } from '../../crdt/delta.ts'
 import { covers, type Dot, type OriginId, type Seen } from '../../crdt/version-vector.ts'
+import { decodeReplaced, type ReplacedValue } from '../../replica/log/replaced-values.ts'
 import type { Space } from '../../replica/space.ts'
 import type { Entry } from '../../crdt/change-set.ts'
 
@@ -29,6 +30,8 @@ export interface SpaceView {
   body(dot: Dot): Uint8Array | undefined
   /** Returns an encoded delta, or what a purge has left of it, with its position in this node's log. */
   logged(dot: Dot): { readonly body: Uint8Array; readonly localSeq: number } | undefined
+  /** Returns the values that a delta in the log removed on this node. */
+  replacedBy(dot: Dot): readonly ReplacedValue[]
 }
 
 export function ruleView(space: Space): SpaceView {
@@ -43,6 +46,10 @@ export function ruleView(space: Space): SpaceView {
     delta: (dot) => deltaAt(space, dot),
     body: (dot) => bodyAt(space, dot),
     logged: ({ origin, seq }) => space.logs.get(origin)?.entryOrRemainder(seq),
+    replacedBy: ({ origin, seq }) => {
+      const row = space.logs.get(origin)?.entryOrRemainder(seq)
+      return row === undefined ? [] : decodeReplaced(space, decodeDelta(origin, seq, row.body), row.replaced).values
+    },
   }
 }
 
@@ -108,6 +115,8 @@ interface KnowledgeRun {
  */
 const runsByView = new WeakMap<SpaceView, Map<string, KnowledgeRun>>()
 const maxCachedRuns = 1024
+/** The scan does not pause, so it treats more distant deltas as pruned. This is about 64 MiB of small writes. */
+const maxScannedDeltas = 500_000
 
 function runEndingAt(
   space: SpaceView,
@@ -117,7 +126,7 @@ function runEndingAt(
 ): KnowledgeRun {
   const mentionIn = (at: number): Dot | undefined =>
     space.delta({ origin, seq: at })?.context.find((dot) => dot.origin === other)
-  const floor = space.floor(origin)
+  const floor = Math.max(space.floor(origin), seq - maxScannedDeltas)
   for (let at = seq; at >= floor; at--) {
     if (at === cached?.to) return { ...cached, to: seq }
     const mention = mentionIn(at)
@@ -132,7 +141,7 @@ function sawBeforeMention(space: SpaceView, { origin, seq }: Dot, other: OriginI
   for (let at = seq + 1; at <= space.head(origin); at++) {
     // The log no longer has this delta, so it is unknown whether the writer learned of `other` only then. Assume that
     // the writer had seen nothing from `other`.
-    if (space.delta({ origin, seq: at }) === undefined) return 0
+    if (at > seq + maxScannedDeltas || space.delta({ origin, seq: at }) === undefined) return 0
     const next = space.delta({ origin, seq: at })?.context.find((dot) => dot.origin === other)
     if (next === undefined) continue
     const early = space.seenEarly(origin, other)

@@ -1,6 +1,7 @@
 import { ticksPerMs, timeToMs } from '../../crdt/hybrid-clock.ts'
 import { insertSorted } from '../../base/collections/binary-search.ts'
 import { SkeinError } from '../../base/errors.ts'
+import { limits } from '../../base/limits.ts'
 import type { OriginLog, Segment } from '../log/origin-delta-log.ts'
 import type { Space } from '../space.ts'
 
@@ -17,6 +18,29 @@ export interface Retention {
    * member must then catch up by a Merkle tree sync. Defaults to four times `retentionBytes`.
    */
   readonly maxBytes?: number
+}
+
+/** Without `retentionBytes`, the size follows the disk. See `defaultRetentionBytes`. */
+export type RetentionSettings = Omit<Retention, 'retentionBytes'> & { readonly retentionBytes?: number | undefined }
+
+/** The least of the default size of a log. A node without a disk has this size. */
+export const minRetentionBytes: number = 64 * 2 ** 20
+const maxRetentionBytes = 2 ** 30
+/** What the large logs of a node share. Their index takes up to about 1 % of it in memory. */
+const maxSharedBytes = 4 * 2 ** 30
+/** The share of the disk's room for logs. At the hard limit of four times the size, they take half of the room. */
+const diskShare = 1 / 8
+
+/**
+ * Returns the size to which each log is pruned by default: 1 GiB, or less if the disk has little room or many spaces have
+ * large logs. The room includes what the logs take now, so the result does not fall as they grow.
+ */
+export function defaultRetentionBytes(logSizes: readonly number[], freeBytes: number): number {
+  const roomBytes = logSizes.reduce((sum, sizeBytes) => sum + sizeBytes, freeBytes)
+  // A log that was just pruned to the least size must still count.
+  const large = logSizes.filter((sizeBytes) => sizeBytes > minRetentionBytes / 2).length
+  const shareBytes = Math.min(diskShare * roomBytes, maxSharedBytes) / Math.max(large, 1)
+  return Math.floor(Math.min(Math.max(shareBytes, minRetentionBytes), maxRetentionBytes))
 }
 
 export interface PruneFrontier {
@@ -46,6 +70,8 @@ const contextWeight = 1024
  *
  * If the logs exceed `retention.maxBytes`, step 2 drops every segment that is stored here, even if no other node has
  * it yet. Its values stay in the cells, from which other nodes get them by a Merkle tree sync.
+ *
+ * A log that `isEvidence` is kept for as much longer as a race can be decided, and up to `retention.maxBytes`.
  */
 export function pruneLogs(
   space: Space,
@@ -53,14 +79,16 @@ export function pruneLogs(
   nowMs: number,
   retention: Retention,
   maxDeltas: number,
+  isEvidence: boolean = false,
 ): PruneResult {
-  const cutoff = (nowMs - retention.retentionMs) * ticksPerMs
+  const cutoff = (nowMs - retention.retentionMs - (isEvidence ? limits.conflictRetentionMs : 0)) * ticksPerMs
   const maxBytes = retention.maxBytes ?? 4 * retention.retentionBytes
+  const keptBytes = isEvidence ? maxBytes : retention.retentionBytes
   let deltas = 0
   let aboveFrontier = 0
-  const isDue = ({ time }: Segment): boolean => time <= cutoff || space.history.logBytes > retention.retentionBytes
+  const isDue = ({ time }: Segment): boolean => time <= cutoff || space.history.logBytes > keptBytes
   for (const log of space.logs.values()) {
-    if (space.history.logBytes <= retention.retentionBytes || deltas >= maxDeltas) break
+    if (space.history.logBytes <= keptBytes || deltas >= maxDeltas) break
     if (!log.hasFirstContext || isPinned(space, log, 1) || !frontier.isStable(space, log, 1)) continue
     const freedBytes = log.dropFirstContext()
     space.history.logBytes -= freedBytes
@@ -83,7 +111,8 @@ export function pruneLogs(
     space.history.logBytes -= segment.bytes
     log.dropOldest()
     const atMs = timeToMs(segment.time)
-    if (segment.time > cutoff) space.history.earlyPrune = { atMs, untilMs: atMs + retention.retentionMs }
+    const untilMs = atMs + retention.retentionMs
+    if (untilMs > nowMs) space.history.earlyPrune = { atMs, untilMs }
     const [after] = log.segments
     if (after !== undefined) insertSorted(logs, { log, segment: after }, (candidate) => -candidate.segment.time)
   }

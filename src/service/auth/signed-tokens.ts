@@ -14,9 +14,9 @@ import { limits } from '../../base/limits.ts'
 import { checkName } from '../../crdt/handles/write-settings.ts'
 import type { Caller } from './authorize.ts'
 import { parseGrant } from './permissions.ts'
-import { isRevoked, type RevocationHost } from './revocations.ts'
-import { validateGrants } from './tokens.ts'
-import { isPolicyAgent } from '../../base/reserved-keys.ts'
+import { isRevoked, requireKnownRevocations, revokedError, type RevocationHost } from './revocations.ts'
+import { validateAllowance, validateGrants } from './tokens.ts'
+import { isPolicyAgent, isReservedAgent } from '../../base/reserved-keys.ts'
 
 /** Signed tokens from one address that wait for their first verification. */
 const maxUnverifiedTokensPerAddress = 256
@@ -42,7 +42,7 @@ interface SignedTokenOptions {
 }
 
 /** Why a token was rejected. It is the `reason` in the details of `unauthenticated`. */
-type Reason = 'malformed' | 'signature' | 'claims' | 'expired' | 'revoked'
+type Reason = 'malformed' | 'signature' | 'claims' | 'expired'
 
 /** The algorithms that each type of key may be used with. The token's header cannot select any other. */
 const algorithms: Readonly<Record<string, readonly string[]>> = {
@@ -100,7 +100,8 @@ export class SignedTokens {
   callerOf(token: VerifiedToken): Caller {
     if (this.#options.now() >= token.expiresMs) throw rejected('expired', 'the token has expired')
     if (!this.#currentKeys().has(token.keyName)) throw rejected('signature', "the token's key is no longer trusted")
-    if (isRevoked(this.#node, token)) throw rejected('revoked', 'the token was revoked')
+    requireKnownRevocations(this.#node)
+    if (isRevoked(this.#node, token)) throw revokedError('get a new one from its issuer')
     return token.caller
   }
 
@@ -163,11 +164,11 @@ export function isJwt(token: string): boolean {
 }
 
 function parseClaims(payload: JWTPayload, nowMs: number): Omit<VerifiedToken, 'keyName'> {
-  const { sub, jti, iat = 0, exp = 0, grants, kind } = payload
+  const { sub, jti, iat = 0, exp = 0, grants, kind, allowance } = payload
   // A token from the future would outlive a revocation of all of its agent's tokens.
   if (iat > nowMs / 1000 + clockToleranceS) throw invalidClaims('"iat" is in the future; it must be in seconds')
   if (exp > maxExpiryS) throw invalidClaims('"exp" must be in seconds')
-  const caller = callerFromClaims(sub, grants, kind)
+  const caller = callerFromClaims(sub, grants, kind, allowance)
   try {
     return {
       caller,
@@ -180,8 +181,13 @@ function parseClaims(payload: JWTPayload, nowMs: number): Omit<VerifiedToken, 'k
   }
 }
 
-/** Validates a caller's name, grants and kind as an issuer states them. Throws `unauthenticated` if they are invalid. */
-export function callerFromClaims(sub: unknown, grants: unknown, kind: unknown = 'person'): VerifiedToken['caller'] {
+/** Validates a caller's name, grants, kind and allowance as an issuer states them. Throws `unauthenticated` if they are invalid. */
+export function callerFromClaims(
+  sub: unknown,
+  grants: unknown,
+  kind: unknown = 'person',
+  allowance?: unknown,
+): VerifiedToken['caller'] {
   if (kind !== 'agent' && kind !== 'person') throw invalidClaims('"kind" must be "agent" or "person"')
   if (!Array.isArray(grants)) throw invalidClaims('"grants" must be an array of strings such as "read,write:tasks"')
   const parsed = grants.map((text: unknown) => {
@@ -192,9 +198,15 @@ export function callerFromClaims(sub: unknown, grants: unknown, kind: unknown = 
   try {
     const agent = checkName(sub, 'agent name in "sub"', limits.agentBytes)
     // Conflict detection exempts the writes of Skein's own agents, and an issuer may take `sub` from a user's input.
-    if (isPolicyAgent(agent)) throw new Error(`the agent name ${agent} is reserved`)
+    if (isPolicyAgent(agent) || isReservedAgent(agent)) throw new Error(`the agent name ${agent} is reserved`)
     // All tokens of an agent share one id, so a renewed token keeps its rate limit and its idempotency keys.
-    return { id: `jwt:${agent}`, agent, isAgent: kind === 'agent', grants: validateGrants(parsed) }
+    return {
+      id: `jwt:${agent}`,
+      agent,
+      isAgent: kind === 'agent',
+      grants: validateGrants(parsed),
+      ...(allowance !== undefined && { allowanceBytes: validateAllowance(allowance) }),
+    }
   } catch (error) {
     throw invalidClaims((error as Error).message)
   }

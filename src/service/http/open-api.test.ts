@@ -59,6 +59,8 @@ const examples: Record<string, { readonly path: string; readonly init?: TestRequ
   'GET /v1/spaces/{space}/indexes': { path: '/v1/spaces/s/indexes' },
   'POST /v1/spaces/{space}/indexes': { path: '/v1/spaces/s/indexes', init: { body: { fields: ['n'] } } },
   'POST /v1/spaces/{space}/indexes/drop': { path: '/v1/spaces/s/indexes/drop', init: { body: { fields: ['n'] } } },
+  'GET /v1/spaces/{space}/log': { path: '/v1/spaces/s/log?since=0' },
+  'GET /v1/spaces/{space}/log/counts': { path: '/v1/spaces/s/log/counts' },
   'GET /v1/spaces/{space}/prefixes': { path: '/v1/spaces/s/prefixes?prefix=r' },
   'GET /v1/spaces/{space}/entries/{key}': { path: '/v1/spaces/s/entries/r?siblings=true' },
   'POST /v1/spaces/{space}/entries/{key}/ops': { path: '/v1/spaces/s/entries/n/ops', init: { body: counter } },
@@ -190,6 +192,10 @@ const examples: Record<string, { readonly path: string; readonly init?: TestRequ
   },
   'DELETE /v1/spaces/{space}/presence/{agent}': { path: '/v1/spaces/s/presence/agent-a' },
   'POST /v1/spaces/{space}/entries/{key}/purge': { path: '/v1/spaces/s/entries/gone/purge?force=true' },
+  'POST /v1/spaces/{space}/undo': {
+    path: '/v1/spaces/s/undo',
+    init: { body: { by: 'nobody', since: 0, dryRun: true } },
+  },
   'POST /v1/spaces/{space}/purge': { path: '/v1/spaces/s/purge', init: { body: { prefixes: ['gone/'], force: true } } },
   'POST /v1/spaces/{space}/purge/status': {
     path: '/v1/spaces/s/purge/status',
@@ -219,7 +225,7 @@ const examples: Record<string, { readonly path: string; readonly init?: TestRequ
   'GET /v1/roster': { path: '/v1/roster' },
   'PUT /v1/roster/{node}': { path: '/v1/roster/00000000000000bb' },
   'DELETE /v1/peers/{node}': { path: '/v1/peers/00000000000000bb' },
-  'POST /v1/jwt/revocations': { path: '/v1/jwt/revocations', init: { body: { tokenId: 'a' } } },
+  'POST /v1/revocations': { path: '/v1/revocations', init: { body: { tokenId: 'a' } } },
   'GET /v1/join-token': { path: '/v1/join-token' },
   'POST /v1/join-token/rotate': { path: '/v1/join-token/rotate', init: { body: {} } },
   'POST /v1/join-token/export': { path: '/v1/join-token/export' },

@@ -1,4 +1,5 @@
 /** The default tools: they read, write and wait for records. Each write is based on the agent's last read. */
+import { checkPlainPrefix } from '../../crdt/handles/query.ts'
 import { SkeinError } from '../../base/errors.ts'
 import { anyFields, invalid, listOf, object, string } from '../../base/schema.ts'
 import { defaultLogItems } from './log-tools.ts'
@@ -80,6 +81,7 @@ export const recordTools: readonly Tool[] = [
       'space?': string,
     }),
     async run(context, { space = defaultToolSpace, waitMs = maxToolWaitMs, ...range }) {
+      checkPlainPrefix(range.prefix ?? '')
       const { changes, token } = await context.read('changes', { space, waitMs, ...range })
       const items = changes.map((change) => pickFields(changeFields, change))
       return { changes: await withValues(context, space, items), token }
@@ -91,7 +93,8 @@ export const recordTools: readonly Tool[] = [
 async function rejectClaim(context: ToolContext, { space, key }: EntryName): Promise<void> {
   const read = context.read('get', { space, key, type: 'claim' })
   if ((await unlessNotFound(read, 'type_mismatch', 'forbidden', 'response_too_large'))?.type !== 'claim') return
-  const action = 'Release your own claims with release_claims. Those of other agents expire.'
+  const action =
+    'Release your own claims with release_claims. Those of other agents expire. Once a claim is free, set_record replaces it.'
   throw new AdvisedError('type_mismatch', `${key} is a claim, not a record.`, action, { key })
 }
 

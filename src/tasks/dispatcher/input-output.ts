@@ -22,6 +22,10 @@ export interface EntryHandles {
   budget(key: string): BudgetEntry
 }
 
+export interface TransactionHandles extends EntryHandles {
+  run(key: string, type: string, operation: string, args: Fields): { readonly result: unknown }
+}
+
 interface RecordEntry {
   get(): {
     readonly exists: boolean
@@ -84,12 +88,15 @@ export type DispatcherOutput =
   /** Resumes after the write, or when it is no longer wanted. Throws `catching_up` as a conditional write does. */
   | TurnRequest
   /** Resumes after `ms` milliseconds. */
-  | { readonly kind: 'time'; readonly ms: number }
+  /** With `isUnattended`, no caller awaits the operation, and the wait must not keep the process alive. */
+  | { readonly kind: 'time'; readonly ms: number; readonly isUnattended?: boolean }
   /**
    * Resumes when this node has caught up with a live member, or after a short time if there is none. `absence` is a
    * counter that identifies the startup or process stall after which the node is catching up.
    */
   | { readonly kind: 'catch-up'; readonly absence: number }
+  /** Resumes when this node has the writes of a majority of the hosts. Throws if that takes longer than `timeoutMs`. */
+  | { readonly kind: 'majority'; readonly timeoutMs: number }
   /** Resumes when the host's `wake` is called for `waiter`, after `timeoutMs`, or when `signal` aborts. */
   | {
       readonly kind: 'wake'
@@ -139,6 +146,8 @@ export interface DispatcherHost<Tx extends EntryHandles> extends TaskIndexHost {
    * Returns the key of the flag that currently pauses effects with this task name, or undefined if they are not paused.
    */
   pauseOf(name: string): string | undefined
+  /** Reports whether this node is on the smaller side of a partition. See `peersForMajority`. */
+  isOutnumbered(): boolean
   /** Adds a task, or a schedule. */
   add(entry: TaskEntry, task: NewTask): boolean
   /** Adds a task for each run of the schedule that is due. */

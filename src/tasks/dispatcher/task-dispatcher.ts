@@ -21,6 +21,7 @@ import {
 } from '../task-transitions.ts'
 import { balanceCharges, reserveOnce } from './budget-charges.ts'
 import { addStep } from '../decisions.ts'
+import { needsMajority, outnumberedReason } from '../majority.ts'
 import { holderOf, phaseOf, unfinishedAttempt } from '../task-state.ts'
 import { rejectSecrets } from '../secret-detection.ts'
 import { TaskIndex, type Clocks, type ExpiredLease, type UntakenTasks } from '../task-index.ts'
@@ -31,7 +32,7 @@ import { waitFor } from './input-output.ts'
 import type {
   AttemptSpace,
   DispatcherHost,
-  EntryHandles,
+  TransactionHandles,
   DispatcherOperation,
   WritingSpace,
   AppliedTransaction,
@@ -90,7 +91,7 @@ const shortfallBackoffMs = 10_000
 type TakeOptions = Pick<NextOptions, 'leaseMs' | 'versions' | 'isRemote' | 'signal'>
 type TakeOperation = DispatcherOperation<TakenTask | undefined>
 
-interface Waiter<Tx extends EntryHandles> {
+interface Waiter<Tx extends TransactionHandles> {
   readonly space: WritingSpace<Tx>
   readonly names: readonly string[]
   readonly options: NextOptions
@@ -98,7 +99,7 @@ interface Waiter<Tx extends EntryHandles> {
   begun: TakeOperation | undefined
 }
 
-export class TaskDispatcher<Tx extends EntryHandles = EntryHandles> {
+export class TaskDispatcher<Tx extends TransactionHandles = TransactionHandles> {
   readonly index: TaskIndex
   readonly exclusive: ExclusiveTasks
   readonly rates: RateLimiter
@@ -295,7 +296,7 @@ export class TaskDispatcher<Tx extends EntryHandles = EntryHandles> {
     yield* waitFor({ kind: 'stored', write })
   }
 
-  /** Runs a transaction on behalf of an attempt. Retries with the same `request` id are applied only once. */
+  /** Runs a transaction on behalf of an attempt. It is skipped if the previous one had the same `request` id. */
   *write(
     space: AttemptSpace<Tx>,
     id: string,
@@ -353,9 +354,21 @@ export class TaskDispatcher<Tx extends EntryHandles = EntryHandles> {
     const { settings, attempts } = this.#host.read(key) ?? {}
     const running = attempts?.find((candidate) => candidate.id === attempt && candidate.end === undefined)
     if (running === undefined || settings?.effect !== undefined || settings?.exclusive === true) return
-    yield* waitFor({ kind: 'time', ms: renewAfter * running.leaseMs + reconnectMs })
+    yield* waitFor({ kind: 'time', ms: renewAfter * running.leaseMs + reconnectMs, isUnattended: true })
     yield* this.current()
     this.#markLost(key, running)
+  }
+
+  /**
+   * Marks an attempt as lost before its lease expires, and waits until that is stored. An exclusive task is left to the
+   * node that has its lock.
+   */
+  *endLease(key: string, id: string): DispatcherOperation<void> {
+    yield* this.current()
+    const attempt = this.#host.read(key)?.attempts.find((candidate) => candidate.id === id)
+    if (attempt === undefined || (attempt.node ?? this.#node) !== this.#node) return
+    const write = this.#lose(key, attempt)
+    if (write !== undefined) yield* waitFor({ kind: 'stored', write })
   }
 
   *release(id: string, from: string): DispatcherOperation<void> {
@@ -617,14 +630,17 @@ export class TaskDispatcher<Tx extends EntryHandles = EntryHandles> {
   }
 
   #postponeIfPaused(key: string): boolean {
-    const pause = this.#host.read(key)?.settings.effect && this.#host.pauseOf(taskName(key))
-    if (pause === undefined) return false
-    this.index.postpone(key, this.#clocks, `external effects are paused by the flag ${pause}`, pausedRetryMs)
+    const task = this.#host.read(key)
+    const pause = task?.settings.effect && this.#host.pauseOf(taskName(key))
+    if (pause === undefined && !(needsMajority(key, task) && this.#host.isOutnumbered())) return false
+    const reason = pause === undefined ? outnumberedReason : `external effects are paused by the flag ${pause}`
+    this.index.postpone(key, this.#clocks, reason, pausedRetryMs)
     return true
   }
 
   #postponeOrFail(key: string, error: unknown): TakeOperation | undefined {
-    if (!(error instanceof SkeinError) || isNodeWide(error)) return failed(error)
+    // An exhausted allowance concerns only this worker, and must not hold the task back from the others.
+    if (!(error instanceof SkeinError) || isNodeWide(error) || error.code === 'allowance_exceeded') return failed(error)
     // Postpone only this task, and let the other tasks proceed. The error is specific to the task: a conflict blocks
     // it, its budget is short, or its record cannot be written.
     this.#postpone(key, error)
@@ -645,8 +661,16 @@ export class TaskDispatcher<Tx extends EntryHandles = EntryHandles> {
     const isUnkeyedEffect = effect !== undefined && effect.idempotencyWindowMs === undefined
     const isUnprotected = (isUnkeyedEffect || isSystemTaskId(taken.id)) && exclusive !== true
     yield* waitFor({ kind: 'stored', write })
-    // The attempt sends no heartbeats during the two waits below, so limit each wait to a quarter of its lease.
+    // The attempt sends no heartbeats during the waits below, so limit each wait to a quarter of its lease.
     const timeoutMs = Math.min(replicationTimeoutMs, taken.leaseMs / 4)
+    if (needsMajority(key, before)) {
+      // Hosts count as alive for a while after a partition has begun, and again before their writes have arrived.
+      try {
+        yield* waitFor({ kind: 'majority', timeoutMs })
+      } catch {
+        return this.#requeue(key, taken.attempt, pausedRetryMs)
+      }
+    }
     if (isUnprotected) yield* waitFor({ kind: 'replicated', write, timeoutMs })
     for (let leftMs = timeoutMs; ; leftMs -= competitorPollMs) {
       yield* this.current()
@@ -667,13 +691,13 @@ export class TaskDispatcher<Tx extends EntryHandles = EntryHandles> {
    * Ends an attempt that was never handed to its worker, and returns the task to the queue. The attempt does not count
    * as a failure.
    */
-  #requeue(key: string, attempt: string): undefined {
+  #requeue(key: string, attempt: string, waitMs = 0): undefined {
     const recorded = this.#host.read(key)?.attempts.find(({ id }) => id === attempt)
     // Do not overwrite an outcome that is already recorded. The worker may have learned of the attempt by reading the
     // task's record, and ended it.
     if (recorded?.end !== undefined) return
     if (this.breakers.requeued(key, taskName(key))) this.index.refresh(taskName(key))
-    const end = [{ kind: 'later', at: this.#clocks.wallMs, waitMs: 0 }]
+    const end = [{ kind: 'later', at: this.#clocks.wallMs, waitMs }]
     if (recorded !== undefined)
       this.#host.space.atomically((tx) => openTaskEntry(tx, key).set({ attempts: { [attempt]: { end } } }))
   }
@@ -789,15 +813,20 @@ export class TaskDispatcher<Tx extends EntryHandles = EntryHandles> {
     try {
       const task = this.#host.read(key)
       const attempt = expired ?? (task && unfinishedAttempt(task))
-      const write = attempt && this.#host.space.atomically((tx) => loseAttempt(openTaskEntry(tx, key), attempt))
-      if (write?.result === true) {
-        if (this.#isExclusive(key)) this.#host.start(this.exclusive.free(key))
-        return this.#host.ended(key, 'lost')
-      }
+      if (attempt !== undefined && this.#lose(key, attempt) !== undefined) return
     } catch {
       // The disk is full, or a conflict blocks the task. Retry later.
     }
     this.index.changed(key, this.#clocks)
+  }
+
+  /** Returns undefined if the attempt has ended or sent a heartbeat in the meantime. */
+  #lose(key: string, attempt: ExpiredLease['attempt']): AppliedTransaction | undefined {
+    const write = this.#host.space.atomically((tx) => loseAttempt(openTaskEntry(tx, key), attempt))
+    if (!write.result) return undefined
+    if (this.#isExclusive(key)) this.#host.start(this.exclusive.free(key))
+    this.#host.ended(key, 'lost')
+    return write
   }
 
   get #clocks(): Clocks {

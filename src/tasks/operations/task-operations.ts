@@ -16,7 +16,7 @@ import {
   type Permission,
 } from '../../service/auth/authorize.ts'
 import { operation } from '../../service/operation.ts'
-import { workerRequirements, leaseMs, newTask, taskId as task, type NewTask } from '../task-spec.ts'
+import { coversSpend, workerRequirements, leaseMs, newTask, taskId as task, type NewTask } from '../task-spec.ts'
 import { attemptId as attempt, breaker, takenTaskSchema, type Outcome } from '../task-queue-interface.ts'
 import { authorship, basedOnVersions, paging } from '../../service/common-parameters.ts'
 import {
@@ -37,6 +37,7 @@ import { existingTasksOf } from './existing-tasks-lookup.ts'
 import { runInTransaction, type KeyedOperation } from '../../service/entries/client-transaction.ts'
 import { turnTokenOf } from '../../service/entries/request-turn.ts'
 import { defaultTimeoutMs } from '../../service/entries/write-concern.ts'
+import type { CommitGuard } from '../../service/entries/writes.ts'
 import type { RequestWork } from '../driver/attempt-writes.ts'
 import { keyedOperations } from '../../service/operations/entries.ts'
 import { isSystemTaskId, keyOfTask } from '../../base/reserved-keys.ts'
@@ -44,6 +45,7 @@ import { isSystemTaskId, keyOfTask } from '../../base/reserved-keys.ts'
 const codes: readonly ErrorCode[] = [
   'invalid_argument',
   'too_large',
+  'allowance_exceeded',
   'entry_held',
   'constraint_violation',
   'schema_violation',
@@ -317,10 +319,14 @@ export const taskOperations = [
     applies: ({ operations = [] }) => operations,
     async run(service, caller, { space, agent, task, attempt: attemptId, operations = [], basedOn, ...rest }) {
       for (const write of operations) requireWritePermission(caller, 'write', space, write)
-      const { spend } = rest.settings ?? {}
-      if (spend !== undefined)
-        requireWritePermission(caller, 'write', space, { key: spend.budget, type: 'budget', op: 'spend' })
       const tasks = tasksFor(service, caller, { space, agent }, 'work', [task])
+      const { spend } = rest.settings ?? {}
+      if (spend !== undefined) {
+        requireWritePermission(caller, 'write', space, { key: spend.budget, type: 'budget', op: 'spend' })
+        const recorded = (await tasks.get(task))?.spend
+        if (recorded !== undefined && !coversSpend(spend, recorded))
+          requirePermission(caller, 'admin', space, recorded.budget)
+      }
       const writes = operations.length === 0 && basedOn === undefined ? undefined : writesOf(caller, operations)
       await tasks.finish(task, attemptId, parseOutcome(rest), writes, { basedOn })
       return { finished: true, version: versionOfTask(service, space, task) }
@@ -348,13 +354,12 @@ export const taskOperations = [
     applies: ({ operations }) => operations,
     async run(service, caller, { space, agent, task, attempt: attemptId, operations, basedOn, request: name }) {
       for (const write of operations) requireWritePermission(caller, 'write', space, write)
-      await tasksFor(service, caller, { space, agent }, 'work', [task]).write(
-        task,
-        attemptId,
-        writesOf(caller, operations),
-        name,
-        { basedOn },
-      )
+      const tasks = tasksFor(service, caller, { space, agent }, 'work', [task])
+      const write = (guard?: CommitGuard): Promise<void> =>
+        tasks.write(task, attemptId, writesOf(caller, operations, guard), name, { basedOn })
+      // The task's record has only the latest id. That one outlasts its key, which the client libraries rely on.
+      if (name === undefined) await write()
+      else await service.writes.once(caller, agent, JSON.stringify([space, task, attemptId, name]), write)
       return { written: true, version: versionOfTask(service, space, task) }
     },
   }),
@@ -553,10 +558,11 @@ function versionOfTask(service: Service, space: string, id: string): string {
   return service.requireSpace(space).version(keyOfTask(id))
 }
 
-function writesOf(caller: Caller, operations: readonly KeyedOperation[]): RequestWork {
+function writesOf(caller: Caller, operations: readonly KeyedOperation[], guard?: CommitGuard): RequestWork {
   const stage = (tx: Transaction): unknown => runInTransaction(tx, operations)
   const token = turnTokenOf(caller, true)
-  return Object.assign(stage, { plan: { operations, token, timeoutMs: defaultTimeoutMs, stage: runInTransaction } })
+  const plan = { operations, token, timeoutMs: defaultTimeoutMs, stage: runInTransaction }
+  return Object.assign(stage, { plan, guard })
 }
 
 // Tracks the tasks that the worker on a connection is running, so that they are soon reassigned when it disconnects.

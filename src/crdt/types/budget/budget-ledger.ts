@@ -10,8 +10,10 @@
  * - `['p']`: the refill schedule. Each period then has its own entry (budgets/driver/budget-periods.ts).
  * - `['r', origin]`: the running total that the origin has reimbursed. Its account also counts this amount as granted.
  * - `['v', origin]`: the ids of the origin's reservations that a reclaim has released.
+ * - `['o', id]`: marks an open reservation. If true, it belongs to the agent that wrote the cell, otherwise to a task.
  * - `['c']`: null while a node is about to reclaim. Afterwards the record of what it reclaimed, or false if nothing.
  */
+import { systemAgent } from '../../../base/reserved-keys.ts'
 import { toHex } from '../../../base/encoding/bytes.ts'
 import { SkeinError } from '../../../base/errors.ts'
 import { isFields, isNonNegativeInteger, asList, type Value } from '../../../base/encoding/value.ts'
@@ -130,6 +132,7 @@ export const nothingCarried: CarriedTotals = { ...zeroTotals, born: 0 }
 export const accountPath = (origin: OriginId): Path => pathOf(['s', originToBytes(origin)])
 export const transferPath = (from: OriginId, to: OriginId): Path =>
   pathOf(['t', originToBytes(from), originToBytes(to)])
+export const reserverPath = (id: string): Path => pathOf(['o', id])
 export const reimbursedPath = (origin: OriginId): Path => pathOf(['r', originToBytes(origin)])
 export const initialGrantPath = (origin: OriginId): Path => pathOf(['g', originToBytes(origin)])
 export const takeoverPath = (origin: OriginId): Path => pathOf(['x', originToBytes(origin)])
@@ -181,6 +184,14 @@ function decodeAccount(value: Value | undefined, seq: number): Account | undefin
   const reservations = new Reservations()
   for (const [id, amount] of Object.entries(held)) if (isNonNegativeInteger(amount)) reservations.hold(id, amount)
   return { born, next, granted, revoked, spent, held: reservations, seq }
+}
+
+/** Returns the total that a cell shows as spent, less what it shows as reimbursed. */
+export function spentIn({ path, value }: { readonly path: Path; readonly value: Uint8Array | undefined }): number {
+  const [kind] = asList(valueOfPath(path))
+  const content = value && valueOf({ value })
+  if (kind === 's') return decodeAccount(content, 0)?.spent ?? 0
+  return kind === 'r' && isNonNegativeInteger(content) ? -content : 0
 }
 
 export function encodeTakeover({ to, seq, since, born, next, granted, revoked, spent, carried }: Takeover): Value {
@@ -475,4 +486,20 @@ export function reservationEnd(id: string): number {
  */
 export function rightsOf(cells: Cells, origin: OriginId): number {
   return Number(sumsOf(decodeLedger(cells)).rights.get(origin) ?? 0n)
+}
+
+/** Returns the agent to which an open reservation belongs: Skein for that of a task, and undefined if 0.8 has made it. */
+export function reserverIn(cells: Cells, id: string): string | undefined {
+  const [marker] = cells.get(reserverPath(id))
+  return marker && (valueOf(marker) === true ? marker.agent : systemAgent)
+}
+
+/** Returns the open reservations that an agent has made, each with the origin that may close it. */
+export function reservationsBy(cells: Cells, agent: string): { readonly id: string; readonly origin: OriginId }[] {
+  const ledger = decodeLedger(cells)
+  return [...ledger.accounts].flatMap(([origin, account]) =>
+    [...ownReservations(ledger, origin, account).keys()]
+      .filter((id) => reserverIn(cells, id) === agent)
+      .map((id) => ({ id, origin })),
+  )
 }

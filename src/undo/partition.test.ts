@@ -1,0 +1,174 @@
+/** The lines of the rule that concern concurrent writes and absent hosts. */
+import { cluster } from '@skein/testing/cluster'
+import { expect, onTestFinished, test } from 'vitest'
+import { nextMillisecond } from '../../test/support/next-millisecond.ts'
+import { encodeValue } from '../base/encoding/encode-value.ts'
+import { pathOf } from '../crdt/cell-model-and-merge.ts'
+import { cellKey } from '../crdt/change-set.ts'
+import { log } from '../crdt/types/log.ts'
+import { changeOf } from '../node/api/transaction.ts'
+import type { SpaceHandle, AgentUndoOptions, UndoReport } from '../index.ts'
+
+type Write = (left: SpaceHandle, right: SpaceHandle) => unknown
+
+async function incident(prepare: Write) {
+  const fleet = await cluster(2, { node: { durability: 'memory' } })
+  onTestFinished(() => fleet.close())
+  const [left, right] = [fleet.nodes[0].space('s'), fleet.nodes[1].space('s')] as [SpaceHandle, SpaceHandle]
+  await prepare(left, right)
+  await fleet.converged()
+  await nextMillisecond()
+  const since = Date.now()
+  /** Each write is newer than the one before. */
+  async function apart(...writes: readonly Write[]): Promise<void> {
+    await fleet.converged()
+    await fleet.partition([0], [1], { mode: 'reset' })
+    for (const write of writes) {
+      await write(left, right)
+      await nextMillisecond()
+    }
+    await fleet.heal()
+    await fleet.awaitFullMesh()
+    await fleet.converged()
+  }
+  const undo = (space: SpaceHandle, options: Partial<AgentUndoOptions> = {}): Promise<UndoReport> =>
+    space.undo({ by: 'rogue', since, ...options })
+  return { fleet, left, right, apart, undo }
+}
+
+const rogue = (space: SpaceHandle): SpaceHandle => space.as({ agent: 'rogue' })
+
+test('a concurrent value is uncovered, and a displaced or hidden one is listed', async () => {
+  const keys = ['uncovered', 'displaced', 'hidden', 'picked']
+  const { fleet, left, apart, undo } = await incident((space) => keys.map((key) => space.record(key).set({ a: 'old' })))
+  await apart(
+    (space) => [space.record('displaced').set({ a: 'left' }), rogue(space).record('hidden').set({ a: 'BAD' })],
+    (_, space) => keys.map((key) => space.record(key).set({ a: 'right' })),
+    (space) => ['uncovered', 'displaced', 'picked'].map((key) => rogue(space).record(key).set({ a: 'BAD' })),
+  )
+  const { conflicts } = fleet.nodes[0]
+  const picked = (await Array.fromAsync(conflicts.list())).find((conflict) => conflict.keys.includes('picked'))
+  await conflicts.resolve(picked?.id ?? '', {
+    revision: picked?.revision ?? '',
+    choice: { kind: 'pick', side: 'rogue' },
+  })
+  const { review } = await undo(left)
+  expect(keys.map((key) => left.record(key).get().value)).toEqual(keys.map(() => ({ a: 'right' })))
+  expect(review.toSorted((a, b) => a.key.localeCompare(b.key))).toMatchObject([
+    { key: 'displaced', cause: 'rival', before: 'left' },
+    { key: 'hidden', cause: 'conflict' },
+  ])
+  expect(left.read('uncovered')?.conflicts).toBeUndefined()
+})
+
+test('[UN3] undos on both sides of a partition are incomplete, and the next corrects or lists what both reversed', async () => {
+  const { left, apart, undo } = await incident((space) => {
+    space.record('account').set({ n: 100 })
+    space.text('text').append('seven days')
+  })
+  rogue(left).counter('counter').incr(1_000)
+  rogue(left).text('text').replace('seven', 'no')
+  await rogue(left)
+    .record('account')
+    .update(() => ({ n: 5_000 }))
+  const options = { amounts: ['n'], timeoutMs: 100 }
+  await apart(
+    async (space) => expect(await undo(space, options)).toMatchObject({ complete: false, absent: ['node-1'] }),
+    async (_, space) =>
+      expect((await undo(space, options)).review).toMatchObject([{ key: 'text', cause: 'postponed' }]),
+  )
+  expect(await undo(left, { amounts: ['n'] })).toMatchObject({
+    complete: true,
+    review: [{ key: 'account', cause: 'conflict' }],
+  })
+  expect(['counter', 'text', 'account'].map((key) => left.read(key)?.value)).toEqual([0, 'seven days', { n: 100 }])
+})
+
+test('a number that both sides undid is listed, and corrected once it is combined, although it is not named', async () => {
+  const { fleet, left, apart, undo } = await incident((space) => space.record('account').set({ n: 100 }))
+  await rogue(left)
+    .record('account')
+    .update(() => ({ n: 5_000 }))
+  await apart(
+    (space) => undo(space, { timeoutMs: 100 }),
+    (_, space) => undo(space, { timeoutMs: 100 }),
+  )
+  expect((await undo(left)).review).toMatchObject([{ key: 'account', cause: 'conflict' }])
+  const { conflicts } = fleet.nodes[0]
+  for await (const { id, revision } of conflicts.list())
+    await conflicts.resolve(id, { revision, choice: { kind: 'combine', fields: ['n'] } })
+  for (let run = 0; run < 2; run++) {
+    expect(await undo(left)).toMatchObject({ complete: true, review: [] })
+    expect(left.record('account').get().value).toEqual({ n: 100 })
+  }
+})
+
+test('an amount that one side of a race has undone is not undone on the other side too', async () => {
+  const { fleet, left, apart, undo } = await incident((space) => space.record('account').set({ n: 100 }))
+  await rogue(left)
+    .record('account')
+    .update(() => ({ n: 5_000 }))
+  await apart(
+    (space) => undo(space, { amounts: ['n'], timeoutMs: 100 }),
+    (_, space) => space.record('account').update(() => ({ n: 5_007 })),
+  )
+  expect((await undo(left, { amounts: ['n'] })).review).toMatchObject([{ key: 'account', cause: 'conflict' }])
+  const { conflicts } = fleet.nodes[0]
+  for await (const { id, revision } of conflicts.list())
+    await conflicts.resolve(id, { revision, choice: { kind: 'combine', fields: ['n'] } })
+  expect(left.record('account').get().value).toEqual({ n: 107 })
+  expect(await undo(left, { amounts: ['n'] })).toMatchObject({ changes: [], review: [] })
+})
+
+test('a counter is listed if its deletion raced an increment, on whichever node', async () => {
+  const { left, right, apart, undo } = await incident((_, space) => space.counter('c').incr(5))
+  await apart(
+    (space) => rogue(space).delete('c'),
+    (_, space) => space.counter('c').incr(2),
+  )
+  for (const space of [left, right]) {
+    expect((await undo(space)).review).toMatchObject([{ key: 'c', cause: 'deleted_counter' }])
+    expect(space.read('c')?.value).toBe(7)
+  }
+})
+
+test('a restored amount is not subtracted on a node where the deletion found nothing to remove', async () => {
+  const { right, apart, undo } = await incident((space) => space.record('account').set({ n: 100 }))
+  await apart(
+    (_, space) => space.record('account').set({ n: 100.5 }),
+    async (space) => {
+      rogue(space).delete('account')
+      await undo(space, { timeoutMs: 100 })
+      await space.record('account').update(() => ({ n: 102 }))
+    },
+  )
+  await undo(right, { amounts: ['n'] })
+  expect(right.record('account').get().value).toEqual({ n: 102 })
+})
+
+test('nodes agree on an amount, whichever of a deletion and a concurrent write they applied first', async () => {
+  const { left, right, apart, undo } = await incident((space) => space.record('account').set({ n: 100 }))
+  await apart(
+    (_, space) => space.record('account').update(() => ({ n: 101 })),
+    async (space) => {
+      rogue(space).delete('account')
+      rogue(space).record('account').set({ n: 5_000 })
+      await space.record('account').update(() => ({ n: 5_006 }))
+    },
+  )
+  for (const space of [left, right])
+    expect((await undo(space, { amounts: ['n'], dryRun: true })).changes).toMatchObject([{ from: 5_006, to: 106 }])
+})
+
+test('both items come back if two nodes appended to a log at the same time', async () => {
+  const { left, apart, undo } = await incident(() => undefined)
+  // Equal times give both items one cell.
+  const append = (space: SpaceHandle, item: string): unknown =>
+    space.atomically((tx) =>
+      changeOf(tx).repair(space.entry('log'), cellKey(log.id, pathOf([2 ** 51, 0])), [], encodeValue(item), 0),
+    )
+  await apart((a, b) => [append(a, 'left'), append(b, 'right')])
+  rogue(left).delete('log')
+  expect(await undo(left)).toMatchObject({ complete: true, review: [] })
+  expect(left.log<string>('log').get().value.toSorted()).toEqual(['left', 'right'])
+})
