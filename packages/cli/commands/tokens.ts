@@ -113,7 +113,9 @@ export const tokenCommands: readonly Command[] = [
         return { data, text: `Revoked ${what}, but not everywhere. ${pending}\n${advice}`, ...hint, ok: false }
       }
       const ended = `Its tokens, task leases, claims and reservations have ended.\nA program that needs no token, as under the node's own account, must be stopped by hand.\nTo let it work again, give it a new token, as with \`${programName} key agent new\`.`
-      return { data, text: `Revoked ${what} on all hosts.${tokenId === undefined ? ` ${ended}` : ''}`, ...hint }
+      // The ids of signed tokens are known only to their issuer.
+      const unchecked = `All hosts now reject the id ${tokenId}. Whether a token has this id was not checked: to be sure of stopping an agent, revoke it by name.`
+      return { data, text: tokenId === undefined ? `Revoked ${what} on all hosts. ${ended}` : unchecked, ...hint }
     },
   },
 ]
