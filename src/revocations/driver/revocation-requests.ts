@@ -90,7 +90,7 @@ export class RevocationRequests implements NodeHooks {
       this.#mayHaveRequests = false
       try {
         await sleep(failures === 0 ? 0 : Math.min(500 * 2 ** failures, maxRetryMs), undefined, { signal, ref: false })
-        await this.#carryOut(signal)
+        await this.#execute(signal)
         failures = 0
       } catch {
         // The request stays, so the revoking node reports this one as unconfirmed.
@@ -101,7 +101,7 @@ export class RevocationRequests implements NodeHooks {
     this.#isServing = false
   }
 
-  async #carryOut(signal: AbortSignal): Promise<void> {
+  async #execute(signal: AbortSignal): Promise<void> {
     const node = this.#node
     const space = node.replica.find(revocationSpace)
     if (space === undefined) return
