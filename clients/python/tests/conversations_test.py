@@ -33,6 +33,10 @@ def entries_of(space, prefix: str):
     return {entry.key: entry.value for entry in space.entries(prefix)}
 
 
+def clock_at(ms: int):
+    return patch("time.time_ns", lambda: ms * 1_000_000)
+
+
 class Logs(unittest.TestCase):
     def setUp(self) -> None:
         self.space = new_space()
@@ -45,7 +49,7 @@ class Logs(unittest.TestCase):
             written, read = new_space(), new_space()
             log = Log(written, *example["names"])
             for call in example["appended"]:
-                with patch("time.time_ns", lambda at_ms=call["atMs"]: at_ms * 1_000_000):
+                with clock_at(call["atMs"]):
                     log.append(call["items"], once=call["once"])
             self.assertEqual(entries_of(written, "log"), example["entries"])
             for key, value in example["entries"].items():
@@ -63,7 +67,7 @@ class Logs(unittest.TestCase):
 
     def test_an_answer_follows_its_question_despite_clock_skew(self) -> None:
         self.log.append(["question"])
-        with patch("time.time_ns", lambda: 0):
+        with clock_at(0):
             Log(self.space, "order/9").append(["answer"])
         self.assertEqual(self.log.last(), ["question", "answer"])
 
@@ -86,11 +90,15 @@ class Logs(unittest.TestCase):
         self.assertEqual(self.log.last(), ["a", "b"])
 
     def test_two_concurrent_writers_lose_nothing_and_leave_a_fork(self) -> None:
-        self.log.append(["question"])
         other = Log(self.space, "order/9")
+        # Writers that have not seen each other are ordered by their clocks, and at random within a millisecond.
+        with clock_at(1_000):
+            self.log.append(["question"])
         other.last()
-        self.log.append(["a", "b"])
-        other.append(["c", "d"])
+        with clock_at(2_000):
+            self.log.append(["a", "b"])
+        with clock_at(3_000):
+            other.append(["c", "d"])
         Log(self.space, "order/9").append(["e"])
         self.assertEqual(self.log.last(), ["question", "a", "b", "c", "d", "e"])
         self.assertEqual([fork.items for fork in self.log.forks()], [["c", "d"]])
