@@ -1,6 +1,7 @@
 /**
  * The transactions and the jobs of an endurance run, in a space that lasts. Every agent makes transfers that read their
  * accounts. So does one job of `skein run` after another, which joins any host, whatever fault that host is in.
+ * A policy combines the transfers that raced, and must say why wherever it leaves an account wrong.
  */
 import { spawn } from 'node:child_process'
 import { once } from 'node:events'
@@ -9,7 +10,8 @@ import { join } from 'node:path'
 import { setTimeout as sleep } from 'node:timers/promises'
 import { connect } from '../../packages/client/index.ts'
 import type { Prng } from '../../src/base/prng.ts'
-import { bankOf, checkBooks, hasWrites } from './books.ts'
+import { defineSpace, type Conflict } from '../../src/index.ts'
+import { bankOf, bankPrefix, checkBooks, hasWrites } from './books.ts'
 import { stackOf } from './campaign.ts'
 import { isOk, of, operationsOf } from './checks/operations.ts'
 import { Findings } from './findings.ts'
@@ -17,9 +19,16 @@ import { convergenceTimeoutMs, type Fleet } from './fleet.ts'
 import { History } from './history.ts'
 import { healthyTimeoutMs } from './http.ts'
 import type { Operator } from './operator.ts'
-import { Teller } from './teller.ts'
+import { openingBalance, Teller } from './teller.ts'
 
 const space = 'bank'
+const definition = defineSpace({
+  version: 1,
+  lastWriteWins: ['stamp'],
+  policies: [
+    { name: 'balances', resolution: 'combine', fields: ['amount'], prefix: bankPrefix, opening: openingBalance },
+  ],
+})
 /** The maximum pause of an agent, and between two jobs. */
 const maxPauseMs = 20_000
 const transfersPerJob = 3
@@ -51,7 +60,12 @@ export class Bank {
 
   async start(): Promise<void> {
     const { cluster, connections } = this.#fleet
-    await cluster.member(0).handle.space(space).flag('open').enable().reached({ timeoutMs: convergenceTimeoutMs })
+    await cluster
+      .member(0)
+      .handle.space(space, definition)
+      .flag('open')
+      .enable()
+      .reached({ timeoutMs: convergenceTimeoutMs })
     const agents = connections.map((connection, at) => {
       const teller = new Teller(connection.settings.name, connection, this.#history, this.#random.fork(at))
       return this.#repeat(() => this.#transfer(teller))
@@ -64,13 +78,15 @@ export class Bank {
     await this.#lanes
   }
 
-  /** Call it once all callers of the fleet have stopped. */
+  /** Call it once all callers of the fleet have stopped, and the policy has had time to act. */
   async judge(): Promise<void> {
     const { findings } = this
     const transactions = of(operationsOf(this.#history.events), 'transact').map((op) =>
       isOk(op) && this.#failedJobs.has(op.client) ? { ...op, outcome: 'info' as const, reason: 'job failed' } : op,
     )
-    await checkBooks(this.#fleet.cluster, space, transactions, findings)
+    await checkBooks(this.#fleet.cluster, space, transactions, findings, refusalOf)
+    const closed = this.#fleet.cluster.member(0).handle.conflicts.list({ space, state: 'closed' })
+    findings.count('accounts: closed conflicts', (await Array.fromAsync(closed)).length)
     const writers = new Set(transactions.filter((op) => isOk(op) && hasWrites(op)).map(({ client }) => client))
     const jobs = [...writers].filter((name) => name.startsWith('job-')).length
     const spared = this.#jobs - (findings.stats['jobs that ended with SIGKILL'] ?? 0)
@@ -126,4 +142,9 @@ export class Bank {
     const teller = new Teller(name, { client, place }, this.#history, this.#random)
     for (let count = 0; count < transfersPerJob; count++) await this.#transfer(teller)
   }
+}
+
+/** Leaves out the account and the agents, so that equal reasons are counted together. */
+function refusalOf({ disputedKey, policyRefusal }: Conflict, key: string): string | undefined {
+  return disputedKey === key ? policyRefusal?.replaceAll(/(bank|agent|job)-[\w/]+/g, '$1') : undefined
 }

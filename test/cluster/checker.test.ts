@@ -7,7 +7,7 @@ import { expect, test } from 'vitest'
 import { alterations } from './alterations.ts'
 import { check, type Verdict } from './checker.ts'
 import type { Call } from './checks/entry-model.ts'
-import { resources, type Sample, type Usage } from './checks/resources.ts'
+import { diskUsage, leaks, type Sample, type Usage } from './checks/resources.ts'
 import { guarantees } from './guarantees.ts'
 import type {
   CardChoice,
@@ -703,27 +703,26 @@ test('finds a task that is lost, unfinished, rejected, or done with a result tha
 test('finds memory and disk that do not follow the data', () => {
   const megabyte = 1e6
   const limits = { cacheBytes: 8 * megabyte, retentionBytes: megabyte }
+  const atRest = 6
   const idle: Usage = { node: 0, run: 1, retainedBytes: 0, peakBytes: 0, documentBytes: 0, diskBytes: 0 }
   const over = (usage: (round: number) => Partial<Usage>, data?: (round: number) => Partial<Sample>): string[] => {
-    const samples = [0, 1, 2, 3, 4, 5].map((round) => ({
+    const after = (round: number): Sample => ({
       spaces: 1,
       records: 0,
       liveBytes: 0,
       ...data?.(round),
       nodes: [{ ...idle, ...usage(round) }],
-    }))
-    return [...new Set(resources(samples, limits, 0).map((anomaly) => anomaly.check))]
+    })
+    const rounds = [0, 1, 2, 3, 4, 5].map(after)
+    const found = [...diskUsage(rounds, limits), ...leaks(rounds, after(atRest), limits)]
+    return [...new Set(found.map((anomaly) => anomaly.check))]
   }
-  const growing = (round: number): Partial<Usage> => ({ retainedBytes: round * 4 * megabyte })
+  const growing = (round: number): Partial<Usage> => ({ retainedBytes: round * 3 * megabyte })
   expect(over(growing)).toEqual(['memory'])
-  expect(over(growing, (round) => ({ records: round * 20_000 }))).toEqual([])
-  expect(over((round) => ({ retainedBytes: round === 5 ? 50 * megabyte : 0 }))).toEqual([])
-  const restarted = (round: number): Partial<Usage> => ({ run: round < 2 ? 1 : 2 })
-  const warming = (round: number): Partial<Usage> => ({ retainedBytes: (round === 2 ? 60 : 80) * megabyte })
-  expect(over((round) => ({ ...restarted(round), ...warming(round) }))).toEqual([])
-  expect(over((round) => ({ ...restarted(round), retainedBytes: round * 5 * megabyte }))).toEqual(['memory'])
-  const peak = (): Partial<Usage> => ({ peakBytes: 400 * megabyte })
-  expect([over(peak), over(peak, () => ({ records: 1e6 }))]).toEqual([['memory'], []])
+  expect(over(growing, (round) => ({ records: round * 15_000 }))).toEqual([])
+  expect(over((round) => (round === atRest ? {} : growing(round)))).toEqual([])
+  expect(over((round) => ({ retainedBytes: (round < 2 ? 60 : 80) * megabyte }))).toEqual([])
+  expect(over((round) => ({ run: round < 4 ? 1 : 2, ...growing(round) }))).toEqual([])
   const disk = (): Partial<Usage> => ({ diskBytes: 70 * megabyte })
   expect([over(disk), over(disk, () => ({ liveBytes: 20 * megabyte }))]).toEqual([['disk'], []])
 })

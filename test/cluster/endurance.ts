@@ -6,6 +6,7 @@
 import { appendFileSync, mkdirSync, rmSync } from 'node:fs'
 import { loadavg } from 'node:os'
 import { dirname, join } from 'node:path'
+import { setTimeout as sleep } from 'node:timers/promises'
 import { projectWithSkein } from '../../scripts/release/npm.ts'
 import { prng, type Prng } from '../../src/base/prng.ts'
 import { Past } from './aged.ts'
@@ -13,7 +14,7 @@ import { Bank } from './bank.ts'
 import { faultsOf, stackOf, type Campaign } from './campaign.ts'
 import type { Judgement } from './checker.ts'
 import type { Anomaly } from './checks/operations.ts'
-import { inMegabytes, resources, type NodeLimits, type Sample } from './checks/resources.ts'
+import { diskUsage, inMegabytes, leaks, type NodeLimits, type Sample } from './checks/resources.ts'
 import { Fleet, type FleetSettings } from './fleet.ts'
 import { judgeFile } from './judge-file.ts'
 import { LastingSpace, mcpHosts } from './lasting.ts'
@@ -48,6 +49,8 @@ const maxFaultsMs = 100_000
 const minRounds = 3
 /** It is never restarted, because that would hide a leak. */
 const survivor = 0
+/** A node keeps its responses for a minute, in case a caller repeats a request. */
+const restMs = 65_000
 const clockShare = 0.3
 /** In rounds. */
 const replaceEvery = 2
@@ -55,7 +58,7 @@ const overfillEvery = 5
 
 export async function endure(settings: EnduranceSettings): Promise<void> {
   const random = prng(settings.seed)
-  // The memory rule is that of the installed package. A bug can be injected only into the sources.
+  // Memory is measured on the installed package. A bug can be injected only into the sources.
   const program = settings.alteration === undefined ? await installPackage(settings) : currentProgram
   const fleet = await Fleet.open(settings, random.fork(0), {
     hasAdjustableClocks: true,
@@ -90,6 +93,7 @@ class Endurance {
   /** For each round, whether its faults set clocks. */
   readonly #withClocks: boolean[] = []
   #hasLastingAnomaly = false
+  #peakBytes = 0
 
   constructor(settings: EnduranceSettings, fleet: Fleet, random: Prng) {
     this.#settings = settings
@@ -104,17 +108,18 @@ class Endurance {
   async run(): Promise<void> {
     const [fleet, lasting, bank, past] = [this.#fleet, this.#lasting, this.#bank, this.#past]
     const problems: string[] = []
-    let emptyBytes = 0
+    const leaked: Anomaly[] = []
     try {
       await fleet.start(this.#random.fork(3), () => this.#age())
       const memories = await Promise.all(fleet.cluster.members.map((member) => member.measureMemory()))
-      emptyBytes = Math.min(...memories.map(({ peakBytes }) => peakBytes))
+      const emptyBytes = Math.min(...memories.map(({ peakBytes }) => peakBytes))
       this.#settings.log(`${this.#time} the nodes are up, and the smallest has ${inMegabytes(emptyBytes)} MB resident`)
       await lasting.start()
       await bank.start()
       await this.#runRounds()
       await bank.stop()
       await lasting.finish()
+      leaked.push(...leaks(this.#samples, await this.#rest(), limits))
       await bank.judge()
       await past?.judge()
     } catch (error) {
@@ -129,9 +134,14 @@ class Endurance {
     if (past !== undefined) this.#report('the past', past.findings, {})
     this.#report('the bank', bank.findings, {})
     this.#report(`all ${this.#samples.length} rounds`, await judgeFile(lasting.history, lasting.expectations), {
-      anomalies: resources(this.#samples, limits, this.#settings.alteration === undefined ? 0 : emptyBytes),
+      anomalies: [...diskUsage(this.#samples, limits), ...leaked],
       problems: [...problems, ...lasting.problems, ...this.#operator.problems, ...fleet.cluster.crashes],
-      stats: { ...this.#operator.stats, ...fleet.stats, rounds: this.#samples.length },
+      stats: {
+        ...this.#operator.stats,
+        ...fleet.stats,
+        rounds: this.#samples.length,
+        'peak MB resident': Math.round(this.#peakBytes / 1e6),
+      },
     })
   }
 
@@ -139,6 +149,21 @@ class Endurance {
   async #age(): Promise<void> {
     await this.#past?.live(this.#settings.seed)
     await this.#past?.judge()
+  }
+
+  /** Measures the fleet once it has had no calls for a while. */
+  async #rest(): Promise<Sample> {
+    await sleep(restMs)
+    return this.#measure('at rest')
+  }
+
+  async #measure(label: string): Promise<Sample> {
+    const { cluster } = this.#fleet
+    const usage = await sample(cluster, cluster.member(1))
+    this.#peakBytes = Math.max(this.#peakBytes, ...usage.nodes.map(({ peakBytes }) => peakBytes))
+    appendFileSync(join(this.#settings.home, 'usage.jsonl'), `${JSON.stringify(usage)}\n`)
+    this.#settings.log(`${this.#time} ${label}: ${describeSample(usage)}`)
+    return usage
   }
 
   async #runRounds(): Promise<void> {
@@ -193,10 +218,7 @@ class Endurance {
     await round.finish()
     await round.close()
     this.#open.delete(round)
-    const usage = await sample(cluster, cluster.member(1))
-    this.#samples.push(usage)
-    appendFileSync(join(this.#settings.home, 'usage.jsonl'), `${JSON.stringify(usage)}\n`)
-    this.#settings.log(`${this.#time} round ${number}: ${describeSample(usage)}`)
+    this.#samples.push(await this.#measure(`round ${number}`))
     await cluster.member(0).handle.call('deleteSpace', { space: round.history.space })
     // A node keeps the timestamps of a clock that was ahead until real time has caught up.
     const withClocks = this.#withClocks.slice(-2).includes(true)

@@ -76,7 +76,7 @@ export const guarantees = {
 const enduranceChecks = {
   task: 'An acknowledged task ends as escalated, or as done with a result that a worker reported.',
   members: 'After the faults, every roster has the present hosts, and none that has left or was removed.',
-  memory: 'A node stays within the memory rule, and what it retains grows only with its data and its caches.',
+  memory: 'What a node retains at rest grows only with its data and its caches.',
   disk: 'A data directory has no more than the live data and its logs.',
 } as const
 

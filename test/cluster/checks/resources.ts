@@ -1,7 +1,7 @@
-/** Checks that memory and disk follow the data, by the rules of thumb in docs/reference/operations.md. */
+/** Checks that retained memory and disk follow the data, by the rules of thumb in docs/reference/operations.md. */
 import type { Anomaly } from './operations.ts'
 
-/** One node after a round. */
+/** One node, after a garbage collection. */
 export interface Usage {
   readonly node: number
   /** How many times it had been started. */
@@ -13,7 +13,7 @@ export interface Usage {
   readonly diskBytes: number
 }
 
-/** The fleet after a round. */
+/** The fleet after a round, or at rest. */
 export interface Sample {
   readonly spaces: number
   /** Entries, the items of logs and sets, conflicts and tasks. */
@@ -29,8 +29,6 @@ export interface NodeLimits {
 }
 
 const megabyte = 1e6
-const ruleEmptyBytes = 110 * megabyte
-const rulePeakBytes = 335 * megabyte
 const bytesPerRecord = 200
 const bytesPerSpace = 30_000
 /** A log may be this much longer while a peer is unreachable, and a store does not shrink at once afterwards. */
@@ -39,52 +37,44 @@ const writeAheadBytes = 50 * 2 ** 20
 
 export const inMegabytes = (bytes: number): string => (bytes / megabyte).toFixed(1)
 
-/** What the memory rule allows for the data. */
-function dataBytes({ records, spaces }: Sample, { documentBytes }: Usage): number {
-  return records * bytesPerRecord + spaces * bytesPerSpace + documentBytes
+/** What a node retains beyond that which the memory rule allows for its data. */
+function unexplainedBytes({ records, spaces }: Sample, { retainedBytes, documentBytes }: Usage): number {
+  return retainedBytes - records * bytesPerRecord - spaces * bytesPerSpace - documentBytes
 }
 
-/** A node that runs from its sources is larger than the rule says. `emptyBytes` is its size before the work, or else 0. */
-export function resources(samples: readonly Sample[], limits: NodeLimits, emptyBytes: number): Anomaly[] {
-  const found: Anomaly[] = []
-  const baseBytes = rulePeakBytes + Math.max(0, emptyBytes - ruleEmptyBytes)
-  for (const [at, sample] of samples.entries()) {
-    const soFar = samples.slice(0, at + 1)
-    const logBytes = sample.spaces * retentionFactor * limits.retentionBytes
-    const maxDiskBytes = Math.max(...soFar.map(({ liveBytes }) => liveBytes)) + logBytes + writeAheadBytes
-    for (const usage of sample.nodes) {
-      const report = (check: 'memory' | 'disk', bytes: number, maxBytes: number): void => {
-        const message = `node ${usage.node} has used ${inMegabytes(bytes)} MB after round ${at + 1}; expected at most ${inMegabytes(maxBytes)}`
-        if (bytes > maxBytes) found.push({ check, message, evidence: [] })
-      }
-      report('memory', usage.peakBytes, baseBytes + Math.max(...soFar.map((each) => dataBytes(each, usage))))
-      report('disk', usage.diskBytes, maxDiskBytes)
-    }
-  }
-  return [...found, ...leaks(samples, limits)]
+/** `rounds` has a sample for each round. */
+export function diskUsage(rounds: readonly Sample[], { retentionBytes }: NodeLimits): Anomaly[] {
+  return rounds.flatMap(({ spaces, nodes }, at) => {
+    const mostLiveBytes = Math.max(...rounds.slice(0, at + 1).map(({ liveBytes }) => liveBytes))
+    const maxBytes = mostLiveBytes + spaces * retentionFactor * retentionBytes + writeAheadBytes
+    return nodes
+      .filter(({ diskBytes }) => diskBytes > maxBytes)
+      .map(({ node, diskBytes }) => {
+        const message = `node ${node} has used ${inMegabytes(diskBytes)} MB after round ${at + 1}; expected at most ${inMegabytes(maxBytes)}`
+        return { check: 'disk', message, evidence: [] }
+      })
+  })
 }
 
 /**
- * The rule leaves so much room for peaks that a leak could hide in it for hours. It has no term for time, so a process
- * that has warmed up may retain more only for further data, and for its cache. The first third of its samples is the
- * warm-up, and the growth must last through the last third. A process that was restarted during a round may be only
- * seconds old at its end, so its samples begin with the next.
+ * Judges the processes that lasted for the whole run. The first half of the rounds is their warm-up. At rest, they may
+ * retain more than they did then only for further data, and for their cache. The peak is not judged, because it depends
+ * on when V8 collects.
  */
-function leaks(samples: readonly Sample[], { cacheBytes }: NodeLimits): Anomaly[] {
-  const found: Anomaly[] = []
-  const all = samples.flatMap((sample, at) => {
-    const runBefore = (node: number): number => samples[at - 1]?.nodes.find((each) => each.node === node)?.run ?? 1
-    return sample.nodes.filter(({ node, run }) => run === runBefore(node)).map((usage) => ({ sample, usage }))
+export function leaks(rounds: readonly Sample[], atRest: Sample, { cacheBytes }: NodeLimits): Anomaly[] {
+  return atRest.nodes.flatMap((last) => {
+    const life = rounds.flatMap((sample) =>
+      sample.nodes
+        .filter(({ node, run }) => node === last.node && run === last.run)
+        .map((usage) => ({ sample, usage })),
+    )
+    if (life.length < rounds.length) return []
+    const warmUp = life.slice(0, Math.ceil(life.length / 2))
+    const warmBytes = Math.max(...warmUp.map(({ sample, usage }) => unexplainedBytes(sample, usage)))
+    const growthBytes = unexplainedBytes(atRest, last) - warmBytes
+    if (growthBytes <= cacheBytes) return []
+    const series = [...life.map(({ usage }) => usage), last].map(({ retainedBytes }) => inMegabytes(retainedBytes))
+    const message = `node ${last.node} retains ${inMegabytes(growthBytes)} MB more than its data explains, and its cache has ${inMegabytes(cacheBytes)}: ${series.join(', ')}`
+    return [{ check: 'memory', message, evidence: [] }]
   })
-  for (const [name, life] of Map.groupBy(all, ({ usage }) => `node ${usage.node}, in run ${usage.run},`)) {
-    const third = Math.floor(life.length / 3)
-    if (third === 0) continue
-    const unexplained = life.map(({ sample, usage }) => usage.retainedBytes - dataBytes(sample, usage))
-    const growthBytes = Math.min(...unexplained.slice(-third)) - Math.max(...unexplained.slice(0, third))
-    if (growthBytes <= cacheBytes) continue
-    const series = life.map(({ usage }) => inMegabytes(usage.retainedBytes)).join(', ')
-    const message = `${name} retains ${inMegabytes(growthBytes)} MB more than its data explains, and its cache has ${inMegabytes(cacheBytes)}: ${series}`
-    found.push({ check: 'memory', message, evidence: [] })
-  }
-  return found
 }
