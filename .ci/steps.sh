@@ -1,4 +1,4 @@
-# What `.ci/run` and `.ci/issue` share. Steps run one at a time, because the verdicts of some depend on elapsed time.
+# What `.ci/run` and `.ci/nightly` share. Steps run one at a time, because the verdicts of some depend on elapsed time.
 # The last line is `N passed, N failed` (and `, N skipped`): each test counts as one, and so does each other step.
 # Whatever could not run counts as failed. Skipped are only cases of a contract that do not apply.
 set -uo pipefail

@@ -24,8 +24,8 @@ install_tools() {
   install_python_environment
 }
 
-# What the scheduled suites `kubernetes` and `compose`, and the tests of the benchmarks, need in addition.
-install_scheduled_tools() {
+# What the suites `kubernetes` and `compose`, and the tests of the benchmarks, need in addition.
+install_nightly_tools() {
   local packages=(crun containernetworking-plugins iproute2 iptables mmdebstrap redis-server nats-server)
   command -v containerd >/dev/null || packages+=(containerd)
   install_debian_packages "${packages[@]}"

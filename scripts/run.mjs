@@ -363,7 +363,7 @@ function passWithCache(/** @type {string[]} */ command) {
 /** Runs the core tier, or, if a path is given, the matching files of any tier. */
 function test(/** @type {string[]} */ args) {
   const hasPath = args.some((arg, index) => !arg.startsWith('-') && !optionsWithValue.includes(args[index - 1]))
-  return passWithCache(['vitest', 'run', ...(hasPath ? [] : ['--project=core*', '--tags-filter=!issue']), ...args])
+  return passWithCache(['vitest', 'run', ...(hasPath ? [] : ['--project=core*', '--tags-filter=!nightly']), ...args])
 }
 
 /** Without arguments, a test that cannot run on this machine keeps the run from passing. */

@@ -1,5 +1,5 @@
 /**
- * A child process for systems.scheduled.test.ts: edits a text and a JSON document of one system on two nodes. Prints
+ * A child process for systems.nightly.test.ts: edits a text and a JSON document of one system on two nodes. Prints
  * `good`, or the reason why the system cannot be tested.
  */
 import assert from 'node:assert/strict'

@@ -97,7 +97,7 @@ afterAll(async () => {
   await folder[Symbol.asyncDispose]()
 })
 
-test('an agent can use its own entries, tasks and tokens', { tags: 'issue' }, async () => {
+test('an agent can use its own entries, tasks and tokens', { tags: 'nightly' }, async () => {
   const note = '/v1/spaces/cloud/entries/agent%2Fada%2Fnote'
   const set = { type: 'record', key: 'agent/ada/note', op: 'set', args: [{ a: 1 }] }
   expect(await ada('stream', set)).toEqual({})

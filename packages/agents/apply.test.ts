@@ -155,7 +155,7 @@ describe('apply', () => {
 
   test(
     'one manifest that cannot be stored prevents a thousand others from being written',
-    { tags: 'issue' },
+    { tags: 'nightly' },
     async () => {
       await using it = await start()
       await it.node.space('cloud').register('want/agent/taken').set(1).durable

@@ -1,4 +1,4 @@
-// @module-tag issue
+// @module-tag nightly
 /** Managed agents belong to `skein-agents`: `skein` neither offers nor loads them. */
 import { readFile, writeFile } from 'node:fs/promises'
 import { expect, test } from 'vitest'

@@ -96,7 +96,7 @@ describe('entries', () => {
     expect(await run(['del', 'tasks', 't-2'])).toMatchObject({ code: 1, out: 'tasks has no entry t-2\n' })
   })
 
-  test('records can be queried, counted and followed, with or without an index', { tags: 'issue' }, async () => {
+  test('records can be queried, counted and followed, with or without an index', { tags: 'nightly' }, async () => {
     for (const at of [1, 2, 3]) await succeed(['set', 'jobs', `j-${at}`, 'status=failed', `at=${at}`])
     expect(await succeed(['indexes', 'create', 'jobs', 'status', 'at'])).toBe('(status,at): ready\n')
     expect(await succeed(['indexes', 'jobs'])).toBe('(status,at)\tready\n')
@@ -255,7 +255,7 @@ describe('the node and its fleet', () => {
 // In CI, test/cluster covers replication and key rotation, and the README test runs the demo.
 test(
   'a write replicates to three nodes that share a join token, and each reports which nodes have it',
-  { tags: 'issue' },
+  { tags: 'nightly' },
   async () => {
     expect(await succeed(['join-token', 'new', 'join.token'])).toMatch(/^join token [0-9a-f]{8} is in join\.token/)
     const key = ['--join-token-file', join(dir, 'join.token')]
@@ -312,7 +312,7 @@ test('purge erases an entry and the values in its history', async () => {
 
 test(
   '[PU1] a purged value is in no file of three nodes, nor of a fourth that was offline and returns',
-  { tags: 'issue' },
+  { tags: 'nightly' },
   async () => {
     await succeed(['join-token', 'new', 'purge.key'])
     const own = ['--join-token-file', join(dir, 'purge.key'), '--durability', 'os']
@@ -442,7 +442,7 @@ test('a node is evicted and the join token is rotated, and only the socket hands
 
 test(
   '[M40] a conflict is raised manually or by the configured model, and shown with its verdict',
-  { tags: 'issue' },
+  { tags: 'nightly' },
   async () => {
     const { url, requests } = await chatServer(() => '{"probability": 1}')
     const model = ['--conflict-model', 'tiny-1', '--conflict-model-url', url, '--conflict-model-tokens', '100000']
@@ -465,7 +465,7 @@ test(
 
 test(
   '[M9] rules are declared, and their conflicts are listed, shown, triaged and resolved',
-  { tags: 'issue' },
+  { tags: 'nightly' },
   async () => {
     await writeFile(
       join(dir, 'rules.json'),
@@ -606,7 +606,7 @@ describe('files', () => {
     await expect(stat(join(dir, 'never'))).rejects.toThrow()
   })
 
-  test('exported lines can be imported, and entries that cannot be are reported', { tags: 'issue' }, async () => {
+  test('exported lines can be imported, and entries that cannot be are reported', { tags: 'nightly' }, async () => {
     const space = 'carried'
     await succeed(['set', space, 'r', 'a=1', 'b={"c":[1]}'])
     await succeed(['set', space, 'x', '--value', '[1,null]'])
@@ -634,7 +634,7 @@ describe('files', () => {
     expect(broken.err).toMatch(/^malformed: line 2 is not JSON\n/)
   })
 
-  test('[R54] a long log is exported in several lines, which count as one entry', { tags: 'issue' }, async () => {
+  test('[R54] a long log is exported in several lines, which count as one entry', { tags: 'nightly' }, async () => {
     const value = Array.from({ length: 10_500 }, (_, at) => at)
     await succeed(['import'], { input: JSON.stringify({ space: 'long', key: 'k', type: 'log', value }) })
     expect(await succeed(['export', 'long.jsonl', '--space', 'long'])).toBe('1 entry in long.jsonl\n')
@@ -648,7 +648,7 @@ describe('files', () => {
 
   test(
     'doctor names the process that has the directory open, detects corruption, and quarantines only on request',
-    { tags: 'issue' },
+    { tags: 'nightly' },
     async () => {
       const open = await run(['doctor', '--dir', 'data'])
       expect(open).toMatchObject({ code: 3 })
@@ -718,7 +718,7 @@ describe('keys and settings', () => {
     expect((await run(['get', 'tasks', 't'], withToken)).err).toMatch(/^unauthenticated: /)
   })
 
-  test('a signed token works on every node, until any node revokes it', { tags: 'issue' }, async () => {
+  test('a signed token works on every node, until any node revokes it', { tags: 'nightly' }, async () => {
     await succeed(['jwt', 'keygen', 'issuer.key'])
     const trusting = ['--jwt-keys', join(dir, 'issuer.key.pub'), '--spaces', 'tasks']
     await using a = await daemon(['--dir', join(dir, 'jwt-a'), ...trusting])
@@ -809,7 +809,7 @@ describe('errors', () => {
   })
 })
 
-describe('demo', { tags: 'issue' }, () => {
+describe('demo', { tags: 'nightly' }, () => {
   /** Lists what the demo left behind. */
   async function left(tempDir: string): Promise<string[]> {
     return (await readdir(tempDir)).filter((name) => name.startsWith('skein-'))
@@ -910,7 +910,7 @@ test('the help of every command has an example, and names all of its options', a
   }
 })
 
-test('a text is written and read as Markdown, and restored from a named version', { tags: 'issue' }, async () => {
+test('a text is written and read as Markdown, and restored from a named version', { tags: 'nightly' }, async () => {
   await succeed(['replace', 'docs', 'memo', '--markdown', '--schema', 'tiptap', '--', '', '- Pay **now**'])
   await succeed(['versions', 'docs', 'memo', '--save', 'first'])
   await succeed(['replace', 'docs', 'memo', 'now', 'soon'])
@@ -964,7 +964,7 @@ test('a command that checks storage starts no node', async () => {
   expect(await readdir(nowhere)).toEqual([])
 })
 
-test('a node can be the arbiter of its fleet, and passes the check', { tags: 'issue' }, async () => {
+test('a node can be the arbiter of its fleet, and passes the check', { tags: 'nightly' }, async () => {
   expect((await run(['arbiter', 'check'])).err).toContain('this node has no arbiter')
   const dirFlag = ['--dir', join(dir, 'arbiter')]
   const first = await daemon(dirFlag)
@@ -975,7 +975,7 @@ test('a node can be the arbiter of its fleet, and passes the check', { tags: 'is
   expect(await succeed(['arbiter', 'accept'], { environment })).toContain('exclusive tasks resume')
 })
 
-test('the tests have run every command', { tags: 'issue' }, () => {
+test('the tests have run every command', { tags: 'nightly' }, () => {
   // These are covered by other test files.
   const elsewhere = [
     taskCommands,

@@ -1,4 +1,4 @@
-// @module-tag issue
+// @module-tag nightly
 /** What an operator is told when the holders of a space are lost. The asked node does not hold that space. */
 import { rm } from 'node:fs/promises'
 import { join } from 'node:path'

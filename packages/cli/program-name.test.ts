@@ -1,4 +1,4 @@
-// @module-tag issue
+// @module-tag nightly
 /** The commands that `skein up` prints must work verbatim in a shell, from the user's working directory. */
 import { execFile, spawn } from 'node:child_process'
 import { once } from 'node:events'

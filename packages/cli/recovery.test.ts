@@ -1,4 +1,4 @@
-// @module-tag issue
+// @module-tag nightly
 /** Runs the guide's commands for recovering deleted data, as an operator would: in a shell, beside a running fleet. */
 import { execFile, spawn } from 'node:child_process'
 import { once } from 'node:events'

@@ -1,4 +1,4 @@
-// @module-tag issue
+// @module-tag nightly
 /** Which node a command uses: the default node, or one of a list. */
 import { spawn } from 'node:child_process'
 import { once } from 'node:events'

@@ -16,36 +16,40 @@ async function linked({ ready }: Daemon): Promise<string[]> {
   return peers.filter((peer) => peer.linked).map(({ node }) => node)
 }
 
-test('a node joins through a proxy that terminates HTTPS, which cannot read the link', { tags: 'issue' }, async () => {
-  await using folder = await temporaryDir()
-  const issuer = authority('an ingress')
-  const [ca, token] = [folder.path('ca.pem'), folder.path('join.token')]
-  await writeFile(ca, issuer.cert)
-  await skein(['join-token', 'new', token])
-  await using host = await daemon(['--dir', folder.path('host'), '--join-token-file', token])
-  await skein(['set', 'orders', 'o-1', 'status=confidential', '--node', host.ready.http])
-  const seen: Buffer[] = []
-  const proxy = createServer(certificateOf(issuer, 'a proxy'), (near) => {
-    const far = connectTcp(Number(new URL(host.ready.listen[0] ?? '').port), '127.0.0.1')
-    // Only this direction has no WebSocket mask.
-    far.on('data', (bytes: Buffer) => seen.push(bytes))
-    pipeline(near, far, near, () => undefined)
-  }).listen(0, '127.0.0.1')
-  onTestFinished(() => void proxy.close())
-  await once(proxy, 'listening')
-  const url = `wss://localhost:${(proxy.address() as AddressInfo).port}/skein`
-  const flags = (name: string): string[] => ['--dir', folder.path(name), '--join-token-file', token, '--join', url]
+test(
+  'a node joins through a proxy that terminates HTTPS, which cannot read the link',
+  { tags: 'nightly' },
+  async () => {
+    await using folder = await temporaryDir()
+    const issuer = authority('an ingress')
+    const [ca, token] = [folder.path('ca.pem'), folder.path('join.token')]
+    await writeFile(ca, issuer.cert)
+    await skein(['join-token', 'new', token])
+    await using host = await daemon(['--dir', folder.path('host'), '--join-token-file', token])
+    await skein(['set', 'orders', 'o-1', 'status=confidential', '--node', host.ready.http])
+    const seen: Buffer[] = []
+    const proxy = createServer(certificateOf(issuer, 'a proxy'), (near) => {
+      const far = connectTcp(Number(new URL(host.ready.listen[0] ?? '').port), '127.0.0.1')
+      // Only this direction has no WebSocket mask.
+      far.on('data', (bytes: Buffer) => seen.push(bytes))
+      pipeline(near, far, near, () => undefined)
+    }).listen(0, '127.0.0.1')
+    onTestFinished(() => void proxy.close())
+    await once(proxy, 'listening')
+    const url = `wss://localhost:${(proxy.address() as AddressInfo).port}/skein`
+    const flags = (name: string): string[] => ['--dir', folder.path(name), '--join-token-file', token, '--join', url]
 
-  await using distrustful = await daemon(flags('distrustful'))
-  await expect.poll(() => distrustful.log()).toContain('certificate')
-  expect(await linked(distrustful)).toEqual([])
-  await using job = await daemon(flags('job'), { environment: { NODE_EXTRA_CA_CERTS: ca } })
-  await expect
-    .poll(async () => (await skein(['get', 'orders', 'o-1', '--node', job.ready.http])).out)
-    .toContain('confidential')
-  expect(Buffer.concat(seen).includes('skein.tunnel')).toBe(true)
-  for (const text of ['confidential', 'orders']) expect(Buffer.concat(seen).includes(text)).toBe(false)
-})
+    await using distrustful = await daemon(flags('distrustful'))
+    await expect.poll(() => distrustful.log()).toContain('certificate')
+    expect(await linked(distrustful)).toEqual([])
+    await using job = await daemon(flags('job'), { environment: { NODE_EXTRA_CA_CERTS: ca } })
+    await expect
+      .poll(async () => (await skein(['get', 'orders', 'o-1', '--node', job.ready.http])).out)
+      .toContain('confidential')
+    expect(Buffer.concat(seen).includes('skein.tunnel')).toBe(true)
+    for (const text of ['confidential', 'orders']) expect(Buffer.concat(seen).includes(text)).toBe(false)
+  },
+)
 
 /** Returns the common name of the certificate presented at an address. */
 async function shownAt(address: string): Promise<string | undefined> {

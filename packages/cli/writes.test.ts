@@ -38,7 +38,7 @@ test('the response timeout of a write exceeds the time that the node waits for p
   expect(asked.filter(({ ask: { timeoutMs = 0 } }) => timeoutMs <= 60_000)).toEqual([])
 })
 
-test('a caller that may write but not read can increment a counter', { tags: 'issue' }, async () => {
+test('a caller that may write but not read can increment a counter', { tags: 'nightly' }, async () => {
   await using folder = await temporaryDir()
   const dir = join(folder.dir, 'data')
   await using node = await daemon(['--dir', dir])
@@ -124,7 +124,7 @@ test('a command that fails after a write says that the write was applied', async
 
 test(
   'a node that has not caught up yields the exit code of an unreachable node, not that of a missing entry',
-  { tags: 'issue' },
+  { tags: 'nightly' },
   async () => {
     await using node = await scriptedNode(() => [503, { code: 'catching_up', detail: 'cannot tell whether k exists' }])
     const result = await skein(['get', 's', 'k'], { environment: node.environment })

@@ -279,7 +279,7 @@ test('an error about a value gives its path', async () => {
   }
 })
 
-test('every caller that waited for capacity can use it, however many waited', { tags: 'issue' }, async () => {
+test('every caller that waited for capacity can use it, however many waited', { tags: 'nightly' }, async () => {
   await using it = await serveNode(await openNodeWithPlugins({ memory: true }))
   await using client = await connect({ node: it.server.url })
   const counter = client.space('s').counter('n')

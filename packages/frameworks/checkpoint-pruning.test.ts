@@ -78,7 +78,7 @@ async function twoHosts(workerAt: (url: string) => Promise<Worker>, { memory = t
 
 test.for(languages)(
   '[M47] a checkpoint of a partitioned host is whole after many prunings, and unused pieces go after the heal: %s',
-  { tags: 'issue' },
+  { tags: 'nightly' },
   async ([language, workerAt], { skip }) => {
     skip(language === 'Python' && !hasPython, 'the Python of the tests is not installed')
     const { here, there, partition, heal, storedDrafts } = await twoHosts(workerAt)
@@ -102,7 +102,7 @@ test.for(languages)(
 
 test.for(languages)(
   '[M47] a value that returns while its marked pieces are deleted elsewhere is whole: %s',
-  { tags: 'issue' },
+  { tags: 'nightly' },
   async ([language, workerAt], { skip }) => {
     skip(language === 'Python' && !hasPython, 'the Python of the tests is not installed')
     const { nodes, here, there, partition, heal } = await twoHosts(workerAt)

@@ -151,7 +151,7 @@ test('a checkpoint that is rejected while the graph is ahead fails the run', asy
 
 test(
   'a run whose thread another host deletes goes on, and its later checkpoints are whole',
-  { tags: 'issue' },
+  { tags: 'nightly' },
   async () => {
     const listen = 'ws://127.0.0.1:0'
     await using here = await serveNode(await openNodeWithPlugins({ memory: true, listen }))
@@ -196,7 +196,7 @@ test('the last checkpoint of a run is there, although another run of the thread 
 
 test(
   'old checkpoints are deleted, and the others can be resumed: also those with a channel that is rebuilt from earlier ones',
-  { tags: 'issue' },
+  { tags: 'nightly' },
   async () => {
     const saver = new SkeinSaver(client.space(`graph-${++spaces}`), { keep: 5 })
     const space = client.space(`graph-${spaces}`)

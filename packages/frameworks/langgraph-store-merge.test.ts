@@ -206,7 +206,7 @@ test('a large field that one agent rewrites, and another leaves unchanged, is no
 // It waits for a barrier to time out, so only `conformance frameworks` runs it.
 test(
   'a large value that one side of a partition has discarded is whole if the other has picked it',
-  { tags: 'issue' },
+  { tags: 'nightly' },
   async () => {
     const [item, ada, bob] = [await newItem(), storeOf(0), storeOf(1)]
     await Promise.all([item.get(ada), item.get(bob)])

@@ -82,7 +82,7 @@ try {
 
 async function smokeTestNpm(): Promise<void> {
   const env = { ...process.env, SKEIN_PACKED: release }
-  await execute(process.execPath, ['scripts/run.mjs', 'test', 'test/repo/package.scheduled.test.ts'], {
+  await execute(process.execPath, ['scripts/run.mjs', 'test', 'test/repo/package.nightly.test.ts'], {
     cwd: root,
     env,
   })

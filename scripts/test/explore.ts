@@ -14,7 +14,7 @@ const help = `npm run test:suite -- explore [options]
   --only LIST  comma-separated suites (${explored.join(',')})
   --help
 
-Failing runs are appended to test/regressions/seeds.txt, which .ci/issue replays. Commit each line together with its fix.
+Failing runs are appended to test/regressions/seeds.txt, which .ci/nightly replays. Commit each line together with its fix.
 Exit code 0: every run passed. 1: at least one failed. 2: usage. 77: a part could not run.`
 
 async function main(): Promise<number> {

@@ -8,7 +8,6 @@
 import { writeFileSync } from 'node:fs'
 import { DefaultReporter, type TestCase, type TestModule } from 'vitest/node'
 import { skippedExitCode } from '../../test/support/exit-codes.ts'
-import { hasIssueTests } from './tiers.ts'
 
 /** The interval between progress lines. */
 const tellMs = 15_000
@@ -93,8 +92,7 @@ export default class TestReport extends DefaultReporter {
 
   #skipReason(test: TestCase): string {
     const { tagsFilter = [] } = this.ctx.config
-    const isForIssue = test.tags.includes('issue') && hasIssueTests(test.module.relativeModuleId)
-    if (tagsFilter.includes(isForIssue ? '!issue' : 'issue')) return inOtherTier
+    if (test.tags.includes('nightly') && tagsFilter.includes('!nightly')) return inOtherTier
     const result = test.result()
     return (
       (result.state === 'skipped' ? result.note : undefined) ??

@@ -1,4 +1,4 @@
-// @module-tag issue
+// @module-tag nightly
 import { expect, test } from 'vitest'
 import { runSuite, suites } from './suites.ts'
 

@@ -2,7 +2,7 @@
 import { readFileSync } from 'node:fs'
 import { join } from 'node:path'
 
-export type Tier = 'core' | 'integration' | 'issue' | 'scheduled'
+export type Tier = 'core' | 'integration' | 'nightly'
 
 /** What the README promises of `npm test`. */
 const coreFolders =
@@ -20,15 +20,14 @@ function sourceOf(path: string): string {
 
 /** Returns the first tier that runs any test of a file. The path is relative to the repository. */
 export function tierOf(path: string, source: string = sourceOf(path)): Tier {
-  if (path.endsWith('.scheduled.test.ts')) return 'scheduled'
-  if (/^\/\/ @module-tag issue$/m.test(source)) return 'issue'
+  if (path.endsWith('.nightly.test.ts') || /^\/\/ @module-tag nightly$/m.test(source)) return 'nightly'
   return coreFolders.test(path) && !path.endsWith('.slow.test.ts') ? 'core' : 'integration'
 }
 
-/** Reports whether the gate leaves some or all tests of a file to `.ci/issue`. */
-export function hasIssueTests(path: string): boolean {
+/** Reports whether the gate leaves some or all tests of a file to `.ci/nightly`. */
+export function hasNightlyTests(path: string): boolean {
   const source = sourceOf(path)
-  return tierOf(path, source) === 'issue' || /\btags: .*'issue'/.test(source)
+  return tierOf(path, source) === 'nightly' || /\btags: .*'nightly'/.test(source)
 }
 
 /**
@@ -46,8 +45,7 @@ export function projectOf(path: string): string {
   const modes = []
   if (source.includes('vi.mock(')) modes.push('mocks')
   if (/^\/\/ @module-tag alone$/m.test(source)) modes.push('alone')
-  const isInGate = tier === 'core' || tier === 'integration'
-  if (isInGate && modes.length === 0 && !observesProcess.test(source) && !isolatedFolders.test(path))
+  if (tier !== 'nightly' && modes.length === 0 && !observesProcess.test(source) && !isolatedFolders.test(path))
     modes.push('shared')
   return [tier, ...modes].join(':')
 }

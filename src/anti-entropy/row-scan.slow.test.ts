@@ -1,4 +1,4 @@
-// @module-tag issue
+// @module-tag nightly
 /** Every session that scans the store survives a reopening of the store at any of its pages. */
 import { expect, test } from 'vitest'
 import { Fleet, rot, type Member } from '../../test/support/anti-entropy/fleet.test-kit.ts'

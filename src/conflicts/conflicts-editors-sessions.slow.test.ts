@@ -1,4 +1,4 @@
-// @module-tag issue
+// @module-tag nightly
 /** Long and random sessions of agents and people in one text. */
 import { expect, test } from 'vitest'
 import { History, type Site } from '../../test/support/conflicts/conflicts.test-kit.ts'

@@ -1,4 +1,4 @@
-// @module-tag issue
+// @module-tag nightly
 /** Conflicts between agents and people who edit one text. */
 import { describe, expect, test } from 'vitest'
 import * as Y from 'yjs'

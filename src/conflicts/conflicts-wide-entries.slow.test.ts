@@ -1,4 +1,4 @@
-// @module-tag issue
+// @module-tag nightly
 /** A node does nothing else while it handles a conflict, so the work must not grow faster than the fields in dispute. */
 import { describe, expect, test } from 'vitest'
 import { begin, remove, set, type Site } from '../../test/support/conflicts/conflicts.test-kit.ts'

@@ -27,7 +27,7 @@ function expectAllIncrements(fleet: RacingFleet, racers: readonly number[]): voi
 
 for (const [size, options] of [
   [36, {}],
-  [256, { tags: 'issue', timeout: 900_000 }],
+  [256, { tags: 'nightly', timeout: 900_000 }],
 ] as const) {
   test(`[OW1] ${size} hosts have one winner from their first race on, and few dial the home`, options, () => {
     const fleet = new RacingFleet(size)
@@ -63,7 +63,7 @@ for (const [size, options] of [
 
 for (const [hosts, jobs, options] of [
   [4, 12, {}],
-  [32, 1_000, { tags: 'issue', timeout: 900_000 }],
+  [32, 1_000, { tags: 'nightly', timeout: 900_000 }],
 ] as const) {
   test(`[OW1] ${jobs} jobs on ${hosts} hosts have one winner, and dial only if their host fails`, options, () => {
     const fleet = new RacingFleet(hosts, jobs)

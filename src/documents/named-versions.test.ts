@@ -59,7 +59,7 @@ test('[M80] a restore reaches an open editor, leaves the rest to its authors, an
 
 test(
   '[M80] a version that exceeds a delta replicates, and its restore at another node can be undone',
-  { tags: 'issue' },
+  { tags: 'nightly' },
   async () => {
     await using fleet = await cluster(2)
     const here = fleet.nodes[0].space('docs').text('board')

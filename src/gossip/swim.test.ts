@@ -601,7 +601,7 @@ describe('hostile input', () => {
     expect(ask(b, 6101)).toBe(1)
   })
 
-  test('[G8] the member table has a limit, and departed members make room', { tags: 'issue' }, () => {
+  test('[G8] the member table has a limit, and departed members make room', { tags: 'nightly' }, () => {
     const machine = alone([b, c])
     const flood = (from: number, count: number): void => {
       for (let at = 0; at < count; at += maxUpdatesPerFrame) {

@@ -590,7 +590,7 @@ describe('time', () => {
     expect(isStored(node, 's', 'short')).toBe(false)
   })
 
-  test('[T1] a scan that fails only delays the deletion', { tags: 'issue' }, async () => {
+  test('[T1] a scan that fails only delays the deletion', { tags: 'nightly' }, async () => {
     const store = faulty()
     await using node = await open(store)
     node.space('s').as({ ttlMs: 20 }).register('short').set(1)

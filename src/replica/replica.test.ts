@@ -891,7 +891,7 @@ describe('a list that follows its cells', () => {
 
   test(
     'of a text or its journal takes no more than the cache counts, if other writes come between the edits',
-    { tags: 'issue' },
+    { tags: 'nightly' },
     () => {
       const rows = new MapRows()
       const replica = openReplica(rows, undefined, { cacheBytes: 1e8 })

@@ -40,7 +40,7 @@ test('a record is written, read and deleted', async () => {
   })
 })
 
-test('key prefixes are listed like directories, however many entries there are', { tags: 'issue' }, async () => {
+test('key prefixes are listed like directories, however many entries there are', { tags: 'nightly' }, async () => {
   await using folder = await temporaryDir()
   const tokens = new TokenStore(folder.path('tokens.json'))
   await using it = await serveNode(await openNodeWithPlugins({ memory: true }), { tokens })

@@ -116,7 +116,7 @@ async function fillDisk(path: string, mount: string, freeBytes: number): Promise
 
 test(
   '[CU3] a compaction that rewrites every table needs less room than the store',
-  { tags: 'issue' },
+  { tags: 'nightly' },
   async ({ skip }) => {
     const mount = await smallDisk(180)
     if (mount === undefined) return skip('a small tmpfs cannot be mounted here')

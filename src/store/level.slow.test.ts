@@ -92,7 +92,7 @@ test('a batch that is never written creates no batch in the database', async () 
 
 test(
   'a scan whose reader is slow keeps its rows, but no table that a compaction has replaced',
-  { tags: 'issue' },
+  { tags: 'nightly' },
   async () => {
     const dir = freshDir()
     await using store = await openLevelStore({ dir, writeBufferBytes: 64 * 1024, compression: false })
@@ -639,7 +639,7 @@ describe('corruption', () => {
   for (const clean of [true, false]) {
     test(
       `no flipped bit and no truncation leads to silently wrong reads, after a ${clean ? 'clean close' : 'crash'}`,
-      { tags: 'issue' },
+      { tags: 'nightly' },
       async () => {
         const dir = freshDir()
         const model = await sample(dir, clean)

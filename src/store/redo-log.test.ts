@@ -150,7 +150,7 @@ test('a lost sector is corruption if a later record knew it to be synced', async
 
 test(
   'every flipped bit in a record is corruption, even in the last one, and beside a sector of zeros',
-  { tags: 'issue' },
+  { tags: 'nightly' },
   async () => {
     const from = redoLogBytes - 30
     const log = await logAt(from)

@@ -1,4 +1,4 @@
-// @module-tag issue
+// @module-tag nightly
 /** Stock Yjs clients at real daemons, through a partition and SIGKILL. No acknowledged key may be lost. */
 import { cluster } from '@skein/testing/cluster'
 import { expect, test } from 'vitest'

@@ -1,4 +1,4 @@
-/** The smallest scope of the model of leaving. The others, and all its flaws, are in leaving.scheduled.test.ts. */
+/** The smallest scope of the model of leaving. The others, and all its flaws, are in leaving.nightly.test.ts. */
 import { expect, test } from 'vitest'
 import { explore, startOf } from './leaving.ts'
 

@@ -8,7 +8,7 @@ import { cpSync, globSync, mkdtempSync, readFileSync, rmSync, writeFileSync } fr
 import { tmpdir } from 'node:os'
 import { join, sep } from 'node:path'
 import { parseArgs } from 'node:util'
-import { hasIssueTests, tierOf } from '../../scripts/test/tiers.ts'
+import { hasNightlyTests, tierOf } from '../../scripts/test/tiers.ts'
 import type { Crash, Fault, Seeds } from './fault.ts'
 import { faults } from './faults.ts'
 import { linkNodeModules } from '../support/link-modules.ts'
@@ -48,10 +48,9 @@ const stages: readonly Stage[] = [
     command: '.ci/run',
     includes: (file) => ['core', 'integration'].includes(tierOf(file)),
     size: 'quick',
-    options: ['--tags-filter=!issue'],
+    options: ['--tags-filter=!nightly'],
   },
-  { command: '.ci/issue', includes: hasIssueTests, size: 'quick' },
-  { command: 'test:all', includes: (file) => tierOf(file) === 'scheduled', size: 'quick' },
+  { command: '.ci/nightly', includes: hasNightlyTests, size: 'quick' },
   { command: 'properties', includes: () => true, size: 'full' },
 ]
 
@@ -116,13 +115,13 @@ async function attempt(dir: string, fault: Fault): Promise<string | undefined> {
 
 /**
  * Returns the test files that match the filters: first those closest to the mutated file, then in the order of the
- * filters. A scheduled file must be named in full, since it may be slow enough to look as if the mutant had hung it.
+ * filters. A nightly file must be named in full, since it may be slow enough to look as if the mutant had hung it.
  */
 function candidateTests(mutated: string, filters: readonly string[]): string[] {
   const commonLength = (path: string): number => path.split('').findIndex((char, index) => char !== mutated[index])
   const isSlow = (path: string): number => Number(path.includes('.slow.'))
   const rank = (path: string): number =>
-    filters.findIndex((filter) => (path.includes('.scheduled.') ? path === filter : path.includes(filter)))
+    filters.findIndex((filter) => (path.includes('.nightly.') ? path === filter : path.includes(filter)))
   return testFiles
     .filter((path) => rank(path) >= 0)
     .sort(

@@ -1,4 +1,4 @@
-// @module-tag issue
+// @module-tag nightly
 /** Replays every run that once failed. */
 import { expect, test } from 'vitest'
 import { runSuite } from '../../scripts/test/suites.ts'

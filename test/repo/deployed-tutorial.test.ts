@@ -1,4 +1,4 @@
-// @module-tag issue
+// @module-tag nightly
 /** Runs the programs of the first guides in both languages, with the commands and tokens of the fleet guide. */
 import { execFile } from 'node:child_process'
 import { copyFile, mkdir } from 'node:fs/promises'

@@ -516,7 +516,7 @@ describe('the documents', () => {
     }
   })
 
-  test('the examples of all frameworks run one after another in the same space', { tags: 'issue' }, async () => {
+  test('the examples of all frameworks run one after another in the same space', { tags: 'nightly' }, async () => {
     const [common = '', ...sections] = (await read(frameworks)).split(/^## (?=LangGraph|AI SDK|OpenAI|Claude)/m)
     const programOf = (text: string): string =>
       [...text.matchAll(/^```(?:ts|js)\n([\s\S]*?)^```$/gm)].map(([, block = '']) => block).join('\n')

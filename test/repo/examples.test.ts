@@ -48,7 +48,7 @@ const firstExamples = names.filter((name) => /quickstart|two-replicas|conflicts|
 const furtherExamples = names.filter((name) => !firstExamples.includes(name))
 const printsItsOutput = '%s prints the output in its last comment, and leaves nothing behind'
 test.concurrent.each(firstExamples)(printsItsOutput, checkExample)
-test.concurrent.each(furtherExamples)(printsItsOutput, { tags: 'issue' }, checkExample)
+test.concurrent.each(furtherExamples)(printsItsOutput, { tags: 'nightly' }, checkExample)
 
 async function checkExample(name: string): Promise<void> {
   const file = join(folder, name)
@@ -86,7 +86,7 @@ describe('task-board', () => {
     expect(code, output).toBe(0)
   })
 
-  test('it prints what its README shows, and leaves nothing behind', { tags: 'issue' }, async ({ skip }) => {
+  test('it prints what its README shows, and leaves nothing behind', { tags: 'nightly' }, async ({ skip }) => {
     skip(!hasPython, 'the Python of the tests is not installed')
     const [, story = ''] = /^```text\n([^]*?)^```$/m.exec(await read('README.md')) ?? []
     await using temporary = await temporaryDir()
@@ -94,7 +94,7 @@ describe('task-board', () => {
     expect((await readdir(temporary.dir)).filter((name) => name.startsWith('skein'))).toEqual([])
   })
 
-  test('it carries on without Python', { tags: 'issue' }, async () => {
+  test('it carries on without Python', { tags: 'nightly' }, async () => {
     const { output, ...rest } = await play({ PATH: board })
     expect(rest).toEqual({ code: 0, stderrText: '' })
     expect(output).toMatch(/bob stays away[^]*conflict in card\/3[^]*Test: done by ada/)

@@ -1,4 +1,4 @@
-// @module-tag issue
+// @module-tag nightly
 /** Runs the Python blocks of each page as one program, and compares its output with the comments of its `print` calls. */
 import { execFile } from 'node:child_process'
 import { writeFile } from 'node:fs/promises'

@@ -175,7 +175,7 @@ test('the README installs the package as the guide does, whose commands the pack
 
 test(
   'the examples of managed agents and of a refund work in the same clone',
-  { tags: 'issue', timeout: 900_000 },
+  { tags: 'nightly', timeout: 900_000 },
   async () => {
     try {
       await play(blocksOf(agentCloud), environment({ SKEIN_LISTEN: 'none' }))
@@ -194,7 +194,7 @@ function importNodeImage(env: NodeJS.ProcessEnv): void {
   if (status !== 0) throw new Error(String(stderr))
 }
 
-test('the agent runs in Docker, too', { tags: 'issue' }, async ({ skip }) => {
+test('the agent runs in Docker, too', { tags: 'nightly' }, async ({ skip }) => {
   await using place = await temporaryDir()
   const engine = await dockerEngine(place.dir)
   if (typeof engine === 'string') return skip(engine)

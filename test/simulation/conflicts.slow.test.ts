@@ -27,7 +27,7 @@ test('[M1] the properties of conflicts hold in simulated fleets, with policies a
 
 test(
   '[M1] the conflict of a hot field stays bounded, and reaches a target, a policy and a resolver in time',
-  { tags: 'issue' },
+  { tags: 'nightly' },
   () => {
     const outcomes = seeds(4, 12).map((seed) => runScenario(hotScenario(seed), hotSettings(seed)))
     expect(outcomes.flatMap(({ violations }) => violations)).toEqual([])

@@ -1,4 +1,4 @@
-// @module-tag issue
+// @module-tag nightly
 /** Nodes leave, are forgotten and are dropped, amid crashes, partitions and freezes, under all checkers. */
 import { afterEach, describe, expect, test, vi } from 'vitest'
 import { generateActions } from '../../packages/testing/sim/random-options.ts'

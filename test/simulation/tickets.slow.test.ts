@@ -1,4 +1,4 @@
-// @module-tag issue
+// @module-tag nightly
 import { afterEach, expect, test, vi } from 'vitest'
 import { IssuedTickets } from '../../src/node/fleet/origin-resumption.ts'
 import { runSeed } from './campaign.test-kit.ts'

@@ -1,4 +1,4 @@
-// @module-tag issue
+// @module-tag nightly
 import { expect, test } from 'vitest'
 import { seeds } from '../support/random-runs.ts'
 import { simulateWriterNames } from './writer-names.ts'

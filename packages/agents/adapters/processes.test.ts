@@ -162,7 +162,7 @@ const talkative = [
 const rollOut = 'with %s, a changed command or variable is rolled out, and no secret is readable by others'
 test.for(cases.filter(([by]) => !by.startsWith('fake') && by !== 'command'))(
   rollOut,
-  { tags: 'issue' },
+  { tags: 'nightly' },
   async ([by, options], { skip }) => {
     if (typeof options === 'string') return skip(options)
     const directory = join(folder, `rolled-${by}`)
@@ -203,7 +203,7 @@ test.for(cases.filter(([by]) => !by.startsWith('fake') && by !== 'command'))(
   },
 )
 
-test('a failed start reports its cause', { tags: 'issue' }, async () => {
+test('a failed start reports its cause', { tags: 'nightly' }, async () => {
   const adapter = processes({ folder: join(folder, 'broken') })
   const created = adapter.create('t-1', { command: ['/no/such/program'] }, attempt)
   await expect(created).rejects.toThrow(/t-1.pid exited right after it was started. Last output: .*not found/)
@@ -271,7 +271,7 @@ test('a reconciler starts a desired process, restarts it after a kill, and stops
 
 test.for(cases)(
   '[DR2] with %s, a manually started process is not stopped because of its name',
-  { tags: 'issue' },
+  { tags: 'nightly' },
   async ([, options], { skip }) => {
     if (typeof options === 'string') return skip(options)
     const adapter = processes(options)

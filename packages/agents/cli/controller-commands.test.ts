@@ -32,7 +32,7 @@ const soon = { timeout: 60_000, interval: 500 }
 
 test(
   'an agent runs on a custom adapter, serves its log, and moves only to a host that has a controller',
-  { tags: 'issue' },
+  { tags: 'nightly' },
   async () => {
     await using folder = await temporaryDir()
     await writeFile(folder.path('machines.mjs'), machines)
@@ -192,7 +192,7 @@ function forkController(dir: string, node: string) {
   return child
 }
 
-test('a controller that fails exits, and the node restarts it', { tags: 'issue' }, async () => {
+test('a controller that fails exits, and the node restarts it', { tags: 'nightly' }, async () => {
   await using folder = await temporaryDir()
   await writeFile(folder.path('skein.yaml'), 'agents: { host: a, sandbox: none }')
   await using node = await agentsDaemon(['--dir', 'data', '--listen', 'none'], { cwd: folder.dir })
@@ -203,7 +203,7 @@ test('a controller that fails exits, and the node restarts it', { tags: 'issue' 
   await expect.poll(node.log, soon).toMatch(/the agent controller exited; restarting.*managing the agents/s)
 })
 
-test('a controller that cannot reach the node that started it exits', { tags: 'issue' }, async () => {
+test('a controller that cannot reach the node that started it exits', { tags: 'nightly' }, async () => {
   await using folder = await temporaryDir()
   await writeFile(folder.path('skein.yaml'), 'agents: { sandbox: none }')
   const controller = forkController(folder.dir, `unix:${folder.path('node.sock')}`)

@@ -69,7 +69,7 @@ test('an operator grants a budget, inspects its rights holders, and releases the
 
 test(
   'an operator sees the rights of a lost host in the health report, and reclaims them as `forget` offers',
-  { tags: 'issue' },
+  { tags: 'nightly' },
   async () => {
     const cli = (...args: string[]): Promise<CliResult> => skein(args, { environment: { SKEIN_NODE: node.ready.http } })
     const lost = await openNode({
@@ -98,7 +98,7 @@ test(
   },
 )
 
-test('`budget show` points to the right command, unless a space has that name', { tags: 'issue' }, async () => {
+test('`budget show` points to the right command, unless a space has that name', { tags: 'nightly' }, async () => {
   for (const args of [[], ['shop'], ['shop', 'refunds']]) {
     const { code, err } = await run('show', ...args)
     expect([code, err]).toEqual([2, expect.stringContaining('skein budget [SPACE] [BUDGET]')])

@@ -105,39 +105,43 @@ test('[AE40] doctor fails on a vanished entry until the operator accepts its los
   expect((await skein(['doctor', '--dir', dir])).out).toMatch(/^space orders\tok\t1 entry$/m)
 })
 
-test('a directory that replaces a quarantined one still requires the existing tokens', { tags: 'issue' }, async () => {
-  await using folder = await temporaryDir()
-  const dir = join(folder.dir, 'data')
-  await (await openNode({ dir })).close()
-  const { token } = new TokenStore(tokensPath(dir)).create({ agent: 'ada' })
-  const corrupt = (): Promise<void> => writeFile(join(dir, 'format'), 'skein?')
-  await corrupt()
-  expect((await skein(['doctor', '--dir', dir])).out.match(/--quarantine/g)).toHaveLength(1)
-  expect((await skein(['doctor', '--dir', dir, '--quarantine'])).code).toBe(0)
-  await corrupt()
-  // This start fails after the corrupt data was quarantined. The next start must still require tokens.
-  const blocker = createServer().listen(0, '127.0.0.1')
-  await once(blocker, 'listening')
-  const { port } = blocker.address() as AddressInfo
-  const failedStart = await skein([
-    'up',
-    '--dir',
-    dir,
-    '--quarantine',
-    '--http',
-    'none',
-    '--listen',
-    `127.0.0.1:${port}`,
-  ])
-  blocker.close()
-  expect(failedStart.err).toContain('is in use by another process')
-  await using node = await daemon(['--dir', dir])
-  const statusWith = async (secret: string): Promise<number> =>
-    (await fetch(`${node.ready.http}/v1/spaces`, { headers: { authorization: `Bearer ${secret}` } })).status
-  expect([await statusWith(token), await statusWith('none')]).toEqual([200, 401])
-  // A token created by another process is accepted immediately.
-  expect(await statusWith(new TokenStore(tokensPath(dir)).create({ agent: 'ben' }).token)).toBe(200)
-})
+test(
+  'a directory that replaces a quarantined one still requires the existing tokens',
+  { tags: 'nightly' },
+  async () => {
+    await using folder = await temporaryDir()
+    const dir = join(folder.dir, 'data')
+    await (await openNode({ dir })).close()
+    const { token } = new TokenStore(tokensPath(dir)).create({ agent: 'ada' })
+    const corrupt = (): Promise<void> => writeFile(join(dir, 'format'), 'skein?')
+    await corrupt()
+    expect((await skein(['doctor', '--dir', dir])).out.match(/--quarantine/g)).toHaveLength(1)
+    expect((await skein(['doctor', '--dir', dir, '--quarantine'])).code).toBe(0)
+    await corrupt()
+    // This start fails after the corrupt data was quarantined. The next start must still require tokens.
+    const blocker = createServer().listen(0, '127.0.0.1')
+    await once(blocker, 'listening')
+    const { port } = blocker.address() as AddressInfo
+    const failedStart = await skein([
+      'up',
+      '--dir',
+      dir,
+      '--quarantine',
+      '--http',
+      'none',
+      '--listen',
+      `127.0.0.1:${port}`,
+    ])
+    blocker.close()
+    expect(failedStart.err).toContain('is in use by another process')
+    await using node = await daemon(['--dir', dir])
+    const statusWith = async (secret: string): Promise<number> =>
+      (await fetch(`${node.ready.http}/v1/spaces`, { headers: { authorization: `Bearer ${secret}` } })).status
+    expect([await statusWith(token), await statusWith('none')]).toEqual([200, 401])
+    // A token created by another process is accepted immediately.
+    expect(await statusWith(new TokenStore(tokensPath(dir)).create({ agent: 'ben' }).token)).toBe(200)
+  },
+)
 
 test('the first token may be created before the first start', async () => {
   await using folder = await temporaryDir()

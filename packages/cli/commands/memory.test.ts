@@ -38,7 +38,7 @@ test('a fact is added, found, corrected and removed', async () => {
 
 test(
   'the file of the official server is imported once, and export gives everything back',
-  { tags: 'issue' },
+  { tags: 'nightly' },
   async () => {
     const lines = [
       { type: 'entity', name: 'Ada', entityType: 'person', observations: ['wrote notes', 'knows Charles'] },
@@ -60,7 +60,7 @@ test(
   },
 )
 
-test('a fact that expires does so after an export and an import too', { tags: 'issue' }, async () => {
+test('a fact that expires does so after an export and an import too', { tags: 'nightly' }, async () => {
   const [name, again] = [folder.path('expiring.json'), folder.path('again.json')]
   await run('add', 'Ada', 'is on holiday', '--ttl', '1h', '--space', 'one')
   await run('export', name, '--space', 'one')

@@ -95,7 +95,7 @@ test('an agent writes Markdown, and reads and restores a named version', async (
   })
 })
 
-test('[M75] two sessions do not share their reads, even under one name', { tags: 'issue' }, async () => {
+test('[M75] two sessions do not share their reads, even under one name', { tags: 'nightly' }, async () => {
   const start = () => agent('claude-code', ['--agent', 'ada'])
   const sessions = await Promise.all([start(), start()])
   await using first = sessions[0]
@@ -191,7 +191,7 @@ test('with a token, the agent has the name and permissions of the token', async 
 
 test(
   'without a running node, all agents of a user share one, which outlives the agent that started it',
-  { tags: 'issue' },
+  { tags: 'nightly' },
   async () => {
     const shared = ['--dir', folder.path('shared')]
     await using later = await agent('codex', shared, {}, {})
@@ -204,7 +204,7 @@ test(
   },
 )
 
-test('a fresh configuration starts a node, but not beside a daemon that is down', { tags: 'issue' }, async () => {
+test('a fresh configuration starts a node, but not beside a daemon that is down', { tags: 'nightly' }, async () => {
   await using home = await temporaryDir()
   const environment = { HOME: home.dir, USERPROFILE: home.dir }
   const stopped = await daemon(['--dir', 'first', '--http', 'none'], { cwd: home.dir })
@@ -222,7 +222,7 @@ test('a fresh configuration starts a node, but not beside a daemon that is down'
 
 test.each(['SIGKILL', 'SIGSTOP'] as const)(
   'after %s, a session moves to the next node',
-  { tags: 'issue' },
+  { tags: 'nightly' },
   async (signal) => {
     await using first = await daemon(['--dir', folder.path(signal)])
     // The session must begin at the first node, even if that is slow to answer.
@@ -244,7 +244,7 @@ test.each(['SIGKILL', 'SIGSTOP'] as const)(
 
 test(
   'commands find the node that the agents of a user share, in the default directory',
-  { tags: 'issue' },
+  { tags: 'nightly' },
   async () => {
     await using home = await temporaryDir()
     // This port is taken, so it uses another one.
@@ -295,7 +295,7 @@ test.each([
     .toBe(uri)
 })
 
-test('with a running node, the process loads no dependency and no node code', { tags: 'issue' }, async () => {
+test('with a running node, the process loads no dependency and no node code', { tags: 'nightly' }, async () => {
   await using coverage = await temporaryDir()
   {
     await using worker = await agent(
@@ -316,7 +316,7 @@ test('with a running node, the process loads no dependency and no node code', { 
 
 test(
   'a client keeps its session and subscriptions across a node restart, and an interrupted call fails',
-  { tags: 'issue' },
+  { tags: 'nightly' },
   async () => {
     const opened = async () => {
       const node = await openNodeWithPlugins({ memory: true })

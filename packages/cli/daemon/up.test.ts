@@ -1,4 +1,4 @@
-// @module-tag issue
+// @module-tag nightly
 /** `skein up`: what it loads, where it listens, what it advertises, and how it reports failures. */
 import { spawn } from 'node:child_process'
 import { once } from 'node:events'

@@ -191,7 +191,7 @@ test('closing frees the ports and removes the directory, unless the caller chose
 
 test(
   'no process or directory is left after the test process is killed, even if a node is suspended',
-  { tags: 'issue' },
+  { tags: 'nightly' },
   async () => {
     const program = `
     import { cluster } from '${import.meta.resolve('@skein/testing/cluster')}'

@@ -81,7 +81,7 @@ test.concurrent.for(['large', 'small'])(
   },
 )
 
-test.concurrent('[DR17] a repair that both sides make is not escalated', { tags: 'issue' }, async ({ expect }) => {
+test.concurrent('[DR17] a repair that both sides make is not escalated', { tags: 'nightly' }, async ({ expect }) => {
   await using it = await setUp({ beforeCreate: meeting() })
   await it.addRepairs()
   it.work()

@@ -31,7 +31,7 @@ const cases = [
 
 test.each(cases)(
   '[TA29] both sides of a partition have their share of the next period: %s',
-  { tags: 'issue' },
+  { tags: 'nightly' },
   async (_how, arbiter) => {
     const fleet = fleetAt('2026-03-31T21:59:43Z', arbiter)
     const nodes = [await fleet.open(), await fleet.open()] as const

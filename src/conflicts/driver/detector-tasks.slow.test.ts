@@ -130,7 +130,7 @@ test('[M41] both sides of a partition evaluate the same pair, and produce one co
   for (const node of nodes) expect(await allConflicts(node)).toMatchObject([{ verdicts: [{ score: 1 }] }])
 })
 
-test('[M41] another node evaluates a pair if the first dies during the call', { tags: 'issue' }, async () => {
+test('[M41] another node evaluates a pair if the first dies during the call', { tags: 'nightly' }, async () => {
   let victim: number | undefined
   const detector = (at: number) => ({
     limits: { timeoutMs: 2_000 },

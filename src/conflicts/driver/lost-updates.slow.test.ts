@@ -231,7 +231,7 @@ test.each([
 
 test(
   '[M18] a hot key has at most one open conflict, which ends when its fields are removed',
-  { tags: 'issue' },
+  { tags: 'nightly' },
   async () => {
     const pair = await linked()
     const { ada, bob, nodes } = pair

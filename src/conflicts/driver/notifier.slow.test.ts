@@ -130,7 +130,7 @@ const turnMs = graceMs + 1_000
 
 test(
   '[M24] each incident on an entry is notified once, and no job is left when the last has ended',
-  { tags: 'issue' },
+  { tags: 'nightly' },
   async () => {
     const received: NotificationBody[] = []
     const { nodes } = await nodePair({
@@ -173,7 +173,7 @@ test('[M24] the end of a slow notification does not disturb that of the next inc
   await whenNotified(nodes, 2)
 })
 
-test('[M24] neither a node that joins nor one that restarts repeats a notification', { tags: 'issue' }, async () => {
+test('[M24] neither a node that joins nor one that restarts repeats a notification', { tags: 'nightly' }, async () => {
   const dir = await mkdtemp(join(tmpdir(), 'skein-notified-'))
   onTestFinished(() => rm(dir, { recursive: true }))
   const received: NotificationBody[] = []
@@ -432,7 +432,7 @@ test('[M23] a resolver has one call at a time, and is called again if its propos
   expect(asked).toEqual([expect.not.stringContaining('title'), expect.stringContaining('title')])
 })
 
-test("[M23] a target is notified if the resolver's response is invalid", { tags: 'issue' }, async () => {
+test("[M23] a target is notified if the resolver's response is invalid", { tags: 'nightly' }, async () => {
   for (const nonsense of [undefined, 7, { choice: { kind: 'pick' } }, { choice: { kind: 'dismiss' }, confidence: 7 }]) {
     const received: NotificationBody[] = []
     const endpoints = endpointsOf({
@@ -448,7 +448,7 @@ test("[M23] a target is notified if the resolver's response is invalid", { tags:
 
 test(
   '[M23] a proposal that does not fit the conflict or is not well-formed text is a failure',
-  { tags: 'issue' },
+  { tags: 'nightly' },
   async () => {
     const received: NotificationBody[] = []
     const responses = [

@@ -329,7 +329,7 @@ test('[M24] if two nodes claimed one job during a partition, either result compl
   expect(agreed(history).notifications).toMatchObject([{ state: 'done', node: first.node }])
 })
 
-test('[M24] a target is retried soon after a short outage, and rarely during a long one', { tags: 'issue' }, () => {
+test('[M24] a target is retried soon after a short outage, and rarely during a long one', { tags: 'nightly' }, () => {
   for (const outageMs of [15_000, minuteMs, 60 * minuteMs]) {
     const [history] = clash({})
     const recoveryMs = history.nowMs + outageMs

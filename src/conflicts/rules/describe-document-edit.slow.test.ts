@@ -1,4 +1,4 @@
-// @module-tag issue
+// @module-tag nightly
 import { change, decodeChange, getLastLocalChange, init } from '@automerge/automerge'
 import { describe, expect, test } from 'vitest'
 import { Item, decodeUpdate } from 'yjs'

@@ -108,7 +108,7 @@ test('a wide record whose check takes too many steps raises no conflict, unlike 
   expect(history.agreed()).toMatchObject([{ keys: ['narrow'] }])
 })
 
-test('a violation is found in a record that is too wide for one check', { tags: 'issue' }, () => {
+test('a violation is found in a record that is too wide for one check', { tags: 'nightly' }, () => {
   const [history, left] = begin()
   const links = Array.from({ length: 1500 }, (_, at) => [`m${at}`, 'a:'.padEnd(100, '.')] as const)
   left.write('k', record, 'set', { fields: { ...Object.fromEntries(links), 'sorts last': 'no link' } })

@@ -49,7 +49,7 @@ async function withLargeEntries(): Promise<SkeinNode> {
 
 test(
   '[R54] a large entry is exported in several lines, by a node and a client alike, and imported as one',
-  { tags: 'issue' },
+  { tags: 'nightly' },
   async () => {
     await using served = await serveNode(await withLargeEntries())
     await using client = await connect({ node: served.server.url })

@@ -253,7 +253,7 @@ describe.each(Object.entries(open))('%s', (_, begin) => {
   })
 })
 
-test('lines are grouped by size, and long entries are split', { tags: 'issue' }, async () => {
+test('lines are grouped by size, and long entries are split', { tags: 'nightly' }, async () => {
   await using it = await serveNode(await openNodeWithPlugins({ memory: true }))
   await using client = await connect({ node: it.server.url })
   const fields = Object.fromEntries(Array.from({ length: 21 }, (_, i) => [`field-${i}`, i]))

@@ -704,7 +704,7 @@ describe('bytes', () => {
     })
   }
 
-  test('positions share their steps in memory', { tags: 'issue' }, () => {
+  test('positions share their steps in memory', { tags: 'nightly' }, () => {
     setFlagsFromString('--expose-gc')
     const collect = runInNewContext('gc') as () => void
     const replica = new Replica(origins[0] as OriginId)

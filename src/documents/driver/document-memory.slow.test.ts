@@ -1,4 +1,4 @@
-// @module-tag issue
+// @module-tag nightly
 /**
  * Memory use of documents, which is unrelated to their encoded size: 90 bytes can expand to a list of 200,000 nulls.
  */

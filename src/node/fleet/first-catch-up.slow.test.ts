@@ -84,7 +84,7 @@ async function expectJoined(node: SkeinNode): Promise<void> {
 }
 
 describe.concurrent('[S12] a new node waits for the data', () => {
-  test('if the link to its seed returns while the seed still counts as dead', { tags: 'issue' }, async () => {
+  test('if the link to its seed returns while the seed still counts as dead', { tags: 'nightly' }, async () => {
     await using fleet = await createFleet()
     const node = await fleet.startStarved('new', ['seed'])
     fleet.network.partition(['memory:seed'])
@@ -132,7 +132,7 @@ describe.concurrent('[S12] a new node waits for the data', () => {
 
   test(
     'if its remaining source was empty when it first reported, and has joined since',
-    { tags: 'issue' },
+    { tags: 'nightly' },
     async () => {
       await using fleet = await createFleet()
       const other = await fleet.startStarved('other', ['seed'])

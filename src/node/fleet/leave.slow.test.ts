@@ -52,7 +52,7 @@ test('[G21] a wait for all replicas reaches the jobs of other hosts, and jobs do
   expect(await job.space('s').record('job').set({ n: 1 }).reached(longTimeout)).toEqual(idsOf(a, b))
 })
 
-test('[FL18] `synced` names a diskless node that was killed, until it is dropped', { tags: 'issue' }, async () => {
+test('[FL18] `synced` names a diskless node that was killed, until it is dropped', { tags: 'nightly' }, async () => {
   const now = Date.now.bind(Date)
   let aheadMs = 0
   using _clock = vi.spyOn(Date, 'now').mockImplementation(() => now() + aheadMs)

@@ -12,7 +12,7 @@
  * discarded if the node has since written under another origin. That happens if a run writes and crashes before it
  * has deleted the ticket; it may have taken over the previous origin's budget account.
  *
- * The model in `test/model-check/ticket.scheduled.test.ts` explores all interleavings of these steps.
+ * The model in `test/model-check/ticket.nightly.test.ts` explores all interleavings of these steps.
  */
 import { randomUUID } from 'node:crypto'
 import { setTimeout as sleep } from 'node:timers/promises'

@@ -185,7 +185,7 @@ test('[FL2] [FL3] `reached` and `synced` can wait without a timeout', async () =
   await waiting
 })
 
-test('a node far behind in many spaces catches up without overflowing its link', { tags: 'issue' }, async () => {
+test('a node far behind in many spaces catches up without overflowing its link', { tags: 'nightly' }, async () => {
   const failed: string[] = []
   const observer = { linkFailed: (_: string, { code }: { readonly code: string }) => void failed.push(code) }
   const a = await open(ws(), [], { observer })
@@ -429,7 +429,7 @@ test('the error of `synced` explains why no seed was reached', async () => {
   })
 })
 
-test('[FL17] `verify` never reports two separate spaces of one name as equal', { tags: 'issue' }, async () => {
+test('[FL17] `verify` never reports two separate spaces of one name as equal', { tags: 'nightly' }, async () => {
   const [a, b] = (await fleet(2)) as [SkeinNode, SkeinNode]
   await a.space('s').register('k').set('of the fleet').reached({ peers: 1 })
   const alone = await open(ws())
@@ -845,7 +845,7 @@ test('a new node does not report zero lag before its peers have reported their s
 
 test(
   '[FL11] while the disk is stalled, deltas from peers use bounded memory, and are applied afterwards',
-  { tags: 'issue' },
+  { tags: 'nightly' },
   async () => {
     const a = await open(ws())
     const store = new FaultyStore(openMemoryStore())

@@ -9,7 +9,7 @@ function timeoutNaming(detail: 'nodes' | 'missing', ...nodes: SkeinNode[]): obje
   return { code: 'replication_timeout', details: { [detail]: nodes.map(({ id }) => id).toSorted() } }
 }
 
-test('[FL15] an isolated node is not synced, even once its peers count as dead', { tags: 'issue' }, async () => {
+test('[FL15] an isolated node is not synced, even once its peers count as dead', { tags: 'nightly' }, async () => {
   await using fleet = await cluster(3)
   const [a, b, c] = fleet.nodes
   await a.space('s').counter('n').incr(1).reached()

@@ -40,7 +40,7 @@ test.for([
 
 test(
   '[M45] beyond the deletions that a new node learns, its first write is kept in a conflict',
-  { tags: 'issue' },
+  { tags: 'nightly' },
   () => {
     const { machines, outputs } = reuseName(newHost, limits.spaces)
     expect(machines.map(({ replica }) => replica.find('s')?.generation)).toEqual([2, 2, 2, 2, 2])

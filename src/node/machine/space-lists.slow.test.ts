@@ -24,7 +24,7 @@ function sent(cluster: TestCluster, from: number): (Frame & { readonly isUrgent:
   )
 }
 
-test('[S9] a burst of 1,000 new spaces does not make a slow peer look dead', { tags: 'issue' }, () => {
+test('[S9] a burst of 1,000 new spaces does not make a slow peer look dead', { tags: 'nightly' }, () => {
   const cluster = new TestCluster()
   const [, second] = [cluster.add(), cluster.add()]
   cluster.advanceMs(3000)

@@ -429,7 +429,7 @@ test('a job that joins after many others gets a snapshot instead of their deltas
   expect(jobs.valuesAtHosts('result')).toEqual(['last', 'last'])
 })
 
-test('[G8] a flood of invented names does not make a host pass on an announcement twice', { tags: 'issue' }, () => {
+test('[G8] a flood of invented names does not make a host pass on an announcement twice', { tags: 'nightly' }, () => {
   const cluster = new Jobs()
   cluster.start()
   const holder = 'f'.repeat(16) as NodeId

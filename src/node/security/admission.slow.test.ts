@@ -284,7 +284,7 @@ test('[K24] a rotation with a changed field, or by an evicted author, is ignored
   expect([b.keys.tokens, b.keys.isMember(keyOf(evicted))]).toEqual([a.keys.tokens, false])
 })
 
-test('a member cannot announce more keys or rotations than its peers can pass on', { tags: 'issue' }, () => {
+test('a member cannot announce more keys or rotations than its peers can pass on', { tags: 'nightly' }, () => {
   const [a, hostile] = createFleet(2) as [Admission, Admission]
   const [own] = hostile.keys.vouchersOf(keyOf(hostile))
   const evicted = Array.from(

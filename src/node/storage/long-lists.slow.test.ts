@@ -1,4 +1,4 @@
-// @module-tag issue
+// @module-tag nightly
 /** A long list is loaded in steps, while it changes. */
 import { expect, test, vi } from 'vitest'
 import { connect } from '../../../packages/client/connect-from-node.ts'

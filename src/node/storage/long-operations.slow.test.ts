@@ -1,4 +1,4 @@
-// @module-tag issue
+// @module-tag nightly
 /**
  * Every long operation of a node survives a failed write, and the reopening of the store that follows it. For the
  * sessions of anti-entropy, `row-scan.slow.test.ts` also tries each page in turn.

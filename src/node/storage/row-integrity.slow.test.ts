@@ -1,4 +1,4 @@
-// @module-tag issue
+// @module-tag nightly
 import { cpSync } from 'node:fs'
 import { join } from 'node:path'
 import { Level } from 'level'

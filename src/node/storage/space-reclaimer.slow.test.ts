@@ -132,7 +132,7 @@ test('[S11] rows that a snapshot was still reading are freed by a later attempt'
   await expectFreed(node, dir)
 })
 
-test('[S11] small spaces that are deleted one by one are freed together', { tags: 'issue' }, async () => {
+test('[S11] small spaces that are deleted one by one are freed together', { tags: 'nightly' }, async () => {
   const dir = temporaryDir()
   await using node = await openNode({ dir })
   await fill(node, 'kept', 10)

@@ -1,4 +1,4 @@
-// @module-tag issue
+// @module-tag nightly
 /** Kills a process with SIGKILL while it writes and builds an index, and compares the index rows with the entries. */
 import { spawn } from 'node:child_process'
 import { once } from 'node:events'

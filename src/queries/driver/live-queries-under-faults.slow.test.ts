@@ -1,4 +1,4 @@
-// @module-tag issue
+// @module-tag nightly
 /**
  * Holds live queries against a plain filter over the full listing, on every node of a fleet with faults. Each node has
  * embedded readers, and node 0 also has readers behind a connection that is interrupted.

@@ -1,4 +1,4 @@
-// @module-tag issue
+// @module-tag nightly
 /** Holds queries against a plain filter over the full listing, on every node of a fleet with faults. */
 import { isDeepStrictEqual } from 'node:util'
 import { expect, onTestFinished, test, vi } from 'vitest'

@@ -76,7 +76,7 @@ test('a large record is paginated only with `siblings`', async () => {
 
 test(
   'a long list is loaded incrementally, and later requests on the stream wait for it',
-  { tags: 'issue' },
+  { tags: 'nightly' },
   async () => {
     const folder = await temporaryDir()
     onTestFinished(() => folder[Symbol.asyncDispose]())

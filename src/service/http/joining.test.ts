@@ -3,7 +3,7 @@ import { expect, test } from 'vitest'
 import { serveNode, temporaryDir } from '../../../test/support/service/http/server.test-kit.ts'
 import { openNodeWithPlugins } from '../../../test/support/node-with-plugins.ts'
 
-test('[FL13] a joining node is ready when it has all entries that its peers had', { tags: 'issue' }, async () => {
+test('[FL13] a joining node is ready when it has all entries that its peers had', { tags: 'nightly' }, async () => {
   await using first = await openNodeWithPlugins({ memory: true, listen: 'ws://127.0.0.1:0' })
   const join = first.status().addresses
   await using second = await openNodeWithPlugins({ memory: true, join })

@@ -113,7 +113,7 @@ with connect() as client:
   test.each([
     ['pyright', ['--pythonpath', pythonCommand]],
     ['mypy', ['--cache-dir', '/dev/null']],
-  ])('and a program that uses it pass %s in strict mode', { tags: 'issue' }, async (checker, options) => {
+  ])('and a program that uses it pass %s in strict mode', { tags: 'nightly' }, async (checker, options) => {
     const offline = { PYTHONPATH: '', PYRIGHT_PYTHON_IGNORE_WARNINGS: '1' }
     const { code, err, out } = await run(['-m', checker, ...options], offline, pythonClientDir)
     expect(code, err + out).toBe(0)

@@ -171,7 +171,7 @@ test('an idle event stream sends comment lines', async () => {
   expect(await nextEvent).toMatchObject({ event: 'change' })
 })
 
-test('a slow reader gets a gap, and does not delay writers', { tags: 'issue' }, async () => {
+test('a slow reader gets a gap, and does not delay writers', { tags: 'nightly' }, async () => {
   await using it = await serveNode(await memory())
   const space = it.node.space('s')
   space.register('k').set(0)

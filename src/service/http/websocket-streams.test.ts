@@ -219,7 +219,7 @@ test('a client that sends too fast is paused, and loses nothing', async () => {
   expect(it.node.space('s').counter('n').get().value).toBe(count)
 })
 
-test('a client that reads nothing uses limited memory, and its watch reports a gap', { tags: 'issue' }, async () => {
+test('a client that reads nothing uses limited memory, and its watch reports a gap', { tags: 'nightly' }, async () => {
   await using it = await serveNode(await memory())
   const space = it.node.space('s')
   await using stream = await StreamClient.open(it.server.url)

@@ -130,7 +130,7 @@ test('[TA32] while the arbiter is unresponsive, a worker still gets ordinary tas
 
 test(
   '[TA33] when the lock holder disappears, another node treats the outcome of its attempt as unknown',
-  { tags: 'issue' },
+  { tags: 'nightly' },
   async () => {
     const { ann, bob, arbiter, partition } = await pair(shortMs)
     const taken = await tasksOf(ann).begin('refund/1', { ...effect, leaseMs: 1_000 })
@@ -152,7 +152,7 @@ test(
 
 test(
   '[TA29] a refill is not granted twice if the granting node disappears before it has replicated the grant',
-  { tags: 'issue' },
+  { tags: 'nightly' },
   async () => {
     const { ann, bob, arbiter, partition, heal } = await pair(shortMs)
     const budget = ann.space('shop').budget('tokens')
@@ -190,7 +190,7 @@ test('[TA34] a worker on another node gets a task that is idle at its last holde
   expect(await tasksOf(bob).next(['job'], { waitMs: 15_000 })).toMatchObject({ id: 'job/1', fence: 2001 })
 })
 
-test('[TA34] a node without workers releases a lock that it has taken over', { tags: 'issue' }, async () => {
+test('[TA34] a node without workers releases a lock that it has taken over', { tags: 'nightly' }, async () => {
   const { ann, bob, arbiter, partition, heal } = await pair(shortMs)
   await tasksOf(ann).begin('job/1', { input: 1, exclusive: true, leaseMs: 3_000 })
   await bob.synced()

@@ -80,7 +80,7 @@ test('[TA5] the task of a worker that was killed with its node is reassigned, wi
 
 test.skipIf(process.platform === 'win32')(
   '[TA4] a stalled worker whose task was reassigned is fenced off, and writes nothing',
-  { tags: 'issue' },
+  { tags: 'nightly' },
   async () => {
     const node = await fleetWith('review/1')
     const space = node.space('fleet')

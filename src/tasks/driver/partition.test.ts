@@ -35,7 +35,7 @@ const moneyOf = (node: SkeinNode) => node.space('shop').budget('money').get().va
 
 test(
   '[TA14] a resource that both sides of a partition paid for is charged once after healing',
-  { tags: 'issue' },
+  { tags: 'nightly' },
   async () => {
     const { nodes, partition, heal, converged } = await fleet()
     const resources = new Set<string>()
@@ -153,7 +153,7 @@ test('[TA14] a task is charged even if its reservation was refunded on the other
 
 test(
   'an effect with a short lease does not lose its attempt while it waits for a crashed node',
-  { tags: 'issue' },
+  { tags: 'nightly' },
   async () => {
     const { nodes, partition } = await fleet()
     const [node] = nodes as [SkeinNode, SkeinNode]
@@ -175,7 +175,7 @@ test(
 
 test(
   'a worker that sees its attempt in the record can end it before a partitioned node has confirmed it',
-  { tags: 'issue' },
+  { tags: 'nightly' },
   async () => {
     const { nodes, partition } = await fleet()
     const { tasks } = (nodes[0] as SkeinNode).space('shop')

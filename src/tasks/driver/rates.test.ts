@@ -73,7 +73,7 @@ console.log('full')
 setInterval(() => undefined, 1_000)
 `
 
-test('[TA28] a node that was killed still respects the limit after its restart', { tags: 'issue' }, async () => {
+test('[TA28] a node that was killed still respects the limit after its restart', { tags: 'nightly' }, async () => {
   await using folder = await temporaryDir()
   const args = ['--input-type=module', '--eval', program, '--', folder.path('data')]
   const child = spawn(process.execPath, args, { stdio: ['ignore', 'pipe', 'inherit'] })
@@ -93,7 +93,7 @@ test('[TA28] a node that was killed still respects the limit after its restart',
 
 test(
   '[TA28] a node that restarts alone does not grant itself rights that other nodes hold',
-  { tags: 'issue' },
+  { tags: 'nightly' },
   async () => {
     await using folder = await temporaryDir()
     const bob = await openNode({ dir: folder.path('bob'), listen: 'ws://127.0.0.1:0' })

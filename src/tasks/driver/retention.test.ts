@@ -70,7 +70,7 @@ const isKnown = async ({ node }: Host, id = 'report/9'): Promise<boolean> =>
 
 test(
   '[TA19] a clock that jumps 40 days ahead briefly deletes no task, whereas 40 real days delete those without a receipt',
-  { tags: 'issue' },
+  { tags: 'nightly' },
   async () => {
     const host = await open(new MemoryNetwork(), 'memory:a')
     await finish(host, 'report/9')

@@ -47,7 +47,7 @@ const statesOf = async (node: SkeinNode) => {
   return Object.fromEntries(tasks.map(({ id, state }) => [id, state]))
 }
 
-test('[TA25] both sides of a partition add the same run, which merges into one task', { tags: 'issue' }, async () => {
+test('[TA25] both sides of a partition add the same run, which merges into one task', { tags: 'nightly' }, async () => {
   const fleet = fleetAt('2026-03-30T06:59:47Z')
   const [ann, bob] = [await fleet.open(), await fleet.open()]
   const { worker, report } = reportOf(ann)

@@ -1,4 +1,4 @@
-/** Unlucky interleavings of one node's requests. `test/simulation/arbiter.scheduled.test.ts` covers whole fleets. */
+/** Unlucky interleavings of one node's requests. `test/simulation/arbiter.nightly.test.ts` covers whole fleets. */
 import { expect, test, vi } from 'vitest'
 import { Storage } from '../../../test/simulation/arbiter.ts'
 import { TaskLocks, lockHistoryOf } from './locks.ts'

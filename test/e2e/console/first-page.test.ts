@@ -1,4 +1,4 @@
-// @module-tag issue
+// @module-tag nightly
 /** The console's first page. With `UPDATE_DOCS=1`, the first test writes docs/guide/console.png. */
 import { join } from 'node:path'
 import type { Locator, Page } from 'playwright-core'

@@ -1,6 +1,6 @@
 /**
  * Takes the screenshots of docs/guide/replication.md: the Replication page before, during and after a partition of four
- * nodes. It needs Chromium, and takes two minutes. `replication.scheduled.test.ts` takes the one of 100 nodes.
+ * nodes. It needs Chromium, and takes two minutes. `replication.nightly.test.ts` takes the one of 100 nodes.
  *
  *     node test/e2e/console/fleet-screenshots.ts [--out DIR]
  */

@@ -91,7 +91,7 @@ describeWithFleet('every screen', (stage) => {
     expect(found).toEqual([])
   })
 
-  test('the screenshot of a conflict for the guide can be generated', { tags: 'issue' }, async () => {
+  test('the screenshot of a conflict for the guide can be generated', { tags: 'nightly' }, async () => {
     const folder = join(import.meta.dirname, '../../../docs/guide')
     await visit('light', async (page, route) => {
       if (!route.startsWith('conflict/')) return

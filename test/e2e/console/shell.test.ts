@@ -1,4 +1,4 @@
-// @module-tag issue
+// @module-tag nightly
 /** The console shell: navigation, shortcuts, connection status and tokens. */
 import { mkdtemp, rm } from 'node:fs/promises'
 import { createServer, request, type IncomingMessage } from 'node:http'

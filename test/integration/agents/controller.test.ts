@@ -196,7 +196,7 @@ test.concurrent('a revision that cannot start is rolled back to the previous one
 
 test.concurrent(
   'killing the controller before and after each step of a start and a deletion creates and removes everything exactly once',
-  { tags: 'issue' },
+  { tags: 'nightly' },
   async ({ expect }) => {
     await using fleet = await openFleet()
     await using folder = await temporaryDir()
@@ -350,7 +350,7 @@ test.concurrent('agents are restarted after every reboot of their host, without 
 
 test.concurrent(
   'an agent starts once it is paid for and has a model key, and an empty response from Stripe removes nothing',
-  { tags: 'issue' },
+  { tags: 'nightly' },
   async ({ expect }) => {
     await using fleet = await openFleet()
     await using folder = await temporaryDir()

@@ -1,4 +1,4 @@
-// @module-tag issue
+// @module-tag nightly
 /** After a power cut, the node returns without its controller. The records still say that every agent is ready. */
 import { once } from 'node:events'
 import { writeFile } from 'node:fs/promises'

@@ -72,7 +72,7 @@ test.concurrent('a purchase provisions an agent that sends a welcome message, us
 
 test.concurrent(
   'an agent is provisioned with the first paid or trial period, and not before',
-  { tags: 'issue' },
+  { tags: 'nightly' },
   async ({ expect }) => {
     await using shop = await openShop()
     shop.plan()
@@ -179,7 +179,7 @@ test('each subscription state has the documented effect on the agent, and sends 
 
 test.concurrent(
   'refunds and disputes of older charges are each detected once, even after controller downtime',
-  { tags: 'issue' },
+  { tags: 'nightly' },
   async ({ expect }) => {
     await using shop = await openShop()
     shop.plan()
@@ -326,7 +326,7 @@ test.concurrent('only customers who still pay are told that provisioning is dela
 
 test.concurrent(
   'a customer who cancels receives their entries and tasks, which are then purged',
-  { tags: 'issue' },
+  { tags: 'nightly' },
   async ({ expect }) => {
     await using shop = await openShop()
     shop.plan({ hire: { greet: 'Say hello.', keepData: '1s' } })

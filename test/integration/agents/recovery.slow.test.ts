@@ -1,4 +1,4 @@
-// @module-tag issue
+// @module-tag nightly
 /** Managed agents as real processes under `skein-agents up`, judged by the starts that they record themselves. */
 import { existsSync, readFileSync } from 'node:fs'
 import { writeFile } from 'node:fs/promises'

@@ -1,4 +1,4 @@
-// @module-tag issue
+// @module-tag nightly
 /** The client against a node process that is killed and restarted. */
 import { spawn } from 'node:child_process'
 import { cp, mkdtempDisposable, rm } from 'node:fs/promises'

@@ -1,4 +1,4 @@
-/** Rotation of the join token, and eviction, among real nodes. test/cluster/eviction.scheduled.test.ts uses processes under load. */
+/** Rotation of the join token, and eviction, among real nodes. test/cluster/eviction.nightly.test.ts uses processes under load. */
 import { mkdirSync, readFileSync, readdirSync, rmSync, statSync, writeFileSync } from 'node:fs'
 import { join } from 'node:path'
 import { setTimeout as sleep } from 'node:timers/promises'
@@ -380,7 +380,7 @@ test.for(['rotation', 'eviction'])(
   },
 )
 
-test('after mutual evictions, `status` and `health` on a follower give the refusal', { tags: 'issue' }, async () => {
+test('after mutual evictions, `status` and `health` on a follower give the refusal', { tags: 'nightly' }, async () => {
   await using hosts = await openHosts()
   const a = await hosts.start('a')
   const [b, f, g] = [await hosts.start('b', a), await hosts.start('f', a), await hosts.start('g', a)]

@@ -147,7 +147,7 @@ describe('an evicted node', () => {
   })
 })
 
-test('a call to a single node fails if that node is frozen', { tags: 'issue' }, async () => {
+test('a call to a single node fails if that node is frozen', { tags: 'nightly' }, async () => {
   await using fleet = await daemons(1)
   await using client = await connect({ node: fleet.urls, timeoutMs: 5_000 })
   const counter = client.space('s').counter('n')
@@ -156,7 +156,7 @@ test('a call to a single node fails if that node is frozen', { tags: 'issue' }, 
   expect(codes).toEqual(['peer_unreachable', 'outcome_unknown'])
 })
 
-test('the first write after an outage waits no longer than any other call', { tags: 'issue' }, async () => {
+test('the first write after an outage waits no longer than any other call', { tags: 'nightly' }, async () => {
   const it = await serveNode(await openNode({ memory: true }))
   await using writer = await connect({ node: it.server.url, timeoutMs: 3_000 })
   await using reader = await connect({ node: it.server.url, timeoutMs: 4_500 })
@@ -167,7 +167,7 @@ test('the first write after an outage waits no longer than any other call', { ta
   expect(await Promise.race([write, read])).toBe('write: peer_unreachable')
 })
 
-test('a long poll outlasts the timeout, because its node is alive', { tags: 'issue' }, async () => {
+test('a long poll outlasts the timeout, because its node is alive', { tags: 'nightly' }, async () => {
   await using it = await serveNode(await openNode({ memory: true }))
   const events: string[] = []
   const { url } = it.server
@@ -176,7 +176,7 @@ test('a long poll outlasts the timeout, because its node is alive', { tags: 'iss
   expect(events).toEqual(['connected'])
 })
 
-test('after a switch, an agent reads its own acknowledged writes or gets an error', { tags: 'issue' }, async () => {
+test('after a switch, an agent reads its own acknowledged writes or gets an error', { tags: 'nightly' }, async () => {
   await using fleet = await cluster(2)
   await using served = await serveAll(fleet.nodes)
   await using client = await connect({ node: served.urls })
@@ -254,21 +254,25 @@ test('a client moves to another holder of a space that its node does not hold', 
   expect((await watch.next()).value).toMatchObject({ key: 'n' })
 })
 
-test('a node that is catching up is left for another, or else fails the call in time', { tags: 'issue' }, async () => {
-  await using host = await openNode({ memory: true, listen: 'ws://127.0.0.1:0' })
-  await host.space('s').counter('n').incr()
-  vi.spyOn(Replica.prototype, 'receive').mockReturnValue('full')
-  await using late = await openNode({ memory: true, join: host.status().addresses, joinTimeoutMs: 0 })
-  await using served = await serveAll([late, host])
-  await using client = await connect({ node: served.urls })
-  const space = client.space('s')
-  expect(await Promise.all([space.counter('n').get(), space.claim('c').acquire(1_000)])).toMatchObject([
-    { value: 1 },
-    { fence: 1 },
-  ])
-  await using alone = await connect({ node: served.urls.slice(0, 1), timeoutMs: 3_000 })
-  expect(await errorCode(alone.space('s').counter('n').get())).toBe('catching_up')
-})
+test(
+  'a node that is catching up is left for another, or else fails the call in time',
+  { tags: 'nightly' },
+  async () => {
+    await using host = await openNode({ memory: true, listen: 'ws://127.0.0.1:0' })
+    await host.space('s').counter('n').incr()
+    vi.spyOn(Replica.prototype, 'receive').mockReturnValue('full')
+    await using late = await openNode({ memory: true, join: host.status().addresses, joinTimeoutMs: 0 })
+    await using served = await serveAll([late, host])
+    await using client = await connect({ node: served.urls })
+    const space = client.space('s')
+    expect(await Promise.all([space.counter('n').get(), space.claim('c').acquire(1_000)])).toMatchObject([
+      { value: 1 },
+      { fence: 1 },
+    ])
+    await using alone = await connect({ node: served.urls.slice(0, 1), timeoutMs: 3_000 })
+    expect(await errorCode(alone.space('s').counter('n').get())).toBe('catching_up')
+  },
+)
 
 test('writes wait, in their order, until the node has joined its fleet', async () => {
   const listen = `ws://127.0.0.1:${await freePort()}`

@@ -40,7 +40,7 @@ afterEach(() => {
 describe('[S12] a node that has never joined', () => {
   test.skipIf(process.platform === 'win32')(
     'waits for a stalled seed, even if it sees other new nodes',
-    { tags: 'issue' },
+    { tags: 'nightly' },
     async () => {
       await using folder = await temporaryDir()
       await using host = await daemon(['--dir', folder.path('host')])
@@ -199,7 +199,7 @@ describe('[S13] a new fleet', () => {
   // Only Linux has several loopback addresses.
   test.skipIf(process.platform !== 'linux')(
     'behind a DNS name starts once all its addresses answer',
-    { tags: 'issue' },
+    { tags: 'nightly' },
     async () => {
       const port = await freePort()
       const records = [1, 2, 3].map((host) => ({ address: `127.0.0.${host}`, family: 4 }))
@@ -235,7 +235,7 @@ describe('[FL43] closing a diskless node', () => {
     expect(read(host)).toBe('paid')
   })
 
-  test('fails if no host has its writes, but not if it has written nothing', { tags: 'issue' }, async () => {
+  test('fails if no host has its writes, but not if it has written nothing', { tags: 'nightly' }, async () => {
     await using fleet = await cluster(4, { node: (index) => ({ memory: index > 0 }) })
     const [, writer, reader] = fleet.nodes
     await fleet.partition([0], { mode: 'reset' })

@@ -1,4 +1,4 @@
-// @module-tag issue
+// @module-tag nightly
 /**
  * Listings on real nodes under writes, kills and restarts. Every transaction moves an amount from one counter to
  * another, so the counters always sum to zero, as must every listing.

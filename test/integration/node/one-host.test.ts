@@ -106,7 +106,7 @@ test('processes share the node that one of them started, which outlives them and
 
 test(
   '`skein up` replaces an on-demand node, and clients start a new one when it exits',
-  { tags: 'issue' },
+  { tags: 'nightly' },
   async () => {
     await using folder = await temporaryDir()
     const dir = join(folder.dir, 'data')
@@ -123,7 +123,7 @@ test(
   },
 )
 
-test('the node exits after its last client, and its log is in the data directory', { tags: 'issue' }, async () => {
+test('the node exits after its last client, and its log is in the data directory', { tags: 'nightly' }, async () => {
   await using folder = await temporaryDir()
   const dir = join(folder.dir, 'data')
   const before = process.cwd()
@@ -173,7 +173,7 @@ test('ten concurrent clients start one node process, and a client with different
   await Promise.all(clients.map((client) => client.close()))
 })
 
-test('a newer version replaces the running node, and no write is lost', { tags: 'issue' }, async () => {
+test('a newer version replaces the running node, and no write is lost', { tags: 'nightly' }, async () => {
   await using folder = await temporaryDir()
   const dir = join(folder.dir, 'data')
   await using client = await openOrConnect({ dir })
@@ -192,7 +192,7 @@ test('a newer version replaces the running node, and no write is lost', { tags: 
   )
 })
 
-test('a node that cannot start reports the reason', { tags: 'issue' }, async () => {
+test('a node that cannot start reports the reason', { tags: 'nightly' }, async () => {
   await using folder = await temporaryDir()
   await expect(openOrConnect({ dir: '' })).rejects.toMatchObject({ code: 'invalid_argument' })
   await expect(openOrConnect({ dir: join(folder.dir, 'x'.repeat(120)) })).rejects.toThrow(/too long/)

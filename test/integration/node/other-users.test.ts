@@ -112,7 +112,7 @@ test('the port of `skein up` rejects another user, while its own user needs no t
 
 test(
   'while the default node is down, no client starts a node or uses another, and a waiting client finds it',
-  { tags: 'issue' },
+  { tags: 'nightly' },
   async () => {
     await using host = await sharedHost()
     const { ann } = host

@@ -159,7 +159,7 @@ print(orders.as_(local=True).read("o-1").value)`
 describe('a first catch-up', () => {
   test(
     '[S5] never reports an entry as absent, and clients retry until it ends',
-    { tags: 'issue' },
+    { tags: 'nightly' },
     async ({ skip }) => {
       skip(!hasPython, 'the Python of the tests is not installed')
       await using folder = await temporaryDir()

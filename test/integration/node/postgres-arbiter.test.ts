@@ -65,7 +65,7 @@ test('a node with read-only access to PostgreSQL, or a wrong password, reports w
 
 test(
   '[AR4] a standby that is promoted without the last writes grants nothing until all members know what was done',
-  { tags: 'issue' },
+  { tags: 'nightly' },
   async ({ skip }) => {
     skip(postgres.missing() !== undefined, postgres.missing())
     const [first, second] = [await folder(), await folder()]

@@ -20,7 +20,7 @@ const valueAt = async ({ ready }: Daemon, key: string): Promise<unknown> =>
 describe.runIf(hasPython)('the Python client', () => {
   test(
     'keeps counting while each of three nodes is killed in turn, and applies no increment twice',
-    { tags: 'issue' },
+    { tags: 'nightly' },
     async () => {
       await using folder = await temporaryDir()
       await using stack = new AsyncDisposableStack()
@@ -68,7 +68,7 @@ counting.start()`)
 
   test(
     'leaves a frozen node with its watches, does not repeat the write in flight, and fails without any node',
-    { tags: 'issue' },
+    { tags: 'nightly' },
     async () => {
       await using folder = await temporaryDir()
       await using first = await daemon(['--dir', folder.path('first')])
@@ -143,7 +143,7 @@ lonely = alone.watch("job/", initial=True)`)
       })
   })
 
-  test('reads its own writes after a switch, or fails', { tags: 'issue' }, async () => {
+  test('reads its own writes after a switch, or fails', { tags: 'nightly' }, async () => {
     await using folder = await temporaryDir()
     // The nodes are not linked yet, so the second has none of the writes.
     await using first = await daemon(['--dir', folder.path('first')])

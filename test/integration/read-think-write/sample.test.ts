@@ -1,5 +1,5 @@
-// @module-tag issue
-/** A short run of five-paths.scheduled.test.ts, with all paths on one cluster. */
+// @module-tag nightly
+/** A short run of five-paths.nightly.test.ts, with all paths on one cluster. */
 import { test } from 'vitest'
 import { hasPython } from '../../support/python.test-kit.ts'
 import { firstSeed } from '../../support/random-runs.ts'

@@ -22,13 +22,13 @@ test('an aged fleet keeps its writes and follows its deletions, and its health i
   )
 })
 
-test('the sample detects the faults that past jobs caused in 0.7', { timeout, tags: 'issue' }, () => {
+test('the sample detects the faults that past jobs caused in 0.7', { timeout, tags: 'nightly' }, () => {
   const { violations } = runAged(sampleSeed, 'full-replica-sets,lost-witnesses,awaited-jobs')
   expect(violations.map(({ rule }) => rule)).toEqual(
     expect.arrayContaining(['deleted spaces', 'acknowledged', 'lasting jobs', 'hosts alone', 'true health']),
   )
 })
 
-test('a seed of the aged fleet has one trace', { timeout, tags: 'issue' }, () => {
+test('a seed of the aged fleet has one trace', { timeout, tags: 'nightly' }, () => {
   expect(runSeed(sampleSeed, 0, 'aged', true).violation).toBeUndefined()
 })

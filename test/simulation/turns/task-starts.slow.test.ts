@@ -86,11 +86,11 @@ test('[OW18] distant hosts and jobs start each task once, and once more after a 
 
 const roundTripsMs = sample([300, 2, 30, 80, 150], 1)
 
-test.for(roundTripsMs)('[OW18] so do 3 hosts and 6 jobs, %i ms apart', { tags: 'issue' }, (ms) => {
+test.for(roundTripsMs)('[OW18] so do 3 hosts and 6 jobs, %i ms apart', { tags: 'nightly' }, (ms) => {
   expectOneStartEach(3, 6, ms, sized(60, 400))
 })
 
-test.for(roundTripsMs)('[OW18] so do 36 hosts and 4 jobs, %i ms apart', { tags: 'issue' }, (ms) => {
+test.for(roundTripsMs)('[OW18] so do 36 hosts and 4 jobs, %i ms apart', { tags: 'nightly' }, (ms) => {
   expectOneStartEach(36, 4, ms, sized(40, 400))
 })
 

@@ -28,7 +28,7 @@ ${description}
   --base FILE   the same for the Debian system on which the image is built
   --help
 
-Requires root, and the programs of install_tools and install_scheduled_tools in .ci/tools.sh. Skipped without them.`)
+Requires root, and the programs of install_tools and install_nightly_tools in .ci/tools.sh. Skipped without them.`)
   process.exit(0)
 }
 

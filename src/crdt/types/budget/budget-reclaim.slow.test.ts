@@ -1,4 +1,4 @@
-// @module-tag issue
+// @module-tag nightly
 import { expect, test } from 'vitest'
 import { State } from '../../../../test/support/crdt/state.test-model.ts'
 import { seeds } from '../../../../test/support/random-runs.ts'

@@ -492,7 +492,7 @@ describe('takeover', () => {
     expect(world.read(b).rights).toEqual({ [a.origin]: 67, [b.origin]: 2 })
   })
 
-  test('a chain of restarts takes a bounded number of cells and bytes', { tags: 'issue' }, () => {
+  test('a chain of restarts takes a bounded number of cells and bytes', { tags: 'nightly' }, () => {
     const world = new BudgetModel(3)
     const [a, b, c] = world.nodes as [Node, Node, Node]
     world.run(b, 'grant', { amount: 100_000 })

@@ -99,7 +99,7 @@ function mutant(body: Uint8Array, chance: Prng, from: number): Uint8Array {
 }
 
 describe('validation', () => {
-  test('accepts changes of real editing, and reads the same facts from them as Automerge', { tags: 'issue' }, () => {
+  test('accepts changes of real editing, and reads the same facts from them as Automerge', { tags: 'nightly' }, () => {
     const chance = prng(1)
     let seen = 0
     for (let run = 0; run < 5; run++) {
@@ -326,7 +326,7 @@ describe('20,000 mutated inputs', () => {
     return { value, shown: shown !== undefined }
   }
 
-  test('of changes are rejected or read in bounded time, and leave Automerge usable', { tags: 'issue' }, () => {
+  test('of changes are rejected or read in bounded time, and leave Automerge usable', { tags: 'nightly' }, () => {
     const chance = prng(2)
     const runs = [0, 1, 2, 3].map((index) => editing(chance, 1 + (index % 3), 12 + 8 * index).changes)
     const mutants: (readonly [readonly Uint8Array[], Uint8Array])[] = []

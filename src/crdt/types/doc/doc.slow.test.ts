@@ -124,7 +124,7 @@ describe('editing', () => {
     expect(a.set(['v'], value)).toBeUndefined()
   })
 
-  test('rejects invalid operations, and changes nothing', { tags: 'issue' }, () => {
+  test('rejects invalid operations, and changes nothing', { tags: 'nightly' }, () => {
     const a = new Replica(1)
     a.set(['list'], [1])
     a.set(['text'], 'abc')
@@ -398,7 +398,7 @@ describe('compaction', () => {
 
   test(
     'the more changes a document has had, the less often all of them are compacted, even if they are small',
-    { tags: 'issue' },
+    { tags: 'nightly' },
     () => {
       const a = new Replica(1)
       for (let step = 0; step < 3000; step++) a.set([`k${step % 20}`], step)
@@ -409,7 +409,7 @@ describe('compaction', () => {
 
   test(
     'with many concurrent writers, two rarely compact at the same time, and their compactions are not repeated',
-    { tags: 'issue' },
+    { tags: 'nightly' },
     () => {
       const writers = Array.from({ length: 6 }, (_, name) => new Replica(name + 1))
       for (let round = 0; round < 30; round++) {
@@ -424,7 +424,7 @@ describe('compaction', () => {
     },
   )
 
-  test('a compaction by another replica does not rebuild the document', { tags: 'issue' }, () => {
+  test('a compaction by another replica does not rebuild the document', { tags: 'nightly' }, () => {
     const [a, b] = [new Replica(1), new Replica(2)]
     const noise = prng(7)
     const backends = new Set<unknown>()
@@ -489,7 +489,7 @@ describe('compaction', () => {
     expect(a.reading).toEqual(b.reading)
   })
 
-  test('a document of any size is compacted in segments', { tags: 'issue' }, () => {
+  test('a document of any size is compacted in segments', { tags: 'nightly' }, () => {
     const a = new Replica(1)
     const chance = prng(7)
     const noise = (): Uint8Array => Uint8Array.from({ length: 4000 }, () => chance.below(256))

@@ -348,7 +348,7 @@ describe('Yjs clients', () => {
   })
 })
 
-test('long concurrent insertions at the same place are all kept', { tags: 'issue' }, () => {
+test('long concurrent insertions at the same place are all kept', { tags: 'nightly' }, () => {
   const [a, b] = [new Replica(1), new Replica(2)]
   a.insert(0, 'end')
   b.hear(a.log)
@@ -428,7 +428,7 @@ describe('compaction', () => {
 
   test(
     'with many concurrent writers, two rarely compact at the same time, and their compactions are not repeated',
-    { tags: 'issue' },
+    { tags: 'nightly' },
     () => {
       const writers = Array.from({ length: 6 }, (_, name) => new Replica(name + 1))
       for (let round = 0; round < 200; round++) {
@@ -490,7 +490,7 @@ describe('compaction', () => {
     expect(a.insert(0, 'word ')?.clears).toHaveLength(1)
   })
 
-  test('a document of any size is compacted in segments', { tags: 'issue' }, () => {
+  test('a document of any size is compacted in segments', { tags: 'nightly' }, () => {
     const a = new Replica(1)
     const line = `${'lorem ipsum dolor sit amet '.repeat(300)}\n`
     for (let i = 0; i < 130; i++) a.insert(0, line)
@@ -652,7 +652,7 @@ describe('the materialized document', () => {
     expect(b.text).toBe('other')
   })
 
-  test('always equals a document that is rebuilt from the cells', { tags: 'issue' }, () => {
+  test('always equals a document that is rebuilt from the cells', { tags: 'nightly' }, () => {
     for (const seed of seeds(3, 12)) {
       const chance = prng(seed)
       const log: Delta[] = []

@@ -120,7 +120,7 @@ function mutant(base: Uint8Array, others: readonly Uint8Array[], chance: Prng): 
 }
 
 describe('validation', () => {
-  test('accepts 20,000 updates of realistic editing, and reads their clocks correctly', { tags: 'issue' }, () => {
+  test('accepts 20,000 updates of realistic editing, and reads their clocks correctly', { tags: 'nightly' }, () => {
     const updates = corpus(prng(1), 20_000)
     const rejection = updates.map(rejectionOf).filter((verdict) => verdict !== 'accepted')
     expect(rejection).toEqual([])
@@ -256,7 +256,7 @@ describe('the feed', () => {
     expect(deleted(a)).toBeGreaterThan(4)
   })
 
-  test('rejects updates that Yjs would search through for minutes', { tags: 'issue' }, () => {
+  test('rejects updates that Yjs would search through for minutes', { tags: 'nightly' }, () => {
     const count = 20_000
     const base = structs(1, (encoder) => (inRoot(encoder, 4), writeVarString(encoder, 'x'.repeat(count))))
     const far = encoded((encoder) => {
@@ -301,7 +301,7 @@ describe('the feed', () => {
     expect(fed(write('abc'), other).flaws).toEqual([undefined, 'clash'])
   })
 
-  test('accepted updates cost little and never throw, in random mutations', { tags: 'issue' }, () => {
+  test('accepted updates cost little and never throw, in random mutations', { tags: 'nightly' }, () => {
     const chance = prng(3)
     const updates = corpus(chance, 6000)
     let accepted = 0

@@ -238,7 +238,7 @@ test('[AR4] a node that reaches the others only through a hub can accept the arb
 
 test(
   '[AR5] without force, `accept` names a partitioned node, and exclusive tasks resume when it returns',
-  { tags: 'issue' },
+  { tags: 'nightly' },
   async () => {
     const [old, next] = [new Storage(), new Storage()]
     let present = old

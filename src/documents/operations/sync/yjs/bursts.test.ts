@@ -1,4 +1,4 @@
-// @module-tag issue
+// @module-tag nightly
 /** Keys reach other editors before they are stored, and none that an editor has seen is left out of the store. */
 import { expect, test, vi } from 'vitest'
 import * as Y from 'yjs'

@@ -1,4 +1,4 @@
-// @module-tag issue
+// @module-tag nightly
 /** Images and imports that exceed a delta. */
 import { HocuspocusProvider, HocuspocusProviderWebsocket } from '@hocuspocus/provider'
 import { cluster } from '@skein/testing/cluster'

@@ -192,7 +192,7 @@ describe.each(protocols)('%s', (protocol) => {
   })
 })
 
-test('a node that has never reached its fleet does not sync an empty document', { tags: 'issue' }, async () => {
+test('a node that has never reached its fleet does not sync an empty document', { tags: 'nightly' }, async () => {
   await using fleet = await cluster(1, { transport: 'ws' })
   await fleet.nodes[0].space('docs').text('notes').insert(0, 'template').durable
   const join = fleet.addresses

@@ -1,0 +1,96 @@
+name: nightly
+
+# What is too slow or too random for a change to wait for: every test, every suite at full size, new seeds, and other systems.
+on:
+  schedule:
+    - cron: '17 2 * * *'
+  workflow_dispatch:
+
+permissions:
+  contents: read
+
+jobs:
+  tests:
+    runs-on: ubuntu-latest
+    timeout-minutes: 180
+    steps:
+      - uses: actions/checkout@93cb6efe18208431cddfb8368fd83d5badbf9bfd # v5.0.1
+        with:
+          persist-credentials: false
+      - uses: actions/setup-node@a0853c24544627f65ddf259abe73b1d18a591444 # v5.0.0
+        with:
+          node-version: 24
+      - run: sudo env "PATH=$PATH" .ci/nightly
+
+  # Skein is untested on these systems, so their results are advisory.
+  other-systems:
+    continue-on-error: true
+    strategy:
+      fail-fast: false
+      matrix:
+        os: [macos-latest, windows-latest]
+    runs-on: ${{ matrix.os }}
+    timeout-minutes: 60
+    steps:
+      - uses: actions/checkout@93cb6efe18208431cddfb8368fd83d5badbf9bfd # v5.0.1
+        with:
+          persist-credentials: false
+      - uses: actions/setup-node@a0853c24544627f65ddf259abe73b1d18a591444 # v5.0.0
+        with:
+          node-version: 24
+      - run: npm run check && npm run test:all -- '--project=core*' '--project=integration*' '--tags-filter=!nightly'
+        shell: bash
+
+  suite:
+    strategy:
+      fail-fast: false
+      matrix:
+        suite:
+          - explore --minutes 60
+          - properties
+          - simulation
+          - simulation --corruption --seeds 500
+          - simulation --tasks --seeds 1000
+          - simulation --exclusive --seeds 500
+          - simulation --tickets --seeds 500
+          - model-check
+          - fuzz --seconds 600
+          - cluster --minutes 20
+          - cluster --only campaign --minutes 5 --inject failing-turns
+          - cluster --only endurance --aged --minutes 60 --seed ${{ github.run_number }}
+          - crash
+          - editors --seeds 50
+          - undo
+          - abuse
+          - abuse --steps
+          - overload
+          - overload --reset
+          - reconcilers
+          - agents
+          - upgrade
+          - upgrade --transport libp2p
+          - kubernetes
+          - compose
+          - health
+          - provisioning
+          - opentofu
+          - python-wheel
+          - conformance
+          - mutation
+    runs-on: ubuntu-latest
+    timeout-minutes: 180
+    steps:
+      - uses: actions/checkout@93cb6efe18208431cddfb8368fd83d5badbf9bfd # v5.0.1
+        with:
+          fetch-depth: 0 # the upgrade suite takes the earlier version from the history
+          persist-credentials: false
+      - uses: actions/setup-node@a0853c24544627f65ddf259abe73b1d18a591444 # v5.0.0
+        with:
+          node-version: 24
+      # Root can install servers, mount small disks and create network namespaces.
+      - run: sudo env "PATH=$PATH" bash -c "source .ci/tools.sh && install_tools && install_nightly_tools && npm run test:suite -- $SUITE"
+        env:
+          SUITE: ${{ matrix.suite }}
+      - name: Show the seeds to commit as regression tests
+        if: failure()
+        run: git diff test/regressions/seeds.txt | tee -a "$GITHUB_STEP_SUMMARY"
