@@ -1,29 +1,39 @@
 import { expect, test, vi } from 'vitest'
+import { includesKeys } from '../base/collections/turn-queue.ts'
+import { prng } from '../base/prng.ts'
 import type { Delta } from '../crdt/delta.ts'
-import type { Dot, OriginId } from '../crdt/version-vector.ts'
+import { covers, type Dot, type OriginId } from '../crdt/version-vector.ts'
 import type { Space } from '../replica/space.ts'
 import type { NodeId } from '../wire/frame-types.ts'
 import { Home } from './home.ts'
-import type { TurnMessage } from './messages.ts'
+import type { MessageOf, TurnMessage } from './messages.ts'
 import { Tickets, type TicketKeys } from './tickets.ts'
-import { lingerMs, maxHoldMs, maxShareMs, maxWaitMs, tickMs } from './timing.ts'
+import { giveWayAfterMs, lingerMs, maxHoldMs, maxShareMs, maxWaitMs, tickMs } from './timing.ts'
 import type { TurnContext } from './turn-context.ts'
 
-/** A node that is its own home. Each message takes one tick. Each grant names the `lost` writes, which never arrive. */
-function ownHome(lost: readonly Dot[] = []) {
+/** A node that is its own home. Each message takes one tick. Each grant names the `late` writes, which `apply` delivers. */
+function ownHome(
+  late: readonly Dot[] = [],
+  { linked = [] as NodeId[], catchUpSteps = (): number => 0, onSend = (_message: TurnMessage): void => undefined } = {},
+) {
   const node = 'self' as NodeId
   const space = { id: 'space', vector: new Map(), entry: () => ({ storedTypes: [] }) } as unknown as Space
   const sent: TurnMessage[] = []
-  const toPeer: TurnMessage[] = []
+  const servedPeers = new Set<NodeId>()
   let [nowMs, lastId] = [0, 0]
   const context = {
     node,
-    ranking: { of: () => ({ candidates: [node], linked: [], relays: [] }) },
+    ranking: { of: () => ({ candidates: [node], linked, relays: [] }) },
     liveness: { isSilent: () => false, check: () => undefined, unansweredMs: () => undefined },
     links: { peer: () => undefined },
-    send: (to: NodeId, message: TurnMessage) => (to === node ? sent : toPeer).push(message),
+    send(to: NodeId, message: TurnMessage) {
+      if (to === node) {
+        sent.push(message)
+        onSend(message)
+      } else if (message.kind === 'grant') servedPeers.add(to)
+    },
     nextId: () => ++lastId,
-    catchUpSteps: () => 0,
+    catchUpSteps,
   } as unknown as TurnContext
   const tickets = new Tickets(context, space)
   const home = new Home(context, space, tickets.relayed)
@@ -33,7 +43,7 @@ function ownHome(lost: readonly Dot[] = []) {
       if (message.kind === 'ask') home.ask(node, message, nowMs)
       if (message.kind === 'release') home.release(node, message, nowMs)
       if (message.kind === 'defer') home.defer(node, message.id)
-      if (message.kind === 'grant') tickets.granted(node, { ...message, dots: [...message.dots, ...lost] }, nowMs)
+      if (message.kind === 'grant') tickets.granted(node, { ...message, dots: [...message.dots, ...late] }, nowMs)
       if (message.kind === 'advanced') tickets.advanced(node, message, nowMs)
     }
     for (const role of [home, tickets]) {
@@ -41,16 +51,24 @@ function ownHome(lost: readonly Dot[] = []) {
       role.step(nowMs)
     }
   }
-  /** Lets another node ask for `k`, and returns a test of whether its turn has come. */
-  const peerAsks = (): (() => boolean) => {
-    home.ask(
-      'peer' as NodeId,
-      { kind: 'ask', space: space.id, id: 1, written: ['k'], read: [], hasMoved: false },
-      nowMs,
-    )
-    return () => toPeer.some(({ kind }) => kind === 'grant')
+  const pass = (forMs: number): void => {
+    for (let ms = 0; ms < forMs; ms += tickMs) tick()
   }
-  return { tickets, tick, peerAsks, node, space }
+  /** Lets another node ask for `k`, and returns a test of whether its turn has come. */
+  const peerAsks = (peer = 'peer'): (() => boolean) => {
+    home.ask(peer as NodeId, { kind: 'ask', space: space.id, id: 1, written: ['k'], read: [], hasMoved: false }, nowMs)
+    return () => servedPeers.has(peer as NodeId)
+  }
+  const peerReleases = (peer = 'peer'): void => {
+    home.release(peer as NodeId, { kind: 'release', space: space.id, id: 1, dots: [] }, nowMs)
+    servedPeers.delete(peer as NodeId)
+  }
+  /** Applies a write that wakes no call. */
+  const apply = ({ origin, seq }: Dot, isOwn = false): void => {
+    ;(space.vector as Map<OriginId, number>).set(origin, seq)
+    tickets.changed({ origin, seq, writes: [], clears: [] } as unknown as Delta, isOwn)
+  }
+  return { tickets, tick, pass, peerAsks, peerReleases, apply, node, space }
 }
 
 const wake = (): void => undefined
@@ -175,7 +193,7 @@ test('[OW15] slow clients that ride along do not keep another node waiting for a
 })
 
 test('[OW15] a replacement does not hold up a turn that the home has granted before it', () => {
-  const { tickets, tick, node, space } = ownHome()
+  const { tickets, tick, apply, node, space } = ownHome()
   const kept = { written: ['a'], read: [], caller: 'first', retry: alone }
   while (tickets.enter(kept, wake) === undefined) tick()
   const other = { written: ['b'], read: [], caller: 'second' }
@@ -185,10 +203,80 @@ test('[OW15] a replacement does not hold up a turn that the home has granted bef
   const late = { origin: 'peer' as OriginId, seq: 1 }
   tickets.granted(node, { kind: 'grant', space: space.id, id: 2, dots: [late], isDoubtful: false }, 0)
   tickets.step(4 * tickMs)
-  ;(space.vector as Map<OriginId, number>).set(late.origin, late.seq)
-  tickets.changed({ writes: [], clears: [] } as unknown as Delta, false)
+  apply(late)
   tickets.step(4 * tickMs)
   expect(tickets.enter(other, wake)).toBe(false)
+})
+
+test('[OW15] a replacement that must queue does not hold up a turn whose grant was on its way', () => {
+  const { tickets, tick, pass, peerAsks } = ownHome()
+  peerAsks()
+  const kept = { written: ['a'], read: [], caller: 'first', retry: alone }
+  while (tickets.enter(kept, wake) === undefined) tick()
+  const other = { written: ['b'], read: [], caller: 'second' }
+  tickets.enter(other, wake)
+  tick()
+  // At the home, it waits for the peer's turn on `k`, and for the other call's on `b`.
+  tickets.enter({ ...kept, written: ['a', 'b', 'k'] }, wake)
+  pass(2 * tickMs)
+  expect(tickets.enter(other, wake)).toBe(false)
+})
+
+test('[OW15] a run keeps the turn even if its caller has already queued for its new keys', () => {
+  const { tickets, tick, pass, peerAsks } = ownHome()
+  const kept = { written: ['k'], read: [], retry: alone }
+  while (tickets.enter(kept, wake) === undefined) tick()
+  tickets.rejected(kept)
+  const isPeerServed = peerAsks()
+  const queued = { written: ['k', 'new'], read: [] }
+  tickets.enter(queued, wake)
+  pass(3 * tickMs)
+  const nextRun = { ...queued, retry: alone }
+  tickets.enter(nextRun, wake)
+  pass(3 * tickMs)
+  expect([tickets.enter(nextRun, wake), isPeerServed()]).toEqual([false, false])
+})
+
+test('[OW15] a stale retry does not wait in line while its client runs another transaction again in a turn', () => {
+  const { tickets, tick } = ownHome()
+  const running = { written: ['a'], read: [], caller: 'client', retry: alone }
+  const stale = { ...running, written: ['b'] }
+  while (tickets.enter(running, wake) === undefined) tick()
+  expect(tickets.waitsInLine(stale)).toBe(true)
+  tickets.rejected(running)
+  expect([tickets.waitsInLine(stale), tickets.waitsInLine({ ...stale, caller: 'other' })]).toEqual([false, true])
+  tickets.used(running, true)
+  expect(tickets.waitsInLine(stale)).toBe(true)
+})
+
+test('[OW1] a rider that gives its turn back is not overtaken by the rider behind it', () => {
+  const { tickets, pass } = ownHome()
+  const calls = [['a'], ['a'], ['a', 'b'], ['b']].map((written, at) => ({ written, read: [], caller: `${at}` }))
+  const served: TicketKeys[] = []
+  for (const keys of calls) tickets.enter(keys, () => served.push(keys))
+  // The first two turns together outlast the wait of the third.
+  for (const keys of calls) {
+    pass(0.8 * maxHoldMs)
+    tickets.used(keys, true)
+  }
+  expect(served).toEqual(calls)
+})
+
+test('[OW11] a write that was late during a catch-up is awaited again after it', () => {
+  const missed = { origin: 'writer' as OriginId, seq: 1 }
+  let steps = 0
+  const { tickets, tick, pass, apply } = ownHome([missed], { linked: ['peer' as NodeId], catchUpSteps: () => steps })
+  const keys = { written: ['k'], read: [] }
+  tickets.enter(keys, wake)
+  pass(maxWaitMs / 2)
+  expect(tickets.isCatchingUp).toBe(true)
+  // The transfer advances, and ends without that write.
+  steps++
+  while (tickets.isCatchingUp) tick()
+  pass(lingerMs)
+  apply(missed)
+  tick()
+  expect(tickets.enter(keys, wake)).toBe(false)
 })
 
 /** Returns how long each call on `keys` has waited within `forMs`, while `meanwhile` runs in every tick. */
@@ -263,6 +351,20 @@ test('[OW17] a token that gives way still gets all its turns, roughly in order',
   expect(Math.max(...served.map((keys, at) => at - calls.findIndex((call) => call === keys)))).toBeLessThan(32)
 })
 
+test('[OW17] a token that gives way keeps the place of its oldest request', () => {
+  const node = ownHome()
+  const { tickets, pass, peerAsks, peerReleases } = node
+  const oldest = { ...onK, token: guest }
+  peerAsks('earlier')
+  tickets.enter(oldest, wake)
+  pass(3 * tickMs)
+  const isLaterServed = peerAsks('later')
+  waitsOf(node, { written: ['other'], read: [], token: guest }, giveWayAfterMs + lingerMs, wake)
+  peerReleases('earlier')
+  pass(3 * tickMs)
+  expect([tickets.enter(oldest, wake), isLaterServed()]).toEqual([false, false])
+})
+
 test('[OW17] a token that may only read an entry leaves most of the time to its writers, and has turns too', () => {
   const node = ownHome()
   const reads = (caller: string) => ({ written: [], read: ['k'], caller, token: { ...guest, isReader: true } })
@@ -283,4 +385,71 @@ test('[OW7] the writes that are expected behind a call do not take its room', ()
     for (const key of numbered(300, 'later/')) node.tickets.expect({ written: [key], read: [] })
   })
   expect(Math.max(...waitsMs)).toBeLessThan(lingerMs)
+})
+
+test.for([1, 2, 3, 4, 5, 6, 7, 8])('[OW1] the invariants hold under random calls and faults, with seed %i', (seed) => {
+  const random = prng(seed)
+  /** The requests that have not been released, with the writes that their grant has named. */
+  const requests = new Map<number, MessageOf<'ask'> & { named?: readonly Dot[] | undefined }>()
+  const late: Dot[] = []
+  let ownSeq = 0
+  /** For each write in a turn that has not been reported, the requests that may have served it. */
+  let unreported: number[][] = []
+  const onSend = (message: TurnMessage): void => {
+    if (message.kind === 'ask') requests.set(message.id, { ...message })
+    if (message.kind === 'defer') Object.assign(requests.get(message.id) ?? {}, { named: undefined })
+    if (message.kind !== 'release') return
+    expect(requests.delete(message.id)).toBe(true)
+    if (message.dots[0]?.seq === ownSeq) unreported = unreported.filter((ids) => !ids.includes(message.id))
+  }
+  const { tickets, tick, pass, peerAsks, peerReleases, apply, node, space } = ownHome(late, { onSend })
+  const granted = tickets.granted.bind(tickets)
+  vi.spyOn(tickets, 'granted').mockImplementation((from, grant, nowMs) => {
+    Object.assign(requests.get(grant.id) ?? {}, { named: grant.dots })
+    granted(from, grant, nowMs)
+  })
+  const someKeys = (): string[] => ['a', 'b', 'k'].filter(() => random.chance(0.4))
+  const newCall = (caller: string | undefined): TicketKeys => {
+    const written = someKeys()
+    const read = [...someKeys().filter((key) => !written.includes(key)), 'shared']
+    const retry = random.pick([undefined, alone, { written: someKeys(), read: [] }])
+    return { written, read, caller, retry, token: caller === 'session0' ? guest : undefined }
+  }
+  const calls = [...numbered(3, 'session'), 'session0', undefined, undefined].map(newCall)
+  let turns = 0
+  for (let ms = 0; ms < 30_000; ms += tickMs, tick()) {
+    if (random.chance(0.02)) peerAsks()
+    if (random.chance(0.05)) peerReleases()
+    if (random.chance(0.003)) tickets.requeueAll()
+    if (random.chance(0.01))
+      tickets.refused(node, { kind: 'refuse', space: space.id, id: Math.max(...requests.keys()), lacksSpace: false })
+    if (random.chance(0.01)) late[0] = { origin: 'writer' as OriginId, seq: ms + 1 }
+    if (random.chance(0.04)) for (const dot of late) apply(dot)
+    for (const [at, keys] of calls.entries()) {
+      const withoutTurn = random.chance(0.2) ? tickets.enter(keys, wake) : undefined
+      if (withoutTurn === undefined) continue
+      if (!withoutTurn) {
+        expect(grantsFor(keys)).not.toEqual([])
+        turns++
+      }
+      if (random.chance(0.3)) tickets.rejected(keys)
+      else {
+        apply({ origin: 'own' as OriginId, seq: ++ownSeq }, true)
+        tickets.used(keys, true)
+        if (!withoutTurn) unreported.push(grantsFor(keys))
+      }
+      calls[at] = newCall(keys.caller)
+    }
+  }
+  peerReleases()
+  for (const dot of late) apply(dot)
+  pass(5 * maxWaitMs)
+  expect(turns).toBeGreaterThan(100)
+  expect([unreported, requests.size, tickets.isIdle]).toEqual([[], 0, true])
+
+  function grantsFor(keys: TicketKeys): number[] {
+    return [...requests.values()]
+      .filter((request) => includesKeys(request, keys) && request.named?.every((dot) => covers(space.vector, dot)))
+      .map(({ id }) => id)
+  }
 })
