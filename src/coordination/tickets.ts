@@ -5,6 +5,54 @@
  *
  * The commit of a contended transaction is a *retry* (see `PlannedWrite.retry`). It is rejected only in its turn, so that
  * its next run succeeds. The turn then passes to the transactions that wait behind it at its caller.
+ * If the next run needs further keys, its request *replaces* that turn. A *rider* is a request that the home has granted
+ * along with an earlier one of this node (see turn-schedule.ts). The *hop* is the home, or a relay (see route.ts).
+ *
+ * States:
+ *
+ *     noted    One call was rejected. The node asks only if another follows.
+ *     backlog  It waits for room in its share, or for the writes that the node has missed.
+ *     unsent   It has room, and its request is yet to be sent.
+ *     asked    Its request waits at the home.
+ *     granted  It waits for this node's earlier turns on its keys, and for the writes that the grant names.
+ *     open     Its calls may go on, in their turn or `withoutTurn`.
+ *
+ * Transitions. The last four states are *in progress*, and the three before `open` are *pending*:
+ *
+ *     from            to       when
+ *     (none)          noted    a call enters, is expected or is rejected
+ *     noted           backlog  a call enters or is expected, or a second one is rejected
+ *     backlog         unsent   its share has room and is not paused, and the node is not catching up
+ *     unsent          asked    the hop can be asked
+ *     asked           granted  the hop grants the request
+ *     granted         open     no earlier turn is in its way, and the named writes have arrived or are overdue
+ *     granted         asked    it, or a rider ahead of it, has waited for earlier turns for `maxHoldMs`
+ *     pending         open     it has been blocked for `maxWaitMs`, and goes on without its turn
+ *     pending         backlog  its share is paused, or it would open while missed writes are arriving
+ *     open            open     a retry has used it, has followers, and the turn is younger than `maxShareMs`
+ *     open            unsent   it has been used, or held for `maxHoldMs` (for `tickMs` if its retry is blocked)
+ *     asked           unsent   its token gives way, unless it is among the oldest `keptPlaces`
+ *     asked, granted  unsent   a retry enters whose caller has a kept turn, which the new request will replace
+ *     with a request  unsent   the hop refuses it or changes, another home polls, or this node has stalled
+ *     any             (none)   no call waits and `keepUntilMs` has passed, its turn is replaced, or the space closes
+ *
+ * Invariants. The randomized test in tickets.test.ts asserts the first four:
+ *
+ * 1. A call has its turn only while this node holds a grant that covers the call's keys, and has neither released nor
+ *    deferred it. Any other call that goes on is `withoutTurn`.
+ * 2. A call has its turn only if the replica has every write that the grant names.
+ * 3. The release of a turn in which a call has written names this node's latest write.
+ * 4. Every request is released exactly once, and no ticket remains once the calls have ended.
+ * 5. A ticket has a request if it is `asked` or `granted`, and keeps it while it is `open`. In no other state does it
+ *    have one. `#byId` has exactly these tickets, and `#granted` the requests of the `granted` ones.
+ * 6. `#active` has only the requests of `open` tickets, and replacements.
+ * 7. A share's `backlog` and `inProgress` have exactly its tickets in those states. No call sleeps on an `open` ticket.
+ *
+ * While the home stays the same, one winner rests on the first three, and on the home's rule that rival grants belong to
+ * one node. The order of this node's own turns serves only fairness and throughput, because each call checks and writes
+ * the same replica synchronously. A replacement may thus open beside a rival.
+ *
+ * The protocol is frozen: change it only to fix a fault, with a test that fails without the change.
  */
 import { includesKeys, joinKeys, TurnQueue, type TurnKeys } from '../base/collections/turn-queue.ts'
 import { wireLimits } from '../base/wire-limits.ts'
@@ -54,9 +102,7 @@ interface Request extends TurnKeys {
 }
 
 type TicketState =
-  /** One call was rejected. The node asks only if another follows. */
   | { readonly kind: 'noted' }
-  /** It waits for room in its share, or for the writes that the node has missed. */
   | { readonly kind: 'backlog' }
   | { readonly kind: 'unsent' }
   | { readonly kind: 'asked' }
