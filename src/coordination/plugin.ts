@@ -5,4 +5,5 @@ export const coordinationPlugin: Plugin = {
   name: 'coordination',
   loadHooks: async () => (await import('./driver/write-turns.ts')).coordinationHooks,
   metrics: async () => (await import('./operations/turn-metrics.ts')).turnMetrics,
+  loadHealthChecks: async () => (await import('./operations/turn-health.ts')).turnHealth,
 }

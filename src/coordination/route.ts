@@ -48,6 +48,18 @@ export class Route {
     return this.#context.ranking.of(this.#space).linked.filter((node) => !this.#nonHolders.has(node))
   }
 
+  /**
+   * The peers that this node asks, or would ask if the home failed: the hop, and the homes that rank before this node.
+   * Empty until it has needed a turn.
+   */
+  get possibleHops(): NodeId[] {
+    if (this.hop === undefined) return []
+    const { node: self, ranking } = this.#context
+    const { candidates } = ranking.of(this.#space)
+    const homes = candidates.slice(0, Math.min(maxSkippedHomes, candidates.indexOf(self)))
+    return [...homes, this.hop.node].filter((node) => node !== self)
+  }
+
   /** The peer from which to pull late writes. The home itself may have no link to their writer, so it asks the relay. */
   get source(): NodeId | undefined {
     return this.hop?.node === this.#context.node ? this.#lastRelay : this.hop?.link?.node

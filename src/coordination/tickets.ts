@@ -192,6 +192,10 @@ export class Tickets {
     return this.#missed?.areAwaited === true
   }
 
+  get possibleHops(): readonly NodeId[] {
+    return this.#route.possibleHops
+  }
+
   has(key: string): boolean {
     return this.#byKey.has(key)
   }

@@ -1,5 +1,7 @@
 /** The times of the protocol. None needs to hold for the replicas to converge. */
 
+/** The longest round trip to a home for which one winner is promised. At 400 ms, restarts made tasks start twice. */
+export const maxRoundTripMs = 250
 /** How long a node waits for a peer before it checks that the peer answers at all. */
 export const probeAfterMs = 100
 /** How long the peer then has to answer. Nodes whose round trip is longer do not coordinate. */

@@ -92,6 +92,11 @@ export class TurnProtocol implements Protocol<TurnMessage | undefined> {
     return this.#tickets.get(space)?.has(key) === true
   }
 
+  /** See `Route.possibleHops`. The result covers all spaces. */
+  get possibleHops(): ReadonlySet<NodeId> {
+    return new Set([...this.#tickets.values()].flatMap(({ possibleHops }) => possibleHops))
+  }
+
   /** Gives up all of this node's turns, and wakes the calls that wait. */
   close(): void {
     for (const tickets of this.#tickets.values()) tickets.close()

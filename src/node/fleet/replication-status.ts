@@ -111,7 +111,7 @@ export class Replication {
           state: peer.state,
           reachable: isReachable(peer),
           linked: peer.linked,
-          roundTripMs: node.machine.links.peer(peer.node as NodeId)?.roundTripMs,
+          roundTripMs: node.machine.links.peer(peer.node as NodeId)?.roundTripsMs?.at(-1),
         })),
       ],
       unreachable: outage && {

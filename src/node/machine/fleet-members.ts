@@ -11,7 +11,7 @@ import { lanTiming } from '../../gossip/swim-timing.ts'
 import type { Replica } from '../../replica/replica.ts'
 import type { Ack, CallBack, Members, NodeId, Retired } from '../../wire/frame-types.ts'
 import { firstRollCallSeq, type DepartureStage, type MachineConfig, type MachineEvent } from './input-output.ts'
-import type { Links, Peer } from './links.ts'
+import { keptRoundTrips, type Links, type Peer } from './links.ts'
 import { RetiredMembers } from './retired-members.ts'
 
 /** Interval of the calls of `FleetMembers.check`. */
@@ -146,7 +146,8 @@ export class FleetMembers {
           break
         case 'probed': {
           const peer = links.peer(output.node)
-          if (peer !== undefined) peer.roundTripMs = output.tookMs
+          if (peer !== undefined)
+            peer.roundTripsMs = [...(peer.roundTripsMs ?? []), output.tookMs].slice(-keptRoundTrips)
           this.#config.metrics?.probed?.(output.node, output.tookMs)
           break
         }

@@ -41,6 +41,9 @@ type LinkChange =
   /** The node has no link, and could not be dialled. */
   | { readonly kind: 'unreachable'; readonly node: NodeId }
 
+/** Enough probes, at most one a second, that a stall of either node does not delay them all. Untuned. */
+export const keptRoundTrips = 5
+
 export interface Peer {
   readonly link: LinkId
   readonly node: NodeId
@@ -86,8 +89,8 @@ export interface Peer {
   usedMs: number
   /** When the link opened, or last carried more than the gossip that every link carries. See `isRequested`. */
   requestedMs: number
-  /** The round-trip time of the last membership probe that the peer acked directly. */
-  roundTripMs?: number
+  /** The round-trip times of the last `keptRoundTrips` membership probes that the peer acked directly, oldest first. */
+  roundTripsMs?: readonly number[]
 }
 
 interface LinksConfig extends Pick<
