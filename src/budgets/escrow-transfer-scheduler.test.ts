@@ -2,6 +2,7 @@ import { expect, test } from 'vitest'
 import { TestCluster, write } from '../../test/support/machine/machine.test-kit.ts'
 import { SkeinError } from '../base/errors.ts'
 import { budget, type BudgetState } from '../crdt/types/budget/budget.ts'
+import { nodeOf } from '../crdt/version-vector.ts'
 import type { Machine } from '../node/machine/machine.ts'
 import { BudgetRights } from './escrow-transfer-scheduler.ts'
 
@@ -137,4 +138,23 @@ test('[FL30] a host that stops keeps its rights if its only peer is a job', () =
   fleet.kill(1)
   fleet.machines[0]?.protocolOf(BudgetRights).leave(fleet.nowMs)
   expect(fleet.rightsOf(0)).toBe(1_000)
+})
+
+test.for([
+  { spender: 'itself', at: 0 },
+  { spender: 'a peer', at: 1 },
+])('a node whose rights its copy has taken over recovers them when $spender needs them', ({ at }) => {
+  const fleet = new Spenders(1_000)
+  fleet.partition(0)
+  fleet.add({ node: nodeOf((fleet.machines[0] as Machine).replica.origin), join: ['node-1'] })
+  fleet.advanceMs(30_000)
+  expect(fleet.trySpend(2, 1)).toBe(true)
+  fleet.advanceMs(1_000)
+  fleet.kill(2)
+  fleet.heal(0)
+  fleet.advanceMs(60_000)
+  expect(fleet.rightsOf(0)).toBe(0)
+  for (let tries = 0; tries < 5 && !fleet.trySpend(at, 900); tries++) fleet.advanceMs(1_000)
+  fleet.advanceMs(1_000)
+  expect(fleet.state).toMatchObject({ spent: 901, overspent: 0 })
 })

@@ -9,7 +9,7 @@ import { fromUtf8 } from '../base/encoding/bytes.ts'
 import { limits } from '../base/limits.ts'
 import type { RowRange } from '../base/row-interfaces.ts'
 import { budget } from '../crdt/types/budget/budget.ts'
-import { decodeLedger } from '../crdt/types/budget/budget-ledger.ts'
+import { decodeLedger, takeoverPath } from '../crdt/types/budget/budget-ledger.ts'
 import { nodeOf, originId, type OriginId } from '../crdt/version-vector.ts'
 import {
   transferRights,
@@ -277,6 +277,7 @@ export class BudgetRights implements Protocol<RightsRequest> {
       this.#low.delete(id)
       const { againMs = 0, times = 0 } = this.#requests.get(id) ?? {}
       if (space.deleted || space.isDropping || nowMs < againMs) continue
+      if (needed > 0 && this.#renewIfTakenOver(space, key)) continue
       const { origin } = this.#replica
       const replicas = context.replicaSets.of(space)
       const isOnDemand = this.#isDiskless && replicas.some(({ node }) => !context.isDiskless(node))
@@ -347,11 +348,22 @@ export class BudgetRights implements Protocol<RightsRequest> {
     // Every transfer is a delta that all nodes must store, so transfers to a peer are rate-limited.
     const id = `${from} ${space.id} ${request.key}`
     if (nowMs < (this.#nextTransferAt.get(id) ?? 0) || !this.#mayGive(nowMs)) return
+    if (this.#renewIfTakenOver(space, request.key)) return
     const own = this.#requests.get(`${space.id} ${request.key}`)
     const hasPriority =
       own !== undefined && nowMs < own.againMs + requestIntervalMs && nodeOf(this.#replica.origin) < from
     if (transferRights(this.#replica, space, request, hasPriority ? own.level : 0, wallMs) > 0)
       this.#nextTransferAt.set(id, nowMs + transferIntervalMs)
+  }
+
+  /**
+   * Requests a new origin if a copy of this node, which ran beside it, has taken over its account. Returns whether it
+   * has. Such an origin can neither receive rights nor take over those of the copy, but its successor can.
+   */
+  #renewIfTakenOver(space: Space, key: string): boolean {
+    const isTakenOver = space.entry(key).cells(budget.id).get(takeoverPath(this.#replica.origin)).length > 0
+    if (isTakenOver) this.#replica.renewSoon()
+    return isTakenOver
   }
 
   #mayGive(nowMs: number): boolean {
