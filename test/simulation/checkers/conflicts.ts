@@ -8,6 +8,7 @@ import type { Host, NodeRun } from '../../../packages/testing/sim/node-driver.ts
 import { ConflictOracle } from '../../support/conflicts/conflict-properties.test-model.ts'
 import { listOpen, type Observed } from '../../support/conflicts/observed-values.test-model.ts'
 import { chronicleOf, type KnownDelta } from '../chronicle.ts'
+import { ClockSpread } from '../clock-spread.ts'
 
 /** While faults last, a node is checked after one in so many of its batches. Each check reads all of its entries. */
 const batchesPerCheck = 16
@@ -17,6 +18,7 @@ export const observers: WeakMap<Space, { readonly oracle: ConflictOracle; readon
 
 export function conflicts(context: CheckerContext): Checker {
   const oracles = new Map<string, ConflictOracle>()
+  const clocks = new ClockSpread(context)
   let batches = 0
   const oracleOf = ({ id }: Space): ConflictOracle => {
     let oracle = oracles.get(id)
@@ -25,6 +27,7 @@ export function conflicts(context: CheckerContext): Checker {
         violate: (property, message) => context.violate(property, message),
         count: (event) => context.count(`conflict: ${event}`),
         isSound: () => !context.cloned && !context.corrupt,
+        mayWinsExpire: () => clocks.exceedsRetention,
       })
       oracles.set(id, oracle)
     }
@@ -58,6 +61,7 @@ export function conflicts(context: CheckerContext): Checker {
       for (const space of nodeRun.machine.replica.spaces) watch(host, nodeRun, space)
     },
     merged: watch,
+    stepped: (host) => clocks.read(host),
     applied: (host, nodeRun, { space, delta, body, own }) => {
       watch(host, nodeRun, space)
       const known: KnownDelta | undefined = own ? chronicleOf(context, space).find(delta, body) : undefined

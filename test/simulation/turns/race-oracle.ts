@@ -1,5 +1,4 @@
 /** Two winners are a conflict, nothing else is a race, and connected deciders have one winner. Judged from the calls. */
-import { limits } from '../../../src/base/limits.ts'
 import type { Conflict } from '../../../src/conflicts/resolve/evidence.ts'
 import { recordIdOf } from '../../../src/conflicts/system-keys.ts'
 import { covers } from '../../../src/crdt/version-vector.ts'
@@ -9,6 +8,7 @@ import type { Host } from '../../../packages/testing/sim/node-driver.ts'
 import { falseRaces, racersAmong, silentRaces, type Winner } from '../../support/races/judge.ts'
 import { conditionalKeys } from '../../support/races/programs.ts'
 import { observers, openConflicts } from '../checkers/conflicts.ts'
+import { ClockSpread } from '../clock-spread.ts'
 import { agentOf, type EndedCall, type EndedDecision, type Outcome } from './calls.ts'
 import { healthyFromMs, type Climate } from './scenarios.ts'
 
@@ -19,17 +19,16 @@ export class RaceOracle {
   readonly #keys = new Set<string>()
   readonly #winners: (EndedCall & Winner)[] = []
   readonly #decisions: EndedDecision[] = []
-  #minOffsetMs = Infinity
-  #maxOffsetMs = -Infinity
+  readonly #clocks: ClockSpread
 
   constructor(context: CheckerContext, climate: Climate) {
     this.#context = context
     this.#climate = climate
+    this.#clocks = new ClockSpread(context)
   }
 
   readClock(host: Host): void {
-    this.#minOffsetMs = Math.min(this.#minOffsetMs, host.nowMs - this.#context.now)
-    this.#maxOffsetMs = Math.max(this.#maxOffsetMs, host.nowMs - this.#context.now)
+    this.#clocks.read(host)
   }
 
   ended(call: EndedCall): void {
@@ -75,7 +74,7 @@ export class RaceOracle {
     )
     const possible = racersAmong([...winners, ...corrections], areConcurrent)
     for (const message of falseRaces(possible, conflicts)) context.violate('true races', message)
-    if (this.#maxOffsetMs - this.#minOffsetMs + context.now >= limits.conflictRetentionMs)
+    if (this.#clocks.exceedsRetention)
       return context.count('races: not required, because a clock has outrun their retention')
     for (const message of silentRaces(racers, conflicts)) context.violate('listed races', message)
     for (const { key, operations } of racers)

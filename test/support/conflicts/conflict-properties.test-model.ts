@@ -41,6 +41,7 @@ import { claim } from '../../../src/crdt/types/claim.ts'
 import { record } from '../../../src/crdt/types/record.ts'
 import { register } from '../../../src/crdt/types/register.ts'
 import { covers, type Dot, type ReadonlyVector } from '../../../src/crdt/version-vector.ts'
+import { winsKey } from '../../../src/crdt/wins.ts'
 import type { Committed } from '../../../src/replica/replica.ts'
 import { InUseOracle, maxHiddenValues, type Operation, type Showing } from './conflicts-in-use.test-model.ts'
 import {
@@ -534,12 +535,25 @@ export class ConflictOracle {
         // One holder may renew its claim on two nodes.
         if (a.delta.agent === b.delta.agent && space.entry(key).types().includes(claim.id)) continue
         if (decisions.some(({ seen }) => covers(seen, a.delta) && covers(seen, b.delta))) continue
+        if (this.#hasWinExpired(node, key, a) || this.#hasWinExpired(node, key, b)) continue
         this.#report.violate(
           'conditional writes',
           `${node.name} lists no race for ${key}, which ${nameOf(a.delta)} and ${nameOf(b.delta)} have won`,
         )
       }
     }
+  }
+
+  /** Reports whether a wrong clock has made a node expire the wins of an entry, after that node had applied `winner`. */
+  #hasWinExpired(node: Observed, key: string, winner: Write): boolean {
+    if (this.#report.mayWinsExpire?.() !== true) return false
+    return [...this.#writes.values()].some(
+      ({ delta, seen }) =>
+        delta.reason === 'expired' &&
+        covers(seen, winner.delta) &&
+        covers(node.layer.space.vector, delta) &&
+        delta.writes.some((write) => write.key === winsKey(key)),
+    )
   }
 
   /** Property 13. */

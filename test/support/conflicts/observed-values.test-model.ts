@@ -36,6 +36,8 @@ export interface Reporter {
   count(event: string): void
   /** False once a fault has voided the promises, for example because a dot no longer identifies one write. */
   isSound?(): boolean
+  /** True once a clock has been wrong by more than the time for which wins are kept. */
+  mayWinsExpire?(): boolean
 }
 
 /** One run of one node, with the space that is observed. */
