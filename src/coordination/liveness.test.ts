@@ -6,8 +6,8 @@ import { firstLinkTimeoutMs, probeTimeoutMs } from './timing.ts'
 const [first, second] = ['first', 'second'] as [NodeId, NodeId]
 
 /** Both peers are members, as they are from their hello on, before their links can be used. */
-function started(): Liveness {
-  const members = [first, second].map((node) => ({ node, state: 'alive', address: node }))
+function started(more: object = {}): Liveness {
+  const members = [first, second].map((node) => ({ node, state: 'alive', address: node, ...more }))
   const membership = {
     members: () => members.values(),
     member: (node: NodeId) => members.find((each) => each.node === node),
@@ -42,4 +42,11 @@ test('[OW2] a later link gives no peer more time', () => {
   liveness.check(second, 5_000)
   liveness.linked(first, 5_200)
   expect(isSilentAt(liveness, second, 5_000 + probeTimeoutMs)).toBe(true)
+})
+
+test('a silent leaf without a link is not pinged for ever', () => {
+  const liveness = started({ address: '' })
+  liveness.check(first, 0)
+  for (let nowMs = 0; nowMs < 10_000; nowMs += 100) liveness.timer(nowMs)
+  expect(liveness.wakeAt).toBe(Infinity)
 })

@@ -4,6 +4,7 @@ import { idOf, RacingFleet } from '../../test/support/coordination/racing-fleet.
 import { ReplicaSets } from '../node/machine/replica-sets.ts'
 import { encodeMessage } from '../wire/channels.ts'
 import { Home } from './home.ts'
+import { Liveness } from './liveness.ts'
 import { turnsChannel } from './messages.ts'
 import { maxWaitMs, probeAfterMs, pullAfterMs, silenceMs } from './timing.ts'
 import { TurnProtocol } from './turn-protocol.ts'
@@ -170,4 +171,15 @@ test("[OW1] a relay's answer to a new home includes the write of a job that had 
   fleet.idle(200)
   const origins = received.mock.calls.flatMap(([, message]) => (message?.kind === 'vector' ? message.dots.length : []))
   expect(origins).toEqual([2])
+})
+
+test('a distant job that has written stops pinging its host once that has answered', () => {
+  const fleet = new RacingFleet(3, 3)
+  const job = fleet.jobs.find((at) => !fleet.peersOf(at).includes(fleet.hosts[0] as number)) as number
+  fleet.slowLink = { bytesPerSecond: Infinity, delayMs: 0.7 * probeAfterMs }
+  expect(fleet.race([job])).toMatchObject(oneWinner)
+  fleet.advanceMs(maxWaitMs, 10)
+  using pings = vi.spyOn(Liveness.prototype, 'pinged')
+  fleet.advanceMs(maxWaitMs, 10)
+  expect(pings).not.toHaveBeenCalled()
 })

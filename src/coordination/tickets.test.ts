@@ -453,3 +453,22 @@ test.for([1, 2, 3, 4, 5, 6, 7, 8])('[OW1] the invariants hold under random calls
       .map(({ id }) => id)
   }
 })
+
+test('[OW1] turns wait for the writes of an origin again as soon as its late write has arrived', () => {
+  const origin = 'writer' as OriginId
+  const named: Dot[] = []
+  const { tickets, tick, space } = ownHome(named)
+  const isWithoutTurn = (seq: number, arrivesAfterMs: number): boolean | undefined => {
+    const keys = { written: [`${seq}`], read: [] }
+    named[0] = { origin, seq }
+    for (let ms = 0; tickets.enter(keys, wake) === undefined; ms += tickMs) {
+      if (ms === arrivesAfterMs) space.vector.set(origin, seq)
+      tick()
+    }
+    const withoutTurn = tickets.enter(keys, wake)
+    tickets.used(keys, false)
+    space.vector.set(origin, seq)
+    return withoutTurn
+  }
+  expect([isWithoutTurn(1, Infinity), isWithoutTurn(2, Infinity), isWithoutTurn(3, 50)]).toEqual([true, true, false])
+})
