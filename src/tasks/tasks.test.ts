@@ -12,6 +12,8 @@ import {
 } from './task-transitions.ts'
 import type { StartedAttempt, TaskEntry } from './task-transitions.ts'
 import { addStep, decideTask, compensateLate, compensateStep } from './decisions.ts'
+import { Settlement } from './dispatcher/charges-and-compensation.ts'
+import type { DispatcherHost, EntryHandles } from './dispatcher/input-output.ts'
 import { finishAttempt, takenTask } from './worker-requests.ts'
 import { phaseOf } from './task-state.ts'
 import { parseTask, type Task } from './task-record.ts'
@@ -637,6 +639,62 @@ test('a late compensation yields to a concurrent retry, whose resource is wanted
   expect(mergedChoice()).toBe('undo')
   expect(compensateLate(entry, { agent: 'node', nowMs: 1 })).toBe(true)
   expect(mergedChoice()).toBe('retry')
+})
+
+/** Returns a task that was undone, and then received a success from the other side of a partition. */
+function undoneWithLateSuccess(receipt: string): Entry {
+  const entry = new Entry()
+  addTask(entry, { input: 1, effect: {}, undo: true })
+  endAttempt(entry, entry.begin(), { kind: 'done', at: 0, result: null, receipt: 'r-1' })
+  decideTask(entry, 'undo', { agent: 'eve', nowMs: 0 })
+  const end = [{ kind: 'done', at: 0, result: null, receipt }]
+  entry.set({ attempts: { '1-zoe': { start: [{ by: 'zoe', at: 0 }], end } } })
+  return entry
+}
+
+test.for(['changed', 'loaded'] as const)(
+  'a node of any rank compensates a late success, once the nodes before it have had their time: %s',
+  (notice) => {
+    const entry = undoneWithLateSuccess('r-2')
+    const record = (key: string): object => {
+      const other = entry.other(key)
+      const get = (): object => ({ ...other.read(), exists: Object.keys(other.value).length > 0 })
+      return { get, set: (fields: Fields) => other.set(fields) }
+    }
+    let nowMs = 0
+    const settlement = new Settlement({
+      run: 'a'.repeat(32),
+      rank: () => 2,
+      clocks: () => ({ monotonicMs: nowMs, wallMs: nowMs }),
+      space: { agent: 'node', atomically: (work: (tx: object) => void) => work({ record }) },
+    } as unknown as DispatcherHost<EntryHandles>)
+    settlement[notice](entry.key, entry.task)
+    const phases = [0, 3_999, 4_000].map((atMs) => {
+      nowMs = atMs
+      settlement.compensate()
+      return phaseOf(entry.task).kind
+    })
+    expect(phases).toEqual(['done', 'done', 'cancelled'])
+  },
+)
+
+test('a task that was undone and then dropped is not done when a late attempt reports the undone resource', () => {
+  const entry = undoneWithLateSuccess('r-1')
+  entry.set({ decision: [{ choice: 'drop', fence: 1, by: 'eve', at: 0 }] })
+  compensateLate(entry, { agent: 'node', nowMs: 1 })
+  expect(phaseOf(entry.task).kind).toBe('cancelled')
+})
+
+test('a task is escalated if an operator declared it done with a resource that another node has removed', () => {
+  const entry = new Entry()
+  addTask(entry, { input: 1, effect: {}, undo: true })
+  const attempt = entry.begin()
+  endAttempt(entry, attempt, { kind: 'done', at: 0, result: null, receipt: 'r-1' })
+  entry.set({
+    attempts: { [attempt]: { undone: true, removed: true } },
+    decision: [{ choice: 'done', receipt: 'r-1', fence: 1, by: 'eve', at: 0 }],
+  })
+  expect(phaseOf(entry.task)).toMatchObject({ kind: 'escalated', escalation: { options: ['retry', 'drop'] } })
 })
 
 test('[EF7] a decision about one attempt leaves another one in doubt that its author did not know of', () => {
