@@ -6,8 +6,9 @@ import { counter } from '../crdt/types/counter.ts'
 import { flag } from '../crdt/types/flag.ts'
 import { register } from '../crdt/types/register.ts'
 import { set } from '../crdt/types/set.ts'
+import type { Dot } from '../crdt/version-vector.ts'
 import { spaceRange, table } from '../replica/rows/row-keys.ts'
-import { MapRows, cellsOf, faults } from '../../test/support/replica/rows.test-kit.ts'
+import { MapRows, bodyOf, cellsOf, faults } from '../../test/support/replica/rows.test-kit.ts'
 import { encodeSnapshot } from '../crdt/canonical-snapshot.ts'
 import { Fleet, type Member } from '../../test/support/anti-entropy/fleet.test-kit.ts'
 import type { SyncEvent } from './outputs-and-limits.ts'
@@ -219,6 +220,28 @@ describe('forks', () => {
     expect(a.read('n', counter)).toBe(11)
   })
 
+  test('[F4] lost writes are rewritten before a delta that has waited for the winning history is applied', () => {
+    const [fleet, a, twin, b] = cloned()
+    for (let i = 0; i < 3; i++) a.write('x', register, 'set', { value: i })
+    twin.write('y', register, 'set', { value: 'clone' })
+    fleet.pass(3000)
+    fleet.filter = ({ to, frame }) => {
+      if (to !== twin.node || frame.kind !== 'snapshot-begin') return true
+      b.write('z', register, 'set', { value: 'waits' })
+      const dot = fleet.written.at(-1) as Dot
+      const body = bodyOf(b.space, dot.origin, dot.seq)
+      expect(twin.replica.receive(twin.space, dot, body, fleet.nowMs)).toBe('held')
+      return true
+    }
+    joinTwin(fleet, twin, b)
+    fleet.pass(10_000)
+    const [rewritten, waited] = [twin, b].map(({ replica: { origin } }) => {
+      const log = twin.space.logs.get(origin)
+      return log?.entry(log.seq)?.localSeq as number
+    }) as [number, number]
+    expect(rewritten).toBeLessThan(waited)
+  })
+
   test('[F4] the highest fence is rewritten even if another write took its dot, but never over a release', () => {
     const [fleet, a, twin, b, c] = cloned()
     fleet.drop(c.node)
@@ -344,6 +367,42 @@ describe('forks', () => {
       expect(written.filter((key) => b.read(key, register) === undefined)).toEqual([])
       for (const member of fleet.members) expect([seed, staged(member)]).toEqual([seed, 0])
     }
+  })
+
+  test('[F7] a node that is replacing the losing history gives its cells to no newcomer', () => {
+    const [fleet, a, twin, b, c] = cloned({ limits: { bootstrapSiblings: 0 } })
+    for (let i = 0; i < 3; i++) a.write('x', register, 'set', { value: i })
+    twin.write('y', register, 'set', { value: 'clone' })
+    fleet.pass(3000)
+    fleet.drop(c.node)
+    c.rows = new MapRows()
+    c.restart()
+    fleet.filter = ({ from, frame }) => from !== b.node || frame.kind !== 'snapshot-chunk'
+    joinTwin(fleet, twin, b)
+    fleet.pass(1000)
+    fleet.link(twin, c)
+    fleet.sendDigest(twin, c)
+    fleet.pass(1000)
+    expect([twin.read('x', register), c.read('y', register)]).toEqual([undefined, undefined])
+  })
+
+  test('[F7] a node that rejects a snapshot because it has closed an origin tells the sender', () => {
+    const [fleet, a, twin, b, c] = cloned()
+    const { origin } = a.replica
+    for (let i = 0; i < 3; i++) a.write('x', register, 'set', { value: i })
+    twin.write('y', register, 'set', { value: 'clone' })
+    fleet.pass(3000)
+    fleet.drop(c.node)
+    joinTwin(fleet, twin, b)
+    fleet.pass(15_000)
+    c.write('z', register, 'set', { value: 'pruned' })
+    c.prune()
+    // The chains of b would also reveal the fork in reply to those of c.
+    fleet.filter = ({ from, frame }) => from !== c.node || frame.kind !== 'chains'
+    fleet.link(b, c)
+    fleet.pass(15_000)
+    expect(c.space.logs.get(origin)?.fork).toBeDefined()
+    expect(b.read('z', register)).toBe('pruned')
   })
 
   test('[F7] a snapshot is not merged across a fork that both chains prove', () => {

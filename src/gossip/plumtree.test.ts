@@ -156,6 +156,20 @@ describe('trees', () => {
     expect(caughtUp(5)).toEqual([])
   })
 
+  test('[G13] a node does not pull beyond the end of an origin that was closed after a fork', () => {
+    const { machine, apply } = alone(60)
+    const [from] = machine.neighbours(space) as [NodeId]
+    const origin = originOf(nodeId(50))
+    const sent: ReturnType<typeof sends> = []
+    for (let seq = 1; seq <= 5; seq++) {
+      apply({ origin, seq: seq - 1 })
+      machine.handle({ kind: 'message', from, frame: { kind: 'ihave', space, dots: [{ origin, seq }] } }, seq * 10_000)
+      apply({ origin, seq: Infinity })
+      while (machine.wakeAt < Infinity) sent.push(...sends(machine.handle({ kind: 'timer' }, machine.wakeAt)))
+    }
+    expect(sent.filter(({ kind }) => kind === 'pull')).toEqual([])
+  })
+
   test.each([0.05, 0.2])('[G13] with a message loss of %d, pulls bring every delta to all members', (loss) => {
     const overlays = new Overlays(4, 60, { delayMs: [0.2, 5], loss })
     const writers = overlays.all.slice(0, 4)

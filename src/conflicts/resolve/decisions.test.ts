@@ -160,6 +160,17 @@ test('[M5] a write of an object over a value that hides another is one more side
   expect(third.open()).toEqual([])
 })
 
+test('the fields of a later object are no conflict with each other after a concurrent pick', () => {
+  const [history, left, right, third] = begin()
+  set('k', { place: 'home' })(left)
+  set('k', { place: 'work' })(right)
+  history.heal()
+  left.pick('agent-b')
+  set('k', { place: { city: 'Oslo', zip: 2 } })(third)
+  history.heal()
+  expect(third.open()).toEqual([])
+})
+
 describe('a write that the decision had not seen', () => {
   test.each<Choice>([
     { kind: 'write', value: 4 },

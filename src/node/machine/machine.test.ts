@@ -16,6 +16,7 @@ import { isCompactDelta } from '../../wire/compact-delta.ts'
 import { decodePacket, encodePacket, protocolVersion } from '../../wire/codec.ts'
 import type { Frame, NodeId } from '../../wire/frame-types.ts'
 import { spaceIdOf } from '../../wire/short-ids.ts'
+import type { Links } from './links.ts'
 import type { Machine } from './machine.ts'
 import { TestCluster, set, valueAt, write } from '../../../test/support/machine/machine.test-kit.ts'
 import { seeds } from '../../../test/support/random-runs.ts'
@@ -85,6 +86,35 @@ test('a neighbour that restarts at another address is dialled there, and no long
     at === 0 && output.kind === 'dial' ? [output.address] : [],
   )
   expect(new Set(dialled)).toEqual(new Set(['elsewhere']))
+})
+
+test('a peer learns of a space whose announcement was lost on a link that stays up', () => {
+  const cluster = new TestCluster()
+  const [, second] = [cluster.add(), cluster.add()]
+  cluster.advanceMs(3000)
+  cluster.stopped.set(1, [])
+  set(cluster, 0, 'k', 1)
+  cluster.advanceMs(100)
+  cluster.stopped.delete(1)
+  cluster.feed(1, { kind: 'timer' })
+  expect(second.replica.find('s')).toBeUndefined()
+  cluster.outputs.length = 0
+  cluster.advanceMs(60_000)
+  expect(valueAt(cluster, 1, 'k')).toBe(1)
+  expect(cluster.outputs.filter(({ output }) => output.kind === 'dial')).toEqual([])
+})
+
+test('an address is dialled for its new node, although the node that had it before is linked elsewhere', () => {
+  const cluster = new TestCluster()
+  const first = cluster.add()
+  const [moved, successor] = [cluster.add(), cluster.add({ join: [] })].map(
+    ({ replica }) => nodeOf(replica.origin) as NodeId,
+  ) as [NodeId, NodeId]
+  const links = first.links as Links
+  links.maintain(moved, 'node-2', true)
+  links.connect(successor, 'node-2')
+  cluster.feed(0, { kind: 'timer' })
+  expect(links.peer(successor)).toBeDefined()
 })
 
 test('a write on one node can be read on the others', () => {
@@ -176,6 +206,20 @@ test('[N9] no peer learns of a write in any way before its writer has stored it'
   cluster.isSlow = false
   cluster.advanceMs(100)
   expect(read()).toEqual(['written', 'written'])
+})
+
+test('[N9] a write is never sent if its space is deleted before it is stored', () => {
+  const cluster = new TestCluster()
+  const [peer, writer] = [cluster.add(), cluster.add()]
+  set(cluster, 1, 'k', 'before')
+  cluster.advanceMs(3000)
+  using received = vi.spyOn(peer.replica, 'receive')
+  cluster.isSlow = true
+  set(cluster, 1, 'k', 'written')
+  writer.replica.deleteSpace('s')
+  cluster.feed(1, { kind: 'local' })
+  cluster.advanceMs(3000)
+  expect(received).not.toHaveBeenCalled()
 })
 
 test('a space deleted elsewhere is deleted here, even if this node is no longer configured to replicate it', () => {
