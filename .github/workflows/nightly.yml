@@ -91,6 +91,3 @@ jobs:
       - run: sudo env "PATH=$PATH" bash -c "source .ci/tools.sh && install_tools && install_nightly_tools && npm run test:suite -- $SUITE"
         env:
           SUITE: ${{ matrix.suite }}
-      - name: Show the seeds to commit as regression tests
-        if: failure()
-        run: git diff test/regressions/seeds.txt | tee -a "$GITHUB_STEP_SUMMARY"

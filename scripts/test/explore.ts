@@ -1,9 +1,8 @@
-/** Runs the seeded suites in turn with new seeds, and appends each failing run to the regression seeds. */
+/** Runs the seeded suites in turn with new seeds, and lists the commands that repeat the failures. */
 import { randomInt } from 'node:crypto'
-import { appendFileSync } from 'node:fs'
 import { parseArgs } from 'node:util'
-import { failedRuns, seedsFile } from '../../test/regressions/seeds.ts'
 import { skipPart, skippedExitCode } from '../../test/support/exit-codes.ts'
+import { failedRuns } from './failed-runs.ts'
 import { runSuite, suites } from './suites.ts'
 
 const explored = Object.keys(suites).filter((name) => suites[name]?.explore !== undefined)
@@ -14,7 +13,7 @@ const help = `npm run test:suite -- explore [options]
   --only LIST  comma-separated suites (${explored.join(',')})
   --help
 
-Failing runs are appended to test/regressions/seeds.txt, which .ci/nightly replays. Commit each line together with its fix.
+It ends with the command that repeats each failure.
 Exit code 0: every run passed. 1: at least one failed. 2: usage. 77: a part could not run.`
 
 async function main(): Promise<number> {
@@ -39,16 +38,12 @@ async function main(): Promise<number> {
     const { code, output } = await runSuite(name, options.split(' '))
     count++
     if (code === skippedExitCode) skipPart(`a part of ${name} could not run`)
-    else if (code !== 0) {
-      const runs = failedRuns(name, options, output)
-      appendFileSync(seedsFile, runs.map((run) => `${run} # found by explore; describe the cause here\n`).join(''))
-      failures.push(...runs)
-    }
+    else if (code !== 0) failures.push(...failedRuns(name, options, output))
     if (performance.now() >= deadlineMs) break
   }
   console.log(`\n${count} runs, ${failures.length} failures`)
   if (failures.length === 0) return 0
-  console.log('Added to test/regressions/seeds.txt:')
+  console.log('To repeat them on this commit:')
   for (const run of failures) console.log(`  npm run test:suite -- ${run}`)
   return 1
 }

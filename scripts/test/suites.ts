@@ -143,7 +143,7 @@ export const suites: Readonly<Record<string, Suite>> = {
     file: 'test/mutation/run.ts',
   },
   explore: {
-    purpose: 'runs the seeded suites with new seeds for --minutes N, and records those that fail',
+    purpose: 'runs the seeded suites with new seeds for --minutes N, and lists those that fail',
     minutes: 10,
     file: 'scripts/test/explore.ts',
   },

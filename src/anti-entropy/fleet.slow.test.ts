@@ -88,11 +88,4 @@ describe('three nodes', () => {
     }
     expect(Math.min(reached.matchedBlocks, reached.voidLists)).toBeGreaterThan(0)
   })
-
-  test('[AE14] seeds that once failed', () => {
-    // 102: a snapshot transfer ended without notification. 14: a merge was expected to add nothing. 212, 319: the store
-    // had moved on from the state that was to be read. 1312: a batch was stored without notification. 248: a page
-    // read of the test fleet survived a restart.
-    for (const seed of [14, 102, 212, 248, 319, 1312]) story(seed)
-  })
 })

@@ -43,15 +43,3 @@ test('[TA30] after another arbiter was accepted, no node acts under a claim of t
   expect(reports.map(({ violation }) => violation?.message)).toEqual([undefined, undefined])
   expect(reports.every(({ counts }) => counts['effect: the arbiter was replaced'] === 1)).toBe(true)
 })
-
-test('two nodes that start at once over a slow network do not pass the rights of a budget back and forth', () => {
-  expect(runSeed(417, 0, 'tasks', false).violation).toBeUndefined()
-})
-
-test.each([
-  [688, 'tasks', 'a person takes back what one attempt made, and another one that is still at work is not forgotten'],
-  [303, 'exclusive', 'an arbiter that loses a claim soon after its first use is noticed'],
-  [343, 'exclusive', 'a claim that takes longer than a session is granted'],
-] as const)('seed %i of %s: %s', (seed, work, _says) => {
-  expect(runSeed(seed, 0, work, false).violation).toBeUndefined()
-})

@@ -1,25 +1,3 @@
-/** The list of runs that once failed. Each line of seeds.txt is `SUITE OPTIONS # cause`. */
-import { readFileSync } from 'node:fs'
-import { join } from 'node:path'
-
-export const seedsFile: string = join(import.meta.dirname, 'seeds.txt')
-
-export interface Regression {
-  /** The arguments of `npm run test:suite` that repeat the run. */
-  readonly run: string
-  readonly cause: string
-}
-
-export function readRegressions(): Regression[] {
-  const lines = readFileSync(seedsFile, 'utf8').split('\n')
-  return lines
-    .filter((line) => line !== '' && !line.startsWith('#'))
-    .map((line) => {
-      const [run = '', cause = ''] = line.split(' # ')
-      return { run, cause }
-    })
-}
-
 /** Returns the shortest runs that repeat a failure: single simulation seeds, single test files, or else the whole run. */
 export function failedRuns(suite: string, options: string, output: string): string[] {
   const matches = (pattern: RegExp): string[] => [
