@@ -16,14 +16,14 @@ export type { Retention } from './replica/pruning/log-pruning.ts'
 
 // Spaces and their schemas
 export { defineSpace, type SpaceDefinition } from './open/define-space.ts'
-export type { SpaceSchemas } from './crdt/handles/space-schema-types.ts'
+export type { SpaceSchemas } from './handles/space-schema-types.ts'
 export type { AnySpace } from './open/any-space.ts'
 export type { EntryRead } from './node/api/untyped-entry-read.ts'
 export type { EntriesQuery, EntryRow, SpaceHandle, SpaceStatus } from './node/api/space-handle.ts'
 export type { Transaction } from './node/api/transaction.ts'
 export type { TextHandle } from './documents/driver/text-handle.ts'
-export type { RecordRead } from './crdt/handles/handles.ts'
-export type { WriteSettings } from './crdt/handles/write-settings.ts'
+export type { RecordRead } from './handles/handles.ts'
+export type { WriteSettings } from './handles/write-settings.ts'
 
 // Conflicts
 export type { AuditHead, AuditLine, AuditReport } from './replica/audit-log.ts'
@@ -113,7 +113,7 @@ export type {
   TextReplaceOptions,
   TextUndoOptions,
   WatchOptions,
-} from './crdt/handles/access-interface.ts'
+} from './handles/access-interface.ts'
 export type { ClaimState } from './crdt/types/claim.ts'
 export type { Value } from './base/encoding/value.ts'
 export type { ReclaimOptions, ReclaimReport } from './budgets/driver/stranded-rights.ts'
@@ -123,23 +123,23 @@ export type { Written } from './crdt/crdt-type-interface.ts'
 
 // Writes, history, watching
 export type { Receipt } from './node/api/receipt.ts'
-export type { LiveEvent, LiveQueryOptions, LiveRow } from './crdt/handles/live-query.ts'
+export type { LiveEvent, LiveQueryOptions, LiveRow } from './handles/live-query.ts'
 export type { LiveQuery } from './queries/driver/live-query.ts'
 export type { EntryChanged, Watch, WatchEvent, WatchGap } from './node/watch/watch.ts'
 
 // Editors
-export type { BindOptions, TextBinding } from './crdt/handles/text-binding.ts'
+export type { BindOptions, TextBinding } from './handles/text-binding.ts'
 export type { TextListener, TextSubscription, TextWriteOptions } from './documents/driver/text-feed.ts'
 export { createSyncHandler } from './documents/operations/sync/create-sync-handler.ts'
 export type { SyncHandler, SyncHandlerOptions, SyncIdentity } from './documents/operations/sync/sync-handler.ts'
 export type { SyncObserver } from './documents/operations/sync/sync-sockets.ts'
 
 // Purging
-export type { DropOptions } from './node/fleet/held-spaces.ts'
+export type { DropOptions } from './node/fleet/membership/held-spaces.ts'
 export type { AgentUndoOptions } from './undo/driver/undo-hooks.ts'
 export type { UndoReport } from './undo/report.ts'
 export type { PurgeSelection } from './replica/erasure/purge-selection.ts'
-export type { PurgeOptions, PurgeReport, PurgeResult } from './node/fleet/purges.ts'
+export type { PurgeOptions, PurgeReport, PurgeResult } from './node/fleet/purges/purges.ts'
 
 // Presence
 export type {
@@ -150,7 +150,7 @@ export type {
   PresenceOptions,
   SpacePresence,
 } from './node/api/presence.ts'
-export type { KeepOptions } from './crdt/handles/presence-keepalive.ts'
+export type { KeepOptions } from './handles/presence-keepalive.ts'
 
 // The fleet
 export type {
@@ -160,14 +160,14 @@ export type {
   SpaceLag,
   SyncReport,
   VerifyResult,
-} from './node/fleet/replication-progress.ts'
-export type { VerifiedRows, VerifyReport } from './node/fleet/verify-report.ts'
-export type { LeaveOptions, LeaveReport } from './node/fleet/leave.ts'
-export type { Peers, PeerStatus, RemoveOptions } from './node/fleet/peer-status.ts'
+} from './node/fleet/replication/replication-progress.ts'
+export type { VerifiedRows, VerifyReport } from './node/fleet/replication/verify-report.ts'
+export type { LeaveOptions, LeaveReport } from './node/fleet/membership/leave.ts'
+export type { Peers, PeerStatus, RemoveOptions } from './node/fleet/membership/peer-status.ts'
 export type { MemberState } from './wire/frame-types.ts'
 export type { Comparison } from './anti-entropy/outputs-and-limits.ts'
 export type { Connection, ConnectionHandlers, Transport, TransportEvent } from './transport/transport-interface.ts'
-export type { JoinTokenStatus, RotateOptions } from './node/fleet/join-tokens.ts'
+export type { JoinTokenStatus, RotateOptions } from './node/fleet/membership/join-tokens.ts'
 export { newJoinToken } from './node/security/join-token.ts'
 
 // Tasks, claims, and JSON Lines export
@@ -183,7 +183,7 @@ export type {
 } from './tasks/task-queue-interface.ts'
 export type { AttemptView, TaskView } from './tasks/task-view.ts'
 export type { NewTask } from './tasks/task-spec.ts'
-export type { Held, HoldOptions, Work } from './crdt/handles/with-claim.ts'
+export type { Held, HoldOptions, Work } from './handles/with-claim.ts'
 export type {
   CountQuery,
   IndexDeclaration,
@@ -192,10 +192,10 @@ export type {
   QueryPage,
   QueryRow,
   RecordRow,
-} from './crdt/handles/query.ts'
-export type { Where } from './crdt/handles/where-filter.ts'
-export { exportLines, importLines } from './crdt/handles/jsonl-export-import.ts'
-export type { ExportOptions, ImportOptions, ImportReport, LinesHost } from './crdt/handles/jsonl-export-import.ts'
+} from './handles/query.ts'
+export type { Where } from './handles/where-filter.ts'
+export { exportLines, importLines } from './handles/jsonl-export-import.ts'
+export type { ExportOptions, ImportOptions, ImportReport, LinesHost } from './handles/jsonl-export-import.ts'
 
 // Backup
 export { backup, restore, type BackupReport, type RestoreOptions } from './open/backup.ts'

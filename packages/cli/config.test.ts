@@ -1,6 +1,6 @@
 import { expect, test } from 'vitest'
 import { variableOf, flagOf, parseKeyFile, resolveConfig, settingNames, settings, showSetting } from './config.ts'
-import { matchesSpacePattern } from '../../src/node/fleet/space-patterns.ts'
+import { matchesSpacePattern } from '../../src/node/fleet/membership/space-patterns.ts'
 import { newJoinToken } from '../../src/node/security/join-token.ts'
 
 const key = newJoinToken()

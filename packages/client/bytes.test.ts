@@ -1,6 +1,6 @@
 /** Bytes in values, through every interface. */
 import { expect, onTestFinished, test } from 'vitest'
-import { exportLines, importLines } from '../../src/crdt/handles/jsonl-export-import.ts'
+import { exportLines, importLines } from '../../src/handles/jsonl-export-import.ts'
 import { openNode } from '../../src/open/open.ts'
 import { serveNode } from '../../test/support/service/http/server.test-kit.ts'
 import { connect } from './index.ts'

@@ -6,13 +6,13 @@ export type Tier = 'core' | 'integration' | 'nightly'
 
 /** What the README promises of `npm test`. */
 const coreFolders =
-  /^(?:src\/(?:crdt|gossip|anti-entropy|conflicts|coordination|replica|store|node)|test\/(?:simulation|cluster))\//
+  /^(?:src\/(?:crdt|handles|gossip|anti-entropy|conflicts|coordination|replica|store|node)|test\/(?:simulation|cluster))\//
 
 /** Matches code that depends on the whole process: its resources, timers, warnings, limits, prototypes or buffers. */
 const observesProcess =
   /\bprocess\.(?!execPath|platform|getuid|kill|pid)\w|\(process,|assign\(limits|useFakeTimers|(?:ticks|automerge-end)\.test-kit|\.(?:prototype|buffer|byteOffset)\b/
 /** These test their module-level pools and caches, or exhaust the memory of Automerge. */
-const isolatedFolders = /^src\/(?:base|crdt)\/|\/automerge\//
+const isolatedFolders = /^src\/(?:base|crdt|handles)\/|\/automerge\//
 
 function sourceOf(path: string): string {
   return readFileSync(join(import.meta.dirname, '../..', path), 'utf8')

@@ -20,7 +20,7 @@ declare module '../node/node.ts' {
   }
 }
 
-declare module '../node/fleet/journal.ts' {
+declare module '../node/fleet/journal/journal.ts' {
   interface JournalKinds {
     /** By space and key: the remaining amount, or the negated time since which the budget has been exhausted. */
     readonly budget: number

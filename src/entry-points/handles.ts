@@ -3,7 +3,7 @@
  * browsers.
  */
 export { dotsOf, versionOf } from '../crdt/entry-version.ts'
-export type { Access } from '../crdt/handles/access-interface.ts'
+export type { Access } from '../handles/access-interface.ts'
 export {
   AnyText,
   AnyDoc,
@@ -17,7 +17,7 @@ export {
   type AnyRecord,
   type AnyRegister,
   type AnySet,
-} from '../crdt/handles/handles.ts'
+} from '../handles/handles.ts'
 export {
   exportLines,
   importCount,
@@ -28,9 +28,9 @@ export {
   type EntryPart,
   type ExistenceCheck,
   type ImportStep,
-} from '../crdt/handles/jsonl-export-import.ts'
-export { checkLiveQuery, isLiveQuery, restartToken, type LiveQueryRequest } from '../crdt/handles/live-query.ts'
-export { keepPresent } from '../crdt/handles/presence-keepalive.ts'
+} from '../handles/jsonl-export-import.ts'
+export { checkLiveQuery, isLiveQuery, restartToken, type LiveQueryRequest } from '../handles/live-query.ts'
+export { keepPresent } from '../handles/presence-keepalive.ts'
 export {
   checkCountQuery,
   checkIndex,
@@ -41,18 +41,18 @@ export {
   type SchemaRestrictions,
   type TypedRow,
   checkPlainPrefix,
-} from '../crdt/handles/query.ts'
-export { updatable, type Updated } from '../crdt/handles/record-update.ts'
-export { checkDefinition, checkOperation, warnOfSuperseded } from '../crdt/handles/schema-validation.ts'
-export type { AnyFields, KeyUnder, TypedChange } from '../crdt/handles/space-schema-types.ts'
+} from '../handles/query.ts'
+export { updatable, type Updated } from '../handles/record-update.ts'
+export { checkDefinition, checkOperation, warnOfSuperseded } from '../handles/schema-validation.ts'
+export type { AnyFields, KeyUnder, TypedChange } from '../handles/space-schema-types.ts'
 export {
   TextBinding,
   type BindOptions,
   type ChannelListener,
   type TextChannel,
   type YjsDoc,
-} from '../crdt/handles/text-binding.ts'
-export { rejectListings, TransactionGuard } from '../crdt/handles/transaction-guard.ts'
+} from '../handles/text-binding.ts'
+export { rejectListings, TransactionGuard } from '../handles/transaction-guard.ts'
 export {
   commitWhenCurrent,
   notCommitted,
@@ -60,8 +60,8 @@ export {
   outcomeBeforeCommit,
   TransactionRun,
   type BufferedWrite,
-} from '../crdt/handles/transaction-run.ts'
-export { checkLimit } from '../crdt/handles/where-filter.ts'
+} from '../handles/transaction-run.ts'
+export { checkLimit } from '../handles/where-filter.ts'
 export {
   checkKey,
   checkName,
@@ -69,7 +69,7 @@ export {
   invalidOption,
   rejectCallback,
   rejectOptions,
-} from '../crdt/handles/write-settings.ts'
+} from '../handles/write-settings.ts'
 export { changeOnce, type ChangeFunction } from '../crdt/types/doc/automerge-change.ts'
-export type { RetryScope } from '../crdt/handles/retry-queue.ts'
+export type { RetryScope } from '../handles/retry-queue.ts'
 export type { TurnKeys } from '../base/collections/turn-queue.ts'

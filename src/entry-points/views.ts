@@ -2,9 +2,9 @@
  * The entry point `@skein/core/views`: the presentation model and the texts that the command line and the console
  * share. It runs in browsers.
  */
-export { changeText, historyTexts, replacedText } from '../crdt/handles/describe-entry-history.ts'
-export { parseWhereText } from '../crdt/handles/where-text.ts'
-export { findOutage, isExpected, isReachable, outageText } from '../node/fleet/reachability.ts'
+export { changeText, historyTexts, replacedText } from '../handles/describe-entry-history.ts'
+export { parseWhereText } from '../handles/where-text.ts'
+export { findOutage, isExpected, isReachable, outageText } from '../node/fleet/membership/reachability.ts'
 export { changeCount, sumLogCounts, type LogCounts } from '../service/views/log-counts.ts'
 export {
   commandText,

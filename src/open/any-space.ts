@@ -1,6 +1,6 @@
 /** The API that the space of an embedded node and the space of a client have in common. */
-import type * as shared from '../crdt/handles/handles.ts'
-import type { HistoryItem, WatchOptions } from '../crdt/handles/access-interface.ts'
+import type * as shared from '../handles/handles.ts'
+import type { HistoryItem, WatchOptions } from '../handles/access-interface.ts'
 import type {
   CountQuery,
   FirstQuery,
@@ -9,11 +9,11 @@ import type {
   QueryRow,
   SchemaRestrictions,
   TypedRow,
-} from '../crdt/handles/query.ts'
-import type { KeyUnder, SpaceSchemas, TypedChange } from '../crdt/handles/space-schema-types.ts'
-import type { LiveEvent, LiveQueryOptions } from '../crdt/handles/live-query.ts'
-import type { WriteSettings } from '../crdt/handles/write-settings.ts'
-import type { ReachOptions } from '../node/fleet/replication-progress.ts'
+} from '../handles/query.ts'
+import type { KeyUnder, SpaceSchemas, TypedChange } from '../handles/space-schema-types.ts'
+import type { LiveEvent, LiveQueryOptions } from '../handles/live-query.ts'
+import type { WriteSettings } from '../handles/write-settings.ts'
+import type { ReachOptions } from '../node/fleet/replication/replication-progress.ts'
 import type { WatchEvent } from '../node/watch/watch.ts'
 import type { EntriesQuery, EntryRow } from '../node/api/space-handle.ts'
 import type { AgentUndoOptions } from '../undo/driver/undo-hooks.ts'

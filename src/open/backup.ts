@@ -4,8 +4,8 @@
  * peer until it is told to join: see identity-rows.ts.
  */
 import { nodeKey, restoredKey } from '../node/storage/identity-rows.ts'
-import { firstCatchUpKey } from '../node/fleet/first-catch-up.ts'
-import { peersKey } from '../node/fleet/peer-status.ts'
+import { firstCatchUpKey } from '../node/fleet/membership/first-catch-up.ts'
+import { peersKey } from '../node/fleet/membership/peer-status.ts'
 import { retiredKey } from '../node/machine/retired-members.ts'
 import { randomBytes } from 'node:crypto'
 import { link, mkdtemp, open, readFile, rename, rm, type FileHandle } from 'node:fs/promises'

@@ -15,10 +15,10 @@ import {
   type RuleSet,
   type RuleSetOptions,
 } from '../conflicts/rule-set.ts'
-import { checkIndex, type IndexDeclaration, type QueryField } from '../crdt/handles/query.ts'
-import { byType, checkSchemas, keysLabel } from '../crdt/handles/schema-validation.ts'
-import type { AnySchema, RuleField, SpaceSchemas, TypedDefinition } from '../crdt/handles/space-schema-types.ts'
-import { invalidOption } from '../crdt/handles/write-settings.ts'
+import { checkIndex, type IndexDeclaration, type QueryField } from '../handles/query.ts'
+import { byType, checkSchemas, keysLabel } from '../handles/schema-validation.ts'
+import type { AnySchema, RuleField, SpaceSchemas, TypedDefinition } from '../handles/space-schema-types.ts'
+import { invalidOption } from '../handles/write-settings.ts'
 import { deriveJsonSchema } from './derive-json-schema.ts'
 
 export interface SpaceDefinition<Schemas extends SpaceSchemas = SpaceSchemas> extends TypedDefinition<Schemas> {

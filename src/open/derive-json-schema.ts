@@ -6,7 +6,7 @@
 import { asFields, asList, asString, isObject, type Fields, type Value } from '../base/encoding/value.ts'
 import { annotations, referenceTo } from '../conflicts/rules/json-schema-subset.ts'
 import { parsePattern } from '../conflicts/rules/safe-regex-matcher.ts'
-import type { AnySchema } from '../crdt/handles/space-schema-types.ts'
+import type { AnySchema } from '../handles/space-schema-types.ts'
 
 interface DerivedSchema {
   /** Undefined if the library exports none. */

@@ -3,7 +3,7 @@ import { isMatch, randomFields, randomWhere } from '../../test/support/node/quer
 import { seeds } from '../../test/support/random-runs.ts'
 import { valueAt } from '../base/encoding/value.ts'
 import { prng } from '../base/prng.ts'
-import type { Where } from '../crdt/handles/where-filter.ts'
+import type { Where } from '../handles/where-filter.ts'
 import { PredicateIndex } from './predicate-index.ts'
 
 function candidates(index: PredicateIndex<Where>, record: unknown): Where[] {

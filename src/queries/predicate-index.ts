@@ -3,7 +3,7 @@
  * conditions: an equality if it has one, or else a range. The caller tests the candidates against their whole `where`.
  */
 import { compareUtf8 } from '../base/encoding/bytes.ts'
-import { conditionsOf, type Condition, type Where } from '../crdt/handles/where-filter.ts'
+import { conditionsOf, type Condition, type Where } from '../handles/where-filter.ts'
 
 type Bound = string | number
 

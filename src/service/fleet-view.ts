@@ -13,9 +13,9 @@ import type {
   ReachOptions,
   SpaceLag,
   SyncReport as FleetReport,
-} from '../node/fleet/replication-progress.ts'
+} from '../node/fleet/replication/replication-progress.ts'
 import type { SkeinNode } from '../node/node.ts'
-import type { PeerStatus } from '../node/fleet/peer-status.ts'
+import type { PeerStatus } from '../node/fleet/membership/peer-status.ts'
 import type { peer, session, verdict, reached } from './response-schemas.ts'
 import type { Serializable, ValueOf } from '../base/schema.ts'
 

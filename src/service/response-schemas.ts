@@ -12,9 +12,9 @@ import {
   type Schema,
   type ValueOf,
 } from '../base/schema.ts'
-import { peerFields } from '../node/fleet/peer-status.ts'
+import { peerFields } from '../node/fleet/membership/peer-status.ts'
 import { nodeStatus, type NodeStatus } from '../node/status.ts'
-import { latencies } from '../node/fleet/write-latency.ts'
+import { latencies } from '../node/fleet/monitoring/write-latency.ts'
 import type { EntryChanged, WatchGap } from '../node/watch/watch.ts'
 import { dot } from '../crdt/entry-version.ts'
 

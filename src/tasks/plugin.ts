@@ -1,7 +1,7 @@
 /** Durable tasks, and the workers that run them. */
 import type { Plugin } from '../service/plugin.ts'
 import type { Transaction } from '../node/api/transaction.ts'
-import type { SpaceSchemas } from '../crdt/handles/space-schema-types.ts'
+import type { SpaceSchemas } from '../handles/space-schema-types.ts'
 import type { ArbiterObserver } from './driver/arbiter/exclusive-tasks.ts'
 import type { ArbiterStatus } from './driver/arbiter/verified-arbiter.ts'
 import type { NodeTasks } from './driver/node-tasks.ts'
@@ -35,7 +35,7 @@ declare module '../node/observer-interface.ts' {
   interface Observer extends TaskObserver, ArbiterObserver, DriftObserver {}
 }
 
-declare module '../node/fleet/journal.ts' {
+declare module '../node/fleet/journal/journal.ts' {
   interface JournalKinds {
     /** By space and resource kind: the drifted resources, by class of difference. */
     readonly drift: Tally

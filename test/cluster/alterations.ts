@@ -180,7 +180,7 @@ export const alterations: Readonly<Record<string, Alteration>> = {
     check: 'new node',
     edits: [
       {
-        file: 'src/node/fleet/first-catch-up.ts',
+        file: 'src/node/fleet/membership/first-catch-up.ts',
         from: 'if (this.#node.isOpen() && !this.#isDiscovering) return this.#joined()',
         to: 'if (this.#node.isOpen()) return this.#joined()',
       },
@@ -485,7 +485,7 @@ export const alterations: Readonly<Record<string, Alteration>> = {
     description: 'keeps a host in the roster after it was forgotten',
     check: 'members',
     only: 'endurance',
-    edits: [{ file: 'src/node/fleet/peer-status.ts', from: 'this.#retire(forgotten)', to: '' }],
+    edits: [{ file: 'src/node/fleet/membership/peer-status.ts', from: 'this.#retire(forgotten)', to: '' }],
   },
   'memory-leak': {
     description: 'keeps a buffer for each write',
@@ -534,7 +534,9 @@ export const alterations: Readonly<Record<string, Alteration>> = {
   'awaited-jobs': {
     description: "a host's `reached()` waits for jobs",
     suite: 'simulation',
-    edits: [{ file: 'src/node/fleet/replication-progress.ts', from: 'options.includesJobs === true', to: 'true' }],
+    edits: [
+      { file: 'src/node/fleet/replication/replication-progress.ts', from: 'options.includesJobs === true', to: 'true' },
+    ],
   },
   'python-unnumbered': {
     description: 'Python resends a write without its number',

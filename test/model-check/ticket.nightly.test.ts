@@ -1,5 +1,5 @@
 /**
- * A model of `src/node/fleet/origin-resumption.ts`, which tries every order of steps: directories are copied and restored at any time, messages are lost,
+ * A model of `src/node/fleet/membership/origin-resumption.ts`, which tries every order of steps: directories are copied and restored at any time, messages are lost,
  * doubled and late, both hosts crash, and the peer restarts. No sequence of the origin may be written by two runs.
  */
 import { expect, test } from 'vitest'

@@ -1,6 +1,6 @@
 // @module-tag nightly
 import { afterEach, expect, test, vi } from 'vitest'
-import { IssuedTickets } from '../../src/node/fleet/origin-resumption.ts'
+import { IssuedTickets } from '../../src/node/fleet/membership/origin-resumption.ts'
 import { runSeed } from './campaign.test-kit.ts'
 import { coversRareEvents, seeds, sized } from '../support/random-runs.ts'
 

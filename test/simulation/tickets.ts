@@ -1,5 +1,5 @@
 /**
- * Nodes that shut down cleanly and resume their last origin, as `src/node/fleet/origin-resumption.ts` does on a real node. Meanwhile their directories are
+ * Nodes that shut down cleanly and resume their last origin, as `src/node/fleet/membership/origin-resumption.ts` does on a real node. Meanwhile their directories are
  * copied and restored, and peers restart. The rule `one dot` reports a sequence that two runs wrote.
  */
 import { prng } from '../../src/base/prng.ts'
@@ -10,7 +10,7 @@ import {
   resumeOrigin,
   ticketChannel,
   ticketRow,
-} from '../../src/node/fleet/origin-resumption.ts'
+} from '../../src/node/fleet/membership/origin-resumption.ts'
 import { encodeMessage, type RpcMessage } from '../../src/wire/channels.ts'
 import type { NodeId } from '../../src/wire/frame-types.ts'
 import type { Checker, CheckerContext } from '../../packages/testing/sim/checker-interface.ts'

@@ -1,4 +1,4 @@
-"""The fields that `set` and `update` write. `src/crdt/handles/record-update.ts` has the same rules."""
+"""The fields that `set` and `update` write. `src/handles/record-update.ts` has the same rules."""
 
 from __future__ import annotations
 

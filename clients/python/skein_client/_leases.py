@@ -67,7 +67,7 @@ class Hold:
 
 class ClaimLease(Hold):
     """
-    The time to live is measured from just before each request. `src/crdt/handles/with-claim.ts` has the same rules.
+    The time to live is measured from just before each request. `src/handles/with-claim.ts` has the same rules.
     """
 
     def error(self) -> SkeinError:

@@ -1,6 +1,6 @@
 """
 A run of a transaction's function notes the version of each entry that it reads, and buffers its writes.
-`src/crdt/handles/transaction-run.ts` has the same rules.
+`src/handles/transaction-run.ts` has the same rules.
 """
 
 from __future__ import annotations

@@ -1,5 +1,5 @@
 /**
- * The actions `forget` and `leave`. The steps of leaving are those of src/node/fleet/leave.ts, in virtual time. As on a
+ * The actions `forget` and `leave`. The steps of leaving are those of src/node/fleet/membership/leave.ts, in virtual time. As on a
  * real node, the machine's `successors` decide whether the node may go.
  */
 import { firstRollCallSeq, type NodeId } from '@skein/core/simulator'

@@ -11,7 +11,7 @@ import type { Space } from '../../replica/space.ts'
 import { periodsOf } from './budget-periods.ts'
 import type { SpaceHandle } from '../../node/api/space-handle.ts'
 import type { FairScheduler } from '../../node/driver/fair-scheduler.ts'
-import type { WriteSettings } from '../../crdt/handles/write-settings.ts'
+import type { WriteSettings } from '../../handles/write-settings.ts'
 import type { NodeHooks, OnceWrite } from '../../node/hooks.ts'
 import type { BudgetRights } from '../escrow-transfer-scheduler.ts'
 

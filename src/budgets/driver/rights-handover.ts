@@ -2,7 +2,7 @@
 import type { Durability } from '../../base/row-interfaces.ts'
 import { budget } from '../../crdt/types/budget/budget.ts'
 import { nodeOf, type Dot, type OriginId } from '../../crdt/version-vector.ts'
-import type { Fleet } from '../../node/fleet/replication-progress.ts'
+import type { Fleet } from '../../node/fleet/replication/replication-progress.ts'
 import type { DropHandover, LeaveHandover, NodeHooks } from '../../node/hooks.ts'
 import type { EntryScans } from '../../node/storage/entry-scans.ts'
 import type { Replica } from '../../replica/replica.ts'

@@ -3,7 +3,7 @@ import { isReservedKey } from '../../base/reserved-keys.ts'
 import { SkeinError } from '../../base/errors.ts'
 import { boolean, integer, listOf, object, string, type ValueOf } from '../../base/schema.ts'
 import { checkOptions } from '../../base/check-options.ts'
-import { checkKey, type WriteSettings } from '../../crdt/handles/write-settings.ts'
+import { checkKey, type WriteSettings } from '../../handles/write-settings.ts'
 import { budget, type HolderState } from '../../crdt/types/budget/budget.ts'
 import { decodeLedger, poolOrigin, receivedBy, type BudgetLedger } from '../../crdt/types/budget/budget-ledger.ts'
 import {
@@ -23,7 +23,7 @@ import { periodsOf } from './budget-periods.ts'
 import type { EntryScans } from '../../node/storage/entry-scans.ts'
 import type { SpaceHandle } from '../../node/api/space-handle.ts'
 import type { Machine } from '../../node/machine/machine.ts'
-import type { Fleet, ReachOptions } from '../../node/fleet/replication-progress.ts'
+import type { Fleet, ReachOptions } from '../../node/fleet/replication/replication-progress.ts'
 
 export interface ReclaimOptions extends Pick<ReachOptions, 'timeoutMs' | 'signal'> {
   /** Only budgets in this space. By default, all spaces that this node holds. */

@@ -4,8 +4,8 @@
  */
 import { dryRun } from '../../base/dry-run.ts'
 import { isNonNegativeInteger } from '../../base/encoding/value.ts'
-import { rightsBackoff } from '../../crdt/handles/await-escrow-rights.ts'
-import { isKey } from '../../crdt/handles/write-settings.ts'
+import { rightsBackoff } from '../../handles/await-escrow-rights.ts'
+import { isKey } from '../../handles/write-settings.ts'
 import { budget, isBudgetExceeded } from '../../crdt/types/budget/budget.ts'
 import { rightsOf } from '../../crdt/types/budget/budget-ledger.ts'
 import type { SpaceHandle } from '../../node/api/space-handle.ts'

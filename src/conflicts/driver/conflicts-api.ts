@@ -41,19 +41,13 @@ import type { Conflicts } from '../replica-conflict-manager.ts'
 import type { StoredEntry } from '../../replica/entries/entry.ts'
 import type { Committed } from '../../replica/replica.ts'
 import type { Space } from '../../replica/space.ts'
-import type { HistoryItem } from '../../crdt/handles/access-interface.ts'
+import type { HistoryItem } from '../../handles/access-interface.ts'
 import type { StoreSnapshot } from '../../store/store-interface.ts'
 import { nextTurn } from '../../node/driver/group-commit.ts'
 import { Receipt, type ReceiptHost } from '../../node/api/receipt.ts'
-import {
-  checkKey,
-  checkName,
-  checkSettings,
-  rejectCallback,
-  type WriteSettings,
-} from '../../crdt/handles/write-settings.ts'
+import { checkKey, checkName, checkSettings, rejectCallback, type WriteSettings } from '../../handles/write-settings.ts'
 import type { NodeCore } from '../../node/driver/node-core-interface.ts'
-import type { FirstCatchUp } from '../../node/fleet/first-catch-up.ts'
+import type { FirstCatchUp } from '../../node/fleet/membership/first-catch-up.ts'
 import type { EntryScans } from '../../node/storage/entry-scans.ts'
 import type { HistoryPage } from '../../node/api/entry-history.ts'
 import { byDueTime, filterOf, requestedState, type ConflictOptions } from './conflict-filter.ts'

@@ -6,12 +6,12 @@ import {
   type ChannelListener,
   type TextChannel,
   type YjsDoc,
-} from '../../crdt/handles/text-binding.ts'
-import { checkKey, rejectOptions } from '../../crdt/handles/write-settings.ts'
+} from '../../handles/text-binding.ts'
+import { checkKey, rejectOptions } from '../../handles/write-settings.ts'
 import { yjs } from '../../rich-text/libraries.ts'
 import { PlainTextHandle } from '../../node/api/embedded-handles.ts'
 import type { SpaceHandle } from '../../node/api/space-handle.ts'
-import type { SpaceSchemas } from '../../crdt/handles/space-schema-types.ts'
+import type { SpaceSchemas } from '../../handles/space-schema-types.ts'
 import type { NodeHooks } from '../../node/hooks.ts'
 import type { SkeinNode } from '../../node/node.ts'
 import { DocumentFeeds } from './document-feeds.ts'

@@ -1,7 +1,7 @@
 /** The stream's `watchText`: a text's feed of Yjs updates, with which a client keeps a Y.Doc up to date. */
 import { EventReader } from '../../base/async/event-reader.ts'
 import { SkeinError } from '../../base/errors.ts'
-import { checkName, checkKey } from '../../crdt/handles/write-settings.ts'
+import { checkName, checkKey } from '../../handles/write-settings.ts'
 import { bytesArgument } from '../../crdt/argument-validators.ts'
 import { limits } from '../../base/limits.ts'
 import type { SkeinNode } from '../../node/node.ts'

@@ -5,10 +5,10 @@ import { versionsOf, type EntryVersions } from '../../base/based-on-validation.t
 import type { TurnKeys } from '../../base/collections/turn-queue.ts'
 import type { TypeId } from '../../crdt/cell-model-and-merge.ts'
 import type { Entry } from '../../crdt/change-set.ts'
-import type { Read } from '../../crdt/handles/access-interface.ts'
-import type { Updated } from '../../crdt/handles/record-update.ts'
-import type { SpaceSchemas } from '../../crdt/handles/space-schema-types.ts'
-import { rejectListings } from '../../crdt/handles/transaction-guard.ts'
+import type { Read } from '../../handles/access-interface.ts'
+import type { Updated } from '../../handles/record-update.ts'
+import type { SpaceSchemas } from '../../handles/space-schema-types.ts'
+import { rejectListings } from '../../handles/transaction-guard.ts'
 import {
   commitWhenCurrent,
   notCommitted,
@@ -16,8 +16,8 @@ import {
   outcomeBeforeCommit,
   TransactionRun,
   type BufferedWrite,
-} from '../../crdt/handles/transaction-run.ts'
-import { invalidOption } from '../../crdt/handles/write-settings.ts'
+} from '../../handles/transaction-run.ts'
+import { invalidOption } from '../../handles/write-settings.ts'
 import type { Arguments } from '../../crdt/argument-validators.ts'
 import {
   isConditionalOperation,

@@ -2,9 +2,9 @@
 import { AwaitableWrite } from '../../base/async/awaitable-write.ts'
 import { isFields } from '../../base/encoding/value.ts'
 import { limits } from '../../base/limits.ts'
-import { invalidOption } from '../../crdt/handles/write-settings.ts'
+import { invalidOption } from '../../handles/write-settings.ts'
 import { nextTurn } from '../driver/group-commit.ts'
-import type { ReachOptions } from '../fleet/replication-progress.ts'
+import type { ReachOptions } from '../fleet/replication/replication-progress.ts'
 import type { WriteTurn } from '../hooks.ts'
 import type { Receipt } from './receipt.ts'
 

@@ -22,11 +22,11 @@ import type {
   Read,
   TextReadOptions,
   WatchOptions,
-} from '../../crdt/handles/access-interface.ts'
-import * as shared from '../../crdt/handles/handles.ts'
-import type { Updated } from '../../crdt/handles/record-update.ts'
-import type { AnyFields, SpaceSchemas } from '../../crdt/handles/space-schema-types.ts'
-import { checkKey, invalidOption, rejectOptions } from '../../crdt/handles/write-settings.ts'
+} from '../../handles/access-interface.ts'
+import * as shared from '../../handles/handles.ts'
+import type { Updated } from '../../handles/record-update.ts'
+import type { AnyFields, SpaceSchemas } from '../../handles/space-schema-types.ts'
+import { checkKey, invalidOption, rejectOptions } from '../../handles/write-settings.ts'
 import type { Space } from '../../replica/space.ts'
 import type { TypeExtension } from '../hooks.ts'
 import { monotonicMs } from '../driver/suspend-aware-clock.ts'

@@ -10,8 +10,8 @@ import type { Bookmark, Cells, CrdtType } from '../../crdt/crdt-type-interface.t
 import { requireType } from '../../crdt/types/all-types.ts'
 import type { StoredEntry } from '../../replica/entries/entry.ts'
 import { siblingsOf, stampOf, type EntryRead, defaultTypeOf } from './untyped-entry-read.ts'
-import type { CellSibling } from '../../crdt/handles/access-interface.ts'
-import type { ItemPage } from '../../crdt/handles/jsonl-export-import.ts'
+import type { CellSibling } from '../../handles/access-interface.ts'
+import type { ItemPage } from '../../handles/jsonl-export-import.ts'
 import { roughSize } from '../../base/encoding/value.ts'
 
 /** Options for reading an entry. */

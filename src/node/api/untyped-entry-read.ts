@@ -16,7 +16,7 @@ import { written, type Cells, type CrdtType, type Reading, type Written } from '
 import { versionOf } from '../../crdt/entry-version.ts'
 import { reportedRivals } from '../../crdt/field-notes.ts'
 import { typeOf, typeOrUnknown } from '../../crdt/types/all-types.ts'
-import type { CellSibling } from '../../crdt/handles/access-interface.ts'
+import type { CellSibling } from '../../handles/access-interface.ts'
 
 export interface EntryRead {
   readonly key: string

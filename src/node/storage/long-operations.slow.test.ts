@@ -9,7 +9,7 @@ import { serveNode } from '../../../test/support/service/http/server.test-kit.ts
 import { MemoryNetwork } from '../../../test/support/transport/memory-transport.test-kit.ts'
 import { SkeinError } from '../../base/errors.ts'
 import type { Row, ScanRange } from '../../base/row-interfaces.ts'
-import { exportLines, importLines } from '../../crdt/handles/jsonl-export-import.ts'
+import { exportLines, importLines } from '../../handles/jsonl-export-import.ts'
 import { openComposed } from '../../open/features.ts'
 import { spaceRange, table } from '../../replica/rows/row-keys.ts'
 import { MemoryStore } from '../../store/memory-store.ts'

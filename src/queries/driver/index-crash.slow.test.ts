@@ -10,7 +10,7 @@ import { expect, onTestFinished, test } from 'vitest'
 import { countWithPlan, expectedRows, listRecords, readPages } from '../../../test/support/node/queries.test-model.ts'
 import { seeds } from '../../../test/support/random-runs.ts'
 import { prng } from '../../base/prng.ts'
-import type { Where } from '../../crdt/handles/where-filter.ts'
+import type { Where } from '../../handles/where-filter.ts'
 import { openNode } from '../../open/open.ts'
 
 const records = 3_000

@@ -19,7 +19,7 @@ import {
 } from '../../../test/support/node/queries.test-model.ts'
 import { seeds } from '../../../test/support/random-runs.ts'
 import { prng, type Prng } from '../../base/prng.ts'
-import type { Where } from '../../crdt/handles/where-filter.ts'
+import type { Where } from '../../handles/where-filter.ts'
 import { createHttp } from '../../service/http/create-http-api.ts'
 import type { SpaceHandle } from '../../node/api/space-handle.ts'
 import type { SkeinNode } from '../../node/node.ts'

@@ -2,9 +2,9 @@
 import { busyPauseMs } from '../../base/async/timers.ts'
 import { isBusy } from '../../base/errors.ts'
 import { EventReader } from '../../base/async/event-reader.ts'
-import { restartToken, type LiveEvent } from '../../crdt/handles/live-query.ts'
-import type { QueryRow } from '../../crdt/handles/query.ts'
-import { updatable, type RecordAccess } from '../../crdt/handles/record-update.ts'
+import { restartToken, type LiveEvent } from '../../handles/live-query.ts'
+import type { QueryRow } from '../../handles/query.ts'
+import { updatable, type RecordAccess } from '../../handles/record-update.ts'
 import type { NodeCore } from '../../node/driver/node-core-interface.ts'
 import type { LiveResult } from './live-result.ts'
 

@@ -16,7 +16,7 @@ import {
 import { SkeinError } from '../../base/errors.ts'
 import { limits } from '../../base/limits.ts'
 import { prng } from '../../base/prng.ts'
-import { checkQuery, type Query } from '../../crdt/handles/query.ts'
+import { checkQuery, type Query } from '../../handles/query.ts'
 import { StoredEntry } from '../../replica/entries/entry.ts'
 import { table, tableRange } from '../../replica/rows/row-keys.ts'
 import { SortedIndex } from '../../replica/indexes/sorted-index.ts'

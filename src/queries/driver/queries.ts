@@ -19,8 +19,8 @@ import {
   type QueryPage,
   type QueryPlanReport,
   type QueryRow,
-} from '../../crdt/handles/query.ts'
-import { conditionsOf, equalitiesOf } from '../../crdt/handles/where-filter.ts'
+} from '../../handles/query.ts'
+import { conditionsOf, equalitiesOf } from '../../handles/where-filter.ts'
 import { requireOperation } from '../../crdt/types/all-types.ts'
 import { cellsOfField, readField, record } from '../../crdt/types/record.ts'
 import type { StoredEntry } from '../../replica/entries/entry.ts'

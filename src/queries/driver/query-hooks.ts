@@ -1,5 +1,5 @@
 /** Attaches queries to a node: the methods of its spaces, the indexes of their definitions, and live queries. */
-import { checkLiveQuery, isLiveQuery, type LiveQueryOptions } from '../../crdt/handles/live-query.ts'
+import { checkLiveQuery, isLiveQuery, type LiveQueryOptions } from '../../handles/live-query.ts'
 import {
   checkCountQuery,
   checkIndex,
@@ -14,10 +14,10 @@ import {
   type QueryPage,
   type SchemaRestrictions,
   type TypedRow,
-} from '../../crdt/handles/query.ts'
-import { updatable } from '../../crdt/handles/record-update.ts'
-import type { SpaceSchemas } from '../../crdt/handles/space-schema-types.ts'
-import { rejectCallback, rejectOptions } from '../../crdt/handles/write-settings.ts'
+} from '../../handles/query.ts'
+import { updatable } from '../../handles/record-update.ts'
+import type { SpaceSchemas } from '../../handles/space-schema-types.ts'
+import { rejectCallback, rejectOptions } from '../../handles/write-settings.ts'
 import { SpaceHandle } from '../../node/api/space-handle.ts'
 import type { NodeHooks } from '../../node/hooks.ts'
 import type { SkeinNode } from '../../node/node.ts'

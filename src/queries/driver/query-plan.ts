@@ -4,7 +4,7 @@
  */
 import { utf8Length } from '../../base/encoding/bytes.ts'
 import { limits } from '../../base/limits.ts'
-import type { Condition } from '../../crdt/handles/where-filter.ts'
+import type { Condition } from '../../handles/where-filter.ts'
 import { encodeSortValue } from '../field-indexes.ts'
 import type { SortRange } from '../../replica/indexes/sorted-index.ts'
 import { startingWith } from '../../node/storage/sorted-scan.ts'

@@ -2,9 +2,9 @@
 import type { ErrorCode } from '../../base/errors.ts'
 import { limits } from '../../base/limits.ts'
 import { anyFields, boolean, integer, listOf, object, oneOf, string, type Schema } from '../../base/schema.ts'
-import { checkCountQuery, checkIndex, checkQuery, type CheckedQuery, type QueryRow } from '../../crdt/handles/query.ts'
-import type { Where } from '../../crdt/handles/where-filter.ts'
-import { checkName } from '../../crdt/handles/write-settings.ts'
+import { checkCountQuery, checkIndex, checkQuery, type CheckedQuery, type QueryRow } from '../../handles/query.ts'
+import type { Where } from '../../handles/where-filter.ts'
+import { checkName } from '../../handles/write-settings.ts'
 import { entryVersion } from '../../node/api/untyped-entry-read.ts'
 import { isRowTooLarge, readRow } from '../driver/queries.ts'
 import type { StoredEntry } from '../../replica/entries/entry.ts'
@@ -13,7 +13,7 @@ import { agentOf, requirePermission, type Caller } from '../../service/auth/auth
 import { afterVersion, authorship, localState, paging } from '../../service/common-parameters.ts'
 import { operation } from '../../service/operation.ts'
 import type { Service, ServiceHooks } from '../../service/service.ts'
-import { checkLiveQuery } from '../../crdt/handles/live-query.ts'
+import { checkLiveQuery } from '../../handles/live-query.ts'
 
 const where: Schema<Where> = {
   type: 'object',

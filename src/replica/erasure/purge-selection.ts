@@ -2,7 +2,7 @@
 import { SkeinError } from '../../base/errors.ts'
 import { limits } from '../../base/limits.ts'
 import { systemPrefix } from '../../base/reserved-keys.ts'
-import { checkKey } from '../../crdt/handles/write-settings.ts'
+import { checkKey } from '../../handles/write-settings.ts'
 import { purgeKey } from './purge-record.ts'
 
 /** The entries that have one of the `keys`, or whose key begins with one of the `prefixes`. */

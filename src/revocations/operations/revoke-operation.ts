@@ -2,7 +2,7 @@
 import { SkeinError } from '../../base/errors.ts'
 import { limits } from '../../base/limits.ts'
 import { boolean, listOf, object, string } from '../../base/schema.ts'
-import { checkName } from '../../crdt/handles/write-settings.ts'
+import { checkName } from '../../handles/write-settings.ts'
 import { timeoutMs } from '../../service/common-parameters.ts'
 import { defaultTimeoutMs } from '../../service/entries/write-concern.ts'
 import { operation } from '../../service/operation.ts'

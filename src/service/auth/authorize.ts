@@ -10,7 +10,7 @@ import {
 import { premiseKeys, type BasedOn } from '../../base/based-on-validation.ts'
 import { SkeinError } from '../../base/errors.ts'
 import type { Cells } from '../../crdt/crdt-type-interface.ts'
-import { checkKey } from '../../crdt/handles/write-settings.ts'
+import { checkKey } from '../../handles/write-settings.ts'
 import { budget } from '../../crdt/types/budget/budget.ts'
 import { decodeRefill, reserverIn } from '../../crdt/types/budget/budget-ledger.ts'
 import { controllerMarkerKey, revocationSpace, type Grant, type Permission } from './permissions.ts'

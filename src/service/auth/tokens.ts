@@ -9,7 +9,7 @@ import { dirname } from 'node:path'
 import { SkeinError } from '../../base/errors.ts'
 import { limits } from '../../base/limits.ts'
 import { rejectReservedAgent } from '../../base/reserved-keys.ts'
-import { checkName } from '../../crdt/handles/write-settings.ts'
+import { checkName } from '../../handles/write-settings.ts'
 import { allPermissions, type Caller, type Grant } from './authorize.ts'
 import {
   isRevoked,

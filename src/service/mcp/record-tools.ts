@@ -1,5 +1,5 @@
 /** The default tools: they read, write and wait for records. Each write is based on the agent's last read. */
-import { checkPlainPrefix } from '../../crdt/handles/query.ts'
+import { checkPlainPrefix } from '../../handles/query.ts'
 import { SkeinError } from '../../base/errors.ts'
 import { anyFields, invalid, listOf, object, string } from '../../base/schema.ts'
 import { defaultLogItems } from './log-tools.ts'

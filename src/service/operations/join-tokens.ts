@@ -1,7 +1,7 @@
 /** Rotation of the join token, and eviction. */
 import { SkeinError } from '../../base/errors.ts'
 import { listOf, object, string } from '../../base/schema.ts'
-import { joinTokenStatus, type RotateOptions } from '../../node/fleet/join-tokens.ts'
+import { joinTokenStatus, type RotateOptions } from '../../node/fleet/membership/join-tokens.ts'
 import type { Caller } from '../auth/authorize.ts'
 import { force, timeoutMs } from '../common-parameters.ts'
 import { operation } from '../operation.ts'

@@ -3,7 +3,7 @@ import { connect } from '../../../packages/client/index.ts'
 import { skein } from '../../../test/support/cli/cli.test-kit.ts'
 import { openNodeWithPlugins } from '../../../test/support/node-with-plugins.ts'
 import { serveNode, temporaryDir, type Requester } from '../../../test/support/service/http/server.test-kit.ts'
-import { historyTexts } from '../../crdt/handles/describe-entry-history.ts'
+import { historyTexts } from '../../handles/describe-entry-history.ts'
 import type { SkeinNode } from '../../index.ts'
 import { TokenStore } from '../auth/tokens.ts'
 

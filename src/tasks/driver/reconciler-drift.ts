@@ -9,7 +9,7 @@ import { repairOfTask, type Repair } from '../drift/repair-task.ts'
 import { recordedStatePrefix, repairSuffix } from '../drift/resource-keys.ts'
 import type { AppliedDelta } from '../../replica/replica.ts'
 import type { Space } from '../../replica/space.ts'
-import type { Journal, Tally } from '../../node/fleet/journal.ts'
+import type { Journal, Tally } from '../../node/fleet/journal/journal.ts'
 import { phaseOf } from '../task-state.ts'
 import { parseTask } from '../task-record.ts'
 

@@ -2,7 +2,7 @@
 import { SkeinError } from '../../base/errors.ts'
 import { taskName, taskPrefix } from '../../base/reserved-keys.ts'
 import type { OriginId } from '../../crdt/version-vector.ts'
-import type { JournalName } from '../../node/fleet/journal.ts'
+import type { JournalName } from '../../node/fleet/journal/journal.ts'
 import type { SkeinNode } from '../../node/node.ts'
 import type { AppliedDelta } from '../../replica/replica.ts'
 import type { Space } from '../../replica/space.ts'

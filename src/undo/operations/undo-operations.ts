@@ -1,6 +1,6 @@
 /** Undoing one agent. There is no MCP tool for it, because an agent must not reverse the work of another. */
 import { listOf, object, string } from '../../base/schema.ts'
-import type { WriteSettings } from '../../crdt/handles/write-settings.ts'
+import type { WriteSettings } from '../../handles/write-settings.ts'
 import { agentOf, authorize } from '../../service/auth/authorize.ts'
 import { authorship } from '../../service/common-parameters.ts'
 import { operation } from '../../service/operation.ts'

@@ -1,7 +1,7 @@
 /** A journal with two hours of incidents, for screenshots and timeline tests. */
 import { vi } from 'vitest'
 import type { Value } from '../../../src/base/encoding/value.ts'
-import type { JournalName } from '../../../src/node/fleet/journal.ts'
+import type { JournalName } from '../../../src/node/fleet/journal/journal.ts'
 import type { SkeinNode } from '../../../src/node/node.ts'
 
 const minuteMs = 60_000

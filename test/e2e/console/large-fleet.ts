@@ -8,7 +8,7 @@ import { join } from 'node:path'
 import { setImmediate as nextTurn } from 'node:timers/promises'
 import { vi } from 'vitest'
 import { MemoryNetwork } from '../../../packages/testing/cluster/memory-network.ts'
-import type { ReplicationStatus } from '../../../src/node/fleet/replication-status-schema.ts'
+import type { ReplicationStatus } from '../../../src/node/fleet/monitoring/replication-status-schema.ts'
 import type { SkeinNode } from '../../../src/node/node.ts'
 import { openNode } from '../../../src/open/open.ts'
 

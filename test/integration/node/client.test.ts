@@ -180,10 +180,7 @@ test('skein/client loads no code of the node, and an idle client does not keep i
   const directories = (JSON.parse(out) as string[])
     .filter((url) => !url.startsWith('node:'))
     .map(
-      (url) =>
-        /\/(src\/(?:conflicts|node)\/.*|src\/crdt\/(?:handles|.*)|(?:src|packages|node_modules)\/[\w-]+(?=\/))/.exec(
-          url,
-        )?.[1] ?? url,
+      (url) => /\/(src\/(?:conflicts|crdt|node)\/.*|(?:src|packages|node_modules)\/[\w-]+(?=\/))/.exec(url)?.[1] ?? url,
     )
   expect([...new Set(directories)].toSorted((a, b) => (a < b ? -1 : 1))).toEqual([
     'node_modules/ws',
@@ -191,10 +188,10 @@ test('skein/client loads no code of the node, and an idle client does not keep i
     'src/base',
     // Reads and builds the versions of a client's own writes, and imports only types.
     'src/crdt/entry-version.ts',
-    'src/crdt/handles',
     // Runs the function of `doc.change`, and imports only src/base.
     'src/crdt/types/doc/automerge-change.ts',
     'src/entry-points',
+    'src/handles',
     // These find the socket of the user's own node, and import only src/base.
     'src/node/package-version.ts',
     'src/node/storage/data-dir-files.ts',

@@ -8,7 +8,7 @@ import { Client, StreamableHTTPClientTransport } from '@modelcontextprotocol/cli
 import { pythonCommand, pythonEnvironment } from '../../support/python.test-kit.ts'
 import { connect, type ClientSpace } from '../../../packages/client/index.ts'
 import { SkeinStore } from '../../../packages/frameworks/langgraph.ts'
-import type { AnyFields } from '../../../src/crdt/handles/space-schema-types.ts'
+import type { AnyFields } from '../../../src/handles/space-schema-types.ts'
 import type { TestMember } from '../../cluster/member.ts'
 import { runAgent, type Access, type Assignment } from './agent.ts'
 import type { Fields } from './checker.ts'

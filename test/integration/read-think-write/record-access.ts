@@ -1,5 +1,5 @@
 /** The agent code that an embedded node and a client share. */
-import type { AnyFields } from '../../../src/crdt/handles/space-schema-types.ts'
+import type { AnyFields } from '../../../src/handles/space-schema-types.ts'
 import type { AnySpace } from '../../../src/index.ts'
 import type { Access, Assignment } from './agent.ts'
 

@@ -8,7 +8,7 @@ const containment = ['test/integration/node/bounded-damage.test.ts']
 export const keyFaults: readonly Fault[] = [
   {
     name: 'keys: an eviction leaves the links of the evicted node open',
-    file: 'src/node/fleet/join-tokens.ts',
+    file: 'src/node/fleet/membership/join-tokens.ts',
     find: 'for (const peer of peers) this.#closeIfRefused(admission, peer)',
     replace: '',
     tests: rotation,

@@ -81,7 +81,7 @@ export const nodeFaults: readonly Fault[] = [
   },
   {
     name: 'node: a barrier does not count absent members',
-    file: 'src/node/fleet/replication-progress.ts',
+    file: 'src/node/fleet/replication/replication-progress.ts',
     find: 'if (absent.length > 0 || members.length === 0) return absent',
     replace: 'if (absent.length >= 0) return []',
     tests: ['packages/frameworks/checkpoint-pruning.test.ts'],

@@ -34,7 +34,7 @@ describe('the source tree', () => {
     const directories = layers.flatMap(({ path }) => /^src\/([\w-]+)\//.exec(path)?.[1] ?? [])
     const order = directories.filter((directory, index) => directory !== directories[index - 1])
     expect(order.join(' ')).toBe(
-      `base rich-text crdt wire gossip replica anti-entropy store transport egress node service ${featureNames.join(' ')} open entry-points`,
+      `base rich-text crdt handles wire gossip replica anti-entropy store transport egress node service ${featureNames.join(' ')} open entry-points`,
     )
     expect(layers.filter(({ path }) => !existsSync(join(root, path)))).toEqual([])
     const existing = new Set(tracked.flatMap((path) => /^src\/([\w-]+)\//.exec(path)?.[1] ?? []))

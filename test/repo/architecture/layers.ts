@@ -148,9 +148,10 @@ export const layers: readonly Layer[] = [
       'The CRDTs: dots, version vectors, the hybrid logical clock, cells and deltas, with a file or a folder for each type.',
   },
   {
-    path: 'src/crdt/handles/',
+    path: 'src/handles/',
     runtimeImports: ['src/base/', 'src/base/async/'],
-    purpose: 'The handles of all CRDT types, shared by embedded nodes and clients.',
+    purpose:
+      'The API that embedded nodes and clients share: a handle for each CRDT type, transactions with their retries, queries, and import and export.',
   },
   {
     path: 'src/wire/',

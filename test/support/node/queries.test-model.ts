@@ -3,7 +3,7 @@
  * with. It shares no code with the query engine.
  */
 import type { Prng } from '../../../src/base/prng.ts'
-import { checkCountQuery, type CountQuery, type CountResult } from '../../../src/crdt/handles/query.ts'
+import { checkCountQuery, type CountQuery, type CountResult } from '../../../src/handles/query.ts'
 import type {
   AnySpace,
   IndexDeclaration,

@@ -1,4 +1,4 @@
-"""Reads of records, and the updates that are based on them. `src/crdt/handles/record-update.ts` has the same rules."""
+"""Reads of records, and the updates that are based on them. `src/handles/record-update.ts` has the same rules."""
 
 from __future__ import annotations
 

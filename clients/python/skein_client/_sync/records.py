@@ -1,5 +1,5 @@
 # Generated from _async/records.py by `npm run docs`. Do not edit.
-"""Reads of records, and the updates that are based on them. `src/crdt/handles/record-update.ts` has the same rules."""
+"""Reads of records, and the updates that are based on them. `src/handles/record-update.ts` has the same rules."""
 
 from __future__ import annotations
 

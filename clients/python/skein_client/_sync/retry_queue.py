@@ -1,7 +1,7 @@
 # Generated from _async/retry_queue.py by `npm run docs`. Do not edit.
 """
 Lets the rejected transactions of one session run again one at a time, if they share an entry that one of them writes.
-The queue only saves work: every commit is checked all the same. `src/crdt/handles/retry-queue.ts` has the reasons.
+The queue only saves work: every commit is checked all the same. `src/handles/retry-queue.ts` has the reasons.
 """
 
 from __future__ import annotations

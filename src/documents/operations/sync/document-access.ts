@@ -2,7 +2,7 @@
 import { rejectReservedKey } from '../../../base/reserved-keys.ts'
 import { SkeinError } from '../../../base/errors.ts'
 import { limits } from '../../../base/limits.ts'
-import { checkKey } from '../../../crdt/handles/write-settings.ts'
+import { checkKey } from '../../../handles/write-settings.ts'
 import type { Receipt } from '../../../node/api/receipt.ts'
 import type { SpaceHandle } from '../../../node/api/space-handle.ts'
 import type { NodeId } from '../../../wire/frame-types.ts'

@@ -2,7 +2,7 @@
 import { SkeinError } from '../../../base/errors.ts'
 import { requirePermission } from '../../auth/authorize.ts'
 import { metricsSpace } from '../../auth/tokens.ts'
-import { isReachable } from '../../../node/fleet/reachability.ts'
+import { isReachable } from '../../../node/fleet/membership/reachability.ts'
 import type { SkeinNode } from '../../../node/node.ts'
 import { membership } from '../../../node/status.ts'
 import { localNodeProblems } from '../../health.ts'

@@ -26,8 +26,8 @@ import { VerifiedArbiter, type ArbiterSource, type ArbiterStatus } from './verif
 import type { ArbiterCalls } from './arbiter-channel.ts'
 import type { Clocks } from '../../task-index.ts'
 import type { NodeCore } from '../../../node/driver/node-core-interface.ts'
-import type { Fleet, ReachOptions } from '../../../node/fleet/replication-progress.ts'
-import type { Peers } from '../../../node/fleet/peer-status.ts'
+import type { Fleet, ReachOptions } from '../../../node/fleet/replication/replication-progress.ts'
+import type { Peers } from '../../../node/fleet/membership/peer-status.ts'
 import { monotonicMs } from '../../../node/driver/suspend-aware-clock.ts'
 
 /**

@@ -1,0 +1,43 @@
+/** The text form of a `where` filter, which the command line and the console accept: `status=failed`, `at>=100`. */
+import { isObject, tryParseJson } from '../base/encoding/value.ts'
+import { SkeinError } from '../base/errors.ts'
+import type { Where } from './where-filter.ts'
+
+const operators = { '=': 'eq', ':': 'eq', '!=': 'ne', '>': 'gt', '>=': 'gte', '<': 'lt', '<=': 'lte' } as const
+const condition = /^([^=:!<>]+)(!=|>=|<=|[=:<>])(?!=)(.*)$/s
+
+/**
+ * Combines conditions into one filter, which the node validates. A condition is a field, an operator and a value, or a
+ * JSON object in the form of `where`. A value is read as JSON if possible: `5` is a number, and `"5"` is a string.
+ */
+export function parseWhereText(conditions: readonly string[]): Where {
+  const where = new Map<string, Record<string, unknown>>()
+  for (const [field, added] of conditions.flatMap(parseCondition)) {
+    const earlier = where.get(field) ?? {}
+    if (Object.keys(added).some((operator) => Object.hasOwn(earlier, operator))) {
+      const message = `where repeats a condition on ${field}; to accept several values, write {"${field}":{"in":[…]}}`
+      throw new SkeinError('invalid_argument', message, { argument: 'where' })
+    }
+    where.set(field, { ...earlier, ...added })
+  }
+  return Object.fromEntries(where)
+}
+
+function parseCondition(text: string): (readonly [field: string, operators: object])[] {
+  if (text.trimStart().startsWith('{')) {
+    const json = tryParseJson(text)
+    if (isObject(json))
+      return Object.entries(json).map(([field, value]) => [field, isObject(value) ? value : { eq: value }])
+  } else {
+    const [, field, sign, value = ''] = condition.exec(text) ?? []
+    if (field !== undefined) return [[field.trim(), { [operators[sign as '=']]: parseOperand(value.trim()) }]]
+  }
+  const message = `invalid condition ${text}: must be FIELD=VALUE, the same with !=, <, <=, > or >=, or a JSON object`
+  throw new SkeinError('invalid_argument', message, { argument: 'where' })
+}
+
+/** Digits that a number cannot represent exactly are a string, as they are for `skein set`. */
+function parseOperand(text: string): unknown {
+  const value = tryParseJson(text)
+  return value === undefined || (/^-?\d+$/.test(text) && !Number.isSafeInteger(value)) ? text : value
+}
