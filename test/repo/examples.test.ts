@@ -1,6 +1,6 @@
 /** Runs every example, and compares its output with the comment at its end. */
 import { spawn } from 'node:child_process'
-import { globSync } from 'node:fs'
+import { existsSync, globSync } from 'node:fs'
 import { mkdtemp, readFile, readdir, rm } from 'node:fs/promises'
 import { tmpdir } from 'node:os'
 import { delimiter, dirname, join } from 'node:path'
@@ -41,6 +41,13 @@ function run(
 
 test('there are examples', () => {
   expect(names.length).toBeGreaterThan(10)
+})
+
+test('the index links to every folder of examples, and to nothing that is absent', async () => {
+  const index = await readFile(join(folder, 'README.md'), 'utf8')
+  const links = Array.from(index.matchAll(/\]\(([^)#]+)/g), ([, link = '']) => link)
+  expect(links).toEqual(expect.arrayContaining(globSync('*/', { cwd: folder })))
+  expect(links.filter((link) => !existsSync(join(folder, link)))).toEqual([])
 })
 
 /** The gate runs those that a newcomer meets first. */
