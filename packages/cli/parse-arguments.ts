@@ -1,6 +1,6 @@
 /**
  * Parses a command line against a command's options and arguments. Unlike `util.parseArgs`, it treats `-5` as a number,
- * treats `--limit=5` and `--limit 5` alike, and suggests a similar name for an unknown option.
+ * and suggests a similar name for an unknown option.
  */
 import { didYouMean } from '@skein/core/base'
 import { UsageError, optionsOf, type Command, type Options } from './command.ts'
