@@ -24,9 +24,12 @@ async function expectOutputOf(page: string, node: SkeinNode): Promise<void> {
 }
 
 describe.runIf(hasPython)('the Python of a page prints what it shows', () => {
-  test.each(['docs/guide/task-board.md', 'docs/reference/python.md', 'clients/python/README.md'])('%s', async (page) =>
-    expectOutputOf(page, await openNodeWithPlugins({ memory: true })),
-  )
+  test.each([
+    'docs/guide/task-board.md',
+    'docs/guide/memory.md',
+    'docs/reference/python.md',
+    'clients/python/README.md',
+  ])('%s', async (page) => expectOutputOf(page, await openNodeWithPlugins({ memory: true })))
 
   test('docs/guide/start.md, after its terminal sessions', async () => {
     const node = await openNodeWithPlugins({ memory: true })
