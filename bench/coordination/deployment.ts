@@ -92,8 +92,12 @@ export class Servers implements AsyncDisposable {
     return this.shaper.between([host], this.hosts, { delayMs: this.#delayMs, partition: 'blackhole' })
   }
 
+  pidOf(host: number): number | undefined {
+    return this.#servers[host]?.pid
+  }
+
   signal(host: number, signal: NodeJS.Signals): void {
-    const pid = this.#servers[host]?.pid
+    const pid = this.pidOf(host)
     if (pid !== undefined) process.kill(pid, signal)
   }
 
@@ -122,11 +126,12 @@ export function hostsFrom(first: number, among: readonly number[] = hosts): numb
 /** Connects a client on each host. The first is on the host that orders the writes, which is returned too. */
 export async function connectAll<Connected extends Client>(
   stack: AsyncDisposableStack,
-  deployment: { settled(): Promise<number>; connect(host: number): Promise<Connected> },
+  deployment: Pick<Deployment, 'servers' | 'settled'> & { connect(host: number): Promise<Connected> },
 ): Promise<{ readonly leader: number; readonly clients: readonly Connected[] }> {
   const leader = await deployment.settled()
   const clients: Connected[] = []
-  for (const host of hostsFrom(leader)) clients.push(stack.use(await deployment.connect(host)))
+  for (const host of hostsFrom(leader, deployment.servers.hosts))
+    clients.push(stack.use(await deployment.connect(host)))
   return { leader, clients }
 }
 

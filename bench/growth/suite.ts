@@ -2,6 +2,7 @@
 import type { Suite } from '../harness/scenario.ts'
 import { cleanUp } from './clean-up.ts'
 import { firstJoin } from './first-join.ts'
+import { fleetSteps } from './fleet-steps.ts'
 import { fullLog } from './full-log.ts'
 import { longLogJoin } from './long-log-join.ts'
 import { longLogRows, longLogs } from './long-logs.ts'
@@ -28,6 +29,7 @@ export const growth: Suite = {
     tail,
     burstTail,
     whatFits,
+    fleetSteps,
     cleanUp,
     undo,
     rowCheck,

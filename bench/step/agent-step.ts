@@ -54,7 +54,7 @@ export async function fillCards(put: StepAgent['put']): Promise<void> {
 let stepCount = 0
 
 /** Pipelined, a step sends all its reads at once, and then all its writes. Each step updates another card. */
-async function step(agent: StepAgent, isPipelined: boolean): Promise<void> {
+export async function takeStep(agent: StepAgent, isPipelined: boolean): Promise<void> {
   const index = stepCount++
   const callAll = async (calls: readonly (() => PromiseLike<unknown>)[]): Promise<unknown[]> => {
     if (isPipelined) return Promise.all(calls.map((call) => call()))
@@ -79,6 +79,6 @@ async function step(agent: StepAgent, isPipelined: boolean): Promise<void> {
 /** Takes a step on each host in turn, and returns the mean of their milliseconds. */
 export async function timeSteps({ agents }: StepSetup, isPipelined: boolean): Promise<number> {
   const startMs = performance.now()
-  for (const agent of agents) await step(agent, isPipelined)
+  for (const agent of agents) await takeStep(agent, isPipelined)
   return (performance.now() - startMs) / hosts.length
 }

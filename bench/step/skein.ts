@@ -2,7 +2,7 @@
 import { newJoinToken } from '../../src/node/security/join-token.ts'
 import { retryWhileStarting } from '../convergence/competitors/program.ts'
 import { connectAll } from '../coordination/deployment.ts'
-import { startSkein } from '../coordination/skein.ts'
+import { startSkein, type SkeinDeployment } from '../coordination/skein.ts'
 import {
   fillCards,
   queriedCards,
@@ -16,8 +16,18 @@ const query = { prefix, where: { status: 'todo' }, orderBy: 'priority', limit: q
 
 export const startSkeinSetups: StartSetups = async (stack, dir) => {
   const deployment = stack.use(await startSkein(dir, { joinToken: newJoinToken() }))
+  const { agents } = await connectStepAgents(stack, deployment)
+  return [{ name: 'Skein', agents, delay: (delayMs) => deployment.servers.delay(delayMs) }]
+}
+
+/** Writes the cards, and connects an agent on each host. The first is on the home. */
+export async function connectStepAgents(
+  stack: AsyncDisposableStack,
+  deployment: SkeinDeployment,
+): Promise<{ readonly home: number; readonly agents: readonly StepAgent[] }> {
+  const { leader, clients } = await connectAll(stack, deployment)
   const agents: StepAgent[] = []
-  for (const client of (await connectAll(stack, deployment)).clients) {
+  for (const client of clients) {
     const space = client.space.as({ durability: 'disk' })
     const put: StepAgent['put'] = (key, card) => space.record(key).set(card)
     if (agents.length === 0) {
@@ -39,5 +49,5 @@ export const startSkeinSetups: StartSetups = async (stack, dir) => {
       put,
     })
   }
-  return [{ name: 'Skein', agents, delay: (delayMs) => deployment.servers.delay(delayMs) }]
+  return { home: leader, agents }
 }
