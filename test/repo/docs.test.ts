@@ -81,6 +81,7 @@ describe('generated tables', () => {
     ['README.md', 'step', stepRows],
     ['docs/guide/compare.md', 'lag', lagRows],
     ['docs/guide/compare.md', 'transfers', transferRows],
+    ['docs/guide/fleet.md', 'fleet-steps', fleetStepRows],
     ['docs/reference/errors.md', 'errors', errorRows],
     ['docs/reference/limits.md', 'limits', () => limitRows('src/base/limits.ts')],
     ['docs/internals/protocol.md', 'wire-limits', () => limitRows('src/base/wire-limits.ts')],
@@ -162,6 +163,21 @@ describe('generated tables', () => {
     expect(rows.length).toBeGreaterThan(1)
     const heading = '| | Skein | etcd | Median ratio |\n| --- | ---: | ---: | ---: |\n'
     return `${heading}${rows.join('')}${labelOf(threeHosts + oneNode)}`
+  }
+
+  /** Quotes the run that `npm run bench -- growth --only 'fleet carries' --docs` has published. */
+  function fleetStepRows(): string {
+    const figures = published('growth', 'the steps that a fleet carries')
+    const rows = Array.from(figures.matchAll(/^\| 3 hosts: (.*?) \|/gm), ([, name = '']) => {
+      const cells = [3, 16].map((hosts) => {
+        const [, median, range] =
+          new RegExp(`^\\| ${hosts} hosts: ${name} \\| (.*?) \\| (.*?), \\d+ rounds`, 'm').exec(figures) ?? []
+        return `${median} (${range})`
+      })
+      return `| ${name} | ${cells.join(' | ')} |\n`
+    })
+    expect(rows.length).toBeGreaterThan(1)
+    return `| | 3 hosts | 16 hosts |\n| --- | ---: | ---: |\n${rows.join('')}${labelOf(figures)}`
   }
 
   function published(suite: string, scenario: string): string {
