@@ -36,7 +36,7 @@ function readManifest(directory: string): unknown {
   }
 }
 
-/** Returns the value of `skein` among the dependencies of a manifest, such as `file:../skein/dist/skein-0.8.0.tgz`. */
+/** Returns the value of `skein` among the dependencies of a manifest, such as `file:../skein/dist/skein-0.9.0.tgz`. */
 function skeinSpecifier(manifest: unknown): string {
   const { dependencies, devDependencies } = asFields(manifest)
   return asString(asFields(dependencies)['skein'] ?? asFields(devDependencies)['skein']) ?? ''
