@@ -116,6 +116,19 @@ test("[TA30] a session's validity starts when its write was sent, not when the r
   expect(ann.held('refund')).toBeUndefined()
 })
 
+test('[TA30] the session is renewed while slow storage takes longer than a session to grant the first lock', () => {
+  const storage = new PromptStorage()
+  const ann = locksOf('ann')
+  const taking = ann.take('refund', nothingKnown)
+  const late = until(storage, taking, 'write', 'claim/')
+  for (let ticks = 0; ticks < 5; ticks++) {
+    nowMs += 300
+    storage.do(ann.tick() as ArbiterSteps<void>)
+  }
+  storage.do(taking, late)
+  expect(ann.held('refund')).toBeDefined()
+})
+
 test('[AR5] a lock is not held once the fleet has another arbiter, which may grant it to any node', () => {
   const ann = locksOf('ann')
   new PromptStorage().do(ann.take('refund', nothingKnown))
