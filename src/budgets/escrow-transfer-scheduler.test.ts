@@ -158,3 +158,18 @@ test.for([
   fleet.advanceMs(1_000)
   expect(fleet.state).toMatchObject({ spent: 901, overspent: 0 })
 })
+
+test('a copy that goes on spending keeps the rights, so the budget is not overspent again and again', () => {
+  const fleet = new Spenders(100)
+  fleet.partition(0)
+  fleet.add({ node: nodeOf((fleet.machines[0] as Machine).replica.origin), join: ['node-1'] })
+  fleet.advanceMs(30_000)
+  expect(fleet.trySpend(2, 1)).toBe(true)
+  fleet.heal(0)
+  for (let second = 0; second < 200; second += 2) {
+    for (const at of [0, 2]) fleet.trySpend(at, 1)
+    fleet.advanceMs(2_000)
+  }
+  expect(fleet.state.spent).toBeGreaterThan(90)
+  expect(fleet.state.overspent).toBeLessThan(5)
+})

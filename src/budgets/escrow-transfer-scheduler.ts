@@ -8,8 +8,9 @@
 import { fromUtf8 } from '../base/encoding/bytes.ts'
 import { limits } from '../base/limits.ts'
 import type { RowRange } from '../base/row-interfaces.ts'
+import { timeToMs } from '../crdt/hybrid-clock.ts'
 import { budget } from '../crdt/types/budget/budget.ts'
-import { decodeLedger, takeoverPath } from '../crdt/types/budget/budget-ledger.ts'
+import { accountPath, decodeLedger, rightsHolder, takeoverPath } from '../crdt/types/budget/budget-ledger.ts'
 import { nodeOf, originId, type OriginId } from '../crdt/version-vector.ts'
 import {
   transferRights,
@@ -69,6 +70,8 @@ const keepMs = 5_000
 const awaitRetryMs = 120_000
 /** How often expired reservations are refunded, and a diskless node returns its surplus. */
 const checkEveryMs = 5_000
+/** A copy of this node that has not used a budget for this long counts as stopped. It exceeds the delay of its writes. */
+const copyStoppedMs = 60_000
 /** Maximum budgets whose last request or transfer is remembered. */
 const maxTrackedBudgets = 1_000
 
@@ -130,7 +133,7 @@ export class BudgetRights implements Protocol<RightsRequest> {
       this.#refundExpired(wallMs)
       this.#returnSurplus(nowMs, wallMs)
     }
-    if (this.#low.size > 0 && !this.#isLeaving) this.#request(nowMs)
+    if (this.#low.size > 0 && !this.#isLeaving) this.#request(nowMs, wallMs)
   }
 
   hasStakeIn(origin: OriginId): boolean {
@@ -270,14 +273,14 @@ export class BudgetRights implements Protocol<RightsRequest> {
     this.#low.set(`${space.id} ${key}`, { space, key, needed })
   }
 
-  #request(nowMs: number): void {
+  #request(nowMs: number, wallMs: number): void {
     const context = this.#context
     const { links, names } = context
     for (const [id, { space, key, needed }] of this.#low) {
       this.#low.delete(id)
       const { againMs = 0, times = 0 } = this.#requests.get(id) ?? {}
       if (space.deleted || space.isDropping || nowMs < againMs) continue
-      if (needed > 0 && this.#renewIfTakenOver(space, key)) continue
+      if (needed > 0 && this.#renewIfTakenOver(space, key, wallMs)) continue
       const { origin } = this.#replica
       const replicas = context.replicaSets.of(space)
       const isOnDemand = this.#isDiskless && replicas.some(({ node }) => !context.isDiskless(node))
@@ -348,7 +351,7 @@ export class BudgetRights implements Protocol<RightsRequest> {
     // Every transfer is a delta that all nodes must store, so transfers to a peer are rate-limited.
     const id = `${from} ${space.id} ${request.key}`
     if (nowMs < (this.#nextTransferAt.get(id) ?? 0) || !this.#mayGive(nowMs)) return
-    if (this.#renewIfTakenOver(space, request.key)) return
+    if (this.#renewIfTakenOver(space, request.key, wallMs)) return
     const own = this.#requests.get(`${space.id} ${request.key}`)
     const hasPriority =
       own !== undefined && nowMs < own.againMs + requestIntervalMs && nodeOf(this.#replica.origin) < from
@@ -357,13 +360,19 @@ export class BudgetRights implements Protocol<RightsRequest> {
   }
 
   /**
-   * Requests a new origin if a copy of this node, which ran beside it, has taken over its account. Returns whether it
-   * has. Such an origin can neither receive rights nor take over those of the copy, but its successor can.
+   * Reports whether a copy of this node, which ran beside it, has taken over its account. Such an origin can neither
+   * receive rights nor take over those of the copy, but its successor can. So this requests a new origin once the copy
+   * has stopped. Before that, the two would take the rights from each other in turn, and overspend each time.
    */
-  #renewIfTakenOver(space: Space, key: string): boolean {
-    const isTakenOver = space.entry(key).cells(budget.id).get(takeoverPath(this.#replica.origin)).length > 0
-    if (isTakenOver) this.#replica.renewSoon()
-    return isTakenOver
+  #renewIfTakenOver(space: Space, key: string, wallMs: number): boolean {
+    const { origin } = this.#replica
+    const cells = space.entry(key).cells(budget.id)
+    const takeover = cells.get(takeoverPath(origin))
+    if (takeover.length === 0) return false
+    const account = cells.get(accountPath(rightsHolder(decodeLedger(cells), origin)))
+    const hasStopped = [...takeover, ...account].every(({ time }) => wallMs - timeToMs(time) >= copyStoppedMs)
+    if (hasStopped) this.#replica.renewSoon()
+    return true
   }
 
   #mayGive(nowMs: number): boolean {
