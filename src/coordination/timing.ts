@@ -4,7 +4,7 @@
 export const maxRoundTripMs = 250
 /** How long a node waits for a peer before it checks that the peer answers at all. */
 export const probeAfterMs = 100
-/** How long the peer then has to answer. Nodes whose round trip is longer do not coordinate. */
+/** How long the peer then has to answer. One that takes longer counts as unreachable. */
 export const probeTimeoutMs = 400
 /** The same for a home that must be dialled, in a large space. It has the handshakes of dozens of hosts to answer. */
 export const homeDialTimeoutMs = 1_000

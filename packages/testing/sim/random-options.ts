@@ -202,10 +202,7 @@ function retentionFor(isCloned: boolean, retention: SimOptions['retention']): Si
 function drawBounds(chance: Prng): Partial<SyncLimits> {
   const maybe = <T>(name: keyof SyncLimits, ...values: T[]): Record<string, T> =>
     chance.chance(0.5) ? { [name]: chance.pick(values) } : {}
-  /**
-   * Consumes the random numbers that a since-removed limit used to draw, so that the seeds in regression tests still
-   * produce the same scenarios.
-   */
+  /** Draws what a removed limit used to draw, so that the fixed seeds of tests keep their scenarios. */
   const skipRemovedLimit = (values: number): Partial<SyncLimits> => {
     if (chance.chance(0.5)) chance.below(values)
     return {}
