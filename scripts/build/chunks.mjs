@@ -37,7 +37,9 @@ const tiers = {
     'src/coordination/driver/write-turns.ts',
     'src/documents/driver/text-handle.ts',
     'src/queries/driver/query-hooks.ts',
+    'src/revocations/driver/revocation-requests.ts',
     'src/tasks/driver/node-tasks.ts',
+    'src/undo/driver/undo-hooks.ts',
   ],
 }
 
@@ -67,9 +69,11 @@ const daemonEntries = [
   'src/conflicts/operations/rule-operations.ts',
   'src/documents/operations/watch-text.ts',
   'src/queries/operations/query-operations.ts',
+  'src/revocations/operations/revoke-operation.ts',
   'src/tasks/driver/arbiter/verified-arbiter.ts',
   'src/tasks/operations/arbiter-operations.ts',
   'src/tasks/operations/task-operations.ts',
+  'src/undo/operations/undo-operations.ts',
 ]
 
 /**
