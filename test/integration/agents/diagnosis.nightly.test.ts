@@ -228,14 +228,14 @@ const faults: readonly Fault[] = [
     message: /no sign of life/,
   },
   {
-    fault: 'an agent sends no heartbeats during a long tool call, which is not a fault',
+    fault: 'an agent hangs in the middle of a task',
     agent: onMachine,
     inject: async (now) => {
       await now.space.as({ agent: now.id }).tasks.begin(`report/${now.id}`, { input: null })
       now.silence()
     },
-    reason: 'ready',
-    message: /^$/,
+    reason: 'stuck',
+    message: /no sign of life/,
   },
   {
     fault: 'each attempt to start it has failed',
