@@ -123,14 +123,13 @@ async function kindsIn(fixture: Fixture, source: Source): Promise<readonly strin
 }
 
 test.each<readonly [Source, readonly string[]]>([
-  // No fixture is of a damaged node, or of 0.9, which is the first to write seals.
-  ['directory', ['local row restored', 'local row damaged/', 'table seal']],
+  // No fixture is of a damaged node.
+  ['directory', ['local row restored', 'local row damaged/']],
   // A backup has no redo log, and a restore without the identity key drops these rows.
   [
     'backup',
     [
       'table meta',
-      'table seal',
       'local row damaged/',
       'local row first-catch-up',
       'local row peers',
