@@ -440,6 +440,11 @@ test('finds answers that no run of the calls on a private entry gives', () => {
   // An unknown call may have run, but not after a later one.
   for (const end of [present, absent]) expect(found([call('info', insert), ...end])).toEqual([])
   expect(found([call('info', remove), call('ok', insert), ...absent])).toEqual(['private entry'])
+  const untrue = [call('ok', pop), call('ok', insert)]
+  const replacement = (node: number, ms: number): Event[] => [{ type: 'fault', ms, message: '', replaced: node }]
+  expect(found(untrue, replacement(0, 12))).toEqual([])
+  for (const other of [replacement(1, 12), replacement(0, 5), replacement(0, 20)])
+    expect(found(untrue, other)).toEqual(['private entry'])
 })
 
 test('finds a write that was given up and silently wins over a later one', () => {

@@ -64,7 +64,7 @@ export function check(events: readonly Event[], settings: CheckerSettings): Verd
     ...sets(operations),
     ...setReads(operations),
     ...counters(operations),
-    ...privateEntries(operations),
+    ...privateEntries(operations, events),
     ...appends(operations),
     ...ownWrites(operations, events, count),
     ...registers(operations),

@@ -178,7 +178,7 @@ class Endurance {
       this.#withClocks.push(withClocks)
       // An MCP agent keeps its host, because the lease of a task that it has taken would outlast the run.
       const host = this.#random.pick(cluster.hosts.slice(mcpHosts))
-      if (number % replaceEvery === 0) await this.#operator.replace(current.history, host)
+      if (number % replaceEvery === 0) await this.#operator.replace(current.history, host, this.#lasting.history)
       log(`${this.#time} round ${number}: faults begin`)
       await current.injectFaults({
         lengthMs: Math.min(maxFaultsMs, Math.round(lengthMs / (2 * minRounds))),

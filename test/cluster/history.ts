@@ -254,6 +254,8 @@ export interface Fault {
   readonly connected?: boolean
   /** The node whose clock is being set. */
   readonly clockOf?: number
+  /** The host whose node has left. A new node, without data, starts at its address. */
+  readonly replaced?: number
 }
 
 export type Event = Invoked | Ended | Fault
@@ -306,6 +308,10 @@ export class History {
 
   clockSet(node: number): void {
     this.#add({ type: 'fault', ms: this.nowMs, message: `the clock of node ${node} is set`, clockOf: node })
+  }
+
+  hostReplaced(node: number): void {
+    this.#add({ type: 'fault', ms: this.nowMs, message: `node ${node} is replaced`, replaced: node })
   }
 
   close(): void {

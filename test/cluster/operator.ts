@@ -56,9 +56,10 @@ export class Operator {
   }
 
   /** Without faults: a host leaves with its agents at work, and one with a new identity and an empty disk follows it. */
-  async replace(history: History, host: TestMember): Promise<void> {
+  async replace(history: History, host: TestMember, lasting: History): Promise<void> {
     await this.#insist(`node ${host.index} leave`, () => this.#leave(history, host))
     host.loseDisk()
+    for (const affected of [history, lasting]) affected.hostReplaced(host.index)
     this.#giveJoinToken(host)
     await this.#cluster.restart(host.index)
     // It joins a fleet at work, whose data grows throughout the run.

@@ -23,11 +23,19 @@ const rejections: ReadonlySet<string | undefined> = new Set(['type_mismatch', 'o
 /**
  * An entry that one client uses through one node behaves like a local variable: the model, run on the calls in their
  * order, gives the same answers and the same final value. A call with an unknown outcome runs in its turn or never.
+ * If the host is replaced meanwhile, the client has used two nodes, and the new one takes writes before it has the entry.
  */
-export function privateEntries(operations: readonly Operation[]): Anomaly[] {
+export function privateEntries(operations: readonly Operation[], events: readonly Event[]): Anomaly[] {
   const found: Anomaly[] = []
   const listing = finalListing(operations)
+  const replacements = events.filter((event) => event.type === 'fault').filter(({ replaced }) => replaced !== undefined)
   for (const [key, ops] of byKey(of(operations, 'call', 'read-private'))) {
+    const hasTwoNodes = replacements.some(
+      ({ replaced, ms }) =>
+        ops.some((op) => op.node === replaced && op.ms < ms) &&
+        ops.some((op) => op.outcome !== 'info' && op.endMs > ms),
+    )
+    if (hasTwoNodes) continue
     let possible: readonly Entry[] = [undefined]
     const expected = (): string => possible.map((entry) => JSON.stringify(entry) ?? 'absent').join(' or ')
     const untrue = ops.findIndex((op) => {
