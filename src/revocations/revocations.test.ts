@@ -4,6 +4,7 @@ import { writeFile } from 'node:fs/promises'
 import { connect } from '@skein/client'
 import { expect, test, vi } from 'vitest'
 import { serveNode, temporaryDir } from '../../test/support/service/http/server.test-kit.ts'
+import { revocationSpace } from '../base/reserved-keys.ts'
 import { openNode, type OpenOptions } from '../open/open.ts'
 import { ProvisionedTokens } from '../service/auth/provisioned-tokens.ts'
 import { TokenStore } from '../service/auth/tokens.ts'
@@ -108,8 +109,34 @@ test('a host that only replicates the revocation is unconfirmed, and carries it 
   const ignoring = vi.spyOn(requests, 'merged').mockReturnValue()
   expect(await a.operator.call('revoke', { subject: 'rogue', timeoutMs: 2_500 })).toEqual({ unconfirmed: ['b'] })
   ignoring.mockRestore()
+  const revocations = b.node.servedSpace(revocationSpace)
+  const entries = () => Array.fromAsync(revocations.entries({ prefix: 'request' }))
+  // By now the list of the requests may have expired.
+  for (const { key } of await entries()) if (key.startsWith('requests/')) await revocations.delete(key)
   requests.start()
   await expect.poll(() => space.budget('cents').get().value.held, { timeout: 5_000 }).toBe(0)
+  await expect.poll(entries).toEqual([])
+})
+
+test('a host that is down is unconfirmed and ends what the agent holds, although the revoking one has never met it', async () => {
+  await using server = await host('server')
+  await using folder = await temporaryDir()
+  const options = { dir: folder.dir, name: 'asleep', join: server.join }
+  {
+    await using asleep = await openNode(options)
+    const cents = asleep.space('s').as({ agent: 'rogue' }).budget('cents')
+    await cents.grantOnce(100)
+    await cents.reserve(50).reached({ peers: 1 })
+  }
+  await using laptop = await host('laptop', { listen: [], join: server.join })
+  await laptop.node.space('s').register('k').set(1).reached({ peers: 1 })
+  expect(laptop.node.fleet.allMembers()).toEqual([server.node.id])
+
+  const { unconfirmed } = await laptop.operator.call('revoke', { subject: 'rogue', timeoutMs: 4_000 })
+  expect(unconfirmed).toEqual(['asleep'])
+  await using awake = await openNode(options)
+  await expect.poll(() => awake.space('s').budget('cents').get().value.held).toBe(0)
+  expect(await laptop.operator.call('revoke', { subject: 'rogue' })).toEqual({ unconfirmed: [] })
 })
 
 test('the socket of a revoked agent is refused until its host creates a token for it', async () => {

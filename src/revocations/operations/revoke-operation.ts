@@ -48,7 +48,7 @@ export const revocationOperations = [
           signal: service.closing,
         })
       const isUnknown = id === undefined && service.node.replica.shared.agents.find(name) === undefined
-      return { unconfirmed: unconfirmed.map((node) => service.nameOf(node)), ...(isUnknown && { isUnknown }) }
+      return { unconfirmed, ...(isUnknown && { isUnknown }) }
     },
   }),
 ]
