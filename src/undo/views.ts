@@ -22,7 +22,7 @@ export function undoRemarks({ dryRun, absent, counts, startedTasks, spending }: 
     [
       absent.length > 0,
       true,
-      `${dryRun ? 'It would be incomplete. ' : ''}Absent: ${absent.join(', ')}. Writes made there may be missing, so undo again once all hosts are back.`,
+      `${dryRun ? 'It would be incomplete. ' : ''}Absent: ${absent.join(', ')}. Writes made there may be missing, so undo again once this node reaches all hosts.`,
     ],
     [counts.review > 0, true, `${countText(counts.review, 'value needs', 'values need')} a person.`],
     [
