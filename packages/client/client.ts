@@ -21,7 +21,7 @@ import { checkDefinition, warnOfSuperseded } from '@skein/core/handles'
 type TokenSource = string | (() => string | Promise<string>)
 
 /** A node's address, with the token for that node if it is not the client's `token`. */
-interface NodeOption {
+export interface NodeOption {
   readonly node: string
   readonly token?: TokenSource
 }

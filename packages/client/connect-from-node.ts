@@ -6,7 +6,14 @@ import { connect as connectTls } from 'node:tls'
 import { WebSocket } from 'ws'
 import { limits, SkeinError, streamProtocol } from '@skein/core/base'
 import { defaultNodeDir, preferOwnSocket, waitForNode } from '@skein/core/data-dir'
-import { connectOver, listOfNodes, rejectBareAddress, type ConnectOptions, type SkeinClient } from './client.ts'
+import {
+  connectOver,
+  listOfNodes,
+  rejectBareAddress,
+  type ConnectOptions,
+  type NodeOption,
+  type SkeinClient,
+} from './client.ts'
 import type { Dial } from './stream-connection.ts'
 
 const maxErrorBodyBytes = 65_536
@@ -21,16 +28,27 @@ export async function connect(options: ConnectOptions = {}): Promise<SkeinClient
   const resolved = options.node === undefined ? await withDefaults(options) : options
   const { node, token } = resolved
   if (token !== undefined) return connectOver(dialFromNode, resolved)
-  const nodes = listOfNodes(node).map((item) => (item.token === undefined ? preferOwnSocket(item.node) : item))
+  const nodes = listOfNodes(node).map((item) => (item.token === undefined ? withAccess(item.node) : item))
   try {
     return await connectOver(dialFromNode, { ...resolved, node: nodes })
   } catch (error) {
     if (!(error instanceof SkeinError && error.code === 'unauthenticated')) throw error
     // A node that was still starting has registered its socket since.
-    const current = nodes.map((item) => (typeof item === 'string' ? preferOwnSocket(item) : item))
+    const current = nodes.map((item) => (typeof item === 'string' ? withAccess(item) : item))
     if (current.every((item, at) => item === nodes[at])) throw error
     return connectOver(dialFromNode, { ...resolved, node: current })
   }
+}
+
+/**
+ * Says how to reach a node for which the caller has passed no token. `SKEIN_TOKEN` goes only to the nodes in
+ * `SKEIN_NODE` and to this user's own, whose socket would give an agent more than its token allows.
+ */
+function withAccess(node: string): string | NodeOption {
+  const { SKEIN_NODE: named, SKEIN_TOKEN: token } = process.env
+  const address = preferOwnSocket(node)
+  const isMeant = address !== node || (named ?? '').split(',').some((item) => item.trim() === node)
+  return token && isMeant ? { node, token } : address
 }
 
 async function withDefaults(options: ConnectOptions): Promise<ConnectOptions> {

@@ -213,6 +213,13 @@ class Handles(WithSpace):
                 self.assertEqual(prefer_own_socket(address), address)
             self.assertEqual(asyncio.run(starting.resolve())[0].socket_path, f"{home}/node.sock")
 
+    @patch("skein_client._protocol.nodes.prefer_own_socket", lambda address: address.replace("own:1", "unix:/own"))
+    def test_a_named_node_gets_the_token_of_the_environment_instead_of_being_reached_through_its_socket(self):
+        with patch.dict(os.environ, SKEIN_TOKEN="secret", SKEIN_NODE="a:1, b:1"):
+            resolved = [asyncio.run(Node(address, None).resolve()) for address in ("own:1", "b:1", "c:1")]
+        self.assertEqual([target.socket_path for target, _ in resolved], [None, None, None])
+        self.assertEqual([token for _, token in resolved], ["secret", "secret", None])
+
     def test_the_error_of_a_common_mistake_says_what_to_do(self):
         space = self.direct
         self.assertRaisesRegex(InvalidArgumentError, "isoformat", space.register("k").set, datetime.now())

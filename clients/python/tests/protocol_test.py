@@ -315,7 +315,7 @@ class Protocol(unittest.IsolatedAsyncioTestCase):
             await self.node.respond(await self.node.take())
             await write
 
-    async def test_the_token_of_the_environment_is_not_sent_to_a_named_node(self):
+    async def test_the_token_of_the_environment_is_not_sent_to_another_node(self):
         with patch.dict(os.environ, SKEIN_TOKEN="secret"):
             client = connect_async(self.node.url)
         self.node.refusal = "evicted"

@@ -97,6 +97,9 @@ test('the port of `skein up` rejects another user, while its own user needs no t
 
   const writes = [[...cli, 'incr', 'notes', 'n'], ...libraryWrites(url)]
   for (const command of writes) expect(await ann.run(command)).toMatchObject({ code: 0, err: '' })
+  // A program that has a token acts under it, and does not get the socket's permissions by naming the node.
+  for (const command of libraryWrites(url))
+    expect((await ann.run(command, { environment: { SKEIN_TOKEN: 'skt1_revoked' } })).err).toMatch(/unauthenticated/i)
   expect((await ann.skein(['get', 'notes', 'n', '--node', url])).out).toBe(`${writes.length}\n`)
   expect(existsSync(join(ann.home, '.skein'))).toBe(false)
 

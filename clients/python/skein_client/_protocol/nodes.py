@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 import asyncio
+import os
 import random
 import re
 import socket
@@ -43,12 +44,22 @@ def target_of(address: str) -> Target:
     raise invalid(f"invalid node address {address}: must be like http://127.0.0.1:7401")
 
 
+def _environment_token(address: str) -> str | None:
+    """
+    SKEIN_TOKEN goes only to the nodes in SKEIN_NODE and to this user's own, whose socket would give an agent more than
+    its token allows.
+    """
+    named = [item.strip() for item in os.environ.get("SKEIN_NODE", "").split(",")]
+    is_meant = address in named or prefer_own_socket(address) != address
+    return (os.environ.get("SKEIN_TOKEN") or None) if is_meant else None
+
+
 class Node:
     """An address with its token. Without an address, it is the node that the `skein` command uses here."""
 
     def __init__(self, address: str | None, token: Token | None) -> None:
-        self.token = token
-        self._target = None if address is None else target_of(address if token else prefer_own_socket(address))
+        self.token = token or (None if address is None else _environment_token(address))
+        self._target = None if address is None else target_of(address if self.token else prefer_own_socket(address))
 
     def locate(self) -> Target:
         """Blocks while it looks for the default node."""
@@ -57,7 +68,7 @@ class Node:
 
     async def resolve(self) -> tuple[Target, str | None]:
         target = self._target or await asyncio.to_thread(self.locate)
-        if not self.token and target.socket_path is None:
+        if not self.token and target.socket_path is None and not os.environ.get("SKEIN_TOKEN"):
             # A node that was still starting may have registered its socket since.
             target = self._target = target_of(prefer_own_socket(target.address))
         # The function may block, for example to fetch the token.
