@@ -72,7 +72,7 @@ async function runWords(program: Executable, words: readonly string[]): Promise<
     if (report === undefined) throw error
     const hint =
       report.code === 'unauthenticated'
-        ? `Set SKEIN_TOKEN to a token from \`${programName} key agent new\`, or from operator.token in the node's data directory. For the node's own user, --node DIR needs no token.`
+        ? `Set SKEIN_TOKEN to a token from \`${programName} key agent new\`, or from operator.token in the node's data directory. For the node's own user, --node ./DIR needs no token.`
         : report.hint
     const partial = client?.hasWritten === true ? ['The earlier writes of this command were applied.'] : []
     printError(

@@ -321,6 +321,7 @@ class Handles(WithSpace):
         self.assertEqual(len(list(memory.list("customers"))), 1)
         facts = [{"about": f"orders/{at}", "text": "is paid"} for at in range(1_000)]
         self.assertEqual(sum(item.is_new for item in memory.add_all(facts)), 1_000)
+        self.assertRaises(InvalidArgumentError, memory.add_all, ["a fact"])
 
     def test_a_memory_is_merged_with_the_changes_since_it_was_read(self):
         # The client computes the ids of these names as the node does.

@@ -9,6 +9,7 @@ from itertools import islice
 from typing import Any
 
 from .. import types
+from .._errors import invalid
 from .._guidance import Guided
 from .._memory_ids import id_of
 from .._remembered_reads import SOLE_READER, Read, Reader, RememberedReads
@@ -53,6 +54,8 @@ class Memory(Guided):
         added: builtins.list[types.StoredMemory] = []
         rest = iter(memories)
         while batch := [*islice(rest, FACTS_PER_TRANSACTION)]:
+            if not all(isinstance(memory, Mapping) for memory in batch):
+                raise invalid('add_all takes facts such as {"about": "customers/bob", "text": "prefers letters"}')
             result = self.change(omit_none(memories=batch, reason=reason), ttl_ms)
             added += map(types.StoredMemory, result["memories"])
         return added
