@@ -6,7 +6,7 @@ import { usageOf } from '../convergence/usage.ts'
 import { hostsFrom } from '../coordination/deployment.ts'
 import { startSkein } from '../coordination/skein.ts'
 import { spread } from '../harness/measure.ts'
-import type { Figure, Scenario } from '../harness/scenario.ts'
+import type { Figure, Plan, Scenario } from '../harness/scenario.ts'
 import { inFolder } from '../harness/temp-dir.ts'
 import { takeStep, type StepAgent } from '../step/agent-step.ts'
 import { connectStepAgents } from '../step/skein.ts'
@@ -15,7 +15,7 @@ const agentsPerHost = 4
 /** Long enough for the peers to apply the last writes, and for a checkpoint. */
 const settleMs = 1200
 
-async function measure(dir: string, hostCount: number, quick: boolean): Promise<Figure[]> {
+async function measure(dir: string, hostCount: number, { quick, progress }: Plan): Promise<Figure[]> {
   await using stack = new AsyncDisposableStack()
   const deployment = stack.use(await startSkein(dir, { joinToken: newJoinToken(), hostCount }))
   const { servers } = deployment
@@ -38,10 +38,12 @@ async function measure(dir: string, hostCount: number, quick: boolean): Promise<
 
   const lone = agents.slice(-1)
   const crowd = agents.flatMap((agent) => Array.from({ length: agentsPerHost }, () => agent))
+  progress(`${hostCount} hosts: warming up`)
   await costOf(crowd, 1500)
   await costOf(lone, 300)
   const rounds = []
   for (let round = 0; round < (quick ? 1 : 3); round++) {
+    progress(`${hostCount} hosts: round ${round + 1}`)
     const others = await costOf(lone, 150)
     const ownMs = others.pop() ?? NaN
     const peerMs = others.reduce((sum, ms) => sum + ms) / others.length
@@ -84,13 +86,11 @@ async function measure(dir: string, hostCount: number, quick: boolean): Promise<
 export const fleetSteps: Scenario = {
   name: 'the steps that a fleet carries',
   measures: `The processor time of daemons, without their clients, for the step of the suite \`step\`. First one agent takes steps one by one, which gives the cost for its own node and the mean cost for a peer. Then ${agentsPerHost} agents on each host take steps as fast as they can, so that writes share packets and syncs. The limits are the steps per second at which these costs fill one core: of the mean host, and of the busiest. They are computed, because all hosts share this machine.`,
-  run: ({ quick, progress }) =>
-    whileBuilt(!quick, async () => {
+  run: (plan) =>
+    whileBuilt(!plan.quick, async () => {
       const figures: Figure[] = []
-      for (const hostCount of quick ? [3] : [3, 16]) {
-        progress(`${hostCount} hosts`)
-        figures.push(...(await inFolder((dir) => measure(dir, hostCount, quick))))
-      }
+      for (const hostCount of plan.quick ? [3] : [3, 16])
+        figures.push(...(await inFolder((dir) => measure(dir, hostCount, plan))))
       return { figures }
     }),
 }
