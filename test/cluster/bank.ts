@@ -144,7 +144,11 @@ export class Bank {
   }
 }
 
-/** Leaves out the account and the agents, so that equal reasons are counted together. */
+/**
+ * Returns why the policy has refused to combine the account. That no policy applies is no reason here. It leaves out the
+ * account and the agents, so that equal reasons are counted together.
+ */
 function refusalOf({ disputedKey, policyRefusal }: Conflict, key: string): string | undefined {
-  return disputedKey === key ? policyRefusal?.replaceAll(/(bank|agent|job)-[\w/]+/g, '$1') : undefined
+  if (disputedKey !== key || policyRefusal?.startsWith('Policy balances:') !== true) return undefined
+  return policyRefusal.replaceAll(/(bank|agent|job)-[\w/]+/g, '$1')
 }
