@@ -102,7 +102,8 @@ describe('a release', () => {
     expect(notesOf(changelog, '0.1.0')).toBe('Old.\n')
     expect(() => notesOf(changelog, '0.2')).toThrow('CHANGELOG.md has no section "## 0.2"')
     const { version } = JSON.parse(read('package.json')) as { readonly version: string }
-    expect(notesOf(read('CHANGELOG.md'), version)).toMatch(/^\| --- \| --- \|$/m)
+    expect(notesOf(read('CHANGELOG.md'), version)).toMatch(/^- /m)
+    expect(notesOf(read('CHANGELOG.md'), '0.8.0')).toMatch(/^\| --- \| --- \|$/m)
   })
 
   test('its SBOM lists only the packages that are shipped', () => {
