@@ -6,7 +6,7 @@ from __future__ import annotations
 import builtins
 from collections.abc import Iterator, Iterable, Mapping, Sequence
 from itertools import islice
-from typing import Any
+from typing import Any, cast
 
 from .. import types
 from .._errors import invalid
@@ -54,7 +54,7 @@ class Memory(Guided):
         added: builtins.list[types.StoredMemory] = []
         rest = iter(memories)
         while batch := [*islice(rest, FACTS_PER_TRANSACTION)]:
-            if not all(isinstance(memory, Mapping) for memory in batch):
+            if not all(isinstance(cast(object, memory), Mapping) for memory in batch):
                 raise invalid('add_all takes facts such as {"about": "customers/bob", "text": "prefers letters"}')
             result = self.change(omit_none(memories=batch, reason=reason), ttl_ms)
             added += map(types.StoredMemory, result["memories"])
