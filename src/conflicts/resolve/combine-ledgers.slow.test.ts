@@ -4,19 +4,14 @@
  */
 import { expect, test } from 'vitest'
 import { begin, set, type Site } from '../../../test/support/conflicts/conflicts.test-kit.ts'
-import {
-  addTo,
-  addUnlogged,
-  combining,
-  numberAt,
-  type Addition,
-} from '../../../test/support/conflicts/numbers.test-kit.ts'
+import { addTo, addUnlogged, numberAt, type Addition } from '../../../test/support/conflicts/numbers.test-kit.ts'
 import { SkeinError } from '../../base/errors.ts'
 import { prng } from '../../base/prng.ts'
 import { seeds } from '../../../test/support/random-runs.ts'
 
 const keys = ['old/1', 'old/2', 'new']
 const fields = ['points', 'visits']
+const policies = [{ name: 'sums', resolution: 'combine', fields, opening: 0 } as const]
 const steps = 120
 const runs = seeds(3, 50)
 
@@ -25,9 +20,9 @@ interface Scenario {
   readonly fault?: 'snapshots' | 'unlogged'
 }
 
-function combineAll(site: Site, nowMs: number): void {
+function combineAll(site: Site, nowMs: number, ids: readonly string[] = site.ids()): void {
   const { index, decisions } = site.layer
-  for (const id of site.ids()) {
+  for (const id of ids) {
     const conflict = index.open(id)
     if (conflict === undefined) continue
     const revision = decisions.revision(conflict)
@@ -41,11 +36,16 @@ function combineAll(site: Site, nowMs: number): void {
   }
 }
 
+/** The numbers stay near 0, so two sides sometimes seem to reset one. A policy leaves only that to a person. */
+function seemingResets(site: Site): string[] {
+  return site.open().flatMap(({ id, policyRefusal }) => (policyRefusal?.includes('may be one reset') ? id : []))
+}
+
 /** Returns the keys that differ from the ledgers in the end, and those that still have a conflict. */
 function play(seed: number, { hasPolicy, fault }: Scenario): { wrong: string[]; open: string[] } {
   const random = prng(seed)
   const [history, ...sites] = begin({
-    ...(hasPolicy && { options: combining(...fields) }),
+    ...(hasPolicy && { options: { policies } }),
     before: (site) => keys.slice(0, 2).forEach((key) => set(key, { points: 0, visits: 0 })(site)),
   })
   const ledger: Addition[] = []
@@ -73,10 +73,9 @@ function play(seed: number, { hasPolicy, fault }: Scenario): { wrong: string[]; 
       for (const each of sites) each.due()
     }
   }
-  if (hasPolicy) history.heal()
-  for (const site of hasPolicy ? [] : sites) {
+  for (const site of sites) {
     history.heal()
-    combineAll(site, history.nowMs)
+    combineAll(site, history.nowMs, hasPolicy ? seemingResets(site) : site.ids())
     history.heal()
   }
   const isRight = (key: string, field: string): boolean => {
