@@ -362,6 +362,26 @@ test('a later start does not reverse an earlier undo, nor widen the undo of othe
   expect(['a', 'b'].map(value)).toEqual(['right', 'early'])
 })
 
+test('an undo that went too far back can be reversed, and made again from a later start', async () => {
+  const keys = ['changed', 'created', 'spared', 'counter']
+  const { rogue, undo, value } = await incident((space) => space.register('changed').set('old'))
+  for (const key of ['changed', 'created', 'spared']) rogue.register(key).set('right')
+  rogue.counter('counter').incr(5)
+  await sleep(3)
+  const since = Date.now()
+  rogue.register('changed').set('BAD')
+  rogue.delete('created')
+  rogue.counter('counter').incr(1_000)
+  await undo()
+  expect(keys.map(value)).toEqual(['old', undefined, undefined, 0])
+  await undo({ by: 'undo:rogue' })
+  await undo({ since })
+  expect(keys.map(value)).toEqual(['right', 'right', 'right', 5])
+
+  await sleep(3)
+  expect((await undo({ since })).counts.restored).toBe(0)
+})
+
 test('an interrupted undo is finished by repeating it, and lets other work run', async () => {
   const keys = Array.from({ length: 3_000 }, (_, at) => `c/${at}`)
   const { space, rogue, undo, value } = await incident(() => undefined)

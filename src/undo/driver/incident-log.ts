@@ -53,6 +53,14 @@ interface KeyChange {
   readonly replaced: ReplacedValue[]
 }
 
+/** A delta of an earlier undo of the agent, or of the *reversal* of one. */
+interface UndoWrite {
+  readonly keys: readonly string[]
+  readonly time: number
+  readonly sinceMs: number
+  readonly isReversal: boolean
+}
+
 /** Each change takes about 1.5 kB of memory while the undo runs. */
 const maxChanges = 250_000
 
@@ -108,24 +116,19 @@ export class IncidentLog {
   *#findKeys(sinceMs: number): Generator<void, Map<string, number>, void> {
     const { by, isSelected } = this.#scope
     const starts = new Map<string, number>()
-    const undos: { readonly keys: readonly string[]; readonly atMs: number; readonly sinceMs: number }[] = []
+    const undos: UndoWrite[] = []
     this.#checkReach()
     for (const change of scanLog(this.#space, { sinceMs })) {
       if (change === undefined) yield
-      if (change === undefined || roleOf(change.delta.agent, by) === 'other') continue
+      const role = change && roleOf(change.delta.agent, by)
+      if (change === undefined || role === 'other') continue
       const keys = keysOf(change.delta).filter(isSelected)
-      const atMs = timeToMs(change.delta.time)
-      if (atMs >= this.#scope.sinceMs) for (const key of keys) starts.set(key, this.#scope.sinceMs)
+      const { time } = change.delta
+      if (timeToMs(time) >= this.#scope.sinceMs) for (const key of keys) starts.set(key, this.#scope.sinceMs)
       const undoneMs = sinceOfUndo(change.delta, by)
-      if (undoneMs !== undefined) undos.push({ keys, atMs, sinceMs: undoneMs })
+      if (undoneMs !== undefined) undos.push({ keys, time, sinceMs: undoneMs, isReversal: role === 'damage' })
     }
-    // Reversing an earlier undo without the writes that it had reversed would bring those back.
-    for (const undo of undos.sort((a, b) => b.atMs - a.atMs)) {
-      for (const key of undo.keys) {
-        const startMs = starts.get(key) ?? Infinity
-        if (undo.atMs >= startMs) starts.set(key, Math.min(startMs, undo.sinceMs))
-      }
-    }
+    includeEarlierUndos(starts, undos)
     return starts
   }
 
@@ -199,6 +202,23 @@ export class IncidentLog {
     const seen = this.#seen.get(origin) as { vector: ReadonlyVector; isShared: boolean }
     seen.isShared = true
     return seen.vector
+  }
+}
+
+/**
+ * Moves the start of each key back to that of its earlier undos. Reversing one without the writes that it had reversed
+ * would bring those back. An undo that has itself been undone does not count, since it may have gone too far back.
+ */
+function includeEarlierUndos(starts: Map<string, number>, undos: readonly UndoWrite[]): void {
+  const reversedSince = new Map<string, number>()
+  for (const { keys, time, sinceMs, isReversal } of undos.toSorted((a, b) => b.time - a.time)) {
+    const atMs = timeToMs(time)
+    for (const key of keys) {
+      const startMs = starts.get(key) ?? Infinity
+      const reversedMs = reversedSince.get(key) ?? Infinity
+      if (isReversal) reversedSince.set(key, Math.min(reversedMs, sinceMs))
+      else if (atMs >= startMs && atMs < reversedMs) starts.set(key, Math.min(startMs, sinceMs))
+    }
   }
 }
 
