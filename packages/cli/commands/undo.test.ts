@@ -62,8 +62,7 @@ test('[UN4] the commands of the guide find an agent, stop it and undo it', async
   expect(values).toEqual(keys.map((_, at) => ({ stage: 'open', credits: at === 0 ? 105 : 100 })))
   expect((await memoryOf(good).search('Acme')).map(({ value }) => value['text'])).toEqual(['Acme pays on time'])
   await fleet.kill(1)
-  expect(await run(`${undo} --timeout 1s`)).toMatchObject({
-    code: 1,
-    out: expect.stringMatching(/is incomplete[^]*Absent: node-1/) as string,
-  })
+  const incomplete = await run(`${undo} --timeout 1s`)
+  expect(incomplete).toMatchObject({ code: 1, out: expect.stringMatching(/is incomplete[^]*Absent: node-1/) as string })
+  expect(incomplete.out + incomplete.err).toMatch(/To undo again from the same start: .*--since 2\S+Z --yes/)
 }, 120_000)

@@ -57,18 +57,19 @@ export const undoCommand: Command = {
       .client()
       .call('undo', request, { timeoutMs: maxUndoMs, signal: call.stop })
       .finally(() => ended.abort())
-    const isEmpty = report.counts.touched === 0
-    const hasWork = report.counts.restored + report.counts.cancelledTasks > 0
-    const hint = isEmpty
-      ? `Check the name and the time with: ${call.program} log ${shellQuote(space)}`
-      : `Nothing was changed. To undo: ${commandLine(call, since)} --yes`
-    return {
-      data: report,
-      text: reportLines(call, report, by, views).join('\n'),
-      ...((isEmpty || (report.dryRun && hasWork)) && { note: hint }),
-      ok: !isEmpty && report.complete && (report.dryRun || report.counts.review === 0),
-    }
+    const { touched, review } = report.counts
+    const ok = touched > 0 && report.complete && (report.dryRun || review === 0)
+    const note = nextStep(call, report, since, ok)
+    return { data: report, text: reportLines(call, report, by, views).join('\n'), ...(note && { note }), ok }
   },
+}
+
+function nextStep(call: Call, { counts, dryRun }: UndoReport, sinceMs: number, isDone: boolean): string | undefined {
+  const [space = ''] = call.args
+  if (counts.touched === 0) return `Check the name and the time with: ${call.program} log ${shellQuote(space)}`
+  const command = `${commandLine(call, sinceMs)} --yes`
+  if (!dryRun) return isDone ? undefined : `To undo again from the same start: ${command}`
+  return counts.restored + counts.cancelledTasks > 0 ? `Nothing was changed. To undo: ${command}` : undefined
 }
 
 async function showProgress(
