@@ -3,6 +3,7 @@
  * only one side's, so such an account counts with the amount that `combine` gives it.
  */
 import type { SkeinClient } from '../../../packages/client/index.ts'
+import { SkeinError } from '../../../src/index.ts'
 import { amountOf, banks } from './agents.ts'
 import { openingBalance } from './ledger.ts'
 
@@ -31,7 +32,13 @@ export async function combineAccounts(node: SkeinClient, space: string): Promise
     if (refusal !== undefined) continue
     // One decision can change or close another conflict of the same transfer.
     const { state, revision = '' } = (await node.conflicts.get(id)) ?? {}
-    if (state === 'open') await node.conflicts.resolve(id, { revision, choice: { kind: 'combine', fields: [field] } })
+    if (state !== 'open') continue
+    try {
+      await node.conflicts.resolve(id, { revision, choice: { kind: 'combine', fields: [field] } })
+    } catch (error) {
+      // The policy has combined it in the meantime.
+      if (!(error instanceof SkeinError && error.code === 'conflict_closed')) throw error
+    }
   }
 }
 

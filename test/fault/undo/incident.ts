@@ -91,14 +91,7 @@ class Incident {
     await this.#judge('the undo', report)
     const second = await this.#undoCompletely()
     const verdict = await this.#judge('a second undo', second)
-    for (const since of [this.#since, this.#since + 100]) {
-      const { changes } = await this.#undo(this.#random.pick(nodes), { since })
-      // A shorter incident may lack the reason for which an entry was listed.
-      const needless = changes.find((change) => !second.review.some(({ key }) => key === change.key))
-      if (needless === undefined) continue
-      const history = await historyText(this.#space(0), needless.key)
-      this.#violations.push(`an undo since ${since % 100_000} has again written ${JSON.stringify(needless)}${history}`)
-    }
+    for (const since of [this.#since, this.#since + 100]) await this.#repeat(since, second)
     await this.#undo(1, { by: `undo:${rogueName}` })
     await this.#judge('undoing the undo, and undoing again', await this.#undoCompletely())
     await combineAccounts(this.#fleet.nodes[0] as SkeinClient, spaceName)
@@ -107,6 +100,22 @@ class Incident {
     await this.#judge('combining, and undoing again', await this.#undoCompletely())
     const goodCalls = this.#good.reduce((sum, { calls }) => sum + calls, 0)
     return { violations: this.#violations, counts: verdict.counts, goodCalls }
+  }
+
+  /** A repetition must write nothing. One from a later start must leave alone what an undo has restored. */
+  async #repeat(since: number, earlier: UndoReport): Promise<void> {
+    const node = this.#random.pick(nodes)
+    const startedMs = Date.now()
+    for (const change of (await this.#undo(node, { since })).changes) {
+      // A shorter incident may lack the reason for which an entry was listed.
+      if (earlier.review.some(({ key }) => key === change.key)) continue
+      // It also brings back what the rogue wrote before its start and removed after it, as it must for an honest past.
+      const writes = await this.#space(node).history(change.key)
+      const wasRestored = writes.some(({ agent, at }) => agent === `undo:${rogueName}` && at < startedMs)
+      if (since > this.#since && !wasRestored) continue
+      const history = await historyText(this.#space(node), change.key)
+      this.#violations.push(`an undo since ${since % 100_000} has again written ${JSON.stringify(change)}${history}`)
+    }
   }
 
   async #damageAndFirstUndo(): Promise<void> {
