@@ -18,6 +18,12 @@ async function incident(prepare: (space: SpaceHandle) => unknown, definition = d
   return { node, space, since, undo, value, rogue: space.as({ agent: 'rogue' }), good: space.as({ agent: 'good' }) }
 }
 
+/** Returns a time that is after all writes so far. */
+async function nextMs(): Promise<number> {
+  await sleep(3)
+  return Date.now()
+}
+
 const causesOf = (findings: UndoReport['review']): string[] =>
   findings.map(({ key, field, cause }) => [key, field, cause].filter(Boolean).join(' ')).sort()
 
@@ -364,22 +370,36 @@ test('a later start does not reverse an earlier undo, nor widen the undo of othe
 
 test('an undo that went too far back can be reversed, and made again from a later start', async () => {
   const keys = ['changed', 'created', 'spared', 'counter']
-  const { rogue, undo, value } = await incident((space) => space.register('changed').set('old'))
+  const { space, rogue, undo, value } = await incident((space) => space.register('changed').set('old'))
   for (const key of ['changed', 'created', 'spared']) rogue.register(key).set('right')
   rogue.counter('counter').incr(5)
-  await sleep(3)
-  const since = Date.now()
+  await rogue.tasks.add('mail/right', { input: 1 })
+  const start = await nextMs()
   rogue.register('changed').set('BAD')
   rogue.delete('created')
   rogue.counter('counter').incr(1_000)
+  await nextMs()
   await undo()
   expect(keys.map(value)).toEqual(['old', undefined, undefined, 0])
+  const beforeReversal = await nextMs()
   await undo({ by: 'undo:rogue' })
-  await undo({ since })
-  expect(keys.map(value)).toEqual(['right', 'right', 'right', 5])
+  for (const since of [start, start, beforeReversal]) {
+    expect((await undo({ since })).review).toEqual([])
+    expect(keys.map(value)).toEqual(['right', 'right', 'right', 5])
+  }
+  expect((await space.tasks.get('mail/right'))?.state).toBe('ready')
+})
 
-  await sleep(3)
-  expect((await undo({ since })).counts.restored).toBe(0)
+test('an undo counts again once its reversal is undone', async () => {
+  const { rogue, undo, value } = await incident((space) => space.register('r').set('right'))
+  rogue.register('r').set('BAD')
+  const later = await nextMs()
+  await undo()
+  const beforeReversal = await nextMs()
+  await undo({ by: 'undo:rogue' })
+  await undo({ by: 'undo:undo:rogue', since: beforeReversal })
+  await undo({ since: later })
+  expect(value('r')).toBe('right')
 })
 
 test('an interrupted undo is finished by repeating it, and lets other work run', async () => {

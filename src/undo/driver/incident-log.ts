@@ -24,7 +24,7 @@ import { Ties } from '../batches.ts'
 import { maxShownBytes, sizeNote } from '../describe-plan.ts'
 import { EntryHistory } from '../entry-history.ts'
 import { restorableTypes } from '../entry-rule.ts'
-import { roleOf, sinceOfUndo, type Role } from '../undo-agent.ts'
+import { roleOf, sinceOfUndo, startOfEntry, undoAgentOf, type Role, type UndoWrite } from '../undo-agent.ts'
 
 export interface IncidentScope {
   readonly by: string
@@ -51,14 +51,6 @@ interface KeyChange {
   readonly writes: CellWrite[]
   readonly clears: ClearEntry[]
   readonly replaced: ReplacedValue[]
-}
-
-/** A delta of an earlier undo of the agent, or of the *reversal* of one. */
-interface UndoWrite {
-  readonly keys: readonly string[]
-  readonly time: number
-  readonly sinceMs: number
-  readonly isReversal: boolean
 }
 
 /** Each change takes about 1.5 kB of memory while the undo runs. */
@@ -115,21 +107,23 @@ export class IncidentLog {
   /** Returns the start of the incident for each selected key that the agent has touched. */
   *#findKeys(sinceMs: number): Generator<void, Map<string, number>, void> {
     const { by, isSelected } = this.#scope
-    const starts = new Map<string, number>()
-    const undos: UndoWrite[] = []
+    const touched = new Set<string>()
+    const undos = new Map<string, UndoWrite[]>()
     this.#checkReach()
     for (const change of scanLog(this.#space, { sinceMs })) {
       if (change === undefined) yield
-      const role = change && roleOf(change.delta.agent, by)
-      if (change === undefined || role === 'other') continue
-      const keys = keysOf(change.delta).filter(isSelected)
-      const { time } = change.delta
-      if (timeToMs(time) >= this.#scope.sinceMs) for (const key of keys) starts.set(key, this.#scope.sinceMs)
+      if (change === undefined || roleOf(change.delta.agent, by) === 'other') continue
+      const { agent, time } = change.delta
       const undoneMs = sinceOfUndo(change.delta, by)
-      if (undoneMs !== undefined) undos.push({ keys, time, sinceMs: undoneMs, isReversal: role === 'damage' })
+      for (const key of keysOf(change.delta).filter(isSelected)) {
+        if (timeToMs(time) >= this.#scope.sinceMs) touched.add(key)
+        if (undoneMs === undefined) continue
+        undos.set(key, [...(undos.get(key) ?? none), { agent, time, sinceMs: undoneMs }])
+        // The undo that this write has reversed must be found too.
+        if (agent !== undoAgentOf(by)) this.#sinceMs = Math.min(this.#sinceMs, undoneMs)
+      }
     }
-    includeEarlierUndos(starts, undos)
-    return starts
+    return new Map(Array.from(touched, (key) => [key, startOfEntry(this.#scope, undos.get(key) ?? none)]))
   }
 
   #checkReach(): void {
@@ -202,23 +196,6 @@ export class IncidentLog {
     const seen = this.#seen.get(origin) as { vector: ReadonlyVector; isShared: boolean }
     seen.isShared = true
     return seen.vector
-  }
-}
-
-/**
- * Moves the start of each key back to that of its earlier undos. Reversing one without the writes that it had reversed
- * would bring those back. An undo that has itself been undone does not count, since it may have gone too far back.
- */
-function includeEarlierUndos(starts: Map<string, number>, undos: readonly UndoWrite[]): void {
-  const reversedSince = new Map<string, number>()
-  for (const { keys, time, sinceMs, isReversal } of undos.toSorted((a, b) => b.time - a.time)) {
-    const atMs = timeToMs(time)
-    for (const key of keys) {
-      const startMs = starts.get(key) ?? Infinity
-      const reversedMs = reversedSince.get(key) ?? Infinity
-      if (isReversal) reversedSince.set(key, Math.min(reversedMs, sinceMs))
-      else if (atMs >= startMs && atMs < reversedMs) starts.set(key, Math.min(startMs, sinceMs))
-    }
   }
 }
 

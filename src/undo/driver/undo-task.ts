@@ -24,6 +24,7 @@ export function undoTask(
   const id = idOfTask(key)
   const phase = phaseOf(task)
   const decider = task.decision && roleOf(task.decision.by, by)
+  const isDecidedByUndo = decider !== undefined && decider !== 'other' && task.decision?.by !== by
   const decide = (choice: string): void => {
     const author = { agent: writer.agent, nowMs: writer.nowMs() }
     const write = (tx: Transaction): void => decideTask(openTaskEntry(tx, key), choice, author, `undo of ${by}`)
@@ -40,7 +41,7 @@ export function undoTask(
   else if (isCreated && phase.kind !== 'cancelled') {
     decide('drop')
     report.cancelled(key, id)
-  } else if (!isCreated && decider !== 'repair' && !by.startsWith(undoAgentPrefix))
+  } else if (!isCreated && !isDecidedByUndo && !by.startsWith(undoAgentPrefix))
     report.list(
       findingOf(key, 'unsupported', `a change of a task that the agent had not added, which is now ${phase.kind}`),
     )
