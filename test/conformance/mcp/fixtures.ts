@@ -139,8 +139,11 @@ const inputTools: Readonly<Record<string, Run>> = {
 const capabilitiesKey = 'io.modelcontextprotocol/clientCapabilities'
 
 /** In the 2025 revision, the server sends requests to the client during a call. */
+/** Otherwise the SDK sends a request on the client's own stream, and drops it if that is not open yet. */
+const inReplyTo = ({ id }: ServerContext['mcpReq']) => ({ relatedRequestId: id })
+
 const elicited = async ({ mcpReq }: ServerContext, message: string, requestedSchema: Form): Promise<CallToolResult> => {
-  const { action, content = {} } = await mcpReq.elicitInput({ message, requestedSchema } as never)
+  const { action, content = {} } = await mcpReq.elicitInput({ message, requestedSchema } as never, inReplyTo(mcpReq))
   return done(`Elicitation completed: action=${action}, content=${JSON.stringify(content)}`)
 }
 
@@ -229,7 +232,10 @@ export function serverWithFixtures(input: McpOptions): McpServer {
     { ...about, inputSchema: z.object({ prompt: z.string() }) },
     async (args, ctx) => {
       const messages = [{ role: 'user', content: text(args.prompt) }] as const
-      const { content } = await ctx.mcpReq.requestSampling({ messages: [...messages], maxTokens: 100 })
+      const { content } = await ctx.mcpReq.requestSampling(
+        { messages: [...messages], maxTokens: 100 },
+        inReplyTo(ctx.mcpReq),
+      )
       return done(`LLM response: ${(content as { readonly text?: string }).text}`)
     },
   )
