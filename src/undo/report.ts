@@ -87,7 +87,12 @@ export const undoProgress = object({
 export interface UndoProgress extends ValueOf<typeof undoProgress> {}
 
 export const undoParameters = {
-  by: { ...string, description: 'The agent whose writes are reversed. `undo:NAME` reverses an earlier undo.' },
+  by: {
+    ...string,
+    minLength: 1,
+    maxLength: limits.agentBytes,
+    description: 'The agent whose writes are reversed. `undo:NAME` reverses an earlier undo.',
+  },
   since: count('The start of the incident, in milliseconds since the epoch.'),
   'key?': { ...string, description: 'Only this entry.' },
   'prefix?': { ...string, description: 'Only the entries whose keys begin with this.' },
