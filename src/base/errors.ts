@@ -113,7 +113,7 @@ const rejectedWrites = {
   },
   invalid_operation: {
     meaning:
-      'The entry does not allow the operation: a budget cannot be deleted, a reservation is not open on this node, or edits are too old to undo.',
+      'The entry or node does not allow the operation: a budget cannot be deleted, a reservation is not open here, edits are too old to undo, or the node cannot leave.',
     action: 'Do not repeat the call. The message gives the reason.',
   },
   idempotency_conflict: {

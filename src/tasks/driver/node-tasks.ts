@@ -147,7 +147,7 @@ export class NodeTasks implements NodeHooks {
   checkLeave(): void {
     if (this.arbiter?.name !== `node:${this.#node.id}`) return
     const message = 'this node is the arbiter of its fleet: configure another arbiter on all nodes before it leaves'
-    throw new SkeinError('invalid_argument', message)
+    throw new SkeinError('invalid_operation', message)
   }
 
   /** Operations that are waiting for the runtime run first, while the node still accepts their writes. */

@@ -25,6 +25,11 @@ async function fillLog(node: SkeinNode): Promise<number> {
   return node.status().spaces[0]?.logBytes ?? Infinity
 }
 
+test('a node without a fleet refuses to leave', async () => {
+  await using node = await openNode({ memory: true })
+  await expect(node.leave()).rejects.toMatchObject({ code: 'invalid_operation' })
+})
+
 test('[FL18] a diskless node that has closed holds back no log, and is no longer a member anywhere', async () => {
   await using fleet = await cluster(3, { node: (index) => (index === 2 ? { memory: true } : smallLog) })
   const [a, b, job] = fleet.nodes

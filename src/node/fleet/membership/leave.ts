@@ -72,7 +72,7 @@ export async function leaveFleet(node: LeaveHost, options: LeaveOptions): Promis
 
 function checkMayLeave({ machine, replica, hasSeeds, hooks }: LeaveHost): void {
   if (!hasSeeds() && replica.frontier.roster.length === 0 && machine.membership.active().length === 0) {
-    throw new SkeinError('invalid_argument', 'this node has no peers, so there is no fleet to leave: just stop it')
+    throw new SkeinError('invalid_operation', 'this node has no peers, so there is no fleet to leave: just stop it')
   }
   for (const each of hooks) each.checkLeave?.()
 }
