@@ -145,9 +145,9 @@ class Work(unittest.TestCase):
 
     def test_an_error_in_the_approval_rule_is_no_unknown_outcome(self) -> None:
         paid = []
-        space.tasks.add("refund/1", {}, effect={}, attempts=1)
-        self.work("refund", paid.append, approve=lambda input: input["amount"] > 100)
-        self.assertEqual(space.tasks.get("refund/1", wait_ms=10_000).escalation.reason, "attempts_exhausted")
+        space.tasks.add("rebate/1", {}, effect={}, attempts=1)
+        self.work("rebate", paid.append, approve=lambda input: input["amount"] > 100)
+        self.assertEqual(space.tasks.get("rebate/1", wait_ms=10_000).escalation.reason, "attempts_exhausted")
         self.assertEqual(paid, [])
 
     def test_the_result_of_an_effect_is_reported_although_its_task_was_lost(self) -> None:
