@@ -43,8 +43,10 @@ async function pausedListener() {
     for (const socket of sockets) socket.destroy()
     await transport.close()
   })
-  const connect = async (localPort?: number): Promise<Socket> => {
-    const socket = await rawClient(transport.addresses[0] as string, {}, undefined, localPort)
+  const connect = async (localPort = 0): Promise<Socket> => {
+    // On 127.0.0.1, the connections of other processes may share a port, which then cannot be bound again.
+    const source = { localAddress: '127.0.0.31', localPort }
+    const socket = await rawClient(transport.addresses[0] as string, {}, undefined, source)
     sockets.push(socket)
     return socket
   }

@@ -94,10 +94,10 @@ export async function rawClient(
   address: string,
   headers: Readonly<Record<string, string>> = {},
   tls?: ConnectionOptions,
-  localPort: number = 0,
+  source: { readonly localAddress?: string; readonly localPort?: number } = {},
 ): Promise<Socket> {
   const { host, port } = parseWsAddress(address)
-  const socket: Socket = tls === undefined ? connect({ host, port, localPort }) : connectTls({ ...tls, host, port })
+  const socket: Socket = tls === undefined ? connect({ host, port, ...source }) : connectTls({ ...tls, host, port })
   socket.on('error', () => undefined)
   const all = {
     Host: host,
@@ -112,6 +112,7 @@ export async function rawClient(
   socket.write(`GET / HTTP/1.1\r\n${lines.join('')}\r\n`)
   await new Promise<void>((resolve, reject) => {
     socket.once('data', () => resolve())
+    socket.once('error', reject)
     socket.once('close', () => reject(new Error('it closed the connection')))
   })
   return socket
