@@ -117,14 +117,14 @@ export const conflictFaults: readonly Fault[] = [
     file: 'src/conflicts/detect/spare-disputes.ts',
     find: 'const hidden = dispute.hidden.slice(0, limits.conflictWrites)',
     replace: 'const { hidden } = dispute',
-    tests: oracle,
+    tests: ['src/conflicts/detect/spare-disputes'],
   },
   {
     name: 'property 10: dropped values are not counted',
     file: 'src/conflicts/detect/spare-disputes.ts',
     find: 'dispute.dropped + dropped.size',
     replace: 'dispute.dropped',
-    tests: oracle,
+    tests: ['src/conflicts/detect/spare-disputes'],
   },
   {
     name: 'property 11: a value that was only read is written',
