@@ -172,3 +172,26 @@ test('both items come back if two nodes appended to a log at the same time', asy
   expect(await undo(left)).toMatchObject({ complete: true, review: [] })
   expect(left.log<string>('log').get().value.toSorted()).toEqual(['left', 'right'])
 })
+
+test('an undo that went too far back can be reversed on another host, and made again on either', async () => {
+  const { fleet, left, right, undo } = await incident((space) => space.record('order').set({ state: 'new' }))
+  await rogue(left).record('order').set({ state: 'paid' })
+  await rogue(right).counter('counter').incr(5)
+  await fleet.converged()
+  await nextMillisecond()
+  const since = Date.now()
+  await rogue(right).record('order').set({ state: 'BAD' })
+  await rogue(left).counter('counter').incr(1_000)
+  await nextMillisecond()
+  await undo(left)
+  await right.record('order').set({ note: 'kept' })
+  await undo(right, { by: 'undo:rogue' })
+  for (const host of [left, right]) {
+    expect((await undo(host, { since })).review).toEqual([])
+    await fleet.converged()
+    for (const space of [left, right]) {
+      expect(space.record('order').get().value).toEqual({ state: 'paid', note: 'kept' })
+      expect(space.counter('counter').get().value).toBe(5)
+    }
+  }
+})
