@@ -1,8 +1,7 @@
 /** Runs the MCP conformance suite, for both revisions, against a node whose server has the suite's fixtures. */
-import { once } from 'node:events'
-import { createServer, type AddressInfo } from 'node:net'
 import { join } from 'node:path'
 import { createHttp } from '../../../src/service/http/create-http-api.ts'
+import { freePort } from '../../cluster/ports.ts'
 import { serverWithFixtures } from '../mcp/fixtures.ts'
 import { isNewest, newestPackage, npmPackages, outputOf } from './installed.ts'
 import { overStdio } from './mcp-stdio.ts'
@@ -10,14 +9,6 @@ import type { Part, Result } from './suite.ts'
 import { openNodeWithPlugins } from '../../support/node-with-plugins.ts'
 
 const name = '@modelcontextprotocol/conformance'
-
-async function freePort(): Promise<number> {
-  const server = createServer().listen(0, '127.0.0.1')
-  await once(server, 'listening')
-  const { port } = server.address() as AddressInfo
-  server.close()
-  return port
-}
 
 /** Scenarios that are specific to HTTP, and have no counterpart on stdio. */
 const httpOnly = new Set(['dns-rebinding-protection', 'server-stateless', 'server-sse-multiple-streams'])

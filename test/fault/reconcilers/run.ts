@@ -7,7 +7,6 @@
 import { fork, type ChildProcess } from 'node:child_process'
 import { once } from 'node:events'
 import { existsSync, mkdtempSync, readFileSync, rmSync } from 'node:fs'
-import { createServer, type AddressInfo } from 'node:net'
 import { tmpdir } from 'node:os'
 import { join } from 'node:path'
 import { setTimeout as sleep } from 'node:timers/promises'
@@ -15,6 +14,7 @@ import { fileURLToPath } from 'node:url'
 import { isDeepStrictEqual, parseArgs } from 'node:util'
 import { prng } from '../../../src/base/prng.ts'
 import type { Fields, ObservedResource } from '../../../packages/worker/index.ts'
+import { freePort } from '../../cluster/ports.ts'
 import { postgres } from '../../support/postgres.ts'
 import { postgresStory } from './postgres-story.ts'
 import { faults, type Entry, type ProviderCommand, type ReconcilerCommand, type Settings } from './messages.ts'
@@ -81,15 +81,6 @@ async function start(file: string, args: readonly string[]): Promise<readonly [C
   child.once('exit', () => running.delete(child))
   const [first] = (await once(child, 'message', { signal: AbortSignal.timeout(60_000) })) as [unknown]
   return [child, first]
-}
-
-async function freePort(): Promise<number> {
-  const server = createServer().listen(0, '127.0.0.1')
-  await once(server, 'listening')
-  const { port } = server.address() as AddressInfo
-  server.close()
-  await once(server, 'close')
-  return port
 }
 
 async function kill(child: ChildProcess | undefined): Promise<void> {
