@@ -42,6 +42,11 @@ export function decideTask(entry: TaskEntry, choice: string, writer: RecordWrite
   const isRejection = choice === 'drop' && options.includes('no')
   const isOption = options.includes(choice) || (option === 'done' && options.includes(option)) || isRejection
   if (!isOption && !(isFreeForm && (options.length === 0 || choice === 'drop'))) {
+    if (phase.kind === 'cancelled') {
+      const { by, reason: why } = phase.decision
+      const message = `${by} has already cancelled ${idOfTask(entry.key)}${why === undefined ? '' : `: ${why}`}`
+      throw new SkeinError('conflict_closed', message, { key: entry.key })
+    }
     if (options.length === 0)
       throw new SkeinError('conflict_closed', `${entry.key} is already done`, { key: entry.key })
     throw new SkeinError(

@@ -30,3 +30,14 @@ test('[TA18] deciding an escalated task is equivalent to resolving its conflict'
   await expect(tasks.decide('refund/9', 'drop')).rejects.toMatchObject({ code: 'conflict_closed' })
   expect(await Array.fromAsync(node.conflicts.list())).toEqual([])
 })
+
+test('an answer to a question that was withdrawn is told who cancelled it, and why', async () => {
+  await using node = await openNode({ memory: true, agent: 'ann' })
+  const space = node.space('fleet')
+  await space.tasks.add('choice/1', { input: 1, ask: { question: 'Repair it?', options: ['repair', 'leave'] } })
+  await space.as({ agent: 'eve' }).tasks.decide('choice/1', 'drop', 'the difference has gone')
+  await expect(space.tasks.decide('choice/1', 'repair')).rejects.toMatchObject({
+    code: 'conflict_closed',
+    message: 'eve has already cancelled choice/1: the difference has gone',
+  })
+})
