@@ -1,5 +1,5 @@
 /** A process with a node and a reconciler. It may be killed at any time, and is restarted on the same directory. */
-import { openNode } from '../../../src/index.ts'
+import { openNode, SkeinError } from '../../../src/index.ts'
 import { createWorker, type ObservedResource, type ResourceAdapter } from '../../../packages/worker/index.ts'
 import type { ReconcilerCommand, Settings } from './messages.ts'
 
@@ -47,12 +47,15 @@ process.on('message', (command: ReconcilerCommand) => {
       return process.send?.({ done: id })
     }
     if (command.kind === 'answer') {
-      await space.tasks.decide(command.id, command.answer)
+      await space.tasks.decide(command.id, command.answer).catch((error: unknown) => {
+        // The reconciler withdraws a question once its difference has gone.
+        if (!(error instanceof SkeinError && error.code === 'conflict_closed')) throw error
+      })
       return process.send?.({ done: command.id })
     }
     const { tasks } = await space.tasks.list({ state: 'escalated', limit: 1_000 })
     return process.send?.({ escalations: tasks.map(({ id }) => id) })
-  })().catch(() => undefined)
+  })().catch((error: unknown) => console.error(`${agent}: ${command.kind} failed: ${String(error)}`))
 })
 process.send?.({ ready: true })
 await worker.work({ concurrency: 4 })
