@@ -7,7 +7,7 @@
 import { sendsAfterDurable } from '../../../src/crdt/types/all-types.ts'
 import { covers, nodeOf, type Dot, type OriginId } from '../../../src/crdt/version-vector.ts'
 import type { Space } from '../../../src/replica/space.ts'
-import type { SpaceId } from '../../../src/wire/frame-types.ts'
+import type { NodeId, SpaceId } from '../../../src/wire/frame-types.ts'
 import type { StoredVectors } from '../../../packages/testing/sim/disk.ts'
 import type { Host, NodeRun } from '../../../packages/testing/sim/node-driver.ts'
 import type { Checker, CheckerContext } from '../../../packages/testing/sim/checker-interface.ts'
@@ -86,9 +86,11 @@ export function disks(context: CheckerContext): Checker {
   }
   const look = (host: Host, space: Space, dot: Dot, heldBy: ReadonlyMap<string, ReadonlySet<string>>): void => {
     const { frontier } = (host.current as NodeRun).machine.replica
-    for (const node of [host.node as string, ...frontier.roster]) {
+    for (const node of [host.node as NodeId, ...frontier.roster]) {
       // A node that does not hold the space need not have it.
       if (heldBy.get(node)?.has(space.id) === false || synced.had(node, space.id, dot)) continue
+      // In a large fleet, a log does not wait until a distant member has said that it does not hold the space.
+      if (frontier.isDistant(node) && !context.holders(space.name).some((holder) => holder.node === node)) continue
       const what = `node ${host.index}, ${space.name}: ${dot.origin.slice(16)}-${dot.seq} left the log`
       context.violate('disks', `${what}, and the disk of ${node.slice(0, 4)} never had it`)
     }
