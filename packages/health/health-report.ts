@@ -11,6 +11,7 @@ import {
   clockProblem,
   createProblem,
   diskProblem,
+  findUndecodableWrites,
   hasPermission,
   isSpaceVisible,
   localNodeProblems,
@@ -154,6 +155,7 @@ async function buildReport(service: Service, caller: Caller): Promise<Health> {
   const conflicts = Object.values(conflictsBySeverity).reduce((sum, count) => sum + count, 0)
   const problems = [
     ...damageProblems(service, caller),
+    ...(await undecodableWriteProblems(service, caller, spaces)),
     ...fleet,
     ...(isIsolated ? [] : outageProblems(service, peers, isExplained, redundancy)),
     ...brokenLinkProblems(service, peers),
@@ -274,6 +276,33 @@ function damageProblems(service: Service, caller: Caller): readonly HealthProble
     const selfHealing = damage.remedy === undefined
     return [createProblem('data_loss', [summary, detail, remedy], ['node', id], { space, selfHealing })]
   })
+}
+
+/** Reports the spaces in which an earlier release committed a write that peers reject. */
+async function undecodableWriteProblems(
+  service: Service,
+  caller: Caller,
+  spaces: readonly string[],
+): Promise<readonly HealthProblem[]> {
+  const { node } = service
+  const name = service.nameOf(node.id)
+  const problems: HealthProblem[] = []
+  for (const space of spaces) {
+    const held = node.replica.find(space)
+    const keys = held && (await findUndecodableWrites(node, held))
+    if (keys === undefined) continue
+    const visible = keys.filter((key) => hasPermission(caller, 'read', space, key))
+    const summary = `${space} no longer replicates from ${name}`
+    const cause = `An earlier version of Skein stored a write that other nodes cannot decode. Later writes stay on ${name}, and its links keep breaking.`
+    const detail = visible.length === 0 ? cause : `${cause} Affected entries: ${listText(visible)}.`
+    const remedy =
+      keys.length === 0
+        ? `On ${name}, export the space, delete it, and import it again.`
+        : `On ${name}, purge each affected entry: \`skein purge ${shellQuote(space)} ${shellQuote(visible[0] ?? 'KEY')}\`. All other entries are kept. To keep the affected values too, export them first, and import them afterwards.`
+    const count = Math.max(1, keys.length)
+    problems.push(createProblem('data_loss', [summary, detail, remedy], ['node', node.id], { space, count }))
+  }
+  return problems
 }
 
 function fleetProblems(

@@ -138,3 +138,9 @@ export function mergeCell(mine: Siblings, seen: ReadonlyVector, theirs: Siblings
 export function hasExpired({ expires }: Pick<Sibling, 'expires'>, nowMs: number): boolean {
   return expires !== 0 && expires <= nowMs
 }
+
+/**
+ * The latest expiry time that a node reads from its own disk. Skein 0.9 could store one beyond the safe integers, which
+ * peers reject. The node must still read such a value, so that an operator can see it and purge it.
+ */
+export const maxStoredExpiry: number = 2 * Number.MAX_SAFE_INTEGER

@@ -21,7 +21,7 @@ import { hash128, lanes } from '../base/encoding/murmur-hash.ts'
 import { Reader, Writer } from '../base/encoding/msgpack.ts'
 import { limits } from '../base/limits.ts'
 import { appended, none } from '../base/collections/short-lists.ts'
-import type { Path, TypeId } from './cell-model-and-merge.ts'
+import { maxStoredExpiry, type Path, type TypeId } from './cell-model-and-merge.ts'
 import { covers, readOrigin, writeOrigin, type Dot, type OriginId, type Seen } from './version-vector.ts'
 
 export interface CellWrite {
@@ -245,6 +245,15 @@ function readOthers(reader: Reader, count: number): void {
  * and reject the same bytes, because a delta that only some nodes reject would split the fleet.
  */
 export function decodeDelta(origin: OriginId, seq: number, bytes: Uint8Array): Delta {
+  return decode(origin, seq, bytes, Number.MAX_SAFE_INTEGER)
+}
+
+/** Decodes a delta from this node's own disk, which may be one that peers reject. See `maxStoredExpiry`. */
+export function decodeStoredDelta(origin: OriginId, seq: number, bytes: Uint8Array): Delta {
+  return decode(origin, seq, bytes, maxStoredExpiry)
+}
+
+function decode(origin: OriginId, seq: number, bytes: Uint8Array, maxExpiry: number): Delta {
   const reader = new Reader(bytes)
   // Reject an oversized delta, because this node could not forward it to peers, either alone or in a snapshot.
   if (bytes.length > limits.deltaBytes) reader.fail('delta exceeds the size limit')
@@ -298,7 +307,7 @@ export function decodeDelta(origin: OriginId, seq: number, bytes: Uint8Array): D
     if (reader.at - at > limits.pathBytes) reader.fail('path exceeds the size limit')
     const path = interned.of(bytes, at, reader.at)
     const value = (head & 1) === 1 ? reader.raw() : undefined
-    const expires = (head & 2) === 2 ? reader.uint() || reader.fail('expiry of 0') : 0
+    const expires = (head & 2) === 2 ? reader.uint(maxExpiry) || reader.fail('expiry of 0') : 0
     let supersedes: readonly Dot[] = none
     if (!reader.nil()) {
       const next = reader.peek()

@@ -7,7 +7,7 @@ import { limits } from '../base/limits.ts'
 import type { Sibling } from '../crdt/cell-model-and-merge.ts'
 import { timeToMs } from '../crdt/hybrid-clock.ts'
 import { notesTypeId } from '../crdt/crdt-type-interface.ts'
-import { bytesToWrite, decodeDelta } from '../crdt/delta.ts'
+import { bytesToWrite, decodeStoredDelta } from '../crdt/delta.ts'
 import { maxNoteUpdates } from '../crdt/entry-notes.ts'
 import { nodeOf } from '../crdt/version-vector.ts'
 import type { Replica } from './replica.ts'
@@ -104,7 +104,7 @@ function migratableKeys({ replicaSet, logs }: Space, node: string, nowMs: number
     for (let seq = 1; seq <= log.seq; seq++) {
       const entry = log.entry(seq)
       if (entry === undefined) return undefined
-      const { time, clears, writes } = decodeDelta(log.origin, seq, entry.body)
+      const { time, clears, writes } = decodeStoredDelta(log.origin, seq, entry.body)
       if (timeToMs(time) < nowMs - maxMigrationAgeMs) return undefined
       for (const { key } of [...clears, ...writes]) keys.add(key)
     }

@@ -1,7 +1,7 @@
 /** Follows the values of a field back through the log to where they parted, as Git finds a merge base. */
 import { none } from '../../base/collections/short-lists.ts'
 import { hasDot, hasExpired, rootPath, sameDot, type Path, type Sibling } from '../../crdt/cell-model-and-merge.ts'
-import { decodeDelta, type CellWrite } from '../../crdt/delta.ts'
+import { decodeStoredDelta, type CellWrite } from '../../crdt/delta.ts'
 import type { Field } from '../../crdt/field-overlap.ts'
 import { isSameField, sourcesOfNumbers, type NumberSource } from '../../crdt/number-changes.ts'
 import { covers, type Dot, type OriginId } from '../../crdt/version-vector.ts'
@@ -122,7 +122,7 @@ export class EntryLog {
     const row = this.#space.logged(dot)
     this.#leftBytes -= lookupBytes + (row?.body.length ?? 0)
     if (row === undefined) return undefined
-    const { agent, writes, clears } = decodeDelta(dot.origin, dot.seq, row.body)
+    const { agent, writes, clears } = decodeStoredDelta(dot.origin, dot.seq, row.body)
     const wins = winsKey(this.#key)
     return {
       order: row.localSeq,

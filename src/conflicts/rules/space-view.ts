@@ -1,5 +1,5 @@
 /** The read-only view of a space that conflict detection uses: current values, and the deltas in its logs. */
-import { decodeDelta, type Delta } from '../../crdt/delta.ts'
+import { decodeStoredDelta, type Delta } from '../../crdt/delta.ts'
 import { covers, type Dot, type OriginId, type Seen } from '../../crdt/version-vector.ts'
 import { decodeReplaced, type ReplacedValue } from '../../replica/log/replaced-values.ts'
 import type { Space } from '../../replica/space.ts'
@@ -48,14 +48,16 @@ export function ruleView(space: Space): SpaceView {
     logged: ({ origin, seq }) => space.logs.get(origin)?.entryOrRemainder(seq),
     replacedBy: ({ origin, seq }) => {
       const row = space.logs.get(origin)?.entryOrRemainder(seq)
-      return row === undefined ? [] : decodeReplaced(space, decodeDelta(origin, seq, row.body), row.replaced).values
+      return row === undefined
+        ? []
+        : decodeReplaced(space, decodeStoredDelta(origin, seq, row.body), row.replaced).values
     },
   }
 }
 
 export function deltaAt(space: Space, dot: Dot): Delta | undefined {
   const body = bodyAt(space, dot)
-  return body && decodeDelta(dot.origin, dot.seq, body)
+  return body && decodeStoredDelta(dot.origin, dot.seq, body)
 }
 
 /**
@@ -67,7 +69,7 @@ export function deltaAt(space: Space, dot: Dot): Delta | undefined {
  */
 function bodyAt(space: Space, { origin, seq }: Dot): Uint8Array | undefined {
   const row = space.logs.get(origin)?.entryOrRemainder(seq)
-  return row?.isPurged === true && decodeDelta(origin, seq, row.body).clears.length > 0 ? undefined : row?.body
+  return row?.isPurged === true && decodeStoredDelta(origin, seq, row.body).clears.length > 0 ? undefined : row?.body
 }
 
 /**

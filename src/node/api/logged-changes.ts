@@ -1,6 +1,6 @@
 /** Reads a space's log for people and tools: each delta with what it replaced on this node. */
 import { notesTypeId } from '../../crdt/crdt-type-interface.ts'
-import { decodeDelta, type CellWrite, type Delta } from '../../crdt/delta.ts'
+import { decodeStoredDelta, type CellWrite, type Delta } from '../../crdt/delta.ts'
 import { ticksPerMs } from '../../crdt/hybrid-clock.ts'
 import { KeyFilter } from '../../replica/log/key-prints.ts'
 import { readTime, sizeOfRow } from '../../replica/log/origin-delta-log.ts'
@@ -50,7 +50,7 @@ export function* scanLog(
     keys && { filter: new KeyFilter(keys) },
   )
   for (let row: LoggedDelta | undefined; (row = reader.take()) !== undefined;) {
-    const delta = readTime(row.body) < since ? undefined : decodeDelta(row.origin, row.seq, row.body)
+    const delta = readTime(row.body) < since ? undefined : decodeStoredDelta(row.origin, row.seq, row.body)
     if (delta !== undefined && (delta.writes.some(isNamed) || delta.clears.some(isNamed))) {
       const { localSeq, isPurged } = row
       yield {

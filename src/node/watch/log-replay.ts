@@ -7,7 +7,7 @@ import { binaryString, utf8 } from '../../base/encoding/bytes.ts'
 import type { KeyFilter } from '../../replica/log/key-prints.ts'
 import { readTime, sizeOfRow, type LogRow, type OriginLog, type Segment } from '../../replica/log/origin-delta-log.ts'
 import type { History } from '../../replica/log/space-causal-state.ts'
-import { decodeDelta } from '../../crdt/delta.ts'
+import { decodeStoredDelta } from '../../crdt/delta.ts'
 
 /**
  * Total characters in the cache of entry keys per log segment, which lets a search for an entry's changes skip
@@ -252,7 +252,7 @@ function indexSegment(log: KeyedLog, { first, last }: Segment, cached: SegmentKe
   for (let seq = cached === undefined ? first : cached.last + 1; seq <= last; seq++) {
     const entry = log.entryOrRemainder(seq)
     if (entry === undefined) continue
-    const { clears, writes } = decodeDelta(log.origin, seq, entry.body)
+    const { clears, writes } = decodeStoredDelta(log.origin, seq, entry.body)
     for (const { key } of clears) keys.add(key)
     for (const { key } of writes) keys.add(key)
   }

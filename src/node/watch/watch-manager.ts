@@ -8,7 +8,7 @@ import { isBusy, SkeinError } from '../../base/errors.ts'
 import { limits } from '../../base/limits.ts'
 import { appended, none } from '../../base/collections/short-lists.ts'
 import { timeToMs } from '../../crdt/hybrid-clock.ts'
-import { decodeDelta, type Delta } from '../../crdt/delta.ts'
+import { decodeStoredDelta, type Delta } from '../../crdt/delta.ts'
 import { nodeOf, type Dot, type OriginId } from '../../crdt/version-vector.ts'
 import { notesTypeId, type CrdtType } from '../../crdt/crdt-type-interface.ts'
 import { reportedRivals } from '../../crdt/field-notes.ts'
@@ -172,7 +172,7 @@ export class Watchers implements NodeHooks {
         const { origin, seq, localSeq, body } = logged
         const own = nodeOf(origin) === nodeOf(this.#node.replica.origin)
         if (!(own && watcher.remote) && mayMatch(body)) {
-          const delta = decodeDelta(origin, seq, body)
+          const delta = decodeStoredDelta(origin, seq, body)
           yield* this.#changes(watcher, { space, delta, localSeq, own, gone: emptiedBy(space, delta) })
         }
         position = localSeq

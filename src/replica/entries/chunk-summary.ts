@@ -3,7 +3,13 @@
  * expired values and the effect of its deletion are known without reading the cells.
  */
 import { Reader, Writer } from '../../base/encoding/msgpack.ts'
-import type { Sibling, Siblings, SiblingWrite, TypeId } from '../../crdt/cell-model-and-merge.ts'
+import {
+  maxStoredExpiry,
+  type Sibling,
+  type Siblings,
+  type SiblingWrite,
+  type TypeId,
+} from '../../crdt/cell-model-and-merge.ts'
 import { SiblingSummary } from '../../crdt/sibling-summary.ts'
 import type { CellPage, NameTables, StoredSibling } from '../rows/cell-page.ts'
 import { addDigest, digestSibling, type Sum } from '../merkle-tree.ts'
@@ -120,7 +126,7 @@ export class ChunkSummary {
     const summary = new ChunkSummary()
     const reader = new Reader(bytes)
     summary.sizeBytes = reader.uint()
-    summary.expiryMs = reader.uint() || Infinity
+    summary.expiryMs = reader.uint(maxStoredExpiry) || Infinity
     for (let at = 0; at < summary.sum.length; at++) summary.sum[at] = reader.word()
     while (!reader.done) {
       const ofType = summary.#ensureType(reader.uint())

@@ -8,7 +8,7 @@
  *
  * See docs/internals/decisions/node.md#purging.
  */
-import { decodeDelta, encodeDelta, type Delta } from '../../crdt/delta.ts'
+import { decodeStoredDelta, encodeDelta, type Delta } from '../../crdt/delta.ts'
 import { covers, type Dot, type ReadonlyVector } from '../../crdt/version-vector.ts'
 import { typeOf } from '../../crdt/types/all-types.ts'
 import { journalKey, versionsKey } from '../../crdt/types/text/text-sidecars.ts'
@@ -126,7 +126,7 @@ export function* visitLog(
     let readBytes = 0
     for (let seq = next(1); seq <= Math.min(log.seq, upTo.get(log.origin) ?? 0); seq = next(seq + 1)) {
       const row = log.entryOrRemainder(seq)
-      if (row !== undefined) visit(decodeDelta(log.origin, seq, row.body), row, log)
+      if (row !== undefined) visit(decodeStoredDelta(log.origin, seq, row.body), row, log)
       readBytes += deltaWeight + (row === undefined ? 0 : sizeOfRow(row))
       if (readBytes > stepBytes) {
         yield

@@ -24,7 +24,7 @@ import { limits } from '../../base/limits.ts'
 import { cellKey } from '../../crdt/change-set.ts'
 import { hasDot, hasExpired, rootPath, type Sibling, type Siblings } from '../../crdt/cell-model-and-merge.ts'
 import { notesTypeId } from '../../crdt/crdt-type-interface.ts'
-import { bytesToWrite, decodeDelta, type Delta } from '../../crdt/delta.ts'
+import { bytesToWrite, decodeStoredDelta, type Delta } from '../../crdt/delta.ts'
 import { maxNoteUpdates } from '../../crdt/entry-notes.ts'
 import { covers, type Dot, type OriginId, type ReadonlyVector, type Vector } from '../../crdt/version-vector.ts'
 import { winningSibling, typeOf } from '../../crdt/types/all-types.ts'
@@ -207,7 +207,7 @@ function deltasBeyond(space: Space, isBeyond: IsLost, heads: readonly ChainHead[
     for (let seq = log.seq; seq >= first && isBeyond({ origin: log.origin, seq }); seq--) {
       const entry = log.entry(seq)
       if (entry === undefined) break
-      const delta = decodeDelta(log.origin, seq, entry.body)
+      const delta = decodeStoredDelta(log.origin, seq, entry.body)
       own.push({ delta, ...entry, seen: new Map(seen) })
       for (const dot of delta.context) seen.delete(dot.origin)
     }

@@ -4,7 +4,7 @@ import type { RowRange, RowSink } from '../../base/row-interfaces.ts'
 import type { Sibling } from '../../crdt/cell-model-and-merge.ts'
 import { originToBytes, type Dot } from '../../crdt/version-vector.ts'
 import { decodeOrigin } from '../rows/intern-table.ts'
-import { KeyWriter, orderedAt, spaceNumberOf, table } from '../rows/row-keys.ts'
+import { KeyWriter, orderedAt, spaceNumberOf, spaceRange, table } from '../rows/row-keys.ts'
 
 export interface Expiring {
   readonly key: string
@@ -44,6 +44,11 @@ export class Expiries {
   /** Returns the range of the rows whose time has come, or undefined if there are none. */
   dueRange(nowMs: number): RowRange | undefined {
     return this.floorMs > nowMs ? undefined : { gte: this.firstKey, lt: this.#keyAt(Math.floor(nowMs) + 1) }
+  }
+
+  /** The range of the rows whose time peers cannot decode. See `maxStoredExpiry`. */
+  get undecodableRange(): RowRange {
+    return { ...spaceRange(table.expiry, this.#space), gte: this.#keyAt(Number.MAX_SAFE_INTEGER + 1) }
   }
 
   #keyAt(atMs: number): Uint8Array {

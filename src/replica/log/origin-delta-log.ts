@@ -17,7 +17,7 @@ import { hash128, lanes } from '../../base/encoding/murmur-hash.ts'
 import { Reader, Writer } from '../../base/encoding/msgpack.ts'
 import type { RowSink } from '../../base/row-interfaces.ts'
 import {
-  decodeDelta,
+  decodeStoredDelta,
   encodeDelta,
   chainHashBytes,
   chainHashOf,
@@ -279,7 +279,7 @@ export class OriginLog implements Dot {
     const row = this.#row(1)
     const [segment] = this.#segments
     if (row === undefined || row.isPurged || segment === undefined) return 0
-    const delta = decodeDelta(this.origin, 1, row.body)
+    const delta = decodeStoredDelta(this.origin, 1, row.body)
     const context = delta.context.filter(({ origin, seq }) => this.context.anchored(origin) !== seq)
     // Do not strip a delta that clears an entry. A stripped delta is stored in the same format as a purged delta, and
     // in that format a clear means that the entry was purged.

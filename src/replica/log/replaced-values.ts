@@ -14,7 +14,14 @@ import { binaryString } from '../../base/encoding/bytes.ts'
 import { Reader, Writer } from '../../base/encoding/msgpack.ts'
 import { limits } from '../../base/limits.ts'
 import { isReservedKey } from '../../base/reserved-keys.ts'
-import { hasDot, hasExpired, type Path, type Sibling, type TypeId } from '../../crdt/cell-model-and-merge.ts'
+import {
+  hasDot,
+  hasExpired,
+  maxStoredExpiry,
+  type Path,
+  type Sibling,
+  type TypeId,
+} from '../../crdt/cell-model-and-merge.ts'
 import type { CellWrite, ClearEntry, Delta } from '../../crdt/delta.ts'
 import { timeToMs } from '../../crdt/hybrid-clock.ts'
 import { budget } from '../../crdt/types/budget/budget.ts'
@@ -178,7 +185,7 @@ export function decodeReplaced({ origins, agents }: Names, delta: Delta, bytes: 
       seq: reader.uint(),
       time: delta.time - reader.number(),
       agent: agents.nameOf(reader.uint()),
-      expires: reader.uint(),
+      expires: reader.uint(maxStoredExpiry),
       value: reader.raw(),
       type: write?.type ?? reader.uint(),
       path: write?.path ?? binaryString(reader.raw()),

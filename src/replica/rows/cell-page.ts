@@ -16,7 +16,14 @@ import type { Value } from '../../base/encoding/value.ts'
 import { SkeinError } from '../../base/errors.ts'
 import { appended, none } from '../../base/collections/short-lists.ts'
 import { cellKey } from '../../crdt/change-set.ts'
-import { hasExpired, type Path, type Sibling, type Stamp, type TypeId } from '../../crdt/cell-model-and-merge.ts'
+import {
+  hasExpired,
+  maxStoredExpiry,
+  type Path,
+  type Sibling,
+  type Stamp,
+  type TypeId,
+} from '../../crdt/cell-model-and-merge.ts'
 import type { EncodedSibling } from '../../crdt/encoded-sibling.ts'
 import type { OriginId } from '../../crdt/version-vector.ts'
 import type { InternTable } from './intern-table.ts'
@@ -46,7 +53,7 @@ export class StoredSibling implements Sibling {
     this.seq = reader.uint()
     this.time = reader.uint()
     this.agent = agents.nameOf(reader.uint())
-    this.expires = isExpiring ? reader.uint() : 0
+    this.expires = isExpiring ? reader.uint(maxStoredExpiry) : 0
     this.#bytes = reader.bytes
     this.#from = reader.at
     this.#to = reader.at = skipValue(reader.bytes, reader.at)
@@ -241,7 +248,7 @@ export class CellPage {
       at = cellEnd(bytes, at)
       if (siblingCount >= 0) continue
       for (let sibling = siblingsAt; sibling < at; sibling = skipValue(bytes, skipStamp(bytes, sibling, true))) {
-        const expires = new Reader(bytes, skipStamp(bytes, sibling, false)).uint()
+        const expires = new Reader(bytes, skipStamp(bytes, sibling, false)).uint(maxStoredExpiry)
         if (expires !== 0) first = Math.min(first, expires)
       }
     }
@@ -259,7 +266,7 @@ export class CellPage {
       if (isOfType && siblingCount >= 0) return Infinity
       for (let sibling = isOfType ? siblingsAt : end; sibling < end; sibling = skipValue(bytes, reader.at)) {
         reader.at = skipStamp(bytes, sibling, false)
-        last = Math.max(last, reader.uint() || Infinity)
+        last = Math.max(last, reader.uint(maxStoredExpiry) || Infinity)
       }
       reader.at = end
     }
@@ -393,7 +400,7 @@ export class CellPage {
         const seq = reader.uint()
         const time = reader.uint()
         const agent = agents.nameOf(reader.uint())
-        const expires = count < 0 ? reader.uint() : 0
+        const expires = count < 0 ? reader.uint(maxStoredExpiry) : 0
         const valueFrom = reader.at
         const valueTo = (reader.at = skipValue(bytes, valueFrom))
         visit({ key, type, origin, seq, time, agent, expires, bytes, pathFrom, pathTo, valueFrom, valueTo })
