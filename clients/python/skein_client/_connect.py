@@ -26,9 +26,9 @@ def connect(
     several that responds. The client moves to the next when its node fails, or does not hold a space.
 
     Without `node`, it uses SKEIN_NODE or else the node that the `skein` command uses here, with SKEIN_TOKEN and
-    SKEIN_AGENT. A `node` that is in SKEIN_NODE, or is this user's own, gets SKEIN_TOKEN too. Without a token, a node of
-    this user is reached through its socket, and `agent` names the writer. By default that is a random name, so that two
-    clients are two agents.
+    SKEIN_AGENT. A `node` that is in SKEIN_NODE, is this user's own or is a socket gets SKEIN_TOKEN too. An empty token
+    is an error. Without a token, a node of this user is reached through its socket, and `agent` names the writer. By
+    default that is a random name, so that two clients are two agents.
 
     `connect` and each later call wait up to `timeout_ms` for a node that can answer. With 0, `connect` returns
     immediately, and calls wait for the default time.

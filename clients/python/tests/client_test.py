@@ -220,6 +220,19 @@ class Handles(WithSpace):
         self.assertEqual([target.socket_path for target, _ in resolved], [None, None, None])
         self.assertEqual([token for _, token in resolved], ["secret", "secret", None])
 
+    def test_a_socket_gets_the_token_of_the_environment(self):
+        with patch.dict(os.environ, SKEIN_TOKEN="secret\n"):
+            self.assertEqual(asyncio.run(Node("unix:/node.sock", None).resolve())[1], "secret")
+
+    def test_an_empty_token_is_an_error(self):
+        for empty in ("", " \n"):
+            self.assertRaisesRegex(InvalidArgumentError, "token is empty", connect, token=empty)
+            with patch.dict(os.environ, SKEIN_TOKEN=empty):
+                for node in (None, os.environ["SKEIN_NODE"], "unix:/node.sock"):
+                    self.assertRaisesRegex(InvalidArgumentError, "token is empty", connect, node)
+        for source in (lambda: "", lambda: None):
+            self.assertRaisesRegex(InvalidArgumentError, "token is empty", connect, token=source)
+
     def test_the_error_of_a_common_mistake_says_what_to_do(self):
         space = self.direct
         self.assertRaisesRegex(InvalidArgumentError, "isoformat", space.register("k").set, datetime.now())

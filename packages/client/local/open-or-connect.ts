@@ -19,7 +19,7 @@ export type OpenOrConnectOptions = Omit<NodeToStart, 'observer'> &
 
 /**
  * Connects to the node of a directory. If none is running, starts one, which exits some minutes after its last client
- * disconnects.
+ * disconnects. Like `connect`, it acts under `SKEIN_TOKEN` if that is set.
  */
 export async function openOrConnect(options: OpenOrConnectOptions): Promise<SkeinClient> {
   const { timeoutMs, signal, onEvent, ...nodeOptions } = options ?? {}
@@ -56,12 +56,14 @@ type ConnectionOptions = { readonly [Name in keyof ConnectOptions]?: ConnectOpti
  * Returns a client that restarts the node whenever it has exited. If the initial start fails, this rejects immediately with the cause.
  */
 export async function shareNode(node: NodeToStart, options: ConnectionOptions = {}): Promise<SkeinClient> {
-  const path = socketPath(node.dir) ?? ''
-  const [{ begin, randomAgent }, { dialFromNode }] = await Promise.all([
+  const path = socketPath(node.dir)
+  const [{ addressResolver, begin, randomAgent }, { dialFromNode }] = await Promise.all([
     import('../client.ts'),
     import('../connect-from-node.ts'),
   ])
-  const { signal, agent = randomAgent(), timeoutMs = startTimeoutMs } = options
+  const { token = process.env['SKEIN_TOKEN'], signal, timeoutMs = startTimeoutMs } = options
+  const agent = options.agent ?? (token === undefined ? randomAgent() : undefined)
+  const resolveSocket = addressResolver(`unix:${path}`, token)
   const failed = new AbortController()
   let hasStarted = false
   const resolveAddress = async (): Promise<StreamAddress> => {
@@ -74,7 +76,7 @@ export async function shareNode(node: NodeToStart, options: ConnectionOptions = 
       if (hasStarted) await sleep(restartBackoffMs, undefined, { ref: false })
       throw error
     }
-    return { target: { kind: 'file', path }, token: undefined }
+    return resolveSocket()
   }
   const combinedSignal = signal === undefined ? failed.signal : AbortSignal.any([signal, failed.signal])
   return begin(dialFromNode, [resolveAddress], { ...options, agent, timeoutMs, signal: combinedSignal }).catch(
