@@ -55,6 +55,7 @@ export class Rooms implements NodeHooks {
       this.#rooms.get(name) ??
       new Room({
         budget: this.#budget,
+        allowances: this.#node.machine.replica.allowances,
         subscribe: (listener) => handle.text(entry).subscribe(listener),
         acceptsWrites: () => this.#isWritable(space) && !space.isDropping && !this.#node.mayReject(space, entry),
         write: ({ agent, isPerson }, update, clientVector) =>

@@ -62,6 +62,19 @@ test.each(['an own token', 'a file token', 'a signed token'] as const)(
   },
 )
 
+test('a second token without an allowance neither refills nor lifts that of the first', async () => {
+  await using folder = await temporaryDir()
+  const tokens = new TokenStore(folder.path('tokens'))
+  await using served = await serveNode(await openNode({ memory: true }), { tokens })
+  const node = served.server.url
+  await using writer = await connect({ node, token: tokens.create({ agent: 'ada', allowanceBytes }).token })
+  const { token } = tokens.create({ agent: 'ada', grants: [{ permissions: ['read'] }] })
+  await using reader = await connect({ node, token })
+  await writer.space('s').register('a').set('x'.repeat(20_000))
+  await reader.space('s').register('a').get()
+  await expect(writer.space('s').register('b').set(1).durable).rejects.toMatchObject(exceeded)
+})
+
 test('an allowance returns evenly over an hour', () => {
   const allowances = new Allowances()
   allowances.set('ada', 3_600)
