@@ -170,6 +170,7 @@ export class McpRoute {
           if (!(error instanceof SkeinError && error.code === 'catching_up')) throw error
           // The model has no client library that would retry, so wait for the first catch-up here.
           await service.node.firstCatchUp.wait(String(error.details['space']), undefined, stop)
+          recheck()
           return execute()
         }
       },
