@@ -116,6 +116,10 @@ export class Slots {
     return () => quota.release(item)
   }
 
+  takenBy(caller: string): number {
+    return this.#quota.sizeOf(caller)
+  }
+
   /** Returns the number of slots that each caller holds. */
   taken(): Iterable<readonly [caller: string, count: number]> {
     return this.#quota.sizes()

@@ -159,7 +159,7 @@ export const metricTable = {
   ),
   http_resources_in_use: gauge(
     ['resource', 'caller', 'agent'],
-    'Shared resources in use by each caller: `connections`, `streams`, `watches` on streams, `documents` that editors have open, and `responses` cached for idempotency keys (a large response counts as several).',
+    'Shared resources in use by each caller: `connections`, `streams`, `watches` on streams, `documents` that editors have open, `request_bytes` of large requests that are still arriving, and `responses` cached for idempotency keys (a large response counts as several).',
   ),
   http_rejections_total: counter(
     ['stage', 'code'],

@@ -11,8 +11,10 @@ import { limits } from '../../base/limits.ts'
 import { openNodeWithPlugins } from '../../../test/support/node-with-plugins.ts'
 import { serveNode } from '../../../test/support/service/http/server.test-kit.ts'
 import { readBody } from './bodies.ts'
+import { UnfinishedRequests, type RequestSource } from './unfinished-requests.ts'
 
 const openRequest = (): IncomingMessage => Object.assign(new EventEmitter(), { headers: {} }) as IncomingMessage
+const track = (source: RequestSource) => new UnfinishedRequests().track('ada', source)
 
 test('a body in chunks of one byte takes about as much memory as its size', async () => {
   setFlagsFromString('--expose-gc')
@@ -23,7 +25,7 @@ test('a body in chunks of one byte takes about as much memory as its size', asyn
   }
   const sent = Buffer.alloc(100_000, 'abcdefg')
   const request = openRequest()
-  const body = readBody(request, limits.requestBytes)
+  const body = readBody(request, limits.requestBytes, track)
   const before = liveBytes()
   for (const byte of sent) request.emit('data', Buffer.of(byte))
   expect(liveBytes() - before).toBeLessThan(20 * sent.length)
@@ -33,7 +35,7 @@ test('a body in chunks of one byte takes about as much memory as its size', asyn
 
 test('a body of unknown length is rejected at its first byte over the limit, and the rest is ignored', async () => {
   const request = openRequest()
-  const body = readBody(request, 10)
+  const body = readBody(request, 10, track)
   request.emit('data', Buffer.alloc(10))
   expect(request.listenerCount('data')).toBe(1)
   request.emit('data', Buffer.alloc(1))

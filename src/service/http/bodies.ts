@@ -6,6 +6,7 @@ import { pipeline } from 'node:stream/promises'
 import { gunzipSync } from 'node:zlib'
 import { parseUntrustedJson } from '../../base/encoding/json.ts'
 import { SkeinError } from '../../base/errors.ts'
+import type { RequestSource, UnfinishedRequest } from './unfinished-requests.ts'
 
 /** Returns whether the request has a body to read, which may be empty. Throws if the body is not JSON. */
 export function hasJsonBody({ method, headers }: IncomingMessage): boolean {
@@ -18,8 +19,15 @@ export function hasJsonBody({ method, headers }: IncomingMessage): boolean {
   return hasBody
 }
 
-/** Rejects as soon as the body is known to be too large. The caller must then close the connection. */
-export function readBody(request: IncomingMessage, maxBytes: number): Promise<Buffer> {
+/**
+ * Rejects as soon as the body is known to be too large, or is evicted by the limit to which `track` reports it. The caller
+ * must then close the connection.
+ */
+export function readBody(
+  request: IncomingMessage,
+  maxBytes: number,
+  track: (source: RequestSource) => UnfinishedRequest,
+): Promise<Buffer> {
   return new Promise((resolve, reject) => {
     const rejectSize = (): void => reject(new SkeinError('too_large', `the body exceeds ${maxBytes} bytes`))
     if (Number(request.headers['content-length']) > maxBytes) return rejectSize()
@@ -31,13 +39,23 @@ export function readBody(request: IncomingMessage, maxBytes: number): Promise<Bu
       if (end > maxBytes) return finish(rejectSize)
       if (end > body.length) body = Buffer.concat([body], Math.min(Math.max(end, 2 * size), maxBytes))
       size += chunk.copy(body, size)
+      unfinished.hold(body.length)
     }
+    const onEvicted = (): void => {
+      const message = 'this caller has too many unfinished requests'
+      finish(() => reject(new SkeinError('rate_limited', message, { retryAfterMs: 1000 })))
+    }
+    const unfinished = track({
+      setPaused: (isPaused) => void (isPaused ? request.pause() : request.resume()),
+      evict: onEvicted,
+    })
     const onEnd = (): void => finish(() => resolve(body.subarray(0, size)))
     const onError = (): void =>
       finish(() => reject(new SkeinError('invalid_argument', 'the connection closed before the body ended')))
     // The listeners would keep the body in memory for as long as the request is open.
     const finish = (settle: () => void): void => {
       request.off('data', onData).off('end', onEnd).off('error', onError)
+      unfinished.end()
       settle()
     }
     request.on('data', onData).on('end', onEnd).on('error', onError)

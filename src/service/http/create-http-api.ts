@@ -28,6 +28,7 @@ import { Sessions } from '../dedup/sessions.ts'
 import { ServerSlots } from '../fair-quota.ts'
 import { loadRegistry } from '../operations/all-operations.ts'
 import { Streams } from './websocket-streams.ts'
+import { UnfinishedRequests } from './unfinished-requests.ts'
 import { PluginSockets } from './plugin-sockets.ts'
 import type { Plugin } from '../plugin.ts'
 import type { SocketObserver } from '../websocket-endpoints.ts'
@@ -104,7 +105,7 @@ export interface RejectedRequest {
 }
 
 interface ResourceUsage {
-  /** `connections`, `streams`, `watches`, the `responses` cached for Idempotency-Keys, or a resource of a plugin. */
+  /** `connections`, `streams`, `watches`, the `request_bytes` of unfinished requests, the `responses` cached for Idempotency-Keys, or a resource of a plugin. */
   readonly resource: string
   /** The caller's id. Without tokens, the name of the agent may follow it. */
   readonly caller: string
@@ -173,13 +174,14 @@ export async function createHttp(options: HttpOptions): Promise<HttpServer> {
   }
   const graceMs = options.graceMs ?? defaultGraceMs
   const slots = new ServerSlots()
+  const unfinished = new UnfinishedRequests()
   const events = new EventStreams(timing, slots.streams, options.node)
   const onRejected = (error: unknown): void => {
     if (!(error instanceof SkeinError)) options.logger?.error(error)
     options.onRejected?.({ at: 'stream', code: problemOf(error).code })
   }
   service.writes.onRejected = onRejected
-  const streams = new Streams({ service, registry, sessions, slots, timing, onRejected })
+  const streams = new Streams({ service, registry, sessions, slots, unfinished, timing, onRejected })
   const observer: SocketObserver = {
     ...options.socketObserver,
     closed(endpoint, code, error) {
@@ -194,7 +196,7 @@ export async function createHttp(options: HttpOptions): Promise<HttpServer> {
     observer,
   })
   const connections = new Connections(slots.connections)
-  const parts = { service, registry, admission, connections, slots, events, streams, sockets }
+  const parts = { service, registry, admission, connections, slots, unfinished, events, streams, sockets }
   const { servers, enter } = createApp(parts, options, timing.stalledMs)
   const { port: main, socket: admin } = servers
   /** On Windows, the socket is a named pipe, which has no file in the file system. */
@@ -273,6 +275,7 @@ export async function createHttp(options: HttpOptions): Promise<HttpServer> {
           ['connections', slots.connections.taken()],
           ['streams', slots.streams.taken()],
           ['watches', service.watches.taken()],
+          ['request_bytes', unfinished.taken()],
           ...sockets.limits().map(([resource, limit]) => [resource, limit.taken()] as const),
           ['responses', sessions.keysByCaller()],
         ] as const

@@ -19,6 +19,7 @@ import { responseClosedSignal, type HttpCall } from './route.ts'
 import { check, object, string } from '../../base/schema.ts'
 import type { Service } from '../service.ts'
 import type { Slots } from '../fair-quota.ts'
+import type { UnfinishedRequests } from './unfinished-requests.ts'
 
 /**
  * Maximum number of messages per request. Few clients send more than one, and the protocol has since dropped batching.
@@ -37,6 +38,7 @@ export class McpRoute {
   readonly #service: Service
   readonly #registry: Registry
   readonly #streams: Slots
+  readonly #unfinished: UnfinishedRequests
   readonly #createServer: typeof mcpServer | undefined
   readonly #reads = new ReadVersions()
   /** The current connection of each `skein mcp`, by its caller and session. */
@@ -44,10 +46,17 @@ export class McpRoute {
   #handler: Promise<McpHandler> | undefined = undefined
 
   /** `createServer` overrides Skein's MCP server, for tests. */
-  constructor(service: Service, registry: Registry, streams: Slots, createServer: typeof mcpServer | undefined) {
+  constructor(
+    service: Service,
+    registry: Registry,
+    streams: Slots,
+    unfinished: UnfinishedRequests,
+    createServer: typeof mcpServer | undefined,
+  ) {
     this.#service = service
     this.#registry = registry
     this.#streams = streams
+    this.#unfinished = unfinished
     this.#createServer = createServer
   }
 
@@ -122,7 +131,7 @@ export class McpRoute {
     socket.setTimeout(0).setKeepAlive(true)
     socket.write('HTTP/1.1 101 Switching Protocols\r\nconnection: upgrade\r\nupgrade: mcp\r\n\r\n')
     const lines = serveJsonLines({
-      input: Readable.from(readFrom(socket, () => this.#service.node.scheduler.enter(caller.id))),
+      input: Readable.from(this.#readFrom(socket, caller)),
       output: socket,
       sessionId,
       isDirect: socket.remoteAddress === undefined,
@@ -139,6 +148,32 @@ export class McpRoute {
       ),
     })
     void lines.finally(() => socket.end())
+  }
+
+  /**
+   * Reads from a socket with backpressure. A chunk is yielded only when the fair scheduler lets the caller run. The next
+   * chunk is read only once the client has caught up with the responses, and its unfinished line may grow.
+   */
+  async *#readFrom(socket: Duplex, { id }: Caller): AsyncGenerator<Buffer> {
+    let resumed: PromiseWithResolvers<void> | undefined
+    const unfinished = this.#unfinished.track(id, {
+      setPaused(isPaused) {
+        resumed?.resolve()
+        resumed = isPaused ? Promise.withResolvers() : undefined
+      },
+      evict: () => socket.destroy(),
+    })
+    socket.once('close', () => unfinished.end())
+    let lineBytes = 0
+    for await (const chunk of socket.iterator({ destroyOnReturn: false }) as AsyncIterable<Buffer>) {
+      await this.#service.node.scheduler.enter(id)
+      yield chunk
+      const lineStart = chunk.lastIndexOf('\n') + 1
+      lineBytes = lineStart === 0 ? lineBytes + chunk.length : chunk.length - lineStart
+      unfinished.hold(lineBytes)
+      await resumed?.promise
+      if (socket.writableNeedDrain) await new Promise((resolve) => socket.once('drain', resolve).once('close', resolve))
+    }
   }
 
   /**
@@ -207,16 +242,4 @@ export class McpRoute {
 function onlySpaceOf({ grants = [] }: Caller): string | undefined {
   const [space, ...others] = new Set(grants.map((grant) => grant.space))
   return space === '*' || others.length > 0 ? undefined : space
-}
-
-/**
- * Reads from a socket with backpressure. A chunk is yielded only when the fair scheduler lets the caller run, and the
- * next chunk is read only once the client has caught up with the responses.
- */
-async function* readFrom(socket: Duplex, enter: () => Promise<void>): AsyncGenerator<Buffer> {
-  for await (const chunk of socket.iterator({ destroyOnReturn: false }) as AsyncIterable<Buffer>) {
-    await enter()
-    yield chunk
-    if (socket.writableNeedDrain) await new Promise((resolve) => socket.once('drain', resolve).once('close', resolve))
-  }
 }
