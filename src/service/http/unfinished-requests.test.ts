@@ -7,25 +7,26 @@ import { StreamClient } from '../../../test/support/service/http/stream.test-kit
 import { until } from '../../../test/support/service/yjs-clients.test-kit.ts'
 import { openNode } from '../../open/open.ts'
 import { TokenStore } from '../auth/tokens.ts'
+import type { Plugin } from '../plugin.ts'
 import { maxUnfinishedBytes, UnfinishedRequests } from './unfinished-requests.ts'
 
 const requestBytes = 2_000_000
 const padding = Buffer.alloc(requestBytes, ' ')
 
-async function serve() {
+async function serve(plugins: readonly Plugin[] = []) {
   await using stack = new AsyncDisposableStack()
   const tokens = new TokenStore(stack.use(await temporaryDir()).path('tokens'))
-  const served = stack.use(await serveNode(await openNode({ memory: true }), { tokens }))
+  const served = stack.use(await serveNode(await openNode({ memory: true, plugins }), { tokens }))
   const { node, server, request } = served
-  const authorization = `Bearer ${tokens.create({ agent: 'ada' }).token}`
-  const operator = {
-    authorization: `Bearer ${tokens.create({ agent: 'root', grants: [{ permissions: ['admin'] }] }).token}`,
-  }
+  const { id, token } = tokens.create({ agent: 'ada' })
+  const authorization = `Bearer ${token}`
   const owned = stack.move()
   return Object.assign(owned, {
     node,
     url: server.url,
+    request,
     authorization,
+    revoke: () => void tokens.revoke(id),
     /** Sends the head of a request as ada. */
     begin(line: string, ...headers: readonly string[]): Socket {
       const socket = connect(server.port, '127.0.0.1').on('error', () => undefined)
@@ -35,7 +36,6 @@ async function serve() {
       )
       return socket
     },
-    callAsOperator: (name: string, body: object) => request('POST', `/v1/call/${name}`, { body, headers: operator }),
     usageOf: (name: string) =>
       server.usage().reduce((sum, { resource, count }) => sum + (resource === name ? count : 0), 0),
   })
@@ -90,7 +90,8 @@ test.each(Object.entries(ways))('large requests over %s get backpressure, and al
     socket.write(padding)
   }
   await until(() => expect(it.usageOf('request_bytes')).toBeGreaterThan(12 * requestBytes))
-  const other = await it.callAsOperator('me', {})
+  // A small request of the same caller does not wait.
+  const other = await it.request('POST', '/v1/call/me', { headers: { authorization: it.authorization }, body: {} })
   expect(other.status).toBe(200)
   expect(it.usageOf('request_bytes')).toBeLessThan(maxUnfinishedBytes / 2)
 
@@ -137,24 +138,31 @@ test('a request whose body arrives after a revocation is refused', async () => {
   const body = JSON.stringify(lateWrite)
   const socket = post(it, '/v1/call/op', body.length)
   await until(() => expect(it.usageOf('connections')).toBe(1))
-  expect((await it.callAsOperator('revoke', { subject: 'ada' })).status).toBe(200)
+  it.revoke()
   socket.write(body)
   expect(String(await once(socket, 'data'))).toContain('401 Unauthorized')
   expect(it.node.space('s').has('late')).toBe(false)
 })
 
-test('a write that a stream holds back by not reading is dropped after a revocation', async () => {
-  await using it = await serve()
-  const space = it.node.space('s')
-  space.register('large').set('x'.repeat(100_000))
-  await using stream = await StreamClient.open(it.url, { headers: { authorization: it.authorization } })
-  stream.socket.pause()
-  const reads = Array.from({ length: 300 }, (_, at) => ({ id: 2 + at, do: 'get', space: 's', key: 'large' }))
-  stream.send({ id: 0, do: 'op', ...lateWrite, key: 'early' }, ...reads, { id: 1, do: 'op', ...lateWrite })
-  await until(() => expect(space.has('early')).toBe(true))
-  expect((await it.callAsOperator('revoke', { subject: 'ada' })).status).toBe(200)
-  expect(space.has('late')).toBe(false)
-  stream.socket.resume()
-  await stream.closed
-  expect(space.has('late')).toBe(false)
-})
+test.each(['HTTP', 'the stream'])(
+  'a write over %s that waited fails if its token was revoked meanwhile',
+  async (way) => {
+    const [arrived, opened] = [Promise.withResolvers<void>(), Promise.withResolvers<void>()]
+    let pause: Promise<void> | undefined = opened.promise
+    const gate = (): Promise<void> | undefined => {
+      arrived.resolve()
+      return pause
+    }
+    await using it = await serve([{ name: 'gate', loadServiceHooks: async () => ({ gateWrites: () => gate }) }])
+    const headers = { authorization: it.authorization }
+    await using stream = await StreamClient.open(it.url, { headers })
+    if (way !== 'HTTP') stream.send({ id: 1, do: 'op', ...lateWrite })
+    const ended = way === 'HTTP' ? it.request('POST', '/v1/call/op', { headers, body: lateWrite }) : stream.closed
+    await arrived.promise
+    it.revoke()
+    pause = undefined
+    opened.resolve()
+    expect(await ended).toMatchObject(way === 'HTTP' ? { status: 401 } : { reason: 'unauthenticated' })
+    expect(it.node.space('s').has('late')).toBe(false)
+  },
+)
