@@ -86,10 +86,12 @@ export function* purgeLog(space: Space, purge: Purge): Generator<number, void, v
   const isPurged = selectorOf(purge)
   const isErased = (key: string, dot: Dot): boolean => isPurged(key) && covers(purge.upTo, dot)
   let changed = 0
-  // A deletion, or a write that the purge had not seen, stays intact, but loses the purged values that it replaced.
+  // A deletion without a reason, or a write that the purge had not seen, stays intact, but loses the purged values that
+  // it replaced.
   const visit = (delta: Delta, row: LogRow, log: OriginLog): void => {
     if (delta.seq > log.storedSeq || ![...delta.writes, ...delta.clears].some(({ key }) => isPurged(key))) return
-    const isRedacted = delta.writes.some(({ key }) => isErased(key, delta))
+    const quoting = delta.reason === undefined ? delta.writes : [...delta.writes, ...delta.clears]
+    const isRedacted = quoting.some(({ key }) => isErased(key, delta))
     const replaced = decodeReplaced(space, delta, row.replaced)
     const erased = replaced.values.filter((old) => isErased(old.key, old))
     if (!isRedacted && erased.length === 0) return
