@@ -139,7 +139,7 @@ export type { DropOptions } from './node/fleet/membership/held-spaces.ts'
 export type { AgentUndoOptions } from './undo/driver/undo-hooks.ts'
 export type { UndoReport } from './undo/report.ts'
 export type { PurgeSelection } from './replica/erasure/purge-selection.ts'
-export type { PurgeOptions, PurgeReport, PurgeResult } from './node/fleet/purges/purges.ts'
+export type { PurgeOptions, PurgeOutcome, PurgeReport, PurgeResult } from './node/fleet/purges/purges.ts'
 
 // Presence
 export type {

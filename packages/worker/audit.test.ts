@@ -1,5 +1,6 @@
 /** Audit of external resources: desired state, drift, repairs, effects and decisions, in the same log as conflicts. */
 import { expect, test } from 'vitest'
+import { digestOf } from '../../src/base/encoding/value-digest.ts'
 import { openNode } from '../../src/open/open.ts'
 import { RejectedError, createWorker, type ObservedResource, type ResourceAdapter } from './index.ts'
 
@@ -76,17 +77,17 @@ test('[AU1] the audit records the receipts, rejections and unknown outcomes of e
   await space.as({ agent: 'ada' }).tasks.decide('pay/refused', 'drop', 'the card is gone')
   const lines = await Array.fromAsync(node.conflicts.audit({ space: 'shop' }))
   expect(lines.filter(({ what }) => what === 'effect')).toMatchObject([
-    { id: 'pay/1', agent: 'agent-7', details: { end: 'done', receipt: 're_1', inDoubtIds: [] } },
-    { id: 'pay/refused', reason: 'no such card', details: { end: 'failed', inDoubtIds: [] } },
-    { id: 'pay/lost', reason: 'timeout', details: { end: 'unknown', inDoubtIds: [expect.any(String)] } },
+    { id: 'pay/1', agent: 'agent-7', details: { end: 'done', receiptDigest: digestOf('re_1'), inDoubtIds: [] } },
+    { id: 'pay/refused', details: { end: 'failed', inDoubtIds: [] } },
+    { id: 'pay/lost', details: { end: 'unknown', inDoubtIds: [expect.any(String)] } },
   ])
   expect(lines.filter(({ what }) => what === 'closed')).toMatchObject([
-    { agent: 'ada', reason: 'it is in their book', details: { value: 'done re_2', task: 'pay/lost' } },
-    { agent: 'ada', reason: 'the card is gone', details: { value: 'drop', task: 'pay/refused' } },
+    { agent: 'ada', details: { value: 'done', task: 'pay/lost' } },
+    { agent: 'ada', details: { value: 'drop', task: 'pay/refused' } },
   ])
   expect(JSON.stringify(lines)).not.toContain('"decided"')
   await space.tasks.add('later/1', { input: null })
   await space.tasks.decide('later/1', 'drop', 'not needed')
   const last = (await Array.fromAsync(node.conflicts.audit({ space: 'shop' }))).at(-1)
-  expect(last).toMatchObject({ what: 'decided', id: 'later/1', reason: 'not needed', details: { choice: 'drop' } })
+  expect(last).toMatchObject({ what: 'decided', id: 'later/1', agent: 'agent-7', details: { choice: 'drop' } })
 })

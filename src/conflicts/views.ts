@@ -1,6 +1,6 @@
 /** Renders audit lines as sentences, for the console and the command line. */
 import { durationText, valueText } from '../base/text/format.ts'
-import { isObject } from '../base/encoding/value.ts'
+import { isObject, type Fields } from '../base/encoding/value.ts'
 import type { AuditLine } from '../replica/audit-log.ts'
 import type { Choice } from './record/choice.ts'
 import { choiceText } from './format.ts'
@@ -17,7 +17,7 @@ export function auditText({ what, details, at }: Pick<AuditLine, 'what' | 'detai
     case 'ended':
       return `saw the conflict on ${about} end without a decision`
     case 'closed':
-      return `decided on ${about}: ${choiceText(fields as unknown as Choice)}`
+      return `decided on ${about}: ${auditedChoiceText(fields)}`
     case 'acknowledged':
       return `acknowledged the conflict on ${about}`
     case 'assigned':
@@ -29,14 +29,14 @@ export function auditText({ what, details, at }: Pick<AuditLine, 'what' | 'detai
     case 'proposed': {
       const { confidence } = fields
       const confidenceText = typeof confidence === 'number' ? `, confidence ${Math.round(100 * confidence)} %` : ''
-      return `proposed for ${about}: ${choiceText(fields as unknown as Choice)}${confidenceText}`
+      return `proposed for ${about}: ${auditedChoiceText(fields)}${confidenceText}`
     }
     case 'notified':
       return `sent a notification about ${about}`
     case 'compensated':
       return `ran a compensation for ${about}${fields['result'] === undefined ? '' : `: ${valueText(fields['result'])}`}`
     case 'missing':
-      return `found no node with ${valueText(fields['result'])} for ${about}`
+      return `found no node with ${valueText(fields['result'] ?? 'the resolver or action')} for ${about}`
     case 'wanted':
       return `set the desired state of ${about}: ${valueText(details)}`
     case 'unwanted':
@@ -51,7 +51,7 @@ export function auditText({ what, details, at }: Pick<AuditLine, 'what' | 'detai
     case 'effect':
       return `performed an effect for ${about}: ${[fields['end'], fields['receipt']].filter(Boolean).map(valueText).join(', ')}`
     case 'decided':
-      return `decided on ${about}: ${valueText(fields['choice'])}`
+      return `decided on ${about}: ${valueText(fields['choice'] ?? 'an answer')}`
     case 'space-deleted': {
       const { node, reportedBy } = fields
       const origin = typeof node === 'string' ? ` on node ${node}` : ''
@@ -73,4 +73,15 @@ export function auditText({ what, details, at }: Pick<AuditLine, 'what' | 'detai
     default:
       return `${what}: ${about}`
   }
+}
+
+const abridgedChoiceTexts: Partial<Record<Choice['kind'], string>> = {
+  pick: 'keep selected passages',
+  write: 'write a value',
+}
+
+/** Lines that Skein 0.9 wrote have the whole choice. */
+function auditedChoiceText(details: Fields): string {
+  const choice = details as unknown as Choice
+  return details['isAbridged'] === true ? (abridgedChoiceTexts[choice.kind] ?? choice.kind) : choiceText(choice)
 }

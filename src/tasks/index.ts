@@ -12,7 +12,7 @@ export {
 } from './drift/drift-types.ts'
 export { repairApprovalPrompt } from './drift/repair-approval.ts'
 export { decodeRepair, type Repair } from './drift/repair-task.ts'
-export { desiredStatePrefix, recordedStatePrefix } from './drift/resource-keys.ts'
+export { choiceSuffix, desiredStatePrefix, recordedStatePrefix } from './drift/resource-keys.ts'
 export {
   cellContent,
   decodeDesiredState,

@@ -108,6 +108,12 @@ test("an effect's receipts are reconciled with the provider's records to the cen
     out: 're_1\t4901 cents at the provider, but 4900 in Skein\nre_4\t700 cents at the provider, but not recorded in Skein\nre_3\trecorded in Skein, but not at the provider\n',
   })
 
+  // Without its task, an effect is known by the digest of its receipt in the audit log.
+  await client.space('cloud').purge({ keys: ['.skein/task/refund/re_2', '.skein/task/refund/re_3'] })
+  expect((await compare()).out).toMatch(
+    /^re_1\t.*\nre_4\t.*\nthat of refund\/re_3\trecorded in Skein, but not at the provider\n$/,
+  )
+
   await using stripe = await fakeStripe()
   const refunds = [
     { id: 're_1', amount: 4900 },

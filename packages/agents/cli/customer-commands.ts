@@ -4,6 +4,7 @@
  */
 import { readFile } from 'node:fs/promises'
 import { asFields, countText } from '@skein/core/base'
+import { digestOf } from '@skein/core/codecs'
 import { systemTaskPrefix } from '@skein/core/primitives'
 import type { ResponseOf } from '@skein/core/plugin'
 import { isSubscriptionPaying, moneyText, refundManually, refundSecondPayment } from '../customer-payments.ts'
@@ -94,16 +95,21 @@ interface CompletedEffect {
 }
 
 /**
- * Lists the completed effects by task id. Effects older than a month survive only in the audit log, which records their
- * receipts but not their amounts.
+ * Lists the completed effects by task id. Effects older than a month survive only in the audit log, which records the
+ * digests of their receipts, and no amounts. Their receipts are recognized among `known`, or else named after the task.
  */
-async function listEffects(call: Call, name: string): Promise<Map<string, CompletedEffect>> {
+async function listEffects(call: Call, name: string, known: Iterable<string>): Promise<Map<string, CompletedEffect>> {
+  const byDigest = new Map(Array.from(known, (receipt) => [digestOf(receipt), receipt]))
   const space = agentSpace(call)
   const effects = new Map<string, CompletedEffect>()
   for await (const lines of auditPagesAfter(call, 0, space)) {
     for (const { what, id, details } of lines) {
-      const { receipt } = asFields(details)
-      if (what === 'effect' && id.startsWith(`${name}/`) && typeof receipt === 'string') effects.set(id, { receipt })
+      if (what !== 'effect' || !id.startsWith(`${name}/`)) continue
+      const { receipt, receiptDigest } = asFields(details)
+      // Skein 0.9 recorded the receipt itself.
+      if (typeof receipt === 'string') effects.set(id, { receipt })
+      if (typeof receiptDigest === 'string')
+        effects.set(id, { receipt: byDigest.get(receiptDigest) ?? `that of ${id}` })
     }
   }
   for await (const { id, receipt, result } of listTasks(call, name)) {
@@ -133,7 +139,7 @@ async function compareCustomers(call: Call): Promise<CommandResult> {
   const stripe = await openStripe(call)
   const { customers: listed } = await call.client().call('customers', { space: agentSpace(call) })
   const bySubscription = new Map(listed.map((row) => [row.subscription ?? row.agent, row]))
-  const emails = await listEffects(call, `${systemTaskPrefix}letter`)
+  const emails = await listEffects(call, `${systemTaskPrefix}letter`, ['refused'])
   const promised = new Set<string>()
   for (const name of ['question', 'twice'])
     for await (const { id, decision } of listTasks(call, systemTaskPrefix + name))
@@ -239,7 +245,8 @@ const reconcile: Command = {
       if (from !== 'stripe') throw new UsageError('customers can only be reconciled --with stripe')
       return compareCustomers(call)
     }
-    const [theirs, effects] = [await loadStatement(call, from), await listEffects(call, name)]
+    const theirs = await loadStatement(call, from)
+    const effects = await listEffects(call, name, theirs.keys())
     const ours = new Map(Array.from(effects.values(), ({ receipt, amount }) => [receipt, amount]))
     const differences = [...new Set([...theirs.keys(), ...ours.keys()])].flatMap((receipt) => {
       const [cents, recordedCents] = [theirs.get(receipt), ours.get(receipt)]

@@ -16,3 +16,14 @@ test('[PU8] a purge that leaves a budget under its prefix fails, and only the bu
   expect(err).toContain('not purged: 1 budget')
   expect(it.node.status().spaces).toMatchObject([{ name: 'shop', entries: 1 }])
 })
+
+test('[PU11] a purge of desired state says that the audit log keeps it, and no other purge does', async () => {
+  await using it = await serveNode(await openNodeWithPlugins({ memory: true }))
+  for (const key of ['want/role/x', 'wants']) await it.node.space('shop').record(key).set({ env: 'secret' })
+  const purge = (...words: readonly string[]) =>
+    skein(['purge', 'shop', ...words], { environment: { SKEIN_NODE: it.server.url } })
+  const note = 'the audit log of each node keeps desired state'
+  expect((await purge('wants')).err).not.toContain(note)
+  expect((await purge('--prefix', 'wa', '--dry-run')).err).toContain(note)
+  expect(await purge('want/role/x')).toMatchObject({ code: 0, err: expect.stringContaining(note) as string })
+})

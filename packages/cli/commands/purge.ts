@@ -28,12 +28,18 @@ function sparedNote(budgets: number | undefined): string {
   return `not purged: ${countText(budgets, 'budget')} under the prefix. A budget is erased only with its space`
 }
 
-function dryRunResult({ matched, keys, sparedBudgets }: ResponseOf<'purgeAll'>): CommandResult {
+function auditNote(isKeptInAudit: boolean | undefined): string {
+  if (isKeptInAudit !== true) return ''
+  return 'not purged: the audit log of each node keeps desired state, drift and repairs, with their fields'
+}
+
+function dryRunResult({ matched, keys, sparedBudgets, isKeptInAudit }: ResponseOf<'purgeAll'>): CommandResult {
   const unlisted = matched > keys.length ? `, of which ${keys.length} are listed` : ''
+  const summary = `dry run: would purge ${countText(matched, 'entry', 'entries')}${unlisted}`
   return {
-    data: { matched, keys, sparedBudgets },
+    data: { matched, keys, sparedBudgets, isKeptInAudit },
     text: { columns: ['key'], rows: keys.map((key) => [key]), none: 'no keys' },
-    note: `dry run: would purge ${countText(matched, 'entry', 'entries')}${unlisted}\n${sparedNote(sparedBudgets)}`.trimEnd(),
+    note: [summary, sparedNote(sparedBudgets), auditNote(isKeptInAudit)].filter(Boolean).join('\n'),
     ok: matched > 0,
   }
 }
@@ -42,7 +48,7 @@ export const purgeCommand: Command = {
   name: 'purge',
   summary: 'erase an entry, or all under a prefix, from all nodes, with the history',
   description:
-    'Deletes the entries, and makes every node remove their values from history and files. That includes entries that are already deleted. Fails if nothing matches. Waits for the other nodes, and exits with 1 while a member has not finished, or if a budget, which cannot be deleted, remains under a prefix. A purge does not affect backups, exports, applications that have read the value, unreachable nodes until they return, or writes that this node has not seen. Rotate the secret as well.',
+    'Deletes the entries, and makes every node remove their values from history and files. That includes entries that are already deleted. Fails if nothing matches. Waits for the other nodes, and exits with 1 while a member has not finished, or if a budget, which cannot be deleted, remains under a prefix. A purge does not affect backups, exports, desired state in the audit log, applications that have read the value, unreachable nodes until they return, or writes that this node has not seen. Rotate the secret as well.',
   args: [{ name: 'SPACE' }, { name: 'KEY', optional: true }],
   options: {
     prefix: {
@@ -73,6 +79,7 @@ export const purgeCommand: Command = {
     let report: Report
     let matched: number | undefined
     let sparedBudgets: number | undefined
+    let isKeptInAudit: boolean | undefined
     if (call.has('status')) report = await client.call('purgedAll', selection)
     else {
       const dryRun = call.has('dry-run')
@@ -82,6 +89,7 @@ export const purgeCommand: Command = {
       report = result
       matched = result.matched
       sparedBudgets = result.sparedBudgets
+      isKeptInAudit = result.isKeptInAudit
       const untilMs = performance.now() + timeoutMs
       while (report.waiting.length > 0 && performance.now() < untilMs && !call.stop.aborted) {
         call.screen.progress(`waiting for ${report.waiting.join(', ')}`)
@@ -107,9 +115,9 @@ export const purgeCommand: Command = {
     const absent =
       unreachable.length === 0 ? '' : `unreachable, and purged only when they return: ${unreachable.join(', ')}`
     return {
-      data: { matched, sparedBudgets, done, waiting },
+      data: { matched, sparedBudgets, isKeptInAudit, done, waiting },
       text,
-      note: [sparedNote(sparedBudgets), late, absent].filter(Boolean).join('\n'),
+      note: [sparedNote(sparedBudgets), auditNote(isKeptInAudit), late, absent].filter(Boolean).join('\n'),
       ok: done.length > 0 && late === '' && absent === '' && sparedBudgets === undefined,
     }
   },

@@ -122,8 +122,8 @@ async function play(stage: DemoStage, fleet: DemoFleet): Promise<ConflictDemoRes
 
   await stage.scene('The audit log at lima, a hash chain (`skein log --audit`):')
   const audit = await Array.fromAsync(lima.conflicts.audit({ id }))
-  for (const { number, what, agent, hash, reason } of audit) {
-    const row = `${String(number).padStart(3)}  ${what.padEnd(9)} ${agent}${reason === undefined ? '' : `: ${reason}`}`
+  for (const { number, what, agent, hash } of audit) {
+    const row = `${String(number).padStart(3)}  ${what.padEnd(9)} ${agent}`
     await stage.line(`${row.padEnd(56)} ${hash.slice(0, 12)}`)
   }
   const { isIntact, lines } = await lima.conflicts.verifyAudit()

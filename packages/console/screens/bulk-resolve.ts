@@ -271,7 +271,7 @@ function DecideTasks({ shown, first, conflicts }: DecideProps): VNode {
           <h2>Decide all selected</h2>
           <${RadioOptions} legend="Decision" data=${options} chosen=${key} choose=${setKey} />
           ${option && html`<${Consequences} title=${`Consequences, for ${count(targets.length, 'conflict')}`} data=${option.effects} />`}
-          <${TextField} id="reason" label="Reason for all, for the audit log" value=${reason} set=${setReason} />
+          <${TextField} id="reason" label="Reason for all" value=${reason} set=${setReason} />
           <div class="actions">
             <button class="btn main" type="button" disabled=${!canSend} onClick=${send}>
               <span>Decide ${targets.length}</span> <kbd>ctrl ↵</kbd>

@@ -231,7 +231,7 @@ export function Decide({ conflict, next, hasNext }: Props): VNode {
     ${option?.result && conflict.passages === undefined && html`<div class="outcome" role="group" aria-label="Result"><${EntryPreviews} data=${option.result} current=${conflict.current} /></div>`}
     <${TextField}
       id="reason"
-      label=${['Reason, for the audit log', option?.choice.kind !== 'dismiss' && html` <span class="faint">(optional)</span>`]}
+      label=${['Reason', option?.choice.kind !== 'dismiss' && html` <span class="faint">(optional)</span>`]}
       value=${reason.value}
       set=${(typed: string) => (reason.value = typed)}
     />

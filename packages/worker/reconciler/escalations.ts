@@ -6,7 +6,7 @@ import { digestOf } from '@skein/core/codecs'
 import { asFields, sentence, type Value } from '@skein/core/base'
 import { decisionOptions, differenceGoneReason } from './decisions.ts'
 import { shouldEscalate, type RepairPolicy } from './repair-policy.ts'
-import type { Difference, Drift, DriftClass } from '@skein/core/tasks'
+import { choiceSuffix, type Difference, type Drift, type DriftClass } from '@skein/core/tasks'
 import type { TaskQueue } from '@skein/core'
 import type { Plan } from './reconciler.ts'
 import type { Callable, TaskRegistry, TaskWriter } from '../task-definition.ts'
@@ -76,7 +76,7 @@ export class DriftEscalations<Tx extends TaskWriter> {
     const { name, owner, existenceAuthority } = options
     this.#options = options
     this.#tasks = tasks
-    this.#name = `${name}:choice`
+    this.#name = name + choiceSuffix
     this.#escalation = worker.question(this.#name, {
       key: keyOf,
       ask: (subject) => escalationText(subject, existenceAuthority),

@@ -221,7 +221,7 @@ test('[M27] the audit log of each node is complete and intact', async () => {
     expect(lines.at(-1)).toMatchObject({
       what: 'closed',
       agent: 'ada',
-      reason: 'a test',
+      reason: undefined,
       details: { kind: 'dismiss' },
     })
     expect(lines.map(({ what }) => what)).toContain('opened')

@@ -269,8 +269,8 @@ test('[M9] the audit log has pages and can be verified', async () => {
   const recorded = lines.map(({ subject: _subject, summary: _summary, ...line }) => line)
   expect(recorded).toEqual(wired(await Array.fromAsync(node.conflicts.audit({ id }))))
   expect(lines.slice(-2)).toMatchObject([
-    { what: 'acknowledged', agent: 'ada', reason: 'looking', summary: 'acknowledged the conflict on t-1' },
-    { what: 'closed', agent: 'eve', reason: 'none' },
+    { what: 'acknowledged', agent: 'ada', summary: 'acknowledged the conflict on t-1' },
+    { what: 'closed', agent: 'eve' },
   ])
   const backwards: Record<string, unknown>[] = []
   for (let before: number | undefined = 0; before !== undefined;) {

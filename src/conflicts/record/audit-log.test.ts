@@ -53,8 +53,8 @@ test("[M27] each node's audit log records a conflict from detection to decision"
     ])
     expect(recorded.map(({ number }) => number)).toEqual([1, 2, 3, 4, 5, 6])
     expect(recorded.at(-1)).toMatchObject({
-      reason: 'as the ledger says',
-      details: { kind: 'write', value: 'refunded' },
+      reason: undefined,
+      details: { kind: 'write', isAbridged: true },
     })
     expect(verify(site.rows)).toMatchObject({ isIntact: true, lines: 6, first: 1, next: 7, broken: undefined })
   }

@@ -4,6 +4,8 @@ import { asFields, asList, type Value } from '../../base/encoding/value.ts'
 import type { CellWrite } from '../../crdt/delta.ts'
 import { valueOfPath } from '../../crdt/type-helpers/cell-helpers.ts'
 import type { Severity } from '../rules/rule-interface.ts'
+import { auditedChoice } from './audited-choice.ts'
+import { parseChoice } from './choice.ts'
 import { jobNameAt } from './job-names.ts'
 
 export type TriageEvent = 'acknowledged' | 'assigned' | 'snoozed' | 'proposed' | 'notified' | 'compensated' | 'missing'
@@ -31,6 +33,8 @@ export interface ConflictEvent {
   readonly repeats?: number
 }
 
+const auditedFields = ['to', 'until', 'confidence', 'state', 'node']
+
 /** Returns the event for a write to a record, with what the audit log keeps of it. Undefined if it is no such event. */
 export function triageEventOf({
   path,
@@ -38,9 +42,14 @@ export function triageEventOf({
 }: CellWrite): { readonly change: TriageEvent; readonly details: Value } | undefined {
   if (value === undefined) return undefined
   const [cell] = asList(valueOfPath(path))
-  const { about: _, signature: __, reason: ___, ...details } = asFields(tryDecodeValue(value))
-  if (cell === 'acknowledged' || cell === 'assigned' || cell === 'snoozed' || cell === 'proposed')
-    return { change: cell, details }
+  const fields = asFields(tryDecodeValue(value))
+  // No purge reaches the audit log, so it gets neither reasons nor the results of jobs.
+  const details = Object.fromEntries(Object.entries(fields).filter(([name]) => auditedFields.includes(name)))
+  if (cell === 'acknowledged' || cell === 'assigned' || cell === 'snoozed') return { change: cell, details }
+  if (cell === 'proposed') {
+    const choice = parseChoice(fields)
+    return { change: cell, details: { ...details, ...(choice && auditedChoice(choice)) } }
+  }
   const job = jobNameAt(path)
   if (job === undefined) return undefined
   const { state } = details

@@ -5,3 +5,5 @@ export const recordedStatePrefix: string = `${reservedPrefix}seen/`
 export const desiredStatePrefix = 'want/'
 /** The suffix that turns a resource kind into the name of its repair task. */
 export const repairSuffix = ':repair'
+/** The same for the task that asks an operator what to do about a difference. */
+export const choiceSuffix = ':choice'

@@ -48,7 +48,7 @@ describeWithFleet('drift and audit', (stage) => {
     stage.fleet.one.conflicts.assign(conflict?.id ?? '', { to: 'ada', agent: 'ben', reason: 'she knows them' })
     const first = page.getByRole('row').nth(1)
     await first.getByText('ben assigned order-311 to ada').waitFor()
-    expect(await first.innerText()).toContain('she knows them')
+    expect(await first.innerText()).not.toContain('she knows them')
     await page.getByRole('link', { name: 'By policies' }).click()
     await page.getByRole('heading', { name: 'No matching lines' }).waitFor()
     const { last } = await stage.fleet.one.conflicts.verifyAudit()

@@ -153,8 +153,9 @@ export async function openTenQuestions(port = 0): Promise<TenQuestions> {
     node,
     async graded() {
       const decisions = new Map<string, string>()
-      for await (const { what, details } of node.conflicts.audit({ space })) {
-        const { task, value } = details as { readonly task?: string; readonly value?: unknown }
+      for await (const { what, id, details } of node.conflicts.audit({ space })) {
+        const { task } = details as { readonly task?: string }
+        const value = node.conflicts.get(id, { space })?.decisions.at(-1)?.choice.value
         // The first decision on the refund is part of the setup.
         if (what === 'closed' && task !== undefined && typeof value === 'string') decisions.set(task, value)
       }
