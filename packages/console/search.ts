@@ -108,7 +108,7 @@ function useSearchResults(typed: string): { readonly results: readonly SearchRes
   const agents = useQuery(hasText ? listing : undefined, { limit: 1_000 })
   const conflicts = useQuery(hasText ? 'conflicts' : undefined, { limit: 100 })
   const status = useQuery(hasText ? 'peers' : undefined)
-  const entries = useQuery(hasText ? 'find' : undefined, { text: query, limit: maxResultsPerKind })
+  const entries = useQuery(hasText ? 'find' : undefined, { text: query, limit: maxResultsPerKind, history: false })
   const names = [...new Set(agents.value?.agents.map(({ agent }) => agent))].filter(matches)
   const taskOf = ({ key }: FoundEntry): string => key.slice(taskPrefix.length)
   const results: readonly SearchResult[] = [

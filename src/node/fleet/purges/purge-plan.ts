@@ -173,7 +173,7 @@ export async function withLoggedSidecars(node: PlanHost, space: Space, purge: Pu
   return { ...purge, keys }
 }
 
-function allSidecarsOf({ hooks }: PlanHost, space: Space, key: string): readonly string[] {
+export function allSidecarsOf({ hooks }: Pick<PlanHost, 'hooks'>, space: Space, key: string): readonly string[] {
   if (isSystemKey(key)) return []
   return [...sidecarsOf(key), ...hooks.flatMap((component) => component.sidecarsOf?.(space, key) ?? [])]
 }
