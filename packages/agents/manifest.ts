@@ -128,7 +128,7 @@ const extraPermissions = described(
       examples: ['read:docs', 'read,write:shop/{tenant}/'],
     },
   },
-  'Permissions beyond those on its own entries: `PERMISSIONS:SPACE` or `PERMISSIONS:SPACE/PREFIX`. The permissions are read, write, work, spend, resolve, run and admin.',
+  `Permissions beyond those on its own entries: \`PERMISSIONS:SPACE\` or \`PERMISSIONS:SPACE/PREFIX\`. The permissions are ${allPermissions.join(', ')}.`,
 )
 
 const agentManifest = object({

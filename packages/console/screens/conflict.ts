@@ -110,7 +110,7 @@ function ConflictDetails({ conflict: stored }: { readonly conflict: Conflict }):
   const follow = (other: Conflict | undefined) => () => {
     if (other !== undefined) go(to(['conflict', other.id], { space: other.space }))
   }
-  const canAct = isOpen && isUserPermitted('resolve')
+  const canAct = isOpen && isUserPermitted(conflict.task === undefined ? 'resolve' : 'approve')
   useKeys({
     j: { label: 'next', press: follow(next) },
     k: { label: 'previous', press: follow(previous) },
@@ -180,7 +180,7 @@ function ConflictDetails({ conflict: stored }: { readonly conflict: Conflict }):
  */
 function useFreshObservation(conflict: Conflict): { readonly conflict: Conflict; readonly isObserving: boolean } {
   const { task, space, state } = conflict
-  const shouldObserve = task !== undefined && state === 'open' && isUserPermitted('resolve')
+  const shouldObserve = task !== undefined && state === 'open' && isUserPermitted('approve')
   const { value, problem } = useQuery(shouldObserve ? 'verifyTask' : undefined, { space, task: task?.id ?? '' })
   const question = value?.escalation
   return {

@@ -198,10 +198,11 @@ export function Decide({ conflict, next, hasNext }: Props): VNode {
     const title = isUndecided ? 'Ended without a decision' : isMine ? 'Decided' : 'Already decided'
     return html`<${ClosedPanel} conflict=${conflict} title=${title} />`
   }
-  if (!isUserPermitted('resolve'))
+  const permission = conflict.task === undefined ? 'resolve' : 'approve'
+  if (!isUserPermitted(permission))
     return html`<div class="panel">
       <h2>You cannot decide this</h2>
-      <p class="soft">Your token lacks the <code>resolve</code> permission for its entries.</p>
+      <p class="soft">Your token lacks the <code>${permission}</code> permission for its entries.</p>
     </div>`
   return html`<form class="panel" aria-label="Decide" onSubmit=${(event: Event) => event.preventDefault()}>
     <h2>${conflict.task === undefined ? 'How should this be resolved?' : 'What is the decision?'}</h2>

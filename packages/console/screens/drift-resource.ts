@@ -31,7 +31,7 @@ export function ResourceScreen({
       </ul>`
     }
     ${
-      isUserPermitted('resolve') &&
+      isUserPermitted('approve') &&
       isUserPermitted('write') &&
       differences
         .filter((difference) => mayBeRepaired(resource, difference))

@@ -61,7 +61,7 @@ function Next({ data: task, space }: { readonly data: TaskResponse; readonly spa
       </div>
     </div>`
   }
-  const possible = question === undefined && isUserPermitted('resolve') ? decisionsFor(task) : []
+  const possible = question === undefined && isUserPermitted('approve') ? decisionsFor(task) : []
   if (possible.length === 0) return null
   const aftermath = steps.length > 0 ? decisionTexts.undo[1] : 'Its external effects remain.'
   const changes = possible.map((choice): OperatorAction => {

@@ -26,7 +26,7 @@ export async function verifyTask(
   caller: Caller,
   { space: name, task: id }: { readonly space: string; readonly task: string },
 ): Promise<TaskView> {
-  requirePermission(caller, 'resolve', name, keyOfTask(id))
+  requirePermission(caller, 'approve', name, keyOfTask(id))
   requirePermission(caller, 'read', name, keyOfTask(id))
   const space = service.requireSpace(name)
   const task = await space.tasks.get(id)

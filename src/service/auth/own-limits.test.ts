@@ -2,6 +2,7 @@
 import { connect } from '@skein/client'
 import { createWorker } from '@skein/worker'
 import { expect, test } from 'vitest'
+import { authorsEntry } from '../../../packages/memory/trusted-authors.ts'
 import { serveNode, temporaryDir } from '../../../test/support/service/http/server.test-kit.ts'
 import { openNode } from '../../open/open.ts'
 import { TokenStore } from './tokens.ts'
@@ -12,7 +13,7 @@ async function serve() {
   const { node, request, server } = stack.use(await serveNode(await openNode({ memory: true }), { tokens }))
   const space = node.space('s')
   await space.budget('cents').grantOnce(100)
-  const clientOf = (agent: string, ...more: readonly 'admin'[]) => {
+  const clientOf = (agent: string, ...more: readonly ('approve' | 'admin')[]) => {
     const grants = [{ space: 's', permissions: ['read', 'write', 'work', 'resolve', ...more] }] as const
     const headers = { authorization: `Bearer ${tokens.create({ agent, grants }).token}` }
     return async (name: string, body: object) =>
@@ -31,6 +32,7 @@ async function serve() {
     good,
     decisionOn,
     call: clientOf('rogue'),
+    asApprover: clientOf('eve', 'approve'),
     asAdmin: clientOf('ada', 'admin'),
   })
 }
@@ -103,12 +105,24 @@ test("an agent closes its own reservations, but not another's", async () => {
 test.each([
   ['pause/all', { type: 'flag', op: 'disable' }],
   ['rate/mail', { type: 'record', op: 'set', fields: { limit: 1_000 } }],
+  [authorsEntry, { type: 'record', op: 'set', fields: { payments: ['rogue'] } }],
+  ['.skein/rate/mail', { type: 'record', op: 'set', fields: { stops: 'the tasks' } }],
+  ['.skein/seen/role/ada', { type: 'record', op: 'set', fields: { drift: [] } }],
+  ['.skein/of-a-later-version', { type: 'register', op: 'set', value: 1 }],
 ])('an agent cannot change %s', async (key, operation) => {
   await using it = await serve()
   await it.space.flag('pause/all').enable()
-  expect(await it.call('op', { key, operation })).toMatchObject(forbidden)
-  expect(await it.call('delete', { key })).toMatchObject(forbidden)
-  expect(await it.asAdmin('op', { key, operation })).toMatchObject({ changed: true })
+  const entry = { key, allowReserved: true }
+  expect(await it.call('op', { ...entry, operation })).toMatchObject(forbidden)
+  expect(await it.call('delete', entry)).toMatchObject(forbidden)
+  expect(await it.asAdmin('op', { ...entry, operation })).toMatchObject({ changed: true })
+})
+
+test('a reconciler without admin does not start, and says what it needs', async () => {
+  await using it = await serve()
+  const worker = createWorker(it.good)
+  worker.reconciler('role', { adapters: { database: { async *list() {} } } })
+  await expect(worker.work()).rejects.toThrow('a space of its own, and grant read,write,work,admin there')
 })
 
 test('an agent cannot administer its space, or approve its own task', async () => {
@@ -125,15 +139,16 @@ test('an agent cannot administer its space, or approve its own task', async () =
   })) {
     expect([name, await it.call(name, body)]).toMatchObject([name, { code: 'forbidden' }])
   }
-  await it.call('addTask', { task: 'pay/1', input: 1, approve: true })
+  await it.asApprover('addTask', { task: 'pay/1', input: 1, approve: true })
   const decision = it.decisionOn((await it.space.tasks.get('pay/1'))?.escalation?.conflict)
   const approval = { ...decision, choice: { kind: 'write', value: 'yes' } }
-  expect(await it.call('resolve', approval)).toMatchObject({ code: 'not_permitted' })
-  for (const choice of ['yes', 'retry', 'done']) await it.call('decideTask', { task: 'pay/1', choice })
-  for (const value of [['yes'], 1, true]) await it.call('resolve', { ...decision, choice: { kind: 'write', value } })
-  for (const side of [0, 1]) await it.call('resolve', { ...decision, choice: { kind: 'pick', side } })
+  expect(await it.asApprover('resolve', approval)).toMatchObject({ code: 'not_permitted' })
+  for (const choice of ['yes', 'retry', 'done']) await it.asApprover('decideTask', { task: 'pay/1', choice })
+  for (const value of [['yes'], 1, true])
+    await it.asApprover('resolve', { ...decision, choice: { kind: 'write', value } })
+  for (const side of [0, 1]) await it.asApprover('resolve', { ...decision, choice: { kind: 'pick', side } })
   expect((await it.space.tasks.get('pay/1'))?.state).toBe('escalated')
-  for (const choice of ['no', 'retry']) await it.call('decideTask', { task: 'pay/1', choice })
+  for (const choice of ['no', 'retry']) await it.asApprover('decideTask', { task: 'pay/1', choice })
   expect((await it.space.tasks.get('pay/1'))?.state).toBe('escalated')
 })
 

@@ -5,12 +5,18 @@ export { revocationSpace } from '../../base/reserved-keys.ts'
 
 /**
  * The permissions that a grant can contain. `work` allows taking and finishing tasks. `spend` allows spending from
- * budgets, and is implied by `write`. `run` allows changing the records that determine which processes run on a host.
- * `admin` allows administering spaces and the node itself; it implies `run`, but none of the other permissions.
+ * budgets, and is implied by `write`. `resolve` allows deciding conflicts, and `approve` deciding tasks. `run` allows
+ * changing the records that determine which processes run on a host. `admin` allows administering spaces and the node
+ * itself; it implies `approve` and `run`, but none of the other permissions.
  * In a controller's space, `authorize.ts` restricts `write`, `work` and `resolve` to agents' data.
  */
-export const allPermissions = ['read', 'write', 'work', 'spend', 'resolve', 'run', 'admin'] as const
+export const allPermissions = ['read', 'write', 'work', 'spend', 'resolve', 'approve', 'run', 'admin'] as const
 export type Permission = (typeof allPermissions)[number]
+
+/** Reports whether the permissions of a grant include or imply `needed`. */
+export function permits(granted: readonly Permission[], needed: Permission): boolean {
+  return granted.includes(needed) || ((needed === 'approve' || needed === 'run') && granted.includes('admin'))
+}
 
 /**
  * The entry that marks a space as a controller's. The first `skein-agents apply` and every controller write it. It replicates

@@ -20,9 +20,10 @@ export const decideTaskTool: Tool = tool({
   input: object({ task: string, 'choice?': string, 'reason?': string, 'space?': string }),
   async run(context, { task, choice, reason, space = defaultToolSpace }) {
     const caller = (await context.read('me', {})) as Caller
-    if (!hasPermission(caller, 'resolve', space, keyOfTask(task))) {
-      const message = `${caller.agent} lacks the permission to decide ${task}`
-      throw new SkeinError('forbidden', `${message}. ${fallbackHint(space, task)}`, { permission: 'resolve', space })
+    // Without `approve`, the node still lets an agent cancel its own task.
+    if (choice !== 'drop' && !hasPermission(caller, 'approve', space, keyOfTask(task))) {
+      const message = `${caller.agent} lacks the approve permission to decide ${task}`
+      throw new SkeinError('forbidden', `${message}. ${fallbackHint(space, task)}`, { permission: 'approve', space })
     }
     if (choice !== undefined && caller.agent !== undefined) {
       return context.write('decideTask', { space, task, choice, reason })

@@ -1,5 +1,6 @@
 /**
- * Enforces that a task is approved by an agent other than the one that requested the approval. The check applies only
+ * Keeps an approver from approving a task that it has added itself. This guards against a slip, and is no boundary: a
+ * workflow adds its steps under its worker's name. The boundary is the `approve` permission. The check applies only
  * to callers with a token, because only a token proves an identity. Where no token is needed, the MCP tools instead ask
  * the person who uses the MCP client; see `decide-task-tool.ts`.
  */

@@ -126,14 +126,14 @@ test('[TA24] an agent whose tasks fail is paused, while other agents still get t
   expect(breakers?.[0]?.leftMs).toBeGreaterThan(20_000)
 })
 
-test('[TA22] tokens need `write` to add tasks, `work` to take them, and `resolve` to decide them', async () => {
+test('[TA22] tokens need `write` to add tasks, `work` to take them, and `approve` to decide them', async () => {
   await using folder = await temporaryDir()
   const store = new TokenStore(folder.path('tokens.json'))
   await using it = await serveNode(await openNodeWithPlugins({ memory: true }), { tokens: store })
-  const tokenFor = (right: 'write' | 'work' | 'resolve'): string =>
+  const tokenFor = (right: 'write' | 'work' | 'approve'): string =>
     store.create({ agent: right, grants: [{ space: 'fleet', prefix: '.skein/task/review/', permissions: [right] }] })
       .token
-  const [adds, works, decides] = [tokenFor('write'), tokenFor('work'), tokenFor('resolve')]
+  const [adds, works, decides] = [tokenFor('write'), tokenFor('work'), tokenFor('approve')]
   const asked = async (token: string, path: string, body: object): Promise<number> => {
     const headers = { authorization: `Bearer ${token}` }
     return (await it.request('POST', tasks + path, { body, headers })).status
