@@ -2,16 +2,18 @@
 import { types } from '../../../src/crdt/types/all-types.ts'
 import type { Operation } from '../../../src/service/operation.ts'
 
-interface Keywords {
+export interface Keywords {
   readonly type?: string | readonly string[]
   readonly enum?: readonly unknown[]
   readonly examples?: readonly unknown[]
   readonly minimum?: number
+  readonly maximum?: number
   readonly maxLength?: number
   readonly maxItems?: number
   readonly items?: Keywords
   readonly properties?: Readonly<Record<string, Keywords>>
   readonly required?: readonly string[]
+  readonly else?: Keywords
   readonly additionalProperties?: boolean | Keywords
 }
 
@@ -26,7 +28,7 @@ const characters = 1_900_000
 const maxOperations = 1_000
 
 /** Values that pass the initial validation. */
-const known: Readonly<Record<string, unknown>> = {
+export const known: Readonly<Record<string, unknown>> = {
   space: 'shop',
   key: 'mine/a',
   task: 'mine/1',
