@@ -3,7 +3,8 @@
  * it once.
  */
 import { signal } from '@preact/signals'
-import { permits, type Permission } from '@skein/core/permissions'
+import type { Permission } from '@skein/core/permissions'
+import { permits } from '@skein/core/views'
 import { me } from './connection.ts'
 import type { VNode } from 'preact'
 import { Dialog } from './dialog.ts'
