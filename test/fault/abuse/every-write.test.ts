@@ -118,6 +118,7 @@ class Rogue {
       return task(id)
     }
     const requestApproval = () => escalate(`refund/good-${number}`, { approve: true })
+    await fill('$number', () => `${number}`)
     await fill('$newKey', () => entry(`new/${number}`))
     await fill('$goodKey', () => writeGood('good'))
     await fill('$otherKey', () => writeGood('other'))
@@ -138,6 +139,12 @@ class Rogue {
     })
     return JSON.parse(json) as Arguments
   }
+}
+
+/** Whether the largest integer overflows can depend on a tick of the clock during the call, so it is tried often. */
+function repeatLargest<T>(value: T): readonly T[] {
+  const isLargest = JSON.stringify(value).includes(`${Number.MAX_SAFE_INTEGER}`)
+  return Array.from({ length: isLargest ? 30 : 1 }, () => value)
 }
 
 /**
@@ -163,7 +170,9 @@ async function exercise(rogue: Rogue, operation: Operation, random: Prng): Promi
   await callAll(required)
   for (const values of Map.groupBy(optionalArguments(schema, path), ([field]) => field).values()) {
     const bases = accepted.length > 0 ? accepted : required
-    await callAll(sample(values).map(([field, value]) => ({ ...random.pick(bases), [field]: value })))
+    await callAll(
+      sample(values.flatMap(repeatLargest)).map(([field, value]) => ({ ...random.pick(bases), [field]: value })),
+    )
   }
   return outcomes
 }
@@ -191,7 +200,7 @@ test.each(seeds(1, 10))(
       const outcomes = await exercise(rogue, operation, random)
       if (!outcomes.has('accepted') && !outcomes.has('forbidden')) withoutValidCall.push(operation.name)
     }
-    expect(withoutValidCall).toEqual(uncovered)
+    expect.soft(withoutValidCall).toEqual(uncovered)
 
     await near.shop.record('later').set({ isWritten: true })
     await expect.poll(async () => (await far.shop.record('later').get()).exists, patience).toBe(true)

@@ -35,7 +35,7 @@ const fixed: Readonly<Record<string, readonly unknown[]>> = {
   budget: ['cents'],
   cron: ['* * * * *'],
   timeZone: ['UTC'],
-  about: ['bob'],
+  about: ['bob/$number'],
   name: ['ada'],
   waitMs: [0],
   timeoutMs: [1_000],
