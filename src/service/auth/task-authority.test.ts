@@ -114,6 +114,15 @@ test('[TA23] the result of an attempt never passes for the answer to a question'
   expect(await asker.get('confirm/meanwhile')).toMatchObject({ state: 'done', result: 'no' })
 })
 
+test("[TA23] the answer to other words never passes for that to a workflow's question", async () => {
+  await using it = await serve()
+  const task = 'skein:question/close/1/confirm'
+  const asking = (question: string) => ({ input: ['close/1/confirm', 'Close the account?', []], ask: { question } })
+  expect(await it.call('addTask', { task, ...asking('Rename a label?') })).toMatchObject({ added: true })
+  await it.tasks.decide(task, 'yes')
+  await expect(it.tasks.add(task, asking('Close the account?'))).rejects.toMatchObject({ code: 'idempotency_conflict' })
+})
+
 test('[TA22] no path lets an agent add or replace a schedule, but it may repeat one', async () => {
   await using it = await serve()
   const inForce = { input: 1, every: { cron: '0 0 1 1 *' }, approve: true, version: 2 }
