@@ -266,7 +266,7 @@ function DecideTasks({ shown, first, conflicts }: DecideProps): VNode {
         )}
       </ul>
       ${
-        isUserPermitted('resolve') &&
+        isUserPermitted('approve') &&
         html`<form class="panel" aria-label="Decide" onSubmit=${(event: Event) => event.preventDefault()}>
           <h2>Decide all selected</h2>
           <${RadioOptions} legend="Decision" data=${options} chosen=${key} choose=${setKey} />
