@@ -114,13 +114,21 @@ test('[TA23] the result of an attempt never passes for the answer to a question'
   expect(await asker.get('confirm/meanwhile')).toMatchObject({ state: 'done', result: 'no' })
 })
 
-test("[TA23] the answer to other words never passes for that to a workflow's question", async () => {
+test('[TA23] a workflow adopts neither a question in other words nor a timer that another agent has added', async () => {
   await using it = await serve()
-  const task = 'skein:question/close/1/confirm'
-  const asking = (question: string) => ({ input: ['close/1/confirm', 'Close the account?', []], ask: { question } })
-  expect(await it.call('addTask', { task, ...asking('Rename a label?') })).toMatchObject({ added: true })
-  await it.tasks.decide(task, 'yes')
-  await expect(it.tasks.add(task, asking('Close the account?'))).rejects.toMatchObject({ code: 'idempotency_conflict' })
+  await it.tasks.add('close/1', { input: 1 })
+  const asStep = { for: await it.take('close') }
+  const asking = (question: string) => ({ input: 1, ask: { question } })
+  const refusal = { code: 'idempotency_conflict' }
+  await it.call('addTask', { task: 'confirm/1', ...asking('Rename a label?') })
+  await expect(it.tasks.add('confirm/1', asking('Close the account?'), asStep)).rejects.toMatchObject(refusal)
+  await it.call('addTask', { task: 'skein:timer/close/1/wait', input: 1 })
+  const timer = { input: 1, notBefore: Date.now() + 86_400_000 }
+  await expect(it.tasks.add('skein:timer/close/1/wait', timer, asStep)).rejects.toMatchObject(refusal)
+
+  await it.tasks.add('confirm/2', asking('Close the account?'))
+  for (const question of ['Close the account?', 'Close it?']) await it.tasks.add('confirm/2', asking(question), asStep)
+  for (const _ of [1, 2]) await it.tasks.add('skein:timer/close/1/own', timer, asStep)
 })
 
 test('[TA22] no path lets an agent add or replace a schedule, but it may repeat one', async () => {
