@@ -49,6 +49,11 @@ export function transactionsOf(histories: readonly EntryHistory[]): UndoPart[][]
   return pack(parts, (part) => shareOf([part]))
 }
 
+/** Groups transactions into the steps that write them. */
+export function batchesOf<Unit extends { readonly parts: readonly UndoPart[] }>(units: readonly Unit[]): Unit[][] {
+  return pack(units, ({ parts }) => shareOf(parts))
+}
+
 /** Returns the share of a step that these parts take. */
 export function shareOf(parts: readonly UndoPart[]): number {
   const share = ({ history, cells }: UndoPart): number =>

@@ -54,10 +54,10 @@ export function describeFinding(entry: Entry, finding: PlanFinding): UndoFinding
   }
 }
 
-/** Lists a change that is not made, because its transaction cannot be undone as a whole. */
-export function heldBack({ from, to, ...place }: UndoChange): UndoFinding {
+/** Lists a change that is not made. */
+export function heldBack({ from, to, ...place }: UndoChange, cause: UndoCause, detail?: string): UndoFinding {
   return {
-    ...findingOf(place.key, 'tied'),
+    ...findingOf(place.key, cause, detail),
     ...place,
     ...(to !== undefined && { before: to }),
     ...(from !== undefined && { damage: from, now: from }),

@@ -1,6 +1,7 @@
 /** The lines of the rule, through `space.undo` on one node. The seeded incidents of `test/fault/undo` add partitions. */
 import { setTimeout as sleep } from 'node:timers/promises'
 import { expect, onTestFinished, test } from 'vitest'
+import { z } from 'zod'
 import { defineSpace, openNode, type SpaceHandle, type AgentUndoOptions, type UndoReport } from '../index.ts'
 
 /** Writes the state from before the incident, and prunes it from the log. */
@@ -353,8 +354,66 @@ test('a write that a rule refuses is listed, and the rest is undone', async () =
   }, defineSpace({ rules }))
   for (const key of ['user/1', 'user/2']) rogue.delete(key)
   good.record('user/3').set({ mail: 'a' })
-  expect(causesOf((await undo()).review)).toEqual(['user/1 refused'])
+  expect(causesOf((await undo()).review)).toEqual(['user/1 mail refused'])
   expect(['user/1', 'user/2'].map(value)).toEqual([undefined, { mail: 'b' }])
+})
+
+test('[M54] an undo may take a step that the rules forbid to others', async () => {
+  const rules = [
+    { rule: 'transition', prefix: 'order', field: 'status', steps: { open: ['cancelled'] } },
+    { rule: 'exclusive', prefix: 'job', values: [['done', 'failed']] },
+  ] as const
+  const { rogue, good, undo, value } = await incident((space) => {
+    space.record('order').set({ status: 'open', total: 50 })
+    space.register('job').set('done')
+  }, defineSpace({ rules }))
+  rogue.record('order').set({ status: 'cancelled', total: 0 })
+  for (const state of ['new', 'failed']) rogue.register('job').set(state)
+  expect(() => good.record('order').set({ status: 'open' })).toThrow(/must not change/)
+  expect((await undo()).counts).toMatchObject({ restored: 2, review: 0 })
+  expect(['order', 'job'].map(value)).toEqual([{ status: 'open', total: 50 }, 'done'])
+})
+
+test('[UN2] a preview shows what the rules will refuse, also where that depends on other restored entries', async () => {
+  const rules = [
+    { rule: 'unique', prefix: 'user/', field: 'mail' },
+    { rule: 'reference', prefix: 'order/', field: 'shop', to: 'shop/' },
+    { rule: 'bound', prefix: 'seat/', field: 'n', max: 10, together: true },
+  ] as const
+  const chain = Array.from({ length: 8 }, (_, at) => `user/chain${at}`)
+  const { rogue, good, undo, value } = await incident((space) => {
+    for (const key of [...chain, 'user/first']) space.record(key).set({ mail: key })
+    space.record('shop/1').set({ isOpen: true })
+    space.record('order/1').set({ shop: '1' })
+    for (const key of ['seat/1', 'seat/2']) space.record(key).set({ n: 4 })
+  }, defineSpace({ rules }))
+  // Each of these can get its address back only after the next.
+  for (const [at, key] of chain.entries()) rogue.record(key).set({ mail: chain[at - 1] ?? 'BAD' })
+  // Each of these could get the address back, but not both.
+  rogue.delete('user/first')
+  good.record('user/second').set({ mail: 'user/first' })
+  rogue.record('user/second').set({ mail: 'WORSE' })
+  for (const key of ['order/1', 'shop/1', 'seat/1', 'seat/2']) rogue.delete(key)
+  good.record('seat/3').set({ n: 4 })
+
+  const preview = await undo({ dryRun: true })
+  expect(causesOf(preview.review)).toEqual(['seat/2 n refused', 'user/second mail refused'])
+  expect(preview.review).toContainEqual(expect.objectContaining({ before: 'user/first', now: 'WORSE' }))
+  expect(await undo()).toEqual({ ...preview, dryRun: false })
+  expect([...chain, 'order/1'].map(value)).toEqual([...chain.map((mail) => ({ mail })), { shop: '1' }])
+})
+
+test("[UN2] a preview shows what a stored schema, or one of the caller's, will refuse", async () => {
+  const { node, rogue, since, value } = await incident((space) =>
+    ['stored', 'local'].map((key) => space.record(key).set({ n: 'old' })),
+  )
+  for (const key of ['stored', 'local']) rogue.record(key).set({ n: 1 })
+  const rules = [{ rule: 'schema', prefix: 'stored', schema: { properties: { n: { type: 'number' } } } }] as const
+  const space = node.space('s', defineSpace({ rules, schemas: { local: { record: z.object({ n: z.number() }) } } }))
+  const preview = await space.undo({ by: 'rogue', since, dryRun: true })
+  expect(causesOf(preview.review)).toEqual(['local n refused', 'stored n refused'])
+  expect(await space.undo({ by: 'rogue', since })).toEqual({ ...preview, dryRun: false })
+  expect(['stored', 'local'].map(value)).toEqual([{ n: 1 }, { n: 1 }])
 })
 
 test('a later start does not reverse an earlier undo, nor widen the undo of other entries', async () => {
