@@ -118,6 +118,9 @@ export function taskName(key: string): string {
 /** The agent under whose name Skein writes the records of conflicts. */
 export const systemAgent = 'skein'
 
+/** The record that says whose facts the memory of a space trusts: see `packages/memory/trusted-authors.ts`. */
+export const memoryAuthorsKey = 'memory//authors'
+
 /** Reports whether Skein itself writes under this agent name. */
 export function isPolicyAgent(agent: string): boolean {
   return agent.startsWith('policy:') || agent === systemAgent

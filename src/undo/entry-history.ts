@@ -8,11 +8,12 @@ import { dotName } from '../crdt/dot-codec.ts'
 import { encloses, overlapping, type Field } from '../crdt/field-overlap.ts'
 import { numberIn, type NumberSource } from '../crdt/number-changes.ts'
 import { counter, decodeTotals } from '../crdt/types/counter.ts'
+import { log } from '../crdt/types/log.ts'
 import { isMarker, record } from '../crdt/types/record.ts'
 import { covers, type Dot, type OriginId, type Seen } from '../crdt/version-vector.ts'
 import type { Role } from './undo-agent.ts'
 
-export type CellValue = Omit<Sibling, 'agent'>
+export type CellValue = Sibling
 
 /** One delta, as far as it concerns the entry. */
 export interface IncidentChange extends Dot {
@@ -152,6 +153,10 @@ export class EntryHistory {
   lacksValues = false
   /** The latest writes of others that have no lifetime of their own, but that of a record which the agent made expire. */
   readonly inheritors: Map<CellHistory, CellChange> = new Map()
+  /** The items of others that an append of another agent dropped from a log, after the agent had appended to it. */
+  readonly pushedOut: CellValue[] = []
+  /** The agent's appends to a log, and the undos of that log. */
+  readonly #ownLogChanges: IncidentChange[] = []
   readonly #damagedExpiries = new Set<number>()
   readonly #byOrigin = new Map<OriginId, IncidentChange[]>()
   readonly #cells = new Map<string, CellHistory>()
@@ -163,19 +168,20 @@ export class EntryHistory {
   }
 
   add(change: IncidentChange): void {
-    const { origin, seq, time, role, replaced = none } = change
+    const { origin, seq, time, agent, role, replaced = none } = change
     if (role !== 'other') {
       this.firstOwnTime = Math.min(this.firstOwnTime, time)
       this.lacksValues ||= change.replaced === undefined
     }
     if (change.clears.length > 0) this.clearings.push(change)
+    this.#notePushedOut(change)
     const isOwnDeletion = role !== 'other' && change.clears.some(({ type }) => type === 0)
     const removedValues = isOwnDeletion ? [...replaced, ...this.#removedBesides(change)] : replaced
     const cleared = Map.groupBy(removedValues, (old) => this.#remember(old, old))
     if (!this.#byOrigin.has(origin)) this.#byOrigin.set(origin, [])
     this.#byOrigin.get(origin)?.push(change)
     for (const { type, path, value: bytes, expires, supersedes, source } of change.writes) {
-      const value = bytes && { origin, seq, time, value: bytes, expires }
+      const value = bytes && { origin, seq, time, agent, value: bytes, expires }
       const cell = this.#cell({ type, path })
       const removed = (cleared.get(cell) ?? none).filter((old) => !hasDot(supersedes, old))
       const written = { type, path, change, value, supersedes: supersedes.concat(removed), source }
@@ -224,6 +230,18 @@ export class EntryHistory {
         .slice(changes.findLastIndex((change) => writerHadSeen(deletion, change)) + 1)
         .flatMap(({ replaced = none }) => replaced.filter(isSeen)),
     )
+  }
+
+  #notePushedOut(change: IncidentChange): void {
+    const { role, writes, clears, replaced = none } = change
+    const ofLog = writes.filter(({ type }) => type === log.id)
+    const isAppend = ofLog.some(({ value }) => value !== undefined)
+    if (role === 'repair' ? ofLog.length > 0 : role === 'damage' && isAppend) this.#ownLogChanges.push(change)
+    if (role !== 'other' || !isAppend || clears.some(({ type }) => type === 0)) return
+    if (this.#ownLogChanges.findLast((own) => writerHadSeen(change, own))?.role !== 'damage') return
+    for (const item of replaced)
+      if (item.type === log.id && this.find(item)?.writers.get(dotName(item))?.change.role !== 'damage')
+        this.pushedOut.push(item)
   }
 
   #cell(field: Field): CellHistory {

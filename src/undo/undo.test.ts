@@ -109,6 +109,79 @@ test('a later write stays, and needs a person only if it may build on the damage
   expect(review).toContainEqual(expect.objectContaining({ before: 1, damage: 99, now: 100, writer: 'good' }))
 })
 
+test("the agent's value is listed if another agent has merely saved it again", async () => {
+  const { rogue, good, undo } = await incident((space) => space.record('session').set({ user: 'eve', isAdmin: false }))
+  rogue.record('session').set({ isAdmin: true })
+  good.record('session').set({ user: 'eve', isAdmin: true }, { ttlMs: 600_000 })
+  expect((await undo()).review).toMatchObject([{ field: 'isAdmin', cause: 'builds_on', before: false, now: true }])
+})
+
+test("items that the agent's appends pushed out of a bounded log are listed", async () => {
+  const keys = ['few', 'many', 'earlier', 'later']
+  const { rogue, good, undo } = await incident((space) => keys.map((key) => space.log(key).append('a', 'b')))
+  good.log('earlier').appendKeeping(2, 'c')
+  for (const key of keys) rogue.log(key).append('BAD')
+  // So many are dropped by clearing the log.
+  rogue.log('many').append(...Array.from({ length: 100 }, () => 'BAD'))
+  for (const key of ['few', 'many']) good.log(key).appendKeeping(3, 'c')
+  await undo()
+  good.log('later').appendKeeping(2, 'c')
+  expect((await undo()).review).toMatchObject([
+    { key: 'few', cause: 'pushed_out', before: ['a'] },
+    { key: 'many', cause: 'pushed_out', before: ['a', 'b'] },
+  ])
+})
+
+test('items that were pushed out do not hold back the transaction that appended', async () => {
+  const { rogue, good, undo, value } = await incident((space) => [
+    space.log('log').append('a'),
+    space.register('r').set(1),
+  ])
+  await rogue.transact((tx) => {
+    if (tx.register('r').get().exists) tx.register('r').set(2)
+    tx.log('log').append('BAD')
+  })
+  good.log('log').appendKeeping(2, 'b')
+  expect(causesOf((await undo()).review)).toEqual(['log pushed_out'])
+  expect(['r', 'log'].map(value)).toEqual([1, ['b']])
+})
+
+test('a key that the agent used for a counter or a text is listed until the entry is written anew', async () => {
+  const keys = ['counter', 'text']
+  const { space, rogue, undo, value } = await incident((space) => keys.map((key) => space.record(key).set({ a: 1 })))
+  for (const key of keys) rogue.delete(key)
+  rogue.counter('counter').incr()
+  rogue.text('text').append('BAD')
+  for (const dryRun of [true, false])
+    expect(causesOf((await undo({ dryRun })).review)).toEqual(['counter retyped', 'text retyped'])
+  for (const key of keys) {
+    const restored = space.record(key).get().value ?? {}
+    space.delete(key)
+    space.record(key).set(restored)
+  }
+  expect(await undo()).toMatchObject({ changes: [], review: [] })
+  expect(keys.map(value)).toEqual([{ a: 1 }, { a: 1 }])
+})
+
+test('a restored memory of a trusted author is listed until such an author writes it', async () => {
+  const { space, rogue, good, undo } = await incident((space) => {
+    space.record('memory//authors').set({ payments: ['founder'] })
+    for (const key of ['memory/payments/1', 'ordinary']) space.record(key).set({ text: 'by card' })
+    space.as({ agent: 'stranger' }).record('memory/payments/2').set({ text: 'in cash' })
+    space.text('file/payments.md').append('by card')
+  })
+  for (const key of ['memory/payments/1', 'memory/payments/2', 'ordinary']) rogue.delete(key)
+  rogue.text('file/payments.md').append(' or BAD')
+  for (const dryRun of [true, false, false])
+    expect(causesOf((await undo({ dryRun })).review)).toEqual([
+      'file/payments.md unconfirmed',
+      'memory/payments/1 unconfirmed',
+    ])
+  space.as({ agent: 'founder' }).record('memory/payments/1').set({ text: 'only by card' })
+  good.text('file/payments.md').append('.')
+  expect((await undo()).review).toEqual([])
+})
+
 test('a doubtful value that an undo has restored stays doubtful in later writes', async () => {
   const { rogue, good, undo } = await incident((space) => space.record('r').set({ n: 100 }))
   rogue.delete('r')
