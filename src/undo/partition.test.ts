@@ -61,6 +61,55 @@ test('a concurrent value is uncovered, and a displaced or hidden one is listed',
   expect(left.read('uncovered')?.conflicts).toBeUndefined()
 })
 
+test("a value that a decision rejected in favour of the agent's comes back", async () => {
+  const keys = ['older', 'newer']
+  const { fleet, left, apart, undo } = await incident((space) => keys.map((key) => space.record(key).set({ a: 'old' })))
+  await apart(
+    (_, space) => space.record('older').set({ a: 'right' }),
+    (space) => keys.map((key) => rogue(space).record(key).set({ a: 'BAD' })),
+    (_, space) => space.record('newer').set({ a: 'right' }),
+  )
+  const { conflicts } = fleet.nodes[0]
+  for (const { id, revision } of await Array.fromAsync(conflicts.list()))
+    await conflicts.resolve(id, { revision, choice: { kind: 'pick', side: 'rogue' } })
+  expect((await undo(left)).changes).toEqual(keys.map((key) => ({ key, field: 'a', from: 'BAD', to: 'right' })))
+  expect(keys.map((key) => left.record(key).get().value)).toEqual(keys.map(() => ({ a: 'right' })))
+})
+
+test('of a scalar and concurrent fields inside it, the fields come back and the scalar is listed', async () => {
+  const { left, apart, undo } = await incident((space) => space.record('r').set({ a: 1 }))
+  await apart(
+    (_, space) => space.record('r').set({ to: { city: 'Oslo' } }),
+    (space) => space.record('r').set({ to: 'home' }),
+  )
+  rogue(left).delete('r')
+  for (const restored of [1, 0]) {
+    expect(await undo(left)).toMatchObject({
+      complete: true,
+      counts: { restored },
+      review: [{ field: 'to', cause: 'rival', before: 'home' }],
+    })
+    expect(left.record('r').get().value).toEqual({ a: 1, to: { city: 'Oslo' } })
+  }
+})
+
+test('an addition that the agent overwrote is restored beside a newer one, so that both can be combined', async () => {
+  const { fleet, left, apart, undo } = await incident((space) => space.record('account').set({ n: 100 }))
+  await apart(
+    (space) => space.record('account').update(() => ({ n: 101 })),
+    (_, space) => space.record('account').update(() => ({ n: 120 })),
+    (space) =>
+      rogue(space)
+        .record('account')
+        .update(() => ({ n: 5_000 })),
+  )
+  expect((await undo(left, { amounts: ['n'] })).review).toEqual([])
+  const { conflicts } = fleet.nodes[0]
+  for await (const { id, revision } of conflicts.list())
+    await conflicts.resolve(id, { revision, choice: { kind: 'combine', fields: ['n'] } })
+  expect(left.record('account').get().value).toEqual({ n: 121 })
+})
+
 test('[UN3] undos on both sides of a partition are incomplete, and the next corrects or lists what both reversed', async () => {
   const { left, apart, undo } = await incident((space) => {
     space.record('account').set({ n: 100 })

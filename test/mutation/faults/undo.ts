@@ -6,9 +6,9 @@ const tests = ['test/fault/undo/incident.slow.test.ts']
 export const undoFaults: readonly Fault[] = [
   {
     name: 'undo: a value comes back although another agent has since written or deleted it',
-    file: 'src/undo/entry-rule.ts',
-    find: 'if (statements.findLast(follows) !== undefined) continue',
-    replace: '',
+    file: 'src/undo/cell-state.ts',
+    find: 'if (statements.findLast(follows) === undefined) removed.push(value)',
+    replace: 'removed.push(value)',
     tests,
   },
   {
@@ -28,8 +28,8 @@ export const undoFaults: readonly Fault[] = [
   {
     name: 'undo: a write that builds on the damage is not listed',
     file: 'src/undo/entry-rule.ts',
-    find: "return !isCorrected && later.isDamaged(final) ? 'builds_on' : undefined",
-    replace: 'return undefined',
+    find: "if (mayNeedPerson && later.isDamaged(final)) return listAs('builds_on')",
+    replace: '',
     tests,
   },
 ]
