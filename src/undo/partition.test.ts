@@ -7,7 +7,7 @@ import { pathOf } from '../crdt/cell-model-and-merge.ts'
 import { cellKey } from '../crdt/change-set.ts'
 import { log } from '../crdt/types/log.ts'
 import { changeOf } from '../node/api/transaction.ts'
-import type { SpaceHandle, AgentUndoOptions, UndoReport } from '../index.ts'
+import { defineSpace, type SpaceHandle, type AgentUndoOptions, type UndoReport } from '../index.ts'
 
 type Write = (left: SpaceHandle, right: SpaceHandle) => unknown
 
@@ -108,6 +108,20 @@ test('an addition that the agent overwrote is restored beside a newer one, so th
   for await (const { id, revision } of conflicts.list())
     await conflicts.resolve(id, { revision, choice: { kind: 'combine', fields: ['n'] } })
   expect(left.record('account').get().value).toEqual({ n: 121 })
+})
+
+test('[M54] an entry that is held for rival states is undone', async () => {
+  const { fleet, left, apart, undo } = await incident((space) => space.record('order').set({ status: 'open' }))
+  const steps = { open: ['paid', 'cancelled'] }
+  fleet.nodes[0].space('s', defineSpace({ rules: [{ rule: 'transition', field: 'status', steps }] }))
+  await apart(
+    (_, space) => space.record('order').set({ status: 'paid' }),
+    (space) => rogue(space).record('order').set({ status: 'cancelled' }),
+  )
+  expect(() => left.record('order').set({ note: 'held' })).toThrow(/is held/)
+  expect((await undo(left)).review).toEqual([])
+  await left.record('order').set({ note: 'free' })
+  expect(left.record('order').get().value).toEqual({ status: 'paid', note: 'free' })
 })
 
 test('[UN3] undos on both sides of a partition are incomplete, and the next corrects or lists what both reversed', async () => {

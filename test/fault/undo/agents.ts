@@ -8,10 +8,14 @@ import { badMark, openingBalance, type AnySpace, type Ledger } from './ledger.ts
 
 export const nodes = [0, 1, 2] as const
 export const rogueName = 'rogue'
-/** `balance` is declared as an amount, and `points` is not. */
+const cancelled = `${badMark}-cancelled`
+/** `balance` is declared as an amount, and `points` is not. No step leads back from the status of an order. */
 export const definition = defineSpace({
   version: 1,
   policies: [{ name: 'sums', resolution: 'combine', fields: ['balance'] }],
+  rules: [
+    { rule: 'transition', prefix: 'order/', field: 'status', steps: { open: ['paid', cancelled], paid: [cancelled] } },
+  ],
 })
 
 const sizes = {
@@ -26,6 +30,7 @@ const sizes = {
   account: 8,
   bank: 12,
   points: 6,
+  order: 6,
 }
 type Kind = keyof typeof sizes
 const range = (length: number): number[] => Array.from({ length }, (_, at) => at)
@@ -51,6 +56,10 @@ export async function openBooks(space: AnySpace, ledger: Ledger): Promise<void> 
   for (const key of keysOf('value')) {
     writes.push(space.register(key).set(key))
     ledger.set([key, ''], key)
+  }
+  for (const key of keysOf('order')) {
+    writes.push(space.record(key).set({ status: 'open' }))
+    ledger.set([key, 'status'], 'open')
   }
   for (const key of keysOf('counter')) {
     writes.push(space.counter(key).incr(100))
@@ -112,7 +121,8 @@ abstract class Agent {
       await this.random.pick(this.choices(space))()
     } catch (error) {
       const rejections = ['version_mismatch', 'catching_up', 'out_of_range', 'not_found', 'invalid_argument']
-      if (!(error instanceof SkeinError && rejections.includes(error.code))) throw error
+      const ofOrders = ['constraint_violation', 'entry_held']
+      if (!(error instanceof SkeinError && [...rejections, ...ofOrders].includes(error.code))) throw error
     }
   }
 
@@ -191,6 +201,11 @@ export class GoodAgent extends Agent {
         random.chance(0.4)
           ? remove(own, [...(ledger.expected.get(own)?.keys() ?? [])], space.record(own).delete())
           : write(own, field, space.record(own).set({ [field]: value })),
+      async () => {
+        const order = mine('order')
+        if (ledger.get([order, 'status']).includes('paid')) return
+        await write(order, 'status', space.record(order).set({ status: 'paid' }), 'paid')
+      },
       () => write(register, '', space.register(register).set(value)),
       () => write(collection, value, addItems(space, collection, [value]), true),
       () => remove(set, [item], space.set(set).remove(item)),
@@ -245,6 +260,7 @@ export class Rogue extends Agent {
         on(record, (key) => space.record(key).replace({ junk: value })),
         on(record, (key) => space.record(key).set({ [field]: value }, { ttlMs: 50 })),
       ),
+      on(this.key('order'), (key) => space.record(key).set({ status: cancelled })),
       on(this.key('card', 'own', 'value'), (key) => space.delete(key)),
       one(
         on(`new/${this.calls}`, (key) => space.record(key).set({ [field]: value, junk: value })),
