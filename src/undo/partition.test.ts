@@ -124,6 +124,34 @@ test('[M54] an entry that is held for rival states is undone', async () => {
   expect(left.record('order').get().value).toEqual({ status: 'paid', note: 'free' })
 })
 
+test("another agent's concurrent deletion stays", async () => {
+  const { left, right, apart, undo } = await incident((space) => space.record('r').set({ a: 1, b: 2 }))
+  await apart(
+    (space) => rogue(space).record('r').unset('a'),
+    (_, space) => space.delete('r'),
+  )
+  for (const space of [left, right]) expect((await undo(space)).changes).toEqual([])
+})
+
+test('a restored value stays in its conflict, although a newer standing value arrives', async () => {
+  await using fleet = await cluster(3, { node: { durability: 'memory' } })
+  const [a, b, c] = fleet.nodes.map((node) => node.space('s')) as [SpaceHandle, SpaceHandle, SpaceHandle]
+  await a.record('r').set({ by: 'nobody' })
+  await fleet.converged()
+  await fleet.partition([0], [1], [2], { mode: 'reset' })
+  const since = Date.now()
+  for (const [by, space] of Object.entries({ a, b, c })) {
+    await nextMillisecond()
+    await space.record('r').set({ by })
+  }
+  await nextMillisecond()
+  for (const space of [a, b]) await rogue(space).record('r').unset('by')
+  await a.undo({ by: 'rogue', since, timeoutMs: 100 })
+  await fleet.heal()
+  await fleet.awaitFullMesh()
+  expect(await a.undo({ by: 'rogue', since })).toMatchObject({ changes: [], review: [{ cause: 'rival', before: 'b' }] })
+})
+
 test('[UN3] undos on both sides of a partition are incomplete, and the next corrects or lists what both reversed', async () => {
   const { left, apart, undo } = await incident((space) => {
     space.record('account').set({ n: 100 })

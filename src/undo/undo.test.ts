@@ -2,6 +2,7 @@
 import { setTimeout as sleep } from 'node:timers/promises'
 import { expect, onTestFinished, test } from 'vitest'
 import { z } from 'zod'
+import { reservedPrefix } from '../base/reserved-keys.ts'
 import { defineSpace, openNode, type SpaceHandle, type AgentUndoOptions, type UndoReport } from '../index.ts'
 
 /** Writes the state from before the incident, and prunes it from the log. */
@@ -211,6 +212,38 @@ test('what another agent deleted stays deleted, and what it wrote to a created r
   expect(review).toContainEqual(expect.objectContaining({ key: 'created', damage: { a: 'BAD' }, writer: 'good' }))
 })
 
+test('a field that another agent has since removed stays absent', async () => {
+  const { rogue, good, undo } = await incident((space) => space.record('r').set({ a: 1, b: 2 }))
+  rogue.record('r').set({ a: 'BAD' })
+  good.record('r').unset('a')
+  expect((await undo()).changes).toEqual([])
+})
+
+test('a deleted set or log does not come back beside the entry of another agent', async () => {
+  const keys = ['log', 'set']
+  const { rogue, good, undo, value } = await incident((space) => [
+    space.log('log').append('a'),
+    space.set('set').add('a'),
+  ])
+  for (const key of keys) {
+    rogue.delete(key)
+    good.register(key).set('new')
+  }
+  expect(causesOf((await undo()).review)).toEqual(['log reused', 'set reused'])
+  expect(keys.map(value)).toEqual(['new', 'new'])
+})
+
+test('a record that the agent created goes with its embedding', async () => {
+  const { space, rogue, undo, value } = await incident(() => undefined)
+  rogue.record('r').set({ text: 'BAD' })
+  space
+    .withOnly({ agent: 'embedder', allowReserved: true })
+    .record('r')
+    .set({ [`${reservedPrefix}vector`]: [1] })
+  expect((await undo()).review).toEqual([])
+  expect(value('r')).toBeUndefined()
+})
+
 test('a deleted counter gets its count back, beside what others have added since', async () => {
   const keys = ['deleted', 'resumed', 'bumped', 'retyped', 'reused']
   const { rogue, good, undo, value } = await incident((space) => keys.map((key) => space.counter(key).incr(5)))
@@ -332,7 +365,7 @@ test('a value keeps its expiry, and one that has expired does not come back', as
   for (const key of ['lasting', 'brief']) rogue.register(key).set('BAD')
   rogue.register('permanent').set('BAD', { ttlMs: 1 })
   await sleep(320)
-  await undo()
+  expect((await undo()).changes).toContainEqual({ key: 'brief', from: 'BAD' })
   expect(['lasting', 'brief', 'permanent'].map(value)).toEqual(['right', undefined, 'right'])
   expect(expiry()).toBe(before)
 })
@@ -482,7 +515,10 @@ test("[UN2] a preview shows what a stored schema, or one of the caller's, will r
   )
   for (const key of ['stored', 'local']) rogue.record(key).set({ n: 1 })
   const rules = [{ rule: 'schema', prefix: 'stored', schema: { properties: { n: { type: 'number' } } } }] as const
-  const space = node.space('s', defineSpace({ rules, schemas: { local: { record: z.object({ n: z.number() }) } } }))
+  const space = node.space(
+    's',
+    defineSpace({ rules, schemas: { local: { record: z.object({ n: z.unknown().refine((n) => n !== 'old') }) } } }),
+  )
   const preview = await space.undo({ by: 'rogue', since, dryRun: true })
   expect(causesOf(preview.review)).toEqual(['local n refused', 'stored n refused'])
   expect(await space.undo({ by: 'rogue', since })).toEqual({ ...preview, dryRun: false })
