@@ -34,7 +34,7 @@ import {
 import { LaterWrites } from './later-writes.ts'
 
 /** What the cells of one entry share. */
-export interface EntryState {
+export interface EntryScope {
   readonly history: EntryHistory
   readonly entry: Entry
   readonly nowMs: number
@@ -60,7 +60,7 @@ export class CellState {
   readonly isAmount: boolean
   #later: LaterWrites | undefined
 
-  constructor(cell: CellHistory, { history, entry, nowMs, rejected, isOwn, isAmount }: EntryState) {
+  constructor(cell: CellHistory, { history, entry, nowMs, rejected, isOwn, isAmount }: EntryScope) {
     this.cell = cell
     this.isAmount = isAmount(cell)
     this.statements = history.statementsOn(cell)
