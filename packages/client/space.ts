@@ -167,8 +167,9 @@ export class ClientSpace<Schemas extends SpaceSchemas = SpaceSchemas> extends Ha
   }
 
   /**
-   * Reverses what one agent has written since a time, and keeps the writes of all others. The report lists what a person
-   * must check. It requires `admin`, and is safe to repeat or interrupt. Throws `invalid_operation` if the node's log does not
+   * Reverses what the agents in `by`, which has names or patterns such as `sdr-*`, have written since a time, and keeps
+   * the writes of all others. The report lists what a person must check.
+   * It requires `admin`, and is safe to repeat or interrupt. Throws `invalid_operation` if the node's log does not
    * reach back to `since`.
    */
   async undo({ signal, ...request }: AgentUndoOptions): Promise<UndoReport> {

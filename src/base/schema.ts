@@ -70,6 +70,11 @@ export function mapOf<T>(values: Schema<T>, description?: string): Schema<Readon
 
 export const anyFields: Schema<Readonly<Record<string, Value>>> = mapOf(jsonValue)
 
+/** Returns the names of the fields, without their question marks. */
+export function fieldNames<F extends SchemaFields>(fields: F): (keyof ValuesOf<F> & string)[] {
+  return Object.keys(fields).map((name) => name.replace(/\?$/, '') as keyof ValuesOf<F> & string)
+}
+
 export function object<F extends SchemaFields>(fields: F, description?: string): Schema<ValuesOf<F>> {
   const properties = Object.fromEntries(
     Object.entries(fields).map(([name, schema]) => [name.replace(/\?$/, ''), schema]),

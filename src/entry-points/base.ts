@@ -23,6 +23,7 @@ export {
   type Fields,
   type Value,
 } from '../base/encoding/value.ts'
+export { AgentSelector } from '../base/agent-selector.ts'
 export { errorTable, SkeinError, type ErrorCode } from '../base/errors.ts'
 export { limits, streamProtocol } from '../base/limits.ts'
 export {
@@ -36,4 +37,5 @@ export {
   sizeText,
   valueText,
 } from '../base/text/format.ts'
+export { revocationSpace } from '../base/reserved-keys.ts'
 export { didYouMean } from '../base/text/suggest.ts'

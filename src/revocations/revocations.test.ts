@@ -39,7 +39,7 @@ test('revoking an agent ends its own and its file tokens on every host, and a ne
   const ended = events.text().catch(() => 'ended')
   expect(await b.statusOf(fileToken)).toBe(200)
 
-  expect(await a.operator.call('revoke', { subject: 'rogue' })).toEqual({ unconfirmed: [], isUnknown: true })
+  expect(await a.operator.call('revoke', { subject: 'rogue' })).toEqual({ unconfirmed: [], unknown: ['rogue'] })
   expect(await Promise.all([rogue, fileToken, good].map(b.statusOf))).toEqual([401, 401, 200])
   await ended
   await expect.poll(() => b.tokens.list().map(({ agent }) => agent)).toEqual(['good'])
@@ -48,6 +48,19 @@ test('revoking an agent ends its own and its file tokens on every host, and a ne
   await expect.poll(() => later.statusOf(fileToken)).toBe(401)
   await using reissued = await host('reissued', { join: a.join }, `issued=${new Date().toISOString()}`)
   await expect.poll(() => reissued.statusOf(fileToken)).toBe(200)
+})
+
+test('names and patterns revoke several agents, and a pattern spares the operator', async () => {
+  await using a = await host('a')
+  const names = ['sdr-1', 'sdr-2', 'operator', 'idle', 'CN=bot,O=acme']
+  const tokens = names.map(a.newToken)
+  for (const agent of names.slice(0, 3)) a.node.space('s').as({ agent }).register('k').set(agent)
+  await expect(a.operator.call('revoke', { subject: 'idle,srd-*' })).rejects.toMatchObject({ code: 'not_found' })
+  expect(await a.operator.call('revoke', { subject: ['*r*,idle', 'CN=bot,O=acme'] })).toMatchObject({
+    agents: expect.arrayContaining(['sdr-1', 'sdr-2']) as string[],
+    unknown: expect.arrayContaining(['idle']) as string[],
+  })
+  expect(await Promise.all(tokens.map(a.statusOf))).toEqual([401, 401, 200, 401, 401])
 })
 
 test("a node's own token is revoked by its id, and the agent's others stay", async () => {

@@ -19,6 +19,8 @@ export interface IncidentChange extends Dot {
   readonly time: number
   readonly agent: string
   readonly role: Role
+  /** It is an undo of only some of the agents, and may have restored the damage of the others. */
+  readonly isPartialRepair: boolean
   /** The deltas of the incident that its writer had seen. It may lack older ones. */
   readonly seen: Seen
   readonly writes: readonly (CellWrite & { readonly source?: NumberSource | undefined })[]
@@ -110,6 +112,13 @@ export class CellHistory implements Field {
     return this.#lastTotals === undefined
       ? values.length === 0
       : values.length === 1 && hasDot(values, this.#lastTotals)
+  }
+
+  /** Reports whether a change leaves the cell as one of the agents had. */
+  repeatsDamage({ value }: CellChange): boolean {
+    const isSame = ({ value: other }: CellChange): boolean =>
+      value === undefined || other === undefined ? value === other : equalBytes(value.value, other.value)
+    return this.own.some((write) => write.change.role === 'damage' && isSame(write))
   }
 
   isOwnValue(name: string): boolean {

@@ -41,6 +41,10 @@ export class ReportBuilder {
     for (const change of changes) this.#changes.add(change)
   }
 
+  hasRestored(key: string): boolean {
+    return this.#restored.has(key)
+  }
+
   cancelled(key: string, id: string): void {
     this.writtenInPass.add(key)
     this.#cancelled.add(id)
@@ -65,7 +69,9 @@ export class ReportBuilder {
   finish({
     touched,
     ...outcome
-  }: Pick<UndoReport, 'dryRun' | 'complete' | 'absent'> & { readonly touched: number }): UndoReport {
+  }: Pick<UndoReport, 'dryRun' | 'complete' | 'absent' | 'agents' | 'unmatched' | 'writer' | 'otherSpaces'> & {
+    readonly touched: number
+  }): UndoReport {
     const { review, overwritten, startedTasks, spending } = this.#left
     return {
       ...outcome,

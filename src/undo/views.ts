@@ -7,16 +7,21 @@ export interface UndoRemark {
   readonly text: string
 }
 
+const namesInTitle = 3
+
 const entries = (count: number): string => countText(count, 'entry', 'entries')
 
-export function undoTitle({ dryRun, complete, counts }: UndoReport, by: string): string {
-  if (counts.touched === 0) return `${by} has changed nothing in this period`
+/** `selection` is what the user has typed, and stands in if it selects no agent. */
+export function undoTitle({ dryRun, complete, counts, agents }: UndoReport, selection: string): string {
+  const by = agents.length === 0 ? selection : listText(agents, namesInTitle)
+  if (counts.touched === 0) return `${by} ${agents.length > 1 ? 'have' : 'has'} changed nothing in this period`
   if (dryRun) return `An undo of ${by} would restore ${entries(counts.restored)}`
   return `The undo of ${by} ${complete ? 'has' : 'is incomplete, and has'} restored ${entries(counts.restored)}`
 }
 
 /** Returns what the title and the lists of values do not say. */
-export function undoRemarks({ dryRun, absent, counts, startedTasks, spending }: UndoReport): UndoRemark[] {
+export function undoRemarks(report: UndoReport): UndoRemark[] {
+  const { dryRun, absent, counts, startedTasks, spending } = report
   const started = listText(startedTasks.map(({ id, state }) => `${id} (${state})`))
   const remarks: readonly (readonly [applies: boolean, isWarning: boolean, text: string])[] = [
     [
@@ -44,7 +49,25 @@ export function undoRemarks({ dryRun, absent, counts, startedTasks, spending }: 
       ({ key, amount }) => [true, true, `It spent ${amount} from the budget ${key}. That is not refunded.`] as const,
     ),
   ]
-  return remarks.flatMap(([applies, isWarning, text]) => (applies ? { isWarning, text } : []))
+  return [...scopeRemarks(report), ...remarks].flatMap(([applies, isWarning, text]) =>
+    applies ? { isWarning, text } : [],
+  )
+}
+
+function scopeRemarks({ agents, unmatched, otherSpaces }: UndoReport): [boolean, boolean, string][] {
+  return [
+    [agents.length > namesInTitle, false, `It covers ${agents.length} agents: ${agents.join(', ')}.`],
+    [
+      agents.length > 0 && unmatched.length > 0,
+      true,
+      `No change in this space and period is by ${listText(unmatched, Infinity)}.`,
+    ],
+    [
+      otherSpaces.length > 0,
+      true,
+      `The same agents wrote in other spaces, which await their undo: ${listText(otherSpaces, Infinity)}.`,
+    ],
+  ]
 }
 
 export function undoPlaceText({ key, field }: Pick<UndoChange, 'key' | 'field'>): string {

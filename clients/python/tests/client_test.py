@@ -153,6 +153,12 @@ class Handles(WithSpace):
         self.assertEqual(space.log("log").get().value, [{"n": 1}])
         self.assertIs(space.transact(lambda tx: tx.receipt).changed, False)
 
+    def test_several_agents_are_undone_as_one(self):
+        for agent in ["sdr-7", "sdr-8"]:
+            self.space.as_(agent=agent).register("r").set(agent)
+        report = self.space.undo(by=("sdr-7", "sdr-8"), since=0)
+        self.assertEqual((report.agents, self.space.register("r").get().value), (["sdr-7", "sdr-8"], None))
+
     def test_a_stale_write_is_rejected_with_the_current_value(self):
         space = self.space
         stale = space.record("a").get()

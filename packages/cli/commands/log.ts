@@ -1,9 +1,17 @@
-/** The command that shows who changed what: in one entry, in a space, or in the audit log. */
-import { countText, shellQuote } from '@skein/core/base'
+/** The command that shows who changed what: in one entry, in one space or all, or in the audit log. */
+import { AgentSelector, countText, listText, revocationSpace, shellQuote } from '@skein/core/base'
 import type { HistoryItem } from '@skein/core'
 import type { ResponseOf } from '@skein/core/plugin'
-import { changeCount, changeText, historyTexts, replacedText, sumLogCounts } from '@skein/core/views'
-import { UsageError, countOption, rejectWithout, type Call, type Command, type CommandResult } from '../command.ts'
+import { changeCount, changeText, historyTexts, replacedText, sumLogCounts, type LogCounts } from '@skein/core/views'
+import {
+  CommandRejectedError,
+  UsageError,
+  countOption,
+  rejectWithout,
+  type Call,
+  type Command,
+  type CommandResult,
+} from '../command.ts'
 import { ifFound, pagesOf } from '../http-client.ts'
 import { parseSince } from './entries.ts'
 
@@ -12,11 +20,14 @@ const pageItems = 1_000
 const defaultSince = '1h'
 const defaultListed = 1_000
 
+/** The errors of one space that leave the others worth counting. */
+const unreadableCodes = ['forbidden', 'not_found', 'not_held', 'catching_up']
+
 export const logCommand: Command = {
   name: 'log',
-  summary: 'show who changed what in a space or an entry, with the values before and after',
+  summary: 'show who changed what in all spaces, one space or an entry, with the values before and after',
   description:
-    "With only SPACE, it counts how often each agent created, changed and deleted an entry, and --by lists one agent's changes. It exits with 1 if this node's log does not reach back to --since. The audit log lists what this node detected, decided and did, in SPACE or in all spaces. `verify --audit` checks that it is complete. An export resumes after the previous export to the same file, and exits with 1 if lines were altered or are missing.",
+    "Without KEY, it counts how often each agent created, changed and deleted an entry, in SPACE or in every space. With SPACE, --by lists the changes of those agents. It exits with 1 if this node's log does not reach back to --since. The audit log lists what this node detected, decided and did, in SPACE or in all spaces. `verify --audit` checks that it is complete. An export resumes after the previous export to the same file, and exits with 1 if lines were altered or are missing.",
   args: [
     { name: 'SPACE', optional: true },
     { name: 'KEY', optional: true },
@@ -26,15 +37,15 @@ export const logCommand: Command = {
       placeholder: 'TIME',
       help: `Only changes since then, such as 10m or an ISO 8601 time. Without KEY, the default is ${defaultSince}.`,
     },
-    by: { placeholder: 'AGENT', help: 'List the changes of this agent.' },
+    by: { placeholder: 'AGENT', repeatable: true, help: "Only these agents: names, or a pattern such as 'sdr-*'." },
     prefix: { placeholder: 'PREFIX', help: 'Without KEY: only entries whose key begins with this prefix.' },
     limit: { placeholder: 'N', help: `Only the last N changes. Without KEY, the default is ${defaultListed}.` },
     audit: { help: 'Show the audit log of conflicts and external actions.' },
     export: { placeholder: 'FILE', help: 'With --audit: append new lines to this file, as JSON Lines.' },
   },
   examples: [
-    'skein log sales --since 10m',
-    'skein log sales --since 10m --by sdr-7',
+    'skein log --since 10m',
+    "skein log sales --since 10m --by 'sdr-*'",
     'skein log tasks t-42',
     'skein log --audit orders',
     'skein log --audit --export /srv/audit/node-5.jsonl',
@@ -50,8 +61,8 @@ export const logCommand: Command = {
       return call.has('export') ? exportToFile(call) : auditLog(call)
     }
     rejectWithout(call, 'export', '--audit')
-    if (space === undefined) throw new UsageError('SPACE is required: `skein spaces` lists the spaces')
     if (call.has('agent')) throw new UsageError('--agent names the caller. To select the changes of an agent, use --by')
+    if (space === undefined) return countsInAllSpaces(call)
     if (key !== undefined) return entryHistory(call, space, key)
     return call.has('by') ? agentChanges(call, space) : agentCounts(call, space)
   },
@@ -61,13 +72,14 @@ const timeText = (atMs: number): string => new Date(atMs).toISOString()
 
 async function entryHistory(call: Call, space: string, key: string): Promise<CommandResult> {
   if (call.has('prefix')) throw new UsageError('--prefix and KEY are mutually exclusive')
-  const [since, by, limit] = [parseSince(call.text('since')), call.text('by'), countOption(call, 'limit')]
+  const [since, limit] = [parseSince(call.text('since')), countOption(call, 'limit')]
+  const by = call.has('by') ? new AgentSelector(call.texts('by')) : undefined
   const pages = pagesOf(call.client(), 'history', { space, key, limit: pageItems })
   const items: readonly HistoryItem[] = ((await ifFound(Array.fromAsync(pages))) ?? []).flatMap((page) => page.items)
   const texts = historyTexts(items)
   const shown = items
     .map((item, index) => ({ item, text: texts[index] ?? '' }))
-    .filter(({ item }) => item.at >= since && (by ?? item.agent) === item.agent)
+    .filter(({ item }) => item.at >= since && by?.matches(item.agent) !== false)
     .slice(-limit)
   const rows = shown.map(({ item, text }) => [
     timeText(item.at),
@@ -84,40 +96,94 @@ async function entryHistory(call: Call, space: string, key: string): Promise<Com
   }
 }
 
-function selectionOf(call: Call, space: string): { space: string; since: number; by?: string; prefix?: string } {
-  const [by, prefix] = [call.text('by'), call.text('prefix')]
-  const since = parseSince(call.text('since') ?? defaultSince)
-  return { space, since, ...(by !== undefined && { by }), ...(prefix !== undefined && { prefix }) }
+interface Selection {
+  readonly since: number
+  readonly by?: readonly string[]
+  readonly prefix?: string
 }
 
-async function agentCounts(call: Call, space: string): Promise<CommandResult> {
-  rejectWithout(call, 'limit', '--by or KEY')
-  const selection = selectionOf(call, space)
+function selectionOf(call: Call): Selection {
+  const prefix = call.text('prefix')
+  const since = parseSince(call.text('since') ?? defaultSince)
+  return { since, ...(call.has('by') && { by: call.texts('by') }), ...(prefix !== undefined && { prefix }) }
+}
+
+async function readCounts(call: Call, space: string, selection: Selection): Promise<LogCounts> {
   let total = sumLogCounts([])
-  for await (const page of pagesOf(call.client(), 'logCounts', selection)) {
+  for await (const page of pagesOf(call.client(), 'logCounts', { space, ...selection })) {
     call.stop.throwIfAborted()
     total = sumLogCounts([total, page])
     if (page.cursor !== undefined) call.screen.progress(`${countText(changeCount(total.agents), 'change')} …`)
   }
-  const rows = total.agents.map(({ agent, created, changed, deleted, lastAt }) => [
+  return total
+}
+
+const countColumns = ['agent', 'created', 'changed', 'deleted', 'last change']
+
+function countRows({ agents }: LogCounts): string[][] {
+  return agents.map(({ agent, created, changed, deleted, lastAt }) => [
     agent,
     ...[created, changed, deleted].map(String),
     timeText(lastAt),
   ])
+}
+
+function listingHint(call: Call, space: string): string {
   const options = ['since', 'prefix'].flatMap((name) =>
     call.texts(name).map((text) => ` --${name} ${shellQuote(text)}`),
   )
-  const hint = `To list one agent's changes: ${call.program} log ${shellQuote(space)}${options.join('')} --by AGENT`
+  return `To list an agent's changes: ${call.program} log ${shellQuote(space)}${options.join('')} --by AGENT`
+}
+
+async function agentCounts(call: Call, space: string): Promise<CommandResult> {
+  rejectWithout(call, 'limit', '--by or KEY')
+  const selection = selectionOf(call)
+  const total = await readCounts(call, space, selection)
+  const rows = countRows(total)
   const none = `no changes in ${space} since ${timeText(selection.since)}`
   return {
     data: { since: selection.since, ...total },
-    text: { columns: ['agent', 'created', 'changed', 'deleted', 'last change'], rows, none },
-    ...outcomeOf(total, rows.length > 0 ? [hint] : []),
+    text: { columns: countColumns, rows, none },
+    ...outcomeOf(total, rows.length > 0 ? [listingHint(call, space)] : []),
+  }
+}
+
+async function countsInAllSpaces(call: Call): Promise<CommandResult> {
+  rejectWithout(call, 'limit', 'SPACE')
+  const selection = selectionOf(call)
+  const pages = await Array.fromAsync(pagesOf(call.client(), 'spaces', {}))
+  const spaces: (LogCounts & { readonly space: string })[] = []
+  const unread = [...(pages.at(-1)?.notHeld?.names ?? [])]
+  for (const { name } of pages.flatMap((page) => page.spaces)) {
+    try {
+      if (name !== revocationSpace) spaces.push({ space: name, ...(await readCounts(call, name, selection)) })
+    } catch (error) {
+      if (!(error instanceof CommandRejectedError && unreadableCodes.includes(error.code))) throw error
+      unread.push(name)
+    }
+  }
+  const rows = spaces.flatMap((counts) => countRows(counts).map((row) => [counts.space, ...row]))
+  const gaps = spaces.filter(({ isComplete }) => !isComplete)
+  const notes = [
+    ...gaps.map(
+      ({ space, completeSince }) =>
+        `Incomplete: this node's log of ${space} has every change only since ${timeText(completeSince)}.`,
+    ),
+    ...(unread.length > 0
+      ? [`Not counted, because this node or token cannot read them: ${listText(unread, 20)}.`]
+      : []),
+    ...(rows.length > 0 ? [listingHint(call, 'SPACE')] : []),
+  ]
+  return {
+    data: { since: selection.since, spaces, unread },
+    text: { columns: ['space', ...countColumns], rows, none: `no changes since ${timeText(selection.since)}` },
+    ...(notes.length > 0 && { note: notes.join('\n') }),
+    ok: gaps.length + unread.length === 0,
   }
 }
 
 async function agentChanges(call: Call, space: string): Promise<CommandResult> {
-  const selection = selectionOf(call, space)
+  const selection = { space, ...selectionOf(call) }
   const limit = countOption(call, 'limit', defaultListed)
   let items: ResponseOf<'log'>['items'] = []
   let count = 0
@@ -129,18 +195,26 @@ async function agentChanges(call: Call, space: string): Promise<CommandResult> {
     reach = { isComplete: page.isComplete, completeSince: page.completeSince }
     if (page.cursor !== undefined) call.screen.progress(`${countText(count, 'change')} …`)
   }
+  const by = call.texts('by')
+  const hasOthers = items.some(({ agent }) => agent !== String(by))
   const rows = items.map((item) => [
     timeText(item.at),
+    ...(hasOthers ? [item.agent] : []),
     item.key,
     replacedText(item),
     changeText(item),
     item.reason ?? '',
   ])
-  const none = `no changes by ${selection.by ?? ''} in ${space} since ${timeText(selection.since)}`
+  const none = `no changes by ${by.join(', ')} in ${space} since ${timeText(selection.since)}`
   const omitted = `These are the last ${items.length} of ${count} changes. To list all, add --limit ${count}`
   return {
     data: { since: selection.since, ...reach, count, items },
-    text: { columns: ['at', 'key', 'before', 'after', 'reason'], rows, minor: ['reason'], none },
+    text: {
+      columns: ['at', ...(hasOthers ? ['agent'] : []), 'key', 'before', 'after', 'reason'],
+      rows,
+      minor: ['reason'],
+      none,
+    },
     ...outcomeOf(reach, count > items.length ? [omitted] : []),
   }
 }

@@ -31,6 +31,10 @@ export class InternTable<Name extends string> {
     this.#written++
   }
 
+  get names(): readonly Name[] {
+    return this.#names
+  }
+
   numberOf(name: Name): number {
     // Most calls repeat the previous name: this node's own origin, or its only agent.
     if (name === this.#last) return this.#lastNumber

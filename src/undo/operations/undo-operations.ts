@@ -1,7 +1,7 @@
-/** Undoing one agent. There is no MCP tool for it, because an agent must not reverse the work of another. */
-import { listOf, object, string } from '../../base/schema.ts'
+/** Undoing agents. There is no MCP tool for it, because an agent must not reverse the work of another. */
+import { fieldNames, listOf, object, string } from '../../base/schema.ts'
 import type { WriteSettings } from '../../handles/write-settings.ts'
-import { agentOf, authorize } from '../../service/auth/authorize.ts'
+import { agentOf, authorize, hasPermissionInSpace } from '../../service/auth/authorize.ts'
 import { authorship } from '../../service/common-parameters.ts'
 import { operation } from '../../service/operation.ts'
 import { Undos, type AgentUndoOptions } from '../driver/undo-hooks.ts'
@@ -11,9 +11,9 @@ export const undoOperations = [
   operation({
     name: 'undo',
     http: 'POST /v1/spaces/{space}/undo',
-    body: ['by', 'since', 'key', 'prefix', 'amounts', 'split', 'dryRun', 'timeoutMs', 'agent', 'reason'],
+    body: fieldNames({ ...undoParameters, ...authorship }),
     summary:
-      'Reverses what one agent has written since a time, and keeps the writes of all others. The report has values, so it also requires `read`.',
+      'Reverses what some agents have written since a time, and keeps the writes of all others. The report has values, so it also requires `read`.',
     permission: 'admin',
     repeat: 'idempotent',
     parameters: object({ space: string, ...undoParameters, ...authorship }),
@@ -28,10 +28,14 @@ export const undoOperations = [
       'store_failed',
     ],
     waits: () => 1,
-    run(service, caller, { space, agent, reason, ...request }, signal) {
+    async run(service, caller, { space, agent, reason, ...request }, signal) {
       authorize(caller, 'read', { space, key: request.key, prefix: request.prefix })
       const handle = service.requireSpace(space).as({ agent: agentOf(caller, agent), reason } as WriteSettings)
-      return handle.undo({ ...request, signal } as AgentUndoOptions)
+      const report = await handle.undo({ ...request, signal } as AgentUndoOptions)
+      return {
+        ...report,
+        otherSpaces: report.otherSpaces.filter((other) => hasPermissionInSpace(caller, 'read', other)),
+      }
     },
   }),
   operation({

@@ -110,7 +110,7 @@ class AsyncSpace(HasScope, AsyncEntries):
     async def undo(
         self,
         *,
-        by: str,
+        by: str | Sequence[str],
         since: int,
         key: str | None = None,
         prefix: str | None = None,
@@ -120,13 +120,15 @@ class AsyncSpace(HasScope, AsyncEntries):
         timeout_ms: int | None = None,
     ) -> types.UndoReport:
         """
-        Reverses what the agent `by` has written since a time, in milliseconds since the epoch, and keeps the writes of
-        all others. The report lists what a person must check. It requires `admin`, and is safe to repeat or interrupt.
+        Reverses what the agents in `by`, which has names or patterns such as `sdr-*`, have written since a time, in
+        milliseconds since the epoch, and keeps the writes of all others. The report lists what a person must check. It
+        requires `admin`, and is safe to repeat or interrupt.
         Fails with the code `invalid_operation` if the log does not reach back to `since`.
         """
         if isinstance(amounts, str):
             raise TypeError("amounts must be a list of field names")
-        selection = {"by": by, "since": since, "key": key, "prefix": prefix, "amounts": [*amounts], "split": split}
+        names = by if isinstance(by, str) else [*by]
+        selection = {"by": names, "since": since, "key": key, "prefix": prefix, "amounts": [*amounts], "split": split}
         author = {"agent": self._scope.agent, "reason": self._scope.settings.get("reason")}
         response = await self._access.request("undo", **selection, **author, dryRun=dry_run, timeoutMs=timeout_ms)
         return types.UndoReport(response)

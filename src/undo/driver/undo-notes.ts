@@ -1,0 +1,35 @@
+/**
+ * The note that an undo writes before anything else. It lists the agents, for which the undo's name has no room, and it
+ * shows in the log that they were undone even if nothing had to be restored. It says nothing about progress.
+ */
+import { createHash } from 'node:crypto'
+import { SkeinError } from '../../base/errors.ts'
+import { reservedPrefix } from '../../base/reserved-keys.ts'
+import { readEntry } from '../../node/api/untyped-entry-read.ts'
+import type { Space } from '../../replica/space.ts'
+import { undoAgentOf } from '../undo-agent.ts'
+
+export const notePrefix: string = `${reservedPrefix}undo/`
+
+/** So many characters of a name fit into a group's name, and leave room for the prefixes of reversals. */
+const maxLeadLength = 24
+const groupSuffix = /\+\d+-[0-9a-f]{16}$/
+
+/** Returns the name of one agent, or one such as `sdr-7+2-1f2e3d4c5b6a7988` for several. They must be sorted. */
+export function groupNameOf(agents: readonly string[]): string {
+  const [first = '', ...others] = agents
+  if (others.length === 0) return first
+  const digest = createHash('sha256').update(JSON.stringify(agents)).digest('hex').slice(0, 16)
+  return `${first.slice(0, maxLeadLength).toWellFormed()}+${others.length}-${digest}`
+}
+
+/** Returns the agents for which a name stands in `undo:NAME`. The digest in the name exposes a note that was altered. */
+export function agentsOfGroup(space: Space, name: string): readonly string[] {
+  if (!groupSuffix.test(name)) return [name]
+  const key = notePrefix + name
+  const agents = readEntry(space.entry(key))?.value
+  if (Array.isArray(agents) && agents.every((agent) => typeof agent === 'string') && groupNameOf(agents) === name)
+    return agents
+  const message = `${key}, which lists the agents of ${undoAgentOf(name)}, was deleted or altered: undo from a time after that undo`
+  throw new SkeinError('invalid_operation', message, { key })
+}
