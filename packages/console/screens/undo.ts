@@ -1,8 +1,8 @@
-/** Previews the undo of one agent, runs it, and shows what is left for a person. */
+/** Previews the undo of some agents, runs it, and shows what is left for a person. */
 import type { VNode } from 'preact'
 import { useEffect, useState } from 'preact/hooks'
 import type { UndoReport } from '@skein/core'
-import { sentence } from '@skein/core/base'
+import { sentence, shellQuote } from '@skein/core/base'
 import { undoPlaceText, undoProgressText, undoRemarks, undoTitle, undoValueText } from '@skein/core/views'
 import { Failure, Heading, TerminalCommand, Time, thead } from '../components.ts'
 import { Confirm } from '../confirm-footer.ts'
@@ -38,7 +38,7 @@ export function UndoScreen(): VNode {
   const { report, problem } = state
   const running = useQuery('undoProgress', { space }, { everyMs: progressIntervalMs }).value?.running
   const isDone = report?.dryRun === false && report.complete
-  const progress = isDone ? undefined : running?.find((each) => each.by === by)
+  const progress = isDone ? undefined : running?.find((each) => String(each.by) === by)
   if (!Number.isSafeInteger(since) || Number.isNaN(new Date(since).getTime()))
     return html`<${Heading} title="This address names no time to undo from" />`
   const remarks = (report === undefined ? [] : undoRemarks(report)).map(({ isWarning, text }) => [
@@ -52,17 +52,21 @@ export function UndoScreen(): VNode {
   return html`<${Heading}
       title=${report === undefined ? `Undo ${by}` : undoTitle(report, by)}
       subtitle=${html`In ${space}, since <${Time} at=${since} />.${' '}
-        <a class="link" href=${to(['changes', space], { by })}>Show its changes</a>`}
+        <a class="link" href=${to(['changes', space], { by })}>Show the changes</a>`}
     />
     ${problem && html`<${Failure} problem=${problem} />`}
     <div class="split group">
       <div>${report && html`<${Lists} space=${space} report=${report} />`}</div>
       <form class="panel" aria-label="Undo" onSubmit=${(event: Event) => event.preventDefault()}>
         <h2>Undo ${by}</h2>
-        <p class="small soft">
-          Stop the agent first, with <code>skein revoke ${by}</code>. Other agents can go on writing.
-        </p>
+        <p class="small soft">First run <code>skein revoke ${shellQuote(by)}</code>. Other agents can go on writing.</p>
         ${remarks.length > 0 && html`<${Consequences} title=${report?.dryRun ? 'Consequences' : 'Result'} data=${remarks} />`}
+        ${report?.otherSpaces.map(
+          (other) =>
+            html`<p class="small other-space">
+              <a class="link" href=${to(['undo', other], { by, since: String(since) })}>Preview the undo in ${other}</a>
+            </p>`,
+        )}
         <${TextField}
           id="amounts"
           label="Fields that agents only add to, such as balance, credits"

@@ -1,4 +1,5 @@
 /** Data: entries, their history, edits, and long lists. */
+import { setTimeout as sleep } from 'node:timers/promises'
 import { expect, test } from 'vitest'
 import { openTab } from './browser.ts'
 import { describeWithFleet } from './suite.ts'
@@ -78,6 +79,25 @@ describeWithFleet('data', (stage) => {
     await page.keyboard.press('Enter')
     await page.getByRole('heading', { name: 'The undo of rogue has restored 1 entry' }).waitFor()
     expect(space.record('a-1').get().value).toEqual({ stage: 'lead', credits: 105 })
+    expect(tab.errors).toEqual([])
+  })
+
+  test('the agents of a pattern are undone from one change on, and the page leads to their other space', async () => {
+    const write = (space: string, agent: string, value: string): unknown =>
+      stage.fleet.one.space(space).as({ agent }).register('r').set(value)
+    write('leads', 'sdr-7', 'honest')
+    await sleep(5)
+    write('leads', 'sdr-7', 'first damage')
+    for (const space of ['leads', 'summaries']) write(space, 'sdr-8', 'second damage')
+    await using tab = await openTab(stage.browser, `${stage.fleet.urls[0]}#/changes/leads`)
+    const { page } = tab
+    await page.getByLabel('Show the changes of agents').fill('sdr-*')
+    await page.keyboard.press('Enter')
+    await page.getByRole('link', { name: 'Undo from here' }).nth(1).click()
+    await page.getByRole('heading', { name: 'An undo of sdr-7 and sdr-8 would restore 1 entry' }).waitFor()
+    await page.getByRole('row', { name: 'r "second damage" "honest"' }).waitFor()
+    await page.getByRole('link', { name: 'Preview the undo in summaries' }).click()
+    await page.getByRole('heading', { name: 'An undo of sdr-8 would restore 1 entry' }).waitFor()
     expect(tab.errors).toEqual([])
   })
 
