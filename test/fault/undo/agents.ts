@@ -7,7 +7,6 @@ import { defineSpace, SkeinError } from '../../../src/index.ts'
 import { badMark, openingBalance, type AnySpace, type Ledger } from './ledger.ts'
 
 export const nodes = [0, 1, 2] as const
-export const rogueName = 'rogue'
 /** `balance` is declared as an amount, and `points` is not. */
 export const definition = defineSpace({
   version: 1,
@@ -212,10 +211,18 @@ export class GoodAgent extends Agent {
   }
 }
 
+/** One bad release. Each call comes from one of its workers, so several of them overwrite each other. */
 export class Rogue extends Agent {
+  readonly names: readonly string[]
+
+  constructor(workers: number, ledger: Ledger, random: Prng) {
+    super(ledger, random)
+    this.names = range(workers).map((at) => `rogue-${at}`)
+  }
+
   protected choices(base: AnySpace): readonly (() => PromiseLike<unknown>)[] {
     const { ledger, random } = this
-    const space = base.as({ agent: rogueName })
+    const space = base.as({ agent: random.pick(this.names) })
     // Its amounts are so large that any remainder of them is recognized.
     const [value, amount] = [`${badMark}${this.calls}`, 1e8 * (1 + random.below(9))]
     const on = (key: string, call: (key: string) => PromiseLike<unknown>) => (): PromiseLike<unknown> => {

@@ -1,13 +1,13 @@
 /**
  * One seeded incident on three whole nodes, whose logs were pruned before it. The promise: after the undo, no acknowledged
- * write of a good agent is lost, no value of the rogue stays unlisted, and transfers keep their sum.
+ * write of a good agent is lost, no value of a rogue stays unlisted, and transfers keep their sum. Even seeds have two rogues.
  */
 import { setTimeout as sleep } from 'node:timers/promises'
 import { cluster, type Cluster } from '@skein/testing/cluster'
 import type { SkeinClient } from '../../../packages/client/index.ts'
 import { prng, type Prng } from '../../../src/base/prng.ts'
 import { SkeinError, type SkeinNode, type AgentUndoOptions, type UndoReport } from '../../../src/index.ts'
-import { definition, GoodAgent, nodes, openBooks, Rogue, rogueName } from './agents.ts'
+import { banks, definition, GoodAgent, nodes, openBooks, Rogue } from './agents.ts'
 import { auditBanks, combineAccounts } from './banks.ts'
 import { judge, Ledger, type AnySpace, type Verdict } from './ledger.ts'
 
@@ -29,7 +29,7 @@ export async function playIncident(seed: number, { daemons = false } = {}): Prom
   await using fleet = daemons
     ? await cluster(nodes.length, { processes: true, node: { args } })
     : await cluster(nodes.length, { node: { durability: 'os' } })
-  const incident = new Incident(fleet as Cluster<SkeinClient>, prng(seed))
+  const incident = new Incident(fleet as Cluster<SkeinClient>, prng(seed), seed % 2 === 0 ? 2 : 1)
   await incident.prepare(
     daemons ? undefined : (node) => (node as SkeinNode).prune({ retentionMs: 0, retentionBytes: 0 }),
   )
@@ -50,11 +50,11 @@ class Incident {
   #goodGoal = 0
   #since = 0
 
-  constructor(fleet: Cluster<SkeinClient>, random: Prng) {
+  constructor(fleet: Cluster<SkeinClient>, random: Prng, rogues: number) {
     this.#fleet = fleet
     this.#random = random
     this.#good = nodes.map((node) => new GoodAgent(node, this.#ledger, random.fork(node)))
-    this.#rogue = new Rogue(this.#ledger, random.fork(nodes.length))
+    this.#rogue = new Rogue(rogues, this.#ledger, random.fork(nodes.length))
   }
 
   /** Writes the data, and waits until no log has it any more. */
@@ -92,7 +92,7 @@ class Incident {
     const second = await this.#undoCompletely()
     const verdict = await this.#judge('a second undo', second)
     for (const since of [this.#since, this.#since + 100]) await this.#repeat(since, second)
-    await this.#undo(1, { by: `undo:${rogueName}` })
+    await this.#undo(1, { by: second.writer ?? '' })
     await this.#judge('undoing the undo, and undoing again', await this.#undoCompletely())
     await combineAccounts(this.#fleet.nodes[0] as SkeinClient, spaceName)
     await this.#fleet.converged({ timeoutMs })
@@ -111,7 +111,7 @@ class Incident {
       if (earlier.review.some(({ key }) => key === change.key)) continue
       // It also brings back what the rogue wrote before its start and removed after it, as it must for an honest past.
       const writes = await this.#space(node).history(change.key)
-      const wasRestored = writes.some(({ agent, at }) => agent === `undo:${rogueName}` && at < startedMs)
+      const wasRestored = writes.some(({ agent, at }) => agent === earlier.writer && at < startedMs)
       if (since > this.#since && !wasRestored) continue
       const history = await historyText(this.#space(node), change.key)
       this.#violations.push(`an undo since ${since % 100_000} has again written ${JSON.stringify(change)}${history}`)
@@ -135,8 +135,10 @@ class Incident {
     await Promise.all(this.#busy)
 
     this.#goodGoal += goodCallsPerPhase
+    // The operator may have found only one of the rogues so far.
+    const by = random.pick([this.#rogue.names, this.#rogue.names.slice(0, 1)])
     for (const { complete, absent } of await Promise.all(
-      random.pick([[], [lone], [other], [lone, other]]).map((node) => this.#undo(node, { timeoutMs: 300 })),
+      random.pick([[], [lone], [other], [lone, other]]).map((node) => this.#undo(node, { by, timeoutMs: 300 })),
     ))
       if (complete || absent.length === 0) this.#violations.push('an undo in a partition did not name the absent hosts')
     await fleet.heal()
@@ -190,7 +192,7 @@ class Incident {
   }
 
   #undo(node: number, options: Partial<AgentUndoOptions> = {}): Promise<UndoReport> {
-    return this.#space(node).undo({ by: rogueName, since: this.#since, ...options })
+    return this.#space(node).undo({ by: 'rogue-*', since: this.#since, ...options })
   }
 
   async #judge(stage: string, report: UndoReport): Promise<Verdict> {
@@ -207,7 +209,9 @@ class Incident {
 
   async #audit(stage: string): Promise<void> {
     const violations = await auditBanks(this.#fleet.nodes[0] as SkeinClient, spaceName)
+    const isFirst = this.#violations.length === 0 && violations.length > 0
     this.#violations.push(...violations.map((violation) => `after ${stage}: ${violation}`))
+    for (const key of isFirst ? banks.flat() : []) this.#violations.push(key + (await historyText(this.#space(0), key)))
   }
 
   #space(node: number): AnySpace {
