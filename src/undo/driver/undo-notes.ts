@@ -16,7 +16,7 @@ const maxLeadLength = 24
 const groupSuffix = /\+\d+-[0-9a-f]{16}$/
 
 /** Returns the name of one agent, or one such as `sdr-7+2-1f2e3d4c5b6a7988` for several. They must be sorted. */
-export function groupNameOf(agents: readonly string[]): string {
+export function nameOfAgents(agents: readonly string[]): string {
   const [first = '', ...others] = agents
   if (others.length === 0) return first
   const digest = createHash('sha256').update(JSON.stringify(agents)).digest('hex').slice(0, 16)
@@ -28,7 +28,7 @@ export function agentsOfGroup(space: Space, name: string): readonly string[] {
   if (!groupSuffix.test(name)) return [name]
   const key = notePrefix + name
   const agents = readEntry(space.entry(key))?.value
-  if (Array.isArray(agents) && agents.every((agent) => typeof agent === 'string') && groupNameOf(agents) === name)
+  if (Array.isArray(agents) && agents.every((agent) => typeof agent === 'string') && nameOfAgents(agents) === name)
     return agents
   const message = `${key}, which lists the agents of ${undoAgentOf(name)}, was deleted or altered: undo from a time after that undo`
   throw new SkeinError('invalid_operation', message, { key })
