@@ -179,9 +179,11 @@ export function ValueBlock({ data }: { readonly data: unknown }): VNode {
 export function TerminalCommand({
   argv,
   label = 'In a terminal:',
+  hasShortcut = true,
 }: {
   readonly argv: readonly string[]
   readonly label?: string
+  readonly hasShortcut?: boolean
 }): VNode {
   const [isCopied, setCopied] = useState(false)
   const text = commandText(argv)
@@ -194,7 +196,7 @@ export function TerminalCommand({
     await navigator.clipboard.writeText(text)
     setCopied(true)
   }
-  useKeys({ c: { label: 'copy the command', press: () => void copy() } })
+  useKeys(hasShortcut ? { c: { label: 'copy the command', press: () => void copy() } } : {})
   return html`<button type="button" class="command" title="Copy" onClick=${copy}>
     ${label && html`<span class="soft small">${label}</span>`}<code ref=${code}>${words}</code
     ><span class="faint" aria-live="polite">${isCopied ? 'copied' : ''}</span>

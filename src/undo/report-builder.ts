@@ -16,7 +16,8 @@ class Leftovers {
   readonly review: CappedList<UndoFinding> = new CappedList()
   readonly overwritten: CappedList<UndoFinding> = new CappedList()
   readonly startedTasks: CappedList<UndoReport['startedTasks'][number]> = new CappedList()
-  readonly spending: CappedList<UndoReport['spending'][number]> = new CappedList()
+  /** By the key of the budget. */
+  readonly spending: Map<string, number> = new Map()
   /** The parts of a large entry, and a turn that is repeated, report the same finding. */
   readonly listed: Set<string> = new Set()
 }
@@ -51,7 +52,8 @@ export class ReportBuilder {
   }
 
   spent(key: string, amount: number): void {
-    this.#left.spending.add({ key, amount })
+    const { spending } = this.#left
+    spending.set(key, (spending.get(key) ?? 0) + amount)
   }
 
   list(finding: UndoFinding): void {
@@ -83,7 +85,7 @@ export class ReportBuilder {
       overwritten: overwritten.items,
       cancelledTasks: this.#cancelled.items,
       startedTasks: startedTasks.items,
-      spending: spending.items,
+      spending: Array.from(spending, ([key, amount]) => ({ key, amount })).slice(0, limits.pageItems),
     }
   }
 }

@@ -333,9 +333,8 @@ test('tasks that have not started are cancelled, and the others are listed with 
   expect(await states()).toEqual(['ready', 'escalated', 'ready'])
   expect(await undo()).toMatchObject({
     complete: true,
-    review: [],
+    review: [{ key: '.skein/task/mail/started', cause: 'task_active' }],
     cancelledTasks: ['mail/waiting', 'pay/unapproved'],
-    startedTasks: [{ id: 'mail/started', state: 'running' }],
     spending: [{ key: 'tokens', amount: 320 }],
   })
   expect(await states()).toEqual(['cancelled', 'cancelled', 'ready'])

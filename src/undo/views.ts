@@ -24,7 +24,7 @@ export function undoRemarks({ dryRun, absent, counts, startedTasks, spending }: 
       true,
       `${dryRun ? 'It would be incomplete. ' : ''}Absent: ${absent.join(', ')}. Writes made there may be missing, so undo again once this node reaches all hosts.`,
     ],
-    [counts.review > 0, true, `${countText(counts.review, 'value needs', 'values need')} a person.`],
+    [counts.review > 0, true, `${countText(counts.review, 'change needs', 'changes need')} a person.`],
     [
       counts.overwritten > 0,
       false,
@@ -33,7 +33,7 @@ export function undoRemarks({ dryRun, absent, counts, startedTasks, spending }: 
     [
       counts.cancelledTasks > 0,
       false,
-      `${dryRun ? 'Would cancel' : 'Cancelled'} ${countText(counts.cancelledTasks, 'task')} that had not started.`,
+      `${dryRun ? 'Would cancel' : 'Cancelled'} ${countText(counts.cancelledTasks, 'task')} that it had added.`,
     ],
     [
       counts.startedTasks > 0,
@@ -41,7 +41,8 @@ export function undoRemarks({ dryRun, absent, counts, startedTasks, spending }: 
       `${countText(counts.startedTasks, 'task has', 'tasks have')} started, and external effects stay: ${started}.`,
     ],
     ...spending.map(
-      ({ key, amount }) => [true, true, `It spent ${amount} from the budget ${key}. That is not refunded.`] as const,
+      ({ key, amount }) =>
+        [true, true, `It and its tasks spent ${amount} from the budget ${key}. That is not refunded.`] as const,
     ),
   ]
   return remarks.flatMap(([applies, isWarning, text]) => (applies ? { isWarning, text } : []))

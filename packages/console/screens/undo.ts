@@ -2,7 +2,7 @@
 import type { VNode } from 'preact'
 import { useEffect, useState } from 'preact/hooks'
 import type { UndoReport } from '@skein/core'
-import { sentence } from '@skein/core/base'
+import { idOfTask, sentence, taskPrefix } from '@skein/core/base'
 import { undoPlaceText, undoProgressText, undoRemarks, undoTitle, undoValueText } from '@skein/core/views'
 import { Failure, Heading, TerminalCommand, Time, thead } from '../components.ts'
 import { Confirm } from '../confirm-footer.ts'
@@ -91,6 +91,10 @@ export function UndoScreen(): VNode {
     />`
 }
 
+function linkTo(space: string, key: string): string {
+  return to(key.startsWith(taskPrefix) ? ['tasks', space, idOfTask(key)] : ['data', space, key])
+}
+
 function Lists({ space, report }: { readonly space: string; readonly report: UndoReport }): VNode {
   const { review, overwritten, changes, startedTasks, counts, dryRun } = report
   const row = (item: UndoReport['changes'][number], values: readonly unknown[], ...texts: readonly string[]): VNode =>
@@ -106,12 +110,25 @@ function Lists({ space, report }: { readonly space: string; readonly report: Und
         ${items.map((item) => row(item, [item.before, item.damage, item.now], item.writer ?? ''))}
       </tbody>
     </table>`
+  const commands = (items: UndoReport['review']): VNode =>
+    html`<table class="list undo">
+      ${thead('Entry', 'Command')}
+      <tbody>
+        ${items.map(
+          ({ key, command = [] }) =>
+            html`<tr>
+              <td><a class="link" href=${linkTo(space, key)}>${key}</a></td>
+              <td><${TerminalCommand} label="" hasShortcut=${false} argv=${['skein', ...command]} /></td>
+            </tr>`,
+        )}
+      </tbody>
+    </table>`
   return html`${Array.from(
     Map.groupBy(review, ({ reason }) => reason),
     ([reason, items]) =>
       html`<div class="section"><h2>To check (${items.length})</h2></div>
         <p class="small soft">${sentence(reason)}</p>
-        ${findings(items)}`,
+        ${items.every(({ command }) => command !== undefined) ? commands(items) : findings(items)}`,
   )}
   ${counts.review > review.length && html`<p class="more">And ${counts.review - review.length} more. In a terminal, --prefix narrows the list.</p>`}
   ${
