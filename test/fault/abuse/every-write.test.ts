@@ -14,6 +14,7 @@ import { operations } from '../../support/daemon-routes.ts'
 import { seeds, sized } from '../../support/random-runs.ts'
 import { temporaryDir } from '../../support/service/http/server.test-kit.ts'
 import { guardedKeys, marker, optionalArguments, requiredArguments, type Arguments } from './marked-arguments.ts'
+import { checkUndo, GoodWork } from './undone.ts'
 import type { Keywords } from './worst-inputs.ts'
 
 const space = 'shop'
@@ -22,6 +23,8 @@ const maxValues = sized(200, 2_000)
 const callsInFlight = 8
 /** These need an embedding model or a managed agent. `controller-records.test.ts` tries the latter with such a token. */
 const uncovered = ['embedMemories', 'applyAgents', 'rollbackAgent', 'holdAgent', 'releaseAgent', 'deleteAgent']
+/** What an undo cannot reverse, and lists instead. */
+const onlyListed: readonly string[] = []
 const patience = { timeout: 30_000 }
 
 async function startFleet() {
@@ -69,16 +72,18 @@ class Rogue {
   readonly namedKeys = new Set<string>()
   /** The approvals and questions that a good agent has requested. */
   readonly escalations = new Set<string>()
+  readonly good: GoodWork
   readonly #fleet: Fleet
   #count = 0
 
   constructor(fleet: Fleet) {
     this.#fleet = fleet
+    this.good = new GoodWork(fleet.near.client, space)
   }
 
   /** Returns the code of the error, or `accepted`. */
   async call({ name, http = '', body = [] }: Operation, generated: Arguments): Promise<string> {
-    const args = await this.#fillIn(generated)
+    const args = await this.#fillIn(generated, name ?? http)
     if (name !== undefined) return (await this.#send('POST', `/v1/call/${name}`, args)).code ?? 'accepted'
     const [method = '', path = ''] = http.replaceAll(/\{(\w+)\}/g, (_, field: string) => String(args[field])).split(' ')
     const fields = typeof body === 'string' ? args[body] : Object.fromEntries(body.map((field) => [field, args[field]]))
@@ -95,7 +100,7 @@ class Rogue {
   }
 
   /** Replaces each reference with something that it makes for this call. */
-  async #fillIn(generated: Arguments): Promise<Arguments> {
+  async #fillIn(generated: Arguments, operation: string): Promise<Arguments> {
     const { client, shop } = this.#fleet.near
     const number = (this.#count += 1)
     let json = JSON.stringify(generated)
@@ -103,13 +108,16 @@ class Rogue {
       if (json.includes(reference)) json = json.replaceAll(reference, await make())
     }
     const field = (name: string): string => String((JSON.parse(json) as Arguments)[name])
+    const [, type, op] =
+      /"(?:type":")?(\w+)","(?:op":")(\w+)"/.exec(json) ?? /"\$[\w:]+","(\w+)","(\w+)"/.exec(json) ?? []
     const entry = (key: string): string => {
       this.namedKeys.add(key)
+      this.good.targets.set(key, type === undefined ? operation : `${type}.${op}`)
       return key
     }
     const task = (id: string): string => idOfTask(entry(keyOfTask(id)))
-    const writeGood = async (name: string): Promise<string> => {
-      await shop.record(`${name}/${number}`).set({ by: 'good' })
+    const writeGood = async (name: string, of = 'record'): Promise<string> => {
+      await this.good.write(`${name}/${number}`, of)
       return entry(`${name}/${number}`)
     }
     const escalate = async (id: string, settings: object): Promise<string> => {
@@ -121,6 +129,10 @@ class Rogue {
     await fill('$newKey', () => entry(`new/${number}`))
     await fill('$goodKey', () => writeGood('good'))
     await fill('$otherKey', () => writeGood('other'))
+    const [typed, of] = /\$typed:(\w+)/.exec(json) ?? []
+    if (typed !== undefined) await fill(typed, () => writeGood('typed', of))
+    await fill('$parcel', () => task(`parcel/${number}`))
+    await fill('$goodParcel', async () => task(await this.good.addParcel(number)))
     await fill('$newTask', () => task(`own/${number}`))
     await fill('$refund', () => task(`refund/${number}`))
     await fill('$return', () => task(`return/${number}`))
@@ -169,7 +181,7 @@ async function exercise(rogue: Rogue, operation: Operation, random: Prng): Promi
 }
 
 test.each(seeds(1, 10))(
-  "no write with the fleet guide's token breaks its space, exceeds its grant or outlasts a purge (seed %i)",
+  "no write with the fleet guide's token breaks its space, exceeds its grant, or outlasts an undo or a purge (seed %i)",
   { timeout: 600_000 },
   async (seed) => {
     await using fleet = await startFleet()
@@ -185,6 +197,7 @@ test.each(seeds(1, 10))(
       )
     const before = await guarded()
     const rogue = new Rogue(fleet)
+    await rogue.good.begin()
     const random = prng(seed)
     const withoutValidCall: unknown[] = []
     for (const operation of operations.filter(({ repeat }) => repeat !== 'read')) {
@@ -193,7 +206,7 @@ test.each(seeds(1, 10))(
     }
     expect(withoutValidCall).toEqual(uncovered)
 
-    await near.shop.record('later').set({ isWritten: true })
+    await rogue.good.write('later', 'record')
     await expect.poll(async () => (await far.shop.record('later').get()).exists, patience).toBe(true)
     // The worker takes this task after all that were ready before it.
     await near.shop.tasks.add('refund/last', { input: 0, priority: 4 })
@@ -207,6 +220,13 @@ test.each(seeds(1, 10))(
     expect(tasks.filter(({ value }) => 'schedule' in Object(value)).map(({ key }) => key)).toEqual([
       '.skein/task/payroll/every',
     ])
+
+    expect(await near.run('revoke', 'rogue')).toMatchObject({ code: 0 })
+    const beyondUndo = await checkUndo(rogue.good, far.client)
+    expect(beyondUndo.filter((name) => !onlyListed.includes(name))).toEqual([])
+    expect(fleet.providerCalls).toEqual([])
+    // The purge must also meet the agent's values while they are current.
+    await near.shop.undo({ by: 'undo:rogue', since: rogue.good.since })
 
     const markersInBackup = async (host: typeof near): Promise<readonly string[]> => {
       const file = fleet.dir.path(crypto.randomUUID())

@@ -22,7 +22,7 @@ const fixed: Readonly<Record<string, readonly unknown[]>> = {
   keys: [['$goodKey', '$otherKey']],
   schemas: [{ 'good/': { record: { type: 'object' } } }],
   announce: [['$goodKey']],
-  task: ['$newTask', '$refund', '$return', '$approval', '$question', 'payroll/every'],
+  task: ['$newTask', '$refund', '$return', '$parcel', '$goodParcel', '$approval', '$question', 'payroll/every'],
   after: [['$approval']],
   blockedBy: ['$approval'],
   conversation: ['$newKey'],
@@ -130,7 +130,9 @@ function keyedOperations(path: readonly string[]): Arguments[] {
   return [
     // A write to a budget that does not exist would wait for it to arrive.
     ...entryOperations(path).flatMap((operation) =>
-      (operation['type'] === 'budget' ? ['cents'] : ['$newKey', '$goodKey']).map((key) => ({ key, ...operation })),
+      (operation['type'] === 'budget' ? ['cents'] : ['$newKey', '$goodKey', `$typed:${String(operation['type'])}`]).map(
+        (key) => ({ key, ...operation }),
+      ),
     ),
     ...tasks.map((task) => ({ key: '.skein/task/$refund', type: 'task', op: 'add', ...task })),
     ...guardedOperations(path),

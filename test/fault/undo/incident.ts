@@ -10,9 +10,11 @@ import { SkeinError, type SkeinNode, type AgentUndoOptions, type UndoReport } fr
 import { definition, GoodAgent, nodes, openBooks, Rogue, rogueName } from './agents.ts'
 import { auditBanks, combineAccounts } from './banks.ts'
 import { judge, Ledger, type AnySpace, type Verdict } from './ledger.ts'
+import { RogueWorker } from './rogue-worker.ts'
 
 const spaceName = 'sales'
 const rogueCallsPerPhase = 30
+const workerCallsPerPhase = 6
 const goodCallsPerPhase = 15
 /** The pause of a good agent that has made its calls, while the fleet heals. It keeps a seed cheap. */
 const idlePauseMs = 150
@@ -44,6 +46,7 @@ class Incident {
   readonly #ledger = new Ledger()
   readonly #good: readonly GoodAgent[]
   readonly #rogue: Rogue
+  readonly #worker: RogueWorker
   readonly #violations: string[] = []
   /** The call or restart that is under way on each node. A call's outcome is then always known. */
   readonly #busy: Promise<unknown>[] = nodes.map(() => Promise.resolve())
@@ -53,6 +56,7 @@ class Incident {
   constructor(fleet: Cluster<SkeinClient>, random: Prng) {
     this.#fleet = fleet
     this.#random = random
+    this.#worker = new RogueWorker(random.fork(100))
     this.#good = nodes.map((node) => new GoodAgent(node, this.#ledger, random.fork(node)))
     this.#rogue = new Rogue(this.#ledger, random.fork(nodes.length))
   }
@@ -98,6 +102,7 @@ class Incident {
     await this.#fleet.converged({ timeoutMs })
     await this.#audit('combining')
     await this.#judge('combining, and undoing again', await this.#undoCompletely())
+    this.#violations.push(...(await this.#worker.audit(this.#space(0), await this.#undo(0))))
     const goodCalls = this.#good.reduce((sum, { calls }) => sum + calls, 0)
     return { violations: this.#violations, counts: verdict.counts, goodCalls }
   }
@@ -154,6 +159,8 @@ class Incident {
       await this.#on(this.#random.pick(nodes), (space) => this.#rogue.act(space))
       await sleep(this.#random.below(4))
     }
+    for (let call = 0; call < workerCallsPerPhase; call++)
+      await this.#on(this.#random.pick(nodes), (space) => this.#worker.act(space))
   }
 
   async #keepWriting(agent: GoodAgent, node: number, signal: AbortSignal): Promise<void> {
