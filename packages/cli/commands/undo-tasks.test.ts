@@ -24,8 +24,8 @@ test('the log names a rogue worker, and the commands of its undo leave no task l
 
   const undo = 'undo shop --by rogue --since 10m --yes'
   const { code, out } = await run(undo)
-  const commands = Array.from(out.matchAll(/ skein (tasks .*)$/gm), ([, command = '']) => command)
-  expect({ code, commands: commands.length }).toEqual({ code: 1, commands: 5 })
+  const commands = Array.from(out.matchAll(/ (tasks \w+ shop .*)$/gm), ([, command = '']) => command)
+  expect({ code, commands: commands.length }, out).toEqual({ code: 1, commands: 5 })
   for (const command of commands) expect(await run(command), command).toMatchObject({ code: 0 })
   expect(await run(undo)).toMatchObject({ code: 0 })
   const { tasks } = await space.tasks.list()

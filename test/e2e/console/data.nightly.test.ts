@@ -65,10 +65,13 @@ describeWithFleet('data', (stage) => {
     ada.record('a-1').set({ stage: 'lead', credits: 100 })
     rogue.record('a-1').set({ stage: 'lost', credits: 0 })
     await ada.record('a-1').update(() => ({ credits: 5 }))
+    await ada.tasks.add('call/1', { input: 1 })
+    await rogue.tasks.decide('call/1', 'drop')
     await using tab = await openTab(stage.browser, `${stage.fleet.urls[0]}#/changes/accounts?by=rogue`)
     const { page } = tab
     await page.getByRole('link', { name: 'Undo them' }).click()
     await page.getByRole('row', { name: 'a-1 credits 100 0 5 ada' }).waitFor()
+    await page.getByRole('button', { name: 'skein tasks retry accounts call/1' }).waitFor()
     await page.getByLabel('Fields that agents only add to').fill('credits')
     await page.keyboard.press('Enter')
     await page.getByRole('row', { name: 'a-1 credits 5 105' }).waitFor()

@@ -23,8 +23,16 @@ const maxValues = sized(200, 2_000)
 const callsInFlight = 8
 /** These need an embedding model or a managed agent. `controller-records.test.ts` tries the latter with such a token. */
 const uncovered = ['embedMemories', 'applyAgents', 'rollbackAgent', 'holdAgent', 'releaseAgent', 'deleteAgent']
-/** What an undo cannot reverse, and lists instead. */
-const onlyListed: readonly string[] = []
+/** What an undo cannot reverse and lists instead, by type and cause. */
+const onlyListed = [
+  'budget: spending',
+  'doc: unsupported',
+  // As a worker, the agent finishes, rejects or postpones the tasks of others, or changes their settings.
+  'task: task_finished',
+  'task: task_decided',
+  'task: task_delayed',
+  'task: unsupported',
+]
 const patience = { timeout: 30_000 }
 
 async function startFleet() {
@@ -83,7 +91,7 @@ class Rogue {
 
   /** Returns the code of the error, or `accepted`. */
   async call({ name, http = '', body = [] }: Operation, generated: Arguments): Promise<string> {
-    const args = await this.#fillIn(generated, name ?? http)
+    const args = await this.#fillIn(generated)
     if (name !== undefined) return (await this.#send('POST', `/v1/call/${name}`, args)).code ?? 'accepted'
     const [method = '', path = ''] = http.replaceAll(/\{(\w+)\}/g, (_, field: string) => String(args[field])).split(' ')
     const fields = typeof body === 'string' ? args[body] : Object.fromEntries(body.map((field) => [field, args[field]]))
@@ -100,7 +108,7 @@ class Rogue {
   }
 
   /** Replaces each reference with something that it makes for this call. */
-  async #fillIn(generated: Arguments, operation: string): Promise<Arguments> {
+  async #fillIn(generated: Arguments): Promise<Arguments> {
     const { client, shop } = this.#fleet.near
     const number = (this.#count += 1)
     let json = JSON.stringify(generated)
@@ -108,11 +116,8 @@ class Rogue {
       if (json.includes(reference)) json = json.replaceAll(reference, await make())
     }
     const field = (name: string): string => String((JSON.parse(json) as Arguments)[name])
-    const [, type, op] =
-      /"(?:type":")?(\w+)","(?:op":")(\w+)"/.exec(json) ?? /"\$[\w:]+","(\w+)","(\w+)"/.exec(json) ?? []
     const entry = (key: string): string => {
       this.namedKeys.add(key)
-      this.good.targets.set(key, type === undefined ? operation : `${type}.${op}`)
       return key
     }
     const task = (id: string): string => idOfTask(entry(keyOfTask(id)))

@@ -3,7 +3,7 @@ import { isDeepStrictEqual } from 'node:util'
 import type { SkeinClient } from '@skein/client'
 import { createWorker } from '@skein/worker'
 import { expect } from 'vitest'
-import { keyOfTask } from '../../../src/base/reserved-keys.ts'
+import { keyOfTask, taskPrefix } from '../../../src/base/reserved-keys.ts'
 
 type Space = ReturnType<SkeinClient['space']>
 
@@ -25,8 +25,6 @@ export class GoodWork {
   readonly space: Space
   readonly reads = new Map<string, unknown>()
   readonly parcels: string[] = []
-  /** By key, the operation with which the rogue has named it. */
-  readonly targets = new Map<string, string>()
   since = 0
 
   constructor(client: SkeinClient, space: string) {
@@ -64,7 +62,7 @@ async function read(space: Space, key: string): Promise<unknown> {
 
 /**
  * Undoes the rogue, and expects that whatever differs from a run without it is listed: in the reads of another host, and
- * in the calls of a worker there. Returns the operations that have left a difference, each with the cause in the list.
+ * in the calls of a worker there. Returns the types in which a difference is left, each with the cause in the list.
  */
 export async function checkUndo(good: GoodWork, other: SkeinClient): Promise<string[]> {
   const space = other.space(good.space.name)
@@ -86,10 +84,10 @@ export async function checkUndo(good: GoodWork, other: SkeinClient): Promise<str
   differing.push(...good.parcels.filter((id) => !sent.includes(id)).map(keyOfTask))
 
   const unlisted = differing.filter((key) => !causes.has(key))
+  expect(await Promise.all(unlisted.map(async (key) => [key, await read(space, key)]))).toEqual([])
   const describe = async (key: string): Promise<string> =>
-    `${good.targets.get(key)} ${key} ${JSON.stringify(await read(space, key))}`
-  expect(await Promise.all(unlisted.map(describe))).toEqual([])
-  return [...new Set(differing.map((key) => `${good.targets.get(key) ?? key}: ${causes.get(key)}`))].sort()
+    `${key.startsWith(taskPrefix) ? 'task' : (await space.read(key))?.type}: ${causes.get(key)}`
+  return [...new Set(await Promise.all(differing.map(describe)))]
 }
 
 /** Runs a trusted worker until it has sent the `awaited` parcels and all that were ready. Returns the ids that it sent. */
