@@ -126,6 +126,7 @@ class Incident {
   async #damageAndFirstUndo(): Promise<void> {
     const [fleet, random] = [this.#fleet, this.#random]
     await this.#damage()
+    await this.#work()
     for (const agent of [...this.#good, this.#rogue]) agent.isCalm = false
     await Promise.all(this.#busy)
     const lone = random.pick(nodes)
@@ -134,6 +135,7 @@ class Incident {
     await fleet.partition([lone], { mode: 'reset' })
     for (const agent of rivals) agent.isRival = true
     await this.#damage()
+    await this.#work()
     await this.#restart(random.pick(nodes))
     await this.#damage()
     for (const agent of rivals) agent.isRival = false
@@ -159,6 +161,10 @@ class Incident {
       await this.#on(this.#random.pick(nodes), (space) => this.#rogue.act(space))
       await sleep(this.#random.below(4))
     }
+  }
+
+  /** It is not called after a restart in the partition, where a task operation may wait for the node to catch up. */
+  async #work(): Promise<void> {
     for (let call = 0; call < workerCallsPerPhase; call++)
       await this.#on(this.#random.pick(nodes), (space) => this.#worker.act(space))
   }
