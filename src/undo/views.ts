@@ -29,7 +29,7 @@ export function undoRemarks(report: UndoReport): UndoRemark[] {
       true,
       `${dryRun ? 'It would be incomplete. ' : ''}Absent: ${absent.join(', ')}. Writes made there may be missing, so undo again once this node reaches all hosts.`,
     ],
-    [counts.review > 0, true, `${countText(counts.review, 'value needs', 'values need')} a person.`],
+    [counts.review > 0, true, `${countText(counts.review, 'change needs', 'changes need')} a person.`],
     [
       counts.overwritten > 0,
       false,
@@ -38,7 +38,7 @@ export function undoRemarks(report: UndoReport): UndoRemark[] {
     [
       counts.cancelledTasks > 0,
       false,
-      `${dryRun ? 'Would cancel' : 'Cancelled'} ${countText(counts.cancelledTasks, 'task')} that had not started.`,
+      `${dryRun ? 'Would cancel' : 'Cancelled'} ${countText(counts.cancelledTasks, 'task')} that it had added.`,
     ],
     [
       counts.startedTasks > 0,
@@ -46,7 +46,8 @@ export function undoRemarks(report: UndoReport): UndoRemark[] {
       `${countText(counts.startedTasks, 'task has', 'tasks have')} started, and external effects stay: ${started}.`,
     ],
     ...spending.map(
-      ({ key, amount }) => [true, true, `It spent ${amount} from the budget ${key}. That is not refunded.`] as const,
+      ({ key, amount }) =>
+        [true, true, `It and its tasks spent ${amount} from the budget ${key}. That is not refunded.`] as const,
     ),
   ]
   return [...scopeRemarks(report), ...remarks].flatMap(([applies, isWarning, text]) =>

@@ -10,9 +10,11 @@ import { SkeinError, type SkeinNode, type AgentUndoOptions, type UndoReport } fr
 import { banks, definition, GoodAgent, nodes, openBooks, Rogue } from './agents.ts'
 import { auditBanks, combineAccounts } from './banks.ts'
 import { judge, Ledger, type AnySpace, type Verdict } from './ledger.ts'
+import { RogueWorker } from './rogue-worker.ts'
 
 const spaceName = 'sales'
 const rogueCallsPerPhase = 30
+const workerCallsPerPhase = 6
 const goodCallsPerPhase = 15
 /** The pause of a good agent that has made its calls, while the fleet heals. It keeps a seed cheap. */
 const idlePauseMs = 150
@@ -44,6 +46,7 @@ class Incident {
   readonly #ledger = new Ledger()
   readonly #good: readonly GoodAgent[]
   readonly #rogue: Rogue
+  readonly #worker: RogueWorker
   readonly #violations: string[] = []
   /** The call or restart that is under way on each node. A call's outcome is then always known. */
   readonly #busy: Promise<unknown>[] = nodes.map(() => Promise.resolve())
@@ -55,6 +58,7 @@ class Incident {
     this.#random = random
     this.#good = nodes.map((node) => new GoodAgent(node, this.#ledger, random.fork(node)))
     this.#rogue = new Rogue(rogues, this.#ledger, random.fork(nodes.length))
+    this.#worker = new RogueWorker(this.#rogue.names.at(-1) ?? '', random.fork(100))
   }
 
   /** Writes the data, and waits until no log has it any more. */
@@ -98,6 +102,7 @@ class Incident {
     await this.#fleet.converged({ timeoutMs })
     await this.#audit('combining')
     await this.#judge('combining, and undoing again', await this.#undoCompletely())
+    this.#violations.push(...(await this.#worker.audit(this.#space(0), await this.#undo(0))))
     const goodCalls = this.#good.reduce((sum, { calls }) => sum + calls, 0)
     return { violations: this.#violations, counts: verdict.counts, goodCalls }
   }
@@ -121,6 +126,7 @@ class Incident {
   async #damageAndFirstUndo(): Promise<void> {
     const [fleet, random] = [this.#fleet, this.#random]
     await this.#damage()
+    await this.#work()
     for (const agent of [...this.#good, this.#rogue]) agent.isCalm = false
     await Promise.all(this.#busy)
     const lone = random.pick(nodes)
@@ -129,6 +135,7 @@ class Incident {
     await fleet.partition([lone], { mode: 'reset' })
     for (const agent of rivals) agent.isRival = true
     await this.#damage()
+    await this.#work()
     await this.#restart(random.pick(nodes))
     await this.#damage()
     for (const agent of rivals) agent.isRival = false
@@ -156,6 +163,12 @@ class Incident {
       await this.#on(this.#random.pick(nodes), (space) => this.#rogue.act(space))
       await sleep(this.#random.below(4))
     }
+  }
+
+  /** It is not called after a restart in the partition, where a task operation may wait for the node to catch up. */
+  async #work(): Promise<void> {
+    for (let call = 0; call < workerCallsPerPhase; call++)
+      await this.#on(this.#random.pick(nodes), (space) => this.#worker.act(space))
   }
 
   async #keepWriting(agent: GoodAgent, node: number, signal: AbortSignal): Promise<void> {
