@@ -152,3 +152,22 @@ test('an undo names the other spaces that the agents wrote, until those are undo
   await undo('undo:w-*')
   expect((await node.space('memory').undo({ by: 'w-*', since })).otherSpaces).toEqual(['s'])
 })
+
+test('a space awaits its undo until one has covered all its keys and all writes of the agents', async () => {
+  const { node, since, undo } = await incident()
+  const memory = node.space('memory')
+  const awaiting = async (): Promise<readonly string[]> => (await undo('w-*')).otherSpaces
+  const later = await nextMs()
+  for (const key of ['x', 'y']) memory.as({ agent: 'w-a' }).register(key).set(1)
+  for (const limit of [{ key: 'x' }, { prefix: 'x' }]) {
+    await memory.undo({ by: 'w-*', since, ...limit })
+    expect(await awaiting()).toEqual(['memory'])
+  }
+  // A relative time, such as 10m, is later with each command.
+  await memory.undo({ by: 'w-*', since: later })
+  expect(await awaiting()).toEqual([])
+  for (const agent of ['w-a', 'ada']) memory.as({ agent }).register('z').set(agent)
+  expect(await awaiting()).toEqual(['memory'])
+  expect((await memory.undo({ by: 'w-*', since })).counts.restored).toBe(0)
+  expect(await awaiting()).toEqual([])
+})

@@ -1,6 +1,7 @@
 /**
  * The note that an undo writes before anything else. It lists the agents, for which the undo's name has no room, and it
- * shows in the log that they were undone even if nothing had to be restored. It says nothing about progress.
+ * shows in the log that they were undone even if nothing had to be restored. It says nothing about progress: only the
+ * end mark does, which an undo writes last, and only if it has covered the whole space.
  */
 import { createHash } from 'node:crypto'
 import { SkeinError } from '../../base/errors.ts'
@@ -10,6 +11,12 @@ import type { Space } from '../../replica/space.ts'
 import { undoAgentOf } from '../undo-agent.ts'
 
 export const notePrefix: string = `${reservedPrefix}undo/`
+/** The end mark is a counter, because setting a register to the value that it has leaves no trace in the log. */
+export const endMarkPrefix: string = `${reservedPrefix}undone/`
+
+export function isNoteOrEndMark(key: string): boolean {
+  return key.startsWith(notePrefix) || key.startsWith(endMarkPrefix)
+}
 
 /** So many characters of a name fit into a group's name, and leave room for the prefixes of reversals. */
 const maxLeadLength = 24
