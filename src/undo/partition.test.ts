@@ -211,6 +211,30 @@ test('an amount that one side of a race has undone is not undone on the other si
   expect(await undo(left, { amounts: ['n'] })).toMatchObject({ changes: [], review: [] })
 })
 
+test('a reversal leaves a transfer alone while one of its amounts is in a race, so that the sum is kept', async () => {
+  const keys = ['w', 'x', 'y']
+  const { left, apart, undo } = await incident((space) => keys.map((key) => space.record(key).set({ n: 1_000 })))
+  const transfer = (space: SpaceHandle, from: string, amount: number) =>
+    space.transact((tx) => {
+      for (const [key, added] of [
+        [from, -amount],
+        ['w', amount],
+      ] as const)
+        tx.record(key).set({ n: Number(tx.record(key).get().value?.['n']) + added })
+    })
+  const amounts = ['n']
+  await transfer(rogue(left), 'x', 500)
+  await apart(
+    (_, space) => transfer(rogue(space), 'y', 500),
+    (_, space) => undo(space, { amounts, timeoutMs: 30 }),
+    (space) => undo(space, { amounts, timeoutMs: 30 }),
+  )
+  await transfer(left, 'x', 7)
+  const { review } = await undo(left, { by: 'undo:rogue', amounts })
+  expect(keys.map((key) => left.record(key).get().value?.['n'])).toEqual([1_007, 993, 1_000])
+  expect(review).toContainEqual(expect.objectContaining({ key: 'w', cause: 'conflict' }))
+})
+
 test('a counter is listed if its deletion raced an increment, on whichever node', async () => {
   const { left, right, apart, undo } = await incident((_, space) => space.counter('c').incr(5))
   await apart(
