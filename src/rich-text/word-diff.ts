@@ -12,6 +12,8 @@ interface Token {
   readonly at: number
 }
 
+type Match = readonly [old: Token, fresh: Token]
+
 /** Maximum size of the comparison table: two passages of 2,000 words, which take about 30 ms. */
 const maxComparisons = 4_000_000
 /** A newline counts as this many words, so that the diff prefers to keep the paragraphs. */
@@ -22,9 +24,9 @@ const maxPairedWords = 8
 /** Words, newlines and other single characters. Spaces are not tokens: unrelated sentences would match on them. */
 const tokenPattern = /[\p{L}\p{N}\p{M}]+|[^ ]/gu
 
-/** Returns the hunks that turn `before` into `after`, in order. Returns undefined if the passages are too long. */
+/** Returns the hunks that turn `before` into `after`, in order. Returns undefined if too long a part differs. */
 export function diffWords(before: string, after: string): readonly Hunk[] | undefined {
-  const matches = commonTokens(tokenize(before), tokenize(after))
+  const matches = matchTokens(tokenize(before), tokenize(after))
   if (matches === undefined) return undefined
   const ends = [
     { text: '', at: before.length },
@@ -62,7 +64,27 @@ function tokenize(passage: string): readonly Token[] {
   return Array.from(passage.matchAll(tokenPattern), (match) => ({ text: match[0], at: match.index }))
 }
 
-function commonTokens(a: readonly Token[], b: readonly Token[]): readonly (readonly [Token, Token])[] | undefined {
+/** Counts a punctuation mark or a newline as a word. */
+export function countWords(passage: string): number {
+  return tokenize(passage).length
+}
+
+/** Of long passages, compares only what lies between their equal beginnings and ends. */
+function matchTokens(a: readonly Token[], b: readonly Token[]): readonly Match[] | undefined {
+  if (a.length * b.length <= maxComparisons) return commonTokens(a, b)
+  const shorter = Math.min(a.length, b.length)
+  let head = 0
+  while (head < shorter && a[head]?.text === b[head]?.text) head++
+  let tail = 0
+  while (head + tail < shorter && a.at(-1 - tail)?.text === b.at(-1 - tail)?.text) tail++
+  const middle = commonTokens(a.slice(head, a.length - tail), b.slice(head, b.length - tail))
+  if (middle === undefined) return undefined
+  const run = (length: number, i: number, j: number): Match[] =>
+    Array.from({ length }, (_, at) => [a[i + at] as Token, b[j + at] as Token])
+  return [...run(head, 0, 0), ...middle, ...run(tail, a.length - tail, b.length - tail)]
+}
+
+function commonTokens(a: readonly Token[], b: readonly Token[]): readonly Match[] | undefined {
   if (a.length * b.length > maxComparisons) return undefined
   const width = b.length + 1
   // The weight of the best match between `a` from token `i` on, and `b` from token `j` on.
@@ -76,7 +98,7 @@ function commonTokens(a: readonly Token[], b: readonly Token[]): readonly (reado
     for (let j = b.length - 1; j >= 0; j--)
       table[i * width + j] = Math.max(matched(i, j), best(i + 1, j), best(i, j + 1))
   }
-  const pairs: (readonly [Token, Token])[] = []
+  const pairs: Match[] = []
   for (let i = 0, j = 0; i < a.length && j < b.length;) {
     if (matched(i, j) === best(i, j)) pairs.push([a[i++] as Token, b[j++] as Token])
     else if (best(i + 1, j) === best(i, j)) i++

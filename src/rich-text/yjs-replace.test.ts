@@ -233,3 +233,20 @@ test('maps and arrays read as JSON, and the texts inside them can be edited', ()
   })
   expect(() => document.replace('', 'more')).toThrow('holds a Yjs map')
 })
+
+describe('a quote of plain text', () => {
+  test.for([
+    ['a line', '  let sum = price'],
+    ['a function', 'function total(items) {\n  for (const item of items) sum += item.price\n  return sum\n}'],
+    ['a long file', `${'let a = 1\n'.repeat(500)}price\n${'let b = 2\n'.repeat(500)}`],
+  ] as const)('changes only the word that differs in %s', ([, quote]) => {
+    const editor = new Y.Doc()
+    editor.getText('text').insert(0, quote)
+    const document = new Document((doc) => Y.applyUpdate(doc, Y.encodeStateAsUpdate(editor)))
+    document.do('replace', { find: quote, text: quote.replace('price', 'cost') })
+    const edits: unknown[] = []
+    editor.getText('text').observe(({ delta }) => edits.push(...delta))
+    Y.applyUpdate(editor, stateAsUpdate(document.cells))
+    expect(edits).toEqual([{ retain: quote.indexOf('price') }, { delete: 5 }, { insert: 'cost' }])
+  })
+})
