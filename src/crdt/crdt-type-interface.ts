@@ -149,8 +149,9 @@ export interface Change {
    * Checks the memory limits before a document grows. `memoryBytes` is the document's new size, `grownBytes` is the
    * increase, and `inputBytes` is the size of the input that causes it. Throws `too_large` if the increase is out of
    * proportion to the input, or if all documents of this transaction together would take too much memory.
+   * `insertedBytes` is the part of the increase to which `limits.documentInsertionBytes` applies.
    */
-  mayHold(memoryBytes: number, grownBytes: number, inputBytes: number): void
+  mayHold(memoryBytes: number, grownBytes: number, inputBytes: number, insertedBytes?: number): void
   /** Opens one of `CrdtType.sidecars`, by default the first. Undefined for an entry outside a space. */
   sidecar(type?: CrdtType): OpenSidecar | undefined
 }

@@ -190,10 +190,10 @@ export abstract class MaterializedDocument<S extends CellSource> implements Memo
 
   /**
    * Must be called before an operation modifies the document. Throws `too_large` if the expected growth, `grownBytes`,
-   * is out of proportion to the size of the input, `inputBytes`.
+   * is out of proportion to the size of the input, `inputBytes`. See `Change.mayHold`.
    */
-  protected begin(change: Change, grownBytes: number, inputBytes: number): void {
-    change.mayHold(this.memoryBytes + grownBytes, grownBytes, inputBytes)
+  protected begin(change: Change, grownBytes: number, inputBytes: number, insertedBytes?: number): void {
+    change.mayHold(this.memoryBytes + grownBytes, grownBytes, inputBytes, insertedBytes)
     this.touched = true
   }
 

@@ -121,7 +121,7 @@ test('a small change that expands to a large document is rejected, and a list of
 
 test('changes that together exceed the limit are rejected in one transaction, and accepted individually', async () => {
   const space = (await open()).space('work')
-  const changes = Array.from({ length: 5 }, (_, at) => nulls(10_000, `list-${at}`))
+  const changes = Array.from({ length: 5 }, (_, at) => nulls(16_000, `list-${at}`))
   const all = (): unknown =>
     space.transact((tx) => {
       for (const [at, change] of changes.entries()) tx.doc(`d-${at}`).change(change)
