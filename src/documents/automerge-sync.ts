@@ -34,6 +34,8 @@ const versionBytes = { 1: 0x42, 2: 0x43 } as const
 const bloomFilter = { bitsPerEntry: 10, probes: 7 } as const
 /** Automerge 3.5 sends two flag bytes. */
 const maxFlagBytes = 16
+/** Bounds the memory of a parsed message. A real change takes over 50 bytes, so the largest message has fewer. */
+const maxChanges = 700_000
 /** The most hashes of sent changes that are remembered for one client. They take about 100 bytes each. */
 const maxSentHashes = 64
 
@@ -53,7 +55,9 @@ function readMessage(reader: ChunkReader): SyncMessage {
   if (haves > 1) rejectBytes('more than one Bloom filter')
   const have = haves === 0 ? undefined : { lastSync: readHashes(reader), bloom: readBloomFilter(reader) }
   // A chunk has a header of ten bytes.
-  const changes = Array.from({ length: reader.count(11) }, () => reader.view(reader.uint()))
+  const count = reader.count(11)
+  if (count > maxChanges) rejectBytes(`more than ${maxChanges} changes`)
+  const changes = Array.from({ length: count }, () => reader.view(reader.uint()))
   const flags = Uint8Array.from(reader.done ? [] : reader.view(reader.uint()))
   if (flags.length > maxFlagBytes) rejectBytes('too many flags')
   return { version: first === versionBytes[1] ? 1 : 2, heads, need, have, changes, flags }

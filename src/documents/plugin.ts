@@ -9,6 +9,7 @@ export const documentsPlugin: Plugin = {
     return (options) => new SyncSockets(options)
   },
   loadHooks: async () => (await import('./driver/text-handle.ts')).documentHooks,
+  loadHealthChecks: async () => (await import('./operations/document-health.ts')).documentHealth,
   tools: {
     docs: { list: async () => (await import('./operations/document-tools.ts')).documentTools },
   },

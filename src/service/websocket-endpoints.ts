@@ -17,6 +17,19 @@ export interface SocketObserver {
   event?(endpoint: string, event: string): void
   /** The node closed a socket. An `error` that is not a `SkeinError` is a bug. */
   closed?(endpoint: string, code: number, error: unknown): void
+  /**
+   * Edits of a client will not be saved, and its user may not know. Without a key, that concerns all documents of a
+   * socket. It is not called again while the same report is in the health report.
+   */
+  unsaved?(
+    endpoint: string,
+    edit: {
+      readonly space: string
+      readonly key: string | undefined
+      readonly agent: string | undefined
+      readonly reason: string
+    },
+  ): void
 }
 
 /** WebSocket endpoints under `/v1/`, to which their URLs are relative. They authenticate their clients themselves. */

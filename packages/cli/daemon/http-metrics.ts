@@ -1,4 +1,5 @@
 /** Metrics of the HTTP server: responses, rejections, and resources held per caller. */
+import type { Loggers } from '../telemetry/log.ts'
 import type { Metrics } from '../telemetry/metrics.ts'
 import { trustedCaller, type Caller } from '@skein/core/plugin'
 import { getHealthReport, problemKindsOf } from '@skein/health'
@@ -23,11 +24,16 @@ export function httpRejectionRecorder(metrics: Metrics): (rejection: RejectedReq
   return ({ at, code }) => counter(at, code)()
 }
 
-/** Counts the events of document clients, and the sockets that the node closed. */
-export function syncRecorder(metrics: Metrics): SocketObserver {
+/** Counts the events of document clients, and the sockets that the node closed. Logs edits that were not saved. */
+export function syncRecorder(metrics: Metrics, log: Loggers): SocketObserver {
   return {
     event: (endpoint, event) => metrics.counter('sync_events_total', { endpoint, event })(),
     closed: (endpoint, code) => metrics.counter('sync_closes_total', { endpoint, code: String(code) })(),
+    unsaved: (endpoint, { space, key, agent, reason }) =>
+      log.http.warn(
+        { endpoint, space, keys: key === undefined ? [] : [key], agent },
+        `edits were not saved: ${reason}`,
+      ),
   }
 }
 

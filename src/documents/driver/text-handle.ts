@@ -17,6 +17,7 @@ import type { SkeinNode } from '../../node/node.ts'
 import { DocumentFeeds } from './document-feeds.ts'
 import { Rooms } from './rooms.ts'
 import type { TextListener, TextSubscription } from './text-feed.ts'
+import { UnsavedEdits } from './unsaved-edits.ts'
 
 declare module '../../node/node.ts' {
   interface NodeMembers {
@@ -24,6 +25,8 @@ declare module '../../node/node.ts' {
     readonly documents: DocumentFeeds
     /** @internal */
     readonly rooms: Rooms
+    /** @internal */
+    readonly unsavedEdits: UnsavedEdits
   }
 }
 
@@ -48,7 +51,8 @@ export function documentHooks(node: SkeinNode): readonly NodeHooks[] {
       return new TextHandle(this.access, checkKey(key), documents)
     },
   }
-  return [{ nodeMembers: { documents, rooms }, spaceMembers }, documents, rooms]
+  const unsavedEdits = new UnsavedEdits(core.now)
+  return [{ nodeMembers: { documents, rooms, unsavedEdits }, spaceMembers }, documents, rooms]
 }
 
 export class TextHandle extends PlainTextHandle {

@@ -9,6 +9,7 @@ import type { Duplex } from 'node:stream'
 import { setTimeout as sleep } from 'node:timers/promises'
 import type { WebSocket } from 'ws'
 import { SkeinError } from '../../../base/errors.ts'
+import { limits } from '../../../base/limits.ts'
 import type { FairScheduler } from '../../../node/driver/fair-scheduler.ts'
 import { whileAuthorized } from '../../../service/auth/authorization-timer.ts'
 import type { Slots } from '../../../service/fair-quota.ts'
@@ -20,6 +21,12 @@ import type { Authenticate, SocketAccess } from '../../../service/websocket-endp
  * socket is closed, and it syncs again when it reconnects.
  */
 const maxSyncBufferBytes = 16_777_216
+
+/**
+ * Bytes of any message. That of a Yjs client must be read before its sender can be told which document it was too large
+ * for, and automerge-repo sends all changes that the node lacks at once.
+ */
+export const maxSyncPayloadBytes: number = 4 * limits.syncMessageBytes
 
 /** Bytes that a document client may send before it has authenticated: a token and a state vector. */
 export const maxSyncUnauthenticatedBytes = 262_144
@@ -51,6 +58,8 @@ export interface SyncSession {
   receive(message: Uint8Array): void | Promise<void>
   /** Called periodically, for protocols whose clients disconnect from a silent server. */
   heartbeat?(): void
+  /** Called when the socket closes because the client has exceeded a limit, as it will after a reconnect too. */
+  exceeded?(error: SkeinError): void
   /** Called once, after the socket has closed and the last `receive` has settled. */
   end(): void
 }
@@ -117,7 +126,10 @@ export class ClientSocket implements SocketAddress {
     raw.prependListener('data', ({ length }: Buffer) => this.#countReceived(length))
     socket.on('message', (data, isBinary) => this.#received(data as Buffer, isBinary))
     // The `ws` library has already closed the socket, with 1009 if a message was too large.
-    socket.on('error', noop)
+    socket.on('error', ({ code }: NodeJS.ErrnoException) => {
+      if (code !== 'WS_ERR_UNSUPPORTED_MESSAGE_LENGTH') return
+      this.#session?.exceeded?.(new SkeinError('too_large', `a message must have at most ${maxSyncPayloadBytes} bytes`))
+    })
     const heartbeat = setInterval(() => this.#sendHeartbeat(), host.heartbeatMs).unref()
     const deadline = setTimeout(() => this.#requireAuthentication(), authenticationTimeoutMs).unref()
     const stopRechecking = whileAuthorized(
@@ -216,6 +228,7 @@ export class ClientSocket implements SocketAddress {
     if (socket.readyState === socket.OPEN) {
       const { code, reason } = closeFrameOf(error)
       this.#host.onClose(code, error)
+      if (error instanceof SkeinError && error.code === 'too_large') this.#session?.exceeded?.(error)
       socket.close(code, reason)
       // Resume reading, in order to see the client's close frame.
       socket.resume()

@@ -1,6 +1,7 @@
 /** The interface between a document protocol, such as y-websocket, and the server that accepts its sockets. */
 import type { SkeinNode } from '../../../node/node.ts'
 import type { Slots } from '../../../service/fair-quota.ts'
+import type { UnsavedEdit } from '../../driver/unsaved-edits.ts'
 import type { ClientSocket, SyncSession } from './client-socket.ts'
 
 /** What the sockets of one endpoint share. */
@@ -10,6 +11,8 @@ export interface SyncHost {
   readonly documents: Slots
   /** Counts an event of this endpoint in the metrics. */
   count(event: string): void
+  /** Shows edits that will not be saved in the log and in the health report. */
+  reportUnsaved(edit: UnsavedEdit): void
 }
 
 export type StartSession = (socket: ClientSocket) => SyncSession | Promise<SyncSession>

@@ -6,8 +6,9 @@ import { SkeinError } from '../../../base/errors.ts'
 import { limits } from '../../../base/limits.ts'
 import { checkName } from '../../../handles/write-settings.ts'
 import { Slots } from '../../../service/fair-quota.ts'
+import type { UnsavedEdit } from '../../driver/unsaved-edits.ts'
 import { allEndpoints } from './all-endpoints.ts'
-import { ClientSocket, type SocketAddress } from './client-socket.ts'
+import { ClientSocket, maxSyncPayloadBytes, type SocketAddress } from './client-socket.ts'
 import type { StartSession } from './endpoint-interface.ts'
 import type {
   Authenticate,
@@ -34,8 +35,7 @@ export class SyncSockets implements WebSocketEndpoints {
     noServer: true,
     clientTracking: false,
     perMessageDeflate: false,
-    // A message must be read before its sender can be told which document it was too large for.
-    maxPayload: 4 * limits.syncMessageBytes,
+    maxPayload: maxSyncPayloadBytes,
   })
   readonly #endpoints = new Map<string, Promise<StartSession>>()
   readonly #open = new Set<ClientSocket>()
@@ -80,8 +80,11 @@ export class SyncSockets implements WebSocketEndpoints {
     if (loading === undefined) {
       const { node, observer } = this.#options
       const count = (event: string): void => observer?.event?.(endpoint, event)
+      const reportUnsaved = (edit: UnsavedEdit): void => {
+        if (node.unsavedEdits.add(edit)) observer?.unsaved?.(endpoint, edit)
+      }
       const load = allEndpoints[endpoint] as (typeof allEndpoints)[string]
-      loading = load().then((create) => create({ node, documents: this.limits.documents, count }))
+      loading = load().then((create) => create({ node, documents: this.limits.documents, count, reportUnsaved }))
       this.#endpoints.set(endpoint, loading)
     }
     return loading

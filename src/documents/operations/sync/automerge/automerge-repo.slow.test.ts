@@ -1,5 +1,5 @@
 /** Stock automerge-repo clients, and hostile ones, over real sockets. */
-import { generateKeyPairSync, sign } from 'node:crypto'
+import { generateKeyPairSync, randomBytes, sign } from 'node:crypto'
 import { once } from 'node:events'
 import { writeFile } from 'node:fs/promises'
 import * as A from '@automerge/automerge'
@@ -14,6 +14,7 @@ import {
 import { WebSocketClientAdapter } from '@automerge/automerge-repo-network-websocket'
 import { describe, expect, onTestFinished, test, vi } from 'vitest'
 import { WebSocket } from 'ws'
+import { getHealthReport } from '../../../../../packages/health/health-report.ts'
 import { cluster } from '../../../../../packages/testing/cluster/index.ts'
 import { temporaryDir } from '../../../../../test/support/service/http/server.test-kit.ts'
 import { SkeinError } from '../../../../base/errors.ts'
@@ -21,6 +22,7 @@ import { limits } from '../../../../base/limits.ts'
 import { encodeSyncMessage, parseSyncMessage, type SyncMessage } from '../../../automerge-sync.ts'
 import type { SkeinNode } from '../../../../node/node.ts'
 import { openNode, type OpenOptions } from '../../../../open/open.ts'
+import { trustedCaller } from '../../../../service/auth/authorize.ts'
 import { SignedTokens } from '../../../../service/auth/signed-tokens.ts'
 import { TokenStore } from '../../../../service/auth/tokens.ts'
 import { createHttp, type HttpOptions } from '../../../../service/http/create-http-api.ts'
@@ -85,12 +87,12 @@ const add = (handle: DocHandle<Notes>, item: string): void => handle.change(({ i
 const itemsOf = (handle: DocHandle<Notes>): string[] => handle.doc().items.toSorted()
 const stored = (node: SkeinNode, { documentId }: DocHandle<Notes>) => node.space('docs').doc<Notes>(documentId)
 
-function isAcknowledged(handle: DocHandle<Notes>, node: SkeinNode): boolean {
+function isAcknowledged<T>(handle: DocHandle<T>, node: SkeinNode): boolean {
   const heads = handle.getSyncInfo(node.id as StorageId)?.lastHeads
   return heads !== undefined && decodeHeads(heads).join() === A.getHeads(handle.doc()).join()
 }
 
-const acknowledged = (handle: DocHandle<Notes>, node: SkeinNode): Promise<unknown> =>
+const acknowledged = <T>(handle: DocHandle<T>, node: SkeinNode): Promise<unknown> =>
   until(() => expect(isAcknowledged(handle, node)).toBe(true))
 
 describe('several nodes', () => {
@@ -222,6 +224,78 @@ describe('one node', () => {
     await acknowledged(repo.create<Notes>({ items: [] }), node)
   })
 
+  test('a deletion of many pages is saved, and so is what follows it', async () => {
+    const { node, url } = await serveAlone()
+    const ada = (await connect(url)).create({ body: 'word '.repeat(3000) })
+    await acknowledged(ada, node)
+    ada.change((draft) => A.splice(draft, ['body'], 0, 15_000))
+    ada.change((draft) => A.splice(draft, ['body'], 0, 0, 'A new start.'))
+    await acknowledged(ada, node)
+    expect(node.space('docs').doc(ada.documentId).get().value).toEqual({ body: 'A new start.' })
+  })
+
+  test.for([null, ''])('a new grid of 128 by 128 times %j is saved', async (value) => {
+    const { node, url } = await serveAlone()
+    const grid = Array.from({ length: 128 }, () => Array.from({ length: 128 }, () => value))
+    const ada = (await connect(url)).create({ grid })
+    await acknowledged(ada, node)
+    expect(node.space('docs').doc(ada.documentId).get().value).toEqual({ grid })
+  })
+
+  test('changes that are too large only together are saved', async () => {
+    const { node, url } = await serveAlone()
+    const raw = await rawClient(url)
+    const actor = 'aa'
+    const create = A.getLastLocalChange(A.from({ x: null }, actor)) as Uint8Array
+    const [first] = repeatedDeletions(actor, create, 2, 2, 6000)
+    const [second, hash] = repeatedDeletions(actor, first, 3, 6002, 6000)
+    raw.sync('d', { heads: [hash], changes: [create, first, second] })
+    expect(parseSyncMessage((await raw.next('sync')).data).heads).toEqual([hash])
+    expect(node.unsavedEdits.recent).toEqual([])
+  })
+
+  test('a history of more than 8 MiB is saved, with the other documents of its client', async () => {
+    const { node, url } = await serveAlone()
+    let scans = A.init<Record<string, Uint8Array>>()
+    for (let at = 0; at < 43; at++)
+      scans = A.change(scans, (draft) => void (draft[at] = new Uint8Array(randomBytes(200_000))))
+    const raw = await rawClient(url)
+    raw.sync('scans', { heads: A.getHeads(scans), changes: A.getAllChanges(scans) })
+    const notes = A.from({ items: ['small'] })
+    raw.sync('notes', { heads: A.getHeads(notes), changes: A.getAllChanges(notes) })
+    await until(() => expect(node.space('docs').doc('notes').get().value).toEqual({ items: ['small'] }))
+    expect(Object.keys(node.space('docs').doc<object>('scans').get().value)).toHaveLength(43)
+  })
+
+  test('a rejected change and an oversized message are logged once, and shown in the health report', async () => {
+    const logged: object[] = []
+    const { node, server, url } = await serveAlone({ documentBytes: 2 ** 20 }, () => ({
+      socketObserver: { unsaved: (_, edit) => void logged.push(edit) },
+    }))
+    const full = A.from({ body: 'a'.repeat(6000) })
+    for (let attempt = 0; attempt < 2; attempt++) {
+      const raw = await rawClient(url)
+      raw.sync('full', { heads: A.getHeads(full), changes: A.getAllChanges(full) })
+      await raw.next('error')
+    }
+    const raw = await rawClient(url)
+    await raw.next('peer')
+    raw.socket.on('error', () => undefined).send(new Uint8Array(4 * limits.syncMessageBytes + 1))
+    await raw.closed
+    expect(logged).toMatchObject([
+      { space: 'docs', key: 'full', reason: expect.stringContaining('documentBytes') },
+      { space: 'docs', key: undefined, reason: expect.stringContaining('a message must have at most') },
+    ])
+    const { problems } = await getHealthReport(server.service, trustedCaller('test'))
+    expect(problems.map(({ kind, summary }) => `${kind}: ${summary}`)).toEqual([
+      'unsaved_edits: Edits of a client to full in docs were not saved',
+      'unsaved_edits: Edits of a client to docs were not saved',
+    ])
+    const grants = [{ permissions: ['read'], space: 'other' }] as const
+    expect((await getHealthReport(server.service, { id: 'eve', agent: 'eve', grants })).problems).toEqual([])
+    expect(node.space('docs').has('full')).toBe(false)
+  })
+
   test('a connected client does not write a deleted document again', async () => {
     const { node, url } = await serveAlone()
     const repo = await connect(url)
@@ -234,6 +308,14 @@ describe('one node', () => {
     expect(stored(node, ada).get().exists).toBe(false)
   })
 })
+
+/** Returns a change of about 100 bytes that deletes the field `x` over and over, and its hash. */
+function repeatedDeletions(actor: string, after: Uint8Array, seq: number, startOp: number, count: number) {
+  const ops = Array.from({ length: count }, () => ({ action: 'del', obj: '_root', key: 'x', pred: [`1@${actor}`] }))
+  const deps = [A.decodeChange(after).hash]
+  const bytes = A.encodeChange({ actor, seq, startOp, time: 0, message: null, deps, ops })
+  return [bytes, A.decodeChange(bytes).hash] as const
+}
 
 /** A client that sends whatever the test says. */
 async function rawClient(url: string) {
@@ -349,7 +431,7 @@ describe('hostile clients', () => {
     ['a whole document', () => A.save(second), 'invalid_argument'],
     [
       'a small change with very many operations',
-      () => A.getLastLocalChange(A.from({ items: Array.from({ length: 20_000 }, () => null) })) as Uint8Array,
+      () => A.getLastLocalChange(A.from({ items: Array.from({ length: 80_000 }, () => null) })) as Uint8Array,
       'too_large',
     ],
   ])('%s is rejected and changes nothing', async (_name, change, code) => {
@@ -358,6 +440,23 @@ describe('hostile clients', () => {
     raw.sync('d', { heads, changes: [change()] })
     expect((await raw.next('error')).message).toContain(code)
     expect(node.space('docs').has('d')).toBe(false)
+  })
+
+  test.for([
+    ['field', { obj: '_root', key: 'items', pred: ['1@aa'] }],
+    ['element', { obj: '1@aa', elemId: '2@aa', pred: ['2@aa'] }],
+  ] as const)('repeated deletions of one %s are rejected, even in a large document', async ([, target]) => {
+    const { node, url } = await serveAlone()
+    const large = A.from({ items: Array.from({ length: 12_000 }, () => null) }, 'aa')
+    node
+      .space('docs')
+      .doc('d')
+      .change(A.getLastLocalChange(large) as Uint8Array)
+    const ops = Array.from({ length: 12_000 }, () => ({ action: 'del', ...target }))
+    const header = { actor: 'aa', seq: 2, startOp: 12_002, time: 0, message: null, deps: A.getHeads(large) }
+    const raw = await rawClient(url)
+    raw.sync('d', { heads, changes: [A.encodeChange({ ...header, ops } as never)] })
+    expect((await raw.next('error')).message).toContain('too much for its size')
   })
 
   type Raw = Awaited<ReturnType<typeof rawClient>>

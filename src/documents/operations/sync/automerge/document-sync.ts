@@ -52,8 +52,8 @@ export class DocumentSync {
   readonly #signal: AbortSignal
   #peer: AutomergeSync.AutomergePeer | undefined = new (automergeSync().AutomergePeer)()
   #mayWrite: boolean
-  /** Whether a change was rejected. The client's earlier changes must still be saved before they are acknowledged. */
-  #wasRejected = false
+  /** Why a change was rejected. The client's earlier changes must still be saved before they are acknowledged. */
+  #rejection: SkeinError | undefined
   /** Undefined until the node may present its copy of the document. */
   #space: SpaceHandle | undefined
   #membership: EphemeralMembership | undefined
@@ -78,7 +78,10 @@ export class DocumentSync {
   }
 
   async receive(message: AutomergeSync.SyncMessage): Promise<void> {
-    if (this.#peer === undefined) return this.#sendUnavailable()
+    if (this.#peer === undefined) {
+      this.#reportRejection(message)
+      return this.#sendUnavailable()
+    }
     this.#reserveSlots(message)
     this.#clientHasDocument = message.heads.length > 0
     this.#isRequested = true
@@ -90,6 +93,7 @@ export class DocumentSync {
     } catch (error) {
       this.#fail(error)
     }
+    this.#reportRejection(message)
     this.#isReceiving = false
     this.#answer()
   }
@@ -177,21 +181,39 @@ export class DocumentSync {
     const space = this.#space
     if (space === undefined) return
     const { host, access } = this.#client
+    const pending = batchesOf(changes).reverse()
     try {
-      for (const [index, batch] of batchesOf(changes).entries()) {
-        if (index > 0) await host.node.scheduler.enter(access(0).id)
+      for (let isFirst = true; pending.length > 0; isFirst = false) {
+        if (!isFirst) await host.node.scheduler.enter(access(0).id)
         this.#checkNotDeleted(space)
-        const { durable } = space.doc(this.#key).change(batch)
-        host.count('update')
-        // Wait for the disk between the writes of a large message, so that they do not pile up in memory.
-        if (index > 0) await durable
+        const batch = pending.pop() as Uint8Array[]
+        try {
+          const { durable } = space.doc(this.#key).change(concatBytes(batch))
+          host.count('update')
+          // Wait for the disk between the writes of a large message, so that they do not pile up in memory.
+          if (!isFirst) await durable
+        } catch (error) {
+          // Changes that are too large together may each be accepted alone.
+          if (batch.length === 1 || !(error instanceof SkeinError && error.code === 'too_large')) throw error
+          const half = Math.floor(batch.length / 2)
+          pending.push(batch.slice(half), batch.slice(0, half))
+        }
       }
     } catch (error) {
       if (!isFinal(error)) throw error
       this.#mayWrite = false
-      this.#wasRejected = true
+      this.#rejection = error
       this.#sendError(error)
     }
+  }
+
+  /** The adapter shows no error, so tells the operator. Each further message of that client renews the report. */
+  #reportRejection({ heads }: AutomergeSync.SyncMessage): void {
+    if (this.#rejection === undefined || heads.length === 0) return
+    const { host, socket } = this.#client
+    const { code, message } = redactError(this.#caller, this.#rejection) as SkeinError
+    const reason = `${code}: ${message}`
+    host.reportUnsaved({ space: socket.space, key: this.#key, agent: this.#caller.agent, cause: 'rejected', reason })
   }
 
   /** Sends the client what it lacks. Calls during a running answer are combined into one more. */
@@ -212,7 +234,7 @@ export class DocumentSync {
         if (data === undefined) continue
         // The heads in the message acknowledge the client's changes, whichever way they came. The receipt of an empty
         // transaction covers all that the entry holds now.
-        if (this.#clientHasDocument && (this.#mayWrite || this.#wasRejected)) {
+        if (this.#clientHasDocument && (this.#mayWrite || this.#rejection !== undefined)) {
           const receipt = this.#space.atomically(() => undefined)
           await awaitSaved(this.#space, this.#key, receipt)
         }
@@ -247,6 +269,7 @@ export class DocumentSync {
   #fail(error: unknown): void {
     if (this.#signal.aborted) return
     if (!isFinal(error)) return this.#client.socket.close(error)
+    if (this.#mayWrite) this.#rejection = error
     this.#sendError(error)
     this.#isRequested = true
     this.#sendUnavailable()
@@ -275,8 +298,8 @@ function isFinal(error: unknown): error is SkeinError {
   return error instanceof SkeinError && !errorTable[error.code].retry && !concernsSocket.includes(error.code)
 }
 
-/** Concatenates changes into the arguments of several writes. */
-function batchesOf(changes: readonly Uint8Array[]): Uint8Array[] {
+/** Divides changes among several writes. */
+function batchesOf(changes: readonly Uint8Array[]): Uint8Array[][] {
   const batches: Uint8Array[][] = []
   let bytes = Infinity
   for (const change of changes) {
@@ -287,5 +310,5 @@ function batchesOf(changes: readonly Uint8Array[]): Uint8Array[] {
     batches.at(-1)?.push(change)
     bytes += change.length
   }
-  return batches.map((batch) => concatBytes(batch))
+  return batches
 }
