@@ -10,6 +10,7 @@ import { regressions, type Part } from './suite.ts'
 const suites: Readonly<Record<string, () => Promise<{ readonly parts: readonly Part[] }>>> = {
   mcp: () => import('./mcp.ts'),
   requests: () => import('./requests.ts'),
+  editors: () => import('./browser-editors.ts'),
   clients: () => import('./clients.ts'),
   frameworks: () => import('./frameworks.ts'),
   programs: () => import('./programs/scenarios.ts'),
