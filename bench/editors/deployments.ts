@@ -20,6 +20,10 @@ const host = '127.0.0.1'
 const joinToken = newJoinToken()
 const competitors = new URL('competitors/', import.meta.url)
 
+export function hocuspocusUrl({ url = '' }: Daemon): string {
+  return `${url.replace('http', 'ws')}/v1/hocuspocus/docs`
+}
+
 /** Starts two daemons with their default settings, so each edit is synced to disk. `dir` may hold an earlier run. */
 export async function startSkein(dir: string): Promise<Deployment> {
   await using stack = new AsyncDisposableStack()
@@ -27,11 +31,10 @@ export async function startSkein(dir: string): Promise<Deployment> {
     stack.use(await new Daemon(join(dir, name), { join: seeds, joinToken, args: ['--http-auth', 'none'] }).started())
   const first = await start('first')
   const second = await start('second', first.address)
-  const urlOf = ({ url = '' }: Daemon): string => `${url.replace('http', 'ws')}/v1/hocuspocus/docs`
   const daemons = stack.move()
   return {
     name: 'Skein',
-    urls: [urlOf(first), urlOf(second)],
+    urls: [hocuspocusUrl(first), hocuspocusUrl(second)],
     pids: [first, second].flatMap(({ pid }) => pid ?? []),
     async [Symbol.asyncDispose]() {
       await Promise.all([first.kill(), second.kill()])

@@ -8,11 +8,11 @@ import { inFolder } from '../harness/temp-dir.ts'
 import { hocuspocusVersions, prepareHocuspocus, startHocuspocus, startSkein, type Deployment } from './deployments.ts'
 
 /** A document with a typist at the first server, and a reader at the second. */
-class Pair implements Disposable {
+export class Pair implements Disposable {
   readonly typist: HocuspocusProvider
   readonly reader: HocuspocusProvider
 
-  constructor({ urls }: Deployment, name: string) {
+  constructor({ urls }: Pick<Deployment, 'urls'>, name: string) {
     this.typist = new HocuspocusProvider({ url: urls[0], name })
     this.reader = new HocuspocusProvider({ url: urls[1], name })
   }

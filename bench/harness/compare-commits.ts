@@ -9,6 +9,8 @@ import { setTimeout as sleep } from 'node:timers/promises'
 import { fileURLToPath, pathToFileURL } from 'node:url'
 import { parseArgs } from 'node:util'
 import type { SkeinClient } from '../../packages/client/client.ts'
+import { hocuspocusUrl } from '../editors/deployments.ts'
+import { Pair } from '../editors/keys.ts'
 import { inFolder } from './temp-dir.ts'
 import { percentile } from './measure.ts'
 import { Daemon } from '../../test/cluster/daemon.ts'
@@ -37,6 +39,7 @@ Workloads, all in a space that declares no rules:
   conditional  as uncontended, but each write is an update that also adds to a number (limit 1.10)
   overwrite    as uncontended, but a write overwrites three short fields of 50 records, pipelined (limit 1.15)
   step         as uncontended, but a write is a step: a query, 10 reads, 2 writes and a conditional write (limit 1.10)
+  typing       ten Hocuspocus providers type at one daemon, with readers at a second; only the daemons count (limit 1.05)
 `
 
 /** The running daemons and programs of one tree. */
@@ -63,7 +66,7 @@ interface Workload {
   readonly warmingWrites: number
   readonly blockWrites: number
   readonly maxRatio: number
-  readonly open: (daemons: readonly Host[]) => Promise<Side>
+  readonly open: (daemons: readonly Host[], stack: AsyncDisposableStack) => Promise<Side>
   /** Reduces the costs of all rounds to one figure. */
   readonly summarize: (costs: readonly number[]) => number
 }
@@ -154,6 +157,14 @@ const workloads: Readonly<Record<string, Workload>> = {
     blockWrites: 200,
     maxRatio: 1.1,
     open: (daemons) => openAgents(daemons, takeStep),
+    summarize: mean,
+  },
+  typing: {
+    daemons: 2,
+    warmingWrites: 10_000,
+    blockWrites: 1_000,
+    maxRatio: 1.05,
+    open: openTypists,
     summarize: mean,
   },
 }
@@ -275,6 +286,22 @@ async function openAgents(daemons: readonly Host[], writeOne: AgentWrite): Promi
   return { write, usedUs: () => daemonsUsedUs(daemons) }
 }
 
+/** Each typist has a document of its own, and waits until its reader has a key before it types the next. */
+async function openTypists(daemons: readonly Host[], stack: AsyncDisposableStack): Promise<Side> {
+  const urls = daemons.map(({ daemon }) => hocuspocusUrl(daemon)) as [string, string]
+  const documents = Array.from({ length: agentCount }, (_, at) => stack.use(new Pair({ urls }, `document-${at}`)))
+  await Promise.all(documents.map((pair) => pair.ready()))
+  const write = async (count: number): Promise<void> => {
+    await Promise.all(
+      documents.map(async (pair) => {
+        for (let key = 0; key < count / agentCount; key++) await pair.type()
+      }),
+    )
+    await untilArrived(() => documents.every(({ typist }) => !typist.hasUnsyncedChanges))
+  }
+  return { write, usedUs: () => daemonsUsedUs(daemons) }
+}
+
 /** The half-width of the 95 % confidence interval of the mean. */
 function marginOfError(values: readonly number[]): number {
   const average = mean(values)
@@ -305,7 +332,7 @@ async function compared(
     if (at > 0) extractCommit(name, tree)
     const daemons = await startDaemons(tree, join(dir, `data-${at}`), workload.daemons, stack)
     fleets.push(daemons)
-    sides.push(await workload.open(daemons))
+    sides.push(await workload.open(daemons, stack))
   }
   const { warmingWrites, blockWrites } = workload
   for (const { write } of sides) await write(warmingWrites)
