@@ -8,7 +8,7 @@ import { createServer } from 'node:http'
 import type { AddressInfo } from 'node:net'
 import { join } from 'node:path'
 import { setTimeout as sleep } from 'node:timers/promises'
-import type { BrowserContext, Page } from 'playwright-core'
+import type { BrowserContext } from 'playwright-core'
 import { build } from 'rolldown'
 import { inFolder } from '../../../bench/harness/temp-dir.ts'
 import { createSyncHandler, openNode, type SkeinNode } from '../../../src/index.ts'
@@ -33,7 +33,6 @@ const name = location.pathname.slice(1)
 const doc = new Y.Doc()
 const persistence = new IndexeddbPersistence(name, doc)
 const provider = ${provider}
-persistence.on('synced', () => (window.isLate = provider.synced))
 Object.assign(window, { doc, persistence, provider })`
 
 const markdown = { format: 'markdown', schema: ['tiptap'] } as const
@@ -42,7 +41,13 @@ const reopenings = 4
 /** Only ends a hang. */
 const timeoutMs = 90_000
 
-type Outcome = 'passed' | 'failed' | 'merged after a late load'
+interface Site {
+  readonly node: SkeinNode
+  readonly context: BrowserContext
+  readonly origin: string
+  /** The node admits a client once this has resolved. */
+  admission?: Promise<unknown>
+}
 
 interface Case {
   /** What the agent replaces while the page is closed. */
@@ -65,25 +70,15 @@ async function bundle(modules: string, provider: string): Promise<string> {
   })
 }
 
-async function openSynced(context: BrowserContext, url: string): Promise<Page> {
-  const page = await context.newPage()
-  await page.goto(url)
-  await page.waitForFunction('window.provider?.synced && persistence.synced')
-  return page
-}
-
-/** Throws unless the offline edit arrives. */
-async function reopen(
-  node: SkeinNode,
-  context: BrowserContext,
-  origin: string,
-  key: string,
-  { edit, versions }: Case,
-): Promise<Outcome> {
+/** Returns whether the offline edit arrived with the expected conflict. */
+async function reopen(site: Site, key: string, { edit, versions }: Case): Promise<boolean> {
+  const { node, context, origin } = site
   const text = node.space('docs').as({ agent: 'bot' }).text(key)
   text.replace('', '# Offer\n\nPay within 7 days.\n\nNo fees.', markdown)
   text.replace('7 days', '30 days', markdown)
-  const first = await openSynced(context, `${origin}/${key}`)
+  const first = await context.newPage()
+  await first.goto(`${origin}/${key}`)
+  await first.waitForFunction('window.provider?.synced && persistence.synced')
   await first.evaluate('provider.destroy()')
   await first.evaluate(`doc.getXmlFragment('default').get(1).get(0).insert(19, ' Or earlier.')`)
   // A transaction on the same store completes after the writes before it.
@@ -93,7 +88,12 @@ async function reopen(
   await first.close()
   text.replace(...edit, markdown)
 
-  await using second = await openSynced(context, `${origin}/${key}`)
+  await using second = await context.newPage()
+  // A copy that loads after the node's answer does not show what it has missed, as the guide says. On loopback, that
+  // order is common, so the node is made as slow as a distant one wherever a conflict is due.
+  const loaded = second.goto(`${origin}/${key}`).then(() => second.waitForFunction('window.persistence?.synced'))
+  if (versions.length > 0) site.admission = loaded
+  await loaded
   const deadlineMs = performance.now() + timeoutMs
   while (!text.read().includes('Or earlier.')) {
     if (performance.now() > deadlineMs) throw new Error(`the offline edit of ${key} did not arrive`)
@@ -102,11 +102,9 @@ async function reopen(
   const open = await Array.fromAsync(node.conflicts.list(), ({ id }) => node.conflicts.get(id))
   const passages = open.flatMap((conflict) => (conflict?.keys.includes(key) === true ? (conflict.passages ?? []) : []))
   const found = passages.flatMap(({ sides }) => sides.map((side) => side.text)).sort()
-  if (JSON.stringify(found) === JSON.stringify(versions)) return 'passed'
-  // A copy that loads after the sync does not show what it had missed. The guide says so.
-  if (found.length === 0 && (await second.evaluate<boolean>('isLate'))) return 'merged after a late load'
-  process.stderr.write(`${key}: the conflicts show ${JSON.stringify(found)}\n`)
-  return 'failed'
+  const isRight = JSON.stringify(found) === JSON.stringify(versions)
+  if (!isRight) process.stderr.write(`${key}: the conflicts show ${JSON.stringify(found)}\n`)
+  return isRight
 }
 
 async function run(provider: string): Promise<Result> {
@@ -123,18 +121,26 @@ async function run(provider: string): Promise<Result> {
   })
   await using sync = await createSyncHandler({
     node,
-    authenticate: () => ({ agent: 'ada', grants: ['read,write:docs'] }),
+    async authenticate() {
+      await site.admission
+      return { agent: 'ada', grants: ['read,write:docs'] }
+    },
   })
   await once(server.on('upgrade', sync.upgrade).listen(0, '127.0.0.1'), 'listening')
   const origin = `http://127.0.0.1:${(server.address() as AddressInfo).port}`
   await using browser = await openBrowser()
   const context = await browser.newContext()
   context.setDefaultTimeout(timeoutMs)
+  const site: Site = { node, context, origin }
 
-  const figures: Record<Outcome, number> = { passed: 0, failed: 0, 'merged after a late load': 0 }
   const all = cases.flatMap((each) => Array.from({ length: reopenings }, () => each))
-  for (const [at, each] of all.entries()) figures[await reopen(node, context, origin, `offer-${at}`, each)]++
-  return { version: versions['y-indexeddb'], figures, min: { passed: all.length - reopenings } }
+  let passed = 0
+  for (const [at, each] of all.entries()) if (await reopen(site, `offer-${at}`, each)) passed++
+  return {
+    version: versions['y-indexeddb'],
+    figures: { passed, failed: all.length - passed },
+    min: { passed: all.length },
+  }
 }
 
 export const parts: readonly Part[] = Object.entries(providers).map(([part, provider]) => ({

@@ -234,7 +234,7 @@ describe('one node', () => {
     expect(node.space('docs').doc(ada.documentId).get().value).toEqual({ body: 'A new start.' })
   })
 
-  test.for([null, ''])('a new grid of 128 by 128 times %j is saved', async (value) => {
+  test.for([false, ''])('a new grid of 128 by 128 times %j is saved', async (value) => {
     const { node, url } = await serveAlone()
     const grid = Array.from({ length: 128 }, () => Array.from({ length: 128 }, () => value))
     const ada = (await connect(url)).create({ grid })
