@@ -268,9 +268,9 @@ describe('one node', () => {
   })
 
   test('a rejected change and an oversized message are logged once, and shown in the health report', async () => {
-    const logged: object[] = []
+    const logged: string[] = []
     const { node, server, url } = await serveAlone({ documentBytes: 2 ** 20 }, () => ({
-      socketObserver: { unsaved: (_, edit) => void logged.push(edit) },
+      socketObserver: { unsaved: (_, { key = 'socket', reason }) => void logged.push(`${key}: ${reason}`) },
     }))
     const full = A.from({ body: 'a'.repeat(6000) })
     for (let attempt = 0; attempt < 2; attempt++) {
@@ -282,9 +282,9 @@ describe('one node', () => {
     await raw.next('peer')
     raw.socket.on('error', () => undefined).send(new Uint8Array(4 * limits.syncMessageBytes + 1))
     await raw.closed
-    expect(logged).toMatchObject([
-      { space: 'docs', key: 'full', reason: expect.stringContaining('documentBytes') },
-      { space: 'docs', key: undefined, reason: expect.stringContaining('a message must have at most') },
+    expect(logged).toEqual([
+      expect.stringMatching(/^full: too_large.*documentBytes/),
+      expect.stringMatching(/^socket: too_large: a message must have at most/),
     ])
     const { problems } = await getHealthReport(server.service, trustedCaller('test'))
     expect(problems.map(({ kind, summary }) => `${kind}: ${summary}`)).toEqual([
