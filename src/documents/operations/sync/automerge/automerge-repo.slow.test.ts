@@ -291,7 +291,7 @@ describe('one node', () => {
       'unsaved_edits: Edits of a client to full in docs were not saved',
       'unsaved_edits: Edits of a client to docs were not saved',
     ])
-    const grants = [{ permissions: ['read'], space: 'other' }] as const
+    const grants = [{ permissions: ['read'], space: 'other', prefix: '' }] as const
     expect((await getHealthReport(server.service, { id: 'eve', agent: 'eve', grants })).problems).toEqual([])
     expect(node.space('docs').has('full')).toBe(false)
   })
@@ -313,7 +313,7 @@ describe('one node', () => {
 function repeatedDeletions(actor: string, after: Uint8Array, seq: number, startOp: number, count: number) {
   const ops = Array.from({ length: count }, () => ({ action: 'del', obj: '_root', key: 'x', pred: [`1@${actor}`] }))
   const deps = [A.decodeChange(after).hash]
-  const bytes = A.encodeChange({ actor, seq, startOp, time: 0, message: null, deps, ops })
+  const bytes = A.encodeChange({ actor, author: null, seq, startOp, time: 0, message: null, deps, ops })
   return [bytes, A.decodeChange(bytes).hash] as const
 }
 
