@@ -45,7 +45,7 @@ export function planMarkdownReplacement(
   const name = fragment ?? onlyTextRoot(doc) ?? defaultRoot
   if (name === undefined)
     throw markdownError(
-      'an empty document does not show its editor: name tiptap, blocknote or prosemirror in the option schema',
+      'an empty document does not show its editor: name tiptap, blocknote or prosemirror in the option schema, or omit format to store the Markdown as plain text',
     )
   const root = rootTree(doc, name)
   if (isPlainText(root))

@@ -28,6 +28,11 @@ async function agent({ server }: ServedNode, tools = 'records,counter,log,budget
   }
 }
 
+/** Reads an entry, and returns the `dependsOn` that names it. */
+async function premise(call: CallTool, key: string): Promise<object> {
+  return { [key]: (await call('get_record', { key }))['version'] }
+}
+
 const containing = (text: string): unknown => expect.stringContaining(text)
 const refund = { key: 'refund/1', fields: { state: 'approved' } }
 const points = { key: 'points', amount: 5, idempotencyKey: 'bonus' }
@@ -58,11 +63,10 @@ test.each([
   desk.budget('refunds').grant(10)
   desk.record('policy').set({ frozen: false })
   await call('set_record', { key: 'ticket', fields: { state: 'open' } })
-  const write = (more = {}) => call(name, { ...args, dependsOn: ['policy'], ...more })
-  await call('get_record', { key: 'policy', space: 'other' })
-  expect(await write()).toMatchObject({ error: 'invalid_argument', message: containing('must first read') })
+  let dependsOn = await premise(call, 'policy')
+  const write = (more = {}) => call(name, { ...args, dependsOn, ...more })
+  expect(await write({ dependsOn: ['policy'] })).toMatchObject({ error: 'invalid_argument' })
 
-  await call('get_record', { key: 'policy' })
   desk.record('policy').set({ frozen: true })
   for (const _attempt of [1, 2]) {
     expect(await write()).toMatchObject({
@@ -72,16 +76,16 @@ test.each([
     })
   }
   expect(['refund/1', 'points', 'chat', 'ticket'].filter((key) => desk.has(key))).toEqual(['ticket'])
-  await call('get_record', { key: 'policy' })
+  dependsOn = await premise(call, 'policy')
   expect(await write('idempotencyKey' in args ? { idempotencyKey: 'second' } : {})).not.toHaveProperty('error')
 })
 
 test('[M75] a write with premises is still based on the read of its own record', async () => {
   const it = await serve()
   const call = await agent(it)
-  await call('get_record', { key: 'freeze' })
+  const dependsOn = await premise(call, 'freeze')
   it.node.space('s').record(refund.key).set({ state: 'denied' })
-  const write = () => call('set_record', { ...refund, dependsOn: ['freeze'] })
+  const write = () => call('set_record', { ...refund, dependsOn })
   expect(await write()).toMatchObject({ message: containing('refund/1 already exists') })
   await call('get_record', { key: refund.key })
   it.node.space('s').record('freeze').set({ by: 'ada' })
@@ -92,7 +96,7 @@ test('[M75] an agent without a session passes the versions that it depends on', 
   const it = await serve()
   const call = await agent(it, 'records', sessionless)
   const policy = it.node.space('s').record('policy')
-  const read = async () => ({ policy: (await call('get_record', { key: 'policy' }))['version'] })
+  const read = () => premise(call, 'policy')
   policy.set({ limit: 100 })
   const dependsOn = await read()
   policy.set({ limit: 50 })
@@ -104,13 +108,13 @@ test('[M75] a premise that changed across a partition makes the write a stale co
   const { nodes, partition, heal } = await nodePair({ rules: [] })
   const [ada, bob] = nodes
   const call = await agent(await serve(ada))
-  await call('get_record', { key: 'policy' })
+  const dependsOn = await premise(call, 'policy')
   partition()
   bob.space('s').record('policy').set({ frozen: true })
   const frozenAt = bob.space('s').read('policy')?.by.at ?? 0
   await expect.poll(() => Date.now()).toBeGreaterThan(frozenAt + 1)
-  expect(await call('set_record', { ...refund, dependsOn: ['policy'] })).toMatchObject({ created: true })
-  await call('add_to_counter', { ...points, dependsOn: ['policy'] })
+  expect(await call('set_record', { ...refund, dependsOn })).toMatchObject({ created: true })
+  await call('add_to_counter', { ...points, dependsOn })
   await heal()
   await expect.poll(() => allConflicts(ada), eventually).toHaveLength(2)
   for (const prefix of [refund.key, points.key])

@@ -3,6 +3,7 @@
  *
  * A claim is held under the agent's name and a digest of its session. Copies of one agent therefore exclude each other,
  * and the entry itself says whether a claim is the caller's. Neither the model nor the node has to remember a fence.
+ * Only the digest decides that, because a framework that starts `skein mcp` for each call gets a new name each time.
  */
 import { hash } from 'node:crypto'
 import { posix } from 'node:path'
@@ -21,6 +22,8 @@ const maxKeysPerCall = 100
 const maxListedClaims = 200
 /** How often a call runs if its claims change between its read and its write. */
 const maxRuns = 3
+
+const sessionHint = 'If you have not passed the `session` that claim_keys returned, call again with it.'
 
 const keyList = { ...listOf(string), minItems: 1, maxItems: maxKeysPerCall }
 const duration = { ...integer, minimum: 1, maximum: maxMinutes }
@@ -47,7 +50,8 @@ export const claimTools: readonly Tool[] = [
       const owner = await ownerName(context)
       return withClaims(context, space, keys, async (claims) => {
         try {
-          return { claimed: keysOf(claims), holder: owner, ...(await holdAll(context, space, owner, claims, minutes)) }
+          const expiry = await holdAll(context, space, owner, claims, minutes)
+          return { claimed: keysOf(claims), holder: owner, ...expiry, session: context.session }
         } catch (error) {
           // The node judges whether a claim has expired, but its rejection names no key, and only one holder.
           const taken = splitByOwner(claims, owner).others.filter(isHeld)
@@ -74,7 +78,7 @@ export const claimTools: readonly Tool[] = [
         throw new AdvisedError(
           'stale_fence',
           `You do not hold all of these claims: ${others.map(claimText).join('; ')}.`,
-          'Stop working on the keys in `lost`. Claim them again, then read them again: another agent may have changed them.',
+          `${sessionHint} Otherwise, stop working on the keys in \`lost\`. Claim them again, then read them again: another agent may have changed them.`,
           { lost: keysOf(others), ...result },
         )
       })
@@ -90,14 +94,24 @@ export const claimTools: readonly Tool[] = [
       const owner = await ownerName(context)
       const release = async (claims: readonly KeyedClaim[]): Promise<object> => {
         const { own, others } = splitByOwner(claims, owner)
-        const operations = own.map(({ key, fence }) => ({ key, type: 'claim', op: 'release', fence, owner }))
+        const operations = own.map(({ key, fence, holder }) => ({
+          key,
+          type: 'claim',
+          op: 'release',
+          fence,
+          owner: holder,
+        }))
         for (let at = 0; at < operations.length; at += maxKeysPerCall)
           await context.write('transact', { space, operations: operations.slice(at, at + maxKeysPerCall) })
-        return { released: keysOf(own), ...(others.length > 0 && { notYours: others.map(claimText) }) }
+        return {
+          released: keysOf(own),
+          ...(others.length > 0 && { notYours: others.map(claimText) }),
+          ...(own.length === 0 && { note: `Nothing was released. ${sessionHint}` }),
+        }
       }
       if (keys !== undefined) return withClaims(context, space, keys, release)
       const own: string[] = []
-      for await (const claim of scanClaims(context, space, '')) if (claim.holder === owner) own.push(claim.key)
+      for await (const claim of scanClaims(context, space, '')) if (isOwn(claim, owner)) own.push(claim.key)
       return withClaims(context, space, own, release)
     },
   }),
@@ -113,7 +127,7 @@ export const claimTools: readonly Tool[] = [
       for await (const claim of scanClaims(context, space, normalizePath('prefix', prefix))) {
         if (!isHeld(claim)) continue
         if (claims.length === maxListedClaims) return { claims, note: 'There are more. Pass a longer prefix.' }
-        claims.push({ ...describeClaim(claim), ...(claim.holder === owner && { isYours: true }) })
+        claims.push({ ...describeClaim(claim), ...(isOwn(claim, owner) && { isYours: true }) })
       }
       return { claims }
     },
@@ -124,6 +138,11 @@ export const claimTools: readonly Tool[] = [
 async function ownerName(context: ToolContext): Promise<string> {
   const { agent = context.agent ?? 'mcp' } = await context.read('me', {})
   return `${agent}#${hash('sha256', context.session, 'hex').slice(0, 8)}`
+}
+
+/** Reports whether a claim was acquired in the session of `owner`, under any name. */
+function isOwn({ holder }: Pick<ClaimState, 'holder'>, owner: string): boolean {
+  return holder?.endsWith(owner.slice(owner.lastIndexOf('#'))) === true
 }
 
 /** Gives the spellings of one path one form. A URL is no path, and stays as it is. */
@@ -203,8 +222,15 @@ async function holdAll(
 ): Promise<Expiry> {
   const lease = { type: 'claim', owner, ttlMs: minutes * 60_000 }
   const operations = claims.map(({ key, holder, fence, until }) =>
-    holder === owner
-      ? { key, op: 'renew', fence, ...lease, ttlMs: Math.max(lease.ttlMs, Math.floor(until - Date.now())) }
+    isOwn({ holder }, owner)
+      ? {
+          key,
+          op: 'renew',
+          fence,
+          ...lease,
+          owner: holder,
+          ttlMs: Math.max(lease.ttlMs, Math.floor(until - Date.now())),
+        }
       : { key, op: 'acquire', ...lease },
   )
   const { results } = await context.write('transact', { space, operations })
@@ -222,8 +248,8 @@ function heldByOthers(taken: readonly KeyedClaim[]): AdvisedError {
 
 function splitByOwner(claims: readonly KeyedClaim[], owner: string): Record<'own' | 'others', readonly KeyedClaim[]> {
   return {
-    own: claims.filter(({ holder }) => holder === owner),
-    others: claims.filter(({ holder }) => holder !== owner),
+    own: claims.filter((claim) => isOwn(claim, owner)),
+    others: claims.filter((claim) => !isOwn(claim, owner)),
   }
 }
 

@@ -27,7 +27,7 @@ interface LoadedToolSet extends Omit<ToolSet, 'list'> {
 const coreSets: Readonly<Record<string, ToolSet>> = {
   records: {
     list: async () => (await import('./record-tools.ts')).recordTools,
-    use: 'Read a record before you change it. If a write is right only while other entries stay as you read them, such as a policy, name them in dependsOn. Do not imitate a lock with a record: locks need the tool set "claims".',
+    use: 'Read a record before you change it. If a write is right only while other entries stay as you read them, such as a policy, pass their versions in dependsOn. Do not imitate a lock with a record: locks need the tool set "claims".',
   },
   claims: {
     list: async () => (await import('./claim-tools.ts')).claimTools,

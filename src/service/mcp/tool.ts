@@ -4,7 +4,7 @@
  * mcp` serves them without loading a node.
  */
 import { SkeinError, type ErrorCode } from '../../base/errors.ts'
-import { listOf, object, string, type SchemaFields, type Schema } from '../../base/schema.ts'
+import { mapOf, object, string, type SchemaFields, type Schema } from '../../base/schema.ts'
 import type { ResponseOf, CallName } from '../operation-types.ts'
 import type { EntryName } from './read-versions.ts'
 
@@ -22,15 +22,18 @@ export interface ToolContext {
   read<Name extends CallName>(operation: Name, args: ToolInput): Promise<ResponseOf<Name>>
   /**
    * Calls a write operation on behalf of the agent. Lost requests are retried, so the operation must be idempotent.
-   * If the agent has passed `dependsOn`, the write is also based on its reads of those entries.
+   * If the agent has passed `dependsOn`, the write is also based on those versions.
    */
   write<Name extends CallName>(operation: Name, args: ToolInput): Promise<ResponseOf<Name>>
   /**
    * Declares that the result of this call tells the agent the whole state of an entry, at this version. Returns fields
    * that the result must include next to the entry.
    */
-  markRead(entry: EntryName, version: string): { readonly version?: string }
-  /** Returns the `basedOn` for a write to the entry: the version that the agent last read, or else that of absence. */
+  markRead(entry: EntryName, version: string): { readonly version: string }
+  /**
+   * Returns the `basedOn` for a write to the entry: the agent's own argument, or else the version that its session last
+   * read, or else that of absence.
+   */
   lastRead(entry: EntryName): string
   /** Prompts the person using the client. `fallbackHint` explains how to respond if the client cannot prompt. */
   elicit(question: string, options: readonly string[], fallbackHint: string): string
@@ -47,8 +50,8 @@ export interface Tool {
   /** For a tool that calls `lastRead`: the tool with which the agent reads the entry again after a stale write. */
   readonly rereadWith?: string
   /**
-   * For a tool that uses `ToolContext.session`. A client without a session passes one as an argument. If that is
-   * optional and absent, the call begins a new session.
+   * For a tool that uses `ToolContext.session`. An agent can pass one as an argument, which replaces that of its
+   * connection. If it has neither, the call begins a new session, unless one is required.
    */
   readonly session?: 'optional' | 'required'
   run(context: ToolContext, input: ToolInput): Promise<unknown>
@@ -122,11 +125,13 @@ export const defaultToolSpace = 'fleet'
 /** Maximum time for which a tool waits. Many clients give up on a call after 60 s. */
 export const maxToolWaitMs = 25_000
 export const retryKey: Schema<string> = { ...string, description: 'Random. Reuse it for a retry' }
+/** The argument of a tool that calls `lastRead`. An agent needs it unless one session spans its read and its write. */
+export const basedOn: Schema<string> = { ...string, description: 'The `version` you read' }
 /** The argument that names the premises of a write to one entry. `ToolContext.write` applies it. */
-export const dependsOn: Schema<readonly string[]> = {
-  ...listOf(string),
-  description: 'Other keys you read that must be unchanged',
-}
+export const dependsOn: Schema<Readonly<Record<string, string>>> = mapOf(
+  string,
+  'The `version` of each other key it relies on',
+)
 
 /** A tool that wraps one operation. */
 export interface OperationTool extends Pick<Tool, 'name' | 'description' | 'access'> {

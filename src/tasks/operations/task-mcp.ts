@@ -1,5 +1,6 @@
 /** What tasks add to every MCP client: a prompt, and the release of its tasks when it disconnects. */
 import { digestOf } from '../../base/encoding/value-digest.ts'
+import { SkeinError } from '../../base/errors.ts'
 import { object, string } from '../../base/schema.ts'
 import type { CallOperation, McpExtension, McpSession } from '../../service/mcp/extension.ts'
 import { defaultToolSpace, type ToolInput } from '../../service/mcp/tool.ts'
@@ -18,6 +19,11 @@ export const taskMcp: McpExtension = {
     },
   ],
   openSession: (call, id) => new AgentTasks(call, id),
+}
+
+/** Returns the client in a default name of `skein mcp`, such as `claude-code-3f9a`. */
+function clientOf(agent: unknown): string | undefined {
+  return typeof agent === 'string' ? /^(.+)-[0-9a-f]{4}$/.exec(agent)?.[1] : undefined
 }
 
 /**
@@ -40,7 +46,7 @@ class AgentTasks implements McpSession {
     const { request } = args
     // Copies of one model choose the same request ids, and would get the same attempt.
     const scoped = operation === 'nextTask' && typeof request === 'string' && { request: digestOf([this.#id, request]) }
-    const response = await this.#call(operation, { ...args, ...scoped }, signal)
+    const response = await this.#callAsHolder(operation, { ...args, ...scoped }, signal)
     const { task } = Object(response) as { readonly task?: { readonly id: string; readonly attempt: string } }
     if (operation === 'finishTask') this.#attempts.delete(args['attempt'])
     if (operation === 'nextTask' && task !== undefined) {
@@ -53,6 +59,22 @@ class AgentTasks implements McpSession {
       })
     }
     return response
+  }
+
+  /**
+   * A framework that starts `skein mcp` for each call gets a name with a new random suffix each time. Its attempt then
+   * continues under the name that began it. The node still rejects a name that the caller's token does not allow.
+   */
+  async #callAsHolder(operation: string, args: ToolInput, signal: AbortSignal): Promise<unknown> {
+    try {
+      return await this.#call(operation, args, signal)
+    } catch (error) {
+      const isRefused = 'attempt' in args && error instanceof SkeinError && error.code === 'not_permitted'
+      const holder = isRefused ? error.details['by'] : undefined
+      const client = clientOf(holder)
+      if (client === undefined || client !== clientOf(args['agent'])) throw error
+      return this.#call(operation, { ...args, agent: holder }, signal)
+    }
   }
 
   /**
