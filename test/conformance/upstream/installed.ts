@@ -98,7 +98,11 @@ export async function npmPackages(packages: readonly string[], options: readonly
 }
 
 /** Returns the interpreter of a virtual environment with these packages. */
-export async function pythonWith(packages: readonly string[], isConstrained = true): Promise<string> {
+export async function pythonWith(
+  packages: readonly string[],
+  isConstrained = true,
+  timeoutMs = timeout,
+): Promise<string> {
   const name = packages.join(' ').replaceAll(/[^\w.]+/g, '-')
   const folder = join(cache, name)
   const python = join(folder, process.platform === 'win32' ? 'Scripts/python.exe' : 'bin/python')
@@ -107,7 +111,7 @@ export async function pythonWith(packages: readonly string[], isConstrained = tr
     await run('python3', ['-m', 'venv', folder])
     const versions = isConstrained ? ['-c', join(root, 'test/integration/frameworks', 'constraints.txt')] : []
     await run(python, ['-m', 'pip', 'install', '-q', '--disable-pip-version-check', ...versions, ...packages], {
-      timeout,
+      timeout: timeoutMs,
     })
   })
   return python

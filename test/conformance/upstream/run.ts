@@ -9,6 +9,7 @@ import { regressions, type Part } from './suite.ts'
 
 const suites: Readonly<Record<string, () => Promise<{ readonly parts: readonly Part[] }>>> = {
   mcp: () => import('./mcp.ts'),
+  'mcp-clients': () => import('./mcp-clients.ts'),
   requests: () => import('./requests.ts'),
   clients: () => import('./clients.ts'),
   frameworks: () => import('./frameworks.ts'),
