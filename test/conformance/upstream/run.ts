@@ -14,6 +14,7 @@ const suites: Readonly<Record<string, () => Promise<{ readonly parts: readonly P
   clients: () => import('./clients.ts'),
   frameworks: () => import('./frameworks.ts'),
   programs: () => import('./programs/scenarios.ts'),
+  ranges: () => import('./version-ranges.ts'),
 }
 
 const help = `npm run test:suite -- conformance [--newest] [NAME...]
