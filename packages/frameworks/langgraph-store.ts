@@ -3,7 +3,8 @@
  * the item's namespace becomes the memory's subject. MCP, Python and all other clients therefore see the same items,
  * and a search of this store also finds the memories that they wrote.
  *
- * A put that follows a read of the item is merged with what others have written since; see docs/reference/frameworks.md.
+ * A put that follows a read in the same run of a graph is merged with what others have written since; see
+ * docs/reference/frameworks.md.
  */
 import { BaseStore, validateNamespace } from '@langchain/langgraph-checkpoint'
 import type {
