@@ -1,13 +1,28 @@
 /** The exports of `skein/ai`, which stores AI SDK (`ai`) conversations in a space. See docs/reference/frameworks.md. */
 import type { ModelMessage } from 'ai'
+import { isObject } from '@skein/core/base'
 import type { ClientSpace } from '@skein/client'
 import { Log } from './conversation-log.ts'
 import type { IfBusy, Turn } from './turn.ts'
 
 const framework = 'ai'
 
+class MessageLog<Message> extends Log<Message> {
+  protected override parse(json: string): Message[] {
+    return JSON.parse(json, reviveFileUrl) as Message[]
+  }
+}
+
+/** The SDK takes a file's URL as a string, except in the form `{ type: 'url', url }`. */
+function reviveFileUrl(_name: string, part: unknown): unknown {
+  if (!isObject(part) || (part['type'] !== 'file' && part['type'] !== 'reasoning-file')) return part
+  const { data } = part
+  if (!isObject(data) || data['type'] !== 'url' || typeof data['url'] !== 'string') return part
+  return { ...part, data: { ...data, url: URL.parse(data['url']) ?? data['url'] } }
+}
+
 /** The messages of a conversation. `last()` returns them, and `append` adds more. */
-export class SkeinChat<Message = ModelMessage> extends Log<Message> {
+export class SkeinChat<Message = ModelMessage> extends MessageLog<Message> {
   readonly #location: readonly [space: ClientSpace, id: string]
 
   constructor(space: ClientSpace, id: string) {
@@ -20,7 +35,7 @@ export class SkeinChat<Message = ModelMessage> extends Log<Message> {
    * completes.
    */
   stepsOf(turn: string): Log<ModelMessage> {
-    return new Log(this.#location[0], [this.#location[1], turn], framework)
+    return new MessageLog(this.#location[0], [this.#location[1], turn], framework)
   }
 }
 
