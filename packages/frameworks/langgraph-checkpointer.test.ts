@@ -1,6 +1,6 @@
 /** The checkpointer against a real node: LangGraph's own suite, and the promises that the suite does not know. */
 import { Annotation, Command, DeltaChannel, END, START, StateGraph, interrupt } from '@langchain/langgraph'
-import { emptyCheckpoint, uuid6 } from '@langchain/langgraph-checkpoint'
+import { BaseCheckpointSaver, emptyCheckpoint, uuid6 } from '@langchain/langgraph-checkpoint'
 import { deltaChannelHistoryTests, validate } from '@langchain/langgraph-checkpoint-validation'
 import * as vitest from 'vitest'
 import { connect, type SkeinClient } from '../client/index.ts'
@@ -10,7 +10,7 @@ import { maxInlineCharacters } from './chunked-strings.ts'
 import { SkeinSaver } from './langgraph-checkpointer.ts'
 import { openNodeWithPlugins } from '../../test/support/node-with-plugins.ts'
 
-const { afterAll, describe, expect, test, vi } = vitest
+const { afterAll, describe, expect, onTestFinished, test, vi } = vitest
 
 const it = await serveNode(await openNodeWithPlugins({ memory: true }))
 const client = await connect({ node: it.server.url, agent: 'ada' })
@@ -343,4 +343,30 @@ test('a worker that holds a thread is alone, and writes nothing once it has lost
 
 test('a saver rejects an unknown option', () => {
   expect(() => new SkeinSaver(client.space('s'), { keepLast: 5 } as never)).toThrow('keepLast is not an option')
+})
+
+test("the history of delta channels is that of LangGraph's own walk, and takes two listings", async () => {
+  const deltas = (snapshotFrequency: number) => () =>
+    new DeltaChannel<string[], string[]>((before, more) => [...before, ...more.flat()], { snapshotFrequency })
+  const saver = saverOf()
+  const graph = new StateGraph(Annotation.Root({ often: deltas(3), seldom: deltas(50) }))
+    .addNode('note', () => ({ often: ['ok'] }))
+    .addEdge(START, 'note')
+    .compile({ checkpointer: saver })
+  for (const turn of 'abcd') await graph.invoke({ often: [turn.repeat(5_000)], seldom: [turn] }, at('t'))
+  await graph.getState(at('t'))
+  const channels = ['often', 'seldom']
+  const spies = [vi.spyOn(it.server.service, 'get'), vi.spyOn(it.server.service, 'list')]
+  onTestFinished(() => spies.forEach((spy) => spy.mockRestore()))
+  const reads = (): number => spies.flatMap<unknown>((spy) => spy.mock.calls).length
+  const linear = await Array.fromAsync(saver.list(at('t')))
+  const before = reads()
+  await saver.getDeltaChannelHistory({ config: linear[0]!.config, channels })
+  expect(reads() - before, 'the ancestors, and their writes').toBe(2)
+
+  await graph.invoke({ seldom: ['fork'] }, linear[6]!.config)
+  for await (const { config } of saver.list(at('t'))) {
+    const walked = await BaseCheckpointSaver.prototype.getDeltaChannelHistory.call(saver, { config, channels })
+    expect(await saver.getDeltaChannelHistory({ config, channels })).toEqual(walked)
+  }
 })
