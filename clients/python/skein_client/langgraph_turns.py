@@ -39,7 +39,7 @@ async def atake_turn(
     """
     untyped: Any = graph  # LangGraph leaves type arguments out of the members that are used through this.
     # The key is under `parts/`, so it is deleted with the thread.
-    async with taking_turn(space, task, f"parts/{path_of(thread_id)}~turn", if_busy):
+    async with taking_turn(space, task, f"parts/{path_of(str(thread_id))}~turn", if_busy):
         turn_config: Any = {"configurable": {"thread_id": thread_id}, "metadata": {"turn": task.id}}
         run_config = merge_configs(config, turn_config)
         while True:
