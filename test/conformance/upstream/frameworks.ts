@@ -95,7 +95,15 @@ interface PythonSuite {
   readonly min?: number
 }
 
-function ofPython({ extra, part, source, tests = [], replaces = [], leavesOut = {}, min = 1 }: PythonSuite): Part {
+export function ofPython({
+  extra,
+  part,
+  source,
+  tests = [],
+  replaces = [],
+  leavesOut = {},
+  min = 1,
+}: PythonSuite): Part {
   const { name, version } = frameworkOf(extra)
   return {
     of: name,
@@ -111,7 +119,7 @@ function ofPython({ extra, part, source, tests = [], replaces = [], leavesOut = 
       const sources = source === undefined ? programs : await sourcesOf(python, source)
       const pytest = ['-m', 'pytest', '-q', '--tb=short', '-p', 'ours', '-p', 'no:cacheprovider', '--asyncio-mode=auto']
       const words = part === 'guide' ? ['ours.py', 'guide', extra] : ['ours.py', extra]
-      const own = ['approvals', 'merges', 'loop', 'stores'].includes(part) ? [`${part}.py`, extra] : words
+      const own = ['approvals', 'deferred', 'merges', 'loop', 'stores'].includes(part) ? [`${part}.py`, extra] : words
       const program = tests.length === 0 ? own : [...pytest, ...tests]
       const output = await outputOf(python, program, { cwd: sources, env })
       const counts = /^\{"passed".*$/m.exec(output)?.[0]
@@ -142,7 +150,7 @@ interface VitestReport {
 }
 
 /** The vitest files whose path begins with `file`, run here at full size. CI runs them at the quick size. */
-function ofJavaScript(framework: string, part: string, file: string, test: string = ''): Part {
+export function ofJavaScript(framework: string, part: string, file: string, test: string = ''): Part {
   return {
     of: framework,
     part,
@@ -257,7 +265,7 @@ export const parts: readonly Part[] = [
       'about SQL': 'MIGRATIONS|_escape_glob|_match_pattern|sql_injection_vuln|indexable|sqlite_master',
     },
   }),
-  ofPython({ extra: 'langgraph', part: 'merges', min: 11 }),
+  ofPython({ extra: 'langgraph', part: 'merges', min: 15 }),
   ofPython({ extra: 'langgraph', part: 'stores', min: 16 }),
   ofPython({
     extra: 'openai',

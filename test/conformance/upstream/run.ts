@@ -12,6 +12,7 @@ const suites: Readonly<Record<string, () => Promise<{ readonly parts: readonly P
   requests: () => import('./requests.ts'),
   clients: () => import('./clients.ts'),
   frameworks: () => import('./frameworks.ts'),
+  adapters: () => import('./adapters.ts'),
   programs: () => import('./programs/scenarios.ts'),
 }
 

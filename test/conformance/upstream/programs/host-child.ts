@@ -7,13 +7,10 @@
  */
 /* oxlint-disable typescript/no-explicit-any, typescript/no-unsafe-assignment, typescript/no-unsafe-call */
 /* oxlint-disable typescript/no-unsafe-member-access, typescript/no-unsafe-return */
-import { existsSync } from 'node:fs'
-import { registerHooks } from 'node:module'
-import { join } from 'node:path'
 import { createInterface } from 'node:readline'
-import { pathToFileURL } from 'node:url'
 import { inspect } from 'node:util'
 import { connect } from '../../../../packages/client/index.ts'
+import { preferModules } from '../installed-modules.ts'
 import type { TurnRequest } from './host.ts'
 
 /** The programs and their packages are not installed when this file is type-checked. */
@@ -22,15 +19,7 @@ type Untyped = any
 const [driverName = '', modules = ''] = process.argv.slice(2)
 const client = await connect()
 
-registerHooks({
-  resolve(specifier, context, resolve) {
-    const { parentURL = '' } = context
-    // As in a user's project, the program and the adapters share one copy of the framework.
-    const name = /^(@[\w-]+\/)?[\w-]+/.exec(specifier)?.[0]
-    const isInstalled = name !== undefined && !parentURL.includes('/node_modules/') && existsSync(join(modules, name))
-    return resolve(specifier, isInstalled ? { ...context, parentURL: pathToFileURL(modules).href } : context)
-  },
-})
+preferModules(modules)
 
 const load = (specifier: string): Promise<Untyped> => import(specifier)
 
