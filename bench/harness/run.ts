@@ -10,6 +10,7 @@ import { taking } from '../coordination/taking.ts'
 import { editors } from '../editors/suite.ts'
 import { growth } from '../growth/suite.ts'
 import { headline } from '../convergence/headline.ts'
+import { langgraph } from '../langgraph/suite.ts'
 import { machine } from './host-info.ts'
 import { meaning } from '../engine/meaning/run.ts'
 import { pairs } from './compare-commits.ts'
@@ -29,6 +30,7 @@ const suites: readonly (readonly [suite: Suite, supports: string])[] = [
   [queries, 'the comparison with SQLite in docs/guide/compare.md, and decisions/queries.md#indexes'],
   [coordination, 'the comparisons with JetStream and etcd in docs/guide/compare.md, and decisions/one-winner.md'],
   [editors, 'the comparison with Hocuspocus in docs/guide/compare.md, and decisions/documents.md'],
+  [langgraph, 'the comparison with PostgresSaver in docs/guide/compare.md'],
   [sync, 'decisions/sync.md#snapshots, and the baseline'],
   [gossip, 'decisions/gossip.md, and the baseline'],
   [growth, 'the sizes in docs/guide/fleet.md, and decisions/sync.md#snapshots'],
