@@ -10,6 +10,7 @@ from functools import partial
 from random import Random
 from uuid import UUID
 
+from langgraph.graph import START, StateGraph
 from langgraph.store.memory import InMemoryStore
 from langgraph.store.sqlite import SqliteStore
 from ours import client, counts, new_space, tell
@@ -137,10 +138,13 @@ def embeds_once():
     new_store = partial(SkeinStore, space, index={"dims": 16, "embed": lambda more: texts.extend(more) or embed(more)})
     ada, bob = new_store(), new_store()
     ada.put(("n",), "k", {"a": "one", "b": "one"})
-    for store in (ada, bob):
-        store.get(("n",), "k")
-    ada.put(("n",), "k", {"a": "two", "b": "one"})
-    bob.put(("n",), "k", {"a": "one", "b": "two"})
+
+    def overtaken(_state) -> None:
+        bob.get(("n",), "k")
+        ada.put(("n",), "k", {"a": "two", "b": "one"})
+        bob.put(("n",), "k", {"a": "one", "b": "two"})
+
+    StateGraph(dict).add_node(overtaken).add_edge(START, "overtaken").compile().invoke({})
     texts.clear()
     merged = '{"a": "two", "b": "two"}'
     assert [round(new_store().search(("n",), query=merged)[0].score, 6) for _ in range(2)] == [1, 1]
