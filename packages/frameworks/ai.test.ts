@@ -65,14 +65,15 @@ function shop() {
 
 const png = Buffer.from('89504e470d0a1a0a', 'hex')
 const url = new URL('https://example.com/lamp.png')
+const sentUrl = { type: 'url', url: expect.objectContaining({ href: url.href }) as URL }
 
 test.each<[string, FilePart['data'], unknown]>([
   ['a Buffer', png, { type: 'data', data: png.toString('base64') }],
   ['a Uint8Array', new Uint8Array(png), { type: 'data', data: png.toString('base64') }],
   ['an ArrayBuffer', new Uint8Array(png).buffer, { type: 'data', data: png.toString('base64') }],
   ['tagged bytes', { type: 'data', data: png }, { type: 'data', data: png.toString('base64') }],
-  ['a URL', url, { type: 'url', url }],
-  ['a tagged URL', { type: 'url', url }, { type: 'url', url }],
+  ['a URL', url, sentUrl],
+  ['a tagged URL', { type: 'url', url }, sentUrl],
 ])('the model of a later turn gets a file that was attached as %s', async (name, data, sent) => {
   const { model, tools } = shop()
   await new SkeinChat(space, name).append([{ role: 'user', content: [{ type: 'file', mediaType: 'image/png', data }] }])

@@ -13,7 +13,7 @@ class MessageLog<Message> extends Log<Message> {
   }
 }
 
-/** The SDK takes a file's URL as a string, except in the form `{ type: 'url', url }`. */
+/** The SDK parses a file's URL, except in the form `{ type: 'url', url }`, which it hands to the provider as it is. */
 function reviveFileUrl(_name: string, part: unknown): unknown {
   if (!isObject(part) || (part['type'] !== 'file' && part['type'] !== 'reasoning-file')) return part
   const { data } = part
