@@ -1,6 +1,6 @@
 /** The same as agent.py in JavaScript: `agent-child.ts KIND ADDRESS MODULES`. */
 /* oxlint-disable typescript/no-explicit-any, typescript/no-unsafe-assignment, typescript/no-unsafe-call */
-/* oxlint-disable typescript/no-unsafe-member-access, typescript/no-unsafe-return, typescript/no-unsafe-argument */
+/* oxlint-disable typescript/no-unsafe-member-access, typescript/no-unsafe-argument */
 import { randomBytes } from 'node:crypto'
 import { createInterface } from 'node:readline'
 import { connect } from '../../../../packages/client/index.ts'
