@@ -14,6 +14,7 @@ const suites: Readonly<Record<string, () => Promise<{ readonly parts: readonly P
   editors: () => import('./browser-editors.ts'),
   clients: () => import('./clients.ts'),
   frameworks: () => import('./frameworks.ts'),
+  adapters: () => import('./adapters.ts'),
   programs: () => import('./programs/scenarios.ts'),
   ranges: () => import('./version-ranges.ts'),
 }
