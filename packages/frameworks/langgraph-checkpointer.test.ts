@@ -354,7 +354,6 @@ test("the history of delta channels is that of LangGraph's own walk, and takes t
     .addEdge(START, 'note')
     .compile({ checkpointer: saver })
   for (const turn of 'abcd') await graph.invoke({ often: [turn.repeat(5_000)], seldom: [turn] }, at('t'))
-  await graph.getState(at('t'))
   const channels = ['often', 'seldom']
   const spies = [vi.spyOn(it.server.service, 'get'), vi.spyOn(it.server.service, 'list')]
   onTestFinished(() => spies.forEach((spy) => spy.mockRestore()))
