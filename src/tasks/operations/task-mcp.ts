@@ -35,6 +35,7 @@ class AgentTasks implements McpSession {
   readonly #id: string
   /** The `finishTask` arguments for each running attempt, by attempt id. */
   readonly #attempts = new Map<unknown, ToolInput>()
+  #hasCalled = false
 
   constructor(call: CallOperation, id: string) {
     this.#call = call
@@ -64,8 +65,12 @@ class AgentTasks implements McpSession {
   /**
    * A framework that starts `skein mcp` for each call gets a name with a new random suffix each time. Its attempt then
    * continues under the name that began it. The node still rejects a name that the caller's token does not allow.
+   *
+   * A session that has called before keeps its name, so the attempt is that of another agent, seen in a listing.
    */
   async #callAsHolder(operation: string, args: ToolInput, signal: AbortSignal): Promise<unknown> {
+    if (this.#hasCalled) return this.#call(operation, args, signal)
+    this.#hasCalled = true
     try {
       return await this.#call(operation, args, signal)
     } catch (error) {
