@@ -677,3 +677,18 @@ describe('the materialized document', () => {
     }
   })
 })
+
+test('a change that repeats operations on one value is refused, however it is padded, and ordinary runs are not', () => {
+  const actor = 'aa'
+  const counter = { action: 'set', obj: '_root', key: 'n', value: 0, datatype: 'counter', pred: [] }
+  const repeating = (operation: object, count: number): Uint8Array => {
+    const repeated = { ...operation, obj: '_root', key: 'n', pred: [`1@${actor}`] }
+    const ops = [counter, ...Array.from({ length: count }, () => repeated)]
+    const random = prng(1)
+    const message = Array.from({ length: 10_000 }, () => random.uint32().toString(36)).join('')
+    return A.encodeChange({ actor, seq: 1, startOp: 1, time: 0, deps: [], message, author: null, ops } as never)
+  }
+  for (const operation of [{ action: 'del' }, { action: 'inc', value: 1 }])
+    expect(() => new Replica(1).change(repeating(operation, 30_000))).toThrow('one value too often')
+  expect(new Replica(1).change(repeating({ action: 'inc', value: 1 }, 1_000))).toBeDefined()
+})
