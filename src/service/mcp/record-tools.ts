@@ -6,7 +6,7 @@ import { defaultLogItems } from './log-tools.ts'
 import type { EntryName } from './read-versions.ts'
 import {
   AdvisedError,
-  basedOn,
+  versionRead,
   defaultToolSpace,
   dependsOn,
   maxToolWaitMs,
@@ -44,7 +44,7 @@ export const recordTools: readonly Tool[] = [
       key: string,
       'fields?': { ...anyFields, description: 'Nested, such as {"owner":{"age":3}}' },
       'remove?': { ...listOf(string), description: 'Fields, such as ["owner.age"]' },
-      'basedOn?': basedOn,
+      'basedOn?': versionRead,
       'dependsOn?': dependsOn,
       'space?': string,
     }),
@@ -65,7 +65,7 @@ export const recordTools: readonly Tool[] = [
     access: 'delete',
     rereadWith: 'get_record',
     description: 'Delete a record that you have read, unless it has changed.',
-    input: object({ key: string, 'basedOn?': basedOn, 'dependsOn?': dependsOn, 'space?': string }),
+    input: object({ key: string, 'basedOn?': versionRead, 'dependsOn?': dependsOn, 'space?': string }),
     async run(context, { key, space = defaultToolSpace }) {
       await rejectClaim(context, { space, key })
       const { version } = await context.write('delete', { space, key, basedOn: context.lastRead({ space, key }) })

@@ -126,7 +126,7 @@ export const defaultToolSpace = 'fleet'
 export const maxToolWaitMs = 25_000
 export const retryKey: Schema<string> = { ...string, description: 'Random. Reuse it for a retry' }
 /** The argument of a tool that calls `lastRead`. An agent needs it unless one session spans its read and its write. */
-export const basedOn: Schema<string> = { ...string, description: 'The `version` you read' }
+export const versionRead: Schema<string> = { ...string, description: 'The `version` you read' }
 /** The argument that names the premises of a write to one entry. `ToolContext.write` applies it. */
 export const dependsOn: Schema<Readonly<Record<string, string>>> = mapOf(
   string,

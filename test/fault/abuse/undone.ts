@@ -3,6 +3,7 @@ import { isDeepStrictEqual } from 'node:util'
 import type { SkeinClient } from '@skein/client'
 import { createWorker } from '@skein/worker'
 import { expect } from 'vitest'
+import { asFields } from '../../../src/base/encoding/value.ts'
 import { keyOfTask, taskPrefix } from '../../../src/base/reserved-keys.ts'
 
 type Space = ReturnType<SkeinClient['space']>
@@ -56,7 +57,7 @@ export class GoodWork {
  */
 async function read(space: Space, key: string): Promise<unknown> {
   const { type, value } = (await space.read(key)) ?? {}
-  const isEmpty = (type === 'counter' && value === 0) || (type === 'claim' && Object(value).holder === null)
+  const isEmpty = (type === 'counter' && value === 0) || (type === 'claim' && asFields(value)['holder'] === null)
   return type === undefined || isEmpty ? undefined : { type, value }
 }
 
