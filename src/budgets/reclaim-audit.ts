@@ -16,7 +16,7 @@ export function reclaimAuditing(audit: Audit): Protocol {
         // The claim that precedes a reclaim is null, and one that took nothing is false.
         const reclaimed = tryDecodeValue(value) ?? null
         if (reclaimed === null || reclaimed === false) continue
-        const cause = { agent: delta.agent, dot: dotName(delta) }
+        const cause = { agent: delta.agent, reason: delta.reason, dot: dotName(delta) }
         const details = boundedDetails(reclaimed)
         audit.append({ what: 'reclaimed', space: space.name, id: key, ...cause, details }, nowMs)
       }
