@@ -52,12 +52,16 @@ export class GoodWork {
 }
 
 /**
- * A counter that only the rogue wrote stays as 0, and its claim stays free, because fencing tokens must never restart. Their
- * handles read like those of a key without an entry.
+ * A counter that only the rogue wrote stays as 0 and a text stays empty, because a deletion could race the first write of
+ * another agent. Its claim stays free, because fencing tokens must never restart. Their handles read the same values as
+ * those of a key without an entry.
  */
 async function read(space: Space, key: string): Promise<unknown> {
   const { type, value } = (await space.read(key)) ?? {}
-  const isEmpty = (type === 'counter' && value === 0) || (type === 'claim' && asFields(value)['holder'] === null)
+  const isEmpty =
+    (type === 'counter' && value === 0) ||
+    (type === 'text' && value === '') ||
+    (type === 'claim' && asFields(value)['holder'] === null)
   return type === undefined || isEmpty ? undefined : { type, value }
 }
 
