@@ -60,7 +60,7 @@ describe.each(['node', 'client'] as const)('change(fn) on a %s', (host) => {
     await expect(change(throwing)).rejects.toThrow(RangeError)
     const asynchronous = async (draft: Plan): Promise<void> => void (draft.title = await Promise.resolve('lost'))
     await expect(change(asynchronous)).rejects.toThrow('must be synchronous')
-    const lists = Array.from({ length: 6000 }, () => [])
+    const lists = Array.from({ length: 30_000 }, () => [])
     await expect(change((draft) => void Object.assign(draft, { lists }))).rejects.toMatchObject({ code: 'too_large' })
     expect(stored.get().version).toBe(version)
 

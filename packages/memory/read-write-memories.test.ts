@@ -257,7 +257,7 @@ test('a flood of facts from restricted tokens hides no true facts, and is marked
   await using folder = await temporaryDir()
   const tokens = new TokenStore(folder.path('tokens.json'))
   await using it = await serveNode(await openNodeWithPlugins({ memory: true }), { tokens })
-  const asAgent = (agent: string, prefix: string, permissions: readonly ('read' | 'write')[]): Requester => {
+  const asAgent = (agent: string, prefix: string, permissions: readonly ('read' | 'write' | 'admin')[]): Requester => {
     const { token } = tokens.create({ agent, grants: [{ space: 'memory', prefix, permissions }] })
     return (method, path, options = {}) =>
       it.request(method, path, { ...options, headers: { authorization: `Bearer ${token}` } })
@@ -288,7 +288,10 @@ test('a flood of facts from restricted tokens hides no true facts, and is marked
   const body = { key: 'memory//authors', type: 'record', op: 'set', fields: { payments: ['ada'] } }
   const declareAuthors = async (request: Requester): Promise<number> =>
     (await request('POST', '/v1/spaces/memory/transact', { body: { operations: [body] } })).status
-  expect([await declareAuthors(evil), await declareAuthors(ada)]).toEqual([403, 200])
+  const operator = asAgent('operator', '', ['write', 'admin'])
+  expect([await declareAuthors(evil), await declareAuthors(ada), await declareAuthors(operator)]).toEqual([
+    403, 403, 200,
+  ])
   for (const question of questions) {
     const found = await search(question)
     expect(found.slice(0, 3).map(({ by, isUnconfirmed = false }) => [by, isUnconfirmed])).toEqual(

@@ -91,9 +91,11 @@ test('allowReserved grants no permission, and does not reach system entries', as
   const grants = ['.skein/seen/vm/', '.skein/task/', '.skein/system/'].map(
     (prefix) => ({ space: 's', prefix, permissions: ['write'] }) as const,
   )
-  const space = (await remote(it, tokens.create({ agent: 'bob', grants }).token)).as({ allowReserved: true })
+  const admin = { space: 's', prefix: '.skein/seen/vm/a', permissions: ['admin'] } as const
+  const { token } = tokens.create({ agent: 'bob', grants: [...grants, admin] })
+  const space = (await remote(it, token)).as({ allowReserved: true })
   await space.record('.skein/seen/vm/a').set(fields).durable
-  for (const other of ['.skein/seen/disk/a', key])
+  for (const other of ['.skein/seen/vm/b', '.skein/seen/disk/a', key])
     await expect(space.record(other).set(fields).durable).rejects.toMatchObject({ code: 'forbidden' })
   expect(() => space.record('.skein/system/rules')).toThrow('is reserved')
 })

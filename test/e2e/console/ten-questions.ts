@@ -155,10 +155,11 @@ export async function openTenQuestions(port = 0): Promise<TenQuestions> {
       const decisions = new Map<string, string>()
       for await (const { what, id, details } of node.conflicts.audit({ space })) {
         const { task } = details as { readonly task?: string }
+        if (what !== 'closed' || task === undefined) continue
         const value = node.conflicts.get(id, { space })?.decisions.at(-1)?.choice.value
-        // The first decision on the refund is part of the setup.
-        if (what === 'closed' && task !== undefined && typeof value === 'string') decisions.set(task, value)
+        if (typeof value === 'string') decisions.set(task, value)
       }
+      // The first decision on the refund is part of the setup.
       if (decisions.get('refund/o-4417') === 'repeat') decisions.delete('refund/o-4417')
       const ids = [...decisions.keys()]
       const marks = Object.entries(rightAnswers).flatMap(([name, right]) => {

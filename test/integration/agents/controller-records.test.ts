@@ -176,7 +176,7 @@ test('write cannot plant a payment or a link in a space that is not marked yet',
 
 test('a node that is still fetching a space does not take it for an unrestricted one', async () => {
   using _underWay = vi.spyOn(node.firstCatchUp, 'isUnderWay').mockReturnValue(true)
-  const request = send('POST', '/v1/spaces/shop/entries/.skein%2Fseen%2Fagent%2Fada/ops', set)
+  const request = send('POST', '/v1/spaces/shop/entries/hold%2Fagent%2Fada/ops', set)
   await expect(request).rejects.toMatchObject({ code: 'catching_up' })
 })
 
