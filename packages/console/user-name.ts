@@ -4,7 +4,6 @@
  */
 import { signal } from '@preact/signals'
 import type { Permission } from '@skein/core/permissions'
-import { permits } from '@skein/core/views'
 import { me } from './connection.ts'
 import type { VNode } from 'preact'
 import { Dialog } from './dialog.ts'
@@ -33,7 +32,7 @@ export function setMyName(name: string): void {
  * grants includes the permission. This only affects the display: the node enforces the actual permissions.
  */
 export const isUserPermitted = (permission: Permission): boolean =>
-  me.value === undefined || me.value.grants.some(({ permissions }) => permits(permissions, permission))
+  me.value === undefined || me.value.grants.some(({ permissions }) => permissions.includes(permission))
 
 // Asks the user once for the name under which their decisions are recorded. A user with a token is not asked, because
 // the token supplies the name.

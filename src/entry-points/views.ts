@@ -5,7 +5,6 @@
 export { changeText, historyTexts, replacedText } from '../handles/describe-entry-history.ts'
 export { parseWhereText } from '../handles/where-text.ts'
 export { findOutage, isExpected, isReachable, outageText } from '../node/fleet/membership/reachability.ts'
-export { permits } from '../service/auth/permissions.ts'
 export { changeCount, sumLogCounts, type LogCounts } from '../service/views/log-counts.ts'
 export {
   commandText,

@@ -59,6 +59,8 @@ test("the operator's token of 0.9, which does not name `approve`, still decides 
   await it.tasks.add('pay/1', { input: 1, approve: true })
   const call = it.clientOf('operator', 'read', 'write', 'work', 'spend', 'resolve', 'run', 'admin')
   expect(await call('decideTask', { task: 'pay/1', choice: 'yes' })).toMatchObject({ decided: true })
+  // The console offers what this reports.
+  expect(JSON.stringify((await call('me', { space: undefined }))['grants'])).toContain('approve')
 })
 
 test('an agent cancels its own task, unless that decides for others', async () => {
