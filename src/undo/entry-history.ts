@@ -132,12 +132,22 @@ export class CellHistory implements Field {
     return known.reduce<CellValue | undefined>((a, b) => (a === undefined || b.time > a.time ? b : a), undefined)
   }
 
-  /** Reports whether an undo has written a number from which this value does not descend. */
-  hasRepairBeside(value: Dot): boolean {
+  /** Returns the removal by the agent or an undo that had emptied the cell for a later change. */
+  removalBefore(later: CellChange): CellChange | undefined {
+    const last = this.own.findLast(({ change }) => writerHadSeen(later.change, change))
+    return last?.value === undefined ? last : undefined
+  }
+
+  /** Returns what the agent and its undos have added in the writes from which this number does not descend. */
+  ownShareBeside(value: Dot): number {
     const lineage = new Set([this.writers.get(dotName(value))])
-    for (const write of lineage)
+    for (const write of lineage) {
       for (const dot of write?.source?.from ?? write?.supersedes ?? none) lineage.add(this.writers.get(dotName(dot)))
-    return this.own.some((write) => write.change.role === 'repair' && write.value !== undefined && !lineage.has(write))
+      if (write?.supersedes.length === 0) lineage.add(this.removalBefore(write))
+    }
+    const added = (write: CellChange): number =>
+      (numberIn(write.value?.value) ?? 0) - (numberIn(this.readBy(write)?.value) ?? 0)
+    return this.own.reduce((sum, write) => (lineage.has(write) ? sum : sum + added(write)), 0)
   }
 
   /** Reports whether an undo's write is no mere restoration: it replaced another agent's number, or wrote a new one. */

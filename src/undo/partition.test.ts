@@ -211,6 +211,24 @@ test('an amount that one side of a race has undone is not undone on the other si
   expect(await undo(left, { amounts: ['n'] })).toMatchObject({ changes: [], review: [] })
 })
 
+test('an amount is listed if the changes of the agent cancel out on one side of a race only', async () => {
+  const { fleet, left, apart, undo } = await incident((space) => space.record('account').set({ n: 100 }))
+  const add = (space: SpaceHandle, amount: number) =>
+    space.record('account').update((old) => ({ n: Number(old?.['n']) + amount }))
+  await add(rogue(left), 5_000)
+  await apart(
+    (space) => add(rogue(space), -5_000),
+    (space) => add(space, 3),
+    (_, space) => add(space, 7),
+  )
+  expect((await undo(left, { amounts: ['n'] })).review).toMatchObject([{ key: 'account', cause: 'conflict' }])
+  const { conflicts } = fleet.nodes[0]
+  for await (const { id, revision } of conflicts.list())
+    await conflicts.resolve(id, { revision, choice: { kind: 'combine', fields: ['n'] } })
+  expect(left.record('account').get().value).toEqual({ n: 110 })
+  expect(await undo(left, { amounts: ['n'] })).toMatchObject({ changes: [], review: [] })
+})
+
 test('a reversal leaves a transfer alone while one of its amounts is in a race, so that the sum is kept', async () => {
   const keys = ['w', 'x', 'y']
   const { left, apart, undo } = await incident((space) => keys.map((key) => space.record(key).set({ n: 1_000 })))
