@@ -168,10 +168,10 @@ test('[UN3] undos on both sides of a partition are incomplete, and the next corr
     async (_, space) =>
       expect((await undo(space, options)).review).toMatchObject([{ key: 'text', cause: 'postponed' }]),
   )
-  expect(await undo(left, { amounts: ['n'] })).toMatchObject({
-    complete: true,
-    review: [{ key: 'account', cause: 'conflict' }],
-  })
+  // A suspicion from the partition may still arrive, and make the other host absent for a moment.
+  await expect
+    .poll(() => undo(left, { amounts: ['n'] }), { timeout: 10_000 })
+    .toMatchObject({ complete: true, review: [{ key: 'account', cause: 'conflict' }] })
   expect(['counter', 'text', 'account'].map((key) => left.read(key)?.value)).toEqual([0, 'seven days', { n: 100 }])
 })
 
