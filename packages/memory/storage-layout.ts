@@ -117,8 +117,8 @@ export function memoryRecord({ about, key, value, reason, replaces, annotation }
  */
 export function parseMemory(entry: string, record: unknown): Memory | undefined {
   const fields = Object(record) as Readonly<Record<string, unknown>>
-  // An export of version 0.4 has the plain names. An update that met a deletion has no path at all.
-  const { [pathField]: path = fields['path'] ?? pathInKey(entry), [reasonField]: reason = fields['reason'] } = fields
+  // An update that met a deletion has no path.
+  const { [pathField]: path = pathInKey(entry), [reasonField]: reason } = fields
   // No cell of the value is left if concurrent writers have each removed some of its fields.
   const { value = pathField in fields ? {} : undefined, replaces, removed, [annotationField]: annotation } = fields
   if (removed !== undefined || !Array.isArray(path) || path.length < 2) return undefined

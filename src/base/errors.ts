@@ -310,10 +310,6 @@ const hosts = {
     meaning: 'This user cannot create, read or write the data directory.',
     action: 'Correct the permissions or choose another directory.',
   },
-  store_older: {
-    meaning: 'The data directory or backup has an older format, which this version of Skein cannot read.',
-    action: 'Open or restore it with Skein 0.7 first, which converts the data or says how to.',
-  },
   store_newer: {
     meaning: 'The data directory or backup was written by a newer version of Skein.',
     action: 'Run that version or a later one.',

@@ -66,7 +66,7 @@ export interface LaterWriteNote extends Field {
   readonly note: NoteDot
   /** The value that had collided, and that this write or an earlier one has replaced. */
   readonly original: NotedValue | undefined
-  /** A digest of the hidden values that the write left in place. Empty if a pick of Skein 0.6 has written `original` again. */
+  /** A digest of the hidden values that the write left in place. */
   readonly hidden: string
   /** How many hidden values this write and those before it had no room for. */
   readonly dropped: number
@@ -163,7 +163,7 @@ function parsePick(path: Path, { origin, seq, value }: Sibling): PickNote[] {
   return [
     {
       note,
-      kept: asList(kept).flatMap((item) => parseValue(type, item, note)),
+      kept: asList(kept).flatMap((item) => parseValue(type, item)),
       rejected: asList(rejected).flatMap((item) => {
         const [encodedPath, ...dot] = asList(item)
         const [field, written] = [parseField(type, encodedPath), dotOf(dot[0], dot[1])]
@@ -181,7 +181,7 @@ function parseLaterWrite(field: Field, path: Path, { origin, seq, value }: Sibli
     {
       ...field,
       note,
-      original: parseValue(field.type, original, note)[0],
+      original: parseValue(field.type, original)[0],
       hidden,
       dropped,
       isPlainRegister: isPlain === true,
@@ -201,15 +201,13 @@ function parseField(type: Value | undefined, encodedPath: Value | undefined): Fi
   return isValid ? { type: type as TypeId, path } : undefined
 }
 
-/** A value without a dot, as 0.5 noted it, takes that of its note. */
-function parseValue(type: TypeId, item: Value | undefined, note: Dot): NotedValue[] {
+function parseValue(type: TypeId, item: Value | undefined): NotedValue[] {
   const [encodedPath, agent, time, , stored, origin, seq] = asList(item)
-  const field = parseField(type, encodedPath)
+  const [field, dot] = [parseField(type, encodedPath), dotOf(origin, seq)]
   const isAgent = typeof agent === 'string' && agent !== '' && utf8Length(agent) <= limits.agentBytes
-  if (field === undefined || !isAgent || !isNonNegativeInteger(time)) return []
+  if (field === undefined || dot === undefined || !isAgent || !isNonNegativeInteger(time)) return []
   const value = stored instanceof Uint8Array && tryDecodeValue(stored) !== undefined ? stored : undefined
   const omittedBytes = isNonNegativeInteger(stored) ? stored : 0
-  const dot = dotOf(origin, seq) ?? note
   return [{ ...field, origin: dot.origin, seq: dot.seq, time, agent, value, omittedBytes }]
 }
 

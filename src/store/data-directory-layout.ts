@@ -72,7 +72,7 @@ const namesBeforeFormat: ReadonlySet<string> = new Set([
 
 /**
  * Determines, without writing, whether `dir` holds a Skein store or nothing yet. Throws `store_foreign` if it holds
- * other files, `store_older` or `store_newer` if it has another format version, and `store_corrupt` if it is a Skein
+ * other files, `store_newer` if it has a later format version, and `store_corrupt` if it is a Skein
  * store whose `format` file is missing or corrupt.
  */
 export async function inspectDirectory(dir: string): Promise<'new' | 'ours'> {

@@ -20,19 +20,12 @@ export const formatFile = 'format'
 export const product = 'skein'
 const checkSeed = 0x736b6569 // "skei"
 
-/** Throws `store_older` or `store_newer` unless this release reads the directory or backup at `path`. */
+/** Throws `store_newer` or `store_foreign` unless this release reads the directory or backup at `path`. */
 export function checkFormatVersion(kind: 'directory' | 'backup', path: string, version: number): void {
   if (version >= oldestVersion && version <= formatVersion) return
   const details = { [kind === 'directory' ? 'dir' : 'file']: path, version, reads: formatVersion }
-  if (version > formatVersion) {
-    const message = `${path} has format version ${version}; this version of Skein reads ${formatVersion}.`
-    throw new SkeinError('store_newer', message, details)
-  }
-  const convert = kind === 'directory' ? 'Start and stop a node of Skein 0.7 on it' : 'Restore it with Skein 0.7'
-  const message =
-    `${path} was written before Skein 0.7, and this version cannot read it; nothing was changed. ` +
-    `${convert}, which converts the data or says how to. Then start this version on the result.`
-  throw new SkeinError('store_older', message, details)
+  const message = `${path} has format version ${version}; this version of Skein reads ${oldestVersion} to ${formatVersion}.`
+  throw new SkeinError(version > formatVersion ? 'store_newer' : 'store_foreign', message, details)
 }
 
 /**

@@ -210,7 +210,6 @@ ErrorCode = Literal[
     "store_full",
     "store_locked",
     "store_permission",
-    "store_older",
     "store_newer",
     "store_foreign",
     "store_corrupt",
@@ -506,11 +505,6 @@ ERRORS: Final[Mapping[str, ErrorInfo]] = {
         False,
         "unchanged",
         "Correct the permissions or choose another directory.",
-    ),
-    "store_older": ErrorInfo(
-        False,
-        "unchanged",
-        "Open or restore it with Skein 0.7 first, which converts the data or says how to.",
     ),
     "store_newer": ErrorInfo(
         False,

@@ -145,7 +145,7 @@ describe('[M58] cells from a faulty peer', () => {
   }
 
   test('in the record of a conflict neither hide it nor keep it from being decided', () => {
-    const single = ['head', 'latest', 'acknowledged', 'assigned', 'snoozed'].map((cell) => [cell])
+    const single = ['head', 'acknowledged', 'assigned', 'snoozed'].map((cell) => [cell])
     const named = ['found', 'decision', 'restored', 'proposed', 'job', 'verdict'].map((cell) => [cell, 'x'])
     survives((id) => [...single, ...named, 7].map((path) => [recordKey(id), recordType.id, pathOf(path)]))
   })

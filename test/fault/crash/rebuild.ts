@@ -464,7 +464,6 @@ interface Branch {
   readonly children: readonly { first: string; id: number; count: number; summary: Uint8Array }[]
 }
 
-/** Only a directory that 0.5 has written may lack summaries. */
 function readBranch(reader: Reader): Branch {
   const listed = Array.from({ length: reader.array() / 3 }, () => {
     return { first: latin1(reader.bin()), id: reader.uint(), count: reader.uint() }

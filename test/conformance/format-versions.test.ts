@@ -9,12 +9,12 @@ import { skein } from '../support/cli/cli.test-kit.ts'
 import { temporaryDir } from '../support/service/http/server.test-kit.ts'
 import { readFixture, unpackDirectory } from './frozen-files.ts'
 
-const olderVersion = 3
+const laterVersion = formatVersion + 1
 const fixture = readFixture('0.7.0')
-const format = btoa(withFormatVersion(atob(fixture.files['format'] as string), olderVersion))
+const format = btoa(withFormatVersion(atob(fixture.files['format'] as string), laterVersion))
 const files = { ...fixture.files, format }
-const wayOver = /nothing was changed\. (Start and stop a node of|Restore it with) Skein 0\.7/
-const rejection = { code: 'store_older', message: expect.stringMatching(wayOver) as string }
+const reason = `has format version ${laterVersion}`
+const rejection = { code: 'store_newer', message: expect.stringContaining(reason) as string }
 
 /** Returns everything under `dir`. The times of directories also reveal a file that was created and removed again. */
 function snapshot(dir: string): unknown {
@@ -28,7 +28,7 @@ test.each<readonly [string, (dir: string) => Promise<unknown>]>([
   ['openNode', (dir) => openNode({ dir })],
   ['openNode with quarantine', (dir) => openNode({ dir, onCorruption: 'quarantine', listen: 'ws://127.0.0.1:0' })],
   ['openOrConnect', (dir) => openOrConnect({ dir })],
-])('[B5] %s rejects an older data directory, and changes nothing', async (_, open) => {
+])('[B5] %s rejects a data directory of a later format, and changes nothing', async (_, open) => {
   await using folder = await temporaryDir()
   unpackDirectory(files, folder.path('data'))
   const before = snapshot(folder.dir)
@@ -37,31 +37,31 @@ test.each<readonly [string, (dir: string) => Promise<unknown>]>([
 })
 
 test.each(['up --quarantine', 'doctor --quarantine', 'key agent new bob'])(
-  '[B5] `skein %s` rejects an older data directory, and changes nothing',
+  '[B5] `skein %s` rejects a data directory of a later format, and changes nothing',
   async (command) => {
     await using folder = await temporaryDir()
     unpackDirectory(files, folder.path('data'))
     const before = snapshot(folder.dir)
     const { code, err } = await skein([...command.split(' '), '--dir', folder.path('data')])
     expect(code).not.toBe(0)
-    expect(err).toMatch(wayOver)
+    expect(err).toMatch(reason)
     expect(snapshot(folder.dir)).toEqual(before)
   },
 )
 
-test('[B5] an older or a newer backup is rejected, and nothing is created', async () => {
+test('[B5] a backup of another format is rejected, and nothing is created', async () => {
   await using folder = await temporaryDir()
   const backupOf = (version: number): string =>
     atob(fixture.backup).replace('skein-backup 4', `skein-backup ${version}`)
-  const backupFile = folder.path('older')
-  writeFileSync(backupFile, backupOf(olderVersion), 'latin1')
-  writeFileSync(folder.path('newer'), backupOf(formatVersion + 1), 'latin1')
+  const backupFile = folder.path('later')
+  writeFileSync(backupFile, backupOf(laterVersion), 'latin1')
+  writeFileSync(folder.path('unknown'), backupOf(3), 'latin1')
   const before = snapshot(folder.dir)
   await expect(restore(backupFile, folder.path('data'))).rejects.toMatchObject(rejection)
-  await expect(restore(folder.path('newer'), folder.path('data'))).rejects.toMatchObject({ code: 'store_newer' })
+  await expect(restore(folder.path('unknown'), folder.path('data'))).rejects.toMatchObject({ code: 'store_foreign' })
   const { code, err } = await skein(['restore', backupFile, '--dir', folder.path('data')])
   expect(code).not.toBe(0)
-  expect(err).toMatch(wayOver)
+  expect(err).toMatch(reason)
   expect(snapshot(folder.dir)).toEqual(before)
 })
 
