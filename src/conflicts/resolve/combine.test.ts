@@ -167,7 +167,7 @@ describe('[M92] each change is counted once', () => {
 describe('[M93] combine is refused', () => {
   test.each<[string, Work, RegExp]>([
     ['a plain write', set('k', { n: 0 }), /agent-b has set it without logging a change/],
-    ['a write of Skein 0.7', (site) => void addUnlogged(site, ['k', 'n', 1]), /on Skein 0\.7/],
+    ['a write of Skein 0.7', (site) => void addUnlogged(site, ['k', 'n', 1]), /without logging a change/],
     ['a deletion', remove('k'), /removed or replaced/],
     ['a removal of the field', unset('k', 'n'), /removed or replaced/],
     ['an object', set('k', { n: { a: 1 } }), /removed or replaced/],
@@ -202,7 +202,7 @@ describe('[M93] combine is refused', () => {
     history.heal()
     addUnlogged(a, ['k', 'n', 1])
     add(a, 1)
-    expect(() => combine(a)).toThrow(/on Skein 0\.7/)
+    expect(() => combine(a)).toThrow(/without logging a change/)
   })
 
   test('if one side has deleted a register and begun again', () => {
