@@ -98,7 +98,7 @@ export const suites: Readonly<Record<string, Suite>> = {
     file: 'test/fault/reconcilers/agents.ts',
   },
   upgrade: {
-    purpose: 'a rolling upgrade under load',
+    purpose: 'a rolling upgrade and a rollback under load',
     minutes: 3,
     file: 'test/e2e/upgrade/run.ts',
   },

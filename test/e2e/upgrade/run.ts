@@ -1,10 +1,10 @@
 /**
  * npm run test:suite -- upgrade: upgrades a fleet of the previous version node by node, while applications of both
- * versions are running. The previous version must refuse the directory of an upgraded node, and leave it unchanged.
+ * versions are running. One node is rolled back and upgraded again, before and after it has large entries.
  * Exits with 1 after any finding.
  */
 import assert from 'node:assert/strict'
-import { mkdtempSync, readdirSync, rmSync, statSync } from 'node:fs'
+import { mkdtempSync, rmSync } from 'node:fs'
 import { tmpdir } from 'node:os'
 import { join } from 'node:path'
 import { setTimeout as sleep } from 'node:timers/promises'
@@ -106,16 +106,12 @@ class Upgrade {
     return runCommand(this.#versions[index] as Version, [...args, '--node', this.#cluster.member(index).url ?? ''])
   }
 
-  /**
-   * Restarts one node with this version, following the steps in docs/guide/maintenance.md. While the node is stopped,
-   * the version `refusing` must fail to start on its directory.
-   */
-  async restart(index: number, version: Version, refusing?: Version): Promise<void> {
+  /** Restarts one node with this version, following the steps in docs/guide/maintenance.md. */
+  async restart(index: number, version: Version): Promise<void> {
     const member = this.#cluster.member(index)
     await this.#cluster.stop(index)
     await this.#applications.stopUnless(member, version)
     await this.#requireWritesWithout(member)
-    if (refusing !== undefined) await this.#requireRefusal(member, refusing)
     member.program = version.program
     this.#versions[index] = version
     await this.#cluster.restart(index)
@@ -132,21 +128,6 @@ class Upgrade {
     const snapshots = `${await snapshotsReceived(member)} snapshots`
     this.log(`node ${index} runs ${version.number}, with ${snapshots}. Its application resumed after ${resumedMs} ms`)
     await sleep(stepPauseMs)
-  }
-
-  async #requireRefusal({ dataDir }: TestMember, version: Version): Promise<void> {
-    const listFiles = (): unknown =>
-      ['', ...readdirSync(dataDir, { recursive: true, encoding: 'utf8' }).toSorted()].map((name) => {
-        const { size, mtimeMs } = statSync(join(dataDir, name))
-        return [name, size, mtimeMs]
-      })
-    const files = listFiles()
-    const { code, output } = await runCommand(version, ['up', '--dir', dataDir])
-    if (code === 0 || !output.includes('has format version'))
-      this.problems.push(`version ${version.number} did not refuse an upgraded directory:\n${output}`)
-    else if (!isDeepStrictEqual(listFiles(), files))
-      this.problems.push(`version ${version.number} changed a directory that it refused`)
-    else this.log(`version ${version.number} refuses the upgraded directory`)
   }
 
   /** Checks that every other node accepts a write while `stopped` is down. */
@@ -273,10 +254,14 @@ async function upgrade(before: Version, home: string, transport: TransportKind):
     await run.restart(0, current)
     await run.checkMixed(0, 1, 'upgraded')
     await unfinished.check()
-    // Restarts without a change of version, across which the applications must reconnect.
-    await run.restart(0, current, before)
+    await run.restart(1, current)
     await run.restart(1, before)
-    // Both versions write large entries. Nodes 2 and 1 then take over those that the previous version has stored.
+    // The rolled-back node now reads a directory that the current version has written.
+    await run.checkMixed(1, 0, 'rolled-back')
+    // A restart without a change of version, across which the application must reconnect.
+    await run.restart(0, current)
+    await run.restart(1, current)
+    // Both versions write large entries. Node 2 then takes over those that the previous version has stored.
     working.push(run.writers.grow())
     await run.untilLarge()
     await run.restart(2, current)
