@@ -6,6 +6,7 @@ import { join } from 'node:path'
 import { expect, onTestFinished, test } from 'vitest'
 import { defaultPlugins } from '../../../packages/cli/daemon/plugins.ts'
 import { cluster } from '../../../packages/testing/cluster/index.ts'
+import { defineSpace } from '../../../src/index.ts'
 import type { SkeinNode } from '../../../src/node/node.ts'
 import { createHttp } from '../../../src/service/http/create-http-api.ts'
 import { openTab } from './browser.ts'
@@ -41,7 +42,44 @@ async function work(node: SkeinNode, amount: number, seenAt: number): Promise<vo
 }
 
 describeInBrowser('an outage', (stage) => {
-  test('in which two agents took one order, as in the README, ends with the chosen owner', async () => {
+  test('in which two agents booked one room, as in the README, ends with one of them in another room', async () => {
+    await using fleet = await cluster(2, {
+      node: (index) => ({ name: `h${index + 1}`, agent: index === 0 ? 'ada' : 'bob', plugins: defaultPlugins() }),
+    })
+    const hotel = defineSpace({ rules: [{ rule: 'unique', field: 'room', prefix: 'booking/' }] })
+    const spaces = fleet.nodes.map((node) => node.space('hotel', hotel))
+    await fleet.converged()
+    await fleet.partition([0], [1], { mode: 'reset' })
+    for (const [guest, space] of spaces.entries()) await space.record(`booking/12/${guest}`).create({ room: 12 })
+    await fleet.heal()
+    await fleet.converged()
+
+    const server = await createHttp({ node: fleet.nodes[0], auth: 'none', port: 0 })
+    onTestFinished(() => server.close())
+    await using tab = await openTab(stage.browser, `${server.url}/#/conflicts`, {
+      viewport: { width: 1280, height: 680 },
+    })
+    const { page } = tab
+    await page.evaluate("localStorage.setItem('skein-name', 'eve')")
+    await page.reload()
+    await page.getByRole('link', { name: /booking/ }).click()
+    await page.locator('.option').getByText('Correct it').click()
+    await page.getByRole('textbox', { name: 'booking/12/1 (' }).fill('{ "room": 14 }')
+    if (process.env['UPDATE_DOCS'] === '1') await page.screenshot({ path: readmePicture })
+    await page.getByRole('button', { name: /^Write the correction/ }).click()
+    await page
+      .getByText(/^Decided/)
+      .first()
+      .waitFor()
+    await fleet.converged()
+    for (const space of spaces)
+      expect([0, 1].map((guest) => space.record(`booking/12/${guest}`).get().value)).toEqual([
+        { room: 12 },
+        { room: 14 },
+      ])
+  })
+
+  test('in which two agents took one order ends with the chosen owner', async () => {
     await using fleet = await cluster(2, {
       node: (index) => ({ name: `h${index + 1}`, agent: index === 0 ? 'ada' : 'bob', plugins: defaultPlugins() }),
     })
@@ -67,7 +105,6 @@ describeInBrowser('an outage', (stage) => {
       .first()
       .click()
     await page.getByText('Consequences').waitFor()
-    if (process.env['UPDATE_DOCS'] === '1') await page.screenshot({ path: readmePicture })
     await page.locator('.panel .btn.main').click()
     await expect.poll(() => fleet.nodes.map((node) => order(node).value)).toEqual([{ owner: 'ada' }, { owner: 'ada' }])
   })
