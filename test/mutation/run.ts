@@ -1,7 +1,8 @@
 /**
  * Injects one fault at a time into a scratch copy of the repository, and runs the tests that should detect it. A mutant
  * that survives is a gap in the tests. The faults are listed in faults.ts. A fault meant for the simulator counts as
- * killed only if a seed violates one of its rules, not if the process merely crashes.
+ * killed only if a seed violates one of its rules, not if the process merely crashes. A timeout kills no mutant, because
+ * a busy machine causes one too.
  */
 import { spawn } from 'node:child_process'
 import { cpSync, globSync, mkdtempSync, readFileSync, rmSync, writeFileSync } from 'node:fs'
@@ -11,6 +12,7 @@ import { parseArgs } from 'node:util'
 import { hasNightlyTests, tierOf } from '../../scripts/test/tiers.ts'
 import type { Crash, Fault, Seeds } from './fault.ts'
 import { faults } from './faults.ts'
+import { outcomeOf, type Outcome } from './outcome.ts'
 import { linkNodeModules } from '../support/link-modules.ts'
 
 const help = `npm run test:suite -- mutation [options] [TEXT...]
@@ -26,7 +28,6 @@ const root = join(import.meta.dirname, '../..')
 const copied = ['src', 'packages', 'test', 'bench', 'bin', 'clients', 'scripts', 'docs', 'examples']
 const testFiles = globSync('{src,packages,test}/**/*.test.ts', { cwd: root }).map((path) => path.replaceAll(sep, '/'))
 
-/** A test file that hangs has killed the mutant. The simulator must name a violation instead. */
 const fileTimeoutMs = { quick: 180_000, full: 1_800_000 }
 const seedsTimeoutMs = 600_000
 const crashTimeoutMs = 180_000
@@ -105,9 +106,10 @@ async function attempt(dir: string, fault: Fault): Promise<string | undefined> {
   for (const stage of stages) {
     for (const file of candidateTests(fault.file, fault.tests).filter(stage.includes)) {
       const outcome = await withFault(dir, fault, () => runTests(dir, file, stage))
-      if (outcome === 'passed') continue
+      if (outcome === 'timed out') console.log(`timeout   ${fault.name}  (${file} in ${stage.command})`)
+      if (outcome !== 'failed') continue
       await requireClean(`${file} (${stage.command})`, async () => (await runTests(dir, file, stage)) === 'passed')
-      return `${file} ${outcome} in ${stage.command}`
+      return `${file} failed in ${stage.command}`
     }
   }
   return undefined
@@ -115,7 +117,7 @@ async function attempt(dir: string, fault: Fault): Promise<string | undefined> {
 
 /**
  * Returns the test files that match the filters: first those closest to the mutated file, then in the order of the
- * filters. A nightly file must be named in full, since it may be slow enough to look as if the mutant had hung it.
+ * filters. A nightly file must be named in full, since it may take minutes.
  */
 function candidateTests(mutated: string, filters: readonly string[]): string[] {
   const commonLength = (path: string): number => path.split('').findIndex((char, index) => char !== mutated[index])
@@ -161,14 +163,9 @@ function scratchCopy(): Disposable & { readonly dir: string } {
   return { dir, [Symbol.dispose]: remove }
 }
 
-async function runTests(
-  dir: string,
-  file: string,
-  { size, options = [] }: Stage,
-): Promise<'passed' | 'failed' | 'hung'> {
+async function runTests(dir: string, file: string, { size, options = [] }: Stage): Promise<Outcome> {
   const args = [join(dir, 'node_modules/vitest/vitest.mjs'), 'run', '--bail=1', '--reporter=dot', ...options, file]
-  const { code } = await run(dir, args, fileTimeoutMs[size], { SKEIN_TEST_SIZE: size })
-  return code === 0 ? 'passed' : code === null ? 'hung' : 'failed'
+  return outcomeOf(await run(dir, args, fileTimeoutMs[size], { SKEIN_TEST_SIZE: size }))
 }
 
 /** Runs simulator seeds until one fails, and returns the violation. */
