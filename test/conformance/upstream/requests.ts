@@ -11,12 +11,37 @@ import { openNodeWithPlugins } from '../../support/node-with-plugins.ts'
 const leftOut = 'watch|backup|readyz|embed|bench'
 /** Examples per operation and phase. More examples find nothing new. */
 const examples = 3
-/**
- * Maximum operations that reject requests which the document allows, or the reverse. No schema can express their rules:
- * mutually exclusive query parameters, the operations of a type, schedules, the options of an escalation. The
- * generated requests vary with each change to the document.
- */
-const maxDeviations = 20
+/** The operations that may reject a request which the document allows, by the rule that their schema does not express. */
+const mayReject: Readonly<Record<string, readonly string[]>> = {
+  'arguments that exclude or require each other': [
+    'GET /v1/audit',
+    'GET /v1/spaces/{space}/entries/{key}',
+    'DELETE /v1/spaces/{space}/entries/{key}',
+    'POST /v1/spaces/{space}/purge',
+    'POST /v1/spaces/{space}/purge/status',
+    'POST /v1/spaces/{space}/undo',
+    'POST /v1/conflicts/resolve',
+    'POST /v1/revocations',
+    'POST /v1/tasks/{space}/finish',
+  ],
+  'the operations of a type': [
+    'POST /v1/spaces/{space}/entries/{key}/ops',
+    'POST /v1/spaces/{space}/entries/{key}/preview',
+    'POST /v1/spaces/{space}/transact',
+  ],
+  'the contents of rules, schemas and manifests': [
+    'PUT /v1/spaces/{space}',
+    'PUT /v1/spaces/{space}/schemas',
+    'POST /v1/agents/{space}',
+    'PUT /v1/agents/{space}/{id}',
+  ],
+  'the syntax of a schedule': ['POST /v1/tasks/{space}/begin'],
+  'the options of an escalation': ['POST /v1/tasks/{space}/decide'],
+  'a node cannot forget itself': ['DELETE /v1/peers/{node}'],
+  'a code needs a token': ['POST /v1/codes'],
+}
+/** No operation may accept a request that the document forbids. */
+const allowedDeviations = new Set(Object.values(mayReject).flatMap((labels) => labels.map((label) => `ST202 ${label}`)))
 /** Errors that depend on the node's state: a cursor that it never issued, a key that was already used, its clock. */
 const stateErrors = ['invalid_token', 'idempotency_conflict', 'version_mismatch', 'deadline_exceeded']
 
@@ -77,6 +102,7 @@ async function requests(): Promise<Result> {
   await http.close()
   await node.close()
   const deviations = findDeviations(await readFile(report, 'utf8'))
+  const unlisted = [...deviations.difference(allowedDeviations)]
   await rm(dir, { recursive: true })
   const count = (pattern: RegExp): number => Number(pattern.exec(output)?.[1] ?? 0)
   const known = count(/Schema-valid request rejected: (\d+)/) + count(/Schema-violating request accepted: (\d+)/)
@@ -84,8 +110,8 @@ async function requests(): Promise<Result> {
     requests: count(/(\d+) generated/),
     'server errors': count(/Server error: (\d+)/),
     'unlike the document': deviations.size,
-    failed: count(/found (\d+) unique failures/) - known + Math.max(0, deviations.size - maxDeviations),
+    failed: count(/found (\d+) unique failures/) - known + unlisted.length,
   }
-  if (figures.failed > 0 || figures.requests === 0) process.stderr.write(`${output}\n${[...deviations].join('\n')}\n`)
+  if (figures.failed > 0 || figures.requests === 0) process.stderr.write(`${output}\n${unlisted.join('\n')}\n`)
   return { version, figures, min: { requests: 3_000 } }
 }
