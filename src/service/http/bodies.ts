@@ -21,7 +21,7 @@ export function hasJsonBody({ method, headers }: IncomingMessage): boolean {
 
 /**
  * Rejects as soon as the body is known to be too large, or is evicted by the limit to which `track` reports it. The caller
- * must then close the connection.
+ * must then close the connection. In any case, it must end what `track` has returned.
  */
 export function readBody(
   request: IncomingMessage,
@@ -55,7 +55,6 @@ export function readBody(
     // The listeners would keep the body in memory for as long as the request is open.
     const finish = (settle: () => void): void => {
       request.off('data', onData).off('end', onEnd).off('error', onError)
-      unfinished.end()
       settle()
     }
     request.on('data', onData).on('end', onEnd).on('error', onError)

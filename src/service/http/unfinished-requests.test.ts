@@ -1,7 +1,7 @@
 /** Requests that a client holds back: they take bounded memory, and do not outlast their token. */
 import { once } from 'node:events'
 import { connect, type Socket } from 'node:net'
-import { expect, test } from 'vitest'
+import { expect, test, vi } from 'vitest'
 import { serveNode, temporaryDir } from '../../../test/support/service/http/server.test-kit.ts'
 import { StreamClient } from '../../../test/support/service/http/stream.test-kit.ts'
 import { until } from '../../../test/support/service/yjs-clients.test-kit.ts'
@@ -97,6 +97,21 @@ test.each(Object.entries(ways))('large requests over %s get backpressure, and al
 
   for (const socket of sockets) socket.write(way.ending)
   await until(() => expect([answered.size, it.usageOf('request_bytes')]).toEqual([sockets.length, 0]))
+})
+
+test('a body that waits for its turn still counts, so a busy node gives backpressure too', async () => {
+  await using it = await serve()
+  const turn = Promise.withResolvers<void>()
+  vi.spyOn(it.node.scheduler, 'tryBegin').mockReturnValue(false)
+  const enter = vi.spyOn(it.node.scheduler, 'enter').mockReturnValue(turn.promise)
+  const socket = await ways.HTTP.open(it)
+  socket.write(padding)
+  socket.write(ways.HTTP.ending)
+  await until(() => expect(enter).toHaveBeenCalled())
+  expect(it.usageOf('request_bytes')).toBeGreaterThan(requestBytes)
+  turn.resolve()
+  expect(String(await once(socket, 'data'))).toContain(ways.HTTP.answer)
+  expect(it.usageOf('request_bytes')).toBe(0)
 })
 
 test.each(Object.entries(ways))('a request over %s that is abandoned stops counting', async (_name, way) => {
