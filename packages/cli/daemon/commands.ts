@@ -46,7 +46,7 @@ export const runCommand: Command = {
   name: 'run',
   summary: 'run a command with its own temporary node',
   description:
-    "For CI jobs, serverless functions and sandboxes. The command starts once the node has caught up with its peers, and finds the node's private socket in SKEIN_NODE. After the command exits, the node waits until its writes have replicated. It copies every space unless you pass --spaces, and stores nothing on disk unless you pass --dir. The exit code is that of the command, or 3 if the node fails to start or sync.",
+    "For CI jobs, serverless functions and sandboxes. The command starts once the node has caught up with its peers, and finds the node's private socket in SKEIN_NODE. After the command exits, the node waits until its writes have replicated. It copies every space unless you pass --spaces, and stores nothing on disk unless you pass --dir. SKEIN_DIR counts only without --join. The exit code is that of the command, or 3 if the node fails to start or sync.",
   args: [{ name: 'COMMAND', repeatable: true }],
   options: settingOptions,
   examples: [

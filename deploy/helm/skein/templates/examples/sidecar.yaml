@@ -28,9 +28,10 @@ spec:
         - name: skein
           restartPolicy: Always
           {{- include "skein.container" . | nindent 10 }}
-          # `skein run` keeps a node in memory while its command runs, unless a data directory is set, as in the image.
-          command: [env, --unset=SKEIN_DIR, HOME=/tmp, skein, run, --http, '127.0.0.1:7401', --, sleep, infinity]
+          # `skein run` keeps a node in memory while its command runs.
+          args: [run, --http, '127.0.0.1:7401', --, sleep, infinity]
           env:
+            - { name: HOME, value: /tmp }
             - { name: SKEIN_NODE, value: 'http://127.0.0.1:7401' }
             {{- include "skein.memberEnv" . | nindent 12 }}
           startupProbe:
