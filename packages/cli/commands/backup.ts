@@ -1,4 +1,6 @@
 /** Backs up a running node to one file, and restores it. */
+import { statfs } from 'node:fs/promises'
+import { dirname } from 'node:path'
 import { countText, listText, sizeText } from '@skein/core/base'
 import { longRequestTimeoutMs } from '../http-client.ts'
 import {
@@ -17,7 +19,7 @@ export const backupCommands: readonly Command[] = [
     name: 'backup',
     summary: 'back up a running node to a single file',
     description:
-      'Includes history and budgets, of the spaces that the node holds. It names the others. The file appears only when it is complete. An existing file is never overwritten. Exits with 1 if a space in the backup is damaged.',
+      'Includes history and budgets, of the spaces that the node holds. It names the others. The history can be far larger than the data, so the command first says how large the file will be, and fails if its disk has no room for that. The file appears only when it is complete. An existing file is never overwritten. Exits with 1 if a space in the backup is damaged.',
     args: [{ name: 'FILE' }],
     examples: ['skein backup before-upgrade.skein'],
     singleNode: true,
@@ -25,7 +27,7 @@ export const backupCommands: readonly Command[] = [
       const [file = ''] = call.args
       // Loaded on demand, because it imports the store implementations.
       const { saveBackup } = await import('@skein/core/store')
-      const report = await saveBackup(downloadBackup(call), file).catch((error: unknown) => {
+      const report = await saveBackup(downloadBackup(call, file), file).catch((error: unknown) => {
         throw call.stop.aborted ? new CommandRejectedError('stopped', 'no file was written', '') : error
       })
       const notHeld = await fetchSpacesNotHeld(call).catch((error: unknown) => {
@@ -84,11 +86,32 @@ function warnOfDamage(call: Call, spaces: readonly string[]): void {
   )
 }
 
-async function* downloadBackup(call: Call): AsyncGenerator<Uint8Array, void, void> {
+/** Says how large the backup will be. Throws if it would fill its disk, which may be the one that the node writes to. */
+async function announceSize(call: Call, file: string, sizeBytes: number): Promise<void> {
+  const size = `about ${sizeText(sizeBytes)}, including the history`
+  const disk = await statfs(dirname(file)).catch(() => undefined)
+  // Some network file systems report no blocks at all.
+  const freeBytes = disk === undefined || disk.blocks === 0 ? Infinity : disk.bavail * disk.bsize
+  if (sizeBytes > freeBytes) {
+    const message = `the backup would have ${size}, but the disk of ${file} has only ${sizeText(freeBytes)} free`
+    throw new CommandRejectedError('file_failed', message, 'No file was written. Choose a path on a larger disk.')
+  }
+  call.screen.warn(`The backup will have ${size}.`)
+}
+
+async function* downloadBackup(call: Call, file: string): AsyncGenerator<Uint8Array, void, void> {
   const client = call.client()
   // Use the backup's own HTTP route instead of `client.call`. That method expects a JSON response, whereas a backup is
   // a stream of any size.
   const response = await client.open('GET', '/v1/backup', { signal: call.stop, timeoutMs: longRequestTimeoutMs })
+  // Nodes of 0.9 and earlier do not send the size.
+  const expectedBytes = response.headers['skein-backup-bytes']
+  if (expectedBytes !== undefined) {
+    await announceSize(call, file, Number(expectedBytes)).catch((error: unknown) => {
+      response.destroy()
+      throw error
+    })
+  }
   let sizeBytes = 0
   let reportedBytes = 0
   try {

@@ -44,6 +44,13 @@ export async function* backupBytes(pages: AsyncIterable<readonly Row[]>): AsyncG
   yield new Uint8Array(end.buffer)
 }
 
+/** Returns the size of a backup of these rows. The size of the database says little, because that is compressed. */
+export async function measureBackup(pages: AsyncIterable<readonly Row[]>): Promise<number> {
+  let sizeBytes = backupHeader.length + trailerBytes
+  for await (const page of pages) for (const [key, value] of page) sizeBytes += 8 + key.length + value.length
+  return sizeBytes
+}
+
 export function advanceHashChain(chain: Uint32Array, bytes: Uint8Array): void {
   hash128(bytes, 0, bytes.length, chain[0] as number, chain[1] as number, chain[2] as number, chain[3] as number)
   chain.set(lanes)
