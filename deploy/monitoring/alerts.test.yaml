@@ -77,6 +77,26 @@ tests:
         eval_time: 30m
         exp_samples: [{ labels: '{}', value: 1 }]
 
+  - name: all nodes of one fleet are down, the targets of another are gone, and a third restarts all at once
+    interval: 1m
+    input_series:
+      - { series: 'up{job="skein", namespace="down", instance="a"}', values: '1x5 0x600' }
+      - { series: 'up{job="skein", namespace="down", instance="b"}', values: '1x5 0x600' }
+      - { series: 'up{job="skein", namespace="gone", instance="a"}', values: '1x5 stale' }
+      - { series: 'up{job="skein", namespace="well", instance="a"}', values: '1x7 0 1x600' }
+    alert_rule_test:
+      - eval_time: 8m
+        alertname: SkeinFleetDown
+        exp_alerts: &outages
+          - exp_labels: { job: skein, namespace: down, severity: critical }
+            exp_annotations: &outage
+              summary: 'No node of the fleet is reachable.'
+              runbook_url: docs/guide/troubleshooting.md#skeinfleetdown
+              console_url: '#/fleet'
+          - exp_labels: { job: skein, namespace: gone, severity: critical }
+            exp_annotations: *outage
+      - { eval_time: 10h, alertname: SkeinFleetDown, exp_alerts: *outages }
+
   - name: a disk is full. Both nodes report it, and one alert fires. A restart and a pending decision raise none
     interval: 1m
     input_series:
@@ -130,6 +150,12 @@ tests:
     interval: 1m
     input_series:
       - { series: 'skein_health_problems{job="skein", instance="a", kind="redundancy"}', values: '0x5 1x40' }
+    promql_expr_test: *one
+
+  - name: an agent has flooded a history
+    interval: 1m
+    input_series:
+      - { series: 'skein_health_problems{job="skein", instance="a", kind="history"}', values: '0x5 1x40' }
     promql_expr_test: *one
 
   - name: one write in 50 takes over a second to arrive. The health report says so too, and one alert fires
