@@ -15,6 +15,8 @@ const work = await enterPrivateHost([...imagePrograms, 'docker-compose'])
 const nodes = ['node-1', 'node-2', 'node-3']
 const compose = (...args: string[]): Promise<string> => run('docker-compose', args)
 const skein: SkeinOn = (node, ...args) => compose('exec', node, 'skein', ...args)
+const shell = (script: string): Promise<string> =>
+  run('sh', ['-ec', script.replaceAll('docker compose', 'docker-compose')])
 const acknowledged = new Set<string>()
 
 async function readAgentLog(): Promise<number> {
@@ -67,8 +69,6 @@ await step('replace a volume', async () => {
 
 await step('rotate the join token while one node restarts and another gets a new volume', async () => {
   const [rotate = '', updateFile = ''] = scriptsInGuide('compose.md', 'Change the join token')
-  const shell = (script: string): Promise<string> =>
-    run('sh', ['-ec', script.replaceAll('docker compose', 'docker-compose')])
   await shell(rotate)
   await compose('restart', 'node-2')
   await untilMembershipIs('member', skein, 'node-2')
@@ -87,10 +87,26 @@ await step('down and up: the data and the token remain', async () => {
   return result
 })
 
+await step('revoke the agent, and admit it again: the old token stays invalid', async () => {
+  const [revoke = '', admit = ''] = scriptsInGuide('compose.md', 'Revoke the agent')
+  const statusWith = async (bearer: string): Promise<number> =>
+    (await fetch('http://127.0.0.1:7401/v1/spaces', { headers: { authorization: `Bearer ${bearer}` } })).status
+  await shell(revoke)
+  await compose('run', '--rm', 'secrets')
+  await compose('restart', 'node-1')
+  await compose('up', '--detach', '--wait')
+  assert.equal(await statusWith(token), 401)
+  await shell(admit)
+  const result = await upAndCheck()
+  assert.deepEqual([await statusWith(token), await statusWith(await readToken())], [401, 200])
+  return result
+})
+
 await step('down with volumes, and up: the token is new', async () => {
+  const before = await readToken()
   await compose('down', '--volumes')
   acknowledged.clear()
   const result = await upAndCheck()
-  assert.notEqual(await readToken(), token)
+  assert.notEqual(await readToken(), before)
   return result
 })
