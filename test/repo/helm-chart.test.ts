@@ -1,12 +1,13 @@
 /** `helm lint` and `helm template` of deploy/helm/skein. The `kubernetes` suite runs the chart on a cluster. */
 import { execFileSync, spawnSync } from 'node:child_process'
-import { readFileSync } from 'node:fs'
+import { readFileSync, readdirSync } from 'node:fs'
 import { writeFile } from 'node:fs/promises'
 import { join } from 'node:path'
 import { describe, expect, test } from 'vitest'
 import { parse, parseAllDocuments } from 'yaml'
 import { resolveConfig, type ResolvedConfig } from '../../packages/cli/config.ts'
 import { parseJoinToken } from '../../src/node/security/join-token.ts'
+import { allPermissions } from '../../src/service/auth/permissions.ts'
 import { ProvisionedTokens } from '../../src/service/auth/provisioned-tokens.ts'
 import { routes } from '../support/daemon-routes.ts'
 import { temporaryDir } from '../support/service/http/server.test-kit.ts'
@@ -27,6 +28,7 @@ interface Probe {
 
 interface Manifest {
   readonly kind: string
+  readonly metadata: { readonly name: string }
   readonly data: Readonly<Record<string, string>>
   readonly spec: {
     readonly ingress: readonly { readonly ports: readonly { readonly port: number }[] }[]
@@ -37,12 +39,16 @@ interface Manifest {
   }
 }
 
-function helm(words: readonly string[], values: readonly string[]): string {
-  const args = [...words, chart, ...values.map((value) => `--set=${value}`)]
-  return execFileSync('helm', args, { encoding: 'utf8', stdio: 'pipe' })
+/** An argument of `--set`, or the content of a values file. */
+type Values = string | object
+
+function helm(words: readonly string[], values: readonly Values[]): string {
+  const settings = values.map((value) => (typeof value === 'string' ? `--set=${value}` : '--values=-'))
+  const input = JSON.stringify(values.find((value) => typeof value !== 'string'))
+  return execFileSync('helm', [...words, chart, ...settings], { encoding: 'utf8', stdio: 'pipe', input })
 }
 
-function render(...values: string[]): Manifest[] {
+function render(...values: Values[]): Manifest[] {
   return parseAllDocuments(helm(['template', 'skein'], values)).map((document) => {
     expect(document.errors).toEqual([])
     return document.toJS() as Manifest
@@ -144,11 +150,18 @@ describe.skipIf(spawnSync('helm', ['version']).status !== 0)('the Helm chart, if
   })
 
   /** The keys of all generated Secrets. */
-  function secretOf(...values: string[]): Record<string, string> {
+  function secretOf(...values: Values[]): Record<string, string> {
     const secrets = render(...values).filter(({ kind }) => kind === 'Secret')
     return Object.fromEntries(
       secrets.flatMap(({ data }) => Object.entries(data)).map(([key, value]) => [key, atob(value)]),
     )
+  }
+
+  /** Reads the generated token file as a node does, which throws if it is invalid. */
+  async function tokensIn(secret: Record<string, string>): Promise<ProvisionedTokens> {
+    await using folder = await temporaryDir()
+    await writeFile(join(folder.dir, 'tokens'), secret['tokens'] ?? '')
+    return new ProvisionedTokens(join(folder.dir, 'tokens'))
   }
 
   test('every installation gets its own valid join token and agent tokens', async () => {
@@ -156,9 +169,7 @@ describe.skipIf(spawnSync('helm', ['version']).status !== 0)('the Helm chart, if
     const other = secretOf()
     expect(Object.keys(secret)).toEqual(['agent.token', 'bot.token', 'tokens', 'join.token'])
     expect(parseJoinToken(secret['join.token'] ?? '')).not.toEqual(parseJoinToken(other['join.token'] ?? ''))
-    await using folder = await temporaryDir()
-    await writeFile(join(folder.dir, 'tokens'), secret['tokens'] ?? '')
-    const tokens = new ProvisionedTokens(join(folder.dir, 'tokens'))
+    const tokens = await tokensIn(secret)
     expect(tokens.find(other['agent.token'] ?? '')).toBeUndefined()
     expect(tokens.find(secret['bot.token'] ?? '')?.caller).toMatchObject({
       agent: 'bot',
@@ -168,6 +179,70 @@ describe.skipIf(spawnSync('helm', ['version']).status !== 0)('the Helm chart, if
       ],
     })
     expect(manifestOf('Secret', 'existingSecret=mine')).toBeUndefined()
+  })
+
+  test('a new token has the present time, so that no earlier revocation covers it', async () => {
+    const beforeMs = Date.now()
+    const secret = secretOf()
+    const { issuedMs } = (await tokensIn(secret)).find(secret['agent.token'] ?? '') ?? {}
+    expect(issuedMs).toBeGreaterThanOrEqual(beforeMs)
+    expect(issuedMs).toBeLessThanOrEqual(Date.now())
+  })
+
+  test('a token can have every permission, and an allowance', async () => {
+    const grants = [...allPermissions, `${allPermissions.join()}:tasks`, 'allowance=16MiB']
+    const secret = secretOf({ tokens: { bot: grants } })
+    const { caller } = (await tokensIn(secret)).find(secret['bot.token'] ?? '') ?? {}
+    expect(caller?.allowanceBytes).toBe(16 * 2 ** 20)
+    expect(caller?.grants).toHaveLength(allPermissions.length + 1)
+  })
+
+  describe('the examples of the guides', () => {
+    const guides = join(root, 'docs/guide')
+    const chartKeys = Object.keys(parse(readFileSync(join(chart, 'values.yaml'), 'utf8')) as object)
+    const pages = readdirSync(guides)
+      .filter((name) => name.endsWith('.md'))
+      .map((name) => ({ name, text: readFileSync(join(guides, name), 'utf8') }))
+    const blocks = pages.flatMap(({ name, text }) =>
+      Array.from(text.matchAll(/^```ya?ml\n(.*?)^```$/gms), ([, yaml = '']) => ({ name, yaml })),
+    )
+    const isForPods = ({ yaml }: { readonly yaml: string }): boolean => /^(?:apiVersion|env):/m.test(yaml)
+    /** Other guides also show the manifests of managed agents, which have other keys. */
+    const isValues = (block: (typeof blocks)[number]): boolean =>
+      !isForPods(block) &&
+      (block.name === 'kubernetes.md' || chartKeys.some((key) => new RegExp(`^${key}:`, 'm').test(block.yaml)))
+    const valuesFiles = blocks.filter(isValues).map(({ yaml }) => parse(yaml) as object)
+
+    test('each values file and each --set renders, with a token file that a node accepts', async () => {
+      const settings = pages.flatMap(({ text }) => text.match(/(?<=--set )[^\s`]+/g) ?? [])
+      expect(Math.min(valuesFiles.length, settings.length)).toBeGreaterThan(0)
+      for (const values of [...valuesFiles, ...settings]) await tokensIn(secretOf(values))
+    })
+
+    test('each pod names only keys of Secrets that the chart generates from those values, and this image', () => {
+      const generated = valuesFiles
+        .flatMap((values) => render(values))
+        .filter(({ kind }) => kind === 'Secret')
+        .flatMap(({ metadata, data }) => Object.keys(data).map((key) => ({ name: metadata.name, key })))
+      const { appVersion } = parse(readFileSync(join(chart, 'Chart.yaml'), 'utf8')) as { readonly appVersion: string }
+      const documents = blocks.filter(isForPods).flatMap(({ yaml }) => parseAllDocuments(yaml))
+      expect(documents.length).toBeGreaterThan(0)
+      for (const document of documents) {
+        expect(document.errors).toEqual([])
+        document.toJS({
+          reviver(key, value) {
+            if (key === 'secretKeyRef') expect(generated).toContainEqual(value)
+            if (key === 'image') expect(value).toBe(`registry.example/skein:${appVersion}`)
+            return value
+          },
+        })
+      }
+    })
+  })
+
+  test('a node cannot exceed the limit of its temporary directory, for which the kubelet would evict it', () => {
+    const { volumes } = manifestOf('StatefulSet').spec.template.spec
+    expect(volumes).toContainEqual({ name: 'tmp', emptyDir: { sizeLimit: '64Mi', medium: 'Memory' } })
   })
 
   test('the join token is in no revision, so that a rollback cannot restore an old one', () => {
@@ -201,6 +276,10 @@ describe.skipIf(spawnSync('helm', ['version']).status !== 0)('the Helm chart, if
     'replica=5',
     'replicas=-1',
     'tokens.bot={wrte}',
+    'tokens.bot={allowance=16MiB}',
+    'tokens.bot={read,allowance=16MB}',
+    // This would revive a revoked token.
+    'tokens.bot={read,issued=2026-01-31T12:00:00Z}',
     'settings.joinToken=x',
     'spread.zones=always',
     'tls.enabled=true',

@@ -11,9 +11,11 @@ image:
   pullPolicy: IfNotPresent
   pullSecrets: []
 
-# The agents that get a token, each with its grants: PERMISSIONS[:SPACE[/PREFIX]]. Every node accepts these tokens. The
-# Secret holds each one under the key `NAME.token`. Set an agent to null to revoke its token.
+# The agents that get a token, each with its grants, PERMISSIONS[:SPACE[/PREFIX]], and optionally the bytes that it may
+# write per hour, such as `allowance=16MiB`. Every node accepts these tokens. The Secret holds each one under the key
+# `NAME.token`. Set an agent to null to remove its token.
 tokens:
+  # For a first try. Agents that share a name can only be revoked and undone together, so give each kind its own.
   agent: ['read,write,work,spend']
   # Reads metrics, but no entries. The ServiceMonitor uses it.
   prometheus: ['read:prometheus']

@@ -124,8 +124,9 @@ spec:
         - name: tls
           secret: { secretName: {{ . | quote }}, defaultMode: 0440 }
         {{- end }}
+        # In memory, a write beyond the limit fails. On disk it would succeed, and the kubelet would evict the pod.
         - name: tmp
-          emptyDir: { sizeLimit: 64Mi }
+          emptyDir: { sizeLimit: 64Mi, medium: Memory }
   # Volumes outlive their pods, even after a scale-down: if a node could not leave, its volume may hold the only copy of
   # its last writes.
   volumeClaimTemplates:
