@@ -103,7 +103,8 @@ export const suites: Readonly<Record<string, Suite>> = {
     file: 'test/e2e/upgrade/run.ts',
   },
   kubernetes: {
-    purpose: 'the Helm chart on a real cluster: scaling, restarts, HTTPS, rotations and lost volumes under load',
+    purpose:
+      'the Helm chart on a real cluster: scaling, restarts, HTTPS, rotations, lost volumes and a restore under load',
     minutes: 15,
     file: 'test/e2e/kubernetes/run.ts',
   },

@@ -27,7 +27,7 @@ export const zone = 'zone-a'
 const gateway = '10.88.0.1'
 const podSubnet = '10.88.0.0/24'
 /** Enough for five pods, and for the volumes that the scenario replaces. */
-const volumeCount = 12
+const volumeCount = 16
 
 export function kubectl(...args: string[]): Promise<string> {
   return run('kubectl', args)

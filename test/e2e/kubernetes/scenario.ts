@@ -1,13 +1,15 @@
 /** Installs the Helm chart, and operates the fleet while agents write to it. Every step ends with `checkFleet`. */
 import assert from 'node:assert/strict'
 import { once } from 'node:events'
-import { readFile, readdir } from 'node:fs/promises'
+import { mkdir, readFile, readdir, symlink, writeFile } from 'node:fs/promises'
 import type { IncomingMessage } from 'node:http'
 import { get, type RequestOptions } from 'node:https'
+import { join } from 'node:path'
 import { connect } from 'node:tls'
+import { parse, stringify } from 'yaml'
 import { newJoinToken } from '../../../src/node/security/join-token.ts'
 import { scriptsInGuide } from '../../support/containers/guide.ts'
-import { run, step, until } from '../../support/containers/private-host.ts'
+import { root, run, step, until } from '../../support/containers/private-host.ts'
 import {
   checkReplicas,
   keysInAgentLog,
@@ -36,7 +38,18 @@ const isStillMember = /stopped: all writes are on disk/
 
 const [rotateJoinToken = '', updateSecret = ''] = scriptsInGuide('kubernetes.md', 'Change the join token')
 const [evictSkein2 = ''] = scriptsInGuide('kubernetes.md', 'Evict a node')
-const shell = (script: string): Promise<string> => run('sh', ['-ec', script])
+const [revokeBilling = '', admitBilling = ''] = scriptsInGuide('kubernetes.md', 'Revoke an agent')
+const [backUp = '', restore = ''] = scriptsInGuide('kubernetes.md', 'Back up and restore')
+const shell = (script: string, dir = root): Promise<string> => run('sh', ['-ec', `cd "$0"\n${script}`, dir])
+/** The first YAML example of a section of the guide, with the image of this cluster. */
+const yamlIn = (heading: string): string =>
+  (scriptsInGuide('kubernetes.md', heading, 'yaml')[0] ?? '').replaceAll('registry.example/', '')
+
+const chartValues = {
+  examples: { client: { replicas: 1 }, sidecar: { replicas: 1 } },
+  serviceMonitor: { enabled: true },
+  tls: { existingSecret: 'skein-tls' },
+}
 
 const writers = new Writers()
 const exampleAgents = ['skein-client-', 'skein-sidecar-']
@@ -92,12 +105,7 @@ export async function runScenario(work: string): Promise<void> {
     await helmUpgrade(5)
     const result = await checkFleet(5)
     assert.equal(await containerIds(podsOf(3)), before, 'scaling restarted pods')
-    for (const pod of podsOf(5)) {
-      await until(
-        `${pod} rejects the token`,
-        async () => (await statusOf(`${podUrl(pod)}/v1/spaces`, internToken)) === 401,
-      )
-    }
+    await untilPodsAnswer(401, internToken, 5)
     return result
   })
 
@@ -213,11 +221,91 @@ export async function runScenario(work: string): Promise<void> {
     return result
   })
 
+  await step('run a Job: its write arrives, and it leaves no member behind', async () => {
+    await run('kubectl', ['create', '--filename=-'], yamlIn('Run a Job'))
+    await kubectl('wait', '--for=condition=Complete', 'job/build', '--timeout=5m')
+    await kubectl('delete', 'job/build', '--cascade=foreground')
+    const result = await checkFleet(3)
+    assert.match(await skein('skein-0', 'get', 'builds', 'b-1'), /green/)
+    return result
+  })
+
+  const operatorDir = await prepareOperatorDir(work)
+  const upgradeWithValues = (): Promise<string> =>
+    shell('helm upgrade skein deploy/helm/skein --values values.yaml', operatorDir)
+  await upgradeWithValues()
+  const revokedToken = await tokenOf('billing')
+
+  await step('revoke an agent, and admit it again: the old token stays invalid', async () => {
+    const otherToken = await tokenOf('support')
+    await untilPodsAnswer(200, revokedToken)
+    await shell(revokeBilling)
+    await untilPodsAnswer(401, revokedToken)
+    const lineOf = async (agent: string): Promise<string | undefined> =>
+      (await secretValue('skein', 'tokens')).split('\n').find((line) => line.startsWith(`${agent} `))
+    const [revokedLine, otherLine] = [await lineOf('billing'), await lineOf('support')]
+    await upgradeWithValues()
+    assert.equal(await lineOf('billing'), revokedLine, 'an upgrade gave the revoked token a new time')
+
+    await shell(admitBilling, operatorDir)
+    await untilPodsAnswer(200, await tokenOf('billing'))
+    await untilPodsAnswer(401, revokedToken)
+    await untilPodsAnswer(200, otherToken)
+    const admittedLine = await lineOf('billing')
+    await upgradeWithValues()
+    assert.deepEqual([await lineOf('billing'), await lineOf('support')], [admittedLine, otherLine])
+    return checkFleet(3)
+  })
+
   await step('status exits with 0 on every node', async () => {
     for (const pod of podsOf(3)) await until(`status exits with 0 on ${pod}`, () => skein(pod, 'status'))
     const peaks = await Promise.all(podsOf(3).map((pod) => peakMegabytes(pod)))
     return `peak memory ${peaks.join(', ')} MB; failed writes ${JSON.stringify(writers.failures)}`
   })
+
+  await step('a backup that does not fit into /tmp is refused before it is written', async () => {
+    await kubectl('exec', 'skein-0', '--', 'fallocate', '--length=65400KiB', '/tmp/ballast')
+    await assert.rejects(skein('skein-0', 'backup', '/tmp/monday.skein'), /the backup would have about .* has only/)
+    await kubectl('exec', 'skein-0', '--', 'rm', '/tmp/ballast')
+  })
+
+  await step('back up, lose all volumes, and restore', async () => {
+    const saved = await acknowledgedKeys()
+    await checkReplicas(skein, podsOf(3), saved)
+    await shell(backUp, operatorDir)
+    await run('helm', ['uninstall', 'skein'])
+    await kubectl('wait', '--for=delete', 'pods', '--all', '--timeout=5m')
+    await kubectl('delete', 'pvc', '--all')
+    await shell(restore, operatorDir)
+    await untilPodsAreReady(3)
+    // The guide says to restart the agents: a client whose writes are lost fails with `replica_behind`.
+    void writers.run('restarted', serviceUrl, await tokenOf('agent'))
+    await untilAgentsWrite([...exampleAgents, 'writer-restarted/'])
+    await untilPodsAnswer(200, await tokenOf('billing'))
+    for (const pod of podsOf(3)) await until(`status exits with 0 on ${pod}`, () => skein(pod, 'status'))
+    assert.match(await skein('skein-2', 'ls', 'skein.revocations'), /billing/)
+    return checkReplicas(skein, podsOf(3), saved)
+  })
+}
+
+/** Creates the directory in which the guide's commands run, with the files that they name. */
+async function prepareOperatorDir(work: string): Promise<string> {
+  const dir = join(work, 'operator')
+  await mkdir(dir)
+  await symlink(join(root, 'deploy'), join(dir, 'deploy'))
+  const { tokens } = parse(yamlIn('Tokens')) as { readonly tokens: object }
+  // The writers and the example agents still use the default token, which the guide removes.
+  await writeFile(join(dir, 'values.yaml'), stringify({ ...chartValues, tokens: { ...tokens, agent: undefined } }))
+  await writeFile(join(dir, 'restore.yaml'), yamlIn('Back up and restore'))
+  return dir
+}
+
+async function untilPodsAnswer(status: number, token: string, replicas = 3): Promise<void> {
+  for (const pod of podsOf(replicas)) {
+    await until(`${pod} answers the token with ${status}`, async () =>
+      assert.equal(await statusOf(`${podUrl(pod)}/v1/spaces`, token), status),
+    )
+  }
 }
 
 /** Waits until the pods are ready and every agent has written again, and then checks the replicas. */
@@ -276,9 +364,8 @@ async function prepareNamespace(): Promise<void> {
 }
 
 function helmUpgrade(replicas: number, ...options: string[]): Promise<string> {
-  const values = `replicas=${replicas},examples.client.replicas=1,examples.sidecar.replicas=1,serviceMonitor.enabled=true`
-  const settings = [`--set=${values}`, '--set=tls.existingSecret=skein-tls', ...options]
-  return run('helm', ['upgrade', '--install', 'skein', 'deploy/helm/skein', ...settings])
+  const settings = ['--values=-', `--set=replicas=${replicas}`, ...options]
+  return run('helm', ['upgrade', '--install', 'skein', 'deploy/helm/skein', ...settings], stringify(chartValues))
 }
 
 async function secretValue(secret: string, key: string): Promise<string> {
