@@ -22,7 +22,7 @@ test('backup, export and find name the spaces that their node does not hold', as
     return lines.join('')
   }
   await eu.space('eu-1').register('k').set(1)
-  expect(await warningOf('backup', folder.path('whole'))).toBe('')
+  expect(await warningOf('backup', folder.path('whole'))).toMatch(/^The backup will have .*\n$/)
 
   for (const name of ['us-1', 'us-2']) await us.space(name).register('k').set(1)
   await expect.poll(() => eu.holders.notHeld(), { timeout: 20_000 }).toHaveLength(2)

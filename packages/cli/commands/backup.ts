@@ -96,7 +96,7 @@ async function announceSize(call: Call, file: string, sizeBytes: number): Promis
     const message = `the backup would have ${size}, but the disk of ${file} has only ${sizeText(freeBytes)} free`
     throw new CommandRejectedError('file_failed', message, 'No file was written. Choose a path on a larger disk.')
   }
-  call.screen.warn(`The backup will have ${size}.`)
+  if (!call.json) call.screen.warn(`The backup will have ${size}.`)
 }
 
 async function* downloadBackup(call: Call, file: string): AsyncGenerator<Uint8Array, void, void> {
