@@ -150,7 +150,7 @@ export class RemoteSpaceAccess implements Access<Remote> {
 
   async findElement(
     query: ArgumentsWithoutSpace<'hasElement'>,
-    options: ReadOptions = {},
+    options: Omit<ReadOptions, 'newest' | 'latest'> = {},
   ): Promise<ResponseOf<'hasElement'>> {
     const { signal, after, timeoutMs } = checkOptions(options, ['signal', 'after', 'timeoutMs'])
     checkJson({ value: query.value })

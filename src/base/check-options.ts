@@ -2,8 +2,14 @@
 import { SkeinError } from './errors.ts'
 import { didYouMean } from './text/suggest.ts'
 
-/** Rejects unknown options, because they are usually typos. */
-export function checkOptions<T extends object>(options: T, allowed: readonly (keyof T & string)[]): T {
+/** Makes the compiler name the options of `T` that a list lacks, which the types would allow and the call reject. */
+type Complete<T, Name> = [Exclude<keyof T, Name>] extends [never] ? unknown : { missing: Exclude<keyof T, Name> }
+
+/** Rejects unknown options, because they are usually typos. `allowed` must name every option of `T`. */
+export function checkOptions<T extends object, Name extends keyof T & string>(
+  options: T,
+  allowed: readonly Name[] & NoInfer<Complete<T, Name>>,
+): T {
   if (typeof options !== 'object' || options === null)
     throw new SkeinError('invalid_argument', `options must be an object: pass { ${allowed.join(', ')} }`)
   for (const name of Object.keys(options)) {

@@ -384,7 +384,7 @@ export class AnyBudget<Kind extends HandleResults> extends AnyHandle<Kind, Budge
   spend(amount: number, options: WaitForRights): Promise<undefined>
   spend(amount: number): HandleResult<Kind, 'receipt'>
   spend(amount: number, options: Partial<WaitForRights> = {}): unknown {
-    const { waitMs } = checkOptions<Partial<WaitForRights>>(options, ['waitMs'])
+    const { waitMs } = checkOptions(options, ['waitMs'])
     return waitMs === undefined ? this.run('spend', { amount }) : this.#runWithRights('spend', { amount }, waitMs)
   }
 

@@ -188,7 +188,8 @@ export function checkQuery(input: object): CheckedQuery {
 
 /** Returns the query that answers `first`. */
 export function firstRowQuery(input: object): Query {
-  return { ...checkOptions(input as Query, ['prefix', 'where', 'orderBy', 'order', 'select', 'signal']), limit: 1 }
+  const query = input as Omit<Query, 'limit' | 'cursor'>
+  return { ...checkOptions(query, ['prefix', 'where', 'orderBy', 'order', 'select', 'signal']), limit: 1 }
 }
 
 export function checkIndex(input: object): Required<IndexDeclaration> {

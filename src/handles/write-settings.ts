@@ -51,6 +51,8 @@ export interface WriteSettings {
 
 const settingsAdvice = 'Settings of a write, such as basedOn or reason, go to space.as({ … })'
 
+type InternalSetting = 'allowReservedAgent' | 'deadline' | 'retry' | 'skipsTurn' | 'allowRaces'
+
 const settingNames = ['agent', 'reason', 'durability', 'ttlMs', 'basedOn', 'local', 'allowReserved'] as const
 
 /**
@@ -58,7 +60,10 @@ const settingNames = ['agent', 'reason', 'durability', 'ttlMs', 'basedOn', 'loca
  * different value after validation.
  */
 export function checkSettings(settings: WriteSettings): WriteSettings {
-  const { agent, reason, durability, ttlMs, basedOn, local, allowReserved } = checkOptions(settings, settingNames)
+  const { agent, reason, durability, ttlMs, basedOn, local, allowReserved } = checkOptions(
+    settings as Omit<WriteSettings, InternalSetting>,
+    settingNames,
+  )
   if (agent !== undefined) checkName(agent, 'agent name', limits.agentBytes)
   if (reason !== undefined) checkName(reason, 'reason', limits.reasonBytes)
   if (durability !== undefined) checkDurability(durability)
