@@ -2,8 +2,10 @@
  * The contract of a space: the same agent code gives the same results on an embedded node, through the TypeScript
  * client, and through both Python clients.
  */
+import { runInThisContext } from 'node:vm'
 import { afterAll, describe, expect, expectTypeOf, test, vi } from 'vitest'
 import { z } from 'zod'
+import { exportLines } from '../../src/handles/jsonl-export-import.ts'
 import type { AnySpace, SkeinNode, SpaceDefinition, SpaceSchemas } from '../../src/index.ts'
 import { defineSpaceForAll, entryTypes, PythonProcess, pythonForms } from '../../test/support/python-proxy.ts'
 import { hasPython } from '../../test/support/python.test-kit.ts'
@@ -691,12 +693,49 @@ function scenarios(kind: Kind): void {
 function scenariosOfTypeScript(kind: Kind): void {
   const setUp = () => setUpFor(kind, 1)
 
+  test('the function of update may change its argument if it returns the change, also outside strict mode', async () => {
+    await using it = await setUp()
+    const ada = await it.open('ada')
+    const sloppy = (body: string) => runInThisContext(`(old) => { ${body} }`) as () => undefined
+    const updates = [
+      (decide: () => undefined) => ada.record('r').update(decide),
+      (decide: () => undefined) =>
+        ada.record('r').update(async (...old) => Reflect.apply(decide, undefined, old) as never),
+      (decide: () => undefined) => ada.transact((tx) => tx.record('r').update(decide)),
+    ]
+    for (const update of updates) {
+      await ada.record('r').replace({ n: 1, tags: ['a'], owner: { name: 'ada', team: 'x' }, scan: Uint8Array.of(1) })
+      await update(sloppy("old.n++; old.tags.push('b'); delete old.owner.team; old.scan[0] = 2; return old"))
+      for (const lost of [
+        'old.n++',
+        'old.scan[0] = 3',
+        'old.owner.name = 1; return { n: 5 }',
+        'delete old.n; return old',
+      ])
+        await expect(update(sloppy(lost)), lost).rejects.toThrow('in its argument, which writes nothing')
+      const { value } = await ada.record('r').get()
+      expect(value).toEqual({ n: 2, tags: ['a', 'b'], owner: { name: 'ada' }, scan: Uint8Array.of(2) })
+    }
+  })
+
+  test('tasks.next takes one name or a list', async () => {
+    await using it = await setUp()
+    const { tasks } = (await it.open('ada')) as unknown as ClientSpace
+    for (const id of ['fetch/1', 'parse/1']) await tasks.add(id, { input: 1 })
+    expect([await tasks.next('parse'), await tasks.next(['parse', 'fetch'])]).toMatchObject([
+      { id: 'parse/1' },
+      { id: 'fetch/1' },
+    ])
+    await expect(tasks.next({ name: 'fetch' } as never)).rejects.toThrow('names must be a name or a list of names')
+    await expect(tasks.next('fetch', 'parse' as never)).rejects.toThrow('options must be an object')
+  })
+
   test('mistakes in the use of a handle are errors', async () => {
     await using it = await setUp()
     const ada = await it.open('ada')
     const record = ada.record<{ tags: string[] }>('card/1')
     await record.set({ tags: ['a'] })
-    await expect(record.update((card) => void card?.tags.push('b'))).rejects.toThrow(TypeError)
+    await expect(record.update((card) => void card?.tags.push('b'))).rejects.toThrow('changed tags in its argument')
     expect(() => record.update({ tags: [] } as never)).toThrow('update needs a read')
     expect(() => ada.transact(() => void record.delete())).toThrow(
       'every read and write must go through its argument tx',

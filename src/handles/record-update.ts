@@ -1,11 +1,12 @@
 /** `update`: a write to a record that is based on a read of it. An embedded node and a client share it. */
 import type { TurnKeys } from '../base/collections/turn-queue.ts'
-import { isFields, isObject } from '../base/encoding/value.ts'
+import { asFields, isFields, isObject } from '../base/encoding/value.ts'
 import { SkeinError } from '../base/errors.ts'
 import { limits } from '../base/limits.ts'
 import type { Arguments } from '../crdt/argument-validators.ts'
 import type { RetryScope } from './retry-queue.ts'
 import type { TransactionGuard } from './transaction-guard.ts'
+import { equalValues } from './schema-validation.ts'
 import { commitWhenCurrent, TransactionRun } from './transaction-run.ts'
 import { invalidOption, rejectOptions } from './write-settings.ts'
 
@@ -42,8 +43,8 @@ export interface Updatable<Record> {
    *
    * A field that is named gets exactly that value, and the others stay. Only what differs from the read is written.
    *
-   * A function receives the whole record, and is a transaction on it: it runs again if the record has changed. It must
-   * not use the space itself.
+   * A function receives a copy of the whole record, which it may change and return. It is a transaction on the record:
+   * it runs again if that has changed. It must not use the space itself.
    *
    * The read follows its own updates: `value` and `version` advance, so it can be updated again.
    */
@@ -153,7 +154,7 @@ class UpdatableRead implements Updatable<unknown> {
   async #decideIn(run: TransactionRun, decide: Updater<unknown>): Promise<this> {
     const writesBefore = run.writesTo(this.key).length
     if (writesBefore > 0) await this.#readAgain()
-    const fields = await decide(frozenCopy(this.value))
+    const fields = await decideOnCopy(decide, this.value)
     if (run.writesTo(this.key).length > writesBefore)
       throw invalidOption(`the transaction wrote ${this.key} during an update of it: await one update before the next`)
     return fields === undefined ? this : this.#buffer(fields)
@@ -182,8 +183,7 @@ class UpdatableRead implements Updatable<unknown> {
       const { key, value, version } = this
       basis = { key, value, version }
       run.noteRead(key, version)
-      // The function gets a frozen copy. Changing it in place would write nothing, so that must fail.
-      const fields = await guard.during(run, () => decide(frozenCopy(value)), 'update')
+      const fields = await guard.during(run, () => decideOnCopy(decide, value), 'update')
       if (fields !== undefined) run.add({ key, type: 'record', op: 'set', args: { fields } })
       return fields
     }
@@ -252,10 +252,33 @@ function withFields(value: unknown, fields: unknown): unknown {
   return merged
 }
 
-function frozenCopy(value: unknown): unknown {
-  if (Array.isArray(value)) return Object.freeze(value.map(frozenCopy))
+/**
+ * Returns the fields that `decide` returns for a copy of the value. Throws if it has changed a field of the copy that it
+ * does not return. Freezing the copy would not do, because outside strict mode an assignment then has no effect.
+ */
+function decideOnCopy(decide: Updater<unknown>, value: unknown): unknown {
+  const copy = deepCopy(value)
+  const checked = (fields: unknown): unknown => {
+    const [before, after] = [asFields(value), asFields(copy)]
+    for (const name of Object.keys({ ...before, ...after })) {
+      if ((isObject(fields) && Object.hasOwn(fields, name)) || equalValues(before[name], after[name])) continue
+      throw invalidOption(
+        `the function of update changed ${name} in its argument, which writes nothing: return that field, with undefined as its value to remove it`,
+      )
+    }
+    return fields
+  }
+  const fields: unknown = decide(copy)
+  return isObject(fields) && typeof fields['then'] === 'function'
+    ? Promise.resolve(fields).then(checked)
+    : checked(fields)
+}
+
+function deepCopy(value: unknown): unknown {
+  if (Array.isArray(value)) return value.map(deepCopy)
+  if (value instanceof Uint8Array) return Uint8Array.from(value)
   if (!isObject(value)) return value
   const copy: Record<string, unknown> = {}
-  for (const name of Object.keys(value)) copy[name] = frozenCopy(value[name])
-  return Object.freeze(copy)
+  for (const name of Object.keys(value)) copy[name] = deepCopy(value[name])
+  return copy
 }

@@ -216,7 +216,7 @@ export function keysLabel(prefix: string): string {
 }
 
 /** Compares two values without encoding them, since a client does not load the encoder. */
-function equalValues(a: unknown, b: unknown): boolean {
+export function equalValues(a: unknown, b: unknown): boolean {
   if (a instanceof Uint8Array && b instanceof Uint8Array) return equalBytes(a, b)
   if (Array.isArray(a) && Array.isArray(b))
     return a.length === b.length && a.every((each, at) => equalValues(each, b[at]))
