@@ -2,7 +2,7 @@
  * The definition of a command: one function, plus the data that drives the parser, the help and docs/reference/cli.md.
  * To add a command, add an entry to a file in commands/ and a line to the command table.
  */
-import { parseUntrustedJson, SkeinError, type Value } from '@skein/core/base'
+import { isObject, parseUntrustedJson, SkeinError, type Value } from '@skein/core/base'
 import type { EntryOperation } from '@skein/core'
 import type { Client } from './http-client.ts'
 import type { Screen } from './terminal.ts'
@@ -249,8 +249,8 @@ export function parseOperations(text: string): readonly EntryOperation[] {
 }
 
 /**
- * Converts `FIELD=VALUE` pairs to the fields of a record. A field named `__proto__` becomes an ordinary property
- * instead of setting the prototype, so that the node sees the field and rejects it.
+ * Converts `FIELD=VALUE` pairs to the fields of a record. Dots select nested fields, as in `--where`, unless they follow
+ * a backslash.
  */
 export function fieldsOf(pairs: readonly string[]): Record<string, unknown> {
   const fields: Record<string, unknown> = {}
@@ -260,10 +260,32 @@ export function fieldsOf(pairs: readonly string[]): Record<string, unknown> {
     const isBareValue = /^(?:[{[]|\w+:\/\/[^=]*\?)/.test(pair)
     if (at < 1 || isBareValue)
       throw new UsageError(`invalid field ${pair}: must be FIELD=VALUE. To store a single value, use --value`)
-    const value = parseValue(pair.slice(at + 1))
-    Object.defineProperty(fields, pair.slice(0, at), { value, enumerable: true, configurable: true, writable: true })
+    const field = pair.slice(0, at)
+    const path = field.split(/(?<!\\)\./).map((name) => name.replaceAll('\\.', '.'))
+    if (path.includes(''))
+      throw new UsageError(`invalid field ${field}: a dot must stand between two names. Write \\. for a dot in a name`)
+    if (!addField(fields, path, parseValue(pair.slice(at + 1))))
+      throw new UsageError(`invalid field ${field}: an earlier pair sets it, a part of it, or a field around it`)
   }
   return fields
+}
+
+/**
+ * Returns false if the field, or one around it, already has a value. A field named `__proto__` becomes an ordinary
+ * property instead of setting the prototype, so that the node sees the field and rejects it.
+ */
+function addField(fields: object, [name = '', ...rest]: readonly string[], value: unknown): boolean {
+  if (!Object.hasOwn(fields, name)) {
+    Object.defineProperty(fields, name, {
+      value: rest.length === 0 ? value : {},
+      enumerable: true,
+      configurable: true,
+      writable: true,
+    })
+    if (rest.length === 0) return true
+  }
+  const inner: unknown = Reflect.get(fields, name)
+  return rest.length > 0 && isObject(inner) && addField(inner, rest, value)
 }
 
 /**

@@ -3,7 +3,7 @@
  * share. It runs in browsers.
  */
 export { changeText, historyTexts, replacedText } from '../handles/describe-entry-history.ts'
-export { parseWhereText } from '../handles/where-text.ts'
+export { missingFieldText, parseWhereText } from '../handles/where-text.ts'
 export { findOutage, isExpected, isReachable, outageText } from '../node/fleet/membership/reachability.ts'
 export { changeCount, sumLogCounts, type LogCounts } from '../service/views/log-counts.ts'
 export {

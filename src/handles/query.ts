@@ -1,6 +1,7 @@
 /** The queries and index declarations that an embedded node and a client share: their types and their validation. */
 import { warnOnce } from '../base/async/warn-once.ts'
 import { checkOptions } from '../base/check-options.ts'
+import { missingFieldText } from './where-text.ts'
 import { isObject, valueAt } from '../base/encoding/value.ts'
 import { limits } from '../base/limits.ts'
 import { invalid } from '../base/schema.ts'
@@ -159,8 +160,7 @@ export function checkCountQuery(input: object): CheckedFilter {
 
 /** Returns the number, and warns of fields that may be misspelt, which a number cannot show. */
 export function reportedCount({ count, missingFields = [] }: CountResult): number {
-  for (const field of missingFields)
-    warnOnce(`no examined record has the field ${field}; check its spelling`, 'missing_field')
+  for (const field of missingFields) warnOnce(missingFieldText(field), 'missing_field')
   return count
 }
 

@@ -41,3 +41,9 @@ function parseOperand(text: string): unknown {
   const value = tryParseJson(text)
   return value === undefined || (/^-?\d+$/.test(text) && !Number.isSafeInteger(value)) ? text : value
 }
+
+/** Returns the warning of a query that names a field which no record has. */
+export function missingFieldText(field: string): string {
+  const dots = '. Dots select nested fields, so a query cannot find a field with a dot in its name'
+  return `no examined record has the field ${field}; check its spelling${field.includes('.') ? dots : ''}`
+}

@@ -16,4 +16,5 @@ def warn(message: str, category: type[Warning] = UserWarning) -> None:
 
 def warn_of_missing_fields(fields: Iterable[str] | None) -> None:
     for field in fields or ():
-        warn(f"no examined record has the field {field}; check its spelling")
+        dots = ". Dots select nested fields, so a query cannot find a field with a dot in its name"
+        warn(f"no examined record has the field {field}; check its spelling{dots if '.' in field else ''}")

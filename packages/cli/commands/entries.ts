@@ -116,7 +116,7 @@ export const entryCommands: readonly Command[] = [
     name: 'set',
     summary: 'set fields of a record, or the value of a register',
     description:
-      'FIELD=VALUE sets fields of a record and leaves its other fields unchanged. --value sets a register. Values are parsed as JSON if possible, otherwise as strings: 5 is a number, five is a string. For a nested field, write owner=\'{"name": "ada"}\'; the other fields of owner are kept.',
+      'FIELD=VALUE sets fields of a record and leaves its other fields unchanged. --value sets a register. Values are parsed as JSON if possible, otherwise as strings: 5 is a number, five is a string. Dots select nested fields: owner.name=ada keeps the other fields of owner. For a dot in a name, write `\\.` in quotes.',
     args: [space, key, { name: 'FIELD=VALUE', repeatable: true, optional: true }],
     options: {
       value: { placeholder: 'VALUE', help: 'Set a register to this value.' },

@@ -1,7 +1,7 @@
 /** Commands that query records and manage the indexes of a space. */
 import { setTimeout as sleep } from 'node:timers/promises'
 import { countText, limits, shellQuote, valueText } from '@skein/core/base'
-import { parseWhereText } from '@skein/core/views'
+import { missingFieldText, parseWhereText } from '@skein/core/views'
 import type { IndexStatus, Where } from '@skein/core'
 import type { ResponseOf } from '@skein/core/plugin'
 import { countOption, whereOption, type Call, type Command, type Options } from '../command.ts'
@@ -36,7 +36,7 @@ export function fieldsOption(call: Call, option: string): readonly string[] | un
 }
 
 export function warnOfMissingFields(call: Call, fields: readonly string[] = []): void {
-  for (const field of fields) call.screen.warn(`warning: no examined record has the field ${field}; check its spelling`)
+  for (const field of fields) call.screen.warn(`warning: ${missingFieldText(field)}`)
 }
 
 export const queryCommands: readonly Command[] = [

@@ -278,7 +278,7 @@ export const taskCommands: readonly Command[] = [
 /** Parses FIELD=VALUE pairs, or one value. A sentence, a URL or JSON that contains `=` is a value. */
 function parseFieldsOrValue(words: readonly string[]): Value {
   if (words.length === 0) return null
-  if (words.every((word) => /^[\p{L}\p{N}_.-]+=/u.test(word))) return fieldsOf(words) as Value
+  if (words.every((word) => /^(?:[\p{L}\p{N}_.-]|\\\.)+=/u.test(word))) return fieldsOf(words) as Value
   if (words.length > 1) throw new UsageError(`pass FIELD=VALUE pairs or one quoted value, not ${words.join(' ')}`)
   return parseValue(words[0] as string)
 }

@@ -22,6 +22,15 @@ describe('writing', () => {
     expect(a.value).toEqual({ ship: { zip: 1 }, 'ship.zip': 3, 'ship.com': 4 })
   })
 
+  test('removing a nested field by its dotted path is rejected, instead of removing nothing', () => {
+    const [a] = writers()
+    a.do('replace', { fields: { ship: { zip: 1, city: 2, to: 3 }, 'ship.city': 4, 'ship.to': { name: 5 } } })
+    expect(() => a.do('unset', { paths: ['ship.zip'] })).toThrow('call unset(["ship","zip"])')
+    expect(() => a.do('set', { fields: {}, unset: [['ship.zip']] })).toThrow('dots do not select')
+    a.do('unset', { paths: ['ship.city', 'ship.to', 'ship.absent'] })
+    expect(a.value).toEqual({ ship: { zip: 1, city: 2, to: 3 } })
+  })
+
   test('only the named fields are written', () => {
     const [a] = writers()
     set(a, { status: 'todo', owner: { name: 'ann', team: 'x' }, tags: ['p', 'q'] })

@@ -191,22 +191,17 @@ class RecordEdit {
     for (const name of Object.keys(fields)) {
       const value = fields[name]
       if (value === undefined) continue
-      if (depth === 0 && !this.#isWhole && name.includes('.')) this.#rejectDottedPath(name)
+      if (depth === 0 && !this.#isWhole && this.#isDottedPath(name)) throw dottedWriteError(name)
       if (depth === 0) this.#set(topPaths.get(name), value, 1, false)
       else this.#set(pathOfNames(depth + 1, body + encodedNames.get(name)), value, depth + 1, isCovered)
     }
   }
 
-  /** Throws for a new field whose name is the dotted path of a nested field, which the caller probably meant. */
-  #rejectDottedPath(name: string): void {
-    if (this.#cells.get(topPaths.get(name)).length > 0) return
+  /** Reports whether the record has no field of this name, but a nested one with this dotted path, which the caller probably meant. */
+  #isDottedPath(name: string): boolean {
+    if (!name.includes('.') || this.#cells.get(topPaths.get(name)).length > 0) return false
     const names = name.split('.')
-    if (names.length > limits.valueDepth || this.#cells.get(binaryString(encodeValue(names))).length === 0) return
-    const nested = names.reduceRight((inner, outer) => `{${JSON.stringify(outer)}: ${inner}}`, 'value')
-    throw new SkeinError(
-      'invalid_argument',
-      `dots do not select a nested field in a write: write ${nested}, which keeps the other fields, or use replace to add a field named ${JSON.stringify(name)}`,
-    )
+    return names.length <= limits.valueDepth && this.#cells.get(binaryString(encodeValue(names))).length > 0
   }
 
   #set(path: Path, value: unknown, depth: number, isCovered: boolean): void {
@@ -274,8 +269,11 @@ class RecordEdit {
     const limit = limits.deltaWrites
     if (paths.length > limit) throw new SkeinError('too_large', `a write must unset at most ${limit} fields`, { limit })
     for (const path of new Set(paths)) {
+      const below = this.#below(path)
+      const [name = ''] = depthOf(path) === 1 && below.length === 0 ? namesOf.get(path) : []
+      if (this.#isDottedPath(name)) throw dottedRemovalError(name)
       if (this.#cells.get(path).length > 0) this.#removeUnlessIn(kept, path)
-      for (const below of this.#below(path)) this.#removeUnlessIn(kept, below)
+      for (const inner of below) this.#removeUnlessIn(kept, inner)
     }
   }
 
@@ -286,6 +284,19 @@ class RecordEdit {
     const isOutliving = hasFields(value) && !this.#keepsLifetimes
     if (value === undefined || isOutliving) this.#change.remove(path)
   }
+}
+
+function dottedWriteError(name: string): SkeinError {
+  const nested = name.split('.').reduceRight((inner, outer) => `{${JSON.stringify(outer)}: ${inner}}`, 'value')
+  return new SkeinError(
+    'invalid_argument',
+    `dots do not select a nested field in a write: write ${nested}, which keeps the other fields, or use replace to add a field named ${JSON.stringify(name)}`,
+  )
+}
+
+function dottedRemovalError(name: string): SkeinError {
+  const path = JSON.stringify(name.split('.'))
+  return new SkeinError('invalid_argument', `dots do not select a nested field in a write: call unset(${path})`)
 }
 
 /** Validates the fields, and returns the cells of a new record that has them. */
