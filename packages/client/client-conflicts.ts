@@ -1,6 +1,6 @@
 /** The conflicts API of a remote node. It mirrors that of an embedded node. */
 import { SkeinError, type Value } from '@skein/core/base'
-import { checkOptions, decodeValue, rejectUndefinedFields } from '@skein/core/primitives'
+import { checkOptions, checkSince, decodeValue, rejectUndefinedFields } from '@skein/core/primitives'
 import type { ActionStatus, StatsOptions } from '@skein/core/conflicts/node'
 import type { CallInput, CallName, ResponseOf } from '@skein/core/plugin'
 import type {
@@ -77,7 +77,8 @@ export class ClientConflicts {
 
   /** Counts conflicts, and lists the rules that the node does not evaluate. This reads all closed conflicts. */
   async stats({ since, ...options }: SpaceScopedOptions & StatsOptions = {}): Promise<readonly ConflictStats[]> {
-    return (await this.#request('conflictStats', { since }, options)).spaces
+    const query = { since: since === undefined ? undefined : checkSince(since) }
+    return (await this.#request('conflictStats', query, options)).spaces
   }
 
   /** Returns the compensating actions that are configured on the node. A `compensate` decision can name one of them. */

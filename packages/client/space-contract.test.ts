@@ -11,7 +11,7 @@ import { defineSpaceForAll, entryTypes, PythonProcess, pythonForms } from '../..
 import { hasPython } from '../../test/support/python.test-kit.ts'
 import { serveNode } from '../../test/support/service/http/server.test-kit.ts'
 import { cluster } from '../testing/index.ts'
-import { connect, type SkeinClient } from './index.ts'
+import { connect, type ClientSpace, type SkeinClient } from './index.ts'
 import { nextMillisecond } from '../../test/support/next-millisecond.ts'
 
 const board = defineSpaceForAll({
@@ -126,6 +126,29 @@ function scenarios(kind: Kind): void {
       review: [],
     })
     expect((await ada.record('r').get()).value).toEqual({ stage: 'lead', credits: 105 })
+  })
+
+  test('since is a date or milliseconds, and says so to a caller that passes a duration or seconds', async () => {
+    await using it = await setUp()
+    const [ada, rogue, conflicts] = [await it.open('ada'), await it.open('rogue'), await it.conflictsOf('ada')]
+    await rogue.record('r').set({ early: true })
+    await rogue.text('t').insert(0, 'early')
+    await nextMillisecond()
+    const since = new Date()
+    await nextMillisecond()
+    await rogue.record('r').set({ late: true })
+    await rogue.text('t').insert(0, 'late ')
+    const calls = [
+      (time: Date) => ada.text('t').undo({ agent: 'rogue', since: time }),
+      (time: Date) => ada.undo({ by: 'rogue', since: time, key: 'r' }),
+      (time: Date) => conflicts.stats({ since: time }),
+    ]
+    for (const call of calls) {
+      for (const mistake of ['10m', 600_000, Math.floor(Date.now() / 1000)])
+        await expect(attempt(() => call(mistake as never))).rejects.toThrow(/since must be a date.*milliseconds/i)
+      await call(since)
+    }
+    expect([(await ada.record('r').get()).value, (await ada.text('t').get()).value]).toEqual([{ early: true }, 'early'])
   })
 
   test('an entry that does not exist reads as the empty value of its type', async () => {
@@ -688,6 +711,17 @@ function scenarios(kind: Kind): void {
     expect(await ada.counter('other').get()).toMatchObject({ value: 0, exists: false })
   })
 }
+
+test('one name in place of a list of spaces is not taken for its letters', async () => {
+  await using it = await setUpFor('client', 1)
+  const node = it.fleet.nodes[0] as SkeinNode
+  await using served = await serveNode(node)
+  await using client = await connect({ node: served.server.url })
+  await client.space('board').record('r').set({ n: 1 })
+  const spaces = 'board' as never
+  await Promise.all([node.synced({ spaces }), client.synced({ spaces })])
+  expect(await Array.fromAsync(exportLines(client, { spaces }))).toHaveLength(1)
+})
 
 /** These depend on the language. `clients/python/tests/client_test.py` has those of Python. */
 function scenariosOfTypeScript(kind: Kind): void {

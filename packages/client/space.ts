@@ -1,6 +1,6 @@
 /** A space over a connection: handles for its entries, transactions, listings and watches. */
 import { limits, SkeinError, type Value } from '@skein/core/base'
-import { checkOptions } from '@skein/core/primitives'
+import { checkOptions, checkSince } from '@skein/core/primitives'
 import type {
   PurgeOptions,
   PurgeResult,
@@ -174,8 +174,9 @@ export class ClientSpace<Schemas extends SpaceSchemas = SpaceSchemas> extends Ha
    */
   async undo({ signal, ...request }: AgentUndoOptions): Promise<UndoReport> {
     this.access.checkWaiting()
+    const since = checkSince(request.since)
     const { agent, reason } = this.access.settings
-    return call(this.access.session, 'undo', { ...request, space: this.name, agent, reason }, signal)
+    return call(this.access.session, 'undo', { ...request, since, space: this.name, agent, reason }, signal)
   }
 
   /** Watches the changes to one entry. */

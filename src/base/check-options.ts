@@ -1,4 +1,5 @@
-/** Checks the options object of a public call. */
+/** Checks the options object of a public call, and its lists of names. */
+import { isStringArray } from './encoding/value.ts'
 import { SkeinError } from './errors.ts'
 import { didYouMean } from './text/suggest.ts'
 
@@ -25,4 +26,11 @@ export function checkOptions<T extends object, Name extends keyof T & string>(
     throw new SkeinError('invalid_argument', 'signal must be an AbortSignal')
   }
   return options
+}
+
+/** Returns one name or several as a list. A loop over a string would take each of its letters for a name. */
+export function checkNames(names: string | readonly string[], argument: string): readonly string[] {
+  if (typeof names === 'string') return [names]
+  if (isStringArray(names)) return names
+  throw new SkeinError('invalid_argument', `${argument} must be a name or a list of names`, { argument })
 }

@@ -112,8 +112,8 @@ export interface TextReplaceOptions {
 export interface TextUndoOptions {
   /** The agent whose edits to undo. */
   readonly agent: string
-  /** Undo only the edits made at or after this time, in milliseconds since the epoch. */
-  readonly since?: number
+  /** Undo only the edits made at or after this time: a date, or milliseconds since the epoch. */
+  readonly since?: number | Date
 }
 
 export interface WatchOptions {

@@ -304,6 +304,7 @@ class Connection {
   #encode(value: unknown): unknown {
     if (value === undefined || value instanceof AbortSignal) return { $: 'undefined' }
     if (value === Infinity) return { $: 'infinity' }
+    if (value instanceof Date) return { $: 'date', ms: value.getTime() }
     if (value instanceof Uint8Array) return { $: 'bytes', base64: Buffer.from(value).toString('base64') }
     if (typeof value === 'function') {
       const callback: Callback = async (args) =>

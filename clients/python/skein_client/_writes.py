@@ -7,8 +7,10 @@ from __future__ import annotations
 
 from base64 import b64encode
 from collections.abc import Mapping, Sequence
+from datetime import datetime
 from typing import Any, Generic, Literal, Protocol, TypeVar, cast, overload
 
+from ._arguments import since_ms
 from ._errors import invalid
 from ._fields import Fields, fields_of, set_arguments
 from ._guidance import Opaque
@@ -258,9 +260,9 @@ class TextWrites(EntryWrites[W], Generic[W, R]):
         known = None if state_vector is None else _base64(state_vector)
         return self._run("update", **omit_none(update=_base64(update), stateVector=known))
 
-    def undo(self, agent: str, *, since: int | None = None) -> R:
-        """Undoes one agent's edits, or those since a time in milliseconds, and keeps everyone else's."""
-        return cast(R, self._run("undo", **omit_none(agent=agent, since=since)))
+    def undo(self, agent: str, *, since: int | datetime | None = None) -> R:
+        """Undoes one agent's edits, or those since a datetime or a time in milliseconds, and keeps everyone else's."""
+        return cast(R, self._run("undo", **omit_none(agent=agent, since=None if since is None else since_ms(since))))
 
 
 class DocWrites(EntryWrites[W]):

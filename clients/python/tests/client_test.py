@@ -33,6 +33,7 @@ from skein_client import (
     ClosedError,
     ConstraintViolationError,
     InvalidArgumentError,
+    Later,
     ReplicationTimeoutError,
     SchemaViolationError,
     SchemaWarning,
@@ -201,6 +202,22 @@ class Handles(WithSpace):
             runs = []
             with patch("skein_client._sync.transactions.time", clock), patch("skein_client._run.time", clock):
                 self.assertRaisesRegex(VersionMismatchError, message, self.direct.record("k").update, overtaken)
+
+    def test_since_takes_a_float_but_no_naive_datetime(self):
+        self.direct.as_(agent="rogue").record("k").set({"n": 1})
+        self.assertRaisesRegex(InvalidArgumentError, "time zone", self.direct.undo, by="rogue", since=datetime.now())
+        self.assertEqual(self.direct.undo(by="rogue", since=1000 * (time.time() - 60)).counts.restored, 1)
+
+    def test_one_name_and_a_list_of_names_stand_for_each_other(self):
+        self.direct.tasks.add("fetch/1")
+        self.assertEqual(self.direct.tasks.next(["parse", "fetch"]).id, "fetch/1")
+        self.assertRaises(Later, self.direct.tasks.ask, "ship/1", "Ship it?", "yes")
+        self.assertEqual(self.direct.tasks.get("ship/1").escalation.options, ["yes"])
+        client.synced(spaces=self.name)
+
+    def test_a_query_warns_that_it_cannot_find_a_name_with_a_dot(self):
+        self.direct.record("k").set({"owner.name": "bob"})
+        self.assertWarnsRegex(UserWarning, "a dot in its name", self.direct.count, where={"owner.name": "bob"})
 
     def test_a_mistake_deletes_no_entry(self):
         self.assertRaises(InvalidArgumentError, self.direct.text("k").delete, None, None)

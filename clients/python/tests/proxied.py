@@ -17,6 +17,7 @@ import traceback
 from base64 import b64decode, b64encode
 from collections.abc import AsyncIterator, Iterator
 from concurrent.futures import Future, ThreadPoolExecutor
+from datetime import datetime, timezone
 from functools import cache, partial
 from typing import Literal
 
@@ -64,6 +65,8 @@ def decode(value, is_blocking):
             return skein.REMOVE
         case {"$": "infinity"}:
             return math.inf
+        case {"$": "date", "ms": ms}:
+            return datetime.fromtimestamp(ms / 1000, timezone.utc)
         case {"$": "bytes", "base64": text}:
             return b64decode(text)
         case {"$": "definition", "json": text}:

@@ -4,11 +4,13 @@ from __future__ import annotations
 
 import builtins
 from collections.abc import AsyncIterator, Mapping, Sequence
+from datetime import datetime
 from typing import Any, Literal, TypedDict
 
 from typing_extensions import Unpack
 
 from .. import types
+from .._arguments import since_ms
 from .._core import Core
 from .._definition import SpaceDefinition
 from .._errors import NotFoundError, invalid
@@ -86,9 +88,12 @@ class AsyncConflicts(Guided):
         response = await self._request("conflictHistory", {"conflict": _check_id(id), "space": space})
         return [types.ConflictHistoryItem(item) for item in response["items"]]
 
-    async def stats(self, space: str | None = None, *, since: int | None = None) -> builtins.list[types.ConflictStats]:
+    async def stats(
+        self, space: str | None = None, *, since: int | datetime | None = None
+    ) -> builtins.list[types.ConflictStats]:
         """Counts the conflicts of each space, and lists the rules that the node does not evaluate."""
-        response = await self._request("conflictStats", {"space": space, "since": since})
+        query = {"space": space, "since": None if since is None else since_ms(since)}
+        response = await self._request("conflictStats", query)
         return [types.ConflictStats(stats) for stats in response["spaces"]]
 
     async def actions(self) -> builtins.list[types.ActionStatus]:

@@ -11,6 +11,7 @@ from typing import Any, Literal
 from typing_extensions import Self
 
 from .. import types
+from .._arguments import names_of
 from .._core import Core
 from .._definition import SpaceDefinition
 from .._errors import NotFoundError, ReplicationTimeoutError, invalid
@@ -110,6 +111,7 @@ class Client(Guided):
     ) -> None:
         """Waits until the node and the peers have each other's changes. Raises `ReplicationTimeoutError`."""
         end = time.monotonic() + timeout_ms / 1000
+        spaces = None if spaces is None else names_of(spaces)
         # Earlier writes may have followed `not_held` to other nodes.
         elsewhere = self._core.session(driver.loop()).served_by_holders()
         self._synced(peers, end, None if spaces is None else [each for each in spaces if each not in elsewhere])

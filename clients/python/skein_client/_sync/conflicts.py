@@ -5,11 +5,13 @@ from __future__ import annotations
 
 import builtins
 from collections.abc import Iterator, Mapping, Sequence
+from datetime import datetime
 from typing import Any, Literal, TypedDict
 
 from typing_extensions import Unpack
 
 from .. import types
+from .._arguments import since_ms
 from .._core import Core
 from .._definition import SpaceDefinition
 from .._errors import NotFoundError, invalid
@@ -87,9 +89,12 @@ class Conflicts(Guided):
         response = self._request("conflictHistory", {"conflict": _check_id(id), "space": space})
         return [types.ConflictHistoryItem(item) for item in response["items"]]
 
-    def stats(self, space: str | None = None, *, since: int | None = None) -> builtins.list[types.ConflictStats]:
+    def stats(
+        self, space: str | None = None, *, since: int | datetime | None = None
+    ) -> builtins.list[types.ConflictStats]:
         """Counts the conflicts of each space, and lists the rules that the node does not evaluate."""
-        response = self._request("conflictStats", {"space": space, "since": since})
+        query = {"space": space, "since": None if since is None else since_ms(since)}
+        response = self._request("conflictStats", query)
         return [types.ConflictStats(stats) for stats in response["spaces"]]
 
     def actions(self) -> builtins.list[types.ActionStatus]:

@@ -5,12 +5,14 @@ from __future__ import annotations
 
 import builtins
 from collections.abc import Iterator, Awaitable, Callable, Mapping, Sequence
+from datetime import datetime
 from functools import cached_property, partial
 from typing import Any, Literal, TypeVar, overload
 
 from typing_extensions import Unpack
 
 from .. import types
+from .._arguments import names_of, since_ms
 from .._errors import SkeinError, error_of
 from .._generated import PAGE_ITEMS
 from .._protocol.subscriptions import Event, LiveQuery
@@ -112,7 +114,7 @@ class Space(HasScope, Entries):
         self,
         *,
         by: str | Sequence[str],
-        since: int,
+        since: int | datetime,
         key: str | None = None,
         prefix: str | None = None,
         amounts: Sequence[str] = (),
@@ -121,17 +123,16 @@ class Space(HasScope, Entries):
         timeout_ms: int | None = None,
     ) -> types.UndoReport:
         """
-        Reverses what the agents in `by`, which has names or patterns such as `sdr-*`, have written since a time, in
-        milliseconds since the epoch, and keeps the writes of all others. The report lists what a person must check. It
-        requires `admin`, and is safe to repeat or interrupt.
+        Reverses what the agents in `by`, which has names or patterns such as `sdr-*`, have written since a datetime,
+        or a time in milliseconds since the epoch, and keeps the writes of all others. The report lists what a person
+        must check. It requires `admin`, and is safe to repeat or interrupt.
         Fails with the code `invalid_operation` if the log does not reach back to `since`.
         """
-        if isinstance(amounts, str):
-            raise TypeError("amounts must be a list of field names")
         names = by if isinstance(by, str) else [*by]
-        selection = {"by": names, "since": since, "key": key, "prefix": prefix, "amounts": [*amounts], "split": split}
+        selection = {"by": names, "since": since_ms(since), "key": key, "prefix": prefix}
+        options = {"amounts": names_of(amounts), "split": split, "dryRun": dry_run, "timeoutMs": timeout_ms}
         author = {"agent": self._scope.agent, "reason": self._scope.settings.get("reason")}
-        response = self._access.request("undo", **selection, **author, dryRun=dry_run, timeoutMs=timeout_ms)
+        response = self._access.request("undo", **selection, **options, **author)
         return types.UndoReport(response)
 
     @listing
