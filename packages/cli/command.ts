@@ -81,6 +81,7 @@ export interface CommandResult {
 export interface Call {
   /** How the user invoked the program, for hints that name another of its commands. */
   readonly program: string
+  readonly command: Command
   readonly args: readonly string[]
   readonly json: boolean
   readonly screen: Screen

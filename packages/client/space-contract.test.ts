@@ -6,7 +6,7 @@ import { runInThisContext } from 'node:vm'
 import { afterAll, describe, expect, expectTypeOf, test, vi } from 'vitest'
 import { z } from 'zod'
 import { exportLines } from '../../src/handles/jsonl-export-import.ts'
-import type { AnySpace, SkeinNode, SpaceDefinition, SpaceSchemas } from '../../src/index.ts'
+import type { AgentUndoOptions, AnySpace, SkeinNode, SpaceDefinition, SpaceSchemas } from '../../src/index.ts'
 import { defineSpaceForAll, entryTypes, PythonProcess, pythonForms } from '../../test/support/python-proxy.ts'
 import { hasPython } from '../../test/support/python.test-kit.ts'
 import { serveNode } from '../../test/support/service/http/server.test-kit.ts'
@@ -126,6 +126,26 @@ function scenarios(kind: Kind): void {
       review: [],
     })
     expect((await ada.record('r').get()).value).toEqual({ stage: 'lead', credits: 105 })
+  })
+
+  test('every option of an undo reaches the node', async () => {
+    await using it = await setUp()
+    const ada = await it.open('ada')
+    await (await it.open('rogue')).record('r').set({ n: 1 })
+    // The compiler asks for each new option here. Only a node rejects these values.
+    const invalid: Record<Exclude<keyof AgentUndoOptions, 'signal' | 'since'>, unknown> = {
+      by: [1],
+      key: 1,
+      prefix: 1,
+      amounts: [1],
+      split: 1,
+      dryRun: 1,
+      timeoutMs: -1,
+    }
+    for (const [name, value] of Object.entries(invalid)) {
+      const undone = attempt(() => ada.undo({ by: 'rogue', since: 0, [name]: value }))
+      await expect(undone, name).rejects.toThrow(new RegExp(`^${name}\\S* must`))
+    }
   })
 
   test('since is a date or milliseconds, and says so to a caller that passes a duration or seconds', async () => {

@@ -14,6 +14,7 @@ import {
   integerOption,
   padded,
   reasonOption,
+  repeatedCommand,
   UsageError,
   type Call,
   type Command,
@@ -128,7 +129,7 @@ const applyCommand: Command = {
       data.changes.filter((change) => change.action === action).length
     const [added, changed, deleted] = [count('add'), count('change'), count('delete')]
     const isSame = added + changed + deleted === 0
-    const applyLine = `${call.program} apply ${call.args.join(' ')}${prune ? ' --prune' : ''} --fingerprint ${data.fingerprint}`
+    const applyLine = repeatedCommand(call, { options: { 'dry-run': false, fingerprint: data.fingerprint } })
     const note = dryRun
       ? `${added} to add, ${changed} to change, ${deleted} to delete${isSame ? '' : `. To apply exactly these changes: ${applyLine}`}`
       : `${added} added, ${changed} changed, ${deleted} being deleted`
@@ -304,7 +305,9 @@ export const managedAgentCommands: readonly Command[] = [
           : `${kind}: ${id} in ${adapter}`,
       )
       const [name = ''] = call.args
-      const message = isConfirmed ? `${name} is being deleted` : `to delete it: ${call.program} delete ${name} --yes`
+      const message = isConfirmed
+        ? `${name} is being deleted`
+        : `to delete it: ${repeatedCommand(call, { options: { yes: true } })}`
       return { data, text: owned.join('\n') || `${name} owns no external resources`, note: message, ok: isConfirmed }
     },
   },

@@ -85,8 +85,8 @@ test(
     expect((await run('reclaim')).out).toBe('No rights are stranded.\n')
 
     await expect.poll(async () => (await cli('peers', 'forget', lost.id)).code).toBe(0)
-    const { err: offer } = await cli('peers', 'forget', lost.id)
-    expect(offer).toContain(`skein budget reclaim --from ${lost.id} --yes`)
+    const { err: offer } = await cli('peers', 'forget', lost.id, '--node', node.ready.http)
+    expect(offer).toContain(`budget reclaim --node ${node.ready.http} --from ${lost.id} --yes`)
     expect(offer).toContain('still running')
     await expect.poll(async () => (await cli('health')).out).toContain('skein budget reclaim shop ads')
     expect((await run('shop', 'ads')).out).toMatch(/available +300\nspendable +0\nstranded +300\n/)

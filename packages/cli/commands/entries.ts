@@ -1,5 +1,5 @@
 /** Commands that read and write entries. */
-import { valueText, shellQuote } from '@skein/core/base'
+import { valueText } from '@skein/core/base'
 import type { ArgumentsOf, EntryResponse as Entry, TypedOperation, WriteOutcome } from '@skein/core/plugin'
 import { responseTimeoutMs, ifFound, pagesOf, type Client, type AsTyped } from '../http-client.ts'
 import {
@@ -15,6 +15,7 @@ import type { CommandResult, Call, Command, Options, Table } from '../command.ts
 import { duration } from '../parse-sizes-and-durations.ts'
 import { short } from '../terminal.ts'
 import { programName } from '../program-name.ts'
+import { repeatedCommand } from '../suggested-commands.ts'
 
 const space = { name: 'SPACE' } as const
 const key = { name: 'KEY' } as const
@@ -246,8 +247,10 @@ export const entryCommands: readonly Command[] = [
         entries.push(entry)
       }
       if (entries.length === 0 && prefix?.endsWith('*') === true) {
-        const args = [inSpace, prefix.replace(/\*+$/, '')].filter(Boolean).map(shellQuote).join(' ')
-        call.screen.warn(`${prefix} is a prefix, not a pattern. Try it without the *: ${call.program} ls ${args}`)
+        const args = [inSpace, prefix.replace(/\*+$/, '')].filter(Boolean)
+        call.screen.warn(
+          `${prefix} is a prefix, not a pattern. Try it without the *: ${repeatedCommand(call, { args })}`,
+        )
       }
       return { data: entries, text: tableOf(entries) }
     },

@@ -1,5 +1,5 @@
 /** The command that shows who changed what: in one entry, in one space or all, or in the audit log. */
-import { AgentSelector, countText, listText, revocationSpace, shellQuote } from '@skein/core/base'
+import { AgentSelector, countText, listText, revocationSpace } from '@skein/core/base'
 import type { HistoryItem } from '@skein/core'
 import type { ResponseOf } from '@skein/core/plugin'
 import { changeCount, changeText, historyTexts, replacedText, sumLogCounts, type LogCounts } from '@skein/core/views'
@@ -13,6 +13,7 @@ import {
   type CommandResult,
 } from '../command.ts'
 import { ifFound, pagesOf } from '../http-client.ts'
+import { repeatedCommand } from '../suggested-commands.ts'
 import { parseSince } from './entries.ts'
 
 const pageItems = 1_000
@@ -129,10 +130,7 @@ function countRows({ agents }: LogCounts): string[][] {
 }
 
 function listingHint(call: Call, space: string): string {
-  const options = ['since', 'prefix'].flatMap((name) =>
-    call.texts(name).map((text) => ` --${name} ${shellQuote(text)}`),
-  )
-  return `To list an agent's changes: ${call.program} log ${shellQuote(space)}${options.join('')} --by AGENT`
+  return `To list an agent's changes: ${repeatedCommand(call, { args: [space], options: { by: 'AGENT' } })}`
 }
 
 async function agentCounts(call: Call, space: string): Promise<CommandResult> {

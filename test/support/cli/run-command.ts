@@ -16,6 +16,7 @@ export async function runCommand(
   const { args, options } = parse(found.command, found.rest)
   const call: Partial<Call> = {
     program: 'skein',
+    command: found.command,
     args,
     json: false,
     environment: { SKEIN_NODE: 'a node elsewhere' },
