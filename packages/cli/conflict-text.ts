@@ -171,7 +171,7 @@ export function conflictLines(conflict: ShownConflict, nowMs: number): string[] 
     ...(conflict.state === 'open'
       ? [
           ...(conflict.policyRefusal === undefined ? [] : [conflict.policyRefusal]),
-          `${adviceWithoutRefusal(conflict)} ${sentence(deciderText(conflict.needsPerson))}`,
+          `${adviceWithoutRefusal(conflict)} ${sentence(deciderText(conflict))}`,
           ...commands.map((command) => `${programName} ${command} --reason '…'`),
         ]
       : []),
@@ -191,8 +191,8 @@ export function groupLines(similar: ConflictGroup): string[] {
   const lines = [
     ...examples
       .slice(0, isLarge ? 1 : count)
-      .flatMap(({ id, summary, numbers = [], policyRefusal }) => [
-        `${short(id)} ${summary}`,
+      .flatMap(({ id, summary, numbers = [], policyRefusal, ...conflict }) => [
+        `${short(id)} ${summary} ${sentence(deciderText(conflict))}`,
         ...numbers.map((number) => `  ${numberLine(number)}`),
         ...(policyRefusal === undefined ? [] : [`  ${policyRefusal}`]),
       ]),

@@ -10,19 +10,23 @@ import { clash } from '../../test/support/node/conflicts/clash.test-kit.ts'
 import { decidedPlan, openDisputedPlan } from '../../test/support/node/conflicts/disputed-plan.test-kit.ts'
 import { openNodeWithPlugins } from '../../test/support/node-with-plugins.ts'
 import { serveNode, temporaryDir } from '../../test/support/service/http/server.test-kit.ts'
-import { UsageError, type CommandResult } from './command.ts'
+import { UsageError, type Call, type CommandResult } from './command.ts'
 import { Client } from './http-client.ts'
+import { Screen } from './terminal.ts'
 import { runCommand } from '../../test/support/cli/run-command.ts'
 
 function open(agent: string, join: readonly string[] = []): Promise<SkeinNode> {
   return openNodeWithPlugins({ memory: true, agent, listen: 'ws://127.0.0.1:0', join })
 }
 
-async function cliFor(node: SkeinNode): Promise<(...words: string[]) => Promise<CommandResult>> {
+async function cliFor(
+  node: SkeinNode,
+  more: Partial<Call> = {},
+): Promise<(...words: string[]) => Promise<CommandResult>> {
   const it = await serveNode(node)
   onTestFinished(() => it[Symbol.asyncDispose]())
   const client = new Client({ node: it.server.url, token: undefined, agent: 'eve' })
-  return async (...words) => (await runCommand(words, { client: () => client })) as CommandResult
+  return async (...words) => (await runCommand(words, { client: () => client, ...more })) as CommandResult
 }
 
 test.each([false, true])(
@@ -44,6 +48,30 @@ test.each([false, true])(
     const [, command = ''] = /(conflicts resolve .*) --reason/.exec(shown) ?? []
     const { data } = await skein(...command.replace('SIDE', 'fay').split(' '))
     expect([data, node.space('s').text('plan').get().value]).toMatchObject([{ result: 'closed' }, decidedPlan])
+  },
+)
+
+test.each([false, true])(
+  'a conflict says who will decide it, and how to be notified (has a target: %s)',
+  async (hasTarget) => {
+    const conflicts = { targets: hasTarget ? [{ name: 'team', notify: () => undefined }] : [] }
+    const policies = [{ name: 'notes', resolution: 'keep-last', prefix: 'note', afterMs: 3_600_000 }] as const
+    const [node, , { id }] = await clash(
+      (agent, join) => openNodeWithPlugins({ memory: true, agent, listen: 'ws://127.0.0.1:0', join, conflicts }),
+      ['order-2', 'note'],
+      defineSpace({ policies }),
+    )
+    await expect.poll(() => node.conflicts.get(id)?.notifications.length, { timeout: 30_000 }).toBe(Number(hasTarget))
+    const terminal = { write: () => true, isTTY: true }
+    const skein = await cliFor(node, { screen: new Screen(terminal, terminal, {}) })
+    const [summary, list, shown, health] = (
+      await Promise.all([skein('conflicts'), skein('conflicts', 'ls'), skein('conflicts', 'show', id), skein('health')])
+    ).map(({ text, note = '' }) => `${typeof text === 'string' ? text : ''}\n${note}`)
+    expect(summary).toMatch(/order-2.* It waits for a person or an agent to decide\./)
+    expect(summary).toMatch(/note.* Policy notes is about to decide\./)
+    expect(shown).toContain('It waits for a person or an agent to decide.')
+    for (const output of [list, health]) expect(output).toContain('1 conflict waits for someone to decide')
+    for (const output of [summary, list, shown, health]) expect(output?.includes('--conflict-targets')).toBe(!hasTarget)
   },
 )
 

@@ -6,7 +6,7 @@ import { cluster } from '../testing/cluster/index.ts'
 import { Client } from './http-client.ts'
 import { Screen } from './terminal.ts'
 
-test('backup, export and find name the spaces that their node does not hold', async () => {
+test('backup, export, find and conflicts name the spaces that their node does not hold', async () => {
   await using folder = await temporaryDir()
   await using fleet = await cluster(2, {
     dir: folder.dir,
@@ -31,6 +31,10 @@ test('backup, export and find name the spaces that their node does not hold', as
     const argument = command === 'find' ? 'k' : folder.path(command)
     expect(await warningOf(command, argument)).toContain('omits 2 spaces that this node does not hold: us-1 and us-2.')
   }
+  for (const words of [[], ['ls'], ['stats'], ['resolve', '--all', '--keep-both', '--yes']])
+    expect(await warningOf('conflicts', ...words)).toContain('conflicts and approvals omits 2 spaces')
+  expect(await warningOf('conflicts', 'eu-1')).toBe('')
+  await expect(warningOf('conflicts', 'us-1')).rejects.toMatchObject({ code: 'not_held' })
   expect(await warningOf('export', folder.path('named'), '--space', 'eu-1')).toBe('')
   expect(await client.call('find', { text: 'k' })).toMatchObject({ isComplete: false })
 

@@ -167,7 +167,7 @@ function NotLoaded(): VNode {
     <//>`
 }
 
-/** The number of open conflicts, whoever is to decide them. It is muted if none needs a person. */
+/** The number of open conflicts, whoever is to decide them. It is muted unless one is routed to a person. */
 function Badge({ data }: { readonly data: string }): VNode | null {
   const { conflicts: open = 0, decisions = 0 } = useHealth(data === 'conflicts').value ?? {}
   return open === 0 ? null : html`<b class=${decisions === 0 ? 'calm' : ''} aria-label=${`${open} open`}>${open}</b>`

@@ -111,6 +111,7 @@ test('open conflicts are counted by severity, and only those that await an opera
     summary: '3 open conflicts',
     conflicts: 3,
     conflictsBySeverity: { critical: 0, high: 0, medium: 1, low: 2 },
+    waitingConflicts: 3,
     problems: [],
   })
   expect(read).not.toHaveBeenCalled()

@@ -182,6 +182,8 @@ async function buildReport(service: Service, caller: Caller): Promise<Health> {
     ...headline,
     conflicts,
     conflictsBySeverity,
+    waitingConflicts: spaces.filter(isCounted).reduce((sum, name) => sum + node.conflicts.countWaiting(name), 0),
+    hasConflictTargets: node.conflicts.hasTargets,
     decisions: waiting.length,
     screens: await screensFor(service, caller, spaces, checks),
     problems: [...Map.groupBy(problems, ({ kind }) => kind).values()].flatMap((group) =>
@@ -200,6 +202,8 @@ function evictedReport(service: Service): Health {
     ...defaultHeadline(problems, 0),
     conflicts: 0,
     conflictsBySeverity: node.conflicts.counts.bySeverity(() => false),
+    waitingConflicts: 0,
+    hasConflictTargets: node.conflicts.hasTargets,
     decisions: 0,
     screens: [],
     problems,

@@ -14,6 +14,12 @@ export const health = object({
       'The number of open conflicts, in the spaces that the caller may read entirely. A conflict is among the problems only while it awaits an operator.',
   },
   conflictsBySeverity: object({ critical: integer, high: integer, medium: integer, low: integer }),
+  waitingConflicts: {
+    ...integer,
+    description:
+      'How many of them wait for a person or an agent, because no policy is about to decide them. Of a burst in a space with policies, some count only once the policies are late.',
+  },
+  hasConflictTargets: { ...boolean, description: 'This node has a target for conflict notifications.' },
   decisions: { ...integer, description: 'The number of decisions that await an operator.' },
   screens: { ...listOf(string), description: 'The optional console screens that have content.' },
   problems: listOf(

@@ -11,8 +11,22 @@ export function holdText(hold: boolean): string {
   return hold ? 'writes to its entries are blocked until the conflict is decided' : 'writes to its entries continue'
 }
 
-export function deciderText(needsPerson: boolean): string {
-  return needsPerson ? 'a person must decide' : 'an agent may decide'
+/** Says who will decide an open conflict. */
+export function deciderText({ policy, needsPerson }: Pick<Conflict, 'policy' | 'needsPerson'>): string {
+  if (policy !== undefined) return `policy ${policy} is about to decide`
+  return needsPerson ? 'a person must decide' : 'it waits for a person or an agent to decide'
+}
+
+export function waitingText(count: number): string {
+  const subject = countText(count, 'conflict waits', 'conflicts wait')
+  return `${subject} for someone to decide: no policy or resolver is about to.`
+}
+
+export const notificationAdvice = 'To be notified of conflicts, start every node with `--conflict-targets URL`.'
+
+/** Reports whether a conflict waits for someone who may not know of it. */
+export function isUnnoticed({ stage, policy, notifications }: Conflict): boolean {
+  return (stage === 'open' || stage === 'proposed') && policy === undefined && notifications.length === 0
 }
 
 /**

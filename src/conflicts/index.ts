@@ -13,7 +13,9 @@ export {
   locationName,
   lossWarnings,
   holdText,
+  isUnnoticed,
   needsHumanDecision,
+  notificationAdvice,
   mixtureText,
   numberChangesText,
   numberNameOf,
@@ -25,6 +27,7 @@ export {
   totalsText,
   uncombinedText,
   verdictText,
+  waitingText,
   wonText,
   writeText,
 } from './format.ts'

@@ -2,7 +2,7 @@
 import { countText, limits, listText, oneLine } from '@skein/core/base'
 import type { BulkChoice, Choice, Conflict, ConflictSide, Dot } from '@skein/core'
 import { dotOf } from '@skein/core/codecs'
-import { choiceText, severities } from '@skein/core/conflicts'
+import { choiceText, isUnnoticed, notificationAdvice, severities, waitingText } from '@skein/core/conflicts'
 import type { ActionResponse, ConflictView, DecisionPreview } from '@skein/core/conflicts/node'
 import type { ArgumentsOf } from '@skein/core/plugin'
 import { longRequestTimeoutMs, pagesOf, type Client, type AsTyped } from '../http-client.ts'
@@ -19,6 +19,7 @@ import type { CommandResult, Call, Cell, Command, Options, Tone } from '../comma
 import { programName } from '../program-name.ts'
 import { agoText, short } from '../terminal.ts'
 import { parseDurationArgument, waitOption } from './entries.ts'
+import { fetchSpacesNotHeld, warnOfSpacesNotHeld } from './spaces-not-held.ts'
 import { conflictLines, dryRunLines, groupLines, stageText } from '../conflict-text.ts'
 
 const id = { name: 'ID' } as const
@@ -118,6 +119,7 @@ export const conflictCommands: readonly Command[] = [
     examples: ['skein conflicts stats', 'skein conflicts stats orders --json'],
     async run(call) {
       const { spaces } = await call.client().call('conflictStats', { space: call.args[0] })
+      await warnOfOmissions(call, call.args[0])
       const rows = spaces.map(({ space, open, closed, pending, unexamined, rules, notEvaluated }): Cell[] => [
         space,
         ...[open, closed, pending, unexamined, rules.length].map(String),
@@ -137,7 +139,12 @@ export const conflictCommands: readonly Command[] = [
     examples: ['skein conflicts show 7d2f03aa', 'skein conflicts show 7d2f03aa --json'],
     async run(call) {
       const conflict = await fetchConflict(call, await resolveId(call))
-      return { data: conflict, text: conflictLines(conflict, Date.now()).join('\n') }
+      const text = conflictLines(conflict, Date.now()).join('\n')
+      return {
+        data: conflict,
+        text,
+        ...(call.screen.isTerminal && isUnnoticed(conflict) && { note: notificationAdvice }),
+      }
     },
   },
   {
@@ -285,6 +292,7 @@ async function resolveAll(call: Call): Promise<CommandResult> {
     ...(kind === 'combine' && { fields: parseCombined(call) }),
   }
   const filters = { ...parseFilters(call), space: call.text('space') }
+  await warnOfOmissions(call, filters.space)
   if (!call.has('yes')) return dryRun(call.client(), { ...filters, choice })
   const result = await call
     .client()
@@ -311,17 +319,23 @@ async function dryRun(client: Client, query: AsTyped<ArgumentsOf<'previewDecisio
   return { data, text: dryRunLines(previews).join('\n'), ok: false }
 }
 
+async function warnOfOmissions(call: Call, space: string | undefined): Promise<void> {
+  if (space === undefined) warnOfSpacesNotHeld(call, 'list of conflicts and approvals', await fetchSpacesNotHeld(call))
+}
+
 /** A few screens of text. */
 const maxGroups = 20
 
 async function summarize(call: Call): Promise<CommandResult> {
   const { groups, cursor } = await call.client().call('conflictGroups', { space: call.args[0], limit: maxGroups })
+  await warnOfOmissions(call, call.args[0])
   if (groups.length === 0) return { data: groups, text: { columns: [], rows: [], none: 'no conflicts' } }
   const more = cursor === undefined ? '' : ` More groups exist: \`${programName} conflicts ls\` lists their conflicts.`
+  const advice = groups.some(({ examples }) => examples.some(isUnnoticed)) ? `\n${notificationAdvice}` : ''
   return {
     data: groups,
     text: groups.map((group) => groupLines(group).join('\n')).join('\n\n'),
-    note: `\`${programName} conflicts show ID\` shows the sides of a conflict. \`resolve --all\` only shows what it would do, until you add --yes.${more}`,
+    note: `\`${programName} conflicts show ID\` shows the sides of a conflict. \`resolve --all\` only shows what it would do, until you add --yes.${more}${advice}`,
   }
 }
 
@@ -340,6 +354,7 @@ async function list(call: Call): Promise<CommandResult> {
     }
     if (hasMore) break
   }
+  await warnOfOmissions(call, query.space)
   const nowMs = Date.now()
   const rows = conflicts.toSorted(bySeverity).map((conflict): Cell[] => {
     const { severity, space, reasons, keys, sides, raisedAt } = conflict
@@ -357,13 +372,17 @@ async function list(call: Call): Promise<CommandResult> {
     ]
   })
   const columns = ['id', 'severity', 'space', 'entries', 'rule', 'agents', 'raised', 'state']
+  const waiting = conflicts.filter(({ state, policy }) => state === 'open' && policy === undefined)
+  const hints = [
+    ...(waiting.length > 0 ? [waitingText(waiting.length)] : []),
+    ...(waiting.some(isUnnoticed) ? [notificationAdvice] : []),
+    `${programName} conflicts show ${short(conflicts[0]?.id ?? '')} shows the details of a conflict.`,
+  ]
   const notes = [
-    ...(conflicts.length > 0 && call.screen.isTerminal
-      ? [`${programName} conflicts show ${short(conflicts[0]?.id ?? '')} shows the details of a conflict.`]
-      : []),
+    ...(conflicts.length > 0 && call.screen.isTerminal ? hints : []),
     ...(hasMore ? ['More conflicts exist: raise --limit.'] : []),
   ]
-  return { data: conflicts, text: { columns, rows, none: 'no conflicts' }, note: notes.join(' ') }
+  return { data: conflicts, text: { columns, rows, none: 'no conflicts' }, note: notes.join('\n') }
 }
 
 /** Orders by descending severity, then oldest first. */

@@ -1,4 +1,5 @@
 /** The command that reports current problems and the events of the last few hours. */
+import { notificationAdvice, waitingText } from '@skein/core/conflicts'
 import { eventsOf, sentenceText } from '@skein/health/event-summary'
 import type { Health } from '@skein/health'
 import { parseIntegerArgument, type Command } from '../command.ts'
@@ -34,13 +35,15 @@ export const healthCommand: Command = {
 
 export const needsNoOperator = ({ problems }: Health): boolean => problems.every(({ selfHealing }) => selfHealing)
 
-function formatConflicts({ conflictsBySeverity }: Health): readonly string[] {
+function formatConflicts({ conflictsBySeverity, waitingConflicts, hasConflictTargets }: Health): readonly string[] {
   const counts = Object.entries(conflictsBySeverity).flatMap(([severity, count]) =>
     count === 0 ? [] : `${count} ${severity}`,
   )
   const command = `${programName} conflicts`
   const advice = `List them with \`${command}\`, or decide many at once with \`${command} resolve --all\`.`
-  return counts.length === 0 ? [] : ['', `Open conflicts: ${counts.join(', ')}. ${advice}`]
+  const waiting =
+    waitingConflicts > 0 ? [waitingText(waitingConflicts), ...(hasConflictTargets ? [] : [notificationAdvice])] : []
+  return counts.length === 0 ? [] : ['', `Open conflicts: ${counts.join(', ')}. ${advice}`, ...waiting]
 }
 
 /** Formats a one-sentence summary, followed by each problem with its cause and remedy. */

@@ -104,7 +104,7 @@ function ConflictDetails({ conflict: stored }: { readonly conflict: Conflict }):
   const { position, group, previous, next } = useNeighbours(conflict)
   const isSnoozing = useSignal(false)
   const { run, problem } = useWrite()
-  const { id, space, owner, dueAt, state, needsPerson, hold, task } = conflict
+  const { id, space, owner, dueAt, state, hold, task } = conflict
   const isOpen = state === 'open'
   const assign = (): void => withUserName(() => void run('assign', { conflict: id, space, to: myName() }))
   const follow = (other: Conflict | undefined) => () => {
@@ -142,7 +142,7 @@ function ConflictDetails({ conflict: stored }: { readonly conflict: Conflict }):
       html`<div class="conflict-meta">
         <span class=${isUrgent(conflict, nodeNow()) ? 'danger strong' : ''}>due <${Time} relative at=${dueAt} /></span
         ><span>${task === undefined && `rule “${conflict.rule}”, `}${conflict.severity} severity</span
-        ><span>${deciderText(needsPerson)}</span>${task === undefined && html`<span>${holdText(hold)}</span>`}<span
+        ><span>${deciderText(conflict)}</span>${task === undefined && html`<span>${holdText(hold)}</span>`}<span
           >${owner === undefined ? 'unassigned' : `assigned to ${owner}`}</span
         >
       </div>`

@@ -34,8 +34,8 @@ describe('[M95] a policy leaves to a person', () => {
     ['two resets from 1', { n: 1 }, numbers(0, 1), numbers(0), /each took it to 0/],
     ['an opening balance', undefined, numbers(95), numbers(95, 90), /created it, .* declare that as opening/],
   ])('%s', (_, start, ofA, ofB, reason) => {
-    const { decisions, policyRefusal = '', advice } = outage(start, [ofA, ofB]).only()
-    expect([decisions, policyRefusal]).toEqual([[], expect.stringMatching(reason)])
+    const { decisions, policy, policyRefusal = '', advice } = outage(start, [ofA, ofB]).only()
+    expect([decisions, policy, policyRefusal]).toEqual([[], undefined, expect.stringMatching(reason)])
     expect(advice).toContain(policyRefusal)
   })
 
