@@ -39,7 +39,7 @@ describeWithFleet('decisions', (stage) => {
     await page.keyboard.press('2')
     await page.getByText('Only its rival values are removed').waitFor()
     // Escape leaves the field, and not the page.
-    await page.getByLabel('Reason').fill('the first one was a mistake')
+    await page.getByRole('textbox', { name: 'Reason' }).fill('the first one was a mistake')
     await page.keyboard.press('Escape')
     await page.keyboard.press('Control+Enter')
     await enterName(page)
