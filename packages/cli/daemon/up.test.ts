@@ -2,11 +2,12 @@
 /** `skein up`: what it loads, where it listens, what it advertises, and how it reports failures. */
 import { spawn } from 'node:child_process'
 import { once } from 'node:events'
-import { mkdtemp, rm, stat, writeFile } from 'node:fs/promises'
+import { mkdtemp, readFile, rm, stat, writeFile } from 'node:fs/promises'
 import { tmpdir } from 'node:os'
-import { join } from 'node:path'
+import { join, resolve } from 'node:path'
 import { expect, test, vi } from 'vitest'
 import { temporaryDir } from '../../../test/support/service/http/server.test-kit.ts'
+import { Terminals } from '../../../test/support/terminals.test-kit.ts'
 import { authority, certificateOf } from '../../../test/support/transport/certificates.test-kit.ts'
 import { binPath, daemon, skein, type Daemon, type Ready } from '../../../test/support/cli/cli.test-kit.ts'
 
@@ -120,6 +121,18 @@ test('without an HTTP port, the socket in the data directory serves requests, an
   const { code, out } = await skein(['status', '--json', '--node', `unix:${node.ready.socket}`])
   expect(code).toBe(0)
   expect(JSON.parse(out)).toMatchObject({ node: node.ready.node })
+})
+
+test('in a directory that is too deep for a socket, the first write works as up describes it', async ({ skip }) => {
+  skip(process.platform === 'win32', 'a named pipe serves every directory')
+  await using folder = await temporaryDir()
+  await using terminals = new Terminals(folder.dir, { PATH: process.env['PATH'], HOME: folder.dir })
+  const ports = '--listen none --http 127.0.0.1:0'
+  const banner = await terminals.up(`'${process.execPath}' '${binPath}' up ${ports} --dir ${'d'.repeat(100)}`)
+  const [, tokenFile = ''] = /token +(\S+) \(.*SKEIN_TOKEN/.exec(banner) ?? expect.unreachable(banner)
+  const [write = ''] = /set tasks .*/.exec(banner) ?? []
+  const environment = { SKEIN_TOKEN: await readFile(resolve(folder.dir, tokenFile), 'utf8') }
+  expect(await skein(write.replace(/ +#.*/, '').split(' '), { environment })).toMatchObject({ out: 'written\n' })
 })
 
 test('the token of `skein join-token metrics` reads the metrics of all nodes with that join token, and no entries', async () => {
