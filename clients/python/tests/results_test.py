@@ -141,6 +141,10 @@ class Results(unittest.TestCase):
                 with patch("subprocess.Popen", side_effect=AssertionError):
                     self.assertRaises(skein.UnavailableError, skein.connect)
 
+    def test_connect_does_not_call_a_node_without_a_socket_stopped(self):
+        with patch.dict(os.environ, SKEIN_DIR="d" * 100, SKEIN_NODE=""):
+            self.assertRaisesRegex(skein.SkeinError, "too long for a Unix socket", skein.connect)
+
 
 if __name__ == "__main__":
     unittest.main()

@@ -97,6 +97,14 @@ export async function npmPackages(packages: readonly string[], options: readonly
   return join(folder, 'node_modules')
 }
 
+/** Python's installer for Windows creates no `python3`. */
+export const systemPython: string = process.platform === 'win32' ? 'python' : 'python3'
+
+/** Returns the path of a program in a virtual environment. */
+export function venvProgram(venv: string, name: string): string {
+  return join(venv, process.platform === 'win32' ? `Scripts/${name}.exe` : `bin/${name}`)
+}
+
 /** Returns the interpreter of a virtual environment with these packages. */
 export async function pythonWith(
   packages: readonly string[],
@@ -105,10 +113,10 @@ export async function pythonWith(
 ): Promise<string> {
   const name = packages.join(' ').replaceAll(/[^\w.]+/g, '-')
   const folder = join(cache, name)
-  const python = join(folder, process.platform === 'win32' ? 'Scripts/python.exe' : 'bin/python')
+  const python = venvProgram(folder, 'python')
   await once(folder, async () => {
     process.stderr.write(`Installing ${packages.join(', ')}\n`)
-    await run('python3', ['-m', 'venv', folder])
+    await run(systemPython, ['-m', 'venv', folder])
     const versions = isConstrained ? ['-c', join(root, 'test/integration/frameworks', 'constraints.txt')] : []
     await run(python, ['-m', 'pip', 'install', '-q', '--disable-pip-version-check', ...versions, ...packages], {
       timeout: timeoutMs,
