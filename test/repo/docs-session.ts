@@ -5,7 +5,7 @@
  * `ts` blocks that precede a `node FILE.mts` are concatenated into that file.
  */
 import { readFile, writeFile } from 'node:fs/promises'
-import { join } from 'node:path'
+import { join, resolve } from 'node:path'
 import { agentsBinPath, binPath, daemon, skein, type Daemon } from '../support/cli/cli.test-kit.ts'
 
 export interface Step {
@@ -18,16 +18,18 @@ export interface Step {
 const catchUpTimeoutMs = 60_000
 /** The default addresses that pages show. The session maps them to free ports. */
 const defaultAddresses = { '--http': '127.0.0.1:7401', '--listen': '127.0.0.1:7400' }
-const bins: ReadonlyMap<string | undefined, string> = new Map([
-  ['skein', binPath],
-  ['skein-agents', agentsBinPath],
-])
 
+/** `skeinPath` is the `skein` command, that of the checkout by default. */
 export async function playSession(
   page: string,
   folder: string,
   runProgram: (file: string, node: string) => Promise<string>,
+  skeinPath: string = binPath,
 ): Promise<Step[]> {
+  const bins = new Map<string | undefined, string>([
+    ['skein', skeinPath],
+    ['skein-agents', agentsBinPath],
+  ])
   const steps: Step[] = []
   const nodes = new Map<string, Daemon>()
   let program = ''
@@ -64,7 +66,7 @@ export async function playSession(
       return runProgram(file, environment.SKEIN_NODE)
     }
     const { out, err } = await skein(words.slice(1).map(withRealAddresses), {
-      bin: bin ?? binPath,
+      bin: bin ?? skeinPath,
       environment,
       cwd: folder,
     })
@@ -92,7 +94,7 @@ export async function playSession(
           continue
         }
         if (words[0] === 'kill') {
-          await nodes.get('skein-data')?.stop('SIGKILL')
+          await kill(nodes.get('skein-data'), folder)
           continue
         }
         const shown = linesOf(output)
@@ -110,9 +112,19 @@ export async function playSession(
       }
     }
   } finally {
-    for (const node of nodes.values()) await node.stop('SIGKILL')
+    for (const node of nodes.values()) await kill(node, folder)
   }
   return steps
+}
+
+/** Kills the process that `owner.json` names. On Windows, the command of a wheel is only its parent. */
+async function kill(node: Daemon | undefined, cwd: string): Promise<void> {
+  if (node === undefined || (node.child.exitCode ?? node.child.signalCode) !== null) return
+  const { pid } = JSON.parse(await readFile(resolve(cwd, node.ready.dir, 'owner.json'), 'utf8')) as {
+    readonly pid: number
+  }
+  process.kill(pid, 'SIGKILL')
+  await node.ended
 }
 
 /** Splits a line into words as a shell does, and drops a trailing comment. */

@@ -15,7 +15,7 @@ export interface CliResult {
 }
 
 export interface RunOptions {
-  /** The executable, `binPath` by default. */
+  /** A script for Node.js or any other executable, `binPath` by default. */
   readonly bin?: string
   readonly cwd?: string
   readonly input?: string
@@ -29,10 +29,14 @@ function clean({ environment, cwd }: RunOptions): Record<string, string | undefi
   return { ...Object.fromEntries(own), HOME: home, USERPROFILE: home, NODE_OPTIONS: '', NO_COLOR: '1', ...environment }
 }
 
+function commandOf({ bin = binPath }: RunOptions, words: readonly string[]): [string, readonly string[]] {
+  return bin.endsWith('.js') ? [process.execPath, [...preload, bin, ...words]] : [bin, words]
+}
+
 export function skein(words: readonly string[], options: RunOptions = {}): Promise<CliResult> {
   const { cwd, input } = options
   return new Promise((resolve, reject) => {
-    const child = spawn(process.execPath, [...preload, options.bin ?? binPath, ...words], {
+    const child = spawn(...commandOf(options, words), {
       env: clean(options),
       stdio: ['pipe', 'pipe', 'pipe'],
       ...(cwd !== undefined && { cwd }),
@@ -78,7 +82,7 @@ export async function daemon(words: readonly string[], options: RunOptions = {})
   const free = ['--listen', '127.0.0.1:0', '--http', '127.0.0.1:0', '--http-auth', 'none'].filter(
     (word, at, all) => !words.includes(at % 2 === 0 ? word : (all[at - 1] ?? '')),
   )
-  const child = spawn(process.execPath, [...preload, options.bin ?? binPath, 'up', '--json', ...free, ...words], {
+  const child = spawn(...commandOf(options, ['up', '--json', ...free, ...words]), {
     env: clean(options),
     stdio: ['ignore', 'pipe', 'pipe'],
     ...(options.cwd !== undefined && { cwd: options.cwd }),
