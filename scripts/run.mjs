@@ -128,8 +128,8 @@ const tasks = {
     run: build,
   },
   release: {
-    summary: 'with --dry-run: build the release artifacts, and install each on a minimal system',
-    run: (args) => pass(['scripts/release/run.ts', ...args]),
+    summary: 'with --dry-run: build and try the release artifacts; `rename NAME` names the packages for publication',
+    run: release,
   },
   format: {
     summary: 'format every file in place',
@@ -379,6 +379,15 @@ async function docs(/** @type {string[]} */ [target, ...args]) {
   if (code !== 0) return code
   process.env['UPDATE_DOCS'] = '1'
   return pass(['vitest', 'run', 'test/repo/docs.test.ts', '-t', 'generated tables'])
+}
+
+async function release(/** @type {string[]} */ args) {
+  if (args[0] !== 'rename') return pass(['scripts/release/run.ts', ...args])
+  const code = await pass(['scripts/release/rename.ts', ...args.slice(1)])
+  if (code !== 0) return code
+  // The workspaces are linked under their names, and the new names change the lengths of lines.
+  await install(false)
+  return pass(['oxfmt', '.'])
 }
 
 /** Runs the checks two at a time, even after one has failed, so that a single run shows all problems. */

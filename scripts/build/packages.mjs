@@ -26,7 +26,7 @@ for (const { readme, files = [], sources, unexported = [], manifest } of publish
   const typePackages = writeDeclarations(sources, folder)
   checkDependencies(manifest, [...scripts.packages, ...typePackages])
   if (manifest.imports !== undefined) await bundleWs(join(folder, manifest.imports['#ws'].module))
-  if (manifest.name === 'skein') await addAssets(join(folder, 'dist'), scripts.modules)
+  if (manifest.bin !== undefined) await addAssets(join(folder, 'dist'), scripts.modules)
   cpSync(join(root, readme, 'README.md'), join(folder, 'README.md'))
   for (const path of ['LICENSE', ...files]) {
     cpSync(join(root, path), join(folder, path), { recursive: true, filter: (source) => !source.endsWith('.png') })
@@ -37,7 +37,7 @@ const folders = publishedPackages.map(({ manifest }) => `./npm/${manifest.name}`
 execSync(`npm pack --silent ${folders.join(' ')}`, { cwd: dist })
 console.log(`Packed ${publishedPackages.length} packages. Install them in your project with:`)
 for (const { manifest, purpose } of publishedPackages) {
-  const tarball = join(dist, `${manifest.name}-${version}.tgz`)
+  const tarball = join(dist, `${manifest.name.replace(/^@(.*)\//, '$1-')}-${version}.tgz`)
   console.log(`\n  # ${purpose}\n  npm install ${/\s/.test(tarball) ? `"${tarball}"` : tarball}`)
 }
 

@@ -6,6 +6,7 @@
  */
 import { readFile, writeFile } from 'node:fs/promises'
 import { join, resolve } from 'node:path'
+import { manifest, tarballName } from '../../scripts/release/npm.ts'
 import { agentsBinPath, binPath, daemon, skein, type Daemon } from '../support/cli/cli.test-kit.ts'
 
 export interface Step {
@@ -125,6 +126,17 @@ async function kill(node: Daemon | undefined, cwd: string): Promise<void> {
   }
   process.kill(pid, 'SIGKILL')
   await node.ended
+}
+
+/**
+ * Once Skein is published, a page installs it from npm. A test needs this checkout instead, so this returns commands
+ * that install from a clone `skein`: globally from inside it, or else from the tarballs that it has built.
+ */
+export function installingFromClone(commands: string): string {
+  return commands.replaceAll(/^(npm install (--global .* )?)(\S+)$/gm, (all, start: string, global, name: string) => {
+    if (![manifest.name, 'skein-libp2p'].includes(name)) return all
+    return start + (global === undefined ? join('../skein', 'dist', tarballName(name)) : '.')
+  })
 }
 
 /** Splits a line into words as a shell does, and drops a trailing comment. */

@@ -6,7 +6,7 @@ import { execFileSync, spawnSync } from 'node:child_process'
 import { mkdir, readFile, symlink, writeFile } from 'node:fs/promises'
 import { delimiter, dirname, join } from 'node:path'
 import { beforeAll, afterAll, expect, test } from 'vitest'
-import { linesOf, playSession } from './docs-session.ts'
+import { installingFromClone, linesOf, playSession } from './docs-session.ts'
 import { temporaryDir } from '../support/service/http/server.test-kit.ts'
 import { isFullSize } from '../support/random-runs.ts'
 import { dockerEngine } from '../support/adapters/real-services.test-kit.ts'
@@ -75,7 +75,7 @@ async function play(blocks: readonly Block[], env: NodeJS.ProcessEnv): Promise<s
   for (const [kind, text] of blocks) {
     if (kind === 'ts') expect(await readFile(join(clone, 'examples/tasks/refund.ts'), 'utf8')).toBe(text)
     if (kind === 'sh' || kind === 'bash') {
-      for (const line of text.trim().split('\n')) {
+      for (const line of installingFromClone(text).trim().split('\n')) {
         const command = line.replace(/ +# .*/, '')
         // The full suite would take minutes, and would include this test.
         const isTests = command === 'npm test'
@@ -142,8 +142,9 @@ test.each([
   // Versions of npm before 11 write no type, with which Node accepts both kinds of module.
   await terminals.run('npm init -y && npm pkg set type=commonjs')
   // A link replaces the tarball, which takes a minute to build. The package test installs that.
-  await mkdir(project.path('node_modules'))
-  await symlink(checkout, project.path('node_modules/skein'), 'junction')
+  const link = project.path('node_modules/skein')
+  await mkdir(dirname(link), { recursive: true })
+  await symlink(checkout, link, 'junction')
 
   const text = (await read(path)).replace(/^## One winner[^]*?^## 1\./m, '')
   const programs = blocksOf(text).filter(([kind]) => kind === 'ts')
@@ -168,7 +169,7 @@ test('the terminal sessions of the README print what it shows', async () => {
 })
 
 test('the README installs the package as the guide does, whose commands the package test runs', async () => {
-  const [command = 'no command'] = /^npm install \.\.\/.*$/m.exec(page) ?? []
+  const [command = 'no command'] = /^npm install \S+$/m.exec(page) ?? []
   expect(await read('docs/guide/embedding.md')).toContain(`\n${command}\n`)
   expect(await read('docs/guide/start.md')).toContain(`\n${command}\n`)
 })

@@ -32,7 +32,7 @@ const ofPython = Array.from(cappedRequirements, ([, name = '', range = '', end])
 
 const { peerDependencies } = JSON.parse(read('package.json')) as { readonly peerDependencies: Record<string, string> }
 const ofJavaScript = Object.entries(peerDependencies)
-  .filter(([name]) => !name.startsWith('skein'))
+  .filter(([name]) => name !== 'skein-libp2p')
   .map(([name, range]) =>
     partOf(name, range, async () => {
       const newest = await newestPackage(name)

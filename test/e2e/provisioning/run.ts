@@ -12,7 +12,7 @@ import { createServer, type IncomingMessage, type ServerResponse } from 'node:ht
 import type { AddressInfo } from 'node:net'
 import { json } from 'node:stream/consumers'
 import { tmpdir } from 'node:os'
-import { join } from 'node:path'
+import { dirname, join } from 'node:path'
 import { setTimeout as sleep } from 'node:timers/promises'
 import { parseArgs } from 'node:util'
 import { parse } from 'yaml'
@@ -84,8 +84,9 @@ const secret = 'whsec_1'
 const hosts = await Promise.all(
   ['a', 'b'].map(async (name) => {
     const cwd = join(folder, name)
-    mkdirSync(join(cwd, 'node_modules'), { recursive: true })
-    symlinkSync(root, join(cwd, 'node_modules/skein'))
+    const installed = join(cwd, 'node_modules/skein')
+    mkdirSync(dirname(installed), { recursive: true })
+    symlinkSync(root, installed)
     const port = await freePort()
     const { agents } = parse(local(files['skein.yaml'])) as { agents: { adapters: { stripe: object } } }
     const resend = { key: { env: 'RESEND_KEY' }, url: `http://127.0.0.1:${(mailbox.address() as AddressInfo).port}` }
