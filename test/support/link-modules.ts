@@ -1,5 +1,5 @@
-import { mkdirSync, readdirSync, readlinkSync, symlinkSync } from 'node:fs'
-import { join } from 'node:path'
+import { globSync, mkdirSync, readFileSync, symlinkSync } from 'node:fs'
+import { dirname, join, normalize, resolve } from 'node:path'
 
 const installed = join(import.meta.dirname, '../../node_modules')
 
@@ -8,11 +8,17 @@ const installed = join(import.meta.dirname, '../../node_modules')
  * copy's imports of `@skein/core` would then load the sources of this checkout instead of its own.
  */
 export function linkNodeModules(copy: string): void {
-  const target = join(copy, 'node_modules')
-  mkdirSync(join(target, '@skein'), { recursive: true })
-  const scoped = readdirSync(join(installed, '@skein')).map((name) => `@skein/${name}`)
-  for (const name of [...readdirSync(installed).filter((entry) => entry !== '@skein'), ...scoped]) {
-    const isWorkspace = /^@?skein/.test(name)
-    symlinkSync(isWorkspace ? readlinkSync(join(installed, name)) : join(installed, name), join(target, name))
+  const targets = new Map(
+    globSync(['[!@]*', '.*', '@*/*'], { cwd: installed }).map((name) => [name, join(installed, name)]),
+  )
+  // An earlier commit may have other names for its workspaces.
+  for (const path of globSync('{src,packages/*}/package.json', { cwd: copy })) {
+    const { name } = JSON.parse(readFileSync(join(copy, path), 'utf8')) as { readonly name: string }
+    targets.set(normalize(name), resolve(copy, dirname(path)))
+  }
+  for (const [name, target] of targets) {
+    const link = join(copy, 'node_modules', name)
+    mkdirSync(dirname(link), { recursive: true })
+    symlinkSync(target, link)
   }
 }

@@ -41,7 +41,7 @@ export function attachToEndpoint(endpoint: NodeEndpoint, joinToken: string): Att
 async function loadLibp2pPlugin(): Promise<NodePlugin> {
   const { libp2pPlugin } = await import('skein-libp2p').catch((error: unknown) => {
     if ((error as NodeJS.ErrnoException).code !== 'ERR_MODULE_NOT_FOUND') throw error
-    const message = 'a cluster over libp2p requires the package skein-libp2p: install it beside skein'
+    const message = 'a cluster over libp2p requires the package skein-libp2p: install it beside Skein'
     throw new SkeinError('misconfigured', message, { transport: 'libp2p' }, error)
   })
   return libp2pPlugin
