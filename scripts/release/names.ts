@@ -55,7 +55,7 @@ function withRegistries(text: string, { main, client, libp2p, pypiClient }: Name
  */
 function withoutCloneAdvice(page: string, names: Names): string {
   return page
-    .replaceAll(/(?<=\n\n)((?:[^\n`#].*\n)+)\n```sh\n([^`]*)```/g, (all, paragraph: string, commands: string) => {
+    .replaceAll(/(?<=\n\n)((?:(?!#|```).+\n)+)\n```sh\n([^`]*)```/g, (all, paragraph: string, commands: string) => {
       if (withRegistries(commands, names) === commands) return all
       const kept = paragraph.split(/(?<=\.\s)/).filter((sentence) => !/\bclone\b|not published/.test(sentence))
       const subject = commands.includes('--global') ? 'the `skein` command' : 'the package in your project'
