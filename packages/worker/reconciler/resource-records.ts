@@ -36,24 +36,34 @@ export function encodeDesiredState(fields: Fields): Fields {
 }
 
 /**
+ * Returns the desired state with null for each field that it has lost. A field that is absent is not compared, so the
+ * provider would keep its value. A map loses its field with its last key, also if two writers each remove one, and a
+ * record loses all but the changed fields if it is concurrently deleted.
+ */
+export function withRemovedFields(desired: Fields, { desiredFields = [] }: RecordedState): Fields {
+  const removed = desiredFields.filter((field) => !Object.hasOwn(desired, field))
+  return removed.length === 0 ? desired : { ...desired, ...Object.fromEntries(removed.map((field) => [field, null])) }
+}
+
+/**
  * Reports whether the desired state has changed since the resource was last observed. An observation records each
  * desired field in one of two places: in `baseline` if the providers agreed with it, and in a difference in `drift` if
  * they did not. A desired value that neither place accounts for must therefore be new.
  */
-export function hasUnobservedChange(
-  desired: Fields | undefined,
-  { baseline, drift, observed }: RecordedState,
-): boolean {
+export function hasUnobservedChange(desired: Fields | undefined, recorded: RecordedState): boolean {
+  const { baseline, drift, observed } = recorded
   if (desired === undefined) return drift.length === 0 && Object.keys(observed).length > 0
-  return Object.entries(desired).some(
+  return Object.entries(withRemovedFields(desired, recorded)).some(
     ([field, value]) => !isAsDesired(baseline[field], value) && !drift.some(({ to = {} }) => Object.hasOwn(to, field)),
   )
 }
 
 /** Returns the fields to store in `.skein/seen/<kind>/<id>`. Writing them leaves the omitted parts unchanged. */
-export function encodeRecordedState({ externalIds, baseline, drift, observed }: Partial<RecordedState>): Fields {
+export function encodeRecordedState(state: Partial<RecordedState>): Fields {
+  const { externalIds, desiredFields = [], baseline, drift, observed } = state
   return {
     ...(externalIds !== undefined && { externalIds }),
+    ...(desiredFields.length > 0 && { desiredFields: Object.fromEntries(desiredFields.map((field) => [field, true])) }),
     ...(baseline !== undefined && { baseline: [baseline] }),
     ...(drift !== undefined && { drift: [drift] }),
     ...(observed !== undefined && { observed: [observed] }),
@@ -61,9 +71,10 @@ export function encodeRecordedState({ externalIds, baseline, drift, observed }: 
 }
 
 export function decodeRecordedState(value: unknown): RecordedState {
-  const { externalIds, baseline, drift, observed } = asFields(value)
+  const { externalIds, desiredFields, baseline, drift, observed } = asFields(value)
   return {
     externalIds: parseLenient(texts, externalIds) ?? {},
+    ...(desiredFields !== undefined && { desiredFields: Object.keys(asFields(desiredFields)) }),
     baseline: asFields(cellContent(baseline)),
     drift: asList(cellContent(drift)).flatMap((item) => decodeDifference(item) ?? []),
     observed: Object.fromEntries(

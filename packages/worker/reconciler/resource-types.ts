@@ -50,6 +50,8 @@ export interface Observation {
 export interface RecordedState {
   /** The resource's external id at each provider. */
   readonly externalIds: Readonly<Record<string, string>>
+  /** The fields that follow the desired state, and that it has had at any observation. */
+  readonly desiredFields?: readonly string[]
   /** The field values on which the desired state and all providers last agreed. */
   readonly baseline: Fields
   readonly drift: readonly Difference[]

@@ -3,7 +3,8 @@
  * them. Any member of the fleet may write these keys, so the parsers accept any value and drop the invalid parts.
  *
  *   want/<kind>/<id>         the desired fields; { exists: true } if there are none, because an empty record does not exist
- *   .skein/seen/<kind>/<id>  { externalIds, baseline: [fields], drift: [differences], observed: [observations by adapter] }
+ *   .skein/seen/<kind>/<id>  { externalIds, desiredFields: { name: true }, baseline: [fields], drift: [differences],
+ *                              observed: [observations by adapter] }
  *   .skein/seen/<kind>       { sweep: [Sweep], detected: [Detected] }
  *
  * Each value in brackets is a single cell, so that concurrent observations by two processes do not interleave.
