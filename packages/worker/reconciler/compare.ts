@@ -95,7 +95,7 @@ class Comparison {
     this.#recorded = recorded
     this.#rules = rules
     this.#nowMs = nowMs
-    this.#reference = referenceOf(desired, this.#observations, recorded.baseline, rules.authority)
+    this.#reference = referenceOf(desired, this.#observations, recorded, rules.authority)
     this.#existenceAuthority = rules.authority('exists') ?? desiredSource
     // One side is configured to decide whether the resource should exist. If that side is a provider, look at what it
     // lists. A listed resource that has no tag and no recorded id may belong to another owner, so it does not prove

@@ -25,7 +25,7 @@ export interface Reference {
 export function referenceOf(
   desired: Fields | undefined,
   observations: Readonly<Record<string, Observation>>,
-  baseline: Fields,
+  { baseline, drift }: Pick<RecordedState, 'baseline' | 'drift'>,
   authority: DriftRules['authority'],
 ): Reference {
   const values: Record<string, Value> = {}
@@ -33,7 +33,7 @@ export function referenceOf(
   const disputes: { field: string; sides: readonly Side[] }[] = []
   for (const [field, sides] of sidesOf(desired, observations)) {
     const fieldAuthority = authority(field)
-    const changed = sides.filter(({ value }) => !isEqual(value, baseline[field]))
+    const changed = sides.filter((side) => !isEqual(side.value, baseline[field]) && !isFromRepair(side, field, drift))
     const distinct = changed.filter(({ value }, at) => changed.findIndex((other) => isEqual(other.value, value)) === at)
     const merged = distinct.length > 1 ? undefined : (distinct[0] ?? sides[0])
     const winner = fieldAuthority === undefined ? merged : sides.find(({ adapter }) => adapter === fieldAuthority)
@@ -51,12 +51,25 @@ export function referenceOf(
 }
 
 /**
+ * Reports whether a provider has the value that the repair of a wanted change writes or replaces. That is no change by
+ * the provider, which would otherwise win against a desired state that has returned to the baseline.
+ */
+function isFromRepair({ adapter, value }: Side, field: string, drift: RecordedState['drift']): boolean {
+  return drift.some(
+    ({ adapter: repaired, plannedAction, wanted = [], to = {}, from = {} }) =>
+      repaired === adapter &&
+      wanted.includes(plannedAction === 'create' ? 'exists' : field) &&
+      (isEqual(value, to[field]) || isEqual(value, from[field])),
+  )
+}
+
+/**
  * Resolves the disputed fields in favour of `side`, which names a provider or the desired-state record. Returns the
  * desired values and the baseline to store, so that the next comparison updates the other sides to match `side`.
  */
 export function resolveDisputes(
   desired: Fields | undefined,
-  { baseline, observed }: Pick<RecordedState, 'baseline' | 'observed'>,
+  { baseline, drift, observed }: Pick<RecordedState, 'baseline' | 'drift' | 'observed'>,
   side: string,
   authority: DriftRules['authority'],
 ): { readonly values: Fields; readonly baseline: Fields } {
@@ -65,7 +78,7 @@ export function resolveDisputes(
   )
   const values: Record<string, Value> = {}
   const nextBaseline: Record<string, Value> = { ...baseline }
-  for (const { field, sides } of referenceOf(desired, observations, baseline, authority).disputes) {
+  for (const { field, sides } of referenceOf(desired, observations, { baseline, drift }, authority).disputes) {
     const winningValue = side === desiredSource ? desired?.[field] : observations[side]?.resources[0]?.fields[field]
     const others = sides.filter(({ value }) => !isEqual(value, winningValue))
     // Prefer a provider as the losing side, because the desired-state record is about to be overwritten with the
