@@ -34,6 +34,20 @@ interface Role {
 
 const groups = ['audit', 'payroll', 'readers']
 const fullAccess: Role = { login: true, groups }
+/** What the larger and the smaller side of a partition make of one role with full access, and what must remain. */
+const sharedChanges: readonly (readonly [larger: Role, smaller: Role | undefined, merged: Role])[] = [
+  [
+    { login: true, groups: ['audit', 'readers'] },
+    { login: false, groups },
+    { login: false, groups: ['audit', 'readers'] },
+  ],
+  [
+    { login: true, groups: ['audit'] },
+    { login: true, groups: ['payroll', 'readers'] },
+    { login: true, groups: [] },
+  ],
+  [{ login: false, groups }, undefined, { login: false, groups: [] }],
+]
 /** Exceeds the default limit of repairs, so that an empty list is escalated. */
 const roleCount = 12
 const revocationTargetMs = 5_000
@@ -123,7 +137,7 @@ class Story implements Disposable {
     await this.#fleet.converged()
   }
 
-  /** Each side of a partition revokes a grant, deletes a role and creates one. */
+  /** Each side of a partition revokes a grant, deletes a role and creates one. Both change some others. */
   async #partition(): Promise<void> {
     const ids = await Promise.all(this.#fleet.nodes.map(async (node) => (await node.status()).node))
     // Of two hosts, the one with the higher id is the smaller side.
@@ -140,6 +154,12 @@ class Story implements Disposable {
       await this.#want(side, deleted, undefined)
       await this.#want(side, created, fullAccess)
       for (const name of [revoked, deleted, created]) changed.set(name, side)
+    }
+    for (const [atLarger, atSmaller, merged] of sharedChanges) {
+      const name = staff.pop() ?? ''
+      await this.#want(larger, name, atLarger)
+      await this.#want(smaller, name, atSmaller)
+      this.#desired.set(name, merged)
     }
     const applied = new Set<string>()
     const undone = new Set<string>()
@@ -239,6 +259,7 @@ class Story implements Disposable {
     const times: number[] = []
     const steps = [fullAccess, this.#lesserAccess(), fullAccess, this.#lesserAccess(), undefined]
     for (const role of this.#options.isShort ? steps.slice(2) : steps) {
+      if (role === undefined) times.push(await this.#revokeDuringGrant('contractor'))
       const startMs = Date.now()
       await this.#want(this.#below(this.#options.nodes), 'contractor', role, 'defaults')
       await this.#settle('a change with the default settings')
@@ -246,6 +267,27 @@ class Story implements Disposable {
     }
     this.#report(`with the default settings, revocations reached PostgreSQL in ${times.join(', ')} ms`)
     if (Math.max(...times) > revocationTargetMs) throw new Error(`a revocation took over ${revocationTargetMs} ms`)
+  }
+
+  /** Takes back a grant while PostgreSQL is executing it, and returns for how long it was in force. */
+  async #revokeDuringGrant(name: string): Promise<number> {
+    const before = this.#desired.get(name)
+    const lock = 'lock table pg_auth_members in share mode'
+    await this.#sql.begin(async (tx) => {
+      await tx.unsafe(lock)
+      await this.#want(this.#below(this.#options.nodes), name, fullAccess, 'defaults')
+      await until(settleMs, async () => {
+        const waiting =
+          await this.#sql`select from pg_locks where relation = 'pg_auth_members'::regclass and not granted`
+        return waiting.length > 0 ? [] : ['no repair made the grant']
+      })
+      await this.#want(this.#below(this.#options.nodes), name, before, 'defaults')
+      // The observation of this change begins after half a second, and must find the grant still absent.
+      await sleep(1_500)
+    })
+    // This lock is granted once the repair has committed.
+    await this.#sql.begin((tx) => tx.unsafe(lock))
+    return this.#settle('a revocation during a repair')
   }
 
   async #want(node: number, name: string, role: Role | undefined, space = 'quick'): Promise<void> {
