@@ -456,11 +456,12 @@ test('[DR19] a node that has yet to notice a partition does not undo a change', 
   const { membership } = it.smallerNode.core.machine
   const [other] = membership.members()
   using _ = vi.spyOn(membership, 'member').mockReturnValue(other && { ...other, state: 'alive' })
-  it.db.state.set('ada', { login: false })
+  await it.larger.roles.setDesired('ada', { login: false })
+  await expect.poll(() => it.db.log, soon).toHaveLength(1)
   await it.smaller.look()
   const attempts = async () => (await it.smaller.space.tasks.get('role:repair/ada/different/db/1'))?.attempts[0]?.end
   await expect.poll(async () => (await attempts()) ?? 'running', soon).not.toBe('running')
-  expect(it.db.log).toEqual([])
+  expect(it.db.log).toEqual(['update ada {"login":false}'])
 })
 
 test('[DR19] what the larger side has undone is applied again after the partition', async () => {
