@@ -27,6 +27,7 @@ export function localNodeProblems(service: Service): readonly NodeProblem[] {
   const { lastScrub, membership } = status
   const name = service.nameOf(node.id)
   const { offsetMs: offMs } = node.replica.wall
+  const { corruptFile } = node.store
   const corruptCount = lastScrub?.damages ?? 0
   const corruption: NodeProblem = {
     kind: 'data_loss',
@@ -43,7 +44,7 @@ export function localNodeProblems(service: Service): readonly NodeProblem[] {
     selfHealing: true,
   }
   return [
-    ...(corruptCount === 0 ? [] : [corruption]),
+    ...(corruptFile !== undefined ? [corruptFileProblem(name, corruptFile)] : corruptCount === 0 ? [] : [corruption]),
     ...writerNameProblems(service),
     ...(isNameTaken(node.replica.broken) ? [] : ownDiskProblems(service, name, status)),
     ...(status.state === 'open' ? cleanUpProblems(name, node.cleaner.failure) : []),
@@ -51,6 +52,17 @@ export function localNodeProblems(service: Service): readonly NodeProblem[] {
     ...(membership.state !== 'member' ? [membershipProblem(name, membership)] : fleet.isResuming ? [resuming] : []),
     ...(node.joinToken.isConfiguredForeign ? [foreignTokenProblem(name)] : []),
   ]
+}
+
+function corruptFileProblem(name: string, { details }: SkeinError): NodeProblem {
+  return {
+    kind: 'data_loss',
+    summary: `The file ${String(details['file'])} of ${name} is corrupt`,
+    detail: 'Requests that need it fail with store_corrupt, and the node will not start again as it is.',
+    remedy:
+      'Restart it with `skein up --quarantine`, and it resyncs from its peers. Without peers, first export what it can still read, or restore a backup. Check the disk.',
+    selfHealing: false,
+  }
 }
 
 /** Reports a diskless node whose writes cannot leave, because it has lost its writer name or may have. */

@@ -10,6 +10,7 @@
  * | redo | the redo log: what was committed since the database's last batch; see redo-log.ts |
  * | undo/ | old rows that long scans still read; removed at the next start; see level-snapshots.ts |
  * | compacted | empty; its modification time is that of the last compaction |
+ * | suspect | empty; while it exists, a start verifies all tables; see corrupt-tables.ts |
  * | identity.key, member-keys, tokens.json, operator.token | the node's keys and access tokens, not owned by the store; see docs/internals/storage.md |
  * | agents/ | the agent processes on this host, not owned by the store |
  * | probe, format.new, identity.key.new | left by a crash; removed |
@@ -36,6 +37,7 @@ export const names = {
   lock: 'lock',
   db: 'db',
   compacted: 'compacted',
+  suspect: 'suspect',
   redo: 'redo',
   undo: 'undo',
   probe: 'probe',

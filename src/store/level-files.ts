@@ -19,7 +19,7 @@
 import { open, readdir, readFile, rm, stat, statfs } from 'node:fs/promises'
 import { join } from 'node:path'
 import { setImmediate as nextTurn } from 'node:timers/promises'
-import { equalBytes } from '../base/encoding/bytes.ts'
+import { compareBytes, equalBytes } from '../base/encoding/bytes.ts'
 import { BoundedReader } from '../base/encoding/bounded-reader.ts'
 import { crc32c, maskCrc } from './crc32c.ts'
 import type { Corruption } from './store-interface.ts'
@@ -41,6 +41,12 @@ const PAUSE_BYTES = 1024 * 1024
 const DECODE_PAUSE_BYTES = 64 * 1024
 /** The type of a deletion, in the byte that follows its key in a table. */
 const DELETION = 0
+/** The only other type. */
+const VALUE = 1
+/** The sequence number and the type, which follow each key in a table. */
+const KEY_SUFFIX_BYTES = 8
+/** In the place of a block's compression, it makes LevelDB report the block as corrupt without decoding it. */
+const MASKED = 0x7f
 /** The last eight bytes of a table, low word first. */
 const MAGIC_LOW = 0x8b80fb57
 const MAGIC_HIGH = 0xdb477524
@@ -384,17 +390,25 @@ function readIndex(bytes: Uint8Array, handle: BlockHandle): { key: Uint8Array; h
 }
 
 /**
- * Returns the entries of a table block. The keys still include LevelDB's eight-byte suffix (see `userKey`). The caller
- * must have verified the block's checksum.
+ * Returns the entries of a table block. The keys still include LevelDB's eight-byte suffix (see `userKey`). Throws if the
+ * block is malformed, and does not verify its checksum.
  */
 function readBlock(bytes: Uint8Array, { offset, size }: BlockHandle): { key: Uint8Array; value: Uint8Array }[] {
   const stored = bytes.subarray(offset, offset + size)
   const block = bytes[offset + size] === 1 ? snappyDecode(stored) : stored
-  const restarts = readUint32(block, block.length - 4)
-  const cursor = new BoundedReader(block, 0, block.length - 4 - 4 * restarts)
+  const restartsEnd = block.length - 4
+  const entriesEnd = restartsEnd - 4 * readUint32(block, restartsEnd)
+  if (entriesEnd < 0 || entriesEnd === restartsEnd) throw new RangeError('a block has a wrong number of restart points')
+  const cursor = new BoundedReader(block, 0, entriesEnd)
   const entries: { key: Uint8Array; value: Uint8Array }[] = []
   let key: Uint8Array = new Uint8Array(0)
+  let restart = entriesEnd
   while (!cursor.done) {
+    // A seek begins at a restart point, without a previous key.
+    if (restart < restartsEnd && readUint32(block, restart) === cursor.at) {
+      key = new Uint8Array(0)
+      restart += 4
+    }
     const shared = cursor.uint()
     const unshared = cursor.uint()
     const valueLength = cursor.uint()
@@ -405,12 +419,23 @@ function readBlock(bytes: Uint8Array, { offset, size }: BlockHandle): { key: Uin
     key = next
     entries.push({ key, value: cursor.view(valueLength) })
   }
+  if (entries.length > 0 && (restart < restartsEnd || readUint32(block, entriesEnd) !== 0))
+    throw new RangeError('the restart points of a block do not match its entries')
   return entries
 }
 
-/** Removes the sequence number and type, eight bytes that LevelDB appends to each key. */
 function userKey(internal: Uint8Array): Uint8Array {
-  return internal.subarray(0, Math.max(0, internal.length - 8))
+  return internal.subarray(0, Math.max(0, internal.length - KEY_SUFFIX_BYTES))
+}
+
+/** LevelDB's order: by key, and the newest row of a key first. */
+function compareInternalKeys(a: Uint8Array, b: Uint8Array): number {
+  const suffixOf = (key: Uint8Array): Uint8Array => Uint8Array.from(key.subarray(-KEY_SUFFIX_BYTES)).reverse()
+  return compareBytes(userKey(a), userKey(b)) || compareBytes(suffixOf(b), suffixOf(a))
+}
+
+function hasMagicNumber(bytes: Uint8Array): boolean {
+  return readUint32(bytes, bytes.length - 8) === MAGIC_LOW && readUint32(bytes, bytes.length - 4) === MAGIC_HIGH
 }
 
 /**
@@ -427,9 +452,7 @@ async function verifyLevelTable(
     { file, offset, message },
   ]
   if (footer < 0) return corruptTable('the table is shorter than its footer')
-  if (readUint32(bytes, bytes.length - 8) !== MAGIC_LOW || readUint32(bytes, bytes.length - 4) !== MAGIC_HIGH) {
-    return corruptTable('the table does not end with its magic number')
-  }
+  if (!hasMagicNumber(bytes)) return corruptTable('the table does not end with its magic number')
   try {
     const cursor = new BoundedReader(bytes, footer)
     const metaindex = readHandle(cursor)
@@ -470,6 +493,71 @@ async function verifyLevelTable(
   } catch (error) {
     return corruptTable(`the index cannot be read: ${(error as Error).message}`)
   }
+}
+
+/**
+ * Returns a copy of a corrupt table in which LevelDB rejects every block that it cannot read safely. It does without a
+ * filter that it rejects. If the index cannot be trusted, it rejects the whole copy. Returns undefined if the table needs
+ * no such change, or no longer exists.
+ */
+export async function maskTable(dir: string, table: LevelTable): Promise<Uint8Array | undefined> {
+  const bytes = await readFile(join(dir, tableName(table.number))).catch((error: NodeJS.ErrnoException) =>
+    error.code === 'EIO' ? Buffer.alloc(0) : ifMissing(undefined)(error),
+  )
+  if (bytes === undefined) return undefined
+  const blocks = bytes.length === table.sizeBytes ? findUnsafeBlocks(bytes, table) : undefined
+  if (blocks === undefined) {
+    const filler = Buffer.alloc(table.sizeBytes, MASKED)
+    return filler.equals(bytes) ? undefined : filler
+  }
+  const unmasked = blocks.map(({ offset, size }) => offset + size).filter((at) => bytes[at] !== MASKED)
+  for (const at of unmasked) bytes[at] = MASKED
+  return unmasked.length === 0 ? undefined : bytes
+}
+
+/** Returns the corrupt blocks, except for well-formed blocks of rows. Returns undefined if the index is corrupt. */
+function findUnsafeBlocks(bytes: Uint8Array, table: KeySpan): BlockHandle[] | undefined {
+  const isCorrupt = (handle: BlockHandle): boolean => checkBlock(bytes, handle) !== undefined
+  try {
+    const footer = new BoundedReader(bytes, bytes.length - FOOTER_BYTES)
+    const [metaindex, index] = [readHandle(footer), readHandle(footer)]
+    if (!hasMagicNumber(bytes) || isCorrupt(metaindex) || isCorrupt(index)) return undefined
+    const rowBlocks = readIndex(bytes, index).filter(
+      ({ key, handle }, at, all) => isCorrupt(handle) && !isWellFormed(bytes, handle, table, all[at - 1]?.key, key),
+    )
+    const filters = readIndex(bytes, metaindex).filter(({ handle }) => isCorrupt(handle))
+    return [...rowBlocks, ...filters].map(({ handle }) => handle)
+  } catch {
+    return undefined
+  }
+}
+
+/**
+ * Reports whether a block of rows meets what LevelDB asserts: its keys are valid, in order, and within the bounds that
+ * the manifest gives for the table and the index for the block.
+ */
+function isWellFormed(
+  bytes: Uint8Array,
+  handle: BlockHandle,
+  { first, last }: KeySpan,
+  after: Uint8Array | undefined,
+  upTo: Uint8Array,
+): boolean {
+  if ((bytes[handle.offset + handle.size] as number) > 1) return false
+  let keys: Uint8Array[]
+  try {
+    keys = readBlock(bytes, handle).map(({ key }) => key)
+  } catch {
+    return false
+  }
+  const isInPlace = (key: Uint8Array, previous: Uint8Array | undefined): boolean =>
+    key.length >= KEY_SUFFIX_BYTES &&
+    (key.at(-KEY_SUFFIX_BYTES) as number) <= VALUE &&
+    (previous === undefined || compareInternalKeys(previous, key) < 0) &&
+    compareInternalKeys(key, upTo) <= 0 &&
+    compareBytes(first, userKey(key)) <= 0 &&
+    compareBytes(userKey(key), last) <= 0
+  return keys.length > 0 && keys.every((key, at) => isInPlace(key, keys[at - 1] ?? after))
 }
 
 /**
@@ -543,7 +631,7 @@ export async function removeOrphanTables(dir: string): Promise<void> {
   for (const { name } of orphans) await rm(join(dir, name), { force: true })
 }
 
-interface VerifyOptions {
+export interface VerifyOptions {
   /** Tables are verified only if the manifest, logs and tables together are at most this large. */
   readonly boundBytes: number
   /**
@@ -552,6 +640,8 @@ interface VerifyOptions {
   readonly live?: boolean
   readonly signal?: AbortSignal
   readonly onFile?: (sizeBytes: number) => void
+  /** Awaited for each corrupt table, with its first corruption, before the next table is read. */
+  readonly onCorruptTable?: (table: LevelTable, corruption: FileCorruption) => Promise<void>
   /**
    * A function that is awaited periodically, so that other work can run. If it is set, LevelDB's logs are skipped,
    * because verifying a log cannot be paused. The logs are still verified whenever the store opens.
@@ -634,8 +724,10 @@ export async function verifyLevelFiles(dir: string, options: VerifyOptions): Pro
   // being written during the first listing.
   const tables = (options.live === true ? await listLevelFiles(dir) : files).filter((file) => file.kind === 'table')
   const byNumber = new Map(tables.map((file) => [file.number, file]))
-  for (const { number, sizeBytes } of version.tables.values()) {
+  for (const table of version.tables.values()) {
+    const { number, sizeBytes } = table
     const file = byNumber.get(number)
+    const before = corruptions.length
     if (file === undefined) {
       if (!options.live) {
         corruptions.push({ file: tableName(number), offset: 0, message: 'the table is missing' })
@@ -649,6 +741,8 @@ export async function verifyLevelFiles(dir: string, options: VerifyOptions): Pro
         corruptions.push({ file: file.name, offset: 0, message: 'the table is missing' })
       if (bytes !== undefined) corruptions.push(...(await verifyLevelTable(file.name, bytes, options.pause)))
     }
+    const corruption = corruptions[before]
+    if (corruption !== undefined) await options.onCorruptTable?.(table, corruption)
   }
   return report()
 }

@@ -23,6 +23,7 @@ import {
   removeLeftovers,
   syncDirectory,
 } from './data-directory-layout.ts'
+import { isSuspect, setSuspect, unmaskTables } from './corrupt-tables.ts'
 import { lastMessage, mapFailure } from './error-mapping.ts'
 import {
   listOrphanTables,
@@ -195,7 +196,8 @@ interface OpenedDatabase {
 async function verifyAndOpen(dir: string, open: OpenDatabase, verifyBytes: number): Promise<OpenedDatabase> {
   const location = join(dir, names.db)
   const mark = readMark(join(dir, names.mark))
-  const files = await verifyLevelFiles(location, { boundBytes: verifyBytes })
+  await unmaskTables(location)
+  const files = await verifyLevelFiles(location, { boundBytes: isSuspect(dir) ? Infinity : verifyBytes })
   if (files.corruptions.length > 0)
     throw new CorruptionError(describeCorruptions(files.corruptions), wholeRange(mark), files.corruptions)
   if (files.absent && mark.state !== undefined && mark.state.last.number > 0) {
@@ -211,13 +213,16 @@ async function verifyAndOpen(dir: string, open: OpenDatabase, verifyBytes: numbe
     await createRedoLog(join(dir, names.redo))
     await syncDirectory(dir)
   }
+  await setSuspect(dir, files.skippedTables > 0)
   let database: Database
   try {
     database = await open(location)
   } catch (error) {
     const failure = mapFailure(error, dir)
-    if (failure.code !== 'store_corrupt') throw failure
-    throw new CorruptionError(`LevelDB cannot open it: ${lastMessage(error)}`, wholeRange(mark))
+    if (failure.code === 'store_corrupt')
+      throw new CorruptionError(`LevelDB cannot open it: ${lastMessage(error)}`, wholeRange(mark))
+    await setSuspect(dir, false)
+    throw failure
   }
   try {
     const rows = await readWindow(database)

@@ -13,6 +13,7 @@
  * The rest is up to the driver, the code that calls the store. It groups changes into commits, keeps one write in
  * flight at a time, and decides when to retry. Uncommitted rows are read from the replica, not from the store.
  */
+import type { SkeinError } from '../base/errors.ts'
 import type { Row, RowRange, RowReader, RowScanner, RowSink, ScanRange, Durability } from '../base/row-interfaces.ts'
 
 export type { Row, RowRange }
@@ -115,6 +116,8 @@ export interface ScrubOptions {
    * Makes the scrub suitable for the background: it pauses most of the time.
    */
   readonly isGentle?: boolean
+  /** Verifies only the tables, which is much faster. It precedes a read of all rows, so that this meets no corrupt block. */
+  readonly isTablesOnly?: boolean
   readonly signal?: AbortSignal
   readonly onProgress?: (progress: ScrubProgress) => void
 }
@@ -137,6 +140,8 @@ export interface Corruption {
 
 export interface ScrubReport extends ScrubProgress {
   readonly corruptions: readonly Corruption[]
+  /** Set if a file is corrupt beyond the repair of single rows. It names the file and the remedy. */
+  readonly corruptFile?: SkeinError
   /** False if `signal` ended it early. */
   readonly complete: boolean
 }
@@ -163,6 +168,11 @@ export interface Store extends RowReader, RowScanner, AsyncDisposable {
    * of the directory. If two opens see the same id, no batch was lost between them. Undefined if the store cannot tell.
    */
   readonly continuity?: Uint8Array | undefined
+  /**
+   * Set once a file is known to be corrupt beyond the repair of single rows. It names the file and the remedy. Reads that
+   * need the corrupt part throw it, and so does `compact`.
+   */
+  readonly corruptFile?: SkeinError | undefined
 
   /**
    * Returns the value of a row. The replica calls this at any time. Throws `store_corrupt`, `closed`, or `busy` while
@@ -181,6 +191,12 @@ export interface Store extends RowReader, RowScanner, AsyncDisposable {
 
   /** A snapshot to read several ranges as of one moment, for sync sessions and backups. Throws like `get`. */
   snapshot(): StoreSnapshot
+
+  /**
+   * Reports that the rows which every start needs have been read. If the process ends before that, they may be the cause,
+   * and the next start verifies all files.
+   */
+  loaded?(): Promise<void>
 
   /**
    * Returns the records of the redo log that no batch covers, oldest first: those that a crash left behind. A second call

@@ -60,7 +60,8 @@ async function examine(call: Call): Promise<CommandResult> {
   }
   let corruptions: ScrubReport['corruptions'] = []
   try {
-    const store = await openLevelStore({ dir, onCorruption: call.has('quarantine') ? 'quarantine' : 'fail' })
+    const onCorruption = call.has('quarantine') ? 'quarantine' : 'fail'
+    const store = await openLevelStore({ dir, onCorruption, verifyBytes: Infinity })
     {
       await using _ = store
       const { opening } = store

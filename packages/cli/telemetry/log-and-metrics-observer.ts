@@ -191,11 +191,12 @@ export function createObserver({ log, metrics, tracing }: ObserverDeps): Observe
       const until = retryable ? 'until the disk recovers' : 'permanently'
       log.store.error({ code }, `rejecting writes ${until}: ${message}`)
     },
-    scrubbed({ corruptions }) {
+    scrubbed({ corruptions, corruptFile }) {
       for (const { file, offset, message } of corruptions) {
         metrics.counter('integrity_events_total', { kind: 'store' })()
         log.store.error({ file, offset }, `disk corruption: ${message}`)
       }
+      if (corruptFile !== undefined) log.store.error({ code: corruptFile.code }, corruptFile.message)
     },
     cleanUpFailed({ code, message }) {
       log.store.warn({ code }, `clean-up of deleted data failed, and will be retried: ${message}`)
