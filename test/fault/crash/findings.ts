@@ -26,6 +26,7 @@ export const rules = {
   died: 'The process exits only if it is stopped or killed.',
   silent: 'Corruption is never silent: a read returns the right value or an error.',
   scrub: 'A scrub detects corruption in the files.',
+  sector: 'A corrupt table is reported by name, aborts no process once it is known, and a quarantine removes it.',
   heal: "After rows of one node were damaged, all replicas come to equal the writers' ledgers.",
   spread: 'Damage halts no node, and no other node reports any.',
   effect: 'An effect happens once, or its task is escalated.',

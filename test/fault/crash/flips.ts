@@ -4,9 +4,9 @@
  * value. If a file is corrupted while the node runs, or a table was not verified on opening, a scrub must detect it.
  * Not tested, because the bundled LevelDB 1.20 cannot provide it: protection from corruption that LevelDB encounters
  * before our own checks. It reads tables without verifying checksums, and with assertions enabled, so it may abort the
- * process at a corrupt block (SIGABRT, counted below), or a compaction may rewrite corrupt content under a valid
- * checksum. Scrubs are therefore tested on fully compacted directories. No table is truncated while open, because it is
- * memory-mapped and the process would crash (SIGBUS).
+ * process at a corrupt block while it opens (SIGABRT, counted below), or a compaction may rewrite corrupt content under a
+ * valid checksum. Scrubs are therefore tested on fully compacted directories. No table is truncated while open, because it
+ * is memory-mapped and the process would crash (SIGBUS).
  */
 import { execFile } from 'node:child_process'
 import { copyFileSync, mkdirSync, readdirSync, rmSync, statSync, truncateSync } from 'node:fs'
@@ -163,7 +163,8 @@ async function scrub(dir: string, victim: string, chance: Prng): Promise<[messag
     if (corruptions.length > 0) return [message, { is: 'found by a scrub' }]
     return [message, { is: 'violation', findings: [{ rule: 'scrub', message: 'the scrub finds nothing' }] }]
   }
-  if (code === 'SIGABRT' && stderr.includes('deps/leveldb')) return [message, { is: 'LevelDB ended the process' }]
+  if (!orders.isOpen && code === 'SIGABRT' && stderr.includes('deps/leveldb'))
+    return [message, { is: 'LevelDB ended the process' }]
   return [
     message,
     { is: 'violation', findings: [{ rule: 'scrub', message: `it ended with ${code}: ${stderr.slice(0, 2000)}` }] },

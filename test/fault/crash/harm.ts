@@ -9,3 +9,9 @@ export function flipBit(path: string, at: number, bit: number): void {
   writeSync(file, byte, 0, 1, at)
   closeSync(file)
 }
+
+export function overwriteBytes(path: string, at: number, bytes: Uint8Array): void {
+  const file = openSync(path, 'r+')
+  writeSync(file, bytes, 0, bytes.length, at)
+  closeSync(file)
+}

@@ -1,7 +1,7 @@
 /** The jobs of a phase and their results. They are sent to worker processes as messages, so they are plain data. */
 import type { Finding } from './findings.ts'
 
-export const phases = ['kills', 'cuts', 'flips', 'rows', 'full', 'clients', 'tasks', 'exclusive'] as const
+export const phases = ['kills', 'cuts', 'flips', 'rows', 'full', 'clients', 'tasks', 'exclusive', 'sectors'] as const
 export type Phase = (typeof phases)[number]
 
 /**

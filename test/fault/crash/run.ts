@@ -26,11 +26,12 @@ import { skipPart } from '../../support/exit-codes.ts'
 
 const help = `npm run test:suite -- crash [PHASE[:JOB]] [options]
 
-  PHASE         only kills, cuts, flips, rows, full, clients, tasks or exclusive; with the number of a job as printed with a violation: kills:3
+  PHASE         only kills, cuts, flips, rows, full, clients, tasks, exclusive or sectors; with the number of a job as printed with a violation: kills:3
 
   --points N    SIGKILLs of a process that writes (300)
   --cuts M      power cuts, derived from the states of scripted runs (2000)
   --flips K     bits flipped or files truncated, synced parts too (400)
+  --sectors B   tables with bad sectors under a node that goes on being used (a tenth of --flips)
   --rows W      times that rows of one node in a fleet are damaged, while all are written (60)
   --full R      times that a small disk is filled (30; needs root on Linux)
   --clients N   SIGKILLs of a node whose client writes, retries and purges (40)
@@ -56,6 +57,7 @@ const pointsPerJob: Readonly<Record<Phase, number>> = {
   clients: 10,
   tasks: killed.length,
   exclusive: 250,
+  sectors: 10,
 }
 
 /**
@@ -88,6 +90,7 @@ function settingsOf(args: readonly string[]): Settings {
       points: text,
       cuts: text,
       flips: text,
+      sectors: text,
       rows: text,
       full: text,
       clients: text,
@@ -131,16 +134,18 @@ function settingsOf(args: readonly string[]): Settings {
   if (caseId !== undefined && ![...killed, struck, ...apart].some(({ id }) => id === caseId)) {
     usage(`--case must be an effect such as ${struck.id}, got ${caseId}`)
   }
+  const flips = integerOption('flips', 400)
   return {
     points: {
       kills: integerOption('points', 300),
       cuts: integerOption('cuts', 2000),
-      flips: integerOption('flips', 400),
+      flips,
       rows: integerOption('rows', 60),
       full: integerOption('full', 30),
       clients: integerOption('clients', 40),
       tasks: integerOption('tasks', 1332),
       exclusive: integerOption('refunds', 1000),
+      sectors: integerOption('sectors', Math.floor(flips / 10)),
     },
     seed: integerOption('seed', 1),
     only,
@@ -261,7 +266,7 @@ function progressReporter(total: Readonly<Record<Phase, number>>): (figures: Cou
 const maxPrinted = 20
 
 function printViolations(violations: readonly Violation[], { seed, points }: Settings): void {
-  const amounts = `--points ${points.kills} --cuts ${points.cuts} --flips ${points.flips} --rows ${points.rows} --full ${points.full} --clients ${points.clients} --tasks ${points.tasks} --refunds ${points.exclusive}`
+  const amounts = `--points ${points.kills} --cuts ${points.cuts} --flips ${points.flips} --sectors ${points.sectors} --rows ${points.rows} --full ${points.full} --clients ${points.clients} --tasks ${points.tasks} --refunds ${points.exclusive}`
   for (const { rule, message, phase, job, point, kept, case: id } of violations.slice(0, maxPrinted)) {
     process.stdout.write(
       `\nVIOLATION of "${rule}": ${rules[rule]}\n  ${message}\n  at      ${phase}:${job}, ${point}\n` +
@@ -278,6 +283,7 @@ const tableRows = [
   'closed in order',
   'cuts',
   'flips',
+  'bad sectors',
   'damaged nodes',
   'disks filled',
   'kills under a client',

@@ -9,6 +9,7 @@ import { runExclusive } from './exclusive/run.ts'
 import { runFull } from './full.ts'
 import { runKills } from './kills.ts'
 import { runRows } from './rows.ts'
+import { runSectors } from './sectors.ts'
 import { runTasks } from './tasks/run.ts'
 
 export type WorkerMessage =
@@ -26,6 +27,7 @@ const run: Readonly<Record<Phase, RunPhase>> = {
   clients: runClients,
   tasks: runTasks,
   exclusive: runExclusive,
+  sectors: runSectors,
 }
 
 function send(message: WorkerMessage): void {
