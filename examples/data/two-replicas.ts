@@ -20,7 +20,7 @@ for (const space of spaces) await space.counter('calls').incr(100)
 
 await fleet.heal()
 await fleet.converged()
-console.log('calls:', spaces[0].counter('calls').get().value)
+console.log('calls:', spaces[0]?.counter('calls').get().value)
 for await (const { rule, keys } of fleet.nodes[0].conflicts.list()) console.log('conflict:', rule, keys)
 
 // prints:

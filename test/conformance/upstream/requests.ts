@@ -102,7 +102,7 @@ async function requests(): Promise<Result> {
   await http.close()
   await node.close()
   const deviations = findDeviations(await readFile(report, 'utf8'))
-  const unlisted = [...deviations.difference(allowedDeviations)]
+  const unlisted = [...deviations].filter((deviation) => !allowedDeviations.has(deviation))
   await rm(dir, { recursive: true })
   const count = (pattern: RegExp): number => Number(pattern.exec(output)?.[1] ?? 0)
   const known = count(/Schema-valid request rejected: (\d+)/) + count(/Schema-violating request accepted: (\d+)/)
