@@ -230,7 +230,7 @@ test('[FL2] invalid options of `reached` and `synced` are rejected, without a la
   const wrong = { timeoutMs: 10, signal: {} } as never
   await expect(receipt.reached(wrong)).rejects.toMatchObject({ code: 'invalid_argument' })
   await expect(node.synced(wrong)).rejects.toMatchObject({ code: 'invalid_argument' })
-  await expect(node.synced({ spaces: 'tasks' } as never)).rejects.toMatchObject({ code: 'invalid_argument' })
+  await expect(node.synced({ spaces: 7 } as never)).rejects.toMatchObject({ code: 'invalid_argument' })
   // An unhandled error would fail this test.
   await sleep(30)
 })
