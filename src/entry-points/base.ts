@@ -23,7 +23,6 @@ export {
   type Fields,
   type Value,
 } from '../base/encoding/value.ts'
-export { AgentSelector } from '../base/agent-selector.ts'
 export { errorTable, SkeinError, type ErrorCode } from '../base/errors.ts'
 export { limits, streamProtocol } from '../base/limits.ts'
 export {
@@ -37,5 +36,4 @@ export {
   sizeText,
   valueText,
 } from '../base/text/format.ts'
-export { revocationSpace } from '../base/reserved-keys.ts'
 export { didYouMean } from '../base/text/suggest.ts'

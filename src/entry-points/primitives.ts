@@ -2,6 +2,7 @@
  * The entry point `@skein/core/primitives`: bytes, reserved keys, timers, leases and option checks. It runs in browsers.
  * It is apart from `base.ts` so that a short command does not load it.
  */
+export { AgentSelector } from '../base/agent-selector.ts'
 export { awaitLocalDurability, maxTimerMs } from '../base/async/awaitable-write.ts'
 export { AwaitableWrite } from '../base/async/awaitable-write.ts'
 export { EventReader } from '../base/async/event-reader.ts'
@@ -41,6 +42,7 @@ export {
   isSystemKey,
   isReservedKey,
   reservedPrefix,
+  revocationSpace,
   systemPrefix,
   taskPrefix,
   idOfTask,

@@ -1,5 +1,6 @@
 /** The command that shows who changed what: in one entry, in one space or all, or in the audit log. */
-import { AgentSelector, countText, listText, revocationSpace } from '@skein/core/base'
+import { countText, listText } from '@skein/core/base'
+import { AgentSelector, revocationSpace } from '@skein/core/primitives'
 import type { HistoryItem } from '@skein/core'
 import type { ResponseOf } from '@skein/core/plugin'
 import { changeCount, changeText, historyTexts, replacedText, sumLogCounts, type LogCounts } from '@skein/core/views'
