@@ -262,13 +262,19 @@ export function fieldsOf(pairs: readonly string[]): Record<string, unknown> {
     if (at < 1 || isBareValue)
       throw new UsageError(`invalid field ${pair}: must be FIELD=VALUE. To store a single value, use --value`)
     const field = pair.slice(0, at)
-    const path = field.split(/(?<!\\)\./).map((name) => name.replaceAll('\\.', '.'))
+    const path = fieldPathOf(pair)
     if (path.includes(''))
       throw new UsageError(`invalid field ${field}: a dot must stand between two names. Write \\. for a dot in a name`)
     if (!addField(fields, path, parseValue(pair.slice(at + 1))))
       throw new UsageError(`invalid field ${field}: an earlier pair sets it, a part of it, or a field around it`)
   }
   return fields
+}
+
+/** Returns the names that lead to the field of a `FIELD=VALUE` pair. */
+export function fieldPathOf(pair: string): readonly string[] {
+  const field = pair.slice(0, pair.indexOf('='))
+  return field.split(/(?<!\\)\./).map((name) => name.replaceAll('\\.', '.'))
 }
 
 /**

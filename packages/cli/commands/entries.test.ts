@@ -32,3 +32,21 @@ test('dots in FIELD=VALUE select nested fields, as they do in --where', async ()
     await expect(skein(`set s other ${pair}`), pair).rejects.toThrow('__proto__')
   expect([space.record('other').get().exists, 'x' in {}]).toEqual([false, false])
 })
+
+test('set rejects the index of an array, because the write would replace the array with an object', async () => {
+  await using it = await serveNode(await openNodeWithPlugins({ memory: true }))
+  const client = new Client({ node: it.server.url, token: undefined, agent: 'ada' })
+  const skein = (line: string) => runCommand(line.split(' '), { client: () => client })
+  const record = it.node.space('s').record('k')
+  const fields = { tags: ['a', 'b'], plan: { steps: [{ done: false }] } }
+  await record.set(fields)
+
+  await expect(skein('set s k n=1 tags.0=z')).rejects.toThrow('tags is an array')
+  await expect(skein('set s k plan.steps.0.done=true')).rejects.toThrow('plan.steps is an array')
+  expect(record.get().value).toEqual(fields)
+
+  await skein('set s k tags=["z","b"] ports.80=open')
+  await skein('set s k ports.443=open')
+  expect(record.get().value).toEqual({ ...fields, tags: ['z', 'b'], ports: { 80: 'open', 443: 'open' } })
+  expect(await skein('set s new ports.80=open')).toMatchObject({ text: 'written' })
+})

@@ -1,11 +1,12 @@
 /** Commands that read and write entries. */
-import { valueText } from '@skein/core/base'
+import { isObject, valueText } from '@skein/core/base'
 import type { ArgumentsOf, EntryResponse as Entry, TypedOperation, WriteOutcome } from '@skein/core/plugin'
 import { responseTimeoutMs, ifFound, pagesOf, type Client, type AsTyped } from '../http-client.ts'
 import {
   CommandRejectedError,
   UsageError,
   countOption,
+  fieldPathOf,
   fieldsOf,
   integerOption,
   parseValue,
@@ -136,6 +137,7 @@ export const entryCommands: readonly Command[] = [
         value === undefined
           ? { type: 'record', op: 'set', fields: fieldsOf(pairs), ...(call.has('permanent') && { permanent: true }) }
           : { type: 'register', op: 'set', value: parseValue(value) }
+      await rejectArrayIndexes(call, pairs)
       return writeResult(await applyEntryOperation(call, operation), call)
     },
   },
@@ -309,6 +311,33 @@ function entryOf({ args: [inSpace = '', name = ''] }: Call) {
 export function entryNotFound(call: Call): CommandResult {
   const { space: inSpace, key: name } = entryOf(call)
   return { data: null, text: `${inSpace} has no entry ${name}`, ok: false }
+}
+
+/**
+ * Throws for a pair such as `tags.0=x` if `tags` is an array. `--where` reads an element by that path, but the write
+ * would replace the array with the object `{"0": "x"}`. A number can also be the key of an object, so this reads the
+ * record. A caller that may not read it is not checked.
+ */
+async function rejectArrayIndexes(call: Call, pairs: readonly string[]): Promise<void> {
+  const paths = pairs.map(fieldPathOf).filter((path) => path.slice(1).some((name) => /^-?\d+$/.test(name)))
+  if (paths.length === 0) return
+  const request = call.client().call('get', { ...entryOf(call), type: 'record', local: call.has('local') })
+  const entry = await ifFound(request).catch((error: unknown) => {
+    if (error instanceof CommandRejectedError && error.code === 'forbidden') return undefined
+    throw error
+  })
+  for (const path of paths) {
+    let value: unknown = entry?.value
+    for (const [depth, name] of path.entries()) {
+      if (Array.isArray(value)) {
+        const array = path.slice(0, depth).join('.')
+        throw new UsageError(
+          `invalid field ${path.join('.')}: ${array} is an array, which must be set as a whole, as in '${array}=[…]'`,
+        )
+      }
+      value = isObject(value) ? value[name] : undefined
+    }
+  }
 }
 
 function valuesOf({ args }: Call): unknown[] {
