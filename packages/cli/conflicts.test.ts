@@ -75,11 +75,20 @@ test.each([false, true])(
   },
 )
 
+test('the commands that health suggests for open conflicts run as they are printed', async () => {
+  const [node] = await clash(open, ['t-1'])
+  const skein = await cliFor(node)
+  const advice = /^Open conflicts: .*$/m.exec((await skein('health')).text as string)?.[0] ?? ''
+  const commands = Array.from(advice.matchAll(/`([^`]+)`/g), ([, command = '']) => command.split(' ').slice(1))
+  expect(commands).not.toEqual([])
+  for (const words of commands) expect((await skein(...words)).text).toContain('t-1')
+})
+
 test('resolve --all shows the values before and after, and decides only with --yes', async () => {
   const [node] = await clash(open, ['t-1', 't-2', 't-3'])
   const skein = await cliFor(node)
   const resolveAll = (...words: string[]) => skein('conflicts', 'resolve', '--all', ...words)
-  expect((await skein('health')).text).toMatch(/^3 open conflicts\.\n\nOpen conflicts: 3 medium\. .* resolve --all`/)
+  expect((await skein('health')).text).toMatch(/^3 open conflicts\.\n\nOpen conflicts: 3 medium\. /)
   const dryRun = await resolveAll('--keep-last')
   expect(dryRun.ok).toBe(false)
   expect(dryRun.text).toContain('t-2 status: stays "done", drops "todo" (agent-a "todo", agent-b "done")')

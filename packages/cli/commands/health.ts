@@ -39,8 +39,7 @@ function formatConflicts({ conflictsBySeverity, waitingConflicts, hasConflictTar
   const counts = Object.entries(conflictsBySeverity).flatMap(([severity, count]) =>
     count === 0 ? [] : `${count} ${severity}`,
   )
-  const command = `${programName} conflicts`
-  const advice = `List them with \`${command}\`, or decide many at once with \`${command} resolve --all\`.`
+  const advice = `\`${programName} conflicts\` lists them, and shows how to decide them.`
   const waiting =
     waitingConflicts > 0 ? [waitingText(waitingConflicts), ...(hasConflictTargets ? [] : [notificationAdvice])] : []
   return counts.length === 0 ? [] : ['', `Open conflicts: ${counts.join(', ')}. ${advice}`, ...waiting]
