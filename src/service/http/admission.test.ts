@@ -567,3 +567,12 @@ test('closing finishes open requests, and accepts no new ones', async () => {
   expect(node.space('s').register('k').get().value).toBe(1)
   await node.close()
 })
+
+test("the rejection of another node's token says where the token is valid", async () => {
+  await using folder = await temporaryDir()
+  await using it = await serveNode(await memory(), { tokens: new TokenStore(folder.path('tokens.json')) })
+  const { token } = new TokenStore(folder.path('other.json')).create({ agent: 'ada' })
+  const { status, body } = await it.request('GET', '/v1/spaces', { headers: { authorization: `Bearer ${token}` } })
+  expect(status).toBe(401)
+  expect(JSON.stringify(body)).toContain('valid only at the node that created it')
+})
