@@ -56,13 +56,16 @@ test('a backup that fails midway is truncated, and the cause is logged', async (
   const node = await openNodeWithPlugins({ memory: true })
   await using it = await serveNode(node, { logger: { error: (error) => logged.push(error) } })
   const failure = new SkeinError('store_corrupt', 'row checksum mismatch')
+  let passes = 0
   vi.spyOn(node, 'rows').mockResolvedValue({
     async *[Symbol.asyncIterator]() {
       yield []
       await setImmediate()
-      throw failure
+      // The first pass only measures the backup.
+      if (++passes > 1) throw failure
     },
   })
   await expect(it.request('GET', '/v1/backup')).rejects.toThrow('terminated')
   expect(logged).toEqual([failure])
+  expect((await it.request('GET', '/v1/backup')).body).toMatchObject({ code: 'store_corrupt' })
 })
