@@ -157,7 +157,9 @@ test.concurrent('an orphaned machine is reported, and a mass disappearance is es
   const isVerified = async (): Promise<boolean> => {
     const repair = await space.tasks.get('skein:outside-crm:repair/bea/missing/outside-crm/1')
     const { tasks } = await space.tasks.list({ name: 'skein:outside-crm:look' })
-    const hasVerification = tasks.some(({ id }) => id === `skein:outside-crm:look/bea/${repair?.idempotencyKey}`)
+    const hasVerification = tasks.some(({ id }) =>
+      id.startsWith(`skein:outside-crm:look/bea/${repair?.idempotencyKey}/`),
+    )
     return hasVerification && tasks.every(({ state }) => state === 'done')
   }
   await expect.poll(isVerified, soon).toBe(true)
