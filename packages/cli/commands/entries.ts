@@ -16,7 +16,6 @@ import type { CommandResult, Call, Command, Options, Table } from '../command.ts
 import { duration } from '../parse-sizes-and-durations.ts'
 import { short } from '../terminal.ts'
 import { programName } from '../program-name.ts'
-import { repeatedCommand } from '../suggested-commands.ts'
 
 const space = { name: 'SPACE' } as const
 const key = { name: 'KEY' } as const
@@ -249,6 +248,8 @@ export const entryCommands: readonly Command[] = [
         entries.push(entry)
       }
       if (entries.length === 0 && prefix?.endsWith('*') === true) {
+        // Loaded on demand, because every module delays `skein get`.
+        const { repeatedCommand } = await import('../suggested-commands.ts')
         const args = [inSpace, prefix.replace(/\*+$/, '')].filter(Boolean)
         call.screen.warn(
           `${prefix} is a prefix, not a pattern. Try it without the *: ${repeatedCommand(call, { args })}`,
