@@ -23,7 +23,7 @@ const [, agent = '', grants = ''] = /^skein key agent new (\S+) --grant (.*) --a
 function run(
   language: string,
   node: string,
-  token: string,
+  token: string | undefined,
   page = taskBoard,
 ): Promise<{ stdout: string; stderr: string }> {
   const blocks = [...page.matchAll(/^```(\w+)\n([^]*?)^```$/gm)].filter(([, kind]) => kind === language)
@@ -99,7 +99,7 @@ test.runIf(hasPython)('the guides work on three hosts, in both languages', { tim
   // A node takes a moment to notice a new token.
   await vi.waitFor(async () => (await connect({ node: second.ready.http, token: bob })).close(), patience)
   await synced()
-  expect((await run('python', `unix:${first.ready.socket}`, '')).stderr).toBe('')
+  expect((await run('python', `unix:${first.ready.socket}`, undefined)).stderr).toBe('')
 
   const conflicts = read('docs/guide/conflicts.md')
   const [byBob = '', byCyd = ''] = conflicts.match(/skein set .*? --agent \w+/g) ?? []
