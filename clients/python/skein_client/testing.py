@@ -128,11 +128,11 @@ def skein_cluster(monkeypatch: pytest.MonkeyPatch) -> Iterator[Callable[..., Clu
     with ExitStack() as cleanup:
 
         def start(count: int, *, args: Sequence[str] = ()) -> Cluster:
+            monkeypatch.delenv("SKEIN_TOKEN", raising=False)
             cluster = Cluster(count, args=args)
             cleanup.callback(cluster.close)
             # The code under test must not write to the developer's own node.
             monkeypatch.setenv("SKEIN_NODE", cluster.addresses[0])
-            monkeypatch.delenv("SKEIN_TOKEN", raising=False)
             return cluster
 
         yield start

@@ -228,6 +228,13 @@ test('a process gets its options, and converged() reports that it has died', asy
   await expect(fleet.converged()).rejects.toThrow(/node 0 exited with \w+ unexpectedly. Its log ends with:\n.*ready/s)
 })
 
+test("a token in the environment, which is meant for the developer's own fleet, is not sent to a process", async () => {
+  vi.stubEnv('SKEIN_TOKEN', `skt1_${'a'.repeat(43)}`)
+  onTestFinished(() => void vi.unstubAllEnvs())
+  await using fleet = await cluster(1, { processes: true })
+  await fleet.nodes[0].space('s').register('k').set(1)
+})
+
 test('a cluster that cannot start reports the reason, and leaves nothing behind', async () => {
   const temporary = temporaryDir()
   vi.stubEnv('TMPDIR', temporary)

@@ -6,7 +6,7 @@ import { join } from 'node:path'
 import { createInterface } from 'node:readline'
 import { fileURLToPath } from 'node:url'
 import type { SkeinClient } from '@skein/client'
-import { connect } from '@skein/client/node'
+import { connectAsGiven } from '@skein/client/node'
 import type { OpenOptions } from '@skein/core'
 import { asFields, asString, errorTable, SkeinError, tryParseJson, type ErrorCode } from '@skein/core/base'
 import { operatorTokenPath } from '@skein/core/data-dir'
@@ -128,7 +128,7 @@ export class ProcessMember implements ClusterMember<SkeinClient> {
       this.#ready = ready
       endpoint.bound(ready.listen[0])
       const token = ready.socket === undefined ? this.token : undefined
-      this.#client = await connect({
+      this.#client = await connectAsGiven({
         ...(token !== undefined && { token }),
         node: ready.socket === undefined ? ready.http : `unix:${ready.socket}`,
         timeoutMs: startTimeoutMs,

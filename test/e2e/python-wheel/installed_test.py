@@ -59,6 +59,7 @@ def test_a_plain_connect_reaches_the_node_of_the_fixture(skein_node):
 
 def test_a_killed_node_restarts_and_catches_up(skein_cluster, monkeypatch):
     monkeypatch.setenv("PATH", "")  # as if the environment were not activated
+    monkeypatch.setenv("SKEIN_TOKEN", "skt1_of_the_developers_own_fleet")
     fleet = skein_cluster(2)
     a, b = (node.space("shop").record("order") for node in fleet.nodes)
     fleet.partition([0], mode="reset")
