@@ -2,14 +2,16 @@
  * The contract of a space: the same agent code gives the same results on an embedded node, through the TypeScript
  * client, and through both Python clients.
  */
+import { runInThisContext } from 'node:vm'
 import { afterAll, describe, expect, expectTypeOf, test, vi } from 'vitest'
 import { z } from 'zod'
-import type { AnySpace, SkeinNode, SpaceDefinition, SpaceSchemas } from '../../src/index.ts'
+import { exportLines } from '../../src/handles/jsonl-export-import.ts'
+import type { AgentUndoOptions, AnySpace, SkeinNode, SpaceDefinition, SpaceSchemas } from '../../src/index.ts'
 import { defineSpaceForAll, entryTypes, PythonProcess, pythonForms } from '../../test/support/python-proxy.ts'
 import { hasPython } from '../../test/support/python.test-kit.ts'
 import { serveNode } from '../../test/support/service/http/server.test-kit.ts'
 import { cluster } from '../testing/index.ts'
-import { connect, type SkeinClient } from './index.ts'
+import { connect, type ClientSpace, type SkeinClient } from './index.ts'
 import { nextMillisecond } from '../../test/support/next-millisecond.ts'
 
 const board = defineSpaceForAll({
@@ -124,6 +126,49 @@ function scenarios(kind: Kind): void {
       review: [],
     })
     expect((await ada.record('r').get()).value).toEqual({ stage: 'lead', credits: 105 })
+  })
+
+  test('every option of an undo reaches the node', async () => {
+    await using it = await setUp()
+    const ada = await it.open('ada')
+    await (await it.open('rogue')).record('r').set({ n: 1 })
+    // The compiler asks for each new option here. Only a node rejects these values.
+    const invalid: Record<Exclude<keyof AgentUndoOptions, 'signal' | 'since'>, unknown> = {
+      by: [1],
+      key: 1,
+      prefix: 1,
+      amounts: [1],
+      split: 1,
+      dryRun: 1,
+      timeoutMs: -1,
+    }
+    for (const [name, value] of Object.entries(invalid)) {
+      const undone = attempt(() => ada.undo({ by: 'rogue', since: 0, [name]: value }))
+      await expect(undone, name).rejects.toThrow(new RegExp(`^${name}\\S* must`))
+    }
+  })
+
+  test('since is a date or milliseconds, and says so to a caller that passes a duration or seconds', async () => {
+    await using it = await setUp()
+    const [ada, rogue, conflicts] = [await it.open('ada'), await it.open('rogue'), await it.conflictsOf('ada')]
+    await rogue.record('r').set({ early: true })
+    await rogue.text('t').insert(0, 'early')
+    await nextMillisecond()
+    const since = new Date()
+    await nextMillisecond()
+    await rogue.record('r').set({ late: true })
+    await rogue.text('t').insert(0, 'late ')
+    const calls = [
+      (time: Date) => ada.text('t').undo({ agent: 'rogue', since: time }),
+      (time: Date) => ada.undo({ by: 'rogue', since: time, key: 'r' }),
+      (time: Date) => conflicts.stats({ since: time }),
+    ]
+    for (const call of calls) {
+      for (const mistake of ['10m', 600_000, Math.floor(Date.now() / 1000)])
+        await expect(attempt(() => call(mistake as never))).rejects.toThrow(/since must be a date.*milliseconds/i)
+      await call(since)
+    }
+    expect([(await ada.record('r').get()).value, (await ada.text('t').get()).value]).toEqual([{ early: true }, 'early'])
   })
 
   test('an entry that does not exist reads as the empty value of its type', async () => {
@@ -687,16 +732,64 @@ function scenarios(kind: Kind): void {
   })
 }
 
+test('one name in place of a list of spaces is not taken for its letters', async () => {
+  await using it = await setUpFor('client', 1)
+  const node = it.fleet.nodes[0] as SkeinNode
+  await using served = await serveNode(node)
+  await using client = await connect({ node: served.server.url })
+  await client.space('board').record('r').set({ n: 1 })
+  const spaces = 'board' as never
+  await Promise.all([node.synced({ spaces }), client.synced({ spaces })])
+  expect(await Array.fromAsync(exportLines(client, { spaces }))).toHaveLength(1)
+})
+
 /** These depend on the language. `clients/python/tests/client_test.py` has those of Python. */
 function scenariosOfTypeScript(kind: Kind): void {
   const setUp = () => setUpFor(kind, 1)
+
+  test('the function of update may change its argument if it returns the change, also outside strict mode', async () => {
+    await using it = await setUp()
+    const ada = await it.open('ada')
+    const sloppy = (body: string) => runInThisContext(`(old) => { ${body} }`) as () => undefined
+    const updates = [
+      (decide: () => undefined) => ada.record('r').update(decide),
+      (decide: () => undefined) =>
+        ada.record('r').update(async (...old) => Reflect.apply(decide, undefined, old) as never),
+      (decide: () => undefined) => ada.transact((tx) => tx.record('r').update(decide)),
+    ]
+    for (const update of updates) {
+      await ada.record('r').replace({ n: 1, tags: ['a'], owner: { name: 'ada', team: 'x' }, scan: Uint8Array.of(1) })
+      await update(sloppy("old.n++; old.tags.push('b'); delete old.owner.team; old.scan[0] = 2; return old"))
+      for (const lost of [
+        'old.n++',
+        'old.scan[0] = 3',
+        'old.owner.name = 1; return { n: 5 }',
+        'delete old.n; return old',
+      ])
+        await expect(update(sloppy(lost)), lost).rejects.toThrow('in its argument, which writes nothing')
+      const { value } = await ada.record('r').get()
+      expect(value).toEqual({ n: 2, tags: ['a', 'b'], owner: { name: 'ada' }, scan: Uint8Array.of(2) })
+    }
+  })
+
+  test('tasks.next takes one name or a list', async () => {
+    await using it = await setUp()
+    const { tasks } = (await it.open('ada')) as unknown as ClientSpace
+    for (const id of ['fetch/1', 'parse/1']) await tasks.add(id, { input: 1 })
+    expect([await tasks.next('parse'), await tasks.next(['parse', 'fetch'])]).toMatchObject([
+      { id: 'parse/1' },
+      { id: 'fetch/1' },
+    ])
+    await expect(tasks.next({ name: 'fetch' } as never)).rejects.toThrow('names must be a name or a list of names')
+    await expect(tasks.next('fetch', 'parse' as never)).rejects.toThrow('options must be an object')
+  })
 
   test('mistakes in the use of a handle are errors', async () => {
     await using it = await setUp()
     const ada = await it.open('ada')
     const record = ada.record<{ tags: string[] }>('card/1')
     await record.set({ tags: ['a'] })
-    await expect(record.update((card) => void card?.tags.push('b'))).rejects.toThrow(TypeError)
+    await expect(record.update((card) => void card?.tags.push('b'))).rejects.toThrow('changed tags in its argument')
     expect(() => record.update({ tags: [] } as never)).toThrow('update needs a read')
     expect(() => ada.transact(() => void record.delete())).toThrow(
       'every read and write must go through its argument tx',

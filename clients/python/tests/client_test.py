@@ -33,6 +33,7 @@ from skein_client import (
     ClosedError,
     ConstraintViolationError,
     InvalidArgumentError,
+    Later,
     ReplicationTimeoutError,
     SchemaViolationError,
     SchemaWarning,
@@ -153,6 +154,12 @@ class Handles(WithSpace):
         self.assertEqual(space.log("log").get().value, [{"n": 1}])
         self.assertIs(space.transact(lambda tx: tx.receipt).changed, False)
 
+    def test_several_agents_are_undone_as_one(self):
+        for agent in ["sdr-7", "sdr-8"]:
+            self.space.as_(agent=agent).register("r").set(agent)
+        report = self.space.undo(by=("sdr-7", "sdr-8"), since=0)
+        self.assertEqual((report.agents, self.space.register("r").get().value), (["sdr-7", "sdr-8"], None))
+
     def test_a_stale_write_is_rejected_with_the_current_value(self):
         space = self.space
         stale = space.record("a").get()
@@ -196,6 +203,22 @@ class Handles(WithSpace):
             with patch("skein_client._sync.transactions.time", clock), patch("skein_client._run.time", clock):
                 self.assertRaisesRegex(VersionMismatchError, message, self.direct.record("k").update, overtaken)
 
+    def test_since_takes_a_float_but_no_naive_datetime(self):
+        self.direct.as_(agent="rogue").record("k").set({"n": 1})
+        self.assertRaisesRegex(InvalidArgumentError, "time zone", self.direct.undo, by="rogue", since=datetime.now())
+        self.assertEqual(self.direct.undo(by="rogue", since=1000 * (time.time() - 60)).counts.restored, 1)
+
+    def test_one_name_and_a_list_of_names_stand_for_each_other(self):
+        self.direct.tasks.add("fetch/1")
+        self.assertEqual(self.direct.tasks.next(["parse", "fetch"]).id, "fetch/1")
+        self.assertRaises(Later, self.direct.tasks.ask, "ship/1", "Ship it?", "yes")
+        self.assertEqual(self.direct.tasks.get("ship/1").escalation.options, ["yes"])
+        client.synced(spaces=self.name)
+
+    def test_a_query_warns_that_it_cannot_find_a_name_with_a_dot(self):
+        self.direct.record("k").set({"owner.name": "bob"})
+        self.assertWarnsRegex(UserWarning, "a dot in its name", self.direct.count, where={"owner.name": "bob"})
+
     def test_a_mistake_deletes_no_entry(self):
         self.assertRaises(InvalidArgumentError, self.direct.text("k").delete, None, None)
         self.assertRaises(TypeError, self.direct.set("k").delete, "element")
@@ -219,6 +242,19 @@ class Handles(WithSpace):
             resolved = [asyncio.run(Node(address, None).resolve()) for address in ("own:1", "b:1", "c:1")]
         self.assertEqual([target.socket_path for target, _ in resolved], [None, None, None])
         self.assertEqual([token for _, token in resolved], ["secret", "secret", None])
+
+    def test_a_socket_gets_the_token_of_the_environment(self):
+        with patch.dict(os.environ, SKEIN_TOKEN="secret\n"):
+            self.assertEqual(asyncio.run(Node("unix:/node.sock", None).resolve())[1], "secret")
+
+    def test_an_empty_token_is_an_error(self):
+        for empty in ("", " \n"):
+            self.assertRaisesRegex(InvalidArgumentError, "token is empty", connect, token=empty)
+            with patch.dict(os.environ, SKEIN_TOKEN=empty):
+                for node in (None, os.environ["SKEIN_NODE"], "unix:/node.sock"):
+                    self.assertRaisesRegex(InvalidArgumentError, "token is empty", connect, node)
+        for source in (lambda: "", lambda: None):
+            self.assertRaisesRegex(InvalidArgumentError, "token is empty", connect, token=source)
 
     def test_the_error_of_a_common_mistake_says_what_to_do(self):
         space = self.direct

@@ -1,11 +1,12 @@
 /** Commands that read and write entries. */
-import { valueText, shellQuote } from '@skein/core/base'
+import { isObject, valueText } from '@skein/core/base'
 import type { ArgumentsOf, EntryResponse as Entry, TypedOperation, WriteOutcome } from '@skein/core/plugin'
 import { responseTimeoutMs, ifFound, pagesOf, type Client, type AsTyped } from '../http-client.ts'
 import {
   CommandRejectedError,
   UsageError,
   countOption,
+  fieldPathOf,
   fieldsOf,
   integerOption,
   parseValue,
@@ -116,7 +117,7 @@ export const entryCommands: readonly Command[] = [
     name: 'set',
     summary: 'set fields of a record, or the value of a register',
     description:
-      'FIELD=VALUE sets fields of a record and leaves its other fields unchanged. --value sets a register. Values are parsed as JSON if possible, otherwise as strings: 5 is a number, five is a string. For a nested field, write owner=\'{"name": "ada"}\'; the other fields of owner are kept.',
+      'FIELD=VALUE sets fields of a record and leaves its other fields unchanged. --value sets a register. Values are parsed as JSON if possible, otherwise as strings: 5 is a number, five is a string. Dots select nested fields: owner.name=ada keeps the other fields of owner. For a dot in a name, write `\\.` in quotes.',
     args: [space, key, { name: 'FIELD=VALUE', repeatable: true, optional: true }],
     options: {
       value: { placeholder: 'VALUE', help: 'Set a register to this value.' },
@@ -135,6 +136,7 @@ export const entryCommands: readonly Command[] = [
         value === undefined
           ? { type: 'record', op: 'set', fields: fieldsOf(pairs), ...(call.has('permanent') && { permanent: true }) }
           : { type: 'register', op: 'set', value: parseValue(value) }
+      await rejectArrayIndexes(call, pairs)
       return writeResult(await applyEntryOperation(call, operation), call)
     },
   },
@@ -246,8 +248,12 @@ export const entryCommands: readonly Command[] = [
         entries.push(entry)
       }
       if (entries.length === 0 && prefix?.endsWith('*') === true) {
-        const args = [inSpace, prefix.replace(/\*+$/, '')].filter(Boolean).map(shellQuote).join(' ')
-        call.screen.warn(`${prefix} is a prefix, not a pattern. Try it without the *: ${call.program} ls ${args}`)
+        // Loaded on demand, because every module delays `skein get`.
+        const { repeatedCommand } = await import('../suggested-commands.ts')
+        const args = [inSpace, prefix.replace(/\*+$/, '')].filter(Boolean)
+        call.screen.warn(
+          `${prefix} is a prefix, not a pattern. Try it without the *: ${repeatedCommand(call, { args })}`,
+        )
       }
       return { data: entries, text: tableOf(entries) }
     },
@@ -306,6 +312,33 @@ function entryOf({ args: [inSpace = '', name = ''] }: Call) {
 export function entryNotFound(call: Call): CommandResult {
   const { space: inSpace, key: name } = entryOf(call)
   return { data: null, text: `${inSpace} has no entry ${name}`, ok: false }
+}
+
+/**
+ * Throws for a pair such as `tags.0=x` if `tags` is an array. `--where` reads an element by that path, but the write
+ * would replace the array with the object `{"0": "x"}`. A number can also be the key of an object, so this reads the
+ * record. A caller that may not read it is not checked.
+ */
+async function rejectArrayIndexes(call: Call, pairs: readonly string[]): Promise<void> {
+  const paths = pairs.map(fieldPathOf).filter((path) => path.slice(1).some((name) => /^-?\d+$/.test(name)))
+  if (paths.length === 0) return
+  const request = call.client().call('get', { ...entryOf(call), type: 'record', local: call.has('local') })
+  const entry = await ifFound(request).catch((error: unknown) => {
+    if (error instanceof CommandRejectedError && error.code === 'forbidden') return undefined
+    throw error
+  })
+  for (const path of paths) {
+    let value: unknown = entry?.value
+    for (const [depth, name] of path.entries()) {
+      if (Array.isArray(value)) {
+        const array = path.slice(0, depth).join('.')
+        throw new UsageError(
+          `invalid field ${path.join('.')}: ${array} is an array, which must be set as a whole, as in '${array}=[…]'`,
+        )
+      }
+      value = isObject(value) ? value[name] : undefined
+    }
+  }
 }
 
 function valuesOf({ args }: Call): unknown[] {

@@ -217,7 +217,8 @@ export const taskCommands: readonly Command[] = [
   {
     name: 'tasks decide',
     summary: 'decide an escalated task',
-    description: '`tasks show` prints the reason for the escalation and the available choices.',
+    description:
+      '`tasks show` prints the reason for the escalation and the available choices. For a task that is done, the choice `reopen` rejects its result or answer, so that it is run or asked again.',
     args: [space, id, { name: 'CHOICE', repeatable: true }],
     options: reasonOption,
     examples: ['skein tasks decide fleet review/43 retry', 'skein tasks decide shop refund/o-9 done re_51'],
@@ -277,7 +278,7 @@ export const taskCommands: readonly Command[] = [
 /** Parses FIELD=VALUE pairs, or one value. A sentence, a URL or JSON that contains `=` is a value. */
 function parseFieldsOrValue(words: readonly string[]): Value {
   if (words.length === 0) return null
-  if (words.every((word) => /^[\p{L}\p{N}_.-]+=/u.test(word))) return fieldsOf(words) as Value
+  if (words.every((word) => /^(?:[\p{L}\p{N}_.-]|\\\.)+=/u.test(word))) return fieldsOf(words) as Value
   if (words.length > 1) throw new UsageError(`pass FIELD=VALUE pairs or one quoted value, not ${words.join(' ')}`)
   return parseValue(words[0] as string)
 }

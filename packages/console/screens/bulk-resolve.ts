@@ -266,12 +266,12 @@ function DecideTasks({ shown, first, conflicts }: DecideProps): VNode {
         )}
       </ul>
       ${
-        isUserPermitted('resolve') &&
+        isUserPermitted('approve') &&
         html`<form class="panel" aria-label="Decide" onSubmit=${(event: Event) => event.preventDefault()}>
           <h2>Decide all selected</h2>
           <${RadioOptions} legend="Decision" data=${options} chosen=${key} choose=${setKey} />
           ${option && html`<${Consequences} title=${`Consequences, for ${count(targets.length, 'conflict')}`} data=${option.effects} />`}
-          <${TextField} id="reason" label="Reason for all, for the audit log" value=${reason} set=${setReason} />
+          <${TextField} id="reason" label="Reason for all" value=${reason} set=${setReason} />
           <div class="actions">
             <button class="btn main" type="button" disabled=${!canSend} onClick=${send}>
               <span>Decide ${targets.length}</span> <kbd>ctrl ↵</kbd>

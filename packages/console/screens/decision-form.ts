@@ -198,10 +198,11 @@ export function Decide({ conflict, next, hasNext }: Props): VNode {
     const title = isUndecided ? 'Ended without a decision' : isMine ? 'Decided' : 'Already decided'
     return html`<${ClosedPanel} conflict=${conflict} title=${title} />`
   }
-  if (!isUserPermitted('resolve'))
+  const permission = conflict.task === undefined ? 'resolve' : 'approve'
+  if (!isUserPermitted(permission))
     return html`<div class="panel">
       <h2>You cannot decide this</h2>
-      <p class="soft">Your token lacks the <code>resolve</code> permission for its entries.</p>
+      <p class="soft">Your token lacks the <code>${permission}</code> permission for its entries.</p>
     </div>`
   return html`<form class="panel" aria-label="Decide" onSubmit=${(event: Event) => event.preventDefault()}>
     <h2>${conflict.task === undefined ? 'How should this be resolved?' : 'What is the decision?'}</h2>
@@ -231,7 +232,7 @@ export function Decide({ conflict, next, hasNext }: Props): VNode {
     ${option?.result && conflict.passages === undefined && html`<div class="outcome" role="group" aria-label="Result"><${EntryPreviews} data=${option.result} current=${conflict.current} /></div>`}
     <${TextField}
       id="reason"
-      label=${['Reason, for the audit log', option?.choice.kind !== 'dismiss' && html` <span class="faint">(optional)</span>`]}
+      label=${['Reason', option?.choice.kind !== 'dismiss' && html` <span class="faint">(optional)</span>`]}
       value=${reason.value}
       set=${(typed: string) => (reason.value = typed)}
     />

@@ -1,8 +1,9 @@
-/** Previews the undo of one agent, runs it, and shows what is left for a person. */
+/** Previews the undo of some agents, runs it, and shows what is left for a person. */
 import type { VNode } from 'preact'
 import { useEffect, useState } from 'preact/hooks'
 import type { UndoReport } from '@skein/core'
-import { sentence } from '@skein/core/base'
+import { sentence, shellQuote } from '@skein/core/base'
+import { idOfTask, taskPrefix } from '@skein/core/primitives'
 import { undoPlaceText, undoProgressText, undoRemarks, undoTitle, undoValueText } from '@skein/core/views'
 import { Failure, Heading, TerminalCommand, Time, thead } from '../components.ts'
 import { Confirm } from '../confirm-footer.ts'
@@ -38,7 +39,7 @@ export function UndoScreen(): VNode {
   const { report, problem } = state
   const running = useQuery('undoProgress', { space }, { everyMs: progressIntervalMs }).value?.running
   const isDone = report?.dryRun === false && report.complete
-  const progress = isDone ? undefined : running?.find((each) => each.by === by)
+  const progress = isDone ? undefined : running?.find((each) => String(each.by) === by)
   if (!Number.isSafeInteger(since) || Number.isNaN(new Date(since).getTime()))
     return html`<${Heading} title="This address names no time to undo from" />`
   const remarks = (report === undefined ? [] : undoRemarks(report)).map(({ isWarning, text }) => [
@@ -52,17 +53,21 @@ export function UndoScreen(): VNode {
   return html`<${Heading}
       title=${report === undefined ? `Undo ${by}` : undoTitle(report, by)}
       subtitle=${html`In ${space}, since <${Time} at=${since} />.${' '}
-        <a class="link" href=${to(['changes', space], { by })}>Show its changes</a>`}
+        <a class="link" href=${to(['changes', space], { by })}>Show the changes</a>`}
     />
     ${problem && html`<${Failure} problem=${problem} />`}
     <div class="split group">
       <div>${report && html`<${Lists} space=${space} report=${report} />`}</div>
       <form class="panel" aria-label="Undo" onSubmit=${(event: Event) => event.preventDefault()}>
         <h2>Undo ${by}</h2>
-        <p class="small soft">
-          Stop the agent first, with <code>skein revoke ${by}</code>. Other agents can go on writing.
-        </p>
+        <p class="small soft">First run <code>skein revoke ${shellQuote(by)}</code>. Other agents can go on writing.</p>
         ${remarks.length > 0 && html`<${Consequences} title=${report?.dryRun ? 'Consequences' : 'Result'} data=${remarks} />`}
+        ${report?.otherSpaces.map(
+          (other) =>
+            html`<p class="small other-space">
+              <a class="link" href=${to(['undo', other], { by, since: String(since) })}>Preview the undo in ${other}</a>
+            </p>`,
+        )}
         <${TextField}
           id="amounts"
           label="Fields that agents only add to, such as balance, credits"
@@ -91,6 +96,10 @@ export function UndoScreen(): VNode {
     />`
 }
 
+function linkTo(space: string, key: string): string {
+  return to(key.startsWith(taskPrefix) ? ['tasks', space, idOfTask(key)] : ['data', space, key])
+}
+
 function Lists({ space, report }: { readonly space: string; readonly report: UndoReport }): VNode {
   const { review, overwritten, changes, startedTasks, counts, dryRun } = report
   const row = (item: UndoReport['changes'][number], values: readonly unknown[], ...texts: readonly string[]): VNode =>
@@ -106,12 +115,25 @@ function Lists({ space, report }: { readonly space: string; readonly report: Und
         ${items.map((item) => row(item, [item.before, item.damage, item.now], item.writer ?? ''))}
       </tbody>
     </table>`
+  const commands = (items: UndoReport['review']): VNode =>
+    html`<table class="list undo">
+      ${thead('Entry', 'Command')}
+      <tbody>
+        ${items.map(
+          ({ key, command = [] }) =>
+            html`<tr>
+              <td><a class="link" href=${linkTo(space, key)}>${key}</a></td>
+              <td><${TerminalCommand} label="" hasShortcut=${false} argv=${['skein', ...command]} /></td>
+            </tr>`,
+        )}
+      </tbody>
+    </table>`
   return html`${Array.from(
     Map.groupBy(review, ({ reason }) => reason),
     ([reason, items]) =>
       html`<div class="section"><h2>To check (${items.length})</h2></div>
         <p class="small soft">${sentence(reason)}</p>
-        ${findings(items)}`,
+        ${items.every(({ command }) => command !== undefined) ? commands(items) : findings(items)}`,
   )}
   ${counts.review > review.length && html`<p class="more">And ${counts.review - review.length} more. In a terminal, --prefix narrows the list.</p>`}
   ${

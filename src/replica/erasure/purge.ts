@@ -8,7 +8,7 @@
  *
  * See docs/internals/decisions/node.md#purging.
  */
-import { decodeDelta, encodeDelta, type Delta } from '../../crdt/delta.ts'
+import { decodeStoredDelta, encodeDelta, type Delta } from '../../crdt/delta.ts'
 import { covers, type Dot, type ReadonlyVector } from '../../crdt/version-vector.ts'
 import { typeOf } from '../../crdt/types/all-types.ts'
 import { journalKey, versionsKey } from '../../crdt/types/text/text-sidecars.ts'
@@ -86,10 +86,12 @@ export function* purgeLog(space: Space, purge: Purge): Generator<number, void, v
   const isPurged = selectorOf(purge)
   const isErased = (key: string, dot: Dot): boolean => isPurged(key) && covers(purge.upTo, dot)
   let changed = 0
-  // A deletion, or a write that the purge had not seen, stays intact, but loses the purged values that it replaced.
+  // A deletion without a reason, or a write that the purge had not seen, stays intact, but loses the purged values that
+  // it replaced.
   const visit = (delta: Delta, row: LogRow, log: OriginLog): void => {
     if (delta.seq > log.storedSeq || ![...delta.writes, ...delta.clears].some(({ key }) => isPurged(key))) return
-    const isRedacted = delta.writes.some(({ key }) => isErased(key, delta))
+    const quoting = delta.reason === undefined ? delta.writes : [...delta.writes, ...delta.clears]
+    const isRedacted = quoting.some(({ key }) => isErased(key, delta))
     const replaced = decodeReplaced(space, delta, row.replaced)
     const erased = replaced.values.filter((old) => isErased(old.key, old))
     if (!isRedacted && erased.length === 0) return
@@ -126,7 +128,7 @@ export function* visitLog(
     let readBytes = 0
     for (let seq = next(1); seq <= Math.min(log.seq, upTo.get(log.origin) ?? 0); seq = next(seq + 1)) {
       const row = log.entryOrRemainder(seq)
-      if (row !== undefined) visit(decodeDelta(log.origin, seq, row.body), row, log)
+      if (row !== undefined) visit(decodeStoredDelta(log.origin, seq, row.body), row, log)
       readBytes += deltaWeight + (row === undefined ? 0 : sizeOfRow(row))
       if (readBytes > stepBytes) {
         yield

@@ -9,10 +9,14 @@ import { regressions, type Part } from './suite.ts'
 
 const suites: Readonly<Record<string, () => Promise<{ readonly parts: readonly Part[] }>>> = {
   mcp: () => import('./mcp.ts'),
+  'mcp-clients': () => import('./mcp-clients.ts'),
   requests: () => import('./requests.ts'),
+  editors: () => import('./browser-editors.ts'),
   clients: () => import('./clients.ts'),
   frameworks: () => import('./frameworks.ts'),
+  adapters: () => import('./adapters.ts'),
   programs: () => import('./programs/scenarios.ts'),
+  ranges: () => import('./version-ranges.ts'),
 }
 
 const help = `npm run test:suite -- conformance [--newest] [NAME...]
