@@ -25,8 +25,8 @@ export interface DelayedRestart {
   /** Distinguishes this failure from the agent's others. */
   readonly failure: string
   readonly reason: string
-  /** The digest of the runtime that failed. */
-  readonly runtime: string
+  /** When the last failed start began, or else when the agent was found to be down. */
+  readonly atMs: number
 }
 
 interface Options {
@@ -42,10 +42,6 @@ export function crashLoopOf({ read }: WatchedEntries, id: string): ValueOf<typeo
   return Array.isArray(loop) ? parseLenient(openQuestion, loop[0]) : undefined
 }
 
-export function runtimeDigest({ read }: WatchedEntries, kind: string, id: string): string {
-  return digestOf(asFields(read(`${desiredStatePrefix}${kind}/${id}`)))
-}
-
 /** Asks, withdraws or carries out the question about one agent, and returns the resulting writes. */
 export async function followCrashLoop(
   { space, entries, kind, owner }: Options,
@@ -53,10 +49,13 @@ export async function followCrashLoop(
   restart: DelayedRestart | undefined,
 ): Promise<readonly ControllerWrite[]> {
   const open = crashLoopOf(entries, id)
-  const runtime = runtimeDigest(entries, kind, id)
+  const runtimeKey = `${desiredStatePrefix}${kind}/${id}`
+  const runtime = digestOf(asFields(entries.read(runtimeKey)))
   if (open === undefined) {
-    // `restart` is from the last poll, which may have preceded a decision or a new manifest.
-    if (restart?.runtime !== runtime || parseHolds(entries.read(holdPrefix + id)).stop !== undefined) return []
+    // The failure may have preceded a decision or a new manifest, and then says nothing about the present runtime.
+    if (restart === undefined || restart.atMs < entries.changedAtMs(runtimeKey)) return []
+    if (entries.read(runtimeKey) === undefined || parseHolds(entries.read(holdPrefix + id)).stop !== undefined)
+      return []
     if ((await space.tasks.get(restart.task))?.state !== 'waiting') return []
     const escalation = `${systemTaskPrefix}crash-loop/${id}/${restart.failure}`
     const choices = {

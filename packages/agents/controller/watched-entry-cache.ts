@@ -12,6 +12,7 @@ export class WatchedEntries {
    */
   readonly #folders = new Map<string, Map<string, unknown>>()
   readonly #versions = new Map<string, number>()
+  readonly #changeTimes = new Map<string, number>()
 
   /** Returns the cached value of an entry, or undefined if there is no such entry. */
   readonly read: (key: string) => unknown = (key) => this.#folders.get(folderOf(key))?.get(key)
@@ -33,6 +34,11 @@ export class WatchedEntries {
     return this.#versions.get(folder) ?? 0
   }
 
+  /** Returns when the watch last reported a new value for an entry, or 0 if it has reported none. */
+  changedAtMs(key: string): number {
+    return this.#changeTimes.get(key) ?? 0
+  }
+
   /**
    * Loads the entries under a prefix, and keeps them current until the signal aborts. `changed` is called with the key
    * of each entry that changes. After a gap in the watch it is called without a key, since any entry may have changed.
@@ -45,7 +51,10 @@ export class WatchedEntries {
       for await (const event of watch) {
         if (event.kind === 'gap') await this.#readAll(prefix)
         else if (event.deleted || event.value === undefined) this.#delete(event.key)
-        else this.#set(event.key, event.value)
+        else {
+          this.#set(event.key, event.value)
+          this.#changeTimes.set(event.key, Date.now())
+        }
         changed(event.kind === 'gap' ? undefined : event.key)
       }
     }
@@ -63,6 +72,7 @@ export class WatchedEntries {
   }
 
   #delete(key: string): void {
+    this.#changeTimes.delete(key)
     if (this.#folders.get(folderOf(key))?.delete(key) === true) this.#changed(folderOf(key))
   }
 

@@ -53,7 +53,7 @@ async function questions(agent: string): Promise<readonly string[]> {
   return tasks.map(({ id }) => id).filter((id) => id.split('/')[1] === agent)
 }
 
-const agents = ['frozen', 'hanging', 'patient', 'crashing', 'instant']
+const agents = ['frozen', 'hanging', 'patient', 'crashing', 'instant', 'starting', 'unfixed']
 
 beforeAll(async () => {
   folder = await temporaryDir()
@@ -62,10 +62,11 @@ beforeAll(async () => {
     { plan: 'watched', runtime: { command, restart: { stuckAfter: `${stuckMs / 1_000}s` } } },
     { plan: 'plain', runtime: { command } },
     { plan: 'broken', runtime: { command: ['/bin/sh', '-c', 'exit 1'] } },
+    { plan: 'still-broken', runtime: { command: ['/bin/sh', '-c', 'exit 2'] } },
     ...agents.map((agent) => ({
       agent,
       tenant: 'acme',
-      plan: { crashing: 'plain', instant: 'broken' }[agent] ?? 'watched',
+      plan: { crashing: 'plain', instant: 'broken', starting: 'broken', unfixed: 'broken' }[agent] ?? 'watched',
     })),
   ]
   await writeFile(folder.path('agent.mjs'), program)
@@ -160,5 +161,38 @@ test.concurrent(
     await expect.poll(() => starts('instant'), soon).toHaveLength(1)
     await expect.poll(() => run('why', 'instant'), soon).toContain('instant has been ready')
     expect(await questions('instant')).toEqual([])
+  },
+)
+
+test.concurrent(
+  'a start that fails after the manifest was corrected raises no new question',
+  slow,
+  async ({ expect }) => {
+    const isStarting = async (): Promise<boolean> => {
+      const { tasks } = await space.tasks.list({ name: 'skein:runtime-a:repair', state: 'running' })
+      return tasks.some(({ id }) => id.includes('/starting/'))
+    }
+    await expect.poll(() => questions('starting'), soon).toHaveLength(1)
+    await writeFile(folder.path('late.yaml'), JSON.stringify({ agent: 'starting', tenant: 'acme', plan: 'plain' }))
+    await expect.poll(isStarting, soon).toBe(true)
+    await run('apply', 'late.yaml')
+    await expect.poll(() => starts('starting'), soon).toHaveLength(1)
+    await expect.poll(() => run('why', 'starting'), soon).toContain('starting has been ready')
+    expect(await questions('starting')).toEqual([])
+  },
+)
+
+test.concurrent(
+  'an agent that still exits after its manifest was corrected raises a new question',
+  slow,
+  async ({ expect }) => {
+    await expect.poll(() => questions('unfixed'), soon).toHaveLength(1)
+    const [first] = await questions('unfixed')
+    await writeFile(
+      folder.path('unfixed.yaml'),
+      JSON.stringify({ agent: 'unfixed', tenant: 'acme', plan: 'still-broken' }),
+    )
+    await run('apply', 'unfixed.yaml')
+    await expect.poll(() => questions('unfixed'), soon).toEqual([expect.not.stringContaining(first ?? '')])
   },
 )
