@@ -28,6 +28,7 @@ import {
   type Libp2p,
   type Listener,
   type PeerDiscovery,
+  type Upgrader,
 } from '@libp2p/interface'
 import type { AddressManager, Registrar, TransportManager } from '@libp2p/interface-internal'
 import { mdns } from '@libp2p/mdns'
@@ -61,6 +62,7 @@ interface Components {
   readonly transportManager: TransportManager
   readonly addressManager: AddressManager
   readonly registrar: Registrar
+  readonly upgrader: Upgrader
   readonly logger: ComponentLogger
 }
 
@@ -232,26 +234,40 @@ export class DefaultHost implements Libp2pHost {
     const { transportManager } = this.#components
     const bound: string[] = []
     for (const address of this.#config.listen) {
+      if (address.isRelayed) {
+        await this.#listenThroughRelay(address)
+        bound.push(address.text)
+        continue
+      }
       const before = new Set(transportManager.getListeners())
       try {
         await transportManager.listen([multiaddr(address.text)])
       } catch (error) {
-        // Failing to listen through a relay is not fatal: the relay may be offline, and the node still works without
-        // it.
-        if (!address.isRelayed) throw listenError(address, error as Error)
+        throw listenError(address, error as Error)
       }
       for (const listener of transportManager.getListeners()) {
         if (before.has(listener)) continue
-        if (address.isRelayed) this.#renewReservation(listener, address)
         const [first] = listener.getAddrs()
-        if (address.isRelayed) bound.push(address.text)
-        else if (first !== undefined) bound.push(dialableAddress(address, first.toString()))
+        if (first !== undefined) bound.push(dialableAddress(address, first.toString()))
       }
     }
     // If this node is a relay or is behind a relay, append its peer id to its addresses. Dialling through a relay
     // requires the peer ids of both the relay and the target.
     const self = this.libp2p.peerId.toString()
     return bound.map((text) => (this.#config.isRelay || text.endsWith('/p2p-circuit') ? `${text}/p2p/${self}` : text))
+  }
+
+  /**
+   * The relay may be offline, and the node still works without it. The listener is our own, because
+   * libp2p's transport manager drops one whose first attempt has failed.
+   */
+  async #listenThroughRelay(address: Multiaddress): Promise<void> {
+    const { transportManager, upgrader } = this.#components
+    const circuit = multiaddr(address.text)
+    const listener = transportManager.listenTransportForMultiaddr(circuit)?.createListener({ upgrader })
+    if (listener === undefined) throw listenError(address, new Error('no transport of libp2p accepts this address'))
+    await listener.listen(circuit).catch(() => undefined)
+    this.#renewReservation(listener, address)
   }
 
   /**
