@@ -109,12 +109,14 @@ test('repeated tampering on a link changes no data, and is a health problem', as
     far.on('error', () => undefined).on('close', () => near.destroy())
     far.pipe(near)
     near.on('data', (bytes: Buffer) => {
-      // Flip a bit in the authentication tag of the last message.
-      if (isTampering && bytes.length > 200) {
-        bytes.writeUInt8(bytes.readUInt8(bytes.length - 1) ^ 1, bytes.length - 1)
-        isTampering = false
-      }
-      far.write(bytes)
+      if (!isTampering || bytes.length <= 200) return void far.write(bytes)
+      isTampering = false
+      // Flip a bit in the tag of the first TLS record, and deliver it apart from earlier ones. If the node answered a
+      // valid record of the same read, that write would fail first, and the link would count as merely lost.
+      const lastOfRecord = 4 + bytes.readUInt16BE(3)
+      bytes.writeUInt8(bytes.readUInt8(lastOfRecord) ^ 1, lastOfRecord)
+      near.pause()
+      setTimeout(() => far.write(bytes, () => near.resume()), 20)
     })
   }).listen(0, '127.0.0.1')
   onTestFinished(() => void proxy.close())
