@@ -16,7 +16,7 @@ import { browserPath, openBrowser, skipReason } from '../../e2e/console/browser.
 import { NotInstalled, isNewest, newestPackage, npmPackages } from './installed.ts'
 import type { Part, Result } from './suite.ts'
 
-const pinned = { 'y-indexeddb': '9.0.12', yjs: '13.6.33', '@hocuspocus/provider': '4.8.0', 'y-websocket': '3.1.0' }
+const pinned = { 'y-indexeddb': '9.0.12', yjs: '13.6.33', '@hocuspocus/provider': '4.11.0', 'y-websocket': '3.1.0' }
 
 /** For each provider, the expression that connects `doc` to the document `name`. */
 const providers = {

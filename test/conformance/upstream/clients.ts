@@ -125,7 +125,7 @@ func main() {
     await writeFile(join(folder, 'main.go'), program)
     await writeFile(
       join(folder, 'go.mod'),
-      'module clients\n\ngo 1.24\n\nrequire github.com/oapi-codegen/runtime v1.9.1\n',
+      'module clients\n\ngo 1.27\n\nrequire github.com/oapi-codegen/runtime v1.9.1\n',
     )
     await run('go', ['mod', 'tidy'], { cwd: folder, timeout }).catch((error: Error) => {
       throw new NotInstalled(error.message)

@@ -56,7 +56,7 @@ function modulesOf(extra: string): string[] {
   return globSync(`skein_client/**/${name}*.py`, { cwd: client })
 }
 
-/** The framework of each extra, from requirements such as `langgraph>=1.2.11,<2`. */
+/** The framework of each extra, from requirements such as `langgraph>=1.3.7,<2`. */
 const extras = new Map<string, { readonly name: string; readonly version: string }>()
 const requirements = /^([\w-]+) = \["([\w-]+)>=([\d.]+),<([\d.]+)"/gm
 const project = readFileSync(join(client, 'pyproject.toml'), 'utf8')
@@ -65,8 +65,8 @@ for (const [, extra = '', name = '', version = '', end = ''] of project.matchAll
   if (modulesOf(extra).length === 0) continue
   extras.set(extra, { name, version: isNewest ? await newestOf(name, end) : version })
 }
-const pytest = ['pytest==9.2.0', 'pytest-asyncio==1.5.0', 'pytest-mock==3.17.0', 'hatchling==1.28.0']
-const savers = ['langgraph-checkpoint-conformance==0.0.2', 'langgraph-checkpoint-sqlite==3.1.2', 'orjson==3.13.0']
+const pytest = ['pytest==9.2.0', 'pytest-asyncio==1.5.0', 'pytest-mock==3.17.0', 'hatchling==1.33.0']
+const savers = ['langgraph-checkpoint-conformance==0.0.2', 'langgraph-checkpoint-sqlite==3.2.0', 'orjson==3.13.0']
 /** Additional packages that an extra's suites need. */
 const needs: Readonly<Record<string, readonly string[]>> = { langgraph: [...savers, ...pytest], openai: pytest }
 
@@ -179,7 +179,7 @@ const claudeSessions: Part = {
   of: claude,
   part: 'session store',
   async run() {
-    const version = isNewest ? await newestPackage(claude) : '0.3.355'
+    const version = isNewest ? await newestPackage(claude) : '0.3.362'
     const modules = await npmPackages([`${claude}@${version}`], ['--omit=optional', '--omit=peer'])
     const { runSessionStoreConformance } = (await import(join(modules, claude, 'testing.mjs'))) as {
       readonly runSessionStoreConformance: (
@@ -258,7 +258,7 @@ export const parts: readonly Part[] = [
     extra: 'langgraph',
     part: 'store',
     min: 96,
-    source: 'langgraph-checkpoint-sqlite==3.1.2',
+    source: 'langgraph-checkpoint-sqlite==3.2.0',
     tests: ['tests/test_store.py'],
     replaces: ['SqliteStore'],
     leavesOut: {

@@ -1,5 +1,5 @@
 /** Installs published packages in the user's cache directory, each in its own folder. */
-import { spawn } from 'node:child_process'
+import { spawn, spawnSync } from 'node:child_process'
 import { existsSync } from 'node:fs'
 import { mkdir, rm, writeFile } from 'node:fs/promises'
 import { homedir } from 'node:os'
@@ -46,8 +46,8 @@ async function ended(
 }
 
 /** The newest version of a Python package below `end`. */
-export async function newestOf(name: string, end = '9999'): Promise<string> {
-  const found = await run('python3', ['-m', 'pip', 'index', 'versions', '--disable-pip-version-check', name])
+export async function newestOf(name: string, end = '9999', python = systemPython): Promise<string> {
+  const found = await run(python, ['-m', 'pip', 'index', 'versions', '--disable-pip-version-check', name])
   const all = /^Available versions: (.*)$/m.exec(found)?.[1]?.split(', ') ?? []
   const before = all.find((version) => version.localeCompare(end, 'en', { numeric: true }) < 0)
   if (before === undefined) throw new Error(`${name} has no version below ${end}`)
@@ -100,6 +100,17 @@ export async function npmPackages(packages: readonly string[], options: readonly
 /** Python's installer for Windows creates no `python3`. */
 export const systemPython: string = process.platform === 'win32' ? 'python' : 'python3'
 
+/** Returns another version of Python: the one on the path, or else one from conda-forge. */
+export async function pythonOfVersion(version: string): Promise<string> {
+  const works = (program: string): boolean => spawnSync(program, ['--version']).status === 0
+  if (works(`python${version}`)) return `python${version}`
+  const conda = ['micromamba', 'conda'].find(works)
+  if (conda === undefined) throw new NotInstalled(`it needs python${version}, micromamba or conda`)
+  const create = ['create', '-q', '-y', '--override-channels', '-c', 'conda-forge', `python=${version}`]
+  const folder = await once(join(cache, `python-${version}`), (made) => run(conda, [...create, '-p', `${made}/conda`]))
+  return join(folder, 'conda/bin/python')
+}
+
 /** Returns the path of a program in a virtual environment. */
 export function venvProgram(venv: string, name: string): string {
   return join(venv, process.platform === 'win32' ? `Scripts/${name}.exe` : `bin/${name}`)
@@ -110,13 +121,14 @@ export async function pythonWith(
   packages: readonly string[],
   isConstrained = true,
   timeoutMs = timeout,
+  base = systemPython,
 ): Promise<string> {
   const name = packages.join(' ').replaceAll(/[^\w.]+/g, '-')
   const folder = join(cache, name)
   const python = venvProgram(folder, 'python')
   await once(folder, async () => {
     process.stderr.write(`Installing ${packages.join(', ')}\n`)
-    await run(systemPython, ['-m', 'venv', folder])
+    await run(base, ['-m', 'venv', folder])
     const versions = isConstrained ? ['-c', join(root, 'test/integration/frameworks', 'constraints.txt')] : []
     await run(python, ['-m', 'pip', 'install', '-q', '--disable-pip-version-check', ...versions, ...packages], {
       timeout: timeoutMs,

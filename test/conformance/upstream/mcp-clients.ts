@@ -7,10 +7,10 @@ import { delimiter, join } from 'node:path'
 import { inFolder } from '../../../bench/harness/temp-dir.ts'
 import { createHttp } from '../../../src/service/http/create-http-api.ts'
 import { openNodeWithPlugins } from '../../support/node-with-plugins.ts'
-import { isNewest, newestOf, outputOf, pythonWith } from './installed.ts'
+import { isNewest, newestOf, outputOf, pythonOfVersion, pythonWith, systemPython } from './installed.ts'
 import type { Part, Result } from './suite.ts'
 
-const pinned = { crewai: '1.15.56', 'llama-index-tools-mcp': '0.6.0', 'langchain-mcp-adapters': '0.3.2' }
+const pinned = { crewai: '1.15.57', 'llama-index-tools-mcp': '0.7.0', 'langchain-mcp-adapters': '0.3.2' }
 /** CrewAI has more than a hundred dependencies. */
 const installTimeoutMs = 900_000
 const runTimeoutMs = 300_000
@@ -21,8 +21,10 @@ function partOf(name: string, pinnedVersion: string, transport: 'http' | 'stdio'
     of: name,
     part: `MCP over ${transport}`,
     async run(): Promise<Result> {
-      const version = isNewest ? await newestOf(name) : pinnedVersion
-      const python = await pythonWith([`${name}==${version}`], false, installTimeoutMs)
+      // CrewAI supports no newer Python. As a client of MCP, it does not need ours.
+      const base = name === 'crewai' ? await pythonOfVersion('3.13') : systemPython
+      const version = isNewest ? await newestOf(name, undefined, base) : pinnedVersion
+      const python = await pythonWith([`${name}==${version}`], false, installTimeoutMs, base)
       const node = await openNodeWithPlugins({ memory: true })
       const http = await createHttp({ node, auth: 'none', port: 0 })
       try {

@@ -29,17 +29,17 @@ export interface Program {
   readonly normalize?: (text: string) => string
 }
 
-/** These programs need a newer LangGraph than the adapter does, so the constraints do not apply. */
+/** These programs pin their own packages, so the constraints do not apply. */
 const langChain = (): Promise<string> =>
   pythonWith(
     [
-      'deepagents==0.7.32',
+      'deepagents==0.7.61',
       'langmem==0.0.30',
-      'langchain==1.7.1',
-      'langchain-core==1.9.5',
+      'langchain==1.7.2',
+      'langchain-core==1.9.9',
       'langchain-anthropic==1.9.3',
-      'langgraph==1.3.6',
-      'langgraph-checkpoint-sqlite==3.1.2',
+      'langgraph==1.3.7',
+      'langgraph-checkpoint-sqlite==3.2.0',
       'orjson==3.13.0',
       'websockets',
     ],
@@ -90,7 +90,7 @@ export const programs: readonly Program[] = [
   },
   {
     name: 'deepagents',
-    version: '0.7.32',
+    version: '0.7.61',
     driver: 'deepagents',
     keeps: ['turns', 'facts'],
     install: async () => ({ python: await langChain() }),
@@ -112,32 +112,32 @@ export const programs: readonly Program[] = [
   },
   {
     name: 'pydantic-ai-chat-app',
-    version: '2.33.0',
+    version: '2.84.0',
     driver: 'pydantic_ai',
     keeps: ['turns'],
     install: async () => ({
       python: await pythonWith([
-        'pydantic-ai-slim[openai]==2.33.0',
-        'logfire[fastapi,sqlite3]==6.2.0',
+        'pydantic-ai-slim[openai]==2.85.0',
+        'logfire[fastapi,sqlite3]==6.3.0',
         'fastapi',
         'python-multipart',
         'websockets',
       ]),
-      source: await pythonPackage('pydantic-ai-examples==2.33.0'),
+      source: await pythonPackage('pydantic-ai-examples==2.84.0'),
     }),
   },
   {
     name: 'deepagents-js',
-    version: '1.16.2',
+    version: '1.18.0',
     driver: 'deepagents',
     keeps: ['turns', 'facts'],
     install: async () => ({
       modules: await npmPackages([
-        'deepagents@1.16.2',
-        'langchain@1.6.7',
-        '@langchain/core@1.5.1',
-        '@langchain/langgraph@1.7.5',
-        '@langchain/anthropic@1.6.6',
+        'deepagents@1.18.0',
+        'langchain@1.6.16',
+        '@langchain/core@1.5.7',
+        '@langchain/langgraph@1.8.3',
+        '@langchain/anthropic@1.6.12',
       ]),
     }),
     calls: (intent) => deepAgentsCalls(intent, '/large_tool_results/call-1-1.txt'),

@@ -5,8 +5,6 @@ A driver takes a turn, gives the program its stock backend or Skein's adapter, a
 meanwhile is what the user is told.
 """
 
-from __future__ import annotations
-
 import asyncio
 import io
 import json

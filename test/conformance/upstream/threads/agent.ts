@@ -16,16 +16,16 @@ export type AgentKind = 'langchain' | 'deepagents'
 
 export const pinnedPackages: Readonly<Record<Language, readonly string[]>> = {
   Python: [
-    'deepagents==0.7.59',
-    'langchain==1.7.1',
-    'langgraph==1.3.6',
+    'deepagents==0.7.61',
+    'langchain==1.7.2',
+    'langgraph==1.3.7',
     'langgraph-checkpoint-postgres==3.3.1',
     'psycopg[binary]==3.3.11',
   ],
   JavaScript: [
     'deepagents@1.18.0',
     'langchain@1.6.16',
-    '@langchain/langgraph@1.7.5',
+    '@langchain/langgraph@1.8.3',
     '@langchain/langgraph-checkpoint-postgres@1.2.0',
   ],
 }
