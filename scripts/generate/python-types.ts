@@ -212,9 +212,7 @@ class PythonModule {
     return `# ${notice('the schemas of the operations')}
 """Results, whose attributes are in snake case, and arguments, whose keys are those of the node's API."""
 
-from typing import Any, Literal, Union
-
-from typing_extensions import NotRequired, TypedDict
+from typing import Any, Literal, NotRequired, TypedDict, Union
 
 from ._view import Outcome, View
 

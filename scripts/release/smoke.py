@@ -9,7 +9,7 @@ from importlib.util import find_spec
 from skein_client import SchemaViolationError, VersionMismatchError, connect, connect_async, define_space, types
 
 node = sys.argv[1]
-packages = ["websockets", "typing_extensions"]
+packages = ["websockets"]
 
 
 def use_blocking_client():

@@ -129,7 +129,7 @@ export const suites: Readonly<Record<string, Suite>> = {
     file: 'test/e2e/opentofu/run.ts',
   },
   'python-wheel': {
-    purpose: 'the wheels with pip and uv, on the oldest and newest Python and dependencies, and without Node.js',
+    purpose: 'the wheels with pip and uv, with the lowest and newest dependencies, and without Node.js',
     minutes: 4,
     file: 'test/e2e/python-wheel/run.ts',
   },

@@ -1,14 +1,12 @@
 """Arguments that may have several forms. `src/base/since.ts` and `src/base/check-options.ts` have the same rules."""
 
-from __future__ import annotations
-
 from collections.abc import Sequence
-from datetime import datetime, timezone
+from datetime import UTC, datetime
 from math import floor, inf
 
 from ._errors import invalid
 
-_MIN_SINCE_MS = 1000 * datetime(2001, 1, 1, tzinfo=timezone.utc).timestamp()
+_MIN_SINCE_MS = 1000 * datetime(2001, 1, 1, tzinfo=UTC).timestamp()
 """Any smaller number but 0 is seconds since the epoch, or a duration, and would select all of the past."""
 
 

@@ -1,7 +1,5 @@
 """What the blocking and the asyncio form of tasks and effects share."""
 
-from __future__ import annotations
-
 from collections.abc import Callable, Mapping
 from contextvars import ContextVar
 from inspect import Parameter, signature

@@ -1,7 +1,5 @@
 """Finds the `skein` command, or says how to install it."""
 
-from __future__ import annotations
-
 import json
 import shlex
 import sysconfig

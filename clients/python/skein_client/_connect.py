@@ -1,11 +1,7 @@
 """Creates clients."""
 
-from __future__ import annotations
-
 from collections.abc import Callable, Generator, Sequence
-from typing import Any
-
-from typing_extensions import Self
+from typing import Any, Self
 
 from ._async.client import AsyncClient
 from ._core import DEFAULT_TIMEOUT_MS, Address, ClientEvent, Core

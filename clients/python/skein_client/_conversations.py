@@ -9,8 +9,6 @@ The types are defined here because `_sync` is generated from `_async`, and both 
 `docs/internals/conversations.md` describes the stored entries.
 """
 
-from __future__ import annotations
-
 from collections.abc import Mapping, Sequence
 from dataclasses import dataclass
 from typing import Any, NamedTuple

@@ -1,7 +1,5 @@
 """The errors of calls. docs/reference/errors.md lists their codes."""
 
-from __future__ import annotations
-
 from collections.abc import Mapping
 from typing import Any, ClassVar
 

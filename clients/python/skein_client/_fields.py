@@ -1,7 +1,5 @@
 """The fields that `set` and `update` write. `src/handles/record-update.ts` has the same rules."""
 
-from __future__ import annotations
-
 import enum
 from collections.abc import Mapping
 from typing import Any, Final

@@ -1,10 +1,8 @@
 """Makes a wrong use of the API raise an error that shows the right one, where Python would guess or say little."""
 
-from __future__ import annotations
-
 import inspect
 import re
-import sys
+from annotationlib import Format
 from collections.abc import Callable, Iterable
 from difflib import get_close_matches
 from functools import wraps
@@ -43,8 +41,13 @@ def suggestion(owner: type, name: str, known: Iterable[str]) -> str:
     return f"it has {', '.join(members)}"
 
 
+def _signature_of(method: Callable[..., object]) -> inspect.Signature:
+    """Leaves the annotations as text, because some name what only a type checker imports."""
+    return inspect.signature(method, annotation_format=Format.STRING)
+
+
 def _usage_of(method: Callable[..., object]) -> str:
-    _, *parameters = inspect.signature(method).parameters.values()
+    _, *parameters = _signature_of(method).parameters.values()
     signature = inspect.Signature([each.replace(annotation=each.empty) for each in parameters])
     is_of_fields = any(str(each.annotation).startswith("Fields") for each in parameters)
     return f"{method.__name__}{signature}{', where fields is a dictionary' if is_of_fields else ''}"
@@ -57,16 +60,15 @@ def _showing_usage(method: Callable[..., object]) -> Callable[..., object]:
             return method(*arguments, **options)
         except TypeError:
             try:
-                inspect.signature(method).bind_partial(*arguments, **options)
-                inspect.signature(method).bind(*arguments, **options)
+                _signature_of(method).bind_partial(*arguments, **options)
+                _signature_of(method).bind(*arguments, **options)
             except TypeError as mismatch:
                 purpose = " ".join((method.__doc__ or "").split("\n\n")[0].split())
                 raise TypeError(f"{mismatch}: call {_usage_of(method)}. {purpose}".strip()) from None
             raise
 
-    if sys.version_info >= (3, 12):
-        if inspect.iscoroutinefunction(method):
-            inspect.markcoroutinefunction(call)
+    if inspect.iscoroutinefunction(method):
+        inspect.markcoroutinefunction(call)
     return call
 
 

@@ -4,8 +4,6 @@ the value that it follows. A write that follows another than the visible value b
 of a partition do. A fork is therefore one `field` conflict, and a pick selects the branch.
 """
 
-from __future__ import annotations
-
 from collections.abc import Mapping, Sequence
 from itertools import islice
 from typing import Any

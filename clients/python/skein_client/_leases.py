@@ -1,7 +1,5 @@
 """Keeps claims, presence and tasks alive. These coroutines run on the session's loop, also for the blocking handles."""
 
-from __future__ import annotations
-
 import asyncio
 import time
 from collections.abc import Callable, Mapping

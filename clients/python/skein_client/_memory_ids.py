@@ -1,7 +1,5 @@
 """The ids of memories, and the names of their subjects."""
 
-from __future__ import annotations
-
 import re
 from base64 import urlsafe_b64encode
 from collections.abc import Sequence

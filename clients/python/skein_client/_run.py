@@ -3,8 +3,6 @@ A run of a transaction's function notes the version of each entry that it reads,
 `src/handles/transaction-run.ts` has the same rules.
 """
 
-from __future__ import annotations
-
 import time
 from collections.abc import Generator, Mapping
 from contextlib import contextmanager
@@ -46,7 +44,7 @@ class Run:
         return bool(self._read)
 
     @contextmanager
-    def running(self) -> Generator[None, None, None]:
+    def running(self) -> Generator[None]:
         """Encloses the function, and keeps its exception. A cancellation propagates."""
         token = _enclosing.set((*_enclosing.get(), self))
         try:
@@ -60,7 +58,7 @@ class Run:
             _enclosing.reset(token)
 
     @contextmanager
-    def awaiting_node(self) -> Generator[None, None, None]:
+    def awaiting_node(self) -> Generator[None]:
         """A request may wait behind its client's commits, which does not make the function slow."""
         sent = time.monotonic()
         try:
@@ -122,7 +120,7 @@ def reject_if_guarded(space: object) -> None:
 
 
 @contextmanager
-def unguarded() -> Generator[None, None, None]:
+def unguarded() -> Generator[None]:
     """For a transaction's own requests. A connection that one of them opens must not inherit the guard either."""
     token = _enclosing.set(())
     try:

@@ -3,8 +3,6 @@ Derives the JSON Schema that nodes enforce from a Pydantic model, as `src/open/d
 Only this module imports Pydantic.
 """
 
-from __future__ import annotations
-
 import re
 from collections.abc import Mapping, Sequence
 from typing import Any

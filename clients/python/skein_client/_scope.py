@@ -1,7 +1,5 @@
 """A space with its settings. It turns operations into calls, and rejects those that no node would accept."""
 
-from __future__ import annotations
-
 from collections.abc import Iterator, Mapping
 from typing import Any, Literal, TypedDict
 

@@ -4,8 +4,6 @@ becomes one string, so that it merges and is picked as a whole. `packages/framew
 TypeScript, and describes these strings.
 """
 
-from __future__ import annotations
-
 import json
 import re
 from collections.abc import Iterator, Mapping

@@ -1,7 +1,5 @@
 """The JSON form of values, which may contain `bytes`. `src/base/encoding/json.ts` has the same rules."""
 
-from __future__ import annotations
-
 import json
 import re
 from base64 import b64decode, b64encode
@@ -9,12 +7,12 @@ from collections.abc import Awaitable, Iterable, Iterator, Mapping
 from dataclasses import dataclass
 from datetime import date, time
 from math import isfinite
-from typing import Any, Protocol, TypeAlias, TypeGuard, cast, runtime_checkable
+from typing import Any, Protocol, TypeGuard, cast, runtime_checkable
 
 from ._errors import SkeinError, error_of, invalid
 from ._generated import VALUE_BYTES, VALUE_DEPTH
 
-Value: TypeAlias = Any
+type Value = Any
 """JSON data: None, booleans, finite numbers, strings, lists and dictionaries. It may contain `bytes` too."""
 
 _BYTES_TAG = "$base64"
@@ -198,7 +196,7 @@ def from_json(fields: dict[str, Any]) -> Any:
         return {tag[1:]: fields[tag]}
     try:
         return b64decode(fields[tag], validate=True)
-    except (TypeError, ValueError):
+    except TypeError, ValueError:
         # A node that does not know the form of bytes sends any object as it is stored.
         return fields
 

@@ -1,7 +1,5 @@
 """Gives the responses of a node typed attributes."""
 
-from __future__ import annotations
-
 import re
 from collections.abc import Callable
 from functools import cache

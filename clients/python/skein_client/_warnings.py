@@ -1,7 +1,5 @@
 """Warnings that point at the application's line, however deep in this package they arise."""
 
-from __future__ import annotations
-
 import inspect
 import warnings
 from collections.abc import Iterable

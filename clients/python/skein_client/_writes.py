@@ -3,12 +3,10 @@ The operations of each type. `W` is what a write returns: a receipt, or a corout
 the writes of a type that have a result.
 """
 
-from __future__ import annotations
-
 from base64 import b64encode
 from collections.abc import Mapping, Sequence
 from datetime import datetime
-from typing import Any, Generic, Literal, Protocol, TypeVar, cast, overload
+from typing import Any, Literal, Protocol, cast, overload
 
 from ._arguments import since_ms
 from ._errors import invalid
@@ -16,17 +14,13 @@ from ._fields import Fields, fields_of, set_arguments
 from ._guidance import Opaque
 from ._values import Value, omit_none
 
-W = TypeVar("W")
-R = TypeVar("R")
-W_co = TypeVar("W_co", covariant=True)
+
+class Writer[W](Protocol):
+    def run(self, key: str, type: str, operation: str, arguments: Mapping[str, Any]) -> W: ...
+    def remove(self, key: str) -> W: ...
 
 
-class Writer(Protocol[W_co]):
-    def run(self, key: str, type: str, operation: str, arguments: Mapping[str, Any]) -> W_co: ...
-    def remove(self, key: str) -> W_co: ...
-
-
-class EntryWrites(Opaque, Generic[W]):
+class EntryWrites[W](Opaque):
     _type: str
 
     def __init__(self, writer: Writer[W], key: str) -> None:
@@ -44,7 +38,7 @@ class EntryWrites(Opaque, Generic[W]):
         return self._writer.run(self.key, self._type, operation, arguments)
 
 
-class RegisterWrites(EntryWrites[W]):
+class RegisterWrites[W](EntryWrites[W]):
     _type = "register"
 
     def set(self, value: Value, *, ttl_ms: int | None = None) -> W:
@@ -52,7 +46,7 @@ class RegisterWrites(EntryWrites[W]):
         return self._run("set", value=value, **omit_none(ttlMs=ttl_ms))
 
 
-class RecordWrites(EntryWrites[W]):
+class RecordWrites[W](EntryWrites[W]):
     _type = "record"
 
     def set(self, fields: Fields, *, ttl_ms: int | None = None, permanent: bool = False) -> W:
@@ -72,7 +66,7 @@ class RecordWrites(EntryWrites[W]):
         return self._run("unset", paths=paths)
 
 
-class CounterWrites(EntryWrites[W], Generic[W, R]):
+class CounterWrites[W, R](EntryWrites[W]):
     _type = "counter"
 
     def incr(self, by: int = 1) -> R:
@@ -80,7 +74,7 @@ class CounterWrites(EntryWrites[W], Generic[W, R]):
         return cast(R, self._run("incr", by=by))
 
 
-class SetWrites(EntryWrites[W]):
+class SetWrites[W](EntryWrites[W]):
     _type = "set"
 
     def add(self, *values: Value, ttl_ms: int | None = None) -> W:
@@ -95,7 +89,7 @@ class SetWrites(EntryWrites[W]):
         return self._run("remove", values=values, wins="remove")
 
 
-class FlagWrites(EntryWrites[W]):
+class FlagWrites[W](EntryWrites[W]):
     _type = "flag"
 
     def enable(self, *, ttl_ms: int | None = None) -> W:
@@ -106,7 +100,7 @@ class FlagWrites(EntryWrites[W]):
         return self._run("disable", **omit_none(wins=wins))
 
 
-class LogWrites(EntryWrites[W]):
+class LogWrites[W](EntryWrites[W]):
     _type = "log"
 
     def append(self, *values: Value, ttl_ms: int | None = None) -> W:
@@ -117,7 +111,7 @@ class LogWrites(EntryWrites[W]):
         return self._run("append", values=values, keep=keep)
 
 
-class ListWrites(EntryWrites[W]):
+class ListWrites[W](EntryWrites[W]):
     _type = "list"
 
     def _advice(self) -> str:
@@ -138,7 +132,7 @@ class ListWrites(EntryWrites[W]):
         return self._run("move", to=to, **{"from": from_})
 
 
-class ClaimWrites(EntryWrites[W], Generic[W, R]):
+class ClaimWrites[W, R](EntryWrites[W]):
     _type = "claim"
 
     def acquire(self, ttl_ms: int) -> R:
@@ -161,7 +155,7 @@ class ClaimWrites(EntryWrites[W], Generic[W, R]):
         return self._run("forget")
 
 
-class BudgetWrites(EntryWrites[W], Generic[W, R]):
+class BudgetWrites[W, R](EntryWrites[W]):
     _type = "budget"
 
     def grant(self, amount: int) -> W:
@@ -207,7 +201,7 @@ class BudgetWrites(EntryWrites[W], Generic[W, R]):
         return self._run("transfer", to=to, amount=amount)
 
 
-class TextWrites(EntryWrites[W], Generic[W, R]):
+class TextWrites[W, R](EntryWrites[W]):
     _type = "text"
 
     def append(self, text: str) -> W:
@@ -265,7 +259,7 @@ class TextWrites(EntryWrites[W], Generic[W, R]):
         return cast(R, self._run("undo", **omit_none(agent=agent, since=None if since is None else since_ms(since))))
 
 
-class DocWrites(EntryWrites[W]):
+class DocWrites[W](EntryWrites[W]):
     _type = "doc"
 
     def set(self, path: Sequence[str | int], value: Value) -> W:

@@ -1,15 +1,11 @@
 """Google ADK: `SkeinSessionService` stores sessions, their events and their state in a space."""
 
-from __future__ import annotations
-
 import json
 import time
 from collections.abc import AsyncGenerator, Mapping
 from contextlib import asynccontextmanager
-from typing import TYPE_CHECKING, Any
+from typing import TYPE_CHECKING, Any, Unpack
 from uuid import uuid4
-
-from typing_extensions import Unpack
 
 from ._async.access import AsyncAccess
 from ._async.long_values import AsyncLongValues

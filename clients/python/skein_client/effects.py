@@ -1,11 +1,9 @@
 """`effect` makes an agent's tool take effect only once. See `docs/reference/python.md`."""
 
-from __future__ import annotations
-
 from collections.abc import Callable
 from functools import wraps
 from inspect import iscoroutinefunction, signature
-from typing import Any, TypeVar, cast
+from typing import Any, cast
 
 from ._async import effects as async_effects
 from ._async.space import AsyncSpace
@@ -16,15 +14,13 @@ from ._sync import effects as blocking_effects
 from ._sync.space import Space
 from ._values import Value, omit_none
 
-Tool = TypeVar("Tool", bound=Callable[..., Any])
-
 
 def idempotency_key() -> str:
     """Returns the idempotency key of the current effect, to pass to its provider."""
     return current_key.get()
 
 
-def effect(
+def effect[Tool: Callable[..., Any]](
     space: Space | AsyncSpace,
     *,
     key: Callable[..., object],

@@ -1,10 +1,6 @@
 """OpenAI Agents SDK: `SkeinSession` stores a conversation in a space."""
 
-from __future__ import annotations
-
-from typing import TYPE_CHECKING, Any
-
-from typing_extensions import Unpack
+from typing import TYPE_CHECKING, Any, Unpack
 
 from ._conversations import ConversationPurge
 from ._scope import PurgeOptions

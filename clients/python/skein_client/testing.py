@@ -3,8 +3,6 @@ Real nodes for tests: the pytest fixtures `skein_node` and `skein_cluster`, whic
 See docs/guide/cluster-tests.md.
 """
 
-from __future__ import annotations
-
 import json
 import subprocess
 import threading

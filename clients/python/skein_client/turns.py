@@ -1,7 +1,5 @@
 """Turn handling that the adapters of all agent frameworks share."""
 
-from __future__ import annotations
-
 import asyncio
 from collections.abc import AsyncGenerator, Callable
 from contextlib import asynccontextmanager, suppress

@@ -14,10 +14,11 @@ import re
 import sys
 import threading
 import traceback
+from annotationlib import Format
 from base64 import b64decode, b64encode
 from collections.abc import AsyncIterator, Iterator
 from concurrent.futures import Future, ThreadPoolExecutor
-from datetime import datetime, timezone
+from datetime import UTC, datetime
 from functools import cache, partial
 from typing import Literal
 
@@ -66,7 +67,7 @@ def decode(value, is_blocking):
         case {"$": "infinity"}:
             return math.inf
         case {"$": "date", "ms": ms}:
-            return datetime.fromtimestamp(ms / 1000, timezone.utc)
+            return datetime.fromtimestamp(ms / 1000, UTC)
         case {"$": "bytes", "base64": text}:
             return b64decode(text)
         case {"$": "definition", "json": text}:
@@ -159,7 +160,8 @@ def apply(method, arguments):
 
 
 def takes_value(method, position):
-    for at, parameter in enumerate(inspect.signature(method).parameters.values()):
+    signature = inspect.signature(method, annotation_format=Format.STRING)
+    for at, parameter in enumerate(signature.parameters.values()):
         if parameter.kind is parameter.VAR_POSITIONAL or at == position:
             is_positional = parameter.kind in (parameter.POSITIONAL_OR_KEYWORD, parameter.VAR_POSITIONAL)
             return is_positional and re.match("Value|Fields|Mapping|.*Updater", str(parameter.annotation)) is not None

@@ -1,10 +1,8 @@
 """What an editor knows of the results. It is never run: pyright and mypy check it, in strict mode."""
 
-from typing import Any, Literal
+from typing import Any, Literal, assert_type
 
 from pydantic import BaseModel
-from typing_extensions import assert_type
-
 from skein_client import (
     AsyncReceipt,
     AsyncRow,

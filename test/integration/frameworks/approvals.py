@@ -4,8 +4,6 @@ again. Meanwhile, other turns of the conversation wait, are refused, or interrup
 by frameworks.ts, which wants counts as those of ours.py.
 """
 
-from __future__ import annotations
-
 import asyncio
 import json
 import sys
@@ -36,7 +34,6 @@ def openai():
         ResponseOutputMessage,
         ResponseOutputText,
     )
-
     from skein_client.openai import SkeinSession
 
     # Within a run, the SDK refuses an id that is used again for another call. The second turn is interrupted.
@@ -71,7 +68,6 @@ def adk():
     from google.adk.runners import Runner
     from google.adk.tools import FunctionTool
     from google.genai.types import Content, FunctionCall, Part
-
     from skein_client.adk import SkeinSessionService, take_turn
 
     class Script(BaseLlm):
@@ -92,7 +88,6 @@ def pydantic_ai():
     from pydantic_ai import Agent, DeferredToolRequests, Tool
     from pydantic_ai.messages import ModelResponse, TextPart, ToolCallPart
     from pydantic_ai.models.function import DeltaToolCall, FunctionModel
-
     from skein_client.pydantic_ai import SkeinHistory
 
     def script(messages, _info):
@@ -116,7 +111,6 @@ def pydantic_ai():
 def langgraph():
     from langgraph.graph import START, MessagesState, StateGraph
     from langgraph.types import interrupt
-
     from skein_client.langgraph import SkeinSaver, atake_turn
 
     async def ask(state):

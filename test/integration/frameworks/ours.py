@@ -3,8 +3,6 @@ Runs the suites that frameworks have for their own storage against ours. As a pl
 the place of theirs. As a program it runs suites that are functions. Both end with a line of JSON for frameworks.ts.
 """
 
-from __future__ import annotations
-
 import asyncio
 import inspect
 import json
@@ -100,7 +98,6 @@ async def langgraph() -> None:
     from langgraph.checkpoint.base import empty_checkpoint
     from langgraph.checkpoint.conformance import checkpointer_test, validate
     from langgraph.graph import START, StateGraph
-
     from skein_client.langgraph import SkeinSaver, take_turn
 
     @checkpointer_test(name="SkeinSaver")
@@ -168,7 +165,6 @@ async def openai() -> None:
     """A turn that waits for a person, or was given up, leaves the conversation as it was."""
     import script
     from agents import Agent, function_tool
-
     from skein_client import Later
     from skein_client.openai import SkeinSession
 
@@ -183,7 +179,6 @@ async def openai() -> None:
 
 async def claude() -> None:
     from claude_agent_sdk.testing import run_session_store_conformance
-
     from skein_client.claude import SkeinSessionStore
 
     await run_session_store_conformance(lambda: SkeinSessionStore(new_space()))
@@ -221,7 +216,6 @@ async def adk() -> None:
     from google.adk.events.event import Event
     from google.adk.events.event_actions import EventActions
     from google.adk.sessions.base_session_service import GetSessionConfig
-
     from skein_client.adk import SkeinSessionService
 
     service = SkeinSessionService(new_space())

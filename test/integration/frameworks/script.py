@@ -1,7 +1,5 @@
 """Scripted models in the place of the real ones. Each refunds the order in the question, and reports it."""
 
-from __future__ import annotations
-
 import json
 import re
 from uuid import uuid4

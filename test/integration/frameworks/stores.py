@@ -4,7 +4,7 @@ import asyncio
 import time
 import traceback
 from dataclasses import dataclass
-from datetime import date, datetime, timezone
+from datetime import UTC, date, datetime
 from enum import Enum
 from functools import partial
 from random import Random
@@ -14,7 +14,6 @@ from langgraph.graph import START, StateGraph
 from langgraph.store.memory import InMemoryStore
 from langgraph.store.sqlite import SqliteStore
 from ours import client, counts, new_space, tell
-
 from skein_client import _texts
 from skein_client.langgraph import SkeinStore
 
@@ -47,7 +46,7 @@ JSON_VALUES = [
     {"n": 1, "in": {"__proto__": 1}, "names": {"x" * 1100: 1}, "deep": nested(40)},
 ]
 CONVERTED_VALUES = [
-    {"at": datetime(2026, 1, 5, 1, 2, 3, 4, timezone.utc), "naive": datetime(2026, 1, 5), "day": date(2026, 1, 5)},
+    {"at": datetime(2026, 1, 5, 1, 2, 3, 4, UTC), "naive": datetime(2026, 1, 5), "day": date(2026, 1, 5)},
     {"id": UUID(int=7), "pair": (1, 2), "colour": Colour.RED, "point": Point(1), "nan": float("nan")},
 ]
 FILTERS = [None, None, {"n": 1}, {"n": {"$eq": 2}}, {"text": "dark mode"}, {"s": None}, {"id": 1234567890123456789}]

@@ -4,8 +4,6 @@ refunds an order in a book, which is a file. With DIES, the worker waits to be k
 nothing yet.
 """
 
-from __future__ import annotations
-
 import asyncio
 import os
 import sys
@@ -40,7 +38,6 @@ def langgraph(task):
     from langchain_core.messages import AIMessage
     from langgraph.graph import START, MessagesState, StateGraph
     from langgraph.prebuilt import ToolNode, tools_condition
-
     from skein_client.langgraph import SkeinSaver, take_turn
 
     def model(state):
@@ -59,7 +56,6 @@ def langgraph(task):
 
 def openai(task):
     from agents import Agent, function_tool
-
     from skein_client.openai import SkeinSession
 
     session = SkeinSession(space, "chat")
@@ -71,7 +67,6 @@ def openai(task):
 def adk(task):
     from google.adk.agents import LlmAgent
     from google.adk.runners import Runner
-
     from skein_client.adk import SkeinSessionService, take_turn
 
     service = SkeinSessionService(space)
@@ -85,7 +80,6 @@ def adk(task):
 
 def pydantic_ai(task):
     from pydantic_ai import Agent
-
     from skein_client.pydantic_ai import SkeinHistory
 
     history = SkeinHistory(space, "chat")

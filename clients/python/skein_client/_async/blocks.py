@@ -1,21 +1,16 @@
 """Context managers that report when they are not used as one."""
 
-from __future__ import annotations
-
 from collections.abc import AsyncGenerator, Callable
 from contextlib import AbstractAsyncContextManager, asynccontextmanager
 from functools import wraps
-from typing import Any, Generic, ParamSpec, TypeVar
+from typing import Any
 
 from .._errors import invalid
 from .._guidance import Opaque
 from .._warnings import warn
 
-P = ParamSpec("P")
-T = TypeVar("T")
 
-
-class AsyncBlock(Opaque, Generic[T]):
+class AsyncBlock[T](Opaque):
     """Warns if it is never entered, because its caller would take a lease for held that was never requested."""
 
     def __init__(self, name: str, manager: AbstractAsyncContextManager[T]) -> None:
@@ -38,7 +33,7 @@ class AsyncBlock(Opaque, Generic[T]):
             warn(f"{self._name}() did nothing, because it was not used in a `with` statement", RuntimeWarning)
 
 
-def block(function: Callable[P, AsyncGenerator[T]]) -> Callable[P, AsyncBlock[T]]:
+def block[**P, T](function: Callable[P, AsyncGenerator[T]]) -> Callable[P, AsyncBlock[T]]:
     """Makes a context manager of a generator function, which must not suppress the errors of its block."""
     manager_of = asynccontextmanager(function)
 

@@ -1,25 +1,20 @@
 """How the asyncio handles wait. Their session runs on the caller's loop. `_sync/driver.py` has the same functions."""
 
-from __future__ import annotations
-
 import asyncio
-import sys
 from collections.abc import Awaitable, Callable, Coroutine, Generator
 from contextlib import contextmanager, suppress
 from functools import partial
 from inspect import isawaitable
-from typing import Any, NoReturn, TypeAlias, TypeVar, cast
+from typing import Any, NoReturn, cast
 
 from .._core import Core
 from .._errors import SkeinError
 from .._protocol.calls import Call, Signal, Stop
 from .._protocol.session import Session
 
-T = TypeVar("T")
-
-Pending: TypeAlias = Coroutine[Any, Any, T]
+type Pending[T] = Coroutine[Any, Any, T]
 """The result of a call that waits."""
-MaybeAwaitable: TypeAlias = T | Awaitable[T]
+type MaybeAwaitable[T] = T | Awaitable[T]
 """The result of a function of the application."""
 
 _tasks: set[asyncio.Task[None]] = set()
@@ -38,7 +33,7 @@ def can_start() -> bool:
         return False
 
 
-def post(session: Session, function: Callable[[T], object], argument: T) -> None:
+def post[T](session: Session, function: Callable[[T], object], argument: T) -> None:
     """Calls a function on the session's loop, before any later call of this caller."""
     function(argument)
 
@@ -91,17 +86,17 @@ def check_functions(*functions: object) -> None:
     """Raises `invalid_argument` for a function of the application whose result this form cannot wait for."""
 
 
-async def result_of(result: MaybeAwaitable[T]) -> T:
+async def result_of[T](result: MaybeAwaitable[T]) -> T:
     """Returns what a function of the application has produced."""
     return cast(T, await result if isawaitable(result) else result)
 
 
-def completed(result: T) -> Pending[T]:
+def completed[T](result: T) -> Pending[T]:
     """Returns the result of a call that has nothing to wait for. It need not be awaited."""
     return _Completed(result)
 
 
-class _Completed(Coroutine[Any, Any, T]):
+class _Completed[T](Coroutine[Any, Any, T]):
     def __init__(self, result: T) -> None:
         self._result = result
 
@@ -136,7 +131,7 @@ def eagerly(function: Callable[[], Pending[None]]) -> None:
 
 
 @contextmanager
-def background(work: Callable[[], Coroutine[Any, Any, None]]) -> Generator[None, None, None]:
+def background(work: Callable[[], Coroutine[Any, Any, None]]) -> Generator[None]:
     """Runs a coroutine function on the session's loop, until the block ends."""
     task = _spawn(work)
     try:
@@ -162,7 +157,7 @@ class Interrupt:
         task, self._task = self._task, None
         if task is None or self._reason is None:
             return
-        if sys.version_info >= (3, 11) and task.uncancel() > 0:
+        if task.uncancel() > 0:
             return
         if isinstance(error, asyncio.CancelledError):
             raise self._reason from None

@@ -1,7 +1,5 @@
 """Runs a tool as a task, so that it takes effect once."""
 
-from __future__ import annotations
-
 from collections.abc import Callable, Mapping
 from typing import Any
 

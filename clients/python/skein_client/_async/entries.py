@@ -1,7 +1,5 @@
 """The handles that a space and a transaction both offer, and how the function of a transaction gets them."""
 
-from __future__ import annotations
-
 from collections.abc import Callable, Mapping
 from typing import TYPE_CHECKING, Any
 

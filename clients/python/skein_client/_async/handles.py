@@ -1,12 +1,10 @@
 """The handles of entries. A handle holds no copy of its entry. `_writes.py` has the operations of each type."""
 
-from __future__ import annotations
-
 import time
 from base64 import b64decode
 from collections.abc import AsyncGenerator, Callable
 from functools import partial
-from typing import Any, Generic, Literal, TypeVar, overload
+from typing import Any, Literal, overload
 
 from .._errors import BudgetExceededError, ClaimHeldError, SkeinError, StaleFenceError, error_of, invalid
 from .._fields import Fields
@@ -44,14 +42,12 @@ from .blocks import block
 from .records import AsyncRecordRead, AsyncUpdater, create_record, read_fields
 from .watches import AsyncWatch, watch_changes
 
-T = TypeVar("T")
-
 _HELD_RETRY_S = 0.1
 _RIGHTS_RETRY_S = 0.125
 """A retry must come soon, before the node may pass on the rights that it has received."""
 
 
-class AsyncHandle(EntryWrites[driver.Pending[AsyncReceipt]], Generic[T]):
+class AsyncHandle[T](EntryWrites[driver.Pending[AsyncReceipt]]):
     """What the handles of all types share. `T` is the type of the entry's value."""
 
     def __init__(self, access: AsyncAccess, key: str) -> None:
@@ -274,7 +270,7 @@ class AsyncBudgetHandle(
         """
         return self._spend(partial(super().reserve, amount, ttl_ms=ttl_ms), wait_ms)
 
-    def _spend(self, write: Callable[[], driver.Pending[T]], wait_ms: int) -> driver.Pending[T]:
+    def _spend[T](self, write: Callable[[], driver.Pending[T]], wait_ms: int) -> driver.Pending[T]:
         if wait_ms == 0:
             return write()
         self._access.reject_if_buffered("wait_ms")
@@ -282,7 +278,7 @@ class AsyncBudgetHandle(
         return _with_rights(write, wait_ms)
 
 
-async def _with_rights(write: Callable[[], driver.Pending[T]], wait_ms: int) -> T:
+async def _with_rights[T](write: Callable[[], driver.Pending[T]], wait_ms: int) -> T:
     """Repeats a write while the fleet has enough, but this node does not. Each rejection makes it ask its peers."""
     end = time.monotonic() + wait_ms / 1000
     while True:

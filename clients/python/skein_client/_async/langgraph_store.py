@@ -3,15 +3,13 @@ Stores the items of LangGraph's store as memories. `SkeinStore` calls this. `pac
 writes the same memories.
 """
 
-from __future__ import annotations
-
 import builtins
 import json
 import operator
 import time
 from collections.abc import AsyncIterator, Callable, Iterable, Mapping, Sequence
 from contextlib import suppress
-from datetime import datetime, timezone
+from datetime import UTC, datetime
 from math import inf
 from typing import Any, NamedTuple
 
@@ -324,7 +322,7 @@ def _annotation_of(memory: types.Memory) -> _Annotation:
     """Any client can write an annotation, so this omits what it does not understand."""
     try:
         parsed = json.loads(memory.annotation or "{}")
-    except (ValueError, RecursionError):
+    except ValueError, RecursionError:
         return _Annotation()
     if not is_mapping(parsed):
         return _Annotation()
@@ -343,8 +341,8 @@ def _item_fields(found: _Found) -> dict[str, Any]:
         "namespace": labels_of(memory.about),
         "key": _annotation_of(memory).key or memory.key,
         "value": found.value,
-        "created_at": datetime.fromtimestamp(memory.created_at / 1000, timezone.utc),
-        "updated_at": datetime.fromtimestamp(memory.at / 1000, timezone.utc),
+        "created_at": datetime.fromtimestamp(memory.created_at / 1000, UTC),
+        "updated_at": datetime.fromtimestamp(memory.at / 1000, UTC),
     }
 
 

@@ -1,20 +1,13 @@
 """The result of a call that fetches its items page by page."""
 
-from __future__ import annotations
-
 from collections.abc import AsyncIterator, Callable
 from functools import wraps
-from typing import Generic, ParamSpec, TypeVar
-
-from typing_extensions import Self
+from typing import Self
 
 from .._guidance import Opaque
 
-P = ParamSpec("P")
-T = TypeVar("T")
 
-
-class AsyncListing(Opaque, Generic[T]):
+class AsyncListing[T](Opaque):
     """An iterator. A bare generator would be true without items, and unequal to a list of them."""
 
     def __init__(self, items: AsyncIterator[T]) -> None:
@@ -30,7 +23,7 @@ class AsyncListing(Opaque, Generic[T]):
         return await anext(self._items)
 
 
-def listing(function: Callable[P, AsyncIterator[T]]) -> Callable[P, AsyncListing[T]]:
+def listing[**P, T](function: Callable[P, AsyncIterator[T]]) -> Callable[P, AsyncListing[T]]:
     @wraps(function)
     def create(*args: P.args, **kwargs: P.kwargs) -> AsyncListing[T]:
         return AsyncListing(function(*args, **kwargs))

@@ -1,7 +1,5 @@
 """Short-lived values that agents publish about themselves, which are never stored."""
 
-from __future__ import annotations
-
 import builtins
 from collections.abc import AsyncGenerator
 from contextlib import suppress

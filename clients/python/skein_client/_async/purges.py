@@ -1,7 +1,5 @@
 """Purges of entries, and of conversations with the tasks that quote them."""
 
-from __future__ import annotations
-
 from collections.abc import Sequence
 from typing import Any
 

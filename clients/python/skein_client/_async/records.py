@@ -1,13 +1,9 @@
 """Reads of records, and the updates that are based on them. `src/handles/record-update.ts` has the same rules."""
 
-from __future__ import annotations
-
 from collections.abc import Callable, Iterator, Sequence
 from copy import deepcopy
 from functools import partial
-from typing import Any, Literal
-
-from typing_extensions import Self
+from typing import Any, Literal, Self
 
 from .._errors import error_of, invalid
 from .._fields import Fields, fields_of, set_arguments, update_arguments, with_fields

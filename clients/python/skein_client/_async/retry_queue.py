@@ -3,8 +3,6 @@ Lets the rejected transactions of one session run again one at a time, if they s
 The queue only saves work: every commit is checked all the same. `src/handles/retry-queue.ts` has the reasons.
 """
 
-from __future__ import annotations
-
 from collections.abc import Callable, Hashable
 from itertools import islice
 from weakref import WeakKeyDictionary

@@ -1,14 +1,10 @@
 """A space: handles for its entries, transactions, queries and watches."""
 
-from __future__ import annotations
-
 import builtins
 from collections.abc import AsyncIterator, Awaitable, Callable, Mapping, Sequence
 from datetime import datetime
 from functools import cached_property, partial
-from typing import Any, Literal, TypeVar, overload
-
-from typing_extensions import Unpack
+from typing import Any, Literal, Unpack, overload
 
 from .. import types
 from .._arguments import names_of, since_ms
@@ -28,8 +24,6 @@ from .purges import purge
 from .records import AsyncLiveEvent, AsyncLiveRow, AsyncQueryPage, AsyncRow
 from .tasks import AsyncTasks
 from .watches import AsyncWatch, watch_changes
-
-T = TypeVar("T")
 
 Where = Mapping[str, Any]
 """Conditions by field: a value, or a dictionary with `eq`, `ne`, `in`, `gt`, `gte`, `lt`, `lte` or `exists`."""
@@ -63,11 +57,11 @@ class AsyncSpace(HasScope, AsyncEntries):
         return AsyncMemory(self._access)
 
     @overload
-    def transact(
+    def transact[T](
         self, work: Callable[[AsyncTransaction], Awaitable[T]], **settings: Unpack[WriteSettings]
     ) -> driver.Pending[T]: ...
     @overload
-    def transact(
+    def transact[T](
         self, work: Callable[[AsyncTransaction], T], **settings: Unpack[WriteSettings]
     ) -> driver.Pending[T]: ...
     def transact(self, work: Callable[[AsyncTransaction], object], **settings: Unpack[WriteSettings]) -> Any:

@@ -1,7 +1,5 @@
 """Reads and writes the texts that `_texts.py` describes, for logs and snapshots."""
 
-from __future__ import annotations
-
 from collections.abc import Iterable, Mapping, Sequence
 
 from .._errors import TypeMismatchError, error_of

@@ -3,13 +3,11 @@ Optimistic transactions. Reads go to the node at once, and the writes are commit
 entry has changed meanwhile, the function runs again. `packages/client/transaction.ts` is the same in TypeScript.
 """
 
-from __future__ import annotations
-
 import math
 import time
 from collections.abc import Callable, Mapping
 from inspect import isasyncgen, isgenerator
-from typing import Any, NoReturn, TypeVar
+from typing import Any, NoReturn
 
 from .._errors import NotFoundError, SkeinError, VersionMismatchError, error_of, invalid
 from .._run import Run, unguarded
@@ -18,8 +16,6 @@ from .._values import JsonForm, json_of, omit_none
 from . import driver
 from .access import AsyncAccess, AsyncReceipt, AsyncTransactionReceipt, check_durable, receipt_class_of, receipt_fields
 from .retry_queue import AsyncRetries
-
-T = TypeVar("T")
 
 _RETRY_TIMEOUT_S = 30.0
 _MIN_RUNS = 5
@@ -40,7 +36,7 @@ async def end_run(run: Run) -> None:
         raise run.failure
 
 
-async def commit_when_current(
+async def commit_when_current[T](
     scope: Scope, run: Run, again: Callable[[], Run], commit: Callable[[Run], driver.Pending[T]]
 ) -> T:
     """
@@ -112,14 +108,14 @@ class AsyncBufferedAccess(AsyncAccess):
     def count_writes(self, key: str) -> int:
         return len(self._run.writes_to(key))
 
-    def reading(self, read: Callable[[], driver.Pending[T]]) -> driver.Pending[T]:
+    def reading[T](self, read: Callable[[], driver.Pending[T]]) -> driver.Pending[T]:
         self._run.check_open()
         if not self._may_read:
             raise invalid("the transaction of a task can only write: read before it, and pass the version in based_on")
         self._run.pending_reads += 1
         return self._end_reading(read)
 
-    async def _end_reading(self, read: Callable[[], driver.Pending[T]]) -> T:
+    async def _end_reading[T](self, read: Callable[[], driver.Pending[T]]) -> T:
         try:
             return await read()
         finally:

@@ -1,7 +1,5 @@
 """What a caller hands to a session. A call is encoded at once, so later changes to its arguments have no effect."""
 
-from __future__ import annotations
-
 import re
 from collections.abc import Callable, Generator, Mapping
 from contextlib import contextmanager
@@ -122,7 +120,7 @@ class Stop(Signal):
         return self._is_set
 
     @contextmanager
-    def calling(self, listener: Callable[[], object]) -> Generator[None, None, None]:
+    def calling(self, listener: Callable[[], object]) -> Generator[None]:
         """Calls the listener if this is set before the block ends."""
         self.listeners.add(listener)
         try:

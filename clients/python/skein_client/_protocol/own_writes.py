@@ -1,7 +1,5 @@
 """What a client must know of its earlier writes when it uses another node. All its streams share this."""
 
-from __future__ import annotations
-
 import re
 import time
 from collections.abc import Iterable, Mapping, Sequence

@@ -3,8 +3,6 @@ The requests of a stream that have no response yet, in the order in which they w
 connections, and resent in that order. This module has no I/O and no clock.
 """
 
-from __future__ import annotations
-
 from collections import deque
 from collections.abc import Callable, Iterable
 

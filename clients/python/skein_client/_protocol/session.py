@@ -3,8 +3,6 @@ A client on one event loop. Its main stream serves all calls, except those for a
 These follow the `not_held` error to another of the client's nodes, never to an address that a node has named.
 """
 
-from __future__ import annotations
-
 import asyncio
 from collections import deque
 from collections.abc import AsyncGenerator, Callable, Sequence
@@ -57,7 +55,7 @@ class Session:
         with suppress(RuntimeError):
             self.loop.call_soon_threadsafe(function, *arguments)
 
-    async def _live(self) -> AsyncGenerator[None, None]:
+    async def _live(self) -> AsyncGenerator[None]:
         """
         `asyncio.run` closes generators only after its tasks have ended, which may still make calls when cancelled.
         """

@@ -12,8 +12,6 @@ write to entries therefore has a deadline, and the client uses another node only
 No request waits forever for a node. A node sends something every second, so a silent one has failed.
 """
 
-from __future__ import annotations
-
 import asyncio
 import secrets
 import time

@@ -3,8 +3,6 @@ Watches that survive reconnection. The session's loop fills a subscription's que
 it. Subclasses define the request for each new connection, and what to do about a slow reader.
 """
 
-from __future__ import annotations
-
 import asyncio
 from collections import deque
 from collections.abc import Callable, Iterator, Mapping

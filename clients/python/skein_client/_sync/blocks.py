@@ -1,22 +1,17 @@
 # Generated from _async/blocks.py by `npm run docs`. Do not edit.
 """Context managers that report when they are not used as one."""
 
-from __future__ import annotations
-
 from collections.abc import Generator, Callable
 from contextlib import AbstractContextManager, contextmanager
 from functools import wraps
-from typing import Any, Generic, ParamSpec, TypeVar
+from typing import Any
 
 from .._errors import invalid
 from .._guidance import Opaque
 from .._warnings import warn
 
-P = ParamSpec("P")
-T = TypeVar("T")
 
-
-class Block(Opaque, Generic[T]):
+class Block[T](Opaque):
     """Warns if it is never entered, because its caller would take a lease for held that was never requested."""
 
     def __init__(self, name: str, manager: AbstractContextManager[T]) -> None:
@@ -39,7 +34,7 @@ class Block(Opaque, Generic[T]):
             warn(f"{self._name}() did nothing, because it was not used in a `with` statement", RuntimeWarning)
 
 
-def block(function: Callable[P, Generator[T]]) -> Callable[P, Block[T]]:
+def block[**P, T](function: Callable[P, Generator[T]]) -> Callable[P, Block[T]]:
     """Makes a context manager of a generator function, which must not suppress the errors of its block."""
     manager_of = contextmanager(function)
 

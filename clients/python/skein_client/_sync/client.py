@@ -1,14 +1,10 @@
 # Generated from _async/client.py by `npm run docs`. Do not edit.
 """The client, with what concerns a node as a whole."""
 
-from __future__ import annotations
-
 import time
 from collections.abc import Mapping, Sequence
 from functools import cached_property
-from typing import Any, Literal
-
-from typing_extensions import Self
+from typing import Any, Literal, Self
 
 from .. import types
 from .._arguments import names_of

@@ -1,14 +1,10 @@
 # Generated from _async/conflicts.py by `npm run docs`. Do not edit.
 """Conflicts: concurrent changes that have merged, but need a decision."""
 
-from __future__ import annotations
-
 import builtins
 from collections.abc import Iterator, Mapping, Sequence
 from datetime import datetime
-from typing import Any, Literal, TypedDict
-
-from typing_extensions import Unpack
+from typing import Any, Literal, TypedDict, Unpack
 
 from .. import types
 from .._arguments import since_ms

@@ -1,8 +1,6 @@
 # Generated from _async/effects.py by `npm run docs`. Do not edit.
 """Runs a tool as a task, so that it takes effect once."""
 
-from __future__ import annotations
-
 from collections.abc import Callable, Mapping
 from typing import Any
 

@@ -1,8 +1,6 @@
 # Generated from _async/entries.py by `npm run docs`. Do not edit.
 """The handles that a space and a transaction both offer, and how the function of a transaction gets them."""
 
-from __future__ import annotations
-
 from collections.abc import Callable, Mapping
 from typing import TYPE_CHECKING, Any
 

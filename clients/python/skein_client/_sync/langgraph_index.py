@@ -4,8 +4,6 @@ Semantic search with the application's own embedding model. The embeddings of an
 under the digest of its text. An embedding of an earlier or a rival value is therefore never used.
 """
 
-from __future__ import annotations
-
 import struct
 from collections.abc import Callable, Mapping, Sequence
 from hashlib import sha256

@@ -1,21 +1,14 @@
 # Generated from _async/listings.py by `npm run docs`. Do not edit.
 """The result of a call that fetches its items page by page."""
 
-from __future__ import annotations
-
 from collections.abc import Iterator, Callable
 from functools import wraps
-from typing import Generic, ParamSpec, TypeVar
-
-from typing_extensions import Self
+from typing import Self
 
 from .._guidance import Opaque
 
-P = ParamSpec("P")
-T = TypeVar("T")
 
-
-class Listing(Opaque, Generic[T]):
+class Listing[T](Opaque):
     """An iterator. A bare generator would be true without items, and unequal to a list of them."""
 
     def __init__(self, items: Iterator[T]) -> None:
@@ -31,7 +24,7 @@ class Listing(Opaque, Generic[T]):
         return next(self._items)
 
 
-def listing(function: Callable[P, Iterator[T]]) -> Callable[P, Listing[T]]:
+def listing[**P, T](function: Callable[P, Iterator[T]]) -> Callable[P, Listing[T]]:
     @wraps(function)
     def create(*args: P.args, **kwargs: P.kwargs) -> Listing[T]:
         return Listing(function(*args, **kwargs))

@@ -4,16 +4,12 @@ An append-only log, such as a conversation. Each `append` writes one entry, so t
 cost is independent of the log's length. `docs/internals/conversations.md` describes the entries.
 """
 
-from __future__ import annotations
-
 import json
 import time
 from collections.abc import Iterator, Sequence
 from itertools import pairwise
-from typing import Any
+from typing import Any, Unpack
 from uuid import uuid4
-
-from typing_extensions import Unpack
 
 from .._conversations import ConversationPurge, LogBatch
 from .._errors import VersionMismatchError

@@ -5,8 +5,6 @@ any more. `packages/frameworks/long-values.ts` is the same in TypeScript, and `d
 entries and the reasoning.
 """
 
-from __future__ import annotations
-
 import time
 from collections.abc import Generator, Callable, Mapping
 from contextlib import contextmanager, suppress

@@ -1,8 +1,6 @@
 # Generated from _async/presence.py by `npm run docs`. Do not edit.
 """Short-lived values that agents publish about themselves, which are never stored."""
 
-from __future__ import annotations
-
 import builtins
 from collections.abc import Generator
 from contextlib import suppress

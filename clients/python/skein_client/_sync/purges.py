@@ -1,8 +1,6 @@
 # Generated from _async/purges.py by `npm run docs`. Do not edit.
 """Purges of entries, and of conversations with the tasks that quote them."""
 
-from __future__ import annotations
-
 from collections.abc import Sequence
 from typing import Any
 

@@ -1,15 +1,11 @@
 # Generated from _async/space.py by `npm run docs`. Do not edit.
 """A space: handles for its entries, transactions, queries and watches."""
 
-from __future__ import annotations
-
 import builtins
 from collections.abc import Iterator, Awaitable, Callable, Mapping, Sequence
 from datetime import datetime
 from functools import cached_property, partial
-from typing import Any, Literal, TypeVar, overload
-
-from typing_extensions import Unpack
+from typing import Any, Literal, Unpack, overload
 
 from .. import types
 from .._arguments import names_of, since_ms
@@ -29,8 +25,6 @@ from .purges import purge
 from .records import LiveEvent, LiveRow, QueryPage, Row
 from .tasks import Tasks
 from .watches import Watch, watch_changes
-
-T = TypeVar("T")
 
 Where = Mapping[str, Any]
 """Conditions by field: a value, or a dictionary with `eq`, `ne`, `in`, `gt`, `gte`, `lt`, `lte` or `exists`."""
@@ -64,11 +58,11 @@ class Space(HasScope, Entries):
         return Memory(self._access)
 
     @overload
-    def transact(
+    def transact[T](
         self, work: Callable[[Transaction], Awaitable[T]], **settings: Unpack[WriteSettings]
     ) -> driver.Pending[T]: ...
     @overload
-    def transact(
+    def transact[T](
         self, work: Callable[[Transaction], T], **settings: Unpack[WriteSettings]
     ) -> driver.Pending[T]: ...
     def transact(self, work: Callable[[Transaction], object], **settings: Unpack[WriteSettings]) -> Any:

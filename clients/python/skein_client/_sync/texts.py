@@ -1,8 +1,6 @@
 # Generated from _async/texts.py by `npm run docs`. Do not edit.
 """Reads and writes the texts that `_texts.py` describes, for logs and snapshots."""
 
-from __future__ import annotations
-
 from collections.abc import Iterable, Mapping, Sequence
 
 from .._errors import TypeMismatchError, error_of

@@ -4,13 +4,11 @@ Optimistic transactions. Reads go to the node at once, and the writes are commit
 entry has changed meanwhile, the function runs again. `packages/client/transaction.ts` is the same in TypeScript.
 """
 
-from __future__ import annotations
-
 import math
 import time
 from collections.abc import Callable, Mapping
 from inspect import isasyncgen, isgenerator
-from typing import Any, NoReturn, TypeVar
+from typing import Any, NoReturn
 
 from .._errors import NotFoundError, SkeinError, VersionMismatchError, error_of, invalid
 from .._run import Run, unguarded
@@ -19,8 +17,6 @@ from .._values import JsonForm, json_of, omit_none
 from . import driver
 from .access import Access, Receipt, TransactionReceipt, check_durable, receipt_class_of, receipt_fields
 from .retry_queue import Retries
-
-T = TypeVar("T")
 
 _RETRY_TIMEOUT_S = 30.0
 _MIN_RUNS = 5
@@ -41,7 +37,7 @@ def end_run(run: Run) -> None:
         raise run.failure
 
 
-def commit_when_current(
+def commit_when_current[T](
     scope: Scope, run: Run, again: Callable[[], Run], commit: Callable[[Run], driver.Pending[T]]
 ) -> T:
     """
@@ -113,14 +109,14 @@ class BufferedAccess(Access):
     def count_writes(self, key: str) -> int:
         return len(self._run.writes_to(key))
 
-    def reading(self, read: Callable[[], driver.Pending[T]]) -> driver.Pending[T]:
+    def reading[T](self, read: Callable[[], driver.Pending[T]]) -> driver.Pending[T]:
         self._run.check_open()
         if not self._may_read:
             raise invalid("the transaction of a task can only write: read before it, and pass the version in based_on")
         self._run.pending_reads += 1
         return self._end_reading(read)
 
-    def _end_reading(self, read: Callable[[], driver.Pending[T]]) -> T:
+    def _end_reading[T](self, read: Callable[[], driver.Pending[T]]) -> T:
         try:
             return read()
         finally:

@@ -1,13 +1,9 @@
 # Generated from _async/watches.py by `npm run docs`. Do not edit.
 """The reader's side of a watch."""
 
-from __future__ import annotations
-
 import os
 from collections.abc import Callable, Mapping
-from typing import Any, Generic, TypeVar
-
-from typing_extensions import Self
+from typing import Any, Self
 
 from .._core import Core
 from .._errors import SkeinError, UnavailableError, error_of
@@ -19,13 +15,11 @@ from .._scope import Scope
 from .._values import dumps, loads, omit_none
 from . import driver
 
-E = TypeVar("E")
-
 _VALUE_RETRY_S = 0.25
 """The pause before the value of an event is requested again from a node that could not serve it."""
 
 
-class Watch(Guided, Generic[E]):
+class Watch[E](Guided):
     """
     An iterator of events, which resumes after a lost connection. It starts at the call, and ends with `close`, with its
     `with` block, with its client, or when nothing refers to it any more.
