@@ -1,6 +1,6 @@
 /**
  * The entry point of every npm script. It installs whatever a fresh checkout is missing, then runs the requested task
- * under the pinned Node 24, regardless of which Node (20 or newer) started it.
+ * under the pinned Node, regardless of which Node (26 or newer) started it.
  *
  * It installs only if package-lock.json has changed since node_modules was created, so later runs cost nothing. It
  * forwards signals to the child and returns the child's exit code. It is plain JavaScript without dependencies, because
@@ -30,10 +30,8 @@ const root = dirname(dirname(fileURLToPath(import.meta.url)))
 const at = (/** @type {string[]} */ ...parts) => join(root, ...parts)
 const stampPath = at('node_modules', '.skein-lock')
 
-/** The oldest Node that can run this file and npm 10. Everything after the setup runs under the pinned Node. */
-const oldestNode = 20
-/** The oldest Node that enables type stripping by default, and so runs the sources without a flag. */
-const strippingNode = 24
+/** As `engines` in package.json, which npm does not enforce. */
+const oldestNode = 26
 /** A full install took 25 s on two cores; a lock older than this belongs to a process that died. */
 const staleLockMs = 600_000
 /** How often to check whether npm's intermediate shell is still alive. A stop may be delayed by this much. */
@@ -178,17 +176,12 @@ async function install(/** @type {boolean} */ isForStart) {
     process.stderr.write(`Installing the pinned tools and dependencies with npm: ${reason} ... `)
     const startedMs = Date.now()
     // A complete install for this platform is updated in seconds. The remains of an interrupted one are removed.
-    const isUpdate = found !== undefined && spawnSync(pinnedNode() ?? '', ['--version']).status === 0
+    const isUpdate = found !== undefined && spawnSync(pinnedNode(), ['--version']).status === 0
     const old = isUpdate ? [stampPath, at('node_modules', '.package-lock.json')] : [at('node_modules')]
     for (const path of old) rmSync(path, { recursive: true, force: true })
     const { code, output } = await (isPart
       ? installForStart()
       : npmInstall(isUpdate ? ['install', '--no-save', '--prefer-offline'] : ['ci']))
-    if (code === 0 && pinnedNode() === undefined) {
-      // An install without the pinned Node is incomplete, and must not be stamped.
-      process.stderr.write('failed\n')
-      throw new UserError(noNode())
-    }
     if (code !== 0) {
       process.stderr.write(`failed\n\n${output.trim().split('\n').slice(0, npmLinesShown).join('\n')}\n\n`)
       throw new UserError(explainNpmFailure(code, output))
@@ -325,23 +318,14 @@ function explainNpmFailure(/** @type {number} */ code, /** @type {string} */ out
 
 /**
  * Returns the Node under which all tasks run: the one in `scripts/node/package.json` for this platform. If there is
- * none, the current Node is used, provided that it is recent enough.
+ * none, the current Node is used.
  */
 function pinnedNode() {
   const binary = process.platform === 'win32' ? 'node.exe' : 'node'
   const platform = process.platform === 'win32' ? 'win' : process.platform
   const packaged = `node-${platform}-${process.arch}`
   const places = ['node', packaged].map((name) => at('node_modules', name, 'bin', binary))
-  const found = places.find((path) => existsSync(path))
-  if (found !== undefined) return found
-  return Number(process.versions.node.split('.')[0]) >= strippingNode ? process.execPath : undefined
-}
-
-function noNode() {
-  return (
-    `The pinned Node ${strippingNode} is not in node_modules: there is no package of it for ${process.platform}-${process.arch}. ` +
-    `Start this with Node ${strippingNode} or newer.`
-  )
+  return places.find((path) => existsSync(path)) ?? process.execPath
 }
 
 // --- running ----------------------------------------------------------------------------------------------------
@@ -443,9 +427,7 @@ async function build(/** @type {string[]} */ [target]) {
 function underPinnedNode(/** @type {string[]} */ [name, ...args]) {
   const file = /\.m?[jt]s$/.test(name) ? at(name) : toolPath(name)
   if (!existsSync(file)) throw new UserError(`${name} does not exist yet.`)
-  const node = pinnedNode()
-  if (node === undefined) throw new UserError(noNode())
-  return /** @type {const} */ ([node, [file, ...args]])
+  return /** @type {const} */ ([pinnedNode(), [file, ...args]])
 }
 
 /** Returns the executable that a tool's package declares under its own name. */

@@ -17,6 +17,6 @@ jobs:
       - uses: actions/checkout@93cb6efe18208431cddfb8368fd83d5badbf9bfd # v5.0.1
       - uses: actions/setup-node@a0853c24544627f65ddf259abe73b1d18a591444 # v5.0.0
         with:
-          node-version: 24
+          node-version: 26
       # Root can install servers, mount small disks and create network namespaces.
       - run: sudo env "PATH=$PATH" .ci/run

@@ -75,7 +75,8 @@ for (const name of functionsOf(files)) {
 }
 intercept(files.FileHandle.prototype, 'close', (call) => holdIfPromise(call()))
 
-const level = createRequire(import.meta.url)('classic-level/binding') as object
+const requireAsLevel = createRequire(import.meta.resolve('level'))
+const level = requireAsLevel('classic-level/binding') as object
 for (const name of functionsOf(level)) {
   const isRow = /^(?:batch|db)_(?:put|del)$/.test(name)
   const isBatch = /^(?:batch_write|batch_do|db_put|db_del)$/.test(name)

@@ -1,2 +1,2 @@
-FROM node:24-alpine
+FROM node:26-alpine
 COPY agent.mjs .

@@ -1,9 +1,8 @@
 // @module-tag nightly
 /** The commands that `skein up` prints must work verbatim in a shell, from the user's working directory. */
 import { execFile, spawn } from 'node:child_process'
-import { once } from 'node:events'
 import { existsSync } from 'node:fs'
-import { cp, mkdir, mkdtemp, mkdtempDisposable, open, readFile, rm, symlink, writeFile } from 'node:fs/promises'
+import { mkdtemp, mkdtempDisposable, open, readFile, rm, symlink } from 'node:fs/promises'
 import { tmpdir } from 'node:os'
 import { join } from 'node:path'
 import { promisify } from 'node:util'
@@ -53,43 +52,21 @@ describe('the program name in hints works from the working directory of the user
   })
 })
 
-test('hints use the symlink in the PATH, even if an older Node.js delegates to the pinned one', async () => {
+test('hints use the symlink in the PATH', async () => {
   await using folder = await mkdtempDisposable(join(tmpdir(), 'skein-link-'))
   const link = join(folder.path, 'skein')
   await symlink(join(checkout, 'bin', 'skein.js'), link)
-  const { stdout } = await promisify(execFile)(process.execPath, ['--import', older, link, 'help'])
+  const { stdout } = await promisify(execFile)(process.execPath, [link, 'help'])
   expect(stdout).toContain('`skein help all`')
 })
 
-test('an older Node.js delegates to the pinned one also where its package is named after the platform', async () => {
-  await using folder = await mkdtempDisposable(join(tmpdir(), 'skein-platform-'))
-  const pinned = join(folder.path, 'node_modules', `node-${process.platform}-${process.arch}`, 'bin')
-  await mkdir(pinned, { recursive: true })
-  await writeFile(join(pinned, 'node'), '#!/bin/sh\necho pinned', { mode: 0o755 })
-  await cp(join(checkout, 'bin'), join(folder.path, 'bin'), { recursive: true })
-  const script = join(folder.path, 'bin', 'skein.js')
-  expect((await promisify(execFile)(process.execPath, ['--import', older, script])).stdout).toBe('pinned\n')
-})
-
-test('kill -9 ends a node, even if an older Node.js delegates to the pinned one', async () => {
-  await using folder = await mkdtempDisposable(join(tmpdir(), 'skein-kill-'))
-  const dir = join(folder.path, 'data')
-  const up = [join(checkout, 'bin', 'skein.js'), 'up', '--dir', dir, '--listen', 'none', '--http', 'none']
-  const launcher = spawn(process.execPath, ['--import', older, ...up], {
-    env: { HOME: folder.path },
-    stdio: ['ignore', 'pipe', 'ignore'],
+test('an older Node.js is rejected with one sentence', async () => {
+  const started = promisify(execFile)(process.execPath, ['--import', older, join(checkout, 'bin', 'skein.js')])
+  await expect(started).rejects.toMatchObject({
+    code: 2,
+    stderr: expect.stringMatching(/^skein requires Node [\d.]+ or newer, and this is \S+\n$/) as unknown,
   })
-  await once(launcher.stdout, 'data')
-  const { pid } = JSON.parse(await readFile(join(dir, 'owner.json'), 'utf8')) as { pid: number }
-  launcher.kill('SIGKILL')
-  try {
-    expect(pid).not.toBe(launcher.pid)
-    // The node has inherited the pipe, which therefore closes only when the node has exited.
-    await expect.poll(() => launcher.stdout.closed, { timeout: 10_000 }).toBe(true)
-  } finally {
-    if (!launcher.stdout.closed) process.kill(pid, 'SIGKILL')
-  }
-}, 60_000)
+})
 
 test('--version prints the versions of the package and of Node', async () => {
   const { version } = JSON.parse(await readFile(join(checkout, 'package.json'), 'utf8')) as { version: string }

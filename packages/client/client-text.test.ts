@@ -153,7 +153,9 @@ test('[M60] edits that a binding made while disconnected are checked for conflic
   const before = await serveNode(await openNode({ dir: folder.path('data') }))
   before.node.space('docs').text('k').insert(0, 'Pay within 7 days.\nDraft.')
   const lost = Promise.withResolvers<void>()
-  const onEvent = ({ kind }: { readonly kind: string }): void => void (kind === 'disconnected' && lost.resolve())
+  const onEvent = ({ kind }: { readonly kind: string }): void => {
+    if (kind === 'disconnected') lost.resolve()
+  }
   await using client = await connect({ node: before.server.url, onEvent })
   await using binding = await client.space('docs').as({ agent: 'writer' }).text('k').bind(new Y.Doc())
   await before[Symbol.asyncDispose]()

@@ -279,7 +279,10 @@ function scenarios(kind: Kind): void {
     const [ada, bob] = [await it.open('ada'), await it.open('bob')]
     const lock = ada.claim('lock')
     const deploy = (fence: number) => () =>
-      ada.transact((tx) => void [tx.claim('lock').check(fence), tx.counter('deploys').incr()])
+      ada.transact((tx) => {
+        tx.claim('lock').check(fence)
+        tx.counter('deploys').incr()
+      })
     const { fence } = await lock.acquire(claimMs)
     expect(await lock.renew(fence, claimMs)).toMatchObject({ holder: 'ada', fence })
     for (const rival of [lock, bob.claim('lock')]) expect(await codeOf(() => rival.acquire(claimMs))).toBe('claim_held')
@@ -345,8 +348,19 @@ function scenarios(kind: Kind): void {
     const ada = await it.open('ada')
     await ada.record('card/1').set({ status: 'todo' })
     const basedOn = { 'card/1': (await ada.record('card/1').get()).version }
-    const finish = () => ada.transact((tx) => void [tx.counter('done').incr(), tx.delete('card/1')], { basedOn })
-    const invalid = () => ada.transact((tx) => void [tx.counter('done').incr(), tx.list('empty').remove(0, 1)])
+    const finish = () =>
+      ada.transact(
+        (tx) => {
+          tx.counter('done').incr()
+          tx.delete('card/1')
+        },
+        { basedOn },
+      )
+    const invalid = () =>
+      ada.transact((tx) => {
+        tx.counter('done').incr()
+        tx.list('empty').remove(0, 1)
+      })
     expect(await codeOf(invalid)).toBe('out_of_range')
     await finish()
     expect(await codeOf(finish)).toBe('version_mismatch')
@@ -557,7 +571,10 @@ function scenarios(kind: Kind): void {
       'version_mismatch',
     ])
     await expect(ada.record('page').create({ by: 4 })).rejects.toThrow('page already exists')
-    const createIn = (key: string) => ada.transact(async (tx) => void (await tx.record(key).create({ by: 5 })))
+    const createIn = (key: string) =>
+      ada.transact(async (tx) => {
+        await tx.record(key).create({ by: 5 })
+      })
     await expect(createIn('page')).rejects.toThrow('page already exists')
     expect((await ada.record('page').get()).value).toEqual({ by: codes.indexOf('no error') + 1 })
     await createIn('other')
@@ -576,7 +593,10 @@ function scenarios(kind: Kind): void {
     await ada.record('b').replace({ n: 1 }, options)
     await ada.register('c').set(1, options)
     await ada.flag('d').enable(options)
-    await ada.transact((tx) => void [tx.record('e').set({ n: 1 }, options), tx.record('f').set({ n: 1 })])
+    await ada.transact((tx) => {
+      tx.record('e').set({ n: 1 }, options)
+      tx.record('f').set({ n: 1 })
+    })
     const handles = [
       ada.record('a'),
       ada.record('b'),

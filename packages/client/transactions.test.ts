@@ -90,12 +90,18 @@ describe.each(['embedded', 'client'] as const)('%s', (kind) => {
     const { fence } = await a.claim('lock').acquire(60_000)
     await fleet.converged()
     await fleet.delay(40)
-    const fenced = a.transact((tx) => void [tx.claim('lock').check(fence), tx.flag('written').enable()])
+    const fenced = a.transact((tx) => {
+      tx.claim('lock').check(fence)
+      tx.flag('written').enable()
+    })
     const wasWritten = fenced.then(
       () => true,
       () => false,
     )
-    await b.transact((tx) => void [tx.delete('lock'), tx.claim('lock').acquire(60_000)])
+    await b.transact((tx) => {
+      tx.delete('lock')
+      tx.claim('lock').acquire(60_000)
+    })
     expect((await b.flag('written').get()).value).toBe(await wasWritten)
     await expect(async () => a.claim('lock').check(fence)).rejects.toMatchObject({ code: 'stale_fence' })
   })
@@ -172,7 +178,13 @@ describe.each(['embedded', 'client'] as const)('%s', (kind) => {
     const charge = (account?: { balance: number }) => ({ balance: (account?.balance ?? 0) - 1 })
     const misuses: readonly (readonly [string, (tx: Tx) => unknown])[] = [
       ['must await', (tx) => void Promise.allSettled([ada(tx).update(charge)])],
-      ['must await', async (tx) => void Promise.allSettled([(await ada(tx).get()).update(charge)])],
+      [
+        'must await',
+        async (tx) => {
+          const read = await ada(tx).get()
+          void Promise.allSettled([read.update(charge)])
+        },
+      ],
       [
         'await one update before the next',
         async (tx) => {

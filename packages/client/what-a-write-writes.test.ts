@@ -132,7 +132,10 @@ function cases(kind: 'embedded' | 'client' | (typeof pythonForms)[number]): void
   ])('[M83] a transaction that does not read stays whole, with %s', async ([, write]) => {
     const { ann, concurrently, kinds, valueOf } = await setUp(2)
     const both = (x: number, y: number) => (space: AnySpace) =>
-      space.transact((tx) => void [write(tx, 'x', x), write(tx, 'y', y)])
+      space.transact((tx) => {
+        write(tx, 'x', x)
+        write(tx, 'y', y)
+      })
     await both(0, 0)(ann)
     expect(await both(0, 0)(ann).changed).toBe(false)
     await concurrently(both(1, 0), both(0, 1))
@@ -141,13 +144,22 @@ function cases(kind: 'embedded' | 'client' | (typeof pythonForms)[number]): void
 
   test('[M83] so do its additions to sets and flags', async () => {
     const { ann, concurrently, valueOf } = await setUp(2)
-    await ann.transact((tx) => void [tx.set('members').add('cyd'), tx.flag('active').enable()])
+    await ann.transact((tx) => {
+      tx.set('members').add('cyd')
+      tx.flag('active').enable()
+    })
     await concurrently(
-      (space) => space.transact((tx) => void [tx.set('members').remove('cyd'), tx.flag('active').disable()]),
       (space) =>
-        space.transact(
-          (tx) => void [tx.set('members').add('cyd'), tx.flag('active').enable(), tx.set('admins').add('cyd')],
-        ),
+        space.transact((tx) => {
+          tx.set('members').remove('cyd')
+          tx.flag('active').disable()
+        }),
+      (space) =>
+        space.transact((tx) => {
+          tx.set('members').add('cyd')
+          tx.flag('active').enable()
+          tx.set('admins').add('cyd')
+        }),
     )
     expect(['members', 'active', 'admins'].map(valueOf)).toEqual([['cyd'], true, ['cyd']])
   })
@@ -222,12 +234,18 @@ function cases(kind: 'embedded' | 'client' | (typeof pythonForms)[number]): void
     const [end] = expiries('k')
     await login.set({ hits: 1, seen: { by: {} } })
     await login.update(addNote)
-    await ann.transact((tx) => void [tx.record('k').unset('seen'), tx.record('k').set({ hits: 2, user: 'cyd' })])
+    await ann.transact((tx) => {
+      tx.record('k').unset('seen')
+      tx.record('k').set({ hits: 2, user: 'cyd' })
+    })
     expect(expiries('k')).toEqual([end])
     await login.set({ isKnown: true }, { permanent: true })
     await login.update((old) => ({ ...old, isKnown: false }))
     expect(expiries('k')).toEqual([0, end])
-    await ann.transact((tx) => void [tx.record('k').replace({ a: 1 }, { ttlMs }), tx.record('k').set({ b: 1 })])
+    await ann.transact((tx) => {
+      tx.record('k').replace({ a: 1 }, { ttlMs })
+      tx.record('k').set({ b: 1 })
+    })
     expect(expiries('k').map(Math.sign)).toEqual([1])
     await login.replace({ a: 1 })
     expect(expiries('k')).toEqual([0])

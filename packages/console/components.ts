@@ -192,7 +192,10 @@ export function TerminalCommand({
   const copy = async (): Promise<void> => {
     // Browsers allow clipboard access only in a secure context (HTTPS or localhost). Elsewhere, select the text so that
     // the user can copy it.
-    if (!isSecureContext) return void (code.current && getSelection()?.selectAllChildren(code.current))
+    if (!isSecureContext) {
+      if (code.current) getSelection()?.selectAllChildren(code.current)
+      return
+    }
     await navigator.clipboard.writeText(text)
     setCopied(true)
   }

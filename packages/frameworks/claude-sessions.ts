@@ -54,7 +54,10 @@ export class SkeinSessionStore {
   async append(key: SessionKey, entries: Entry[]): Promise<void> {
     const linked = key.subpath === undefined ? entries.filter(isLinked) : []
     const [first, id] = [linked[0], linked.at(-1)?.uuid]
-    if (first === undefined || id === undefined) return void (await this.#log(key).append(entries))
+    if (first === undefined || id === undefined) {
+      await this.#log(key).append(entries)
+      return
+    }
     const headKey = await headKeyOf(key)
     const { loaded, byEntry } = this.#runsOf(headKey)
     const known = byEntry.get(String(first.uuid)) ?? byEntry.get(String(parentOf(first)))

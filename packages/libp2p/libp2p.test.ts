@@ -417,7 +417,9 @@ describe('libp2p', () => {
       ...secured(),
       listen: [`${relay.address}/p2p-circuit`],
       limits: { checkEveryMs: 50 },
-      onEvent: (event) => void (event.kind === 'rejected' && event.direction === 'in' && messages.push(event.message)),
+      onEvent: (event) => {
+        if (event.kind === 'rejected' && event.direction === 'in') messages.push(event.message)
+      },
     })
     await until(() => messages.length > 0)
     await new Promise((resolve) => setTimeout(resolve, 200))

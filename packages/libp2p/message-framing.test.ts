@@ -13,9 +13,9 @@ function readAll(bytes: Uint8Array, cuts: readonly number[], messageBytes = 1000
   return reads
 }
 
-test('[K1] messages and markers are reassembled, wherever the stream is split', () => {
+test('[K1] messages and markers are reassembled, wherever the stream is split', async () => {
   const item = fc.oneof(fc.uint8Array({ maxLength: 300 }), fc.constantFrom('ping', 'pong', 'bye'))
-  fc.assert(
+  await fc.assert(
     fc.property(fc.array(item), fc.array(fc.nat()), (items, cuts) => {
       const parts = items.flatMap((item) =>
         typeof item === 'string'

@@ -11,12 +11,12 @@ function frame(kind: number, length: number, body = kind === 0 ? length : 0): Ui
   return bytes.fill(255, 12)
 }
 
-test('[K2] a frame that is too large is detected from its header, wherever the stream is split', () => {
+test('[K2] a frame that is too large is detected from its header, wherever the stream is split', async () => {
   const good = fc.oneof(
     fc.nat({ max: 300 }).map((length) => frame(0, length)),
     fc.tuple(fc.constantFrom(1, 2, 3), fc.nat()).map(([kind, length]) => frame(kind, length)),
   )
-  fc.assert(
+  await fc.assert(
     fc.property(fc.array(good), fc.array(fc.nat()), fc.boolean(), (frames, cuts, isBad) => {
       const bytes = Buffer.concat([...frames, ...(isBad ? [frame(0, 301, 0)] : [])])
       const watch = new FrameWatch(300)

@@ -64,7 +64,10 @@ export function adapterSuite(open: () => AdapterUnderTest | Promise<AdapterUnder
 const cases: Readonly<Record<string, (subject: Subject) => Promise<void>>> = {
   'lists all resources with their tags and fields': async (subject) => {
     const { adapter, fields = {} } = subject.fixture
-    if (adapter.create === undefined) return void (await subject.resource())
+    if (adapter.create === undefined) {
+      await subject.resource()
+      return
+    }
     const ids = await subject.createSeveral()
     const resources = await subject.waitFor('all created resources', (all) =>
       ids.every((desiredId) => all.some(isTaggedWith(desiredId))),

@@ -30,7 +30,7 @@ export async function bundleScripts(/** @type {string[]} */ entries, /** @type {
     resolve: { alias: { 'jsonc-parser': 'jsonc-parser/lib/esm/main.js' } },
     // Required by the tiers. test/repo/package.nightly.test.ts checks that no entry point gains an export.
     preserveEntrySignatures: 'allow-extension',
-    // Node 22 has no `using` declarations.
+    // Not every browser or application bundler understands `using` declarations.
     transform: { target: 'es2024' },
     plugins: [resolvedAtRunTime(entries, packages, lazyModules)],
     external(specifier, importer = '') {

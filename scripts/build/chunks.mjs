@@ -88,7 +88,7 @@ export function tiersByModule(chunks, lazyModules) {
       entries.map((entry) => chunkOf(join(root, entry), chunks)),
       chunks,
     )
-  // Node 22 cannot load a file synchronously while an `import()` of it is under way. So whatever the lazy modules share
+  // Node cannot load a file synchronously while an `import()` of it is under way. So whatever the lazy modules share
   // with other code is loaded with the node.
   const lazy = loadedBy(lazyModules)
   const shared = lazy.intersection(

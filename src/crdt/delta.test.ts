@@ -74,12 +74,12 @@ describe('a delta', () => {
     expect(read[4]).toBe('agent-7')
   })
 
-  test('has one encoding: changed bytes are malformed or are the encoding of another delta', () => {
+  test('has one encoding: changed bytes are malformed or are the encoding of another delta', async () => {
     const samples = [delta, { ...delta, context: [], clears: [], reason: undefined }].map((each) =>
       encodeDelta(each).slice(),
     )
     let taken = 0
-    fc.assert(
+    await fc.assert(
       fc.property(fc.constantFrom(...samples), fc.nat(), fc.nat(255), fc.nat(3), (sample, place, byte, extra) => {
         const bytes = sample.slice()
         bytes[place % bytes.length] = byte
@@ -148,13 +148,13 @@ describe('a delta', () => {
     expect(malformed(write(1, (writer) => (writer.number(1), writer.nil()), 5))).toBe('malformed')
   })
 
-  test('with random or corrupt bytes is decoded or malformed, and raises no other error', () => {
+  test('with random or corrupt bytes is decoded or malformed, and raises no other error', async () => {
     const good = encodeDelta(delta)
-    fc.assert(
+    await fc.assert(
       fc.property(fc.uint8Array({ maxLength: 80 }), (bytes) => ['taken', 'malformed'].includes(malformed(bytes))),
       { numRuns: 3000 },
     )
-    fc.assert(
+    await fc.assert(
       fc.property(fc.nat(good.length - 1), fc.integer({ min: 1, max: 255 }), fc.nat(good.length), (at, flip, cut) => {
         const bytes = good.slice(0, cut === 0 ? good.length : cut)
         if (at < bytes.length) bytes[at] = (bytes[at] as number) ^ flip

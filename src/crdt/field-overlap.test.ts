@@ -13,8 +13,8 @@ const field: fc.Arbitrary<Field> = fc.record({
   path: fc.oneof({ arbitrary: path, weight: 5 }, fc.constantFrom(rootPath, pathOf(null))),
 })
 
-test('a list of any length is searched in its order', () => {
-  fc.assert(
+test('a list of any length is searched in its order', async () => {
+  await fc.assert(
     fc.property(fc.array(field, { maxLength: 40, size: 'max' }), field, (fields, wanted) => {
       const items = fields.map((each, position) => ({ ...each, position }))
       expect(overlapping(items, wanted)).toEqual(items.filter((item) => overlaps(item, wanted)))
@@ -37,8 +37,8 @@ test('a path without names overlaps no field', () => {
   expect(overlaps({ type: record.id, path: pathOf(null) }, { type: record.id, path: pathOf(['a']) })).toBe(false)
 })
 
-test('the cells around a field are found in path order', () => {
-  fc.assert(
+test('the cells around a field are found in path order', async () => {
+  await fc.assert(
     fc.property(fc.uniqueArray(path, { maxLength: 40, size: 'max' }), path, (paths, wanted) => {
       const cells = new CellMap('k', new Map(paths.sort().map((each) => [each, [{} as Sibling]])))
       const found = [...cellsOverlapping(cells, wanted)].flatMap(([at, siblings]) => (siblings.length > 0 ? at : []))

@@ -37,10 +37,10 @@ function evaluated(reading: Reading<unknown>): unknown {
   return { ...reading, roots: reading.roots?.() }
 }
 
-function forAll(law: (plan: Plan) => void, numRuns: number = runs): void {
+async function forAll(law: (plan: Plan) => void, numRuns: number = runs): Promise<void> {
   const plans = fc.record({ seed: fc.integer(), steps: fc.integer({ min: 1, max: 30 }), restarts: fc.boolean() })
   const property = fc.property(plans, ({ seed, steps, restarts }) => law({ seed, steps, restarts, deletes: !restarts }))
-  fc.assert(property, { numRuns })
+  await fc.assert(property, { numRuns })
 }
 
 /** Whether an operation changes nothing when it is repeated in the same millisecond. */
@@ -70,8 +70,8 @@ function inOneOrder(found: readonly (readonly [dot: string, value: string])[]): 
 }
 
 describe.each(families)('%s', (_name, members) => {
-  test('merge is commutative, associative and idempotent', () => {
-    forAll((plan) => {
+  test('merge is commutative, associative and idempotent', async () => {
+    await forAll((plan) => {
       const [a, b, c] = new History(plan, members).replicas.map(({ state }) => state) as [State, State, State]
       const whole = join(a, b, c).encode()
       expect(join(b, a).encode()).toEqual(join(a, b).encode())
@@ -83,8 +83,8 @@ describe.each(families)('%s', (_name, members) => {
     })
   })
 
-  test('deltas in any causal order, some of them twice, give the same state as merging the replicas', () => {
-    forAll((plan) => {
+  test('deltas in any causal order, some of them twice, give the same state as merging the replicas', async () => {
+    await forAll((plan) => {
       const history = new History(plan, members)
       const merged = join(...history.replicas.map(({ state }) => state)).encode()
       const chance = prng(plan.seed ^ 1)
@@ -96,8 +96,8 @@ describe.each(families)('%s', (_name, members) => {
     })
   })
 
-  test('a state round-trips through its bytes, which are canonical and plain MessagePack', () => {
-    forAll((plan) => {
+  test('a state round-trips through its bytes, which are canonical and plain MessagePack', async () => {
+    await forAll((plan) => {
       for (const { state } of new History(plan, members).replicas) {
         const bytes = state.encode()
         const decoded = State.decode(bytes)
@@ -114,8 +114,8 @@ describe.each(families)('%s', (_name, members) => {
     })
   })
 
-  test('a single sibling has no concurrent values unless its type merges within, and isContested agrees with a full read', () => {
-    forAll((plan) => {
+  test('a single sibling has no concurrent values unless its type merges within, and isContested agrees with a full read', async () => {
+    await forAll((plan) => {
       for (const { state } of new History(plan, members).replicas) {
         for (const type of members) {
           const cells = state.entry(entryKey).cells(type.id)
@@ -128,8 +128,8 @@ describe.each(families)('%s', (_name, members) => {
     })
   })
 
-  test('removed entries do not return by merging anything that the remover had seen', () => {
-    forAll((plan) => {
+  test('removed entries do not return by merging anything that the remover had seen', async () => {
+    await forAll((plan) => {
       const history = new History(plan, members)
       const past = history.replicas.map(({ state }) => state.clone())
       history.settle()
@@ -155,8 +155,8 @@ describe.each(families)('%s', (_name, members) => {
     })
   })
 
-  test('an operation yields a delta exactly if it changes the state', () => {
-    forAll((plan) => {
+  test('an operation yields a delta exactly if it changes the state', async () => {
+    await forAll((plan) => {
       new History(
         {
           ...plan,
@@ -237,8 +237,8 @@ describe.each(types.map((type) => [type.name, type] as const))('%s', (name, type
     expect([...missing], 'operations to generate in crdt-workload.ts').toEqual([])
   })
 
-  test('skips invalid cells of a faulty peer, on all replicas alike, and can still be written', () => {
-    forAll((plan) => {
+  test('skips invalid cells of a faulty peer, on all replicas alike, and can still be written', async () => {
+    await forAll((plan) => {
       const history = new History({ ...plan, steps: Math.min(plan.steps, 12) }, [type])
       const [replica, other] = history.replicas as [Replica, Replica]
       for (let round = 0; round < 4; round++) {
@@ -255,11 +255,11 @@ describe.each(types.map((type) => [type.name, type] as const))('%s', (name, type
     })
   })
 
-  test('agrees with its reference model on every replica after every step', () => {
+  test('agrees with its reference model on every replica after every step', async () => {
     const twin = twins[name]
     if (twin === undefined) return
     const view = (value: unknown): unknown => (twin.view === undefined ? value : twin.view(value))
-    forAll((plan) => {
+    await forAll((plan) => {
       const history = new History(
         {
           ...plan,

@@ -355,7 +355,7 @@ test('[C4.23] three nodes never prune or pull, and sixty do not do so for the fi
   expect(sixty.measure(sixty.all, 300)).toMatchObject({ prunes: 0, pulls: 0, missing: 0 })
 })
 
-test('[G8] no frame can make broadcast throw or exceed its limits', () => {
+test('[G8] no frame can make broadcast throw or exceed its limits', async () => {
   const nodes = [...Array.from({ length: 40 }, (_, at) => nodeId(at)), '' as NodeId, 'x' as NodeId]
   const node = fc.constantFrom(...nodes)
   const dot = fc.record({
@@ -382,7 +382,7 @@ test('[G8] no frame can make broadcast throw or exceed its limits', () => {
     fc.constant({ kind: 'timer' as const }),
   )
   const steps = fc.array(fc.tuple(input, fc.nat(200)), { maxLength: 80 })
-  fc.assert(
+  await fc.assert(
     fc.property(fc.constantFrom(5, 39), steps, (count, given) => {
       const { machine } = alone(count)
       let nowMs = 0

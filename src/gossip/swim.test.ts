@@ -628,7 +628,7 @@ describe('hostile input', () => {
     expect(machine.size).toBe(limits.members + 1)
   })
 
-  test('[G8] no message can make it throw, list itself as a member or stop its timers', () => {
+  test('[G8] no message can make it throw, list itself as a member or stop its timers', async () => {
     const nodes = [a, b, c, nodeId(4), '' as NodeId, 'x'.repeat(1000) as NodeId]
     const node = fc.constantFrom(...nodes)
     const number = fc.oneof(fc.nat(5), fc.constantFrom(-1, 2 ** 53 - 1, 2 ** 48, 2 ** 48 - 1, Number.NaN, 0.5))
@@ -666,7 +666,7 @@ describe('hostile input', () => {
       fc.constant({ kind: 'timer' as const }),
     )
     const steps = fc.array(fc.tuple(input, fc.nat(3000)), { maxLength: 60 })
-    fc.assert(
+    await fc.assert(
       fc.property(steps, (given) => {
         const machine = alone()
         let nowMs = 0

@@ -333,8 +333,12 @@ export class AnyClaim<Kind extends HandleResults> extends AnyHandle<Kind, ClaimS
       acquire: async (ttlMs: number) => granted(this.acquire(ttlMs)),
       renew: async (fence: number, ttlMs: number, signal?: AbortSignal) =>
         granted(new AnyClaim(signal === undefined ? access : access.until(signal), key).renew(fence, ttlMs)),
-      release: async (fence: number) => void (await this.release(fence)),
-      check: async (fence: number) => void (await this.check(fence)),
+      release: async (fence: number) => {
+        await this.release(fence)
+      },
+      check: async (fence: number) => {
+        await this.check(fence)
+      },
       read: async () => this.get() as Promise<Read<ClaimState>> | Read<ClaimState>,
       changes: (signal: AbortSignal) => this.watch({ signal }) as AsyncIterable<unknown>,
     }

@@ -79,9 +79,8 @@ type SchemasOfKey<
 > = Key extends unknown
   ? string extends Prefix
     ? undefined
-    :
-        | Schemas[Longest<CertainPrefix<Prefix, Key>> | PossiblePrefix<Prefix, Key>]
-        | ([CertainPrefix<Prefix, Key>] extends [never] ? undefined : never)
+    : | Schemas[Longest<CertainPrefix<Prefix, Key>> | PossiblePrefix<Prefix, Key>]
+      | ([CertainPrefix<Prefix, Key>] extends [never] ? undefined : never)
   : never
 
 type InputOf<Declared, Type extends keyof SchemasByType, Otherwise> =

@@ -186,7 +186,9 @@ describe('void deltas', () => {
     const events: unknown[] = []
     const rows = new MapRows()
     const three = openReplica(rows, 'cccccccccccccccc', {
-      changed: (change) => void (change.kind === 'applied' && events.push(change.fault)),
+      changed: (change) => {
+        if (change.kind === 'applied') events.push(change.fault)
+      },
     })
     const z = three.open('s')
     give(x, three, z, { origin: one.origin, seq: 1 })

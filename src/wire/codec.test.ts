@@ -40,8 +40,8 @@ const faultOf = (packet: Uint8Array): string | undefined => decodePacket(packet)
 describe.each(kinds)('%s', (kind) => {
   const arbitrary = framesOfKind[kind] as fc.Arbitrary<Frame>
 
-  test('[P1] decodes to the same frame, and has only one encoding', () => {
-    fc.assert(
+  test('[P1] decodes to the same frame, and has only one encoding', async () => {
+    await fc.assert(
       fc.property(arbitrary, (frame) => {
         const packet = encodePacket([frame])
         const { frames, fault } = decodePacket(packet)
@@ -52,8 +52,8 @@ describe.each(kinds)('%s', (kind) => {
     )
   })
 
-  test('is valid MessagePack for another library', () => {
-    fc.assert(
+  test('is valid MessagePack for another library', async () => {
+    await fc.assert(
       fc.property(arbitrary, (frame) => {
         const [parts] = unpackMultiple(encodePacket([frame])) as unknown[][]
         expect(parts?.[0]).toBe(frameCodecs[kind].code)
@@ -63,8 +63,8 @@ describe.each(kinds)('%s', (kind) => {
     )
   })
 
-  test('[P2] gives no frame when it is truncated', () => {
-    fc.assert(
+  test('[P2] gives no frame when it is truncated', async () => {
+    await fc.assert(
       fc.property(arbitrary, (frame) => {
         const packet = encodePacket([frame])
         for (let end = 1; end < packet.length; end++) {
@@ -75,8 +75,8 @@ describe.each(kinds)('%s', (kind) => {
     )
   })
 
-  test('[P3] fields of a later release are skipped', () => {
-    const frame = fc.sample(arbitrary, { numRuns: 1, seed: 7 })[0] as Frame
+  test('[P3] fields of a later release are skipped', async () => {
+    const frame = (await fc.sample(arbitrary, { numRuns: 1, seed: 7 }))[0] as Frame
     const packet = encodePacket([frame])
     const grown = written((writer) => {
       writer.array(1 + frameCodecs[kind].fields + 2)
@@ -89,8 +89,8 @@ describe.each(kinds)('%s', (kind) => {
 })
 
 describe('a packet', () => {
-  test('decodes to the same frames in the same order', () => {
-    fc.assert(
+  test('decodes to the same frames in the same order', async () => {
+    await fc.assert(
       fc.property(fc.array(anyFrame, { maxLength: 6 }), (frames) => {
         const packet = encodePacket(frames)
         expect(decodePacket(packet)).toEqual({ frames, fault: undefined })
@@ -98,9 +98,9 @@ describe('a packet', () => {
     )
   })
 
-  test('[P2] with corrupt bytes decodes to valid frames, and perhaps a fault', () => {
+  test('[P2] with corrupt bytes decodes to valid frames, and perhaps a fault', async () => {
     const edits = fc.array(fc.tuple(fc.nat(), fc.nat(255)), { minLength: 1, maxLength: 4 })
-    fc.assert(
+    await fc.assert(
       fc.property(fc.array(anyFrame, { minLength: 1, maxLength: 3 }), edits, (frames, changes) => {
         const packet = encodePacket(frames).slice()
         for (const [at, byte] of changes) packet[at % packet.length] = byte
@@ -112,8 +112,8 @@ describe('a packet', () => {
     )
   })
 
-  test('of random bytes decodes without an exception', () => {
-    fc.assert(
+  test('of random bytes decodes without an exception', async () => {
+    await fc.assert(
       fc.property(fc.uint8Array({ maxLength: 200 }), (bytes) => {
         decodePacket(bytes)
       }),

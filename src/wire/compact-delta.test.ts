@@ -40,9 +40,9 @@ const dots = fc
   })
   .map((some) => [...some])
 
-test('[P8] the compact encoding restores the exact delta, even if the receiver does not know the writer yet', () => {
+test('[P8] the compact encoding restores the exact delta, even if the receiver does not know the writer yet', async () => {
   const far = fc.integer({ min: -32_000, max: 32_000 })
-  fc.assert(
+  await fc.assert(
     fc.property(dots, dots, far, fc.boolean(), (context, supersedes, behind, isNew) => {
       const delta = deltaOf(context, supersedes)
       const body = encodeDelta(delta)
@@ -65,7 +65,7 @@ test('[P8] a receiver that knows other origins or is far behind cannot read the 
   expect(expandCompactDelta(compact, writer, ranksOf(origins), new Map())).toBeUndefined()
 })
 
-test('[P2] a corrupt compact encoding is never read as another delta', () => {
+test('[P2] a corrupt compact encoding is never read as another delta', async () => {
   const context = others.slice(0, 9).map((origin) => ({ origin, seq: 3 }))
   const delta = deltaOf(context, [])
   const body = encodeDelta(delta)
@@ -79,7 +79,7 @@ test('[P2] a corrupt compact encoding is never read as another delta', () => {
       return undefined
     }
   }
-  fc.assert(
+  await fc.assert(
     fc.property(edits, fc.nat(compact.length), (changes, length) => {
       const changed = compact.slice()
       for (const [at, byte] of changes) changed[1 + (at % (changed.length - 1))] = byte

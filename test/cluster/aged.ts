@@ -143,7 +143,12 @@ class ProcessDeployment implements Deployment {
     }
     const plugins = [{ ...(transport === 'libp2p' && libp2pPlugin), name: 'aged', wrapTransport }]
     const node = await openNode({ memory: true, name, spaces, join: seed, joinToken, transport, plugins, observer: {} })
-    return { node, disconnect: async () => void (await Promise.all(transports.map((each) => each.close()))) }
+    return {
+      node,
+      disconnect: async () => {
+        await Promise.all(transports.map((each) => each.close()))
+      },
+    }
   }
 
   /** Overwrites one value until the log has had twice its limit. */

@@ -130,7 +130,10 @@ export async function reviewCard(caller: Caller): Promise<void> {
   const key = random.pick(keysByKind.get(kind) as string[])
   const conflict = await review(caller, key, 'open')
   if (conflict === undefined) return
-  if (random.chance(tidiedShares[kind] ?? 0)) return void (await remove(caller, key))
+  if (random.chance(tidiedShares[kind] ?? 0)) {
+    await remove(caller, key)
+    return
+  }
   if (random.chance(0.6)) await write(caller, key)
   else if (random.chance(0.7))
     await ifAnswered(noResult(client.space(caller.space).record(key).set({ seenAt: caller.nowMs })))

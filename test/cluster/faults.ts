@@ -295,7 +295,10 @@ export class Nemesis {
       case 'stop':
         await cluster[fault.kind](fault.node)
         await sleep(forMs / 3)
-        return void (await cluster.restart(fault.node))
+        {
+          await cluster.restart(fault.node)
+          return
+        }
       case 'pause':
         cluster.member(fault.node).pause()
         await sleep(forMs)

@@ -42,7 +42,10 @@ export async function editPassage(
   let marker = markerOf(writer)
   let isSaved = await send({ ...edit, inserts: marker }, '', `${marker}\n`)
   while (isSaved && random.chance(continueShare) && (await writer.think())) {
-    if (random.chance(0.3)) return void (await send({ ...edit, deletes: marker }, marker, ''))
+    if (random.chance(0.3)) {
+      await send({ ...edit, deletes: marker }, marker, '')
+      return
+    }
     const next = markerOf(writer)
     isSaved = random.chance(0.5)
       ? await send({ ...edit, inserts: next }, marker, `${marker} ${next}`)

@@ -74,18 +74,32 @@ export class Client {
     const random = this.#random
     const choice = random.below(100)
     if (choice < 22) return this.#add(random.pick(sets))
-    if (choice < 26) return void (await this.do({ f: 'read-set', key: random.pick(sets) }))
+    if (choice < 26) {
+      await this.do({ f: 'read-set', key: random.pick(sets) })
+      return
+    }
     if (choice < 38) return this.#incr(random.pick(counters))
-    if (choice < 42) return void (await this.do({ f: 'read-counter', key: random.pick(counters) }))
+    if (choice < 42) {
+      await this.do({ f: 'read-counter', key: random.pick(counters) })
+      return
+    }
     if (choice < 54) return this.#write()
     if (choice < 62) return this.#readOwn()
     if (choice < 74) return this.#read()
     if (choice < 86) return this.#claim(random.pick(claims))
-    if (choice < 89) return void (await this.do({ f: 'read-claim', key: random.pick(claims) }))
-    if (choice < 90)
-      return void (await this.do({ f: 'grant', key: random.pick(budgets), amount: 5 + random.below(10) }))
-    if (choice < 98) return void (await this.do({ f: 'spend', key: random.pick(budgets), amount: 1 + random.below(8) }))
-    return void (await this.do({ f: 'read-budget', key: random.pick(budgets) }))
+    if (choice < 89) {
+      await this.do({ f: 'read-claim', key: random.pick(claims) })
+      return
+    }
+    if (choice < 90) {
+      await this.do({ f: 'grant', key: random.pick(budgets), amount: 5 + random.below(10) })
+      return
+    }
+    if (choice < 98) {
+      await this.do({ f: 'spend', key: random.pick(budgets), amount: 1 + random.below(8) })
+      return
+    }
+    await this.do({ f: 'read-budget', key: random.pick(budgets) })
   }
 
   async #add(key: string): Promise<void> {

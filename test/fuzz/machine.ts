@@ -17,9 +17,8 @@ import { MapRows, faults } from '../support/replica/rows.test-kit.ts'
 import type { Space } from '../../src/replica/space.ts'
 import { decodePacket, encodePackets, protocolVersion } from '../../src/wire/codec.ts'
 import type { Frame, NodeId } from '../../src/wire/frame-types.ts'
-import { framesOfKind } from '../support/wire/frames.test-kit.ts'
 import { Broken, hold, taken, type Target } from './target.ts'
-import { fc } from '../support/fast-check.ts'
+import { sampledFrames } from './sampled-frames.ts'
 import { maxPeerQueueBytes } from '../../src/gossip/delta-send-queue.ts'
 import { maxCausalBufferDeltas } from '../../src/replica/log/causal-buffer.ts'
 import { BudgetRights } from '../../src/budgets/escrow-transfer-scheduler.ts'
@@ -363,8 +362,8 @@ function scriptOf(heard: readonly (Uint8Array | number)[]): Uint8Array {
 }
 
 /** Frames of one kind that no honest peer would send here, but about the space that exists. */
-function drawn(frames: fc.Arbitrary<Frame>): Uint8Array {
-  const some = fc.sample(frames, { numRuns: 4, seed: 11 }).filter(({ kind }) => kind !== 'hello')
+function drawn(frames: readonly Frame[]): Uint8Array {
+  const some = frames.filter(({ kind }) => kind !== 'hello')
   const here = some.map((frame) => ('space' in frame ? { ...frame, space: spaceId() } : frame))
   return Uint8Array.from(Buffer.concat(encodePackets(here)))
 }
@@ -452,7 +451,7 @@ export const machine: Target = {
       exchange(bench, node)
       return scriptOf(bench.heard)
     })
-    return [...recorded, ...Object.values(framesOfKind).map((frames) => drawn(frames as fc.Arbitrary<Frame>))]
+    return [...recorded, ...sampledFrames.map(drawn)]
   },
   run(bytes) {
     const bench = new Bench()

@@ -25,13 +25,12 @@ import { decodeMessage, encodeMessage } from '../../src/wire/channels.ts'
 import { turnsChannel, type TurnMessage } from '../../src/coordination/messages.ts'
 import { decodePacket, encodePackets, protocolVersion } from '../../src/wire/codec.ts'
 import type { Frame, NodeId } from '../../src/wire/frame-types.ts'
-import { framesOfKind } from '../support/wire/frames.test-kit.ts'
 import { spaceIdOf } from '../../src/wire/short-ids.ts'
 import { admission } from './admission.ts'
 import { cellsTarget } from './cells.ts'
 import { machine } from './machine.ts'
 import { hold, taken, type Target } from './target.ts'
-import { fc } from '../support/fast-check.ts'
+import { sampledFrames } from './sampled-frames.ts'
 
 const origins = [originId('a'.repeat(32)), originId('b'.repeat(32)), originId('0123456789abcdef'.repeat(2))] as const
 const deltaSeq = 1_000_000
@@ -77,9 +76,7 @@ function rejection(error: unknown, ...codes: readonly string[]): string {
 const packet: Target = {
   name: 'packet',
   corpus() {
-    const frames = Object.values(framesOfKind).flatMap((arbitrary) =>
-      fc.sample(arbitrary as fc.Arbitrary<Frame>, { numRuns: 4, seed: 11 }),
-    )
+    const frames = sampledFrames.flat()
     const runs = history().deltas.map((delta) => ({
       origin: delta.origin,
       seq: delta.seq,

@@ -201,8 +201,9 @@ function run(
     const env = { ...process.env, ...variables }
     // In its own process group, so that a timeout also ends its workers.
     const child = spawn(process.execPath, args, { cwd: dir, stdio: ['ignore', 'pipe', 'pipe'], env, detached: true })
-    const kill = (): void =>
-      void (child.pid !== undefined && child.exitCode === null && process.kill(-child.pid, 'SIGKILL'))
+    const kill = (): void => {
+      if (child.pid !== undefined && child.exitCode === null) process.kill(-child.pid, 'SIGKILL')
+    }
     process.once('exit', kill)
     let output = ''
     child.stdout.setEncoding('utf8').on('data', (text: string) => (output += text))

@@ -191,7 +191,7 @@ test(
 function importNodeImage(env: NodeJS.ProcessEnv): void {
   const libraries = `$(ldd '${process.execPath}' | grep -o '/[^ ]*')`
   const packed = `tar -ch --transform 's#.*/bin/node$#usr/local/bin/node#' '${process.execPath}' ${libraries} 2>/dev/null`
-  const { status, stderr } = spawnSync('sh', ['-c', `${packed} | docker import - node:24-alpine`], { env })
+  const { status, stderr } = spawnSync('sh', ['-c', `${packed} | docker import - node:26-alpine`], { env })
   if (status !== 0) throw new Error(String(stderr))
 }
 

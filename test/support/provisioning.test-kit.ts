@@ -135,7 +135,12 @@ export async function openShop(mail?: SendEmail): Promise<Shop> {
       })
       return Promise.all(responses)
     },
-    start: async (more, log = (line) => void (process.env['TELL'] && console.log(line))) =>
+    start: async (
+      more,
+      log = (line) => {
+        if (process.env['TELL']) console.log(line)
+      },
+    ) =>
       (shop.controller = await fleet.start(
         'a',
         { runtime: agents },

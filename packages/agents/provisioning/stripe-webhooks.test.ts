@@ -2,6 +2,7 @@
 import { createHmac } from 'node:crypto'
 import { connect, type Socket } from 'node:net'
 import { text } from 'node:stream/consumers'
+import { setImmediate } from 'node:timers/promises'
 import { expect, onTestFinished, test, vi } from 'vitest'
 import { freePort } from '../../../test/cluster/ports.ts'
 import type { Stripe } from '../adapters/stripe.ts'
@@ -34,9 +35,12 @@ test('stalled unauthenticated clients hold at most 256 connections, and cannot l
     const response = await fetch(`http://127.0.0.1:${port}/stripe`, { method: 'POST', body, headers })
     expect([response.status, seen]).toEqual([200, ['evt_1']])
     // A body sent in one-byte chunks is cut off immediately, not by the request timeout.
-    const slow = connect(port, '127.0.0.1')
-    slow.write(`POST /stripe HTTP/1.1\r\nhost: shop\r\ntransfer-encoding: chunked\r\n\r\n${'1\r\nx\r\n'.repeat(600)}`)
-    expect(await text(slow).catch(() => '')).not.toContain('408')
+    const slow = connect({ port, host: '127.0.0.1', noDelay: true })
+    const reply = text(slow).catch(() => '')
+    slow.write('POST /stripe HTTP/1.1\r\nhost: shop\r\ntransfer-encoding: chunked\r\n\r\n')
+    // Node joins the chunks that arrive together.
+    for (let at = 0; at < 5_000 && slow.writable; at++) await setImmediate(slow.write('1\r\nx\r\n'))
+    expect(await reply).not.toContain('408')
   } finally {
     stop.abort()
     for (const socket of sockets) socket.destroy()

@@ -54,7 +54,7 @@ export async function resolveSettings(call: Call, sectionName?: string): Promise
     const { ProvisionedTokens } = await import('@skein/core/auth')
     const problem = (message: string): ConfigProblem => ({ setting: 'tokenFile', source: sources.tokenFile, message })
     try {
-      void new ProvisionedTokens(tokenFile)
+      new ProvisionedTokens(tokenFile)
       if (!hasSecretPermissions(tokenFile))
         extraWarnings.push(problem(`other users can read ${tokenFile}: chmod 600 it`))
     } catch (error) {

@@ -40,7 +40,9 @@ async function gossip(stage: DemoStage, { nodes, received }: DemoFleet): Promise
   await waitUntilSynced(stage, nodes)
   received.length = 0
   const receipt = space.record('t-1').set({ title: 'summarise report 7', owner: 'nobody' })
-  const tookMs = await stage.measure(async () => void (await receipt.reached({ timeoutMs: sceneTimeoutMs })))
+  const tookMs = await stage.measure(async () => {
+    await receipt.reached({ timeoutMs: sceneTimeoutMs })
+  })
   await stage.write('oslo', 'record t-1: title = summarise report 7, owner = nobody', () => receipt)
   await stage.line(received.map(({ node, by }) => `${node} received it by ${by}`).join(', '))
   await stage.check(received.length === 2, `The write was on all three disks after ${durationText(tookMs)}.`)

@@ -166,7 +166,7 @@ class ProxiedConnection {
 }
 
 /**
- * In Node 24, a socket that is being shut down cannot be reset. Its handle would stay open, and so would the process.
+ * In Node, a socket that is being shut down cannot be reset. Its handle would stay open, and so would the process.
  */
 function resetSocket(socket: Socket): void {
   if (socket.writableEnded || socket.connecting) socket.destroy()

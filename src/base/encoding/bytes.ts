@@ -4,7 +4,7 @@ const encoder = /* @__PURE__ */ new TextEncoder()
 /** Preserves a byte order mark, so that two names that differ only by that mark remain distinct. */
 const decoder = /* @__PURE__ */ new TextDecoder('utf-8', { ignoreBOM: true })
 
-export function utf8(text: string): Uint8Array {
+export function utf8(text: string): Uint8Array<ArrayBuffer> {
   return encoder.encode(text)
 }
 

@@ -71,8 +71,8 @@ function withoutMinusZero(value: unknown): unknown {
 }
 
 describe('the canonical form', () => {
-  test('decoding restores the encoded value', () => {
-    fc.assert(
+  test('decoding restores the encoded value', async () => {
+    await fc.assert(
       fc.property(anyValue, (value) => {
         expect(decodeValue(encodeValue(value))).toStrictEqual(withoutMinusZero(value))
       }),
@@ -80,8 +80,8 @@ describe('the canonical form', () => {
     )
   })
 
-  test('bytes that decode are the only encoding of their value', () => {
-    fc.assert(
+  test('bytes that decode are the only encoding of their value', async () => {
+    await fc.assert(
       fc.property(anyValue, fc.nat(), fc.nat(255), (value, at, byte) => {
         const bytes = encodeValue(value).slice()
         bytes[at % bytes.length] = byte
@@ -94,8 +94,8 @@ describe('the canonical form', () => {
     )
   })
 
-  test('msgpackr reads it', () => {
-    fc.assert(
+  test('msgpackr reads it', async () => {
+    await fc.assert(
       fc.property(anyValue, (value) => {
         const bytes = encodeValue(value)
         expect(encodeValue(unpack(bytes.slice()))).toEqual(bytes)
@@ -257,8 +257,8 @@ describe('[C4.14] equal JavaScript values have one form', () => {
 })
 
 describe('untrusted bytes', () => {
-  test('random bytes either decode or throw malformed', () => {
-    fc.assert(
+  test('random bytes either decode or throw malformed', async () => {
+    await fc.assert(
       fc.property(fc.uint8Array({ maxLength: 64 }), (bytes) => {
         const code = codeOf(() => decodeValue(bytes))
         expect(code === undefined || code === 'malformed').toBe(true)
@@ -313,8 +313,8 @@ describe('untrusted bytes', () => {
 })
 
 describe('the writer', () => {
-  test('never overwrites a piece that it returned', () => {
-    fc.assert(
+  test('never overwrites a piece that it returned', async () => {
+    await fc.assert(
       fc.property(fc.array(anyValue, { maxLength: 30 }), (values) => {
         const writer = new Writer(64)
         const pieces = values.map((value) => {
@@ -386,14 +386,14 @@ test('integers below 128 and short strings keep their order when encoded', () =>
   expect(compareBytes(encodeValue('a'), encodeValue('b'))).toBeLessThan(0)
 })
 
-test('skipValue ends where reading the value ends', () => {
-  fc.assert(
+test('skipValue ends where reading the value ends', async () => {
+  await fc.assert(
     fc.property(anyValue, (value) => {
       const bytes = Uint8Array.of(1, ...encodeValue(value), 2)
       expect(skipValue(bytes, 1)).toBe(bytes.length - 1)
     }),
   )
-  fc.assert(
+  await fc.assert(
     fc.property(fc.uint8Array({ maxLength: 32 }), (bytes) => {
       const code = codeOf(() => skipValue(bytes, 0))
       expect(code === undefined || code === 'malformed').toBe(true)
@@ -402,14 +402,14 @@ test('skipValue ends where reading the value ends', () => {
   )
 })
 
-test('skip accepts the same values as reading, and ends at the same position', () => {
+test('skip accepts the same values as reading, and ends at the same position', async () => {
   const endOf = (read: (reader: Reader) => unknown, bytes: Uint8Array): unknown => {
     const reader = new Reader(bytes)
     return codeOf(() => read(reader)) ?? reader.at
   }
   const check = (bytes: Uint8Array): void =>
     expect(endOf((reader) => reader.skip(), bytes)).toBe(endOf((reader) => reader.value(), bytes))
-  fc.assert(
+  await fc.assert(
     fc.property(anyValue, fc.nat(), fc.nat(255), (value, place, byte) => {
       const bytes = encodeValue(value).slice()
       check(bytes)

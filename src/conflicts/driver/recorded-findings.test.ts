@@ -18,7 +18,10 @@ test('the collisions of a deleted text neither return with a new text nor hide i
   const collide = async (some: readonly string[]): Promise<void> => {
     await fleet.converged()
     // What both write in one turn of the event loop is concurrent.
-    for (const word of some) void [ada.replace(word, 'A'), bob.replace(word, 'B')]
+    for (const word of some) {
+      ada.replace(word, 'A')
+      bob.replace(word, 'B')
+    }
     await fleet.converged()
   }
   ada.insert(0, words.join('\n\n'))

@@ -35,7 +35,9 @@ export const schema = defineRule({
   advice: 'Write a valid combination of fields, or revert one of the two changes.',
   isAboutWholeEntry: true,
   settings: { schema: jsonValue },
-  check: (settings) => void new JsonSchema(settings['schema'] as Value),
+  check: (settings) => {
+    new JsonSchema(settings['schema'] as Value)
+  },
   invariant: ({ prefix, settings, schemas }) =>
     invariantOf(prefix, schemas ?? new Map([[record.name, new JsonSchema(settings['schema'] as Value)]])),
 })

@@ -236,7 +236,9 @@ test("[PR6] over HTTP, presence is set, listed, watched and cleared within a tok
     headers: { authorization: `Bearer ${reader}` },
     signal: stop.signal,
   })
-  const events = (response.body as ReadableStream<Uint8Array>).pipeThrough(new TextDecoderStream()).getReader()
+  const events = (response.body as ReadableStream<Uint8Array<ArrayBuffer>>)
+    .pipeThrough(new TextDecoderStream())
+    .getReader()
   let received = ''
   const readUntil = async (text: string): Promise<void> => {
     while (!received.includes(text)) received += (await events.read()).value ?? ''

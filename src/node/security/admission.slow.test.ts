@@ -321,11 +321,11 @@ test('the verdict of a peer is shown on one line', () => {
   expect(ours.next(utf8(`no\n${'x'.repeat(10_000)}`)).value).toMatch(/^no.{1,500}$/)
 })
 
-test('[K17] [K18] after any rotations, evictions and meetings, exactly the nodes that nobody evicted link', () => {
+test('[K17] [K18] after any rotations, evictions and meetings, exactly the nodes that nobody evicted link', async () => {
   const size = 6
   const index = fc.nat(size - 1)
   const step = fc.tuple(fc.constantFrom('meet', 'meet', 'rotate', 'evict'), index, index)
-  fc.assert(
+  await fc.assert(
     fc.property(fc.array(step, { maxLength: 14 }), (steps) => {
       const nodes = createFleet(size)
       // Only the last two may be evicted.

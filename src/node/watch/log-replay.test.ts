@@ -70,8 +70,8 @@ function retainedIn(logs: readonly TestLog[], from: number, until: number): numb
     .sort((a, b) => a - b)
 }
 
-test('[W2] past changes are read in order, and pruned ones are reported as a gap', () => {
-  fc.assert(
+test('[W2] past changes are read in order, and pruned ones are reported as a gap', async () => {
+  await fc.assert(
     fc.property(
       fc.array(fc.nat(writers - 1), { maxLength: 60 }),
       fc.array(fc.nat(20), { minLength: writers, maxLength: writers }),

@@ -7,8 +7,8 @@ import { fc } from '../../../test/support/fast-check.ts'
 const name = fc.string({ unit: fc.constantFrom('a', 'b', '🪢'), maxLength: 4 })
 const interest = fc.record({ prefix: name, exact: fc.boolean() })
 
-test('a change is reported to exactly the watchers of its key', () => {
-  fc.assert(
+test('a change is reported to exactly the watchers of its key', async () => {
+  await fc.assert(
     fc.property(fc.array(interest), fc.array(fc.nat(20)), name, (all, leaving, key) => {
       const interests = new WatcherIndex()
       const left = new Set(all)

@@ -20,8 +20,8 @@ function inOrder(map: ReadonlyMap<number, number>): NumberedDot[] {
   return [...map].sort(([a], [b]) => a - b)
 }
 
-test('a context is an immutable map: a change returns another context', () => {
-  fc.assert(
+test('a context is an immutable map: a change returns another context', async () => {
+  await fc.assert(
     fc.property(changes, changes, (some, more) => {
       const first = Context.none.changedBy(some)
       const next = first.changedBy(more)
@@ -35,8 +35,8 @@ test('a context is an immutable map: a change returns another context', () => {
   )
 })
 
-test('the changes from one context to another are exactly their differences', () => {
-  fc.assert(
+test('the changes from one context to another are exactly their differences', async () => {
+  await fc.assert(
     fc.property(changes, changes, changes, (some, more, others) => {
       for (const [a, b] of [
         [Context.none.changedBy(some), Context.none.changedBy(some).changedBy(more)],

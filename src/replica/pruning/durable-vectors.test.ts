@@ -14,8 +14,8 @@ const vectors: fc.Arbitrary<Vector> = fc
   .array(fc.tuple(fc.nat(70), fc.nat(5)), { maxLength: 80 })
   .map((some) => new Map(some.map(([at, seq]) => [originOf(at), seq])))
 
-test('shared reports give the same results as a version vector for each member', () => {
-  fc.assert(
+test('shared reports give the same results as a version vector for each member', async () => {
+  await fc.assert(
     fc.property(fc.array(fc.tuple(fc.nat(2), fc.option(vectors)), { maxLength: 12 }), vectors, (words, here) => {
       const disks = new DurableVectors()
       const plain = new Map<NodeId, Vector>()

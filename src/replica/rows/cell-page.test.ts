@@ -106,8 +106,8 @@ test('cells that are written in order are appended without a copy', () => {
   expect(places.size).toBe(1)
 })
 
-test('[R5] a page holds the cells that were written to it, in order, also after it was split and joined', () => {
-  fc.assert(
+test('[R5] a page holds the cells that were written to it, in order, also after it was split and joined', async () => {
+  await fc.assert(
     fc.property(fc.array(fc.tuple(fc.constantFrom(...names), siblings), { maxLength: 40 }), (changes) => {
       const page = new CellPage()
       const twin = new Map<string, readonly Sibling[]>()

@@ -5,7 +5,7 @@
  * A token's signature is verified once, asynchronously. Its expiry, its key and the revocations are checked
  * synchronously on every use, so that they also apply to open streams.
  */
-import { createPublicKey, type JsonWebKey, type KeyObject } from 'node:crypto'
+import { createPublicKey, type webcrypto, type KeyObject } from 'node:crypto'
 import { readFileSync } from 'node:fs'
 import type { JWTPayload } from 'jose'
 import { ConcurrencyLimit } from '../../base/async/semaphore.ts'
@@ -242,7 +242,7 @@ function parsePublicKeys(text: string, path: string): ReadonlyMap<string, KeyObj
   let keys: KeyObject[]
   try {
     keys = text.trimStart().startsWith('{')
-      ? (JSON.parse(text) as { readonly keys: readonly JsonWebKey[] }).keys
+      ? (JSON.parse(text) as { readonly keys: readonly webcrypto.JsonWebKey[] }).keys
           .filter((key) => key['use'] !== 'enc')
           .map((key) => createPublicKey({ key, format: 'jwk' }))
       : Array.from(text.matchAll(/-----BEGIN [^]+?-----END [A-Z ]+-----/g), ([pem]) => createPublicKey(pem))

@@ -46,7 +46,10 @@ export function readBody(
       finish(() => reject(new SkeinError('rate_limited', message, { retryAfterMs: 1000 })))
     }
     const unfinished = track({
-      setPaused: (isPaused) => void (isPaused ? request.pause() : request.resume()),
+      setPaused: (isPaused) => {
+        if (isPaused) request.pause()
+        else request.resume()
+      },
       evict: onEvicted,
     })
     const onEnd = (): void => finish(() => resolve(body.subarray(0, size)))

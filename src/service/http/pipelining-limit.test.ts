@@ -24,7 +24,9 @@ test.each([
     ...(isTls && { tls: certificateOf(authority('a test authority'), 'a node') }),
   })
   let parsed = 0
-  const count = (): void => void parsed++
+  const count = (): void => {
+    parsed++
+  }
   subscribe('http.server.request.start', count)
   onTestFinished(() => void unsubscribe('http.server.request.start', count))
 

@@ -38,8 +38,12 @@ const orders = {
   addresses: async () => node.status().addresses,
   close: () => node.close(),
   synced: () => node.synced({ peers: 1, timeoutMs: 60_000 }),
-  scrub: async () => void (await node.scrub()),
-  verify: async () => void (await node.verify({ timeoutMs: 500 })),
+  scrub: async () => {
+    await node.scrub()
+  },
+  verify: async () => {
+    await node.verify({ timeoutMs: 500 })
+  },
   async backup(): Promise<void> {
     rmSync(`${dir}.backup`, { force: true })
     await backup(node, `${dir}.backup`)

@@ -131,7 +131,9 @@ const setDesired = async (id: string, fields: Fields | undefined): Promise<void>
 }
 const resources = (): readonly ObservedResource[] =>
   (JSON.parse(readFileSync(stateFile, 'utf8')) as [string, ObservedResource][]).map(([, item]) => item)
-const command = (given: ProviderCommand): void => void (running.has(provider) && provider.send(given))
+const command = (given: ProviderCommand): void => {
+  if (running.has(provider)) provider.send(given)
+}
 
 process.stdout.write(`seed ${seed}, ${minutes} min\n`)
 for (let at = 0; at < resourceCount; at++) await setDesired(`tenant-${at}`, plans[below(3)])

@@ -584,7 +584,9 @@ test.concurrent('an agent keeps its socket until its process has exited', async 
   const runtime = new FakeAdapter()
   let agents: readonly string[] = []
   const atEnd: (readonly string[])[] = []
-  runtime.step = async (what) => void (what === 'before remove ada' && atEnd.push(agents))
+  runtime.step = async (what) => {
+    if (what === 'before remove ada') atEnd.push(agents)
+  }
   const open = async (rights: ReadonlyMap<string, unknown>) => void (agents = [...rights.keys()])
   await fleet.start(
     'a',

@@ -14,7 +14,10 @@ export function recordAccess(space: AnySpace, { isBlind }: Assignment): Access {
       }
       const record = space.record(key)
       if (isBlind) return await record.set(await decide((await record.get()).value))
-      if (random.chance(1 / 3)) return void (await record.update(decide))
+      if (random.chance(1 / 3)) {
+        await record.update(decide)
+        return
+      }
       const card = await (random.chance(1 / 2) ? record.get() : space.first({ prefix: key }))
       if (card === undefined) throw new Error(`${key} is missing`)
       await card.update(await decide(card.value))

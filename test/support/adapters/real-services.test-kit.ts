@@ -73,7 +73,12 @@ export async function pm2(folder: string): Promise<RealService | string> {
   } catch {
     return 'pm2 is not installed'
   }
-  return { call, [Symbol.asyncDispose]: async () => void (await commandOutput([...call, 'kill'], signal)) }
+  return {
+    call,
+    [Symbol.asyncDispose]: async () => {
+      await commandOutput([...call, 'kill'], signal)
+    },
+  }
 }
 
 async function skipReason(program: string): Promise<string | undefined> {

@@ -71,5 +71,5 @@ async function buildBaseImages(work: string, base: string): Promise<void> {
     `ENV NODE_EXTRA_CA_CERTS=/usr/local/ca.pem NPM_CONFIG_REGISTRY=${registry}`,
   ]
   await writeFile(join(context, 'Dockerfile'), dockerfile.join('\n'))
-  await run('docker', ['build', '--tag=node:24-bookworm-slim', context])
+  await run('docker', ['build', '--tag=node:26-bookworm-slim', context])
 }

@@ -795,7 +795,11 @@ test('lag is measured from when the node learned of the missing deltas, not from
 test('a node still redials after its clock was set back by an hour', async () => {
   let backMs = 0
   let failed = 0
-  const observer = { linkFailed: () => void failed++ }
+  const observer = {
+    linkFailed: () => {
+      failed++
+    },
+  }
   await open(ws(), ['ws://127.0.0.1:1'], { now: () => Date.now() - backMs, observer })
   await until(() => failed > 0)
   // Only a timer is left to wait for.

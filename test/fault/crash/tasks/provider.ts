@@ -99,7 +99,10 @@ export class Provider implements AsyncDisposable {
       return respond(response, 400, 'rejected')
     }
     if (fault === 'invents' && isFirst) return respond(response, 200, { id: 'invented' })
-    if (fault === 'hangs' && isFirstInLife) return void (this.#random.chance(0.7) && this.#act(order, key))
+    if (fault === 'hangs' && isFirstInLife) {
+      if (this.#random.chance(0.7)) this.#act(order, key)
+      return
+    }
     const { receipt } = this.#act(order, key)
     if (fault === 'fails' && isFirstInLife) return respond(response, 500, 'broken')
     respond(response, 200, fault === 'accepts' && isFirst ? {} : { id: receipt })

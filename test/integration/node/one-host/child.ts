@@ -10,7 +10,7 @@ process.on('message', (request: { readonly do: 'write' | 'close'; readonly count
   void (async () => {
     if (request.do === 'close') {
       await client.close()
-      process.disconnect()
+      process.disconnect?.()
       return
     }
     const all: Promise<void>[] = []
