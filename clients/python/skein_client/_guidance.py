@@ -41,13 +41,8 @@ def suggestion(owner: type, name: str, known: Iterable[str]) -> str:
     return f"it has {', '.join(members)}"
 
 
-def _signature_of(method: Callable[..., object]) -> inspect.Signature:
-    """Leaves the annotations as text, because some name what only a type checker imports."""
-    return inspect.signature(method, annotation_format=Format.STRING)
-
-
 def _usage_of(method: Callable[..., object]) -> str:
-    _, *parameters = _signature_of(method).parameters.values()
+    _, *parameters = inspect.signature(method, annotation_format=Format.STRING).parameters.values()
     signature = inspect.Signature([each.replace(annotation=each.empty) for each in parameters])
     is_of_fields = any(str(each.annotation).startswith("Fields") for each in parameters)
     return f"{method.__name__}{signature}{', where fields is a dictionary' if is_of_fields else ''}"
@@ -60,8 +55,8 @@ def _showing_usage(method: Callable[..., object]) -> Callable[..., object]:
             return method(*arguments, **options)
         except TypeError:
             try:
-                _signature_of(method).bind_partial(*arguments, **options)
-                _signature_of(method).bind(*arguments, **options)
+                inspect.signature(method).bind_partial(*arguments, **options)
+                inspect.signature(method).bind(*arguments, **options)
             except TypeError as mismatch:
                 purpose = " ".join((method.__doc__ or "").split("\n\n")[0].split())
                 raise TypeError(f"{mismatch}: call {_usage_of(method)}. {purpose}".strip()) from None

@@ -1,5 +1,7 @@
 """Google ADK: `SkeinSessionService` stores sessions, their events and their state in a space."""
 
+from __future__ import annotations
+
 import json
 import time
 from collections.abc import AsyncGenerator, Mapping

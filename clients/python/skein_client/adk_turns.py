@@ -1,5 +1,7 @@
 """Durable turns for Google ADK: a turn survives the failure of the host that started it."""
 
+from __future__ import annotations
+
 from typing import TYPE_CHECKING, Any
 
 from google.genai.types import Content, FunctionResponse, Part

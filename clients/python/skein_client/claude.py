@@ -3,6 +3,8 @@ Claude Agent SDK: `SkeinSessionStore` stores transcripts in a space, so that any
 is a tree, of which the SDK resumes one branch. So a session has a head, as a LangGraph thread has: see `_heads.py`.
 """
 
+from __future__ import annotations
+
 from dataclasses import dataclass, field, replace
 from itertools import count
 from typing import TYPE_CHECKING, Any, Unpack

@@ -1,5 +1,7 @@
 """Durable turns for LangGraph: a turn survives the failure of the host that started it."""
 
+from __future__ import annotations
+
 import asyncio
 from typing import TYPE_CHECKING, Any
 
