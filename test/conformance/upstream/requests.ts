@@ -35,6 +35,7 @@ const mayReject: Readonly<Record<string, readonly string[]>> = {
     'POST /v1/agents/{space}',
     'PUT /v1/agents/{space}/{id}',
   ],
+  'a time is 0, or too large to be seconds': ['GET /v1/conflicts/stats'],
   'the syntax of a schedule': ['POST /v1/tasks/{space}/begin'],
   'the options of an escalation': ['POST /v1/tasks/{space}/decide'],
   'a node cannot forget itself': ['DELETE /v1/peers/{node}'],
