@@ -5,8 +5,8 @@ import { join } from 'node:path'
 import { linkNodeModules } from '../../support/link-modules.ts'
 
 const root = join(import.meta.dirname, '../../..')
-/** An installation takes about 20 s. */
-const installTimeoutMs = 120_000
+/** An installation takes under a minute. */
+const installTimeoutMs = 300_000
 
 interface Manifest {
   readonly version: string
@@ -67,7 +67,8 @@ export function versionAt(commit: string, home: string): Version {
   }
   if (Object.entries(readManifest(home).dependencies).every(isInstalled)) linkNodeModules(home)
   else {
-    const args = ['ci', '--omit=dev', '--prefer-offline', '--no-audit', '--no-fund']
+    // A checkout has the packages that a release bundles, such as Automerge, as development dependencies.
+    const args = ['ci', '--include=dev', '--prefer-offline', '--no-audit', '--no-fund']
     execFileSync('npm', args, { cwd: home, timeout: installTimeoutMs })
   }
   const version = readVersion(home)
