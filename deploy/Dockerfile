@@ -7,12 +7,16 @@
 # HTTP listens only on the container's loopback interface, unless you set SKEIN_HTTP=0.0.0.0:7401. It requires a token:
 # the first start writes one to /data/node/operator.token (docs/reference/security.md). Commands in the container need none.
 
-FROM debian:bookworm-slim AS package
+FROM debian:bookworm-slim AS system
+# Node.js needs this library.
+RUN apt-get update && apt-get install --yes --no-install-recommends libatomic1 && rm -rf /var/lib/apt/lists
+
+FROM system AS package
 ARG TARGETARCH
 COPY skein_*_${TARGETARCH}.deb /tmp/
 RUN dpkg --install /tmp/skein_*.deb
 
-FROM debian:bookworm-slim
+FROM system
 COPY --from=package /usr/lib/skein /usr/lib/skein
 COPY --from=package /usr/bin/skein /usr/bin/skein-agents /usr/bin/
 # Probes run `node /app/bin/probe.js`.

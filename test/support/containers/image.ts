@@ -42,8 +42,8 @@ export async function prepareImage(work: string, { image: archive, base }: Image
     await run('docker', ['load', `--input=${archive}`])
     return
   }
-  await buildBaseImages(work, base ?? join(work, 'debian.tar'))
   await writeFile(join(work, 'online'), '')
+  await buildBaseImages(work, base ?? join(work, 'debian.tar'))
   await run('docker', ['build', '--network=host', '--file=deploy/source.Dockerfile', `--tag=${image}`, '.'])
   await rm(join(work, 'online'))
   if (archive !== undefined) await run('docker', ['save', `--output=${archive}`, image])
@@ -67,9 +67,10 @@ async function buildBaseImages(work: string, base: string): Promise<void> {
   const registry = await run('npm', ['config', 'get', 'registry'])
   const dockerfile = [
     'FROM debian:bookworm-slim',
+    'RUN apt-get update && apt-get install --yes --no-install-recommends libatomic1',
     'COPY local /usr/local',
     `ENV NODE_EXTRA_CA_CERTS=/usr/local/ca.pem NPM_CONFIG_REGISTRY=${registry}`,
   ]
   await writeFile(join(context, 'Dockerfile'), dockerfile.join('\n'))
-  await run('docker', ['build', '--tag=node:26-bookworm-slim', context])
+  await run('docker', ['build', '--network=host', '--tag=node:26-bookworm-slim', context])
 }
