@@ -3,6 +3,7 @@
  * and a seed determines all that they do. Work takes no time: the clock moves only when nothing else can happen.
  */
 import crypto from 'node:crypto'
+import files from 'node:fs/promises'
 import { syncBuiltinESMExports } from 'node:module'
 import os from 'node:os'
 import timers from 'node:timers/promises'
@@ -15,6 +16,7 @@ const realImmediate = setImmediate
 
 let nowMs = 0
 let fired = 0
+let wholeFileCalls = 0
 /** The timers by the time at which they are due. An immediate is a timer without a delay. */
 const due = new Map<number, Set<Timer>>()
 
@@ -86,6 +88,7 @@ export function enterVirtualTime(random: Prng): void {
   os.uptime = () => nowMs / 1000
   process.cpuUsage = () => ({ user: 0, system: 0 })
   seedRandomSources(random)
+  countWholeFileCalls()
   syncBuiltinESMExports()
   realImmediate(step)
 }
@@ -102,6 +105,18 @@ function seedRandomSources(random: Prng): void {
   Object.assign(globalThis.crypto, { getRandomValues, randomUUID })
 }
 
+/** Unlike other calls of the file system, these are not among the active resources of the process. */
+function countWholeFileCalls(): void {
+  for (const name of ['readFile', 'writeFile', 'appendFile'] as const) {
+    const call = files[name] as (...args: unknown[]) => Promise<unknown>
+    const counted = (...args: unknown[]): Promise<unknown> => {
+      wholeFileCalls++
+      return call(...args).finally(() => wholeFileCalls--)
+    }
+    Object.assign(files, { [name]: counted })
+  }
+}
+
 function sleep(delayMs: number, value: unknown, { signal }: { signal?: AbortSignal } = {}): Promise<unknown> {
   return new Promise((resolve, reject) => {
     const abort = (): void => reject(new DOMException('The operation was aborted', 'AbortError'))
@@ -116,7 +131,8 @@ function sleep(delayMs: number, value: unknown, { signal }: { signal?: AbortSign
 
 /** Fires the next timers, unless a file or a module is being read, whose speed must not affect the run. */
 function step(): void {
-  if (!process.getActiveResourcesInfo().some((name) => name.startsWith('FSReq') || name === 'CloseReq')) {
+  const isOfFiles = (name: string): boolean => name.startsWith('FSReq') || name === 'CloseReq'
+  if (wholeFileCalls === 0 && !process.getActiveResourcesInfo().some(isOfFiles)) {
     while ((due.get(nowMs)?.size ?? 0) === 0) {
       due.delete(nowMs++)
       if (due.size === 0) throw new Error('the run waits for something, and no timer is left')
