@@ -252,12 +252,12 @@ function types(extra: string): Part {
 }
 
 export const parts: readonly Part[] = [
-  ofPython({ extra: 'langgraph', part: 'checkpointer', min: 66 }),
+  ofPython({ extra: 'langgraph', part: 'checkpointer', min: 69 }),
   ofPython({ extra: 'langgraph', part: 'forks', min: 7, tests: ['forks.py'] }),
   ofPython({
     extra: 'langgraph',
     part: 'store',
-    min: 96,
+    min: 100,
     source: 'langgraph-checkpoint-sqlite==3.2.0',
     tests: ['tests/test_store.py'],
     replaces: ['SqliteStore'],
