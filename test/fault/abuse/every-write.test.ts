@@ -248,10 +248,13 @@ test.each(seeds(1, 10))(
       return [...new Set((await readFile(file, 'latin1')).match(new RegExp(`${marker}[a-zA-Z-]*`, 'g')))]
     }
     expect(await markersInBackup(far)).not.toEqual([])
-    await near.shop.purge({ keys: [...rogue.namedKeys], prefixes: ['memory/bob/'] })
+    const purge = async (keys: readonly string[], ...prefixes: readonly string[]): Promise<void> => {
+      expect((await near.shop.purge({ keys, prefixes }, { timeoutMs: 60_000 })).waiting).toEqual([])
+    }
+    await purge([...rogue.namedKeys], 'memory/bob/')
     const { entries, tasks: foundTasks } = await near.client.call('find', { text: marker, limit: 1_000 })
     const found = [...entries, ...foundTasks].map(({ key }) => key)
-    if (found.length > 0) await near.shop.purge({ keys: found })
+    if (found.length > 0) await purge(found)
     for (const host of [near, far]) expect(await markersInBackup(host)).toEqual([])
   },
 )
