@@ -27,6 +27,9 @@ export async function dockerEngine(folder: string): Promise<RealService | string
   const socket = join(folder, 'docker.sock')
   const places = { 'data-root': 'data', 'exec-root': 'exec', pidfile: 'pid' }
   const program = begin(folder, [
+    // After a container with the host's network, the engine leaves a mount in the folder.
+    'unshare',
+    '--mount',
     'dockerd',
     `--host=unix://${socket}`,
     '--bridge=none',
