@@ -1,10 +1,8 @@
 """Makes a wrong use of the API raise an error that shows the right one, where Python would guess or say little."""
 
-from __future__ import annotations
-
 import inspect
 import re
-import sys
+from annotationlib import Format
 from collections.abc import Callable, Iterable
 from difflib import get_close_matches
 from functools import wraps
@@ -44,7 +42,7 @@ def suggestion(owner: type, name: str, known: Iterable[str]) -> str:
 
 
 def _usage_of(method: Callable[..., object]) -> str:
-    _, *parameters = inspect.signature(method).parameters.values()
+    _, *parameters = inspect.signature(method, annotation_format=Format.STRING).parameters.values()
     signature = inspect.Signature([each.replace(annotation=each.empty) for each in parameters])
     is_of_fields = any(str(each.annotation).startswith("Fields") for each in parameters)
     return f"{method.__name__}{signature}{', where fields is a dictionary' if is_of_fields else ''}"
@@ -64,9 +62,8 @@ def _showing_usage(method: Callable[..., object]) -> Callable[..., object]:
                 raise TypeError(f"{mismatch}: call {_usage_of(method)}. {purpose}".strip()) from None
             raise
 
-    if sys.version_info >= (3, 12):
-        if inspect.iscoroutinefunction(method):
-            inspect.markcoroutinefunction(call)
+    if inspect.iscoroutinefunction(method):
+        inspect.markcoroutinefunction(call)
     return call
 
 

@@ -27,6 +27,9 @@ export async function dockerEngine(folder: string): Promise<RealService | string
   const socket = join(folder, 'docker.sock')
   const places = { 'data-root': 'data', 'exec-root': 'exec', pidfile: 'pid' }
   const program = begin(folder, [
+    // After a container with the host's network, the engine leaves a mount in the folder.
+    'unshare',
+    '--mount',
     'dockerd',
     `--host=unix://${socket}`,
     '--bridge=none',
@@ -73,7 +76,12 @@ export async function pm2(folder: string): Promise<RealService | string> {
   } catch {
     return 'pm2 is not installed'
   }
-  return { call, [Symbol.asyncDispose]: async () => void (await commandOutput([...call, 'kill'], signal)) }
+  return {
+    call,
+    [Symbol.asyncDispose]: async () => {
+      await commandOutput([...call, 'kill'], signal)
+    },
+  }
 }
 
 async function skipReason(program: string): Promise<string | undefined> {
