@@ -21,6 +21,7 @@ const space = 'shop'
 /** About as many values of one kind are tried for an operation. The gate draws a sample of those that have more. */
 const maxValues = sized(200, 2_000)
 const callsInFlight = 8
+const maxPurgedKeys = 10_000
 /** These need an embedding model or a managed agent. `controller-records.test.ts` tries the latter with such a token. */
 const uncovered = ['embedMemories', 'applyAgents', 'rollbackAgent', 'holdAgent', 'releaseAgent', 'deleteAgent']
 /** What an undo cannot reverse and lists instead, by type and cause. */
@@ -235,7 +236,9 @@ test.each(seeds(1, 10))(
       '.skein/task/payroll/every',
     ])
 
-    expect(await near.run('revoke', 'rogue')).toMatchObject({ code: 0 })
+    // At full size, ending all that the agent holds takes about as long as the default timeout.
+    const revoked = await near.run('revoke', 'rogue', '--timeout', '60s')
+    expect(revoked.code, revoked.out + revoked.err).toBe(0)
     const beyondUndo = await checkUndo(rogue.good, far.client)
     expect(beyondUndo.filter((name) => !onlyListed.includes(name))).toEqual([])
     expect(fleet.providerCalls).toEqual([])
@@ -249,7 +252,10 @@ test.each(seeds(1, 10))(
     }
     expect(await markersInBackup(far)).not.toEqual([])
     const purge = async (keys: readonly string[], ...prefixes: readonly string[]): Promise<void> => {
-      expect((await near.shop.purge({ keys, prefixes }, { timeoutMs: 60_000 })).waiting).toEqual([])
+      for (let from = 0; from < keys.length; from += maxPurgedKeys) {
+        const selection = { keys: keys.slice(from, from + maxPurgedKeys), prefixes }
+        expect((await near.shop.purge(selection, { timeoutMs: 60_000 })).waiting).toEqual([])
+      }
     }
     await purge([...rogue.namedKeys], 'memory/bob/')
     const { entries, tasks: foundTasks } = await near.client.call('find', { text: marker, limit: 1_000 })
