@@ -1,5 +1,6 @@
 """What the blocking and the asyncio form of tasks and effects share."""
 
+from annotationlib import Format
 from collections.abc import Callable, Mapping
 from contextvars import ContextVar
 from inspect import Parameter, signature
@@ -113,7 +114,7 @@ class EffectOptions(NamedTuple):
 
 def call_with_accepted(function: Callable[..., Any], arguments: Mapping[str, Any]) -> Any:
     """Calls a function with only those arguments that it accepts."""
-    parameters = signature(function).parameters
+    parameters = signature(function, annotation_format=Format.STRING).parameters
     takes_all = any(parameter.kind == Parameter.VAR_KEYWORD for parameter in parameters.values())
     return function(**{name: value for name, value in arguments.items() if takes_all or name in parameters})
 

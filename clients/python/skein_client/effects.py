@@ -1,5 +1,6 @@
 """`effect` makes an agent's tool take effect only once. See `docs/reference/python.md`."""
 
+from annotationlib import Format
 from collections.abc import Callable
 from functools import wraps
 from inspect import iscoroutinefunction, signature
@@ -45,7 +46,7 @@ def effect[Tool: Callable[..., Any]](
     scope = scope_of(space)
 
     def decorate(tool: Tool) -> Tool:
-        parameters = signature(tool)
+        parameters = signature(tool, annotation_format=Format.STRING)
 
         @wraps(tool)
         def call(*args: Any, **kwargs: Any) -> Any:

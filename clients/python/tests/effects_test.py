@@ -39,6 +39,16 @@ class Effects(unittest.TestCase):
 
         self.assertEqual(convert(HTTPStatus.OK, 4.0, (1, 2)), "OK 4.0 (1, 2)")
 
+    def test_a_tool_and_its_key_may_have_annotations_that_are_undefined_at_run_time(self) -> None:
+        def key(path: NotImported) -> str:
+            return str(path)
+
+        @effect(space, key=key)
+        def upload(path: NotImported) -> str:
+            return f"uploaded {path}"
+
+        self.assertEqual(upload("a.txt"), "uploaded a.txt")
+
     def test_an_async_tool_that_two_agents_call_concurrently_runs_once(self) -> None:
         calls = []
 
