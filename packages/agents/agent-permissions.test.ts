@@ -2,7 +2,7 @@
 import { existsSync } from 'node:fs'
 import { readFile, writeFile } from 'node:fs/promises'
 import { join } from 'node:path'
-import { afterAll, beforeAll, expect, test } from 'vitest'
+import { afterAll, beforeAll, beforeEach, expect, test } from 'vitest'
 import { connect, type SkeinClient } from '../client/index.ts'
 import { temporaryDir } from '../../test/support/service/http/server.test-kit.ts'
 import { agentsDaemon, skeinAgents, type Daemon, type CliResult } from '../../test/support/cli/cli.test-kit.ts'
@@ -78,7 +78,11 @@ async function ada(via: string, request: object): Promise<unknown> {
   }
 }
 
+const hasSandbox = process.platform === 'linux'
+beforeEach(({ skip }) => skip(!hasSandbox, 'only Linux has a sandbox for agents'))
+
 beforeAll(async () => {
+  if (!hasSandbox) return
   folder = await temporaryDir()
   await writeFile(folder.path('agent.mjs'), program)
   const allow = [{ command: [process.execPath, folder.path('agent.mjs')] }]
@@ -90,6 +94,7 @@ beforeAll(async () => {
 })
 
 afterAll(async () => {
+  if (!hasSandbox) return
   await client.close()
   await node.stop()
   // Agents outlive their node.

@@ -26,7 +26,8 @@ test('commands reach a node by its named pipe', async () => {
   expect(node.log()).not.toContain('too long')
 })
 
-test('a node has no socket if macOS could not open it', () => {
+test('a node has no socket if macOS could not open it', ({ skip }) => {
+  skip(process.platform === 'win32', 'a named pipe serves every directory')
   const [longest, longer] = [92, 93].map((length) => `/${'a'.repeat(length)}`) as [string, string]
   expect(socketPath(longest)).toHaveLength(103)
   expect(socketPath(longer)).toBeUndefined()

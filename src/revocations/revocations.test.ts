@@ -21,7 +21,7 @@ async function host(name: string, options: OpenOptions = {}, fileOptions: string
   const provisioned = new ProvisionedTokens(folder.path('file'))
   const tokens = new TokenStore(folder.path('tokens.json'), Date.now, undefined, provisioned)
   const node = await openNode({ dir: folder.path('data'), name, listen: 'ws://127.0.0.1:0', ...options })
-  const { server, request } = stack.use(await serveNode(node, { tokens, socketPath: folder.path('node.sock') }))
+  const { server, request } = stack.use(await serveNode(node, { tokens, socketPath: folder.socket }))
   const operator = stack.use(await connect({ node: `unix:${server.socketPath}` }))
   const statusOf = async (token: string): Promise<number> =>
     (await request('GET', '/v1/me', { headers: { authorization: `Bearer ${token}` } })).status
@@ -152,7 +152,8 @@ test('a host that is down is unconfirmed and ends what the agent holds, although
   expect(await laptop.operator.call('revoke', { subject: 'rogue' })).toEqual({ unconfirmed: [] })
 })
 
-test('the socket of a revoked agent is refused until its host creates a token for it', async () => {
+test('the socket of a revoked agent is refused until its host creates a token for it', async ({ skip }) => {
+  skip(process.platform === 'win32', 'Windows has no sockets for agents')
   await using a = await host('a')
   const sockets = new AgentSockets(a.dir)
   await sockets.open(new Map([['rogue', grants]]))

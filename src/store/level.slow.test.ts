@@ -290,7 +290,8 @@ describe('the data directory', () => {
     await expect(below).rejects.toMatchObject({ code: 'store_permission' })
   })
 
-  test.skipIf(process.platform === 'win32')('a new directory is accessible only to its user', async () => {
+  test('a new directory is accessible only to its user', async ({ skip }) => {
+    skip(process.platform === 'win32', 'Windows has no POSIX file modes')
     const dir = join(freshDir(), 'data')
     await (await openLevelStore({ dir })).close()
     for (const path of [dir, dirname(dir)]) expect((await stat(path)).mode & 0o077).toBe(0)

@@ -244,7 +244,8 @@ test('a store whose redo log is truncated, missing or that of another store is c
   }
 })
 
-test.runIf(process.platform === 'linux')('a store notices that only its redo log was rolled back', async () => {
+test('a store notices that only its redo log was rolled back', async ({ skip }) => {
+  skip(process.platform !== 'linux', 'only Linux has /dev/shm')
   const appended = async (): Promise<Uint8Array | undefined> => {
     await using store = await openLevelStore({ dir, hasPeers: true })
     await commit(store, [[key, key]])

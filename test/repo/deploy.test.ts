@@ -48,6 +48,8 @@ test('the exit code of the probe follows the response status of the node', async
   expect(await exit('/healthz', { SKEIN_NODE: 'http://127.0.0.1:1' })).toBe(1)
   await using folder = await temporaryDir()
   expect(await exit('/readyz', { SKEIN_DIR: folder.dir })).toBe(1)
+  // The probe is for containers, and does not look for a named pipe.
+  if (process.platform === 'win32') return
   await using _node = await openOrConnect({ dir: folder.dir })
   expect(await exit('/readyz', { SKEIN_DIR: folder.dir })).toBe(0)
   // The value has the format of `--node`, because commands in the container read the same variable.

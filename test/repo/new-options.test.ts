@@ -82,9 +82,10 @@ test('every command that can be confirmed has its preview tested', () => {
   expect(confirmable.map(({ title }) => title).filter((title) => !(title in previews))).toEqual([])
 })
 
-test.skipIf(process.platform === 'win32').each(Object.entries(previews))(
+test.for(Object.entries(previews))(
   'a repetition that %s suggests keeps every option, also a new one',
-  async (title, { words, changes }) => {
+  async ([title, { words, changes }], { skip }) => {
+    skip(process.platform === 'win32', 'the test splits commands with a POSIX shell')
     const { program, command: declared } = all.find((each) => each.title === title) as (typeof all)[number]
     const command = { ...declared, options: { ...declared.options, skip: { placeholder: 'PREFIX', help: '' } } }
     const typed = `${command.name} ${words}`.split(' ').map((word) => word.replace('DIR', dir))
@@ -108,25 +109,23 @@ test.skipIf(process.platform === 'win32').each(Object.entries(previews))(
   },
 )
 
-test.skipIf(process.platform === 'win32')(
-  'every command can be repeated with all its arguments and options',
-  async () => {
-    for (const { program, command: declared, title } of all) {
-      const options = Object.entries(optionsOf(declared)).flatMap(([name, { placeholder, repeatable }]) =>
-        placeholder === undefined ? [`--${name}`] : [`--${name}=--a 'b'`, ...(repeatable ? [`--${name}=`] : [])],
-      )
-      const typed = [
-        ...declared.name.split(' '),
-        ...options,
-        '--',
-        ...(declared.args ?? []).map(({ name }) => `-${name} *`),
-      ]
-      const command: Command = { ...declared, run: async (call) => ({ data: null, text: repeatedCommand(call, {}) }) }
-      const line = (await runCommand(typed, { program }, [command]))?.text as string
-      expect(parsed(command, wordsOf(line)), title).toEqual(parsed(command, typed))
-    }
-  },
-)
+test('every command can be repeated with all its arguments and options', async ({ skip }) => {
+  skip(process.platform === 'win32', 'the test splits commands with a POSIX shell')
+  for (const { program, command: declared, title } of all) {
+    const options = Object.entries(optionsOf(declared)).flatMap(([name, { placeholder, repeatable }]) =>
+      placeholder === undefined ? [`--${name}`] : [`--${name}=--a 'b'`, ...(repeatable ? [`--${name}=`] : [])],
+    )
+    const typed = [
+      ...declared.name.split(' '),
+      ...options,
+      '--',
+      ...(declared.args ?? []).map(({ name }) => `-${name} *`),
+    ]
+    const command: Command = { ...declared, run: async (call) => ({ data: null, text: repeatedCommand(call, {}) }) }
+    const line = (await runCommand(typed, { program }, [command]))?.text as string
+    expect(parsed(command, wordsOf(line)), title).toEqual(parsed(command, typed))
+  }
+})
 
 test('a request with fields in its body has only the settings that all requests share in its query', () => {
   const shared = ['space', 'after', 'basedOn', 'durability', 'force', 'local', 'timeoutMs', 'ttlMs', 'type', 'wait']

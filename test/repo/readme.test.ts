@@ -2,9 +2,9 @@
  * Runs every block of the README, and of two examples, as a new user would: in a fresh clone, with an
  * empty home directory.
  */
-import { execFileSync, spawnSync } from 'node:child_process'
+import { execSync, spawnSync } from 'node:child_process'
 import { mkdir, readFile, symlink, writeFile } from 'node:fs/promises'
-import { delimiter, dirname, join } from 'node:path'
+import { delimiter, dirname, join, sep } from 'node:path'
 import { beforeAll, afterAll, expect, test } from 'vitest'
 import { installingFromClone, linesOf, playSession } from './docs-session.ts'
 import { temporaryDir } from '../support/service/http/server.test-kit.ts'
@@ -33,7 +33,7 @@ function environment(more: Readonly<Record<string, string>> = {}): NodeJS.Proces
   const path = (process.env['PATH'] ?? '').split(delimiter).filter((item) => !item.includes('node_modules'))
   const ports = { SKEIN_LISTEN: '127.0.0.1:0', SKEIN_HTTP: '127.0.0.1:0' }
   // Share the npm cache, which makes the test faster.
-  const cache = { npm_config_cache: execFileSync('npm', ['config', 'get', 'cache'], { encoding: 'utf8' }).trim() }
+  const cache = { npm_config_cache: execSync('npm config get cache', { encoding: 'utf8' }).trim() }
   return {
     ...Object.fromEntries(own),
     PATH: [join(home, '.local', 'bin'), ...path].join(delimiter),
@@ -100,7 +100,9 @@ beforeAll(async () => {
   await mkdir(clone)
   await mkdir(home)
   const files = ['git', 'ls-files', '--cached', '--others', '--exclude-standard', '-z'].join(' ')
-  const { status, stderr } = spawnSync('sh', ['-c', `${files} | tar -c --null -T - | tar -x -C '${clone}'`], {
+  // GNU tar takes a backslash for an escape.
+  const target = clone.replaceAll(sep, '/')
+  const { status, stderr } = spawnSync('sh', ['-c', `${files} | tar -c --null -T - | tar -x -C '${target}'`], {
     cwd: checkout,
   })
   if (status !== 0) throw new Error(String(stderr))
@@ -114,7 +116,8 @@ async function stopAgent(): Promise<void> {
   if (pid !== '') process.kill(Number(pid), 'SIGKILL')
 }
 
-test('the set-up commands, the programs and the demo of the README work in a fresh clone', async () => {
+test('the set-up commands, the programs and the demo of the README work in a fresh clone', async ({ skip }) => {
+  skip(process.platform === 'win32', 'npm on Windows does not install commands in ~/.local/bin')
   const blocks = blocksOf(page)
   const setUp = blocks.filter(([kind, text]) => kind === 'sh' && /^npm (?:start|install --global)/.test(text))
   expect(setUp).toHaveLength(2)

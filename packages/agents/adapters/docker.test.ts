@@ -1,7 +1,7 @@
 import { mkdtemp, rm } from 'node:fs/promises'
 import { tmpdir } from 'node:os'
 import { join } from 'node:path'
-import { describe, expect, test } from 'vitest'
+import { beforeEach, describe, expect, test } from 'vitest'
 import { fakeDocker, type FakeContainer } from '../fakes/docker.ts'
 import { openNode } from '../../../src/open/open.ts'
 import { adapterSuite } from '../../testing/adapter-suite.ts'
@@ -20,6 +20,7 @@ async function all(adapter: ResourceAdapter): Promise<readonly ObservedResource[
 }
 
 describe('containers', () => {
+  beforeEach(({ skip }) => skip(process.platform === 'win32', 'Windows has no socket files'))
   const open = async () => {
     const folder = await mkdtemp(join(tmpdir(), 'skein-docker-'))
     const socket = join(folder, 'docker.sock')

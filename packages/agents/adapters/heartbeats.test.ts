@@ -54,7 +54,8 @@ test('only an agent with no heartbeat, no progress and no running task is restar
   await Promise.all([present, working])
 })
 
-test('a suspended process is restarted, and one that sends heartbeats is not', async () => {
+test('a suspended process is restarted, and one that sends heartbeats is not', async ({ skip }) => {
+  skip(process.platform !== 'linux', 'only Linux reveals which processes Skein has started')
   await using folder = await temporaryDir()
   await using node = await openNodeWithPlugins({ memory: true, agent: 'controller' })
   await using it = await serveNode(node)

@@ -2,7 +2,7 @@ import { execFileSync, spawn } from 'node:child_process'
 import { mkdir, mkdtemp, readdir, rm, stat, utimes, writeFile } from 'node:fs/promises'
 import { tmpdir } from 'node:os'
 import { dirname, join } from 'node:path'
-import { afterAll, describe, expect, test, vi } from 'vitest'
+import { afterAll, beforeEach, describe, expect, test, vi } from 'vitest'
 import { openNode } from '../../../src/open/open.ts'
 import { createWorker } from '../../worker/index.ts'
 import { adapterSuite, type AdapterUnderTest } from '../../testing/adapter-suite.ts'
@@ -68,6 +68,7 @@ const cases: readonly (readonly [by: string, options: ProcessOptions | string])[
 ]
 
 describe('the contract', () => {
+  beforeEach(({ skip }) => skip(process.platform !== 'linux', 'only Linux reveals which processes Skein has started'))
   // The next test covers the differences between process managers.
   const fields = { command: start('suite'), env: { LANGUAGE: 'de' } }
   const own = () => ({
@@ -79,8 +80,13 @@ describe('the contract', () => {
 })
 
 const lifecycle = 'with %s, a process is started once, listed with its start time, restarted and stopped'
-test.for(cases)(lifecycle, async ([, options], { skip }) => {
+test.for(cases)(lifecycle, async ([by, options], { skip }) => {
   if (typeof options === 'string') return skip(options)
+  skip(process.platform === 'win32', 'Windows has no POSIX ps')
+  skip(
+    process.platform !== 'linux' && ['command', 'pidfile'].includes(by),
+    'only Linux reveals which processes Skein has started',
+  )
   const adapter = processes(options)
   expect(await all(adapter)).toEqual([])
   const beforeMs = Date.now()
@@ -135,7 +141,8 @@ test('a failing process manager is not mistaken for one without processes', asyn
   }
 })
 
-test('a process that reuses the PID in a stale file is not the agent', async () => {
+test('a process that reuses the PID in a stale file is not the agent', async ({ skip }) => {
+  skip(process.platform === 'win32', 'Windows has no POSIX ps')
   const name = join(folder, 'old-*.pid')
   const file = name.replace('*', 't-12')
   await writeFile(file, `${process.pid}\n`)
@@ -146,7 +153,8 @@ test('a process that reuses the PID in a stale file is not the agent', async () 
   expect(await all(processes({ by: 'pidfile', name }))).toEqual([])
 })
 
-test('a command is required, and the name must contain a star', async () => {
+test('a command is required, and the name must contain a star', async ({ skip }) => {
+  skip(process.platform === 'win32', 'Windows has no POSIX ps')
   const adapter = processes({ by: 'tmux', name: 'agent-*', call: tmux })
   await expect(adapter.create('t-1', {}, attempt)).rejects.toThrow('agent-t-1 has no command')
   expect(() => processes({ by: 'tmux', name: 'agent' })).toThrow('exactly one *')
@@ -216,7 +224,8 @@ test('a failed start reports its cause', { tags: 'nightly' }, async () => {
   )
 })
 
-test('a process that an operator has since started under the same name is not stopped', async () => {
+test('a process that an operator has since started under the same name is not stopped', async ({ skip }) => {
+  skip(process.platform !== 'linux', 'only Linux reveals which processes Skein has started')
   const directory = join(folder, 'taken')
   const adapter = processes({ folder: directory })
   const created = await adapter.create('t-1', { command: talkative }, attempt)
@@ -240,7 +249,8 @@ test('a command that hangs times out', async () => {
   await expect(commandOutput(['sleep', '60'], signal, 50)).rejects.toThrow('sleep 60 timed out after 0.05 s')
 })
 
-test('a reconciler starts a desired process, restarts it after a kill, and stops it', async () => {
+test('a reconciler starts a desired process, restarts it after a kill, and stops it', async ({ skip }) => {
+  skip(process.platform !== 'linux', 'only Linux reveals which processes Skein has started')
   await using node = await openNode({ memory: true, agent: 'ann' })
   const host = processes({
     by: 'command',

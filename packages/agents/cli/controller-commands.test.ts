@@ -87,7 +87,8 @@ Promise.all(addresses.map(whoAmI)).then((callers) => {
 })
 setTimeout(() => {}, 600_000)`
 
-test('a sandboxed agent reaches only its own socket, and no key, token or data of the node', async () => {
+test('a sandboxed agent reaches only its own socket, and no key, token or data of the node', async ({ skip }) => {
+  skip(process.platform !== 'linux', 'only Linux has a sandbox for agents')
   await using folder = await temporaryDir()
   const [path, secrets, data] = [folder.path('bin'), folder.path('secrets'), folder.path('data')]
   const [config, joinToken] = [folder.path('skein.yaml'), folder.path('join.token')]

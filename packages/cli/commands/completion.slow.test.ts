@@ -2,13 +2,14 @@
 import { execFile } from 'node:child_process'
 import { mkdtemp, rm, writeFile } from 'node:fs/promises'
 import { tmpdir } from 'node:os'
-import { join } from 'node:path'
+import { delimiter, join } from 'node:path'
 import { promisify } from 'node:util'
 import { expect, onTestFinished, test } from 'vitest'
 
 const launcher = join(import.meta.dirname, '../../../bin/skein.js')
 
-test('bash completes commands, subcommands, options, choices and files', async () => {
+test('bash completes commands, subcommands, options, choices and files', async ({ skip }) => {
+  skip(process.platform === 'darwin', 'macOS has bash 3.2, which lacks compopt')
   const dir = await mkdtemp(join(tmpdir(), 'skein-completion-'))
   onTestFinished(() => rm(dir, { recursive: true, force: true }))
   await writeFile(join(dir, 'skein'), `#!/bin/sh\nexec '${process.execPath}' '${launcher}' "$@"\n`, { mode: 0o755 })
@@ -29,7 +30,7 @@ test('bash completes commands, subcommands, options, choices and files', async (
     done`
   const { stdout } = await promisify(execFile)('bash', ['-c', script, 'bash', ...lines], {
     cwd: dir,
-    env: { ...process.env, PATH: `${dir}:${process.env['PATH']}` },
+    env: { ...process.env, PATH: `${dir}${delimiter}${process.env['PATH']}` },
   })
   const [spec, commands, subcommands, options, choices, files] = stdout.split('\n').map((line) => line.split(' '))
   expect(spec?.join(' ')).toBe('complete -o default -F __skein_complete skein')

@@ -332,7 +332,8 @@ async function program(text: string): Promise<string> {
   return path
 }
 
-test('[M26] a command that fails, hangs or sends too much ends with an error', async () => {
+test('[M26] a command that fails, hangs or sends too much ends with an error', async ({ skip }) => {
+  skip(process.platform === 'win32', 'Windows does not run scripts by their shebang')
   const request = { key: 'k 1', body: { a: 1 }, timeoutMs: 20_000, signal: new AbortController().signal, now: Date.now }
   const echo = await program(
     'let t = ""; process.stdin.on("data", (d) => (t += d)).on("end", () => console.log(JSON.stringify({ t, key: process.env.SKEIN_KEY, args: process.argv.slice(2), home: process.env.HOME })))',
@@ -351,14 +352,16 @@ test('[M26] a command that fails, hangs or sends too much ends with an error', a
   await expect(callEndpoint({ kind: 'command', command: [flooding] }, request)).rejects.toThrow('the response exceeds')
 })
 
-test('[M26] bytes that a command returns as it got them are bytes again', async () => {
+test('[M26] bytes that a command returns as it got them are bytes again', async ({ skip }) => {
+  skip(process.platform === 'win32', 'Windows does not run scripts by their shebang')
   const body = { scan: Uint8Array.of(0, 255), alike: { $base64: 'AP8=' } }
   const request = { key: 'k', body, timeoutMs: 20_000, signal: new AbortController().signal, now: Date.now }
   const echo = await program('process.stdin.pipe(process.stdout)')
   expect(await callEndpoint({ kind: 'command', command: [echo] }, request)).toEqual(body)
 })
 
-test('[M26] a command is stopped together with its child processes', async () => {
+test('[M26] a command is stopped together with its child processes', async ({ skip }) => {
+  skip(process.platform === 'win32', 'Windows does not run scripts by their shebang')
   const stop = new AbortController()
   const { promise: ended, resolve } = Promise.withResolvers<void>()
   const [url] = await receiver((response) => {
@@ -620,7 +623,8 @@ test('[M25] a long receipt is truncated at a character boundary', async () => {
   expect(receipt).toContain('\u{1f600}')
 })
 
-test('[M25] three nodes run an action once, and all have its receipt', async () => {
+test('[M25] three nodes run an action once, and all have its receipt', async ({ skip }) => {
+  skip(process.platform === 'win32', 'Windows does not run scripts by their shebang')
   const path = await program(
     'const fs = require("node:fs"); fs.appendFileSync(process.argv[2], process.env.SKEIN_KEY + "\\n"); console.log(JSON.stringify({ receipt: "re_9" }))',
   )

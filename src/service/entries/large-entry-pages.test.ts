@@ -115,7 +115,8 @@ test(
   },
 )
 
-test('if unread responses use too much memory, the caller with the most loses its oldest', async () => {
+test('if unread responses use too much memory, the caller with the most loses its oldest', async ({ skip }) => {
+  skip(process.platform === 'win32', 'Windows has no sockets for agents')
   const folder = await temporaryDir()
   onTestFinished(() => folder[Symbol.asyncDispose]())
   // Unix sockets have small, fixed buffers. Those of TCP can grow to hold a whole response, which then counts as read.

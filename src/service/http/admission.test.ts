@@ -450,7 +450,7 @@ test('the token file contains only hashes, and other processes see its changes',
   const created = tokens.create({ agent: 'a', expiresMs: 2_000 })
   expect(created.token).toMatch(/^skt1_[\w-]{43}$/)
   expect(await readFile(path, 'utf8')).not.toContain(created.token.slice(5))
-  expect((await stat(path)).mode & 0o777).toBe(0o600)
+  if (process.platform !== 'win32') expect((await stat(path)).mode & 0o777).toBe(0o600)
   const again = new TokenStore(path, () => nowMs)
   expect(again.find(created.token)).toMatchObject({ agent: 'a' })
   expect(again.list()).toEqual([
@@ -476,7 +476,8 @@ test('the token file contains only hashes, and other processes see its changes',
   expect(() => new TokenStore(path)).toThrow('not a valid token file')
 })
 
-test('the socket in the data directory grants all permissions, and only its owner can open it', async () => {
+test('the socket in the data directory grants all permissions, and only its owner can open it', async ({ skip }) => {
+  skip(process.platform === 'win32', 'Windows has no socket files')
   await using folder = await temporaryDir()
   const socketPath = folder.path('admin.sock')
   const tokens = new TokenStore(folder.path('tokens.json'))

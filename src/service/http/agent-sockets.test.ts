@@ -4,7 +4,7 @@ import { mkdirSync, renameSync, statSync, writeFileSync } from 'node:fs'
 import { request, type IncomingMessage } from 'node:http'
 import { connect, type Socket } from 'node:net'
 import { text } from 'node:stream/consumers'
-import { expect, test } from 'vitest'
+import { beforeEach, expect, test } from 'vitest'
 import type { Grant } from '../auth/authorize.ts'
 import { TokenStore } from '../auth/tokens.ts'
 import { AgentSockets } from './agent-sockets.ts'
@@ -14,6 +14,8 @@ import { maxHttpPendingConnections } from './connection-tracker.ts'
 
 const own: Grant = { space: 'cloud', prefix: 'agent/ada/', permissions: ['read', 'write'] }
 const docs: Grant = { space: 'docs', prefix: '', permissions: ['read'] }
+
+beforeEach(({ skip }) => skip(process.platform === 'win32', 'Windows has no sockets for agents'))
 
 async function start(grants: readonly Grant[], options: { readonly tokens?: TokenStore } = {}) {
   const folder = await temporaryDir()

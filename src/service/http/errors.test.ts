@@ -461,7 +461,7 @@ test('a rotation of the join token has its own error codes', async () => {
   check(await keyless.request('POST', rotate), 'misconfigured')
   const joinToken = newJoinToken()
   await using folder = await temporaryDir()
-  const socketPath = folder.path('node.sock')
+  const socketPath = folder.socket
   const node = await openNodeWithPlugins({ memory: true, listen: 'ws://127.0.0.1:0', joinToken })
   await using _server = await serveNode(node, { socketPath })
   check(await postToSocket(socketPath, rotate, { token: joinToken }), 'invalid_argument')

@@ -78,10 +78,11 @@ test('[TA5] the task of a worker that was killed with its node is reassigned, wi
   expect(next).toMatchObject({ id: 'review/1', fence: 2, previousAttempts: [{ by: 'bob', end: 'lost', note: 'half' }] })
 })
 
-test.skipIf(process.platform === 'win32')(
+test(
   '[TA4] a stalled worker whose task was reassigned is fenced off, and writes nothing',
   { tags: 'nightly' },
-  async () => {
+  async ({ skip }) => {
+    skip(process.platform === 'win32', 'Windows has no SIGSTOP')
     const node = await fleetWith('review/1')
     const space = node.space('fleet')
     const bob = start('bob', node.status())

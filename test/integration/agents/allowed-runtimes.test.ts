@@ -7,7 +7,10 @@ import { openFleet, soon } from '../../support/controller.test-kit.ts'
 import { temporaryDir } from '../../support/service/http/server.test-kit.ts'
 import { encodeDesiredState } from '../../../packages/worker/reconciler/resource-records.ts'
 
-test('a member cannot start a program that the host does not allow, through a manifest or through desired state', async () => {
+test('a member cannot start a program that the host does not allow, through a manifest or through desired state', async ({
+  skip,
+}) => {
+  skip(process.platform !== 'linux', 'only Linux reveals which processes Skein has started')
   await using folder = await temporaryDir()
   await using fleet = await openFleet()
   const { space } = fleet
@@ -74,7 +77,10 @@ test.each(['systemd', 'pm2', 'tmux'] as const)('a forged resource id does not re
   await expect(logs).rejects.toThrow('does not match')
 })
 
-test('after an upgrade without `allow`, agents keep running, and the log and the health report say what to add', async () => {
+test('after an upgrade without `allow`, agents keep running, and the log and the health report say what to add', async ({
+  skip,
+}) => {
+  skip(process.platform !== 'linux', 'only Linux reveals which processes Skein has started')
   await using folder = await temporaryDir()
   await using fleet = await openFleet()
   const [settings, options] = [{ repair: 'now', sandbox: 'none' } as const, { folder: folder.path('agents') }]

@@ -115,7 +115,7 @@ test('[K23] an evicted node ends what follows its data, and answers no query on 
   const joinToken = newJoinToken()
   await using host = await open({ memory: true, joinToken })
   await using node = await open({ memory: true, joinToken, join: addressOf(host) })
-  const socketPath = folder.path('node.sock')
+  const socketPath = folder.socket
   await using _server = await serveNode(node, { socketPath })
   const space = node.space('s')
   await space
@@ -180,7 +180,7 @@ test('`skein health` on an evicted node reports the eviction, and not the peers 
   await host.peers.evict(before.id, wait)
   await until(() => expect(before.status().membership.state).toBe('evicted'))
   await before.close()
-  const socketPath = folder.path('node.sock')
+  const socketPath = folder.socket
   await using _server = await serveNode(await openNodeWithPlugins(options), { socketPath })
   const { out } = await skein(['health', '--json'], { environment: { SKEIN_NODE: `unix:${socketPath}` } })
   expect(JSON.parse(out)).toMatchObject({ problems: [{ summary: expect.stringContaining('was evicted') as string }] })
@@ -331,7 +331,7 @@ async function openHosts() {
   }
   /** Serves a node, and returns a function that runs a command of `skein` on it. */
   async function serve(node: SkeinNode): Promise<(...command: string[]) => ReturnType<typeof skein>> {
-    const socketPath = folder.path('node.sock')
+    const socketPath = folder.socket
     stack.use(await serveNode(node, { socketPath }))
     return (...command) => skein(command, { environment: { SKEIN_NODE: `unix:${socketPath}` } })
   }
@@ -422,7 +422,7 @@ test('[K19] the new token is only in a private file of the node that created it'
     .map(({ parentPath, name }) => join(parentPath, name))
     .filter((file) => [raw, token].some((secret) => readFileSync(file).includes(secret)))
   expect(holders).toEqual([folder.path('a/member-keys')])
-  expect(statSync(folder.path('a/member-keys')).mode & 0o077).toBe(0)
+  if (process.platform !== 'win32') expect(statSync(folder.path('a/member-keys')).mode & 0o077).toBe(0)
 
   // A node must not fall back to the old token, which an evicted node has.
   const path = folder.path('b/member-keys')

@@ -55,7 +55,10 @@ async function serveAll(nodes: readonly SkeinNode[]) {
 }
 
 describe('with two daemons', () => {
-  test('a frozen node is left, watches and live queries resume, and calls fail once no node is left', async () => {
+  test('a frozen node is left, watches and live queries resume, and calls fail once no node is left', async ({
+    skip,
+  }) => {
+    skip(process.platform === 'win32', 'Windows has no SIGSTOP')
     await using fleet = await daemons(2)
     await using client = await connect({ node: fleet.urls.join(','), timeoutMs: 8_000 })
     const space = client.space('s')

@@ -11,7 +11,7 @@ import type { SkeinNode } from '../../../src/node/node.ts'
 import { openNode, type OpenOptions } from '../../../src/open/open.ts'
 import { newJoinToken } from '../../../src/node/security/join-token.ts'
 import { freePort } from '../../cluster/ports.ts'
-import { daemon, skein } from '../../support/cli/cli.test-kit.ts'
+import { binPath, daemon, skein } from '../../support/cli/cli.test-kit.ts'
 import { requesterOf, serveNode, temporaryDir } from '../../support/service/http/server.test-kit.ts'
 
 const listen = 'ws://127.0.0.1:0'
@@ -38,32 +38,29 @@ afterEach(() => {
 })
 
 describe('[S12] a node that has never joined', () => {
-  test.skipIf(process.platform === 'win32')(
-    'waits for a stalled seed, even if it sees other new nodes',
-    { tags: 'nightly' },
-    async () => {
-      await using folder = await temporaryDir()
-      await using host = await daemon(['--dir', folder.path('host')])
-      await skein(['set', 'orders', 'o-1', 'status=paid'], { environment: { SKEIN_NODE: host.ready.http } })
-      const [a, b] = [await freeAddress(), await freeAddress()]
-      const join = [a, b, ...host.ready.listen]
-      await using nodes = new AsyncDisposableStack()
-      host.child.kill('SIGSTOP')
-      const job = openNode({ memory: true, join: host.ready.listen }).then((node) => read(nodes.use(node)))
-      const hosts = [a, b].map((at, index) => start({ dir: folder.path(`new-${index}`), listen: at, join }))
-      // All seeds of this node answer, but theirs do not.
-      const others = (await Promise.all([...hosts, start({ join: [a, b] })])).map((node) => nodes.use(node))
-      try {
-        await expect.poll(() => others.map(linkCount)).toEqual([2, 2, 2])
-        await sleep(waitMs)
-        expect(others.map(read)).toEqual(['catching_up', 'catching_up', 'catching_up'])
-      } finally {
-        host.child.kill('SIGCONT')
-      }
-      expect(await job).toBe('paid')
-      await expect.poll(() => others.map(read)).toEqual(['paid', 'paid', 'paid'])
-    },
-  )
+  test('waits for a stalled seed, even if it sees other new nodes', { tags: 'nightly' }, async ({ skip }) => {
+    skip(process.platform === 'win32', 'Windows has no SIGSTOP')
+    await using folder = await temporaryDir()
+    await using host = await daemon(['--dir', folder.path('host')])
+    await skein(['set', 'orders', 'o-1', 'status=paid'], { environment: { SKEIN_NODE: host.ready.http } })
+    const [a, b] = [await freeAddress(), await freeAddress()]
+    const join = [a, b, ...host.ready.listen]
+    await using nodes = new AsyncDisposableStack()
+    host.child.kill('SIGSTOP')
+    const job = openNode({ memory: true, join: host.ready.listen }).then((node) => read(nodes.use(node)))
+    const hosts = [a, b].map((at, index) => start({ dir: folder.path(`new-${index}`), listen: at, join }))
+    // All seeds of this node answer, but theirs do not.
+    const others = (await Promise.all([...hosts, start({ join: [a, b] })])).map((node) => nodes.use(node))
+    try {
+      await expect.poll(() => others.map(linkCount)).toEqual([2, 2, 2])
+      await sleep(waitMs)
+      expect(others.map(read)).toEqual(['catching_up', 'catching_up', 'catching_up'])
+    } finally {
+      host.child.kill('SIGCONT')
+    }
+    expect(await job).toBe('paid')
+    await expect.poll(() => others.map(read)).toEqual(['paid', 'paid', 'paid'])
+  })
 
   test('is rejected with a stale token, says so everywhere, and overwrites nothing', async () => {
     await using folder = await temporaryDir()
@@ -103,10 +100,9 @@ describe('[S12] a node that has never joined', () => {
 
   test('does not call itself ready when it starts', async () => {
     await using folder = await temporaryDir()
-    const bin = new URL('../../../bin/skein.js', import.meta.url).pathname
     const flags = ['--dir', folder.path('data'), '--listen', 'none', '--http', 'none', '--join', nowhere]
     const env = { ...process.env, HOME: folder.path('.') }
-    const child = spawn(process.execPath, [bin, 'up', ...flags], { env, stdio: ['ignore', 'pipe', 'ignore'] })
+    const child = spawn(process.execPath, [binPath, 'up', ...flags], { env, stdio: ['ignore', 'pipe', 'ignore'] })
     const [text] = (await once(child.stdout, 'data')) as [Buffer]
     child.kill()
     await once(child, 'close')
@@ -196,33 +192,29 @@ describe('[S13] a new fleet', () => {
     },
   )
 
-  // Only Linux has several loopback addresses.
-  test.skipIf(process.platform !== 'linux')(
-    'behind a DNS name starts once all its addresses answer',
-    { tags: 'nightly' },
-    async () => {
-      const port = await freePort()
-      const records = [1, 2, 3].map((host) => ({ address: `127.0.0.${host}`, family: 4 }))
-      vi.spyOn(dns, 'lookup').mockResolvedValue(records as never)
-      syncBuiltinESMExports()
-      const joinToken = newJoinToken()
-      const pod = (host: number, key: string = joinToken): Promise<SkeinNode> =>
-        start({ listen: `ws://127.0.0.${host}:${port}`, join: `dns:peers:${port}`, joinToken: key })
-      await using first = await pod(1)
-      await using second = await pod(2)
-      {
-        // As in a scale-up with a stale token: the new pods reach themselves and each other, but not the old one.
-        await using _old = await pod(3, newJoinToken())
-        await expect
-          .poll(() => first.status().membership.reason)
-          .toMatch(/^1 of the 3 nodes at dns:peers:\d+ have not answered/)
-        await sleep(waitMs)
-        expect([first, second].map(read)).toEqual(['catching_up', 'catching_up'])
-      }
-      await using third = await pod(3)
-      await expect.poll(() => [first, second, third].map(read)).toEqual(['absent', 'absent', 'absent'])
-    },
-  )
+  test('behind a DNS name starts once all its addresses answer', { tags: 'nightly' }, async ({ skip }) => {
+    skip(process.platform !== 'linux', 'only Linux has further loopback addresses')
+    const port = await freePort()
+    const records = [1, 2, 3].map((host) => ({ address: `127.0.0.${host}`, family: 4 }))
+    vi.spyOn(dns, 'lookup').mockResolvedValue(records as never)
+    syncBuiltinESMExports()
+    const joinToken = newJoinToken()
+    const pod = (host: number, key: string = joinToken): Promise<SkeinNode> =>
+      start({ listen: `ws://127.0.0.${host}:${port}`, join: `dns:peers:${port}`, joinToken: key })
+    await using first = await pod(1)
+    await using second = await pod(2)
+    {
+      // As in a scale-up with a stale token: the new pods reach themselves and each other, but not the old one.
+      await using _old = await pod(3, newJoinToken())
+      await expect
+        .poll(() => first.status().membership.reason)
+        .toMatch(/^1 of the 3 nodes at dns:peers:\d+ have not answered/)
+      await sleep(waitMs)
+      expect([first, second].map(read)).toEqual(['catching_up', 'catching_up'])
+    }
+    await using third = await pod(3)
+    await expect.poll(() => [first, second, third].map(read)).toEqual(['absent', 'absent', 'absent'])
+  })
 })
 
 describe('[FL43] closing a diskless node', () => {

@@ -62,7 +62,10 @@ class Child {
   }
 }
 
-test('processes share the node that one of them started, which outlives them and is restarted after a kill', async () => {
+test('processes share the node that one of them started, which outlives them and is restarted after a kill', async ({
+  skip,
+}) => {
+  skip(process.platform === 'win32', 'Windows has no SIGSTOP')
   await using folder = await temporaryDir()
   const dir = join(folder.dir, 'data')
   using stack = new DisposableStack()
@@ -150,7 +153,7 @@ test('the node exits after its last client, and its log is in the data directory
 test('a process exits when its work is done, even if it has open watches', async () => {
   await using folder = await temporaryDir()
   const script = `
-    import { openOrConnect } from ${JSON.stringify(join(import.meta.dirname, '../../../packages/client/local/index.ts'))}
+    import { openOrConnect } from ${JSON.stringify(new URL('../../../packages/client/local/index.ts', import.meta.url).href)}
     const client = await openOrConnect({ dir: ${JSON.stringify(join(folder.dir, 'data'))} })
     const space = client.space('s')
     await space.register('k').set(1).durable

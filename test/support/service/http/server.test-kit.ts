@@ -4,6 +4,7 @@ import { tmpdir } from 'node:os'
 import { join } from 'node:path'
 import type { SkeinNode } from '../../../../src/node/node.ts'
 import { createHttp, type HttpOptions, type HttpServer } from '../../../../src/service/http/create-http-api.ts'
+import { socketPath } from '../../../../src/node/storage/data-dir-files.ts'
 
 export interface TestResponse {
   readonly status: number
@@ -65,10 +66,14 @@ export function requesterOf(url: string): Requester {
   }
 }
 
-export async function temporaryDir(): Promise<AsyncDisposable & { readonly dir: string; path(name: string): string }> {
+export async function temporaryDir(): Promise<
+  AsyncDisposable & { readonly dir: string; readonly socket: string; path(name: string): string }
+> {
   const dir = await mkdtemp(join(tmpdir(), 'skein-http-'))
   return {
     dir,
+    // On Windows, a server can listen only on a named pipe.
+    socket: socketPath(dir) ?? join(dir, 'node.sock'),
     path: (name) => join(dir, name),
     // A process that has just been stopped may still create a file.
     [Symbol.asyncDispose]: () => rm(dir, { recursive: true, force: true, maxRetries: 10 }),
