@@ -65,13 +65,17 @@ export function racingAgents(context: CheckerContext): Checker {
   if (leaves.length > 0) racers.splice(2, racers.length - 5)
   const hasAgents = ({ index }: Host): boolean => racers.includes(index)
 
+  /** When the last freeze that has delayed an agent was to end. Healing thaws a node early, but does not wake its agents. */
+  let lastThawMs = -Infinity
+
   /** Runs `work` after a delay, unless the process ends. After a freeze, it may run before the machine's next step. */
   const later = (host: Host, delayMs: number, work: () => void): void => {
     const run = host.current
     const attempt = (): void => {
       if (run === undefined || host.current !== run) return
-      if (context.now + 1 >= host.frozenUntil) work()
-      else context.plan(host.frozenUntil - chance.below(2), attempt)
+      if (context.now + 1 >= host.frozenUntil) return work()
+      lastThawMs = Math.max(lastThawMs, host.frozenUntil)
+      context.plan(host.frozenUntil - chance.below(2), attempt)
     }
     context.plan(context.now + delayMs, attempt)
   }
@@ -229,7 +233,7 @@ export function racingAgents(context: CheckerContext): Checker {
     applied: (_, __, change) => oracle.applied(change),
     stepped: (host) => raceOracle.readClock(host),
     sent: (host, _, bytes) => oracle.sent(host, bytes),
-    pendingWork: () => oracle.pendingWork(),
+    pendingWork: () => (context.now <= lastThawMs ? 'a frozen agent has calls left to make' : oracle.pendingWork()),
     quiescent: () => {
       oracle.quiescent()
       raceOracle.quiescent()

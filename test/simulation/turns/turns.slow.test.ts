@@ -7,8 +7,9 @@ import { checkVersion } from '../../../src/crdt/based-on.ts'
 import type { OriginId } from '../../../src/crdt/version-vector.ts'
 import { noteWins } from '../../../src/crdt/wins.ts'
 import type { Space } from '../../../src/replica/space.ts'
+import { completeScenario } from '../../../packages/testing/sim/scenario-defaults.ts'
 import { runScenario } from '../../../packages/testing/sim/simulation.ts'
-import { runSeed } from '../campaign.test-kit.ts'
+import { runSeed, settingsFor } from '../campaign.test-kit.ts'
 import { allCheckers } from '../checkers/all-checkers.ts'
 import { hotKey } from './oracle.ts'
 import { racingAgents } from './racing-agents.ts'
@@ -45,6 +46,15 @@ test.each([
   const { violation, counts } = runSeed(seed, 0, 'turns', false)
   expect(violation).toBeUndefined()
   expect(Object.keys(counts)).toContain(`turns, ${climateOf(seed)}: ${event}`)
+})
+
+test('[OW5] a fleet counts as idle only after the calls that a freeze has delayed beyond the healing', () => {
+  const freeze = { kind: 'freeze', node: 1, at: 1_000, forMs: 30_000 } as const
+  const faultsMs = 2_000
+  const scenario = completeScenario({ seed: chaosSeed, nodes: 3, faultsMs, actions: [freeze] })
+  const { violations, convergedMs } = runScenario(scenario, settingsFor.turns)
+  expect(violations).toEqual([])
+  expect(faultsMs + convergedMs).toBeGreaterThan(freeze.at + freeze.forMs)
 })
 
 describe('the simulation finds a planted fault', () => {
