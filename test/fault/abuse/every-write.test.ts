@@ -113,6 +113,8 @@ class Rogue {
     const { client, shop } = this.#fleet.near
     const number = (this.#count += 1)
     let json = JSON.stringify(generated)
+    // A purge refuses a budget, so the reason of a write to one stays in its history.
+    if (/"key":"cents"|\["cents",/.test(json)) json = json.replace(new RegExp(`${marker}-\\w+-reason`), 'a reason')
     const fill = async (reference: string, make: () => string | Promise<string>): Promise<void> => {
       if (json.includes(reference)) json = json.replaceAll(reference, await make())
     }
