@@ -5,7 +5,17 @@
  */
 import { spawn, type ChildProcess } from 'node:child_process'
 import { hash } from 'node:crypto'
-import { closeSync, existsSync, openSync, rmSync, statSync, statfsSync, writeFileSync } from 'node:fs'
+import {
+  closeSync,
+  existsSync,
+  fstatSync,
+  openSync,
+  readFileSync,
+  rmSync,
+  statSync,
+  statfsSync,
+  writeFileSync,
+} from 'node:fs'
 import { mkdir } from 'node:fs/promises'
 import { homedir } from 'node:os'
 import { basename, join } from 'node:path'
@@ -119,14 +129,30 @@ function tryLockStart(dir: string, sinceMs: number): boolean {
     // directory is unusable.
     if (isConclusive && code !== 'EEXIST') return true
   }
-  const { mtimeMs = Date.now() } = statSync(file, { throwIfNoEntry: false }) ?? {}
-  const reason = readStartStatus(dir) ?? ''
+  const { reason = '', mtimeMs = Date.now() } = readMarker(file) ?? {}
   if (reason !== '' && mtimeMs >= sinceMs) {
     const { code, message, details } = JSON.parse(reason) as SkeinError
     throw new SkeinError(code, message, details)
   }
   if (reason !== '' || Date.now() - mtimeMs > startTimeoutMs) rmSync(file, { force: true })
   return false
+}
+
+/**
+ * Returns the content of the `starting` marker file with its modification time. The time is read last, and from the same
+ * open file, so that a failure that has just been written is not mistaken for that of an earlier start, or the reverse.
+ */
+function readMarker(file: string): { readonly reason: string; readonly mtimeMs: number } | undefined {
+  try {
+    const descriptor = openSync(file, 'r')
+    try {
+      return { reason: readFileSync(descriptor, 'utf8').trim(), mtimeMs: fstatSync(descriptor).mtimeMs }
+    } finally {
+      closeSync(descriptor)
+    }
+  } catch {
+    return undefined
+  }
 }
 
 /**
