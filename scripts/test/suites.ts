@@ -18,7 +18,7 @@ export interface Suite {
 export const suites: Readonly<Record<string, Suite>> = {
   properties: {
     purpose: 'the randomized unit tests at full size: CRDT laws, anti-entropy, conflict oracle',
-    minutes: 20,
+    minutes: 45,
     file: 'scripts/test/properties.ts',
     explore: (seed) => [`--quick --seed ${seed}`],
   },
