@@ -23,7 +23,7 @@ const retryAfterMs = 100
 
 /** The space as the calling agent sees it. */
 export interface LocalHandle {
-  entry(key: string): Entry
+  entry(key: string, nowMs?: number): Entry
   nowMs(): number
   atomically(work: (tx: Transaction) => void): unknown
 }
@@ -192,10 +192,17 @@ function isRecordKey(key: string): boolean {
   return isSystemKey(key) && utf8Length(key) <= limits.keyBytes && key.isWellFormed()
 }
 
-/** Reports whether this node already knows that it must reject the write. */
+/**
+ * Reports whether this node already knows that it must reject the write, which then takes no turn. The write itself reads
+ * the clock again, so that is not known of an entry that is about to expire.
+ */
 function isStale(handle: LocalHandle, { versions = {} }: PlannedWrite): boolean {
+  const differs = ([key, version]: [string, string]): boolean => {
+    const nowMs = handle.nowMs()
+    return [nowMs, nowMs + silenceMs].every((atMs) => !hasVersion(handle.entry(key, atMs), version, atMs))
+  }
   try {
-    return Object.entries(versions).some(([key, version]) => !hasVersion(handle.entry(key), version))
+    return Object.entries(versions).some(differs)
   } catch (error) {
     if (error instanceof SkeinError) return true
     throw error

@@ -15,7 +15,7 @@ import { SkeinError } from '../base/errors.ts'
 import { limits } from '../base/limits.ts'
 import { isReservedKey } from '../base/reserved-keys.ts'
 import { hasDot, sameDot, type Path, type Sibling, type TypeId } from './cell-model-and-merge.ts'
-import type { ChangeSet, Entry } from './change-set.ts'
+import { vacantTypeOf, type ChangeSet, type Entry } from './change-set.ts'
 import { notesTypeId } from './crdt-type-interface.ts'
 import type { CellWrite } from './delta.ts'
 import { listNotes, notePath, writeNote } from './entry-notes.ts'
@@ -52,8 +52,10 @@ export interface ConditionalWrite {
   readonly premises: readonly Premise[]
 }
 
-export function hasVersion(entry: Entry, expected: string): boolean {
+/** A vacant entry reads as absent, so it has the version '' besides its own. */
+export function hasVersion(entry: Entry, expected: string, nowMs: number): boolean {
   if (expected === anyVersion) return entry.types().length > 0
+  if (expected === '' && vacantTypeOf(entry, nowMs, typeOf) !== undefined) return true
   return splitBasedOn(expected).digest === summarizeEntry(entry).digest
 }
 
@@ -61,8 +63,8 @@ export function hasVersion(entry: Entry, expected: string): boolean {
  * Throws `version_mismatch` unless the entry has this version. Throws `replica_behind` if the version includes writes
  * that `vector` lacks, because the writer's read is then newer than this replica.
  */
-export function checkVersion(entry: Entry, expected: string, vector: ReadonlyVector): void {
-  if (hasVersion(entry, expected)) return
+export function checkVersion(entry: Entry, expected: string, vector: ReadonlyVector, nowMs: number): void {
+  if (hasVersion(entry, expected, nowMs)) return
   const { key } = entry
   const exists = entry.types().length > 0
   const { heads, digest } = summarizeEntry(entry)

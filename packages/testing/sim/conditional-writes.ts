@@ -63,7 +63,7 @@ function localHandle(host: Host, { machine: { replica } }: NodeRun, space: Space
   const nowMs = (): number => replica.wall.now(host.nowMs)
   return {
     nowMs,
-    entry: (key) => replica.read(space).visibleEntry(key, nowMs()),
+    entry: (key, atMs = nowMs()) => replica.read(space).visibleEntry(key, atMs),
     atomically: (work) =>
       replica.transact(space, { nowMs: host.nowMs, agent, reason: undefined }, (change) =>
         stage({ space, change, rejections: [], extensionOf }, work),

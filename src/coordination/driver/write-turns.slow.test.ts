@@ -1,5 +1,6 @@
 // @module-tag alone
 /** Conditional writes on real nodes, embedded and through their servers. The simulator covers the faults. */
+import { setTimeout as sleep } from 'node:timers/promises'
 import { describe, expect, onTestFinished, test, vi } from 'vitest'
 import { connect } from '../../../packages/client/index.ts'
 import { cluster } from '../../../packages/testing/cluster/index.ts'
@@ -13,6 +14,7 @@ import type { SkeinNode } from '../../node/node.ts'
 import { newJoinToken } from '../../node/security/join-token.ts'
 import { defineSpace } from '../../open/define-space.ts'
 import { openNode } from '../../open/open.ts'
+import { ConditionalCall } from '../conditional-call.ts'
 import { Tickets } from '../tickets.ts'
 import { WriteTurns } from './write-turns.ts'
 
@@ -91,6 +93,24 @@ const calls: readonly (readonly [name: string, code: string, call: Call])[] = [
   ],
 ]
 
+/** Each makes a key read as absent, once `ttlMs` have passed. */
+const absences: Readonly<Record<string, (space: SpaceHandle, key: string, ttlMs: number) => Promise<unknown>>> = {
+  'a deleted record': async (space, key) => {
+    await space.record(key).set({ n: 0 })
+    await space.delete(key)
+  },
+  'an expired record': async (space, key, ttlMs) => space.as({ ttlMs }).record(key).set({ n: 0 }),
+  'a released claim': async (space, key) => space.claim(key).release((await space.claim(key).acquire(60_000)).fence),
+  'an expired claim': async (space, key, ttlMs) => space.claim(key).acquire(ttlMs),
+}
+
+/** Each succeeds only while its key is absent. */
+const creations: Readonly<Record<string, (space: SpaceHandle, key: string) => unknown>> = {
+  create: (space, key) => space.record(key).create({ n: 1 }),
+  basedOn: (space, key) => space.as({ basedOn: '' }).register(key).set(1),
+  'a transaction': (space, key) => space.transact((tx) => void tx.counter(key).incr(), { basedOn: { [key]: '' } }),
+}
+
 describe.for(['embedded', 'client'])('%s', (kind) => {
   async function racers(definition?: typeof withRules) {
     const { fleet, spaces, conflicts } = await threeNodes(definition)
@@ -104,6 +124,39 @@ describe.for(['embedded', 'client'])('%s', (kind) => {
     const { spaces, version, conflicts } = await racers()
     expect(await race(spaces, (space, at) => call(space, at, version))).toEqual([code, code, 'won'])
     expect(await conflicts()).toEqual([])
+  })
+
+  test.for(Object.entries(absences))('[OW1] one of three nodes creates an entry in place of %s', async ([, vacate]) => {
+    const { spaces, conflicts } = await racers()
+    for (const [key, create] of Object.entries(creations)) {
+      await vacate(spaces[0]!, key, 1)
+      await sleep(5)
+      expect(await conflicts()).toEqual([])
+      const outcomes = await race(spaces, (space) => create(space, key))
+      expect.soft(outcomes, key).toEqual(['version_mismatch', 'version_mismatch', 'won'])
+    }
+    expect(await conflicts()).toEqual([])
+  })
+
+  test.for(Object.entries(absences))('[OW1] a write takes a turn if it will only just find %s', async ([, vacate]) => {
+    const { spaces } = await racers()
+    const ttlMs = 50
+    const wait = Reflect.get(ConditionalCall.prototype, 'wait')
+    using used = vi.spyOn(Tickets.prototype, 'used')
+    using waited = vi.spyOn(ConditionalCall.prototype, 'wait')
+    for (const [key, create] of Object.entries(creations)) {
+      waited.mockImplementation(wait)
+      await vacate(spaces[0]!, key, ttlMs)
+      // The entry expires between the decision to go on and the write.
+      waited.mockImplementation(function (this: ConditionalCall, ...args) {
+        const leftMs = wait.apply(this, args)
+        if (leftMs === undefined) Atomics.wait(new Int32Array(new SharedArrayBuffer(4)), 0, 0, ttlMs + 5)
+        return leftMs
+      })
+      used.mockClear()
+      await create(spaces[0]!, key)
+      expect.soft(used, key).toHaveBeenCalledWith(expect.objectContaining({ written: [key] }), true)
+    }
   })
 
   const violation = 'constraint_violation'

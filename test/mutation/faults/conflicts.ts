@@ -72,8 +72,8 @@ export const conflictFaults: readonly Fault[] = [
   {
     name: 'property 5: a write is accepted although its entry has changed',
     file: 'src/crdt/based-on.ts',
-    find: 'if (hasVersion(entry, expected)) return',
-    replace: 'if (hasVersion(entry, expected) || expected !== anyVersion) return',
+    find: 'if (hasVersion(entry, expected, nowMs)) return',
+    replace: 'if (hasVersion(entry, expected, nowMs) || expected !== anyVersion) return',
     tests: oracle,
   },
   {

@@ -76,7 +76,8 @@ export function makeCall(context: CheckerContext, call: Call, then: (ended: Ende
   const write = (change: ChangeSet): void => {
     // A node that is leaving its fleet accepts no write.
     if (isLeaving()) return
-    for (const [key, version] of Object.entries(versions)) checkVersion(space.entry(key), version, space.vector)
+    for (const [key, version] of Object.entries(versions))
+      checkVersion(space.entry(key), version, space.vector, change.nowMs)
     markReads(change, versions)
     stage(
       { space, change, rejections: [], extensionOf },

@@ -123,8 +123,8 @@ describe('the simulation finds a planted fault', () => {
 
   test('[OW4] a write is rejected although its entry is unchanged', async () => {
     const actual = await vi.importActual<{ checkVersion: typeof checkVersion }>('../../../src/crdt/based-on.ts')
-    vi.mocked(checkVersion).mockImplementation((entry, version, vector) =>
-      actual.checkVersion(entry, entry.key === hotKey ? '' : version, vector),
+    vi.mocked(checkVersion).mockImplementation((entry, version, ...rest) =>
+      actual.checkVersion(entry, entry.key === hotKey ? '' : version, ...rest),
     )
     expect(brokenRule(calmSeed)).toBe('true rejections')
   })

@@ -213,7 +213,8 @@ export class DisputingAgents {
     )
     this.last = `${agent}: ${calls.join(' and ')}${reads.length > 0 ? ` based on ${Object.keys(versions).join()}` : ''}`
     const work = (change: ChangeSet): void => {
-      for (const { key, version } of reads) checkVersion(space.visibleEntry(key, change.nowMs), version, space.vector)
+      for (const { key, version } of reads)
+        checkVersion(space.visibleEntry(key, change.nowMs), version, space.vector, change.nowMs)
       markReads(change, versions)
       for (const { key, type, op, args, ttlMs } of operations) {
         if (type === undefined) change.delete(space.entry(key), typeOf)
