@@ -48,3 +48,9 @@ test('a value counts as unchecked while its index is being built', async () => {
   node.replica.open('s').indexes.rebuild()
   expect(trialOf('user/a', { mail: 'x' })()).toMatchObject({ isChecked: false })
 })
+
+test('a write counts as unchecked if its trial fails, because it may succeed a moment later', async () => {
+  const { handle, trialOf } = await shop()
+  await handle.claim('user/a').acquire(60_000)
+  expect(trialOf('user/a', { mail: 'x' })()).toMatchObject({ isChecked: false })
+})

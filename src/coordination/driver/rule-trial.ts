@@ -14,7 +14,7 @@ export function ruleTrial(write: PlannedWrite, currentRules: () => RuleTurns | u
   return (handle) => {
     const rules = currentRules()
     if (rules === undefined) return undefined
-    const tried = (operations ??= copyArguments(write.operations.filter((operation) => rules.concerns(operation))))
+    const tried = (operations ??= copyArguments(operationsToTry(write, rules)))
     if (tried.length === 0) return undefined
     const { stage = stageAll } = write
     try {
@@ -24,11 +24,17 @@ export function ruleTrial(write: PlannedWrite, currentRules: () => RuleTurns | u
         return { ...found, freeing: (freeing ??= found.freeing) }
       })
     } catch (error) {
-      // The write reports its own failure.
       if (!(error instanceof SkeinError)) throw error
-      return undefined
+      // The write reports its own failure, unless what was in its way has expired by then.
+      return { written: [], read: [], freeing: [], isChecked: false }
     }
   }
+}
+
+/** An operation that concerns the rules may depend on any other on its entry, such as the release of a claim. */
+function operationsToTry({ operations }: PlannedWrite, rules: RuleTurns): PlannedOperation[] {
+  const keys = new Set(operations.filter((operation) => rules.concerns(operation)).map(({ key }) => key))
+  return operations.filter(({ key }) => keys.has(key))
 }
 
 function stageAll(tx: OperationStager, operations: readonly PlannedOperation[]): void {

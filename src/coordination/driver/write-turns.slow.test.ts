@@ -182,6 +182,19 @@ describe.for(['embedded', 'client'])('%s', (kind) => {
     }
   })
 
+  test('[OW1] a unique value has one winner among records that replace their own claims', async () => {
+    const { spaces, conflicts } = await racers(withRules)
+    const held = await Promise.all(spaces.map(async (space, at) => space.claim(`user/${at}`).acquire(60_000)))
+    const replace = (space: SpaceHandle, at: number) =>
+      space.transact((tx) => {
+        tx.claim(`user/${at}`).check(held[at]!.fence)
+        tx.claim(`user/${at}`).release(held[at]!.fence)
+        tx.record(`user/${at}`).set({ mail: 'a' })
+      })
+    expect(await race(spaces, replace)).toEqual([violation, violation, 'won'])
+    expect(await conflicts()).toEqual([])
+  })
+
   test('[OW1] a bound on a sum has one winner', async () => {
     const { spaces, conflicts } = await racers(withRules)
     const outcomes = await race(spaces, (space, at) => space.as({ basedOn: '' }).register(`seats/${at}`).set(1))
