@@ -38,7 +38,7 @@ test.each([
   ['[OW1] stalls never give two winners their turns', 55, 'without a turn'],
   ['[OW2] nodes restart, leave and join', 32, 'in turn'],
   ['[OW2] a partition costs one short wait, and soon after it there is one winner again', 42, 'a second winner'],
-  ['[OW2] a one-way partition that cuts off two writers costs under 1 s', 119, 'without a turn'],
+  ['[OW2] a one-way partition that cuts off two writers costs under 1 s', 1343, 'without a turn'],
   ['[OW2] a home that lacks the feature costs one short wait', oldPeerSeed, 'an uncontended write paid for a fault'],
   ['[OW3] lost and forged messages break no other rule', chaosSeed, 'a second winner'],
   ['[OW5] a silent node that has been forgotten leaves no timer', 66, 'without a turn'],
