@@ -341,11 +341,11 @@ export interface CrdtType<T = unknown> {
   indexAfter?(cells: Cells, bookmark: Bookmark): number | undefined
   /**
    * For a type whose operations and slices need a memo of all cells. Builds some more of it, until `hasTime` returns
-   * false. The cells may change between calls. Returns undefined once the memo is complete, and otherwise the number of
-   * cells that it has read, which falls if it had to start over.
+   * false. The cells may change between calls. Returns undefined once the memo is complete, and otherwise a measure of
+   * its progress, which falls if it had to start over.
    */
   load?(cells: Cells, hasTime: () => boolean): number | undefined
-  /** Reports whether `load` has nothing to read. It reads only the cells that have changed. */
+  /** Reports whether `load` has nothing to do. It reads only the cells that have changed. */
   isLoaded?(cells: Cells): boolean
   /**
    * Reports whether the entry has concurrent values. Provided by types that can tell without reading all cells.

@@ -68,13 +68,17 @@ export interface CellSource {
   readonly flaw: string | undefined
 }
 
-/** A sibling that has been loaded into the materialized document. */
-export interface LoadedCell<S extends CellSource> {
+/** A sibling, in memory that later writes to the entry do not touch. */
+interface CellCopy {
   readonly path: Path
   readonly dot: Dot
   readonly time: number
   readonly agent: string
   readonly value: Uint8Array
+}
+
+/** A sibling that has been loaded into the materialized document. */
+export interface LoadedCell<S extends CellSource> extends CellCopy {
   /** Undefined if the bytes are invalid. */
   readonly source: S | undefined
 }
@@ -114,6 +118,9 @@ export abstract class MaterializedDocument<S extends CellSource> implements Memo
   #lastCompaction: Dot | undefined = undefined
   /** True if the document may differ from the cells, and must be rebuilt before its next use. */
   #needsRebuild = false
+  /** The remaining steps of a load that `load` has begun. The document must not be used before they have run. */
+  #loading: Iterator<void> | undefined
+  #loadedSteps = 0
   /** Whether an operation has started to modify the document. If that operation fails, the document is unusable. */
   touched = false
   /**
@@ -153,6 +160,11 @@ export abstract class MaterializedDocument<S extends CellSource> implements Memo
    * its content might depend on the order in which cells arrived.
    */
   protected abstract feed(fresh: readonly LoadedCell<S>[]): boolean
+  /** Like `feed` for an empty document, but yields wherever the work may be interrupted. */
+  protected *feedInSteps(all: readonly LoadedCell<S>[]): Generator<void, boolean, void> {
+    yield
+    return this.feed(all)
+  }
   /**
    * Rebuilds the document from all cells. It must tolerate invalid content, and the result must depend only on the
    * cells and their order.
@@ -197,8 +209,50 @@ export abstract class MaterializedDocument<S extends CellSource> implements Memo
     this.touched = true
   }
 
+  get isLoading(): boolean {
+    return this.#loading !== undefined
+  }
+
+  /**
+   * Implements `CrdtType.load` for a document that is new or loading. It loads the cells as they were at the first call,
+   * and leaves later changes to `follow`.
+   */
+  load(cells: Cells, hasTime: () => boolean): number | undefined {
+    this.#loading ??= this.#loadInSteps(cells)
+    this.#continueLoading(hasTime)
+    return this.isLoading ? this.#loadedSteps : undefined
+  }
+
+  #continueLoading(hasTime: () => boolean): void {
+    while (this.#loading !== undefined) {
+      this.#loadedSteps++
+      if (this.#loading.next().done === true) this.#loading = undefined
+      else if (!hasTime()) return
+    }
+  }
+
+  /** If a cell is faulty or the document is too large, this only marks the document for a rebuild, which handles that. */
+  *#loadInSteps(cells: Cells): Generator<void, void, void> {
+    this.key = cells.key
+    this.#version = cells.version
+    try {
+      const copies = [...cells.all()].flatMap(([path, siblings]) => siblings.map((sibling) => copyCell(path, sibling)))
+      cells.countRebuild?.()
+      for (const copy of copies) {
+        this.#track(this.#parseCopy(copy))
+        yield
+      }
+      const all = [...this.all()]
+      const isApplied = yield* this.feedInSteps(all)
+      if (!isApplied || this.#checkFlaws(all)) this.distrust()
+    } catch {
+      this.distrust()
+    }
+  }
+
   /** Brings the document up to date with the cells. Returns true if it had to be built from all of them. */
   follow(cells: Cells): boolean {
+    if (this.#loading !== undefined) this.#continueLoading(() => true)
     this.touched = false
     this.key = cells.key
     const { version } = cells
@@ -272,11 +326,12 @@ export abstract class MaterializedDocument<S extends CellSource> implements Memo
   }
 
   #parseCell(path: Path, sibling: Sibling): LoadedCell<S> {
-    const { origin, seq, time, agent } = sibling
-    const value = copyForMemo(sibling.value)
+    return this.#parseCopy(copyCell(path, sibling))
+  }
+
+  #parseCopy({ path, dot, time, agent, value }: CellCopy): LoadedCell<S> {
     const bytes = binOf(value)
-    const source = bytes === undefined ? undefined : this.check(bytes)
-    return { path, dot: { origin, seq }, time, agent, value, source }
+    return { path, dot, time, agent, value, source: bytes === undefined ? undefined : this.check(bytes) }
   }
 
   #track(cell: LoadedCell<S>): void {
@@ -512,6 +567,10 @@ function compactionDelayFactor(last: OriginId, own: OriginId): number {
   return last === own ? 1 : 1 + otherWriterDelay + Number.parseInt(own.slice(-4), 16) / 0x10000
 }
 
+function copyCell(path: Path, { origin, seq, time, agent, value }: Sibling): CellCopy {
+  return { path, dot: { origin, seq }, time, agent, value: copyForMemo(value) }
+}
+
 function isFlawed({ source }: LoadedCell<CellSource>): boolean {
   return source?.flaw !== undefined
 }
@@ -577,6 +636,24 @@ export function materializeDocument<C extends MaterializedDocument<CellSource>>(
   }
   memo.value = copy
   return copy
+}
+
+/** Implements `CrdtType.isLoaded`. A document that is too large to open counts as loaded. */
+export function isDocumentLoaded({ memo: { value } }: Cells): boolean {
+  return value instanceof MaterializedDocument ? !value.isLoading : value instanceof OversizedDocument
+}
+
+/** Implements `CrdtType.load`. */
+export function loadDocument(
+  cells: Cells,
+  kind: new (documentBytes?: number) => MaterializedDocument<CellSource>,
+  hasTime: () => boolean,
+): number | undefined {
+  if (isDocumentLoaded(cells)) return undefined
+  const { memo } = cells
+  const copy = memo.value instanceof kind ? memo.value : new kind(cells.documentBytes)
+  memo.value = copy
+  return copy.load(cells, hasTime)
 }
 
 /** Runs an operation on the materialized document, and discards the document if the operation fails partway. */

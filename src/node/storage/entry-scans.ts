@@ -6,10 +6,12 @@ import { limits } from '../../base/limits.ts'
 import { hiddenUnder, systemPrefix, winsPrefix } from '../../base/reserved-keys.ts'
 import type { Row, RowRange, RowScanner } from '../../base/row-interfaces.ts'
 import { typeOf } from '../../crdt/types/all-types.ts'
+import { doc } from '../../crdt/types/doc/doc.ts'
 import type { StoredEntry } from '../../replica/entries/entry.ts'
 import { CopyOnWriteSnapshot, ReadSnapshot } from '../../replica/entries/read-snapshot.ts'
 import { KeyWriter, prefixRange, table } from '../../replica/rows/row-keys.ts'
 import type { Space } from '../../replica/space.ts'
+import { nodeCaller } from '../driver/fair-scheduler.ts'
 import type { NodeCore } from '../driver/node-core-interface.ts'
 import { PostingCache } from './posting-cache.ts'
 import { SortedView } from './sorted-scan.ts'
@@ -21,8 +23,13 @@ import { SortedView } from './sorted-scan.ts'
 const mergePollMs = 10
 /** A snapshot merge that makes no step for this long is taken to be stuck, as it is on a full disk. */
 const mergeSilenceMs = 5000
-/** How often the loading of a list may start over, because it was evicted or changed too much. */
+/** How often the loading of an entry may start over, because it was evicted or changed too much. */
 const maxLoadRestarts = 3
+/**
+ * How many docs the listings of all callers may be loading. These copies are outside the cache, so nothing else limits
+ * their memory. A further listing loads its doc at once, because waiting would let one caller hold up another.
+ */
+const maxLoadingCopies = 4
 
 interface ScanHost extends Pick<NodeCore, 'replica' | 'store' | 'scheduler' | 'now' | 'checkReadable'> {
   fatalError(): SkeinError | undefined
@@ -34,7 +41,14 @@ export interface ViewOptions {
   readonly signal?: AbortSignal | undefined
 }
 
-interface ScanScope {
+export interface ListingOptions {
+  /** `read` gets a copy of these entries, which later writes do not change. It may keep them while the scan runs. */
+  readonly isKept?: (entry: StoredEntry) => boolean
+  /** Whether `read` will read the value of this doc. The scan then loads it in steps first. */
+  readonly readsDoc?: (entry: StoredEntry) => boolean
+}
+
+interface ScanScope extends ListingOptions {
   readonly prefix: string
   readonly after: string
   readonly caller: string | undefined
@@ -42,8 +56,6 @@ interface ScanScope {
   readonly hidden?: string
   /** The scan omits expired values, and skips the entries that have no others. */
   readonly needsValue?: true
-  /** `read` gets a copy of these entries, which later writes do not change. */
-  readonly isKept?: ((entry: StoredEntry) => boolean) | undefined
 }
 
 /** Reports whether `EntryScans.load` has nothing to do for an entry. */
@@ -51,9 +63,17 @@ export function isLoaded(entry: StoredEntry): boolean {
   return entry.types().every((type) => typeOf(type)?.isLoaded?.(entry.cells(type)) ?? true)
 }
 
+/** The size of a doc says nothing about the time that it takes to load: 90 bytes can hold 60,000 list items. */
+export function isUnloadedDoc(entry: StoredEntry): boolean {
+  return entry.types().includes(doc.id) && doc.isLoaded?.(entry.cells(doc.id)) === false
+}
+
 export class EntryScans {
   readonly #node: ScanHost
   readonly #postings = new PostingCache()
+  /** For each caller that is loading docs, the end of its latest load. */
+  readonly #docLoads = new Map<string, Promise<void>>()
+  #loadingCopies = 0
 
   constructor(node: ScanHost) {
     this.#node = node
@@ -71,7 +91,7 @@ export class EntryScans {
     }
   }
 
-  /** Loads a long list in steps; see `CrdtType.load`. If that keeps starting over, the next use loads it at once. */
+  /** Loads a long list or a doc in steps; see `CrdtType.load`. If that keeps starting over, the next use loads it at once. */
   async load(space: Space, key: string, caller: string): Promise<void> {
     const { replica, scheduler } = this.#node
     for (let restarts = 0, readBefore = 0; restarts <= maxLoadRestarts;) {
@@ -82,10 +102,66 @@ export class EntryScans {
       const [read] = entry
         .types()
         .flatMap((type) => typeOf(type)?.load?.(entry.cells(type), () => scheduler.hasTime()) ?? [])
+      space.entries.weigh(entry)
       if (read === undefined) return
       if (read <= readBefore) restarts++
       readBefore = read
       await scheduler.enter(caller)
+    }
+  }
+
+  /**
+   * Loads the docs that a request will use in the caller's next turn, and pins them until that turn is over. It stops when
+   * they take more memory than one transaction may use.
+   */
+  async loadDocs(space: Space, keys: readonly string[], caller: string): Promise<void> {
+    const { scheduler } = this.#node
+    const unpins: (() => void)[] = []
+    try {
+      await this.#afterEarlierLoads(caller, async () => {
+        let weight = 0
+        for (const key of keys) {
+          unpins.push(space.entries.pin(key))
+          await this.load(space, key, caller)
+          weight += space.entries.cached(key)?.weight ?? 0
+          if (weight > (space.entries.documentBytes ?? limits.documentBytes)) return
+          await this.pause(caller)
+        }
+      })
+    } finally {
+      // A caller's turns come in order, and the request asks for its turn before this callback runs.
+      setImmediate(() => void scheduler.enter(caller).then(() => unpins.forEach((unpin) => unpin())))
+    }
+  }
+
+  async #loadCopy(copy: StoredEntry, caller: string): Promise<void> {
+    await this.#afterEarlierLoads(caller, async () => {
+      if (this.#loadingCopies >= maxLoadingCopies) return
+      this.#loadingCopies++
+      try {
+        const hasTime = (): boolean => this.#node.scheduler.hasTime()
+        while (doc.load?.(copy.cells(doc.id), hasTime) !== undefined) await this.pause(caller)
+        await this.pause(caller)
+      } catch (error) {
+        copy.release()
+        throw error
+      } finally {
+        this.#loadingCopies--
+      }
+    })
+  }
+
+  /** Runs one load per caller at a time. Interleaved, they would all finish last, and be in memory together. */
+  async #afterEarlierLoads(caller: string, load: () => Promise<void>): Promise<void> {
+    const earlier = this.#docLoads.get(caller)
+    const { promise, resolve } = Promise.withResolvers<void>()
+    this.#docLoads.set(caller, promise)
+    try {
+      if (earlier !== undefined) await earlier.then(() => this.#node.scheduler.enter(caller))
+      await load()
+    } finally {
+      if (this.#docLoads.get(caller) === promise) this.#docLoads.delete(caller)
+      resolve()
     }
   }
 
@@ -180,24 +256,21 @@ export class EntryScans {
     return this.#scan(space, { prefix: systemPrefix, after: '', caller: undefined, hidden: winsPrefix }, read)
   }
 
-  /**
-   * Like `entries`, but only those that an application's listing includes: they exist, and pass `selectsKey`. `read` may
-   * keep an entry that `isKept` accepts, for as long as the scan runs.
-   */
+  /** Like `entries`, but only those that an application's listing includes: they exist, and pass `selectsKey`. */
   selected<T>(
     space: Space,
     prefix: string,
     after: string,
     read: (entry: StoredEntry) => T,
     caller?: string,
-    isKept?: (entry: StoredEntry) => boolean,
+    options?: ListingOptions,
   ): AsyncGenerator<T, void, void> {
-    return this.#scan(space, { prefix, after, caller, hidden: hiddenUnder(prefix), needsValue: true, isKept }, read)
+    return this.#scan(space, { ...options, prefix, after, caller, hidden: hiddenUnder(prefix), needsValue: true }, read)
   }
 
   async *#scan<T>(
     space: Space,
-    { prefix, after, caller, hidden, needsValue, isKept }: ScanScope,
+    { prefix, after, caller, hidden, needsValue, isKept, readsDoc }: ScanScope,
     read: (entry: StoredEntry) => T,
   ): AsyncGenerator<T, void, void> {
     this.#node.checkReadable()
@@ -235,9 +308,11 @@ export class EntryScans {
         // The entries that are not stored yet come from outside the ranges too.
         if (hidden !== undefined && found.key.startsWith(hidden)) continue
         if (needsValue === true && !found.exists) continue
-        const entry = isKept?.(found) === true ? frozen.copyOf(found.key) : found
+        const mustLoad = readsDoc !== undefined && isUnloadedDoc(found) && readsDoc(found)
+        const entry = mustLoad || isKept?.(found) === true ? frozen.copyOf(found.key) : found
         const visible = hidesExpired ? entry.withoutExpired(nowMs) : entry
         if (visible === entry || visible.exists) {
+          if (mustLoad && visible === entry) await this.#loadCopy(entry, caller ?? nodeCaller)
           const result = read(visible)
           space.entries.releaseEntry(entry)
           yield result

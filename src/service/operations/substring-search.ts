@@ -48,7 +48,10 @@ async function* entriesAndRecords<T>(
   read: (entry: StoredEntry) => T,
   caller: Caller,
 ): AsyncGenerator<T, void, void> {
-  for (const prefix of ['', reservedPrefix]) yield* space.scan(prefix, '', read, caller.id, isTooLargeToRead)
+  const readsDoc = (entry: StoredEntry): boolean =>
+    hasPermission(caller, 'read', space.name, entry.key) && !isTooLargeToRead(entry)
+  const options = { isKept: isTooLargeToRead, readsDoc }
+  for (const prefix of ['', reservedPrefix]) yield* space.scan(prefix, '', read, caller.id, options)
 }
 
 export async function find(

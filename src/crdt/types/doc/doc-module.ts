@@ -8,7 +8,12 @@ import type { ChangeFunction } from './automerge-change.ts'
 import { maxObjectDepth } from './automerge-check.ts'
 import { isContainer, memoryFor, plainValue, put, sameJson, type PlainFields } from './automerge-values.ts'
 import { MaterializedDoc } from './automerge-document.ts'
-import { materializeDocument, isTooLarge, withDocument } from '../../type-helpers/materialized-document.ts'
+import {
+  loadDocument,
+  materializeDocument,
+  isTooLarge,
+  withDocument,
+} from '../../type-helpers/materialized-document.ts'
 import { automerge, automergeTermination, throwIfTerminated } from './automerge-library.ts'
 
 /**
@@ -138,6 +143,17 @@ export function readDocCells(cells: Cells): Reading<Value> {
     // `read` must not throw, so return an empty document and report the cause in `failure`. The only known causes are
     // a document that is too large, and an Automerge module that is missing or has terminated.
     return { value: {}, concurrent: [], ...(failure !== undefined && { failure }) }
+  }
+}
+
+export { isDocumentLoaded as isDocLoaded } from '../../type-helpers/materialized-document.ts'
+
+export function loadDoc(cells: Cells, hasTime: () => boolean): number | undefined {
+  try {
+    return loadDocument(cells, MaterializedDoc, hasTime)
+  } catch {
+    // Automerge is missing or has terminated, which the use of the document reports.
+    return undefined
   }
 }
 

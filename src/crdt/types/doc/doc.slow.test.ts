@@ -9,7 +9,7 @@ import { editing } from '../../../../test/support/crdt/types/automerge-edits.tes
 import { MaterializedDoc } from './automerge-document.ts'
 import { automergeDoc } from './doc-module.ts'
 import { doc } from './doc.ts'
-import { binOf } from '../../type-helpers/materialized-document.ts'
+import { binOf, materializeDocument } from '../../type-helpers/materialized-document.ts'
 import { Replica as DocumentReplica, unread } from '../../../../test/support/crdt/types/documents.test-model.ts'
 import { seeds } from '../../../../test/support/random-runs.ts'
 
@@ -56,6 +56,11 @@ function twin(replica: Replica): unknown {
   for (const bytes of loose.reverse()) all = A.loadIncremental(all, bytes)
   // The objects that Automerge has patched may still show a value that concurrent changes have replaced.
   return A.toJS(all)
+}
+
+function loadInSteps({ cells }: Replica): void {
+  cells.memo.value = undefined
+  while (doc.load?.(cells, () => false) !== undefined);
 }
 
 const json = (value: unknown): unknown =>
@@ -588,6 +593,9 @@ describe('hostile changes', () => {
     a.hear(b.log)
     expect(a.value).toEqual({ safe: 1, still: 'safe' })
     expect(unread(a.cells, MaterializedDoc)).toEqual([{ dot: { origin: b.origin, seq: 1 }, reason: 'failed' }])
+    loadInSteps(a)
+    expect(a.value).toEqual({ safe: 1, still: 'safe' })
+    expect(materializeDocument(a.cells, MaterializedDoc).hasUnappliedCells).toBe(true)
     for (let i = 0; i < 70; i++) a.set(['n'], i)
     expect(a.count).toBeLessThan(66)
     b.hear(a.log)
@@ -674,6 +682,47 @@ describe('the materialized document', () => {
         expect(other.state.encode()).toEqual(first.state.encode())
         expect(heads(automergeDoc(other.cells))).toEqual(heads(automergeDoc(first.cells)))
       }
+    }
+  })
+
+  test.each(seeds(3, 30))('[R55] is the same if its cells change while it is loaded in steps (seed %i)', (seed) => {
+    const chance = prng(seed)
+    const log: Delta[] = []
+    const [writer, reader] = [new Replica(1, log), new Replica(2, log, 7)]
+    const { changes: foreign } = editing(chance, 2, 40)
+    // Automerge fails on this change, which names an operation that does not exist.
+    const ops = [{ action: 'set', obj: '_root', key: 'z', value: 1, datatype: 'int', pred: ['5@cc'] }]
+    const faulty = { actor: 'bb', seq: 1, startOp: 10, time: 0, deps: [], message: null, author: null, ops }
+    const edit = (): void => {
+      const roll = chance.below(200)
+      if (roll < 40 && foreign.length > 0)
+        writer.change(foreign.splice(chance.below(Math.min(3, foreign.length)), 1)[0] as Uint8Array)
+      else if (roll === 40) writer.clear()
+      else if (roll === 41) writer.raw(chance.pick<unknown>(['no bytes', A.encodeChange(faulty as never)]))
+      // Two of these need a step each.
+      else if (roll < 45) writer.set(['large'], chance.pick(['a', 'b']).repeat(11_000))
+      else writer.set([chance.pick(['a', 'b', 'c'])], roll)
+    }
+    for (let round = 0; round < 6; round++) {
+      for (let edits = chance.below(40); edits > 0; edits--) edit()
+      reader.hear(log)
+      reader.cells.memo.value = undefined
+      // A use may also come before the last step.
+      for (let left = chance.below(60); left > 0 && doc.load?.(reader.cells, () => false) !== undefined; left--) {
+        if (round % 2 === 1 && chance.chance(0.3)) edit()
+        reader.hear(log)
+      }
+      if (chance.chance(0.5)) reader.set(['own'], round)
+      const view = (): unknown => [
+        reader.reading,
+        unread(reader.cells, MaterializedDoc)
+          .map(({ reason }) => reason)
+          .sort(),
+      ]
+      const loaded = view()
+      reader.cells.memo.value = undefined
+      expect(loaded).toEqual(view())
+      writer.hear(log)
     }
   })
 })

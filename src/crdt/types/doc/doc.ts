@@ -31,5 +31,7 @@ export const doc: CrdtType<Value> = {
     change: { parameters: ['change'], run: implementationOf('change') },
   },
   read: (cells) => docModule().readDocCells(cells),
+  load: (cells, hasTime) => docModule().loadDoc(cells, hasTime),
+  isLoaded: (cells) => docModule().isDocLoaded(cells),
   isContested: (cells) => docModule().isDocContested(cells),
 }
