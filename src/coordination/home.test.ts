@@ -11,7 +11,7 @@ import type { NodeId } from '../wire/frame-types.ts'
 import { Home } from './home.ts'
 import type { TurnMessage } from './messages.ts'
 import type { RelayedTurns } from './relayed-turns.ts'
-import { rememberMs } from './timing.ts'
+import { probeTimeoutMs, rememberMs, silenceMs } from './timing.ts'
 import type { TurnContext } from './turn-context.ts'
 
 test.for([1, 100])('[OW1] a grant requires the plain writes that the home has in an entry of %i chunks', (length) => {
@@ -104,4 +104,33 @@ test('[OW1] a grant on a value requires the entries that have it, although the h
   note('k')
   note('other')
   expect(ask('premise', [termKey('rule', 'of/k')])).toEqual({ baseline: [1], grant: [2] })
+})
+
+test('[OW2] the nodes that one partition has cut off cost their queue one wait, not one each', () => {
+  const space = openReplica(new MapRows()).open('s')
+  const link = {}
+  const granted: [node: NodeId, atMs: number][] = []
+  const pingedMs = new Map<NodeId, number>()
+  let nowMs = 0
+  const context = {
+    node: 'home',
+    send: (node: NodeId, { kind }: TurnMessage) => kind === 'grant' && granted.push([node, nowMs]),
+    links: { peer: () => link },
+    ranking: { of: () => ({ candidates: ['home'] }) },
+    liveness: {
+      check: (node: NodeId) => pingedMs.has(node) || pingedMs.set(node, nowMs),
+      isSilent: (node: NodeId) => node !== 'near' && nowMs - (pingedMs.get(node) ?? nowMs) >= probeTimeoutMs,
+    },
+  }
+  const home = new Home(context as unknown as TurnContext, space, {} as RelayedTurns)
+  for (const node of ['far-1', 'far-2', 'far-3', 'near'] as NodeId[])
+    home.ask(node, { kind: 'ask', space: space.id, id: 1, written: ['k'], read: [], hasMoved: false }, 0)
+  for (; nowMs <= silenceMs; nowMs += 10) {
+    home.timer(nowMs)
+    home.step(nowMs)
+  }
+  expect(granted).toEqual([
+    ['far-1', 0],
+    ['near', silenceMs],
+  ])
 })
