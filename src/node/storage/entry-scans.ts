@@ -134,6 +134,15 @@ export class EntryScans {
     }
   }
 
+  /** Returns a doc as the listing's snapshot has it, loaded. A cached entry is loaded in place, for the next listing too. */
+  async #loadListed(space: Space, frozen: ReadSnapshot, found: StoredEntry, caller: string): Promise<StoredEntry> {
+    const copy = frozen.copyOf(found.key)
+    if (space.entries.cached(found.key) === found) await this.loadDocs(space, [found.key], caller)
+    const entry = frozen.liveOrCopy(copy)
+    if (entry === copy) await this.#loadCopy(copy, caller)
+    return entry
+  }
+
   async #loadCopy(copy: StoredEntry, caller: string): Promise<void> {
     await this.#afterEarlierLoads(caller, async () => {
       if (this.#loadingCopies >= maxLoadingCopies) return
@@ -308,11 +317,12 @@ export class EntryScans {
         // The entries that are not stored yet come from outside the ranges too.
         if (hidden !== undefined && found.key.startsWith(hidden)) continue
         if (needsValue === true && !found.exists) continue
-        const mustLoad = readsDoc !== undefined && isUnloadedDoc(found) && readsDoc(found)
-        const entry = mustLoad || isKept?.(found) === true ? frozen.copyOf(found.key) : found
+        let entry = found
+        if (isKept?.(found) === true) entry = frozen.copyOf(found.key)
+        else if (readsDoc !== undefined && isUnloadedDoc(found) && readsDoc(found))
+          entry = await this.#loadListed(space, frozen, found, caller ?? nodeCaller)
         const visible = hidesExpired ? entry.withoutExpired(nowMs) : entry
         if (visible === entry || visible.exists) {
-          if (mustLoad && visible === entry) await this.#loadCopy(entry, caller ?? nodeCaller)
           const result = read(visible)
           space.entries.releaseEntry(entry)
           yield result

@@ -101,7 +101,7 @@ export class ReadSnapshot {
     for (const [rowKey, row] of page ?? []) {
       const key = entryKeyOf(rowKey)
       yield* this.#unstoredBefore(key)
-      if (this.unstored[this.#next]?.key === key) yield this.#liveOrCopy(this.unstored[this.#next++] as StoredEntry)
+      if (this.unstored[this.#next]?.key === key) yield this.liveOrCopy(this.unstored[this.#next++] as StoredEntry)
       else yield this.#unchanged(key) ?? this.#space.entries.fromRow(key, row, this.#rows)
     }
     if (page === undefined) yield* this.#unstoredBefore(undefined)
@@ -120,11 +120,12 @@ export class ReadSnapshot {
     for (let copy = this.unstored[this.#next]; copy !== undefined; copy = this.unstored[this.#next]) {
       if (key !== undefined && compareUtf8(copy.key, key) >= 0) return
       this.#next++
-      yield this.#liveOrCopy(copy)
+      yield this.liveOrCopy(copy)
     }
   }
 
-  #liveOrCopy(copy: StoredEntry): StoredEntry {
+  /** Returns the cached entry, with its memos, if it still equals this copy. It is valid until the next write. */
+  liveOrCopy(copy: StoredEntry): StoredEntry {
     return this.#unchanged(copy.key) ?? copy
   }
 
