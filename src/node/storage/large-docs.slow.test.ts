@@ -1,10 +1,12 @@
 /** An Automerge document is loaded in steps for a request or a listing, and is still in memory when that uses it. */
+import { setImmediate } from 'node:timers/promises'
 import { expect, onTestFinished, test, vi } from 'vitest'
 import { connect } from '../../../packages/client/connect-from-node.ts'
 import { serveNode, type ServedNode } from '../../../test/support/service/http/server.test-kit.ts'
 import { automerge } from '../../crdt/types/doc/automerge-library.ts'
 import { doc } from '../../crdt/types/doc/doc.ts'
 import { openNode } from '../../open/open.ts'
+import type { Caller } from '../../service/auth/authorize.ts'
 
 const load = doc.load?.bind(doc) as NonNullable<typeof doc.load>
 const items = 11_000
@@ -114,6 +116,33 @@ test('[R55] the docs of concurrent requests are loaded one by one, and stay in m
   // Each doc takes 7 MB. One is being loaded, and one waits for its request.
   expect(maxPinnedBytes).toBeLessThan(16 * 2 ** 20)
   await expect.poll(() => cache.pinnedBytes).toBe(0)
+})
+
+test('a listing loads a cached doc in place, so that the next one finds it loaded', async () => {
+  await using served = await serveDocs(['k'])
+  const space = served.node.space('s')
+  expect(space.has('k')).toBe(true)
+  const counts = countLoads()
+  for (let listings = 0; listings < 2; listings++)
+    expect(await Array.fromAsync(space.entries())).toHaveProperty('0.value.c.length', items)
+  expect(counts.steps.filter(Boolean)).toHaveLength(largeChanges.length)
+  expect(counts.atOnce).toBe(0)
+})
+
+test('a request that is only examined, or whose caller may not use the doc, loads nothing', async () => {
+  await using served = await serveDocs(['k'])
+  const { service } = served.server
+  const counts = countLoads()
+  const callerWith = (prefix: string): Caller => ({
+    id: 'eve',
+    agent: 'eve',
+    grants: [{ permissions: ['write'], space: 's', prefix }],
+  })
+  const operations = [{ key: 'k', type: 'doc', op: 'unset', path: ['a'] }]
+  expect(service.readyToApply(callerWith('other/'), 's', operations)).toBeUndefined()
+  expect(service.readyToApply(callerWith('k'), 's', operations)).toBeDefined()
+  await setImmediate()
+  expect(counts.steps).toEqual([])
 })
 
 test('a request loads no more docs ahead than one transaction may use', async () => {
