@@ -7,21 +7,21 @@
 # HTTP listens only on the container's loopback interface, unless you set SKEIN_HTTP=0.0.0.0:7401. It requires a token:
 # the first start writes one to /data/node/operator.token (docs/reference/security.md). Commands in the container need none.
 
-FROM debian:bookworm-slim AS system
-# Node.js needs this library.
-RUN apt-get update && apt-get install --yes --no-install-recommends libatomic1 && rm -rf /var/lib/apt/lists
+FROM node:26-trixie-slim AS system
+# The commands expect Node.js where Debian's package `nodejs` has it.
+RUN ln -s /usr/local/bin/node /usr/bin/node
 
 FROM system AS package
 ARG TARGETARCH
 COPY skein_*_${TARGETARCH}.deb /tmp/
-RUN dpkg --install /tmp/skein_*.deb
+# The official image has Node.js, but not as a Debian package.
+RUN dpkg --ignore-depends=nodejs --install /tmp/skein_*.deb
 
 FROM system
 COPY --from=package /usr/lib/skein /usr/lib/skein
 COPY --from=package /usr/bin/skein /usr/bin/skein-agents /usr/bin/
 # Probes run `node /app/bin/probe.js`.
-RUN ln -s /usr/lib/skein/node /usr/local/bin/node \
-  && ln -s /usr/lib/skein/node_modules/skein /app \
+RUN ln -s /usr/lib/skein/node_modules/skein /app \
   && mkdir /data && chown 10001:10001 /data
 USER 10001:10001
 VOLUME /data

@@ -1,9 +1,10 @@
 /** Builds the container image of this checkout on a private host, which reaches package mirrors but no image registry. */
 import { existsSync } from 'node:fs'
-import { cp, mkdir, realpath, rm, writeFile } from 'node:fs/promises'
+import { rm, writeFile } from 'node:fs/promises'
 import { join } from 'node:path'
 import { parseArgs } from 'node:util'
 import { manifest } from '../../../scripts/release/npm.ts'
+import { buildNodeImage, mmdebstrapArguments } from './node-image.ts'
 import { replaceDirectory, run, startDaemon, until } from './private-host.ts'
 
 export const image = `skein:${manifest.version}`
@@ -43,34 +44,10 @@ export async function prepareImage(work: string, { image: archive, base }: Image
     return
   }
   await writeFile(join(work, 'online'), '')
-  await buildBaseImages(work, base ?? join(work, 'debian.tar'))
+  const system = base ?? join(work, 'debian.tar')
+  if (!existsSync(system)) await run('online', ['mmdebstrap', ...mmdebstrapArguments(system)])
+  await buildNodeImage((...args) => run('docker', args), work, system)
   await run('docker', ['build', '--network=host', '--file=deploy/source.Dockerfile', `--tag=${image}`, '.'])
   await rm(join(work, 'online'))
   if (archive !== undefined) await run('docker', ['save', `--output=${archive}`, image])
-}
-
-/** Builds substitutes for the two official images, from Debian's packages and this host's Node.js and npm. */
-async function buildBaseImages(work: string, base: string): Promise<void> {
-  if (!existsSync(base)) {
-    const without = ['doc', 'locale', 'man'].map((name) => `--dpkgopt=path-exclude=/usr/share/${name}/*`)
-    await run('online', ['mmdebstrap', '--variant=minbase', '--format=tar', ...without, 'bookworm', base])
-  }
-  await run('docker', ['import', base, 'debian:bookworm-slim'])
-
-  const context = join(work, 'node-image')
-  await mkdir(join(context, 'local/bin'), { recursive: true })
-  await cp(process.execPath, join(context, 'local/bin/node'))
-  const npm = await realpath(await run('sh', ['-c', 'command -v npm']))
-  await cp(join(npm, '../..'), join(context, 'local/lib/node_modules/npm'), { recursive: true, dereference: true })
-  await run('ln', ['--symbolic', '../lib/node_modules/npm/bin/npm-cli.js', join(context, 'local/bin/npm')])
-  await cp('/etc/ssl/certs/ca-certificates.crt', join(context, 'local/ca.pem'), { dereference: true })
-  const registry = await run('npm', ['config', 'get', 'registry'])
-  const dockerfile = [
-    'FROM debian:bookworm-slim',
-    'RUN apt-get update && apt-get install --yes --no-install-recommends libatomic1',
-    'COPY local /usr/local',
-    `ENV NODE_EXTRA_CA_CERTS=/usr/local/ca.pem NPM_CONFIG_REGISTRY=${registry}`,
-  ]
-  await writeFile(join(context, 'Dockerfile'), dockerfile.join('\n'))
-  await run('docker', ['build', '--network=host', '--tag=node:26-bookworm-slim', context])
 }
