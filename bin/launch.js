@@ -1,8 +1,7 @@
 /**
  * Launcher of the commands in this directory. An installed package runs the build; a checkout runs the TypeScript sources directly.
- *
- * This file is plain JavaScript that old Node.js versions can parse, so that it can report that they are too old.
  */
+import './require-node.js'
 import { existsSync, statSync } from 'node:fs'
 import * as nodeModule from 'node:module'
 import { homedir } from 'node:os'
@@ -11,18 +10,11 @@ import { fileURLToPath, pathToFileURL } from 'node:url'
 
 const root = dirname(dirname(fileURLToPath(import.meta.url)))
 const isCheckout = existsSync(join(root, 'packages', 'cli', 'main.ts'))
-/** As `publishConfig.engines` in package.json. */
-const [neededMajor, neededMinor] = [24, 11]
 
 /** Runs the `main.ts` of a workspace in `packages`. */
 export async function launch(workspace) {
-  const [major = 0, minor = 0] = process.versions.node.split('.').map(Number)
-  if (major < neededMajor || (major === neededMajor && minor < neededMinor)) {
-    process.stderr.write(
-      `skein requires Node ${neededMajor}.${neededMinor} or newer, and this is ${process.version}.\n`,
-    )
-    process.exit(2)
-  }
+  // `npm install --global .` links a clone without installing its dependencies.
+  if (isCheckout) await import('../scripts/install.mjs')
   enableCompileCache()
   const main = isCheckout ? join(root, 'packages', workspace, 'main.ts') : join(root, 'dist', `${workspace}-main.js`)
   await import(pathToFileURL(main).href)

@@ -2,7 +2,7 @@
  * `npm run bench -- convergence`: runs fleets of processes, of Skein and of other systems, through the same
  * scenarios.
  */
-import { execFileSync } from 'node:child_process'
+import { execSync } from 'node:child_process'
 import { closeSync, openSync, writeFileSync } from 'node:fs'
 import { constants } from 'node:os'
 import { fileURLToPath } from 'node:url'
@@ -268,9 +268,7 @@ export async function convergence(args: readonly string[]): Promise<number> {
 /** From now on, every process that this one starts runs the built package. */
 export function runBuilt(): void {
   say('Building the package … ')
-  execFileSync(process.execPath, [fileURLToPath(new URL('../../scripts/run.mjs', import.meta.url)), 'build'], {
-    stdio: 'pipe',
-  })
+  execSync('npm run build', { cwd: fileURLToPath(new URL('../..', import.meta.url)), stdio: 'pipe' })
   say('done\n')
   const hooks = new URL('built.ts', import.meta.url).href
   process.env['NODE_OPTIONS'] = `${process.env['NODE_OPTIONS'] ?? ''} --import ${hooks}`.trim()

@@ -1,5 +1,5 @@
 /**
- * npm run docs -- site: the documentation as static files. Each version has a folder of its own, and earlier versions stay. The
+ * npm run docs:site: the documentation as static files. Each version has a folder of its own, and earlier versions stay. The
  * first page leads to the newest one.
  */
 import { readFileSync, readdirSync, writeFileSync } from 'node:fs'

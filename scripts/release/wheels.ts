@@ -1,4 +1,4 @@
-/** The last step of `npm run build -- wheels`: builds the Python packages from the tarball in `dist`. */
+/** The last step of `npm run build:wheels`: builds the Python packages from the tarball in `dist`. */
 import { mkdtempDisposable } from 'node:fs/promises'
 import { tmpdir } from 'node:os'
 import { join } from 'node:path'

@@ -1,6 +1,8 @@
 /** `npm run test:suite`: runs the named suite in this process, or lists the suites. */
+import '../stop-with-npm.mjs'
 import { join } from 'node:path'
 import { pathToFileURL } from 'node:url'
+import { shareCompileCache } from './compile-cache.ts'
 import { root, suites } from './suites.ts'
 
 const [name = '--help', ...args] = process.argv.slice(2)
@@ -16,6 +18,7 @@ if (suite === undefined) {
   else console.error(`unknown suite ${JSON.stringify(name)}\n\n${usage}`)
   process.exitCode = isHelp ? 0 : 2
 } else {
+  shareCompileCache()
   const file = join(root, suite.file)
   process.argv = [process.execPath, file, ...args]
   await import(pathToFileURL(file).href)

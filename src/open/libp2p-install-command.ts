@@ -13,8 +13,7 @@ const unpublishedName = 'skein'
 /** Returns a shell command that installs `skein-libp2p` where this copy of Skein finds it. */
 export function libp2pInstallCommand(): string {
   const root = resolve(fileURLToPath(packageRoot()))
-  // `npm start` installs only what a node over ws needs. Every other script installs the rest.
-  return isCheckout() ? `npm run build --prefix ${shellQuote(root)}` : libp2pInstallCommandFor(root)
+  return isCheckout() ? `npm install --prefix ${shellQuote(root)}` : libp2pInstallCommandFor(root)
 }
 
 /** Returns that command for the package that is installed in `root`, which is PROJECT/node_modules/NAME. */

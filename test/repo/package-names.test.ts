@@ -57,7 +57,7 @@ test.each([
 })
 
 // After the command has run, there is nothing left to rename.
-describe.each(manifest.name === 'skein' ? ['rename'] : [])('`npm run release -- %s`', () => {
+describe.each(manifest.name === 'skein' ? ['rename'] : [])('`npm run release:%s`', () => {
   const names = { main: '@a/wool', client: '@a/client', libp2p: '@a/p2p', pypiClient: 'wool', pypiNode: 'wool-node' }
   const forUsers = /^(?:README|docs\/(?:guide|reference|agents)\/|examples\/|clients\/)|\.(?:ts|mjs)$|README\.md$/
   const ofMaintainers = /^(?:test|bench|scripts)\/|\.test\.ts$|\.png$/

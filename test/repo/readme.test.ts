@@ -3,7 +3,7 @@
  * empty home directory.
  */
 import { execSync, spawnSync } from 'node:child_process'
-import { mkdir, readFile, symlink, writeFile } from 'node:fs/promises'
+import { mkdir, readFile, rm, symlink, writeFile } from 'node:fs/promises'
 import { delimiter, dirname, join, sep } from 'node:path'
 import { beforeAll, afterAll, expect, test } from 'vitest'
 import { installingFromClone, linesOf, playSession } from './docs-session.ts'
@@ -189,6 +189,13 @@ test(
     }
   },
 )
+
+test('the global install works as the first command in a clone', { tags: 'nightly', timeout: 900_000 }, async () => {
+  await rm(join(clone, 'node_modules'), { recursive: true, force: true })
+  const install = blocksOf(page).filter(([kind, text]) => kind === 'sh' && text.startsWith('npm install --global'))
+  const shown = await play([...install, ['sh', 'skein --version 2>&1']], environment())
+  expect(shown).toMatch(/^Installing the dependencies[^]*^skein \S+ on Node/m)
+})
 
 /** Imports this Node binary and its libraries under the name of the image that the example pulls from a registry. */
 function importNodeImage(env: NodeJS.ProcessEnv): void {

@@ -20,7 +20,7 @@ def install_advice() -> str:
         command = "pip install 'skein-client[node]'"
     elif source.is_dir():
         clone = shlex.quote(str(source.parent.parent))
-        command = f"npm run build --prefix {clone} -- wheels && pip install {clone}/dist/*.whl"
+        command = f"npm run build:wheels --prefix {clone} && pip install {clone}/dist/*.whl"
     else:
         command = f"pip install --find-links {shlex.quote(str(source.parent))} 'skein-client[node]'"
     return f"install the `skein` command with `{command}`"

@@ -1,4 +1,4 @@
-/** The site: docs/ with a menu and a search, and texts for coding agents. `npm run docs -- site` builds it. */
+/** The site: docs/ with a menu and a search, and texts for coding agents. `npm run docs:site` builds it. */
 import { copyFileSync, readFileSync, writeFileSync } from 'node:fs'
 import { dirname, join, posix } from 'node:path'
 import { fileURLToPath } from 'node:url'
