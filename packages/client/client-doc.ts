@@ -82,8 +82,7 @@ export class ClientDoc<T = Value> extends AnyDoc<Remote, T> {
 
 /** Returns the client's copy of a document, and forgets the idle copies that were used least recently. */
 function useCopy({ mainSession, space }: RemoteSpaceAccess, key: string): Copy {
-  const copies = copiesBySession.get(mainSession) ?? new Map<string, Copy>()
-  copiesBySession.set(mainSession, copies)
+  const copies = copiesBySession.getOrInsertComputed(mainSession, () => new Map<string, Copy>())
   const name = JSON.stringify([space, key])
   const copy = copies.get(name) ?? { doc: undefined, queue: Promise.resolve(), queued: 0 }
   copies.delete(name)

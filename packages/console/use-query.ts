@@ -79,9 +79,7 @@ export function useLoaded<Result>(
   freshness: Freshness = {},
 ): Loaded<Result> & { readonly refresh: () => void } {
   const query = useMemo(() => {
-    const cached = queryCache.get(cacheKey) ?? new LiveQuery(read, freshness)
-    queryCache.set(cacheKey, cached)
-    return cached
+    return queryCache.getOrInsertComputed(cacheKey, () => new LiveQuery(read, freshness))
   }, [cacheKey])
   useEffect(() => {
     query.show()

@@ -97,8 +97,7 @@ const reportCache = new WeakMap<Service, Map<string, Promise<Health>>>()
 
 /** Returns the health report. Callers with the same permissions share a report that is in progress or cached. */
 export function getHealthReport(service: Service, caller: Caller): Promise<Health> {
-  const reports = reportCache.get(service) ?? new Map<string, Promise<Health>>()
-  reportCache.set(service, reports)
+  const reports = reportCache.getOrInsertComputed(service, () => new Map<string, Promise<Health>>())
   const permissions = JSON.stringify(caller.grants ?? 'all')
   const cached = reports.get(permissions)
   if (cached !== undefined) return cached

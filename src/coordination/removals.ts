@@ -42,7 +42,7 @@ export class Removals {
     for (const key of changed) keys.add(key)
     if (keys.size === 0) return
     if (nowMs - this.#rotatedMs >= rememberMs || this.#current.size >= maxKeys) this.#rotate(nowMs)
-    for (const key of keys) this.#current.set(key, (this.#current.get(key) ?? new Map()).set(origin, seq))
+    for (const key of keys) this.#current.getOrInsertComputed(key, () => new Map()).set(origin, seq)
   }
 
   #rotate(nowMs: number): void {

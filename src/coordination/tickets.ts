@@ -669,8 +669,7 @@ export class Tickets {
       keepForMs: undefined,
     }
     this.#byName.set(name, ticket)
-    for (const key of [...keys.written, ...keys.read])
-      this.#byKey.set(key, (this.#byKey.get(key) ?? new Set()).add(ticket))
+    for (const key of [...keys.written, ...keys.read]) this.#byKey.getOrInsertComputed(key, () => new Set()).add(ticket)
     return ticket
   }
 

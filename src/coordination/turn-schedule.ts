@@ -36,7 +36,7 @@ export class TurnSchedule<Request extends ScheduledRequest> {
 
   add(request: Request, replaced?: Request): void {
     this.#queue.add(request)
-    if (request.isOwn) this.#waiting.set(request.node, (this.#waiting.get(request.node) ?? new Set()).add(request))
+    if (request.isOwn) this.#waiting.getOrInsertComputed(request.node, () => new Set()).add(request)
     if (replaced === undefined || !this.#granted.has(replaced)) return
     const overtaken = new Set(this.#next.rivalsOf(replaced))
     if ([...this.#next.rivalsOf(request)].every((rival) => overtaken.has(rival))) this.#replacements.add(request)

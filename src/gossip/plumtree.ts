@@ -714,9 +714,7 @@ export class Broadcast {
           view.gaps.delete(origin)
           continue
         }
-        const after = requests.get(source) ?? []
-        after.push({ origin, seq })
-        requests.set(source, after)
+        requests.getOrInsert(source, []).push({ origin, seq })
         const timeoutMs = Math.max(this.#timing.pullMs, 4 * this.hopMs) * 2 ** gap.pulls
         if (isCaughtUp) {
           view.gaps.delete(origin)

@@ -315,11 +315,12 @@ export class Presence {
   }
 
   #stateOf(space: SpaceId): SpaceState {
-    let state = this.#spaces.get(space)
-    if (state === undefined) {
-      this.#spaces.set(space, (state = { space, updates: new Map(), fresh: new Set(), sentMs: -Infinity }))
-    }
-    return state
+    return this.#spaces.getOrInsertComputed(space, () => ({
+      space,
+      updates: new Map(),
+      fresh: new Set(),
+      sentMs: -Infinity,
+    }))
   }
 
   #forget(matches: (update: StoredUpdate, space: SpaceId) => boolean, only?: SpaceId): void {

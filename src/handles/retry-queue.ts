@@ -43,9 +43,8 @@ class RetryPlace implements TurnKeys {
     this.written = written
     this.read = read
     this.#scope = scope
-    const byName = queues.get(scope.owner) ?? new Map<string, TurnQueue<RetryPlace>>()
-    this.#queue = byName.get(scope.name) ?? new TurnQueue()
-    queues.set(scope.owner, byName.set(scope.name, this.#queue))
+    const byName = queues.getOrInsertComputed(scope.owner, () => new Map())
+    this.#queue = byName.getOrInsertComputed(scope.name, () => new TurnQueue())
     this.#queue.add(this)
     RetryPlace.#advance(this.#queue)
   }

@@ -45,16 +45,14 @@ export class PredicateIndex<Query> {
     const anchor = this.#leastSharedEquality(conditions) ?? firstRange(conditions)
     this.#anchors.set(query, anchor)
     if (anchor === undefined) return void this.#others.add(query)
-    const filed = this.#fields.get(anchor.field) ?? {
+    const filed = this.#fields.getOrInsertComputed(anchor.field, () => ({
       path: anchor.field.split('.'),
       byValue: new Map<unknown, Set<Query>>(),
       string: new Intervals<Query>(),
       number: new Intervals<Query>(),
-    }
-    this.#fields.set(anchor.field, filed)
+    }))
     if (anchor.kind === 'range') return filed[anchor.type].add(query, anchor)
-    for (const value of anchor.values)
-      filed.byValue.set(value, (filed.byValue.get(value) ?? new Set<Query>()).add(query))
+    for (const value of anchor.values) filed.byValue.getOrInsertComputed(value, () => new Set<Query>()).add(query)
   }
 
   delete(query: Query): void {

@@ -261,9 +261,7 @@ export class TaskIndex {
     const id = this.#blockerOf(key, task, phase)
     if (id !== undefined) {
       const missing = keyOfTask(id)
-      const dependents = this.#dependents.get(missing)
-      if (dependents === undefined) this.#dependents.set(missing, new Set([key]))
-      else dependents.add(key)
+      this.#dependents.getOrInsertComputed(missing, () => new Set()).add(key)
       return
     }
     const rank = this.#rankOf(row)
@@ -317,10 +315,9 @@ export class TaskIndex {
   }
 
   #enqueue(row: Row, traits: QueueTraits, sinceMs: number): void {
-    const queues = this.#ready.get(row.name) ?? new Map<string, ReadyQueue>()
-    row.queue = queues.get(queueId(traits)) ?? new ReadyQueue(traits)
+    const queues = this.#ready.getOrInsertComputed(row.name, () => new Map())
+    row.queue = queues.getOrInsertComputed(queueId(traits), () => new ReadyQueue(traits))
     row.queue.tasks.set(row.key, sinceMs)
-    this.#ready.set(row.name, queues.set(queueId(traits), row.queue))
   }
 
   /** Takes the task out of its queue, if it has one. An empty queue is dropped, because owners come and go. */

@@ -17,9 +17,8 @@ export class WorkerPace {
 
   /** Notes that the node's attempt at a task is running, or has just ended. */
   note(name: string, node: string, key: string, state: 'running' | 'ended', nowMs: number): void {
-    const nodes = this.#names.get(name) ?? new Map<string, RecentAttempts>()
-    const recent: RecentAttempts = nodes.get(node) ?? { sinceMs: nowMs, running: new Set(), ended: new Map() }
-    this.#names.set(name, nodes.set(node, recent))
+    const nodes = this.#names.getOrInsertComputed(name, () => new Map())
+    const recent = nodes.getOrInsertComputed(node, () => ({ sinceMs: nowMs, running: new Set(), ended: new Map() }))
     recent.running.delete(key)
     recent.ended.delete(key)
     if (state === 'running') recent.running.add(key)

@@ -197,8 +197,7 @@ export class EntryHistory {
     const isOwnDeletion = role !== 'other' && change.clears.some(({ type }) => type === 0)
     const removedValues = isOwnDeletion ? [...replaced, ...this.#removedBesides(change)] : replaced
     const cleared = Map.groupBy(removedValues, (old) => this.#remember(old, old))
-    if (!this.#byOrigin.has(origin)) this.#byOrigin.set(origin, [])
-    this.#byOrigin.get(origin)?.push(change)
+    this.#byOrigin.getOrInsert(origin, []).push(change)
     for (const { type, path, value: bytes, expires, supersedes, source } of change.writes) {
       const value = bytes && { origin, seq, time, agent, value: bytes, expires }
       const cell = this.#cell({ type, path })

@@ -47,10 +47,7 @@ export class UndoneAgents {
   overlaps(name: string): boolean {
     if (name === this.name) return true
     if (this.isReversal || name.startsWith(undoAgentPrefix)) return false
-    let overlaps = this.#overlaps.get(name)
-    if (overlaps === undefined)
-      this.#overlaps.set(name, (overlaps = this.#agentsOf(name).some((agent) => this.has(agent))))
-    return overlaps
+    return this.#overlaps.getOrInsertComputed(name, () => this.#agentsOf(name).some((agent) => this.has(agent)))
   }
 }
 

@@ -281,13 +281,12 @@ export function openMetrics(options: { readonly process?: boolean } = {}): Metri
       names.map((label, index) => [label, boundLabelValue(first[index]!, labels[label])]),
     ) as Labels
     const bounds = scale === undefined ? [] : [...buckets[scale], Infinity]
-    const series = table.get(keyOf(boundedLabels)) ?? {
+    const series = table.getOrInsertComputed(keyOf(boundedLabels), () => ({
       labels: boundedLabels,
       bounds,
       counts: bounds.map(() => 0),
       sum: 0,
-    }
-    table.set(keyOf(boundedLabels), series)
+    }))
     return series
   }
 

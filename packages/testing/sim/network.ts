@@ -278,11 +278,7 @@ export class SimNetwork {
    */
   #chanceOf(from: NetworkHost, to: NetworkHost): Prng {
     const direction = from.index * this.#hosts.length + to.index
-    let chance = this.#chances.get(direction)
-    if (chance === undefined) {
-      this.#chances.set(direction, (chance = prng(this.#seed ^ (0x5eed + 97 * from.index + to.index))))
-    }
-    return chance
+    return this.#chances.getOrInsertComputed(direction, () => prng(this.#seed ^ (0x5eed + 97 * from.index + to.index)))
   }
 
   #latency(from: NetworkHost, to: NetworkHost): number {

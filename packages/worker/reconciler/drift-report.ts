@@ -235,9 +235,7 @@ export class DriftReport {
   }
 
   kind(kind: string): Promise<KindReport> {
-    let report = this.#kinds.get(kind)
-    if (report === undefined) this.#kinds.set(kind, (report = this.#readKind(kind)))
-    return report
+    return this.#kinds.getOrInsertComputed(kind, () => this.#readKind(kind))
   }
 
   async #readKind(kind: string): Promise<KindReport> {

@@ -102,9 +102,7 @@ function sidesOf(
   for (const [adapter, { resources }] of Object.entries(observations)) sources.push([adapter, resources[0]?.fields])
   for (const [adapter, fields = {}] of sources) {
     for (const [field, value] of Object.entries(fields)) {
-      const sides = sidesByField.get(field)
-      if (sides === undefined) sidesByField.set(field, [{ adapter, value }])
-      else sides.push({ adapter, value })
+      sidesByField.getOrInsert(field, []).push({ adapter, value })
     }
   }
   return sidesByField

@@ -97,8 +97,7 @@ export class TurnQueue<Request extends TurnKeys> {
   }
 
   #join(key: string, request: Request, isWriter: boolean): void {
-    let queue = this.#queues.get(key)
-    if (queue === undefined) this.#queues.set(key, (queue = { requests: new Map(), writers: 0 }))
+    const queue = this.#queues.getOrInsertComputed(key, () => ({ requests: new Map(), writers: 0 }))
     if (queue.requests.has(request)) return
     queue.requests.set(request, isWriter)
     if (isWriter) queue.writers++

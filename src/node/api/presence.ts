@@ -117,8 +117,8 @@ export class NodePresence {
       if (node !== this.#node.id) listener(agent.slice(name.length), node, decodeValue(value))
     }
     const key = space.id + name
-    const listeners = this.#topics.get(key) ?? new Set()
-    this.#topics.set(key, listeners.add(listener))
+    const listeners = this.#topics.getOrInsertComputed(key, () => new Set())
+    listeners.add(listener)
     return () => {
       if (listeners.delete(listener) && listeners.size === 0) this.#topics.delete(key)
     }

@@ -20,9 +20,7 @@ export class WatcherIndex<T extends Interest> {
     const { exact, prefix } = watcher
     let byKey = exact ? this.#keys : this.#prefixes.get(prefix.length)
     if (byKey === undefined) this.#prefixes.set(prefix.length, (byKey = new Map<string, Set<T>>()))
-    const watchers = byKey.get(prefix)
-    if (watchers === undefined) byKey.set(prefix, new Set([watcher]))
-    else watchers.add(watcher)
+    byKey.getOrInsertComputed(prefix, () => new Set()).add(watcher)
   }
 
   delete(watcher: T): void {

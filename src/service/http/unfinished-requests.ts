@@ -58,8 +58,8 @@ export class UnfinishedRequests {
     const hold = (bytes: number): void => {
       if (isEnded) return
       if (bytes <= minTrackedBytes) return this.#remove(caller, holder)
-      const holders = this.#holders.get(caller) ?? new Set()
-      this.#holders.set(caller, holders.add(holder))
+      const holders = this.#holders.getOrInsertComputed(caller, () => new Set())
+      holders.add(holder)
       const mustPause = this.#hasBackpressure(caller) && !oldestOf(holders).includes(holder)
       holder.release()
       try {

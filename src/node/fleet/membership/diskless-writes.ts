@@ -31,7 +31,7 @@ export class DisklessWrites {
   applied({ space, delta: { origin, seq }, own }: AppliedDelta): void {
     const { id, machine } = this.#node
     if (!own || !machine.isDiskless(id as NodeId)) return
-    this.#written.set(space, (this.#written.get(space) ?? new Map<string, Dot>()).set(origin, { origin, seq }))
+    this.#written.getOrInsertComputed(space, () => new Map<string, Dot>()).set(origin, { origin, seq })
   }
 
   spaceDeleted(space: Space): void {
