@@ -1,6 +1,6 @@
 /**
  * The writes that a turn must follow although its keys show no dot of them: those that have removed cells, and those
- * that have changed a sum, which the entries that still count towards it need not show.
+ * that have changed an aggregate such as a sum, which the entries that still count towards it need not show.
  * Recent ones are kept by key, so that a turn waits for no unrelated write. One version vector covers all the others.
  */
 import type { Delta } from '../crdt/delta.ts'
@@ -35,7 +35,7 @@ export class Removals {
     const { origin, seq, clears, writes } = delta
     const changed = new Set([...clears, ...writes].map(({ key }) => key))
     const keys = new Set(
-      [...changed].flatMap((key) => this.#space.indexes.summing(key)).map((sum) => termKey(sum, null)),
+      [...changed].flatMap((key) => this.#space.indexes.aggregating(key)).map((index) => termKey(index, null)),
     )
     // An entry in which the delta has also put a value has its dot.
     for (const { key, value } of writes) if (value !== undefined) changed.delete(key)

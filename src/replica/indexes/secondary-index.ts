@@ -11,6 +11,8 @@
  * | posting | 1, value, key, part | the previous and next posting of this value |
  * | head | 2, value | the number of postings, the sum of their amounts, and the most recently changed posting |
  * | terms | 3, key, part | the terms under which this part of the entry is indexed |
+ * | page | 4, the name of the page | a page of the interval trees. Each value that has ranges has one tree |
+ * | pages | 5 | the last number that a page was given |
  *
  * Postings are sorted by value, for range scans. The replica itself can only read single rows, so the postings of one
  * value also form a doubly linked list. A change touches a constant number of rows, however many entries share the
@@ -25,6 +27,7 @@ import type { Value } from '../../base/encoding/value.ts'
 import type { Entry } from '../../crdt/change-set.ts'
 import { assertIntact } from '../rows/assert-intact.ts'
 import { encodeIndexValue } from './index-value-codec.ts'
+import { IntervalTrees, type Interval, type IntervalSearch, type PageStore } from './interval-tree.ts'
 import { KeyWriter, prefixRange, table } from '../rows/row-keys.ts'
 
 export type IndexTerm = {
@@ -33,11 +36,18 @@ export type IndexTerm = {
   readonly amount?: number
   /** Extra data that is stored with the term but not indexed. */
   readonly data?: Value
+  /**
+   * Lists the entry in the interval tree that the value names, instead of among its postings. The value must be a string,
+   * and the entry must have no other range there.
+   */
+  readonly range?: readonly [start: number, end: number]
 }
 
 export interface IndexDefinition {
-  /** Identifies the definition across restarts. It must change whenever `terms` would give other results. */
+  /** Identifies the definition across restarts and nodes. */
   readonly signature: string
+  /** The index is rebuilt unless it was stored with this revision. Change it or the signature whenever `terms` changes. */
+  readonly revision?: number
   /** Only entries whose keys begin with this prefix are indexed. System entries are never indexed. */
   readonly prefix: string
   /**
@@ -57,8 +67,11 @@ export interface IndexDefinition {
    * without them after a change of these cells.
    */
   readonly staysUnlisted?: (entry: Entry, changed: Iterable<string>) => boolean
-  /** Set if the index keeps one sum, under the value null. Returns whether an entry with this key can count towards it. */
-  readonly isSummed?: (key: string) => boolean
+  /**
+   * Set if the terms of a value are judged together, as in a sum, so that an entry also matters once it has left them.
+   * Returns whether an entry with this key can have such terms.
+   */
+  readonly isAggregated?: (key: string) => boolean
 }
 
 export type Posting = readonly [key: string, part: string]
@@ -70,9 +83,11 @@ export interface TermsChange {
 
 type Links = readonly [previous: Posting | null, next: Posting | null]
 type Head = readonly [count: number, sum: string, first: Posting | null]
+type StoredPageItem = readonly [start: number, key: string, end: number, child: number | null]
 
 const emptyHead: Head = [0, '0', null]
 const keys = new KeyWriter()
+const lastPageRow = '\x05'
 const billion = 1_000_000_000
 
 /**
@@ -90,6 +105,22 @@ export function fromFixedPoint(sum: bigint): number {
 
 export function sumOfTerms(terms: readonly IndexTerm[]): bigint {
   return terms.reduce((sum, { amount }) => (amount === undefined ? sum : sum + fixedPoint(amount)), 0n)
+}
+
+/** Returns the intervals among the terms of an entry, each with the name of its tree. */
+export function intervalsOf(
+  key: string,
+  terms: readonly IndexTerm[],
+): readonly (Interval & { readonly tree: string })[] {
+  return terms.flatMap(({ value, range }) =>
+    range === undefined ? none : { tree: value as string, key, start: range[0], end: range[1] },
+  )
+}
+
+/** Groups the terms that have postings by their encoded values. */
+export function termsByValue(terms: readonly IndexTerm[]): ReadonlyMap<string, readonly IndexTerm[]> {
+  const posted = terms.filter(({ range }) => range === undefined)
+  return Map.groupBy(posted, ({ value }) => encodeIndexValue(value))
 }
 
 /**
@@ -112,12 +143,17 @@ export class SecondaryIndex {
    * The first map collects the current changes.
    */
   readonly #unstored = [new Map<string, Uint8Array | undefined>()]
+  readonly #trees = new IntervalTrees(this.#pageStore())
 
   constructor(space: number, number: number, definition: IndexDefinition, rows: RowReader) {
     this.number = number
     this.definition = definition
     this.#prefix = binaryString(indexKey(space, number))
     this.#rows = rows
+  }
+
+  get intervals(): IntervalSearch {
+    return this.#trees
   }
 
   /** Returns how many entries, or parts of entries, are indexed under a value. */
@@ -162,8 +198,10 @@ export class SecondaryIndex {
     const before = this.terms(posting)
     const after = this.definition.terms(entry, part)
     if (before.length === after.length && equalBytes(encodeValue(before), encodeValue(after))) return { before, after }
-    for (const [value, terms] of byValue(before)) this.#unlink(value, posting, sumOfTerms(terms))
-    for (const [value, terms] of byValue(after)) this.#link(value, posting, sumOfTerms(terms))
+    for (const [value, terms] of termsByValue(before)) this.#unlink(value, posting, sumOfTerms(terms))
+    for (const [value, terms] of termsByValue(after)) this.#link(value, posting, sumOfTerms(terms))
+    for (const interval of intervalsOf(entry.key, before)) this.#trees.remove(interval.tree, interval)
+    for (const interval of intervalsOf(entry.key, after)) this.#trees.add(interval.tree, interval)
     this.#write(termsRow(posting), after.length === 0 ? undefined : after)
     return { before, after }
   }
@@ -184,6 +222,28 @@ export class SecondaryIndex {
     this.#write(postingRow(value, posting), undefined)
     const head: Head = [count - 1, String(BigInt(sum) - amount), previous === null ? next : first]
     this.#write(headRow(value), count === 1 ? undefined : head)
+  }
+
+  #pageStore(): PageStore {
+    return {
+      get: (name) =>
+        (this.#read(pageRow(name)) as readonly StoredPageItem[] | undefined)?.map(([start, key, end, child]) => ({
+          start,
+          key,
+          end,
+          child: child ?? undefined,
+        })),
+      set: (name, page) =>
+        this.#write(
+          pageRow(name),
+          page?.map(({ start, key, end, child }): StoredPageItem => [start, key, end, child ?? null]),
+        ),
+      allocate: () => {
+        const number = ((this.#read(lastPageRow) as number | undefined) ?? 0) + 1
+        this.#write(lastPageRow, number)
+        return number
+      },
+    }
   }
 
   #head(value: string): Head {
@@ -225,10 +285,6 @@ export class SecondaryIndex {
   }
 }
 
-function byValue(terms: readonly IndexTerm[]): ReadonlyMap<string, readonly IndexTerm[]> {
-  return Map.groupBy(terms, ({ value }) => encodeIndexValue(value))
-}
-
 function postingRow(value: string, [key, part]: Posting): string {
   return `\x01${value}${encodeIndexValue(key)}${part}`
 }
@@ -239,4 +295,8 @@ function headRow(value: string): string {
 
 function termsRow([key, part]: Posting): string {
   return `\x03${encodeIndexValue(key)}${part}`
+}
+
+function pageRow(name: string | number): string {
+  return `\x04${encodeIndexValue(name)}`
 }

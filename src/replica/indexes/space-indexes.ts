@@ -64,13 +64,7 @@ export interface IndexScan {
 type AnyIndex = SecondaryIndex | SortedIndex
 type AnyDefinition = IndexDefinition | SortedIndexDefinition
 
-type CatalogItem = readonly [
-  signature: string,
-  number: number,
-  isBuilt: boolean,
-  cursor: string | null,
-  visited: number,
-]
+type CatalogItem = readonly [name: string, number: number, isBuilt: boolean, cursor: string | null, visited: number]
 type Catalog = readonly [
   root: Uint8Array,
   nextNumber: number,
@@ -131,10 +125,12 @@ export class SpaceIndexes {
     return this.#sorted
   }
 
-  /** Returns the signatures of the indexes whose sum depends on the entry with this key. */
-  summing(key: string): readonly string[] {
+  /** Returns the signatures of the indexes whose aggregates may depend on the entry with this key. */
+  aggregating(key: string): readonly string[] {
     return this.#indexes.flatMap((index) =>
-      index instanceof SecondaryIndex && index.definition.isSummed?.(key) === true ? index.definition.signature : none,
+      index instanceof SecondaryIndex && index.definition.isAggregated?.(key) === true
+        ? index.definition.signature
+        : none,
     )
   }
 
@@ -142,7 +138,7 @@ export class SpaceIndexes {
     return this.#indexes.find(({ definition }) => definition.signature === signature)
   }
 
-  /** Reports whether the space has this index or, before the first `refresh`, had it when the node last ran. */
+  /** Reports whether the space has this index, which has no revision, or, before the first `refresh`, had it when the node last ran. */
   has(signature: string): boolean {
     if (this.#isLoaded) return this.find(signature) !== undefined
     return this.#readCatalog()?.[3].some(([stored]) => stored === signature) === true
@@ -201,8 +197,8 @@ export class SpaceIndexes {
     this.#hasCatalog = true
     this.#nextNumber = nextNumber
     this.#dropped = [...dropped]
-    for (const [signature, number, isBuilt, cursor, visited] of items) {
-      const definition = definitions.find((candidate) => candidate.signature === signature)
+    for (const [name, number, isBuilt, cursor, visited] of items) {
+      const definition = definitions.find((candidate) => catalogNameOf(candidate) === name)
       if (definition === undefined || !isCurrent) {
         this.#dropped.push(number)
         continue
@@ -373,7 +369,7 @@ export class SpaceIndexes {
     const items = this.#indexes.map((index): CatalogItem => {
       const { cursor = null, visited = 0 } = this.#scans.get(index) ?? {}
       const mustRescan = index instanceof SecondaryIndex && this.#observer?.hasBacklog === true
-      return [index.definition.signature, index.number, index.isBuilt, mustRescan ? '' : cursor, visited]
+      return [catalogNameOf(index.definition), index.number, index.isBuilt, mustRescan ? '' : cursor, visited]
     })
     const catalog: Catalog = [this.#root(), this.#nextNumber, this.#dropped, items]
     this.#hasCatalog = items.length + this.#dropped.length > 0
@@ -384,6 +380,11 @@ export class SpaceIndexes {
   stored(): void {
     for (const index of this.#inFlight) index.stored()
   }
+}
+
+/** A release that has another revision of the index does not find it, and builds its own. */
+function catalogNameOf(definition: AnyDefinition): string {
+  return 'revision' in definition ? `${definition.signature}/${definition.revision}` : definition.signature
 }
 
 /** Returns the parts of an entry that contain these cells, as the index definition divides the entry. */
