@@ -144,6 +144,45 @@ const scenarios: readonly Scenario[] = [
     harmless: [set('customer-1', { externalId: 'cus_9' }), set('customer-2', { externalId: 'cus_8' })],
   },
   {
+    rule: { rule: 'overlap', by: ['room'], start: 'arrives', end: 'leaves' },
+    title: 'one room is booked twice for a night',
+    left: set('stay-1', { room: 12, arrives: '2027-03-01', leaves: '2027-03-04' }),
+    right: set('stay-2', { room: 12, arrives: '2027-03-03', leaves: '2027-03-05' }),
+    read: [
+      ['stay-1', record],
+      ['stay-2', record],
+    ],
+    harmless: [
+      set('stay-2', { room: 12, arrives: '2027-03-04', leaves: '2027-03-05' }),
+      set('stay-2', { room: 14, arrives: '2027-03-03', leaves: '2027-03-05' }),
+    ],
+  },
+  {
+    rule: { rule: 'check', require: { end: { gt: { field: 'start' } } } },
+    title: 'one agent moves the start, and another the end',
+    before: set('shift-1', { start: 8, end: 16 }),
+    left: set('shift-1', { start: 13 }),
+    right: set('shift-1', { end: 12 }),
+    choice: { kind: 'write', entries: { 'shift-1': { end: 21 } } },
+    read: [['shift-1', record]],
+    harmless: [set('shift-1', { end: 14 })],
+  },
+  {
+    rule: { rule: 'bound', by: ['ward'], count: true, min: 1, where: { onCall: true } },
+    title: 'the last two doctors go off call',
+    before: (site) => {
+      for (const key of ['doctor-1', 'doctor-2']) set(key, { ward: 'east', onCall: true })(site)
+    },
+    left: set('doctor-1', { onCall: false }),
+    right: set('doctor-2', { onCall: false }),
+    choice: { kind: 'write', entries: { 'doctor-2': { onCall: true } } },
+    read: [
+      ['doctor-1', record],
+      ['doctor-2', record],
+    ],
+    harmless: [set('doctor-1', { onCall: false }), set('doctor-3', { ward: 'east', onCall: false })],
+  },
+  {
     rule: { rule: 'bound', keys: ['stock'], min: 0 },
     title: 'the last items in stock are sold twice',
     before: (site) => void site.write('stock', counter, 'incr', { by: 3 }),

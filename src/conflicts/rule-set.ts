@@ -24,8 +24,6 @@ import {
   type EscalationPolicy,
 } from './policy-declarations.ts'
 import {
-  fieldName,
-  fieldNameList,
   invalidSetting,
   nonEmptyString,
   plainRule,
@@ -45,12 +43,15 @@ import {
   type LastWriteWins,
 } from './rules/last-write-wins.ts'
 import { digestOf } from '../base/encoding/value-digest.ts'
+import { checkEffect, checkFilters, checkSettings, requiredVersion } from './rules/rule-settings.ts'
 import { meaning } from './rules/meaning.ts'
 import { question } from './rules/task-escalation.ts'
 import { schema as schemaKind } from './rules/schema.ts'
 import { builtInKinds, ruleKind, ruleKinds } from './rules/all-rules.ts'
 import { encodeHandling, parseHandling, toDeclaredRule } from './rules/stored-handling.ts'
 import { boolean, check, invalid, listOf, object, oneOf, parseLenient, string, type ValueOf } from '../base/schema.ts'
+import type { Where } from '../handles/where-filter.ts'
+import type { Requirements } from './rules/requirements.ts'
 import { didYouMean } from '../base/text/suggest.ts'
 import { none } from '../base/collections/short-lists.ts'
 
@@ -60,12 +61,20 @@ import { none } from '../base/collections/short-lists.ts'
  */
 export type RuleDeclaration<Field extends string = string> = DeclarationOf<(typeof ruleKinds)[number], Field>
 
-type DeclarationOf<Kind, Field> =
+type DeclarationOf<Kind, Field extends string> =
   Kind extends RuleKind<infer Name, infer Settings>
     ? WithFields<{ readonly rule: Name } & CommonSettings & ValueOf<ReturnType<typeof object<Settings>>>, Field>
     : never
 
-type WithFields<Settings, Field> = { readonly [Name in keyof Settings]: WithField<Settings[Name], Field> } & {}
+type WithFields<Settings, Field extends string> = {
+  readonly [Name in keyof Settings]: Name extends 'where'
+    ? string extends Field
+      ? Where
+      : { readonly [Filtered in Field]?: Where[string] }
+    : Name extends 'require'
+      ? Requirements<Field>
+      : WithField<Settings[Name], Field>
+} & {}
 type WithField<Setting, Field> = Setting extends FieldSetting
   ? Field
   : Setting extends readonly FieldSetting[]
@@ -179,15 +188,17 @@ export function declareRules(declared: unknown, version: unknown = 1, options: R
     if (builtInKinds.some(({ name }) => name === declaration.name))
       throw invalidSetting('name', `different from ${declaration.name}, which is reserved`)
     names.add(declaration.name)
+    // Encoding would drop a condition whose operand is undefined, and so widen its filter.
+    checkFilters(kind, declaration as RuleSettings, label)
     const defined = Object.fromEntries(Object.entries(declaration).filter(([, value]) => value !== undefined))
     // Encode and decode the settings before validating them, so that validation sees exactly what will be stored.
     const stored = tryDecodeValue(encodeValue(defined as Value)) as RuleSettings
     check(schema, stored, label)
-    kind.check?.(stored)
+    checkSettings(kind, stored, label)
+    checkEffect(kind, stored, label)
     const { hold: _hold, needsPerson: _needsPerson, ...others } = stored
-    // `judged` records which version of this rule kind the declaring node implements. Nodes that implement an older
-    // version skip the rule.
-    const settings: RuleSettings = { ...others, ...encodeHandling(stored), judged: kind.version }
+    // Nodes that implement an older version of this kind than `judged` skip the rule.
+    const settings: RuleSettings = { ...others, ...encodeHandling(stored), judged: requiredVersion(kind, stored) }
     return settings
   })
   check(ruleSetOptions, options)
@@ -236,15 +247,6 @@ function requireKind(name: unknown, label: string): RuleKind {
   if (kind !== undefined) return kind
   const hint = typeof name === 'string' ? didYouMean(name, kindNames) : ''
   throw invalid(label, `must be one of ${kindNames.join(', ')}.${hint}`)
-}
-
-/** Returns the fields that a rule's settings name. */
-export function fieldsNamedBy({ kind, settings }: ConflictRule): readonly { setting: string; field: string }[] {
-  return Object.entries(kind.settings).flatMap(([declared, schema]) => {
-    if (schema !== fieldName && schema !== fieldNameList) return []
-    const setting = declared.replace(/\?$/, '')
-    return ([settings[setting] ?? []].flat() as string[]).map((field) => ({ setting, field }))
-  })
 }
 
 /**
@@ -306,7 +308,7 @@ function parseRule(name: string, stored: Fields): ConflictRule | undefined {
   const settings = Object.fromEntries(own)
   try {
     check({ ...object(kind.settings), additionalProperties: true }, settings)
-    kind.check?.(settings)
+    checkSettings(kind, settings, name)
   } catch {
     return undefined
   }

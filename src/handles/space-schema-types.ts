@@ -176,7 +176,7 @@ export type FieldPath<T, Depth extends readonly unknown[] = []> =
  */
 export type RuleField<Schemas, Prefix extends string> = string extends Prefix
   ? string
-  : OrAnyString<FieldName<AnyInputOf<SchemasOfKey<Schemas, KeyUnder<Prefix>>>>>
+  : OrAnyString<DottedField<AnyInputOf<SchemasOfKey<Schemas, KeyUnder<Prefix>>>>>
 
 type AnyInputOf<Declared> = { [Type in keyof SchemasByType]-?: InputOf<Declared, Type, never> }[keyof SchemasByType]
 

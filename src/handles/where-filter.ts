@@ -1,6 +1,6 @@
 /**
  * Selects records by their fields: `{ status: 'todo', 'owner.name': 'agent-7', priority: { gte: 2 } }`. Dots lead into
- * nested fields. Queries and live queries share this language.
+ * nested fields. Queries, live queries and rules share this language.
  */
 import { compareUtf8 } from '../base/encoding/bytes.ts'
 import { isObject } from '../base/encoding/value.ts'
@@ -41,19 +41,19 @@ export type Condition = { readonly field: string } & (
 
 const operators = ['eq', 'ne', 'in', 'gt', 'gte', 'lt', 'lte', 'exists', 'contains'] as const
 
-/** Validates a filter from an untyped caller. */
-export function checkWhere(where: Where): Where {
-  if (!isPlainObject(where)) throw invalid('where', 'must be an object of conditions by field name')
+/** Validates a filter from an untyped caller. `argument` is the option that holds it. */
+export function checkWhere(where: Where, argument: string = 'where'): Where {
+  if (!isPlainObject(where)) throw invalid(argument, 'must be an object of conditions by field name')
   const fields = Object.entries(where)
   if (fields.length > limits.filters) {
-    throw new SkeinError('too_large', `where must name at most ${limits.filters} fields`, {
+    throw new SkeinError('too_large', `${argument} must name at most ${limits.filters} fields`, {
       limit: limits.filters,
     })
   }
   for (const [field, value] of fields) {
-    checkFieldName(field, 'where')
-    if (isPlainObject(value)) checkOperators(value, `where.${field}`)
-    else checkScalar(value, `where.${field}`)
+    checkFieldName(field, argument)
+    if (isPlainObject(value)) checkOperators(value, `${argument}.${field}`)
+    else checkScalar(value, `${argument}.${field}`)
   }
   return where
 }

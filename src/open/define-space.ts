@@ -8,13 +8,8 @@ import { checkOptions } from '../base/check-options.ts'
 import { invalid } from '../base/schema.ts'
 import { suggestField } from '../base/text/suggest.ts'
 import { declareSchemas, lookUpInAny, noSchemas, type DeclaredSchemas } from '../conflicts/declared-schemas.ts'
-import {
-  declareRules,
-  fieldsNamedBy,
-  type RuleDeclaration,
-  type RuleSet,
-  type RuleSetOptions,
-} from '../conflicts/rule-set.ts'
+import { declareRules, type RuleDeclaration, type RuleSet, type RuleSetOptions } from '../conflicts/rule-set.ts'
+import { fieldsNamedBy } from '../conflicts/rules/rule-settings.ts'
 import { checkIndex, type IndexDeclaration, type QueryField } from '../handles/query.ts'
 import { byType, checkSchemas, keysLabel } from '../handles/schema-validation.ts'
 import type { AnySchema, RuleField, SpaceSchemas, TypedDefinition } from '../handles/space-schema-types.ts'
@@ -53,7 +48,15 @@ interface RuleOptions<Schemas, Rules> extends RuleSetOptions {
 
 /** Restricts each rule to the fields that the schemas under its prefix have. */
 type AllowedRules<Schemas, Rules> = {
-  readonly [At in keyof Rules]: RuleDeclaration<RuleField<Schemas, PrefixOf<Rules[At]>>>
+  readonly [At in keyof Rules]: RuleDeclaration<RuleField<Schemas, PrefixOf<Rules[At]>>> &
+    KnownFilters<Rules[At], RuleField<Schemas, PrefixOf<Rules[At]>>>
+}
+
+/** Rejects an unknown field in a filter that is not written in place, where the compiler would let it pass. */
+type KnownFilters<Rule, Field> = {
+  readonly [Setting in keyof Rule & ('where' | 'require')]?: string extends keyof Rule[Setting]
+    ? unknown
+    : { readonly [Unknown in Exclude<keyof Rule[Setting], Field>]: never }
 }
 
 type PrefixOf<Rule> = Rule extends unknown ? ('prefix' extends keyof Rule ? Rule['prefix'] & string : '') : never
@@ -145,8 +148,8 @@ function checkRuleFields({ declared, lastWriteWins }: RuleSet, schemas: Declared
     if (hint !== undefined) throw invalid('lastWriteWins', `must name fields of a schema, not ${field}.${hint}`)
   }
   for (const [at, rule] of declared.entries()) {
-    for (const { setting, field } of fieldsNamedBy(rule)) {
-      const hint = hintIfUnknown(rule.prefix, rule.kind.name === 'field' ? field.split('.') : [field])
+    for (const { setting, field } of fieldsNamedBy(rule.kind, rule.settings)) {
+      const hint = hintIfUnknown(rule.prefix, field.split('.'))
       if (hint === undefined) continue
       const keys = rule.prefix === '' ? 'any key' : `the prefix ${rule.prefix}`
       const advice = rule.prefix === '' && !coversAllKeys ? ' A rule for keys without a schema needs their prefix.' : ''

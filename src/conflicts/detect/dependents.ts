@@ -1,7 +1,8 @@
 /**
- * Follows a change of an entry to the entries that depend on it: those that refer to it, and those whose writes were
- * based on it. An index lists them, and may list very many, so they are visited a few at a time.
+ * Follows a change of an entry to the entries that depend on it: those that refer to it, those whose writes were
+ * based on it, and those whose ranges it overlaps. An index lists them, and may list very many, so they are visited a few at a time.
  */
+import { firstItems } from '../../base/collections/short-lists.ts'
 import { conditionalWrites } from '../../crdt/based-on.ts'
 import { notesTypeId } from '../../crdt/crdt-type-interface.ts'
 import { isNoteOf } from '../../crdt/entry-notes.ts'
@@ -43,6 +44,8 @@ export class Dependents {
   readonly #space: Space
   readonly #rows: ConflictRows
   readonly #walks = new Map<string, Walk>()
+  /** The subjects that `mark` has left for later steps, with the index from which they are read. */
+  readonly #unmarked = new Map<Iterator<Subject>, SecondaryIndex>()
   /**
    * The time of the newest write that is based on an entry. A later value of the entry makes no premise stale, so an
    * ordinary change needs no walk.
@@ -56,7 +59,22 @@ export class Dependents {
 
   /** The number of entries whose dependents have yet to be visited. */
   get size(): number {
-    return this.#walks.size
+    return this.#walks.size + this.#unmarked.size
+  }
+
+  /** Marks the subjects of a change in the index of conflicts. It reads no entry. */
+  mark(index: SecondaryIndex, subjects: Iterator<Subject>): void {
+    if (!this.#markSome(subjects)) this.#unmarked.set(subjects, index)
+  }
+
+  /** Returns whether that was all. */
+  #markSome(subjects: Iterator<Subject>): boolean {
+    for (let left = maxVisitsPerStep; left > 0; left--) {
+      const next = subjects.next()
+      if (next.done === true) return true
+      this.#rows.mark(next.value)
+    }
+    return false
   }
 
   referencedEntryRemoved(active: ActiveInvariant, key: string): void {
@@ -94,6 +112,13 @@ export class Dependents {
 
   /** Marks a bounded number of dependents in the index of conflicts. */
   step(): void {
+    for (const [subjects, index] of firstItems(this.#unmarked, 1)) {
+      // An index that replaces this one is scanned in full.
+      const isCurrent = this.#index(index.definition.signature) === index
+      if (isCurrent && this.#space.indexes.guarded(() => this.#markSome(subjects)) === false) continue
+      this.#unmarked.delete(subjects)
+      this.#space.touch()
+    }
     let left = maxVisitsPerStep
     for (const [name, walk] of this.#walks) {
       if (left <= 0) return

@@ -1,4 +1,5 @@
 /** The keys on which conditional writes of different entries take turns, so that together they break no invariant. */
+import { digestOf } from '../../base/encoding/value-digest.ts'
 import type { ChangeSet } from '../../crdt/change-set.ts'
 import type { PlannedOperation, RuleKeys, RuleTurns } from '../../node/hooks.ts'
 import { SecondaryIndex, type IndexTerm } from '../../replica/indexes/secondary-index.ts'
@@ -6,7 +7,7 @@ import type { Space } from '../../replica/space.ts'
 import { holdersOf, termKey } from '../../replica/indexes/term-keys.ts'
 import { watches } from '../rules/rule-interface.ts'
 import { StagedState, stagedEntries } from './invariant-state.ts'
-import { isReferenced, type ActiveInvariant } from './invariants.ts'
+import { isReferenced, withoutFlaws, type ActiveInvariant } from './invariants.ts'
 
 /** The types whose values an invariant can index. */
 const indexedTypes: ReadonlySet<string> = new Set(['record', 'register', 'counter', 'set', 'log'])
@@ -45,15 +46,21 @@ function keysOf(space: Space, invariants: readonly ActiveInvariant[], change: Ch
       written.push(key)
       freeing.push(...holdersOf(space, key))
     }
-    for (const { before, after } of new StagedState(space, index, entries, () => []).changes) {
-      const added = without(after, before)
-      for (const term of [...added, ...without(before, after)]) {
-        const isAdded = added.includes(term)
+    for (const change of new StagedState(space, index, entries, () => []).changes) {
+      const { before, after } = withoutFlaws(change)
+      const [added, removed] = [without(after, before), without(before, after)]
+      if (active.invariant.referencedPrefix !== undefined) {
         // The children of one parent do not wait for each other.
-        if (active.invariant.referencedPrefix !== undefined) (isAdded ? read : freeing).push(term.value as string)
-        else if (term.amount !== undefined) written.push(keyOf(term))
-        else if (isAdded) take(keyOf(term))
-        else freeing.push(keyOf(term))
+        read.push(...added.map(({ value }) => value as string))
+        freeing.push(...removed.map(({ value }) => value as string))
+      } else if (active.invariant.isAggregated !== undefined) {
+        written.push(...[...added, ...removed].map(keyOf))
+        // The home remembers every write under the key of the whole rule, because it does not know which group an entry
+        // has left. As a premise, that key brings those writes without making the groups wait for each other.
+        if (added.length + removed.length > 0) read.push(termKey(signature, null))
+      } else {
+        for (const term of added) take(keyOf(term))
+        freeing.push(...removed.map(keyOf))
       }
     }
     for (const entry of entries.values())
@@ -64,5 +71,7 @@ function keysOf(space: Space, invariants: readonly ActiveInvariant[], change: Ch
 }
 
 function without(terms: readonly IndexTerm[], others: readonly IndexTerm[]): readonly IndexTerm[] {
-  return terms.filter(({ value, amount }) => !others.some((other) => other.value === value && other.amount === amount))
+  if (terms.length === 0 || others.length === 0) return terms
+  const digests = new Set(others.map(digestOf))
+  return terms.filter((term) => !digests.has(digestOf(term)))
 }

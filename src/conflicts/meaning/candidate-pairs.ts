@@ -23,6 +23,7 @@ import type { ConflictRule } from '../rules/rule-interface.ts'
 import type * as EditedPassages from './edited-passages.ts'
 import { liveWrites } from './load-written-values.ts'
 import type { Timed, CitedValue } from '../rules/finding.ts'
+import { isCellOfField } from '../rules/rule-record.ts'
 import { reportedId } from './raise-conflict.ts'
 
 const editedPassages: () => typeof EditedPassages = lazyModule(() => import.meta.resolve('./edited-passages.ts'))
@@ -114,7 +115,7 @@ function areIndependent(a: ValueWrite, b: ValueWrite): boolean {
 function valueWriteOf(key: string, delta: Delta, fields: MeaningSettings['fields']): ValueWrite | undefined {
   const isCompared = ({ type, path }: Put): boolean =>
     type === record.id
-      ? fields?.includes(fieldNamesOf(path)[0] ?? '') !== false
+      ? fields?.some((field) => isCellOfField(field, type, path)) !== false
       : type === register.id || type === log.id
   const cells = putsOf(delta)
     .filter(isCompared)

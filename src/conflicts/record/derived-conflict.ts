@@ -23,6 +23,7 @@ import {
   cellNameOf,
   type Dispute,
   type Reason,
+  isViolation,
   keysOf,
   byStrictness,
   collided,
@@ -166,8 +167,7 @@ export class DerivedConflict {
    * one while neither has changed.
    */
   get #anchors(): readonly string[] {
-    if (!this.reasons.some(({ rule: { kind } }) => kind.invariant !== undefined || kind.isAboutWholeEntry === true))
-      return none
+    if (!this.reasons.some((reason) => isViolation(reason) || reason.rule.kind.isAboutWholeEntry === true)) return none
     const last = this.record.decisions.at(-1)
     return [`rules ${this.#rulesVersion} after ${last === undefined ? 'none' : dotName(last)}`]
   }

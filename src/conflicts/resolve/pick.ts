@@ -18,7 +18,16 @@ import { hasFieldDot, inField, overlapping } from '../../crdt/field-overlap.ts'
 import { fieldNamesOf } from '../../crdt/type-helpers/cell-helpers.ts'
 import { typeOf } from '../../crdt/types/all-types.ts'
 import { hiddenSiblings, isMarker, namesOfField } from '../../crdt/types/record.ts'
-import { siblingOf, byTime, collided, keysOf, type Dispute, type Reason, type CitedValue } from '../rules/finding.ts'
+import {
+  siblingOf,
+  byTime,
+  collided,
+  isViolation,
+  keysOf,
+  type Dispute,
+  type Reason,
+  type CitedValue,
+} from '../rules/finding.ts'
 import { deletionSide, isOnSide, type DerivedConflict, type Side } from '../record/derived-conflict.ts'
 import { deletion } from '../rules/deletion.ts'
 import { collidingWith, isSameValue } from '../rules/disputes.ts'
@@ -107,8 +116,7 @@ export function reasonsOfOthers(conflict: DerivedConflict, picked: Side): readon
     ({ rule }) => rule.kind,
   )
   const others = Array.from(byRule).flatMap(([kind, reasons]) => {
-    if (kind === textOverlap || kind === deletion || kind === rivalDecisions || kind.invariant !== undefined)
-      return none
+    if (kind === textOverlap || kind === deletion || kind === rivalDecisions || reasons.every(isViolation)) return none
     return (kind === race && hasOtherWinners) || reasons.every(isBetweenOthers) ? reasons : none
   })
   return [...fields, ...others]

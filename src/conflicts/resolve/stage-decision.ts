@@ -21,7 +21,7 @@ import { cellsOfFields, record } from '../../crdt/types/record.ts'
 import { register } from '../../crdt/types/register.ts'
 import { settleRace, winsKey } from '../../crdt/wins.ts'
 import { rivalFactKeys } from '../meaning/facts.ts'
-import { cellNameOf, keysOf, type Dispute, type Reason } from '../rules/finding.ts'
+import { cellNameOf, isViolation, keysOf, type Dispute, type Reason } from '../rules/finding.ts'
 import { deletionSide, type DerivedConflict, type Side } from '../record/derived-conflict.ts'
 import { isRecorded } from '../detect/evaluator.ts'
 import {
@@ -300,10 +300,10 @@ export function acceptedReasons(conflict: DerivedConflict, choice: Choice, isFin
   // Another node may concurrently have copied the problem to the record, to keep it open after a write removed its
   // cause. Accept such copies too. The exception is an invariant after a pick or a correction, which may still be
   // violated.
-  const isEnded = ({ dispute, rule: own }: Reason): boolean =>
-    dispute === undefined
-      ? (own.needsPerson || own.kind === race) && (own.kind.invariant === undefined || !changesEntries(choice))
-      : isDecided(dispute)
+  const isEnded = (reason: Reason): boolean =>
+    reason.dispute === undefined
+      ? (reason.rule.needsPerson || reason.rule.kind === race) && !(isViolation(reason) && changesEntries(choice))
+      : isDecided(reason.dispute)
   const kept = reasons.filter(isEnded).map((reason): Reason => ({ ...reason, isKept: true }))
   if (!changesEntries(choice)) return [...reasons, ...kept]
   const accepted = reasons.filter(

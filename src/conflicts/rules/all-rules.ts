@@ -10,6 +10,8 @@ import { textOverlap } from './text.ts'
 import { exclusive, transition } from './transition.ts'
 import { doubleEffect } from './duplicate-effect.ts'
 import { unique } from './unique.ts'
+import { overlap } from './overlap.ts'
+import { check } from './check.ts'
 import { bound } from './bounded-sum.ts'
 import { documentOverlap } from './document.ts'
 import { meaning, raised } from './meaning.ts'
@@ -28,7 +30,9 @@ export const ruleKinds = [
   transition,
   doubleEffect,
   unique,
+  overlap,
   bound,
+  check,
   reference,
   schema,
   documentOverlap,

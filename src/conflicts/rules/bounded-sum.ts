@@ -3,40 +3,56 @@
  * bounded:
  *
  * - By default, each entry separately. The rule's index lists only the entries that are out of bounds.
- * - With `keys`, the sum of those entries. The index maintains the sum.
- * - With `together`, the sum of all entries under the prefix. The index maintains the sum.
+ * - With `keys`, the sum of those entries.
+ * - With `together`, the sum of all entries under the prefix.
+ * - With `by`, the sum of each group of records that agree in those fields. A group exists while any record has its
+ *   values, even one that `where` leaves out, so that it can fall below `min`.
+ *
+ * With `count`, each record is 1. Without `by` or `keys`, all records are then one group. The index maintains the sums.
  */
 import { boolean, number } from '../../base/schema.ts'
 import { none } from '../../base/collections/short-lists.ts'
-import { isObject, type Value } from '../../base/encoding/value.ts'
+import { tryDecodeValue } from '../../base/encoding/msgpack.ts'
+import { digestOf } from '../../base/encoding/value-digest.ts'
+import type { Value } from '../../base/encoding/value.ts'
+import { listText } from '../../base/text/format.ts'
 import type { Entry } from '../../crdt/change-set.ts'
-import type { Path } from '../../crdt/cell-model-and-merge.ts'
 import { counter } from '../../crdt/types/counter.ts'
-import { record } from '../../crdt/types/record.ts'
 import { register } from '../../crdt/types/register.ts'
-import { fixedPoint, fromFixedPoint, sumOfTerms } from '../../replica/indexes/secondary-index.ts'
-import { isField } from '../../crdt/type-helpers/cell-helpers.ts'
-import type { IndexedState, Invariant, ViolationKey } from './invariant-interface.ts'
-import { defineRule, fieldName, invalidSetting, nonEmptyStringList, type ConflictRule } from './rule-interface.ts'
-import { byTime, isUserKey, type CitedValue } from './finding.ts'
+import type { Where } from '../../handles/where-filter.ts'
+import { fixedPoint, fromFixedPoint, sumOfTerms, type IndexTerm } from '../../replica/indexes/secondary-index.ts'
 import { liveValues } from './entry-state.ts'
+import { byTime, isUserKey, valueExcerpt, type CitedValue } from './finding.ts'
+import type { Flaw, IndexedState, Invariant, InvariantViolation, ViolationKey } from './invariant-interface.ts'
+import {
+  defineRule,
+  fieldName,
+  fieldNameList,
+  invalidSetting,
+  nonEmptyStringList,
+  recordFilter,
+  watches,
+  type ConflictRule,
+} from './rule-interface.ts'
+import { groupText, recordsIn, Selection, shownRegister, subjectValues } from './rule-record.ts'
 
-/**
- * Entries named by one conflict of a `bound` rule, which limits the sum of the values under a key prefix. The conflict
- * names the most recently changed entries, and blocks writes to those entries.
- */
+/** Entries that the conflict of a group, or of a whole prefix, names and holds: those that were changed last. */
 const maxNamedEntries = 16
 
 interface Settings {
   readonly keys?: readonly string[]
   readonly together?: boolean
+  readonly by?: readonly string[]
   readonly field?: string
+  readonly count?: boolean
+  readonly where?: Where
   readonly min?: number
   readonly max?: number
 }
 
 export const bound = defineRule({
   name: 'bound',
+  version: 2,
   description: 'a sum is out of bounds',
   severity: 'high',
   hold: true,
@@ -44,87 +60,200 @@ export const bound = defineRule({
   settings: {
     'keys?': nonEmptyStringList,
     'together?': boolean,
+    'by?': fieldNameList,
     'field?': fieldName,
+    'count?': boolean,
+    'where?': recordFilter,
     'min?': number,
     'max?': number,
   },
-  check: ({ keys, together, min, max }) => {
+  firstSettings: ['keys', 'together', 'field', 'min', 'max'],
+  check: ({ keys, together, by, field, count, where, min, max }) => {
     if (together === false || (together === true && keys !== undefined))
       throw invalidSetting('together', 'true, and not combined with keys')
+    if (by !== undefined && (keys ?? together) !== undefined)
+      throw invalidSetting('by', 'used without keys and together')
+    if (count === false || (count === true && field !== undefined))
+      throw invalidSetting('count', 'true, and not combined with field')
+    if ((by ?? where) !== undefined && (field ?? count) === undefined)
+      throw invalidSetting('field or count', 'set, because by and where apply to records')
     if (min === undefined && max === undefined) throw invalidSetting('min or max', 'set')
   },
-  invariant: boundInvariant,
+  checkEffect: (settings, rule) => {
+    const { keys, count = false, where, min = -Infinity, max = Infinity } = settings as Settings
+    const unwatched = keys?.find((key) => !watches(rule, key))
+    if (unwatched !== undefined) throw invalidSetting('keys', `under the prefix of the rule, unlike ${unwatched}`)
+    if (keys !== undefined && new Set(keys).size < keys.length)
+      throw invalidSetting('keys', 'different from each other')
+    if (min > max) throw invalidSetting('min', 'at most max')
+    // Without a filter, every group that exists has a record that counts.
+    const leastCount = where === undefined && keys === undefined ? 1 : 0
+    if (count && min > -Infinity && min <= leastCount)
+      throw invalidSetting('min', `more than ${leastCount}, or left out, because the count cannot be less`)
+  },
+  invariant: (rule) => new Bound(rule).invariant(),
 })
 
-function boundInvariant({ prefix, settings }: ConflictRule): Invariant {
-  const { keys, together = false, field, min, max } = settings as Settings
-  const isShared = together || keys !== undefined
-  const isWatched = (key: string): boolean => keys?.includes(key) ?? key.startsWith(prefix)
-  const isCounted = (type: number, path: Path): boolean =>
-    type === register.id || (field === undefined ? type === counter.id : type === record.id && isField(path, field))
-  const excessOf = (sum: bigint): bigint => {
+/** What one entry adds to a sum. */
+interface Share {
+  /** The values of the `by` fields. */
+  readonly group: readonly Value[]
+  /** Undefined if the entry only belongs to the group. */
+  readonly amount: number | undefined
+  readonly flaw?: Flaw
+  cited(): readonly CitedValue[]
+}
+
+class Bound {
+  readonly #prefix: string
+  readonly #settings: Settings
+  readonly #scope: 'entry' | 'keys' | 'together' | 'group'
+  /** Undefined if the rule applies to counters and registers. */
+  readonly #selection: Selection | undefined
+
+  constructor({ prefix, settings }: ConflictRule) {
+    const { keys, together, by, field, count, where } = settings as Settings
+    this.#prefix = prefix
+    this.#settings = settings
+    if (keys !== undefined) this.#scope = 'keys'
+    else if ((by ?? count) !== undefined) this.#scope = 'group'
+    else this.#scope = together === true ? 'together' : 'entry'
+    const fields = [by ?? none, field ?? none].flat()
+    if ((field ?? count) !== undefined)
+      this.#selection = new Selection({ fields, where, needsNoField: fields.length === 0 })
+  }
+
+  invariant(): Invariant {
+    const scope = this.#scope
+    const isAggregated = (key: string): boolean => isUserKey(key) && this.#isWatched(key)
+    return {
+      prefix: scope === 'keys' ? '' : this.#prefix,
+      ...(scope === 'entry' ? { isPerEntry: true } : { takesTurns: true, isAggregated }),
+      ...(scope === 'together' && { sumSubject: [this.#prefix] }),
+      isWhole: true,
+      partOf:
+        this.#selection?.parts.partOf ??
+        ((cell) => ([counter.id, register.id].includes(cell.charCodeAt(0)) ? '' : undefined)),
+      read: (entry) => {
+        const share = this.#isWatched(entry.key) ? this.#shareOf(entry) : undefined
+        return share === undefined ? none : [share.flaw ?? none, this.#termOf(entry.key, share) ?? none].flat()
+      },
+      subjects: (key, { before, after }, index) => {
+        if (scope === 'entry') return [[key]]
+        // While the index is built, its sums are partial. But the last entry that is added to one shows its total.
+        const isAffected = ({ value }: IndexTerm): boolean => {
+          const sumOfOwn = (terms: readonly IndexTerm[]): bigint =>
+            sumOfTerms(terms.filter((term) => term.value === value))
+          const sum = index.sum(value)
+          return this.#excessOf(sum) > 0n || this.#excessOf(sum - sumOfOwn(after) + sumOfOwn(before)) > 0n
+        }
+        const terms = [...after, ...before]
+        if (scope === 'group') return terms.filter(isAffected).map(({ data }) => data as ViolationKey)
+        return !index.isBuilt || terms.some(isAffected) ? [this.#settings.keys ?? [this.#prefix]] : none
+      },
+      violation: (subject, state) =>
+        scope === 'entry' || scope === 'keys' ? this.#ofEntries(subject, state) : this.#ofIndex(subject, state),
+    }
+  }
+
+  #isWatched(key: string): boolean {
+    return this.#settings.keys?.includes(key) ?? key.startsWith(this.#prefix)
+  }
+
+  #excessOf(sum: bigint): bigint {
+    const { min, max } = this.#settings
     if (min !== undefined && sum < fixedPoint(min)) return fixedPoint(min) - sum
     return max !== undefined && sum > fixedPoint(max) ? sum - fixedPoint(max) : 0n
   }
-  const involvedKeys = ([key]: ViolationKey, state: IndexedState): readonly string[] => {
-    if (!together) return (keys ?? [key]).filter(isUserKey)
-    const newestFirst = state
-      .members(null)
-      .flatMap(({ key }) => valuesOf(state.entry(key)))
-      .sort((a, b) => byTime(b, a))
-    return [...new Set(newestFirst.map(({ key }) => key))].slice(0, maxNamedEntries)
+
+  #isTooLow(sum: bigint): boolean {
+    const { min } = this.#settings
+    return min !== undefined && sum < fixedPoint(min)
   }
-  const sumOf = (subject: ViolationKey, state: IndexedState): bigint | undefined => {
-    if (together) return state.sum(null)
-    const amounts = involvedKeys(subject, state).flatMap((key) => readAmount(state.entry(key), field) ?? none)
-    return amounts.length === 0 && !isShared ? undefined : amounts.reduce((sum, next) => sum + fixedPoint(next), 0n)
+
+  #shareOf(entry: Entry): Share | undefined {
+    const selection = this.#selection
+    if (selection === undefined) return shareOfNumber(entry)
+    const { by = none, field } = this.#settings
+    const shares = recordsIn(entry, '').flatMap((member): readonly Share[] => {
+      const group = member.valuesOf(by)
+      if (group === undefined) return none
+      const share = { group: subjectValues(group), amount: undefined, cited: () => selection.cite(member) }
+      if (!selection.includes(member)) return [share]
+      if (field === undefined) return [{ ...share, amount: 1 }]
+      const value = member.field(field) ?? null
+      if (typeof value === 'number') return [{ ...share, amount: value }]
+      return [value === null ? share : { ...share, flaw: selection.flaw(member, field, 'be a number') }]
+    })
+    return shares.find(({ amount, flaw }) => (amount ?? flaw) !== undefined) ?? shares[0]
   }
-  const valuesOf = (entry: Entry): readonly CitedValue[] =>
-    [counter.id, register.id, record.id]
-      .flatMap((type) => liveValues(entry, type))
-      .filter(({ type, path }) => isCounted(type, path))
-  return {
-    prefix: keys === undefined ? prefix : '',
-    ...(isShared ? { takesTurns: true, isSummed: (key) => isUserKey(key) && isWatched(key) } : { isPerEntry: true }),
-    ...(together && { sumSubject: [prefix] }),
-    isWhole: true,
-    partOf: (cell) => (isCounted(cell.charCodeAt(0), cell.slice(1)) ? '' : undefined),
-    terms: (entry) => {
-      const amount = isWatched(entry.key) ? readAmount(entry, field) : undefined
-      if (amount === undefined) return none
-      if (isShared) return [{ value: null, amount }]
-      return excessOf(fixedPoint(amount)) > 0n ? [{ value: entry.key }] : none
-    },
-    subjects: (key, { before, after }, index) => {
-      if (!isShared) return [[key]]
-      const sum = index.sum(null)
-      const sums = sum === undefined ? none : [sum, sum - sumOfTerms(after) + sumOfTerms(before)]
-      return sum === undefined || sums.some((total) => excessOf(total) > 0n) ? [keys ?? [prefix]] : none
-    },
-    violation: (subject, state) => {
-      const sum = sumOf(subject, state)
-      if (sum === undefined || excessOf(sum) === 0n) return undefined
-      const involved = involvedKeys(subject, state)
-      const subjectText = together ? `the sum under "${prefix}"` : involved.join(' + ')
-      const limit = min !== undefined && sum < fixedPoint(min) ? `at least ${min}` : `at most ${max}`
-      return {
-        degree: excessOf(sum),
-        excess: excessOf(sum),
-        keys: involved,
-        ...(together && { prefix }),
-        message: `${subjectText} must be ${limit}, not ${fromFixedPoint(sum)}`,
-        cited: () => involved.flatMap((key) => valuesOf(state.entry(key))),
-      }
-    },
+
+  #termOf(key: string, { group, amount }: Share): IndexTerm | undefined {
+    if (this.#scope === 'group') {
+      if (amount !== undefined) return { value: digestOf(group), data: group, amount }
+      return this.#settings.min === undefined ? undefined : { value: digestOf(group), data: group }
+    }
+    if (amount === undefined) return undefined
+    if (this.#scope !== 'entry') return { value: null, amount }
+    return this.#excessOf(fixedPoint(amount)) > 0n ? { value: key } : undefined
+  }
+
+  /** Judges one entry, or those in `keys`. That needs no index. */
+  #ofEntries([key]: ViolationKey, state: IndexedState): InvariantViolation | undefined {
+    const keys = (this.#settings.keys ?? [key]).filter(isUserKey)
+    const shares = keys.flatMap((each) => this.#shareOf(state.entry(each)) ?? none)
+    const amounts = shares.flatMap(({ amount }) => amount ?? none)
+    if (amounts.length === 0 && this.#scope === 'entry') return undefined
+    const sum = amounts.reduce((total, amount) => total + fixedPoint(amount), 0n)
+    const excess = this.#excessOf(sum)
+    if (excess === 0n) return undefined
+    const { field, count } = this.#settings
+    const what = count === true ? `the number of records among ${listText(keys)}` : keys.join(' + ')
+    const message = `${field === undefined ? '' : `${field} of `}${what} ${this.#requirementText(sum)}`
+    return { degree: excess, excess, keys, message, cited: () => shares.flatMap((share) => share.cited()) }
+  }
+
+  /** Judges a group, or all entries under the prefix. */
+  #ofIndex(subject: ViolationKey, state: IndexedState): InvariantViolation | undefined {
+    const value = this.#scope === 'group' ? digestOf(subject) : null
+    if (!state.isBuilt || (value !== null && state.count(value) === 0)) return undefined
+    const sum = state.sum(value)
+    const excess = this.#excessOf(sum)
+    if (excess === 0n) return undefined
+    // Too low a sum can also be repaired by a member that does not count yet.
+    const members = state.members(value).filter(({ terms }) => this.#isTooLow(sum) || terms[0]?.amount !== undefined)
+    const values = members.flatMap(({ key }) => this.#shareOf(state.entry(key))?.cited() ?? none)
+    const newestFirst = values.toSorted((a, b) => byTime(b, a) || (a.key < b.key ? -1 : 1))
+    const keys = [...new Set(newestFirst.map(({ key }) => key))].slice(0, maxNamedEntries)
+    const { by, field, count } = this.#settings
+    const what = count === true ? 'the number of records' : `the sum${field === undefined ? '' : ` of ${field}`}`
+    const scope = by === undefined ? `under "${this.#prefix}"` : `for ${groupText(by, subject)}`
+    const among = keys.length === 0 || value === null ? '' : ` (see ${listText(keys)})`
+    return {
+      degree: excess,
+      excess,
+      keys,
+      prefix: this.#prefix,
+      message: `${what} ${scope} ${this.#requirementText(sum)}${among}`,
+      cited: () => values.filter(({ key }) => keys.includes(key)),
+    }
+  }
+
+  #requirementText(sum: bigint): string {
+    const { min, max } = this.#settings
+    return `must be ${this.#isTooLow(sum) ? `at least ${min}` : `at most ${max}`}, not ${fromFixedPoint(sum)}`
   }
 }
 
-/** Returns an entry's contribution to the sum, or undefined if it holds no such number. */
-function readAmount(entry: Entry, field: string | undefined): number | undefined {
-  const types = entry.types()
-  if (field === undefined && types.includes(counter.id)) return counter.read(entry.cells(counter.id)).value
-  const type = field !== undefined && types.includes(record.id) ? record : register
-  const stored = type.read(entry.cells(type.id)).value as Value | undefined
-  const value = field === undefined ? stored : isObject(stored) ? stored[field] : undefined
-  return typeof value === 'number' && Number.isFinite(value) ? value : undefined
+/** Returns the share of a counter or a register. */
+function shareOfNumber(entry: Entry): Share | undefined {
+  const cited = (): readonly CitedValue[] => [counter.id, register.id].flatMap((type) => liveValues(entry, type))
+  if (entry.types().includes(counter.id))
+    return { group: none, amount: counter.read(entry.cells(counter.id)).value, cited }
+  const bytes = shownRegister(entry)?.value
+  const value = (bytes && tryDecodeValue(bytes)) ?? null
+  if (value === null) return undefined
+  if (typeof value === 'number') return { group: none, amount: value, cited }
+  const flaw = { message: `${entry.key} must be a number, not ${valueExcerpt(value)}`, cited }
+  return { group: none, amount: undefined, flaw, cited }
 }

@@ -4,25 +4,24 @@
  * Overwriting or deleting a receipt does not undo its effect. The write that does so therefore copies the receipt into
  * the record of the conflict that it could cause. Receipts with a time to live, and items of a log or set, are not
  * copied.
+ *
+ * A receipt that is an object is compared as a whole. In a record its fields merge one by one, so each concurrent write
+ * has its own receipt: the object as that write left it.
  */
 import { none } from '../../base/collections/short-lists.ts'
-import { tryDecodeValue } from '../../base/encoding/msgpack.ts'
+import { encodeValue } from '../../base/encoding/encode-value.ts'
 import { digestOf } from '../../base/encoding/value-digest.ts'
-import type { Value } from '../../base/encoding/value.ts'
-import { compareSiblings, sameDot } from '../../crdt/cell-model-and-merge.ts'
-import type { Entry } from '../../crdt/change-set.ts'
-import { record } from '../../crdt/types/record.ts'
-import { distinctCited, keysOf, type CitedValue } from './finding.ts'
-import { defineRule, fieldName } from './rule-interface.ts'
-import { nestable } from './delta-edits.ts'
-import {
-  fieldInCell,
-  fieldValues,
-  citeField,
-  partWithFields,
-  valueExcerpt,
-  type FieldValue,
-} from './invariant-interface.ts'
+import { isObject, type Value } from '../../base/encoding/value.ts'
+import { CellMap } from '../../crdt/cell-map.ts'
+import { compareSiblings, pathOf, rootPath, sameDot, type Sibling } from '../../crdt/cell-model-and-merge.ts'
+import { cellKey, type Entry } from '../../crdt/change-set.ts'
+import type { Cells } from '../../crdt/crdt-type-interface.ts'
+import { dotName } from '../../crdt/dot-codec.ts'
+import { cellsOfField, hiddenSiblings, record } from '../../crdt/types/record.ts'
+import { register } from '../../crdt/types/register.ts'
+import { cite, distinctCited, keysOf, valueExcerpt, type CitedValue } from './finding.ts'
+import { defineRule, fieldName, invalidSetting } from './rule-interface.ts'
+import { RecordInCell, RecordOfCells, Selection, subjectValues, type RuleRecord } from './rule-record.ts'
 
 interface EffectReceipt {
   readonly idempotencyKey: Value
@@ -33,6 +32,7 @@ interface EffectReceipt {
 
 export const doubleEffect = defineRule({
   name: 'effect',
+  version: 2,
   description: 'one idempotency key has two different receipts',
   severity: 'critical',
   hold: true,
@@ -44,27 +44,30 @@ export const doubleEffect = defineRule({
     receipt: fieldName,
     'key?': fieldName,
   },
+  firstSettings: ['receipt', 'key'],
+  checkEffect: ({ receipt, key }) => {
+    if (receipt === key) throw invalidSetting('key', 'another field than receipt')
+  },
   invariant: ({ prefix, settings }) => {
     const { receipt: receiptField, key: keyField } = settings as { readonly receipt: string; readonly key?: string }
-    const digestIn = ({ value = new Uint8Array(0), omittedBytes, ...cell }: CitedValue): string => {
-      if (omittedBytes > 0) return String(omittedBytes)
-      const receipt = cell.type === record.id ? tryDecodeValue(value) : fieldInCell(cell, value, receiptField)
-      return digestOf(nestable(receipt ?? null))
-    }
+    const fields = keyField === undefined ? [receiptField] : [receiptField, keyField]
+    const digestIn = (citedValue: CitedValue): string =>
+      citedValue.omittedBytes > 0
+        ? String(citedValue.omittedBytes)
+        : digestOf(new RecordInCell(citedValue).field(receiptField) ?? null)
     const receiptsIn = (entry: Entry, part: string): readonly EffectReceipt[] =>
-      fieldValues(entry, part, receiptField, 'all').flatMap((found) => {
-        const key = keyField === undefined ? entry.key : idempotencyKeyOf(entry, found, keyField)
-        const citedValue = citeField(entry.key, found)
-        const { expires } = found.sibling
-        return key === null
-          ? none
-          : [{ idempotencyKey: nestable(key), digest: digestIn(citedValue), citedValue, expires }]
+      versionsOf(entry, part, receiptField, fields).flatMap(({ version, citedValue, expires }) => {
+        const [receipt = null, key = entry.key] = version.valuesOf(fields) ?? none
+        // An empty object proves nothing, and may be the place for a receipt.
+        if (receipt === null || (isObject(receipt) && Object.keys(receipt).length === 0)) return none
+        const [idempotencyKey = null] = subjectValues([key])
+        return { idempotencyKey, digest: digestIn(citedValue), citedValue, expires }
       })
     return {
       prefix,
       ...(keyField === undefined && { isPerEntry: true }),
-      partOf: keyField === undefined ? partWithFields(receiptField) : partWithFields(receiptField, keyField),
-      terms: (entry, part) =>
+      ...new Selection({ fields, hasItems: true }).parts,
+      read: (entry, part) =>
         receiptsIn(entry, part).map(({ idempotencyKey: data }) => ({ value: digestOf([data]), data })),
       subjects: (_, { after }) => after.map(({ data = null }) => [data]),
       erased: (before, after) => {
@@ -107,12 +110,50 @@ function isSameKey(a: Value, b: Value): boolean {
   return digestOf([a]) === digestOf([b])
 }
 
-/**
- * Returns the idempotency key that belongs to a receipt, or null. In a record, it is the newest value of its field that
- * was written with the receipt or before it.
- */
-function idempotencyKeyOf(entry: Entry, receipt: FieldValue, keyField: string): Value {
-  if (receipt.type !== record.id) return fieldInCell(receipt, receipt.sibling.value, keyField)
-  const keys = fieldValues(entry, '', keyField, 'all').filter(({ type }) => type === record.id)
-  return keys.findLast(({ sibling }) => compareSiblings(sibling, receipt.sibling) <= 0)?.value ?? null
+/** A record as one write of its receipt left it. */
+interface Version {
+  readonly version: RuleRecord
+  readonly citedValue: CitedValue
+  readonly expires: number
+}
+
+/** Returns a version for each concurrent write of the receipt in one part of an entry. */
+function versionsOf(entry: Entry, part: string, receiptField: string, fields: readonly string[]): readonly Version[] {
+  const cell = part === '' ? cellKey(register.id, rootPath) : part
+  const place = { key: entry.key, type: cell.charCodeAt(0), path: cell.slice(1) }
+  const ofCell = entry
+    .cells(place.type)
+    .get(place.path)
+    .map((sibling) => {
+      const citedValue = cite(place, sibling)
+      return { version: new RecordInCell(citedValue), citedValue, expires: sibling.expires }
+    })
+  return part === '' ? [...versionsOfRecord(entry, receiptField, fields), ...ofCell] : ofCell
+}
+
+/** The idempotency key of a version is thus the newest that was written with its receipt, or before it. */
+function versionsOfRecord(entry: Entry, receiptField: string, fields: readonly string[]): readonly Version[] {
+  const { key } = entry
+  const names = receiptField.split('.')
+  const all = entry.cells(record.id)
+  const cells = fields.flatMap((field) => [...cellsOfField(all, field.split('.'))]).sort(([a], [b]) => (a < b ? -1 : 1))
+  return concurrentWrites(new CellMap(key, new Map(cellsOfField(all, names)))).map((write) => {
+    const isWritten = (sibling: Sibling): boolean => compareSiblings(sibling, write) <= 0
+    const written = cells.map(([path, siblings]) => [path, siblings.filter(isWritten)] as const)
+    const version = new RecordOfCells(key, new CellMap(key, new Map(written.filter(([, live]) => live.length > 0))))
+    const value = encodeValue(version.field(receiptField) ?? null).slice()
+    const citedValue = cite({ key, type: record.id, path: pathOf(names) }, { ...write, value })
+    return { version, citedValue, expires: write.expires }
+  })
+}
+
+/** Returns a sibling for each write that has a hidden value, and for the last write of each origin. */
+function concurrentWrites(cells: Cells): readonly Sibling[] {
+  const siblings = Array.from(cells.all(), ([, live]) => live)
+    .flat()
+    .sort(compareSiblings)
+  if (siblings.length < 2) return siblings
+  const lastOfOrigins = new Map(siblings.map((sibling) => [sibling.origin, sibling])).values()
+  const writes = [...lastOfOrigins, ...hiddenSiblings(cells)].sort(compareSiblings)
+  return [...new Map(writes.map((write) => [dotName(write), write])).values()]
 }

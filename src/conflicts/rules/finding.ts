@@ -61,6 +61,11 @@ export function siblingOf(entry: Entry, value: Dot & Pick<CitedValue, 'type' | '
   return siblings.find((sibling) => sameDot(sibling, value))
 }
 
+/** Shortens a value for a message. */
+export function valueExcerpt(value: Value): string {
+  return JSON.stringify(value).slice(0, 200).toWellFormed()
+}
+
 export function withoutValue(citedValue: CitedValue): CitedValue {
   return { ...citedValue, value: undefined, omittedBytes: citedValue.value?.length ?? citedValue.omittedBytes }
 }
@@ -127,6 +132,11 @@ export interface Reason extends Finding {
   readonly isKept?: true
   /** For a report: the field that was in dispute. */
   readonly reportedPath?: Path
+}
+
+/** Reports whether a reason is the violation of an invariant. A rule that has one may also find rival values. */
+export function isViolation({ rule, dispute, reportedPath }: Reason): boolean {
+  return rule.kind.invariant !== undefined && dispute === undefined && reportedPath === undefined
 }
 
 export function keysOf(reasons: readonly Finding[]): readonly string[] {

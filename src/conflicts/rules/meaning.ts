@@ -14,6 +14,7 @@ import { defineRule, fieldNameList, invalidSetting, nonEmptyString, type Conflic
 
 export const meaning = defineRule({
   name: 'meaning',
+  version: 2,
   description: 'a detector found that two writes contradict each other',
   severity: 'low',
   needsPerson: true,
@@ -24,6 +25,7 @@ export const meaning = defineRule({
     'fields?': fieldNameList,
     'window?': { ...integer, minimum: 2, maximum: limits.conflictWrites },
   },
+  firstSettings: ['detector', 'threshold', 'fields', 'window'],
   check: ({ hold }) => {
     if (hold === true) throw invalidSetting('hold', 'false, because a detector must not block writes')
   },

@@ -13,6 +13,8 @@ import type { Finding, Timed, CitedValue } from './finding.ts'
 import type { EntryState } from './entry-state.ts'
 import type { Invariant } from './invariant-interface.ts'
 import type { JsonSchema } from './json-schema-subset.ts'
+import type { Requirements } from './requirements.ts'
+import type { Where } from '../../handles/where-filter.ts'
 import type { Put } from './delta-edits.ts'
 import { SkeinError } from '../../base/errors.ts'
 import type { Value } from '../../base/encoding/value.ts'
@@ -49,14 +51,22 @@ export function plainRule(kind: RuleKind): ConflictRule {
 }
 
 /** Reports whether a rule applies to an entry. Skein's own records are exempt. */
-export function watches({ prefix, except }: ConflictRule, key: string): boolean {
+export function watches({ prefix, except }: Pick<ConflictRule, 'prefix' | 'except'>, key: string): boolean {
   return key.startsWith(prefix) && !isReservedKey(key) && !except.some((excepted) => key.startsWith(excepted))
 }
 
 export interface RuleKind<Name extends string = string, Settings extends SchemaFields = SchemaFields> {
   readonly name: Name
-  /** Increment this when the rule's verdicts change. A node with a lower version does not evaluate the rule. */
+  /**
+   * Increment this when the rule's verdicts change. Its index is then rebuilt, and a node with a lower version does not
+   * evaluate the rule.
+   */
   readonly version: number
+  /**
+   * The settings of version 1. A rule that has no others, and names no nested field, is stored as of that version, so
+   * that nodes which have yet to be upgraded go on enforcing it.
+   */
+  readonly firstSettings?: readonly string[]
   /** What rules of this kind detect, in one line. */
   readonly description: string
   readonly severity: Severity
@@ -78,6 +88,11 @@ export interface RuleKind<Name extends string = string, Settings extends SchemaF
   readonly settings: Settings
   /** Checks settings that depend on each other. Throws `invalid_argument`. */
   check?(settings: RuleSettings): void
+  /**
+   * Throws `invalid_argument` if a setting would have no effect. This applies only to a declaration, because a stored
+   * rule that an earlier release accepted must stay in force.
+   */
+  checkEffect?(settings: RuleSettings, keys: Pick<ConflictRule, 'prefix' | 'except'>): void
   /** Returns what is wrong with one entry. */
   inspect?(state: EntryState, rule: ConflictRule): readonly Finding[]
   /** Reports whether `inspect` looks at the values of this cell. */
@@ -141,9 +156,11 @@ export const nonEmptyStringList: Schema<readonly string[]> = { ...listOf(string)
 /** The type of a setting that names a field. `RuleDeclaration` replaces it with the fields of the space's schemas. */
 export type FieldSetting = string & { readonly '~field': true }
 
-/** Settings with one of these two schemas are checked against the schemas of the space. */
+/** The fields that settings with one of these four schemas name are checked against the schemas of the space. */
 export const fieldName: Schema<FieldSetting> = { type: 'string', minLength: 1 }
 export const fieldNameList: Schema<readonly FieldSetting[]> = { type: 'array', items: string, minItems: 1 }
+export const recordFilter: Schema<Where> = { type: 'object', additionalProperties: true }
+export const requirementsSetting: Schema<Requirements> = { type: 'object', additionalProperties: true }
 
 export function invalidSetting(name: string, expected: string): SkeinError {
   return new SkeinError('invalid_argument', `rules: ${name} must be ${expected}`, { argument: name })

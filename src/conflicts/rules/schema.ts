@@ -113,7 +113,7 @@ function invariantOf(prefix: string, schemas: TypeSchemas): Invariant {
     // and the schema's `required` fields must then be present.
     partOf: (cell) => (cell.charCodeAt(0) === record.id ? '' : undefined),
     isWhole: true,
-    terms: (entry) => (isInvalid(entry) ? [{ value: entry.key }] : none),
+    read: (entry) => (isInvalid(entry) ? [{ value: entry.key }] : none),
     staysUnlisted: (entry, changed) => {
       const names = namesToCheck(entry, changed, ofRecords)
       return names !== undefined && ofRecords?.accepts(readRecord(entry, names)) === true

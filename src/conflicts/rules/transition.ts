@@ -1,19 +1,18 @@
 /**
  * The `transition` and `exclusive` rules are one check with two spellings: which state of a field may follow which.
  * `transition` lists the legal steps, and `exclusive` the states between which there is none. A node rejects an illegal
- * step. Rival states conflict unless the newer one may follow the older one.
+ * step. Rival states conflict unless the newer one may follow the older one. A state must be a text.
  */
 import { none } from '../../base/collections/short-lists.ts'
 import { tryDecodeValue } from '../../base/encoding/msgpack.ts'
-import { asString } from '../../base/encoding/value.ts'
+import { asString, type Value } from '../../base/encoding/value.ts'
 import { listOf, mapOf, string } from '../../base/schema.ts'
-import { newest, pathOf, rootPath, type Path, type TypeId } from '../../crdt/cell-model-and-merge.ts'
-import { record } from '../../crdt/types/record.ts'
+import type { Path, TypeId } from '../../crdt/cell-model-and-merge.ts'
+import type { Entry } from '../../crdt/change-set.ts'
 import { register } from '../../crdt/types/register.ts'
-import { byTime, collided, type CitedValue } from './finding.ts'
-import { defineRule, fieldName, type ConflictRule, type RuleKind } from './rule-interface.ts'
-import { isField } from '../../crdt/type-helpers/cell-helpers.ts'
-import { valueExcerpt } from './invariant-interface.ts'
+import { byTime, collided, valueExcerpt, type CitedValue } from './finding.ts'
+import { defineRule, fieldName, invalidSetting, type ConflictRule, type RuleKind } from './rule-interface.ts'
+import { isCellOfField, RecordInCell, recordsIn, shownRegister } from './rule-record.ts'
 
 interface StateMachine {
   /** Reports whether one write may take this step. */
@@ -26,6 +25,7 @@ type Steps = Readonly<Record<string, readonly string[]>>
 
 export const transition = defineRule({
   name: 'transition',
+  version: 2,
   description: 'concurrent writes moved a field to states that cannot follow each other',
   severity: 'high',
   hold: true,
@@ -34,11 +34,16 @@ export const transition = defineRule({
     'field?': fieldName,
     steps: mapOf(listOf(string), 'Maps each state to the states that may follow it.'),
   },
+  firstSettings: ['field', 'steps'],
+  checkEffect: ({ steps }) => {
+    if (Object.keys(steps as Steps).length === 0) throw invalidSetting('steps', 'an object with at least one state')
+  },
   ...checkSteps(({ settings }) => legalSteps(settings['steps'] as Steps)),
 })
 
 export const exclusive = defineRule({
   name: 'exclusive',
+  version: 2,
   description: 'one field was concurrently set to incompatible values',
   severity: 'high',
   hold: true,
@@ -46,6 +51,11 @@ export const exclusive = defineRule({
   settings: {
     'field?': fieldName,
     values: { ...listOf({ ...listOf(string), minItems: 2 }), minItems: 1 },
+  },
+  firstSettings: ['field', 'values'],
+  checkEffect: ({ values }) => {
+    if ((values as readonly (readonly string[])[]).some((group) => new Set(group).size < 2))
+      throw invalidSetting('values', 'groups of at least two different states')
   },
   ...checkSteps(({ settings }) => {
     const groups = settings['values'] as readonly (readonly string[])[]
@@ -73,7 +83,7 @@ function legalSteps(steps: Steps): StateMachine {
 
 function checkSteps(
   machineOf: (rule: ConflictRule) => StateMachine,
-): Required<Pick<RuleKind, 'readsCell' | 'inspect' | 'forbids'>> {
+): Required<Pick<RuleKind, 'readsCell' | 'inspect' | 'forbids' | 'invariant'>> {
   return {
     readsCell: isStateCell,
     inspect: ({ disputes }, rule) =>
@@ -81,9 +91,7 @@ function checkSteps(
         if (!isStateCell(dispute.type, dispute.path, rule)) return none
         const machine = machineOf(rule)
         const isIllegal = (values: readonly CitedValue[]): boolean => {
-          const states = values
-            .toSorted(byTime)
-            .flatMap((value) => (value.path === dispute.path ? (stateIn(value) ?? none) : none))
+          const states = values.toSorted(byTime).flatMap((value) => asString(stateIn(value, rule)) ?? none)
           return states.some((from, at) => states.slice(at + 1).some((to) => from !== to && !machine.leadsTo(from, to)))
         }
         // Later writes may have replaced the states that collided.
@@ -91,23 +99,57 @@ function checkSteps(
         return versions.some(isIllegal) ? [{ cited: dispute.values, dispute }] : none
       }),
     forbids: (before, after, rule) => {
-      const name = rule.settings['field'] as string | undefined
-      const [from, to] = [before, after].map((entry) => {
-        const cells = entry.cells(name === undefined ? register.id : record.id)
-        return stateIn(newest(cells.get(name === undefined ? rootPath : pathOf([name]))))
-      })
+      const [from, to] = [before, after].map((entry) => asString(stateOf(entry, rule)?.value))
       if (from === undefined || to === undefined || from === to || machineOf(rule).allows(from, to)) return undefined
-      const place = name === undefined ? after.key : `${name} of ${after.key}`
-      return `${place} must not change from ${valueExcerpt(from)} to ${valueExcerpt(to)}`
+      return `${placeOf(after, rule)} must not change from ${valueExcerpt(from)} to ${valueExcerpt(to)}`
     },
+    invariant: (rule) => ({
+      prefix: rule.prefix,
+      isWhole: true,
+      partOf: (cell) => (isStateCell(cell.charCodeAt(0), cell.slice(1), rule) ? '' : undefined),
+      read: (entry) => {
+        const state = stateOf(entry, rule)
+        if (state === undefined || typeof state.value === 'string') return none
+        const message = `${placeOf(entry, rule)} must be a text that names a state, not ${valueExcerpt(state.value)}`
+        return [{ message, cited: state.cited }]
+      },
+    }),
   }
 }
 
-function isStateCell(type: TypeId, path: Path, { settings }: ConflictRule): boolean {
-  const name = settings['field'] as string | undefined
-  return name === undefined ? type === register.id : type === record.id && isField(path, name)
+function fieldOf({ settings }: ConflictRule): string | undefined {
+  return settings['field'] as string | undefined
 }
 
-function stateIn(written: Pick<CitedValue, 'value'> | undefined): string | undefined {
-  return asString(written?.value && tryDecodeValue(written.value))
+function placeOf({ key }: Entry, rule: ConflictRule): string {
+  const field = fieldOf(rule)
+  return field === undefined ? key : `${field} of ${key}`
+}
+
+function isStateCell(type: TypeId, path: Path, rule: ConflictRule): boolean {
+  const field = fieldOf(rule)
+  return field === undefined ? type === register.id : isCellOfField(field, type, path)
+}
+
+/** Returns the state that one written value holds. */
+function stateIn(written: CitedValue, rule: ConflictRule): Value | undefined {
+  const field = fieldOf(rule)
+  return field === undefined ? written.value && tryDecodeValue(written.value) : new RecordInCell(written).field(field)
+}
+
+interface State {
+  readonly value: Value
+  readonly cited: () => readonly CitedValue[]
+}
+
+/** Returns the state that a read shows, unless it is missing or null. */
+function stateOf(entry: Entry, rule: ConflictRule): State | undefined {
+  const field = fieldOf(rule)
+  const states: readonly State[] =
+    field === undefined
+      ? [shownRegister(entry) ?? none]
+          .flat()
+          .map((shown) => ({ value: stateIn(shown, rule) ?? null, cited: () => [shown] }))
+      : recordsIn(entry, '').map((each) => ({ value: each.field(field) ?? null, cited: () => each.cite([field]) }))
+  return states.find(({ value }) => value !== null)
 }

@@ -1,0 +1,84 @@
+/**
+ * The `check` rule: each record must match a filter, in which an operand may be another of its fields, as in
+ * `{ end: { gt: { field: 'start' } } }`. A merge violates it if one writer moved the start, and another the end.
+ *
+ * It differs from the filter of a query in two ways. As in SQL, a comparison with a missing or null field holds. And two
+ * ISO 8601 times are ordered as times, whatever their offsets.
+ */
+import { none } from '../../base/collections/short-lists.ts'
+import { digestOf } from '../../base/encoding/value-digest.ts'
+import type { Value } from '../../base/encoding/value.ts'
+import { satisfies, type Condition, type Where } from '../../handles/where-filter.ts'
+import { valueExcerpt } from './finding.ts'
+import type { Flaw } from './invariant-interface.ts'
+import { parseIsoTime } from './iso-time.ts'
+import { fieldsOfFilter, requirementsOf, type Requirement, type Requirements } from './requirements.ts'
+import { defineRule, recordFilter, requirementsSetting } from './rule-interface.ts'
+import { Selection, type RuleRecord } from './rule-record.ts'
+
+interface Settings {
+  readonly require: Requirements
+  readonly where?: Where
+}
+
+export const check = defineRule({
+  name: 'check',
+  description: 'the fields of a record do not meet a condition',
+  severity: 'high',
+  advice: 'Write a valid combination of fields, or revert one of the two changes.',
+  isAboutWholeEntry: true,
+  settings: { require: requirementsSetting, 'where?': recordFilter },
+  invariant: ({ prefix, settings }) => {
+    const { require, where } = settings as unknown as Settings
+    const selection = new Selection({ fields: fieldsOfFilter(require), where, needsNoField: true })
+    const requirements = requirementsOf(require)
+    const flawsOf = (selected: RuleRecord): readonly Flaw[] =>
+      requirements.flatMap((requirement) => {
+        const { field, otherField } = requirement
+        const operand = otherField === undefined ? requirement.operand : (selected.field(otherField) ?? null)
+        if (holds(requirement, selected.field(field), operand)) return none
+        return selection.flaw(selected, field, requirementText(requirement, operand))
+      })
+    return { prefix, ...selection.parts, read: (entry) => selection.recordsIn(entry).flatMap(flawsOf) }
+  },
+})
+
+function holds({ field, operator, otherField }: Requirement, value: Value | undefined, operand: Value): boolean {
+  const test = (a: unknown, b: unknown): boolean => satisfies({ field, operator, operand: b } as Condition, a)
+  const isAboutPresence = operator === 'exists' || (operator === 'ne' && operand === null && otherField === undefined)
+  if (isAboutPresence) return test(value, operand)
+  if (value === undefined || value === null || (operand === null && otherField !== undefined)) return true
+  switch (operator) {
+    case 'eq':
+    case 'ne':
+      return test(digestOf(value), digestOf(operand))
+    case 'in':
+    case 'contains':
+      return test(value, operand)
+    default: {
+      // A time cannot be compared with anything else, and `satisfies` then fails like for any two types.
+      const [time, operandTime] = [value, operand].map((each) =>
+        typeof each === 'string' ? parseIsoTime(each) : undefined,
+      )
+      if (time !== undefined || operandTime !== undefined) return test(time, operandTime ?? Number.NaN)
+      return (typeof operand === 'string' || typeof operand === 'number') && test(value, operand)
+    }
+  }
+}
+
+const operatorTexts = {
+  eq: 'equal',
+  ne: 'differ from',
+  in: 'be one of',
+  gt: 'be greater than',
+  gte: 'be at least',
+  lt: 'be less than',
+  lte: 'be at most',
+  contains: 'contain',
+} as const
+
+function requirementText({ operator, otherField }: Requirement, operand: Value): string {
+  if (operator === 'exists') return operand === true ? 'exist' : 'be missing'
+  if (operator === 'ne' && operand === null) return 'have a value'
+  return `${operatorTexts[operator]} ${otherField === undefined ? '' : `${otherField}, `}${valueExcerpt(operand)}`
+}
