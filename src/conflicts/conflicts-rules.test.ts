@@ -163,7 +163,7 @@ const scenarios: readonly Scenario[] = [
     before: set('shift-1', { start: 8, end: 16 }),
     left: set('shift-1', { start: 13 }),
     right: set('shift-1', { end: 12 }),
-    choice: { kind: 'write', entries: { 'shift-1': { end: 21 } } },
+    choice: { kind: 'write', operations: [{ key: 'shift-1', type: 'record', op: 'set', fields: { end: 21 } }] },
     read: [['shift-1', record]],
     harmless: [set('shift-1', { end: 14 })],
   },
@@ -175,7 +175,7 @@ const scenarios: readonly Scenario[] = [
     },
     left: set('doctor-1', { onCall: false }),
     right: set('doctor-2', { onCall: false }),
-    choice: { kind: 'write', entries: { 'doctor-2': { onCall: true } } },
+    choice: { kind: 'write', operations: [{ key: 'doctor-2', type: 'record', op: 'set', fields: { onCall: true } }] },
     read: [
       ['doctor-1', record],
       ['doctor-2', record],

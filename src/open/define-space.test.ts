@@ -56,6 +56,39 @@ test('a rule must name fields that the schemas of its keys have', () => {
   )
 })
 
+test('the fields of groups, ranges and filters are checked too, at any depth', () => {
+  const schema = z.object({
+    room: z.number(),
+    stay: z.object({ from: z.string(), to: z.string() }),
+    status: z.string(),
+  })
+  const where = { status: { ne: 'cancelled' } }
+  const range = { rule: 'overlap', start: 'stay.from', end: 'stay.to' } as const
+  const { rules } = defineSpace({
+    schema,
+    rules: [
+      { ...range, by: ['room'], where },
+      { rule: 'unique', fields: ['room', 'stay.from'], where },
+      { rule: 'bound', by: ['room'], count: true, max: 1, where },
+      { rule: 'check', require: { 'stay.to': { gt: { field: 'stay.from' } }, room: { gte: 1 } }, where },
+    ],
+  })
+  expect(rules?.declared).toHaveLength(4)
+  // @ts-expect-error Misspelt nested field.
+  expect(() => defineSpace({ schema, rules: [{ ...range, end: 'stay.too' }] })).toThrow('Did you mean to?')
+  // @ts-expect-error Misspelt field of a group.
+  expect(() => defineSpace({ schema, rules: [{ ...range, by: ['rom'] }] })).toThrow('Did you mean room?')
+  const misspelt = { room: 1, staus: 'booked' }
+  // @ts-expect-error Misspelt field of a filter that is not written in place.
+  expect(() => defineSpace({ schema, rules: [{ ...range, where: misspelt }] })).toThrow('Did you mean status?')
+  // @ts-expect-error Misspelt field of a requirement.
+  expect(() => defineSpace({ schema, rules: [{ rule: 'check', require: { rom: { gt: 0 } } }] })).toThrow('not rom')
+  expect(() =>
+    // @ts-expect-error Misspelt operand.
+    defineSpace({ schema, rules: [{ rule: 'check', require: { 'stay.to': { gt: { field: 'stay.form' } } } }] }),
+  ).toThrow('Did you mean from?')
+})
+
 test('a rule may name a field of any schema under its prefix, and any field where there is no schema', () => {
   const { rules } = defineSpace({
     schemas,

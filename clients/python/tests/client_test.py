@@ -450,6 +450,22 @@ class Definitions(WithSpace):
         record.set({"n": 4})
         self.assertRaisesRegex(SchemaViolationError, "k: n: .*must be even", record.set, {"n": 3})
 
+    def test_rules_state_ranges_groups_and_checks(self):
+        where = {"status": {"ne": "cancelled"}}
+        rules = [
+            {"rule": "overlap", "by": ["room"], "start": "arrives", "end": "leaves", "where": where},
+            {"rule": "bound", "by": ["guest"], "count": True, "max": 1, "where": where},
+            {"rule": "check", "require": {"paid": {"lte": {"field": "price"}}}},
+        ]
+        hotel = client.space(self.name, define_space(rules=rules))
+        stay = {"room": 1, "guest": "ada", "arrives": "2027-03-01", "leaves": "2027-03-04", "price": 90}
+        hotel.record("a").create(stay)
+        other = hotel.record("b")
+        self.assertRaisesRegex(ConstraintViolationError, "must not overlap", other.create, {**stay, "guest": "bob"})
+        self.assertRaisesRegex(ConstraintViolationError, "at most 1", other.create, {**stay, "room": 2})
+        self.assertRaisesRegex(ConstraintViolationError, "paid of a", hotel.record("a").set, {"paid": 100})
+        other.create({**stay, "status": "cancelled"})
+
     def test_rules_and_indexes_are_declared_before_the_first_write(self):
         rules = [{"rule": "unique", "field": "mail"}]
         definition = define_space(version=2, rules=rules, indexes=[{"fields": ["mail"]}])

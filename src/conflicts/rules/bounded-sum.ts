@@ -228,13 +228,12 @@ class Bound {
     const { by, field, count } = this.#settings
     const what = count === true ? 'the number of records' : `the sum${field === undefined ? '' : ` of ${field}`}`
     const scope = by === undefined ? `under "${this.#prefix}"` : `for ${groupText(by, subject)}`
-    const among = keys.length === 0 || value === null ? '' : ` (see ${listText(keys)})`
     return {
       degree: excess,
       excess,
       keys,
       prefix: this.#prefix,
-      message: `${what} ${scope} ${this.#requirementText(sum)}${among}`,
+      message: `${what} ${scope} ${this.#requirementText(sum)}`,
       cited: () => values.filter(({ key }) => keys.includes(key)),
     }
   }

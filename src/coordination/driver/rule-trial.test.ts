@@ -7,6 +7,8 @@ import { ruleTrial } from './rule-trial.ts'
 const rules = [
   { rule: 'unique', prefix: 'user/', field: 'mail' },
   { rule: 'bound', prefix: 'stock/', field: 'n', min: 0 },
+  { rule: 'overlap', prefix: 'stay/', by: ['room'], start: 'from', end: 'to' },
+  { rule: 'bound', name: 'hours', prefix: 'shift/', by: ['room'], field: 'to', max: 40 },
 ] as const
 
 async function shop() {
@@ -30,6 +32,20 @@ test('a write is tried only if a rule across entries watches it, and an unchange
   expect(tried).not.toHaveBeenCalled()
   expect(trialOf('user/a', { mail: 'x', n: 1 })()).toEqual({ written: [], read: [], freeing: [], isChecked: true })
 })
+
+test.each(['stay/', 'shift/'])(
+  '[OW1] the groups of %s share only a premise, and so do not wait for each other',
+  async (prefix) => {
+    const { trialOf } = await shop()
+    const [first, sameRoom, otherRoom] = [1, 1, 2].map((room, at) =>
+      trialOf(prefix + at, { room, from: 0, to: 1 + at })(),
+    )
+    expect(first).toMatchObject({ written: [expect.any(String)], read: [expect.any(String)] })
+    expect(sameRoom).toEqual(first)
+    expect(otherRoom?.read).toEqual(first?.read)
+    expect([...(first?.written ?? []), ...(first?.read ?? [])]).not.toContain(otherRoom?.written[0])
+  },
+)
 
 test('a write asks about the holder of its value, and its keys stay the same while it waits', async () => {
   const { handle, trialOf } = await shop()

@@ -23,6 +23,15 @@ const withRules = defineSpace({
     { rule: 'unique', prefix: 'user/', field: 'mail' },
     { rule: 'reference', prefix: 'child/', field: 'parent', to: 'parent/' },
     { rule: 'bound', prefix: 'seats/', together: true, max: 1 },
+    {
+      rule: 'overlap',
+      prefix: 'stay/',
+      by: ['room'],
+      start: 'from',
+      end: 'to',
+      where: { status: { ne: 'cancelled' } },
+    },
+    { rule: 'bound', name: 'on call', prefix: 'doctor/', by: ['ward'], count: true, min: 1, where: { onCall: 'yes' } },
   ],
 })
 
@@ -199,6 +208,28 @@ describe.for(['embedded', 'client'])('%s', (kind) => {
     const { spaces, conflicts } = await racers(withRules)
     const outcomes = await race(spaces, (space, at) => space.as({ basedOn: '' }).register(`seats/${at}`).set(1))
     expect(outcomes).toEqual([violation, violation, 'won'])
+    expect(await conflicts()).toEqual([])
+  })
+
+  test('[OW1] overlapping ranges have one winner, and a range can be taken as soon as it has been freed', async () => {
+    const { spaces, conflicts } = await racers(withRules)
+    const book = (space: SpaceHandle, key: string, room: string, day: number) =>
+      create(space, `stay/${key}`, { room, from: `2027-03-0${day}`, to: '2027-03-09' })
+    expect(await race(spaces, (space, at) => book(space, `a${at}`, 'a', 1 + at))).toEqual([violation, violation, 'won'])
+    expect(await race(spaces, (space, at) => book(space, `b${at}`, `b${at}`, 1))).toEqual(['won', 'won', 'won'])
+    for (const [at, space] of [...spaces, ...spaces].entries()) {
+      await book(space, `c${at}`, 'c', 1)
+      expect(await conflicts()).toEqual([])
+      await space.record(`stay/c${at}`).update(() => (at % 2 === 0 ? { status: 'cancelled' } : { room: `d${at}` }))
+    }
+  })
+
+  test('[OW1] of the doctors who go off call at once, the last is rejected', async () => {
+    const { spaces, conflicts } = await racers(withRules)
+    for (const [at, space] of spaces.entries()) await create(space, `doctor/${at}`, { ward: 'east', onCall: 'yes' })
+    expect(await conflicts()).toEqual([])
+    const outcomes = await race(spaces, (space, at) => space.record(`doctor/${at}`).update(() => ({ onCall: 'no' })))
+    expect(outcomes).toEqual([violation, 'won', 'won'])
     expect(await conflicts()).toEqual([])
   })
 
