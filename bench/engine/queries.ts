@@ -13,8 +13,9 @@ import {
 } from '../../src/index.ts'
 import { spaceRange, table } from '../../src/replica/rows/row-keys.ts'
 import { spread } from '../harness/measure.ts'
-import type { Figure, Outcome, Plan, Spread, Suite } from '../harness/scenario.ts'
+import type { Figure, Outcome, Plan, Suite } from '../harness/scenario.ts'
 import { inFolder } from '../harness/temp-dir.ts'
+import { compare, mean, processorRatio, timed, type Contender, type Timing } from './compare-timings.ts'
 
 const indexed = defineSpace({ indexes: [{ prefix: 'job/', fields: ['status', 'at'] }] })
 const smallSize = 10_000
@@ -80,58 +81,6 @@ async function newestFailed(space: AnySpace): Promise<string> {
   })
   assert(rows.length === pageRows && index !== null, 'the query reads a full page by index')
   return rows.at(-1)?.key ?? ''
-}
-
-interface Timing {
-  readonly wallMs: number
-  /** Of all threads of this process. Other processes hardly affect it. */
-  readonly processorMs: number
-}
-
-/** Returns the mean time of one call. */
-async function timed(calls: number, work: () => unknown): Promise<Timing> {
-  const startMs = performance.now()
-  const usage = process.cpuUsage()
-  for (let call = 0; call < calls; call++) await work()
-  const { user, system } = process.cpuUsage(usage)
-  return { wallMs: (performance.now() - startMs) / calls, processorMs: (user + system) / 1_000 / calls }
-}
-
-type Contender = readonly [name: string, measure: () => Promise<Timing>]
-
-const processorRatio = 'the same in processor time'
-
-interface Comparison {
-  readonly rounds: number
-  /** How often each contender is measured in a round. Short turns expose both to the same noise. */
-  readonly turns: number
-  readonly atMost: number
-}
-
-function mean(timings: readonly Timing[]): Timing {
-  const of = (clock: keyof Timing): number => timings.reduce((sum, timing) => sum + timing[clock], 0) / timings.length
-  return { wallMs: of('wallMs'), processorMs: of('processorMs') }
-}
-
-/** Measures two contenders in turns, after one round of warm-up. Returns the ratio of their times, and the times. */
-async function compare({ rounds, turns, atMost }: Comparison, first: Contender, second: Contender): Promise<Figure[]> {
-  const times: (readonly [Timing, Timing])[] = []
-  for (let round = 0; round <= rounds; round++) {
-    const ofFirst: Timing[] = []
-    const ofSecond: Timing[] = []
-    for (let turn = 0; turn < turns; turn++) {
-      ofFirst.push(await first[1]())
-      ofSecond.push(await second[1]())
-    }
-    if (round > 0) times.push([mean(ofFirst), mean(ofSecond)])
-  }
-  const ratio = (clock: keyof Timing): Spread => spread(times.map(([a, b]) => a[clock] / b[clock]))
-  return [
-    { name: `${first[0]} / ${second[0]}`, unit: 'x', value: ratio('wallMs'), goal: { atMost } },
-    { name: processorRatio, unit: 'x', value: ratio('processorMs') },
-    { name: first[0], unit: 'ms', value: spread(times.map(([{ wallMs }]) => wallMs)) },
-    { name: second[0], unit: 'ms', value: spread(times.map(([, { wallMs }]) => wallMs)) },
-  ]
 }
 
 async function besideSqlite(dir: string, file: string, size: number): Promise<Figure[]> {

@@ -17,6 +17,7 @@ import { pairs } from './compare-commits.ts'
 import { finishRun, leftOutOf, machineLines, printed, missedGoals, type Measured, type Report } from './report.ts'
 import { writeInto } from './publish.ts'
 import { queries } from '../engine/queries.ts'
+import { rules } from '../engine/rules.ts'
 import { gossip } from '../replication/gossip.ts'
 import { scale } from '../scale/run.ts'
 import type { Suite } from './scenario.ts'
@@ -28,6 +29,7 @@ const suites: readonly (readonly [suite: Suite, supports: string])[] = [
   [agentStep, 'where an agent waits less than with Redis or NATS, and where longer, in bench/results.md'],
   [memory, 'the memory rule in docs/reference/operations.md, and decisions/node.md#start-and-memory'],
   [queries, 'the comparison with SQLite in docs/guide/compare.md, and decisions/queries.md#indexes'],
+  [rules, 'the costs in docs/reference/conflicts.md#invariants, and decisions/conflicts.md#rules'],
   [coordination, 'the comparisons with JetStream and etcd in docs/guide/compare.md, and decisions/one-winner.md'],
   [editors, 'the comparison with Hocuspocus in docs/guide/compare.md, and decisions/documents.md'],
   [langgraph, 'the comparison with PostgresSaver in docs/guide/compare.md'],
