@@ -19,6 +19,7 @@ import {
   mixtureText,
   earlierDisputeText,
   fieldText,
+  losersText,
   lossWarnings,
   numberChangesText,
   otherEntriesText,
@@ -66,10 +67,12 @@ function sideLines(side: ConflictSide, index: number, conflict: ShownConflict): 
   const { reason } = conflict.history?.findLast(({ dot }) => isOwn(dot)) ?? {}
   const written = values.map((value) => writeText(value) + because(provenanceText(value)))
   const did = agent === undefined ? ['deleted the entry'] : [...new Set(written)]
+  const losers = losersText(side, conflict)
   const shown = result?.filter(({ exists, value }) => !conflict.passages || !exists || value !== undefined) ?? []
   return [
     `side ${index + 1}, ${name}${at === undefined ? '' : ` at ${new Date(at).toISOString()}`}: ${[wonText(side), did.join(', ')].filter(Boolean).join('; ')}${because(reason)}`,
-    ...(shown.length === 0 ? [] : [`--pick ${name} leaves: ${previewsText(shown)}`]),
+    ...(losers === undefined ? [] : [`--pick ${shellQuote(name)} keeps ${side.key}, and ${losers}`]),
+    ...(shown.length === 0 || losers !== undefined ? [] : [`--pick ${name} leaves: ${previewsText(shown)}`]),
     ...[mixtureText(side), discardsText(side), leavesOpenText(side)].flatMap((text) =>
       text === undefined ? [] : `--pick ${name} ${text}`,
     ),
@@ -222,7 +225,12 @@ function suggestionLines({ count, choices, examples }: ConflictGroup, resolve: s
   // Any other choice would make the loss of an update final.
   if (examples.some(({ numbers = [] }) => numbers.length > 0)) return [`correct each: ${programName} conflicts show ID`]
   if (has('text')) return [`keep once: ${resolve} --keep-once`]
+  if (choices.includes('keep-first') && examples.some(({ loser }) => loser !== undefined))
+    return [`keep the older records: ${resolve} --keep-first`]
   if (count === 1) return []
+  // To accept a violation repairs nothing.
+  if (['unique', 'overlap', 'bound', 'check', 'reference', 'schema'].some(has))
+    return [`correct each: ${programName} conflicts show ID`]
   if (choices.includes('keep-last') && !has('race') && !has('claim')) return [`decide all: ${resolve} --keep-last`]
   return choices.includes('keep-both') ? [`accept all: ${resolve} --keep-both`] : []
 }

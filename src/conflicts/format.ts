@@ -139,6 +139,20 @@ export function discardsText({ discards = [] }: ConflictSide): string | undefine
   return `discards ${countText(writes.length, 'later write')}: ${writes.join(', ')}`
 }
 
+/** Says what picking a record does to its rivals, as in `stay/2 gets status = "waitlisted"`. */
+export function losersText({ losers }: ConflictSide, { loser = {} }: Pick<Conflict, 'loser'>): string | undefined {
+  if (losers === undefined) return undefined
+  const { keys, count } = losers
+  const names = count > 3 ? `${keys.slice(0, 3).join(', ')} and ${count - 3} more` : listText(keys)
+  return `${names} ${count === 1 ? 'gets' : 'get'} ${fieldsText(loser)}`
+}
+
+export function fieldsText(fields: NonNullable<Conflict['loser']>): string {
+  return Object.entries(fields)
+    .map(([name, value]) => `${name} = ${JSON.stringify(jsonOf(value))}`)
+    .join(', ')
+}
+
 /** Names the disputes between other sides that this pick would leave open, if there are any. */
 export function leavesOpenText({ leavesOpen = [] }: ConflictSide): string | undefined {
   const disputes = leavesOpen.map(({ what, sides }) => `${what} (${sides.join(', ')})`)

@@ -11,6 +11,7 @@ export {
   isOrdinaryWrite,
   leavesOpenText,
   locationName,
+  losersText,
   lossWarnings,
   holdText,
   isUnnoticed,

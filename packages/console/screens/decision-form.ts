@@ -15,6 +15,7 @@ import {
   earlierDisputeText,
   isOrdinaryWrite,
   leavesOpenText,
+  losersText,
   mixtureText,
   otherEntriesText,
 } from '@skein/core/conflicts'
@@ -301,10 +302,8 @@ function escalationOptions({ task }: Conflict): readonly DecisionOption[] {
 
 const maxPicks = 9
 
-function sideOptions(
-  { kind, sides, current, hold, duplicateRisk, passages }: Conflict,
-  actions: readonly string[],
-): readonly DecisionOption[] {
+function sideOptions(conflict: Conflict, actions: readonly string[]): readonly DecisionOption[] {
+  const { kind, sides, current, hold, duplicateRisk, passages, loser } = conflict
   const unblockEffects = hold ? ([['ok', 'The entry accepts writes again.']] as const) : []
   const externalEffects =
     duplicateRisk === 'high' ? ([['warn', 'External effects of the other side are not undone.']] as const) : []
@@ -348,7 +347,7 @@ function sideOptions(
   })
   const canCorrect = kind !== 'deleted-space' && isUserPermitted('write')
   return [
-    ...picks,
+    ...(loser === undefined ? picks : recordOptions(conflict)),
     ...undos,
     {
       key: 'b',
@@ -380,6 +379,27 @@ function sideOptions(
       result: current,
     },
   ]
+}
+
+/** Offers to keep each record of a conflict between records. Of many, the oldest and the youngest can be picked. */
+function recordOptions(conflict: Conflict): readonly DecisionOption[] {
+  const { sides } = conflict
+  return sides.flatMap((side, index): DecisionOption[] => {
+    const losers = losersText(side, conflict)
+    if (losers === undefined || (index >= maxPicks && side !== sides.at(-1))) return []
+    const isOnlyRecord = sides.filter(({ agent }) => agent === side.agent).length === 1
+    const label = isOnlyRecord ? `Keep ${side.agent}’s` : `Keep ${side.key}`
+    return [
+      {
+        key: index < maxPicks ? `${index + 1}` : 'n',
+        label,
+        description: losers,
+        submitLabel: label,
+        choice: { kind: 'pick', side: side.name },
+        effects: [['ok', `${side.key} stays as it is, and ${losers}. Nothing is deleted.`]],
+      },
+    ]
+  })
 }
 
 function Proposals({ conflict }: { readonly conflict: Conflict }): VNode {

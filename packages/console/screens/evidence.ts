@@ -24,6 +24,7 @@ import { FactTable } from '../render-result-page.ts'
 import { FieldTable } from './drift-fields.ts'
 import { EntryPreviews } from './entry-previews.ts'
 import { Passages } from './passages.ts'
+import { RangeTimeline } from './range-timeline.ts'
 import { StartingPoint } from './starting-point.ts'
 
 function useHistory({ id, space, current }: Conflict): readonly ConflictHistoryItem[] | undefined {
@@ -42,6 +43,7 @@ export function ConflictEvidence({ conflict }: { readonly conflict: Conflict }):
     <${StartingPoint} conflict=${conflict} />
     <${Premises} conflict=${conflict} />
     ${conflict.passages && html`<${Passages} data=${conflict.passages} />`}
+    <${RangeTimeline} sides=${conflict.sides} />
     ${hasColumns(conflict) && html`<${Sides} conflict=${conflict} items=${items ?? []} />`}
     ${isTruncated && html`<p class="soft small">More values are in dispute than are shown.</p>`}
     ${policyRefusal && html`<p class="note"><b>No policy has decided this.</b> ${policyRefusal}</p>`}
@@ -95,10 +97,11 @@ function Premises({ conflict: { premises = [] } }: { readonly conflict: Conflict
 const fieldName = (path: DisputedValue['path']): string => (Array.isArray(path) ? path.map(valueText).join('.') : '')
 
 /** Names the row of a value. Only records and documents have fields: the paths of other types mean nothing to a reader. */
-function rowName(value: DisputedValue, { keys }: Conflict): string {
+function rowName(value: DisputedValue, { keys, sides }: Conflict): string {
   const { key, type, path } = value
   const name = type === 'record' ? fieldName(path) : type === 'register' ? 'value' : (locationName(value) ?? type)
-  return keys.length > 1 ? `${key} ${name}` : name
+  // If each entry is a side, its column names it.
+  return keys.length > 1 && sides[0]?.key === undefined ? `${key} ${name}` : name
 }
 
 function writtenText({ type, value, omittedBytes }: DisputedValue): string {
@@ -131,6 +134,7 @@ function Sides({
   // A text has no preview. Its passages stand in for one.
   const hasPassages = ({ key }: { readonly key: string }): boolean => passages.some((passage) => passage.key === key)
   const current = conflict.current.filter((entry) => !hasPassages(entry))
+  const isBetweenEntries = sides[0]?.key !== undefined
   const valuesOf = ({ values }: ConflictSide): readonly DisputedValue[] => values.filter((value) => !hasPassages(value))
   const names = new Set(sides.flatMap(valuesOf).map((value) => rowName(value, conflict)))
   const written = (side: ConflictSide, name: string): unknown => {
@@ -161,7 +165,9 @@ function Sides({
         </tr>
       </thead>
       <tbody>
+        ${isBetweenEntries && row('entry', ({ key = '' }) => html`<a class="link" href=${to(['data', conflict.space, key])}>${key}</a>`)}
         ${Array.from(names, (name) => row(name, (side) => written(side, name), true))}
+        ${isBetweenEntries && otherFieldsOf(conflict, names).map((name) => row(name, (side) => fieldOfSide(conflict, side, name)))}
         ${sides.some(otherEntriesText) && row('also wrote', otherEntriesText, true)}
         ${sides.some(({ won }) => won) && row('as a winner', ({ won }) => won?.did)}
         ${sides.some(reasonOf) && row('reason', reasonOf)}
@@ -170,6 +176,7 @@ function Sides({
         ${sides.some(discardsText) && row('keeping it', (side) => side.discards && html`<span class="warn">${discardsText(side)}</span>`)}
         ${
           current.length > 0 &&
+          !isBetweenEntries &&
           html`<tr>
             <th scope="row">now</th>
             <td colspan=${sides.length}>
@@ -180,6 +187,22 @@ function Sides({
       </tbody>
     </table>
   </div>`
+}
+
+/** Fields that are shown beside those in dispute, and characters of each. The entry's own page has the rest. */
+const maxOtherFields = 12
+const maxFieldLength = 300
+
+/** Returns the fields of the entries that are sides, apart from those in dispute. */
+function otherFieldsOf({ current }: Conflict, disputed: ReadonlySet<string>): readonly string[] {
+  const names = new Set(current.flatMap(({ value }) => Object.keys(value ?? {})))
+  return [...names.difference(disputed)].sort().slice(0, maxOtherFields)
+}
+
+function fieldOfSide({ current }: Conflict, side: ConflictSide, name: string): VNode | undefined {
+  const { value } = current.find(({ key }) => key === side.key) ?? {}
+  const [, field] = Object.entries(value ?? {}).find(([other]) => other === name) ?? []
+  return field === undefined ? undefined : html`<code>${valueText(field).slice(0, maxFieldLength)}</code>`
 }
 
 /** Names the other sides that the agent of one side had seen when writing. Usually there is none. */

@@ -2,7 +2,7 @@
  * A fact is a record that states one thing, such as a memory of an agent. A detector compares a fact with other facts,
  * whereas it compares the writes to any other entry only with each other. A plugin says which entries are facts.
  *
- * A conflict between two facts has one side for each. A pick deletes the other fact.
+ * A conflict between two facts has one side for each. A pick deletes the other fact (`../resolve/losers.ts`).
  */
 import { none } from '../../base/collections/short-lists.ts'
 import { compareUtf8 } from '../../base/encoding/bytes.ts'
@@ -12,11 +12,9 @@ import type { Entry } from '../../crdt/change-set.ts'
 import type { CellWrite } from '../../crdt/delta.ts'
 import { record } from '../../crdt/types/record.ts'
 import { dotName, plainDot } from '../../crdt/dot-codec.ts'
-import type { DerivedConflict, Side } from '../record/derived-conflict.ts'
 import { fieldNamesOf } from '../../crdt/type-helpers/cell-helpers.ts'
 import { liveValues } from '../rules/entry-state.ts'
 import { byTime, type CitedValue } from '../rules/finding.ts'
-import { isBetweenFacts } from '../rules/meaning.ts'
 import type { SpaceView } from '../rules/space-view.ts'
 import type { CandidatePair, DetectorSide } from './candidate-pairs.ts'
 import { reportedId } from './raise-conflict.ts'
@@ -70,9 +68,4 @@ export function pairOfFacts(
 
 export function isLiveValue(space: Pick<SpaceView, 'entry'>, value: CitedValue): boolean {
   return hasDot(space.entry(value.key).cells(value.type).get(value.path), value)
-}
-
-/** Returns the keys of the facts that picking a side deletes. */
-export function rivalFactKeys({ reasons, keys }: DerivedConflict, { values }: Side): readonly string[] {
-  return reasons.some(isBetweenFacts) ? keys.filter((key) => key !== values[0]?.key) : none
 }

@@ -10,6 +10,7 @@ import { record } from '../../crdt/types/record.ts'
 import { register } from '../../crdt/types/register.ts'
 import {
   combineLeavesOpenText,
+  fieldsText,
   isNamedIn,
   leavesOpenText,
   numberChangesText,
@@ -50,10 +51,10 @@ export interface DecisionPreview extends ValueOf<typeof decisionPreview> {}
 /** Characters of one value. The conflict itself has the rest. */
 const maxValueLength = 200
 
-/** Reports whether a listed conflict must be read by its id, for the passages of a text or the sum of a long history. */
-export function needsDetails({ reasons, numbers = none }: Conflict): boolean {
+/** Reports whether a listed conflict must be read by its id, for passages, the sum of a long history, or `byAge`. */
+export function needsDetails({ reasons, numbers = none, loser }: Conflict): boolean {
   const isUntraced = ({ combined, refusal }: DisputedNumber): boolean => combined === undefined && refusal === undefined
-  return reasons.some(({ kind }) => kind === textOverlap.name) || numbers.some(isUntraced)
+  return loser !== undefined || reasons.some(({ kind }) => kind === textOverlap.name) || numbers.some(isUntraced)
 }
 
 /** Without a choice, or with one that does not apply, the rows show the conflict as it is. */
@@ -62,7 +63,10 @@ export function previewDecision(conflict: Conflict, requested: BulkChoice | unde
   const refusal = requested && refusalOf(conflict, requested)
   const choice = refusal === undefined ? requested : undefined
   const deletions = deletionRows(conflict, choice)
-  const others = [...fieldRows(conflict, choice), ...passageRows(conflict, choice)]
+  const others =
+    conflict.loser === undefined
+      ? [...fieldRows(conflict, choice), ...passageRows(conflict, choice)]
+      : recordRows(conflict, conflict.loser, choice)
   const rows = [...deletions, ...others.filter(({ key }) => !deletions.some((deleted) => deleted.key === key))]
   const remainder = choice && remainderOf(conflict, choice)
   const preview = { space, id, severity, summary, rows }
@@ -103,6 +107,8 @@ function remainderOf(conflict: Conflict, choice: BulkChoice): string | undefined
   const picked = pickedSide(conflict, choice)
   if (picked?.leavesOpen === undefined) return undefined
   if (choice.kind === 'pick') return `picking ${picked.name} ${leavesOpenText(picked)}`
+  // `keep-first` and `keep-last` go on with the further records.
+  if (conflict.loser !== undefined) return undefined
   const fields = rivalsByField(conflict)
   const isComplete = winnersOf(conflict, choice, fields).size === fields.length
   return isComplete ? undefined : 'a further pick would discard a later write; decide it by its id'
@@ -132,6 +138,25 @@ function deletionRows(conflict: Conflict, choice: BulkChoice | undefined): Previ
   return conflict.current
     .filter(({ key, exists }) => exists && result.some((after) => after.key === key && !after.exists))
     .map(({ key, value }) => rowOf(key, shownValue(value)))
+}
+
+/** In a conflict between records, each row is one record. */
+function recordRows(
+  conflict: Conflict,
+  loser: NonNullable<Conflict['loser']>,
+  choice: BulkChoice | undefined,
+): PreviewRow[] {
+  const picked = pickedSide(conflict, choice)
+  const { keys = none, count = 0 } = picked?.losers ?? {}
+  // The keys of the losers are cut short only if all other records lose.
+  const loses = (side: ConflictSide): boolean => (count > keys.length ? side !== picked : keys.includes(side.key ?? ''))
+  return conflict.sides.map((side) => ({
+    key: side.key ?? '',
+    field: 'record',
+    sides: `by ${side.agent}`,
+    before: 'as it is',
+    after: loses(side) ? fieldsText(loser) : 'as it is',
+  }))
 }
 
 interface SideValue extends DisputedValue {

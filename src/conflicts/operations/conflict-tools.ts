@@ -11,7 +11,7 @@ import {
   string,
   type SchemaFields,
 } from '../../base/schema.ts'
-import { discardsText, leavesOpenText, mixtureText, wonText } from '../format.ts'
+import { discardsText, leavesOpenText, losersText, mixtureText, wonText } from '../format.ts'
 import { bulkChoice } from '../resolve/bulk-choice.ts'
 import { decisionKinds } from '../record/choice.ts'
 import { severities } from '../rules/rule-interface.ts'
@@ -71,10 +71,11 @@ function conflictOutline(conflict: Conflict): object {
     advice,
     reasons: reasons.map(({ rule, description }) => `${rule}: ${description}`),
     sides: sides.map((side) => {
-      const { name, canPick, result } = side
+      const { name, key, canPick, result } = side
       const effects = [discardsText(side), mixtureText(side), leavesOpenText(side)].filter(Boolean).join(', and ')
       const warning = effects.slice(0, maxPreviewLength).toWellFormed() || undefined
-      return { name, won: wonText(side), canPick, result: entries(result), warning: warning && `Picking it ${warning}` }
+      const outcome = side.losers === undefined ? entries(result) : losersText(side, conflict)
+      return { name, key, won: wonText(side), canPick, result: outcome, warning: warning && `Picking it ${warning}` }
     }),
     numbers: conflict.numbers?.map(numberOutline),
     current: entries(current),
@@ -151,7 +152,7 @@ export const conflictTools: readonly OperationTool[] = [
     name: 'resolve_conflict_group',
     operation: 'resolveAll',
     access: 'add',
-    description: 'Decide all open conflicts of a group. `keep-both` accepts the entries as they are.',
+    description: 'Decide all open conflicts of a group. `keep-both` repairs nothing.',
     fields: {
       group: { ...string, description: 'From list_conflicts, with its `space`' },
       choice: bulkChoice,

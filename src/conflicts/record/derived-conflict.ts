@@ -8,6 +8,7 @@ import { digestOf } from '../../base/encoding/value-digest.ts'
 import type { Value } from '../../base/encoding/value.ts'
 import { hasDot } from '../../crdt/cell-model-and-merge.ts'
 import { dotName } from '../../crdt/dot-codec.ts'
+import { record as recordType } from '../../crdt/types/record.ts'
 import { deedOf, deletedText, isWinner, race, rivalDecisions, spansEntries } from '../rules/race.ts'
 import type { ConflictRecord } from './conflict-record.ts'
 import { isSameValue } from '../rules/disputes.ts'
@@ -98,6 +99,14 @@ export class DerivedConflict {
   get disputedKey(): string | undefined {
     const [kind, key] = this.subject
     return (kind === 'entry' || kind === 'claim') && this.keys.includes(key) ? key : undefined
+  }
+
+  /** Whether each entry is a side, whoever wrote it. That holds for two facts, and for the records of some violations. */
+  get isBetweenEntries(): boolean {
+    if (this.subject[0] !== 'invariant') return this.reasons.some(isBetweenFacts)
+    const isBetweenRecords = ({ rule, cited }: Reason): boolean =>
+      rule.kind.hasSideForEachRecord === true && cited.every(({ type }) => type === recordType.id)
+    return this.reasons.every(isBetweenRecords)
   }
 
   get severity(): Severity {
@@ -213,9 +222,9 @@ function marksOf({ mark, cited }: Reason): readonly string[] {
 
 /**
  * Groups the disputed values by agent. An agent that contradicts itself, such as one name that is used on two nodes, is
- * split by origin, and if necessary by write. Each of two facts is one side, whoever wrote it.
+ * split by origin, and if necessary by write. In a conflict between entries, each of those is one side.
  */
-function sidesOf({ reasons, cited }: DerivedConflict): readonly Side[] {
+function sidesOf({ reasons, cited, isBetweenEntries }: DerivedConflict): readonly Side[] {
   const asCollided = (value: CitedValue): CitedValue => ({ ...value, ...value.original })
   const splits = new Map<string, (citedValue: CitedValue) => string>()
   const hasSeveralAgents = new Set(cited.map((each) => collided(each).agent)).size > 1
@@ -242,10 +251,9 @@ function sidesOf({ reasons, cited }: DerivedConflict): readonly Side[] {
         splits.set(agent, ({ origin }) => origin)
     }
   }
-  const hasFacts = reasons.some(isBetweenFacts)
   const groups = Map.groupBy(cited, (each) => {
     const original = collided(each)
-    return hasFacts ? each.key : `${original.agent}\u0000${splits.get(original.agent)?.(original) ?? ''}`
+    return isBetweenEntries ? each.key : `${original.agent}\u0000${splits.get(original.agent)?.(original) ?? ''}`
   })
   const hasDeletion = reasons.some(({ rule }) => rule.kind.hasDeletionSide === true)
   const sides: Side[] = Array.from(groups.values(), (all) => {
@@ -254,7 +262,7 @@ function sidesOf({ reasons, cited }: DerivedConflict): readonly Side[] {
   })
     // A conditional deletion is already listed as `deletionSide`, so its author is not listed again.
     .filter(({ last }) => !(hasDeletion && isWinner(last) && deedOf(last).did === deletedText))
-    .sort((a, b) => byTime(a.last, b.last))
+    .sort((a, b) => byTime(a.last, b.last) || (isBetweenEntries ? compareUtf8(a.last.key, b.last.key) : 0))
     .map(({ values, wins, last: { agent } }) => ({ name: agent, agent, values, wins }))
   const named = sides.map((side) => {
     const namesakes = sides.filter(({ name }) => name === side.name)

@@ -1,6 +1,6 @@
 /** What to do about a conflict, given the present state of its entries. Advice on a claim depends on the clock, and that on numbers on the log. */
 import { none } from '../../base/collections/short-lists.ts'
-import { countText, listText } from '../../base/text/format.ts'
+import { countText, listText, valueText } from '../../base/text/format.ts'
 import { fieldNamesOf } from '../../crdt/type-helpers/cell-helpers.ts'
 import { claim, type ClaimState } from '../../crdt/types/claim.ts'
 import { record } from '../../crdt/types/record.ts'
@@ -11,6 +11,7 @@ import { keysOf, type Reason } from '../rules/finding.ts'
 import { race } from '../rules/race.ts'
 import type { SpaceView } from '../rules/space-view.ts'
 import type { DisputedNumber, LoggedEvidence } from './logged-evidence.ts'
+import { contestOf, keyOfSide, lossesOf } from './losers.ts'
 import { adviseOnRecurrence } from './recurrence.ts'
 
 export function adviseOnConflict(
@@ -72,14 +73,30 @@ function isReport({ isKept, rule }: Reason): boolean {
 }
 
 function adviseOnRule(space: SpaceView, derived: DerivedConflict, nowMs: number): string {
-  const { kind } = derived.reasons.find((reason) => !isReport(reason))?.rule ?? {}
+  const { rule, advice } = derived.reasons.find((reason) => !isReport(reason)) ?? {}
+  const kind = rule?.kind
   if (kind === undefined)
     return 'No side can be picked, because the entries no longer have these values. Write what is right, or accept the entries as they are.'
   if (kind === doubleClaim) return adviseOnClaim(space, derived, nowMs)
-  if (kind !== field || !hasRace(derived)) return kind.advice
+  if (derived.reasons.some(({ contest }) => contest !== undefined)) return adviseOnRecords(derived)
+  if (kind !== field || !hasRace(derived)) return advice ?? kind.advice
   return derived.hasUnpickableRace
     ? `A pick would not undo what the loser wrote to other entries. ${race.advice}`
     : 'Check whether work was done twice. Pick a side only if what the others wrote in these fields may be lost.'
+}
+
+/** Advises on a violation that spans entries. */
+export function adviseOnRecords(derived: DerivedConflict): string {
+  const { rule, reasons, sides, isBetweenEntries } = derived
+  const { advice } = rule.kind
+  if (!isBetweenEntries || reasons.every(({ contest }) => contest === undefined)) return advice
+  const contest = contestOf(derived)
+  if (contest === undefined)
+    return `${advice} To pick a winner instead, give the rule the setting loser: the fields that a losing record gets, such as { status: 'waitlisted' }.`
+  const oversized = sides.flatMap((side) => (lossesOf(derived, side).length === 0 ? keyOfSide(side) : none))
+  if (oversized.length === sides.length) return advice
+  const exception = oversized.length === 0 ? '' : ` The sum cannot fit with ${listText(oversized)}.`
+  return `Pick the record to keep. A record that loses gets ${valueText(contest.loser)}, and is not deleted.${exception}`
 }
 
 function adviseOnClaim(space: SpaceView, { reasons }: DerivedConflict, nowMs: number): string {

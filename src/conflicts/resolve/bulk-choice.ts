@@ -16,7 +16,7 @@ export const bulkChoice = object(
     'side?': { ...string, description: 'For `pick`: the name of the side, which is an agent or `deletion`.' },
     'fields?': combinedFields,
   },
-  '`keep-first` and `keep-last` pick the side that wrote first or last, except in a text, against a deletion, in what a detector found, and in a race that spans entries or has no differing field. No pick is made that would discard a later write. `keep-once` keeps one copy of each edit that all sides made alike in a text.',
+  '`keep-first` and `keep-last` pick the side that wrote first or last, except in a text, against a deletion, in what a detector found, and in a race that spans entries or has no differing field. Between records, they spare one whose rival loses to a third anyway. No pick is made that would discard a later write. `keep-once` keeps one copy of each edit that all sides made alike in a text.',
 )
 
 export interface BulkChoice extends ValueOf<typeof bulkChoice> {}
@@ -58,10 +58,16 @@ export function choiceFor(conflict: Conflict, { kind, side, fields = [] }: BulkC
   throw new SkeinError('invalid_argument', message)
 }
 
-function sideByTime({ sides, reasons, contradictory }: Conflict, kind: 'keep-first' | 'keep-last'): ConflictSide {
+function sideByTime(
+  { sides, reasons, contradictory, byAge }: Conflict,
+  kind: 'keep-first' | 'keep-last',
+): ConflictSide {
   const needsJudgement =
     contradictory || reasons.some((reason) => [textOverlap, deletion, meaning].some(({ name }) => name === reason.kind))
-  const picked = sides.filter((each) => each.canPick).at(kind === 'keep-first' ? 0 : -1)
+  const isFirst = kind === 'keep-first'
+  const picked =
+    sides.find(({ name }) => name === (isFirst ? byAge?.first : byAge?.last)) ??
+    sides.filter((each) => each.canPick).at(isFirst ? 0 : -1)
   const differs = sides.some(({ values }) => values.some(({ type }) => type !== claim.name))
   if (sides.some(({ won }) => won !== undefined && (!differs || spansEntries(won))))
     throw new SkeinError(

@@ -5,7 +5,7 @@
  * The oldest value of a field thus survives, so two opposite picks in a partition do not leave the field empty, unless
  * one of them keeps a value that expires first. See `histories/picks.txt`.
  *
- * A pick writes no value.
+ * A pick writes no value to its entry. For a conflict between entries, see `losers.ts`.
  */
 import { none } from '../../base/collections/short-lists.ts'
 import { listText } from '../../base/text/format.ts'
@@ -32,9 +32,9 @@ import { deletionSide, isOnSide, type DerivedConflict, type Side } from '../reco
 import { deletion } from '../rules/deletion.ts'
 import { collidingWith, isSameValue } from '../rules/disputes.ts'
 import { doubleClaim } from '../rules/double-claim.ts'
-import { isBetweenFacts } from '../rules/meaning.ts'
 import { deedOf, race, rivalDecisions } from '../rules/race.ts'
 import { textOverlap } from '../rules/text.ts'
+import { lossesOf } from './losers.ts'
 
 /** What a pick does to one field. */
 export interface FieldPick {
@@ -74,7 +74,7 @@ export function canPick(conflict: DerivedConflict, side: Side): boolean {
   const pickable = [deletion, doubleClaim, textOverlap].flatMap((kind) => conflict.reasonsOf(kind))
   // If only the record has the deletion, the entry has been deleted or created again since.
   if (side === deletionSide) return conflict.reasonsOf(deletion).length > 0
-  if (pickable.some(hasOwnValue) || conflict.reasons.some(isBetweenFacts)) return true
+  if (pickable.some(hasOwnValue) || lossesOf(conflict, side).length > 0) return true
   return fieldPicks(conflict, side).length > 0
 }
 
@@ -98,7 +98,7 @@ function haveOthersRaced({ sides }: DerivedConflict, picked: Side): boolean {
  * of its other winners, which would otherwise look like plain collisions. For texts, see `text-picks.ts`.
  */
 export function reasonsOfOthers(conflict: DerivedConflict, picked: Side): readonly Reason[] {
-  if (picked === deletionSide || conflict.sides.length <= 2 || conflict.reasons.some(isBetweenFacts)) return none
+  if (picked === deletionSide || conflict.sides.length <= 2 || conflict.isBetweenEntries) return none
   const own = conflict.disputes.filter(({ values }) => values.some((value) => isOnSide(picked, value)))
   const isBetweenOthers = (reason: Reason): boolean => {
     // To decide a field is also to decide the report about its earlier values.

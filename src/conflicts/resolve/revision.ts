@@ -20,7 +20,6 @@ import { typeOf } from '../../crdt/types/all-types.ts'
 import { claim } from '../../crdt/types/claim.ts'
 import { record } from '../../crdt/types/record.ts'
 import type { Dot } from '../../crdt/version-vector.ts'
-import { rivalFactKeys } from '../meaning/facts.ts'
 import type { Choice } from '../record/choice.ts'
 import { deletionSide, type DerivedConflict } from '../record/derived-conflict.ts'
 import { deletedSpace } from '../rules/deleted-space.ts'
@@ -29,6 +28,7 @@ import { cellNameOf, keysOf } from '../rules/finding.ts'
 import { race } from '../rules/race.ts'
 import type { SpaceView } from '../rules/space-view.ts'
 import { question } from '../rules/task-escalation.ts'
+import { lossesOf } from './losers.ts'
 import { fieldPicks } from './pick.ts'
 import { sideOf, targetsOfOperation, valueCellOf } from './stage-decision.ts'
 
@@ -143,7 +143,7 @@ function targetsOf(conflict: DerivedConflict, choice: Choice): readonly Target[]
   if (side === undefined) return none
   if (side === deletionSide) return [{ key: conflict.subject[1] }]
   return [
-    ...rivalFactKeys(conflict, side).map((key) => ({ key })),
+    ...lossesOf(conflict, side).flatMap(targetsOfOperation),
     ...fieldPicks(conflict, side).map(({ dispute: { key }, removed }) => ({ key, removed })),
   ]
 }

@@ -20,7 +20,6 @@ import { claim, settleDoubleClaim } from '../../crdt/types/claim.ts'
 import { cellsOfFields, record } from '../../crdt/types/record.ts'
 import { register } from '../../crdt/types/register.ts'
 import { settleRace, winsKey } from '../../crdt/wins.ts'
-import { rivalFactKeys } from '../meaning/facts.ts'
 import { cellNameOf, isViolation, keysOf, type Dispute, type Reason } from '../rules/finding.ts'
 import { deletionSide, type DerivedConflict, type Side } from '../record/derived-conflict.ts'
 import { isRecorded } from '../detect/evaluator.ts'
@@ -42,7 +41,9 @@ import type { SpaceView } from '../rules/space-view.ts'
 import { stale } from '../rules/stale-premise.ts'
 import { question } from '../rules/task-escalation.ts'
 import { textOverlap } from '../rules/text.ts'
+import { adviseOnRecords } from './advice.ts'
 import { correctionOf } from './corrections.ts'
+import { lossesOf } from './losers.ts'
 import { canPick, fieldPicks, reasonsOfOthers, stagePick, stageVisibleValues } from './pick.ts'
 import { stageTextDecision } from './text-conflicts.ts'
 
@@ -124,6 +125,7 @@ function checkChoice(conflict: DerivedConflict, choice: Choice): void {
     throw invalidChoice(`side must be one of ${conflict.sides.map(({ name }) => name).join(', ')}, not ${side}`)
   }
   if (kind === 'pick' && named !== undefined && !canPick(conflict, named)) {
+    if (conflict.isBetweenEntries) throw invalidChoice(`${named.name} cannot be picked. ${adviseOnRecords(conflict)}`)
     throw invalidChoice(
       `picking ${named.name} would settle nothing, because that side has no rival value; write a correction, or dismiss the conflict`,
     )
@@ -245,9 +247,8 @@ export function stageDecision(
   }
   if (picked !== undefined && subject === 'entry') stagePick(change, space.entry(key), conflict, picked)
   if (picked !== deletionSide) stageTextDecision(change, space, conflict, choice)
-  for (const rival of picked === undefined ? none : rivalFactKeys(conflict, picked))
-    change.delete(space.entry(rival), typeOf)
-  for (const operation of choice.operations ?? none) applyOperation(change, space, operation)
+  const operations = picked === undefined ? choice.operations : lossesOf(conflict, picked)
+  for (const operation of operations ?? none) applyOperation(change, space, operation)
   if (subject === 'entry') removeRivalTypes(change, space.entry(key), choice.operations ?? none)
   const cell = choice.kind === 'write' && choice.operations === undefined ? valueCellOf(conflict) : undefined
   if (cell !== undefined) applyOperation(change, space, writeOf(cell, choice.value ?? null))

@@ -12,9 +12,10 @@
  */
 import { boolean, number } from '../../base/schema.ts'
 import { none } from '../../base/collections/short-lists.ts'
+import { compareUtf8 } from '../../base/encoding/bytes.ts'
 import { tryDecodeValue } from '../../base/encoding/msgpack.ts'
 import { digestOf } from '../../base/encoding/value-digest.ts'
-import type { Value } from '../../base/encoding/value.ts'
+import { valueAt, type Value } from '../../base/encoding/value.ts'
 import { listText } from '../../base/text/format.ts'
 import type { Entry } from '../../crdt/change-set.ts'
 import { counter } from '../../crdt/types/counter.ts'
@@ -22,13 +23,15 @@ import { register } from '../../crdt/types/register.ts'
 import type { Where } from '../../handles/where-filter.ts'
 import { fixedPoint, fromFixedPoint, sumOfTerms, type IndexTerm } from '../../replica/indexes/secondary-index.ts'
 import { liveValues } from './entry-state.ts'
-import { byTime, isUserKey, valueExcerpt, type CitedValue } from './finding.ts'
+import { byTime, isUserKey, valueExcerpt, type CitedValue, type Contest } from './finding.ts'
 import type { Flaw, IndexedState, Invariant, InvariantViolation, ViolationKey } from './invariant-interface.ts'
+import { checkLoser } from './loser-setting.ts'
 import {
   defineRule,
   fieldName,
   fieldNameList,
   invalidSetting,
+  loserSetting,
   nonEmptyStringList,
   recordFilter,
   watches,
@@ -57,6 +60,7 @@ export const bound = defineRule({
   severity: 'high',
   hold: true,
   advice: 'Revert one of the changes, or widen the bound. Each change was within the bound on its own.',
+  hasSideForEachRecord: true,
   settings: {
     'keys?': nonEmptyStringList,
     'together?': boolean,
@@ -66,9 +70,11 @@ export const bound = defineRule({
     'where?': recordFilter,
     'min?': number,
     'max?': number,
+    'loser?': loserSetting,
   },
   firstSettings: ['keys', 'together', 'field', 'min', 'max'],
-  check: ({ keys, together, by, field, count, where, min, max }) => {
+  check: (settings) => {
+    const { keys, together, by, field, count, where, min, max } = settings as Settings
     if (together === false || (together === true && keys !== undefined))
       throw invalidSetting('together', 'true, and not combined with keys')
     if (by !== undefined && (keys ?? together) !== undefined)
@@ -78,6 +84,11 @@ export const bound = defineRule({
     if ((by ?? where) !== undefined && (field ?? count) === undefined)
       throw invalidSetting('field or count', 'set, because by and where apply to records')
     if (min === undefined && max === undefined) throw invalidSetting('min or max', 'set')
+    const isSumOfRecords = count === true || (field !== undefined && (keys ?? together ?? by) !== undefined)
+    if (settings['loser'] !== undefined && (max === undefined || !isSumOfRecords))
+      throw invalidSetting('loser', 'used only with a max for several records')
+    const addsNothing = field !== undefined && valueAt(settings['loser'], field.split('.')) === 0
+    if (!addsNothing) checkLoser(settings, [by ?? none, field ?? none].flat())
   },
   checkEffect: (settings, rule) => {
     const { keys, count = false, where, min = -Infinity, max = Infinity } = settings as Settings
@@ -210,7 +221,9 @@ class Bound {
     const { field, count } = this.#settings
     const what = count === true ? `the number of records among ${listText(keys)}` : keys.join(' + ')
     const message = `${field === undefined ? '' : `${field} of `}${what} ${this.#requirementText(sum)}`
-    return { degree: excess, excess, keys, message, cited: () => shares.flatMap((share) => share.cited()) }
+    const cited = (): readonly CitedValue[] => shares.flatMap((share) => share.cited())
+    const contest = this.#scope === 'keys' && this.#contestOf(youngestFirst(cited()), sum, true, state)
+    return { degree: excess, excess, keys, message, cited, ...(contest && { contest }) }
   }
 
   /** Judges a group, or all entries under the prefix. */
@@ -223,8 +236,8 @@ class Bound {
     // Too low a sum can also be repaired by a member that does not count yet.
     const members = state.members(value).filter(({ terms }) => this.#isTooLow(sum) || terms[0]?.amount !== undefined)
     const values = members.flatMap(({ key }) => this.#shareOf(state.entry(key))?.cited() ?? none)
-    const newestFirst = values.toSorted((a, b) => byTime(b, a) || (a.key < b.key ? -1 : 1))
-    const keys = [...new Set(newestFirst.map(({ key }) => key))].slice(0, maxNamedEntries)
+    const keys = youngestFirst(values).slice(0, maxNamedEntries)
+    const contest = this.#contestOf(keys, sum, keys.length === members.length, state)
     const { by, field, count } = this.#settings
     const what = count === true ? 'the number of records' : `the sum${field === undefined ? '' : ` of ${field}`}`
     const scope = by === undefined ? `under "${this.#prefix}"` : `for ${groupText(by, subject)}`
@@ -232,9 +245,45 @@ class Bound {
       degree: excess,
       excess,
       keys,
+      ...(contest && { contest }),
       prefix: this.#prefix,
       message: `${what} ${scope} ${this.#requirementText(sum)}`,
       cited: () => values.filter(({ key }) => keys.includes(key)),
+    }
+  }
+
+  /**
+   * As few of the youngest records lose as make the sum fit. `keys` has the youngest first, and `isComplete` if it has all
+   * that count.
+   */
+  #contestOf(keys: readonly string[], sum: bigint, isComplete: boolean, state: IndexedState): Contest | undefined {
+    const { max } = this.#settings
+    if (max === undefined || this.#isTooLow(sum)) return undefined
+    const amounts = new Map<string, bigint>()
+    const amountOf = (key: string): bigint =>
+      amounts.getOrInsertComputed(key, () => fixedPoint(this.#shareOf(state.entry(key))?.amount ?? 0))
+    const plan = (kept: string): { readonly losers: readonly string[]; readonly fits: boolean } => {
+      let excess = this.#excessOf(sum)
+      const losers = new Set<string>()
+      for (const key of keys) {
+        if (excess <= 0n || key === kept || amountOf(key) <= 0n) continue
+        losers.add(key)
+        excess -= amountOf(key)
+      }
+      // A small record may fit after all, once an older and larger one has lost.
+      for (const key of [...losers].toReversed()) {
+        if (excess + amountOf(key) > 0n) continue
+        losers.delete(key)
+        excess += amountOf(key)
+      }
+      return { losers: [...losers], fits: excess <= 0n }
+    }
+    return {
+      losersTo: (kept) => {
+        const { losers, fits } = plan(kept)
+        return fits || (!isComplete && amountOf(kept) <= fixedPoint(max)) ? losers : none
+      },
+      outlasts: (kept) => !plan(kept).fits,
     }
   }
 
@@ -242,6 +291,12 @@ class Bound {
     const { min, max } = this.#settings
     return `must be ${this.#isTooLow(sum) ? `at least ${min}` : `at most ${max}`}, not ${fromFixedPoint(sum)}`
   }
+}
+
+/** Returns the keys of these values. An entry is as old as the newest of its values. */
+function youngestFirst(values: readonly CitedValue[]): readonly string[] {
+  const sorted = values.toSorted((a, b) => byTime(b, a) || compareUtf8(b.key, a.key))
+  return [...new Set(sorted.map(({ key }) => key))]
 }
 
 /** Returns the share of a counter or a register. */

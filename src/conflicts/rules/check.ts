@@ -10,7 +10,7 @@ import { digestOf } from '../../base/encoding/value-digest.ts'
 import type { Value } from '../../base/encoding/value.ts'
 import { satisfies, type Condition, type Where } from '../../handles/where-filter.ts'
 import { valueExcerpt } from './finding.ts'
-import type { Flaw } from './invariant-interface.ts'
+import { flawAdvice, type Flaw } from './invariant-interface.ts'
 import { parseIsoTime } from './iso-time.ts'
 import { fieldsOfFilter, requirementsOf, type Requirement, type Requirements } from './requirements.ts'
 import { defineRule, recordFilter, requirementsSetting } from './rule-interface.ts'
@@ -25,7 +25,7 @@ export const check = defineRule({
   name: 'check',
   description: 'the fields of a record do not meet a condition',
   severity: 'high',
-  advice: 'Write a valid combination of fields, or revert one of the two changes.',
+  advice: flawAdvice,
   isAboutWholeEntry: true,
   settings: { require: requirementsSetting, 'where?': recordFilter },
   invariant: ({ prefix, settings }) => {

@@ -104,6 +104,25 @@ export interface Dispute {
   readonly dropped: number
 }
 
+/** A violation between records that ends when enough of them no longer count. It is valid until the space changes. */
+export interface Contest {
+  /** Returns the records that lose if this one is kept. None if it cannot be kept. */
+  losersTo(key: string): readonly string[]
+  /** Reports whether the violation then goes on, with records that the finding does not name. */
+  outlasts(key: string): boolean
+  /** Set if a record can be in several such findings. Yields its rivals in all of them. */
+  readonly rivalsOf?: (key: string) => Iterable<Rival>
+  /** For an overlap: the range of each record, as numbers. An open range has no end. */
+  readonly ranges?: ReadonlyMap<string, { readonly start: number; readonly end?: number }>
+}
+
+export interface Rival {
+  readonly key: string
+  readonly cited: readonly CitedValue[]
+  /** The mark of a finding between the two. */
+  readonly mark: string
+}
+
 /** One thing that a rule has found. A decision can accept it, and it then no longer counts. */
 export interface Finding {
   readonly cited: readonly CitedValue[]
@@ -115,6 +134,10 @@ export interface Finding {
   readonly detail?: string
   /** Set if a pick can settle the finding. */
   readonly dispute?: Dispute
+  /** Set if the records could be told apart as winners and losers. The record of a conflict does not keep this. */
+  readonly contest?: Contest
+  /** What to do, if the advice of the rule does not fit. The record of a conflict does not keep this. */
+  readonly advice?: string
   /** For a bound: by how much it is exceeded. */
   readonly excess?: bigint
   /** For a stale premise: the entry that was read, and its version. */

@@ -15,7 +15,7 @@ import { log } from '../../crdt/types/log.ts'
 import { set } from '../../crdt/types/set.ts'
 import type { IntervalSearch } from '../../replica/indexes/interval-tree.ts'
 import type { IndexDefinition, IndexTerm, TermsChange } from '../../replica/indexes/secondary-index.ts'
-import type { CitedValue } from './finding.ts'
+import type { CitedValue, Finding } from './finding.ts'
 
 /** What one violation is about, such as a duplicated value. */
 export type ViolationKey = readonly Value[]
@@ -65,7 +65,9 @@ export interface Flaw {
   cited(): readonly CitedValue[]
 }
 
-export interface InvariantViolation extends Flaw {
+export const flawAdvice = 'Correct the entry, or revert one of the changes that have led to this.'
+
+export interface InvariantViolation extends Flaw, Pick<Finding, 'mark' | 'contest' | 'advice'> {
   /** How badly the invariant is violated. A local write must not increase it. */
   readonly degree: number | bigint
   /** For a bound: by how much it is exceeded. A decision to accept it holds until this grows. */
@@ -74,8 +76,6 @@ export interface InvariantViolation extends Flaw {
   readonly keys: readonly string[]
   /** Set if `keys` lists only some of the entries involved. All entries under this prefix are then involved. */
   readonly prefix?: string
-  /** See `Finding.mark`. */
-  readonly mark?: string
 }
 
 export interface Invariant extends Omit<IndexDefinition, 'signature' | 'revision' | 'terms'> {

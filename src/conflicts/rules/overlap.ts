@@ -15,12 +15,13 @@ import { digestOf } from '../../base/encoding/value-digest.ts'
 import type { Value } from '../../base/encoding/value.ts'
 import type { Entry } from '../../crdt/change-set.ts'
 import type { Where } from '../../handles/where-filter.ts'
-import type { Interval, IntervalSearch } from '../../replica/indexes/interval-tree.ts'
+import type { Interval, IntervalSearch, Position } from '../../replica/indexes/interval-tree.ts'
 import { intervalsOf, type IndexTerm, type TermsChange } from '../../replica/indexes/secondary-index.ts'
-import { isUserKey, valueExcerpt } from './finding.ts'
+import { isUserKey, valueExcerpt, type Contest } from './finding.ts'
 import type { Flaw, IndexedState, InvariantViolation, ViolationKey } from './invariant-interface.ts'
 import { parseIsoTime } from './iso-time.ts'
-import { defineRule, fieldName, fieldNameList, invalidSetting, recordFilter } from './rule-interface.ts'
+import { checkLoser } from './loser-setting.ts'
+import { defineRule, fieldName, fieldNameList, invalidSetting, loserSetting, recordFilter } from './rule-interface.ts'
 import { groupText, Selection, subjectValues, type RuleRecord } from './rule-record.ts'
 
 interface Settings {
@@ -41,7 +42,12 @@ export const overlap = defineRule({
   description: 'two records have ranges that overlap',
   severity: 'high',
   advice: 'Move or shorten one of the two, or cancel it.',
-  settings: { 'by?': fieldNameList, start: fieldName, end: fieldName, 'where?': recordFilter },
+  hasSideForEachRecord: true,
+  settings: { 'by?': fieldNameList, start: fieldName, end: fieldName, 'where?': recordFilter, 'loser?': loserSetting },
+  check: (settings) => {
+    const { by = none, start } = settings as unknown as Settings
+    checkLoser(settings, [...by, start])
+  },
   checkEffect: ({ start, end }) => {
     if (start === end) throw invalidSetting('end', 'another field than start')
   },
@@ -78,9 +84,25 @@ export const overlap = defineRule({
         degree: 1,
         keys: [rival.key, key],
         // A decision that accepts one rival does not accept the next.
-        mark: digestOf([rival.key, key]),
+        mark: markOf(rival.key, key),
         message: `the ranges${group} must not overlap, but ${records.map(rangeText).join(', and ')}`,
         cited: () => records.flatMap((selected) => selection.cite(selected)),
+      }
+    }
+
+    function contestOf(range: Range, rival: Interval, state: IndexedState): Contest {
+      const { intervals } = state
+      return {
+        losersTo: (kept) => [kept === range.key ? rival.key : range.key],
+        outlasts: (kept) =>
+          kept === range.key && intervals.lastReaching(range.tree, rival, range.start, ignoresNone) !== undefined,
+        *rivalsOf(key) {
+          for (const { key: other } of overlapping(intervalsOf(key, state.terms(key))[0], intervals)) {
+            const selected = recordOf(state.entry(other))
+            if (selected !== undefined) yield { key: other, cited: selection.cite(selected), mark: markOf(key, other) }
+          }
+        },
+        ranges: new Map([range, rival].map(({ key, start, end }) => [key, { start, ...(end < openEnd && { end }) }])),
       }
     }
 
@@ -97,7 +119,7 @@ export const overlap = defineRule({
       violation: ([key], state) => {
         const [range] = isUserKey(key) ? intervalsOf(key, state.terms(key)) : none
         const rival = range && rivalOf(range, state.intervals)
-        return range && rival && violationOf(range.key, rival, state)
+        return range && rival && { ...violationOf(range.key, rival, state), contest: contestOf(range, rival, state) }
       },
       worsenedBy: (key, change, state) => {
         for (const { tree, start, end } of addedRanges(key, change)) {
@@ -122,6 +144,18 @@ function ignoresNone(): boolean {
 
 function rivalOf(range: Range, intervals: IntervalSearch): Interval | undefined {
   return intervals.lastReaching(range.tree, range, range.start, ignoresNone)
+}
+
+function markOf(key: string, other: string): string {
+  return digestOf([key, other].sort())
+}
+
+/** Yields all other ranges that overlap this one. */
+function* overlapping(range: Range | undefined, intervals: IntervalSearch): Generator<Interval, void, void> {
+  if (range === undefined) return
+  const previous = (before: Position): Interval | undefined =>
+    intervals.lastReaching(range.tree, before, range.start, (key) => key === range.key)
+  for (let other = previous({ start: range.end, key: '' }); other !== undefined; other = previous(other)) yield other
 }
 
 /** Returns the parts of an entry's range that it did not have before a change. Only these can add an overlap. */

@@ -17,7 +17,7 @@ import type { Requirements } from './requirements.ts'
 import type { Where } from '../../handles/where-filter.ts'
 import type { Put } from './delta-edits.ts'
 import { SkeinError } from '../../base/errors.ts'
-import type { Value } from '../../base/encoding/value.ts'
+import type { Fields, Value } from '../../base/encoding/value.ts'
 
 export type Severity = 'low' | 'medium' | 'high' | 'critical'
 
@@ -78,6 +78,8 @@ export interface RuleKind<Name extends string = string, Settings extends SchemaF
   readonly hasExternalEffects?: true
   /** Set if two writes of one agent are two sides. */
   readonly hasSideForEachWrite?: true
+  /** Set if each record is a side of a violation that spans records. */
+  readonly hasSideForEachRecord?: true
   /** Set if an agent is one side, on however many nodes it wrote. */
   readonly hasOneSide?: true
   /** Set if the deletion of the entry is a side. */
@@ -156,10 +158,11 @@ export const nonEmptyStringList: Schema<readonly string[]> = { ...listOf(string)
 /** The type of a setting that names a field. `RuleDeclaration` replaces it with the fields of the space's schemas. */
 export type FieldSetting = string & { readonly '~field': true }
 
-/** The fields that settings with one of these four schemas name are checked against the schemas of the space. */
+/** The fields that settings with one of these five schemas name are checked against the schemas of the space. */
 export const fieldName: Schema<FieldSetting> = { type: 'string', minLength: 1 }
 export const fieldNameList: Schema<readonly FieldSetting[]> = { type: 'array', items: string, minItems: 1 }
 export const recordFilter: Schema<Where> = { type: 'object', additionalProperties: true }
+export const loserSetting: Schema<Fields> = { type: 'object', additionalProperties: true }
 export const requirementsSetting: Schema<Requirements> = { type: 'object', additionalProperties: true }
 
 export function invalidSetting(name: string, expected: string): SkeinError {

@@ -15,7 +15,7 @@ import { log } from '../../crdt/types/log.ts'
 import { cellsOfField, hiddenSiblings, readField, record } from '../../crdt/types/record.ts'
 import { register } from '../../crdt/types/register.ts'
 import { set } from '../../crdt/types/set.ts'
-import { conditionsOf, satisfies, type Condition, type Where } from '../../handles/where-filter.ts'
+import { conditionsOf, equalitiesOf, satisfies, type Condition, type Where } from '../../handles/where-filter.ts'
 import type { IndexDefinition } from '../../replica/indexes/secondary-index.ts'
 import { nestable } from './delta-edits.ts'
 import { cite, valueExcerpt, type CitedValue } from './finding.ts'
@@ -144,18 +144,19 @@ interface SelectionOptions {
 /** The records that one rule applies to, and the fields that it reads. */
 export class Selection {
   readonly #conditions: readonly Condition[]
-  readonly #fields: readonly string[]
+  readonly #citedFields: readonly string[]
   /** How the rule's index divides an entry. A record or register is one part, and so is each item of a log or set. */
   readonly parts: Pick<IndexDefinition, 'partOf' | 'isWhole'>
 
   constructor({ fields, where = {}, hasItems = false, needsNoField = false }: SelectionOptions) {
     this.#conditions = conditionsOf(where)
-    this.#fields = [...new Set([...fields, ...Object.keys(where)])]
+    this.#citedFields = [...new Set([...fields, ...equalitiesOf(where).map(([field]) => field)])]
+    const read = [...fields, ...Object.keys(where)]
     const partOf = (cell: string): string | undefined => {
       const [type, path] = [cell.charCodeAt(0), cell.slice(1)]
       if (type === log.id || type === set.id) return hasItems ? cell : undefined
       if (type === register.id || (type === record.id && needsNoField)) return ''
-      return this.#fields.some((field) => isCellOfField(field, type, path)) ? '' : undefined
+      return read.some((field) => isCellOfField(field, type, path)) ? '' : undefined
     }
     this.parts = { partOf, ...(!hasItems && { isWhole: true }) }
   }
@@ -168,9 +169,12 @@ export class Selection {
     return recordsIn(entry, part).filter((candidate) => this.includes(candidate))
   }
 
-  /** Returns the values by which a record counts, including those that `where` tests. */
+  /**
+   * Returns the values by which a record counts. A field of `where` is among them only if it must have one value. Any
+   * other can change while the record goes on counting, as a booking is confirmed, and must not make it younger.
+   */
   cite(selected: RuleRecord): readonly CitedValue[] {
-    return selected.cite(this.#fields)
+    return selected.cite(this.#citedFields)
   }
 
   /** Reports that a field has a value which the rule cannot use. `requirement` completes "must". */

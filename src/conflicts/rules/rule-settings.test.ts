@@ -2,7 +2,7 @@ import { expect, test } from 'vitest'
 import { begin, set } from '../../../test/support/conflicts/conflicts.test-kit.ts'
 import { encodeValue } from '../../base/encoding/encode-value.ts'
 import { decodeValue } from '../../base/encoding/msgpack.ts'
-import type { Fields } from '../../base/encoding/value.ts'
+import type { Value } from '../../base/encoding/value.ts'
 import { indexKey } from '../../replica/indexes/secondary-index.ts'
 import { declareRules, type RuleDeclaration } from '../rule-set.ts'
 
@@ -34,6 +34,15 @@ test.each<readonly [object, string]>([
   [{ rule: 'bound', by: ['a'], count: true, min: 1 }, 'min must be more than 1'],
   [{ rule: 'bound', min: 2, max: 1 }, 'min must be at most max'],
   [{ rule: 'bound', prefix: 'a/', keys: ['a/1', 'b/1'], max: 1 }, 'unlike b/1'],
+  [{ ...range, loser: { status: 'waitlisted' } }, 'loser must be fields that take a record out of the rule'],
+  [{ ...range, where: { status: { ne: 'cancelled' } }, loser: { status: 'waitlisted' } }, 'loser must be fields that'],
+  [{ ...range, where: { lost: null }, loser: {} }, 'loser must be fields that'],
+  [{ ...range, loser: { to: null } }, 'loser must be fields that'],
+  [{ rule: 'unique', field: 'a', loser: { a: 'lost' } }, 'loser must be fields that'],
+  [{ rule: 'unique', field: 'a.b', loser: { 'a.b': null } }, 'objects instead of dots'],
+  [{ rule: 'bound', field: 'a', max: 1, loser: { a: 0 } }, 'only with a max for several records'],
+  [{ rule: 'bound', by: ['b'], field: 'a', min: 1, loser: { a: 0 } }, 'only with a max for several records'],
+  [{ rule: 'bound', by: ['b'], field: 'a', max: 9, loser: { a: 1 } }, 'loser must be fields that'],
   [{ rule: 'transition', steps: {} }, 'at least one state'],
   [{ rule: 'exclusive', values: [['a', 'a']] }, 'two different states'],
   [{ rule: 'check', require: {} }, 'require must have a condition'],
@@ -65,6 +74,7 @@ test.each<readonly [RuleDeclaration, number]>([
   [{ rule: 'field', fields: ['a.b'] }, 1],
   [{ rule: 'unique', field: 'a.b' }, 2],
   [{ rule: 'unique', fields: ['a'] }, 2],
+  [{ rule: 'unique', field: 'a', loser: { a: null } }, 2],
   [{ rule: 'unique', field: 'a', where: { b: 1 } }, 2],
   [{ rule: 'bound', by: ['a'], field: 'b', max: 1 }, 2],
   [{ rule: 'bound', count: true, max: 1 }, 2],
@@ -87,7 +97,8 @@ test('[M126] the index of an earlier release is rebuilt, and its conflicts keep 
   // That release has listed the index under its bare signature, which is also part of the ids of conflicts.
   const signature = '2327d150e44ec3fc33868508e2cc1b2c'
   const key = indexKey(site.space.number, 0)
-  const [root, next, dropped, [[name, ...item] = []]] = decodeValue(site.rows.get(key)!) as unknown as Fields[][][]
+  type Catalog = readonly [Value, Value, Value, readonly [readonly Value[]]]
+  const [root, next, dropped, [[name, ...item]]] = decodeValue(site.rows.get(key)!) as unknown as Catalog
   expect(name).toBe(`${signature}/2`)
   site.rows.put(key, encodeValue([root, next, dropped, [[signature, ...item]]]))
   history.nowMs += 60_000

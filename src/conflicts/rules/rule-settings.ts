@@ -1,12 +1,15 @@
 /** What holds for the settings of all kinds of rule. The settings must already match the schema of their kind. */
 import { none } from '../../base/collections/short-lists.ts'
+import type { Fields } from '../../base/encoding/value.ts'
 import { limits } from '../../base/limits.ts'
 import { fieldNames, invalid } from '../../base/schema.ts'
 import { checkFieldName, checkWhere, type Where } from '../../handles/where-filter.ts'
+import { fieldsOfLoser } from './loser-setting.ts'
 import { checkRequirements, fieldsOfFilter, requirementsOf, type Requirements } from './requirements.ts'
 import {
   fieldName,
   fieldNameList,
+  loserSetting,
   recordFilter,
   requirementsSetting,
   type RuleKind,
@@ -30,7 +33,10 @@ export function fieldsNamedBy(kind: RuleKind, settings: RuleSettings): readonly 
   const filtered = settingsOfType(kind, settings, recordFilter, requirementsSetting).flatMap((setting) =>
     fieldsOfFilter(settings[setting] as Requirements).map((field) => ({ setting, field })),
   )
-  return [...plain, ...filtered]
+  const written = settingsOfType(kind, settings, loserSetting).flatMap((setting) =>
+    fieldsOfLoser(settings[setting] as Fields).map((field) => ({ setting, field })),
+  )
+  return [...plain, ...filtered, ...written]
 }
 
 /** Throws `invalid_argument` or `too_large` if `where` or `require` is malformed. `label` names the rule in the error. */

@@ -8,7 +8,8 @@ import { listText } from '../../base/text/format.ts'
 import type { Where } from '../../handles/where-filter.ts'
 import { valueExcerpt } from './finding.ts'
 import type { ViolationKey } from './invariant-interface.ts'
-import { defineRule, fieldName, fieldNameList, invalidSetting, recordFilter } from './rule-interface.ts'
+import { checkLoser } from './loser-setting.ts'
+import { defineRule, fieldName, fieldNameList, invalidSetting, loserSetting, recordFilter } from './rule-interface.ts'
 import { groupText, Selection, subjectValues } from './rule-record.ts'
 
 interface Settings {
@@ -23,10 +24,13 @@ export const unique = defineRule({
   description: 'two entries have the same values in unique fields',
   severity: 'high',
   advice: 'Merge the two entries if they are duplicates. Otherwise give one of them a different value.',
-  settings: { 'field?': fieldName, 'fields?': fieldNameList, 'where?': recordFilter },
+  hasSideForEachRecord: true,
+  settings: { 'field?': fieldName, 'fields?': fieldNameList, 'where?': recordFilter, 'loser?': loserSetting },
   firstSettings: ['field'],
-  check: ({ field, fields }) => {
+  check: (settings) => {
+    const { field, fields } = settings
     if ((field === undefined) === (fields === undefined)) throw invalidSetting('either field or fields', 'set')
+    checkLoser(settings, (fields ?? [field]) as readonly string[])
   },
   invariant: ({ prefix, settings }) => {
     const { field, fields = [field], where } = settings as unknown as Settings
@@ -59,6 +63,12 @@ export const unique = defineRule({
         return {
           degree: state.count(digest),
           keys,
+          // A record can enter the filter without a change of the cited values, and must not count as accepted then.
+          ...(where !== undefined && { mark: digestOf(keys) }),
+          contest: {
+            losersTo: (kept) => keys.filter((key) => key !== kept),
+            outlasts: () => state.count(digest) > members.length,
+          },
           message: `${names}, but ${keys[0]} and ${keys[1]} both have ${shared}`,
           cited: () =>
             members

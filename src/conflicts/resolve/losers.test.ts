@@ -1,0 +1,202 @@
+/** Picks between records: by a person, by a policy and in bulk. */
+import { expect, test } from 'vitest'
+import { begin, set, type History, type Site } from '../../../test/support/conflicts/conflicts.test-kit.ts'
+import type { Fields } from '../../base/encoding/value.ts'
+import { prng } from '../../base/prng.ts'
+import { record } from '../../crdt/types/record.ts'
+import { defineSpace } from '../../open/define-space.ts'
+import { openNode } from '../../open/open.ts'
+import { previewDecision } from '../operations/bulk-preview.ts'
+import type { RuleDeclaration, RuleSetOptions } from '../rule-set.ts'
+
+const losing = { where: { status: { ne: 'waitlisted' } }, loser: { status: 'waitlisted' } }
+const overlap: RuleDeclaration = { rule: 'overlap', start: 'from', end: 'to', ...losing }
+const unique: RuleDeclaration = { rule: 'unique', field: 'seat', ...losing }
+const bound: RuleDeclaration = { rule: 'bound', by: ['site'], field: 'hours', max: 40, ...losing }
+
+type Records = Readonly<Record<string, Fields>>
+
+/** The records are written in this order, each by the agent of its name, and get the rule afterwards. */
+function violating(rule: RuleDeclaration, records: Records, options?: RuleSetOptions): [History, Site, Site] {
+  const [history, left, right] = begin()
+  for (const [key, fields] of Object.entries(records)) left.write(key, record, 'set', { fields }, key)
+  left.declare([rule], 1, options)
+  history.heal()
+  return [history, left, right]
+}
+
+function losersAt(site: Site): string[] {
+  site.commit()
+  return site.keys().filter((key) => (site.read(key, record) as Fields)['status'] === 'waitlisted')
+}
+
+const policy = (resolution: 'keep-first' | 'keep-last'): RuleSetOptions => ({ policies: [{ name: 'age', resolution }] })
+const ranges = (all: Readonly<Record<string, readonly [number, number]>>): Records =>
+  Object.fromEntries(Object.entries(all).map(([key, [from, to]]) => [key, { from, to }]))
+const hours = (all: Readonly<Record<string, number>>): Records =>
+  Object.fromEntries(Object.entries(all).map(([key, amount]) => [key, { site: 'north', hours: amount }]))
+
+test('[M127] each record is a side, and a pick gives its rivals the fields of a loser, as previewed', () => {
+  const [history, site] = violating(unique, { ada: { seat: 1 }, bob: { seat: 1, name: 'Bob' }, cyd: { seat: 1 } })
+  const { sides, loser } = site.only()
+  expect(loser).toEqual(losing.loser)
+  expect(sides.map(({ name, key }) => [name, key].join())).toEqual(['ada,ada', 'bob,bob', 'cyd,cyd'])
+  expect(sides[2]?.losers).toEqual({ keys: ['ada', 'bob'], count: 2 })
+  expect(site.pick('cyd')).toBe('closed')
+  history.heal()
+  expect(sides[2]?.result).toEqual(
+    ['ada', 'bob', 'cyd'].map((key) => ({ key, exists: true, value: site.read(key, record) })),
+  )
+  expect(site.read('bob', record)).toEqual({ seat: 1, name: 'Bob', status: 'waitlisted' })
+  expect(history.agreed()).toMatchObject([{ state: 'closed', decisions: [{ choice: { kind: 'pick', side: 'cyd' } }] }])
+})
+
+test('[M127] two records of one agent are two sides', () => {
+  const [history, left, right] = begin({ rule: overlap })
+  for (const [at, site] of [left, right].entries())
+    site.write(`stay/${at}`, record, 'set', { fields: { from: at } }, 'desk')
+  history.heal()
+  expect(left.only().sides).toMatchObject([
+    { name: 'desk#1', key: 'stay/0', range: { start: 0 } },
+    { name: 'desk#2', key: 'stay/1', range: { start: 1 } },
+  ])
+})
+
+test('[M127] without loser no side can be picked, and the advice names the setting, which keeps the conflict', () => {
+  const { loser: _loser, ...plain } = unique as typeof unique & typeof losing
+  const [, site] = violating(plain, { ada: { seat: 1 }, bob: { seat: 1 } })
+  const { id, advice } = site.only()
+  expect(advice).toContain('the setting loser')
+  expect(() => site.pick('ada')).toThrow('the setting loser')
+  site.declare([unique], 2)
+  expect(site.resolve(id, { kind: 'pick', side: 'ada' })).toBe('closed')
+})
+
+test('[M127] a pick is stale if the field that a loser gets has changed, but not if another has', () => {
+  const [history, site] = violating(unique, { ada: { seat: 1 }, bob: { seat: 1, status: 'booked', seen: 0 } })
+  const pick = ({ id, revision }: ReturnType<Site['only']>) =>
+    site.layer.decisions.resolve(
+      id,
+      { choice: { kind: 'pick', side: 'ada' }, revision, agent: 'eve', reason: undefined },
+      history.nowMs,
+    )
+  const before = site.only()
+  set('bob', { status: 'paid' })(site)
+  expect(() => pick(before)).toThrow(expect.objectContaining({ code: 'version_mismatch' }))
+  const after = site.only()
+  set('bob', { seen: 1 })(site)
+  pick(after)
+  expect(losersAt(site)).toEqual(['bob'])
+})
+
+test.each([
+  ['the youngest', { a: 20, b: 15, c: 10, d: 10 }, 'a', ['c', 'd']],
+  ['the youngest but the one that is kept', { a: 20, b: 15, c: 10, d: 10 }, 'd', ['b']],
+  ['no small record that fits after all', { a: 35, b: 10, c: 1 }, 'a', ['b']],
+  ['no record that adds nothing', { a: 30, b: 30, c: -5, d: 0 }, 'a', ['b']],
+])('[M127] under a bound, a pick takes %s', (_, amounts, kept, losers) => {
+  const [, site] = violating(bound, hours(amounts))
+  expect(site.pick(kept)).toBe('closed')
+  expect(losersAt(site)).toEqual(losers)
+})
+
+test('[M127] a record with which the sum cannot fit cannot be kept, and loses to a younger one', () => {
+  const records = hours({ huge: 50, small: 5 })
+  const [, site] = violating(bound, records)
+  expect(site.only()).toMatchObject({
+    sides: [{ canPick: false }, { canPick: true }],
+    advice: expect.stringContaining('with huge'),
+  })
+  expect(losersAt(violating(bound, records, policy('keep-first'))[1])).toEqual(['huge'])
+})
+
+test('[M128] a policy goes on until a group of more records than a conflict names fits, and keeps the oldest', () => {
+  const keys = Array.from({ length: 80 }, (_, at) => `k${String(at).padStart(2, '0')}`)
+  const [, site] = violating(bound, hours(Object.fromEntries(keys.map((key) => [key, 10]))), policy('keep-first'))
+  expect([site.open(), losersAt(site)]).toEqual([[], keys.slice(4)])
+})
+
+test('[M127] a pick says that the overlap with a further record stays open', () => {
+  const [, site] = violating(overlap, ranges({ a: [0, 9], b: [1, 9], c: [2, 9] }))
+  const { id = '', sides = [] } = site.open().find(({ keys }) => keys.includes('c')) ?? {}
+  expect(sides.map(({ leavesOpen }) => leavesOpen?.length)).toEqual([undefined, 1])
+  expect(site.resolve(id, { kind: 'pick', side: 'c' })).toBe('open')
+})
+
+test('[M128] age is that of the values in dispute, so neither a note nor a confirmation makes a record younger', () => {
+  const [history, left, right] = begin({
+    rule: overlap,
+    options: policy('keep-first'),
+    before: set('moved', { from: 20, to: 21 }),
+  })
+  set('first', { from: 0, to: 5 })(left)
+  set('moved', { from: 1 })(right)
+  set('first', { note: 'late arrival', status: 'paid' })(left)
+  history.heal()
+  expect(losersAt(left)).toEqual(['moved'])
+})
+
+test('[M128] the same pick on both sides of a partition causes no further conflict', () => {
+  const [history, left, right] = violating(overlap, ranges({ a: [0, 5], b: [3, 9] }))
+  for (const site of [left, right]) site.pick('b')
+  history.heal()
+  expect([history.agreed().filter(({ state }) => state === 'open'), losersAt(left)]).toEqual([[], ['a']])
+})
+
+test('[M128] a record does not lose to one whose overlap with it a person has accepted', () => {
+  const [history, site] = violating(overlap, ranges({ a: [0, 5], b: [4, 9], c: [8, 12] }))
+  site.resolve(site.open().find(({ keys }) => keys.includes('a'))?.id ?? '', { kind: 'keep-both' })
+  site.declare([overlap], 2, policy('keep-first'))
+  history.heal()
+  expect(losersAt(site)).toEqual(['c'])
+})
+
+/** Takes the ranges in the order of preference, and returns those that overlap one which was kept. */
+function expectedLosers(preferred: readonly (readonly [string, readonly [number, number]])[]): string[] {
+  const kept: (readonly [number, number])[] = []
+  const losers = preferred.filter(
+    ([, [from, to]]) => kept.some(([a, b]) => a < to && from < b) || !kept.push([from, to]),
+  )
+  return losers.map(([key]) => key).sort()
+}
+
+function randomRanges(seed: number): (readonly [string, readonly [number, number]])[] {
+  const random = prng(seed)
+  return Array.from({ length: 14 }, (_, at) => {
+    const from = random.below(30)
+    return [`k${at}`, [from, from + 1 + random.below(at % 5 === 0 ? 15 : 4)]]
+  })
+}
+
+test.each(['keep-first', 'keep-last'] as const)(
+  '[M128] %s as a policy spares every record whose rivals lose',
+  (resolution) => {
+    for (let seed = 1; seed <= 8; seed++) {
+      const all = randomRanges(seed)
+      const [, site] = violating(overlap, ranges(Object.fromEntries(all)), policy(resolution))
+      const expected = expectedLosers(resolution === 'keep-first' ? all : all.toReversed())
+      expect([site.open(), losersAt(site).sort()], `seed ${seed}`).toEqual([[], expected])
+    }
+  },
+)
+
+test.each(['keep-first', 'keep-last'] as const)(
+  '[M128] %s in bulk does the same, and previews only its losers',
+  async (kind) => {
+    await using node = await openNode({ memory: true })
+    for (let seed = 1; seed <= 8; seed++) {
+      const [all, name] = [randomRanges(seed), `s${seed}`]
+      for (const [key, [from, to]] of all) await node.space(name).record(key).set({ from, to })
+      const space = node.space(name, defineSpace({ rules: [overlap] }))
+      const expected = expectedLosers(kind === 'keep-first' ? all : all.toReversed())
+      for await (const { id } of node.conflicts.list({ space: name })) {
+        const { rows } = previewDecision(node.conflicts.get(id)!, { kind })
+        expect(expected).toContain(rows.find(({ before, after }) => before !== after)?.key)
+      }
+      expect(await node.conflicts.resolveAll({ space: name, choice: { kind } })).toMatchObject({ remaining: 0 })
+      const { rows } = await space.query({ where: losing.loser })
+      expect(rows.map(({ key }) => key).sort(), `seed ${seed}`).toEqual(expected)
+      expect(await Array.fromAsync(node.conflicts.list({ space: name }))).toEqual([])
+    }
+  },
+)
