@@ -7,7 +7,9 @@ import { record } from '../../crdt/types/record.ts'
 import { defineSpace } from '../../open/define-space.ts'
 import { openNode } from '../../open/open.ts'
 import { previewDecision } from '../operations/bulk-preview.ts'
+import type { DerivedConflict } from '../record/derived-conflict.ts'
 import type { RuleDeclaration, RuleSetOptions } from '../rule-set.ts'
+import type { Resolution } from './decisions.ts'
 
 const losing = { where: { status: { ne: 'waitlisted' } }, loser: { status: 'waitlisted' } }
 const overlap: RuleDeclaration = { rule: 'overlap', start: 'from', end: 'to', ...losing }
@@ -142,6 +144,38 @@ test('[M128] the same pick on both sides of a partition causes no further confli
   history.heal()
   expect([history.agreed().filter(({ state }) => state === 'open'), losersAt(left)]).toEqual([[], ['a']])
 })
+
+test('[M128] opposite picks are a conflict if persons made them, and none if one policy did on different knowledge', () => {
+  const [byPersons, left, right] = violating(overlap, ranges({ a: [0, 5], b: [3, 9] }))
+  left.pick('a')
+  right.pick('b')
+  byPersons.heal()
+  expect(byPersons.agreed()).toMatchObject([{ state: 'open', kind: 'decisions' }])
+
+  const [history, ...sites] = begin({ rule: overlap, options: policy('keep-first') })
+  const [first, second, third] = sites
+  for (const [at, site] of sites.entries()) set(`k${at}`, { from: 4 * at, to: 4 * at + 5 })(site)
+  for (const site of sites) if (site !== second) site.pullAll(second)
+  first.pullAll(third)
+  for (const site of [first, third]) {
+    const conflict = site.layer.index.open(site.open().find(({ keys }) => keys.includes('k2'))?.id ?? '')!
+    site.layer.decisions.resolve(conflict.id, policyDecision(site, conflict), history.nowMs)
+  }
+  history.heal()
+  expect([first.open(), losersAt(first)]).toEqual([[], ['k1', 'k2']])
+})
+
+function policyDecision({ layer: { decisions } }: Site, conflict: DerivedConflict): Resolution {
+  const step = decisions.step(conflict, decisions.triage(conflict, 0))
+  if (step.kind !== 'resolve') throw new Error('no policy decides the conflict')
+  return {
+    choice: step.choice,
+    revision: decisions.revision(conflict),
+    agent: 'policy:age',
+    reason: '',
+    automatic: true,
+  }
+}
 
 test('[M128] a record does not lose to one whose overlap with it a person has accepted', () => {
   const [history, site] = violating(overlap, ranges({ a: [0, 5], b: [4, 9], c: [8, 12] }))
