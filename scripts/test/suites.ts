@@ -58,6 +58,12 @@ export const suites: Readonly<Record<string, Suite>> = {
     explore: (seed) =>
       ['ws', 'libp2p', 'ws --aged'].map((rest) => `--only campaign --transport ${rest} --minutes 1 --seed ${seed}`),
   },
+  bookings: {
+    purpose: 'agents book rooms through a partition: a policy repairs every overlap, or a webhook learns of each',
+    minutes: 2,
+    file: 'test/e2e/bookings/run.ts',
+    explore: (seed) => [`--seed ${seed}`],
+  },
   crash: {
     purpose: 'SIGKILL, power loss, corrupt and full disks: no acknowledged write is lost',
     minutes: 40,
