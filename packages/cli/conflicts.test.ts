@@ -306,3 +306,32 @@ test('spaces rules reports what the rules flag, and needs --yes if they hold ent
   expect((await skein('spaces', 'rules', 's')).note).toBe('disabled default rules: text')
   expect((await skein('spaces', 'rules', 'new', file)).text).toBe('1 rule of version 1 in new')
 })
+
+test('[M127] the commands offer to keep a record, say what becomes of its rival, and never suggest to keep both', async () => {
+  await using node = await openNodeWithPlugins({ memory: true })
+  const stays = { ada: [1, 0], bob: [1, 2], cyd: [2, 0], dee: [2, 2] }
+  for (const [agent, [room = 0, from = 0]] of Object.entries(stays))
+    await node
+      .space('s')
+      .as({ agent })
+      .record(`stay/${agent}`)
+      .set({ room, from, to: from + 3 })
+  const rule = { rule: 'overlap', by: ['room'], start: 'from', end: 'to', where: { lost: null } } as const
+  const skein = await cliFor(node)
+  node.space('s', defineSpace({ rules: [rule] }))
+  expect((await skein('conflicts')).text).not.toContain('--keep-both')
+
+  node.space('s', defineSpace({ version: 2, rules: [{ ...rule, loser: { lost: true } }] }))
+  const [{ id }] = (await skein('conflicts', 'ls', '--prefix', 'stay/ada')).data as [Conflict]
+  const shown = (await skein('conflicts', 'show', id)).text as string
+  expect(shown).toContain('--pick bob keeps stay/bob, and stay/ada gets lost = true')
+  const [, pick = ''] = /(conflicts resolve .*) --reason/.exec(shown) ?? []
+  expect((await skein(...pick.replace('SIDE', 'bob').split(' '))).data).toMatchObject({ result: 'closed' })
+
+  const [suggested = ''] =
+    /conflicts resolve --all .* --keep-first/.exec((await skein('conflicts')).text as string) ?? []
+  expect((await skein(...suggested.split(' '))).text).toContain('stay/dee record: as it is → lost = true (by dee)')
+  await skein(...suggested.split(' '), '--yes')
+  const { rows } = await node.space('s').query({ where: { lost: true } })
+  expect(rows.map(({ key }) => key)).toEqual(['stay/ada', 'stay/dee'])
+})

@@ -166,7 +166,7 @@ function Sides({
       </thead>
       <tbody>
         ${isBetweenEntries && row('entry', ({ key = '' }) => html`<a class="link" href=${to(['data', conflict.space, key])}>${key}</a>`)}
-        ${Array.from(names, (name) => row(name, (side) => written(side, name), true))}
+        ${(isBetweenEntries ? [...names].sort() : [...names]).map((name) => row(name, (side) => written(side, name), true))}
         ${isBetweenEntries && otherFieldsOf(conflict, names).map((name) => row(name, (side) => fieldOfSide(conflict, side, name)))}
         ${sides.some(otherEntriesText) && row('also wrote', otherEntriesText, true)}
         ${sides.some(({ won }) => won) && row('as a winner', ({ won }) => won?.did)}

@@ -50,6 +50,18 @@ test('a model is shown the passages of a text, and decides them in one call', as
   expect(it.node.space('s').text('plan').get().value).toBe(decidedPlan)
 })
 
+test('[M127] a model is shown what keeping each record does to the other, and keeps one', async () => {
+  const it = await serve()
+  for (const name of ['ada', 'bob']) it.node.space('s').as({ agent: name }).record(`seat/${name}`).set({ seat: 7 })
+  const desk = it.node.space('s', defineSpace({ rules: [{ rule: 'unique', field: 'seat', loser: { seat: null } }] }))
+  const call = await agent(it)
+  const { conflicts } = await call('list_conflicts', {})
+  const [{ id, revision, sides }] = conflicts as [{ id: string; revision: string; sides: object[] }]
+  expect(sides[0]).toEqual({ name: 'ada', key: 'seat/ada', canPick: true, result: 'seat/bob gets seat = null' })
+  await call('resolve_conflict', { conflict: id, revision, choice: { kind: 'pick', side: 'ada' }, reason: 'first' })
+  expect(desk.record('seat/bob').get().value).toEqual({ seat: null })
+})
+
 test.each([
   ['set_record', refund],
   ['delete_record', { key: 'ticket' }],

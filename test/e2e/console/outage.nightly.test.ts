@@ -9,12 +9,14 @@ import { cluster } from '../../../packages/testing/cluster/index.ts'
 import { defineSpace } from '../../../src/index.ts'
 import type { SkeinNode } from '../../../src/node/node.ts'
 import { createHttp } from '../../../src/service/http/create-http-api.ts'
+import { violations } from './accessibility.ts'
 import { openTab } from './browser.ts'
 import { describeInBrowser } from './suite.ts'
 
 const names = ['ann', 'ben', 'cal', 'dee', 'eli', 'fay', 'gus']
 const startMs = 1_800_000_000_000
 const picture = join(import.meta.dirname, '../../../docs/guide/console-group.png')
+const bookingPicture = join(import.meta.dirname, '../../../docs/guide/console-booking.png')
 const readmePicture = join(import.meta.dirname, '../../../docs/guide/console-decision.png')
 
 function addPoints(node: SkeinNode, name: string, points: number, seenAt: number): PromiseLike<unknown> {
@@ -77,6 +79,45 @@ describeInBrowser('an outage', (stage) => {
         { room: 12 },
         { room: 14 },
       ])
+  })
+
+  test('[M127] in which two stays overlap is decided with two clicks', async () => {
+    await using fleet = await cluster(2, {
+      node: (index) => ({ name: `h${index + 1}`, agent: index === 0 ? 'ada' : 'bob', plugins: defaultPlugins() }),
+    })
+    const losing = { where: { status: { ne: 'waitlisted' } }, loser: { status: 'waitlisted' } }
+    const hotel = defineSpace({
+      rules: [{ rule: 'overlap', by: ['room'], start: 'arrives', end: 'leaves', ...losing }],
+    })
+    const [ada, bob] = [fleet.nodes[0].space('hotel', hotel), fleet.nodes[1].space('hotel', hotel)]
+    await fleet.converged()
+    await fleet.partition([0], [1], { mode: 'reset' })
+    const booked = { room: 12, status: 'booked' }
+    await ada.record('stay/1').create({ ...booked, guest: 'Ms Okafor', arrives: '2027-03-01', leaves: '2027-03-05' })
+    await bob.record('stay/2').create({ ...booked, guest: 'Mr Lindqvist', arrives: '2027-03-03', leaves: '2027-03-08' })
+    await fleet.heal()
+    await fleet.converged()
+
+    const server = await createHttp({ node: fleet.nodes[0], auth: 'none', port: 0 })
+    onTestFinished(() => server.close())
+    await using tab = await openTab(stage.browser, `${server.url}/#/conflicts`, {
+      viewport: { width: 1280, height: 680 },
+    })
+    const { page } = tab
+    await page.evaluate("localStorage.setItem('skein-name', 'eve')")
+    await page.reload()
+    await page.getByRole('link', { name: /stay\/1/ }).click()
+    await page.getByRole('img', { name: /line of time/ }).waitFor()
+    await page.getByRole('row', { name: 'guest Ms Okafor Mr Lindqvist' }).waitFor()
+    expect((await page.locator('.option b').allInnerTexts()).slice(0, 2)).toEqual(['Keep ada’s', 'Keep bob’s'])
+    await page.locator('.option').getByText('Keep ada’s').click()
+    await page.getByText('stay/1 stays as it is, and stay/2 gets status = "waitlisted"').waitFor()
+    expect(await violations(page)).toEqual([])
+    if (process.env['UPDATE_DOCS'] === '1') await page.screenshot({ path: bookingPicture })
+    await page.getByRole('button', { name: /^Keep ada’s/ }).click()
+    const statuses = () => ['stay/1', 'stay/2'].map((key) => bob.record(key).get().value?.['status'])
+    await expect.poll(statuses).toEqual(['booked', 'waitlisted'])
+    expect(tab.errors).toEqual([])
   })
 
   test('in which two agents took one order ends with the chosen owner', async () => {
