@@ -86,6 +86,16 @@ test.each<readonly [RuleDeclaration, number]>([
   expect(decodeValue(declareRules([rule]).bytes)).toMatchObject({ rules: [{ judged }] })
 })
 
+test('[M126] the conflict of an entry stays open while the index of its rule is rebuilt', () => {
+  const [history, site] = begin({ rule: { rule: 'effect', receipt: 'receipt' } })
+  for (const receipt of ['re_1', 're_2']) set('pay', { receipt })(site)
+  const before = site.only()
+  history.nowMs += 60_000
+  site.space.indexes.rebuild()
+  site.restart()
+  expect([site.only(), site.events.map(({ change }) => change)]).toEqual([before, ['opened']])
+})
+
 test('[M126] the index of an earlier release is rebuilt, and its conflicts keep their ids, ages and decisions', () => {
   const [history, site, other] = begin({ rule: { rule: 'unique', field: 'mail' } })
   for (const [at, writer] of [site, other].entries())
