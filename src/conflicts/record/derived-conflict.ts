@@ -52,8 +52,7 @@ const writesOfSides = new WeakMap<Side, ReadonlySet<string>>()
 
 /** Reports whether a value is one of a side's, in constant time. */
 export function isOnSide(side: Side, value: CitedValue): boolean {
-  if (!writesOfSides.has(side)) writesOfSides.set(side, new Set(side.values.map(valueNameOf)))
-  return writesOfSides.get(side)?.has(valueNameOf(value)) === true
+  return writesOfSides.getOrInsertComputed(side, () => new Set(side.values.map(valueNameOf))).has(valueNameOf(value))
 }
 
 /** How many of the colliding writes are named to recognize a conflict again. One match is enough. */

@@ -340,8 +340,7 @@ class Compiler {
     }
     const { pattern: text, format, title } = words
     if (typeof text === 'string') {
-      if (!this.#patterns.has(text)) this.#patterns.set(text, parsePattern(text, this.#budget))
-      const pattern = this.#patterns.get(text)
+      const pattern = this.#patterns.getOrInsertComputed(text, () => parsePattern(text, this.#budget))
       if (pattern === undefined)
         throw invalid(
           `${at}.pattern`,

@@ -91,8 +91,7 @@ class Parser {
   #unit(): Expression {
     const [text] = this.#take(unitSyntax) ?? []
     if (text === undefined) throw new SyntaxError('unsupported syntax')
-    if (!this.#units.has(text)) this.#units.set(text, { kind: 'unit', matches: compileUnit(text) })
-    return this.#units.get(text) as Expression
+    return this.#units.getOrInsertComputed(text, () => ({ kind: 'unit', matches: compileUnit(text) }))
   }
 
   #skip(character: string): boolean {
