@@ -3,7 +3,7 @@
  * first brought up to date with the node.
  */
 import type * as Automerge from '@automerge/automerge'
-import { bytesOf, SkeinError, type Value } from '@skein/core/base'
+import { SkeinError, type Value } from '@skein/core/base'
 import { anyVersion, versionsOf } from '@skein/core/primitives'
 import { AnyDoc, changeOnce, type ChangeFunction } from '@skein/core/handles'
 import type { PendingWrite } from './pending-writes.ts'
@@ -72,7 +72,7 @@ export class ClientDoc<T = Value> extends AnyDoc<Remote, T> {
   async #refresh(automerge: typeof Automerge, copy: Copy): Promise<Automerge.Doc<object>> {
     const heads = copy.doc === undefined ? [] : automerge.getHeads(copy.doc)
     const response = await this.access.request('docChanges', { key: this.key, heads }, this.access.settings.signal)
-    const bytes = bytesOf(response?.changes ?? '')
+    const bytes = Uint8Array.fromBase64(response?.changes ?? '')
     if (copy.doc !== undefined && response?.isWhole === false)
       return (copy.doc = automerge.loadIncremental(copy.doc, bytes))
     discard(automerge, copy)

@@ -1,5 +1,5 @@
 /** The client's handle of a text, which can bind a Y.Doc through the stream's `watchText`. */
-import { base64Of, bytesOf, SkeinError } from '@skein/core/base'
+import { SkeinError } from '@skein/core/base'
 import type { Timer } from '@skein/core/primitives'
 import {
   AnyText,
@@ -58,7 +58,7 @@ class StreamChannel extends LinkWatch<TextEvent> implements TextChannel {
   }
 
   async write(update: Uint8Array, stateVector: Uint8Array | undefined): Promise<void> {
-    const args = { update: base64Of(update), ...(stateVector && { stateVector: base64Of(stateVector) }) }
+    const args = { update: update.toBase64(), ...(stateVector && { stateVector: stateVector.toBase64() }) }
     await this.#access.session.waitForCapacity()
     await this.#access.run(this.#key, 'text', 'update', args)
   }
@@ -71,7 +71,7 @@ class StreamChannel extends LinkWatch<TextEvent> implements TextChannel {
   }
 
   protected watchRequest(): Readonly<Record<string, unknown>> {
-    const stateVector = base64Of(this.#listener.stateVector())
+    const stateVector = this.#listener.stateVector().toBase64()
     return { do: 'watchText', space: this.#access.space, key: this.#key, stateVector }
   }
 
@@ -105,8 +105,8 @@ class StreamChannel extends LinkWatch<TextEvent> implements TextChannel {
   async #forward(): Promise<void> {
     try {
       for await (const { update, stateVector } of this) {
-        if (stateVector === undefined) this.#listener.update(bytesOf(update))
-        else this.#listener.synced(bytesOf(update), bytesOf(stateVector))
+        if (stateVector === undefined) this.#listener.update(Uint8Array.fromBase64(update))
+        else this.#listener.synced(Uint8Array.fromBase64(update), Uint8Array.fromBase64(stateVector))
       }
       this.#listener.end(new SkeinError('closed', 'the client is closed'))
     } catch (error) {

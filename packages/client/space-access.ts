@@ -8,7 +8,7 @@ import type {
   ResponseOf,
   TypeName,
 } from '@skein/core/plugin'
-import { base64Of, bytesOf, jsonOf, limits, SkeinError } from '@skein/core/base'
+import { jsonOf, limits, SkeinError } from '@skein/core/base'
 import { checkOptions, monotonicClock, versionsOf } from '@skein/core/primitives'
 import {
   checkOperation,
@@ -224,7 +224,7 @@ export class RemoteSpaceAccess implements Access<Remote> {
       { space: this.space, key, ...query, ...this.#local },
       signal,
     )
-    return query.format === 'yjs' ? bytesOf(content) : content
+    return query.format === 'yjs' ? Uint8Array.fromBase64(content) : content
   }
 
   async versions(key: string, options: CallOptions = {}): Promise<readonly NamedVersion[]> {
@@ -341,7 +341,7 @@ export class RemoteSpaceAccess implements Access<Remote> {
   }
 
   bytes(bytes: Uint8Array): string {
-    return base64Of(bytes)
+    return bytes.toBase64()
   }
 
   /** Runs an operation in this space. Returns undefined if the space or the entry does not exist. */

@@ -1,6 +1,6 @@
 /** A client's transaction. Its reads go to the node at once, and its writes are sent together. See `transaction-run.ts`. */
 import type { Arguments, KeyedOperation, TypeName } from '@skein/core/plugin'
-import { base64Of, fromJson, jsonOf, type SkeinError } from '@skein/core/base'
+import { fromJson, jsonOf, type SkeinError } from '@skein/core/base'
 import {
   checkOperation,
   commitWhenCurrent,
@@ -221,7 +221,7 @@ class BufferedAccess implements Access<Remote> {
     if (method !== 'update') unsupported(method)
   }
 
-  readonly bytes: typeof base64Of = base64Of
+  readonly bytes = (bytes: Uint8Array): string => bytes.toBase64()
   readonly versions = (): never => unsupported('versions')
   readonly authors = (): never => unsupported('authors')
   readonly history = (): never => unsupported('history')

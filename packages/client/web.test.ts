@@ -1,4 +1,4 @@
-/** The client with only those globals that every browser has. */
+/** The client with only those globals that every supported browser has. */
 import { execFile } from 'node:child_process'
 import { promisify } from 'node:util'
 import { expect, test } from 'vitest'
@@ -16,10 +16,10 @@ async function inBrowser(script: string): Promise<string> {
     import { stripTypeScriptTypes } from 'node:module'
     import { SourceTextModule, createContext } from 'node:vm'
     const { AbortController, AbortSignal, DOMException, TextDecoder, TextEncoder, URL, WebSocket } = globalThis
-    const { btoa, clearInterval, clearTimeout, console, crypto, performance, queueMicrotask } = globalThis
+    const { clearInterval, clearTimeout, console, crypto, performance, queueMicrotask } = globalThis
     const context = createContext({
       ...{ AbortController, AbortSignal, DOMException, TextDecoder, TextEncoder, URL, WebSocket },
-      ...{ btoa, clearInterval, clearTimeout, console, crypto, performance, queueMicrotask },
+      ...{ clearInterval, clearTimeout, console, crypto, performance, queueMicrotask },
       setTimeout: (...args) => +setTimeout(...args),
       setInterval: (...args) => +setInterval(...args),
     })

@@ -4,7 +4,7 @@ import type {
   SessionHistoryTransactionArgs,
   SessionHistoryTransactionAwareSession,
 } from '@openai/agents-core'
-import { base64Of, bytesOf, SkeinError, type Value } from '@skein/core/base'
+import { SkeinError, type Value } from '@skein/core/base'
 import { digestOf } from '@skein/core/codecs'
 import type { PurgeOptions } from '@skein/core'
 import type { ClientSpace } from '@skein/client'
@@ -92,7 +92,7 @@ export class SkeinSession implements SessionHistoryTransactionAwareSession {
 export function jsonWithBytes(value: unknown): Value {
   const text = JSON.stringify(value, function (this: Readonly<Record<string, unknown>>, name: string, json: unknown) {
     const original = this[name] // not `json`, in which `toJSON` has already replaced a `Buffer`
-    return original instanceof Uint8Array ? { $bytes: base64Of(original) } : json
+    return original instanceof Uint8Array ? { $bytes: original.toBase64() } : json
   })
   return JSON.parse(text) as Value
 }
@@ -100,7 +100,7 @@ export function jsonWithBytes(value: unknown): Value {
 export function itemOf(json: Value): AgentInputItem {
   return JSON.parse(JSON.stringify(json), (_name, value: unknown) => {
     const isBytes = typeof value === 'object' && value !== null && '$bytes' in value && typeof value.$bytes === 'string'
-    return isBytes ? bytesOf(value.$bytes as string) : value
+    return isBytes ? Uint8Array.fromBase64(value.$bytes as string) : value
   }) as AgentInputItem
 }
 

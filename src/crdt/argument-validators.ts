@@ -6,7 +6,6 @@
 import { isFields } from '../base/encoding/value.ts'
 import { SkeinError } from '../base/errors.ts'
 import { encodeValue } from '../base/encoding/encode-value.ts'
-import { bytesOf } from '../base/encoding/json.ts'
 import { limits } from '../base/limits.ts'
 
 export type Arguments = Readonly<Record<string, unknown>>
@@ -126,7 +125,7 @@ export function bytesArgument(args: Arguments, name: string, limit: number = lim
   if (size > limit) throw new SkeinError('too_large', `${name} must have at most ${limit} bytes`, { limit })
   if (input instanceof Uint8Array) return new Uint8Array(input)
   try {
-    if (typeof input === 'string') return bytesOf(input)
+    if (typeof input === 'string') return Uint8Array.fromBase64(input)
   } catch {
     // The string is not valid base64. Fall through to the error below.
   }

@@ -3,8 +3,6 @@
  * loads it.
  */
 export {
-  base64Of,
-  bytesOf,
   decodeCursor,
   encodeCursor,
   fromForeignJson,

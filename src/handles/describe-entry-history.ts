@@ -186,6 +186,6 @@ function accountOf(value: unknown): Readonly<Record<string, number>> {
 
 function transferredTo(to: unknown, total: unknown): Readonly<Record<string, number>> {
   const { $base64: base64 = '' } = to as { readonly $base64?: string }
-  const node = Array.from(atob(base64), (byte) => byte.charCodeAt(0).toString(16).padStart(2, '0')).join('')
+  const node = Uint8Array.fromBase64(base64).toHex()
   return { [`given to ${node.slice(0, 16)}:`]: Number(total ?? 0) }
 }

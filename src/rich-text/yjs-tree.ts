@@ -1,6 +1,6 @@
 /** The live content of a Yjs type as an immutable tree without ids, which can be compared, built and written back. */
 import type * as Y from 'yjs'
-import { binaryString, hexOfWord, utf8 } from '../base/encoding/bytes.ts'
+import { hexOfWord, utf8 } from '../base/encoding/bytes.ts'
 import { hash128, lanes } from '../base/encoding/murmur-hash.ts'
 import { yjs } from './libraries.ts'
 import { liveItems, type SharedType } from './yjs-text-roots.ts'
@@ -119,7 +119,7 @@ function leafOf(content: Content, value: unknown): Leaf {
 
 /** Keeps apart the values that Yjs can store but JSON cannot. */
 function distinguish(_name: string, value: unknown): unknown {
-  if (value instanceof Uint8Array) return `bytes ${btoa(binaryString(value))}`
+  if (value instanceof Uint8Array) return `bytes ${value.toBase64()}`
   if (typeof value === 'object' || Number.isFinite(value)) return value
   return `${typeof value} ${value as string}`
 }

@@ -19,7 +19,7 @@ type Parts = Readonly<Record<string, unknown>>
 export function jsonOf<T>(value: T): T
 export function jsonOf(value: unknown): unknown {
   if (typeof value !== 'object' || value === null) return value
-  if (value instanceof Uint8Array) return { [bytesTag]: base64Of(value) }
+  if (value instanceof Uint8Array) return { [bytesTag]: value.toBase64() }
   const tag = tagOf(value as Parts)
   return tag === undefined ? mapParts(value, jsonOf) : { [`$${tag}`]: jsonOf((value as Parts)[tag]) }
 }
@@ -44,7 +44,7 @@ function fromJsonAt(json: unknown, depth: number): unknown {
   const tag = tagOf(json as Parts)
   if (tag === undefined) return mapParts(json, (part) => fromJsonAt(part, depth + 1))
   const content = (json as Parts)[tag]
-  return tag === bytesTag ? fromBase64(content, bytesTag) : { [tag.slice(1)]: fromJsonAt(content, depth + 1) }
+  return tag === bytesTag ? parseBase64(content, bytesTag) : { [tag.slice(1)]: fromJsonAt(content, depth + 1) }
 }
 
 /** Returns the name of an object's only field, if that is `base64` after one or more `$`. */
@@ -148,29 +148,11 @@ function isRounded(number: string): boolean {
   )
 }
 
-function fromBase64(text: unknown, name: string): Uint8Array {
+function parseBase64(text: unknown, name: string): Uint8Array {
   if (typeof text !== 'string' || text.length % 4 !== 0 || !/^[A-Za-z0-9+/]*={0,2}$/.test(text)) {
     throw new SkeinError('invalid_argument', `${name} must be base64`, { argument: name })
   }
-  return bytesOf(text)
-}
-
-/** The most bytes that one call converts, since each is an argument. */
-const base64ChunkBytes = 4096
-
-/** Like `bytesOf`, it does without `Buffer`, which browsers lack. */
-export function base64Of(bytes: Uint8Array): string {
-  let text = ''
-  for (let at = 0; at < bytes.length; at += base64ChunkBytes)
-    text += Reflect.apply(String.fromCharCode, undefined, bytes.subarray(at, at + base64ChunkBytes)) as string
-  return btoa(text)
-}
-
-export function bytesOf(base64: string): Uint8Array {
-  const text = atob(base64)
-  const bytes = new Uint8Array(text.length)
-  for (let at = 0; at < text.length; at++) bytes[at] = text.charCodeAt(at)
-  return bytes
+  return Uint8Array.fromBase64(text)
 }
 
 /** Decodes the base64 arguments of an operation. */
@@ -180,10 +162,10 @@ export function decodeBinaryArguments(
   args: Readonly<Record<string, unknown>>,
 ): Readonly<Record<string, unknown>> {
   if (type === 'text' && op === 'update') {
-    const stateVector = args['stateVector'] === undefined ? undefined : fromBase64(args['stateVector'], 'stateVector')
-    return { ...args, update: fromBase64(args['update'], 'update'), stateVector }
+    const stateVector = args['stateVector'] === undefined ? undefined : parseBase64(args['stateVector'], 'stateVector')
+    return { ...args, update: parseBase64(args['update'], 'update'), stateVector }
   }
-  if (type === 'doc' && op === 'change') return { ...args, change: fromBase64(args['change'], 'change') }
+  if (type === 'doc' && op === 'change') return { ...args, change: parseBase64(args['change'], 'change') }
   return args
 }
 

@@ -64,8 +64,8 @@ async function* watchText(
   const text = node.servedSpace(space).text(range.key)
   await using updates = new UpdateQueue(signal).unref()
   using _subscription = text.subscribe({ update: (update) => updates.add(update), end: (error) => updates.fail(error) })
-  yield { update: base64Of(text.asUpdate(clientVector)), stateVector: base64Of(text.stateVector()) }
-  for await (const update of updates) yield { update: base64Of(update) }
+  yield { update: text.asUpdate(clientVector).toBase64(), stateVector: text.stateVector().toBase64() }
+  for await (const update of updates) yield { update: update.toBase64() }
 }
 
 class UpdateQueue extends EventReader<Uint8Array> {
@@ -93,8 +93,4 @@ class UpdateQueue extends EventReader<Uint8Array> {
     if (update !== undefined) this.#queuedBytes -= update.length + bytesPerUpdate
     return update
   }
-}
-
-function base64Of(bytes: Uint8Array): string {
-  return Buffer.from(bytes).toString('base64')
 }
