@@ -1,14 +1,13 @@
 """Google ADK: `SkeinSessionService` stores sessions, their events and their state in a space."""
 
-from __future__ import annotations
-
 import json
 import time
 from collections.abc import AsyncGenerator, Mapping
 from contextlib import asynccontextmanager
-from typing import TYPE_CHECKING, Any, Unpack
+from typing import Any, Unpack
 from uuid import uuid4
 
+from . import Space
 from ._async.access import AsyncAccess
 from ._async.long_values import AsyncLongValues
 from ._async.space import AsyncSpace
@@ -31,9 +30,6 @@ from google.adk.sessions.base_session_service import GetSessionConfig, ListSessi
 from pydantic_core import to_jsonable_python  # noqa: E402
 
 from .adk_turns import take_turn  # noqa: E402
-
-if TYPE_CHECKING:
-    from . import Space
 
 __all__ = ["SkeinSessionService", "take_turn"]
 

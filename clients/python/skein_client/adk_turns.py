@@ -1,19 +1,14 @@
 """Durable turns for Google ADK: a turn survives the failure of the host that started it."""
 
-from __future__ import annotations
+from typing import Any
 
-from typing import TYPE_CHECKING, Any
-
+from google.adk.runners import Runner
 from google.genai.types import Content, FunctionResponse, Part
 
+from . import AsyncSpace, AsyncTask, Space, Task
 from ._texts import json_of
 from .log import AsyncLog
 from .turns import IfBusy, Listener, may_call, notify, taking_turn
-
-if TYPE_CHECKING:
-    from google.adk.runners import Runner
-
-    from . import AsyncSpace, AsyncTask, Space, Task
 
 
 async def take_turn(

@@ -3,12 +3,11 @@ Claude Agent SDK: `SkeinSessionStore` stores transcripts in a space, so that any
 is a tree, of which the SDK resumes one branch. So a session has a head, as a LangGraph thread has: see `_heads.py`.
 """
 
-from __future__ import annotations
-
 from dataclasses import dataclass, field, replace
 from itertools import count
-from typing import TYPE_CHECKING, Any, Unpack
+from typing import Any, Unpack
 
+from . import Space
 from ._async.access import AsyncAccess
 from ._async.space import AsyncSpace
 from ._conversations import ConversationPurge
@@ -26,9 +25,6 @@ from claude_agent_sdk import (  # noqa: E402
     SessionStoreEntry,
     SessionStoreListEntry,
 )
-
-if TYPE_CHECKING:
-    from . import Space
 
 MAX_SESSIONS = 1_000
 """Maximum sessions whose runs are remembered."""

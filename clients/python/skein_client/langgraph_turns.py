@@ -1,23 +1,18 @@
 """Durable turns for LangGraph: a turn survives the failure of the host that started it."""
 
-from __future__ import annotations
-
 import asyncio
-from typing import TYPE_CHECKING, Any
+from typing import Any
 
+from langchain_core.runnables import RunnableConfig
 from langchain_core.runnables.config import merge_configs
+from langgraph.pregel import Pregel  # pyright: ignore[reportMissingTypeStubs]
 from langgraph.types import Command
 
+from . import AsyncSpace, AsyncTask, Space, Task
 from ._async import driver
 from ._errors import invalid
 from ._texts import path_of
 from .turns import IfBusy, Listener, ask, notify, taking_turn
-
-if TYPE_CHECKING:
-    from langchain_core.runnables import RunnableConfig
-    from langgraph.pregel import Pregel  # pyright: ignore[reportMissingTypeStubs]
-
-    from . import AsyncSpace, AsyncTask, Space, Task
 
 
 async def atake_turn(

@@ -1,9 +1,8 @@
 """OpenAI Agents SDK: `SkeinSession` stores a conversation in a space."""
 
-from __future__ import annotations
+from typing import Any, Unpack
 
-from typing import TYPE_CHECKING, Any, Unpack
-
+from . import AsyncSpace, AsyncTask, Space, Task
 from ._conversations import ConversationPurge
 from ._scope import PurgeOptions
 from .log import AsyncLog
@@ -14,9 +13,6 @@ check_framework("openai")
 
 from agents import Agent, Runner, RunState, SessionABC, SessionSettings  # noqa: E402
 from agents.memory.session_settings import coerce_session_settings  # noqa: E402
-
-if TYPE_CHECKING:
-    from . import AsyncSpace, AsyncTask, Space, Task
 
 
 class SkeinSession(SessionABC):
