@@ -18,7 +18,7 @@ install_tools() {
   install_conda_packages conda tofu \
     opentofu=1.11.5 terraform-provider-dns=3.5.0 terraform-provider-docker=4.2.0
   install_conda_packages helm helm kubernetes-helm=4.2.0
-  install_go_tool stripe-mock github.com/stripe/stripe-mock@v0.203.0
+  install_go_tool stripe-mock github.com/stripe/stripe-mock@v0.208.0
   install_npm_tool pm2 pm2@7.1.5
   prepare_go_module test/cluster/porcupine
   install_python_environment

@@ -56,9 +56,9 @@ print(get.sync("clients", "python", client=client).value)`
 
 const typeScript: Generator = {
   of: '@hey-api/openapi-ts',
-  version: '0.95.0',
+  version: '0.99.0',
   async generated(folder, url, version) {
-    const installed = await npmPackages([`${typeScript.of}@${version}`, 'typescript@5.9.3'])
+    const installed = await npmPackages([`${typeScript.of}@${version}`, 'typescript@6.0.3'])
     const generator = join(installed, '.bin', 'openapi-ts')
     await run(generator, ['--input', 'openapi.json', '--output', 'skein', '--no-log-file'], { cwd: folder })
     const program = `
@@ -125,7 +125,7 @@ func main() {
     await writeFile(join(folder, 'main.go'), program)
     await writeFile(
       join(folder, 'go.mod'),
-      'module clients\n\ngo 1.27\n\nrequire github.com/oapi-codegen/runtime v1.9.1\n',
+      'module clients\n\ngo 1.27\n\nrequire github.com/oapi-codegen/runtime v1.11.1\n',
     )
     await run('go', ['mod', 'tidy'], { cwd: folder, timeout }).catch((error: Error) => {
       throw new NotInstalled(error.message)
