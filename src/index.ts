@@ -41,6 +41,7 @@ export type {
   ResolveOptions,
   SnoozeOptions,
   SpaceRules,
+  WithdrawOptions,
 } from './conflicts/driver/conflicts-api.ts'
 export type { ConflictOptions } from './conflicts/driver/conflict-filter.ts'
 export type {

@@ -9,6 +9,7 @@ import { fieldNamesOf } from '../../crdt/type-helpers/cell-helpers.ts'
 import { typeOf } from '../../crdt/types/all-types.ts'
 import { racersOf, winsKey, winsType } from '../../crdt/wins.ts'
 import type { Space } from '../../replica/space.ts'
+import { mergeReports } from '../record/agent-reports.ts'
 import type { Choice } from '../record/choice.ts'
 import { conflictId, type Subject } from '../record/subject.ts'
 import {
@@ -123,7 +124,7 @@ export class Evaluator {
     const rivals = this.#findRivalDecisions(subject, record)
     const all = [...further, ...valid, ...rivals]
     return {
-      own: all.filter((reason) => rivals.includes(reason) || isOpen(reason)),
+      own: mergeReports(all.filter((reason) => rivals.includes(reason) || isOpen(reason))),
       disputes: shown.disputes ?? none,
       all,
       decisions: records.flatMap(({ decisions }) => decisions),

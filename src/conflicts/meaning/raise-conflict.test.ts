@@ -25,9 +25,10 @@ test('[M40] reports of the same writes produce one conflict, even from both side
   await expect.poll(() => bob.space('s').text('freeze').get().value, eventually).not.toBe('')
   partition()
   const { result: id } = ada.conflicts.raise({ ...report, severity: 'high' })
-  expect(ada.conflicts.raise(report)).toMatchObject({ result: id, changed: false })
+  expect(ada.conflicts.raise({ ...report, severity: 'high' })).toMatchObject({ result: id, changed: false })
   const reversed = { keys: report.keys.toReversed(), dots: dots.toReversed(), reason: 'I agree' }
   expect(bob.conflicts.raise({ ...report, ...reversed, severity: 'high' }).result).toBe(id)
+  expect(bob.conflicts.raise({ ...report, dots, reason: reversed.reason, severity: 'high' }).changed).toBe(false)
   await heal()
   for (const node of nodes) {
     await expect
@@ -49,7 +50,7 @@ test('[M40] reports of the same writes produce one conflict, even from both side
   }
 })
 
-test('[M40] a report does not reopen a decided conflict, and a later write makes another one', async () => {
+test('[M40] a report does not reopen an accepted conflict until one of its entries is written', async () => {
   const node = await soloNode({ rules: [] })
   writePlans(node)
   const { result: id } = node.conflicts.raise(report)
@@ -57,7 +58,8 @@ test('[M40] a report does not reopen a decided conflict, and a later write makes
   expect(node.conflicts.raise({ ...report, agent: 'eve' })).toMatchObject({ result: id, changed: false })
   expect(node.conflicts.get(id)?.state).toBe('closed')
   node.space('s').register('deploy').set('Deploy on Thursday.')
-  expect(node.conflicts.raise(report).result).not.toBe(id)
+  expect(node.conflicts.raise(report).result).toBe(id)
+  expect(node.conflicts.get(id)?.state).toBe('open')
 })
 
 test('[M40] a raised conflict holds nothing, and only a policy that names it acts on it', async () => {

@@ -1,13 +1,13 @@
 /**
- * Records a contradiction that an agent or a detector reports. A report is identified by its entries and writes, not by
- * the reporter, so repeated reports, even from both sides of a partition, are one. A report about one entry is part of
- * that entry's conflict. A report that has been decided opens nothing.
+ * Records a contradiction that a detector reports. Such a report is identified by its entries and writes, so repeated
+ * reports, even from both sides of a partition, are one. A report about one entry is part of that entry's conflict. A
+ * report that has been decided opens nothing. `raise-and-withdraw.ts` builds the reports of agents from the same parts.
  */
 import { none } from '../../base/collections/short-lists.ts'
 import { digestOf } from '../../base/encoding/value-digest.ts'
 import { SkeinError } from '../../base/errors.ts'
 import { limits } from '../../base/limits.ts'
-import { rootPath } from '../../crdt/cell-model-and-merge.ts'
+import { rootPath, type Path } from '../../crdt/cell-model-and-merge.ts'
 import { notesTypeId } from '../../crdt/crdt-type-interface.ts'
 import type { Delta } from '../../crdt/delta.ts'
 import { text } from '../../crdt/types/text/text.ts'
@@ -15,23 +15,21 @@ import type { Dot } from '../../crdt/version-vector.ts'
 import type { Committed, Replica } from '../../replica/replica.ts'
 import type { Space } from '../../replica/space.ts'
 import { conflictId, type Subject } from '../record/subject.ts'
-import { cite, type Reason, type CitedValue } from '../rules/finding.ts'
+import { cite, type CitedValue } from '../rules/finding.ts'
 import { citedEdits } from '../rules/text.ts'
 import { dotName, plainDot } from '../../crdt/dot-codec.ts'
 import { ConflictRecord, ConflictRecordWriter, findingPath } from '../record/conflict-record.ts'
-import { addVerdict, takesVerdict, type VerdictInput } from '../record/verdicts.ts'
+import { addVerdict, hasRoomForVerdict, readVerdict, type VerdictInput } from '../record/verdicts.ts'
 import { isReservedField } from '../rules/delta-edits.ts'
-import { severities, type ConflictRule } from '../rules/rule-interface.ts'
+import type { ConflictRule } from '../rules/rule-interface.ts'
 import { ruleView } from '../rules/space-view.ts'
 import { liveWrites, writeAt, type WriteSource } from './load-written-values.ts'
-import { listOf, object, oneOf, string, type ValueOf } from '../../base/schema.ts'
-import { dot } from '../../crdt/entry-version.ts'
 
 export interface ContradictionReport {
   readonly rule: ConflictRule
   readonly keys: readonly string[]
-  /** The writes that contradict each other. The default is the newest live writes of each entry. */
-  readonly dots: readonly Dot[] | undefined
+  /** The writes that contradict each other. */
+  readonly dots: readonly Dot[]
   /** The values in dispute. The default is everything that `dots` wrote to the entries. */
   readonly cited?: readonly CitedValue[] | undefined
   readonly agent: string
@@ -42,7 +40,7 @@ export function reportedId(space: string, rule: string, keys: readonly string[],
   return digestOf([space, rule, [...new Set(keys)].sort(), [...new Set(dots.map(dotName))].sort()])
 }
 
-function subjectOfReport(report: string, keys: readonly string[]): Subject {
+export function subjectOfReport(report: string, keys: readonly string[]): Subject {
   const [key] = keys
   return key !== undefined && keys.every((other) => other === key) ? ['entry', key] : ['report', report]
 }
@@ -54,27 +52,23 @@ export function isReported(space: Space, rule: ConflictRule, report: string, key
   return record.get(findingPath(reason)).length > 0 || record.accepts(reason)
 }
 
-/**
- * Writes the report and the verdict in one delta, and returns the id of the conflict. Throws `not_found` unless each dot
- * changed one of the entries, and each entry was changed by one of the dots.
- */
+/** Writes the report and the verdict in one delta, and returns the id of the conflict. Throws as `citeWrites` does. */
 export function raiseConflict(
   replica: Replica,
   space: Space,
   report: ContradictionReport,
   nowMs: number,
 ): Committed<string> {
-  const { keys, agent, verdict } = report
-  const reason = reasonOf(space, report)
+  const { rule, keys, dots, agent, verdict } = report
+  const cited = report.cited ?? citeWrites(space, keys, dots)
+  const reason = { rule, keys, cited, mark: reportedId(space.id, rule.name, keys, dots) }
   const subject = subjectOfReport(reason.mark, keys)
   const id = conflictId(space.id, subject)
   const record = ConflictRecord.read(space, id)
-  if (record.accepts(reason) || !takesVerdict(record, reason.mark, agent))
+  const isRepetition = readVerdict(record, reason.mark, agent) !== undefined
+  if (record.accepts(reason) || isRepetition || !hasRoomForVerdict(record, reason.mark, agent))
     return { result: id, dot: undefined, batch: 0 }
-  if (record.list('found').length >= limits.conflictCandidates && record.get(findingPath(reason)).length === 0) {
-    const limit = limits.conflictCandidates
-    throw new SkeinError('too_large', `conflict ${id} already has ${limit} reports: decide it first`, { limit })
-  }
+  checkRoomForReport(record, findingPath(reason))
   return replica.transact(space, { nowMs, agent, reason: verdict.reason }, (change) => {
     const writer = new ConflictRecordWriter(change, space, subject, keys)
     writer.addFinding(reason)
@@ -83,21 +77,32 @@ export function raiseConflict(
   })
 }
 
-function reasonOf(space: Space, report: ContradictionReport): Reason & { readonly mark: string } {
-  const { rule, keys } = report
+/** Throws `too_large` if the record is full, unless it already has a finding at `path`. */
+export function checkRoomForReport(record: ConflictRecord, path: Path): void {
+  const limit = limits.conflictCandidates
+  if (record.list('found').length >= limit && record.get(path).length === 0)
+    throw new SkeinError('too_large', `conflict ${record.id} already has ${limit} reports: decide it first`, { limit })
+}
+
+/**
+ * Returns what the named writes wrote to the entries. The default is the newest live writes of each entry. Throws
+ * `not_found` unless each write changed one of the entries, and each entry was changed by one of the writes.
+ */
+export function citeWrites(
+  space: Space,
+  keys: readonly string[],
+  named: readonly Dot[] | undefined,
+): readonly CitedValue[] {
   const perEntry = limits.conflictWrites / limits.raisedKeys
-  const dots = report.dots ?? keys.flatMap((key) => liveWrites(space.entry(key)).slice(-perEntry).map(plainDot))
-  const mark = reportedId(space.id, rule.name, keys, dots)
-  if (report.cited !== undefined) return { rule, keys, cited: report.cited, mark }
+  const dots = named ?? keys.flatMap((key) => liveWrites(space.entry(key)).slice(-perEntry).map(plainDot))
   const byWrite = dots.map((dot) => citeWrite(ruleView(space), dot, keys))
   const untouched = keys.find((key) => !byWrite.flat().some((citedValue) => citedValue.key === key))
   if (untouched !== undefined) {
-    const problem = report.dots === undefined ? 'does not exist' : 'must be changed by one of the dots'
+    const problem = named === undefined ? 'does not exist' : 'must be changed by one of the dots'
     throw new SkeinError('not_found', `raise: entry ${untouched} ${problem}`, { key: untouched })
   }
   // The record keeps a limited number of values, so each write gets an equal share.
-  const cited = byWrite.flatMap((all) => all.slice(0, Math.max(1, Math.floor(limits.conflictWrites / dots.length))))
-  return { rule, keys, cited, mark }
+  return byWrite.flatMap((all) => all.slice(0, Math.max(1, Math.floor(limits.conflictWrites / dots.length))))
 }
 
 function citeWrite(source: WriteSource, dot: Dot, keys: readonly string[]): readonly CitedValue[] {
@@ -121,24 +126,3 @@ function changesOf(delta: Delta, key: string): readonly CitedValue[] {
     ...deletions.map(({ type }) => cite({ key, type, path: rootPath }, { ...delta, value: undefined })),
   ]
 }
-
-/** The arguments of `conflicts.raise`, which are the same in the library, over HTTP and on the stream. */
-export const raiseFields = {
-  space: string,
-  keys: {
-    ...listOf({ ...string, minLength: 1 }),
-    minItems: 1,
-    maxItems: limits.raisedKeys,
-    description: 'The entries that contradict each other.',
-  },
-  'dots?': {
-    ...listOf(dot),
-    minItems: 1,
-    maxItems: limits.conflictWrites,
-    description: 'The writes that contradict each other. The default is the newest live writes of each entry.',
-  },
-  reason: { ...string, minLength: 1, description: 'Why they contradict each other.' },
-  'severity?': oneOf(severities, 'The default is `medium`.'),
-}
-export const raiseSchema = object(raiseFields)
-export interface RaiseArguments extends ValueOf<typeof raiseSchema> {}

@@ -11,7 +11,7 @@ import { actionFields, actionResponse, renderedAuditLine, conflictHistory, audit
 import { conflictFilters } from '../driver/conflict-filter.ts'
 import { conflictGroup } from '../driver/conflict-groups.ts'
 import { conflictStats } from '../driver/conflicts-api.ts'
-import { raiseFields } from '../meaning/raise-conflict.ts'
+import { raiseFields } from '../meaning/raise-and-withdraw.ts'
 import { operation, subscription, type SubscriptionSpec } from '../../service/operation.ts'
 import { authorship, paging, writeConcernParameters, writeStatuses } from '../../service/common-parameters.ts'
 import {

@@ -37,10 +37,19 @@ function reportAt(path: Path): string {
   return asString(asList(valueOfPath(path))[1]) ?? ''
 }
 
-/** Reports whether the record lacks this agent's verdict on a report, and has room for it. */
-export function takesVerdict(record: ConflictRecord, report: string, agent: string): boolean {
-  const others = record.list('verdict').filter(([path]) => reportAt(path) === report)
-  return record.get(recordPath('verdict', report, agent)).length === 0 && others.length < limits.conflictProposals
+export function readVerdict(record: ConflictRecord, report: string, agent: string): VerdictInput | undefined {
+  const attributed = readAttributedValue(record.get(recordPath('verdict', report, agent)))
+  return attributed && parseLenient(verdictInput, attributed.value)
+}
+
+/** Reports whether the record has this agent's verdict on a report, or room for it. */
+export function hasRoomForVerdict(record: ConflictRecord, report: string, agent: string): boolean {
+  const verdicts = record.list('verdict').filter(([path]) => reportAt(path) === report)
+  return verdicts.length < limits.conflictProposals || readVerdict(record, report, agent) !== undefined
+}
+
+export function removeVerdict(writer: ConflictRecordWriter, report: string, agent: string): void {
+  writer.remove(recordPath('verdict', report, agent))
 }
 
 export function addVerdict(writer: ConflictRecordWriter, report: string, agent: string, verdict: VerdictInput): void {

@@ -1,7 +1,7 @@
 /**
  * The `meaning` rule: two writes contradict each other semantically. No fixed rule can detect this. Instead a
  * detector evaluates candidate pairs asynchronously (`../meaning/candidate-pairs.ts`), or an agent raises the conflict
- * itself (`../meaning/raise-conflict.ts`). The default rule of this kind names no detector: it applies only to facts
+ * itself (`../meaning/raise-and-withdraw.ts`). The default rule of this kind names no detector: it applies only to facts
  * (`../meaning/facts.ts`), on nodes that have any detector.
  *
  * Such a conflict is only an opinion, so it must not affect writes. It never blocks writes to its entries. It is also
@@ -35,7 +35,8 @@ export const raised = defineRule({
   description: 'an agent reported a contradiction',
   severity: 'medium',
   needsPerson: true,
-  advice: 'Check the reason against the entries. Correct them, or dismiss the conflict.',
+  advice:
+    'Check the reason against the entries. Correct them, or dismiss the conflict. It also closes when every agent that raised it has withdrawn its report.',
 })
 
 /** At 0.95, real memories caused eight times the false alarms: see docs/reference/meaning.md#accuracy. */
