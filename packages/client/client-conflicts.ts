@@ -25,6 +25,7 @@ import type {
   RuleImpact,
   RuleSet,
   SnoozeOptions,
+  WithdrawOptions,
 } from '@skein/core'
 import { invalidOption, rejectCallback } from '@skein/core/handles'
 import type { CallOptions } from './remote-handles.ts'
@@ -106,12 +107,27 @@ export class ClientConflicts {
     return call(this.#session, 'verifyAudit', {}, signal)
   }
 
-  /** Reports a contradiction that no rule detected. The receipt's result is the id of the conflict. */
+  /**
+   * Reports a contradiction that no rule detected. All reports about the same keys are one conflict, whose id is the
+   * receipt's result.
+   */
   raise(options: RaiseOptions): ClientReceipt<string> {
     const input = checkOptions(options, ['space', 'keys', 'dots', 'severity', 'agent', 'reason', 'durability'])
+    return this.#changeReport('raise', input)
+  }
+
+  /**
+   * Withdraws what this agent has raised about exactly these keys, and changes nothing if there is no such report. The
+   * conflict closes unless it has another reason, such as another agent's report.
+   */
+  withdraw(options: WithdrawOptions): ClientReceipt<string> {
+    return this.#changeReport('withdraw', checkOptions(options, ['space', 'keys', 'agent', 'reason', 'durability']))
+  }
+
+  #changeReport(operation: 'raise' | 'withdraw', input: RaiseOptions | WithdrawOptions): ClientReceipt<string> {
     checkJson(input)
     const write = new PendingWrite(this.#session, input.space)
-    write.send({ do: 'raise', ...(this.#agent !== undefined && { agent: this.#agent }), ...input })
+    write.send({ do: operation, ...(this.#agent !== undefined && { agent: this.#agent }), ...input })
     return new ClientReceipt(write)
   }
 

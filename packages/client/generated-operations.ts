@@ -97,6 +97,7 @@ export const numberedWrites: ReadonlySet<unknown> = new Set([
   'resolve',
   'snooze',
   'transact',
+  'withdraw',
 ])
 
 /** The writes that a node recognizes by their other arguments. */

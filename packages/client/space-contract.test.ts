@@ -446,6 +446,10 @@ function scenarios(kind: Kind): void {
 
     const raised = await conflicts.raise({ space: 'board', keys: ['card/1'], reason: 'again', severity: 'high' })
     expect(await conflicts.get(raised)).toMatchObject({ state: 'open', severity: 'high' })
+    expect(await conflicts.withdraw({ space: 'board', keys: ['card/1'] })).toBe(raised)
+    expect(await conflicts.get(raised)).toMatchObject({ state: 'closed' })
+    expect(await conflicts.withdraw({ space: 'board', keys: ['card/1', 'absent'] }).changed).toBe(false)
+    await conflicts.raise({ space: 'board', keys: ['card/1'], reason: 'once more' })
     expect(await conflicts.resolveAll({ space: 'board', choice: { kind: 'keep-both' } })).toMatchObject({ resolved: 1 })
   })
 

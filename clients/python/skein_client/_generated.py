@@ -126,6 +126,7 @@ REPETITION: Final[Mapping[str, Repetition]] = {
     "verifyTask": "read",
     "versions": "read",
     "visibility": "read",
+    "withdraw": "numbered",
 }
 
 CONDITIONAL_REPETITION: Final[Mapping[str, tuple[str, Repetition, Repetition]]] = {

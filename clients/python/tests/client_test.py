@@ -340,6 +340,10 @@ class Handles(WithSpace):
         self.assertEqual([entry.value for entry in space.entries()], [{"day": "Monday"}])
         self.assertEqual((conflicts.get(id).decisions[0].agent, conflicts.stats(self.name)[0].closed), ("ada", 1))
         self.assertTrue(conflicts.history(id) and [*conflicts.audit(self.name)] and conflicts.verify_audit().is_intact)
+        again = conflicts.raise_(self.name, ["deploy"], reason="again").result
+        self.assertTrue(conflicts.withdraw(space=self.name, keys=["deploy"]).changed)
+        self.assertEqual(conflicts.get(again).state, "closed")
+        self.assertFalse(conflicts.withdraw(self.name, ["deploy"]).changed)
         conflicts.raise_(self.name, ["deploy"], reason="again")
         self.assertEqual(client.conflicts.resolve_all(self.name, choice={"kind": "keep-both"}).resolved, 1)
         self.assertEqual(conflicts.last_write_wins(self.name, add=[{"prefix": "cache/"}]), [{"prefix": "cache/"}])

@@ -151,7 +151,7 @@ export const conflictCommands: readonly Command[] = [
     name: 'conflicts raise',
     summary: 'report entries that contradict each other',
     description:
-      'Reporting the same writes again does not create a second conflict. The entries are neither changed nor blocked.',
+      'Reporting the same keys again does not create a second conflict. The entries are neither changed nor blocked.',
     args: [{ name: 'SPACE' }, { name: 'KEY', repeatable: true }],
     options: {
       reason: { placeholder: 'TEXT', help: 'Why they contradict each other. Required.' },
@@ -173,6 +173,20 @@ export const conflictCommands: readonly Command[] = [
       // Pass `changed: true` so that the conflict's id and stage are printed even if the same conflict had already been
       // raised.
       return { ...actionResult({ ...result, changed: true }, stageSummary), data: result }
+    },
+  },
+  {
+    name: 'conflicts withdraw',
+    summary: 'withdraw your own report about entries',
+    description:
+      "Name the same keys as for `skein conflicts raise`, as the same agent. The conflict closes unless it has another reason, such as another agent's report.",
+    args: [{ name: 'SPACE' }, { name: 'KEY', repeatable: true }],
+    options: { reason: { placeholder: 'TEXT', help: 'Why the report no longer holds.' }, ...waitOption },
+    examples: ['skein conflicts withdraw plans deploy freeze'],
+    async run(call) {
+      const [space = '', ...keys] = call.args
+      const [reason, wait] = ['reason', 'wait'].map((option) => call.text(option))
+      return actionResult(await call.client().call('withdraw', { space, keys, reason, wait }), stageSummary)
     },
   },
   {

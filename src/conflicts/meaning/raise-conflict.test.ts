@@ -133,4 +133,17 @@ test('[M40] over HTTP and through a client, the caller must be allowed to read a
   })
   await using client = await connect({ node: it.server.url, token: allowed })
   expect(await client.conflicts.raise(report).result).toBe(body['result'])
+
+  const about = { space: report.space, keys: report.keys }
+  const withdraw = (token: string) =>
+    it.request('POST', '/v1/conflicts/withdraw', { headers: { authorization: `Bearer ${token}` }, body: about })
+  for (const token of denied) expect(await withdraw(token)).toMatchObject({ status: 403 })
+  const other = tokenOf('mallory', '', 'read', 'write')
+  expect(await withdraw(other)).toMatchObject({ status: 200, body: { changed: false } })
+  await using impostor = await connect({ node: it.server.url, token: other })
+  await expect(impostor.conflicts.withdraw({ ...about, agent: 'eve' }).durable).rejects.toThrow('mallory')
+  expect(await withdraw(allowed)).toMatchObject({
+    status: 200,
+    body: { changed: true, result: body['result'], conflict: { state: 'closed' } },
+  })
 })

@@ -11,7 +11,7 @@ import { actionFields, actionResponse, renderedAuditLine, conflictHistory, audit
 import { conflictFilters } from '../driver/conflict-filter.ts'
 import { conflictGroup } from '../driver/conflict-groups.ts'
 import { conflictStats } from '../driver/conflicts-api.ts'
-import { raiseFields } from '../meaning/raise-and-withdraw.ts'
+import { raiseFields, withdrawFields } from '../meaning/raise-and-withdraw.ts'
 import { operation, subscription, type SubscriptionSpec } from '../../service/operation.ts'
 import { authorship, paging, writeConcernParameters, writeStatuses } from '../../service/common-parameters.ts'
 import {
@@ -42,6 +42,8 @@ const actionCodes: readonly ErrorCode[] = [
   'store_full',
   'store_failed',
 ]
+const reportCodes = actionCodes.filter((code) => code !== 'conflict_closed')
+const reportResponse = object({ ...actionFields, result: { ...string, description: 'The id of the conflict.' } })
 const choiceCodes: readonly ErrorCode[] = ['not_permitted', 'version_mismatch', 'invalid_argument', 'too_large']
 const decisionFields = {
   revision: {
@@ -167,14 +169,27 @@ export const conflictOperations = [
     http: 'POST /v1/conflicts',
     body: ['space', 'keys', 'dots', 'reason', 'severity'],
     summary:
-      'Reports a contradiction between entries. Reporting the same writes again does not create a second conflict.',
+      'Reports a contradiction between entries. Reporting the same keys again does not create a second conflict.',
     permission: 'checked-inside',
     repeat: 'numbered',
     parameters: object({ ...raiseFields, ...raiseAuthorship, ...writeConcernParameters }),
-    response: object({ ...actionFields, result: { ...string, description: 'The id of the conflict.' } }),
+    response: reportResponse,
     statuses: writeStatuses,
-    codes: actionCodes.filter((code) => code !== 'conflict_closed'),
-    run: (service, caller, args) => new ConflictService(service).raise(caller, args),
+    codes: reportCodes,
+    run: (service, caller, args) => new ConflictService(service).changeReport('raise', caller, args),
+  }),
+  operation({
+    name: 'withdraw',
+    http: 'POST /v1/conflicts/withdraw',
+    body: ['space', 'keys', 'reason'],
+    summary: "Withdraws the caller's own report about these keys. Changes nothing if there is none.",
+    permission: 'checked-inside',
+    repeat: 'numbered',
+    parameters: object({ ...withdrawFields, ...authorship, ...writeConcernParameters }),
+    response: reportResponse,
+    statuses: writeStatuses,
+    codes: reportCodes,
+    run: (service, caller, args) => new ConflictService(service).changeReport('withdraw', caller, args),
   }),
   action(
     'resolve',

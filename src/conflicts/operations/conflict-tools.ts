@@ -139,6 +139,13 @@ export const conflictTools: readonly OperationTool[] = [
     fields: { keys: listOf(string), reason: string, 'severity?': oneOf(severities), 'dots?': listOf(dot) },
   },
   {
+    name: 'withdraw_conflict',
+    operation: 'withdraw',
+    access: 'add',
+    description: 'Withdraw your report about these entries.',
+    fields: { keys: listOf(string) },
+  },
+  {
     name: 'propose_decision',
     operation: 'propose',
     access: 'add',

@@ -96,6 +96,7 @@ const examples: Record<string, { readonly path: string; readonly init?: TestRequ
     path: '/v1/conflicts',
     init: { body: { space: 's', keys: ['t-3'], reason: 'out of date' } },
   },
+  'POST /v1/conflicts/withdraw': { path: '/v1/conflicts/withdraw', init: { body: { space: 's', keys: ['t-3'] } } },
   'POST /v1/conflicts/{id}/ack': { path: '/v1/conflicts/{id2}/ack' },
   'POST /v1/conflicts/{id}/assign': { path: '/v1/conflicts/{id2}/assign', init: { body: { to: null } } },
   'POST /v1/conflicts/{id}/snooze': { path: '/v1/conflicts/{id2}/snooze', init: { body: { forMs: 1000 } } },

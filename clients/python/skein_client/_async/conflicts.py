@@ -121,11 +121,21 @@ class AsyncConflicts(Guided):
         dots: Sequence[types.Dot] | None = None,
         **attribution: Unpack[Attribution],
     ) -> AsyncReceipt:
-        """Reports a contradiction that no rule has detected. The receipt's `result` is the id of the conflict."""
+        """
+        Reports a contradiction that no rule has detected. All reports about the same keys are one conflict, whose id is
+        the receipt's `result`.
+        """
         writes = None if dots is None else [dot.to_dict() for dot in dots]
         return await self._write(
             "raise", {"space": space, "keys": keys, "severity": severity, "dots": writes, **attribution}
         )
+
+    async def withdraw(self, space: str, keys: Sequence[str], **attribution: Unpack[Attribution]) -> AsyncReceipt:
+        """
+        Withdraws what this agent has raised about exactly these keys, and changes nothing if there is no such report.
+        The conflict closes unless it has another reason, such as another agent's report.
+        """
+        return await self._write("withdraw", {"space": space, "keys": keys, **attribution})
 
     async def resolve(
         self, id: str, *, revision: str, choice: types.Choice, **options: Unpack[ActionOptions]

@@ -122,11 +122,21 @@ class Conflicts(Guided):
         dots: Sequence[types.Dot] | None = None,
         **attribution: Unpack[Attribution],
     ) -> Receipt:
-        """Reports a contradiction that no rule has detected. The receipt's `result` is the id of the conflict."""
+        """
+        Reports a contradiction that no rule has detected. All reports about the same keys are one conflict, whose id is
+        the receipt's `result`.
+        """
         writes = None if dots is None else [dot.to_dict() for dot in dots]
         return self._write(
             "raise", {"space": space, "keys": keys, "severity": severity, "dots": writes, **attribution}
         )
+
+    def withdraw(self, space: str, keys: Sequence[str], **attribution: Unpack[Attribution]) -> Receipt:
+        """
+        Withdraws what this agent has raised about exactly these keys, and changes nothing if there is no such report.
+        The conflict closes unless it has another reason, such as another agent's report.
+        """
+        return self._write("withdraw", {"space": space, "keys": keys, **attribution})
 
     def resolve(
         self, id: str, *, revision: str, choice: types.Choice, **options: Unpack[ActionOptions]
