@@ -2,6 +2,7 @@
 import type { Fault } from '../fault.ts'
 
 const raise = ['src/conflicts/meaning/raise-conflict']
+const withdrawal = ['src/conflicts/meaning/raise-and-withdraw']
 const detection = ['src/conflicts/driver/detector-tasks']
 const facts = ['packages/memory/contradictions']
 const chat = ['src/conflicts/driver/chat-model']
@@ -20,6 +21,90 @@ export const meaningFaults: readonly Fault[] = [
     find: "  requireWritePermission(caller, 'write', space, { key })\n    }",
     replace: '}',
     tests: raise,
+  },
+  {
+    name: 'meaning: a withdrawal ends the triage of what remains',
+    file: 'src/conflicts/meaning/raise-and-withdraw.ts',
+    find: 'own.length === open.length && ',
+    replace: '',
+    tests: withdrawal,
+  },
+  {
+    name: "meaning: a withdrawal ends the triage of an entry's other reasons",
+    file: 'src/conflicts/meaning/raise-and-withdraw.ts',
+    find: '?.reasons.every(isAgentReport) === true',
+    replace: ' !== undefined',
+    tests: withdrawal,
+  },
+  {
+    name: 'meaning: a repeated report is written again',
+    file: 'src/conflicts/meaning/raise-and-withdraw.ts',
+    find: ' && !isRepetition(record, report, raise)',
+    replace: '',
+    tests: withdrawal,
+  },
+  {
+    name: 'meaning: a repeated report keeps its old values',
+    file: 'src/conflicts/meaning/raise-and-withdraw.ts',
+    find: 'writesOf(stored).symmetricDifference(writesOf(report)).size === 0',
+    replace: 'true',
+    tests: withdrawal,
+  },
+  {
+    name: 'meaning: a correction accepts the report',
+    file: 'src/conflicts/meaning/raise-and-withdraw.ts',
+    find: '!changesEntries(choice)',
+    replace: 'true',
+    tests: withdrawal,
+  },
+  {
+    name: 'meaning: an accepted report is raised again',
+    file: 'src/conflicts/meaning/raise-and-withdraw.ts',
+    find: 'isAccepted(record, name, finding) ? [] : ',
+    replace: '',
+    tests: withdrawal,
+  },
+  {
+    name: 'meaning: a finding outlives its decision',
+    file: 'src/conflicts/meaning/raise-and-withdraw.ts',
+    find: 'if (record.accepts(report)) writer.remove(path)',
+    replace: 'void [path, report]',
+    tests: withdrawal,
+  },
+  {
+    name: 'meaning: a reopened report keeps its mark',
+    file: 'src/conflicts/record/agent-reports.ts',
+    find: 'decisions.map(dotName)',
+    replace: '[]',
+    tests: withdrawal,
+  },
+  {
+    name: 'meaning: any agent counts as the author of a report',
+    file: 'src/conflicts/record/agent-reports.ts',
+    find: 'path === reportPath(report.mark, agent)',
+    replace: 'true',
+    tests: withdrawal,
+  },
+  {
+    name: 'meaning: a further author changes the revision',
+    file: 'src/conflicts/record/agent-reports.ts',
+    find: 'if (!reasons.some(isAgentReport)) return reasons',
+    replace: 'return reasons',
+    tests: withdrawal,
+  },
+  {
+    name: 'meaning: each withdrawal counts as a recurrence',
+    file: 'src/conflicts/resolve/escalation-policy.ts',
+    find: 'isWithdrawal(decision) &&',
+    replace: 'false &&',
+    tests: withdrawal,
+  },
+  {
+    name: 'meaning: each concurrent withdrawal closes the conflict again',
+    file: 'src/conflicts/space-conflicts.ts',
+    find: 'row === undefined && isWithdrawal(decision)',
+    replace: 'false',
+    tests: withdrawal,
   },
   {
     name: 'meaning: a hot key gets a task for every pair',
