@@ -113,10 +113,10 @@ function isAccepted(record: ConflictRecord, name: string, finding: Reason): bool
 /** Compares dots rather than values, because a node that has pruned its log cites fewer values of the same write. */
 function isRepetition(record: ConflictRecord, report: AgentReport, { agent, reason }: Raise): boolean {
   const [stored] = readFinding(record.get(reportPath(report.mark, agent)))
-  const writesOf = ({ cited }: Reason): ReadonlySet<string> => new Set(cited.map(dotName))
+  const writesOf = ({ cited }: Reason): string => [...new Set(cited.map(dotName))].sort().join()
   return (
     stored?.rule.severity === report.rule.severity &&
-    writesOf(stored).symmetricDifference(writesOf(report)).size === 0 &&
+    writesOf(stored) === writesOf(report) &&
     readVerdict(record, report.mark, agent)?.reason === reason
   )
 }

@@ -46,7 +46,7 @@ export const meaningFaults: readonly Fault[] = [
   {
     name: 'meaning: a repeated report keeps its old values',
     file: 'src/conflicts/meaning/raise-and-withdraw.ts',
-    find: 'writesOf(stored).symmetricDifference(writesOf(report)).size === 0',
+    find: 'writesOf(stored) === writesOf(report)',
     replace: 'true',
     tests: withdrawal,
   },
