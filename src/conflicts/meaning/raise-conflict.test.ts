@@ -25,9 +25,10 @@ test('[M40] reports of the same writes produce one conflict, even from both side
   await expect.poll(() => bob.space('s').text('freeze').get().value, eventually).not.toBe('')
   partition()
   const { result: id } = ada.conflicts.raise({ ...report, severity: 'high' })
-  expect(ada.conflicts.raise(report)).toMatchObject({ result: id, changed: false })
+  expect(ada.conflicts.raise({ ...report, severity: 'high' })).toMatchObject({ result: id, changed: false })
   const reversed = { keys: report.keys.toReversed(), dots: dots.toReversed(), reason: 'I agree' }
   expect(bob.conflicts.raise({ ...report, ...reversed, severity: 'high' }).result).toBe(id)
+  expect(bob.conflicts.raise({ ...report, dots, reason: reversed.reason, severity: 'high' }).changed).toBe(false)
   await heal()
   for (const node of nodes) {
     await expect
@@ -49,7 +50,7 @@ test('[M40] reports of the same writes produce one conflict, even from both side
   }
 })
 
-test('[M40] a report does not reopen a decided conflict, and a later write makes another one', async () => {
+test('[M40] a report does not reopen an accepted conflict until one of its entries is written', async () => {
   const node = await soloNode({ rules: [] })
   writePlans(node)
   const { result: id } = node.conflicts.raise(report)
@@ -57,7 +58,8 @@ test('[M40] a report does not reopen a decided conflict, and a later write makes
   expect(node.conflicts.raise({ ...report, agent: 'eve' })).toMatchObject({ result: id, changed: false })
   expect(node.conflicts.get(id)?.state).toBe('closed')
   node.space('s').register('deploy').set('Deploy on Thursday.')
-  expect(node.conflicts.raise(report).result).not.toBe(id)
+  expect(node.conflicts.raise(report).result).toBe(id)
+  expect(node.conflicts.get(id)?.state).toBe('open')
 })
 
 test('[M40] a raised conflict holds nothing, and only a policy that names it acts on it', async () => {
@@ -131,4 +133,17 @@ test('[M40] over HTTP and through a client, the caller must be allowed to read a
   })
   await using client = await connect({ node: it.server.url, token: allowed })
   expect(await client.conflicts.raise(report).result).toBe(body['result'])
+
+  const about = { space: report.space, keys: report.keys }
+  const withdraw = (token: string) =>
+    it.request('POST', '/v1/conflicts/withdraw', { headers: { authorization: `Bearer ${token}` }, body: about })
+  for (const token of denied) expect(await withdraw(token)).toMatchObject({ status: 403 })
+  const other = tokenOf('mallory', '', 'read', 'write')
+  expect(await withdraw(other)).toMatchObject({ status: 200, body: { changed: false } })
+  await using impostor = await connect({ node: it.server.url, token: other })
+  await expect(impostor.conflicts.withdraw({ ...about, agent: 'eve' }).durable).rejects.toThrow('mallory')
+  expect(await withdraw(allowed)).toMatchObject({
+    status: 200,
+    body: { changed: true, result: body['result'], conflict: { state: 'closed' } },
+  })
 })
