@@ -3,11 +3,11 @@
  * `{ end: { gt: { field: 'start' } } }`. A merge violates it if one writer moved the start, and another the end.
  *
  * It differs from the filter of a query in two ways. As in SQL, a comparison with a missing or null field holds. And two
- * ISO 8601 times are ordered as times, whatever their offsets.
+ * ISO 8601 times are compared as times, whatever their offsets.
  */
 import { none } from '../../base/collections/short-lists.ts'
 import { digestOf } from '../../base/encoding/value-digest.ts'
-import type { Value } from '../../base/encoding/value.ts'
+import { asList, type Value } from '../../base/encoding/value.ts'
 import { satisfies, type Condition, type Where } from '../../handles/where-filter.ts'
 import { valueExcerpt } from './finding.ts'
 import type { Flaw } from './invariant-interface.ts'
@@ -50,20 +50,30 @@ function holds({ field, operator, otherField }: Requirement, value: Value | unde
   if (value === undefined || value === null || (operand === null && otherField !== undefined)) return true
   switch (operator) {
     case 'eq':
+      return areEqual(value, operand)
     case 'ne':
-      return test(digestOf(value), digestOf(operand))
+      return !areEqual(value, operand)
     case 'in':
+      return asList(operand).some((each) => areEqual(value, each))
     case 'contains':
       return test(value, operand)
     default: {
       // A time cannot be compared with anything else, and `satisfies` then fails like for any two types.
-      const [time, operandTime] = [value, operand].map((each) =>
-        typeof each === 'string' ? parseIsoTime(each) : undefined,
-      )
+      const [time, operandTime] = [timeOf(value), timeOf(operand)]
       if (time !== undefined || operandTime !== undefined) return test(time, operandTime ?? Number.NaN)
       return (typeof operand === 'string' || typeof operand === 'number') && test(value, operand)
     }
   }
+}
+
+function timeOf(value: Value): number | undefined {
+  return typeof value === 'string' ? parseIsoTime(value) : undefined
+}
+
+/** Two times are equal if they are the same instant, however they are written. */
+function areEqual(a: Value, b: Value): boolean {
+  const time = timeOf(a)
+  return time === undefined ? digestOf(a) === digestOf(b) : time === timeOf(b)
 }
 
 const operatorTexts = {
