@@ -14,8 +14,9 @@ export const replicaFaults: readonly Fault[] = [
   {
     name: 'sim replica: a buffered delta is forgotten when another one waits for the same origin',
     file: 'src/replica/log/causal-buffer.ts',
-    find: 'if (origins === undefined) this.#blocked.set(missing.origin, new Set([delta.origin]))\n    else origins.add(delta.origin)',
-    replace: 'if (origins?.has(delta.origin) !== true) this.#blocked.set(missing.origin, new Set([delta.origin]))',
+    find: 'this.#blocked.getOrInsertComputed(missing.origin, () => new Set()).add(delta.origin)',
+    replace:
+      'if (this.#blocked.get(missing.origin)?.has(delta.origin) !== true) this.#blocked.set(missing.origin, new Set([delta.origin]))',
     sim: { seeds: 300 },
   },
   {
