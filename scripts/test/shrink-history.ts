@@ -1,12 +1,14 @@
 /** Runs random histories under the oracle for conflicts, and shrinks each that fails to the steps that it needs. */
 import { parseArgs } from 'node:util'
+import { firstConstraintVersion } from '../../test/support/conflicts/constraint-sets.test-kit.ts'
 import { Draws, runHistory } from '../../test/support/conflicts/random-history.test-kit.ts'
 
 const help = `node scripts/test/shrink-history.ts [options] SEED...
 
-  --seeds N     also run the N - 1 seeds that follow each (1)
-  --steps LIST  replay only these comma-separated steps, as printed after shrinking
-  --list        only list the violations, without shrinking
+  --seeds N      also run the N - 1 seeds that follow each (1)
+  --steps LIST   replay only these comma-separated steps, as printed after shrinking
+  --constraints  the histories whose rules are unique, overlap, bound, check and reference
+  --list         only list the violations, without shrinking
   --help
 
 Exit code 0: no violation. 1: at least one. 2: usage.`
@@ -18,10 +20,10 @@ interface Failure {
   readonly violation: string
 }
 
-function attempt(seed: number, only?: readonly number[]): Failure | undefined {
+function attempt(seed: number, firstVersion: number, only?: readonly number[]): Failure | undefined {
   const draws = new Draws(seed, only)
   try {
-    runHistory(draws, new Map())
+    runHistory(draws, new Map(), firstVersion)
     return undefined
   } catch (error) {
     const transcript = error instanceof Error ? error.message : String(error)
@@ -35,12 +37,12 @@ function kindOf({ violation }: Failure): string {
 }
 
 /** Leaves out ever shorter runs of steps, for as long as the violation stays of the same kind. */
-function shrink(seed: number, first: Failure): Failure {
+function shrink(seed: number, firstVersion: number, first: Failure): Failure {
   let shortest = first
   for (let length = 8, before = 0; length > 1 || shortest.steps.length < before; length = Math.ceil(length / 2)) {
     before = length > 1 ? Infinity : shortest.steps.length
     for (let at = shortest.steps.length - length; at >= 0; at = Math.min(at, shortest.steps.length) - length) {
-      const failure = attempt(seed, shortest.steps.toSpliced(at, length))
+      const failure = attempt(seed, firstVersion, shortest.steps.toSpliced(at, length))
       if (failure !== undefined && kindOf(failure) === kindOf(first)) shortest = failure
     }
   }
@@ -53,6 +55,7 @@ function main(): number {
     options: {
       seeds: { type: 'string', default: '1' },
       steps: { type: 'string' },
+      constraints: { type: 'boolean' },
       list: { type: 'boolean' },
       help: { type: 'boolean' },
     },
@@ -64,15 +67,16 @@ function main(): number {
     return values.help === true ? 0 : 2
   }
   const only = values.steps?.split(',').map(Number)
+  const [firstVersion, option] = values.constraints === true ? [firstConstraintVersion, '--constraints '] : [1, '']
   let failed = 0
   for (const seed of seeds) {
-    const failure = attempt(seed, only)
+    const failure = attempt(seed, firstVersion, only)
     if (failure === undefined) continue
     failed++
     if (values.list === true) console.log(`${seed} ${failure.violation}`)
     else {
-      const { steps, transcript } = only === undefined ? shrink(seed, failure) : failure
-      console.log(`${transcript}\nreplay: --steps ${steps.join()} ${seed}\n`)
+      const { steps, transcript } = only === undefined ? shrink(seed, firstVersion, failure) : failure
+      console.log(`${transcript}\nreplay: ${option}--steps ${steps.join()} ${seed}\n`)
     }
   }
   console.log(`${seeds.length} histories, ${failed} failed`)

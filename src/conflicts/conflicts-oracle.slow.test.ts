@@ -8,6 +8,7 @@ import {
   unset,
   type Site,
 } from '../../test/support/conflicts/conflicts.test-kit.ts'
+import { firstConstraintVersion } from '../../test/support/conflicts/constraint-sets.test-kit.ts'
 import { hotFieldEvents } from '../../test/support/conflicts/disputing-agents.test-kit.ts'
 import { Draws, runHistory, runHotHistory } from '../../test/support/conflicts/random-history.test-kit.ts'
 import { coversRareEvents, seeds, sized } from '../../test/support/random-runs.ts'
@@ -57,6 +58,20 @@ test('[M1] [M16] [M17] the properties of conflicts hold in random histories', ()
       ...sized([], rareEvents),
     ]),
   )
+})
+
+test('[M132] the properties hold under constraints, and every node lists exactly their violations', () => {
+  const counts = new Map<string, number>()
+  for (const seed of seeds(8, 150)) runHistory(new Draws(seed), counts, firstConstraintVersion)
+  if (!coversRareEvents) return
+  const expected = [
+    ...['unique', 'overlap', 'bound', 'reference'].map((kind) => `a violation of ${kind} is listed`),
+    ...['overlap', 'check'].map((kind) => `a flaw of ${kind} is listed`),
+    ...['overlap', 'bound', 'check', 'reference'].map((kind) => `the end of a conflict of kind ${kind} is recorded`),
+    'a violation of bound is accepted',
+    'a violation outlasts its cause, for a person',
+  ]
+  expect(expected.filter((event) => !counts.has(event))).toEqual([])
 })
 
 test('[M1] the conflict of a hot field stays bounded, and reaches a target, a policy and a resolver in time', () => {

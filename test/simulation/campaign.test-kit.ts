@@ -7,7 +7,7 @@ import { describe, type Scenario } from '../../packages/testing/sim/scenario.ts'
 import { runAged, type AgedResult } from './aged/run-seed.ts'
 import { allCheckers } from './checkers/all-checkers.ts'
 import { memberLists } from './checkers/member-lists.ts'
-import { disputes, lastingConflicts } from './disputes.ts'
+import { disputes, disputesOf, lastingConflicts } from './disputes.ts'
 import { simulatedEffects } from './effects.ts'
 import { fleetScenario } from './fleets.ts'
 import { program } from './jobs.ts'
@@ -53,6 +53,10 @@ export const settingsFor: Readonly<Record<Work, RunSettings>> = {
   'fleet-turns': { checkers: [...allCheckers, racingAgents, memberLists] },
 }
 
+export function settingsOf(work: Work, seed: number): RunSettings {
+  return work === 'conflicts' ? { ...settingsFor.conflicts, program: disputesOf(seed) } : settingsFor[work]
+}
+
 export function scenarioFor(work: Work, seed: number, corruptionRate: number = 0): Scenario {
   if (work === 'turns' || work === 'fleet-turns') return turnsScenario(seed, work === 'fleet-turns')
   if (work === 'fleet') return fleetScenario(seed, corruptionRate)
@@ -68,7 +72,7 @@ export function printOptions(options: SimOptions): string {
 
 function runOnce(seed: number, corruptionRate: number, work: Workload): Omit<AgedResult, 'transcript'> {
   if (work === 'aged') return runAged(seed)
-  const result = runScenario(scenarioFor(work, seed, corruptionRate), settingsFor[work])
+  const result = runScenario(scenarioFor(work, seed, corruptionRate), settingsOf(work, seed))
   return { ...result, counts: Object.fromEntries(result.counts) }
 }
 
@@ -130,10 +134,11 @@ export function describeViolation({ rule, message, at }: Violation): string {
 export function describeFailure(seed: number, corruptionRate: number = 0, work: Workload = 'mixed'): string {
   if (work === 'aged') return runAged(seed).transcript.join('\n')
   const scenario = scenarioFor(work, seed, corruptionRate)
-  const [violation] = runScenario(scenario, settingsFor[work]).violations
+  const settings = settingsOf(work, scenario.options.seed)
+  const [violation] = runScenario(scenario, settings).violations
   if (violation === undefined) return `seed ${seed}: no violation`
-  const { scenario: short, runs } = shrink(scenario, violation.rule, settingsFor[work])
-  const { transcript, violations } = runScenario(short, { ...settingsFor[work], verbose: true })
+  const { scenario: short, runs } = shrink(scenario, violation.rule, settings)
+  const { transcript, violations } = runScenario(short, { ...settings, verbose: true })
   const shown = violations.find(({ rule }) => rule === violation.rule) ?? violation
   const { actions, options } = short
   return [

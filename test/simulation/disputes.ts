@@ -8,6 +8,7 @@ import { completeScenario } from '../../packages/testing/sim/scenario-defaults.t
 import type { Scenario } from '../../packages/testing/sim/scenario.ts'
 import type { RunSettings } from '../../packages/testing/sim/simulation.ts'
 import type { ConflictOracle } from '../support/conflicts/conflict-properties.test-model.ts'
+import { firstConstraintVersion } from '../support/conflicts/constraint-sets.test-kit.ts'
 import { DisputingAgents, hotField, hotRuleSetOf, ruleSetOf } from '../support/conflicts/disputing-agents.test-kit.ts'
 import type { Observed } from '../support/conflicts/observed-values.test-model.ts'
 import { allCheckers } from './checkers/all-checkers.ts'
@@ -31,6 +32,13 @@ export const disputes: Program = {
   decide: (_, space, random) => actIn(space, (agents, node) => agents.act(node, random)),
   // Reached only by a node's first write to a space, which declares the rules.
   write: () => undefined,
+}
+
+/** Every fifth seed (2, 7 and so on) has the rules of `constraint-sets.test-kit.ts`. */
+export function disputesOf(seed: number): Program {
+  return seed % 5 === 2
+    ? { ...disputes, rules: ruleSetOf(firstConstraintVersion + (Math.floor(seed / 5) % 5)) }
+    : disputes
 }
 
 /** Follows the conflicts of each node from step to step. That lists them after every change, so other workloads skip it. */

@@ -12,6 +12,7 @@ import {
   describeFailure,
   describeViolation,
   settingsFor,
+  settingsOf,
   scenarioFor,
   missingMarks,
   printOptions,
@@ -150,7 +151,7 @@ function runVerbosely(seed: number, corruptionRate: number, work: Workload): Omi
   if (work === 'aged') return runAged(seed)
   const scenario = scenarioFor(work, seed, corruptionRate)
   process.stdout.write(`seed ${seed}\n${printOptions(scenario.options)}\n\n`)
-  return runScenario(scenario, { ...settingsFor[work], verbose: true })
+  return runScenario(scenario, { ...settingsOf(work, scenario.options.seed), verbose: true })
 }
 
 function one(seed: number, corruptionRate: number, work: Workload): number {

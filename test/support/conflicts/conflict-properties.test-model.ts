@@ -73,6 +73,7 @@ import {
   type Reporter,
   type Write,
 } from './observed-values.test-model.ts'
+import { ViolationOracle } from './rule-violations.test-model.ts'
 import { sharedPartOf } from './shared-part.ts'
 
 interface Decision extends Write {
@@ -110,9 +111,11 @@ export class ConflictOracle {
   /** The values that the record of a conflict has ever shown. */
   readonly #recorded = new Set<string>()
   readonly #inUse: InUseOracle
+  readonly #violations: ViolationOracle
 
   constructor(report: Reporter) {
     this.#report = report
+    this.#violations = new ViolationOracle(report)
     this.#inUse = new InUseOracle({ report, writes: this.#writes, list: (node) => this.list(node), isCompared })
   }
 
@@ -160,6 +163,7 @@ export class ConflictOracle {
 
   /** Checks that the conflicts which a node listed last have not ended unseen. Call this after each of its steps. */
   follow(node: Observed): void {
+    this.#violations.noteRules(node)
     if (this.#canList(node) && node.layer.pending === 0) this.#inUse.follow(node)
   }
 
@@ -497,6 +501,7 @@ export class ConflictOracle {
     }
     this.#compare(node, conflicts)
     this.#checkIndex(node, conflicts)
+    this.#violations.check(node, conflicts, this.#acceptances(node))
     const live = this.#readAll(node)
     this.#inUse.check(node, conflicts)
     this.#checkRaces(node, conflicts)
@@ -618,27 +623,6 @@ export class ConflictOracle {
       if (isOpen === listed.some((conflict) => conflict.id === id)) continue
       const problem = isOpen ? 'misses the conflict' : 'lists an ended conflict'
       this.#report.violate('conflicts', `the index of ${node.name} ${problem} about ${JSON.stringify(subject)}`)
-    }
-    for (const { name, kind, prefix, settings } of rules.set.rules) {
-      if (kind.name !== 'unique') continue
-      const holders = Map.groupBy(
-        [...node.keys()].filter((key) => key.startsWith(prefix) && !isReservedKey(key)),
-        (key) => record.read(space.entry(key).cells(record.id)).value[settings['field'] as string],
-      )
-      for (const [value, keys] of holders) {
-        if (keys.length < 2 || (typeof value !== 'string' && typeof value !== 'number')) continue
-        if (
-          listed.some(
-            (each) => each.reasons.some(({ rule }) => rule === name) && keys.every((key) => each.keys.includes(key)),
-          )
-        )
-          continue
-        if (this.#acceptances(node).some((decision) => keys.every((key) => decision.keys.includes(key)))) continue
-        this.#report.violate(
-          'conflicts',
-          `${node.name} lists no conflict, although ${keys.join(' and ')} have ${value}`,
-        )
-      }
     }
   }
 

@@ -55,6 +55,7 @@ import {
   type Reporter,
   type Write,
 } from './observed-values.test-model.ts'
+import { modelledKinds } from './rule-violations.test-model.ts'
 
 /** One operation of an application's write, as its caller states it. */
 export interface Operation {
@@ -605,7 +606,7 @@ function requiresPerson({ layer }: Observed, { rule }: ConflictReason): boolean 
 }
 
 function isInvariant({ kind }: ConflictReason): boolean {
-  return kind === 'unique' || kind === 'schema'
+  return modelledKinds.includes(kind) || kind === 'schema'
 }
 
 const groundsOfConflicts = new WeakMap<Conflict, readonly Ground[]>()

@@ -20,6 +20,7 @@ import type { Prng } from '../../../src/base/prng.ts'
 import type { Committed } from '../../../src/replica/replica.ts'
 import type { ConflictOracle } from './conflict-properties.test-model.ts'
 import { bulkReason, type Operation } from './conflicts-in-use.test-model.ts'
+import { aimAtConstraints, constraintSetOf, firstConstraintVersion } from './constraint-sets.test-kit.ts'
 import type { Observed, Reading } from './observed-values.test-model.ts'
 
 const person = 'pia'
@@ -83,6 +84,7 @@ const ruleSets: readonly ((version: number) => RuleSet)[] = [
 ]
 
 export function ruleSetOf(version: number): RuleSet {
+  if (version >= firstConstraintVersion) return constraintSetOf(version)
   return (ruleSets[version % ruleSets.length] as (typeof ruleSets)[number])(version)
 }
 
@@ -188,7 +190,8 @@ export class DisputingAgents {
     return node.layer.declare(ruleSetOf(version), node.nowMs(), 'owner')
   }
 
-  #write(node: Observed, random: Random, first: Operation = someOperation(random)): Committed<void> {
+  #write(node: Observed, random: Random, given?: Operation): Committed<void> {
+    const first = given ?? aimAtConstraints(node, someOperation(random), random)
     const second = random.below(6) === 0 ? someOperation(random) : first
     const operations = second.key === first.key ? [first] : [first, second]
     const isConditional = first.type !== 'claim' && random.below(2) === 0

@@ -114,8 +114,8 @@ function counterOf(counts: Map<string, number>): (event: string) => void {
   return (event) => void counts.set(event, (counts.get(event) ?? 0) + 1)
 }
 
-/** Runs one history of sites that are mostly partitioned. */
-export function runHistory(random: Draws, counts: Map<string, number>): void {
+/** Runs one history of sites that are mostly partitioned. Its first rules have one of the five versions from `firstVersion`. */
+export function runHistory(random: Draws, counts: Map<string, number>, firstVersion: number = 1): void {
   const { seed } = random
   // The last site writes nothing, and receives everything in one snapshot at the end.
   const history = new History(4)
@@ -167,7 +167,7 @@ export function runHistory(random: Draws, counts: Map<string, number>): void {
     check(site, 'runs its policies')
   }
 
-  sites[0]?.layer.declare(ruleSetOf(1 + random.below(5)), history.nowMs, 'owner')
+  sites[0]?.layer.declare(ruleSetOf(firstVersion + random.below(5)), history.nowMs, 'owner')
   syncAll()
   while (random.beginStep()) {
     history.nowMs += 1 + random.below(100)

@@ -1,0 +1,223 @@
+/**
+ * Finds the violations of `unique`, `overlap`, `bound`, `check` and `reference` by comparing all records, and checks that a
+ * node lists exactly those. It knows no times and no `keys` of a bound. `test/integration/rules` covers the values of
+ * every type, and this model what decisions, policies, expiry and changing rules do to a violation.
+ */
+import { isDeepStrictEqual } from 'node:util'
+import { isFields } from '../../../src/base/encoding/value.ts'
+import { isReservedKey } from '../../../src/base/reserved-keys.ts'
+import { conflictId } from '../../../src/conflicts/record/subject.ts'
+import type { Conflict } from '../../../src/conflicts/resolve/evidence.ts'
+import type { ConflictRule } from '../../../src/conflicts/rules/rule-interface.ts'
+import { recordIdOf } from '../../../src/conflicts/system-keys.ts'
+import { record } from '../../../src/crdt/types/record.ts'
+import { covers, type ReadonlyVector } from '../../../src/crdt/version-vector.ts'
+import { namesOf, readEntries, type Observed, type Reporter } from './observed-values.test-model.ts'
+
+interface Row {
+  readonly key: string
+  readonly fields: unknown
+}
+
+/** A flaw is about a single record, and is a reason of that entry's conflict. Any other violation is a conflict of its own. */
+interface Violation {
+  readonly isFlaw: boolean
+  readonly keys: readonly string[]
+}
+
+/** A decision that has left the values of its entries as they were. */
+interface Acceptance {
+  readonly keys: readonly string[]
+  readonly seen: ReadonlyVector
+}
+
+type Conditions = Readonly<Record<string, unknown>>
+
+interface Settings {
+  readonly where?: Conditions
+  readonly require?: Conditions
+  readonly field?: string
+  readonly fields?: readonly string[]
+  readonly by?: readonly string[]
+  readonly start?: string
+  readonly end?: string
+  readonly to?: string
+  readonly min?: number
+  readonly max?: number
+}
+
+/** `rows` has all records under the rule's prefix. */
+type Model = (settings: Settings, rows: readonly Row[], exists: (key: string) => boolean) => Violation[]
+
+const models: Readonly<Record<string, Model>> = {
+  unique: ({ where, field = '', fields = [field] }, rows) =>
+    groupsOf(select(rows, where), fields)
+      .filter((group) => group.length > 1)
+      .map(among),
+
+  overlap: ({ where, by = [], start = '', end = '' }, rows) =>
+    groupsOf(select(rows, where), by).flatMap((group) => {
+      const violations: Violation[] = []
+      const ranges: (Row & { readonly from: number; readonly to: number })[] = []
+      for (const row of group) {
+        const [from, to] = [valueOf(row, start), valueOf(row, end) ?? Infinity]
+        if (from === null) continue
+        if (typeof from !== 'number' || typeof to !== 'number' || to < from) violations.push(flawOf(row))
+        else if (from < to) ranges.push({ ...row, from, to })
+      }
+      ranges.sort((a, b) => a.from - b.from || (a.key < b.key ? -1 : 1))
+      for (const [at, later] of ranges.entries()) {
+        const earlier = ranges.slice(0, at).findLast(({ to }) => later.from < to)
+        if (earlier !== undefined) violations.push(among([earlier, later]))
+      }
+      return violations
+    }),
+
+  bound: ({ where, by = [], field, min = -Infinity, max = Infinity }, rows) =>
+    groupsOf(rows, by).flatMap((group) => {
+      const amountOf = (row: Row): unknown => (field === undefined ? 1 : valueOf(row, field))
+      const selected = select(group, where).filter((row) => amountOf(row) !== null)
+      const counted = selected.filter((row) => typeof amountOf(row) === 'number')
+      const flaws = selected.filter((row) => !counted.includes(row)).map(flawOf)
+      const sum = counted.reduce((total, row) => total + (amountOf(row) as number), 0)
+      // Too low a sum can also be repaired by a member that does not count yet.
+      if (sum < min) return [...flaws, among(group)]
+      return sum > max ? [...flaws, among(counted)] : flaws
+    }),
+
+  check: ({ where, require = {} }, rows) =>
+    select(rows, where)
+      .filter((row) =>
+        comparisonsOf(row, require).some(
+          ({ value, operator, operand }) => value !== null && operand !== null && !compare(value, operator, operand),
+        ),
+      )
+      .map(flawOf),
+
+  reference: ({ where, field = '', to = '' }, rows, exists) =>
+    select(rows, where).flatMap((row) => {
+      const id = valueOf(row, field)
+      if (id === null) return []
+      if (typeof id !== 'string' && typeof id !== 'number') return [flawOf(row)]
+      return exists(to + id) ? [] : [{ isFlaw: false, keys: [row.key, to + id] }]
+    }),
+}
+
+/** The kinds of rule that this model judges. */
+export const modelledKinds: readonly string[] = Object.keys(models)
+
+function violationsOf(node: Observed, { kind, prefix, settings }: ConflictRule): Violation[] {
+  const { space } = node.layer
+  const rows = [...node.keys()]
+    .filter((key) => key.startsWith(prefix) && !isReservedKey(key) && space.entry(key).types().includes(record.id))
+    .map((key) => ({ key, fields: record.read(space.entry(key).cells(record.id)).value }))
+  return models[kind.name]?.(settings as Settings, rows, (key) => space.entry(key).exists) ?? []
+}
+
+export class ViolationOracle {
+  readonly #report: Reporter
+  /** The names of the rules that have required a person in any version. */
+  readonly #reserved = new Set<string>()
+
+  constructor(report: Reporter) {
+    this.#report = report
+  }
+
+  /** Call this after each step of a node whose rules may change. */
+  noteRules({ layer }: Observed): void {
+    for (const { name, needsPerson } of layer.rules.set.rules) if (needsPerson) this.#reserved.add(name)
+  }
+
+  /** A node must list each violation that no decision has accepted, and no other, unless it was recorded for a person. */
+  check(node: Observed, listed: readonly Conflict[], acceptances: readonly Acceptance[]): void {
+    const report = this.#report
+    this.noteRules(node)
+    for (const rule of node.layer.rules.set.rules.filter(({ kind }) => modelledKinds.includes(kind.name))) {
+      const conflicts = listed.filter(({ reasons }) => reasons.some((reason) => reason.rule === rule.name))
+      const violations = violationsOf(node, rule)
+      for (const violation of violations) {
+        const what = `${violation.isFlaw ? 'a flaw' : 'a violation'} of ${rule.kind.name}`
+        if (conflicts.some((conflict) => this.#shows(node, rule, conflict, violation)))
+          report.count(`${what} is listed`)
+        else if (isAccepted(node, rule, violation, acceptances)) report.count(`${what} is accepted`)
+        else report.violate('conflicts', `${node.name} misses ${what} (${rule.name}) in ${violation.keys.join()}`)
+      }
+      for (const conflict of conflicts) {
+        if (violations.some((violation) => this.#shows(node, rule, conflict, violation))) continue
+        if (this.#mayOutlast(node, rule, conflict)) report.count('a violation outlasts its cause, for a person')
+        else report.violate('conflicts', `${node.name} invents a violation of ${rule.name}: ${conflict.summary}`)
+      }
+    }
+  }
+
+  #shows(node: Observed, rule: ConflictRule, conflict: Conflict, { isFlaw, keys }: Violation): boolean {
+    const isOfEntry = keys.some((key) => conflict.id === conflictId(node.layer.space.id, ['entry', key]))
+    if (isFlaw || isOfEntry) return isFlaw && isOfEntry
+    if (!keys.every((key) => conflict.keys.includes(key))) return false
+    return conflict.keys.length === keys.length || this.#mayOutlast(node, rule, conflict)
+  }
+
+  /** The record keeps what awaits a person, for as long as a rule of that name is in force. */
+  #mayOutlast(node: Observed, { name }: ConflictRule, { id }: Conflict): boolean {
+    return this.#reserved.has(name) && [...node.keys()].some((key) => recordIdOf(key) === id)
+  }
+}
+
+/** Whether the decisions about these records have seen every value that the rule reads in them. */
+function isAccepted(
+  node: Observed,
+  rule: ConflictRule,
+  { keys }: Violation,
+  acceptances: readonly Acceptance[],
+): boolean {
+  const { field, fields = [], by = [], start, end, require = {} } = rule.settings as Settings
+  const named = [field, ...fields, ...by, start, end, ...Object.keys(require)].map((name) => name?.split('.')[0])
+  const relevant = acceptances.filter((acceptance) => keys.some((key) => acceptance.keys.includes(key)))
+  const values = readEntries(node, keys).filter((value) => !value.isHidden && named.includes(namesOf(value)[0] ?? ''))
+  return relevant.length > 0 && values.every((value) => relevant.some(({ seen }) => covers(seen, value)))
+}
+
+function flawOf({ key }: Row): Violation {
+  return { isFlaw: true, keys: [key] }
+}
+
+function among(rows: readonly Row[]): Violation {
+  return { isFlaw: false, keys: rows.map(({ key }) => key) }
+}
+
+/** Returns null for a missing field. */
+function valueOf({ fields }: Row, name: string): unknown {
+  return name.split('.').reduce((value, part) => (isFields(value) ? value[part] : undefined), fields) ?? null
+}
+
+/** Groups the records that have all of these fields by their values. */
+function groupsOf(rows: readonly Row[], names: readonly string[]): Row[][] {
+  const valuesOf = (row: Row): unknown[] => names.map((name) => valueOf(row, name))
+  const complete = rows.filter((row) => !valuesOf(row).includes(null))
+  const firstEqual = (row: Row): unknown => complete.find((other) => isDeepStrictEqual(valuesOf(other), valuesOf(row)))
+  return [...Map.groupBy(complete, firstEqual).values()]
+}
+
+function select(rows: readonly Row[], where: Conditions = {}): Row[] {
+  return rows.filter((row) =>
+    comparisonsOf(row, where).every(({ value, operator, operand }) => compare(value, operator, operand)),
+  )
+}
+
+function comparisonsOf(row: Row, conditions: Conditions): { value: unknown; operator: string; operand: unknown }[] {
+  return Object.entries(conditions).flatMap(([name, condition]) =>
+    Object.entries(isFields(condition) ? condition : { eq: condition }).map(([operator, operand]) => ({
+      value: valueOf(row, name),
+      operator,
+      operand: isFields(operand) ? valueOf(row, operand['field'] as string) : operand,
+    })),
+  )
+}
+
+function compare(value: unknown, operator: string, operand: unknown): boolean {
+  if (operator === 'eq') return isDeepStrictEqual(value, operand)
+  if (operator === 'ne') return !isDeepStrictEqual(value, operand)
+  if (operator !== 'lte') throw new Error(`the model must be taught the operator ${operator}`)
+  if (typeof value === 'number' && typeof operand === 'number') return value <= operand
+  return typeof value === 'string' && typeof operand === 'string' && value <= operand
+}
