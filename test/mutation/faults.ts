@@ -9,6 +9,7 @@ import { conflictFaults } from './faults/conflicts.ts'
 import { keyFaults } from './faults/keys.ts'
 import { nodeFaults } from './faults/node.ts'
 import { replicaFaults } from './faults/replica.ts'
+import { ruleFaults } from './faults/rules.ts'
 import { taskFaults } from './faults/tasks.ts'
 import { undoFaults } from './faults/undo.ts'
 import { meaningFaults } from './faults/meaning.ts'
@@ -337,6 +338,7 @@ export const faults: readonly Fault[] = [
     tests: store,
   },
   ...conflictFaults,
+  ...ruleFaults,
   ...resolutionFaults,
   ...meaningFaults,
   ...taskFaults,
