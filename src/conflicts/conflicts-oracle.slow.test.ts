@@ -68,6 +68,7 @@ test('[M132] the properties hold under constraints, and every node lists exactly
     ...['unique', 'overlap', 'bound', 'reference'].map((kind) => `a violation of ${kind} is listed`),
     ...['overlap', 'check'].map((kind) => `a flaw of ${kind} is listed`),
     ...['overlap', 'bound', 'check', 'reference'].map((kind) => `the end of a conflict of kind ${kind} is recorded`),
+    ...['unique', 'overlap', 'bound'].map((kind) => `a pick decides between records under ${kind}`),
     'a violation of bound is accepted',
     'a violation outlasts its cause, for a person',
   ]

@@ -8,7 +8,7 @@ import { completeScenario } from '../../packages/testing/sim/scenario-defaults.t
 import type { Scenario } from '../../packages/testing/sim/scenario.ts'
 import type { RunSettings } from '../../packages/testing/sim/simulation.ts'
 import type { ConflictOracle } from '../support/conflicts/conflict-properties.test-model.ts'
-import { firstConstraintVersion } from '../support/conflicts/constraint-sets.test-kit.ts'
+import { constraintSetCount, firstConstraintVersion } from '../support/conflicts/constraint-sets.test-kit.ts'
 import { DisputingAgents, hotField, hotRuleSetOf, ruleSetOf } from '../support/conflicts/disputing-agents.test-kit.ts'
 import type { Observed } from '../support/conflicts/observed-values.test-model.ts'
 import { allCheckers } from './checkers/all-checkers.ts'
@@ -37,7 +37,7 @@ export const disputes: Program = {
 /** Every fifth seed (2, 7 and so on) has the rules of `constraint-sets.test-kit.ts`. */
 export function disputesOf(seed: number): Program {
   return seed % 5 === 2
-    ? { ...disputes, rules: ruleSetOf(firstConstraintVersion + (Math.floor(seed / 5) % 5)) }
+    ? { ...disputes, rules: ruleSetOf(firstConstraintVersion + (Math.floor(seed / 5) % constraintSetCount)) }
     : disputes
 }
 

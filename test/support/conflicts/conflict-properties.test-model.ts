@@ -13,6 +13,8 @@
  * 14. A pick decides only what its side took part in. A dispute between others stays open, and the preview says so. A
  *     conflict of two sides ends with one pick.
  * 15. A write removes a lasting value that a rival hides only if the record of a conflict shows that value.
+ * 16. A pick between records gives the rule's `loser` fields to the records that it has announced, and changes nothing else.
+ *     The kept record then no longer breaks the rule with the others of the conflict, and would with any one loser back.
  *
  * Promises 7 to 12, about entries that stay in use, are in `conflicts-in-use.test-model.ts`.
  *
@@ -73,7 +75,7 @@ import {
   type Reporter,
   type Write,
 } from './observed-values.test-model.ts'
-import { ViolationOracle } from './rule-violations.test-model.ts'
+import { readRows, ViolationOracle } from './rule-violations.test-model.ts'
 import { sharedPartOf } from './shared-part.ts'
 
 interface Decision extends Write {
@@ -273,6 +275,7 @@ export class ConflictOracle {
     const wasComplete = this.#canList(node)
     const [listed, before, seen] = [this.list(node), this.#readAll(node), new Map(space.vector)]
     const conflict = listed.find((each) => each.id === id)
+    const rowsBefore = conflict?.loser === undefined ? [] : readRows(node)
     const [shown, now] = [this.#revisions.get(id + resolution.revision), conflict && showingOf(node, conflict)]
     let committed: Committed<void>
     try {
@@ -312,14 +315,17 @@ export class ConflictOracle {
 
     // To keep the writes to a deleted space is to write the values that the conflict shows.
     const changed = conflict.kind === 'deleted-space' ? [] : [...removed, ...added]
+    const picked = conflict.sides.find(({ name }) => choice.kind === 'pick' && name === choice.side)
+    const isOfLoser = (value: LiveValue): boolean =>
+      picked?.losers?.keys.includes(value.key) === true && Object.hasOwn(conflict.loser ?? {}, namesOf(value)[0] ?? '')
+    if (picked?.losers !== undefined) this.#violations.checkPick(node, label, conflict, picked, rowsBefore)
     for (const value of changed) {
-      if (isExplicit(value, choice, conflict) || isDisputed(value, choice, conflict, after)) continue
+      if (isExplicit(value, choice, conflict) || isDisputed(value, choice, conflict, after) || isOfLoser(value)) continue
       this.#report.violate('disputed cells', `${label} changes ${value.id}`)
     }
-    if (choice.kind === 'pick' && added.some(isOverwritten))
+    if (choice.kind === 'pick' && added.some((value) => isOverwritten(value) && !isOfLoser(value)))
       this.#report.violate('disputed cells', `${label} writes a value`)
-    const { result = [] } = conflict.sides.find(({ name }) => choice.kind === 'pick' && name === choice.side) ?? {}
-    for (const { key, value } of result) {
+    for (const { key, value } of picked?.result ?? []) {
       const entry = space.entry(key)
       const [type = 0, ...others] = entry.types()
       if (value === undefined || others.length > 0 || (type !== 0 && type !== record.id && type !== register.id))
@@ -369,7 +375,6 @@ export class ConflictOracle {
       const isUnsettled = ({ kind }: ConflictReason): boolean =>
         leavesValues(choice) || (!isAutomatic && ['field', 'race', 'decisions'].includes(kind))
       const rest = still.find((each) => each.id === id)
-      const picked = conflict.sides.find(({ name }) => choice.kind === 'pick' && name === choice.side)
       if (picked !== undefined) this.#checkOthers(node, label, { conflict, picked, before, rest })
       if (picked?.leavesOpen === undefined && rest?.reasons.some(isUnsettled) === true)
         this.#report.violate('conflicts', `${label} leaves the conflict open`)

@@ -15,7 +15,7 @@
  */
 import { isDeepStrictEqual } from 'node:util'
 import { isFields } from '../../../src/base/encoding/value.ts'
-import type { Choice } from '../../../src/conflicts/record/choice.ts'
+import type { Choice, EntryOperation } from '../../../src/conflicts/record/choice.ts'
 import { DerivedConflict } from '../../../src/conflicts/record/derived-conflict.ts'
 import { conflictId } from '../../../src/conflicts/record/subject.ts'
 import type { Resolution } from '../../../src/conflicts/resolve/decisions.ts'
@@ -427,7 +427,7 @@ export class InUseOracle {
     if (!hasSameValues(shown.values.filter(isOverwrittenBy), now.values.filter(isOverwrittenBy))) return
     // A known gap: a revision shows only that the set of fields has changed, so an absent one may have been removed.
     const fieldsOf = ({ values }: Showing): Set<string> => new Set(values.map(({ key, path }) => key + path))
-    const namesAbsentField = (choice.operations ?? []).some(({ key, type, ...args }) =>
+    const namesAbsentField = operationsOf(choice, shown.conflict).some(({ key, type, ...args }) =>
       leavesOf({ key, type, args }).some((leaf) => !now.values.some((value) => overlap(value, leaf))),
     )
     if (namesAbsentField && !isDeepStrictEqual(fieldsOf(shown), fieldsOf(now))) return
@@ -695,12 +695,19 @@ function deletes({ key, type }: Operation, after: Reading): boolean {
 function overwrittenBy(choice: Choice, { conflict, values }: Showing, now: Showing): (value: Cell) => boolean {
   const within = (cells: readonly Cell[]) => (value: Cell) => cells.some((cell) => overlap(cell, value))
   if (choice.side === 'deletion') return ({ key }) => conflict.keys.includes(key)
+  const operations = operationsOf(choice, conflict)
+  if (operations.length > 0)
+    return within(operations.flatMap(({ key, type, ...args }) => leavesOf({ key, type, args })))
   if (choice.kind === 'pick') {
     const visible = values.filter(({ isHidden }) => !isHidden)
     const hiddenNow = now.values.filter(({ isHidden }) => isHidden)
     return within(valuesOfSide(conflict, choice.side).filter((value) => !has(visible, value) || has(hiddenNow, value)))
   }
-  if (choice.kind !== 'write') return () => false
-  if (choice.operations === undefined) return within(shownValues(conflict.sides))
-  return within(choice.operations.flatMap(({ key, type, ...args }) => leavesOf({ key, type, args })))
+  return choice.kind === 'write' ? within(shownValues(conflict.sides)) : () => false
+}
+
+/** Returns the operations of a correction, or those that a pick between records announces. */
+function operationsOf({ operations = [], side }: Choice, { sides, loser }: Conflict): readonly EntryOperation[] {
+  const losers = sides.find(({ name }) => name === side)?.losers?.keys
+  return losers?.map((key) => ({ key, type: record.name, op: 'set', fields: loser ?? {} })) ?? operations
 }

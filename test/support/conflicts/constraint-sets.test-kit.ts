@@ -14,6 +14,7 @@ export const firstConstraintVersion: number = 1_000
 
 const prefix = 'card/'
 const where = { status: { ne: 'cancelled' } }
+const loser = { status: 'cancelled' }
 const advice = { name: 'advice', resolution: 'accept', from: ['resolver:*'] } as const
 
 const span = { rule: 'overlap', name: 'span', prefix, start: 'amount', end: 'seat' } as const
@@ -24,7 +25,7 @@ const successor = { rule: 'reference', name: 'successor', prefix, field: 'amount
 const constraintSets: readonly (readonly [readonly RuleDeclaration[], RuleSetOptions])[] = [
   [
     [
-      { ...span, where },
+      { ...span, where, loser },
       { rule: 'bound', name: 'load', prefix, by: ['status'], field: 'amount', max: 2 },
       { ...successor, where },
     ],
@@ -32,7 +33,7 @@ const constraintSets: readonly (readonly [readonly RuleDeclaration[], RuleSetOpt
   ],
   [
     [
-      { ...span, where },
+      { ...span, where, loser },
       { rule: 'unique', name: 'pair', prefix, fields: ['status', 'amount'] },
       { ...order, hold: true },
     ],
@@ -40,8 +41,8 @@ const constraintSets: readonly (readonly [readonly RuleDeclaration[], RuleSetOpt
   ],
   [
     [
-      { rule: 'unique', name: 'pair', prefix, field: 'place', where },
-      { rule: 'bound', name: 'load', prefix, together: true, field: 'seat', max: 4, where, hold: false },
+      { rule: 'unique', name: 'pair', prefix, field: 'place', where, loser },
+      { rule: 'bound', name: 'load', prefix, together: true, field: 'seat', max: 4, where, loser, hold: false },
       { ...order, where },
     ],
     { policies: [advice, { name: 'both', resolution: 'keep-both', afterMs: 2_000 }] },
@@ -57,12 +58,21 @@ const constraintSets: readonly (readonly [readonly RuleDeclaration[], RuleSetOpt
   [
     [
       { ...span, by: ['status'], hold: true },
-      { rule: 'bound', name: 'load', prefix, by: ['amount'], count: true, max: 1, where, needsPerson: true },
+      { rule: 'bound', name: 'load', prefix, by: ['amount'], count: true, max: 1, where, loser, needsPerson: true },
       { ...successor, field: 'seat' },
     ],
     { approvers: ['pia'], policies: [advice] },
   ],
+  [
+    [
+      { rule: 'unique', name: 'pair', prefix, field: 'amount', where, loser },
+      { rule: 'bound', name: 'load', prefix, together: true, field: 'seat', max: 3, where, loser },
+    ],
+    { policies: [advice, { name: 'first', resolution: 'keep-first' }] },
+  ],
 ]
+
+export const constraintSetCount: number = constraintSets.length
 
 export function constraintSetOf(version: number): RuleSet {
   const [rules, options] = constraintSets[version % constraintSets.length] as (typeof constraintSets)[number]

@@ -7,7 +7,7 @@ import { isDeepStrictEqual } from 'node:util'
 import { isFields } from '../../../src/base/encoding/value.ts'
 import { isReservedKey } from '../../../src/base/reserved-keys.ts'
 import { conflictId } from '../../../src/conflicts/record/subject.ts'
-import type { Conflict } from '../../../src/conflicts/resolve/evidence.ts'
+import type { Conflict, ConflictSide } from '../../../src/conflicts/resolve/evidence.ts'
 import type { ConflictRule } from '../../../src/conflicts/rules/rule-interface.ts'
 import { recordIdOf } from '../../../src/conflicts/system-keys.ts'
 import { record } from '../../../src/crdt/types/record.ts'
@@ -44,6 +44,7 @@ interface Settings {
   readonly to?: string
   readonly min?: number
   readonly max?: number
+  readonly loser?: Conditions
 }
 
 /** `rows` has all records under the rule's prefix. */
@@ -106,12 +107,16 @@ const models: Readonly<Record<string, Model>> = {
 /** The kinds of rule that this model judges. */
 export const modelledKinds: readonly string[] = Object.keys(models)
 
-function violationsOf(node: Observed, { kind, prefix, settings }: ConflictRule): Violation[] {
+export function readRows(node: Observed): readonly Row[] {
   const { space } = node.layer
-  const rows = [...node.keys()]
-    .filter((key) => key.startsWith(prefix) && !isReservedKey(key) && space.entry(key).types().includes(record.id))
+  return [...node.keys()]
+    .filter((key) => !isReservedKey(key) && space.entry(key).types().includes(record.id))
     .map((key) => ({ key, fields: record.read(space.entry(key).cells(record.id)).value }))
-  return models[kind.name]?.(settings as Settings, rows, (key) => space.entry(key).exists) ?? []
+}
+
+function violationsOf(node: Observed, { kind, prefix, settings }: ConflictRule, rows = readRows(node)): Violation[] {
+  const covered = rows.filter(({ key }) => key.startsWith(prefix))
+  return models[kind.name]?.(settings as Settings, covered, (key) => node.layer.space.entry(key).exists) ?? []
 }
 
 export class ViolationOracle {
@@ -148,6 +153,30 @@ export class ViolationOracle {
         else report.violate('conflicts', `${node.name} invents a violation of ${rule.name}: ${conflict.summary}`)
       }
     }
+  }
+
+  /** Promise 16. `before` holds the records as they were before the pick. */
+  checkPick(node: Observed, label: string, conflict: Conflict, picked: ConflictSide, before: readonly Row[]): void {
+    const violate = (message: string): void => this.#report.violate('disputed cells', `${label} ${message}`)
+    const rule = node.layer.rules.inForce.rules.find(({ name }) => name === conflict.reasons[0]?.rule)
+    const { loser } = (rule?.settings ?? {}) as Settings
+    if (rule === undefined || !isDeepStrictEqual(loser, conflict.loser)) return violate("does not use its rule's loser")
+    this.#report.count(`a pick decides between records under ${rule.kind.name}`)
+    const losers = picked.losers?.keys ?? []
+    const after = readRows(node)
+    const expected = before.map(({ key, fields }) => ({
+      key,
+      fields: losers.includes(key) ? { ...(fields as Conditions), ...loser } : fields,
+    }))
+    if (!isDeepStrictEqual(after, expected)) violate(`does not give exactly ${losers.join()} the fields of a loser`)
+
+    // No record loses without need. With any one of them back, the kept record and the other survivors break the rule again.
+    const survivors = after.filter(({ key }) => conflict.keys.includes(key))
+    const breaksRule = (rows: readonly Row[]): boolean =>
+      violationsOf(node, rule, rows).some(({ isFlaw, keys }) => !isFlaw && keys.includes(picked.key ?? ''))
+    for (const old of before.filter(({ key }) => losers.includes(key)))
+      if (!breaksRule(survivors.map((row) => (row.key === old.key ? old : row)))) violate(`needlessly drops ${old.key}`)
+    if (breaksRule(survivors)) violate(`leaves ${picked.key} in violation`)
   }
 
   #shows(node: Observed, rule: ConflictRule, conflict: Conflict, { isFlaw, keys }: Violation): boolean {
