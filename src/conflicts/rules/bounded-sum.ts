@@ -21,6 +21,7 @@ import type { Entry } from '../../crdt/change-set.ts'
 import { counter } from '../../crdt/types/counter.ts'
 import { register } from '../../crdt/types/register.ts'
 import type { Where } from '../../handles/where-filter.ts'
+import type { IntervalSearch, Position } from '../../replica/indexes/interval-tree.ts'
 import { fixedPoint, fromFixedPoint, sumOfTerms, type IndexTerm } from '../../replica/indexes/secondary-index.ts'
 import { liveValues } from './entry-state.ts'
 import { byTime, isUserKey, valueExcerpt, type CitedValue, type Contest } from './finding.ts'
@@ -39,7 +40,7 @@ import {
 } from './rule-interface.ts'
 import { groupText, recordsIn, Selection, shownRegister, subjectValues } from './rule-record.ts'
 
-/** Entries that the conflict of a group, or of a whole prefix, names and holds: those that were changed last. */
+/** Entries that the conflict of a group, or of a whole prefix, names and holds: the youngest. */
 const maxNamedEntries = 16
 
 interface Settings {
@@ -147,7 +148,7 @@ class Bound {
         ((cell) => ([counter.id, register.id].includes(cell.charCodeAt(0)) ? '' : undefined)),
       read: (entry) => {
         const share = this.#isWatched(entry.key) ? this.#shareOf(entry) : undefined
-        return share === undefined ? none : [share.flaw ?? none, this.#termOf(entry.key, share) ?? none].flat()
+        return share === undefined ? none : [share.flaw ?? none, this.#termsOf(entry.key, share)].flat()
       },
       subjects: (key, { before, after }, index) => {
         if (scope === 'entry') return [[key]]
@@ -158,7 +159,7 @@ class Bound {
           const sum = index.sum(value)
           return this.#excessOf(sum) > 0n || this.#excessOf(sum - sumOfOwn(after) + sumOfOwn(before)) > 0n
         }
-        const terms = [...after, ...before]
+        const terms = [...after, ...before].filter(({ range }) => range === undefined)
         if (scope === 'group') return terms.filter(isAffected).map(({ data }) => data as ViolationKey)
         return !index.isBuilt || terms.some(isAffected) ? [this.#settings.keys ?? [this.#prefix]] : none
       },
@@ -199,14 +200,18 @@ class Bound {
     return shares.find(({ amount, flaw }) => (amount ?? flaw) !== undefined) ?? shares[0]
   }
 
-  #termOf(key: string, { group, amount }: Share): IndexTerm | undefined {
+  #termsOf(key: string, share: Share): readonly IndexTerm[] {
+    const { group, amount } = share
+    const counts = amount !== undefined
     if (this.#scope === 'group') {
-      if (amount !== undefined) return { value: digestOf(group), data: group, amount }
-      return this.#settings.min === undefined ? undefined : { value: digestOf(group), data: group }
+      if (!counts && this.#settings.min === undefined) return none
+      const value = digestOf(group)
+      return [{ value, data: group, ...(counts && { amount }) }, ageTermOf(value, share)]
     }
-    if (amount === undefined) return undefined
-    if (this.#scope !== 'entry') return { value: null, amount }
-    return this.#excessOf(fixedPoint(amount)) > 0n ? { value: key } : undefined
+    if (!counts) return none
+    if (this.#scope === 'keys') return [{ value: null, amount }]
+    if (this.#scope === 'together') return [{ value: null, amount }, ageTermOf(null, share)]
+    return this.#excessOf(fixedPoint(amount)) > 0n ? [{ value: key }] : none
   }
 
   /** Judges one entry, or those in `keys`. That needs no index. */
@@ -234,8 +239,8 @@ class Bound {
     const excess = this.#excessOf(sum)
     if (excess === 0n) return undefined
     // Too low a sum can also be repaired by a member that does not count yet.
-    const members = state.members(value).filter(({ terms }) => this.#isTooLow(sum) || terms[0]?.amount !== undefined)
-    const values = members.flatMap(({ key }) => this.#shareOf(state.entry(key))?.cited() ?? none)
+    const members = youngestMembers(state.intervals, value, this.#isTooLow(sum) ? 'all' : 'counting')
+    const values = members.flatMap((key) => this.#shareOf(state.entry(key))?.cited() ?? none)
     const keys = youngestFirst(values).slice(0, maxNamedEntries)
     const contest = this.#contestOf(keys, sum, keys.length === members.length, state)
     const { by, field, count } = this.#settings
@@ -291,6 +296,25 @@ class Bound {
     const { min, max } = this.#settings
     return `must be ${this.#isTooLow(sum) ? `at least ${min}` : `at most ${max}`}, not ${fromFixedPoint(sum)}`
   }
+}
+
+/** The end of a member's range in the tree of ages says whether it counts. A search skips the others without reading them. */
+const ageEnds = { idle: Number.MAX_SAFE_INTEGER, counting: Number.MAX_VALUE }
+
+/** Lists a member of a sum by its age. The postings of a value are in the order of arrival, which differs between nodes. */
+function ageTermOf(sum: string | null, { amount, cited }: Share): IndexTerm {
+  const time = cited().reduce((newest, value) => Math.max(newest, value.time), 0)
+  return { value: sum ?? '', range: [time, amount === undefined ? ageEnds.idle : ageEnds.counting] }
+}
+
+/** Returns one key more than a conflict names, if there are so many. */
+function youngestMembers(ages: IntervalSearch, sum: string | null, which: 'all' | 'counting'): readonly string[] {
+  const previous = (before: Position): Position | undefined =>
+    ages.lastReaching(sum ?? '', before, which === 'all' ? 0 : ageEnds.idle, () => false)
+  const keys: string[] = []
+  let member = previous({ start: Infinity, key: '' })
+  while (member !== undefined && keys.push(member.key) <= maxNamedEntries) member = previous(member)
+  return keys
 }
 
 /** Returns the keys of these values. An entry is as old as the newest of its values. */
