@@ -6,6 +6,8 @@ import { limits } from '../../base/limits.ts'
 import { log } from '../../crdt/types/log.ts'
 import { record } from '../../crdt/types/record.ts'
 import { register } from '../../crdt/types/register.ts'
+import { defineSpace } from '../../open/define-space.ts'
+import { openNode } from '../../open/open.ts'
 import type { RuleDeclaration } from '../rule-set.ts'
 
 const writers = {
@@ -121,6 +123,17 @@ test("[M124] a nested value that a rival's plain value hides does not count", ()
   set('b', { ids: { crm: 1 } })(right)
   history.heal()
   expect(left.open().map(({ rule }) => rule)).toEqual(['field'])
+})
+
+test('[M124] a transaction with more ids than can be followed at once is rejected whole', async () => {
+  await using node = await openNode({ memory: true })
+  const space = node.space('jobs', defineSpace({ rules: [{ rule: 'reference', field: 'crew', to: 'tech/' }] }))
+  const crew = Array.from({ length: limits.referencedIds }, (_, id) => id)
+  const jobs = Math.ceil(limits.referencesPerWrite / crew.length)
+  const assignAll = space.transact((tx) => {
+    for (let job = 0; job < jobs; job++) tx.record(`job/${job}`).set({ crew })
+  })
+  await expect(assignAll).rejects.toMatchObject({ code: 'too_large' })
 })
 
 test('[M124] reference follows numbers and arrays of ids, in the records that where selects', () => {
