@@ -16,7 +16,11 @@ import { Invariants, subjectOf } from './invariants.ts'
 
 export const ruleImpact = object({
   rule: string,
-  flagged: { ...integer, description: 'The number of existing entries that would be in a conflict under this rule.' },
+  flagged: {
+    ...integer,
+    description:
+      'The number of existing entries that would be in a conflict under this rule. The conflict of a sum names at most 16.',
+  },
   held: { ...integer, description: 'How many of them would reject writes until their conflict is decided.' },
 })
 

@@ -103,9 +103,3 @@ export function fieldNamesOf(path: Path): readonly string[] {
   namesByPath.set(path, names)
   return names
 }
-
-/** Reports whether a path is this top-level field of a record. */
-export function isField(path: Path, field: string): boolean {
-  const names = fieldNamesOf(path)
-  return names.length === 1 && names[0] === field
-}

@@ -320,7 +320,8 @@ export class ConflictOracle {
       picked?.losers?.keys.includes(value.key) === true && Object.hasOwn(conflict.loser ?? {}, namesOf(value)[0] ?? '')
     if (picked?.losers !== undefined) this.#violations.checkPick(node, label, conflict, picked, rowsBefore)
     for (const value of changed) {
-      if (isExplicit(value, choice, conflict) || isDisputed(value, choice, conflict, after) || isOfLoser(value)) continue
+      if (isExplicit(value, choice, conflict) || isDisputed(value, choice, conflict, after) || isOfLoser(value))
+        continue
       this.#report.violate('disputed cells', `${label} changes ${value.id}`)
     }
     if (choice.kind === 'pick' && added.some((value) => isOverwritten(value) && !isOfLoser(value)))
