@@ -373,7 +373,12 @@ export class InUseOracle {
     const isOnlyChange = causes.length === 1 && !last.hasMergedSnapshot
     const laterWrites = conflict.sides.flatMap((side) => side.values.filter(({ original }) => original !== undefined))
     const collided = without(values, laterWrites.map(cellValueOf)).filter((value) => has(last.live, value))
-    const lost = isOnlyChange ? without(collided, live) : []
+    // A flaw shares its entry's conflict with other reasons, and is about the visible values of the fields that it names.
+    const isOfReason = (value: CellValue): boolean =>
+      !isInvariant(reason) ||
+      conflict.reasons.length === 1 ||
+      (reason.description.includes(namesOf(value)[0] ?? '') && isShownIn(last.live, value))
+    const lost = isOnlyChange ? without(collided.filter(isOfReason), live) : []
     // A double claim has a record of its own, also while it is listed with the entry that the claim guards.
     const stored = index.read(
       reason.kind === 'claim' ? conflictId(space.id, ['claim', values[0]?.key ?? '']) : conflict.id,
