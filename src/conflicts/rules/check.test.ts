@@ -67,3 +67,17 @@ test('[M122] a flagged record accepts writes to other fields, but no other viola
   ])
   expect([codeOf({ status: 'draft' }), left.open()]).toEqual([undefined, []])
 })
+
+const noon = '2027-03-01T12:00Z'
+
+test.for([
+  [{ eq: { field: 'start' } }, true],
+  [{ ne: { field: 'start' } }, false],
+  [{ in: [noon] }, true],
+] as const)('check takes two ways to write one instant for equal: %j', ([end, isAccepted]) => {
+  const [, site] = begin({ rule: { rule: 'check', require: { end } } })
+  set('same', { start: noon, end: '2027-03-01T14:00:00+02:00' })(site)
+  expect(site.rejection === undefined).toBe(isAccepted)
+  set('other', { start: noon, end: '2027-03-01T12:00+02:00' })(site)
+  expect(site.rejection === undefined).toBe(!isAccepted)
+})

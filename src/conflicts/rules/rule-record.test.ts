@@ -130,10 +130,11 @@ test('[M124] a transaction with more ids than can be followed at once is rejecte
   const space = node.space('jobs', defineSpace({ rules: [{ rule: 'reference', field: 'crew', to: 'tech/' }] }))
   const crew = Array.from({ length: limits.referencedIds }, (_, id) => id)
   const jobs = Math.ceil(limits.referencesPerWrite / crew.length)
-  const assignAll = space.transact((tx) => {
-    for (let job = 0; job < jobs; job++) tx.record(`job/${job}`).set({ crew })
-  })
-  await expect(assignAll).rejects.toMatchObject({ code: 'too_large' })
+  const assignAll = (): unknown =>
+    space.transact((tx) => {
+      for (let job = 0; job < jobs; job++) tx.record(`job/${job}`).set({ crew })
+    })
+  expect(assignAll).toThrow(expect.objectContaining({ code: 'too_large' }))
 })
 
 test('[M124] reference follows numbers and arrays of ids, in the records that where selects', () => {

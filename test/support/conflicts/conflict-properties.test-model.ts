@@ -75,7 +75,7 @@ import {
   type Reporter,
   type Write,
 } from './observed-values.test-model.ts'
-import { readRows, ViolationOracle } from './rule-violations.test-model.ts'
+import { readRows, ViolationOracle, type AcceptedSum } from './rule-violations.test-model.ts'
 import { sharedPartOf } from './shared-part.ts'
 
 interface Decision extends Write {
@@ -89,6 +89,8 @@ interface Decision extends Write {
   readonly disputed: readonly CellValue[]
   /** What a read of its entries showed afterwards. */
   readonly outcome: Reading
+  /** The violated sums that its conflict was about. */
+  readonly sums: readonly AcceptedSum[]
   /** For a policy: the rules on its node that required a person, and that it does not name. */
   readonly reservedRules: readonly string[]
 }
@@ -306,7 +308,8 @@ export class ConflictOracle {
     const isAboutFields = conflict.reasons.every((reason) => isAboutRivals(reason) || reason.kind === 'race')
     const outcome = after.filter(({ key, isHidden }) => keys.includes(key) && !isHidden)
     const rivals = isAboutFields ? shownValues(conflict.sides) : []
-    const decision = { seen, choice, keys, removed, kept, disputed: rivals, outcome, reservedRules, id }
+    const sums = this.#violations.sumsOf(node, conflict)
+    const decision = { seen, choice, keys, removed, kept, disputed: rivals, outcome, sums, reservedRules, id }
     this.#decisions.set(nameOf(committed.dot), { ...committed.dot, ...decision })
     this.#report.count(
       `${policy === undefined ? 'an agent' : `a policy to ${policy.resolution}`} decides: ${choice.kind}`,

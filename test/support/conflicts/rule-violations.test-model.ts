@@ -23,13 +23,18 @@ interface Row {
 interface Violation {
   readonly isFlaw: boolean
   readonly keys: readonly string[]
+  /** For a bound: names the sum, and says by how much it is off. */
+  readonly sum?: { readonly group: readonly unknown[]; readonly excess: number }
 }
 
 /** A decision that has left the values of its entries as they were. */
 interface Acceptance {
   readonly keys: readonly string[]
   readonly seen: ReadonlyVector
+  readonly sums: readonly AcceptedSum[]
 }
+
+export type AcceptedSum = NonNullable<Violation['sum']> & { readonly rule: string }
 
 type Conditions = Readonly<Record<string, unknown>>
 
@@ -81,9 +86,11 @@ const models: Readonly<Record<string, Model>> = {
       const counted = selected.filter((row) => typeof amountOf(row) === 'number')
       const flaws = selected.filter((row) => !counted.includes(row)).map(flawOf)
       const sum = counted.reduce((total, row) => total + (amountOf(row) as number), 0)
+      const excess = Math.max(min - sum, sum - max)
+      if (excess <= 0) return flaws
       // Too low a sum can also be repaired by a member that does not count yet.
-      if (sum < min) return [...flaws, among(group)]
-      return sum > max ? [...flaws, among(counted)] : flaws
+      const named = among(sum < min ? group : counted)
+      return [...flaws, { ...named, sum: { group: by.map((name) => valueOf(group[0] as Row, name)), excess } }]
     }),
 
   check: ({ where, require = {} }, rows) =>
@@ -155,6 +162,17 @@ export class ViolationOracle {
     }
   }
 
+  /** Returns the violated sums that a conflict is about. */
+  sumsOf(node: Observed, conflict: Conflict): readonly AcceptedSum[] {
+    return node.layer.rules.set.rules
+      .filter(({ name, kind }) => kind.name === 'bound' && conflict.reasons.some(({ rule }) => rule === name))
+      .flatMap((rule) =>
+        violationsOf(node, rule).flatMap((violation) =>
+          violation.sum && this.#shows(node, rule, conflict, violation) ? { ...violation.sum, rule: rule.name } : [],
+        ),
+      )
+  }
+
   /** Promise 16. `before` holds the records as they were before the pick. */
   checkPick(node: Observed, label: string, conflict: Conflict, picked: ConflictSide, before: readonly Row[]): void {
     const violate = (message: string): void => this.#report.violate('disputed cells', `${label} ${message}`)
@@ -192,13 +210,16 @@ export class ViolationOracle {
   }
 }
 
-/** Whether the decisions about these records have seen every value that the rule reads in them. */
+/** Whether the decisions about these records have seen every value that the rule reads in them, or as bad a sum. */
 function isAccepted(
   node: Observed,
   rule: ConflictRule,
-  { keys }: Violation,
+  { keys, sum }: Violation,
   acceptances: readonly Acceptance[],
 ): boolean {
+  const coversSum = ({ rule: name, group, excess }: AcceptedSum): boolean =>
+    name === rule.name && sum !== undefined && isDeepStrictEqual(group, sum.group) && sum.excess <= excess
+  if (acceptances.some(({ sums }) => sums.some(coversSum))) return true
   const { field, fields = [], by = [], start, end, require = {} } = rule.settings as Settings
   const named = [field, ...fields, ...by, start, end, ...Object.keys(require)].map((name) => name?.split('.')[0])
   const relevant = acceptances.filter((acceptance) => keys.some((key) => acceptance.keys.includes(key)))
