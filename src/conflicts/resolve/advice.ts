@@ -10,6 +10,7 @@ import { field } from '../rules/field.ts'
 import { keysOf, type Reason } from '../rules/finding.ts'
 import { race } from '../rules/race.ts'
 import type { SpaceView } from '../rules/space-view.ts'
+import { earlierCorrection } from './earlier-correction.ts'
 import type { DisputedNumber, LoggedEvidence } from './logged-evidence.ts'
 import { adviseOnRecurrence } from './recurrence.ts'
 
@@ -103,7 +104,11 @@ export function countDropped({ disputes }: DerivedConflict): number {
 function sinceThen(derived: DerivedConflict): string[] {
   const later = new Set(derived.cited.flatMap(({ original, agent }) => (original === undefined ? none : agent)))
   const dropped = countDropped(derived)
+  const correction = earlierCorrection(derived)
   return [
+    ...(correction === undefined
+      ? none
+      : [`A correction by ${correction.agent} has been applied already, so no policy accepts another.`]),
     ...(later.size > 0 ? [`It has since been written by ${listText([...later])}.`] : none),
     ...(dropped > 0 ? [`At least ${countText(dropped, 'further value')} had to be dropped.`] : none),
     ...(derived.state === 'open' && derived.needsPerson && derived.reasons.some(({ isKept }) => isKept)

@@ -1,0 +1,44 @@
+/**
+ * A policy corrects one incident once. A correction may have effects that add up, such as a credit, and its proposer cannot
+ * be relied on to notice that it has been applied. What the correction leaves open is therefore for a person.
+ */
+import { isPolicyAgent } from '../../base/reserved-keys.ts'
+import { sameDot } from '../../crdt/cell-model-and-merge.ts'
+import type { RecordedDecision } from '../record/conflict-record.ts'
+import type { DerivedConflict } from '../record/derived-conflict.ts'
+import { collided, isViolation, valueNameOf, type CitedValue, type Reason } from '../rules/finding.ts'
+import { question } from '../rules/task-escalation.ts'
+
+/** Returns the correction that a policy has applied to what is still in dispute, if there is one. */
+export function earlierCorrection(conflict: DerivedConflict): RecordedDecision | undefined {
+  // The decision on a task is the choice of an option, and each escalation needs its own.
+  if (conflict.state === 'closed' || conflict.rule.kind === question) return undefined
+  return correctionOfViolation(conflict) ?? correctionOfCollision(conflict)
+}
+
+function isCorrectionByPolicy({ agent, choice, isEnding }: RecordedDecision): boolean {
+  return choice.kind === 'write' && !isEnding && isPolicyAgent(agent)
+}
+
+/**
+ * Values do not identify a violation: it may outlast all of them, and the next one may involve the same. It is the same one
+ * until a decision or a write has ended it.
+ */
+function correctionOfViolation({ reasons, record }: DerivedConflict): RecordedDecision | undefined {
+  if (!reasons.some(isViolation)) return undefined
+  const decisions = record.decisions.filter((decision) => decision.reasons.some(isViolation))
+  const lastEnd = decisions.findLastIndex(({ leavesViolation }) => !leavesViolation)
+  return decisions.slice(lastEnd + 1).findLast(isCorrectionByPolicy)
+}
+
+/** A collision is the same one while it involves a value that was in dispute then, or the correction itself. */
+function correctionOfCollision({ reasons, record }: DerivedConflict): RecordedDecision | undefined {
+  return record.decisions.filter(isCorrectionByPolicy).findLast((correction) => {
+    const corrected = new Set(collidedValues(correction.reasons).map(valueNameOf))
+    return collidedValues(reasons).some((value) => sameDot(value, correction) || corrected.has(valueNameOf(value)))
+  })
+}
+
+function collidedValues(reasons: readonly Reason[]): readonly CitedValue[] {
+  return reasons.filter((reason) => !isViolation(reason)).flatMap(({ cited }) => cited.map(collided))
+}
