@@ -126,11 +126,17 @@ function exampleChoice({ kind, sides, numbers, passages, current: [first] }: Con
   const needsCorrection = numbers !== undefined || sides.some(otherEntriesText)
   if (!needsCorrection && sides.some(({ canPick }) => canPick)) return '--pick SIDE'
   if (first === undefined || kind === 'deleted-space' || (kind === 'race' && !needsCorrection)) return '--keep-both'
-  return `--entries ${shellQuote(`{${jsonText(first.key)}: …}`)}`
+  return correctionChoice(first.key)
+}
+
+function correctionChoice(key: string): string {
+  return `--entries ${shellQuote(`{${jsonText(key)}: …}`)}`
 }
 
 /** Where a policy has refused to combine, a correction comes first. */
 function exampleChoices(conflict: Conflict): string[] {
+  const [standing] = conflict.sides.flatMap(({ won }) => (won?.isLeftByPick === true ? won.keys : []))
+  if (standing !== undefined) return [correctionChoice(standing), '--keep-both']
   if (combinableFields([conflict]).length === 0) return [exampleChoice(conflict)]
   return conflict.policyRefusal === undefined ? [combineChoice] : [exampleChoice(conflict), combineChoice]
 }

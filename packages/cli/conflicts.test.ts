@@ -6,6 +6,7 @@ import { cluster } from '../testing/cluster/index.ts'
 import { defaultPlugins } from './daemon/plugins.ts'
 import { defineSpace } from '../../src/index.ts'
 import type { SkeinNode } from '../../src/node/node.ts'
+import { openAssignedJob } from '../../test/support/node/conflicts/assigned-job.test-kit.ts'
 import { clash } from '../../test/support/node/conflicts/clash.test-kit.ts'
 import { decidedPlan, openDisputedPlan } from '../../test/support/node/conflicts/disputed-plan.test-kit.ts'
 import { openNodeWithPlugins } from '../../test/support/node-with-plugins.ts'
@@ -305,4 +306,25 @@ test('spaces rules reports what the rules flag, and needs --yes if they hold ent
   expect((await declare('--yes')).text).toMatch(/\n1 rule of version 1 in s$/)
   expect((await skein('spaces', 'rules', 's')).note).toBe('disabled default rules: text')
   expect((await skein('spaces', 'rules', 'new', file)).text).toBe('1 rule of version 1 in new')
+})
+
+test("[M138] a pick announces and then shows what the loser's transaction wrote, also in bulk", async () => {
+  const node = await openAssignedJob()
+  const skein = await cliFor(node)
+  const [{ id }] = (await skein('conflicts', 'ls')).data as [Conflict]
+  const show = async (): Promise<string> => (await skein('conflicts', 'show', id)).text as string
+  const bulk = async (...words: string[]): Promise<unknown> =>
+    (await skein('conflicts', 'resolve', '--all', ...words)).text
+  const remainder = 'leaves open: the writes to slot/bob/0 (bob)'
+  expect(await show()).toContain(`--pick ada ${remainder}`)
+  expect(await bulk('--pick', 'ada')).toContain(`picking ada ${remainder}`)
+  expect(await bulk('--pick', 'ada', '--yes')).toContain(`was applied, but ${remainder}`)
+  for (const choice of [['--pick', 'ada'], ['--keep-first'], ['--keep-last']]) await bulk(...choice, '--yes')
+  expect(node.conflicts.get(id)).toMatchObject({ state: 'open', decisions: [{ choice: { side: 'ada' } }] })
+  const shown = await show()
+  expect(shown).toContain('also wrote slot/bob/0, which the pick has not undone')
+  expect(shown).toMatch(/^now: .*slot\/bob\/0/m)
+  const [, revision = ''] = /--revision (\S+) --entries '\{"slot\/bob\/0": …\}'/.exec(shown) ?? []
+  const { data } = await skein('conflicts', 'resolve', id, '--revision', revision, '--entries', '{"slot/bob/0": null}')
+  expect(data).toMatchObject({ result: 'closed' })
 })

@@ -129,7 +129,8 @@ export function otherEntriesText({ won }: ConflictSide): string | undefined {
 /** Says what an agent did with its conditional write, if another succeeded concurrently. */
 export function wonText(side: ConflictSide): string | undefined {
   const others = otherEntriesText(side)
-  return side.won && side.won.did + (others === undefined ? '' : `, and also wrote ${others}`)
+  const afterPick = side.won?.isLeftByPick === true ? ', which the pick has not undone' : ''
+  return side.won && side.won.did + (others === undefined ? '' : `, and also wrote ${others}${afterPick}`)
 }
 
 /** Names the values that were written after the collision and that this pick would discard, if there are any. */
@@ -139,7 +140,7 @@ export function discardsText({ discards = [] }: ConflictSide): string | undefine
   return `discards ${countText(writes.length, 'later write')}: ${writes.join(', ')}`
 }
 
-/** Names the disputes between other sides that this pick would leave open, if there are any. */
+/** Names what would keep the conflict open after this pick, if anything, with the sides that it concerns. */
 export function leavesOpenText({ leavesOpen = [] }: ConflictSide): string | undefined {
   const disputes = leavesOpen.map(({ what, sides }) => `${what} (${sides.join(', ')})`)
   return disputes.length === 0 ? undefined : `leaves open: ${listText(disputes)}`

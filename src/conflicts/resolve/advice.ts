@@ -12,6 +12,7 @@ import { race } from '../rules/race.ts'
 import type { SpaceView } from '../rules/space-view.ts'
 import { earlierCorrection } from './earlier-correction.ts'
 import type { DisputedNumber, LoggedEvidence } from './logged-evidence.ts'
+import { adviseOnLosingTransactions } from './losing-transactions.ts'
 import { adviseOnRecurrence } from './recurrence.ts'
 
 export function adviseOnConflict(
@@ -26,7 +27,8 @@ export function adviseOnConflict(
     isRepeated && recurrence === undefined && !derived.isContradictory
       ? 'This conflict keeps recurring. Find and fix its cause.'
       : adviseOnRule(space, derived, nowMs)
-  return [adviseOnNumbers(logged), sinceThen(derived), next, adviseOnArrays(derived), recurrence ?? none]
+  const afterPick = adviseOnLosingTransactions(derived)
+  return [adviseOnNumbers(logged), sinceThen(derived), afterPick ?? next, adviseOnArrays(derived), recurrence ?? none]
     .flat()
     .join(' ')
 }
@@ -79,7 +81,7 @@ function adviseOnRule(space: SpaceView, derived: DerivedConflict, nowMs: number)
   if (kind === doubleClaim) return adviseOnClaim(space, derived, nowMs)
   if (kind !== field || !hasRace(derived)) return kind.advice
   return derived.hasUnpickableRace
-    ? `A pick would not undo what the loser wrote to other entries. ${race.advice}`
+    ? `A pick would not undo what the loser wrote to other entries, so the conflict would stay open. ${race.advice}`
     : 'Check whether work was done twice. Pick a side only if what the others wrote in these fields may be lost.'
 }
 

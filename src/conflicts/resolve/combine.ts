@@ -33,6 +33,7 @@ import { race, rivalDecisions } from '../rules/race.ts'
 import type { SpaceView } from '../rules/space-view.ts'
 import { DeclaredFields, type NumberRules } from './additions.ts'
 import { EntryLog, winsSinceParting, type Ancestor } from './ancestry.ts'
+import { winsLeftByPick } from './losing-transactions.ts'
 import { combineRefusals, traceNumber, type NumberHistory } from './number-history.ts'
 
 /** How much of the log is read for one conflict, while other requests wait: about 500, 4,000 and 40,000 small updates. */
@@ -236,7 +237,13 @@ export class RacedNumbers {
     return isCombinedField(fields, field) && this.#isNumber(field)
   }
 
+  /** Whether a pick has left the race open for the other entries of a losing transaction. */
+  get #hasStandingLoser(): boolean {
+    return winsLeftByPick(this.#conflict).length > 0
+  }
+
   #endsRace(fields: readonly string[]): boolean {
+    if (this.#hasStandingLoser) return false
     return this.#racedFields.every((field) => this.#isNamed(fields, field)) && !this.log.isExhausted
   }
 
@@ -252,7 +259,8 @@ export class RacedNumbers {
         ? { name: `the ${kind.name} conflict`, isNumber: false }
         : none,
     )
-    const all = [...fields.sort((a, b) => (a.name < b.name ? -1 : 1)), ...findings]
+    const standing = this.#hasStandingLoser ? [{ name: 'what the losing side wrote elsewhere', isNumber: false }] : none
+    const all = [...fields.sort((a, b) => (a.name < b.name ? -1 : 1)), ...findings, ...standing]
     return [...new Map(all.map((each) => [`${each.isNumber} ${each.name}`, each])).values()]
   }
 
@@ -273,7 +281,7 @@ export class RacedNumbers {
   requireRivals(fields: readonly string[]): void {
     const hasRivals = this.all.some((number) => number.rivals.length > 0 && isCombinedField(fields, number))
     if (hasRivals || (this.#conflict.disputes.length === 0 && this.#endsRace(fields))) return
-    const message = `there is nothing to combine in ${listText(fields)} of ${this.#entry.key}, and other fields are in dispute`
+    const message = `there is nothing to combine in ${listText(fields)} of ${this.#entry.key}, and the conflict is open for another reason`
     throw refused(message)
   }
 

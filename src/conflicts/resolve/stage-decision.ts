@@ -43,6 +43,7 @@ import { stale } from '../rules/stale-premise.ts'
 import { question } from '../rules/task-escalation.ts'
 import { textOverlap } from '../rules/text.ts'
 import { correctionOf } from './corrections.ts'
+import { racesLeftBy } from './losing-transactions.ts'
 import { canPick, fieldPicks, reasonsOfOthers, stagePick, stageVisibleValues } from './pick.ts'
 import { stageTextDecision } from './text-conflicts.ts'
 
@@ -143,7 +144,7 @@ function checkPassageChoice(conflict: DerivedConflict, { kind, side, fields, act
 function reasonsLeftOpen(conflict: DerivedConflict, choice: Choice): ReadonlySet<Reason> {
   if (picksPassages(choice)) return new Set(conflict.reasons.filter(({ rule }) => rule.kind !== textOverlap))
   const picked = choice.kind === 'pick' ? sideOf(conflict, choice) : undefined
-  return new Set(picked && reasonsOfOthers(conflict, picked))
+  return new Set(picked && [...reasonsOfOthers(conflict, picked), ...racesLeftBy(conflict, picked)])
 }
 
 export function sideOf({ sides }: DerivedConflict, { side }: Choice): Side | undefined {

@@ -1,6 +1,7 @@
 /** The work of a support desk, done through the SDK's client. */
 import { Client, StreamableHTTPClientTransport } from '@modelcontextprotocol/client'
 import { expect, onTestFinished, test } from 'vitest'
+import { openAssignedJob } from '../../../test/support/node/conflicts/assigned-job.test-kit.ts'
 import { decidedPlan, openDisputedPlan } from '../../../test/support/node/conflicts/disputed-plan.test-kit.ts'
 import { allConflicts, eventually, nodePair } from '../../../test/support/node/conflicts/meaning.test-kit.ts'
 import { openNodeWithPlugins } from '../../../test/support/node-with-plugins.ts'
@@ -200,4 +201,16 @@ test('a session whose space keeps memories apart never moves to the shared memor
   const search = async (tools: string) => (await agent(it, tools))('search_nodes', { query: 'lives' })
   expect(await search('records,memory:s')).toMatchObject({ entities: [{ name: 'bob' }] })
   expect(await search('records,memory:memory')).toMatchObject({ entities: [] })
+})
+
+test("[M138] a model is told that its pick leaves the loser's transaction", async () => {
+  const call = await agent(await serve(await openAssignedJob()))
+  const { conflicts } = await call('list_conflicts', {})
+  const [{ id, revision, sides }] = conflicts as [{ id: string; revision: string; sides: unknown[] }]
+  expect(sides[0]).toMatchObject({ warning: containing('leaves open: the writes to slot/bob/0 (bob)') })
+  const choice = { kind: 'pick', side: 'ada' }
+  expect(await call('resolve_conflict', { conflict: id, revision, choice, reason: 'first' })).toMatchObject({
+    result: 'open',
+    conflict: { advice: containing('not undone what bob wrote to slot/bob/0'), current: { 'slot/bob/0': { job: 1 } } },
+  })
 })

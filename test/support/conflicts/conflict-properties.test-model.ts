@@ -388,7 +388,14 @@ export class ConflictOracle {
     // A claim that guarded the entry goes on as a conflict of its own.
     const goesOn = ({ id, kind, keys }: Conflict): boolean =>
       id === conflict.id || (kind === 'claim' && keys.some((key) => conflict.keys.includes(key)))
-    if (picked.leavesOpen !== undefined && (!this.list(node).some(goesOn) || conflict.sides.length <= 2))
+    // A pick settles a double claim, and leaves every other entry that a loser's transactions wrote.
+    const hasClaim = conflict.reasons.some(({ kind }) => kind === 'claim')
+    const ofLosers = conflict.sides.flatMap((side) => (side === picked ? [] : (side.won ?? [])))
+    const mayStand = ofLosers.some(({ keys, isTruncated }) => keys.length > 0 || isTruncated === true)
+    if (mayStand && !hasClaim && (picked.leavesOpen === undefined || rest === undefined))
+      violate("does not leave the conflict open as previewed, although a loser's transaction stands")
+    const mayStayOpen = conflict.sides.length > 2 || mayStand
+    if (picked.leavesOpen !== undefined && (!this.list(node).some(goesOn) || !mayStayOpen))
       violate('wrongly announces a dispute between others')
     // Other rules also cite values whose dispute has been accepted.
     if (!conflict.reasons.every(({ kind }) => kind === 'field' || kind === 'race')) return
