@@ -25,6 +25,7 @@ import {
   previewText,
   provenanceText,
   severities,
+  truncationText,
   verdictText,
   wonText,
   writeText,
@@ -160,7 +161,7 @@ export function conflictLines(conflict: ShownConflict, nowMs: number): string[] 
     ...(task === undefined
       ? sides.flatMap((side, index) => sideLines(side, index, conflict))
       : [`input: ${valueText(task.input)}`]),
-    ...(conflict.isTruncated ? ['More values are in dispute than are shown.'] : []),
+    ...[truncationText(conflict) ?? []].flat(),
     ...(task?.context === undefined ? [] : [`context: ${valueText(task.context)}`]),
     ...startLines(conflict),
     ...premises.map(premiseText),

@@ -328,3 +328,18 @@ test("[M138] a pick announces and then shows what the loser's transaction wrote,
   const { data } = await skein('conflicts', 'resolve', id, '--revision', revision, '--entries', '{"slot/bob/0": null}')
   expect(data).toMatchObject({ result: 'closed' })
 })
+
+test.each([
+  [5, 11, false],
+  [40, 65, true],
+])(
+  '[M138] a conflict shows all of its entries, or says that it does not: %i slots',
+  async (slots, shown, isTruncated) => {
+    const node = await openAssignedJob(slots)
+    const [listed] = (await Array.fromAsync(node.conflicts.list())) as [Conflict]
+    expect(listed).toMatchObject({ keys: { length: 2 * slots + 1 }, current: { length: 8 }, isTruncated: true })
+    expect(node.conflicts.get(listed.id)).toMatchObject({ current: { length: shown }, isTruncated })
+    const { text } = await (await cliFor(node))('conflicts', 'show', listed.id)
+    expect((text as string).includes('Only 65 of the 81 entries are shown')).toBe(isTruncated)
+  },
+)

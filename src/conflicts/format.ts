@@ -156,6 +156,14 @@ export function mixtureText({ result = [] }: ConflictSide): string | undefined {
   return parts.length === 0 ? undefined : `also keeps ${parts.join('; ')}`
 }
 
+/** Says what a conflict leaves out, if anything. */
+export function truncationText({ isTruncated, keys, current }: Conflict): string | undefined {
+  if (!isTruncated) return undefined
+  return current.length > 0 && current.length < keys.length
+    ? `Only ${current.length} of the ${keys.length} entries are shown, and possibly not all values in dispute.`
+    : 'More values are in dispute than are shown.'
+}
+
 /** Names the values that a decision was about, if they are not those of the sides. */
 export function earlierDisputeText({ values, isTruncated }: DecisionEvidence): string | undefined {
   if (values === undefined) return undefined

@@ -25,6 +25,7 @@ export {
   resetWarning,
   signedText,
   totalsText,
+  truncationText,
   uncombinedText,
   verdictText,
   waitingText,

@@ -96,7 +96,8 @@ export function useCorrection(seen: Conflict, isWanted: boolean): Correction {
               }
             </div>`,
         )
-  }`
+  }
+  ${entries?.length === maxEntries && seen.keys.length > maxEntries && html`<p class="note">Only ${maxEntries} of the ${seen.keys.length} entries can be edited here. The command line can correct all.</p>`}`
   return {
     operations: isValid ? operations : [],
     hasEdits: texts.size + deleted.length > 0,

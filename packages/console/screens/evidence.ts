@@ -11,6 +11,7 @@ import {
   otherEntriesText,
   provenanceText,
   totalsText,
+  truncationText,
 } from '@skein/core/conflicts'
 import { attemptRow, decodeRepair, stripSystemPrefix } from '@skein/core/tasks'
 import type { ResourceDetails } from '@skein/worker/reports'
@@ -43,7 +44,7 @@ export function ConflictEvidence({ conflict }: { readonly conflict: Conflict }):
     <${Premises} conflict=${conflict} />
     ${conflict.passages && html`<${Passages} data=${conflict.passages} />`}
     ${hasColumns(conflict) && html`<${Sides} conflict=${conflict} items=${items ?? []} />`}
-    ${isTruncated && html`<p class="soft small">More values are in dispute than are shown.</p>`}
+    ${isTruncated && html`<p class="soft small">${truncationText(conflict)}</p>`}
     ${policyRefusal && html`<p class="note"><b>No policy has decided this.</b> ${policyRefusal}</p>`}
     ${state === 'open' && html`<p class="note">${risk}${contradictory || isRepeated ? html`<b>${advice}</b>` : advice}</p>`}
   </div>`

@@ -60,6 +60,9 @@ function conflictOutline(conflict: Conflict): object {
     const values = Object.fromEntries(shown.map(({ key, value = null }) => [key, value]))
     return shown.length > 0 && JSON.stringify(values).length <= maxPreviewLength ? values : undefined
   }
+  const shownEntries = entries(current)
+  const omitsEntries =
+    keys.length > 1 && current.length > 0 && (shownEntries === undefined || current.length < keys.length)
   return {
     id,
     space,
@@ -77,7 +80,8 @@ function conflictOutline(conflict: Conflict): object {
       return { name, won: wonText(side), canPick, result: entries(result), warning: warning && `Picking it ${warning}` }
     }),
     numbers: conflict.numbers?.map(numberOutline),
-    current: entries(current),
+    current: shownEntries,
+    ...(omitsEntries && { omitted: 'Not all entries are shown. Read them with show_conflict, or by their keys.' }),
     ...(conflict.passages && passagesOutline(conflict.passages)),
   }
 }

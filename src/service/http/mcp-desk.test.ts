@@ -214,3 +214,8 @@ test("[M138] a model is told that its pick leaves the loser's transaction", asyn
     conflict: { advice: containing('not undone what bob wrote to slot/bob/0'), current: { 'slot/bob/0': { job: 1 } } },
   })
 })
+
+test('[M138] the outline of a conflict says that it omits entries', async () => {
+  const call = await agent(await serve(await openAssignedJob(40)))
+  expect(await call('list_conflicts', {})).toMatchObject({ conflicts: [{ omitted: containing('Not all entries') }] })
+})
