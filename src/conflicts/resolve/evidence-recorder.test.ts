@@ -290,3 +290,21 @@ test('[M85] a conflict that reopens with the same values is recorded again when 
     { id, state: 'closed', decisions: [{ agent: 'agent-a' }, { agent: 'agent-c' }] },
   ])
 })
+
+test("[M139] a pick that leaves a field open does not let a write end a person's conflict about it", () => {
+  const [history, left, right, third] = seenByThird(forPerson)
+  unset('k', 'a')(left)
+  history.heal()
+  // The record reports the first collision in `a`. Two others now collide there, and the first two in `b`.
+  left.write('k', record, 'set', { fields: { a: 3 } }, 'cyd')
+  right.write('k', record, 'set', { fields: { a: 4 } }, 'dee')
+  set('k', { b: 1 })(left)
+  set('k', { b: 2 })(right)
+  for (const site of [left, right]) third.pullAll(site)
+  expect(third.pick('agent-a')).toBe('open')
+  expect(left.write('k', record, 'unset', { paths: ['a'] })).toBe(true)
+  history.heal()
+  const { needsPerson, sides } = third.only()
+  expect(needsPerson).toBe(true)
+  expect(sides.flatMap(({ values }) => values.map(({ value }) => value))).toEqual(expect.arrayContaining([3, 4]))
+})

@@ -119,7 +119,11 @@ export function reasonsOfOthers(conflict: DerivedConflict, picked: Side): readon
     if (kind === textOverlap || kind === deletion || kind === rivalDecisions || reasons.every(isViolation)) return none
     return (kind === race && hasOtherWinners) || reasons.every(isBetweenOthers) ? reasons : none
   })
-  return [...fields, ...others]
+  // A decision accepts a report by its field, and would thereby let a write end the present dispute about that field.
+  const reports = conflict.reasons.filter(({ reportedPath }) =>
+    fields.some(({ dispute }) => dispute?.path === reportedPath),
+  )
+  return [...new Set([...fields, ...reports, ...others])]
 }
 
 /** Something that stays in dispute after a pick, with the names of the sides that it is between. */
