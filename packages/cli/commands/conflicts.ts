@@ -2,7 +2,7 @@
 import { countText, limits, listText, oneLine } from '@skein/core/base'
 import type { BulkChoice, Choice, Conflict, ConflictSide, Dot } from '@skein/core'
 import { dotOf } from '@skein/core/codecs'
-import { choiceText, isUnnoticed, notificationAdvice, severities, waitingText } from '@skein/core/conflicts'
+import { choiceText, isUnnoticed, notificationAdvice, severities, waitingText, wonText } from '@skein/core/conflicts'
 import type { ActionResponse, ConflictView, DecisionPreview } from '@skein/core/conflicts/node'
 import type { ArgumentsOf } from '@skein/core/plugin'
 import { longRequestTimeoutMs, pagesOf, type Client, type AsTyped } from '../http-client.ts'
@@ -268,12 +268,15 @@ async function resolveOne(call: Call): Promise<CommandResult> {
   const choice = parseChoice(call, conflict)
   const revision = requireRevision(call)
   const response = await call.client().call('resolve', { ...(await actionArgs(call, conflict.id)), revision, choice })
-  return actionResult(response, ({ state, reasons, contradictory }) => {
+  return actionResult(response, ({ state, reasons, contradictory, sides }) => {
     const decided = `decided: ${choiceText(choice)}`
     if (state === 'closed') return decided
     const causes = contradictory ? ['a concurrent decision differs'] : reasons.map(({ description }) => description)
+    const standing = sides.flatMap((side) => (side.won?.isLeftByPick ? `${side.name} ${wonText(side)}` : []))
     const next = `Review it again: ${programName} conflicts show ${short(conflict.id)}`
-    return [decided, `The conflict is still open: ${causes.join('; ')}.`, next].map(oneLine).join('\n')
+    return [decided, `The conflict is still open: ${[...causes, ...standing].join('; ')}.`, next]
+      .map(oneLine)
+      .join('\n')
   })
 }
 
