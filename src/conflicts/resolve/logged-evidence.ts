@@ -22,6 +22,7 @@ import type { SpaceView } from '../rules/space-view.ts'
 import type { NumberRules } from './additions.ts'
 import { EntryLog, startOfDispute } from './ancestry.ts'
 import { maxTracedBytes, RacedNumbers, type Undecided } from './combine.ts'
+import { winsLeftByPick } from './losing-transactions.ts'
 import { combineRefusals, sumOfChanges, type CountedChange } from './number-history.ts'
 
 const numberChange = object({
@@ -84,8 +85,10 @@ export function evidenceFromLog(
   const mayHaveRaced = isRace || (conflict.record.exists && !space.entry(winsKey(key)).cells(winsType.id).empty)
   const maxBytes = maxTracedBytes[hasDetails ? 'details' : 'listing']
   const raced = mayHaveRaced ? new RacedNumbers(space, conflict, rules, maxBytes) : undefined
+  // A number that has been picked needs no combining.
+  const showsRefusals = isRace && winsLeftByPick(conflict).length === 0
   const numbers = (raced === undefined ? none : describeNumbers(raced, conflict, nowMs)).filter(
-    ({ refusal }) => isRace || refusal === undefined,
+    ({ refusal }) => showsRefusals || refusal === undefined,
   )
   const policyRefusal = raced && explainPolicy(raced)
   const undecided = numbers.length > 0 || policyRefusal !== undefined ? raced?.undecided : undefined

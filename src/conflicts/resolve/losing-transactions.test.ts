@@ -81,13 +81,30 @@ test.each(['keep-first', 'keep-last', 'keep-both', 'dismiss', 'combine'] as cons
     addTo(left, ['stock', 'qty', -1], ['used/0', 'qty', 1])
     addTo(right, ['stock', 'qty', -2], ['used/1', 'qty', 2])
     history.exchange()
-    expect(left.pick('agent-a')).toBe('open')
+    expect(left.pick('agent-b')).toBe('open')
     history.pass(30)
-    const { id, decisions } = right.only()
-    expect([decisions.length, right.read('stock', record)]).toEqual([1, { qty: 9 }])
+    const { id, decisions, advice } = right.only()
+    expect(advice).toMatch(/^The pick has not undone/)
+    expect([decisions.length, right.read('stock', record)]).toEqual([1, { qty: 8 }])
     expect(() => right.resolve(id, { kind: 'combine', fields: ['qty'] })).toThrow('combine')
   },
 )
+
+test('[M138] combining the numbers after a pick leaves the race open', () => {
+  const options = { policies: [{ name: 'sums', resolution: 'combine', fields: ['qty'], afterMs: 5_000 }] } as const
+  const [history, left, right] = begin({ before: set('stock', { qty: 10 }), options })
+  for (const site of [left, right]) {
+    set(`used/${site.number}`, { qty: 0 })(site)
+    addTo(site, ['stock', 'qty', -1], [`used/${site.number}`, 'qty', 1])
+    set('stock', { shelf: site.number })(site)
+  }
+  history.exchange()
+  expect(left.pick('agent-b')).toBe('open')
+  history.pass(30)
+  const { decisions, advice } = right.only()
+  expect([decisions.length, right.read('stock', record)]).toEqual([2, { qty: 8, shelf: 1 }])
+  expect(advice).toContain('The pick has not undone what agent-a wrote to used/0')
+})
 
 test.each([
   ['a correction', endings[0] as Choice, ['ask', 'ask'], 'closed'],
