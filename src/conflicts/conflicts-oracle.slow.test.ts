@@ -473,3 +473,8 @@ test.for([
 ] as const)('%s (history %i)', ([, seed]) => {
   expect(() => runHistory(new Draws(seed), new Map())).not.toThrow()
 })
+
+test('the record of an ending need not repeat a value that lost to a pick, although a stale write showed it', () => {
+  const steps = [12, 41, 69, 95, 146, 180, 376, 382, 511, 517, 862, 909]
+  expect(() => runHistory(new Draws(102000040, steps), new Map())).not.toThrow()
+})

@@ -387,7 +387,13 @@ export class InUseOracle {
       const isSameIncident = isNew(decision) || shown.some((value) => has(values, value))
       return isAbout && isSameIncident ? [{ agent: decision.agent, isOwn, shown }] : []
     })
-    const ending = endings.findLast(({ shown }) => without(lost, shown).length === 0)
+    // A stale write still shows a value that has lost to a pick. The record has that with the pick, not with the ending.
+    const picks = (stored?.record.decisions ?? []).filter(({ choice }) => choice.kind === 'pick')
+    const picked = picks.flatMap(({ reasons }) => reasons.flatMap(({ dispute }) => dispute?.values ?? []))
+    const hasLostEarlier = (value: CellValue): boolean =>
+      conflict.reasons.some(({ kind }) => kind === 'stale') &&
+      picked.some((each) => sameDot(each, value) && each.key === value.key && each.path === value.path)
+    const ending = endings.findLast(({ shown }) => without(lost, shown).every(hasLostEarlier))
     if (ending === undefined) {
       const problem = endings.length === 0 ? 'no decision is on record' : 'its record lacks values that lost'
       return this.#report.violate('lasting conflicts', `${label}, and ${problem}`)
