@@ -26,6 +26,7 @@ import {
   previewText,
   provenanceText,
   severities,
+  truncationText,
   verdictText,
   wonText,
   writeText,
@@ -129,11 +130,17 @@ function exampleChoice({ kind, sides, numbers, passages, current: [first] }: Con
   const needsCorrection = numbers !== undefined || sides.some(otherEntriesText)
   if (!needsCorrection && sides.some(({ canPick }) => canPick)) return '--pick SIDE'
   if (first === undefined || kind === 'deleted-space' || (kind === 'race' && !needsCorrection)) return '--keep-both'
-  return `--entries ${shellQuote(`{${jsonText(first.key)}: …}`)}`
+  return correctionChoice(first.key)
+}
+
+function correctionChoice(key: string): string {
+  return `--entries ${shellQuote(`{${jsonText(key)}: …}`)}`
 }
 
 /** Where a policy has refused to combine, a correction comes first. */
 function exampleChoices(conflict: Conflict): string[] {
+  const [standing] = conflict.sides.flatMap(({ won }) => (won?.isLeftByPick === true ? won.keys : []))
+  if (standing !== undefined) return [correctionChoice(standing), '--keep-both']
   if (combinableFields([conflict]).length === 0) return [exampleChoice(conflict)]
   return conflict.policyRefusal === undefined ? [combineChoice] : [exampleChoice(conflict), combineChoice]
 }
@@ -157,7 +164,7 @@ export function conflictLines(conflict: ShownConflict, nowMs: number): string[] 
     ...(task === undefined
       ? sides.flatMap((side, index) => sideLines(side, index, conflict))
       : [`input: ${valueText(task.input)}`]),
-    ...(conflict.isTruncated ? ['More values are in dispute than are shown.'] : []),
+    ...[truncationText(conflict) ?? []].flat(),
     ...(task?.context === undefined ? [] : [`context: ${valueText(task.context)}`]),
     ...startLines(conflict),
     ...premises.map(premiseText),

@@ -6,6 +6,7 @@ import { cluster } from '../testing/cluster/index.ts'
 import { defaultPlugins } from './daemon/plugins.ts'
 import { defineSpace } from '../../src/index.ts'
 import type { SkeinNode } from '../../src/node/node.ts'
+import { openAssignedJob } from '../../test/support/node/conflicts/assigned-job.test-kit.ts'
 import { clash } from '../../test/support/node/conflicts/clash.test-kit.ts'
 import { decidedPlan, openDisputedPlan } from '../../test/support/node/conflicts/disputed-plan.test-kit.ts'
 import { openNodeWithPlugins } from '../../test/support/node-with-plugins.ts'
@@ -335,3 +336,39 @@ test('[M127] the commands offer to keep a record, say what becomes of its rival,
   const { rows } = await node.space('s').query({ where: { lost: true } })
   expect(rows.map(({ key }) => key)).toEqual(['stay/ada', 'stay/dee'])
 })
+
+test("[M138] a pick announces and then shows what the loser's transaction wrote, also in bulk", async () => {
+  const node = await openAssignedJob()
+  const skein = await cliFor(node)
+  const [{ id }] = (await skein('conflicts', 'ls')).data as [Conflict]
+  const show = async (): Promise<string> => (await skein('conflicts', 'show', id)).text as string
+  const bulk = async (...words: string[]): Promise<unknown> =>
+    (await skein('conflicts', 'resolve', '--all', ...words)).text
+  const remainder = 'leaves open: the writes to slot/bob/0 (bob)'
+  expect(await show()).toContain(`--pick ada ${remainder}`)
+  expect(await bulk('--pick', 'ada')).toContain(`picking ada ${remainder}`)
+  expect(await bulk('--pick', 'ada', '--yes')).toContain(`was applied, but ${remainder}`)
+  for (const choice of [['--pick', 'ada'], ['--keep-first'], ['--keep-last']]) await bulk(...choice, '--yes')
+  expect(node.conflicts.get(id)).toMatchObject({ state: 'open', decisions: [{ choice: { side: 'ada' } }] })
+  const shown = await show()
+  expect(shown).toContain('also wrote slot/bob/0, which the pick has not undone')
+  expect(shown).toMatch(/^now: .*slot\/bob\/0/m)
+  const [, revision = ''] = /--revision (\S+) --entries '\{"slot\/bob\/0": …\}'/.exec(shown) ?? []
+  const { data } = await skein('conflicts', 'resolve', id, '--revision', revision, '--entries', '{"slot/bob/0": null}')
+  expect(data).toMatchObject({ result: 'closed' })
+})
+
+test.each([
+  [5, 11, false],
+  [40, 65, true],
+])(
+  '[M138] a conflict shows all of its entries, or says that it does not: %i slots',
+  async (slots, shown, isTruncated) => {
+    const node = await openAssignedJob(slots)
+    const [listed] = (await Array.fromAsync(node.conflicts.list())) as [Conflict]
+    expect(listed).toMatchObject({ keys: { length: 2 * slots + 1 }, current: { length: 8 }, isTruncated: true })
+    expect(node.conflicts.get(listed.id)).toMatchObject({ current: { length: shown }, isTruncated })
+    const { text } = await (await cliFor(node))('conflicts', 'show', listed.id)
+    expect((text as string).includes('Only 65 of the 81 entries are shown')).toBe(isTruncated)
+  },
+)

@@ -129,7 +129,8 @@ export function otherEntriesText({ won }: ConflictSide): string | undefined {
 /** Says what an agent did with its conditional write, if another succeeded concurrently. */
 export function wonText(side: ConflictSide): string | undefined {
   const others = otherEntriesText(side)
-  return side.won && side.won.did + (others === undefined ? '' : `, and also wrote ${others}`)
+  const afterPick = side.won?.isLeftByPick === true ? ', which the pick has not undone' : ''
+  return side.won && side.won.did + (others === undefined ? '' : `, and also wrote ${others}${afterPick}`)
 }
 
 /** Names the values that were written after the collision and that this pick would discard, if there are any. */
@@ -153,7 +154,7 @@ export function fieldsText(fields: NonNullable<Conflict['loser']>): string {
     .join(', ')
 }
 
-/** Names the disputes between other sides that this pick would leave open, if there are any. */
+/** Names what would keep the conflict open after this pick, if anything, with the sides that it concerns. */
 export function leavesOpenText({ leavesOpen = [] }: ConflictSide): string | undefined {
   const disputes = leavesOpen.map(({ what, sides }) => `${what} (${sides.join(', ')})`)
   return disputes.length === 0 ? undefined : `leaves open: ${listText(disputes)}`
@@ -167,6 +168,14 @@ export function mixtureText({ result = [] }: ConflictSide): string | undefined {
   const bySide = Array.from(Map.groupBy(fields, ({ side }) => side))
   const parts = bySide.map(([side, own]) => `${listText(own.map(({ name }) => name))} from ${side}`)
   return parts.length === 0 ? undefined : `also keeps ${parts.join('; ')}`
+}
+
+/** Says what a conflict leaves out, if anything. */
+export function truncationText({ isTruncated, keys, current }: Conflict): string | undefined {
+  if (!isTruncated) return undefined
+  return current.length > 0 && current.length < keys.length
+    ? `Only ${current.length} of the ${keys.length} entries are shown, and possibly not all values in dispute.`
+    : 'More values are in dispute than are shown.'
 }
 
 /** Names the values that a decision was about, if they are not those of the sides. */

@@ -26,6 +26,7 @@ export {
   resetWarning,
   signedText,
   totalsText,
+  truncationText,
   uncombinedText,
   verdictText,
   waitingText,

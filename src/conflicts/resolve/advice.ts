@@ -10,8 +10,10 @@ import { field } from '../rules/field.ts'
 import { keysOf, type Reason } from '../rules/finding.ts'
 import { race } from '../rules/race.ts'
 import type { SpaceView } from '../rules/space-view.ts'
+import { earlierCorrection } from './earlier-correction.ts'
 import type { DisputedNumber, LoggedEvidence } from './logged-evidence.ts'
 import { contestOf, keyOfSide, lossesOf } from './losers.ts'
+import { adviseOnLosingTransactions } from './losing-transactions.ts'
 import { adviseOnRecurrence } from './recurrence.ts'
 
 export function adviseOnConflict(
@@ -26,7 +28,8 @@ export function adviseOnConflict(
     isRepeated && recurrence === undefined && !derived.isContradictory
       ? 'This conflict keeps recurring. Find and fix its cause.'
       : adviseOnRule(space, derived, nowMs)
-  return [adviseOnNumbers(logged), sinceThen(derived), next, adviseOnArrays(derived), recurrence ?? none]
+  const afterPick = adviseOnLosingTransactions(derived)
+  return [adviseOnNumbers(logged), sinceThen(derived), afterPick ?? next, adviseOnArrays(derived), recurrence ?? none]
     .flat()
     .join(' ')
 }
@@ -81,7 +84,7 @@ function adviseOnRule(space: SpaceView, derived: DerivedConflict, nowMs: number)
   if (derived.reasons.some(({ contest }) => contest !== undefined)) return adviseOnRecords(derived)
   if (kind !== field || !hasRace(derived)) return advice ?? kind.advice
   return derived.hasUnpickableRace
-    ? `A pick would not undo what the loser wrote to other entries. ${race.advice}`
+    ? `A pick would not undo what the loser wrote to other entries, so the conflict would stay open. ${race.advice}`
     : 'Check whether work was done twice. Pick a side only if what the others wrote in these fields may be lost.'
 }
 
@@ -120,7 +123,11 @@ export function countDropped({ disputes }: DerivedConflict): number {
 function sinceThen(derived: DerivedConflict): string[] {
   const later = new Set(derived.cited.flatMap(({ original, agent }) => (original === undefined ? none : agent)))
   const dropped = countDropped(derived)
+  const correction = earlierCorrection(derived)
   return [
+    ...(correction === undefined
+      ? none
+      : [`A correction by ${correction.agent} has been applied already, so no policy accepts another.`]),
     ...(later.size > 0 ? [`It has since been written by ${listText([...later])}.`] : none),
     ...(dropped > 0 ? [`At least ${countText(dropped, 'further value')} had to be dropped.`] : none),
     ...(derived.state === 'open' && derived.needsPerson && derived.reasons.some(({ isKept }) => isKept)
