@@ -217,10 +217,15 @@ export const conflictOperations = [
   action('assign', 'Assigns the conflict to an owner.', {
     to: { type: ['string', 'null'], description: 'The new owner; null for none.' },
   }),
-  action('snooze', 'Snoozes the conflict, which suspends its notifications.', {
-    'forMs?': { ...integer, description: 'The duration of the snooze. Set either this or `untilMs`.' },
-    'untilMs?': { ...integer, description: 'The end time of the snooze. A time in the past ends it.' },
-  }),
+  action(
+    'snooze',
+    'Snoozes the conflict, which suspends its notifications unless it becomes more urgent.',
+    {
+      'forMs?': { ...integer, description: 'The duration of the snooze. Set either this or `untilMs`.' },
+      'untilMs?': { ...integer, description: 'The end time of the snooze. A time in the past ends it.' },
+    },
+    ['not_permitted'],
+  ),
   action(
     'propose',
     'Proposes a decision. The proposal is recorded, and nothing else changes.',
