@@ -30,6 +30,9 @@ export type Endpoint =
 /** The receiver rejected the request permanently, so a retry would not help. */
 export class NonRetryableError extends Error {}
 
+/** The webhook responded with status 413. It works, and may accept a smaller request. */
+export class RequestTooLarge extends NonRetryableError {}
+
 interface EndpointRequest {
   /** The idempotency key. All attempts at a call have the same key, so that the receiver can detect duplicates. */
   readonly key: string
@@ -105,6 +108,7 @@ async function post(
     response.resume()
     const mayRetry = statusCode >= 500 || [408, 425, 429].includes(statusCode)
     const message = `${target.host} responded with status ${statusCode}`
+    if (statusCode === 413) throw new RequestTooLarge(message)
     throw mayRetry ? new Error(message) : new NonRetryableError(message)
   }
   return parseResponse(await readText(response, maxResponseBytes, () => sent.destroy()))

@@ -1,6 +1,6 @@
 /** Calls one endpoint with retries, jittered exponential backoff and a circuit breaker. */
 import { setTimeout as sleep } from 'node:timers/promises'
-import { NonRetryableError, callEndpoint, type Endpoint } from './call-endpoint.ts'
+import { NonRetryableError, RequestTooLarge, callEndpoint, type Endpoint } from './call-endpoint.ts'
 
 export interface CallLimits {
   /** The timeout for each attempt. The default allows for a slow model or mail server. */
@@ -74,7 +74,7 @@ export class EndpointCaller {
         return response
       } catch (error) {
         signal.throwIfAborted()
-        this.#failed()
+        if (!(error instanceof RequestTooLarge)) this.#failed()
         if (error instanceof NonRetryableError || attempt >= attempts || !shouldRetry()) throw error
       }
       // Jitter keeps callers that failed together from retrying together.

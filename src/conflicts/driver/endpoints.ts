@@ -1,7 +1,7 @@
 /** The external endpoints of conflicts, and what they are sent and respond. */
 import type { Choice } from '../record/choice.ts'
 import type { Conflict } from '../resolve/evidence.ts'
-import type { NotificationLimits } from '../resolve/notification-batching.ts'
+import type { NotificationRate } from '../resolve/notification-queue.ts'
 import type { ConflictCapabilities } from '../resolve/conflict-jobs.ts'
 import type { JobOutcome } from '../record/job-status.ts'
 import type { CandidatePair } from '../meaning/candidate-pairs.ts'
@@ -36,7 +36,7 @@ export interface Endpoints {
   readonly actions: ReadonlyMap<string, Endpoint>
   readonly limits?: Partial<CallLimits>
   readonly consoleUrl?: string
-  readonly batching?: NotificationLimits
+  readonly notificationRate?: NotificationRate
 }
 
 export function capabilitiesOf({ targets, resolvers, detectors, facts, actions }: Endpoints): ConflictCapabilities {
@@ -60,7 +60,10 @@ export interface JobReport {
   readonly error?: string
 }
 
-/** The notification sent to a target: one conflict with all its evidence, or a summary of many similar conflicts. */
+/**
+ * The notification sent to a target: one conflict with all its evidence, or summaries. A conflict is summarized if it
+ * is one of a burst, or if its evidence is too large.
+ */
 export type NotificationBody = {
   readonly target: string
   readonly level: number
@@ -71,16 +74,16 @@ export type NotificationBody = {
   readonly url?: string
 } & (
   | { readonly event: 'conflict'; readonly conflict: ConflictView }
-  | {
-      readonly event: 'conflicts'
-      readonly rule: string
-      readonly group: string
-      readonly count: number
-      readonly conflicts: readonly ConflictSummary[]
-    }
+  | { readonly event: 'conflicts'; readonly count: number; readonly conflicts: readonly ConflictSummary[] }
 )
 
-type ConflictSummary = Pick<Conflict, 'space' | 'id' | 'description' | 'severity' | 'keys' | 'duplicateRisk' | 'dueAt'>
+export interface ConflictSummary extends Pick<
+  Conflict,
+  'space' | 'id' | 'rule' | 'group' | 'description' | 'severity' | 'keys' | 'duplicateRisk' | 'dueAt'
+> {
+  /** How many further keys the conflict has, if they are too many to list. */
+  readonly omittedKeys?: number
+}
 
 /** The request to a resolver, which responds with a choice and its confidence. */
 export interface ResolverBody {

@@ -179,7 +179,6 @@ test('[M24] neither a node that joins nor one that restarts repeats a notificati
   const received: NotificationBody[] = []
   const conflicts = { targets: [{ notify: (notice: NotificationBody) => void received.push(notice) }] }
   const options = { listen: 'ws://127.0.0.1:0', conflicts }
-  // The conflicts are in many groups, so that each node is the first in line for some.
   const keys = Array.from('abcdefghijkl', (letter) => `${letter}/1`)
   const notified = (): number =>
     received.reduce((sum, notice) => sum + (notice.event === 'conflicts' ? notice.count : 1), 0)
@@ -546,7 +545,7 @@ test('[M24] the chat text is limited to a few lines and cannot mention a channel
     ...hostOf(site, history),
     endpoints: {
       ...endpointsOf({ targets: [{ notify: (notice) => void received.push(notice) }] }),
-      batching: { periodMs: 100, maxIndividual: 1 },
+      notificationRate: { burst: 1, intervalMs: 100 },
     },
   })
   onTestFinished(() => driver.stop())
@@ -558,7 +557,7 @@ test('[M24] the chat text is limited to a few lines and cannot mention a channel
   expect(text).not.toContain('<')
 })
 
-test('[M24] notifications delayed by batching are sent after their period, even if the clock was set back', async () => {
+test('[M24] notifications that wait for the rate limit are sent, even if the clock was set back', async () => {
   const history = new History(1, { targets: 1, resolvers: new Set(), actions: new Set() })
   const [site] = history.sites as [Site]
   site.declare([{ rule: 'effect', receipt: 'receipt' }])
@@ -574,7 +573,7 @@ test('[M24] notifications delayed by batching are sent after their period, even 
     ...hostOf(site, history),
     endpoints: {
       ...endpointsOf({ targets: [{ notify: (notice) => void received.push(notice) }] }),
-      batching: { periodMs: 100, maxIndividual: 1 },
+      notificationRate: { burst: 1, intervalMs: 100 },
     },
   })
   onTestFinished(() => driver.stop())

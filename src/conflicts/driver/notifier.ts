@@ -7,23 +7,17 @@ import { setTimeout as sleep } from 'node:timers/promises'
 import { digestOf } from '../../base/encoding/value-digest.ts'
 import { SkeinError } from '../../base/errors.ts'
 import type { Conflict } from '../resolve/evidence.ts'
-import {
-  defaultNotificationLimits,
-  groupNotifications,
-  type NotificationPeriod,
-} from '../resolve/notification-batching.ts'
+import { NotificationQueue } from '../resolve/notification-queue.ts'
 import type { Conflicts } from '../replica-conflict-manager.ts'
-import { jobKey, type ConflictJob } from '../resolve/conflict-jobs.ts'
+import type { ConflictJob } from '../resolve/conflict-jobs.ts'
 import type { JobOutcome } from '../record/job-status.ts'
 import type { Space } from '../../replica/space.ts'
-import type { ConflictHistoryItem, ConflictView } from './conflicts-api.ts'
+import type { ConflictHistoryItem } from './conflicts-api.ts'
 import { EndpointCaller, defaultCallLimits } from '../../egress/retrying-caller.ts'
-import type { Endpoint } from '../../egress/call-endpoint.ts'
-import { ConcurrencyLimit } from '../../base/async/semaphore.ts'
-import { truncateText, type Endpoints, type JobReport, type NotificationBody } from './endpoints.ts'
-
-/** Conflicts in one notification. More are split over several. */
-const maxNotificationConflicts = 1000
+import { RequestTooLarge } from '../../egress/call-endpoint.ts'
+import { nextTurn } from '../../node/driver/group-commit.ts'
+import type { Endpoints, JobReport, NotificationTarget } from './endpoints.ts'
+import { maxMessageBytes, MessageDraft, type Message } from './notification-message.ts'
 
 export interface NotifierHost {
   readonly conflicts: Conflicts
@@ -40,39 +34,28 @@ export interface NotifierHost {
   jobEnded(report: JobReport): void
 }
 
-/** Maximum concurrent notification calls. */
+/** Maximum concurrent calls of one target. */
 const maxConcurrentCalls = 4
-/** The delay before the outcome of a job is written again after a failure. */
-const writeRetryMs = 1_000
+/** The jobs that are read or written in one turn of the event loop: a few milliseconds of work. */
+const jobsPerTurn = 25
+/** The delay before a read or a write is tried again after a failure. */
+const retryMs = 1_000
 
 export class ConflictNotifier {
   readonly #host: NotifierHost
   readonly #stop = new AbortController()
-  readonly #targets: readonly {
-    readonly name: string
-    readonly caller: EndpointCaller
-    readonly periods: Map<string, NotificationPeriod>
-  }[]
-  /**
-   * The notifications that are waiting to be sent, by `jobKey`. Keying them prevents a duplicate if this node claims a
-   * job again while it is still queued here.
-   */
-  #waiting = new Map<string, ConflictJob>()
-  #flushTimer: NodeJS.Timeout | undefined
-  readonly #concurrency = new ConcurrencyLimit(maxConcurrentCalls)
+  readonly #senders: readonly TargetSender[]
 
   constructor(host: NotifierHost) {
     this.#host = host
-    const { targets } = host.endpoints
-    const callLimits = { ...defaultCallLimits, ...host.endpoints.limits }
-    const caller = (endpoint: Endpoint): EndpointCaller => new EndpointCaller(endpoint, callLimits, () => host.now())
-    this.#targets = targets.map(({ name, endpoint }) => ({ name, caller: caller(endpoint), periods: new Map() }))
+    this.#senders = host.endpoints.targets.map(
+      (target, level) => new TargetSender(host, target, level, this.#stop.signal),
+    )
   }
 
   /** Stops sending. Unfinished jobs are done by other nodes, or by this node after its next start. */
   stop(): void {
     this.#stop.abort(new SkeinError('closed', 'the node is closed'))
-    clearTimeout(this.#flushTimer)
   }
 
   /** Sends the notification of a job, once `batch`, which records the claim, is stored. */
@@ -86,130 +69,142 @@ export class ConflictNotifier {
         return
       }
     }
-    if (this.#stop.signal.aborted) return
-    this.#waiting.set(jobKey(job), job)
-    this.#flushAt(0)
+    this.#senders[job.level]?.add(job)
+  }
+}
+
+/** Sends the messages of one target, at the pace of its queue. */
+class TargetSender {
+  readonly #host: NotifierHost
+  readonly #name: string
+  readonly #level: number
+  readonly #stop: AbortSignal
+  readonly #caller: EndpointCaller
+  readonly #queue: NotificationQueue
+  /** Halved when the target rejects a message as too large, until the storm is over. */
+  #maxBytes = maxMessageBytes
+  #calls = 0
+  #isRunning = false
+
+  constructor(host: NotifierHost, { name, endpoint }: NotificationTarget, level: number, stop: AbortSignal) {
+    const { limits, notificationRate } = host.endpoints
+    this.#host = host
+    this.#name = name
+    this.#level = level
+    this.#stop = stop
+    this.#caller = new EndpointCaller(endpoint, { ...defaultCallLimits, ...limits }, () => host.now())
+    this.#queue = new NotificationQueue(notificationRate)
   }
 
-  #flushAt(inMs: number): void {
-    clearTimeout(this.#flushTimer)
-    this.#flushTimer = setTimeout(() => this.#flush(), inMs)
-    this.#flushTimer.unref()
+  add(job: ConflictJob): void {
+    if (this.#calls === 0 && this.#queue.isRested(performance.now())) this.#maxBytes = maxMessageBytes
+    this.#queue.add(job)
+    void this.#run()
   }
 
-  /** Sends all waiting notifications that are due. */
-  #flush(): void {
-    if (this.#stop.signal.aborted) return
-    const nowMs = performance.now()
-    const { batching = defaultNotificationLimits } = this.#host.endpoints
-    const later: ConflictJob[] = []
-    let wakeAt = Infinity
-    for (const [level, jobs] of Map.groupBy(this.#waiting.values(), (job) => job.level)) {
-      const target = this.#targets[level]
-      if (target === undefined) continue
-      const waiting = jobs.map((job) => ({ id: job.id, group: `${job.space} ${job.group}`, job }))
-      const out = groupNotifications(waiting, target.periods, nowMs, batching)
-      later.push(...out.later.map(({ job }) => job))
-      wakeAt = Math.min(wakeAt, out.wakeAt)
-      for (const items of out.batches) {
-        for (let at = 0; at < items.length; at += maxNotificationConflicts) {
-          const batch = items.slice(at, at + maxNotificationConflicts).map(({ job }) => job)
-          void this.#concurrency.run(() => (this.#stop.signal.aborted ? undefined : this.#notify(level, batch)))
-        }
-      }
-    }
-    this.#waiting = new Map(later.map((job) => [jobKey(job), job]))
-    if (wakeAt < Infinity) this.#flushAt(Math.max(wakeAt - nowMs, 1))
-  }
-
-  async #notify(level: number, jobs: readonly ConflictJob[]): Promise<void> {
-    const target = this.#targets[level]
-    const { jobs: machine } = this.#host.conflicts
-    const own = jobs.filter((job) => machine.isOwn(job))
-    // A job whose conflict has ended, or that another node has taken over, is only released.
-    if (own.length < jobs.length) machine.release(jobs.filter((job) => !own.includes(job)))
-    if (target === undefined || own.length === 0) return
-    // Remove duplicates: a conflict whose strictest rule changed while its notification was queued has two jobs.
-    const byId = new Map(own.map((job) => [job.id, job]))
-    const conflicts = [...byId.values()].flatMap((job) => this.#evidence(job) ?? []).filter(needsNotification)
-    await this.#runJobs(target.name, own, async (signal) => {
-      const [conflict, ...others] = conflicts
-      // All the conflicts were closed in the meantime.
-      if (conflict === undefined) return { kind: 'done', result: 'closed' }
-      const url = this.#linkTo(conflicts)
-      const text = [chatText(conflicts), ...(url === undefined ? [] : [url])].join('\n')
-      const about = { target: target.name, level, text, ...(url !== undefined && { url }) }
-      const body: NotificationBody =
-        others.length === 0
-          ? {
-              event: 'conflict',
-              ...about,
-              dedupKey: digestOf([conflict.id, own[0]?.about ?? []]),
-              conflict: await this.#viewOf(conflict),
-            }
-          : { event: 'conflicts', ...about, ...summarize(own, conflicts) }
-      // Stop retrying once the circuit breaker opens or this node no longer owns the jobs. Another node may be able to
-      // reach the target.
-      const shouldRetry = (): boolean => !target.caller.isBreakerOpen && own.some((job) => machine.isOwn(job))
-      await target.caller.call(
-        digestOf(own.map(({ id, name, about = [] }) => [id, name, about])),
-        body,
-        signal,
-        shouldRetry,
-      )
-      return { kind: 'done', result: target.name }
-    })
-  }
-
-  #linkTo([first, ...others]: readonly Conflict[]): string | undefined {
-    const { consoleUrl } = this.#host.endpoints
-    if (consoleUrl === undefined || first === undefined) return undefined
-    const route =
-      others.length > 0 ? 'conflicts' : `conflict/${first.id}?${new URLSearchParams({ space: first.space }).toString()}`
-    return `${consoleUrl.replace(/\/*$/, '/')}#/${route}`
-  }
-
-  /** Executes jobs and records the outcome. Jobs that fail are retried indefinitely. */
-  async #runJobs(
-    name: string,
-    jobs: readonly ConflictJob[],
-    work: (signal: AbortSignal) => Promise<JobOutcome>,
-  ): Promise<void> {
-    const host = this.#host
-    const { signal } = this.#stop
-    const startMs = host.now()
-    let outcome: JobOutcome
-    let errorMessage: string | undefined
-    try {
-      outcome = await work(signal)
-    } catch (error) {
-      if (signal.aborted) return
-      errorMessage = error instanceof Error ? error.message : String(error)
-      outcome = { kind: 'retrying' }
-    }
-    const seconds = (host.now() - startMs) / 1000
-    host.jobEnded({
-      kind: 'notify',
-      name,
-      outcome: outcome.kind,
-      count: jobs.length,
-      seconds,
-      ...(errorMessage !== undefined && { error: errorMessage }),
-    })
-    while (!signal.aborted) {
+  /** Composes one message after another, for as long as jobs wait and the target has room for a further call. */
+  async #run(): Promise<void> {
+    if (this.#isRunning) return
+    this.#isRunning = true
+    while (!this.#stop.aborted && this.#calls < maxConcurrentCalls) {
+      const { readyAtMs } = this.#queue
+      if (readyAtMs === Infinity) break
+      // Even the shortest pause lets the other jobs of the same claim arrive.
+      await this.#pause(Math.max(readyAtMs - performance.now(), 1))
       try {
-        const batch = host.conflicts.jobs.finish(jobs, outcome, host.now())
-        if (batch > 0) host.wrote()
-        return host.step()
+        const message = await this.#compose(this.#queue.select(performance.now()))
+        if (message !== undefined) void this.#send(message)
       } catch (error) {
         if (!(error instanceof SkeinError)) throw error
-        await sleep(writeRetryMs, undefined, { signal }).catch(() => undefined)
+        await this.#pause(retryMs)
+      }
+    }
+    this.#isRunning = false
+  }
+
+  /** Returns a message about the first of these jobs, and ends those among them that need none. */
+  async #compose(jobs: readonly ConflictJob[]): Promise<Message | undefined> {
+    const { conflicts, endpoints } = this.#host
+    const { consoleUrl } = endpoints
+    const draft = new MessageDraft({ target: this.#name, level: this.#level, consoleUrl, maxBytes: this.#maxBytes })
+    const drafted = new Set<string>()
+    const closed: ConflictJob[] = []
+    for (const [at, job] of jobs.entries()) {
+      if (at % jobsPerTurn === jobsPerTurn - 1) await nextTurn()
+      if (this.#stop.aborted) return undefined
+      if (draft.isFull) break
+      // A conflict whose strictest rule changed while it was queued has two jobs, but a message lists it once.
+      if (drafted.has(job.id)) continue
+      if (!conflicts.jobs.isOwn(job)) {
+        // The conflict has ended, or another node has taken over.
+        this.#queue.remove([job])
+        conflicts.jobs.release([job])
+        continue
+      }
+      const conflict = this.#evidence(job)
+      if (conflict === undefined || !needsNotification(conflict)) {
+        closed.push(job)
+        continue
+      }
+      draft.add(job, conflict)
+      drafted.add(job.id)
+    }
+    await this.#finish(closed, { kind: 'done', result: 'closed' })
+    // A history that cannot be read must not hold up the queue.
+    return await draft.build(({ space, id }) => this.#host.history(space, id).catch(() => []))
+  }
+
+  /** Delivers a message and records the outcome. Jobs that fail are retried indefinitely. */
+  async #send({ jobs, body, sizeBytes, isMinimal }: Message): Promise<void> {
+    const host = this.#host
+    const startMs = host.now()
+    const report = (outcome: JobOutcome['kind'], details: Pick<JobReport, 'error'> = {}): void => {
+      const seconds = (host.now() - startMs) / 1000
+      host.jobEnded({ kind: 'notify', name: this.#name, outcome, count: jobs.length, seconds, ...details })
+    }
+    // Stop retrying once the circuit breaker opens or this node no longer owns the jobs. Another node may be able to
+    // reach the target.
+    const shouldRetry = (): boolean => !this.#caller.isBreakerOpen && jobs.some((job) => host.conflicts.jobs.isOwn(job))
+    // A receiver may remember its rejection of the evidence under the key, so the summary of that conflict has another.
+    const key = digestOf([body.event, jobs.map(({ id, name, about = [] }) => [id, name, about])])
+    this.#queue.send(jobs, performance.now())
+    this.#calls++
+    let outcome: JobOutcome | undefined
+    try {
+      await this.#caller.call(key, body, this.#stop, shouldRetry)
+      outcome = { kind: 'done', result: this.#name }
+      report('done')
+    } catch (error) {
+      if (this.#stop.aborted) return
+      if (error instanceof RequestTooLarge && !isMinimal) this.#maxBytes = Math.min(this.#maxBytes, sizeBytes / 2)
+      else outcome = { kind: 'retrying' }
+      report('retrying', { error: error instanceof Error ? error.message : String(error) })
+    }
+    if (outcome === undefined) this.#queue.requeue(jobs)
+    else await this.#finish(jobs, outcome)
+    this.#calls--
+    await this.#run()
+  }
+
+  async #finish(jobs: readonly ConflictJob[], outcome: JobOutcome): Promise<void> {
+    const host = this.#host
+    this.#queue.remove(jobs)
+    for (let at = 0; at < jobs.length && !this.#stop.aborted;) {
+      try {
+        const batch = host.conflicts.jobs.finish(jobs.slice(at, at + jobsPerTurn), outcome, host.now())
+        if (batch > 0) host.wrote()
+        host.step()
+        at += jobsPerTurn
+        await nextTurn()
+      } catch (error) {
+        if (!(error instanceof SkeinError)) throw error
+        await this.#pause(retryMs)
       }
     }
   }
 
-  async #viewOf(conflict: Conflict): Promise<ConflictView> {
-    return { ...conflict, history: await this.#host.history(conflict.space, conflict.id) }
+  async #pause(ms: number): Promise<void> {
+    await sleep(ms, undefined, { signal: this.#stop, ref: false }).catch(() => undefined)
   }
 
   #evidence({ space: name, id }: ConflictJob): Conflict | undefined {
@@ -231,35 +226,4 @@ function needsNotification({ state, compensations, missing }: Conflict): boolean
     missing.some(({ kind }) => kind === 'action') ||
     compensations.some((compensation) => compensation.state === 'failed')
   )
-}
-
-/**
- * Maximum conflicts listed in a chat message, and the maximum length of each line. That is about what a person reads in
- * a chat.
- */
-const maxListed = 5
-const lineLength = 500
-
-function chatText(conflicts: readonly Conflict[]): string {
-  const named = conflicts
-    .slice(0, maxListed)
-    .map(({ space, summary }) => truncateText(`${space}: ${summary}`, lineLength))
-  const others = conflicts.length - named.length
-  const text = [...named, ...(others > 0 ? [`and ${others} more`] : [])].join('\n')
-  // Escape chat markup: the text contains arbitrary entry keys, and in Slack `<!channel>` would notify the whole
-  // channel.
-  return text.replaceAll('&', '&amp;').replaceAll('<', '&lt;').replaceAll('>', '&gt;')
-}
-
-/** The summary of several conflicts of one kind. */
-function summarize(
-  jobs: readonly ConflictJob[],
-  conflicts: readonly Conflict[],
-): Pick<NotificationBody & { readonly event: 'conflicts' }, 'dedupKey' | 'rule' | 'group' | 'count' | 'conflicts'> {
-  const summaries = conflicts.map(({ space, id, description, severity, keys, duplicateRisk, dueAt }) => {
-    return { space, id, description, severity, keys, duplicateRisk, dueAt }
-  })
-  const { rule, group } = jobs[0] as ConflictJob
-  const dedupKey = digestOf(jobs.map(({ id, about = [] }) => digestOf([id, about])).sort())
-  return { dedupKey, rule, group, count: conflicts.length, conflicts: summaries }
 }
