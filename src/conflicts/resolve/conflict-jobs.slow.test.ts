@@ -302,6 +302,23 @@ test('[M24] the next node takes over from one that is gone or gave up', () => {
   expect(kinds(other.pass(30, flaky))).toEqual(['notify 0', 'notify 0'])
 })
 
+test('[M134] a node does not reread what another is delivering, and takes over when that one is gone or too slow', () => {
+  for (const [isGone, takeoverSeconds] of [
+    [true, 20],
+    [false, 30 * 60],
+  ] as const) {
+    const [history] = clash({}, {}, { ...capable, targets: 1 })
+    const claimant = firstClaimant(history) as Site
+    claimant.jobs.length = 0
+    history.pass(5)
+    using reads = vi.spyOn(ConflictIndex.prototype, 'read')
+    expect(history.pass(60)).toEqual([])
+    expect(reads).not.toHaveBeenCalled()
+    claimant.isDown = isGone
+    expect(kinds(history.pass(takeoverSeconds))).toEqual(['notify 0'])
+  }
+})
+
 test('[M24] a job is not taken over from a node that appears dead right after a partition', () => {
   const [history] = clash({})
   const first = firstClaimant(history) as Site
