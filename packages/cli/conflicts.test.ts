@@ -1,6 +1,6 @@
 /** The commands for conflicts and rules, against a node in this process. */
 import { writeFile } from 'node:fs/promises'
-import { expect, onTestFinished, test } from 'vitest'
+import { expect, onTestFinished, test, vi } from 'vitest'
 import type { Conflict } from '../../src/conflicts/resolve/evidence.ts'
 import { cluster } from '../testing/cluster/index.ts'
 import { defaultPlugins } from './daemon/plugins.ts'
@@ -54,14 +54,17 @@ test.each([false, true])(
 test.each([false, true])(
   'a conflict says who will decide it, and how to be notified (has a target: %s)',
   async (hasTarget) => {
-    const conflicts = { targets: hasTarget ? [{ name: 'team', notify: () => undefined }] : [] }
+    // The target is down, so the conflict has no notification although a target is set.
+    const notify = vi.fn<() => void>().mockThrow(new Error('unreachable'))
+    const conflicts = { targets: hasTarget ? [{ name: 'team', notify }] : [], limits: { attempts: 1 } }
     const policies = [{ name: 'notes', resolution: 'keep-last', prefix: 'note', afterMs: 3_600_000 }] as const
     const [node, , { id }] = await clash(
       (agent, join) => openNodeWithPlugins({ memory: true, agent, listen: 'ws://127.0.0.1:0', join, conflicts }),
       ['order-2', 'note'],
       defineSpace({ policies }),
     )
-    await expect.poll(() => node.conflicts.get(id)?.notifications.length, { timeout: 30_000 }).toBe(Number(hasTarget))
+    await expect.poll(() => notify.mock.calls.length > 0, { timeout: 30_000 }).toBe(hasTarget)
+    await expect.poll(() => node.conflicts.get(id)?.notifications, { timeout: 30_000 }).toEqual([])
     const terminal = { write: () => true, isTTY: true }
     const skein = await cliFor(node, { screen: new Screen(terminal, terminal, {}) })
     const [summary, list, shown, health] = (

@@ -24,7 +24,10 @@ export function waitingText(count: number): string {
 
 export const notificationAdvice = 'To be notified of conflicts, start every node with `--conflict-targets URL`.'
 
-/** Reports whether a conflict waits for someone who may not know of it. */
+/**
+ * Reports whether a conflict waits for someone who may not know of it. Its notification may still be on its way, so
+ * `notificationAdvice` applies only if the node has no target.
+ */
 export function isUnnoticed({ stage, policy, notifications }: Conflict): boolean {
   return (stage === 'open' || stage === 'proposed') && policy === undefined && notifications.length === 0
 }

@@ -140,11 +140,8 @@ export const conflictCommands: readonly Command[] = [
     async run(call) {
       const conflict = await fetchConflict(call, await resolveId(call))
       const text = conflictLines(conflict, Date.now()).join('\n')
-      return {
-        data: conflict,
-        text,
-        ...(call.screen.isTerminal && isUnnoticed(conflict) && { note: notificationAdvice }),
-      }
+      const isAdvised = call.screen.isTerminal && (await lacksTargets(call, [conflict]))
+      return { data: conflict, text, ...(isAdvised && { note: notificationAdvice }) }
     },
   },
   {
@@ -323,6 +320,11 @@ async function warnOfOmissions(call: Call, space: string | undefined): Promise<v
   if (space === undefined) warnOfSpacesNotHeld(call, 'list of conflicts and approvals', await fetchSpacesNotHeld(call))
 }
 
+/** Reports whether one of the conflicts goes unnoticed because the node has no notification target. */
+async function lacksTargets(call: Call, conflicts: readonly Conflict[]): Promise<boolean> {
+  return conflicts.some(isUnnoticed) && !(await call.client().call('health', {})).hasConflictTargets
+}
+
 /** A few screens of text. */
 const maxGroups = 20
 
@@ -331,7 +333,8 @@ async function summarize(call: Call): Promise<CommandResult> {
   await warnOfOmissions(call, call.args[0])
   if (groups.length === 0) return { data: groups, text: { columns: [], rows: [], none: 'no conflicts' } }
   const more = cursor === undefined ? '' : ` More groups exist: \`${programName} conflicts ls\` lists their conflicts.`
-  const advice = groups.some(({ examples }) => examples.some(isUnnoticed)) ? `\n${notificationAdvice}` : ''
+  const examples = groups.flatMap((group) => group.examples)
+  const advice = (await lacksTargets(call, examples)) ? `\n${notificationAdvice}` : ''
   return {
     data: groups,
     text: groups.map((group) => groupLines(group).join('\n')).join('\n\n'),
@@ -375,7 +378,7 @@ async function list(call: Call): Promise<CommandResult> {
   const waiting = conflicts.filter(({ state, policy }) => state === 'open' && policy === undefined)
   const hints = [
     ...(waiting.length > 0 ? [waitingText(waiting.length)] : []),
-    ...(waiting.some(isUnnoticed) ? [notificationAdvice] : []),
+    ...(call.screen.isTerminal && (await lacksTargets(call, waiting)) ? [notificationAdvice] : []),
     `${programName} conflicts show ${short(conflicts[0]?.id ?? '')} shows the details of a conflict.`,
   ]
   const notes = [
