@@ -15,10 +15,19 @@ declare module '../node/machine/input-output.ts' {
   }
 }
 
+/**
+ * The pause between two slices of a backlog while a bulk transfer advances. Conditional writes wait for the transfer, and
+ * so it comes first.
+ */
+const transferPauseMs = 100
+
 export class ConflictProtocol implements Protocol {
   readonly manager: Conflicts
   readonly #rescue: DeletedSpaceRescue
   readonly #context: ProtocolContext
+  /** The progress of bulk transfers at the last slice. */
+  #catchUpSteps = 0
+  #nextSliceAtMs = -Infinity
 
   constructor(context: ProtocolContext, settings: Pick<ConflictsConfig, 'capabilities'> = {}) {
     const { node, replica, replicaSets } = context
@@ -38,7 +47,7 @@ export class ConflictProtocol implements Protocol {
   }
 
   get wakeAt(): number {
-    return Math.min(this.manager.wakeAt, this.#rescue.wakeAt)
+    return Math.min(Math.max(this.manager.wakeAt, this.#nextSliceAtMs), this.#rescue.wakeAt)
   }
 
   changed(change: ContentChange, nowMs: number): void {
@@ -48,11 +57,22 @@ export class ConflictProtocol implements Protocol {
 
   step(input: Input, nowMs: number, wallMs: number): void {
     for (const output of this.#rescue.step(input, nowMs, wallMs)) this.#context.emit(output)
+    // Only timers work off a backlog, because the event loop runs between two of them. Other inputs come many to a turn,
+    // and each write that this work makes is followed by one. A caller would also be charged for the time.
+    const isSlice = input.kind === 'timer' && nowMs >= this.#nextSliceAtMs
+    if (isSlice) this.#planNextSlice(nowMs)
     try {
-      if (input.kind === 'timer' || input.kind === 'local') this.manager.due(nowMs, wallMs)
+      if (isSlice) this.manager.due(nowMs, wallMs)
+      else if (input.kind === 'local') this.manager.followSpaces()
     } finally {
-      if (this.manager.wakeAt <= nowMs) this.manager.step(nowMs, wallMs)
+      if (this.manager.wakeAt <= nowMs) this.manager.step(nowMs, wallMs, { skipsBacklog: !isSlice })
     }
+  }
+
+  #planNextSlice(nowMs: number): void {
+    const steps = this.#context.catchUpSteps()
+    if (steps !== this.#catchUpSteps && this.manager.wakeAt <= nowMs) this.#nextSliceAtMs = nowMs + transferPauseMs
+    this.#catchUpSteps = steps
   }
 
   resumed(wallMs: number): void {

@@ -37,7 +37,7 @@ export interface NotifierHost {
 /** Maximum concurrent calls of one target. */
 const maxConcurrentCalls = 4
 /** The jobs that are read or written in one turn of the event loop: a few milliseconds of work. */
-const jobsPerTurn = 25
+const jobsPerTurn = 10
 /** The delay before a read or a write is tried again after a failure. */
 const retryMs = 1_000
 
