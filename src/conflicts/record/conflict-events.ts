@@ -33,6 +33,11 @@ export interface ConflictEvent {
   readonly repeats?: number
 }
 
+export function isNotificationClaim({ path, value }: CellWrite): boolean {
+  if (value === undefined || jobNameAt(path)?.startsWith('notify') !== true) return false
+  return asFields(tryDecodeValue(value))['state'] === 'taken'
+}
+
 const auditedFields = ['to', 'until', 'confidence', 'state', 'node']
 
 /** Returns the event for a write to a record, with what the audit log keeps of it. Undefined if it is no such event. */

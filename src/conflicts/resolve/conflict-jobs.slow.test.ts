@@ -302,6 +302,20 @@ test('[M24] the next node takes over from one that is gone or gave up', () => {
   expect(kinds(other.pass(30, flaky))).toEqual(['notify 0', 'notify 0'])
 })
 
+test('[M21] one node claims a whole storm, although that takes longer than the others wait for their turns', () => {
+  const [history, a, b] = clash({})
+  for (const letter of 'abcdefghijklmnopqrstuvwxy') {
+    for (let at = 0; at < 4; at++)
+      for (const site of [a, b]) site.write(`${letter}/${at}`, record, 'set', { fields: { owner: site.node } })
+  }
+  const senders = new Set<Site>()
+  const sent = history.pass(30, (_, site) => {
+    senders.add(site)
+    return { kind: 'done' }
+  })
+  expect([sent.length, senders.size]).toEqual([101, 1])
+})
+
 test('[M134] a node does not reread what another is delivering, and takes over when that one is gone or too slow', () => {
   for (const [isGone, takeoverSeconds] of [
     [true, 20],
