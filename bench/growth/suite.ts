@@ -1,6 +1,7 @@
 /** Whether cost follows the change and not the size. Most scenarios measure two sizes, at least ten times apart. */
 import type { Suite } from '../harness/scenario.ts'
 import { cleanUp } from './clean-up.ts'
+import { conflictStorm } from './conflict-storm.ts'
 import { firstJoin } from './first-join.ts'
 import { fleetSteps } from './fleet-steps.ts'
 import { fullLog } from './full-log.ts'
@@ -32,6 +33,7 @@ export const growth: Suite = {
     fleetSteps,
     cleanUp,
     undo,
+    conflictStorm,
     rowCheck,
   ],
 }

@@ -33,7 +33,10 @@ const suites: readonly (readonly [suite: Suite, supports: string])[] = [
   [langgraph, 'the comparison with PostgresSaver in docs/guide/compare.md'],
   [sync, 'decisions/sync.md#snapshots, and the baseline'],
   [gossip, 'decisions/gossip.md, and the baseline'],
-  [growth, 'the sizes in docs/guide/fleet.md, and decisions/sync.md#snapshots'],
+  [
+    growth,
+    'the sizes in docs/guide/fleet.md, the bursts in docs/reference/conflicts.md, and decisions/sync.md#snapshots',
+  ],
 ]
 
 interface Command {
