@@ -3,8 +3,9 @@ import { once } from 'node:events'
 import { createServer } from 'node:http'
 import type { AddressInfo } from 'node:net'
 import { buffer } from 'node:stream/consumers'
-import { expect, onTestFinished, test } from 'vitest'
+import { expect, onTestFinished, test, vi } from 'vitest'
 import { History, type Site } from '../../../test/support/conflicts/conflicts.test-kit.ts'
+import { SkeinError } from '../../base/errors.ts'
 import { record } from '../../crdt/types/record.ts'
 import { endpointsOf } from './endpoint-options.ts'
 import type { NotificationBody } from './endpoints.ts'
@@ -89,6 +90,13 @@ test('[M21] the conflicts that a listing shows as one group are one message', as
   expect(messages).toHaveLength(2)
   for (const conflicts of listed.values())
     expect(messages.map((message) => idsOf(message).toSorted())).toContainEqual(conflicts.map(({ id }) => id).sort())
+})
+
+test('[M21] a conflict that cannot be read holds up no other, and is sent later', async () => {
+  const site = claimed(['order/1', 'order/2'])
+  const [unreadable, other] = site.jobs.map(({ id }) => id)
+  vi.spyOn(site.layer.decisions, 'evidence').mockThrowOnce(new SkeinError('busy', 'the entry is being loaded'))
+  expect((await deliver(site, Infinity)).flatMap(idsOf)).toEqual([other, unreadable])
 })
 
 test('[M135] a burst with long keys is split into messages that Express accepts', async () => {

@@ -6,6 +6,7 @@
 import { setTimeout as sleep } from 'node:timers/promises'
 import { digestOf } from '../../base/encoding/value-digest.ts'
 import { SkeinError } from '../../base/errors.ts'
+import { ModuleLoadError } from '../../base/lazy-module.ts'
 import type { Conflict } from '../resolve/evidence.ts'
 import { NotificationQueue } from '../resolve/notification-queue.ts'
 import type { Conflicts } from '../replica-conflict-manager.ts'
@@ -111,21 +112,15 @@ class TargetSender {
       if (readyAtMs === Infinity) break
       // Even the shortest pause lets the other jobs of the same claim arrive.
       await this.#pause(Math.max(readyAtMs - performance.now(), 1))
-      try {
-        const message = await this.#compose(this.#queue.select(performance.now()))
-        if (message !== undefined) void this.#send(message)
-      } catch (error) {
-        if (!(error instanceof SkeinError)) throw error
-        await this.#pause(retryMs)
-      }
+      const message = await this.#compose(this.#queue.select(performance.now()))
+      if (message !== undefined) void this.#send(message)
     }
     this.#isRunning = false
   }
 
   /** Returns a message about the first of these jobs, and ends those among them that need none. */
   async #compose(jobs: readonly ConflictJob[]): Promise<Message | undefined> {
-    const { conflicts, endpoints } = this.#host
-    const { consoleUrl } = endpoints
+    const { consoleUrl } = this.#host.endpoints
     const draft = new MessageDraft({ target: this.#name, level: this.#level, consoleUrl, maxBytes: this.#maxBytes })
     const drafted = new Set<string>()
     const closed: ConflictJob[] = []
@@ -135,23 +130,39 @@ class TargetSender {
       if (draft.isFull) break
       // A conflict whose strictest rule changed while it was queued has two jobs, but a message lists it once.
       if (drafted.has(job.id)) continue
-      if (!conflicts.jobs.isOwn(job)) {
-        // The conflict has ended, or another node has taken over.
-        this.#queue.remove([job])
-        conflicts.jobs.release([job])
-        continue
-      }
-      const conflict = this.#evidence(job)
-      if (conflict === undefined || !needsNotification(conflict)) {
-        closed.push(job)
-        continue
-      }
-      draft.add(job, conflict)
-      drafted.add(job.id)
+      const conflict = this.#read(job)
+      if (conflict === undefined) continue
+      if (needsNotification(conflict)) {
+        draft.add(job, conflict)
+        drafted.add(job.id)
+      } else closed.push(job)
     }
     await this.#finish(closed, { kind: 'done', result: 'closed' })
     // A history that cannot be read must not hold up the queue.
     return await draft.build(({ space, id }) => this.#host.history(space, id).catch(() => []))
+  }
+
+  /** Returns the conflict of a job. Returns undefined, and takes the job out of the way, if it cannot be sent now. */
+  #read(job: ConflictJob): Conflict | undefined {
+    const { jobs } = this.#host.conflicts
+    try {
+      const conflict = jobs.isOwn(job) ? this.#evidence(job) : undefined
+      if (conflict !== undefined) return conflict
+      // The conflict has ended, or another node has taken over.
+      this.#queue.remove([job])
+      jobs.release([job])
+    } catch (error) {
+      if (!(error instanceof SkeinError || error instanceof ModuleLoadError)) throw error
+      void this.#postpone(job)
+    }
+    return undefined
+  }
+
+  async #postpone(job: ConflictJob): Promise<void> {
+    this.#queue.hold([job])
+    await this.#pause(retryMs)
+    this.#queue.requeue([job])
+    await this.#run()
   }
 
   /** Delivers a message and records the outcome. Jobs that fail are retried indefinitely. */

@@ -30,8 +30,8 @@ export class NotificationQueue {
   readonly #rate: NotificationRate
   /** The jobs by `jobKey`, in the order of arrival. The most severe come first. */
   readonly #jobs = new Map<Severity, Map<string, QueuedJob>>(severities.toReversed().map((name) => [name, new Map()]))
-  /** The jobs of messages that await a response. They keep their places, in case they must be sent again. */
-  readonly #sending = new Set<ConflictJob>()
+  /** Jobs that keep their places, but are not selected. Most are in messages that await a response. */
+  readonly #held = new Set<ConflictJob>()
   #arrivals = 0
   #messages = 0
   /** When the bucket is full again. */
@@ -77,28 +77,33 @@ export class NotificationQueue {
     return groups.size <= tokens ? (groups.get(groupKeyOf(first)) as ConflictJob[]) : jobs
   }
 
-  /** Counts a message. Its jobs are not selected again until they are passed to `requeue`. */
+  /** Counts a message, and holds its jobs. */
   send(jobs: readonly ConflictJob[], nowMs: number): void {
-    for (const job of jobs) this.#sending.add(job)
+    this.hold(jobs)
     this.#messages++
     this.#fullAtMs = Math.max(this.#fullAtMs, nowMs) + this.#rate.intervalMs
   }
 
+  /** Keeps these jobs from being selected until they are passed to `requeue`. */
+  hold(jobs: readonly ConflictJob[]): void {
+    for (const job of jobs) this.#held.add(job)
+  }
+
   requeue(jobs: readonly ConflictJob[]): void {
-    for (const job of jobs) this.#sending.delete(job)
+    for (const job of jobs) this.#held.delete(job)
   }
 
   /** Removes these jobs, but not those of a later incident that have replaced them. */
   remove(jobs: readonly ConflictJob[]): void {
     for (const job of jobs) {
-      this.#sending.delete(job)
+      this.#held.delete(job)
       const queued = this.#jobs.get(job.severity)
       if (queued?.get(jobKey(job))?.job === job) queued.delete(jobKey(job))
     }
   }
 
   #waiting(severity: Severity): IteratorObject<QueuedJob> {
-    return (this.#jobs.get(severity) as Map<string, QueuedJob>).values().filter(({ job }) => !this.#sending.has(job))
+    return (this.#jobs.get(severity) as Map<string, QueuedJob>).values().filter(({ job }) => !this.#held.has(job))
   }
 
   /** Returns the first waiting job of each severity. */
