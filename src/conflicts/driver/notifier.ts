@@ -99,7 +99,7 @@ class TargetSender {
 
   add(job: ConflictJob): void {
     if (this.#calls === 0 && this.#queue.isRested(performance.now())) this.#maxBytes = maxMessageBytes
-    this.#queue.add(job)
+    this.#queue.add(job, performance.now())
     void this.#run()
   }
 
@@ -110,7 +110,6 @@ class TargetSender {
     while (!this.#stop.aborted && this.#calls < maxConcurrentCalls) {
       const { readyAtMs } = this.#queue
       if (readyAtMs === Infinity) break
-      // Even the shortest pause lets the other jobs of the same claim arrive.
       await this.#pause(Math.max(readyAtMs - performance.now(), 1))
       const message = await this.#compose(this.#queue.select(performance.now()))
       if (message !== undefined) void this.#send(message)

@@ -17,7 +17,7 @@ class Target {
     const common = { space: 's', name: 'notify 0 field', level: 0, group: 'field:order/', about: [] }
     return Array.from({ length: count }, (_, at) => {
       const job: ConflictJob = { ...common, id: `${this.#added++}`, severity: 'low', ...fields(at) }
-      this.queue.add(job)
+      this.queue.add(job, this.nowMs)
       return job
     })
   }
@@ -47,7 +47,13 @@ test('[M21] a few conflicts get a message each, and more get one for each group'
   target.add(20, () => ({ group: 'field:0/', space: 'other' }))
   const messages = target.drain()
   expect(sizesOf(messages)).toEqual([30, 30, 20])
-  expect(messages.at(-1)?.atMs).toBe(0)
+  expect(messages.at(-1)?.atMs).toBeLessThan(1_000)
+})
+
+test('[M21] a message waits for the jobs that keep arriving, but only for two seconds', () => {
+  const target = new Target()
+  for (; target.nowMs < Math.min(target.queue.readyAtMs, 10_000); target.nowMs += 50) target.add(10)
+  expect(target.next()).toMatchObject({ atMs: 2_000, jobs: { length: 400 } })
 })
 
 test('[M21] a target gets at most 20 messages a minute, however many groups and spaces there are, and every conflict', () => {
@@ -90,7 +96,7 @@ test('[M21] the jobs of a message keep their places until it is accepted', () =>
   const target = new Target()
   const { queue } = target
   const rejected = target.add(10)
-  queue.send(queue.select(0), 0)
+  queue.send(queue.select(1_000), 1_000)
   expect(queue.readyAtMs).toBe(Infinity)
   const later = target.add(10)
   queue.requeue(rejected)

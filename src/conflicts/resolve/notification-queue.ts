@@ -15,6 +15,9 @@ export interface NotificationRate {
 /** At most 20 messages in the first minute of a storm, and 10 in each further one. */
 export const defaultNotificationRate: NotificationRate = { burst: 10, intervalMs: 6_000 }
 
+/** A message waits until no job has arrived for `lingerMs`, so that the start of a storm does not waste the bucket. */
+const lingerMs = 100
+const maxLingerMs = 2_000
 /** More conflicts than fit in a message. */
 const maxSelected = 500
 /** One in so many messages goes to the conflicts that have waited longest, so that severe ones cannot starve them. */
@@ -34,6 +37,9 @@ export class NotificationQueue {
   readonly #held = new Set<ConflictJob>()
   #arrivals = 0
   #messages = 0
+  /** When the first job arrived since the last message, and when the last one did. */
+  #firstAddedMs: number | undefined
+  #lastAddedMs = -Infinity
   /** When the bucket is full again. */
   #fullAtMs = -Infinity
 
@@ -44,7 +50,9 @@ export class NotificationQueue {
   /** When the next message may be sent, or Infinity if no job waits. */
   get readyAtMs(): number {
     const { burst, intervalMs } = this.#rate
-    return this.#heads().length === 0 ? Infinity : this.#fullAtMs - (burst - 1) * intervalMs
+    if (this.#heads().length === 0) return Infinity
+    const settledAtMs = Math.min(this.#lastAddedMs + lingerMs, (this.#firstAddedMs ?? -Infinity) + maxLingerMs)
+    return Math.max(settledAtMs, this.#fullAtMs - (burst - 1) * intervalMs)
   }
 
   /** Reports whether the bucket is full, so that the last storm is over. */
@@ -53,7 +61,9 @@ export class NotificationQueue {
   }
 
   /** A job that is added twice is sent once. That happens if its node claims it again while it waits here. */
-  add(job: ConflictJob): void {
+  add(job: ConflictJob, nowMs: number): void {
+    this.#firstAddedMs ??= nowMs
+    this.#lastAddedMs = nowMs
     this.#jobs.get(job.severity)?.set(jobKey(job), { job, arrival: this.#arrivals++ })
   }
 
@@ -81,6 +91,7 @@ export class NotificationQueue {
   send(jobs: readonly ConflictJob[], nowMs: number): void {
     this.hold(jobs)
     this.#messages++
+    this.#firstAddedMs = undefined
     this.#fullAtMs = Math.max(this.#fullAtMs, nowMs) + this.#rate.intervalMs
   }
 
