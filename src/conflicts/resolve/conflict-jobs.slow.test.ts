@@ -308,12 +308,16 @@ test('[M21] one node claims a whole storm, although that takes longer than the o
     for (let at = 0; at < 4; at++)
       for (const site of [a, b]) site.write(`${letter}/${at}`, record, 'set', { fields: { owner: site.node } })
   }
-  const senders = new Set<Site>()
-  const sent = history.pass(30, (_, site) => {
-    senders.add(site)
-    return { kind: 'done' }
-  })
-  expect([sent.length, senders.size]).toEqual([101, 1])
+  const first = firstClaimant(history) as Site
+  for (let second = 0; second < 25; second++, history.nowMs += 1_000) {
+    history.exchange()
+    for (const site of history.sites) {
+      site.settle()
+      // The others have time for all their conflicts.
+      for (let steps = site === first ? 1 : 12; steps > 0; steps--) site.due()
+    }
+  }
+  expect(history.sites.map(({ jobs }) => jobs.length)).toEqual(history.sites.map((site) => (site === first ? 101 : 0)))
 })
 
 test('[M134] a node does not reread what another is delivering, and takes over when that one is gone or too slow', () => {
