@@ -110,6 +110,20 @@ async function measure(dir: string, { quick, progress }: Plan): Promise<Outcome>
   await fleet.awaitFullMesh()
   await fleet.nodes[0]?.space(spaceName).register('created').set(true)
   await fleet.converged()
+  // Each agent has its own connection, on which a write would wait for the earlier ones.
+  await using clients = new AsyncDisposableStack()
+  const recordOf = async ({ index, socketPath }: ProbedMember, kind: string) => {
+    const client = clients.use(await connect({ node: `unix:${socketPath}`, agent: `${kind}-${index}` }))
+    const record = client.space(spaceName).record(`${kind}/${index}`)
+    // The agents are at work before the partition. A node's first turn has a wait of its own, as after a restart.
+    await record.update(() => ({ round: -1 }))
+    return record
+  }
+  const bystanders = await Array.fromAsync(members, async (member) => ({
+    member,
+    note: await recordOf(member, 'note'),
+    tally: await recordOf(member, 'tally'),
+  }))
 
   progress(`writing ${count} records on both sides of a partition`)
   await fleet.partition([0], { mode: 'reset' })
@@ -118,17 +132,6 @@ async function measure(dir: string, { quick, progress }: Plan): Promise<Outcome>
     await pump(count, 200, (at) => space.record(`customer/c${at}@example.com`).set({ status: `status ${side}` }))
   }
   await fleet.converged({ nodes: [1, 2], timeoutMs: maxWaitMs })
-  // Each agent has its own connection, on which a write would wait for the earlier ones.
-  await using clients = new AsyncDisposableStack()
-  const recordOf = async ({ index, socketPath }: ProbedMember, kind: string) => {
-    const client = clients.use(await connect({ node: `unix:${socketPath}`, agent: `${kind}-${index}` }))
-    return client.space(spaceName).record(`${kind}/${index}`)
-  }
-  const bystanders = await Array.fromAsync(members, async (member) => ({
-    member,
-    note: await recordOf(member, 'note'),
-    tally: await recordOf(member, 'tally'),
-  }))
   await Promise.all(members.map((member) => member.usage()))
 
   progress('healing')

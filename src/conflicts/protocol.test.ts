@@ -80,6 +80,6 @@ test('[M136] a backlog gives way to a bulk transfer, but does not stop for it', 
     cluster.advanceMs(10, 10)
   }
   expect(left()).toEqual([50, 50])
-  cluster.advanceMs(200, 10)
+  cluster.advanceMs(500, 10)
   expect(left()).toEqual([0, 0])
 })

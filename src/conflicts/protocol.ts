@@ -20,6 +20,8 @@ declare module '../node/machine/input-output.ts' {
  * so it comes first.
  */
 const transferPauseMs = 100
+/** A transfer that has not advanced for this long no longer counts. */
+const transferGapMs = 1_000
 
 export class ConflictProtocol implements Protocol {
   readonly manager: Conflicts
@@ -27,6 +29,7 @@ export class ConflictProtocol implements Protocol {
   readonly #context: ProtocolContext
   /** The progress of bulk transfers at the last slice. */
   #catchUpSteps = 0
+  #transferredAtMs = -Infinity
   #nextSliceAtMs = -Infinity
 
   constructor(context: ProtocolContext, settings: Pick<ConflictsConfig, 'capabilities'> = {}) {
@@ -71,8 +74,9 @@ export class ConflictProtocol implements Protocol {
 
   #planNextSlice(nowMs: number): void {
     const steps = this.#context.catchUpSteps()
-    if (steps !== this.#catchUpSteps && this.manager.wakeAt <= nowMs) this.#nextSliceAtMs = nowMs + transferPauseMs
+    if (steps !== this.#catchUpSteps) this.#transferredAtMs = nowMs
     this.#catchUpSteps = steps
+    if (nowMs < this.#transferredAtMs + transferGapMs) this.#nextSliceAtMs = nowMs + transferPauseMs
   }
 
   resumed(wallMs: number): void {
