@@ -77,10 +77,7 @@ export class NotificationQueue {
     const heads = this.#heads()
     if (this.#messages % oldestEvery === oldestEvery - 1) heads.sort((a, b) => a.arrival - b.arrival)
     const { job: first } = heads[0] as QueuedJob
-    const jobs = this.#waiting(first.severity)
-      .take(maxSelected)
-      .map(({ job }) => job)
-      .toArray()
+    const jobs = this.#waiting(first.severity, maxSelected).map(({ job }) => job)
     const tokens = burst - Math.ceil(Math.max(0, this.#fullAtMs - nowMs) / intervalMs)
     if (jobs.length <= tokens - burst / 2) return [first]
     const groups = Map.groupBy(jobs, groupKeyOf)
@@ -113,13 +110,18 @@ export class NotificationQueue {
     }
   }
 
-  #waiting(severity: Severity): IteratorObject<QueuedJob> {
-    return (this.#jobs.get(severity) as Map<string, QueuedJob>).values().filter(({ job }) => !this.#held.has(job))
+  #waiting(severity: Severity, maxCount: number): QueuedJob[] {
+    const waiting: QueuedJob[] = []
+    for (const queued of this.#jobs.get(severity)?.values() ?? []) {
+      if (waiting.length === maxCount) break
+      if (!this.#held.has(queued.job)) waiting.push(queued)
+    }
+    return waiting
   }
 
   /** Returns the first waiting job of each severity. */
   #heads(): QueuedJob[] {
-    return [...this.#jobs.keys()].flatMap((severity) => this.#waiting(severity).take(1).toArray())
+    return [...this.#jobs.keys()].flatMap((severity) => this.#waiting(severity, 1))
   }
 }
 
