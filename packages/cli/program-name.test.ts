@@ -64,7 +64,7 @@ test('an older Node.js is rejected with one sentence', async () => {
   const started = promisify(execFile)(process.execPath, ['--import', older, join(checkout, 'bin', 'skein.js')])
   await expect(started).rejects.toMatchObject({
     code: 2,
-    stderr: expect.stringMatching(/^skein requires Node [\d.]+ or newer, and this is \S+\n$/) as unknown,
+    stderr: expect.stringMatching(/^Skein requires Node \d+ or newer; this is Node \S+\n$/) as unknown,
   })
 })
 
