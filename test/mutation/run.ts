@@ -156,7 +156,7 @@ function scratchCopy(): Disposable & { readonly dir: string } {
   const dir = mkdtempSync(join(tmpdir(), 'skein-mutant-'))
   const remove = (): void => rmSync(dir, { recursive: true, force: true })
   process.once('exit', remove)
-  for (const path of [...copied, 'package.json', 'tsconfig.json', 'vitest.config.ts']) {
+  for (const path of [...copied, 'package.json', 'package-lock.json', 'tsconfig.json', 'vitest.config.ts']) {
     cpSync(join(root, path), join(dir, path), { recursive: true })
   }
   linkNodeModules(dir)

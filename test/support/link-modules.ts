@@ -11,6 +11,8 @@ export function linkNodeModules(copy: string): void {
   const targets = new Map(
     globSync(['[!@]*', '.*', '@*/*'], { cwd: installed }).map((name) => [name, join(installed, name)]),
   )
+  // The copy must not install into these links, so npm's record of the installed packages is its own lockfile.
+  targets.set('.package-lock.json', resolve(copy, 'package-lock.json'))
   // An earlier commit may have other names for its workspaces.
   for (const path of globSync('{src,packages/*}/package.json', { cwd: copy })) {
     const { name } = JSON.parse(readFileSync(join(copy, path), 'utf8')) as { readonly name: string }
