@@ -33,7 +33,7 @@ async function openCalendar(dir: string, rule: RuleDeclaration, size: number): P
     for (const end = next + count; next < end; next++) space.record(`stay/${next}`).set(booking(next))
     await node.flush()
   }
-  while (next < size) await book(smallSize)
+  for (let booked = 0; booked < size; booked += smallSize) await book(smallSize)
   return {
     async measure() {
       const { wallMs, processorMs } = await timed(1, () => book(writesInTurn))
@@ -60,16 +60,16 @@ function compareWrites({ quick }: Plan, atMost: number, first: Contender, second
 
 /** Calls the node until `work` has ended, and returns the most processor time that passed between two answers. */
 async function longestSilenceMs(node: SkeinNode, work: Promise<unknown>): Promise<number> {
-  let isDone = false
+  const ended = new AbortController()
   const calls = async (): Promise<number> => {
     let longestMs = 0
-    while (!isDone) {
+    while (!ended.signal.aborted) {
       const { processorMs } = await timed(1, () => node.space('other').counter('calls').incr())
       longestMs = Math.max(longestMs, processorMs)
     }
     return longestMs
   }
-  const [longestMs] = await Promise.all([calls(), work.finally(() => (isDone = true))])
+  const [longestMs] = await Promise.all([calls(), work.finally(() => ended.abort())])
   return longestMs
 }
 

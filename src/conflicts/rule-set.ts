@@ -43,7 +43,7 @@ import {
   type LastWriteWins,
 } from './rules/last-write-wins.ts'
 import { digestOf } from '../base/encoding/value-digest.ts'
-import { checkEffect, checkFilters, checkSettings, requiredVersion } from './rules/rule-settings.ts'
+import { checkEffect, checkFilters, checkRuleSettings, requiredVersion } from './rules/rule-settings.ts'
 import { meaning } from './rules/meaning.ts'
 import { question } from './rules/task-escalation.ts'
 import { schema as schemaKind } from './rules/schema.ts'
@@ -194,7 +194,7 @@ export function declareRules(declared: unknown, version: unknown = 1, options: R
     // Encode and decode the settings before validating them, so that validation sees exactly what will be stored.
     const stored = tryDecodeValue(encodeValue(defined as Value)) as RuleSettings
     check(schema, stored, label)
-    checkSettings(kind, stored, label)
+    checkRuleSettings(kind, stored, label)
     checkEffect(kind, stored, label)
     const { hold: _hold, needsPerson: _needsPerson, ...others } = stored
     // Nodes that implement an older version of this kind than `judged` skip the rule.
@@ -308,7 +308,7 @@ function parseRule(name: string, stored: Fields): ConflictRule | undefined {
   const settings = Object.fromEntries(own)
   try {
     check({ ...object(kind.settings), additionalProperties: true }, settings)
-    checkSettings(kind, settings, name)
+    checkRuleSettings(kind, settings, name)
   } catch {
     return undefined
   }

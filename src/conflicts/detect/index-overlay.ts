@@ -2,7 +2,7 @@
 import { none } from '../../base/collections/short-lists.ts'
 import type { Value } from '../../base/encoding/value.ts'
 import { encodeIndexValue } from '../../replica/indexes/index-value-codec.ts'
-import { comparePositions, IntervalTrees, type IntervalSearch } from '../../replica/indexes/interval-tree.ts'
+import { compareStarts, IntervalTrees, type IntervalSearch } from '../../replica/indexes/interval-tree.ts'
 import {
   intervalsOf,
   sumOfTerms,
@@ -85,12 +85,12 @@ export class IndexOverlay implements IndexView {
           own.lastReaching(tree, before, point, isIgnored),
         ]
           .filter((found) => found !== undefined)
-          .sort(comparePositions)
+          .sort(compareStarts)
           .at(-1),
       firstAfter: (tree, after, isIgnored) =>
         [stored.firstAfter(tree, after, orChanged(isIgnored)), own.firstAfter(tree, after, isIgnored)]
           .filter((found) => found !== undefined)
-          .sort(comparePositions)
+          .sort(compareStarts)
           .at(0),
     }
   }

@@ -107,7 +107,7 @@ test('[M127] a record with which the sum cannot fit cannot be kept, and loses to
   const [, site] = violating(bound, records)
   expect(site.only()).toMatchObject({
     sides: [{ canPick: false }, { canPick: true }],
-    advice: expect.stringContaining('with huge'),
+    advice: expect.stringContaining('with huge') as unknown,
   })
   expect(losersAt(violating(bound, records, policy('keep-first'))[1])).toEqual(['huge'])
 })

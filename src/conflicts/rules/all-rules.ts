@@ -11,7 +11,7 @@ import { exclusive, transition } from './transition.ts'
 import { doubleEffect } from './duplicate-effect.ts'
 import { unique } from './unique.ts'
 import { overlap } from './overlap.ts'
-import { check } from './check.ts'
+import { recordCheck } from './check.ts'
 import { bound } from './bounded-sum.ts'
 import { documentOverlap } from './document.ts'
 import { meaning, raised } from './meaning.ts'
@@ -32,7 +32,7 @@ export const ruleKinds = [
   unique,
   overlap,
   bound,
-  check,
+  recordCheck,
   reference,
   schema,
   documentOverlap,

@@ -16,7 +16,9 @@ test('[M123] each group has a sum of its own, and the error names the group and 
   set('b', { site: 'north', day: 1, hours: 10.5 })(site)
   expect(site.rejection).toMatchObject({
     details: { key: 'b', other: 'a' },
-    message: expect.stringContaining('hours for site "north" and day 1 must be at most 40, not 40.5, with a'),
+    message: expect.stringContaining(
+      'hours for site "north" and day 1 must be at most 40, not 40.5, with a',
+    ) as unknown,
   })
   set('other day', { day: 1 })(site)
   expect(site.rejection).toMatchObject({ code: 'constraint_violation' })

@@ -21,11 +21,11 @@ import type { Entry } from '../../crdt/change-set.ts'
 import { counter } from '../../crdt/types/counter.ts'
 import { register } from '../../crdt/types/register.ts'
 import type { Where } from '../../handles/where-filter.ts'
-import type { IntervalSearch, Position } from '../../replica/indexes/interval-tree.ts'
+import type { IntervalSearch, IntervalStart } from '../../replica/indexes/interval-tree.ts'
 import { fixedPoint, fromFixedPoint, sumOfTerms, type IndexTerm } from '../../replica/indexes/secondary-index.ts'
 import { liveValues } from './entry-state.ts'
 import { byTime, isUserKey, valueExcerpt, type CitedValue, type Contest } from './finding.ts'
-import type { Flaw, IndexedState, Invariant, InvariantViolation, ViolationKey } from './invariant-interface.ts'
+import type { EntryFlaw, IndexedState, Invariant, InvariantViolation, ViolationKey } from './invariant-interface.ts'
 import { checkLoser } from './loser-setting.ts'
 import {
   defineRule,
@@ -112,7 +112,7 @@ interface Share {
   readonly group: readonly Value[]
   /** Undefined if the entry only belongs to the group. */
   readonly amount: number | undefined
-  readonly flaw?: Flaw
+  readonly flaw?: EntryFlaw
   cited(): readonly CitedValue[]
 }
 
@@ -302,14 +302,14 @@ class Bound {
 const ageEnds = { idle: Number.MAX_SAFE_INTEGER, counting: Number.MAX_VALUE }
 
 /** Lists a member of a sum by its age. The postings of a value are in the order of arrival, which differs between nodes. */
-function ageTermOf(sum: string | null, { amount, cited }: Share): IndexTerm {
-  const time = cited().reduce((newest, value) => Math.max(newest, value.time), 0)
-  return { value: sum ?? '', range: [time, amount === undefined ? ageEnds.idle : ageEnds.counting] }
+function ageTermOf(sum: string | null, share: Share): IndexTerm {
+  const time = share.cited().reduce((newest, value) => Math.max(newest, value.time), 0)
+  return { value: sum ?? '', range: [time, share.amount === undefined ? ageEnds.idle : ageEnds.counting] }
 }
 
 /** Returns one key more than a conflict names, if there are so many. */
 function youngestMembers(ages: IntervalSearch, sum: string | null, which: 'all' | 'counting'): readonly string[] {
-  const previous = (before: Position): Position | undefined =>
+  const previous = (before: IntervalStart): IntervalStart | undefined =>
     ages.lastReaching(sum ?? '', before, which === 'all' ? 0 : ageEnds.idle, () => false)
   const keys: string[] = []
   let member = previous({ start: Infinity, key: '' })

@@ -44,7 +44,10 @@ const cases: readonly (readonly [require: Requirements, accepted: Fields, reject
 test.each(cases)('[M122] %j accepts %j, and rejects %j', (require, accepted, rejected, message) => {
   const [, site] = begin({ rule: { rule: 'check', require } })
   set('k', rejected)(site)
-  expect(site.rejection).toMatchObject({ code: 'constraint_violation', message: expect.stringContaining(message) })
+  expect(site.rejection).toMatchObject({
+    code: 'constraint_violation',
+    message: expect.stringContaining(message) as unknown,
+  })
   set('k', accepted)(site)
   expect(site.rejection).toBeUndefined()
 })

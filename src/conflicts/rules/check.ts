@@ -10,7 +10,7 @@ import { digestOf } from '../../base/encoding/value-digest.ts'
 import { asList, type Value } from '../../base/encoding/value.ts'
 import { satisfies, type Condition, type Where } from '../../handles/where-filter.ts'
 import { valueExcerpt } from './finding.ts'
-import { flawAdvice, type Flaw } from './invariant-interface.ts'
+import { flawAdvice, type EntryFlaw } from './invariant-interface.ts'
 import { parseIsoTime } from './iso-time.ts'
 import { fieldsOfFilter, requirementsOf, type Requirement, type Requirements } from './requirements.ts'
 import { defineRule, recordFilter, requirementsSetting } from './rule-interface.ts'
@@ -21,7 +21,7 @@ interface Settings {
   readonly where?: Where
 }
 
-export const check = defineRule({
+export const recordCheck = defineRule({
   name: 'check',
   description: 'the fields of a record do not meet a condition',
   severity: 'high',
@@ -32,7 +32,7 @@ export const check = defineRule({
     const { require, where } = settings as unknown as Settings
     const selection = new Selection({ fields: fieldsOfFilter(require), where, needsNoField: true })
     const requirements = requirementsOf(require)
-    const flawsOf = (selected: RuleRecord): readonly Flaw[] =>
+    const flawsOf = (selected: RuleRecord): readonly EntryFlaw[] =>
       requirements.flatMap((requirement) => {
         const { field, otherField } = requirement
         const operand = otherField === undefined ? requirement.operand : (selected.field(otherField) ?? null)

@@ -58,7 +58,7 @@ export interface StagedEntry extends Entry {
 }
 
 /** What is wrong with an entry by itself. A write must not add a flaw, and existing ones are part of the entry's conflict. */
-export interface Flaw {
+export interface EntryFlaw {
   /** What must hold and does not, as a clause that names the values. */
   readonly message: string
   /** Returns the values that violate the invariant. */
@@ -67,7 +67,7 @@ export interface Flaw {
 
 export const flawAdvice = 'Correct the entry, or revert one of the changes that have led to this.'
 
-export interface InvariantViolation extends Flaw, Pick<Finding, 'mark' | 'contest' | 'advice'> {
+export interface InvariantViolation extends EntryFlaw, Pick<Finding, 'mark' | 'contest' | 'advice'> {
   /** How badly the invariant is violated. A local write must not increase it. */
   readonly degree: number | bigint
   /** For a bound: by how much it is exceeded. A decision to accept it holds until this grows. */
@@ -80,7 +80,7 @@ export interface InvariantViolation extends Flaw, Pick<Finding, 'mark' | 'contes
 
 export interface Invariant extends Omit<IndexDefinition, 'signature' | 'revision' | 'terms'> {
   /** Returns the terms under which to index a part of an entry, and its flaws. Must not read any other entry. */
-  read(entry: Entry, part: string): readonly (IndexTerm | Flaw)[]
+  read(entry: Entry, part: string): readonly (IndexTerm | EntryFlaw)[]
   /**
    * Given a change to an entry's index terms, returns the subjects to check, because their violation may have begun or
    * ended. Must not read any entry. If there are many, the index may change while the caller iterates.

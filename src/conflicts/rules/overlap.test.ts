@@ -40,7 +40,9 @@ test('[M121] a range includes its start and excludes its end, and the error name
   expect(site.rejection).toMatchObject({
     code: 'constraint_violation',
     details: { rule: 'overlap', key: 'c', other: 'a' },
-    message: expect.stringContaining('room 1 must not overlap, but a is from "2027-03-01" to "2027-03-04", and c is'),
+    message: expect.stringContaining(
+      'room 1 must not overlap, but a is from "2027-03-01" to "2027-03-04", and c is',
+    ) as unknown,
   })
   expect(book(site, 'c', '2027-02-27', '2027-03-01T01:00+01:00')).toBe(true)
 })

@@ -15,10 +15,10 @@ import { digestOf } from '../../base/encoding/value-digest.ts'
 import type { Value } from '../../base/encoding/value.ts'
 import type { Entry } from '../../crdt/change-set.ts'
 import type { Where } from '../../handles/where-filter.ts'
-import type { Interval, IntervalSearch, Position } from '../../replica/indexes/interval-tree.ts'
+import type { Interval, IntervalSearch, IntervalStart } from '../../replica/indexes/interval-tree.ts'
 import { intervalsOf, type IndexTerm, type TermsChange } from '../../replica/indexes/secondary-index.ts'
 import { isUserKey, valueExcerpt, type Contest } from './finding.ts'
-import type { Flaw, IndexedState, InvariantViolation, ViolationKey } from './invariant-interface.ts'
+import type { EntryFlaw, IndexedState, InvariantViolation, ViolationKey } from './invariant-interface.ts'
 import { parseIsoTime } from './iso-time.ts'
 import { checkLoser } from './loser-setting.ts'
 import { defineRule, fieldName, fieldNameList, invalidSetting, loserSetting, recordFilter } from './rule-interface.ts'
@@ -58,7 +58,7 @@ export const overlap = defineRule({
     const recordOf = (entry: Entry): RuleRecord | undefined =>
       selection.recordsIn(entry).find((selected) => selected.valuesOf([...by, startField]) !== undefined)
 
-    function read(selected: RuleRecord): readonly (IndexTerm | Flaw)[] {
+    function read(selected: RuleRecord): readonly (IndexTerm | EntryFlaw)[] {
       const [startValue = null, endValue = null] = [selected.field(startField), selected.field(endField)]
       const [start, end] = [pointOf(startValue), endValue === null ? openEnd : pointOf(endValue)]
       if (start === undefined || end === undefined) {
@@ -153,7 +153,7 @@ function markOf(key: string, other: string): string {
 /** Yields all other ranges that overlap this one. */
 function* overlapping(range: Range | undefined, intervals: IntervalSearch): Generator<Interval, void, void> {
   if (range === undefined) return
-  const previous = (before: Position): Interval | undefined =>
+  const previous = (before: IntervalStart): Interval | undefined =>
     intervals.lastReaching(range.tree, before, range.start, (key) => key === range.key)
   for (let other = previous({ start: range.end, key: '' }); other !== undefined; other = previous(other)) yield other
 }

@@ -5,7 +5,7 @@ import type { Value } from '../../base/encoding/value.ts'
 import type { Where } from '../../handles/where-filter.ts'
 import type { IndexTerm } from '../../replica/indexes/secondary-index.ts'
 import { isUserKey, valueExcerpt } from './finding.ts'
-import { partsWithValue, type Flaw } from './invariant-interface.ts'
+import { partsWithValue, type EntryFlaw } from './invariant-interface.ts'
 import { defineRule, fieldName, recordFilter } from './rule-interface.ts'
 import { Selection, type RuleRecord } from './rule-record.ts'
 
@@ -39,7 +39,7 @@ export const reference = defineRule({
         .map((id) => `${to}${id}`.slice(0, limits.keyBytes + 1).toWellFormed())
     const idsOf = (child: RuleRecord): readonly Value[] =>
       [child.field(field) ?? null].flat().filter((id) => id !== null)
-    const read = (child: RuleRecord): readonly (IndexTerm | Flaw)[] => {
+    const read = (child: RuleRecord): readonly (IndexTerm | EntryFlaw)[] => {
       const ids = idsOf(child)
       const terms = Array.from(new Set(parentsOf(ids)), (parent) => ({ value: parent }))
       if (ids.length > limits.referencedIds)

@@ -77,7 +77,10 @@ describe.each(unreadable)('%j cannot read %j', (rule, fields, message) => {
   test('[M124] the write is rejected with the name of the field, unless that is null', () => {
     const [, site] = begin({ rule })
     set('k', fields)(site)
-    expect(site.rejection).toMatchObject({ code: 'constraint_violation', message: expect.stringContaining(message) })
+    expect(site.rejection).toMatchObject({
+      code: 'constraint_violation',
+      message: expect.stringContaining(message) as unknown,
+    })
     set('k', { ...fields, n: null })(site)
     expect(site.rejection).toBeUndefined()
   })
@@ -87,7 +90,7 @@ describe.each(unreadable)('%j cannot read %j', (rule, fields, message) => {
     site.declare([rule])
     history.healBySnapshots()
     expect(history.agreed()).toMatchObject([
-      { rule: rule.rule, keys: ['k'], summary: expect.stringContaining(message) },
+      { rule: rule.rule, keys: ['k'], summary: expect.stringContaining(message) as unknown },
     ])
     set('k', { n: null })(site)
     expect([site.rejection, site.open()]).toEqual([undefined, []])
@@ -160,7 +163,9 @@ describe('a receipt that is an object', () => {
     site
       .open()
       .filter((conflict) => conflict.rule === 'effect')
-      .flatMap(({ sides }) => sides.map(({ values }) => values.find(({ path }) => String(path) === 'receipt')?.value))
+      .flatMap(({ sides }) =>
+        sides.map(({ values }) => values.find(({ path }) => (path as string[])[0] === 'receipt')?.value),
+      )
 
   test.each(syncMethods)('[M124] is a double effect if its rival differs, after a merge %s', (_, synchronize) => {
     const [history, left, right] = begin({ rule })

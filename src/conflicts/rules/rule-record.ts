@@ -19,7 +19,7 @@ import { conditionsOf, equalitiesOf, satisfies, type Condition, type Where } fro
 import type { IndexDefinition } from '../../replica/indexes/secondary-index.ts'
 import { nestable } from './delta-edits.ts'
 import { cite, valueExcerpt, type CitedValue } from './finding.ts'
-import type { Flaw } from './invariant-interface.ts'
+import type { EntryFlaw } from './invariant-interface.ts'
 
 /** What has fields for a rule: a record, or an object in a register, a log or a set. */
 export abstract class RuleRecord {
@@ -178,7 +178,7 @@ export class Selection {
   }
 
   /** Reports that a field has a value which the rule cannot use. `requirement` completes "must". */
-  flaw(selected: RuleRecord, field: string, requirement: string, value = selected.field(field)): Flaw {
+  flaw(selected: RuleRecord, field: string, requirement: string, value = selected.field(field)): EntryFlaw {
     const message = `${field} of ${selected.key} must ${requirement}, not ${valueExcerpt(value ?? null)}`
     return { message, cited: () => this.cite(selected) }
   }

@@ -54,7 +54,7 @@ test.each<readonly [object, string]>([
   [{ rule: 'check', require: { a: { gt: { field: 'b' }, lte: true } } }, 'require.a.lte must be a string or a number'],
 ])('[M125] %j is refused', (rule, message) => {
   expect(() => declareRules([rule])).toThrow(
-    expect.objectContaining({ code: 'invalid_argument', message: expect.stringContaining(message) }),
+    expect.objectContaining({ code: 'invalid_argument', message: expect.stringContaining(message) as unknown }),
   )
 })
 

@@ -48,7 +48,7 @@ export function checkFilters(kind: RuleKind, settings: RuleSettings, label: stri
 }
 
 /** Throws `invalid_argument` or `too_large` unless a node can evaluate the rule. `label` names it in the error. */
-export function checkSettings(kind: RuleKind, settings: RuleSettings, label: string): void {
+export function checkRuleSettings(kind: RuleKind, settings: RuleSettings, label: string): void {
   kind.check?.(settings)
   checkFilters(kind, settings, label)
   if (kind.invariant === undefined) return

@@ -1,16 +1,19 @@
 import { expect, test } from 'vitest'
 import { prng } from '../../base/prng.ts'
-import { comparePositions, IntervalTrees, type Interval, type Page } from './interval-tree.ts'
+import { compareStarts, IntervalTrees, type Interval, type IntervalPage } from './interval-tree.ts'
 
 function countingStore() {
-  const pages = new Map<string | number, Page>()
+  const pages = new Map<string | number, IntervalPage>()
   const counts = { reads: 0, allocated: 0 }
   const trees = new IntervalTrees({
     get: (name) => {
       counts.reads++
       return pages.get(name)
     },
-    set: (name, page) => void (page === undefined ? pages.delete(name) : pages.set(name, page)),
+    set: (name, page) => {
+      if (page === undefined) pages.delete(name)
+      else pages.set(name, page)
+    },
     allocate: () => ++counts.allocated,
   })
   return { trees, pages, counts }
@@ -27,12 +30,12 @@ test('searches agree with a sorted list while a tree grows and shrinks, and no p
     const position =
       random.below(2) === 0 && all.length > 0 ? random.pick(all) : { start: random.below(2_000), key: '' }
     const point = position.start - random.below(3)
-    const sorted = all.filter(({ key }) => !isIgnored(key)).sort(comparePositions)
+    const sorted = all.filter(({ key }) => !isIgnored(key)).sort(compareStarts)
     expect(trees.lastReaching('t', position, point, isIgnored)?.key).toBe(
-      sorted.findLast((each) => comparePositions(each, position) < 0 && each.end > point)?.key,
+      sorted.findLast((each) => compareStarts(each, position) < 0 && each.end > point)?.key,
     )
     expect(trees.firstAfter('t', position, isIgnored)?.key).toBe(
-      sorted.find((each) => comparePositions(each, position) > 0)?.key,
+      sorted.find((each) => compareStarts(each, position) > 0)?.key,
     )
   }
   for (let number = 0; number < 1_500; number++) {

@@ -7,21 +7,26 @@ import { none } from '../../base/collections/short-lists.ts'
 import { assertIntact } from '../rows/assert-intact.ts'
 
 /** A place in the order of a tree. The empty key comes before all intervals with that start. */
-export interface Position {
+export interface IntervalStart {
   readonly start: number
   readonly key: string
 }
 
 /** The range of the entry `key`. It includes its start, and excludes its end. */
-export interface Interval extends Position {
+export interface Interval extends IntervalStart {
   readonly end: number
 }
 
 export interface IntervalSearch {
   /** Returns the last interval before a position that ends after `point`, apart from those of ignored keys. */
-  lastReaching(tree: string, before: Position, point: number, isIgnored: (key: string) => boolean): Interval | undefined
+  lastReaching(
+    tree: string,
+    before: IntervalStart,
+    point: number,
+    isIgnored: (key: string) => boolean,
+  ): Interval | undefined
   /** Returns the first interval after a position, apart from those of ignored keys. */
-  firstAfter(tree: string, after: Position, isIgnored: (key: string) => boolean): Interval | undefined
+  firstAfter(tree: string, after: IntervalStart, isIgnored: (key: string) => boolean): Interval | undefined
 }
 
 /** An interval of a leaf. In an inner page: the first position in the page `child`, and the greatest end below it. */
@@ -29,12 +34,12 @@ export interface PageItem extends Interval {
   readonly child: number | undefined
 }
 
-export type Page = readonly PageItem[]
+export type IntervalPage = readonly PageItem[]
 
 /** A root is named by its tree, and any other page by a number. */
 export interface PageStore {
-  get(name: string | number): Page | undefined
-  set(name: string | number, page: Page | undefined): void
+  get(name: string | number): IntervalPage | undefined
+  set(name: string | number, page: IntervalPage | undefined): void
   /** Returns a number that no page has. */
   allocate(): number
 }
@@ -42,7 +47,7 @@ export interface PageStore {
 /** A change rewrites one page on each level, so pages are small. 100,000 intervals need up to five levels. */
 const maxPageItems = 32
 
-export function comparePositions(a: Position, b: Position): number {
+export function compareStarts(a: IntervalStart, b: IntervalStart): number {
   if (a.start !== b.start) return a.start < b.start ? -1 : 1
   return a.key === b.key ? 0 : a.key < b.key ? -1 : 1
 }
@@ -59,9 +64,9 @@ export class IntervalTrees implements IntervalSearch {
     this.#editTree(tree, item, (leaf) => leaf.toSpliced(lastIndexUpTo(leaf, item) + 1, 0, item))
   }
 
-  remove(tree: string, position: Position): void {
+  remove(tree: string, position: IntervalStart): void {
     this.#editTree(tree, position, (leaf) => {
-      const at = leaf.findIndex((item) => comparePositions(item, position) === 0)
+      const at = leaf.findIndex((item) => compareStarts(item, position) === 0)
       assertIntact(at >= 0, 'an interval of an index is not in its page')
       return leaf.toSpliced(at, 1)
     })
@@ -69,14 +74,14 @@ export class IntervalTrees implements IntervalSearch {
 
   lastReaching(
     tree: string,
-    before: Position,
+    before: IntervalStart,
     point: number,
     isIgnored: (key: string) => boolean,
   ): Interval | undefined {
-    const search = (page: Page): Interval | undefined => {
+    const search = (page: IntervalPage): Interval | undefined => {
       for (let at = lastIndexUpTo(page, before); at >= 0; at--) {
         const item = page[at] as PageItem
-        if (item.end <= point || comparePositions(item, before) === 0) continue
+        if (item.end <= point || compareStarts(item, before) === 0) continue
         const found = this.#searchItem(item, search, isIgnored)
         if (found !== undefined) return found
       }
@@ -85,10 +90,10 @@ export class IntervalTrees implements IntervalSearch {
     return search(this.#pages.get(tree) ?? none)
   }
 
-  firstAfter(tree: string, after: Position, isIgnored: (key: string) => boolean): Interval | undefined {
-    const search = (page: Page): Interval | undefined => {
+  firstAfter(tree: string, after: IntervalStart, isIgnored: (key: string) => boolean): Interval | undefined {
+    const search = (page: IntervalPage): Interval | undefined => {
       for (const item of page.slice(Math.max(0, lastIndexUpTo(page, after)))) {
-        if (item.child === undefined && comparePositions(item, after) <= 0) continue
+        if (item.child === undefined && compareStarts(item, after) <= 0) continue
         const found = this.#searchItem(item, search, isIgnored)
         if (found !== undefined) return found
       }
@@ -99,27 +104,27 @@ export class IntervalTrees implements IntervalSearch {
 
   #searchItem(
     item: PageItem,
-    search: (page: Page) => Interval | undefined,
+    search: (page: IntervalPage) => Interval | undefined,
     isIgnored: (key: string) => boolean,
   ): Interval | undefined {
     if (item.child !== undefined) return search(this.#page(item.child))
     return isIgnored(item.key) ? undefined : item
   }
 
-  #page(number: number): Page {
+  #page(number: number): IntervalPage {
     const page = this.#pages.get(number)
     assertIntact(page !== undefined, 'a page of an interval index has no row')
     return page
   }
 
-  #editTree(tree: string, position: Position, editLeaf: (leaf: Page) => Page): void {
+  #editTree(tree: string, position: IntervalStart, editLeaf: (leaf: IntervalPage) => IntervalPage): void {
     const edited = this.#edit(this.#pages.get(tree) ?? none, position, editLeaf)
     const root = edited.length > maxPageItems ? this.#store(this.#pages.allocate(), edited) : edited
     this.#pages.set(tree, root.length === 0 ? undefined : root)
   }
 
   /** Edits the leaf to which a position belongs, stores the pages below this one, and returns what this one becomes. */
-  #edit(page: Page, position: Position, editLeaf: (leaf: Page) => Page): Page {
+  #edit(page: IntervalPage, position: IntervalStart, editLeaf: (leaf: IntervalPage) => IntervalPage): IntervalPage {
     const at = Math.max(0, lastIndexUpTo(page, position))
     const child = page[at]?.child
     if (child === undefined) return editLeaf(page)
@@ -127,7 +132,7 @@ export class IntervalTrees implements IntervalSearch {
   }
 
   /** Returns the items that stand for the page in its parent: none if it is empty, and two if it had to be split. */
-  #store(number: number, page: Page): readonly PageItem[] {
+  #store(number: number, page: IntervalPage): readonly PageItem[] {
     if (page.length > maxPageItems) {
       const [left, right] = [page.slice(0, maxPageItems / 2), page.slice(maxPageItems / 2)]
       return [...this.#store(number, left), ...this.#store(this.#pages.allocate(), right)]
@@ -141,12 +146,12 @@ export class IntervalTrees implements IntervalSearch {
 }
 
 /** Returns -1 if all items come after the position. */
-function lastIndexUpTo(page: Page, position: Position): number {
-  return page.findLastIndex((item) => comparePositions(item, position) <= 0)
+function lastIndexUpTo(page: IntervalPage, position: IntervalStart): number {
+  return page.findLastIndex((item) => compareStarts(item, position) <= 0)
 }
 
 function pagesInMemory(): PageStore {
-  const pages = new Map<string | number, Page | undefined>()
+  const pages = new Map<string | number, IntervalPage | undefined>()
   let lastNumber = 0
   return {
     get: (name) => pages.get(name),

@@ -68,14 +68,14 @@ class Desks {
   readonly #byNode: number[]
   readonly #agents: Promise<unknown>
   #isStopped = false
-  #failure: unknown
+  #failure: Error | undefined
 
   constructor(clients: readonly SkeinClient[]) {
     this.#byNode = clients.map(() => 0)
     const agents = clients.flatMap((client, node) =>
       Array.from({ length: agentsPerNode }, (_, at) => this.#work(client, node, `desk-${node}-${at}`)),
     )
-    this.#agents = Promise.all(agents).catch((error: unknown) => (this.#failure = error))
+    this.#agents = Promise.all(agents).catch((error: unknown) => (this.#failure = error as Error))
   }
 
   /** Waits until each node has made further bookings. */

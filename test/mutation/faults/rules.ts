@@ -64,7 +64,7 @@ export const ruleFaults: readonly Fault[] = [
   {
     name: 'rules: a write to a field of where does not update the index',
     file: 'src/conflicts/rules/rule-record.ts',
-    find: '[...new Set([...fields, ...Object.keys(where)])]',
+    find: '[...fields, ...Object.keys(where)]',
     replace: 'fields',
     tests: oracle,
   },
