@@ -536,8 +536,20 @@ export class InUseOracle {
     // No read changes, whether the loser stays hidden or is removed, as it is if the winner expires or it had lost before.
     const wasHiddenByKept = (value: CellValue): boolean =>
       before.some((kept) => !kept.isHidden && has(after, kept) && collide(kept, value))
+    // Nor is a value discarded again that an earlier pick has rejected, and that has been hidden and undisputed since.
+    const wasRejected = (value: Reading[number]): boolean =>
+      value.isHidden &&
+      !has(disputed, value) &&
+      this.#decisions.some(
+        (each) =>
+          each.id === id &&
+          each.choice.kind === 'pick' &&
+          !sameDot(each, made) &&
+          covers(now.vector, each) &&
+          covers(each.seen, value),
+      )
     const discarded = without(before, after).filter(
-      (value) => isOverwritten(value) && hasSeenCollision(value) && !wasHiddenByKept(value),
+      (value) => isOverwritten(value) && hasSeenCollision(value) && !wasHiddenByKept(value) && !wasRejected(value),
     )
     if (isAutomatic && disputed.some(hasSeenCollision)) this.#report.count('a policy picks after a later write')
     if (discarded.length === 0) return
