@@ -88,9 +88,13 @@ class Desks {
   }
 
   async stop(): Promise<void> {
+    await this[Symbol.asyncDispose]()
+    if (this.#failure !== undefined) throw this.#failure
+  }
+
+  async [Symbol.asyncDispose](): Promise<void> {
     this.#isStopped = true
     await this.#agents
-    if (this.#failure !== undefined) throw this.#failure
   }
 
   async #work(client: SkeinClient, node: number, agent: string): Promise<void> {
@@ -114,17 +118,19 @@ class Desks {
   }
 }
 
-/** Returns the desks while they still work, after the partition has healed. */
-async function bookThroughPartition(fleet: Cluster<SkeinClient>, definition: SpaceDefinition): Promise<Desks> {
+async function openDesks(fleet: Cluster<SkeinClient>, definition: SpaceDefinition): Promise<Desks> {
   await Promise.all(fleet.nodes.map((client) => client.space('hotel', definition).count()))
   await fleet.converged()
-  const desks = new Desks(fleet.nodes)
+  return new Desks(fleet.nodes)
+}
+
+/** The desks still work when this returns, after the partition has healed. */
+async function bookThroughPartition(fleet: Cluster<SkeinClient>, desks: Desks): Promise<void> {
   await desks.progress()
   await fleet.partition([0], [1], [2])
   await desks.progress()
   await fleet.heal()
   await desks.progress()
-  return desks
 }
 
 /** Checks that a node has exactly the acknowledged bookings, and returns the keys of those that are waitlisted. */
@@ -143,7 +149,8 @@ async function waitlistedAt(client: SkeinClient, { ledger }: Desks): Promise<Rea
 async function repairByPolicy(): Promise<void> {
   await using fleet = await cluster(3, { processes: true })
   const policies = [{ name: 'first come', resolution: 'keep-first' }] as const
-  const desks = await bookThroughPartition(fleet, defineSpace({ rules: [overlap], policies }))
+  await using desks = await openDesks(fleet, defineSpace({ rules: [overlap], policies }))
+  await bookThroughPartition(fleet, desks)
   const isRepaired = async (): Promise<boolean> =>
     (await Promise.all(fleet.nodes.map(openConflicts))).flat().length === 0
   await until('no conflict is left', isRepaired)
@@ -184,7 +191,8 @@ async function escalateToWebhook(): Promise<void> {
   const url = `http://127.0.0.1:${(webhook.address() as AddressInfo).port}/`
   const args = ['--conflict-targets', url, '--conflict-private', 'on']
   await using fleet = await cluster(3, { processes: true, node: { args } })
-  const desks = await bookThroughPartition(fleet, defineSpace({ rules: [overlap] }))
+  await using desks = await openDesks(fleet, defineSpace({ rules: [overlap] }))
+  await bookThroughPartition(fleet, desks)
   const isNotified = async (): Promise<boolean> =>
     (await openConflicts(fleet.nodes[0])).every(({ id }) => notified.has(id))
   await until('the webhook has every conflict', isNotified)
