@@ -29,7 +29,13 @@ export function adviseOnConflict(
       ? 'This conflict keeps recurring. Find and fix its cause.'
       : adviseOnRule(space, derived, nowMs)
   const afterPick = adviseOnLosingTransactions(derived)
-  return [adviseOnNumbers(logged), sinceThen(derived), afterPick ?? next, adviseOnArrays(derived), recurrence ?? none]
+  return [
+    adviseOnNumbers(logged),
+    sinceThen(space, derived),
+    afterPick ?? next,
+    adviseOnArrays(derived),
+    recurrence ?? none,
+  ]
     .flat()
     .join(' ')
 }
@@ -120,10 +126,10 @@ export function countDropped({ disputes }: DerivedConflict): number {
 }
 
 /** Returns sentences about what has happened since the collision. */
-function sinceThen(derived: DerivedConflict): string[] {
+function sinceThen(space: SpaceView, derived: DerivedConflict): string[] {
   const later = new Set(derived.cited.flatMap(({ original, agent }) => (original === undefined ? none : agent)))
   const dropped = countDropped(derived)
-  const correction = earlierCorrection(derived)
+  const correction = earlierCorrection(space, derived)
   return [
     ...(correction === undefined
       ? none

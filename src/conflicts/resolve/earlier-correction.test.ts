@@ -118,3 +118,30 @@ test.each<[string, Fields, Work]>([
   set('job/4', { hours: 4 })(b)
   expect([run({ hours: 0 }), credit(), a.open()]).toEqual([['ask'], 20, []])
 })
+
+test('[M137] an overlap that the correction hands to the other record is not corrected again, but the next one is', () => {
+  const { sites, run, credit } = desk([{ rule: 'overlap', start: 'from', end: 'to' }])
+  const [a, b] = sites
+  set('job/1', { from: 1, to: 10 })(a)
+  set('job/2', { from: 2, to: 10 })(b)
+  expect([run({ from: 3 }), credit()]).toEqual([['ask', 'notify'], 10])
+  set('job/1', { from: 20, to: 30 })(a)
+  expect([run(), a.open()]).toEqual([[], []])
+  set('job/1', { from: 40, to: 50 })(a)
+  set('job/2', { from: 41, to: 50 })(b)
+  expect([run({ to: 41 }), credit(), a.open()]).toEqual([['ask'], 20, []])
+})
+
+test('[M137] the repair of one violation does not have another corrected again', () => {
+  const { sites, run, credit } = desk([
+    { rule: 'check', name: 'order', require: { to: { gt: { field: 'from' } } } },
+    { rule: 'check', name: 'payment', require: { paid: { lte: { field: 'price' } } } },
+  ])
+  const [a, b] = sites
+  set('job/1', { from: 8, paid: 8 })(a)
+  set('job/1', { to: 5, price: 5 })(b)
+  expect([run(), credit()]).toEqual([['ask', 'notify'], 10])
+  set('job/1', { to: 20 })(a)
+  run()
+  expect([credit(), a.only().rule]).toEqual([10, 'payment'])
+})

@@ -4,16 +4,20 @@
  */
 import { isPolicyAgent } from '../../base/reserved-keys.ts'
 import { sameDot } from '../../crdt/cell-model-and-merge.ts'
-import type { RecordedDecision } from '../record/conflict-record.ts'
+import { rivalSubjects } from '../detect/invariants.ts'
+import { ConflictRecord, recordType, type RecordedDecision } from '../record/conflict-record.ts'
 import type { DerivedConflict } from '../record/derived-conflict.ts'
-import { collided, isViolation, valueNameOf, type CitedValue, type Reason } from '../rules/finding.ts'
+import { conflictId } from '../record/subject.ts'
+import { byTime, collided, isViolation, valueNameOf, type CitedValue, type Reason } from '../rules/finding.ts'
+import type { SpaceView } from '../rules/space-view.ts'
 import { question } from '../rules/task-escalation.ts'
+import { recordKey } from '../system-keys.ts'
 
 /** Returns the correction that a policy has applied to what is still in dispute, if there is one. */
-export function earlierCorrection(conflict: DerivedConflict): RecordedDecision | undefined {
+export function earlierCorrection(space: SpaceView, conflict: DerivedConflict): RecordedDecision | undefined {
   // The decision on a task is the choice of an option, and each escalation needs its own.
   if (conflict.state === 'closed' || conflict.rule.kind === question) return undefined
-  return correctionOfViolation(conflict) ?? correctionOfCollision(conflict)
+  return correctionOfViolation(space, conflict) ?? correctionOfCollision(conflict)
 }
 
 function isCorrectionByPolicy({ agent, choice, isEnding }: RecordedDecision): boolean {
@@ -24,11 +28,24 @@ function isCorrectionByPolicy({ agent, choice, isEnding }: RecordedDecision): bo
  * Values do not identify a violation: it may outlast all of them, and the next one may involve the same. It is the same one
  * until a decision or a write has ended it.
  */
-function correctionOfViolation({ reasons, record }: DerivedConflict): RecordedDecision | undefined {
-  if (!reasons.some(isViolation)) return undefined
-  const decisions = record.decisions.filter((decision) => decision.reasons.some(isViolation))
-  const lastEnd = decisions.findLastIndex(({ leavesViolation }) => !leavesViolation)
-  return decisions.slice(lastEnd + 1).findLast(isCorrectionByPolicy)
+function correctionOfViolation(
+  space: SpaceView,
+  { subject, reasons, record }: DerivedConflict,
+): RecordedDecision | undefined {
+  for (const violation of reasons.filter(isViolation)) {
+    const { rule, mark } = violation
+    const ofRivals = rivalSubjects(subject, violation)
+      .map((other) => conflictId(space.id, other))
+      .flatMap((id) => new ConflictRecord(id, space.entry(recordKey(id)).cells(recordType.id)).decisions)
+      .filter(({ marks }) => mark !== undefined && marks.includes(mark))
+    const decisions = [...record.decisions, ...ofRivals]
+      .filter((decision) => decision.reasons.some((each) => each.rule.name === rule.name && isViolation(each)))
+      .sort(byTime)
+    const lastEnd = decisions.findLastIndex(({ leftViolated }) => !leftViolated.includes(rule.name))
+    const correction = decisions.slice(lastEnd + 1).findLast(isCorrectionByPolicy)
+    if (correction !== undefined) return correction
+  }
+  return undefined
 }
 
 /** A collision is the same one while it involves a value that was in dispute then, or the correction itself. */
