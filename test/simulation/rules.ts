@@ -29,7 +29,8 @@ export const rules = {
   'repeated values': 'A caller that has read an entry writes what it changed, and any other transaction what it names.',
   'discarded writes': 'No policy or bulk decision discards a later write, and an agent is shown what a pick discards.',
   held: 'While an open conflict holds an entry, no application writes to it on a node that knows the conflict.',
-  notified: 'A notification is sent for each open conflict, and without faults only once between decisions.',
+  notified:
+    'A notification is sent for each open conflict, and without faults only once per urgency between decisions.',
   tasks: 'An attempt at a task writes nothing once its node knows a later one, and what it writes is atomic.',
   effects: 'Each external effect is recorded or escalated, and with idempotency keys it happened once.',
   presence: 'The presence of agents is never written to disk, and in the end all nodes see the same.',

@@ -1,6 +1,7 @@
 /** Builds the body of a notification, within a limit on its bytes. */
 import { jsonOf } from '../../base/encoding/json.ts'
 import { digestOf } from '../../base/encoding/value-digest.ts'
+import { urgencyOf, type Urgency } from '../record/urgency.ts'
 import type { ConflictJob } from '../resolve/conflict-jobs.ts'
 import type { Conflict } from '../resolve/evidence.ts'
 import type { ConflictHistoryItem } from './conflicts-api.ts'
@@ -34,6 +35,8 @@ interface Item {
 
 export interface Message {
   readonly jobs: readonly ConflictJob[]
+  /** The urgency with which it reports the conflict of each job. */
+  readonly urgencies: readonly Urgency[]
   readonly body: NotificationBody
   readonly sizeBytes: number
   /** Whether it is the summary of one conflict, and thus cannot be split. */
@@ -88,7 +91,8 @@ export class MessageDraft {
     const conflicts = this.#items.map(({ summary }) => summary)
     const body: NotificationBody = { event: 'conflicts', ...this.#envelope(), count: conflicts.length, conflicts }
     const jobs = this.#items.map(({ job }) => job)
-    return { jobs, body, sizeBytes: sizeOf(body), isMinimal: jobs.length === 1 }
+    const urgencies = this.#items.map(({ conflict }) => urgencyOf(conflict))
+    return { jobs, urgencies, body, sizeBytes: sizeOf(body), isMinimal: jobs.length === 1 }
   }
 
   #envelope(): Pick<NotificationBody, 'target' | 'level' | 'dedupKey' | 'text' | 'url'> {

@@ -13,6 +13,7 @@ import { ConflictNotifier } from './notifier.ts'
 
 interface Request {
   readonly body: NotificationBody
+  readonly key: unknown
   readonly sizeBytes: number
   readonly isAccepted: boolean
 }
@@ -20,6 +21,8 @@ interface Request {
 function idsOf({ body }: Request): readonly string[] {
   return body.event === 'conflict' ? [body.conflict.id] : body.conflicts.map(({ id }) => id)
 }
+
+const histories = new WeakMap<Site, History>()
 
 /** Two agents write different values to these entries. Returns the node that has claimed their notifications. */
 function claimed(keys: readonly string[], fieldsOf = (agent: string): object => ({ status: agent })): Site {
@@ -31,12 +34,19 @@ function claimed(keys: readonly string[], fieldsOf = (agent: string): object => 
     for (const key of keys) writer.write(key, record, 'set', { fields: fieldsOf(writer.node) })
   history.exchange()
   other.isDown = true
-  for (; site.jobs.length < keys.length; history.nowMs += 1_000) {
+  histories.set(site, history)
+  while (site.jobs.length < keys.length) pass(site, 1)
+  return site
+}
+
+/** Lets a node claim the jobs that are due, without running them. */
+function pass(site: Site, seconds: number): void {
+  const history = histories.get(site) as History
+  for (let second = 0; second < seconds; second++, history.nowMs += 1_000) {
     site.settle()
     site.due()
     site.commit()
   }
-  return site
 }
 
 /** Returns the requests to a webhook that accepts `maxBytes`, once every notification is recorded as done. */
@@ -45,7 +55,8 @@ async function deliver(site: Site, maxBytes: number): Promise<Request[]> {
   const server = createServer((request, response) => {
     void buffer(request).then((bytes) => {
       const isAccepted = bytes.length <= maxBytes
-      requests.push({ body: JSON.parse(bytes.toString()) as NotificationBody, sizeBytes: bytes.length, isAccepted })
+      const body = JSON.parse(bytes.toString()) as NotificationBody
+      requests.push({ body, key: request.headers['idempotency-key'], sizeBytes: bytes.length, isAccepted })
       response.writeHead(isAccepted ? 200 : 413).end()
     })
   })
@@ -97,6 +108,25 @@ test('[M21] a conflict that cannot be read holds up no other, and is sent later'
   const [unreadable, other] = site.jobs.map(({ id }) => id)
   vi.spyOn(site.layer.decisions, 'evidence').mockThrowOnce(new SkeinError('busy', 'the entry is being loaded'))
   expect((await deliver(site, Infinity)).flatMap(idsOf)).toEqual([other, unreadable])
+})
+
+test('[M24] a conflict that has become more urgent is sent under another idempotency key', async () => {
+  const site = claimed(['order/1'])
+  const [first] = await deliver(site, Infinity)
+  site.jobs.length = 0
+  site.declare([{ rule: 'field', severity: 'critical' }], 2)
+  pass(site, 10)
+  const [second] = await deliver(site, Infinity)
+  expect(second?.body).toMatchObject({ conflict: { severity: 'critical' } })
+  expect(second?.key).not.toBe(first?.key)
+})
+
+test('[M24] a conflict that becomes more urgent while it is queued is sent once', async () => {
+  const site = claimed(['order/1'])
+  site.declare([{ rule: 'field', severity: 'critical' }], 2)
+  pass(site, 10)
+  expect(site.jobs).toHaveLength(2)
+  expect(await deliver(site, Infinity)).toMatchObject([{ body: { conflict: { severity: 'critical' } } }])
 })
 
 test('[M135] a burst with long keys is split into messages that Express accepts', async () => {

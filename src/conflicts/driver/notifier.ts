@@ -147,9 +147,10 @@ class TargetSender {
     try {
       const conflict = jobs.isOwn(job) ? this.#evidence(job) : undefined
       if (conflict !== undefined) return conflict
-      // The conflict has ended, or another node has taken over.
+      // The conflict has ended or become more urgent, or another node has taken over.
       this.#queue.remove([job])
       jobs.release([job])
+      this.#host.step()
     } catch (error) {
       if (!(error instanceof SkeinError || error instanceof ModuleLoadError)) throw error
       void this.#postpone(job)
@@ -165,7 +166,7 @@ class TargetSender {
   }
 
   /** Delivers a message and records the outcome. Jobs that fail are retried indefinitely. */
-  async #send({ jobs, body, sizeBytes, isMinimal }: Message): Promise<void> {
+  async #send({ jobs, urgencies, body, sizeBytes, isMinimal }: Message): Promise<void> {
     const host = this.#host
     const startMs = host.now()
     const report = (outcome: JobOutcome['kind'], details: Pick<JobReport, 'error'> = {}): void => {
@@ -176,7 +177,7 @@ class TargetSender {
     // reach the target.
     const shouldRetry = (): boolean => !this.#caller.isBreakerOpen && jobs.some((job) => host.conflicts.jobs.isOwn(job))
     // A receiver may remember its rejection of the evidence under the key, so the summary of that conflict has another.
-    const key = digestOf([body.event, jobs.map(({ id, name, about = [] }) => [id, name, about])])
+    const key = digestOf([body.event, jobs.map(({ id, name, about = [] }) => [id, name, about]), urgencies])
     this.#queue.send(jobs, performance.now())
     this.#calls++
     let outcome: JobOutcome | undefined

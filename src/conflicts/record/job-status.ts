@@ -10,6 +10,7 @@ import { recordPath, type ConflictRecordWriter } from './conflict-record.ts'
 import { jobNameAt } from './job-names.ts'
 import type { DerivedConflict } from './derived-conflict.ts'
 import { none } from '../../base/collections/short-lists.ts'
+import { exceedsUrgency, type Urgency } from './urgency.ts'
 
 export interface Attribution {
   readonly agent: string
@@ -42,6 +43,8 @@ export interface JobStatusUpdate extends Pick<JobStatus, 'name' | 'node'> {
   readonly result?: Value | undefined
   /** The conflict's `incident`, if the status holds only for that one. */
   readonly about?: readonly string[] | undefined
+  /** The conflict's urgency, if the status holds only until the conflict exceeds it. */
+  readonly scope?: Urgency | undefined
 }
 
 export interface AttributedValue extends Attribution {
@@ -62,11 +65,17 @@ export function readAttributedValue(siblings: Siblings): AttributedValue | undef
 
 export function setJobStatus(
   writer: ConflictRecordWriter,
-  { name, state, node, result, about }: JobStatusUpdate,
+  { name, state, node, result, about, scope }: JobStatusUpdate,
 ): void {
   const path = recordPath('job', name)
   if (state === undefined) return writer.remove(path)
-  writer.put(path, { state, node, ...(result !== undefined && { result }), ...(about !== undefined && { about }) })
+  writer.put(path, {
+    state,
+    node,
+    ...(result !== undefined && { result }),
+    ...(about !== undefined && { about }),
+    ...(scope !== undefined && { scope }),
+  })
 }
 
 /** Returns the values of a cell that concern the present incident. The record may also hold those of an earlier one. */
@@ -79,6 +88,13 @@ export function aboutIncident(conflict: DerivedConflict, siblings: Siblings): Si
 
 export function readJobStatus(conflict: DerivedConflict, name: string): JobStatus | undefined {
   return parseJobStatus(name, aboutIncident(conflict, conflict.record.get(recordPath('job', name))))
+}
+
+/** Like `readJobStatus`, but ignores a notification that was claimed or sent when the conflict was less urgent. */
+export function readNotificationStatus(conflict: DerivedConflict, name: string): JobStatus | undefined {
+  const siblings = aboutIncident(conflict, conflict.record.get(recordPath('job', name)))
+  const current = siblings.filter(({ value }) => !exceedsUrgency(conflict, asFields(tryDecodeValue(value))['scope']))
+  return parseJobStatus(name, current)
 }
 
 const jobStates: readonly unknown[] = ['taken', 'done', 'failed', 'missing'] satisfies JobStatus['state'][]

@@ -16,7 +16,14 @@ class Target {
   add(count: number, fields: (at: number) => Partial<ConflictJob> = () => ({})): ConflictJob[] {
     const common = { space: 's', name: 'notify 0 field', level: 0, group: 'field:order/', about: [] }
     return Array.from({ length: count }, (_, at) => {
-      const job: ConflictJob = { ...common, id: `${this.#added++}`, severity: 'low', ...fields(at) }
+      const job: ConflictJob = {
+        ...common,
+        id: `${this.#added++}`,
+        severity: 'low',
+        hold: false,
+        needsPerson: false,
+        ...fields(at),
+      }
       this.queue.add(job, this.nowMs)
       return job
     })

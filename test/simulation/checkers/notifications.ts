@@ -11,13 +11,15 @@ export function notifications(context: CheckerContext): Checker {
   const notified = new Set<string>()
   const counts = new Map<string, number>()
   return {
-    notified: (host, { space, id, name, about = [] }) => {
+    notified: (host, { space, id, name, about = [], severity, hold, needsPerson }) => {
       notified.add(`${space} ${id}`)
       // What a decision leaves open, or what reopens after it, needs a decider again.
       const { decisions = [] } = openConflicts(host, space).find((conflict) => conflict.id === id) ?? {}
       const decided = decisions.findLast(({ choice }) => !isOrdinaryWrite(choice))
+      // A conflict that has become more urgent is notified again.
+      const urgency = `${severity}${hold ? ' hold' : ''}${needsPerson ? ' needsPerson' : ''}`
       for (const mark of about) {
-        const incident = `${space} ${id} ${name} ${mark}${decided === undefined ? '' : ` after ${dotName(decided.dot)}`}`
+        const incident = `${space} ${id} ${name} ${urgency} ${mark}${decided === undefined ? '' : ` after ${dotName(decided.dot)}`}`
         counts.set(incident, (counts.get(incident) ?? 0) + 1)
       }
     },
