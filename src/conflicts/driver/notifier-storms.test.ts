@@ -49,7 +49,7 @@ function pass(site: Site, seconds: number): void {
   }
 }
 
-/** Returns the requests to a webhook that accepts `maxBytes`, once every notification is recorded as done. */
+/** Returns the requests to a webhook that accepts `maxBytes`, once all but the snoozed conflicts are recorded as done. */
 async function deliver(site: Site, maxBytes: number): Promise<Request[]> {
   const requests: Request[] = []
   const server = createServer((request, response) => {
@@ -68,7 +68,7 @@ async function deliver(site: Site, maxBytes: number): Promise<Request[]> {
       ...endpointsOf({ targets: [{ url, allowPrivate: true }], limits: { breakerThreshold: 1 } }),
       notificationRate: { burst: 10, intervalMs: 10 },
     },
-    now: () => Date.now(),
+    now: () => (histories.get(site) as History).nowMs,
     find: () => site.space,
     history: () => Promise.resolve([]),
     stored: () => Promise.resolve(),
@@ -83,8 +83,9 @@ async function deliver(site: Site, maxBytes: number): Promise<Request[]> {
   for (const job of site.jobs) void notifier.enqueue(job, 0)
   await expect.poll(() => site.jobs.some((job) => site.conflicts.jobs.isOwn(job)), { timeout: 20_000 }).toBe(false)
   const accepted = requests.filter(({ isAccepted }) => isAccepted)
-  expect(accepted.flatMap(idsOf).sort()).toEqual(site.ids().toSorted())
-  for (const { notifications } of site.all()) expect(notifications).toMatchObject([{ state: 'done' }])
+  const due = site.all().filter(({ stage }) => stage !== 'snoozed')
+  expect(accepted.flatMap(idsOf).sort()).toEqual(due.map(({ id }) => id).sort())
+  for (const { notifications } of due) expect(notifications).toMatchObject([{ state: 'done' }])
   return requests
 }
 
@@ -127,6 +128,18 @@ test('[M24] a conflict that becomes more urgent while it is queued is sent once'
   pass(site, 10)
   expect(site.jobs).toHaveLength(2)
   expect(await deliver(site, Infinity)).toMatchObject([{ body: { conflict: { severity: 'critical' } } }])
+})
+
+test('[M24] a conflict that is snoozed while it is queued is sent when the snooze ends', async () => {
+  const site = claimed(['order/1'])
+  site.triage({ kind: 'snoozed', until: (histories.get(site) as History).nowMs + 30_000 })
+  pass(site, 5)
+  expect(await deliver(site, Infinity)).toEqual([])
+  site.jobs.length = 0
+  pass(site, 20)
+  expect(site.jobs).toEqual([])
+  pass(site, 10)
+  expect(await deliver(site, Infinity)).toHaveLength(1)
 })
 
 test('[M135] a burst with long keys is split into messages that Express accepts', async () => {

@@ -146,8 +146,10 @@ class TargetSender {
     const { jobs } = this.#host.conflicts
     try {
       const conflict = jobs.isOwn(job) ? this.#evidence(job) : undefined
-      if (conflict !== undefined) return conflict
-      // The conflict has ended or become more urgent, or another node has taken over.
+      const isSnoozed = job.about !== undefined && conflict?.snoozed !== undefined
+      if (conflict !== undefined && !isSnoozed) return conflict
+      // The conflict has ended or become more urgent, or another node has taken over. The job of a snoozed conflict
+      // stays claimed, and starts again when the snooze ends.
       this.#queue.remove([job])
       jobs.release([job])
       this.#host.step()
