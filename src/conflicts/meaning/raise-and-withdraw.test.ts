@@ -93,9 +93,9 @@ test('[M40] a repetition keeps the triage, the revision and the size of the reco
   await expect.poll(() => changes, eventually).toContain('notified')
   node.conflicts.ack(id)
   node.conflicts.assign(id, { to: 'cyd' })
-  const { revision } = read(node, id)
   node.conflicts.raise({ ...report, agent: 'bob' })
-  expect(read(node, id).revision).toBe(revision)
+  expect(read(node, id).reasons).toHaveLength(1)
+  const { revision } = read(node, id)
   const recordBytes = (): number => node.replica.open('s').entry(recordKey(id)).cellBytes
   const bytesBefore = recordBytes()
   for (let day = 2; day < 20; day += 1) {
@@ -335,4 +335,46 @@ test('[M40] a report with the most authors ignores a further one, and still take
   for (const agent of agents) node.conflicts.raise({ ...report, agent })
   expect(node.conflicts.raise(report).changed).toBe(false)
   expect(node.conflicts.raise({ ...report, agent: 'copy-0', reason: 'by two days' }).changed).toBe(true)
+})
+
+test.for([
+  { what: 'a further author', change: { agent: 'bob', reason: 'the card is stolen' } },
+  { what: 'a higher severity', change: { severity: 'critical' } },
+] as const)('[M40] $what makes a decision on the report stale', async ({ change }) => {
+  const node = await bookedNode()
+  const id = await node.conflicts.raise(report)
+  const { revision } = read(node, id)
+  node.conflicts.raise({ ...report, ...change })
+  const dismiss = async () => await node.conflicts.resolve(id, { revision, choice: { kind: 'dismiss' }, reason: 'no' })
+  await expect(dismiss()).rejects.toMatchObject({ code: 'version_mismatch' })
+  await decide(node, id, { kind: 'dismiss' })
+  expect(node.conflicts.raise({ ...report, ...change }).changed).toBe(false)
+  expect(read(node, id).state).toBe('closed')
+})
+
+test.for(['before', 'after'])('[M40] a dismissal accepts no higher severity, raised %s it arrives', async (when) => {
+  await using fleet = await bookedFleet()
+  const [left, right] = fleet.nodes
+  const critical = { ...report, severity: 'critical' } as const
+  const id = await left.conflicts.raise(report)
+  await fleet.converged()
+  await fleet.split()
+  await decide(left, id, { kind: 'dismiss' })
+  if (when === 'before') right.conflicts.raise(critical)
+  await fleet.rejoin()
+  if (when === 'after') right.conflicts.raise(critical)
+  await fleet.converged()
+  for (const node of fleet.nodes) expect(read(node, id)).toMatchObject({ state: 'open', severity: 'critical' })
+  await decide(left, id, { kind: 'dismiss' })
+  await fleet.converged()
+  for (const raised of [critical, report]) expect(right.conflicts.raise(raised).changed).toBe(false)
+  for (const node of fleet.nodes) expect(read(node, id).state).toBe('closed')
+})
+
+test('[M40] a report with the most authors admits a further one that raises its severity', async () => {
+  const node = await bookedNode()
+  for (let at = 0; at < limits.conflictProposals; at += 1) node.conflicts.raise({ ...report, agent: `copy-${at}` })
+  const id = await node.conflicts.raise({ ...report, severity: 'critical' })
+  expect(read(node, id).severity).toBe('critical')
+  expect(node.conflicts.raise({ ...report, agent: 'bob', severity: 'critical' }).changed).toBe(false)
 })

@@ -7,8 +7,8 @@
  * | --- | --- | --- |
  * | open, and the caller is an author | updates the caller's reason, severity and values, if they differ | removes the caller |
  * | open, by others | adds the caller as an author | does nothing |
- * | accepted with these values, as by `keep-both` or `dismiss` | does nothing | does nothing |
- * | new, withdrawn or corrected, or accepted with older values | opens it, under a new mark | does nothing |
+ * | accepted with these values and at least this severity, as by `keep-both` or `dismiss` | does nothing | does nothing |
+ * | new, withdrawn or corrected, or accepted with older values or a lower severity | opens it, under a new mark | does nothing |
  */
 import { limits } from '../../base/limits.ts'
 import { listOf, object, oneOf, string, type ValueOf } from '../../base/schema.ts'
@@ -27,7 +27,7 @@ import {
   type AgentReport,
 } from '../record/agent-reports.ts'
 import { changesEntries } from '../record/choice.ts'
-import { ConflictRecord, ConflictRecordWriter, readFinding } from '../record/conflict-record.ts'
+import { ConflictRecord, ConflictRecordWriter, isMoreSevereReport, readFinding } from '../record/conflict-record.ts'
 import { DerivedConflict } from '../record/derived-conflict.ts'
 import { parseReasons, reasonsValue } from '../record/reason-codec.ts'
 import { conflictId, type Subject } from '../record/subject.ts'
@@ -72,7 +72,7 @@ export function raiseReport(replica: Replica, space: Space, raise: Raise, nowMs:
   const name = reportedId(space.id, raised.name, keys, dots ?? [])
   const reports = marksToRaise(record, name, finding, agent)
     .map((mark): AgentReport => ({ ...finding, mark }))
-    .filter((report) => hasRoomForVerdict(record, report.mark, agent) && !isRepetition(record, report, raise))
+    .filter((report) => admitsAuthor(record, report, agent) && !isRepetition(record, report, raise))
   if (reports.length === 0) return unchanged(record.id)
   for (const { mark } of reports) checkRoomForReport(record, reportPath(mark, agent))
   return replica.transact(space, { nowMs, agent, reason }, (change) => {
@@ -108,6 +108,13 @@ function isAccepted(record: ConflictRecord, name: string, finding: Reason): bool
   return acceptances
     .flatMap(({ reasons }) => reasons.filter(isAgentReport))
     .some((decided) => hasName(decided, name) && record.accepts({ ...finding, mark: decided.mark }, acceptances))
+}
+
+/** A report with the most authors still admits one that raises its severity, which can happen only a few times. */
+function admitsAuthor(record: ConflictRecord, report: AgentReport, agent: string): boolean {
+  if (hasRoomForVerdict(record, report.mark, agent)) return true
+  const others = record.found.filter(({ mark }) => mark === report.mark)
+  return others.every((other) => isMoreSevereReport(report, other))
 }
 
 /** Compares dots rather than values, because a node that has pruned its log cites fewer values of the same write. */

@@ -5,7 +5,9 @@
  * notifications hold for that long.
  */
 import { none } from '../../base/collections/short-lists.ts'
+import { fromBinaryString } from '../../base/encoding/bytes.ts'
 import { digestOf } from '../../base/encoding/value-digest.ts'
+import type { Value } from '../../base/encoding/value.ts'
 import type { Path } from '../../crdt/cell-model-and-merge.ts'
 import { dotName } from '../../crdt/dot-codec.ts'
 import { byStrictness, distinctCited, type Reason } from '../rules/finding.ts'
@@ -52,10 +54,15 @@ export function listReports(record: ConflictRecord): readonly StoredReport[] {
   })
 }
 
-/**
- * Combines the findings of each report's authors into one reason, with the highest severity and all cited values. A
- * further author therefore does not change the revision of the conflict.
- */
+/** Names each author of an open report among `reasons`, with the severity that it gives. */
+export function authorsOf(record: ConflictRecord, reasons: readonly Reason[]): readonly Value[] {
+  if (!reasons.some(isAgentReport)) return none
+  return listReports(record)
+    .filter(({ report }) => !record.accepts(report))
+    .map(({ path, report }) => [fromBinaryString(path), report.rule.severity])
+}
+
+/** Combines the findings of each report's authors into one reason, with the highest severity and all cited values. */
 export function mergeReports(reasons: readonly Reason[]): readonly Reason[] {
   if (!reasons.some(isAgentReport)) return reasons
   const groups = Map.groupBy(reasons, (reason) => (isAgentReport(reason) ? reason.mark : reason))

@@ -20,6 +20,7 @@ import { typeOf } from '../../crdt/types/all-types.ts'
 import { claim } from '../../crdt/types/claim.ts'
 import { record } from '../../crdt/types/record.ts'
 import type { Dot } from '../../crdt/version-vector.ts'
+import { authorsOf } from '../record/agent-reports.ts'
 import type { Choice } from '../record/choice.ts'
 import { deletionSide, type DerivedConflict } from '../record/derived-conflict.ts'
 import { deletedSpace } from '../rules/deleted-space.ts'
@@ -62,7 +63,10 @@ export function revisionOf(space: Entries, conflict: DerivedConflict): string {
     .sort(([a], [b]) => Number(disputed.has(b)) - Number(disputed.has(a)) || (a < b ? -1 : 1))
     .slice(0, maxOrigins)
     .map(([origin, seq]) => shortDigest(origin) + seq.toString(36))
-  const dispute = digestOf([signature, holders]).slice(0, disputeDigits)
+  const dispute = digestOf([signature, holders, ...authorsOf(conflict.record, conflict.reasons)]).slice(
+    0,
+    disputeDigits,
+  )
   const parts = [...heads, ...removedFields(space, conflict)]
   return [dispute + shortDigest(values.digest), shortDigest(entries.map(shapeOf)), ...parts].join('.')
 }

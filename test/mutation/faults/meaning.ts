@@ -86,7 +86,7 @@ export const meaningFaults: readonly Fault[] = [
     tests: withdrawal,
   },
   {
-    name: 'meaning: a further author changes the revision',
+    name: 'meaning: each author of a report is a reason of its own',
     file: 'src/conflicts/record/agent-reports.ts',
     find: 'if (!reasons.some(isAgentReport)) return reasons',
     replace: 'return reasons',
