@@ -308,10 +308,10 @@ test('[M40] a report that a concurrent decision has accepted does not return whe
   await fleet.rejoin()
   expect(read(right, id).state).toBe('closed')
   expect(right.conflicts.withdraw(about).changed).toBe(false)
-  book(left, 'a', 2)
-  for (let round = 0; round < 20; round += 1) {
+  for (let day = 2; day < 22; day += 1) {
+    book(left, 'a', day)
     left.conflicts.raise(report)
-    left.conflicts.withdraw(about)
+    await decide(left, id, { kind: 'dismiss' })
   }
   expect(read(left, id).state).toBe('closed')
 })
@@ -377,4 +377,43 @@ test('[M40] a report with the most authors admits a further one that raises its 
   const id = await node.conflicts.raise({ ...report, severity: 'critical' })
   expect(read(node, id).severity).toBe('critical')
   expect(node.conflicts.raise({ ...report, agent: 'bob', severity: 'critical' }).changed).toBe(false)
+})
+
+test('[M40] withdrawals do not take the slot of a decision that has accepted a second receipt', async () => {
+  const node = await soloNode({ rules: [{ rule: 'effect', prefix: 'order', receipt: 'receipt' }] })
+  const order = { space: 's', keys: ['order'] }
+  for (const receipt of ['first', 'second']) node.space('s').record('order').set({ receipt })
+  await expect.poll(() => allConflicts(node), eventually).toHaveLength(1)
+  const id = await node.conflicts.withdraw(order)
+  await decide(node, id, { kind: 'keep-both' })
+  for (let round = 0; round < 20; round += 1) {
+    node.conflicts.raise({ ...order, reason: 'it is late' })
+    node.conflicts.withdraw(order)
+  }
+  node.conflicts.raise({ ...order, reason: 'it is late' })
+  await decide(node, id, { kind: 'dismiss' })
+  const { decisions } = read(node, id)
+  expect([decisions.length, decisions[0]?.choice.kind]).toEqual([16, 'keep-both'])
+  expect(read(node, id).state).toBe('closed')
+})
+
+test('[M40] a record that is full of decisions keeps them all, and the latest withdrawal', async () => {
+  const node = await bookedNode()
+  const id = await node.conflicts.withdraw(about)
+  const dismissDay = async (day: number): Promise<void> => {
+    book(node, 'a', day)
+    node.conflicts.raise(report)
+    await decide(node, id, { kind: 'dismiss' })
+  }
+  const kinds = (): string[] => read(node, id).decisions.map(({ choice }) => choice.kind)
+  const dismissals = Array.from({ length: 16 }, () => 'dismiss')
+  for (let day = 2; day < 18; day += 1) await dismissDay(day)
+  book(node, 'a', 18)
+  for (let round = 0; round < 3; round += 1) {
+    expect(node.conflicts.raise(report).changed).toBe(true)
+    node.conflicts.withdraw(about)
+    expect(kinds()).toEqual([...dismissals, 'write'])
+  }
+  await dismissDay(19)
+  expect(kinds()).toEqual(dismissals)
 })

@@ -12,7 +12,7 @@ import type { Path } from '../../crdt/cell-model-and-merge.ts'
 import { dotName } from '../../crdt/dot-codec.ts'
 import { byStrictness, distinctCited, type Reason } from '../rules/finding.ts'
 import { raised } from '../rules/meaning.ts'
-import { readFinding, recordPath, type ConflictRecord, type RecordedDecision } from './conflict-record.ts'
+import { readFinding, recordPath, type ConflictRecord } from './conflict-record.ts'
 
 export interface AgentReport extends Reason {
   readonly mark: string
@@ -70,8 +70,4 @@ export function mergeReports(reasons: readonly Reason[]): readonly Reason[] {
     const strictest = group.toSorted((a, b) => byStrictness(a.rule, b.rule))[0] as Reason
     return group.length === 1 ? strictest : { ...strictest, cited: distinctCited(group.flatMap(({ cited }) => cited)) }
   })
-}
-
-export function isWithdrawal({ isEnding, reasons }: RecordedDecision): boolean {
-  return isEnding && reasons.every(isAgentReport)
 }
