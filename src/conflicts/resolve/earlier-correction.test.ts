@@ -3,6 +3,7 @@ import { expect, test } from 'vitest'
 import { History, set, type Site, type Work } from '../../../test/support/conflicts/conflicts.test-kit.ts'
 import type { Fields } from '../../base/encoding/value.ts'
 import { record } from '../../crdt/types/record.ts'
+import { raiseReport } from '../meaning/raise-and-withdraw.ts'
 import type { RuleDeclaration } from '../rule-set.ts'
 
 const capacity: RuleDeclaration = {
@@ -14,10 +15,10 @@ const capacity: RuleDeclaration = {
   max: 10,
 }
 
-function desk(rules: readonly RuleDeclaration[] = []) {
+function desk(rules: readonly RuleDeclaration[] = [], scope: { rules?: string[] } = {}) {
   const history = new History(3, { targets: 1, resolvers: new Set(['model']), actions: new Set() })
   const [a, b, c] = history.sites as [Site, Site, Site]
-  a.declare(rules, 1, { policies: [{ name: 'desk', resolution: 'accept', resolver: 'model' }] })
+  a.declare(rules, 1, { policies: [{ name: 'desk', resolution: 'accept', resolver: 'model', ...scope }] })
   set('job/1', { credit: 0 })(a)
   history.pass(1)
   const creditAt = (site: Site): number => (site.read('job/1', record) as { credit: number }).credit
@@ -117,4 +118,26 @@ test.each<[string, Fields, Work]>([
   set('job/3', { hours: 4 })(a)
   set('job/4', { hours: 4 })(b)
   expect([run({ hours: 0 }), credit(), a.open()]).toEqual([['ask'], 20, []])
+})
+
+test('[M137] a report is corrected once, and again only after a later write to one of its entries', () => {
+  const { history, sites, run, credit } = desk([], { rules: ['raised'] })
+  const [a] = sites
+  const raise = (): void => {
+    const report = { keys: ['job/1', 'job/2'], agent: 'checker', reason: 'a gap', dots: undefined, severity: undefined }
+    raiseReport(a.replica, a.space, report, history.nowMs)
+    a.step()
+  }
+  // A report cites the newest 8 writes of an entry, so a correction that replaces two of them reveals an older one.
+  for (const field of ['a', 'b', 'c', 'd', 'e', 'f', 'g', 'h', 'to', 'via']) set('job/1', { [field]: 1 })(a)
+  set('job/2', { from: 'Oslo' })(a)
+  raise()
+  expect([run({ to: 2, via: 2 }), credit()]).toEqual([['ask'], 10])
+  raise()
+  expect([run(), credit()]).toEqual([['notify'], 10])
+  set('job/2', { from: 'Paris' })(a)
+  raise()
+  expect([run(), credit(), a.open()]).toEqual([['ask'], 20, []])
+  raise()
+  expect([run(), credit()]).toEqual([['notify'], 20])
 })

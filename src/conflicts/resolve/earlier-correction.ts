@@ -4,6 +4,7 @@
  */
 import { isPolicyAgent } from '../../base/reserved-keys.ts'
 import { sameDot } from '../../crdt/cell-model-and-merge.ts'
+import { isAgentReport } from '../record/agent-reports.ts'
 import type { RecordedDecision } from '../record/conflict-record.ts'
 import type { DerivedConflict } from '../record/derived-conflict.ts'
 import { collided, isViolation, valueNameOf, type CitedValue, type Reason } from '../rules/finding.ts'
@@ -31,11 +32,17 @@ function correctionOfViolation({ reasons, record }: DerivedConflict): RecordedDe
   return decisions.slice(lastEnd + 1).findLast(isCorrectionByPolicy)
 }
 
-/** A collision is the same one while it involves a value that was in dispute then, or the correction itself. */
+/**
+ * A collision is the same one while it involves a value that was in dispute then, or the correction itself. An agent's
+ * report also cites values that are not at fault, so it is a new one once it cites a write made after the correction.
+ */
 function correctionOfCollision({ reasons, record }: DerivedConflict): RecordedDecision | undefined {
   return record.decisions.filter(isCorrectionByPolicy).findLast((correction) => {
     const corrected = new Set(collidedValues(correction.reasons).map(valueNameOf))
-    return collidedValues(reasons).some((value) => sameDot(value, correction) || corrected.has(valueNameOf(value)))
+    const isKnown = (value: CitedValue): boolean => sameDot(value, correction) || corrected.has(valueNameOf(value))
+    const isNewReport = (reason: Reason): boolean =>
+      isAgentReport(reason) && collidedValues([reason]).some((value) => !isKnown(value) && value.time > correction.time)
+    return collidedValues(reasons.filter((reason) => !isNewReport(reason))).some(isKnown)
   })
 }
 
