@@ -183,7 +183,11 @@ export const conflictCommands: readonly Command[] = [
     async run(call) {
       const [space = '', ...keys] = call.args
       const [reason, wait] = ['reason', 'wait'].map((option) => call.text(option))
-      return actionResult(await call.client().call('withdraw', { space, keys, reason, wait }), stageSummary)
+      const response = await call.client().call('withdraw', { space, keys, reason, wait })
+      const verdicts = response.conflict?.verdicts
+      if (response.changed || verdicts === undefined) return actionResult(response, stageSummary)
+      const authors = [...new Set(verdicts.map(({ agent }) => oneLine(agent)))].join(', ')
+      return { data: response, text: `nothing to change: the conflict stays open, as reported by ${authors}` }
     },
   },
   {

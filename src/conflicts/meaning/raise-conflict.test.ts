@@ -139,7 +139,10 @@ test('[M40] over HTTP and through a client, the caller must be allowed to read a
     it.request('POST', '/v1/conflicts/withdraw', { headers: { authorization: `Bearer ${token}` }, body: about })
   for (const token of denied) expect(await withdraw(token)).toMatchObject({ status: 403 })
   const other = tokenOf('mallory', '', 'read', 'write')
-  expect(await withdraw(other)).toMatchObject({ status: 200, body: { changed: false } })
+  expect(await withdraw(other)).toMatchObject({
+    status: 200,
+    body: { changed: false, conflict: { state: 'open', verdicts: [{ agent: 'eve' }] } },
+  })
   await using impostor = await connect({ node: it.server.url, token: other })
   await expect(impostor.conflicts.withdraw({ ...about, agent: 'eve' }).durable).rejects.toThrow('mallory')
   expect(await withdraw(allowed)).toMatchObject({
