@@ -93,9 +93,9 @@ test('[M40] a repetition keeps the triage, the revision and the size of the reco
   await expect.poll(() => changes, eventually).toContain('notified')
   node.conflicts.ack(id)
   node.conflicts.assign(id, { to: 'cyd' })
-  const { revision } = read(node, id)
   node.conflicts.raise({ ...report, agent: 'bob' })
-  expect(read(node, id).revision).toBe(revision)
+  expect(read(node, id).reasons).toHaveLength(1)
+  const { revision } = read(node, id)
   const recordBytes = (): number => node.replica.open('s').entry(recordKey(id)).cellBytes
   const bytesBefore = recordBytes()
   for (let day = 2; day < 20; day += 1) {
@@ -308,10 +308,10 @@ test('[M40] a report that a concurrent decision has accepted does not return whe
   await fleet.rejoin()
   expect(read(right, id).state).toBe('closed')
   expect(right.conflicts.withdraw(about).changed).toBe(false)
-  book(left, 'a', 2)
-  for (let round = 0; round < 20; round += 1) {
+  for (let day = 2; day < 22; day += 1) {
+    book(left, 'a', day)
     left.conflicts.raise(report)
-    left.conflicts.withdraw(about)
+    await decide(left, id, { kind: 'dismiss' })
   }
   expect(read(left, id).state).toBe('closed')
 })
@@ -335,4 +335,85 @@ test('[M40] a report with the most authors ignores a further one, and still take
   for (const agent of agents) node.conflicts.raise({ ...report, agent })
   expect(node.conflicts.raise(report).changed).toBe(false)
   expect(node.conflicts.raise({ ...report, agent: 'copy-0', reason: 'by two days' }).changed).toBe(true)
+})
+
+test.for([
+  { what: 'a further author', change: { agent: 'bob', reason: 'the card is stolen' } },
+  { what: 'a higher severity', change: { severity: 'critical' } },
+] as const)('[M40] $what makes a decision on the report stale', async ({ change }) => {
+  const node = await bookedNode()
+  const id = await node.conflicts.raise(report)
+  const { revision } = read(node, id)
+  node.conflicts.raise({ ...report, ...change })
+  const dismiss = async () => await node.conflicts.resolve(id, { revision, choice: { kind: 'dismiss' }, reason: 'no' })
+  await expect(dismiss()).rejects.toMatchObject({ code: 'version_mismatch' })
+  await decide(node, id, { kind: 'dismiss' })
+  expect(node.conflicts.raise({ ...report, ...change }).changed).toBe(false)
+  expect(read(node, id).state).toBe('closed')
+})
+
+test.for(['before', 'after'])('[M40] a dismissal accepts no higher severity, raised %s it arrives', async (when) => {
+  await using fleet = await bookedFleet()
+  const [left, right] = fleet.nodes
+  const critical = { ...report, severity: 'critical' } as const
+  const id = await left.conflicts.raise(report)
+  await fleet.converged()
+  await fleet.split()
+  await decide(left, id, { kind: 'dismiss' })
+  if (when === 'before') right.conflicts.raise(critical)
+  await fleet.rejoin()
+  if (when === 'after') right.conflicts.raise(critical)
+  await fleet.converged()
+  for (const node of fleet.nodes) expect(read(node, id)).toMatchObject({ state: 'open', severity: 'critical' })
+  await decide(left, id, { kind: 'dismiss' })
+  await fleet.converged()
+  for (const raised of [critical, report]) expect(right.conflicts.raise(raised).changed).toBe(false)
+  for (const node of fleet.nodes) expect(read(node, id).state).toBe('closed')
+})
+
+test('[M40] a report with the most authors admits a further one that raises its severity', async () => {
+  const node = await bookedNode()
+  for (let at = 0; at < limits.conflictProposals; at += 1) node.conflicts.raise({ ...report, agent: `copy-${at}` })
+  const id = await node.conflicts.raise({ ...report, severity: 'critical' })
+  expect(read(node, id).severity).toBe('critical')
+  expect(node.conflicts.raise({ ...report, agent: 'bob', severity: 'critical' }).changed).toBe(false)
+})
+
+test('[M40] withdrawals do not take the slot of a decision that has accepted a second receipt', async () => {
+  const node = await soloNode({ rules: [{ rule: 'effect', prefix: 'order', receipt: 'receipt' }] })
+  const order = { space: 's', keys: ['order'] }
+  for (const receipt of ['first', 'second']) node.space('s').record('order').set({ receipt })
+  await expect.poll(() => allConflicts(node), eventually).toHaveLength(1)
+  const id = await node.conflicts.withdraw(order)
+  await decide(node, id, { kind: 'keep-both' })
+  for (let round = 0; round < 20; round += 1) {
+    node.conflicts.raise({ ...order, reason: 'it is late' })
+    node.conflicts.withdraw(order)
+  }
+  node.conflicts.raise({ ...order, reason: 'it is late' })
+  await decide(node, id, { kind: 'dismiss' })
+  const { decisions } = read(node, id)
+  expect([decisions.length, decisions[0]?.choice.kind]).toEqual([16, 'keep-both'])
+  expect(read(node, id).state).toBe('closed')
+})
+
+test('[M40] a record that is full of decisions keeps them all, and the latest withdrawal', async () => {
+  const node = await bookedNode()
+  const id = await node.conflicts.withdraw(about)
+  const dismissDay = async (day: number): Promise<void> => {
+    book(node, 'a', day)
+    node.conflicts.raise(report)
+    await decide(node, id, { kind: 'dismiss' })
+  }
+  const kinds = (): string[] => read(node, id).decisions.map(({ choice }) => choice.kind)
+  const dismissals = Array.from({ length: 16 }, () => 'dismiss')
+  for (let day = 2; day < 18; day += 1) await dismissDay(day)
+  book(node, 'a', 18)
+  for (let round = 0; round < 3; round += 1) {
+    expect(node.conflicts.raise(report).changed).toBe(true)
+    node.conflicts.withdraw(about)
+    expect(kinds()).toEqual([...dismissals, 'write'])
+  }
+  await dismissDay(19)
+  expect(kinds()).toEqual(dismissals)
 })

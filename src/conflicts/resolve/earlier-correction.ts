@@ -5,6 +5,7 @@
 import { isPolicyAgent } from '../../base/reserved-keys.ts'
 import { sameDot } from '../../crdt/cell-model-and-merge.ts'
 import { rivalSubjects } from '../detect/invariants.ts'
+import { isAgentReport } from '../record/agent-reports.ts'
 import { ConflictRecord, recordType, type RecordedDecision } from '../record/conflict-record.ts'
 import type { DerivedConflict } from '../record/derived-conflict.ts'
 import { conflictId } from '../record/subject.ts'
@@ -48,11 +49,17 @@ function correctionOfViolation(
   return undefined
 }
 
-/** A collision is the same one while it involves a value that was in dispute then, or the correction itself. */
+/**
+ * A collision is the same one while it involves a value that was in dispute then, or the correction itself. An agent's
+ * report also cites values that are not at fault, so it is a new one once it cites a write made after the correction.
+ */
 function correctionOfCollision({ reasons, record }: DerivedConflict): RecordedDecision | undefined {
   return record.decisions.filter(isCorrectionByPolicy).findLast((correction) => {
     const corrected = new Set(collidedValues(correction.reasons).map(valueNameOf))
-    return collidedValues(reasons).some((value) => sameDot(value, correction) || corrected.has(valueNameOf(value)))
+    const isKnown = (value: CitedValue): boolean => sameDot(value, correction) || corrected.has(valueNameOf(value))
+    const isNewReport = (reason: Reason): boolean =>
+      isAgentReport(reason) && collidedValues([reason]).some((value) => !isKnown(value) && value.time > correction.time)
+    return collidedValues(reasons.filter((reason) => !isNewReport(reason))).some(isKnown)
   })
 }
 
