@@ -209,3 +209,13 @@ describe('a receipt that is an object', () => {
     expect(history.agreed()).toEqual([])
   })
 })
+
+test('[M1] a conflict about an object has the same summary after a restart', () => {
+  const [history, left, right] = begin({ rule: { rule: 'unique', field: 'place' } })
+  set('a', { place: { city: 'Rome', zip: 1 } })(left)
+  set('b', { place: { city: 'Rome', zip: 1 } })(right)
+  history.heal()
+  const { summary } = left.only()
+  left.restart()
+  expect(left.only().summary).toBe(summary)
+})

@@ -1,7 +1,7 @@
 /** How every rule reads a field, and selects the records that it applies to. Both work as in a query. */
 import { none } from '../../base/collections/short-lists.ts'
 import { encodeValue } from '../../base/encoding/encode-value.ts'
-import { tryDecodeValue } from '../../base/encoding/msgpack.ts'
+import { decodeValue, tryDecodeValue } from '../../base/encoding/msgpack.ts'
 import { digestOf } from '../../base/encoding/value-digest.ts'
 import { isObject, valueAt, type Value } from '../../base/encoding/value.ts'
 import { limits } from '../../base/limits.ts'
@@ -190,7 +190,9 @@ export function subjectValues(values: readonly Value[]): readonly Value[] {
     const size = typeof value === 'string' ? value.length : typeof value === 'object' ? encodeValue(value).length : 0
     return size > limits.conflictValueBytes
   }
-  return values.map((value) => (isLong(value) ? digestOf(value) : nestable(value)))
+  // A subject is shown in messages, which must not depend on whether it has been stored. Storing sorts an object's fields.
+  const sorted = (value: Value): Value => (typeof value === 'object' ? decodeValue(encodeValue(value)) : value)
+  return values.map((value) => (isLong(value) ? digestOf(value) : sorted(nestable(value))))
 }
 
 /** Describes a group, as in `site "north" and day 3`. */
