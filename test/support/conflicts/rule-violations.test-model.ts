@@ -201,7 +201,8 @@ export class ViolationOracle {
     const isOfEntry = keys.some((key) => conflict.id === conflictId(node.layer.space.id, ['entry', key]))
     if (isFlaw || isOfEntry) return isFlaw && isOfEntry
     if (!keys.every((key) => conflict.keys.includes(key))) return false
-    return conflict.keys.length === keys.length || this.#mayOutlast(node, rule, conflict)
+    // Rival decisions also name the records that they were about.
+    return conflict.keys.length === keys.length || conflict.contradictory || this.#mayOutlast(node, rule, conflict)
   }
 
   /** The record keeps what awaits a person, for as long as a rule of that name is in force. */
