@@ -48,7 +48,7 @@ function keysOf(space: Space, invariants: readonly ActiveInvariant[], change: Ch
     }
     for (const change of new StagedState(space, index, entries, () => []).changes) {
       const { before, after } = withoutFlaws(change)
-      const [added, removed] = [without(after, before), without(before, after)]
+      const [added, removed] = [without(judged(after), before), without(judged(before), after)]
       if (active.invariant.referencedPrefix !== undefined) {
         // The children of one parent do not wait for each other.
         read.push(...added.map(({ value }) => value as string))
@@ -68,6 +68,12 @@ function keysOf(space: Space, invariants: readonly ActiveInvariant[], change: Ch
     if (written.length + read.length > countBefore) isChecked &&= index.isBuilt && space.snapshotMerge === undefined
   }
   return { written, read, freeing, isChecked }
+}
+
+/** A range beside another term only orders the members of a sum, and a write needs no turn to change it. */
+function judged(terms: readonly IndexTerm[]): readonly IndexTerm[] {
+  const posted = terms.filter(({ range }) => range === undefined)
+  return posted.length > 0 ? posted : terms
 }
 
 function without(terms: readonly IndexTerm[], others: readonly IndexTerm[]): readonly IndexTerm[] {
