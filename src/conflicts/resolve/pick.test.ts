@@ -122,7 +122,7 @@ test('[M5] sides that have no concurrent values cannot be picked', () => {
   for (const site of [left, right]) set(site.node, { mail: 'a@x' })(site)
   history.heal()
   expect(left.only()).toMatchObject({ canWriteValue: false, sides: [{ canPick: false }, { canPick: false }] })
-  expect(() => left.pick('agent-a')).toThrow('write a correction')
+  expect(() => left.pick('agent-a')).toThrow('To pick a winner instead, give the rule the setting loser')
 })
 
 test('[M5] a pick that would violate an invariant is rejected', () => {
