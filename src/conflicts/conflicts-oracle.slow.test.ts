@@ -62,7 +62,9 @@ test('[M1] [M16] [M17] the properties of conflicts hold in random histories', ()
 
 test('[M132] the properties hold under constraints, and every node lists exactly their violations', () => {
   const counts = new Map<string, number>()
-  for (const seed of seeds(8, 150)) runHistory(new Draws(seed), counts, firstConstraintVersion)
+  // Picks under `unique` and `bound` are rare, and so is the acceptance of a sum. These seeds have them.
+  const withRareEvents = [10, 15, 710_184]
+  for (const seed of [...seeds(6, 150), ...withRareEvents]) runHistory(new Draws(seed), counts, firstConstraintVersion)
   if (!coversRareEvents) return
   const expected = [
     ...['unique', 'overlap', 'bound', 'reference'].map((kind) => `a violation of ${kind} is listed`),
