@@ -40,6 +40,9 @@ const rules = [
   { rule: 'effect', prefix: 'refund/', receipt: 'receipt' },
   { rule: 'unique', prefix: 'user/', field: 'email' },
   { rule: 'bound', prefix: 'stock', max: 10 },
+  { rule: 'bound', name: 'beds', prefix: 'stay/', by: ['room'], count: true, max: 2 },
+  { rule: 'overlap', prefix: 'stay/', start: 'from', end: 'to', where: { lost: null }, loser: { lost: true } },
+  { rule: 'check', prefix: 'stay/', require: { to: { gt: { field: 'from' } } } },
   { rule: 'reference', prefix: 'order/', field: 'user', to: 'user/' },
   { rule: 'schema', prefix: 'user/', schema: { required: ['email'] } },
   { rule: 'meaning', prefix: 'notes', detector: 'judge' },
@@ -57,6 +60,7 @@ async function useFeatures({ node, call }: FixtureNode): Promise<void> {
   await space.createIndex({ prefix: 'card/', fields: ['status'] })
   for (const key of ['card/1', 'card/2', 'card/3']) await space.record(key).set({ status: 'open' })
   await space.record('card/3').get().update({ status: 'done' })
+  await space.record('stay/1').set({ room: 1, from: '2027-03-01', to: '2027-03-04' })
   await space.as({ ttlMs: dayMs }).register('expiring').set('for a day')
   await space.register('bytes').set(Uint8Array.of(0, 255))
   // Large enough to be stored in chunks.
