@@ -19,12 +19,14 @@ import {
   mixtureText,
   earlierDisputeText,
   fieldText,
+  losersText,
   lossWarnings,
   numberChangesText,
   otherEntriesText,
   previewText,
   provenanceText,
   severities,
+  truncationText,
   verdictText,
   wonText,
   writeText,
@@ -66,10 +68,12 @@ function sideLines(side: ConflictSide, index: number, conflict: ShownConflict): 
   const { reason } = conflict.history?.findLast(({ dot }) => isOwn(dot)) ?? {}
   const written = values.map((value) => writeText(value) + because(provenanceText(value)))
   const did = agent === undefined ? ['deleted the entry'] : [...new Set(written)]
+  const losers = losersText(side, conflict)
   const shown = result?.filter(({ exists, value }) => !conflict.passages || !exists || value !== undefined) ?? []
   return [
     `side ${index + 1}, ${name}${at === undefined ? '' : ` at ${new Date(at).toISOString()}`}: ${[wonText(side), did.join(', ')].filter(Boolean).join('; ')}${because(reason)}`,
-    ...(shown.length === 0 ? [] : [`--pick ${name} leaves: ${previewsText(shown)}`]),
+    ...(losers === undefined ? [] : [`--pick ${shellQuote(name)} keeps ${side.key}, and ${losers}`]),
+    ...(shown.length === 0 || losers !== undefined ? [] : [`--pick ${name} leaves: ${previewsText(shown)}`]),
     ...[mixtureText(side), discardsText(side), leavesOpenText(side)].flatMap((text) =>
       text === undefined ? [] : `--pick ${name} ${text}`,
     ),
@@ -126,11 +130,17 @@ function exampleChoice({ kind, sides, numbers, passages, current: [first] }: Con
   const needsCorrection = numbers !== undefined || sides.some(otherEntriesText)
   if (!needsCorrection && sides.some(({ canPick }) => canPick)) return '--pick SIDE'
   if (first === undefined || kind === 'deleted-space' || (kind === 'race' && !needsCorrection)) return '--keep-both'
-  return `--entries ${shellQuote(`{${jsonText(first.key)}: …}`)}`
+  return correctionChoice(first.key)
+}
+
+function correctionChoice(key: string): string {
+  return `--entries ${shellQuote(`{${jsonText(key)}: …}`)}`
 }
 
 /** Where a policy has refused to combine, a correction comes first. */
 function exampleChoices(conflict: Conflict): string[] {
+  const [standing] = conflict.sides.flatMap(({ won }) => (won?.isLeftByPick === true ? won.keys : []))
+  if (standing !== undefined) return [correctionChoice(standing), '--keep-both']
   if (combinableFields([conflict]).length === 0) return [exampleChoice(conflict)]
   return conflict.policyRefusal === undefined ? [combineChoice] : [exampleChoice(conflict), combineChoice]
 }
@@ -154,7 +164,7 @@ export function conflictLines(conflict: ShownConflict, nowMs: number): string[] 
     ...(task === undefined
       ? sides.flatMap((side, index) => sideLines(side, index, conflict))
       : [`input: ${valueText(task.input)}`]),
-    ...(conflict.isTruncated ? ['More values are in dispute than are shown.'] : []),
+    ...[truncationText(conflict) ?? []].flat(),
     ...(task?.context === undefined ? [] : [`context: ${valueText(task.context)}`]),
     ...startLines(conflict),
     ...premises.map(premiseText),
@@ -222,7 +232,12 @@ function suggestionLines({ count, choices, examples }: ConflictGroup, resolve: s
   // Any other choice would make the loss of an update final.
   if (examples.some(({ numbers = [] }) => numbers.length > 0)) return [`correct each: ${programName} conflicts show ID`]
   if (has('text')) return [`keep once: ${resolve} --keep-once`]
+  if (choices.includes('keep-first') && examples.some(({ loser }) => loser !== undefined))
+    return [`keep the older records: ${resolve} --keep-first`]
   if (count === 1) return []
+  // To accept a violation repairs nothing.
+  if (['unique', 'overlap', 'bound', 'check', 'reference', 'schema'].some(has))
+    return [`correct each: ${programName} conflicts show ID`]
   if (choices.includes('keep-last') && !has('race') && !has('claim')) return [`decide all: ${resolve} --keep-last`]
   return choices.includes('keep-both') ? [`accept all: ${resolve} --keep-both`] : []
 }

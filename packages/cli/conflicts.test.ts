@@ -1,11 +1,12 @@
 /** The commands for conflicts and rules, against a node in this process. */
 import { writeFile } from 'node:fs/promises'
-import { expect, onTestFinished, test } from 'vitest'
+import { expect, onTestFinished, test, vi } from 'vitest'
 import type { Conflict } from '../../src/conflicts/resolve/evidence.ts'
 import { cluster } from '../testing/cluster/index.ts'
 import { defaultPlugins } from './daemon/plugins.ts'
 import { defineSpace } from '../../src/index.ts'
 import type { SkeinNode } from '../../src/node/node.ts'
+import { openAssignedJob } from '../../test/support/node/conflicts/assigned-job.test-kit.ts'
 import { clash } from '../../test/support/node/conflicts/clash.test-kit.ts'
 import { decidedPlan, openDisputedPlan } from '../../test/support/node/conflicts/disputed-plan.test-kit.ts'
 import { openNodeWithPlugins } from '../../test/support/node-with-plugins.ts'
@@ -54,14 +55,17 @@ test.each([false, true])(
 test.each([false, true])(
   'a conflict says who will decide it, and how to be notified (has a target: %s)',
   async (hasTarget) => {
-    const conflicts = { targets: hasTarget ? [{ name: 'team', notify: () => undefined }] : [] }
+    // The target is down, so the conflict has no notification although a target is set.
+    const notify = vi.fn<() => void>().mockThrow(new Error('unreachable'))
+    const conflicts = { targets: hasTarget ? [{ name: 'team', notify }] : [], limits: { attempts: 1 } }
     const policies = [{ name: 'notes', resolution: 'keep-last', prefix: 'note', afterMs: 3_600_000 }] as const
     const [node, , { id }] = await clash(
       (agent, join) => openNodeWithPlugins({ memory: true, agent, listen: 'ws://127.0.0.1:0', join, conflicts }),
       ['order-2', 'note'],
       defineSpace({ policies }),
     )
-    await expect.poll(() => node.conflicts.get(id)?.notifications.length, { timeout: 30_000 }).toBe(Number(hasTarget))
+    await expect.poll(() => notify.mock.calls.length > 0, { timeout: 30_000 }).toBe(hasTarget)
+    await expect.poll(() => node.conflicts.get(id)?.notifications, { timeout: 30_000 }).toEqual([])
     const terminal = { write: () => true, isTTY: true }
     const skein = await cliFor(node, { screen: new Screen(terminal, terminal, {}) })
     const [summary, list, shown, health] = (
@@ -306,3 +310,68 @@ test('spaces rules reports what the rules flag, and needs --yes if they hold ent
   expect((await skein('spaces', 'rules', 's')).note).toBe('disabled default rules: text')
   expect((await skein('spaces', 'rules', 'new', file)).text).toBe('1 rule of version 1 in new')
 })
+
+test('[M127] the commands offer to keep a record, say what becomes of its rival, and never suggest to keep both', async () => {
+  await using node = await openNodeWithPlugins({ memory: true })
+  const stays = { ada: [1, 0], bob: [1, 2], cyd: [2, 0], dee: [2, 2] }
+  for (const [agent, [room = 0, from = 0]] of Object.entries(stays))
+    await node
+      .space('s')
+      .as({ agent })
+      .record(`stay/${agent}`)
+      .set({ room, from, to: from + 3 })
+  const rule = { rule: 'overlap', by: ['room'], start: 'from', end: 'to', where: { lost: null } } as const
+  const skein = await cliFor(node)
+  node.space('s', defineSpace({ rules: [rule] }))
+  expect((await skein('conflicts')).text).not.toContain('--keep-both')
+
+  node.space('s', defineSpace({ version: 2, rules: [{ ...rule, loser: { lost: true } }] }))
+  const [{ id }] = (await skein('conflicts', 'ls', '--prefix', 'stay/ada')).data as [Conflict]
+  const shown = (await skein('conflicts', 'show', id)).text as string
+  expect(shown).toContain('--pick bob keeps stay/bob, and stay/ada gets lost = true')
+  const [, pick = ''] = /(conflicts resolve .*) --reason/.exec(shown) ?? []
+  expect((await skein(...pick.replace('SIDE', 'bob').split(' '))).data).toMatchObject({ result: 'closed' })
+
+  const [suggested = ''] =
+    /conflicts resolve --all .* --keep-first/.exec((await skein('conflicts')).text as string) ?? []
+  expect((await skein(...suggested.split(' '))).text).toContain('stay/dee record: as it is → lost = true (by dee)')
+  await skein(...suggested.split(' '), '--yes')
+  const { rows } = await node.space('s').query({ where: { lost: true } })
+  expect(rows.map(({ key }) => key)).toEqual(['stay/ada', 'stay/dee'])
+})
+
+test("[M138] a pick announces and then shows what the loser's transaction wrote, also in bulk", async () => {
+  const node = await openAssignedJob()
+  const skein = await cliFor(node)
+  const [{ id }] = (await skein('conflicts', 'ls')).data as [Conflict]
+  const show = async (): Promise<string> => (await skein('conflicts', 'show', id)).text as string
+  const bulk = async (...words: string[]): Promise<unknown> =>
+    (await skein('conflicts', 'resolve', '--all', ...words)).text
+  const remainder = 'leaves open: the writes to slot/bob/0 (bob)'
+  expect(await show()).toContain(`--pick ada ${remainder}`)
+  expect(await bulk('--pick', 'ada')).toContain(`picking ada ${remainder}`)
+  expect(await bulk('--pick', 'ada', '--yes')).toContain(`was applied, but ${remainder}`)
+  for (const choice of [['--pick', 'ada'], ['--keep-first'], ['--keep-last']]) await bulk(...choice, '--yes')
+  expect(node.conflicts.get(id)).toMatchObject({ state: 'open', decisions: [{ choice: { side: 'ada' } }] })
+  const shown = await show()
+  expect(shown).toContain('also wrote slot/bob/0, which the pick has not undone')
+  expect(shown).toMatch(/^now: .*slot\/bob\/0/m)
+  const [, revision = ''] = /--revision (\S+) --entries '\{"slot\/bob\/0": …\}'/.exec(shown) ?? []
+  const { data } = await skein('conflicts', 'resolve', id, '--revision', revision, '--entries', '{"slot/bob/0": null}')
+  expect(data).toMatchObject({ result: 'closed' })
+})
+
+test.each([
+  [5, 11, false],
+  [40, 65, true],
+])(
+  '[M138] a conflict shows all of its entries, or says that it does not: %i slots',
+  async (slots, shown, isTruncated) => {
+    const node = await openAssignedJob(slots)
+    const [listed] = (await Array.fromAsync(node.conflicts.list())) as [Conflict]
+    expect(listed).toMatchObject({ keys: { length: 2 * slots + 1 }, current: { length: 8 }, isTruncated: true })
+    expect(node.conflicts.get(listed.id)).toMatchObject({ current: { length: shown }, isTruncated })
+    const { text } = await (await cliFor(node))('conflicts', 'show', listed.id)
+    expect((text as string).includes('Only 65 of the 81 entries are shown')).toBe(isTruncated)
+  },
+)

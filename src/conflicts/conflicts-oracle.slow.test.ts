@@ -8,6 +8,7 @@ import {
   unset,
   type Site,
 } from '../../test/support/conflicts/conflicts.test-kit.ts'
+import { firstConstraintVersion } from '../../test/support/conflicts/constraint-sets.test-kit.ts'
 import { hotFieldEvents } from '../../test/support/conflicts/disputing-agents.test-kit.ts'
 import { Draws, runHistory, runHotHistory } from '../../test/support/conflicts/random-history.test-kit.ts'
 import { coversRareEvents, seeds, sized } from '../../test/support/random-runs.ts'
@@ -57,6 +58,23 @@ test('[M1] [M16] [M17] the properties of conflicts hold in random histories', ()
       ...sized([], rareEvents),
     ]),
   )
+})
+
+test('[M132] the properties hold under constraints, and every node lists exactly their violations', () => {
+  const counts = new Map<string, number>()
+  // Picks under `unique` and `bound` are rare, and so is the acceptance of a sum. These seeds have them.
+  const withRareEvents = [10, 15, 710_184]
+  for (const seed of [...seeds(6, 150), ...withRareEvents]) runHistory(new Draws(seed), counts, firstConstraintVersion)
+  if (!coversRareEvents) return
+  const expected = [
+    ...['unique', 'overlap', 'bound', 'reference'].map((kind) => `a violation of ${kind} is listed`),
+    ...['overlap', 'check'].map((kind) => `a flaw of ${kind} is listed`),
+    ...['overlap', 'bound', 'check', 'reference'].map((kind) => `the end of a conflict of kind ${kind} is recorded`),
+    ...['unique', 'overlap', 'bound'].map((kind) => `a pick decides between records under ${kind}`),
+    'a violation of bound is accepted',
+    'a violation outlasts its cause, for a person',
+  ]
+  expect(expected.filter((event) => !counts.has(event))).toEqual([])
 })
 
 test('[M1] the conflict of a hot field stays bounded, and reaches a target, a policy and a resolver in time', () => {
@@ -472,4 +490,9 @@ test.for([
   ['a conflict that was decided more than once does not end without a record', 52001056],
 ] as const)('%s (history %i)', ([, seed]) => {
   expect(() => runHistory(new Draws(seed), new Map())).not.toThrow()
+})
+
+test('the record of an ending need not repeat a value that lost to a pick, although a stale write showed it', () => {
+  const steps = [12, 41, 69, 95, 146, 180, 376, 382, 511, 517, 862, 909]
+  expect(() => runHistory(new Draws(102000040, steps), new Map())).not.toThrow()
 })

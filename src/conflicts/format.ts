@@ -24,7 +24,10 @@ export function waitingText(count: number): string {
 
 export const notificationAdvice = 'To be notified of conflicts, start every node with `--conflict-targets URL`.'
 
-/** Reports whether a conflict waits for someone who may not know of it. */
+/**
+ * Reports whether a conflict waits for someone who may not know of it. Its notification may still be on its way, so
+ * `notificationAdvice` applies only if the node has no target.
+ */
 export function isUnnoticed({ stage, policy, notifications }: Conflict): boolean {
   return (stage === 'open' || stage === 'proposed') && policy === undefined && notifications.length === 0
 }
@@ -129,7 +132,8 @@ export function otherEntriesText({ won }: ConflictSide): string | undefined {
 /** Says what an agent did with its conditional write, if another succeeded concurrently. */
 export function wonText(side: ConflictSide): string | undefined {
   const others = otherEntriesText(side)
-  return side.won && side.won.did + (others === undefined ? '' : `, and also wrote ${others}`)
+  const afterPick = side.won?.isLeftByPick === true ? ', which the pick has not undone' : ''
+  return side.won && side.won.did + (others === undefined ? '' : `, and also wrote ${others}${afterPick}`)
 }
 
 /** Names the values that were written after the collision and that this pick would discard, if there are any. */
@@ -139,7 +143,21 @@ export function discardsText({ discards = [] }: ConflictSide): string | undefine
   return `discards ${countText(writes.length, 'later write')}: ${writes.join(', ')}`
 }
 
-/** Names the disputes between other sides that this pick would leave open, if there are any. */
+/** Says what picking a record does to its rivals, as in `stay/2 gets status = "waitlisted"`. */
+export function losersText({ losers }: ConflictSide, { loser = {} }: Pick<Conflict, 'loser'>): string | undefined {
+  if (losers === undefined) return undefined
+  const { keys, count } = losers
+  const names = count > 3 ? `${keys.slice(0, 3).join(', ')} and ${count - 3} more` : listText(keys)
+  return `${names} ${count === 1 ? 'gets' : 'get'} ${fieldsText(loser)}`
+}
+
+export function fieldsText(fields: NonNullable<Conflict['loser']>): string {
+  return Object.entries(fields)
+    .map(([name, value]) => `${name} = ${JSON.stringify(jsonOf(value))}`)
+    .join(', ')
+}
+
+/** Names what would keep the conflict open after this pick, if anything, with the sides that it concerns. */
 export function leavesOpenText({ leavesOpen = [] }: ConflictSide): string | undefined {
   const disputes = leavesOpen.map(({ what, sides }) => `${what} (${sides.join(', ')})`)
   return disputes.length === 0 ? undefined : `leaves open: ${listText(disputes)}`
@@ -153,6 +171,14 @@ export function mixtureText({ result = [] }: ConflictSide): string | undefined {
   const bySide = Array.from(Map.groupBy(fields, ({ side }) => side))
   const parts = bySide.map(([side, own]) => `${listText(own.map(({ name }) => name))} from ${side}`)
   return parts.length === 0 ? undefined : `also keeps ${parts.join('; ')}`
+}
+
+/** Says what a conflict leaves out, if anything. */
+export function truncationText({ isTruncated, keys, current }: Conflict): string | undefined {
+  if (!isTruncated) return undefined
+  return current.length > 0 && current.length < keys.length
+    ? `Only ${current.length} of the ${keys.length} entries are shown, and possibly not all values in dispute.`
+    : 'More values are in dispute than are shown.'
 }
 
 /** Names the values that a decision was about, if they are not those of the sides. */

@@ -2,7 +2,7 @@
 import { countText, limits, listText, oneLine } from '@skein/core/base'
 import type { BulkChoice, Choice, Conflict, ConflictSide, Dot } from '@skein/core'
 import { dotOf } from '@skein/core/codecs'
-import { choiceText, isUnnoticed, notificationAdvice, severities, waitingText } from '@skein/core/conflicts'
+import { choiceText, isUnnoticed, notificationAdvice, severities, waitingText, wonText } from '@skein/core/conflicts'
 import type { ActionResponse, ConflictView, DecisionPreview } from '@skein/core/conflicts/node'
 import type { ArgumentsOf } from '@skein/core/plugin'
 import { longRequestTimeoutMs, pagesOf, type Client, type AsTyped } from '../http-client.ts'
@@ -140,18 +140,15 @@ export const conflictCommands: readonly Command[] = [
     async run(call) {
       const conflict = await fetchConflict(call, await resolveId(call))
       const text = conflictLines(conflict, Date.now()).join('\n')
-      return {
-        data: conflict,
-        text,
-        ...(call.screen.isTerminal && isUnnoticed(conflict) && { note: notificationAdvice }),
-      }
+      const isAdvised = call.screen.isTerminal && (await lacksTargets(call, [conflict]))
+      return { data: conflict, text, ...(isAdvised && { note: notificationAdvice }) }
     },
   },
   {
     name: 'conflicts raise',
     summary: 'report entries that contradict each other',
     description:
-      'Reporting the same writes again does not create a second conflict. The entries are neither changed nor blocked.',
+      'Reporting the same keys again does not create a second conflict. The entries are neither changed nor blocked.',
     args: [{ name: 'SPACE' }, { name: 'KEY', repeatable: true }],
     options: {
       reason: { placeholder: 'TEXT', help: 'Why they contradict each other. Required.' },
@@ -173,6 +170,24 @@ export const conflictCommands: readonly Command[] = [
       // Pass `changed: true` so that the conflict's id and stage are printed even if the same conflict had already been
       // raised.
       return { ...actionResult({ ...result, changed: true }, stageSummary), data: result }
+    },
+  },
+  {
+    name: 'conflicts withdraw',
+    summary: 'withdraw your own report about entries',
+    description:
+      "Name the same keys as for `skein conflicts raise`, as the same agent. The conflict closes unless it has another reason, such as another agent's report.",
+    args: [{ name: 'SPACE' }, { name: 'KEY', repeatable: true }],
+    options: { reason: { placeholder: 'TEXT', help: 'Why the report no longer holds.' }, ...waitOption },
+    examples: ['skein conflicts withdraw plans deploy freeze'],
+    async run(call) {
+      const [space = '', ...keys] = call.args
+      const [reason, wait] = ['reason', 'wait'].map((option) => call.text(option))
+      const response = await call.client().call('withdraw', { space, keys, reason, wait })
+      const verdicts = response.conflict?.verdicts
+      if (response.changed || verdicts === undefined) return actionResult(response, stageSummary)
+      const authors = [...new Set(verdicts.map(({ agent }) => oneLine(agent)))].join(', ')
+      return { data: response, text: `nothing to change: the conflict stays open, as reported by ${authors}` }
     },
   },
   {
@@ -268,12 +283,15 @@ async function resolveOne(call: Call): Promise<CommandResult> {
   const choice = parseChoice(call, conflict)
   const revision = requireRevision(call)
   const response = await call.client().call('resolve', { ...(await actionArgs(call, conflict.id)), revision, choice })
-  return actionResult(response, ({ state, reasons, contradictory }) => {
+  return actionResult(response, ({ state, reasons, contradictory, sides }) => {
     const decided = `decided: ${choiceText(choice)}`
     if (state === 'closed') return decided
     const causes = contradictory ? ['a concurrent decision differs'] : reasons.map(({ description }) => description)
+    const standing = sides.flatMap((side) => (side.won?.isLeftByPick ? `${side.name} ${wonText(side)}` : []))
     const next = `Review it again: ${programName} conflicts show ${short(conflict.id)}`
-    return [decided, `The conflict is still open: ${causes.join('; ')}.`, next].map(oneLine).join('\n')
+    return [decided, `The conflict is still open: ${[...causes, ...standing].join('; ')}.`, next]
+      .map(oneLine)
+      .join('\n')
   })
 }
 
@@ -323,6 +341,11 @@ async function warnOfOmissions(call: Call, space: string | undefined): Promise<v
   if (space === undefined) warnOfSpacesNotHeld(call, 'list of conflicts and approvals', await fetchSpacesNotHeld(call))
 }
 
+/** Reports whether one of the conflicts goes unnoticed because the node has no notification target. */
+async function lacksTargets(call: Call, conflicts: readonly Conflict[]): Promise<boolean> {
+  return conflicts.some(isUnnoticed) && !(await call.client().call('health', {})).hasConflictTargets
+}
+
 /** A few screens of text. */
 const maxGroups = 20
 
@@ -331,7 +354,8 @@ async function summarize(call: Call): Promise<CommandResult> {
   await warnOfOmissions(call, call.args[0])
   if (groups.length === 0) return { data: groups, text: { columns: [], rows: [], none: 'no conflicts' } }
   const more = cursor === undefined ? '' : ` More groups exist: \`${programName} conflicts ls\` lists their conflicts.`
-  const advice = groups.some(({ examples }) => examples.some(isUnnoticed)) ? `\n${notificationAdvice}` : ''
+  const examples = groups.flatMap((group) => group.examples)
+  const advice = (await lacksTargets(call, examples)) ? `\n${notificationAdvice}` : ''
   return {
     data: groups,
     text: groups.map((group) => groupLines(group).join('\n')).join('\n\n'),
@@ -375,7 +399,7 @@ async function list(call: Call): Promise<CommandResult> {
   const waiting = conflicts.filter(({ state, policy }) => state === 'open' && policy === undefined)
   const hints = [
     ...(waiting.length > 0 ? [waitingText(waiting.length)] : []),
-    ...(waiting.some(isUnnoticed) ? [notificationAdvice] : []),
+    ...(call.screen.isTerminal && (await lacksTargets(call, waiting)) ? [notificationAdvice] : []),
     `${programName} conflicts show ${short(conflicts[0]?.id ?? '')} shows the details of a conflict.`,
   ]
   const notes = [

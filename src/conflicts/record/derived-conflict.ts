@@ -8,6 +8,7 @@ import { digestOf } from '../../base/encoding/value-digest.ts'
 import type { Value } from '../../base/encoding/value.ts'
 import { hasDot } from '../../crdt/cell-model-and-merge.ts'
 import { dotName } from '../../crdt/dot-codec.ts'
+import { record as recordType } from '../../crdt/types/record.ts'
 import { deedOf, deletedText, isWinner, race, rivalDecisions, spansEntries } from '../rules/race.ts'
 import type { ConflictRecord } from './conflict-record.ts'
 import { isSameValue } from '../rules/disputes.ts'
@@ -23,6 +24,7 @@ import {
   cellNameOf,
   type Dispute,
   type Reason,
+  isViolation,
   keysOf,
   byStrictness,
   collided,
@@ -50,8 +52,7 @@ const writesOfSides = new WeakMap<Side, ReadonlySet<string>>()
 
 /** Reports whether a value is one of a side's, in constant time. */
 export function isOnSide(side: Side, value: CitedValue): boolean {
-  if (!writesOfSides.has(side)) writesOfSides.set(side, new Set(side.values.map(valueNameOf)))
-  return writesOfSides.get(side)?.has(valueNameOf(value)) === true
+  return writesOfSides.getOrInsertComputed(side, () => new Set(side.values.map(valueNameOf))).has(valueNameOf(value))
 }
 
 /** How many of the colliding writes are named to recognize a conflict again. One match is enough. */
@@ -97,6 +98,14 @@ export class DerivedConflict {
   get disputedKey(): string | undefined {
     const [kind, key] = this.subject
     return (kind === 'entry' || kind === 'claim') && this.keys.includes(key) ? key : undefined
+  }
+
+  /** Whether each entry is a side, whoever wrote it. That holds for two facts, and for the records of some violations. */
+  get isBetweenEntries(): boolean {
+    if (this.subject[0] !== 'invariant') return this.reasons.some(isBetweenFacts)
+    const isBetweenRecords = ({ rule, cited }: Reason): boolean =>
+      rule.kind.hasSideForEachRecord === true && cited.every(({ type }) => type === recordType.id)
+    return this.reasons.every(isBetweenRecords)
   }
 
   get severity(): Severity {
@@ -166,8 +175,7 @@ export class DerivedConflict {
    * one while neither has changed.
    */
   get #anchors(): readonly string[] {
-    if (!this.reasons.some(({ rule: { kind } }) => kind.invariant !== undefined || kind.isAboutWholeEntry === true))
-      return none
+    if (!this.reasons.some((reason) => isViolation(reason) || reason.rule.kind.isAboutWholeEntry === true)) return none
     const last = this.record.decisions.at(-1)
     return [`rules ${this.#rulesVersion} after ${last === undefined ? 'none' : dotName(last)}`]
   }
@@ -213,9 +221,9 @@ function marksOf({ mark, cited }: Reason): readonly string[] {
 
 /**
  * Groups the disputed values by agent. An agent that contradicts itself, such as one name that is used on two nodes, is
- * split by origin, and if necessary by write. Each of two facts is one side, whoever wrote it.
+ * split by origin, and if necessary by write. In a conflict between entries, each of those is one side.
  */
-function sidesOf({ reasons, cited }: DerivedConflict): readonly Side[] {
+function sidesOf({ reasons, cited, isBetweenEntries }: DerivedConflict): readonly Side[] {
   const asCollided = (value: CitedValue): CitedValue => ({ ...value, ...value.original })
   const splits = new Map<string, (citedValue: CitedValue) => string>()
   const hasSeveralAgents = new Set(cited.map((each) => collided(each).agent)).size > 1
@@ -242,10 +250,9 @@ function sidesOf({ reasons, cited }: DerivedConflict): readonly Side[] {
         splits.set(agent, ({ origin }) => origin)
     }
   }
-  const hasFacts = reasons.some(isBetweenFacts)
   const groups = Map.groupBy(cited, (each) => {
     const original = collided(each)
-    return hasFacts ? each.key : `${original.agent}\u0000${splits.get(original.agent)?.(original) ?? ''}`
+    return isBetweenEntries ? each.key : `${original.agent}\u0000${splits.get(original.agent)?.(original) ?? ''}`
   })
   const hasDeletion = reasons.some(({ rule }) => rule.kind.hasDeletionSide === true)
   const sides: Side[] = Array.from(groups.values(), (all) => {
@@ -254,7 +261,7 @@ function sidesOf({ reasons, cited }: DerivedConflict): readonly Side[] {
   })
     // A conditional deletion is already listed as `deletionSide`, so its author is not listed again.
     .filter(({ last }) => !(hasDeletion && isWinner(last) && deedOf(last).did === deletedText))
-    .sort((a, b) => byTime(a.last, b.last))
+    .sort((a, b) => byTime(a.last, b.last) || (isBetweenEntries ? compareUtf8(a.last.key, b.last.key) : 0))
     .map(({ values, wins, last: { agent } }) => ({ name: agent, agent, values, wins }))
   const named = sides.map((side) => {
     const namesakes = sides.filter(({ name }) => name === side.name)

@@ -1,6 +1,6 @@
 /** What to do about a conflict, given the present state of its entries. Advice on a claim depends on the clock, and that on numbers on the log. */
 import { none } from '../../base/collections/short-lists.ts'
-import { countText, listText } from '../../base/text/format.ts'
+import { countText, listText, valueText } from '../../base/text/format.ts'
 import { fieldNamesOf } from '../../crdt/type-helpers/cell-helpers.ts'
 import { claim, type ClaimState } from '../../crdt/types/claim.ts'
 import { record } from '../../crdt/types/record.ts'
@@ -10,7 +10,10 @@ import { field } from '../rules/field.ts'
 import { keysOf, type Reason } from '../rules/finding.ts'
 import { race } from '../rules/race.ts'
 import type { SpaceView } from '../rules/space-view.ts'
+import { earlierCorrection } from './earlier-correction.ts'
 import type { DisputedNumber, LoggedEvidence } from './logged-evidence.ts'
+import { contestOf, keyOfSide, lossesOf } from './losers.ts'
+import { adviseOnLosingTransactions } from './losing-transactions.ts'
 import { adviseOnRecurrence } from './recurrence.ts'
 
 export function adviseOnConflict(
@@ -25,7 +28,14 @@ export function adviseOnConflict(
     isRepeated && recurrence === undefined && !derived.isContradictory
       ? 'This conflict keeps recurring. Find and fix its cause.'
       : adviseOnRule(space, derived, nowMs)
-  return [adviseOnNumbers(logged), sinceThen(derived), next, adviseOnArrays(derived), recurrence ?? none]
+  const afterPick = adviseOnLosingTransactions(derived)
+  return [
+    adviseOnNumbers(logged),
+    sinceThen(space, derived),
+    afterPick ?? next,
+    adviseOnArrays(derived),
+    recurrence ?? none,
+  ]
     .flat()
     .join(' ')
 }
@@ -72,14 +82,30 @@ function isReport({ isKept, rule }: Reason): boolean {
 }
 
 function adviseOnRule(space: SpaceView, derived: DerivedConflict, nowMs: number): string {
-  const { kind } = derived.reasons.find((reason) => !isReport(reason))?.rule ?? {}
+  const { rule, advice } = derived.reasons.find((reason) => !isReport(reason)) ?? {}
+  const kind = rule?.kind
   if (kind === undefined)
     return 'No side can be picked, because the entries no longer have these values. Write what is right, or accept the entries as they are.'
   if (kind === doubleClaim) return adviseOnClaim(space, derived, nowMs)
-  if (kind !== field || !hasRace(derived)) return kind.advice
+  if (derived.reasons.some(({ contest }) => contest !== undefined)) return adviseOnRecords(derived)
+  if (kind !== field || !hasRace(derived)) return advice ?? kind.advice
   return derived.hasUnpickableRace
-    ? `A pick would not undo what the loser wrote to other entries. ${race.advice}`
+    ? `A pick would not undo what the loser wrote to other entries, so the conflict would stay open. ${race.advice}`
     : 'Check whether work was done twice. Pick a side only if what the others wrote in these fields may be lost.'
+}
+
+/** Advises on a violation that spans entries. */
+export function adviseOnRecords(derived: DerivedConflict): string {
+  const { rule, reasons, sides, isBetweenEntries } = derived
+  const { advice } = rule.kind
+  if (!isBetweenEntries || reasons.every(({ contest }) => contest === undefined)) return advice
+  const contest = contestOf(derived)
+  if (contest === undefined)
+    return `${advice} To pick a winner instead, give the rule the setting loser: the fields that a losing record gets, such as { status: 'waitlisted' }.`
+  const oversized = sides.flatMap((side) => (lossesOf(derived, side).length === 0 ? keyOfSide(side) : none))
+  if (oversized.length === sides.length) return advice
+  const exception = oversized.length === 0 ? '' : ` The sum cannot fit with ${listText(oversized)}.`
+  return `Pick the record to keep. A record that loses gets ${valueText(contest.loser)}, and is not deleted.${exception}`
 }
 
 function adviseOnClaim(space: SpaceView, { reasons }: DerivedConflict, nowMs: number): string {
@@ -100,10 +126,14 @@ export function countDropped({ disputes }: DerivedConflict): number {
 }
 
 /** Returns sentences about what has happened since the collision. */
-function sinceThen(derived: DerivedConflict): string[] {
+function sinceThen(space: SpaceView, derived: DerivedConflict): string[] {
   const later = new Set(derived.cited.flatMap(({ original, agent }) => (original === undefined ? none : agent)))
   const dropped = countDropped(derived)
+  const correction = earlierCorrection(space, derived)
   return [
+    ...(correction === undefined
+      ? none
+      : [`A correction by ${correction.agent} has been applied already, so no policy accepts another.`]),
     ...(later.size > 0 ? [`It has since been written by ${listText([...later])}.`] : none),
     ...(dropped > 0 ? [`At least ${countText(dropped, 'further value')} had to be dropped.`] : none),
     ...(derived.state === 'open' && derived.needsPerson && derived.reasons.some(({ isKept }) => isKept)

@@ -1,6 +1,7 @@
 /** The work of a support desk, done through the SDK's client. */
 import { Client, StreamableHTTPClientTransport } from '@modelcontextprotocol/client'
 import { expect, onTestFinished, test } from 'vitest'
+import { openAssignedJob } from '../../../test/support/node/conflicts/assigned-job.test-kit.ts'
 import { decidedPlan, openDisputedPlan } from '../../../test/support/node/conflicts/disputed-plan.test-kit.ts'
 import { allConflicts, eventually, nodePair } from '../../../test/support/node/conflicts/meaning.test-kit.ts'
 import { openNodeWithPlugins } from '../../../test/support/node-with-plugins.ts'
@@ -48,6 +49,18 @@ test('a model is shown the passages of a text, and decides them in one call', as
     result: 'closed',
   })
   expect(it.node.space('s').text('plan').get().value).toBe(decidedPlan)
+})
+
+test('[M127] a model is shown what keeping each record does to the other, and keeps one', async () => {
+  const it = await serve()
+  for (const name of ['ada', 'bob']) it.node.space('s').as({ agent: name }).record(`seat/${name}`).set({ seat: 7 })
+  const desk = it.node.space('s', defineSpace({ rules: [{ rule: 'unique', field: 'seat', loser: { seat: null } }] }))
+  const call = await agent(it)
+  const { conflicts } = await call('list_conflicts', {})
+  const [{ id, revision, sides }] = conflicts as [{ id: string; revision: string; sides: object[] }]
+  expect(sides[0]).toEqual({ name: 'ada', key: 'seat/ada', canPick: true, result: 'seat/bob gets seat = null' })
+  await call('resolve_conflict', { conflict: id, revision, choice: { kind: 'pick', side: 'ada' }, reason: 'first' })
+  expect(desk.record('seat/bob').get().value).toEqual({ seat: null })
 })
 
 test.each([
@@ -200,4 +213,21 @@ test('a session whose space keeps memories apart never moves to the shared memor
   const search = async (tools: string) => (await agent(it, tools))('search_nodes', { query: 'lives' })
   expect(await search('records,memory:s')).toMatchObject({ entities: [{ name: 'bob' }] })
   expect(await search('records,memory:memory')).toMatchObject({ entities: [] })
+})
+
+test("[M138] a model is told that its pick leaves the loser's transaction", async () => {
+  const call = await agent(await serve(await openAssignedJob()))
+  const { conflicts } = await call('list_conflicts', {})
+  const [{ id, revision, sides }] = conflicts as [{ id: string; revision: string; sides: unknown[] }]
+  expect(sides[0]).toMatchObject({ warning: containing('leaves open: the writes to slot/bob/0 (bob)') })
+  const choice = { kind: 'pick', side: 'ada' }
+  expect(await call('resolve_conflict', { conflict: id, revision, choice, reason: 'first' })).toMatchObject({
+    result: 'open',
+    conflict: { advice: containing('not undone what bob wrote to slot/bob/0'), current: { 'slot/bob/0': { job: 1 } } },
+  })
+})
+
+test('[M138] the outline of a conflict says that it omits entries', async () => {
+  const call = await agent(await serve(await openAssignedJob(40)))
+  expect(await call('list_conflicts', {})).toMatchObject({ conflicts: [{ omitted: containing('Not all entries') }] })
 })

@@ -13,6 +13,8 @@
  * 14. A pick decides only what its side took part in. A dispute between others stays open, and the preview says so. A
  *     conflict of two sides ends with one pick.
  * 15. A write removes a lasting value that a rival hides only if the record of a conflict shows that value.
+ * 16. A pick between records gives the rule's `loser` fields to the records that it has announced, and changes nothing else.
+ *     The kept record then no longer breaks the rule with the others of the conflict, and would with any one loser back.
  *
  * Promises 7 to 12, about entries that stay in use, are in `conflicts-in-use.test-model.ts`.
  *
@@ -73,6 +75,7 @@ import {
   type Reporter,
   type Write,
 } from './observed-values.test-model.ts'
+import { readRows, ViolationOracle, type AcceptedSum } from './rule-violations.test-model.ts'
 import { sharedPartOf } from './shared-part.ts'
 
 interface Decision extends Write {
@@ -86,6 +89,8 @@ interface Decision extends Write {
   readonly disputed: readonly CellValue[]
   /** What a read of its entries showed afterwards. */
   readonly outcome: Reading
+  /** The violated sums that its conflict was about. */
+  readonly sums: readonly AcceptedSum[]
   /** For a policy: the rules on its node that required a person, and that it does not name. */
   readonly reservedRules: readonly string[]
 }
@@ -110,9 +115,11 @@ export class ConflictOracle {
   /** The values that the record of a conflict has ever shown. */
   readonly #recorded = new Set<string>()
   readonly #inUse: InUseOracle
+  readonly #violations: ViolationOracle
 
   constructor(report: Reporter) {
     this.#report = report
+    this.#violations = new ViolationOracle(report)
     this.#inUse = new InUseOracle({ report, writes: this.#writes, list: (node) => this.list(node), isCompared })
   }
 
@@ -160,6 +167,7 @@ export class ConflictOracle {
 
   /** Checks that the conflicts which a node listed last have not ended unseen. Call this after each of its steps. */
   follow(node: Observed): void {
+    this.#violations.noteRules(node)
     if (this.#canList(node) && node.layer.pending === 0) this.#inUse.follow(node)
   }
 
@@ -269,6 +277,7 @@ export class ConflictOracle {
     const wasComplete = this.#canList(node)
     const [listed, before, seen] = [this.list(node), this.#readAll(node), new Map(space.vector)]
     const conflict = listed.find((each) => each.id === id)
+    const rowsBefore = conflict?.loser === undefined ? [] : readRows(node)
     const [shown, now] = [this.#revisions.get(id + resolution.revision), conflict && showingOf(node, conflict)]
     let committed: Committed<void>
     try {
@@ -299,7 +308,8 @@ export class ConflictOracle {
     const isAboutFields = conflict.reasons.every((reason) => isAboutRivals(reason) || reason.kind === 'race')
     const outcome = after.filter(({ key, isHidden }) => keys.includes(key) && !isHidden)
     const rivals = isAboutFields ? shownValues(conflict.sides) : []
-    const decision = { seen, choice, keys, removed, kept, disputed: rivals, outcome, reservedRules, id }
+    const sums = this.#violations.sumsOf(node, conflict)
+    const decision = { seen, choice, keys, removed, kept, disputed: rivals, outcome, sums, reservedRules, id }
     this.#decisions.set(nameOf(committed.dot), { ...committed.dot, ...decision })
     this.#report.count(
       `${policy === undefined ? 'an agent' : `a policy to ${policy.resolution}`} decides: ${choice.kind}`,
@@ -308,14 +318,18 @@ export class ConflictOracle {
 
     // To keep the writes to a deleted space is to write the values that the conflict shows.
     const changed = conflict.kind === 'deleted-space' ? [] : [...removed, ...added]
+    const picked = conflict.sides.find(({ name }) => choice.kind === 'pick' && name === choice.side)
+    const isOfLoser = (value: LiveValue): boolean =>
+      picked?.losers?.keys.includes(value.key) === true && Object.hasOwn(conflict.loser ?? {}, namesOf(value)[0] ?? '')
+    if (picked?.losers !== undefined) this.#violations.checkPick(node, label, conflict, picked, rowsBefore)
     for (const value of changed) {
-      if (isExplicit(value, choice, conflict) || isDisputed(value, choice, conflict, after)) continue
+      if (isExplicit(value, choice, conflict) || isDisputed(value, choice, conflict, after) || isOfLoser(value))
+        continue
       this.#report.violate('disputed cells', `${label} changes ${value.id}`)
     }
-    if (choice.kind === 'pick' && added.some(isOverwritten))
+    if (choice.kind === 'pick' && added.some((value) => isOverwritten(value) && !isOfLoser(value)))
       this.#report.violate('disputed cells', `${label} writes a value`)
-    const { result = [] } = conflict.sides.find(({ name }) => choice.kind === 'pick' && name === choice.side) ?? {}
-    for (const { key, value } of result) {
+    for (const { key, value } of picked?.result ?? []) {
       const entry = space.entry(key)
       const [type = 0, ...others] = entry.types()
       if (value === undefined || others.length > 0 || (type !== 0 && type !== record.id && type !== register.id))
@@ -365,7 +379,6 @@ export class ConflictOracle {
       const isUnsettled = ({ kind }: ConflictReason): boolean =>
         leavesValues(choice) || (!isAutomatic && ['field', 'race', 'decisions'].includes(kind))
       const rest = still.find((each) => each.id === id)
-      const picked = conflict.sides.find(({ name }) => choice.kind === 'pick' && name === choice.side)
       if (picked !== undefined) this.#checkOthers(node, label, { conflict, picked, before, rest })
       if (picked?.leavesOpen === undefined && rest?.reasons.some(isUnsettled) === true)
         this.#report.violate('conflicts', `${label} leaves the conflict open`)
@@ -388,7 +401,14 @@ export class ConflictOracle {
     // A claim that guarded the entry goes on as a conflict of its own.
     const goesOn = ({ id, kind, keys }: Conflict): boolean =>
       id === conflict.id || (kind === 'claim' && keys.some((key) => conflict.keys.includes(key)))
-    if (picked.leavesOpen !== undefined && (!this.list(node).some(goesOn) || conflict.sides.length <= 2))
+    // A pick settles a double claim, and leaves every other entry that a loser's transactions wrote.
+    const hasClaim = conflict.reasons.some(({ kind }) => kind === 'claim')
+    const ofLosers = conflict.sides.flatMap((side) => (side === picked ? [] : (side.won ?? [])))
+    const mayStand = ofLosers.some(({ keys, isTruncated }) => keys.length > 0 || isTruncated === true)
+    if (mayStand && !hasClaim && (picked.leavesOpen === undefined || rest === undefined))
+      violate("does not leave the conflict open as previewed, although a loser's transaction stands")
+    const mayStayOpen = conflict.sides.length > 2 || mayStand
+    if (picked.leavesOpen !== undefined && (!this.list(node).some(goesOn) || !mayStayOpen))
       violate('wrongly announces a dispute between others')
     // Other rules also cite values whose dispute has been accepted.
     if (!conflict.reasons.every(({ kind }) => kind === 'field' || kind === 'race')) return
@@ -497,6 +517,7 @@ export class ConflictOracle {
     }
     this.#compare(node, conflicts)
     this.#checkIndex(node, conflicts)
+    this.#violations.check(node, conflicts, this.#acceptances(node))
     const live = this.#readAll(node)
     this.#inUse.check(node, conflicts)
     this.#checkRaces(node, conflicts)
@@ -618,27 +639,6 @@ export class ConflictOracle {
       if (isOpen === listed.some((conflict) => conflict.id === id)) continue
       const problem = isOpen ? 'misses the conflict' : 'lists an ended conflict'
       this.#report.violate('conflicts', `the index of ${node.name} ${problem} about ${JSON.stringify(subject)}`)
-    }
-    for (const { name, kind, prefix, settings } of rules.set.rules) {
-      if (kind.name !== 'unique') continue
-      const holders = Map.groupBy(
-        [...node.keys()].filter((key) => key.startsWith(prefix) && !isReservedKey(key)),
-        (key) => record.read(space.entry(key).cells(record.id)).value[settings['field'] as string],
-      )
-      for (const [value, keys] of holders) {
-        if (keys.length < 2 || (typeof value !== 'string' && typeof value !== 'number')) continue
-        if (
-          listed.some(
-            (each) => each.reasons.some(({ rule }) => rule === name) && keys.every((key) => each.keys.includes(key)),
-          )
-        )
-          continue
-        if (this.#acceptances(node).some((decision) => keys.every((key) => decision.keys.includes(key)))) continue
-        this.#report.violate(
-          'conflicts',
-          `${node.name} lists no conflict, although ${keys.join(' and ')} have ${value}`,
-        )
-      }
     }
   }
 

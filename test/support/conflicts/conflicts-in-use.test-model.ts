@@ -15,7 +15,7 @@
  */
 import { isDeepStrictEqual } from 'node:util'
 import { isFields } from '../../../src/base/encoding/value.ts'
-import type { Choice } from '../../../src/conflicts/record/choice.ts'
+import type { Choice, EntryOperation } from '../../../src/conflicts/record/choice.ts'
 import { DerivedConflict } from '../../../src/conflicts/record/derived-conflict.ts'
 import { conflictId } from '../../../src/conflicts/record/subject.ts'
 import type { Resolution } from '../../../src/conflicts/resolve/decisions.ts'
@@ -55,6 +55,7 @@ import {
   type Reporter,
   type Write,
 } from './observed-values.test-model.ts'
+import { modelledKinds } from './rule-violations.test-model.ts'
 
 /** One operation of an application's write, as its caller states it. */
 export interface Operation {
@@ -372,7 +373,12 @@ export class InUseOracle {
     const isOnlyChange = causes.length === 1 && !last.hasMergedSnapshot
     const laterWrites = conflict.sides.flatMap((side) => side.values.filter(({ original }) => original !== undefined))
     const collided = without(values, laterWrites.map(cellValueOf)).filter((value) => has(last.live, value))
-    const lost = isOnlyChange ? without(collided, live) : []
+    // A flaw shares its entry's conflict with other reasons, and is about the visible values of the fields that it names.
+    const isOfReason = (value: CellValue): boolean =>
+      !isInvariant(reason) ||
+      conflict.reasons.length === 1 ||
+      (reason.description.includes(namesOf(value)[0] ?? '') && isShownIn(last.live, value))
+    const lost = isOnlyChange ? without(collided.filter(isOfReason), live) : []
     // A double claim has a record of its own, also while it is listed with the entry that the claim guards.
     const stored = index.read(
       reason.kind === 'claim' ? conflictId(space.id, ['claim', values[0]?.key ?? '']) : conflict.id,
@@ -387,7 +393,13 @@ export class InUseOracle {
       const isSameIncident = isNew(decision) || shown.some((value) => has(values, value))
       return isAbout && isSameIncident ? [{ agent: decision.agent, isOwn, shown }] : []
     })
-    const ending = endings.findLast(({ shown }) => without(lost, shown).length === 0)
+    // A stale write still shows a value that has lost to a pick. The record has that with the pick, not with the ending.
+    const picks = (stored?.record.decisions ?? []).filter(({ choice }) => choice.kind === 'pick')
+    const picked = picks.flatMap(({ reasons }) => reasons.flatMap(({ dispute }) => dispute?.values ?? []))
+    const hasLostEarlier = (value: CellValue): boolean =>
+      conflict.reasons.some(({ kind }) => kind === 'stale') &&
+      picked.some((each) => sameDot(each, value) && each.key === value.key && each.path === value.path)
+    const ending = endings.findLast(({ shown }) => without(lost, shown).every(hasLostEarlier))
     if (ending === undefined) {
       const problem = endings.length === 0 ? 'no decision is on record' : 'its record lacks values that lost'
       return this.#report.violate('lasting conflicts', `${label}, and ${problem}`)
@@ -426,7 +438,7 @@ export class InUseOracle {
     if (!hasSameValues(shown.values.filter(isOverwrittenBy), now.values.filter(isOverwrittenBy))) return
     // A known gap: a revision shows only that the set of fields has changed, so an absent one may have been removed.
     const fieldsOf = ({ values }: Showing): Set<string> => new Set(values.map(({ key, path }) => key + path))
-    const namesAbsentField = (choice.operations ?? []).some(({ key, type, ...args }) =>
+    const namesAbsentField = operationsOf(choice, shown.conflict).some(({ key, type, ...args }) =>
       leavesOf({ key, type, args }).some((leaf) => !now.values.some((value) => overlap(value, leaf))),
     )
     if (namesAbsentField && !isDeepStrictEqual(fieldsOf(shown), fieldsOf(now))) return
@@ -524,8 +536,20 @@ export class InUseOracle {
     // No read changes, whether the loser stays hidden or is removed, as it is if the winner expires or it had lost before.
     const wasHiddenByKept = (value: CellValue): boolean =>
       before.some((kept) => !kept.isHidden && has(after, kept) && collide(kept, value))
+    // Nor is a value discarded again that an earlier pick has rejected, and that has been hidden and undisputed since.
+    const wasRejected = (value: Reading[number]): boolean =>
+      value.isHidden &&
+      !has(disputed, value) &&
+      this.#decisions.some(
+        (each) =>
+          each.id === id &&
+          each.choice.kind === 'pick' &&
+          !sameDot(each, made) &&
+          covers(now.vector, each) &&
+          covers(each.seen, value),
+      )
     const discarded = without(before, after).filter(
-      (value) => isOverwritten(value) && hasSeenCollision(value) && !wasHiddenByKept(value),
+      (value) => isOverwritten(value) && hasSeenCollision(value) && !wasHiddenByKept(value) && !wasRejected(value),
     )
     if (isAutomatic && disputed.some(hasSeenCollision)) this.#report.count('a policy picks after a later write')
     if (discarded.length === 0) return
@@ -605,7 +629,7 @@ function requiresPerson({ layer }: Observed, { rule }: ConflictReason): boolean 
 }
 
 function isInvariant({ kind }: ConflictReason): boolean {
-  return kind === 'unique' || kind === 'schema'
+  return modelledKinds.includes(kind) || kind === 'schema'
 }
 
 const groundsOfConflicts = new WeakMap<Conflict, readonly Ground[]>()
@@ -694,12 +718,19 @@ function deletes({ key, type }: Operation, after: Reading): boolean {
 function overwrittenBy(choice: Choice, { conflict, values }: Showing, now: Showing): (value: Cell) => boolean {
   const within = (cells: readonly Cell[]) => (value: Cell) => cells.some((cell) => overlap(cell, value))
   if (choice.side === 'deletion') return ({ key }) => conflict.keys.includes(key)
+  const operations = operationsOf(choice, conflict)
+  if (operations.length > 0)
+    return within(operations.flatMap(({ key, type, ...args }) => leavesOf({ key, type, args })))
   if (choice.kind === 'pick') {
     const visible = values.filter(({ isHidden }) => !isHidden)
     const hiddenNow = now.values.filter(({ isHidden }) => isHidden)
     return within(valuesOfSide(conflict, choice.side).filter((value) => !has(visible, value) || has(hiddenNow, value)))
   }
-  if (choice.kind !== 'write') return () => false
-  if (choice.operations === undefined) return within(shownValues(conflict.sides))
-  return within(choice.operations.flatMap(({ key, type, ...args }) => leavesOf({ key, type, args })))
+  return choice.kind === 'write' ? within(shownValues(conflict.sides)) : () => false
+}
+
+/** Returns the operations of a correction, or those that a pick between records announces. */
+function operationsOf({ operations = [], side }: Choice, { sides, loser }: Conflict): readonly EntryOperation[] {
+  const losers = sides.find(({ name }) => name === side)?.losers?.keys
+  return losers?.map((key) => ({ key, type: record.name, op: 'set', fields: loser ?? {} })) ?? operations
 }
