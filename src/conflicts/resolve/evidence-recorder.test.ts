@@ -308,3 +308,21 @@ test("[M139] a pick that leaves a field open does not let a write end a person's
   expect(needsPerson).toBe(true)
   expect(sides.flatMap(({ values }) => values.map(({ value }) => value))).toEqual(expect.arrayContaining([3, 4]))
 })
+
+test('[M85] a sum that one catch-up breaks and repairs twice has both endings recorded', () => {
+  const [history, left, right, third] = begin({
+    rule: { rule: 'bound', prefix: 'k', field: 'n', together: true, max: 4 },
+  })
+  set('k1', { n: 3 })(left)
+  set('k2', { n: 3 })(right)
+  for (const site of [right, third]) site.pullAll(left)
+  // The third site lacks the second record, so all of its writes are within the bound there.
+  for (const n of [1, 3, 0]) set('k1', { n })(third)
+  for (const isViolated of [true, false, true]) {
+    expect(right.open()).toHaveLength(isViolated ? 1 : 0)
+    right.pullFrom(third, third.replica.origin, 1)
+    right.settle()
+  }
+  history.heal()
+  expect(history.agreed()).toMatchObject([{ state: 'closed', decisions: [{ agent: 'agent-c' }, { agent: 'agent-c' }] }])
+})
