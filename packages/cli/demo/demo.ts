@@ -1,12 +1,21 @@
 /** The main demo: gossip, one winner, a partition, repair by anti-entropy, and a conflict that is flagged and resolved. */
 import { countText, durationText, SkeinError } from '@skein/core/base'
-import type { SkeinNode } from '@skein/core'
+import { defineSpace, type SkeinNode } from '@skein/core'
 import type { CommandResult, Call } from '../command.ts'
 import { short } from '../terminal.ts'
 import { actorAt, isolateCairo, nodeNames, runDemo, sceneTimeoutMs, waitUntilSynced } from './demo-harness.ts'
 import type { DemoNodeName, DemoResult, DemoFleet, DemoStage } from './demo-harness.ts'
 
-const spaceName = 'demo'
+const spaceName = 'hotel'
+const waitlist = { where: { status: { ne: 'waitlisted' } }, loser: { status: 'waitlisted' } }
+const hotel = defineSpace({ rules: [{ rule: 'overlap', by: ['room'], start: 'arrives', end: 'leaves', ...waitlist }] })
+
+/** The days on which the guest of each node's agent arrives and leaves. Any two of these stays overlap. */
+const datesAt = {
+  oslo: { arrives: '2027-03-01', leaves: '2027-03-05' },
+  lima: { arrives: '2027-03-02', leaves: '2027-03-06' },
+  cairo: { arrives: '2027-03-03', leaves: '2027-03-08' },
+} satisfies Record<DemoNodeName, unknown>
 
 export function demo(call: Call): Promise<CommandResult | undefined> {
   return runDemo(call, play)
@@ -16,7 +25,7 @@ interface MainDemoResult extends DemoResult {
   /** The Merkle root at the end, which is the same on all nodes. */
   readonly root: string
   readonly healedMs: number
-  readonly task: unknown
+  readonly stays: readonly unknown[]
 }
 
 async function play(stage: DemoStage, fleet: DemoFleet): Promise<MainDemoResult> {
@@ -25,63 +34,63 @@ async function play(stage: DemoStage, fleet: DemoFleet): Promise<MainDemoResult>
   await diverge(stage, fleet)
   const healedMs = await repair(stage, fleet)
   await resolve(stage, fleet)
-  const task = fleet.nodes.cairo.space(spaceName).record('t-2').get().value
-  return { ok: stage.allPassed, root: rootAt(fleet, 'oslo'), healedMs: Math.round(healedMs), task }
+  const stays = staysInRoom12(fleet.nodes.cairo)
+  return { ok: stage.allPassed, root: rootAt(fleet, 'oslo'), healedMs: Math.round(healedMs), stays }
 }
 
 async function gossip(stage: DemoStage, { nodes, received }: DemoFleet): Promise<void> {
   await stage.scene('Gossip. Three nodes each hold a replica. A write is local, and its delta is pushed to the peers.')
   // Deltas are pushed only to peers that are known to replicate the space.
-  const space = nodes.oslo.space(spaceName)
-  await space.transact((tx) => {
-    tx.counter('runs').incr(1)
-    tx.record('t-2').set({ title: 'translate report 7', owner: 'nobody' })
-  })
+  const space = nodes.oslo.space(spaceName, hotel)
   await waitUntilSynced(stage, nodes)
   received.length = 0
-  const receipt = space.record('t-1').set({ title: 'summarise report 7', owner: 'nobody' })
+  const receipt = space.counter('calls').incr(1)
   const tookMs = await stage.measure(async () => {
     await receipt.reached({ timeoutMs: sceneTimeoutMs })
   })
-  await stage.write('oslo', 'record t-1: title = summarise report 7, owner = nobody', () => receipt)
+  await stage.write('oslo', 'counter calls: add 1', () => receipt)
   await stage.line(received.map(({ node, by }) => `${node} received it by ${by}`).join(', '))
   await stage.check(received.length === 2, `The write was on all three disks after ${durationText(tookMs)}.`)
 }
 
-async function race(stage: DemoStage, { nodes }: DemoFleet): Promise<void> {
-  await stage.scene('One winner. Three agents take t-1 at the same moment. The nodes can talk, so they take turns.')
-  await waitUntilSynced(stage, nodes)
-  const takes = await Promise.allSettled(nodeNames.map((name) => take(nodes[name], 't-1')))
+async function race(stage: DemoStage, fleet: DemoFleet): Promise<void> {
+  await stage.scene('One winner. By a rule, stays in a room must not overlap. Three agents book room 11 at once.')
+  await waitUntilSynced(stage, fleet.nodes)
+  const bookings = await Promise.allSettled(nodeNames.map((name) => book(fleet, name, 11)))
   let winnersInTurn = 0
-  for (const [at, outcome] of takes.entries()) {
+  for (const [at, outcome] of bookings.entries()) {
     const name = nodeNames[at] as DemoNodeName
     let text: string
     if (outcome.status === 'fulfilled') {
       if (outcome.value) winnersInTurn++
       text = outcome.value ? 'wins' : 'goes on without its turn, because a node did not answer in time'
-    } else if (outcome.reason instanceof SkeinError && outcome.reason.code === 'version_mismatch') {
-      text = `is rejected: ${(outcome.reason.details['value'] as { readonly owner: string }).owner} has taken it`
+    } else if (outcome.reason instanceof SkeinError && outcome.reason.code === 'constraint_violation') {
+      text = 'is rejected, because the room is taken'
     } else throw outcome.reason
-    await stage.check(winnersInTurn <= 1, `${actorAt(name)} ${text}`)
+    await stage.check(winnersInTurn <= 1, `${actorAt(name)} ${bookingText(name, 11)}, and ${text}`)
   }
-  await waitUntilSynced(stage, nodes)
+  await waitUntilSynced(stage, fleet.nodes)
 }
 
-/** Reads a task, and makes the node's agent its owner on that basis. Returns whether the write had its turn. */
-async function take(node: SkeinNode, key: string): Promise<boolean> {
-  const task = node.space(spaceName).record(key).get()
-  await task.update({ owner: node.settings.agent })
-  return task.withoutTurn === false
+/** Books a room for the guest of a node's agent. Returns whether the write had its turn. */
+async function book({ nodes }: DemoFleet, name: DemoNodeName, room: number): Promise<boolean> {
+  const stay = nodes[name].space(spaceName).record(stayKey(room, nodes[name].settings.agent))
+  const { withoutTurn } = await stay.create({ room, ...datesAt[name], status: 'booked' })
+  return withoutTurn !== true
+}
+
+function bookingText(name: DemoNodeName, room: number): string {
+  return `books room ${room} from ${datesAt[name].arrives} to ${datesAt[name].leaves}`
 }
 
 async function diverge(stage: DemoStage, fleet: DemoFleet): Promise<void> {
   await stage.scene('Partition. cairo is cut off from oslo and lima. The nodes cannot talk, so both sides go on.')
   await isolateCairo(stage, fleet)
   const [oslo, cairo] = [fleet.nodes.oslo.space(spaceName), fleet.nodes.cairo.space(spaceName)]
-  await stage.write('oslo', 'counter runs: add 2', () => oslo.counter('runs').incr(2))
-  await stage.write('cairo', 'counter runs: add 4', () => cairo.counter('runs').incr(4))
-  await stage.write('oslo', 'takes t-2', () => ({ durable: take(fleet.nodes.oslo, 't-2') }))
-  await stage.write('cairo', 'takes t-2 as well', () => ({ durable: take(fleet.nodes.cairo, 't-2') }))
+  await stage.write('oslo', 'counter calls: add 2', () => oslo.counter('calls').incr(2))
+  await stage.write('cairo', 'counter calls: add 4', () => cairo.counter('calls').incr(4))
+  for (const name of ['oslo', 'cairo'] as const)
+    await stage.write(name, bookingText(name, 12), () => ({ durable: book(fleet, name, 12) }))
   await waitUntilSynced(stage, { oslo: fleet.nodes.oslo, lima: fleet.nodes.lima })
   await stage.check(countRoots(fleet) === 2, `The replicas have diverged. Merkle roots: ${describeRoots(fleet)}`)
 }
@@ -102,16 +111,18 @@ async function repair(stage: DemoStage, fleet: DemoFleet): Promise<number> {
     await stage.line(`${name.padEnd(13)} received ${parts.join(' and ')}`)
   }
   await stage.line(`The replicas converged after ${durationText(healedMs)}. Merkle roots: ${describeRoots(fleet)}`)
-  const runs = nodes.lima.space(spaceName).counter('runs').get().value
-  await stage.check(runs === 7, `The CRDTs have merged: runs = 1 + 2 + 4 = ${runs}`)
+  const calls = nodes.lima.space(spaceName).counter('calls').get().value
+  await stage.check(calls === 7, `The CRDTs have merged: calls = 1 + 2 + 4 = ${calls}`)
   return healedMs
 }
 
 async function resolve(stage: DemoStage, fleet: DemoFleet): Promise<void> {
   const { nodes } = fleet
   const listAt = async (name: DemoNodeName) =>
-    (await Array.fromAsync(nodes[name].conflicts.list({ space: spaceName }))).filter(({ keys }) => keys.includes('t-2'))
-  await stage.scene('Conflict. Two agents took t-2 during the partition. A merge can only pick one, so Skein flags it.')
+    (await Array.fromAsync(nodes[name].conflicts.list({ space: spaceName }))).filter(({ keys }) =>
+      keys.includes(stayKey(12, 'ada')),
+    )
+  await stage.scene('Conflict. Both stays in room 12 have merged. Together they break the rule, so Skein flags them.')
   await stage.until(async () => (await listAt('lima')).length > 0)
   await waitUntilSynced(stage, nodes)
   const all = (await Promise.all(nodeNames.map(listAt))).flat()
@@ -123,18 +134,27 @@ async function resolve(stage: DemoStage, fleet: DemoFleet): Promise<void> {
     all.length === nodeNames.length && all.every((other) => other.id === id),
     'All three nodes derive it from their replicas, under the same id.',
   )
-  await stage.write('lima', "resolves it: ada's write stands", () =>
+  await stage.write('lima', "decides: keep ada's stay", () =>
     nodes.lima.conflicts.resolve(id, {
       revision,
       choice: { kind: 'pick', side: 'ada' },
-      reason: 'ada began first',
+      reason: 'ada booked first',
     }),
   )
   await waitUntilSynced(stage, nodes)
   const isResolvedAt = (name: DemoNodeName): boolean =>
-    nodes[name].space(spaceName).record('t-2').get().value?.['owner'] === 'ada' &&
-    nodes[name].conflicts.get(id)?.state === 'closed'
-  await stage.check(nodeNames.every(isResolvedAt), 'The conflict is closed, and every replica has owner = ada.')
+    staysInRoom12(nodes[name])
+      .map((stay) => stay?.['status'])
+      .join() === 'booked,waitlisted' && nodes[name].conflicts.get(id)?.state === 'closed'
+  await stage.check(nodeNames.every(isResolvedAt), "The conflict is closed, and cyd's stay is waitlisted everywhere.")
+}
+
+function stayKey(room: number, agent: string): string {
+  return `stay/${room}/${agent}`
+}
+
+function staysInRoom12(node: SkeinNode): (Readonly<Record<string, unknown>> | undefined)[] {
+  return ['ada', 'cyd'].map((agent) => node.space(spaceName).record(stayKey(12, agent)).get().value)
 }
 
 function rootAt({ nodes }: DemoFleet, name: DemoNodeName): string {

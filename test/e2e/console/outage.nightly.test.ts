@@ -17,7 +17,6 @@ const names = ['ann', 'ben', 'cal', 'dee', 'eli', 'fay', 'gus']
 const startMs = 1_800_000_000_000
 const picture = join(import.meta.dirname, '../../../docs/guide/console-group.png')
 const bookingPicture = join(import.meta.dirname, '../../../docs/guide/console-booking.png')
-const readmePicture = join(import.meta.dirname, '../../../docs/guide/console-decision.png')
 
 function addPoints(node: SkeinNode, name: string, points: number, seenAt: number): PromiseLike<unknown> {
   const customer = node.space('shop').record(`customer/${name}`)
@@ -44,7 +43,7 @@ async function work(node: SkeinNode, amount: number, seenAt: number): Promise<vo
 }
 
 describeInBrowser('an outage', (stage) => {
-  test('in which two agents booked one room, as in the README, ends with one of them in another room', async () => {
+  test('in which two agents booked one room ends with one of them in another room', async () => {
     await using fleet = await cluster(2, {
       node: (index) => ({ name: `h${index + 1}`, agent: index === 0 ? 'ada' : 'bob', plugins: defaultPlugins() }),
     })
@@ -67,7 +66,6 @@ describeInBrowser('an outage', (stage) => {
     await page.getByRole('link', { name: /booking/ }).click()
     await page.locator('.option').getByText('Correct it').click()
     await page.getByRole('textbox', { name: 'booking/12/1 (' }).fill('{ "room": 14 }')
-    if (process.env['UPDATE_DOCS'] === '1') await page.screenshot({ path: readmePicture })
     await page.getByRole('button', { name: /^Write the correction/ }).click()
     await page
       .getByText(/^Decided/)
@@ -81,7 +79,7 @@ describeInBrowser('an outage', (stage) => {
       ])
   })
 
-  test('[M127] in which two stays overlap is decided with two clicks', async () => {
+  test('[M127] in which two stays overlap, as in the README, is decided with two clicks', async () => {
     await using fleet = await cluster(2, {
       node: (index) => ({ name: `h${index + 1}`, agent: index === 0 ? 'ada' : 'bob', plugins: defaultPlugins() }),
     })
@@ -93,8 +91,10 @@ describeInBrowser('an outage', (stage) => {
     await fleet.converged()
     await fleet.partition([0], [1], { mode: 'reset' })
     const booked = { room: 12, status: 'booked' }
-    await ada.record('stay/1').create({ ...booked, guest: 'Ms Okafor', arrives: '2027-03-01', leaves: '2027-03-05' })
-    await bob.record('stay/2').create({ ...booked, guest: 'Mr Lindqvist', arrives: '2027-03-03', leaves: '2027-03-08' })
+    await ada.record('stay/12a').create({ ...booked, guest: 'Ms Okafor', arrives: '2027-03-01', leaves: '2027-03-05' })
+    await bob
+      .record('stay/12b')
+      .create({ ...booked, guest: 'Mr Lindqvist', arrives: '2027-03-03', leaves: '2027-03-08' })
     await fleet.heal()
     await fleet.converged()
 
@@ -106,16 +106,16 @@ describeInBrowser('an outage', (stage) => {
     const { page } = tab
     await page.evaluate("localStorage.setItem('skein-name', 'eve')")
     await page.reload()
-    await page.getByRole('link', { name: /stay\/1/ }).click()
+    await page.getByRole('link', { name: /stay\/12a/ }).click()
     await page.getByRole('img', { name: /line of time/ }).waitFor()
     await page.getByRole('row', { name: 'guest Ms Okafor Mr Lindqvist' }).waitFor()
     expect((await page.locator('.option b').allInnerTexts()).slice(0, 2)).toEqual(['Keep ada’s', 'Keep bob’s'])
     await page.locator('.option').getByText('Keep ada’s').click()
-    await page.getByText('stay/1 stays as it is, and stay/2 gets status = "waitlisted"').waitFor()
+    await page.getByText('stay/12a stays as it is, and stay/12b gets status = "waitlisted"').waitFor()
     expect(await violations(page)).toEqual([])
     if (process.env['UPDATE_DOCS'] === '1') await page.screenshot({ path: bookingPicture })
     await page.getByRole('button', { name: /^Keep ada’s/ }).click()
-    const statuses = () => ['stay/1', 'stay/2'].map((key) => bob.record(key).get().value?.['status'])
+    const statuses = () => ['stay/12a', 'stay/12b'].map((key) => bob.record(key).get().value?.['status'])
     await expect.poll(statuses).toEqual(['booked', 'waitlisted'])
     expect(tab.errors).toEqual([])
   })
