@@ -51,7 +51,7 @@ function fromJsonAt(json: unknown, depth: number): unknown {
 function tagOf(object: Parts): string | undefined {
   if (Array.isArray(object)) return undefined
   let tag: string | undefined
-  for (const name in object) {
+  for (const name of Object.keys(object)) {
     if (object[name] === undefined) continue
     if (tag !== undefined || !name.startsWith('$') || !tagPattern.test(name)) return undefined
     tag = name

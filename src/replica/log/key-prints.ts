@@ -24,8 +24,8 @@ function hashOf(key: string): number {
 export function printsOf({ clears, writes }: Pick<Delta, 'clears' | 'writes'>): string {
   let prints = ''
   let last: string | undefined
-  for (let at = -clears.length; at < writes.length; at++) {
-    const { key } = (at < 0 ? clears[clears.length + at] : writes[at]) as { readonly key: string }
+  for (let at = 0; at < clears.length + writes.length; at++) {
+    const { key } = (at < clears.length ? clears[at] : writes[at - clears.length]) as { readonly key: string }
     if (key === last) continue
     prints += String.fromCharCode(hashOf(key) | (last === undefined ? startsDelta : 0))
     last = key
