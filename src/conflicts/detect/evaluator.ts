@@ -110,6 +110,23 @@ export class Evaluator {
       .flatMap((subject) => this.#find(subject, this.#recordOf(subject)).own)
   }
 
+  /**
+   * Collects what is wrong with a subject from its two sources: the entries, and the conflict's record.
+   *
+   * Cyd's transaction wrote `card` after reading an outdated `plan`, which the record has noted. It also has a collision
+   * in the card's text, which has been deleted since. Ann and Bob have set `size` of the card to different values. Dee and
+   * Eve decided an earlier dispute about `owner` in different ways, in a partition:
+   *
+   * | Set | Meaning | Here |
+   * | --- | --- | --- |
+   * | `recorded` | the findings that the record keeps, because the entries cannot show them, or soon may not | the outdated read, the text |
+   * | `shown` | what the rules find in the entries now | the outdated read, `size` |
+   * | `valid` | those of `recorded` whose rule is still in force, and whose cause is still there | the outdated read |
+   * | `further` | those of `shown` that `valid` does not already have. Only an outdated read can be in both | `size` |
+   * | `rivals` | the finding that decisions on record contradict each other. No decision can accept it | Dee's and Eve's |
+   *
+   * The last three together are `all`. Those of them that no decision has accepted are `own`, and open the conflict.
+   */
   #find(subject: Subject, record: ConflictRecord): Findings {
     // A decision on the entry that a claim guards has also accepted the double claim.
     const guarded = subject[0] === 'claim' ? guardedKeys(subject[1]).map((key) => this.#recordOf(['entry', key])) : none
