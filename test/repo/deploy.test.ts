@@ -79,7 +79,8 @@ describe('a release', () => {
     expect(() => notesOf(changelog, '0.2')).toThrow('CHANGELOG.md has no section "## 0.2"')
     const { version } = JSON.parse(read('package.json')) as { readonly version: string }
     expect(notesOf(read('CHANGELOG.md'), version)).toMatch(/^- /m)
-    expect(notesOf(read('CHANGELOG.md'), '0.8.0')).toMatch(/^\| --- \| --- \|$/m)
+    const table = '| Before | Now |\n| --- | --- |\n| a | b |\n'
+    expect(notesOf(`## 0.1.0\n\n${table}`, '0.1.0')).toBe(table)
   })
 
   test('its SBOM lists only the packages that are shipped', () => {
