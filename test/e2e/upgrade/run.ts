@@ -21,6 +21,7 @@ import { hangTimeoutMs, requesterOf, snapshotsReceived, type Requester } from '.
 import { Applications } from './applications.ts'
 import { checkHandovers } from './handovers.ts'
 import { fill, readState } from './sample-data.ts'
+import { RuledSpace } from './ruled-space.ts'
 import { UnfinishedWork } from './unfinished-work.ts'
 import { current, previousReleaseCommit, runCommand, versionAt, type CommandResult, type Version } from './versions.ts'
 import { Writers, largeBytes } from './writers.ts'
@@ -237,6 +238,7 @@ async function upgrade(before: Version, home: string, transport: TransportKind):
   const applications = new Applications(cluster.members)
   const racers = cluster.members.map((member) => new Racer(member, history, raceIntervalMs))
   const unfinished = new UnfinishedWork(cluster)
+  const ruled = new RuledSpace(cluster)
   let isOver = false
   const run = new Upgrade(cluster, applications, before, () => isOver)
   try {
@@ -244,16 +246,18 @@ async function upgrade(before: Version, home: string, transport: TransportKind):
     await cluster.startAll()
     await cluster.awaitFullMesh()
     await unfinished.begin()
+    await ruled.begin()
     await fill(run.requester(0))
     for (const key of budgets) await reader.do({ f: 'grant', key, amount: 100 }, { node: 0 })
     await applications.open(before, run.requester(0))
-    const working = [run.probe(() => isOver), run.writers.dispute()]
+    const working = [run.probe(() => isOver), run.writers.dispute(), ruled.work(() => isOver)]
     working.push(...[...clients, ...racers].map((caller) => caller.run(() => isOver)))
     run.log(`${nodes} nodes run ${before.number}, and applications are working`)
     await sleep(stepPauseMs)
     await run.restart(0, current)
     await run.checkMixed(0, 1, 'upgraded')
     await unfinished.check()
+    await ruled.check()
     await run.restart(1, current)
     await run.restart(1, before)
     // The rolled-back node now reads a directory that the current version has written.
@@ -272,6 +276,9 @@ async function upgrade(before: Version, home: string, transport: TransportKind):
     run.log(`the conflicts and the attempts that began on ${before.number} have ended with the right data`)
     isOver = true
     await Promise.all(working)
+    await ruled.finish()
+    run.problems.push(...ruled.problems)
+    run.log(`the rules have rejected ${ruled.counts.rejected} violations, and flagged ${ruled.counts.flagged}`)
     await applications.finish(run.requester(0))
     run.log('all writes are confirmed, and all tasks have finished')
     await run.checkResult()
