@@ -378,7 +378,10 @@ export class InUseOracle {
       !isInvariant(reason) ||
       conflict.reasons.length === 1 ||
       (reason.description.includes(namesOf(value)[0] ?? '') && isShownIn(last.live, value))
-    const lost = isOnlyChange ? without(collided.filter(isOfReason), live) : []
+    // A race also shows values that their own writers' sides have replaced since. Those are no rivals in a field.
+    const hadRival = (value: CellValue): boolean =>
+      field === undefined || last.live.some((other) => collide(value, other))
+    const lost = isOnlyChange ? without(collided.filter(isOfReason).filter(hadRival), live) : []
     // A double claim has a record of its own, also while it is listed with the entry that the claim guards.
     const stored = index.read(
       reason.kind === 'claim' ? conflictId(space.id, ['claim', values[0]?.key ?? '']) : conflict.id,
