@@ -12,7 +12,15 @@ import {
 import { repairOfTask } from './drift/repair-task.ts'
 import { providerKey } from './task-transitions.ts'
 import type { Schedule } from './schedule.ts'
-import { phaseOf, escalationReasons, receiptsOf, runCount, type Phase, type Escalation } from './task-state.ts'
+import {
+  awaitsRequest,
+  phaseOf,
+  escalationReasons,
+  receiptsOf,
+  runCount,
+  type Phase,
+  type Escalation,
+} from './task-state.ts'
 import type { Attempt, Task } from './task-record.ts'
 import type { Effect } from './task-spec.ts'
 import { idOfTask, taskName } from '../base/reserved-keys.ts'
@@ -322,6 +330,7 @@ function describeState(phase: Phase, task: Task, scheduling: SchedulingState | u
   const before = attempt === undefined ? '' : `. ${describeAttempt(attempt)}`
   if (phase.kind === 'escalated') return describeEscalation(phase.escalation, task) + before
   if (task.schedule !== undefined) return describeSchedule(task.schedule, scheduling)
+  if (awaitsRequest(task)) return 'Reopened. It runs when its workflow is replayed'
   if (scheduling?.state === 'blocked') return `Blocked by ${scheduling.missing ?? 'another task'}`
   if (scheduling?.reason !== undefined) return `Postponed: ${scheduling.reason}`
   if (scheduling?.state === 'waiting') return `Ready in ${durationText(scheduling.waitMs)}${before}`

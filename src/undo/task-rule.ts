@@ -12,9 +12,20 @@
  * | … which it approved or retried | stays | `task_decided` | `cancel`, or `undo` once it is done |
  * | … which it postponed, or failed until no attempt was left | stays | `task_delayed` | `retry` |
  * | … which it changed in another way, such as its settings | stays | `unsupported` | `show` |
+ *
+ * A workflow adds its steps under the name of its worker, but their outcomes belong to whoever added the workflow. So these
+ * rows come first:
+ *
+ * | The task | Undo | Listed as | Command |
+ * | --- | --- | --- | --- |
+ * | a step that the agent added to another's workflow, and that is done, has steps, or was rejected by it | stays | `task_step` | `decide … reopen` |
+ * | … that another worker runs, or an effect that the agent finished | stays | `task_step` | `show` |
+ * | a step that follows a listed or reopened one, whose result may be in its input | stays | `task_step` | `decide … reopen` |
+ * | a workflow that has ended with a listed or reopened step, or waits for one | stays | `task_replay` | `decide … reopen`, or `retry` if it was rejected |
  */
+import { canAwaitRequest } from '../tasks/decisions.ts'
 import type { Attempt, Task } from '../tasks/task-record.ts'
-import { phaseOf, successfulAttempts } from '../tasks/task-state.ts'
+import { awaitsRequest, phaseOf, successfulAttempts } from '../tasks/task-state.ts'
 import type { UndoCause } from './report.ts'
 
 export type TaskCommand = 'cancel' | 'retry' | 'reopen' | 'undo' | 'show'
@@ -41,6 +52,46 @@ export function planOwnTask(task: Task, { attempts }: TaskDamage): TaskPlan {
   const isInDoubt = phase.kind === 'escalated' && phase.escalation.reason === 'unknown'
   // Cancelling a workflow compensates its steps.
   return isRunByOther || isInDoubt || task.steps.length > 0 ? list('task_active', 'cancel') : { kind: 'cancel' }
+}
+
+/** Plans a step that the agent has added to the workflow of another. It has chosen the input, so it need not have run it. */
+export function planStep(task: Task, damage: TaskDamage): TaskPlan {
+  const phase = phaseOf(task)
+  if (task.settings.ask !== undefined && phase.kind === 'done')
+    return damage.hasDecided ? list('task_step', 'reopen') : leave
+  if (!canAwaitRequest(task)) {
+    // Reopened, an effect would be sent to the provider with the agent's input.
+    const isFinished = successfulAttempts(task).some((each) => damage.attempts.includes(each))
+    return isFinished ? list('task_step', 'show') : planOwnTask(task, damage)
+  }
+  // A step that was compensated runs again by itself.
+  if (phase.kind === 'cancelled')
+    return damage.hasDecided && phase.decision.choice !== 'undo' ? list('task_step', 'reopen') : leave
+  if (phase.kind === 'running' && planOwnTask(task, damage).kind === 'list') return list('task_step', 'show')
+  return phase.kind === 'done' || task.steps.length > 0 ? list('task_step', 'reopen') : planOwnTask(task, damage)
+}
+
+/** Reports whether a workflow has begun an attempt since this step was reopened, and has not asked for it again. */
+export function hasDroppedStep({ attempts }: Task, step: Task): boolean {
+  return awaitsRequest(step) && (attempts.at(-1)?.at ?? 0) > (step.decision?.at ?? Infinity)
+}
+
+/** Returns the command for a step whose input may have been computed from a rejected outcome. */
+export function derivedStepCommand(step: Task): TaskCommand | undefined {
+  const { kind } = phaseOf(step)
+  // A step that several workflows share has an input on which they agree.
+  if (kind === 'cancelled' || step.for.length > 1 || !canAwaitRequest(step) || awaitsRequest(step)) return undefined
+  return kind === 'running' ? 'show' : 'reopen'
+}
+
+/** Returns the command that replays a workflow, unless it will be replayed anyway once the outcome of this step is rejected. */
+export function replayCommand(workflow: Task, stepId: string): TaskCommand | undefined {
+  const phase = phaseOf(workflow)
+  const last = workflow.attempts.at(-1)
+  if (phase.kind === 'done' || (phase.kind === 'open' && phase.blockedBy === stepId)) return 'reopen'
+  const isRejected = phase.kind === 'cancelled' && last?.end?.kind === 'failed' && phase.decision.by === last.by
+  if (!isRejected) return undefined
+  return canAwaitRequest(workflow) ? 'reopen' : 'retry'
 }
 
 export function planTaskOfOthers(task: Task, { hasDecided, hasChanged, attempts }: TaskDamage): TaskPlan {

@@ -218,7 +218,7 @@ export const taskCommands: readonly Command[] = [
     name: 'tasks decide',
     summary: 'decide an escalated task',
     description:
-      '`tasks show` prints the reason for the escalation and the available choices. For a task that is done, the choice `reopen` rejects its result or answer, so that it is run or asked again.',
+      '`tasks show` prints the reason for the escalation and the available choices. For a task that is done, the choice `reopen` rejects its result or answer, so that it is run or asked again. A reopened step runs when its workflow is replayed, so reopen that too if it is done or waits for the step.',
     args: [space, id, { name: 'CHOICE', repeatable: true }],
     options: reasonOption,
     examples: ['skein tasks decide fleet review/43 retry', 'skein tasks decide shop refund/o-9 done re_51'],
