@@ -4,10 +4,12 @@ import { utf8Length } from '../../base/encoding/bytes.ts'
 import { SkeinError } from '../../base/errors.ts'
 import { limits } from '../../base/limits.ts'
 import { listOf, object, string } from '../../base/schema.ts'
+import { listText } from '../../base/text/format.ts'
 import { checkName } from '../../handles/write-settings.ts'
 import { timeoutMs } from '../../service/common-parameters.ts'
 import { defaultTimeoutMs } from '../../service/entries/write-concern.ts'
 import { operation } from '../../service/operation.ts'
+import { notHeldField, spacesNotHeld } from '../../service/operations/spaces-not-held.ts'
 import { RevocationRequests } from '../driver/revocation-requests.ts'
 
 export const revocationOperations = [
@@ -36,6 +38,10 @@ export const revocationOperations = [
         ...listOf(string),
         description: 'The revoked agents of which this node has seen no write. Their names may be misspelt.',
       },
+      'notHeld?': {
+        ...spacesNotHeld,
+        description: 'The spaces that only other hosts hold. A pattern misses the agents that wrote only there.',
+      },
     }),
     codes: ['invalid_argument', 'not_found', 'too_large'],
     async run(service, caller, { tokenId: id, subject, timeoutMs: waitMs = defaultTimeoutMs }) {
@@ -44,7 +50,8 @@ export const revocationOperations = [
       const { node } = service
       const selector = subject === undefined ? undefined : new AgentSelector(rejectTokens(subject), caller.agent)
       const known = node.replica.shared.agents
-      const agents = selector === undefined ? [] : agentsToRevoke(selector, known.names)
+      const unseen = selector?.terms.some(isAgentPattern) === true ? notHeldField(service, caller) : {}
+      const agents = selector === undefined ? [] : agentsToRevoke(selector, known.names, unseen.notHeld?.names ?? [])
       const revoked =
         id === undefined
           ? agents.map((agent) => ({ agent }))
@@ -56,6 +63,7 @@ export const revocationOperations = [
         unconfirmed: [...new Set(pending.flat())],
         ...(agents.some((agent) => agent !== subject) && { agents }),
         ...(unknown.length > 0 && { unknown }),
+        ...unseen,
       }
     },
   }),
@@ -69,14 +77,15 @@ function rejectTokens<Names extends string | readonly string[]>(names: Names): N
 }
 
 /** A name is revoked even if it is unknown, since its agent may have a token and not have written yet. */
-function agentsToRevoke(selector: AgentSelector, known: readonly string[]): string[] {
+function agentsToRevoke(selector: AgentSelector, known: readonly string[], notHeld: readonly string[]): string[] {
   const matched = known.filter((agent) => agent !== '' && selector.matches(agent))
   const unmatched = selector.unmatched(matched)
   const pattern = unmatched.find(isAgentPattern)
+  const elsewhere = notHeld.length === 0 ? '' : `, and does not hold ${listText(notHeld)}: revoke on a host that does`
   if (pattern !== undefined)
     throw new SkeinError(
       'not_found',
-      `nothing was revoked, because this node has seen no write by an agent that matches ${pattern}`,
+      `nothing was revoked, because this node has seen no write by an agent that matches ${pattern}${elsewhere}`,
     )
   // A text of which no part is known may be one name with commas, such as the subject of a certificate.
   const whole = selector.texts.filter(

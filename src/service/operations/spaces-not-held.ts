@@ -9,7 +9,14 @@ export const spacesNotHeld = object(
   'The spaces that only other hosts hold. Absent if there are none.',
 )
 
-export function notHeldField({ node }: Service, caller: Caller): { readonly notHeld?: ValueOf<typeof spacesNotHeld> } {
-  const names = node.holders.notHeld().filter((name) => isSpaceVisible(caller, name))
+interface NotHeldField {
+  readonly notHeld?: ValueOf<typeof spacesNotHeld>
+}
+
+export function notHeldField({ node }: Service, caller: Caller): NotHeldField {
+  return describeNotHeld(node.holders.notHeld().filter((name) => isSpaceVisible(caller, name)))
+}
+
+export function describeNotHeld(names: readonly string[]): NotHeldField {
   return names.length === 0 ? {} : { notHeld: { count: names.length, names: names.slice(0, limits.pageItems) } }
 }
