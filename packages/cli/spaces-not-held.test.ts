@@ -6,7 +6,7 @@ import { cluster } from '../testing/cluster/index.ts'
 import { Client } from './http-client.ts'
 import { Screen } from './terminal.ts'
 
-test('backup, export, find and conflicts name the spaces that their node does not hold', async () => {
+test('[UN10] backup, export, find, conflicts, revoke and undo name the spaces that their node does not hold', async () => {
   await using folder = await temporaryDir()
   await using fleet = await cluster(2, {
     dir: folder.dir,
@@ -37,6 +37,20 @@ test('backup, export, find and conflicts name the spaces that their node does no
   await expect(warningOf('conflicts', 'us-1')).rejects.toMatchObject({ code: 'not_held' })
   expect(await warningOf('export', folder.path('named'), '--space', 'eu-1')).toBe('')
   expect(await client.call('find', { text: 'k' })).toMatchObject({ isComplete: false })
+
+  await fleet.restart(1)
+  await fleet.awaitFullMesh()
+  await eu.space('eu-1').as({ agent: 'sdr-1' }).register('k').set(2)
+  const run = (line: string): ReturnType<typeof runCommand> => runCommand(line.split(' '), { client: () => client })
+  expect(await run('undo eu-1 --by sdr-* --since 10m --yes')).toMatchObject({
+    ok: false,
+    text: expect.stringContaining('does not hold: us-1 and us-2.') as string,
+    data: { complete: true, notHeld: { names: ['us-1', 'us-2'] } },
+  })
+  expect(await warningOf('revoke', 'sdr-*')).toContain('matching agents omits 2 spaces')
+  await expect(run('revoke us-agent-*')).rejects.toThrow(/does not hold us-1 and us-2/)
+  expect(await run('revoke sdr-*')).toMatchObject({ ok: false, data: { unconfirmed: [] } })
+  expect(await run('revoke sdr-1')).toMatchObject({ ok: true })
 
   const grants = [{ space: 'us-2', prefix: '', permissions: ['read'] }] as const
   const { notHeld } = notHeldField(it.server.service, { id: 'token:t', agent: 'ann', grants })

@@ -135,6 +135,8 @@ function scenarios(kind: Kind): void {
     // The compiler asks for each new option here. Only a node rejects these values.
     const invalid: Record<Exclude<keyof AgentUndoOptions, 'signal' | 'since'>, unknown> = {
       by: [1],
+      until: 1,
+      lateUntil: Date.now(),
       key: 1,
       prefix: 1,
       amounts: [1],

@@ -41,6 +41,7 @@ const typeSources: Readonly<Record<string, string>> = {
   PurgeResult: 'purgeAll',
   UndoReport: 'undo',
   UndoCounts: 'undo.counts',
+  UndoAfterEnd: 'undo.afterEnd',
   UndoChange: 'undo.changes',
   UndoFinding: 'undo.review',
   StartedTask: 'undo.startedTasks',

@@ -114,6 +114,8 @@ export interface TextUndoOptions {
   readonly agent: string
   /** Undo only the edits made at or after this time: a date, or milliseconds since the epoch. */
   readonly since?: number | Date
+  /** Undo only the edits made before this time. */
+  readonly until?: number | Date
 }
 
 export interface WatchOptions {

@@ -9,7 +9,7 @@
 import type { Arguments } from '../crdt/argument-validators.ts'
 import { checkOptions } from '../base/check-options.ts'
 import type { Value } from '../base/encoding/value.ts'
-import { checkSince } from '../base/since.ts'
+import { checkEnds, checkSince } from '../base/since.ts'
 import type { AuthoredText, NamedVersion } from '../crdt/crdt-type-interface.ts'
 import type { BudgetState, BudgetValue } from '../crdt/types/budget/budget.ts'
 import type { ClaimState } from '../crdt/types/claim.ts'
@@ -558,8 +558,12 @@ export class AnyText<Kind extends HandleResults> extends AnyHandle<Kind, string>
    * The result counts the undone edits. Throws `invalid_operation`, and changes nothing, if any of them is not recorded.
    */
   undo(options: TextUndoOptions): HandleResult<Kind, 'receipt', { readonly edits: number }> {
-    const { agent, since } = checkOptions(options, ['agent', 'since'])
-    return this.run('undo', { agent, ...(since !== undefined && { since: checkSince(since) }) })
+    const { agent, since, until } = checkOptions(options, ['agent', 'since', 'until'])
+    return this.run('undo', {
+      agent,
+      ...(since !== undefined && { since: checkSince(since) }),
+      ...checkEnds({ until }),
+    })
   }
 }
 

@@ -15,7 +15,7 @@ import { timeToMs } from '../crdt/hybrid-clock.ts'
 import type { Space } from '../replica/space.ts'
 import { findingOf } from './describe-plan.ts'
 import type { UndoFinding } from './report.ts'
-import { roleOf, type UndoneAgents } from './undo-agent.ts'
+import { roleOf, type AgentWrite, type UndoneAgents } from './undo-agent.ts'
 
 interface Scope {
   readonly by: UndoneAgents
@@ -56,8 +56,8 @@ export class DecidedConflicts {
     return keys.map((key) => ({ ...findingOf(key, 'decided'), ...policy, command: ['conflicts', 'show', id] }))
   }
 
-  #isDamage({ agent, time }: Pick<Sibling, 'agent' | 'time'>): boolean {
-    return timeToMs(time) >= this.#scope.sinceMs && roleOf(agent, this.#scope.by) === 'damage'
+  #isDamage(write: AgentWrite): boolean {
+    return timeToMs(write.time) >= this.#scope.sinceMs && roleOf(write, this.#scope.by) === 'damage'
   }
 }
 

@@ -71,7 +71,7 @@ export class ReportBuilder {
   finish({
     touched,
     ...outcome
-  }: Pick<UndoReport, 'dryRun' | 'complete' | 'absent' | 'agents' | 'unmatched' | 'writer' | 'otherSpaces'> & {
+  }: Omit<UndoReport, keyof UndoReport['counts'] | 'counts' | 'changes' | 'spending'> & {
     readonly touched: number
   }): UndoReport {
     const { review, overwritten, startedTasks, spending } = this.#left

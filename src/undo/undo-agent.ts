@@ -3,10 +3,21 @@
  * own, so that it finds nothing left to do, or finishes the work.
  */
 import { undoAgentPrefix } from '../base/reserved-keys.ts'
+import type { Sibling } from '../crdt/cell-model-and-merge.ts'
 import { timeToMs } from '../crdt/hybrid-clock.ts'
 
 /** The `damage` is what must go. A `repair` is an earlier undo of it, and an undo of that repair is damage again. */
 export type Role = 'damage' | 'repair' | 'other'
+
+export type AgentWrite = Pick<Sibling, 'origin' | 'seq' | 'time' | 'agent'>
+
+/** The duration of an incident. `incident-end.ts` defines its end. */
+export interface Period {
+  readonly sinceMs: number
+  /** Infinity if no end is given. */
+  readonly untilMs: number
+  readonly lateUntilMs: number | undefined
+}
 
 export function undoAgentOf(by: string): string {
   return undoAgentPrefix + by
@@ -26,12 +37,20 @@ export class UndoneAgents {
   readonly agents: readonly string[]
   /** The only agent is an earlier undo. */
   readonly isReversal: boolean
+  /** Reports whether a write of one of the agents precedes the end of the incident. */
+  readonly precedesEnd: (write: AgentWrite) => boolean
   readonly #members: ReadonlySet<string>
   readonly #agentsOf: (name: string) => readonly string[]
   readonly #overlaps = new Map<string, boolean>()
 
   /** `agentsOf` returns the agents of an earlier undo, given its `name`. */
-  constructor(name: string, agents: readonly string[], agentsOf: (name: string) => readonly string[]) {
+  constructor(
+    name: string,
+    agents: readonly string[],
+    agentsOf: (name: string) => readonly string[],
+    precedesEnd: (write: AgentWrite) => boolean,
+  ) {
+    this.precedesEnd = precedesEnd
     this.name = name
     this.agents = agents
     this.isReversal = name.startsWith(undoAgentPrefix)
@@ -51,8 +70,12 @@ export class UndoneAgents {
   }
 }
 
-/** Returns the role of an agent's writes in an undo of `by`. */
-export function roleOf(agent: string, by: UndoneAgents): Role {
+/** Returns the role of a write in an undo of `by`. */
+export function roleOf(write: AgentWrite, by: UndoneAgents): Role {
+  return by.has(write.agent) && !by.precedesEnd(write) ? 'other' : roleOfName(write.agent, by)
+}
+
+export function roleOfName(agent: string, by: UndoneAgents): Role {
   if (by.has(agent)) return 'damage'
   let role: Role = 'damage'
   for (let name = agent; name.startsWith(undoAgentPrefix);) {
@@ -68,12 +91,27 @@ export function isUndoOf(agent: string, by: UndoneAgents): boolean {
   return agent.startsWith(undoAgentPrefix) && by.overlaps(agent.slice(undoAgentPrefix.length))
 }
 
-/** So many characters of an operator's reason always fit beside the time and the name. */
-const maxQuotedLength = 280
+/** So many characters of an operator's reason always fit beside the times and the name. */
+const maxQuotedLength = 250
 
-export function undoReason(sinceMs: number, operator: string, reason: string | undefined): string {
+/** What the reason of each write says about its undo. */
+export interface RecordedScope extends Period {
+  /** The earliest `until` that selects the same writes. Reversals, and undos before 0.11, do not state it. */
+  readonly coveredMs: number | undefined
+  readonly hasAbsentHosts: boolean
+}
+
+export function undoReason(scope: RecordedScope, operator: string, reason: string | undefined): string {
+  const { sinceMs, untilMs, lateUntilMs, coveredMs, hasAbsentHosts } = scope
+  const parts = [
+    `since ${sinceMs}`,
+    untilMs < Infinity && `until ${untilMs}`,
+    lateUntilMs !== undefined && `late until ${lateUntilMs}`,
+    coveredMs !== undefined && `covered ${coveredMs}`,
+    hasAbsentHosts && 'incomplete',
+  ]
   const quoted = reason === undefined ? '' : `: ${reason.slice(0, maxQuotedLength).toWellFormed()}`
-  return `since ${sinceMs}, by ${operator}${quoted}`
+  return `${parts.filter(Boolean).join(', ')}, by ${operator}${quoted}`
 }
 
 /** Returns the time from which an undo reversed writes, or undefined if the write is none of an undo of `by`. */
@@ -81,12 +119,23 @@ export function sinceOfUndo(
   { agent, reason }: { readonly agent: string; readonly reason: string | undefined },
   by: UndoneAgents,
 ): number | undefined {
-  return by.has(agent) || roleOf(agent, by) === 'other' ? undefined : sinceInReason(reason)
+  return by.has(agent) || roleOfName(agent, by) === 'other' ? undefined : parseUndoReason(reason)?.sinceMs
 }
 
-export function sinceInReason(reason: string = ''): number | undefined {
-  const [, digits] = /^since (\d{1,15}),/.exec(reason) ?? []
-  return digits === undefined ? undefined : Number(digits)
+export function parseUndoReason(reason: string = ''): RecordedScope | undefined {
+  const match =
+    /^since (\d{1,15}),(?: until (\d{1,16}),)?(?: late until (\d{1,16}),)?(?: covered (\d{1,16}),)?( incomplete,)?/.exec(
+      reason,
+    )
+  if (match === null) return undefined
+  const [, since, until, lateUntil, covered, incomplete] = match
+  return {
+    sinceMs: Number(since),
+    untilMs: until === undefined ? Infinity : Number(until),
+    lateUntilMs: lateUntil === undefined ? undefined : Number(lateUntil),
+    coveredMs: covered === undefined ? undefined : Number(covered),
+    hasAbsentHosts: incomplete !== undefined,
+  }
 }
 
 /** A write of an earlier undo of the agent, or of the *reversal* of one. */

@@ -26,6 +26,9 @@ async function nextMs(): Promise<number> {
   return Date.now()
 }
 
+/** How the report of an undo differs from that of its preview, while the agent is not revoked. */
+const ofRealRun = { dryRun: false, until: expect.any(Number) as number }
+
 const causesOf = (findings: UndoReport['review']): string[] =>
   findings.map(({ key, field, cause }) => [key, field, cause].filter(Boolean).join(' ')).sort()
 
@@ -73,7 +76,7 @@ test('[UN2] every type is restored, a preview and a repetition write nothing, an
   expect(preview.changes).toContainEqual({ key: 'counter', from: 1_005, to: 5 })
   const report = await undo()
   expect(keys.map(value)).toEqual(right)
-  expect(report).toEqual({ ...preview, dryRun: false })
+  expect(report).toEqual({ ...preview, ...ofRealRun })
   expect(report).toMatchObject({ complete: true, counts: { touched: 9, restored: 9, review: 0 } })
   expect((await space.history('deleted')).at(-1)).toMatchObject({
     agent: 'undo:rogue',
@@ -504,7 +507,7 @@ test('[UN2] a preview shows what the rules will refuse, also where that depends 
   const preview = await undo({ dryRun: true })
   expect(causesOf(preview.review)).toEqual(['seat/2 n refused', 'user/second mail refused'])
   expect(preview.review).toContainEqual(expect.objectContaining({ before: 'user/first', now: 'WORSE' }))
-  expect(await undo()).toEqual({ ...preview, dryRun: false })
+  expect(await undo()).toEqual({ ...preview, ...ofRealRun })
   expect([...chain, 'order/1'].map(value)).toEqual([...chain.map((mail) => ({ mail })), { shop: '1' }])
 })
 
@@ -520,7 +523,7 @@ test("[UN2] a preview shows what a stored schema, or one of the caller's, will r
   )
   const preview = await space.undo({ by: 'rogue', since, dryRun: true })
   expect(causesOf(preview.review)).toEqual(['local n refused', 'stored n refused'])
-  expect(await space.undo({ by: 'rogue', since })).toEqual({ ...preview, dryRun: false })
+  expect(await space.undo({ by: 'rogue', since })).toEqual({ ...preview, ...ofRealRun })
   expect(['stored', 'local'].map(value)).toEqual([{ n: 1 }, { n: 1 }])
 })
 
@@ -531,7 +534,7 @@ test('a later start does not reverse an earlier undo, nor widen the undo of othe
   const since = Date.now()
   await undo({ key: 'a' })
   rogue.register('b').set('late')
-  await undo({ since })
+  await undo({ since, until: await nextMs() })
   expect(['a', 'b'].map(value)).toEqual(['right', 'early'])
 })
 

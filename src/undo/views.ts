@@ -8,6 +8,7 @@ export interface UndoRemark {
 }
 
 const namesInTitle = 3
+const namedSpaces = 20
 
 const entries = (count: number): string => countText(count, 'entry', 'entries')
 
@@ -21,13 +22,18 @@ export function undoTitle({ dryRun, complete, counts, agents }: UndoReport, sele
 
 /** Returns what the title and the lists of values do not say. */
 export function undoRemarks(report: UndoReport): UndoRemark[] {
-  const { dryRun, absent, counts, startedTasks, spending } = report
+  const { dryRun, absent, counts, startedTasks, spending, afterEnd } = report
   const started = listText(startedTasks.map(({ id, state }) => `${id} (${state})`))
   const remarks: readonly (readonly [applies: boolean, isWarning: boolean, text: string])[] = [
     [
       absent.length > 0,
       true,
       `${dryRun ? 'It would be incomplete. ' : ''}Absent: ${absent.join(', ')}. Writes made there may be missing, so undo again once this node reaches all hosts.`,
+    ],
+    [
+      afterEnd !== undefined,
+      true,
+      `What the same agents wrote after the end stays: ${countText(afterEnd?.changes ?? 0, 'change')}. Check in the log that it is no damage.`,
     ],
     [counts.review > 0, true, `${countText(counts.review, 'change needs', 'changes need')} a person.`],
     [
@@ -55,7 +61,7 @@ export function undoRemarks(report: UndoReport): UndoRemark[] {
   )
 }
 
-function scopeRemarks({ agents, unmatched, otherSpaces }: UndoReport): [boolean, boolean, string][] {
+function scopeRemarks({ agents, unmatched, otherSpaces, notHeld }: UndoReport): [boolean, boolean, string][] {
   return [
     [agents.length > namesInTitle, false, `It covers ${agents.length} agents: ${agents.join(', ')}.`],
     [
@@ -67,6 +73,11 @@ function scopeRemarks({ agents, unmatched, otherSpaces }: UndoReport): [boolean,
       otherSpaces.length > 0,
       true,
       `The same agents wrote in other spaces, which await their undo: ${listText(otherSpaces, Infinity)}.`,
+    ],
+    [
+      notHeld !== undefined,
+      true,
+      `They may also have written in ${countText(notHeld?.count ?? 0, 'space')} that this node does not hold: ${listText(notHeld?.names ?? [], namedSpaces)}. Check that on a host that does.`,
     ],
   ]
 }

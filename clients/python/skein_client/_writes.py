@@ -254,9 +254,10 @@ class TextWrites[W, R](EntryWrites[W]):
         known = None if state_vector is None else _base64(state_vector)
         return self._run("update", **omit_none(update=_base64(update), stateVector=known))
 
-    def undo(self, agent: str, *, since: int | datetime | None = None) -> R:
-        """Undoes one agent's edits, or those since a datetime or a time in milliseconds, and keeps everyone else's."""
-        return cast(R, self._run("undo", **omit_none(agent=agent, since=None if since is None else since_ms(since))))
+    def undo(self, agent: str, *, since: int | datetime | None = None, until: int | datetime | None = None) -> R:
+        """Undoes one agent's edits, or those between two datetimes or times in milliseconds, and keeps all others."""
+        times = {name: since_ms(at, name) for name, at in (("since", since), ("until", until)) if at is not None}
+        return cast(R, self._run("undo", agent=agent, **times))
 
 
 class DocWrites[W](EntryWrites[W]):

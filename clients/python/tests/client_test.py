@@ -160,6 +160,15 @@ class Handles(WithSpace):
         report = self.space.undo(by=("sdr-7", "sdr-8"), since=0)
         self.assertEqual((report.agents, self.space.register("r").get().value), (["sdr-7", "sdr-8"], None))
 
+    def test_an_undo_keeps_the_writes_after_its_end(self):
+        worker = self.space.as_(agent="sdr-9")
+        worker.register("bad").set(1)
+        until = self.space.undo(by="sdr-9", since=0).until
+        time.sleep(0.01)
+        worker.register("fixed").set(1)
+        report = self.space.undo(by="sdr-9", since=0, until=until, late_until=until)
+        self.assertEqual((report.after_end.changes, self.space.register("fixed").get().value), (1, 1))
+
     def test_a_stale_write_is_rejected_with_the_current_value(self):
         space = self.space
         stale = space.record("a").get()

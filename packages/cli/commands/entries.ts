@@ -400,12 +400,16 @@ export function withoutTurnNote({ changed, withoutTurn }: WriteOutcome): Pick<Co
   return { note: 'written without its turn: some nodes did not answer, so a write on another node may have won too' }
 }
 
-/** Parses `--since`, and returns a time in milliseconds. */
-export function parseSince(text: string | undefined): number {
-  if (text === undefined) return 0
+/** Parses an option such as `--since`, and returns a time in milliseconds. */
+export function timeOption(call: Call, name: string): number | undefined {
+  const text = call.text(name)
+  return text === undefined ? undefined : parseTime(text, name)
+}
+
+export function parseTime(text: string, option: string): number {
   // The error `invalid_operation` suggests a time in milliseconds since the epoch.
   if (/^\d{13}$/.test(text)) return Number(text)
-  const sinceMs = /^\d{4}-/.test(text) ? Date.parse(text) : Date.now() - parseDurationArgument(text, 's')
-  if (Number.isNaN(sinceMs)) throw new UsageError(`--since must be a duration or an ISO 8601 time, not ${text}`)
-  return Math.max(0, Math.floor(sinceMs))
+  const atMs = /^\d{4}-/.test(text) ? Date.parse(text) : Date.now() - parseDurationArgument(text, 's')
+  if (Number.isNaN(atMs)) throw new UsageError(`--${option} must be a duration or an ISO 8601 time, not ${text}`)
+  return Math.max(0, Math.floor(atMs))
 }

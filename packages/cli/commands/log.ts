@@ -15,7 +15,7 @@ import {
 } from '../command.ts'
 import { ifFound, pagesOf } from '../http-client.ts'
 import { repeatedCommand } from '../suggested-commands.ts'
-import { parseSince } from './entries.ts'
+import { parseTime, timeOption } from './entries.ts'
 
 const pageItems = 1_000
 /** How much of a space's log is shown unless the options ask for more. */
@@ -39,6 +39,7 @@ export const logCommand: Command = {
       placeholder: 'TIME',
       help: `Only changes since then, such as 10m or an ISO 8601 time. Without KEY, the default is ${defaultSince}.`,
     },
+    until: { placeholder: 'TIME', help: 'Only changes before then.' },
     by: { placeholder: 'AGENT', repeatable: true, help: "Only these agents: names, or a pattern such as 'sdr-*'." },
     prefix: { placeholder: 'PREFIX', help: 'Without KEY: only entries whose key begins with this prefix.' },
     limit: { placeholder: 'N', help: `Only the last N changes. Without KEY, the default is ${defaultListed}.` },
@@ -58,7 +59,7 @@ export const logCommand: Command = {
     if (call.has('audit')) {
       const { auditLog, exportToFile } = await import('./audit.ts')
       if (key !== undefined) throw new UsageError('--audit takes a space, not an entry')
-      const unused = ['since', 'by', 'prefix'].find((option) => call.has(option))
+      const unused = ['since', 'until', 'by', 'prefix'].find((option) => call.has(option))
       if (unused !== undefined) throw new UsageError(`--${unused} does not apply to --audit`)
       return call.has('export') ? exportToFile(call) : auditLog(call)
     }
@@ -74,14 +75,15 @@ const timeText = (atMs: number): string => new Date(atMs).toISOString()
 
 async function entryHistory(call: Call, space: string, key: string): Promise<CommandResult> {
   if (call.has('prefix')) throw new UsageError('--prefix and KEY are mutually exclusive')
-  const [since, limit] = [parseSince(call.text('since')), countOption(call, 'limit')]
+  const { since, until = Infinity } = periodOf(call, timeOption(call, 'since') ?? 0)
+  const limit = countOption(call, 'limit')
   const by = call.has('by') ? new AgentSelector(call.texts('by')) : undefined
   const pages = pagesOf(call.client(), 'history', { space, key, limit: pageItems })
   const items: readonly HistoryItem[] = ((await ifFound(Array.fromAsync(pages))) ?? []).flatMap((page) => page.items)
   const texts = historyTexts(items)
   const shown = items
     .map((item, index) => ({ item, text: texts[index] ?? '' }))
-    .filter(({ item }) => item.at >= since && by?.matches(item.agent) !== false)
+    .filter(({ item }) => item.at >= since && item.at < until && by?.matches(item.agent) !== false)
     .slice(-limit)
   const rows = shown.map(({ item, text }) => [
     timeText(item.at),
@@ -98,16 +100,31 @@ async function entryHistory(call: Call, space: string, key: string): Promise<Com
   }
 }
 
-interface Selection {
+interface Period {
   readonly since: number
+  readonly until?: number
+}
+
+function periodOf(call: Call, since: number): Period {
+  const until = timeOption(call, 'until')
+  if (until === undefined) return { since }
+  if (until < since) throw new UsageError(`--until must not precede --since, which is ${timeText(since)}`)
+  return { since, until }
+}
+
+function periodText({ since, until }: Period): string {
+  return `since ${timeText(since)}${until === undefined ? '' : `, until ${timeText(until)}`}`
+}
+
+interface Selection extends Period {
   readonly by?: readonly string[]
   readonly prefix?: string
 }
 
 function selectionOf(call: Call): Selection {
   const prefix = call.text('prefix')
-  const since = parseSince(call.text('since') ?? defaultSince)
-  return { since, ...(call.has('by') && { by: call.texts('by') }), ...(prefix !== undefined && { prefix }) }
+  const period = periodOf(call, parseTime(call.text('since') ?? defaultSince, 'since'))
+  return { ...period, ...(call.has('by') && { by: call.texts('by') }), ...(prefix !== undefined && { prefix }) }
 }
 
 async function readCounts(call: Call, space: string, selection: Selection): Promise<LogCounts> {
@@ -139,7 +156,7 @@ async function agentCounts(call: Call, space: string): Promise<CommandResult> {
   const selection = selectionOf(call)
   const total = await readCounts(call, space, selection)
   const rows = countRows(total)
-  const none = `no changes in ${space} since ${timeText(selection.since)}`
+  const none = `no changes in ${space} ${periodText(selection)}`
   return {
     data: { since: selection.since, ...total },
     text: { columns: countColumns, rows, none },
@@ -175,7 +192,7 @@ async function countsInAllSpaces(call: Call): Promise<CommandResult> {
   ]
   return {
     data: { since: selection.since, spaces, unread },
-    text: { columns: ['space', ...countColumns], rows, none: `no changes since ${timeText(selection.since)}` },
+    text: { columns: ['space', ...countColumns], rows, none: `no changes ${periodText(selection)}` },
     ...(notes.length > 0 && { note: notes.join('\n') }),
     ok: gaps.length + unread.length === 0,
   }
@@ -204,7 +221,7 @@ async function agentChanges(call: Call, space: string): Promise<CommandResult> {
     changeText(item),
     item.reason ?? '',
   ])
-  const none = `no changes by ${by.join(', ')} in ${space} since ${timeText(selection.since)}`
+  const none = `no changes by ${by.join(', ')} in ${space} ${periodText(selection)}`
   const omitted = `These are the last ${items.length} of ${count} changes. To list all, add --limit ${count}`
   return {
     data: { since: selection.since, ...reach, count, items },

@@ -10,7 +10,7 @@ import { Confirm } from '../confirm-footer.ts'
 import { queryNode, type Problem } from '../connection.ts'
 import { Consequences, TextField } from '../form.ts'
 import { html } from '../html.ts'
-import { route, to } from '../route.ts'
+import { replaceQuery, route, to } from '../route.ts'
 import { useQuery } from '../use-query.ts'
 
 const shownChanges = 20
@@ -21,12 +21,13 @@ export function UndoScreen(): VNode {
   const [space = ''] = path
   const { by = '' } = query
   const since = Number(query['since'])
+  const [until, lateUntil] = [query['until'], query['lateUntil']].map((text) => (text ? Number(text) : undefined))
   const [typed, setTyped] = useState('')
   const [amounts, setAmounts] = useState<readonly string[]>([])
   const [split, setSplit] = useState(false)
   const [state, setState] = useState<{ readonly report?: UndoReport; readonly problem?: Problem }>({})
   const typedAmounts = typed.split(/[\s,]+/).filter(Boolean)
-  const args = { space, by, since, amounts, split }
+  const args = { space, by, since, until, lateUntil, amounts, split }
   useEffect(() => {
     let isCancelled = false
     setState({})
@@ -40,7 +41,7 @@ export function UndoScreen(): VNode {
   const running = useQuery('undoProgress', { space }, { everyMs: progressIntervalMs }).value?.running
   const isDone = report?.dryRun === false && report.complete
   const progress = isDone ? undefined : running?.find((each) => String(each.by) === by)
-  if (!Number.isSafeInteger(since) || Number.isNaN(new Date(since).getTime()))
+  if (![since, until ?? 0, lateUntil ?? 0].every(isTime))
     return html`<${Heading} title="This address names no time to undo from" />`
   const remarks = (report === undefined ? [] : undoRemarks(report)).map(({ isWarning, text }) => [
     isWarning ? 'warn' : 'ok',
@@ -49,6 +50,12 @@ export function UndoScreen(): VNode {
   const hasWork =
     report !== undefined &&
     (report.dryRun ? report.counts.restored + report.counts.cancelledTasks > 0 : !report.complete)
+  // A repetition must select the same writes.
+  const ends = { until: report?.until ?? until, lateUntil }
+  const period = Object.entries({ since, until: ends.until, 'late-until': lateUntil }).flatMap(([name, ms]) =>
+    ms === undefined ? [] : [`--${name}`, timeText(ms)],
+  )
+  const inQuery = { by, since: String(since), until: ends.until?.toString(), lateUntil: lateUntil?.toString() }
   const options = [...amounts.flatMap((name) => ['--amount', name]), ...(split ? ['--split'] : [])]
   return html`<${Heading}
       title=${report === undefined ? `Undo ${by}` : undoTitle(report, by)}
@@ -65,9 +72,14 @@ export function UndoScreen(): VNode {
         ${report?.otherSpaces.map(
           (other) =>
             html`<p class="small other-space">
-              <a class="link" href=${to(['undo', other], { by, since: String(since) })}>Preview the undo in ${other}</a>
+              <a class="link" href=${to(['undo', other], inQuery)}>Preview the undo in ${other}</a>
             </p>`,
         )}
+        <${EndField} name="until" label="End of the incident, if the agents have worked since" atMs=${until} />
+        ${
+          (lateUntil ?? report?.afterEnd?.lateUntil) !== undefined &&
+          html`<${EndField} name="lateUntil" label="End on the hosts that were absent" atMs=${lateUntil} />`
+        }
         <${TextField}
           id="amounts"
           label="Fields that agents only add to, such as balance, credits"
@@ -85,15 +97,37 @@ export function UndoScreen(): VNode {
           submitLabel=${report?.complete === false && !report.dryRun ? 'Undo again' : 'Undo'}
           isReady=${hasWork && String(typedAmounts) === String(amounts)}
           operation="undo"
-          args=${args}
+          args=${{ ...args, ...ends }}
           done=${(result: UndoReport) => setState({ report: result })}
         />
         <p class="small soft" role="status">${progress && undoProgressText(progress)}</p>
       </form>
     </div>
-    <${TerminalCommand}
-      argv=${['skein', 'undo', space, '--by', by, '--since', new Date(since).toISOString(), ...options]}
-    />`
+    <${TerminalCommand} argv=${['skein', 'undo', space, '--by', by, ...period, ...options]} />`
+}
+
+const isTime = (ms: number): boolean => Number.isSafeInteger(ms) && !Number.isNaN(new Date(ms).getTime())
+const timeText = (ms: number): string => new Date(ms).toISOString()
+
+/** A time in the address. Text that is no time is taken out of the field again, so that it cannot pass for an end. */
+function EndField(props: { readonly name: string; readonly label: string; readonly atMs: number | undefined }): VNode {
+  const { name, label, atMs } = props
+  const shown = atMs === undefined ? '' : timeText(atMs)
+  const [typed, setTyped] = useState(shown)
+  useEffect(() => setTyped(shown), [shown])
+  const apply = (): void => {
+    const ms = /^\d{4}-/.test(typed.trim()) ? Date.parse(typed.trim()) : Number.NaN
+    if (typed.trim() !== '' && Number.isNaN(ms)) setTyped(shown)
+    else replaceQuery({ [name]: Number.isNaN(ms) ? undefined : String(ms) })
+  }
+  return html`<${TextField}
+    id=${name}
+    label=${label}
+    placeholder="Such as 2027-01-31T14:05Z"
+    value=${typed}
+    set=${setTyped}
+    onChange=${apply}
+  />`
 }
 
 function linkTo(space: string, key: string): string {

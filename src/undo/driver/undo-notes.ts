@@ -4,8 +4,12 @@
  * end mark does, which an undo writes last, and only if it has covered the whole space.
  */
 import { createHash } from 'node:crypto'
+import type { AgentSelector } from '../../base/agent-selector.ts'
 import { SkeinError } from '../../base/errors.ts'
 import { reservedPrefix } from '../../base/reserved-keys.ts'
+import { timeToMs } from '../../crdt/hybrid-clock.ts'
+import { register } from '../../crdt/types/register.ts'
+import type { SpaceHandle } from '../../node/api/space-handle.ts'
 import { readEntry } from '../../node/api/untyped-entry-read.ts'
 import type { Space } from '../../replica/space.ts'
 import { undoAgentOf } from '../undo-agent.ts'
@@ -16,6 +20,17 @@ export const endMarkPrefix: string = `${reservedPrefix}undone/`
 
 export function isNoteOrEndMark(key: string): boolean {
   return key.startsWith(notePrefix) || key.startsWith(endMarkPrefix)
+}
+
+/** Returns the times of a space's notes that list any of these agents. A note outlasts the log. */
+export async function timesOfNotes(handle: SpaceHandle, selector: AgentSelector): Promise<number[]> {
+  const times: number[] = []
+  for await (const { key, value: agents } of handle.entries(notePrefix)) {
+    if (!Array.isArray(agents) || !agents.some((agent) => selector.matches(String(agent)))) continue
+    for (const [, siblings] of handle.access.space.entry(key).cells(register.id).all())
+      times.push(...siblings.map(({ time }) => timeToMs(time)))
+  }
+  return times
 }
 
 /** So many characters of a name fit into a group's name, and leave room for the prefixes of reversals. */

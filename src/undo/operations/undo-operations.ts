@@ -4,6 +4,7 @@ import type { WriteSettings } from '../../handles/write-settings.ts'
 import { agentOf, authorize, hasPermissionInSpace } from '../../service/auth/authorize.ts'
 import { authorship } from '../../service/common-parameters.ts'
 import { operation } from '../../service/operation.ts'
+import { notHeldField } from '../../service/operations/spaces-not-held.ts'
 import { Undos, type AgentUndoOptions } from '../driver/undo-hooks.ts'
 import { undoParameters, undoProgress, undoReport } from '../report.ts'
 
@@ -31,10 +32,11 @@ export const undoOperations = [
     async run(service, caller, { space, agent, reason, ...request }, signal) {
       authorize(caller, 'read', { space, key: request.key, prefix: request.prefix })
       const handle = service.requireSpace(space).as({ agent: agentOf(caller, agent), reason } as WriteSettings)
-      const report = await handle.undo({ ...request, signal } as AgentUndoOptions)
+      const { notHeld, ...report } = await handle.undo({ ...request, signal } as AgentUndoOptions)
       return {
         ...report,
         otherSpaces: report.otherSpaces.filter((other) => hasPermissionInSpace(caller, 'read', other)),
+        ...(notHeld && notHeldField(service, caller)),
       }
     },
   }),

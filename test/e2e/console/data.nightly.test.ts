@@ -104,6 +104,24 @@ describeWithFleet('data', (stage) => {
     expect(tab.errors).toEqual([])
   })
 
+  test('an incident is ended before a change, in the list and in the undo', async () => {
+    const worker = stage.fleet.one.space('deals').as({ agent: 'closer' })
+    worker.register('bad').set(1)
+    await sleep(5)
+    worker.register('fixed').set(1)
+    await using tab = await openTab(stage.browser, `${stage.fleet.urls[0]}#/changes/deals?by=closer`)
+    const { page } = tab
+    await page.getByRole('link', { name: 'End before this' }).nth(1).click()
+    await page.getByRole('heading', { name: /1 agent made 1 change in/ }).waitFor()
+    await page.getByRole('link', { name: 'Undo them' }).click()
+    await page.getByRole('heading', { name: 'An undo of closer would restore 1 entry' }).waitFor()
+    await page.getByRole('button', { name: /skein undo .* --until 2/ }).waitFor()
+    await page.getByLabel('End of the incident').fill(new Date().toISOString())
+    await page.keyboard.press('Enter')
+    await page.getByRole('heading', { name: 'An undo of closer would restore 2 entries' }).waitFor()
+    expect(tab.errors).toEqual([])
+  })
+
   test('records are filtered, sorted and counted, and the page names the index', async () => {
     const space = stage.fleet.one.space('jobs')
     await space.createIndex({ fields: ['status', 'at'] })

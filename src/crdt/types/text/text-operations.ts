@@ -72,11 +72,12 @@ export const textOperations = {
   undo(cells, change, args) {
     const agent = keyArgument(args, 'agent')
     const sinceMs = hasArgument(args, 'since') ? integerArgument(args, 'since', { min: 0 }) : 0
+    const untilMs = hasArgument(args, 'until') ? integerArgument(args, 'until', { min: 0 }) : Infinity
     requireText(cells)
     const copy = materializeText(cells)
     const journal = change.sidecar()?.cells
     const source = { doc: copy.doc, authors: copy.authors, writes: cellWritesOf(copy) }
-    const undo = journal && planUndo({ ...source, journal }, agent, sinceMs)
+    const undo = journal && planUndo({ ...source, journal }, agent, sinceMs, untilMs)
     if (undo !== undefined) applyUpdate(cells, change, undo)
     return { edits: undo?.edits ?? 0 }
   },

@@ -31,13 +31,14 @@ interface UndoSource {
 }
 
 /**
- * Plans the undo of the edits that an agent made at or after `sinceMs`. Returns undefined if there is nothing to undo.
- * Throws `invalid_operation` if these edits cannot all be undone, or cannot be told from those of other writers.
+ * Plans the undo of the edits that an agent made at or after `sinceMs`, and before `untilMs`. Returns undefined if there is
+ * nothing to undo. Throws `invalid_operation` if these edits cannot all be undone, or cannot be told from those of others.
  */
 export function planUndo(
   source: UndoSource,
   agent: string,
   sinceMs: number,
+  untilMs: number,
 ): (RevertUpdate & { readonly edits: number }) | undefined {
   const { doc, journal } = source
   const { records: stored, collisions } = EditJournal.of(journal)
@@ -49,7 +50,8 @@ export function planUndo(
   const isUndone = (edit: EditRecord): boolean =>
     reverts.some((revert) => revert.agent === edit.agent && isInSpans(revert.undone, edit))
   const { undone = [], standing = [] } = Object.groupBy(edits, (edit) => (isUndone(edit) ? 'undone' : 'standing'))
-  const own = standing.filter((edit) => edit.agent === agent && timeToMs(edit.time) >= sinceMs)
+  const isAgents = (edit: EditRecord): boolean => edit.agent === agent && timeToMs(edit.time) < untilMs
+  const own = standing.filter((edit) => isAgents(edit) && timeToMs(edit.time) >= sinceMs)
   if (own.length === 0) return undefined
 
   // Content stays deleted if another writer deleted it too, unless a decision has rejected that writer's version. It
@@ -59,7 +61,7 @@ export function planUndo(
   const restorations = restorationsOf(records)
   const copies = new Copies(restorations)
   const upheldForAgent = new UnitRanges(upheld(true))
-  const deletedByOthers = standing.flatMap((edit) => (edit.agent === agent ? [] : edit.deleted))
+  const deletedByOthers = standing.flatMap((edit) => (isAgents(edit) ? [] : edit.deleted))
   const staysDeleted = new UnitRanges([
     ...deletedByOthers.flatMap((range) => upheldForAgent.without(range)),
     ...upheld(false),

@@ -38,7 +38,7 @@ export const text: CrdtType<string> = {
       run: implementationOf('replace'),
     },
     update: { parameters: ['update', 'stateVector'], run: implementationOf('update') },
-    undo: { parameters: ['agent', 'since'], result: 'value', run: implementationOf('undo') },
+    undo: { parameters: ['agent', 'since', 'until'], result: 'value', run: implementationOf('undo') },
     saveVersion: { parameters: ['name'], dependsOnAbsence: true, run: implementationOf('saveVersion') },
     restoreVersion: { parameters: ['name'], dependsOnAbsence: true, run: implementationOf('restoreVersion') },
     deleteVersion: { parameters: ['name'], dependsOnAbsence: true, run: implementationOf('deleteVersion') },

@@ -1,0 +1,46 @@
+/** `--until` of `skein undo` and `skein log`. */
+import { setTimeout as sleep } from 'node:timers/promises'
+import { cluster } from '@skein/testing/cluster'
+import { expect, test } from 'vitest'
+import { runCommand } from '../../../test/support/cli/run-command.ts'
+import { serveNode } from '../../../test/support/service/http/server.test-kit.ts'
+import { Client } from '../http-client.ts'
+
+test('[UN7][UN8] the printed commands undo what an absent host took, and keep the work of a fixed release', async () => {
+  await using fleet = await cluster(2, { node: { durability: 'memory' } })
+  await using it = await serveNode(fleet.nodes[0])
+  const client = new Client({ node: it.server.url, token: undefined, agent: undefined })
+  const run = (line: string): ReturnType<typeof runCommand> => runCommand(line.split(' '), { client: () => client })
+  const printed = (result: Awaited<ReturnType<typeof run>>, label: string): string =>
+    new RegExp(`${label}.*?: skein (.*)`).exec(result?.note ?? '')?.[1] ?? 'nothing was printed'
+  const write = async (host: 0 | 1, key: string): Promise<void> => {
+    await sleep(3)
+    await fleet.nodes[host].space('s').as({ agent: 'w' }).register(key).set(1)
+  }
+  await write(0, 'bad')
+  await fleet.converged()
+  await fleet.partition([0], [1], { mode: 'reset' })
+  const repeat = printed(await run('undo s --by w --since 10m --timeout 100ms --yes'), 'To undo').replace(
+    ' --timeout 100ms',
+    '',
+  )
+  await write(0, 'fixed')
+  await write(1, 'late')
+  await fleet.heal()
+  await fleet.awaitFullMesh()
+  await fleet.converged()
+  await expect(run('undo s --by w --since 10m --yes')).rejects.toThrow(/worked again.* undo until 2\S+Z/)
+
+  const repeated = await run(repeat)
+  expect(repeated).toMatchObject({ ok: false, data: { review: [{ key: 'late', cause: 'late' }] } })
+  const last = await run(printed(await run(printed(repeated, 'preview their undo')), 'To undo'))
+  expect(last).toMatchObject({ ok: true, text: expect.stringContaining('after the end stays: 1 change') as string })
+  expect(await run(printed(last, 'To undo'))).toMatchObject({ ok: true, data: { counts: { restored: 0 } } })
+  expect(['bad', 'late', 'fixed'].map((key) => fleet.nodes[0].space('s').has(key))).toEqual([false, false, true])
+
+  const [until] = /--until \S+/.exec(repeat) ?? []
+  expect(await run(`log s --by w ${until}`)).toMatchObject({ data: { items: [{ key: 'bad' }] } })
+  expect(await run(`log ${until} --by w`)).toMatchObject({ data: { spaces: [{ agents: [{ created: 1 }] }] } })
+  expect(await run(`log s fixed ${until}`)).toMatchObject({ data: [] })
+  await expect(run('log s --until 2h')).rejects.toThrow(/must not precede --since/)
+})
