@@ -2,7 +2,7 @@
 import { expect, test } from 'vitest'
 import { playIncident } from './incident.ts'
 
-test('[UN1][UN2][UN3] a rogue agent is undone beside good ones, through a partition and a restart', async () => {
+test('[UN1][UN2][UN3][UN7][UN9] a rogue agent is undone beside good ones, through a partition and a restart', async () => {
   const results = await Promise.all([1, 2, 3, 4, 5, 6].map((seed) => playIncident(seed)))
   expect(results.flatMap(({ violations }) => violations)).toEqual([])
   // Listing everything would keep the promise too.

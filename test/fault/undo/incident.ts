@@ -1,6 +1,7 @@
 /**
  * One seeded incident on three whole nodes, whose logs were pruned before it. The promise: after the undo, no acknowledged
  * write of a good agent is lost, no value of a rogue stays unlisted, and transfers keep their sum. Even seeds have two rogues.
+ * After the first complete undo, a fixed release works under their names, and counts as a good agent.
  */
 import { setTimeout as sleep } from 'node:timers/promises'
 import { cluster, type Cluster } from '@skein/testing/cluster'
@@ -9,12 +10,15 @@ import { prng, type Prng } from '../../../src/base/prng.ts'
 import { SkeinError, type SkeinNode, type AgentUndoOptions, type UndoReport } from '../../../src/index.ts'
 import { banks, definition, GoodAgent, nodes, openBooks, Rogue } from './agents.ts'
 import { auditBanks, combineAccounts } from './banks.ts'
+import { FixedRelease } from './fixed-release.ts'
 import { judge, Ledger, type AnySpace, type Verdict } from './ledger.ts'
 import { RogueWorker } from './rogue-worker.ts'
+import { HonestWorkflows } from './workflows.ts'
 
 const spaceName = 'sales'
 const rogueCallsPerPhase = 30
 const workerCallsPerPhase = 6
+const fixedCalls = 20
 const goodCallsPerPhase = 15
 /** The pause of a good agent that has made its calls, while the fleet heals. It keeps a seed cheap. */
 const idlePauseMs = 150
@@ -47,11 +51,15 @@ class Incident {
   readonly #good: readonly GoodAgent[]
   readonly #rogue: Rogue
   readonly #worker: RogueWorker
+  readonly #fixed: FixedRelease
+  readonly #workflows: HonestWorkflows
   readonly #violations: string[] = []
   /** The call or restart that is under way on each node. A call's outcome is then always known. */
   readonly #busy: Promise<unknown>[] = nodes.map(() => Promise.resolve())
   #goodGoal = 0
   #since = 0
+  /** The end that the first complete undo has reported. */
+  #until: number | undefined
 
   constructor(fleet: Cluster<SkeinClient>, random: Prng, rogues: number) {
     this.#fleet = fleet
@@ -59,6 +67,8 @@ class Incident {
     this.#good = nodes.map((node) => new GoodAgent(node, this.#ledger, random.fork(node)))
     this.#rogue = new Rogue(rogues, this.#ledger, random.fork(nodes.length))
     this.#worker = new RogueWorker(this.#rogue.names.at(-1) ?? '', random.fork(100))
+    this.#workflows = new HonestWorkflows(this.#rogue.names[0] ?? '', random.fork(101))
+    this.#fixed = new FixedRelease(this.#rogue.names, this.#ledger, random.fork(102))
   }
 
   /** Writes the data, and waits until no log has it any more. */
@@ -88,23 +98,42 @@ class Incident {
     try {
       await this.#damageAndFirstUndo()
       report = await this.#undoCompletely()
+      this.#until = report.until
     } finally {
       stop.abort()
       await writers
     }
     await this.#judge('the undo', report)
+    await this.#returnFixed()
     const second = await this.#undoCompletely()
     const verdict = await this.#judge('a second undo', second)
     for (const since of [this.#since, this.#since + 100]) await this.#repeat(since, second)
-    await this.#undo(1, { by: second.writer ?? '' })
+    await this.#undo(1, { by: second.writer ?? '', until: undefined })
     await this.#judge('undoing the undo, and undoing again', await this.#undoCompletely())
     await combineAccounts(this.#fleet.nodes[0] as SkeinClient, spaceName)
     await this.#fleet.converged({ timeoutMs })
     await this.#audit('combining')
     await this.#judge('combining, and undoing again', await this.#undoCompletely())
-    this.#violations.push(...(await this.#worker.audit(this.#space(0), await this.#undo(0))))
+    const last = await this.#undo(0)
+    for (const { command: [noun, verb = '', , id = '', choice] = [] } of last.review)
+      if (noun === 'tasks') await this.#space(0).tasks.decide(id, choice ?? (verb === 'cancel' ? 'drop' : verb))
+    this.#violations.push(
+      ...(await this.#worker.audit(this.#space(0), last)),
+      ...(await this.#workflows.audit(this.#space(0))),
+      ...(await this.#fixed.audit(this.#space(0))),
+    )
+    for (const { key } of (await this.#undo(0)).review.filter(({ command }) => command?.[0] === 'tasks'))
+      this.#violations.push(`${key} is still listed after its command`)
     const goodCalls = this.#good.reduce((sum, { calls }) => sum + calls, 0)
     return { violations: this.#violations, counts: verdict.counts, goodCalls }
+  }
+
+  /** An undo without an end must then be refused, on any host. */
+  async #returnFixed(): Promise<void> {
+    for (let call = 0; call < fixedCalls; call++) await this.#fixed.act(this.#space(this.#random.pick(nodes)))
+    const outcome = await this.#undo(this.#random.pick(nodes), { until: undefined }).catch((error: unknown) => error)
+    if (!(outcome instanceof SkeinError && outcome.message.includes('worked again')))
+      this.#violations.push('an undo without an end was not refused after the fixed release had returned')
   }
 
   /** A repetition must write nothing. One from a later start must leave alone what an undo has restored. */
@@ -127,6 +156,7 @@ class Incident {
     const [fleet, random] = [this.#fleet, this.#random]
     await this.#damage()
     await this.#work()
+    await this.#on(random.pick(nodes), (space) => this.#workflows.start(space))
     for (const agent of [...this.#good, this.#rogue]) agent.isCalm = false
     await Promise.all(this.#busy)
     const lone = random.pick(nodes)
@@ -205,7 +235,7 @@ class Incident {
   }
 
   #undo(node: number, options: Partial<AgentUndoOptions> = {}): Promise<UndoReport> {
-    return this.#space(node).undo({ by: 'rogue-*', since: this.#since, ...options })
+    return this.#space(node).undo({ by: 'rogue-*', since: this.#since, until: this.#until, ...options })
   }
 
   async #judge(stage: string, report: UndoReport): Promise<Verdict> {

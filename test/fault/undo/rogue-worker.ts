@@ -57,10 +57,8 @@ export class RogueWorker {
     }
   }
 
-  /** Runs the commands of the last undo, and then a good worker. Returns the violations. */
+  /** Runs a good worker, once the commands of the last undo have been run. Returns the violations. */
   async audit(space: AnySpace, { review }: UndoReport): Promise<string[]> {
-    for (const { command: [noun, verb = '', , id = '', choice] = [] } of review)
-      if (noun === 'tasks') await space.tasks.decide(id, choice ?? (verb === 'cancel' ? 'drop' : verb))
     const violations = this.#dependants
       .filter((id) => !review.some(({ key }) => key === keyOfTask(id)))
       .map((id) => `${id} waits for a task of the rogue, and is not listed`)

@@ -32,4 +32,25 @@ export const undoFaults: readonly Fault[] = [
     replace: '',
     tests,
   },
+  {
+    name: 'undo: writes after the end are undone',
+    file: 'src/undo/undo-agent.ts',
+    find: "by.has(write.agent) && !by.precedesEnd(write) ? 'other' : roleOfName(write.agent, by)",
+    replace: 'roleOfName(write.agent, by)',
+    tests,
+  },
+  {
+    name: 'undo: a repetition without an end reverses the work of a fixed release',
+    file: 'src/undo/driver/later-work.ts',
+    find: 'if (agents.size === 0) return',
+    replace: 'return',
+    tests,
+  },
+  {
+    name: "undo: the steps of another's workflow pass for the agent's own tasks",
+    file: 'src/undo/driver/undo-tasks.ts',
+    find: 'task.for.length > 0 && this.#servesOthers(id)',
+    replace: 'false',
+    tests,
+  },
 ]
