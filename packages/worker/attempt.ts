@@ -141,7 +141,8 @@ export class Attempt<Input, Result, Tx> implements AsyncDisposable {
    * As in `transact`, the function runs again if an entry that it has read through `tx` has changed.
    */
   async write(write: (tx: Tx) => unknown, options?: AttemptWriteOptions): Promise<void> {
-    await this.#whileHeld(() => this.#tasks.write(this.id, this.taken.attempt, write, undefined, options))
+    // The id is recorded with the task. That tells an undo that running the task again would repeat a write.
+    await this.#whileHeld(() => this.#tasks.write(this.id, this.taken.attempt, write, crypto.randomUUID(), options))
   }
 
   /**

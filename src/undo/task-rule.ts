@@ -19,9 +19,12 @@
  * | The task | Undo | Listed as | Command |
  * | --- | --- | --- | --- |
  * | a step that the agent added to another's workflow, and that is done, has steps, or was rejected by it | stays | `task_step` | `decide … reopen` |
- * | … that another worker runs, or an effect that the agent finished | stays | `task_step` | `show` |
+ * | … that another worker runs | stays | `task_step` | `show` |
  * | a step that follows a listed or reopened one, whose result may be in its input | stays | `task_step` | `decide … reopen` |
  * | a workflow that has ended with a listed or reopened step, or waits for one | stays | `task_replay` | `decide … reopen`, or `retry` if it was rejected |
+ * | an effect that was sent with an input that the agent chose, or that follows a listed step | stays | `task_no_replay` | `show` |
+ * | a task that would be reopened, and whose attempt by another worker has written entries | stays | `task_no_replay` | `show` |
+ * | a task that would be reopened in the same workflow as one of these two | stays | `task_no_replay` | `show` |
  */
 import { canAwaitRequest } from '../tasks/decisions.ts'
 import type { Attempt, Task } from '../tasks/task-record.ts'
@@ -61,14 +64,22 @@ export function planStep(task: Task, damage: TaskDamage): TaskPlan {
     return damage.hasDecided ? list('task_step', 'reopen') : leave
   if (!canAwaitRequest(task)) {
     // Reopened, an effect would be sent to the provider with the agent's input.
-    const isFinished = successfulAttempts(task).some((each) => damage.attempts.includes(each))
-    return isFinished ? list('task_step', 'show') : planOwnTask(task, damage)
+    const successes = successfulAttempts(task)
+    if (isSentEffect(task) && successes.length > 0) return list('task_no_replay', 'show')
+    return successes.some((each) => damage.attempts.includes(each))
+      ? list('task_step', 'show')
+      : planOwnTask(task, damage)
   }
   // A step that was compensated runs again by itself.
   if (phase.kind === 'cancelled')
     return damage.hasDecided && phase.decision.choice !== 'undo' ? list('task_step', 'reopen') : leave
   if (phase.kind === 'running' && planOwnTask(task, damage).kind === 'list') return list('task_step', 'show')
   return phase.kind === 'done' || task.steps.length > 0 ? list('task_step', 'reopen') : planOwnTask(task, damage)
+}
+
+/** Reports whether a step is an effect that may have happened, and so stays bound to its input. */
+export function isSentEffect(step: Task): boolean {
+  return step.settings.effect !== undefined && step.attempts.length > 0 && phaseOf(step).kind !== 'cancelled'
 }
 
 /** Reports whether a workflow has begun an attempt since this step was reopened, and has not asked for it again. */
