@@ -57,6 +57,7 @@ async function incident() {
 
 const withFix = [{ a: 'good', b: 'fixed' }, 1, 'good fixed', 'ready']
 const withoutFix = [{ a: 'good', b: 'good' }, 0, 'good', 'cancelled']
+const fixed = ['r', 'n', 't', '.skein/task/invoice/1'].map((key) => ({ key, cause: 'after_end' }))
 const listed = ({ review }: UndoReport): string[] => review.map(({ key, cause }) => `${key} ${cause}`)
 
 /** Returns the end that the refusal names. */
@@ -73,13 +74,14 @@ test.each([
   const { space, undo, work, revoke, state } = await incident()
   if (isRevoked) await revoke()
   const first = await undo()
+  const laterStart = await nextMs()
   await work(space.as({ agent }))
   const named = await refused(undo())
   await refused(undo({ until: Date.now() + 60_000 }))
   // A relative start, such as 10m, has passed the first undo when the command is typed again.
-  await refused(undo({ since: named }))
+  await refused(undo({ since: laterStart }))
   for (const until of [first.until, named])
-    expect(await undo({ until })).toMatchObject({ counts: { restored: 0 }, review: [], afterEnd: { changes: 4 } })
+    expect(await undo({ until })).toMatchObject({ counts: { restored: 0 }, review: fixed, afterEnd: { changes: 4 } })
   expect(await state()).toEqual(withFix)
 })
 
@@ -88,7 +90,7 @@ test('[UN7] a first undo keeps the work after its end, and so does every later o
   const until = new Date(await nextMs())
   await work()
   await revoke()
-  expect(await undo({ until })).toMatchObject({ review: [], complete: true })
+  expect(await undo({ until })).toMatchObject({ review: fixed, complete: true })
   await refused(undo())
   await undo({ by: 'undo:w-1' })
   await undo({ until })
@@ -106,7 +108,56 @@ test('[UN7] an undo in one space protects the later work in another, and its end
   await refused(node.space('memory').undo({ by: 'w-*', since }))
   await node.space('memory').undo({ by: 'w-*', since, until })
   expect(['bad', 'fixed'].map((key) => memory.read(key)?.value)).toEqual([undefined, 1])
+})
+
+test('[UN7] a space in which the agents wrote only after the end is named, and an undo there lists that', async () => {
+  const { node, since, undo } = await incident()
+  const { until } = await undo()
+  const memory = node.space('memory')
+  memory.as({ agent: 'w-1' }).register('late').set(1)
+  expect((await undo({ until })).otherSpaces).toEqual(['memory'])
+  const report = await memory.undo({ by: 'w-*', since, until })
+  expect(listed(report)).toEqual(['late after_end'])
+  await memory.undo({ by: 'w-*', since, until: report.afterEnd?.until })
   expect((await undo({ until })).otherSpaces).toEqual([])
+})
+
+test('[UN7] a first undo without an end is refused if the agents have worked since their revocation', async () => {
+  const { undo, work, revoke, state } = await incident()
+  await revoke()
+  await work()
+  await undo({ until: await refused(undo()) })
+  expect(await state()).toEqual(withFix)
+})
+
+test('[UN7] what a revoked rogue without a token writes after the preview is listed', async () => {
+  const { undo, work, revoke, state } = await incident()
+  await revoke()
+  const { until } = await undo({ dryRun: true })
+  await work()
+  const { review, afterEnd } = await undo({ until })
+  expect(review).toMatchObject(fixed)
+  await undo({ until: afterEnd?.until })
+  expect(await state()).toEqual(withoutFix)
+})
+
+test('[UN7] the undo of a second period keeps the work between the two, and lists what it cannot separate', async () => {
+  const { space, undo, work, state } = await incident()
+  const worker = space.as({ agent: 'w-1' })
+  worker.counter('both').incr(1)
+  for (const key of ['gone', 'twice']) worker.register(key).set('BAD')
+  space.register('gone').set('good')
+  const firstEnd = await nextMs()
+  await work()
+  const since = await nextMs()
+  for (const key of ['n', 'both', 'second']) worker.counter(key).incr(1_000)
+  worker.register('twice').set('WORSE')
+  const until = await nextMs()
+  await undo({ until: firstEnd })
+  const report = await undo({ since, until })
+  expect([report.complete, ...listed(report)]).toEqual([true, 'n unsupported', 'twice unsupported'])
+  expect(await state()).toEqual(withFix.with(1, 1_001))
+  expect(['both', 'second'].map((key) => space.read(key)?.value)).toEqual([0, 0])
 })
 
 test('[UN7] an end that is earlier than that of an undo is refused until that is reversed', async () => {
@@ -121,14 +172,16 @@ test('[UN7] an end that is earlier than that of an undo is refused until that is
   expect(['r', 'n'].map((key) => space.read(key)?.value)).toEqual(withFix.slice(0, 2))
 })
 
-test('[UN7] a rogue that went on until it was revoked is undone, or listed if the end excludes that', async () => {
+test('[UN7] a rogue that went on until it was revoked is listed, and undone with a later end', async () => {
   const { undo, work, revoke, state } = await incident()
   expect((await undo({ dryRun: true })).until).toBeUndefined()
   const { until } = await undo()
   await work()
   await revoke()
-  expect(listed(await undo({ until }))).toContain('r unstopped')
-  await undo()
+  await refused(undo())
+  const { review, afterEnd } = await undo({ until })
+  expect(review).toMatchObject(fixed)
+  await undo({ until: afterEnd?.until })
   expect(await state()).toEqual(withoutFix)
 })
 
@@ -173,16 +226,44 @@ test.each([0, 1])('[UN8] late writes are listed, and undone up to their own end,
     (await Array.fromAsync(space.entries(''))).map(({ key }) => key).filter((key) => !key.startsWith('.'))
   await refused(undo({}))
   const repeated = await undo({ until })
-  expect(listed(repeated)).toEqual(['bad/late late', 'fixed/late late'])
+  expect(listed(repeated)).toEqual([
+    'bad/late late',
+    'fixed/late late',
+    'fixed/present after_end',
+    'fixed/healed after_end',
+  ])
   expect(await keys()).toEqual(['bad/late', 'fixed/healed', 'fixed/late', 'fixed/present'])
   for (const end of [repeated.afterEnd?.lateUntil, Date.now()])
     expect((await undo({ until, lateUntil: end, dryRun: true })).changes.map(({ key }) => key)).toEqual([
       'bad/late',
       'fixed/late',
     ])
-  expect(await undo({ until, lateUntil })).toMatchObject({ review: [], complete: true })
+  const last = await undo({ until, lateUntil })
+  expect([last.complete, ...last.review.map(({ cause }) => cause)]).toEqual([
+    true,
+    'after_end',
+    'after_end',
+    'after_end',
+  ])
   await refused(undo({ until }), /late writes/)
   expect(await keys()).toEqual(['fixed/healed', 'fixed/late', 'fixed/present'])
+})
+
+test('[UN7] a repetition without an end is refused if the agents have worked only on a host that was absent', async () => {
+  await using fleet = await cluster(2, { node: { durability: 'memory' } })
+  const [present, absent] = fleet.nodes.map((node) => node.space('s')) as [SpaceHandle, SpaceHandle]
+  const since = await nextMs()
+  present.as({ agent: 'w-1' }).register('bad').set(1)
+  await fleet.converged()
+  await fleet.partition([0], [1], { mode: 'reset' })
+  await present.undo({ by: 'w-1', since, timeoutMs: 100 })
+  await nextMs()
+  absent.as({ agent: 'w-1' }).register('fixed').set(1)
+  await fleet.heal()
+  await fleet.awaitFullMesh()
+  await fleet.converged()
+  const until = await refused(present.undo({ by: 'w-1', since }))
+  expect(listed(await present.undo({ by: 'w-1', since, until }))).toEqual(['fixed late'])
 })
 
 test('[UN8] a write that follows an undo is after the end, even if a slow clock dates it earlier', () => {

@@ -69,7 +69,7 @@ export class IncidentEnd {
     const { untilMs, lateUntilMs = 0 } = this.#period
     if (untilMs === Infinity) return true
     const atMs = timeToMs(write.time)
-    return atMs < untilMs ? !this.isMisdated(write) : atMs < lateUntilMs && this.isLate(write)
+    return atMs < untilMs ? !this.#isMisdated(write) : atMs < lateUntilMs && this.isLate(write)
   }
 
   /** Returns the earliest `until` that includes the same writes of these agents. */
@@ -81,7 +81,7 @@ export class IncidentEnd {
     return [...this.#starts.values()].some((start) => follows(write, start))
   }
 
-  isMisdated(write: AgentWrite): boolean {
+  #isMisdated(write: AgentWrite): boolean {
     return [...this.#starts.values()].some((start) => follows(write, start) && timeToMs(write.time) < start.atMs)
   }
 

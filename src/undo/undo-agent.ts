@@ -114,12 +114,12 @@ export function undoReason(scope: RecordedScope, operator: string, reason: strin
   return `${parts.filter(Boolean).join(', ')}, by ${operator}${quoted}`
 }
 
-/** Returns the time from which an undo reversed writes, or undefined if the write is none of an undo of `by`. */
-export function sinceOfUndo(
+/** Returns the period whose writes an undo reversed, or undefined if the write is none of an undo of `by`. */
+export function periodOfUndo(
   { agent, reason }: { readonly agent: string; readonly reason: string | undefined },
   by: UndoneAgents,
-): number | undefined {
-  return by.has(agent) || roleOfName(agent, by) === 'other' ? undefined : parseUndoReason(reason)?.sinceMs
+): Period | undefined {
+  return by.has(agent) || roleOfName(agent, by) === 'other' ? undefined : parseUndoReason(reason)
 }
 
 export function parseUndoReason(reason: string = ''): RecordedScope | undefined {
@@ -143,6 +143,15 @@ export interface UndoWrite {
   readonly agent: string
   readonly time: number
   readonly sinceMs: number
+  readonly untilMs: number
+}
+
+/** Reports whether a write at this time lies in the period of one of these undos. */
+export function wasUndone(atMs: number, by: UndoneAgents, undos: readonly UndoWrite[]): boolean {
+  return undos.some(
+    ({ agent, time, sinceMs, untilMs }) =>
+      isUndoOf(agent, by) && atMs >= sinceMs && atMs < untilMs && atMs <= timeToMs(time),
+  )
 }
 
 /**

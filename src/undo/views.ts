@@ -72,7 +72,7 @@ function scopeRemarks({ agents, unmatched, otherSpaces, notHeld }: UndoReport): 
     [
       otherSpaces.length > 0,
       true,
-      `The same agents wrote in other spaces, which await their undo: ${listText(otherSpaces, Infinity)}.`,
+      `The same agents wrote in other spaces, which may await their undo: ${listText(otherSpaces, Infinity)}.`,
     ],
     [
       notHeld !== undefined,

@@ -2,6 +2,8 @@
 import { setTimeout as sleep } from 'node:timers/promises'
 import { cluster } from '@skein/testing/cluster'
 import { expect, test } from 'vitest'
+import { revocationKey, revocationSpace } from '../../../src/base/reserved-keys.ts'
+import { openNode } from '../../../src/index.ts'
 import { runCommand } from '../../../test/support/cli/run-command.ts'
 import { serveNode } from '../../../test/support/service/http/server.test-kit.ts'
 import { Client } from '../http-client.ts'
@@ -32,10 +34,18 @@ test('[UN7][UN8] the printed commands undo what an absent host took, and keep th
   await expect(run('undo s --by w --since 10m --yes')).rejects.toThrow(/worked again.* undo until 2\S+Z/)
 
   const repeated = await run(repeat)
-  expect(repeated).toMatchObject({ ok: false, data: { review: [{ key: 'late', cause: 'late' }] } })
+  expect(repeated).toMatchObject({
+    ok: false,
+    data: {
+      review: [
+        { key: 'late', cause: 'late' },
+        { key: 'fixed', cause: 'after_end' },
+      ],
+    },
+  })
   const last = await run(printed(await run(printed(repeated, 'preview their undo')), 'To undo'))
-  expect(last).toMatchObject({ ok: true, text: expect.stringContaining('after the end stays: 1 change') as string })
-  expect(await run(printed(last, 'To undo'))).toMatchObject({ ok: true, data: { counts: { restored: 0 } } })
+  expect(last).toMatchObject({ ok: false, text: expect.stringContaining('after the end stays: 1 change') as string })
+  expect(await run(printed(last, 'To undo'))).toMatchObject({ data: { counts: { restored: 0, review: 1 } } })
   expect(['bad', 'late', 'fixed'].map((key) => fleet.nodes[0].space('s').has(key))).toEqual([false, false, true])
 
   const [until] = /--until \S+/.exec(repeat) ?? []
@@ -43,4 +53,23 @@ test('[UN7][UN8] the printed commands undo what an absent host took, and keep th
   expect(await run(`log ${until} --by w`)).toMatchObject({ data: { spaces: [{ agents: [{ created: 1 }] }] } })
   expect(await run(`log s fixed ${until}`)).toMatchObject({ data: [] })
   await expect(run('log s --until 2h')).rejects.toThrow(/must not precede --since/)
+})
+
+test('[UN7] a refusal prints the command that undoes a write which was in flight at the revocation', async () => {
+  await using it = await serveNode(await openNode({ memory: true }))
+  const client = new Client({ node: it.server.url, token: undefined, agent: undefined })
+  const run = (line = ''): ReturnType<typeof runCommand> => runCommand(line.split(' '), { client: () => client })
+  const space = it.node.space('s').as({ agent: 'w' })
+  await space.register('bad').set(1)
+  await it.node
+    .servedSpace(revocationSpace)
+    .set(revocationKey({ agent: 'w' }))
+    .add(Date.now())
+  await sleep(3)
+  await space.register('in-flight').set(1)
+  await sleep(3)
+  const { hint } = (await run('undo s --by w --since 10m').catch((error: unknown) => error)) as { hint: string }
+  const [keep, include] = Array.from(hint.matchAll(/preview: skein (.*)/g), ([, command]) => command)
+  expect(await run(keep)).toMatchObject({ data: { changes: [{ key: 'bad' }] } })
+  expect(await run(`${include} --yes`)).toMatchObject({ ok: true, data: { counts: { restored: 2 } } })
 })

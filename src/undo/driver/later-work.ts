@@ -1,4 +1,7 @@
-/** Reads what the agents of an incident wrote after an undo, or after the end of the incident. */
+/**
+ * Reads what the agents of an incident wrote after they were stopped, or after the end of the incident. That may be the work
+ * of a fixed release, or of a rogue that needs no token or had not heard of its revocation. Only a person can tell.
+ */
 import type { AgentSelector } from '../../base/agent-selector.ts'
 import { none } from '../../base/collections/short-lists.ts'
 import { SkeinError } from '../../base/errors.ts'
@@ -17,75 +20,58 @@ interface Scope extends Period {
   readonly selector: AgentSelector
   readonly end: IncidentEnd
   isSelected(this: void, key: string): boolean
-  /** Returns the time of the agent's first revocation since the start of the incident. */
-  revokedMsOf(this: void, agent: string): number | undefined
-}
-
-interface EarlierUndos {
-  /** They have covered the writes before this time. */
-  readonly coveredMs: number
-  /** The `until` that one of them was given, or Infinity. */
-  readonly givenEndMs: number
-  /** One of them precedes the start of this incident. */
-  readonly hasOlder: boolean
-  /** The time of the first undo of this incident in another space, or Infinity. */
-  readonly elsewhereMs: number
 }
 
 /**
- * Throws if an undo without an end would reverse work that the agents have taken up since an earlier undo, or that such an
- * undo was told to keep. Writes that a first revocation has then stopped are the rogue's.
+ * Throws if the agents have written since `stoppedMs`, or after an undo, whatever the clocks say. The error names the end that
+ * keeps those writes, and the one that includes them. Neither precedes `coveredMs`, up to which earlier undos reach.
  */
-export function* checkNoneReturned(space: Space, scope: Scope, earlier: EarlierUndos): Generator<void, void, void> {
-  const { end, revokedMsOf } = scope
+export function* checkNoneReturned(
+  space: Space,
+  scope: Scope,
+  { stoppedMs, coveredMs }: { readonly stoppedMs: number; readonly coveredMs: number },
+): Generator<void, void, void> {
   const agents = new Set<string>()
-  let firstMs = Infinity
+  let [firstMs, lastMs] = [stoppedMs, 0]
   for (const write of writesOfAgents(space, scope)) {
     if (write === undefined) yield
-    if (write === undefined || !end.includes(write.delta)) continue
-    const { delta, atMs } = write
-    const revokedMs = revokedMsOf(delta.agent)
-    const wasUndone = atMs < earlier.coveredMs
-    const isAfterUndo =
-      end.followsUndo(delta) ||
-      (atMs > earlier.elsewhereMs && !end.isLate(delta)) ||
-      (earlier.hasOlder && revokedMs === undefined)
-    const hasReturned = isAfterUndo && atMs > (revokedMs ?? 0)
-    const isNewWork = !wasUndone && (hasReturned || atMs >= earlier.givenEndMs)
-    if (!isNewWork && !end.isMisdated(delta)) continue
-    agents.add(delta.agent)
-    firstMs = Math.min(firstMs, atMs)
+    else if (write.atMs >= stoppedMs || scope.end.followsUndo(write.delta)) {
+      agents.add(write.delta.agent)
+      firstMs = Math.min(firstMs, write.atMs)
+      lastMs = Math.max(lastMs, write.atMs)
+    }
   }
   if (agents.size === 0) return
-  const until = Math.max(firstMs, earlier.coveredMs)
-  const message = `${listText([...agents].sort())} worked again after the end of an earlier undo, and this one would reverse that work too: undo until ${isoTime(until)}, or until a later time if that work is damage as well`
-  throw new SkeinError('invalid_operation', message, { until })
+  const until = Math.max(firstMs, coveredMs)
+  const laterUntil = lastMs < until ? undefined : lastMs + 1
+  const choice = laterUntil === undefined ? '' : ` to keep that work, or until ${isoTime(laterUntil)} if it is damage`
+  const message = `${listText([...agents].sort())} worked again after a revocation or an undo, perhaps as a fixed release: undo until ${isoTime(until)}${choice}`
+  throw new SkeinError('invalid_operation', message, { until, ...(laterUntil !== undefined && { laterUntil }) })
 }
 
-/** Counts the writes after the end, and lists those that may be damage nevertheless. */
+/** Counts and lists the writes after the end. */
 export function* describeLaterWork(
   space: Space,
   scope: Scope,
 ): Generator<void, Pick<UndoReport, 'afterEnd'> & { readonly findings: readonly UndoFinding[] }, void> {
-  const { end, revokedMsOf, lateUntilMs } = scope
+  const { end, lateUntilMs } = scope
   const late = new DoubtfulWrites()
-  const unstopped = new DoubtfulWrites()
+  const others = new DoubtfulWrites()
   let changes = 0
   for (const write of writesOfAgents(space, scope)) {
     if (write === undefined) yield
     if (write === undefined || end.includes(write.delta)) continue
-    const { delta, atMs, keys } = write
-    changes += keys.length
-    if (lateUntilMs === undefined && end.isLate(delta)) late.add(write)
-    else if (end.followsUndo(delta) && atMs <= (revokedMsOf(delta.agent) ?? 0)) unstopped.add(write)
+    changes += write.keys.length
+    if (lateUntilMs === undefined && end.isLate(write.delta)) late.add(write)
+    else others.add(write)
   }
   if (changes === 0) return { findings: none }
   const afterEnd = {
     changes,
-    ...(unstopped.untilMs > 0 && { until: unstopped.untilMs }),
+    ...(others.untilMs > scope.untilMs && { until: others.untilMs }),
     ...(late.untilMs > 0 && { lateUntil: late.untilMs }),
   }
-  return { afterEnd, findings: [...late.findings('late'), ...unstopped.findings('unstopped')] }
+  return { afterEnd, findings: [...late.findings('late'), ...others.findings('after_end')] }
 }
 
 interface SelectedWrite {
@@ -104,7 +90,7 @@ class DoubtfulWrites {
     for (const key of keys) this.#writers.set(key, delta.agent)
   }
 
-  findings(cause: 'late' | 'unstopped'): UndoFinding[] {
+  findings(cause: 'late' | 'after_end'): UndoFinding[] {
     return Array.from(this.#writers, ([key, writer]) => ({ ...findingOf(key, cause), writer }))
   }
 }

@@ -234,8 +234,10 @@ class Incident {
     return report as UndoReport
   }
 
-  #undo(node: number, options: Partial<AgentUndoOptions> = {}): Promise<UndoReport> {
-    return this.#space(node).undo({ by: 'rogue-*', since: this.#since, until: this.#until, ...options })
+  /** The rows for the fixed release's work are dropped, so that they excuse no wrong value. */
+  async #undo(node: number, options: Partial<AgentUndoOptions> = {}): Promise<UndoReport> {
+    const report = await this.#space(node).undo({ by: 'rogue-*', since: this.#since, until: this.#until, ...options })
+    return { ...report, review: report.review.filter(({ cause }) => cause !== 'after_end') }
   }
 
   async #judge(stage: string, report: UndoReport): Promise<Verdict> {

@@ -124,7 +124,7 @@ class Space(HasScope, Entries):
         must check. It requires `admin`, and is safe to interrupt, and to repeat with the report's `until`.
         What the agents wrote from `until` on stays. `late_until` is a later end for hosts that an undo found absent.
         Fails with the code `invalid_operation` if the log does not reach back to `since`, or if `until` is missing
-        and the agents have worked again after an undo.
+        and the agents have worked again after a revocation or an undo.
         """
         names = by if isinstance(by, str) else [*by]
         selection = {"by": names, "since": since_ms(since), "key": key, "prefix": prefix}
