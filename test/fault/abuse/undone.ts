@@ -54,10 +54,11 @@ export class GoodWork {
 /**
  * A counter that only the rogue wrote stays as 0 and a text stays empty, because a deletion could race the first write of
  * another agent. Its claim stays free, because fencing tokens must never restart. Their handles read the same values as
- * those of a key without an entry.
+ * those of a key without an entry. Nodes pass a budget's rights to each other as needed, so their distribution is left out.
  */
 async function read(space: Space, key: string): Promise<unknown> {
   const { type, value } = (await space.read(key)) ?? {}
+  if (type === 'budget') return { type, value: { ...asFields(value), rights: undefined } }
   const isEmpty =
     (type === 'counter' && value === 0) ||
     (type === 'text' && value === '') ||
