@@ -168,17 +168,18 @@ export function viewOf(space: string, key: string, task: Task, schedulingOf: () 
   const runs = phase.kind === 'done' ? runCount(task) : 0
   const links = linksOf(task)
   const choices = phase.kind === 'escalated' ? decisionOptionsOf(phase.escalation, task) : []
+  const summary = describeState(phase, task, scheduling).replace(/[^.?!]$/, '$&.')
   return {
     id: idOfTask(key),
     title: taskTitle(key, task),
     ...(kind !== undefined && { kind }),
     state: scheduling?.state ?? (phase.kind as Exclude<Phase['kind'], 'open'>),
     label: labelOf(phase, task),
-    summary: describeState(phase, task, scheduling).replace(/[^.?!]$/, '$&.'),
+    summary: task.isPurged ? `${summary} Its values were purged.` : summary,
     input: schedule?.task['input'] ?? input,
     ...(settings.context !== undefined && { context: settings.context }),
     priority: task.priority,
-    ...(task.notBefore > 0 && { notBefore: task.notBefore }),
+    ...(task.notBefore > 0 && !task.isPurged && { notBefore: task.notBefore }),
     ...(scheduling?.untilMs !== undefined && { waitsUntil: scheduling.untilMs }),
     ...(after.length > 0 && { after }),
     attempts: task.attempts.map(runs > 1 ? attemptViewWithResult : attemptView),

@@ -17,6 +17,17 @@ test('[PU8] a purge that leaves a budget under its prefix fails, and only the bu
   expect(it.node.status().spaces).toMatchObject([{ name: 'shop', entries: 1 }])
 })
 
+test('[PU14] a purge says why it refuses a running effect, and what it keeps if it is forced', async () => {
+  await using it = await serveNode(await openNodeWithPlugins({ memory: true }))
+  const { tasks } = it.node.space('shop')
+  await tasks.begin('refund/11', { input: 'secret', effect: {} })
+  const purge = (...words: readonly string[]) =>
+    skein(['purge', 'shop', '.skein/task/refund/11', ...words], { environment: { SKEIN_NODE: it.server.url } })
+  expect(await purge()).toMatchObject({ code: 1, err: expect.stringContaining('has not finished') as string })
+  expect(await purge('--force')).toMatchObject({ code: 0, err: expect.stringContaining('state of 1 task') as string })
+  expect(await tasks.get('refund/11')).toMatchObject({ state: 'escalated', input: null })
+})
+
 test('[PU11] a purge of desired state says that the audit log keeps it, and no other purge does', async () => {
   await using it = await serveNode(await openNodeWithPlugins({ memory: true }))
   for (const key of ['want/role/x', 'wants']) await it.node.space('shop').record(key).set({ env: 'secret' })

@@ -28,18 +28,26 @@ function sparedNote(budgets: number | undefined): string {
   return `not purged: ${countText(budgets, 'budget')} under the prefix. A budget is erased only with its space`
 }
 
+function keptNote(tasks: number | undefined): string {
+  if (tasks === undefined) return ''
+  return `kept without values, so that no effect is repeated: the state of ${countText(tasks, 'task')}`
+}
+
 function auditNote(isKeptInAudit: boolean | undefined): string {
   if (isKeptInAudit !== true) return ''
   return 'not purged: the audit log of each node keeps desired state, drift and repairs, with their fields'
 }
 
-function dryRunResult({ matched, keys, sparedBudgets, isKeptInAudit }: ResponseOf<'purgeAll'>): CommandResult {
+function dryRunResult(result: ResponseOf<'purgeAll'>): CommandResult {
+  const { matched, keys, sparedBudgets, keptTasks, isKeptInAudit } = result
   const unlisted = matched > keys.length ? `, of which ${keys.length} are listed` : ''
   const summary = `dry run: would purge ${countText(matched, 'entry', 'entries')}${unlisted}`
   return {
-    data: { matched, keys, sparedBudgets, isKeptInAudit },
+    data: { matched, keys, sparedBudgets, keptTasks, isKeptInAudit },
     text: { columns: ['key'], rows: keys.map((key) => [key]), none: 'no keys' },
-    note: [summary, sparedNote(sparedBudgets), auditNote(isKeptInAudit)].filter(Boolean).join('\n'),
+    note: [summary, sparedNote(sparedBudgets), keptNote(keptTasks), auditNote(isKeptInAudit)]
+      .filter(Boolean)
+      .join('\n'),
     ok: matched > 0,
   }
 }
@@ -48,7 +56,7 @@ export const purgeCommand: Command = {
   name: 'purge',
   summary: 'erase an entry, or all under a prefix, from all nodes, with the history',
   description:
-    'Deletes the entries, and makes every node remove their values from history and files. That includes entries that are already deleted. Fails if nothing matches. Waits for the other nodes, and exits with 1 while a member has not finished, or if a budget, which cannot be deleted, remains under a prefix. A purge does not affect backups, exports, desired state in the audit log, applications that have read the value, unreachable nodes until they return, or writes that this node has not seen. Rotate the secret as well.',
+    'Deletes the entries, and makes every node remove their values from history and files. That includes entries that are already deleted. An effect keeps its state without its values, so that it is not repeated. Fails if nothing matches, or if an effect has begun and not finished. Waits for the other nodes, and exits with 1 while a member has not finished, or if a budget, which cannot be deleted, remains under a prefix. A purge does not affect backups, exports, desired state in the audit log, applications that have read the value, unreachable nodes until they return, or writes that this node has not seen. Rotate the secret as well.',
   args: [{ name: 'SPACE' }, { name: 'KEY', optional: true }],
   options: {
     prefix: {
@@ -58,7 +66,7 @@ export const purgeCommand: Command = {
     },
     'dry-run': { help: 'Only list the entries that match.' },
     force: {
-      help: 'Purge entries that were deleted before the history begins. It spares writes that the node has not received.',
+      help: 'Purge unfinished effects, and entries that were deleted before the history begins. It spares writes that the node has not received.',
     },
     reason: { placeholder: 'TEXT', help: 'The reason, which is recorded.' },
     timeout: { placeholder: 'TIME', help: 'How long to wait for other nodes (60s).' },
@@ -79,6 +87,7 @@ export const purgeCommand: Command = {
     let report: Report
     let matched: number | undefined
     let sparedBudgets: number | undefined
+    let keptTasks: number | undefined
     let isKeptInAudit: boolean | undefined
     if (call.has('status')) report = await client.call('purgedAll', selection)
     else {
@@ -89,6 +98,7 @@ export const purgeCommand: Command = {
       report = result
       matched = result.matched
       sparedBudgets = result.sparedBudgets
+      keptTasks = result.keptTasks
       isKeptInAudit = result.isKeptInAudit
       const untilMs = performance.now() + timeoutMs
       while (report.waiting.length > 0 && performance.now() < untilMs && !call.stop.aborted) {
@@ -115,9 +125,11 @@ export const purgeCommand: Command = {
     const absent =
       unreachable.length === 0 ? '' : `unreachable, and purged only when they return: ${unreachable.join(', ')}`
     return {
-      data: { matched, sparedBudgets, isKeptInAudit, done, waiting },
+      data: { matched, sparedBudgets, keptTasks, isKeptInAudit, done, waiting },
       text,
-      note: [sparedNote(sparedBudgets), auditNote(isKeptInAudit), late, absent].filter(Boolean).join('\n'),
+      note: [sparedNote(sparedBudgets), keptNote(keptTasks), auditNote(isKeptInAudit), late, absent]
+        .filter(Boolean)
+        .join('\n'),
       ok: done.length > 0 && late === '' && absent === '' && sparedBudgets === undefined,
     }
   },

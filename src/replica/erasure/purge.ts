@@ -8,9 +8,12 @@
  *
  * See docs/internals/decisions/node.md#purging.
  */
+import type { Fields } from '../../base/encoding/value.ts'
+import type { ChangeSet } from '../../crdt/change-set.ts'
 import { decodeStoredDelta, encodeDelta, type Delta } from '../../crdt/delta.ts'
 import { covers, type Dot, type ReadonlyVector } from '../../crdt/version-vector.ts'
 import { typeOf } from '../../crdt/types/all-types.ts'
+import { record as recordType } from '../../crdt/types/record.ts'
 import { journalKey, versionsKey } from '../../crdt/types/text/text-sidecars.ts'
 import { winsKey } from '../../crdt/wins.ts'
 import { purgeKey, purgeType, type Purge } from './purge-record.ts'
@@ -36,6 +39,17 @@ export function sidecarsOf(key: string): readonly string[] {
   return isSystemKey(key) ? [] : [journalKey(key), versionsKey(key), winsKey(key)]
 }
 
+/** The entries that one delta deletes, each with the record that takes its place, if any. */
+export type Deletions = readonly (readonly [key: string, remnant?: Fields | undefined])[]
+
+export function stageDeletions(change: ChangeSet, space: Space, deletions: Deletions): void {
+  for (const [key, fields] of deletions) {
+    const entry = space.entry(key)
+    change.delete(entry, typeOf)
+    if (fields !== undefined) change.run(entry, recordType, recordType.operations['set'] as Operation, { fields })
+  }
+}
+
 /** Deletes an entry, its sidecars and `others`, and records the purge of everything written to them so far. */
 export function beginPurge(
   replica: Replica,
@@ -45,18 +59,19 @@ export function beginPurge(
   options: WriteOptions,
 ): Committed<undefined> {
   const keys = [key, ...sidecarsOf(key), ...others]
-  return writePurge(replica, space, { record: purgeKey(key), keys, prefixes: [], deleted: keys }, options)
+  const deleted = keys.map((each) => [each] as const)
+  return writePurge(replica, space, { record: purgeKey(key), keys, prefixes: [], deleted }, options)
 }
 
 /** Deletes the entries `deleted`, and records the purge of the selection in `record`, in one delta. */
 export function writePurge(
   replica: Replica,
   space: Space,
-  { record, keys, prefixes, deleted }: KeySelection & { readonly record: string; readonly deleted: readonly string[] },
+  { record, keys, prefixes, deleted }: KeySelection & { readonly record: string; readonly deleted: Deletions },
   options: WriteOptions,
 ): Committed<undefined> {
   return replica.transact(space, options, (change) => {
-    for (const key of deleted) change.delete(space.entry(key), typeOf)
+    stageDeletions(change, space, deleted)
     const args = { keys, prefixes, upTo: space.vector }
     change.run(space.entry(record), purgeType, purgeType.operations['begin'] as Operation, args)
     return undefined

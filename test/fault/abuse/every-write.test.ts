@@ -64,6 +64,20 @@ async function startFleet() {
     run: (_, { id }) => void providerCalls.push(id),
   })
   worker.task('return', { key, run: (order, attempt) => attempt.do(refund, order) })
+  /** The calls that need no approval. The provider's responses have the marker, so the purge covers their tasks. */
+  const payments: string[] = []
+  const pay = worker.task('pay', {
+    key,
+    once: { receipt: (response: string) => response },
+    run: (_, { id }) => (payments.push(id), `${marker}-response`),
+  })
+  const checkout = worker.task('checkout', {
+    key,
+    async run(order, attempt) {
+      await attempt.do(pay, order)
+      await attempt.ask('parcel', 'Has it arrived?', ['yes'])
+    },
+  })
   const stop = new AbortController()
   const working = worker.work({ concurrency: 2, signal: stop.signal })
   stack.defer(() => (stop.abort(), working))
@@ -71,7 +85,7 @@ async function startFleet() {
   await near.shop.budget('cents').grantOnce(1_000_000)
   await near.shop.tasks.add('payroll/every', { input: 1, every: { cron: '0 0 29 2 *' }, approve: true })
   for (const guarded of guardedKeys) await near.shop.as({ allowReserved: true }).record(guarded).set({ by: 'good' })
-  return Object.assign(stack.move(), { dir, near, far, token, providerCalls })
+  return Object.assign(stack.move(), { dir, near, far, token, providerCalls, payments, pay, checkout })
 }
 
 type Fleet = Awaited<ReturnType<typeof startFleet>>
@@ -252,11 +266,17 @@ test.each(seeds(1, 10))(
       expect(await host.run('backup', file)).toMatchObject({ code: 0 })
       return [...new Set((await readFile(file, 'latin1')).match(new RegExp(`${marker}[a-zA-Z-]*`, 'g')))]
     }
+    await fleet.pay(1)
+    await fleet.checkout.add(2)
+    const question = 'skein:question/checkout/2/parcel'
+    await expect.poll(async () => (await near.shop.tasks.get(question))?.state, patience).toBe('escalated')
+    await expect.poll(async () => (await near.shop.tasks.get('checkout/2'))?.state, patience).toBe('blocked')
     expect(await markersInBackup(far)).not.toEqual([])
     const purge = async (keys: readonly string[], ...prefixes: readonly string[]): Promise<void> => {
       for (let from = 0; from < keys.length; from += maxPurgedKeys) {
+        // The agent has left effects unfinished, which only a forced purge covers.
         const selection = { keys: keys.slice(from, from + maxPurgedKeys), prefixes }
-        expect((await near.shop.purge(selection, { timeoutMs: 60_000 })).waiting).toEqual([])
+        expect((await near.shop.purge(selection, { force: true, timeoutMs: 60_000 })).waiting).toEqual([])
       }
     }
     await purge([...rogue.namedKeys], 'memory/bob/')
@@ -264,5 +284,12 @@ test.each(seeds(1, 10))(
     const found = [...entries, ...foundTasks].map(({ key }) => key)
     if (found.length > 0) await purge(found)
     for (const host of [near, far]) expect(await markersInBackup(host)).toEqual([])
+
+    // Neither a later caller nor a workflow that was waiting calls a provider again.
+    await fleet.pay(1)
+    await near.shop.tasks.decide(question, 'yes')
+    await fleet.checkout(2)
+    expect(fleet.payments).toEqual(['pay/1', 'pay/2'])
+    expect(fleet.providerCalls).toEqual([])
   },
 )

@@ -5,26 +5,29 @@
  * keyed by digests, which no prefix covers. The record therefore lists those that this node has in its state or its log,
  * and a node that executes the purge adds those of the keys in its own log, which may reach further back.
  */
+import { encodeValue } from '../../../base/encoding/encode-value.ts'
+import { isObject, type Value } from '../../../base/encoding/value.ts'
 import { isSystemKey } from '../../../base/reserved-keys.ts'
-import { typeOf } from '../../../crdt/types/all-types.ts'
 import { budget } from '../../../crdt/types/budget/budget.ts'
 import type { ReadonlyVector } from '../../../crdt/version-vector.ts'
 import { winsKey } from '../../../crdt/wins.ts'
 import type { StoredEntry } from '../../../replica/entries/entry.ts'
 import type { Purge } from '../../../replica/erasure/purge-record.ts'
 import { purgeRecordOf, selectorOf, type KeySelection } from '../../../replica/erasure/purge-selection.ts'
-import { sidecarsOf, visitLog, writePurge } from '../../../replica/erasure/purge.ts'
+import { sidecarsOf, stageDeletions, visitLog, writePurge, type Deletions } from '../../../replica/erasure/purge.ts'
 import { decodeReplaced } from '../../../replica/log/replaced-values.ts'
 import type { WriteOptions } from '../../../replica/replica.ts'
 import type { Space } from '../../../replica/space.ts'
 import type { NodeCore } from '../../driver/node-core-interface.ts'
-import type { NodeHooks } from '../../hooks.ts'
+import type { NodeHooks, Remnant } from '../../hooks.ts'
 import type { EntryScans } from '../../storage/entry-scans.ts'
 
 // With keys of the maximum length, these keep a record below `limits.valueBytes` and a delta below `limits.deltaBytes`.
 const maxKeysPerRecord = 200
 const maxPrefixesPerRecord = 64
 const maxDeletionsPerDelta = 500
+/** A delta has up to two such batches of remnants. */
+const maxRemnantBytesPerBatch = 100_000
 
 /** The name under which the fair scheduler charges the work. */
 const caller = 'purge'
@@ -45,7 +48,13 @@ export interface PurgePlan extends KeySelection {
   readonly unnamed: readonly string[]
   /** The budgets under `prefixes`, which cannot be deleted. */
   readonly spared: ReadonlySet<string>
+  /** The matches that leave a remnant, with the bytes that it takes in a delta. */
+  readonly remnantBytes: ReadonlyMap<string, number>
+  /** Why the purge must be forced, for each such match. */
+  readonly objections: readonly string[]
 }
+
+type Author = Omit<WriteOptions, 'nowMs'>
 
 /**
  * The changes of a space since the planning of a purge began. The plan may have missed them, but the purge's version
@@ -58,7 +67,12 @@ export interface LateChanges {
   hasMerged: boolean
 }
 
-export async function planPurge(node: PlanHost, space: Space, selection: KeySelection): Promise<PurgePlan> {
+export async function planPurge(
+  node: PlanHost,
+  space: Space,
+  selection: KeySelection,
+  author: Author,
+): Promise<PurgePlan> {
   const isSelected = selectorOf(selection)
   const exists = (key: string): boolean => !node.replica.read(space).entry(key).empty
   const needsLog = selection.prefixes.length > 0 || !selection.keys.every(exists)
@@ -96,6 +110,14 @@ export async function planPurge(node: PlanHost, space: Space, selection: KeySele
     }
     await node.scans.pause(caller)
   }
+  const remnantBytes = new Map<string, number>()
+  const objections: string[] = []
+  for (const key of matches) {
+    const remnant = remnantOf(node, space, key, author)
+    if (remnant !== undefined) remnantBytes.set(key, bytesInDelta(key, remnant.fields))
+    if (remnant?.objection !== undefined) objections.push(remnant.objection)
+    await node.scans.pause(caller)
+  }
   const isQuoted = [...keys].some((key) => logged.written.has(key) || exists(key))
   return {
     record: purgeRecordOf(selection),
@@ -105,7 +127,23 @@ export async function planPurge(node: PlanHost, space: Space, selection: KeySele
     isKnown: known.length + live.size + spared.size > 0 || isQuoted,
     unnamed: [...live].filter((key) => !keys.has(key)),
     spared,
+    remnantBytes,
+    objections,
   }
+}
+
+function remnantOf(node: PlanHost, space: Space, key: string, { agent }: Author): Remnant | undefined {
+  for (const hooks of node.hooks) {
+    const remnant = hooks.remnantOf?.(space, key, { agent, nowMs: node.now() })
+    if (remnant !== undefined) return remnant
+  }
+  return undefined
+}
+
+/** Estimates the size of a record's writes. Each field is a cell, which is written with the key and its path. */
+function bytesInDelta(path: string, value: Value): number {
+  if (!isObject(value)) return Buffer.byteLength(path) + encodeValue(value).length
+  return Object.entries(value).reduce((sum, [name, field]) => sum + bytesInDelta(`${path}.${name}`, field), 0)
 }
 
 /**
@@ -118,21 +156,23 @@ export async function writePlan(
   space: Space,
   plan: PurgePlan,
   late: LateChanges,
-  author: Omit<WriteOptions, 'nowMs'>,
+  author: Author,
 ): Promise<boolean> {
   const { replica } = node
   const options = (): WriteOptions => ({ ...author, nowMs: node.now() })
+  // A remnant is derived in the turn in which it is written, because its entry may have changed since the plan.
+  const deletionsOf = (keys: readonly string[]): Deletions =>
+    keys.map((key) => [key, remnantOf(node, space, key, author)?.fields])
   const write = (record: string, { keys, prefixes }: KeySelection, others: readonly string[]): void => {
-    const deleted = [...new Set([...keys, ...others])].filter((key) => !plan.spared.has(key))
+    const deleted = deletionsOf([...new Set([...keys, ...others])].filter((key) => !plan.spared.has(key)))
     writePurge(replica, space, { record, keys, prefixes, deleted }, options())
     node.requestCommit('os')
   }
-  const [unnamed = [], ...moreUnnamed] = batchesOf(plan.unnamed, maxDeletionsPerDelta)
+  const [unnamed = [], ...moreUnnamed] = batchesOf(plan.unnamed, maxDeletionsPerDelta, plan.remnantBytes)
   for (const batch of moreUnnamed) {
-    replica.transact(space, options(), (change) => {
-      for (const key of batch) change.delete(space.entry(key), typeOf)
-    })
-    // Some types write cells to delete an entry.
+    const deletions = deletionsOf(batch)
+    replica.transact(space, options(), (change) => stageDeletions(change, space, deletions))
+    // A remnant is a write, and some types write cells to delete an entry.
     for (const key of batch) late.written.delete(key)
     node.requestCommit('os')
     await node.flush()
@@ -140,7 +180,7 @@ export async function writePlan(
   if (late.hasMerged) return false
   // The records are written in one turn, so that no write comes between them, and a node executes them together.
   const named = new Set([...plan.keys, ...lateKeys(node, plan, late)])
-  const [keys = [], ...moreKeys] = batchesOf([...named], maxKeysPerRecord)
+  const [keys = [], ...moreKeys] = batchesOf([...named], maxKeysPerRecord, plan.remnantBytes)
   const [prefixes = [], ...morePrefixes] = batchesOf(plan.prefixes, maxPrefixesPerRecord)
   const parts = [
     ...moreKeys.map((batch) => ({ keys: batch, prefixes: [] })),
@@ -201,6 +241,18 @@ async function loggedKeys(
   return { written, cleared }
 }
 
-function batchesOf(keys: readonly string[], size: number): (readonly string[])[] {
-  return Array.from({ length: Math.ceil(keys.length / size) }, (_, at) => keys.slice(at * size, (at + 1) * size))
+function batchesOf(keys: readonly string[], size: number, remnantBytes?: PurgePlan['remnantBytes']): string[][] {
+  const batches: string[][] = []
+  let batch: string[] = []
+  let batchBytes = 0
+  for (const key of keys) {
+    const bytes = remnantBytes?.get(key) ?? 0
+    if (batches.length === 0 || batch.length === size || batchBytes + bytes > maxRemnantBytesPerBatch) {
+      batches.push((batch = []))
+      batchBytes = 0
+    }
+    batch.push(key)
+    batchBytes += bytes
+  }
+  return batches
 }

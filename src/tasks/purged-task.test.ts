@@ -1,0 +1,236 @@
+/** A purge of tasks, judged by the calls that reach the provider. */
+import { expect, test } from 'vitest'
+import { createWorker, RejectedError } from '../../packages/worker/index.ts'
+import { partitionedFleet } from '../../test/support/transport/partition.test-kit.ts'
+import { keyOfTask, taskPrefix } from '../base/reserved-keys.ts'
+import type { SkeinNode } from '../node/node.ts'
+import { openNode } from '../open/open.ts'
+
+const secret = 'zq-secret'
+const patience = { timeout: 20_000 }
+const parcel = { order: '11', amount: 2_500, note: secret }
+const refundKey = keyOfTask('refund/11')
+
+async function storedText(node: SkeinNode): Promise<string> {
+  await node.flush()
+  const pages = await Array.fromAsync(node.store.range({ gte: Uint8Array.of(0), lt: Uint8Array.of(255) }))
+  return Buffer.concat(pages.flat(2) as Uint8Array[]).toString('latin1')
+}
+
+/** A shop whose workflow refunds a parcel, and then waits for an answer. The refund's receipt and result are secret. */
+async function openShop(pay: () => unknown = () => undefined) {
+  await using stack = new AsyncDisposableStack()
+  const node = stack.use(await openNode({ memory: true, agent: 'ann' }))
+  const space = node.space('shop')
+  await space.budget('refunds').grant(10_000)
+  const calls: string[] = []
+  const idempotencyKeys = new Set<string>()
+  const worker = createWorker(space)
+  const refund = worker.task('refund', {
+    key: ({ order }: typeof parcel) => order,
+    run: async ({ amount }, attempt) => {
+      calls.push(`pay ${amount}`)
+      idempotencyKeys.add(attempt.idempotencyKey)
+      await attempt.note(secret)
+      await pay()
+      return { id: `re_${secret}` }
+    },
+    once: { receipt: ({ id }) => id, link: `https://bank.example/${secret}/{receipt}` },
+    undo: ({ input }) => void calls.push(`reclaim ${input.amount}`),
+    spend: ({ amount }) => ({ budget: 'refunds', amount }),
+  })
+  const handleReturn = worker.task('return', {
+    key: (order: string) => order,
+    run: async (_, attempt) => {
+      const { receipt } = await attempt.do(refund, parcel, { context: secret })
+      await attempt.ask('parcel', 'Is it complete?', ['yes'])
+      return receipt
+    },
+  })
+  const stop = new AbortController()
+  let working: Promise<void> | undefined
+  stack.defer(() => (stop.abort(), working))
+  const work = (): void => void (working = worker.work({ concurrency: 2, signal: stop.signal }))
+  const reaches = (id: string, state: string) =>
+    expect.poll(async () => (await space.tasks.get(id))?.state, patience).toBe(state)
+  const budget = () => {
+    const { spent, available } = space.budget('refunds').get().value
+    return { spent, reserved: 10_000 - spent - available }
+  }
+  const shop = { node, space, calls, idempotencyKeys, refund, handleReturn, work, reaches, budget }
+  return Object.assign(stack.move(), shop)
+}
+
+async function openShopWithWaitingWorkflow() {
+  const shop = await openShop()
+  shop.work()
+  await shop.handleReturn.add('11')
+  await shop.reaches('return/11', 'blocked')
+  await shop.reaches('skein:question/return/11/parcel', 'escalated')
+  return shop
+}
+
+test.each([
+  ['its key', { keys: [refundKey] }],
+  ['a prefix', { prefixes: [keyOfTask('refund/')] }],
+])('[PU13] an effect that is purged by %s is not repeated by its workflow or a later caller', async (_, selection) => {
+  await using shop = await openShopWithWaitingWorkflow()
+  const { node, space } = shop
+  expect(await storedText(node)).toContain(secret)
+  for (let round = 0; round < 2; round++) expect(await space.purge(selection)).toMatchObject({ keptTasks: 1 })
+  await space.tasks.decide('skein:question/return/11/parcel', 'yes')
+  expect(await shop.handleReturn('11')).toBe('purged')
+  expect(await shop.refund(parcel)).toEqual({ receipt: 'purged', result: null })
+  await expect(space.tasks.decide('refund/11', 'reopen')).rejects.toThrow('its input was purged')
+  expect([shop.calls, shop.budget()]).toEqual([['pay 2500'], { spent: 2_500, reserved: 0 }])
+  const stored = await storedText(node)
+  expect(stored).not.toContain(secret)
+  expect(stored.match(/receiptDigest/g)).toHaveLength(1)
+})
+
+test('[PU13] a purged workflow that is called again does not repeat its effects', async () => {
+  await using shop = await openShopWithWaitingWorkflow()
+  expect(await shop.space.purge({ prefixes: [taskPrefix] })).toMatchObject({ matched: 3, keptTasks: 1 })
+  expect(await shop.space.tasks.get('return/11')).toBeUndefined()
+  await shop.handleReturn.add('11')
+  await shop.reaches('skein:question/return/11/parcel', 'escalated')
+  expect(shop.calls).toEqual(['pay 2500'])
+})
+
+test('[PU13] a cancelled workflow stays cancelled, and its compensated effect runs only for a new request', async () => {
+  await using shop = await openShopWithWaitingWorkflow()
+  const { space } = shop
+  await space.tasks.decide('return/11', 'drop', secret)
+  const unfinished = async () => (await space.tasks.list()).tasks.filter(({ state }) => !/done|cancelled/.test(state))
+  await expect.poll(unfinished, patience).toEqual([])
+  await space.purge({ prefixes: [taskPrefix] })
+  expect(await storedText(shop.node)).not.toContain(secret)
+  await expect(shop.handleReturn('11')).rejects.toMatchObject({ code: 'task_cancelled' })
+  expect([shop.calls, shop.budget()]).toEqual([['pay 2500', 'reclaim 2500'], { spent: 0, reserved: 0 }])
+
+  await shop.refund(parcel)
+  expect([shop.calls.at(-1), shop.idempotencyKeys.size]).toEqual(['pay 2500', 2])
+  await expect(shop.refund({ ...parcel, amount: 1 })).rejects.toMatchObject({ code: 'idempotency_conflict' })
+})
+
+test('[PU14] the compensation of a purged effect is left to an operator', async () => {
+  await using shop = await openShopWithWaitingWorkflow()
+  const { space } = shop
+  await space.purge(refundKey)
+  await space.tasks.decide('return/11', 'drop')
+  const undos = async () => (await space.tasks.list({ name: 'refund:undo' })).tasks
+  const question = expect.stringContaining('Undo it by hand') as string
+  await expect.poll(undos, patience).toMatchObject([{ state: 'escalated', summary: question }])
+  await space.tasks.decide((await undos())[0]!.id, 'done')
+  await expect.poll(shop.budget, patience).toEqual({ spent: 0, reserved: 0 })
+  expect(shop.calls).toEqual(['pay 2500'])
+})
+
+test('[PU14] a compensation that has not run is purged only by force, and is then left to an operator', async () => {
+  await using shop = await openShop()
+  const { space } = shop
+  await shop.refund(parcel)
+  await space.tasks.decide('refund/11', 'undo')
+  const selection = { prefixes: [taskPrefix] }
+  await expect(space.purge(selection)).rejects.toThrow(/refund:undo\/11.* leaves it escalated/)
+  await space.purge(selection, { force: true })
+  await space.purge(selection)
+  expect(await storedText(shop.node)).not.toContain(secret)
+  const { tasks } = await space.tasks.list({ state: 'escalated' })
+  await space.tasks.decide(tasks[0]!.id, 'done')
+  await expect.poll(shop.budget, patience).toEqual({ spent: 0, reserved: 0 })
+})
+
+test.each([
+  ['done', { spent: 2_500, reserved: 0 }],
+  ['drop', { spent: 0, reserved: 0 }],
+])('[PU14] an effect in doubt keeps its escalation and reservation until the decision %s', async (choice, budget) => {
+  await using shop = await openShop(() => Promise.reject(new Error(`no answer for ${secret}`)))
+  const { node, space } = shop
+  await expect(shop.refund(parcel)).rejects.toMatchObject({ code: 'task_escalated' })
+  for (const dryRun of [true, false])
+    await expect(space.purge({ keys: [refundKey] }, { dryRun })).rejects.toThrow(/refund\/11 .* leaves it escalated/)
+  expect(await space.tasks.get('refund/11')).toMatchObject({ input: parcel })
+
+  await space.purge(refundKey, { force: true })
+  expect(await storedText(node)).not.toContain(secret)
+  await expect(shop.refund(parcel)).rejects.toMatchObject({ code: 'task_escalated' })
+  expect((await space.tasks.get('refund/11'))?.escalation).toMatchObject({ options: ['done', 'drop'] })
+  await expect.poll(() => Array.fromAsync(node.conflicts.list()), patience).toHaveLength(1)
+  expect(shop.budget()).toEqual({ spent: 0, reserved: 2_500 })
+  await space.tasks.decide('refund/11', choice)
+  await expect.poll(shop.budget, patience).toEqual(budget)
+  await space.purge(refundKey)
+  await shop.refund(parcel).catch(() => undefined)
+  expect([shop.calls, shop.budget()]).toEqual([['pay 2500'], budget])
+})
+
+test('[PU14] a running effect is purged only by force, and its worker can still report it', async () => {
+  const [called, answered] = [Promise.withResolvers<void>(), Promise.withResolvers<void>()]
+  await using shop = await openShop(() => (called.resolve(), answered.promise))
+  const refunded = shop.refund(parcel)
+  await called.promise
+  await expect(shop.space.purge(refundKey)).rejects.toMatchObject({ code: 'invalid_operation' })
+  await shop.space.purge(refundKey, { force: true })
+  await shop.reaches('refund/11', 'escalated')
+  answered.resolve()
+  await refunded
+  expect([shop.calls, shop.budget()]).toEqual([['pay 2500'], { spent: 2_500, reserved: 0 }])
+})
+
+test('[PU14] a forced purge cancels an effect that was only rejected so far, and releases its reservation', async () => {
+  await using shop = await openShop()
+  const { space } = shop
+  await shop.refund.add(parcel)
+  await (await shop.refund.next())?.fail(new RejectedError(secret))
+  await expect(space.purge(refundKey)).rejects.toThrow('force cancels it')
+  await space.purge(refundKey, { force: true })
+  await shop.reaches('refund/11', 'cancelled')
+  await expect.poll(shop.budget, patience).toEqual({ spent: 0, reserved: 0 })
+  expect(await storedText(shop.node)).not.toContain(secret)
+})
+
+test('[PU13] an effect that has not begun is deleted, and runs once for the next caller', async () => {
+  await using shop = await openShop()
+  await shop.refund.add(parcel)
+  expect(await shop.space.purge({ keys: [refundKey] })).not.toHaveProperty('keptTasks')
+  expect(await shop.space.tasks.get('refund/11')).toBeUndefined()
+  await shop.refund(parcel)
+  expect(shop.calls).toEqual(['pay 2500'])
+})
+
+test('[PU13] a duplicate keeps its escalation on every node, and a single resource does not become one', async () => {
+  const { nodes, partition, heal } = await partitionedFleet(2)
+  await nodes[0]!.space('shop').record('a').set({})
+  await heal()
+  partition([0])
+  const pay = async (node: SkeinNode, id: string, receipt: string): Promise<void> => {
+    const { tasks } = node.space('shop')
+    const taken = await tasks.begin(id, { input: secret, effect: { idempotencyWindowMs: 86_400_000 } })
+    await tasks.finish(id, taken!.attempt, { result: secret, receipt })
+  }
+  await Promise.all(nodes.flatMap((node) => [pay(node, 'pay/once', secret), pay(node, 'pay/twice', secret + node.id)]))
+  await heal()
+  await nodes[0]!.space('shop').purge({ prefixes: [taskPrefix] }, { force: true })
+  for (const node of nodes) {
+    const { tasks } = await node.space('shop').tasks.list()
+    expect(tasks).toMatchObject([{ state: 'done' }, { escalation: { reason: 'duplicate_effect' } }])
+    expect(await storedText(node)).not.toContain(secret)
+  }
+})
+
+test.each(['keys', 'prefixes'])('[PU13] a purge of %s keeps more effects than one delta can hold', async (by) => {
+  await using node = await openNode({ memory: true })
+  const space = node.space('shop')
+  const ids = Array.from({ length: 22 }, (_, at) => `pay/${at}`)
+  const fields = {
+    input: [secret],
+    options: [{ effect: {} }],
+    attempts: { '1-a': { start: [{ by: 'ann' }], end: [{ kind: 'done' }] } },
+    for: Object.fromEntries(Array.from({ length: 100 }, (_, at) => [`order/${at}`.padEnd(490, '.'), true])),
+  }
+  for (const id of ids) await space.as({ allowReserved: true }).record(keyOfTask(id)).set(fields)
+  await space.purge(by === 'keys' ? { keys: ids.map(keyOfTask) } : { prefixes: [taskPrefix] })
+  for (const id of ids) expect(await space.tasks.get(id)).toMatchObject({ state: 'done', input: null })
+  expect(await storedText(node)).not.toContain(secret)
+})

@@ -1,0 +1,174 @@
+/**
+ * What a purge leaves of a task. The record of an effect is all that keeps it from happening again, so a purge replaces
+ * it with a remnant: the same attempts, decision and charges, without anything that a caller or a provider has written.
+ *
+ * A remnant is an ordinary record, from which a node of 0.10 derives the same state. It has no input, so its start time
+ * is one that never comes. See docs/internals/decisions/node.md#purging.
+ */
+import { asFields, type Fields } from '../base/encoding/value.ts'
+import { idOfTask, keyOfTask } from '../base/reserved-keys.ts'
+import { manualCompensation } from './decisions.ts'
+import { neverMs, undoId, type Attempt, type AttemptEnd, type Task } from './task-record.ts'
+import { inDoubtAttempts, phaseOf, receiptsOf, successfulAttempts } from './task-state.ts'
+import { withoutUndefined, type RecordWriter } from './task-transitions.ts'
+
+interface TaskRemnant {
+  readonly fields: Fields
+  /** Set if the task still needs its values. It says what a purge would take from it, and what to do instead. */
+  readonly objection: string | undefined
+}
+
+/** Stands in for an error or a receipt. */
+const placeholder = 'purged'
+/** A remnant must fit in one delta. It is never replayed, so its steps only show that it was a workflow. */
+const maxSteps = 100
+
+/** Returns undefined if the task may be deleted. `read` returns the task with an id. */
+export function remnantOf(
+  key: string,
+  read: (id: string) => Task | undefined,
+  writer: RecordWriter,
+): TaskRemnant | undefined {
+  const id = idOfTask(key)
+  const task = read(id)
+  if (task === undefined) return undefined
+  const { kind } = phaseOf(task)
+  const isOver = kind === 'done' || kind === 'cancelled'
+  const of = compensatedId(key, task)
+  const isNeeded =
+    hasBegunEffect(task) ||
+    (kind === 'cancelled' ? task.isPurged || servesEffect(id, read) : of !== undefined && !isOver)
+  if (!isNeeded) return undefined
+
+  const unresolved = isOver ? [] : [...inDoubtAttempts(task), ...task.attempts.filter(isRunning)]
+  const doubts = task.settings.effect === undefined ? [] : unresolved
+  // Neither a worker nor the present escalation would ever end such a task.
+  const isStranded = !isOver && doubts.length === 0 && successfulAttempts(task).length === 0
+  const question = isStranded && of !== undefined ? manualCompensation(of) : undefined
+  const receipts = [...new Set([...receiptsOf(task), task.decision?.receipt])]
+  // Equal receipts stay equal, and different ones different, because they count the resources that are paid for.
+  const hide = (receipt: string | undefined): string | undefined =>
+    receipt === undefined
+      ? undefined
+      : placeholder + (receipt === receipts[0] ? '' : `-${receipts.indexOf(receipt) + 1}`)
+  const attempts = task.attempts.map((attempt) => {
+    const end = doubts.includes(attempt) && isRunning(attempt) ? interruptedEnd(writer) : attempt.end
+    const requestsEscalation = attempt.requestsEscalation || doubts.includes(attempt)
+    return [attempt.id, attemptFields({ ...attempt, end, requestsEscalation }, hide)] as const
+  })
+  const decision = task.decision && { ...task.decision, receipt: hide(task.decision.receipt), reason: undefined }
+  const newDecision = question === undefined ? cancellation(task, writer) : undefined
+  const lastDecision = isStranded ? newDecision : decision
+  const fields = withoutUndefined({
+    purged: true,
+    input: [of === undefined ? null : { of }],
+    notBefore: neverMs,
+    options: [withoutUndefined({ ...settingsOf(task), ask: question })],
+    decision: lastDecision && [withoutUndefined(lastDecision)],
+    attempts: objectOf(attempts),
+    steps: objectOf(task.steps.slice(0, maxSteps).map((step, at) => [step, at + 1])),
+    for: objectOf(task.for.map((workflow) => [workflow, true])),
+  })
+  const isCancelled = isStranded && question === undefined
+  return { fields, objection: isOver || task.isPurged ? undefined : objectionTo(id, isCancelled) }
+}
+
+function objectionTo(id: string, isCancelled: boolean): string {
+  const forced = isCancelled ? 'cancels it' : 'leaves it escalated, for an operator to finish by hand'
+  return `the task ${id} changes an external system and has not finished. Without its values no worker can verify or repeat it, so wait for it or decide it first. The option force ${forced}`
+}
+
+/** An attempt that only postponed the task does not count, unless it holds a reservation. */
+function hasBegunEffect(task: Task): boolean {
+  return isEffect(task) && task.attempts.some(({ end, reserved }) => end?.kind !== 'later' || reserved !== undefined)
+}
+
+/** No worker runs a question, whatever its other settings. */
+function isEffect({ settings }: Task): boolean {
+  return settings.effect !== undefined && settings.ask === undefined
+}
+
+/** Reports whether the task or any step below it is an effect, which a later caller would start but for a cancellation. */
+function servesEffect(id: string, read: (id: string) => Task | undefined): boolean {
+  const ids = new Set([id])
+  for (const each of ids) {
+    const task = read(each)
+    if (task !== undefined && isEffect(task)) return true
+    for (const step of task?.steps ?? []) ids.add(step)
+  }
+  return false
+}
+
+/** Returns the id of the task that this one compensates. It is a part of the key, which no purge erases. */
+function compensatedId(key: string, { inputs }: Task): string | undefined {
+  const { of } = asFields(inputs[0])
+  return typeof of === 'string' && key.startsWith(keyOfTask(undoId(of, ''))) ? of : undefined
+}
+
+function isRunning({ end, isLost }: Attempt): boolean {
+  return end === undefined && !isLost
+}
+
+/** The worker can still replace this end with a result. */
+function interruptedEnd({ nowMs }: RecordWriter): AttemptEnd {
+  return { kind: 'unknown', at: nowMs, error: placeholder }
+}
+
+/** The cancellation also releases the task's reservation. */
+function cancellation({ attempts, decision }: Task, { agent: by, nowMs: at }: RecordWriter): object {
+  const fence = attempts.at(-1)?.fence
+  return {
+    choice: 'drop',
+    fence,
+    resolves: decision?.resolves,
+    by,
+    at,
+    reason: 'it was purged before it had an effect',
+  }
+}
+
+/** Leaves out `visibilityDelayMs`, because a lookup at the provider needs the input. */
+function settingsOf({ settings: { effect, exclusive, undo, spend }, attempts }: Task): object {
+  const isCharged = attempts.some(({ payer, reserved }) => payer !== undefined || reserved !== undefined)
+  return {
+    effect: effect && { idempotencyWindowMs: effect.idempotencyWindowMs, allowDuplicates: effect.allowDuplicates },
+    exclusive,
+    undo,
+    spend: isCharged ? spend : undefined,
+  }
+}
+
+/** The inverse of `parseAttempts`, for the fields that nodes generate. */
+function attemptFields(attempt: Attempt, hide: (receipt: string | undefined) => string | undefined): Fields {
+  const { by, node, runner, at, leaseMs, round, inDoubtIds, reserved, spend, payer, end, paid } = attempt
+  const start = { by, node, runner, at, leaseMs, round, inDoubtIds, reservation: reserved, spend, payer }
+  return withoutUndefined({
+    start: [withoutUndefined(start)],
+    end: end && [withoutUndefined(endFields(end, hide))],
+    lost: attempt.isLost || undefined,
+    requestsEscalation: attempt.requestsEscalation || undefined,
+    kept: attempt.isKept || undefined,
+    undone: attempt.isUndone || undefined,
+    undo: attempt.undo,
+    removed: attempt.isRemoved || undefined,
+    paid: attempt.isSettled ? [paid ?? []].flat() : undefined,
+  })
+}
+
+function endFields(end: AttemptEnd, hide: (receipt: string | undefined) => string | undefined): object {
+  const { kind, at } = end
+  switch (kind) {
+    case 'done':
+      return { kind, at, result: null, receipt: hide(end.receipt) }
+    case 'failed':
+      return { kind, at, error: placeholder, isNonRetryable: end.isNonRetryable }
+    case 'unknown':
+      return { kind, at, error: placeholder, isAccepted: end.isAccepted }
+    case 'later':
+      return { kind, at }
+  }
+}
+
+function objectOf(entries: readonly (readonly [string, unknown])[]): object | undefined {
+  return entries.length === 0 ? undefined : Object.fromEntries(entries)
+}
