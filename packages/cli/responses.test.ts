@@ -127,9 +127,7 @@ test('on a narrow terminal `peers` shows how far peers are behind, or their addr
 })
 
 test('a purge names the nodes that have not finished', async () => {
-  const client = fakeClient((name) =>
-    name === 'purgeAll' ? { matched: 1, done: ['a'], waiting: ['b'] } : { peers: [] },
-  )
+  const client = fakeClient(() => ({ matched: 1, done: ['a'], waiting: ['b'] }))
   const result = await runCommand(['purge', 's', 'k', '--timeout', '0'], { client: () => client })
   expect(result).toMatchObject({ ok: false, text: '1 entry purged on a' })
   expect(result?.note).toMatch(/^pending on b/)
@@ -160,8 +158,7 @@ test('a purge in a deleted space does not doubt the key', async () => {
 })
 
 test('a purge names unreachable members, whose disks still hold the value', async () => {
-  const peers = ['a', 'b', 'c'].map((node) => ({ node, onRoster: node !== 'c' }))
-  const client = fakeClient((name) => (name === 'purgeAll' ? { matched: 1, done: ['a'], waiting: [] } : { peers }))
+  const client = fakeClient(() => ({ matched: 1, done: ['a'], waiting: ['b'], unreachable: ['b'] }))
   const result = await runCommand(['purge', 's', 'k'], { client: () => client })
   expect(result).toMatchObject({ ok: false, note: 'unreachable, and purged only when they return: b' })
 })

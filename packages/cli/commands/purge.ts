@@ -1,7 +1,7 @@
 /** Purges entries from all nodes. */
 import { countText } from '@skein/core/base'
 import type { ResponseOf } from '@skein/core/plugin'
-import { longRequestTimeoutMs, type Client } from '../http-client.ts'
+import { longRequestTimeoutMs } from '../http-client.ts'
 import { toErrorReport, UsageError, type Command, type CommandResult } from '../command.ts'
 import { parseDurationArgument } from './entries.ts'
 
@@ -9,18 +9,9 @@ type Report = ResponseOf<'purged'>
 
 const pollIntervalMs = 500
 
-/**
- * Returns the roster members that have not purged the value and are unreachable. Empty if the user may not list peers.
- */
-async function unreachableMembers(client: Client, { done, waiting }: Report): Promise<string[]> {
-  try {
-    const { peers } = await client.call('peers')
-    const unreachable = peers.filter(({ node, onRoster }) => onRoster === true && ![...done, ...waiting].includes(node))
-    return unreachable.map(({ node }) => node)
-  } catch (error) {
-    if (toErrorReport(error) === undefined) throw error
-    return []
-  }
+/** Returns the live nodes that have not finished. */
+function pendingNodes({ waiting, unreachable = [] }: Report): readonly string[] {
+  return waiting.filter((node) => !unreachable.includes(node))
 }
 
 function sparedNote(budgets: number | undefined): string {
@@ -101,8 +92,8 @@ export const purgeCommand: Command = {
       keptTasks = result.keptTasks
       isKeptInAudit = result.isKeptInAudit
       const untilMs = performance.now() + timeoutMs
-      while (report.waiting.length > 0 && performance.now() < untilMs && !call.stop.aborted) {
-        call.screen.progress(`waiting for ${report.waiting.join(', ')}`)
+      while (pendingNodes(report).length > 0 && performance.now() < untilMs && !call.stop.aborted) {
+        call.screen.progress(`waiting for ${pendingNodes(report).join(', ')}`)
         await new Promise((resolve) => setTimeout(resolve, pollIntervalMs))
         try {
           report = await client.call('purgedAll', selection)
@@ -113,24 +104,24 @@ export const purgeCommand: Command = {
         }
       }
     }
-    const { done, waiting } = report
+    const { done, waiting, unreachable = [] } = report
     if (done.length + waiting.length === 0) {
       const note = 'To see the status of a purge, give exactly its key and prefixes.'
       return { data: { done, waiting }, text: 'this node knows of no such purge', note, ok: false }
     }
     const what = matched === undefined ? '' : `${countText(matched, 'entry', 'entries')} `
     const text = `${what}purged on ${done.join(', ') || 'no node'}`
-    const late = waiting.length === 0 ? '' : `pending on ${waiting.join(', ')}: these nodes will purge it automatically`
-    const unreachable = await unreachableMembers(client, report)
+    const pending = pendingNodes(report)
+    const late = pending.length === 0 ? '' : `pending on ${pending.join(', ')}: these nodes will purge it automatically`
     const absent =
       unreachable.length === 0 ? '' : `unreachable, and purged only when they return: ${unreachable.join(', ')}`
     return {
-      data: { matched, sparedBudgets, keptTasks, isKeptInAudit, done, waiting },
+      data: { matched, sparedBudgets, keptTasks, isKeptInAudit, done, waiting, unreachable: report.unreachable },
       text,
       note: [sparedNote(sparedBudgets), keptNote(keptTasks), auditNote(isKeptInAudit), late, absent]
         .filter(Boolean)
         .join('\n'),
-      ok: done.length > 0 && late === '' && absent === '' && sparedBudgets === undefined,
+      ok: done.length > 0 && waiting.length === 0 && sparedBudgets === undefined,
     }
   },
 }

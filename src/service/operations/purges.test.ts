@@ -38,6 +38,24 @@ test('[PU7] a value of a deleted space is purged from the files of every node', 
   expect((await served.request('POST', '/v1/spaces/never/entries/k/purge', { body: {} })).status).toBe(404)
 })
 
+test('[PU15] a host that is down stays in `waiting` until it has returned and purged', async () => {
+  await using folder = await temporaryDir()
+  await using fleet = await cluster(2, { dir: folder.dir })
+  const [a, b] = fleet.nodes
+  const space = a.space('s')
+  await space.record('k').set({ secret: 'x' }).reached({ peers: 1 })
+  await expect.poll(() => a.peers.roster).toEqual([b.id])
+  await fleet.stop(1)
+  // It does not wait for that host.
+  expect(await space.purge('k', { timeoutMs: Infinity })).toEqual({
+    done: [a.id],
+    waiting: [b.id],
+    unreachable: [b.id],
+  })
+  await fleet.restart(1)
+  await expect.poll(() => space.purged('k'), { timeout: 20_000 }).toEqual({ done: [a.id, b.id].sort(), waiting: [] })
+})
+
 const newSecret = (): string => randomBytes(33).toString('base64url')
 
 test('[PU8] a purge of a prefix erases live and deleted entries from every node, and nothing else', async () => {
