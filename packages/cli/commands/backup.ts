@@ -70,6 +70,7 @@ export const backupCommands: readonly Command[] = [
         throw error === call.stop.reason ? new CommandRejectedError('stopped', `${dir} was not created`, '') : error
       })
       warnOfDamage(call, report.damagedSpaces)
+      call.screen.warn(forgottenRevocations)
       return {
         data: { ...report, dir },
         text: `${countText(report.rows, 'row')} restored into ${dir}`,
@@ -78,6 +79,9 @@ export const backupCommands: readonly Command[] = [
     },
   },
 ]
+
+const forgottenRevocations =
+  'Revocations since the backup are forgotten, so signed tokens and those of --token-file work again. Unless this node joins a host that knows of them, run `skein revoke AGENT` again for each such agent before agents can reach it.'
 
 function warnOfDamage(call: Call, spaces: readonly string[]): void {
   if (spaces.length === 0) return
