@@ -169,7 +169,7 @@ export const whereOption: Options = {
   where: {
     placeholder: 'CONDITION',
     repeatable: true,
-    help: 'FIELD=VALUE, the same with `!=`, `<`, `<=`, `>` or `>=`, or a JSON filter. Repeat it for more conditions.',
+    help: 'FIELD=VALUE, the same with `!=`, `<`, `<=`, `>` or `>=`, or a JSON filter. Join conditions with `and`, or repeat the option.',
   },
 }
 

@@ -20,6 +20,21 @@ test('conditions combine into one filter, and their values are read as JSON if p
   })
 })
 
+test('`and` joins conditions, except in double quotes', () => {
+  expect(parseWhereText([String.raw`a=1 and n>1 AND b="x\" and y=1" and {"c":"p and q"}`, 'brand=big band'])).toEqual({
+    a: { eq: 1 },
+    n: { gt: 1 },
+    b: { eq: 'x" and y=1' },
+    c: { eq: 'p and q' },
+    brand: { eq: 'big band' },
+  })
+})
+
+test.each(['a=1 or n>1', 'a=1 n>1', 'a=1,n>1', 'a=1&&n>1', 'a<>1', 'a=>1', "a='x'", 'a=1 and', 'a=salt and pepper'])(
+  '%s is rejected instead of matching nothing',
+  (text) => expect(() => parseWhereText([text])).toThrow('invalid condition'),
+)
+
 test.each([['status'], ['=1'], ['a==1'], ['{"a":'], ['a=1', 'a=2']])('%s is rejected', (...conditions) => {
   expect(() => parseWhereText(conditions)).toThrow(/condition/)
 })

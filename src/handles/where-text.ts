@@ -1,18 +1,23 @@
-/** The text form of a `where` filter, which the command line and the console accept: `status=failed`, `at>=100`. */
+/** The text form of a `where` filter, which the command line and the console accept: `status=failed and at>=100`. */
 import { isObject, tryParseJson } from '../base/encoding/value.ts'
 import { SkeinError } from '../base/errors.ts'
 import type { Where } from './where-filter.ts'
 
 const operators = { '=': 'eq', ':': 'eq', '!=': 'ne', '>': 'gt', '>=': 'gte', '<': 'lt', '<=': 'lte' } as const
 const condition = /^([^=:!<>]+)(!=|>=|<=|[=:<>])(?!=)(.*)$/s
+/** A JSON string, or the word `and` outside one. */
+const stringOrConjunction = /"(?:[^"\\]|\\.)*"|(?<=\s)and(?=\s|$)/gis
+/** Unquoted text that was probably meant as syntax: another operator, single quotes, or a further condition. */
+const foreignSyntax = /^[<>']|(?:[\s,]|&&|\|\|).*[=<>]/s
 
 /**
- * Combines conditions into one filter, which the node validates. A condition is a field, an operator and a value, or a
- * JSON object in the form of `where`. A value is read as JSON if possible: `5` is a number, and `"5"` is a string.
+ * Combines texts into one filter, which the node validates. Each text has conditions that are joined by `and`. A
+ * condition is a field, an operator and a value, or a JSON object in the form of `where`. A value is read as JSON if
+ * possible: `5` is a number, and `"5"` is a string.
  */
-export function parseWhereText(conditions: readonly string[]): Where {
+export function parseWhereText(texts: readonly string[]): Where {
   const where = new Map<string, Record<string, unknown>>()
-  for (const [field, added] of conditions.flatMap(parseCondition)) {
+  for (const [field, added] of texts.flatMap(splitConditions).flatMap(parseCondition)) {
     const earlier = where.get(field) ?? {}
     if (Object.keys(added).some((operator) => Object.hasOwn(earlier, operator))) {
       const message = `where repeats a condition on ${field}; to accept several values, write {"${field}":{"in":[…]}}`
@@ -23,16 +28,29 @@ export function parseWhereText(conditions: readonly string[]): Where {
   return Object.fromEntries(where)
 }
 
+function splitConditions(text: string): readonly string[] {
+  const conditions: string[] = []
+  let from = 0
+  for (const { 0: match, index } of text.matchAll(stringOrConjunction)) {
+    if (match.startsWith('"')) continue
+    conditions.push(text.slice(from, index))
+    from = index + match.length
+  }
+  return [...conditions, text.slice(from)].map((each) => each.trim())
+}
+
 function parseCondition(text: string): (readonly [field: string, operators: object])[] {
-  if (text.trimStart().startsWith('{')) {
+  if (text.startsWith('{')) {
     const json = tryParseJson(text)
     if (isObject(json))
       return Object.entries(json).map(([field, value]) => [field, isObject(value) ? value : { eq: value }])
   } else {
     const [, field, sign, value = ''] = condition.exec(text) ?? []
-    if (field !== undefined) return [[field.trim(), { [operators[sign as '=']]: parseOperand(value.trim()) }]]
+    const operand = value.trim()
+    if (field !== undefined && (tryParseJson(operand) !== undefined || !foreignSyntax.test(operand)))
+      return [[field.trim(), { [operators[sign as '=']]: parseOperand(operand) }]]
   }
-  const message = `invalid condition ${text}: must be FIELD=VALUE, the same with !=, <, <=, > or >=, or a JSON object`
+  const message = `invalid condition "${text}": must be FIELD=VALUE, the same with !=, <, <=, > or >=, or a JSON object. Only "and" joins conditions. Put a VALUE in double quotes to take it literally`
   throw new SkeinError('invalid_argument', message, { argument: 'where' })
 }
 

@@ -1,4 +1,5 @@
 import { expect, test } from 'vitest'
+import { skein as runSkein } from '../../../test/support/cli/cli.test-kit.ts'
 import { runCommand } from '../../../test/support/cli/run-command.ts'
 import { openNodeWithPlugins } from '../../../test/support/node-with-plugins.ts'
 import { serveNode } from '../../../test/support/service/http/server.test-kit.ts'
@@ -49,4 +50,16 @@ test('set rejects the index of an array, because the write would replace the arr
   await skein('set s k ports.443=open')
   expect(record.get().value).toEqual({ ...fields, tags: ['z', 'b'], ports: { 80: 'open', 443: 'open' } })
   expect(await skein('set s new ports.80=open')).toMatchObject({ text: 'written' })
+})
+
+test('every command with --where takes conditions that are joined by `and`, and rejects `or`', async () => {
+  await using it = await serveNode(await openNodeWithPlugins({ memory: true }))
+  const client = new Client({ node: it.server.url, token: undefined, agent: 'ada' })
+  for (const n of [1, 2]) await it.node.space('s').record(`k${n}`).set({ a: 1, n })
+  const expected = { query: /^k2\t.*\n$/, count: /^1\n$/, 'watch --initial --count 2': /^row +k2 .*\nready\n$/ }
+  for (const [command, output] of Object.entries(expected)) {
+    const argv = (where: string): string[] => [...command.split(' '), 's', '--where', where]
+    expect((await runSkein(argv('a=1 and n>1'), { environment: { SKEIN_NODE: it.server.url } })).out).toMatch(output)
+    await expect(runCommand(argv('a=1 or n>1'), { client: () => client })).rejects.toThrow('invalid condition')
+  }
 })

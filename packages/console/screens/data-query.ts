@@ -24,14 +24,14 @@ interface RecordQuery {
 /** Runs the query in the address: `where` holds conditions joined by `and`, and `order` is such as `status, at desc`. */
 export function useRecordQuery(space: string, isEnabled: boolean, freshness: Freshness): RecordQuery {
   const { prefix = '', where: whereText = '', order: orderText = '' } = route.value.query
-  const conditions = splitConditions(whereText)
+  const whereTexts = whereText === '' ? [] : [whereText]
   const [, fields = '', direction] = /^(.*?)(?:\s+(asc|desc))?\s*$/s.exec(orderText) ?? []
   const orderBy = fields.split(',').flatMap((field) => field.trim() || [])
   const order = direction === 'desc' ? 'desc' : 'asc'
   let where: Where = {}
   let syntaxError: string | undefined
   try {
-    where = parseWhereText(conditions)
+    where = parseWhereText(whereTexts)
   } catch (error) {
     syntaxError = (error as Error).message
   }
@@ -44,16 +44,11 @@ export function useRecordQuery(space: string, isEnabled: boolean, freshness: Fre
     'query',
     space,
     ...(prefix ? [prefix] : []),
-    ...conditions.flatMap((condition) => ['--where', condition]),
+    ...whereTexts.flatMap((text) => ['--where', text]),
     ...(orderBy.length > 0 ? ['--order-by', orderBy.join(',')] : []),
     ...(order === 'desc' ? ['--desc'] : []),
   ]
   return { page, count: counted.value?.count, syntaxError, argv }
-}
-
-/** Splits at each `and` outside double quotes. */
-function splitConditions(text: string): readonly string[] {
-  return text === '' ? [] : text.split(/\s+and\s+(?=(?:[^"]*"[^"]*")*[^"]*$)/)
 }
 
 interface RecordResultsProps {
