@@ -40,9 +40,9 @@ export function sidecarsOf(key: string): readonly string[] {
 }
 
 /** The entries that one delta deletes, each with the record that takes its place, if any. */
-export type Deletions = readonly (readonly [key: string, remnant?: Fields | undefined])[]
+export type PurgedEntries = readonly (readonly [key: string, remnant?: Fields | undefined])[]
 
-export function stageDeletions(change: ChangeSet, space: Space, deletions: Deletions): void {
+export function stageDeletions(change: ChangeSet, space: Space, deletions: PurgedEntries): void {
   for (const [key, fields] of deletions) {
     const entry = space.entry(key)
     change.delete(entry, typeOf)
@@ -67,7 +67,7 @@ export function beginPurge(
 export function writePurge(
   replica: Replica,
   space: Space,
-  { record, keys, prefixes, deleted }: KeySelection & { readonly record: string; readonly deleted: Deletions },
+  { record, keys, prefixes, deleted }: KeySelection & { readonly record: string; readonly deleted: PurgedEntries },
   options: WriteOptions,
 ): Committed<undefined> {
   return replica.transact(space, options, (change) => {

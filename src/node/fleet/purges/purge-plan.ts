@@ -14,7 +14,7 @@ import { winsKey } from '../../../crdt/wins.ts'
 import type { StoredEntry } from '../../../replica/entries/entry.ts'
 import type { Purge } from '../../../replica/erasure/purge-record.ts'
 import { purgeRecordOf, selectorOf, type KeySelection } from '../../../replica/erasure/purge-selection.ts'
-import { sidecarsOf, stageDeletions, visitLog, writePurge, type Deletions } from '../../../replica/erasure/purge.ts'
+import { sidecarsOf, stageDeletions, visitLog, writePurge, type PurgedEntries } from '../../../replica/erasure/purge.ts'
 import { decodeReplaced } from '../../../replica/log/replaced-values.ts'
 import type { WriteOptions } from '../../../replica/replica.ts'
 import type { Space } from '../../../replica/space.ts'
@@ -161,7 +161,7 @@ export async function writePlan(
   const { replica } = node
   const options = (): WriteOptions => ({ ...author, nowMs: node.now() })
   // A remnant is derived in the turn in which it is written, because its entry may have changed since the plan.
-  const deletionsOf = (keys: readonly string[]): Deletions =>
+  const deletionsOf = (keys: readonly string[]): PurgedEntries =>
     keys.map((key) => [key, remnantOf(node, space, key, author)?.fields])
   const write = (record: string, { keys, prefixes }: KeySelection, others: readonly string[]): void => {
     const deleted = deletionsOf([...new Set([...keys, ...others])].filter((key) => !plan.spared.has(key)))
