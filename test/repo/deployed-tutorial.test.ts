@@ -12,13 +12,13 @@ import { daemon, skein, type Daemon } from '../support/cli/cli.test-kit.ts'
 import { openNodeWithPlugins } from '../support/node-with-plugins.ts'
 import { hasPython, pythonCommand, pythonEnvironment } from '../support/python.test-kit.ts'
 import { serveNode, temporaryDir } from '../support/service/http/server.test-kit.ts'
+import { guideAgent as agent, guideGrants } from '../support/fleet-guide-token.ts'
 import { wordsOf } from './docs-session.ts'
 import { read } from './files.ts'
 
 // The last program of the page starts nodes of its own.
 const [taskBoard = ''] = read('docs/guide/task-board.md').split('## Test a partition')
 const fleetGuide = read('docs/guide/fleet.md').replaceAll(' \\\n', ' ')
-const [, agent = '', grants = ''] = /^skein key agent new (\S+) --grant (.*) --allowance \S+$/m.exec(fleetGuide) ?? []
 
 function run(
   language: string,
@@ -40,7 +40,7 @@ test.runIf(hasPython).each([
 ])('the %s program runs before and after an administrator has declared the definition in %s', async (own, other) => {
   await using folder = await temporaryDir()
   const tokens = new TokenStore(folder.path('tokens.json'))
-  const { token } = tokens.create({ agent, grants: grants.split(' --grant ').map((text) => parseGrant(text)!) })
+  const { token } = tokens.create({ agent, grants: guideGrants.map((text) => parseGrant(text)!) })
   const admin = tokens.create({ agent, grants: [parseGrant('read,write,work,admin:board')!] })
   await using it = await serveNode(await openNodeWithPlugins({ memory: true }), { tokens })
 
@@ -94,7 +94,7 @@ test.runIf(hasPython)('the guides work on three hosts, in both languages', { tim
   const synced = (): Promise<void> => vi.waitFor(() => operator.synced({ peers: 2 }), patience)
   const [ada, bob] = [
     await type(b, guideCommand('key agent new')),
-    await type(b, guideCommand('key agent new').replace(` ${agent} `, ' bob ')),
+    await type(b, guideCommand('key agent new').replace(` ${agent} `, ' bob ').replaceAll('/review', '/build')),
   ]
   // A node takes a moment to notice a new token.
   await vi.waitFor(async () => (await connect({ node: second.ready.http, token: bob })).close(), patience)

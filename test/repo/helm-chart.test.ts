@@ -164,6 +164,13 @@ describe.skipIf(spawnSync('helm', ['version']).status !== 0)('the Helm chart, if
     return new ProvisionedTokens(join(folder.dir, 'tokens'))
   }
 
+  test('the default token works only on the tasks named like its agent', async () => {
+    const secret = secretOf()
+    const { grants = [] } = (await tokensIn(secret)).find(secret['agent.token'] ?? '')?.caller ?? {}
+    const prefixes = grants.filter(({ permissions }) => permissions.includes('work')).map(({ prefix }) => prefix)
+    expect(prefixes).toEqual(['.skein/task/agent/', '.skein/task/agent:'])
+  })
+
   test('every installation gets its own valid join token and agent tokens', async () => {
     const secret = secretOf('tokens.bot={read,write:tasks/t-}', 'tokens.prometheus=null')
     const other = secretOf()

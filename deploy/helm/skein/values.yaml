@@ -16,7 +16,8 @@ image:
 # `NAME.token`. Set an agent to null to remove its token.
 tokens:
   # For a first try. Agents that share a name can only be revoked and undone together, so give each kind its own.
-  agent: ['read,write,work,spend']
+  # It works only on the tasks named `agent`. With `work` on a whole space, it could report another's payment as made.
+  agent: ['read,write,spend', 'work:*/.skein/task/agent/', 'work:*/.skein/task/agent:']
   # Reads metrics, but no entries. The ServiceMonitor uses it.
   prometheus: ['read:prometheus']
 

@@ -11,6 +11,7 @@ import { idOfTask, keyOfTask } from '../../../src/base/reserved-keys.ts'
 import type { Operation } from '../../../src/service/operation.ts'
 import { agentsBinPath, daemon, skein } from '../../support/cli/cli.test-kit.ts'
 import { operations } from '../../support/daemon-routes.ts'
+import { guideOptions } from '../../support/fleet-guide-token.ts'
 import { seeds, sized } from '../../support/random-runs.ts'
 import { temporaryDir } from '../../support/service/http/server.test-kit.ts'
 import { guardedKeys, marker, optionalArguments, requiredArguments, type Arguments } from './marked-arguments.ts'
@@ -48,9 +49,9 @@ async function startFleet() {
   }
   const near = await start('near')
   const far = await start('far', '--join', near.ready.listen[0] ?? '')
-  const guide = await readFile(new URL('../../../docs/guide/fleet.md', import.meta.url), 'utf8')
-  const [options = ''] = /(?<=key agent new ada ).*/.exec(guide) ?? []
-  const { out } = await near.run('key', 'agent', 'new', 'rogue', ...options.replace(':board', `:${space}`).split(' '))
+  const options = guideOptions.map((word) => word.replace(':board', `:${space}`))
+  // The guide grants `work` on one name. The generated calls must reach the tasks of every kind.
+  const { out } = await near.run('key', 'agent', 'new', 'rogue', ...options, '--grant', `work:${space}`)
   const [token = ''] = /skt1_\S+/.exec(out) ?? []
 
   /** The calls that must wait for a person. No person decides anything here. */
