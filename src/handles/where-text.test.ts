@@ -35,6 +35,38 @@ test.each(['a=1 or n>1', 'a=1 n>1', 'a=1,n>1', 'a=1&&n>1', 'a<>1', 'a=>1', "a='x
   (text) => expect(() => parseWhereText([text])).toThrow('invalid condition'),
 )
 
+test.each([
+  '(a=1 and n>1)',
+  'not a=1',
+  'a=1;n>1',
+  'a=1&n>1',
+  'a=1|n!=1',
+  'a:1 b:2',
+  'a:1,b:2',
+  'a="x" "y"',
+  'a="x" or "y"',
+  'status=failed or done',
+  'status=failed||done',
+])('%s is rejected, with the way to write a literal', (text) => {
+  expect(() => parseWhereText([text])).toThrow(/invalid condition.*double quotes/)
+})
+
+test.each([
+  'https://a.example/?b=c&d=e;f=g',
+  '/search?q=1&page=2',
+  'Fish & Chips',
+  'R&D',
+  'see https://a.example',
+  'Fwd: Re: order',
+  '2027-01-09 10:00',
+  '(555) 123',
+  'not found',
+  'Portland, OR',
+  'YWI=',
+])('the value %s needs no quotes', (value) => {
+  expect(parseWhereText([`last note=${value}`])).toEqual({ 'last note': { eq: value } })
+})
+
 test.each([['status'], ['=1'], ['a==1'], ['{"a":'], ['a=1', 'a=2']])('%s is rejected', (...conditions) => {
   expect(() => parseWhereText(conditions)).toThrow(/condition/)
 })

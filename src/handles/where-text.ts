@@ -7,8 +7,20 @@ const operators = { '=': 'eq', ':': 'eq', '!=': 'ne', '>': 'gt', '>=': 'gte', '<
 const condition = /^([^=:!<>]+)(!=|>=|<=|[=:<>])(?!=)(.*)$/s
 /** A JSON string, or the word `and` outside one. */
 const stringOrConjunction = /"(?:[^"\\]|\\.)*"|(?<=\s)and(?=\s|$)/gis
-/** Unquoted text that was probably meant as syntax: another operator, single quotes, or a further condition. */
-const foreignSyntax = /^[<>']|(?:[\s,]|&&|\|\|).*[=<>]/s
+/** A field that was probably meant as a group or a negation. */
+const foreignField = /^(?:\(|not\s)/i
+/** Values that are not JSON, and were probably meant as syntax. */
+const foreignValues = [
+  // Another operator, single quotes, or text after double quotes.
+  /^[<>'"]/,
+  // Alternatives, or a conjunction of another language.
+  /\sor\s|\|\||&&/i,
+  // A further condition.
+  /[\s,].*[=<>]/s,
+  /[\s,;&|][a-z_][\w.]*:[^\s/]/i,
+  // In a URL, these separate parameters.
+  /^[^?/]*[;&|].*[=<>]/s,
+]
 
 /**
  * Combines texts into one filter, which the node validates. Each text has conditions that are joined by `and`. A
@@ -47,10 +59,11 @@ function parseCondition(text: string): (readonly [field: string, operators: obje
   } else {
     const [, field, sign, value = ''] = condition.exec(text) ?? []
     const operand = value.trim()
-    if (field !== undefined && (tryParseJson(operand) !== undefined || !foreignSyntax.test(operand)))
+    const isForeign = tryParseJson(operand) === undefined && foreignValues.some((syntax) => syntax.test(operand))
+    if (field !== undefined && !foreignField.test(field) && !isForeign)
       return [[field.trim(), { [operators[sign as '=']]: parseOperand(operand) }]]
   }
-  const message = `invalid condition "${text}": must be FIELD=VALUE, the same with !=, <, <=, > or >=, or a JSON object. Only "and" joins conditions. Put a VALUE in double quotes to take it literally`
+  const message = `invalid condition "${text}": must be FIELD=VALUE, the same with !=, <, <=, > or >=, or a JSON object. Only "and" joins conditions, without parentheses or "not". For alternatives, write {"FIELD":{"in":[…]}}. To take a VALUE literally, put it in double quotes: title="this or that"`
   throw new SkeinError('invalid_argument', message, { argument: 'where' })
 }
 
