@@ -2,6 +2,7 @@
 import { expect, test } from 'vitest'
 import { connect } from '../../packages/client/index.ts'
 import { createWorker } from '../../packages/worker/index.ts'
+import { keyOfTask } from '../../src/base/reserved-keys.ts'
 import { parseGrant } from '../../src/service/auth/permissions.ts'
 import { TokenStore } from '../../src/service/auth/tokens.ts'
 import { guideAgent, guideGrants, guideTimerGrant } from '../support/fleet-guide-token.ts'
@@ -9,6 +10,7 @@ import { openNodeWithPlugins } from '../support/node-with-plugins.ts'
 import { serveNode, temporaryDir } from '../support/service/http/server.test-kit.ts'
 
 const patience = { timeout: 20_000 }
+const pay = { input: 'x', effect: {}, undo: true }
 
 async function openBoard(grants: readonly string[]) {
   await using stack = new AsyncDisposableStack()
@@ -40,10 +42,10 @@ async function openBoard(grants: readonly string[]) {
 /** Starts a workflow of the agent that has the treasurer pay, asks a question, and writes the answer. */
 async function startReview({ board, treasurer, work, reaches }: Awaited<ReturnType<typeof openBoard>>): Promise<void> {
   const worker = createWorker(board)
-  const pay = worker.task<string>('pay')
+  const payment = worker.task<string>('pay')
   const review = worker.task('review', {
     async run(card: string, attempt) {
-      await attempt.do(pay, card)
+      await attempt.do(payment, card)
       const verdict = await attempt.ask('verdict', 'Merge it?', ['yes'])
       await attempt.write((tx) => tx.record(card).set({ verdict }))
     },
@@ -78,6 +80,38 @@ test('[TA22] cancelling its workflow compensates no payment that another caller 
   expect(await it.board.tasks.compensate('pay/1', 'review/1')).toBeUndefined()
   expect(await it.trusted.tasks.get('pay/1')).toMatchObject({ state: 'done' })
 })
+
+/** The treasurer's own `review/alice` has paid `pay/x`, and its record is gone. */
+async function openBoardWithFormerReview() {
+  const it = await openBoard(guideGrants)
+  const { tasks } = it.trusted
+  const { attempt = '' } = (await tasks.begin('review/alice', { input: 1 })) ?? {}
+  const payment = await tasks.begin('pay/x', pay, { for: { id: 'review/alice', attempt } })
+  await tasks.finish('pay/x', payment!.attempt, { result: 1, receipt: 'receipt' })
+  await tasks.finish('review/alice', attempt, { result: null })
+  await it.trusted.purge(keyOfTask('review/alice'))
+  return it
+}
+
+test('[TA22] the agent cannot compensate a payment in the name of a workflow that was deleted', async () => {
+  await using it = await openBoardWithFormerReview()
+  await expect(it.board.tasks.compensate('pay/x', 'review/alice')).rejects.toMatchObject({ code: 'forbidden' })
+})
+
+test.each(['review/alice', 'review/2'])(
+  '[TA22] the agent cannot compensate that payment by adding the workflow again, and requesting it from %s',
+  async (requester) => {
+    await using it = await openBoardWithFormerReview()
+    const { tasks } = it.board
+    for (const id of new Set(['review/alice', requester])) {
+      const { attempt = '' } = (await tasks.begin(id, { input: 1 })) ?? {}
+      if (id === requester) await tasks.add('pay/x', pay, { for: { id, attempt } })
+      await tasks.decide(id, 'drop')
+      expect(await tasks.compensate('pay/x', id)).toBeUndefined()
+    }
+    expect(await it.trusted.tasks.get('pay/x')).toMatchObject({ state: 'done' })
+  },
+)
 
 test('a workflow sleeps with the grant that the guide adds for that', async () => {
   await using it = await openBoard([...guideGrants, guideTimerGrant])
