@@ -2,7 +2,7 @@
 import { AsyncLocalStorage } from 'node:async_hooks'
 import { SkeinError } from '@skein/core/base'
 import type { EffectOptions, TaskWriter } from './task-definition.ts'
-import { createWorker, type WorkerSpace } from './worker.ts'
+import { createWorker, isPurgedResult, type WorkerSpace } from './worker.ts'
 
 /** Frameworks pass a tool additional, framework-specific arguments, which are forwarded to the function. */
 type Run<Input, Context extends unknown[], Result> = (input: Input, ...context: Context) => Result | Promise<Result>
@@ -47,6 +47,7 @@ export function effect<Input, Result, Context extends unknown[], Tx extends Task
       })
       return result ?? receipt ?? `${id} was done.`
     } catch (error) {
+      if (isPurgedResult(error)) return `${error.message}. Do not try again.`
       if (!isError(error, 'task_escalated')) throw error
       return `The outcome of ${id} is not known yet. It was escalated to an operator. Do not try again.`
     }

@@ -232,7 +232,7 @@ export class TaskWorker<Tx extends TaskWriter> {
     for (;;) {
       const task = await this.#tasks.get(id, { waitMs: definition.run === undefined ? pollMs : workerRetryMs })
       if (task === undefined) throw new SkeinError('not_found', `the task ${id} was deleted`, { id })
-      if (task.state === 'done') return task
+      if (task.state === 'done') return requireResult(task)
       const isEscalated = task.state === 'escalated' && !definition.isQuestion
       if (isEscalated || task.state === 'cancelled') {
         throw new SkeinError(isEscalated ? 'task_escalated' : 'task_cancelled', `${id}: ${task.summary}`, { id })
@@ -297,7 +297,7 @@ export class TaskWorker<Tx extends TaskWriter> {
     for (;;) {
       await this.#addAndRun(definition, id, input, options, workflow)
       const task = await this.#awaitOrSuspend(workflow, id)
-      if (task.state === 'done') return definition.resultOf(task) as Answer
+      if (task.state === 'done') return definition.resultOf(requireResult(task)) as Answer
       // The step is cancelled. Try adding it again. If the step was cancelled because another workflow undid it, adding
       // reopens it and the loop runs it again. Otherwise it stays cancelled, and this call throws.
       const isOpenAgain = await this.#tasks.add(id, definition.describe(input, options), stepOptions)
@@ -394,6 +394,8 @@ export class TaskWorker<Tx extends TaskWriter> {
         // Treat a cancelled step as a rejection of the workflow. Retrying would not help, because the step stays
         // cancelled.
         const isPermanent = effect === undefined && error instanceof SkeinError && error.code === 'task_cancelled'
+        // No retry brings back a purged result either, but only an operator may decide to compensate the other steps.
+        if (effect === undefined && isPurgedResult(error)) return { error: error.message, isUnknown: true }
         return { ...failureOf(error, effect !== undefined), ...(isPermanent && { isRejected: true }) }
       }
     }
@@ -425,6 +427,17 @@ export class TaskWorker<Tx extends TaskWriter> {
     if (this.#pendingRequirements.size < maxPendingRequirements) this.#pendingRequirements.set(id, requirements)
     return requirements
   }
+}
+
+/** Throws if the result was purged, because a caller that continued with a placeholder could repeat other effects. */
+function requireResult(task: TaskView): TaskView {
+  const { id, isResultPurged } = task
+  if (isResultPurged !== true) return task
+  throw new SkeinError('not_found', `${id} was done, but its result was purged`, { id, isResultPurged })
+}
+
+export function isPurgedResult(error: unknown): error is SkeinError {
+  return error instanceof SkeinError && error.details['isResultPurged'] === true
 }
 
 export function createWorker<Tx extends TaskWriter>(space: WorkerSpace<Tx>, ...extra: []): TaskWorker<Tx> {

@@ -1,6 +1,6 @@
 /** A purge of tasks, judged by the calls that reach the provider. */
 import { expect, test } from 'vitest'
-import { createWorker, RejectedError } from '../../packages/worker/index.ts'
+import { createWorker, effect, RejectedError } from '../../packages/worker/index.ts'
 import { partitionedFleet } from '../../test/support/transport/partition.test-kit.ts'
 import { keyOfTask, taskPrefix } from '../base/reserved-keys.ts'
 import type { SkeinNode } from '../node/node.ts'
@@ -57,7 +57,7 @@ async function openShop(pay: () => unknown = () => undefined) {
     const { spent, available } = space.budget('refunds').get().value
     return { spent, reserved: 10_000 - spent - available }
   }
-  const shop = { node, space, calls, idempotencyKeys, refund, handleReturn, work, reaches, budget }
+  const shop = { node, space, worker, calls, idempotencyKeys, refund, handleReturn, work, reaches, budget }
   return Object.assign(stack.move(), shop)
 }
 
@@ -77,10 +77,14 @@ test.each([
   await using shop = await openShopWithWaitingWorkflow()
   const { node, space } = shop
   expect(await storedText(node)).toContain(secret)
-  for (let round = 0; round < 2; round++) expect(await space.purge(selection)).toMatchObject({ keptTasks: 1 })
+  await expect(space.purge(selection)).rejects.toThrow(/refund\/11 is a step of return\/11.*force/)
+  for (const force of [true, false]) expect(await space.purge(selection, { force })).toMatchObject({ keptTasks: 1 })
   await space.tasks.decide('skein:question/return/11/parcel', 'yes')
-  expect(await shop.handleReturn('11')).toBe('purged')
-  expect(await shop.refund(parcel)).toEqual({ receipt: 'purged', result: null })
+  await shop.reaches('return/11', 'escalated')
+  expect((await space.tasks.get('return/11'))?.summary).toContain('its result was purged')
+  await expect(shop.refund(parcel)).rejects.toMatchObject({ code: 'not_found', details: { isResultPurged: true } })
+  const tool = effect(space, 'refund', { key: () => '11', once: {} }, (order: string) => shop.calls.push(order))
+  expect(await tool('11')).toBe('refund/11 was done, but its result was purged. Do not try again.')
   await expect(space.tasks.decide('refund/11', 'reopen')).rejects.toThrow('its input was purged')
   expect([shop.calls, shop.budget()]).toEqual([['pay 2500'], { spent: 2_500, reserved: 0 }])
   const stored = await storedText(node)
@@ -93,8 +97,105 @@ test('[PU13] a purged workflow that is called again does not repeat its effects'
   expect(await shop.space.purge({ prefixes: [taskPrefix] })).toMatchObject({ matched: 3, keptTasks: 1 })
   expect(await shop.space.tasks.get('return/11')).toBeUndefined()
   await shop.handleReturn.add('11')
-  await shop.reaches('skein:question/return/11/parcel', 'escalated')
+  await shop.reaches('return/11', 'escalated')
   expect(shop.calls).toEqual(['pay 2500'])
+})
+
+test('[PU14] a plain step of a waiting workflow is purged only by force, and does not run again', async () => {
+  await using shop = await openShop()
+  const { space, worker } = shop
+  let invoices = 0
+  const draft = worker.task('draft', { run: (id: string) => ({ ...parcel, order: `${id}-${++invoices}` }) })
+  const order = worker.task('order', {
+    async run(id: string, attempt) {
+      await attempt.do(shop.refund, await attempt.do(draft, id))
+      await attempt.ask('parcel', 'Is it complete?', ['yes'])
+    },
+  })
+  shop.work()
+  await order.add('1')
+  await shop.reaches('skein:question/order/1/parcel', 'escalated')
+  await expect(space.purge(keyOfTask('draft/1'))).rejects.toThrow('draft/1 is a step of order/1')
+  await space.purge(keyOfTask('draft/1'), { force: true })
+  await space.tasks.decide('skein:question/order/1/parcel', 'yes')
+  await shop.reaches('order/1', 'escalated')
+  expect(shop.calls).toEqual(['pay 2500'])
+  await space.purge({ keys: ['order/1', 'draft/1'].map(keyOfTask) })
+  expect(await space.tasks.get('draft/1')).toBeUndefined()
+})
+
+/** Starts `order/1`, whose step `child/1` refunds the parcel. */
+async function openShopWithNestedWorkflow(waiting?: 'order' | 'child') {
+  const shop = await openShop()
+  const child = shop.worker.task('child', {
+    async run(_: string, attempt) {
+      await attempt.do(shop.refund, parcel)
+      if (waiting === 'child') await attempt.ask('parcel', 'Is it complete?', ['yes'])
+    },
+  })
+  const order = shop.worker.task('order', {
+    async run(id: string, attempt) {
+      await attempt.do(child, id)
+      if (waiting === 'order') await attempt.ask('parcel', 'Is it complete?', ['yes'])
+    },
+  })
+  shop.work()
+  await order.add('1')
+  if (waiting === undefined) await shop.reaches('order/1', 'done')
+  else await shop.reaches(`skein:question/${waiting}/1/parcel`, 'escalated')
+  return shop
+}
+
+test('[PU14] cancelling a workflow asks for the compensation of a purged effect below a purged step', async () => {
+  await using shop = await openShopWithNestedWorkflow('order')
+  const { space } = shop
+  await space.purge({ keys: [keyOfTask('child/1'), refundKey] }, { force: true })
+  await space.tasks.decide('order/1', 'drop')
+  const undos = async () => (await space.tasks.list({ name: 'refund:undo' })).tasks
+  await expect.poll(undos, patience).toMatchObject([{ state: 'escalated' }])
+})
+
+test('[PU14] undoing a finished workflow compensates the effect below a purged step', async () => {
+  await using shop = await openShopWithNestedWorkflow()
+  await shop.space.purge(keyOfTask('child/1'))
+  await shop.space.tasks.decide('order/1', 'undo')
+  await expect.poll(() => shop.calls, patience).toEqual(['pay 2500', 'reclaim 2500'])
+})
+
+test('[PU14] a step that is itself a waiting workflow is purged only with its workflow, or by force', async () => {
+  await using shop = await openShopWithNestedWorkflow('child')
+  await expect(shop.space.purge(keyOfTask('child/1'))).rejects.toThrow('child/1 is a step of order/1')
+  await shop.space.purge({ keys: ['child/1', 'order/1'].map(keyOfTask) })
+})
+
+test.each([
+  ['at once', [[taskPrefix]]],
+  ['one by one', [[keyOfTask('order/')], [keyOfTask('child/')], [refundKey]]],
+])('[PU13] an effect does not keep the ids of workflows that are purged %s', async (_, purges) => {
+  await using shop = await openShopWithNestedWorkflow()
+  for (const prefixes of purges) await shop.space.purge({ prefixes })
+  expect((await shop.space.tasks.list()).tasks).toMatchObject([{ id: 'refund/11' }])
+  expect(shop.space.record(refundKey).get().value?.['for']).toEqual({ '*': true })
+  // A compensation that has outlived its workflow must not pass over the effect.
+  await expect(shop.space.tasks.compensate('refund/11', 'child/1')).rejects.toThrow('by hand')
+})
+
+test('[PU13] a cancelled workflow does not keep the ids of the steps that are deleted with it', async () => {
+  await using shop = await openShopWithWaitingWorkflow()
+  await shop.space.tasks.decide('return/11', 'drop')
+  await shop.space.purge({ prefixes: [taskPrefix] }, { force: true })
+  expect(await shop.space.tasks.get('return/11')).toMatchObject({ state: 'cancelled', steps: ['refund/11'] })
+})
+
+test('[PU14] a compensation does not pass over the steps that a purged workflow cannot list', async () => {
+  await using node = await openNode({ memory: true })
+  const space = node.space('shop')
+  const { attempt = '' } = (await space.tasks.begin('order/1', { input: null })) ?? {}
+  for (let at = 0; at <= 100; at++)
+    await space.tasks.add(`pay/${at}`, { input: null, effect: {} }, { for: { id: 'order/1', attempt } })
+  await space.tasks.decide('order/1', 'drop')
+  await space.purge(keyOfTask('order/1'))
+  await expect(space.tasks.compensate('pay/100', 'order/1')).rejects.toThrow('by hand')
 })
 
 test('[PU13] a cancelled workflow stays cancelled, and its compensated effect runs only for a new request', async () => {
@@ -116,7 +217,7 @@ test('[PU13] a cancelled workflow stays cancelled, and its compensated effect ru
 test('[PU14] the compensation of a purged effect is left to an operator', async () => {
   await using shop = await openShopWithWaitingWorkflow()
   const { space } = shop
-  await space.purge(refundKey)
+  await space.purge(refundKey, { force: true })
   await space.tasks.decide('return/11', 'drop')
   const undos = async () => (await space.tasks.list({ name: 'refund:undo' })).tasks
   const question = expect.stringContaining('Undo it by hand') as string
@@ -229,8 +330,9 @@ test.each(['keys', 'prefixes'])('[PU13] a purge of %s keeps more effects than on
     attempts: { '1-a': { start: [{ by: 'ann' }], end: [{ kind: 'done' }] } },
     for: Object.fromEntries(Array.from({ length: 100 }, (_, at) => [`order/${at}`.padEnd(490, '.'), true])),
   }
+  for (const workflow of Object.keys(fields.for)) await space.tasks.add(workflow, { input: null })
   for (const id of ids) await space.as({ allowReserved: true }).record(keyOfTask(id)).set(fields)
-  await space.purge(by === 'keys' ? { keys: ids.map(keyOfTask) } : { prefixes: [taskPrefix] })
+  await space.purge(by === 'keys' ? { keys: ids.map(keyOfTask) } : { prefixes: [keyOfTask('pay/')] }, { force: true })
   for (const id of ids) expect(await space.tasks.get(id)).toMatchObject({ state: 'done', input: null })
   expect(await storedText(node)).not.toContain(secret)
 })

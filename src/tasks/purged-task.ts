@@ -7,50 +7,47 @@
  */
 import { asFields, type Fields } from '../base/encoding/value.ts'
 import { idOfTask, keyOfTask } from '../base/reserved-keys.ts'
-import { manualCompensation } from './decisions.ts'
-import { neverMs, undoId, type Attempt, type AttemptEnd, type Task } from './task-record.ts'
+import { directCaller, manualCompensation } from './decisions.ts'
+import { maxPurgedSteps, neverMs, purgedText, undoId, type Attempt, type AttemptEnd, type Task } from './task-record.ts'
 import { inDoubtAttempts, phaseOf, receiptsOf, successfulAttempts } from './task-state.ts'
 import { withoutUndefined, type RecordWriter } from './task-transitions.ts'
 
 interface TaskRemnant {
-  readonly fields: Fields
+  /** Undefined if the task is deleted. */
+  readonly fields: Fields | undefined
   /** Set if the task still needs its values. It says what a purge would take from it, and what to do instead. */
   readonly objection: string | undefined
 }
 
-/** Stands in for an error or a receipt. */
-const placeholder = 'purged'
-/** A remnant must fit in one delta. It is never replayed, so its steps only show that it was a workflow. */
-const maxSteps = 100
+/** The tasks of a space as a purge finds them, by id. */
+interface PurgedTasks {
+  readonly read: (id: string) => Task | undefined
+  readonly isSelected: (id: string) => boolean
+}
 
-/** Returns undefined if the task may be deleted. `read` returns the task with an id. */
-export function remnantOf(
-  key: string,
-  read: (id: string) => Task | undefined,
-  writer: RecordWriter,
-): TaskRemnant | undefined {
+/** Stands in for the steps of a workflow if none remains, because a task without steps is not a workflow. */
+const purgedSteps = `${purgedText}/steps`
+
+/** Returns undefined if the key holds no task. */
+export function remnantOf(key: string, tasks: PurgedTasks, writer: RecordWriter): TaskRemnant | undefined {
   const id = idOfTask(key)
-  const task = read(id)
+  const task = tasks.read(id)
   if (task === undefined) return undefined
-  const { kind } = phaseOf(task)
-  const isOver = kind === 'done' || kind === 'cancelled'
+  if (!remains(id, tasks)) return { fields: undefined, objection: objectionOfWorkflow(id, task, tasks) }
+  const isOver = hasFinished(task)
   const of = compensatedId(key, task)
-  const isNeeded =
-    hasBegunEffect(task) ||
-    (kind === 'cancelled' ? task.isPurged || servesEffect(id, read) : of !== undefined && !isOver)
-  if (!isNeeded) return undefined
 
   const unresolved = isOver ? [] : [...inDoubtAttempts(task), ...task.attempts.filter(isRunning)]
   const doubts = task.settings.effect === undefined ? [] : unresolved
   // Neither a worker nor the present escalation would ever end such a task.
   const isStranded = !isOver && doubts.length === 0 && successfulAttempts(task).length === 0
-  const question = isStranded && of !== undefined ? manualCompensation(of) : undefined
+  const question = isStranded && of !== undefined ? manualCompensation(of, tasks.read(of)?.steps ?? []) : undefined
   const receipts = [...new Set([...receiptsOf(task), task.decision?.receipt])]
   // Equal receipts stay equal, and different ones different, because they count the resources that are paid for.
   const hide = (receipt: string | undefined): string | undefined =>
     receipt === undefined
       ? undefined
-      : placeholder + (receipt === receipts[0] ? '' : `-${receipts.indexOf(receipt) + 1}`)
+      : purgedText + (receipt === receipts[0] ? '' : `-${receipts.indexOf(receipt) + 1}`)
   const attempts = task.attempts.map((attempt) => {
     const end = doubts.includes(attempt) && isRunning(attempt) ? interruptedEnd(writer) : attempt.end
     const requestsEscalation = attempt.requestsEscalation || doubts.includes(attempt)
@@ -59,6 +56,10 @@ export function remnantOf(
   const decision = task.decision && { ...task.decision, receipt: hide(task.decision.receipt), reason: undefined }
   const newDecision = question === undefined ? cancellation(task, writer) : undefined
   const lastDecision = isStranded ? newDecision : decision
+  // The id of a deleted task may be among what is purged. A deleted workflow needs its steps, as a direct caller does.
+  const workflows = task.for.map((workflow) => (remains(workflow, tasks) ? workflow : directCaller))
+  const remaining = task.steps.filter((step) => remains(step, tasks)).slice(0, maxPurgedSteps)
+  const steps = remaining.length === 0 && task.steps.length > 0 ? [purgedSteps] : remaining
   const fields = withoutUndefined({
     purged: true,
     input: [of === undefined ? null : { of }],
@@ -66,11 +67,56 @@ export function remnantOf(
     options: [withoutUndefined({ ...settingsOf(task), ask: question })],
     decision: lastDecision && [withoutUndefined(lastDecision)],
     attempts: objectOf(attempts),
-    steps: objectOf(task.steps.slice(0, maxSteps).map((step, at) => [step, at + 1])),
-    for: objectOf(task.for.map((workflow) => [workflow, true])),
+    steps: objectOf(steps.map((step, at) => [step, at + 1])),
+    for: objectOf(workflows.map((workflow) => [workflow, true])),
   })
   const isCancelled = isStranded && question === undefined
-  return { fields, objection: isOver || task.isPurged ? undefined : objectionTo(id, isCancelled) }
+  if (task.isPurged) return { fields, objection: undefined }
+  return { fields, objection: isOver ? objectionOfWorkflow(id, task, tasks) : objectionTo(id, isCancelled) }
+}
+
+/** Reports whether the task exists after the purge, whole or as a remnant. */
+function remains(id: string, tasks: PurgedTasks, visited = new Set<string>()): boolean {
+  const task = id === directCaller || visited.has(id) ? undefined : tasks.read(id)
+  if (task === undefined) return false
+  if (!tasks.isSelected(id) || hasBegunEffect(task)) return true
+  if (!hasFinished(task)) return compensatedId(keyOfTask(id), task) !== undefined
+  // A replay must not get another result. A question is asked again instead, because its state is its answer.
+  if (task.settings.ask === undefined && waitingWorkflow(task, tasks) !== undefined) return true
+  if (phaseOf(task).kind === 'cancelled') return task.isPurged || servesEffect(id, tasks.read)
+  // The compensation of a workflow must still reach this step, and those below it.
+  const canBeUndone = task.settings.undo === true || task.steps.length > 0
+  return canBeUndone && task.for.some((workflow) => remains(workflow, tasks, visited.add(id)))
+}
+
+function hasFinished(task: Task): boolean {
+  return ['done', 'cancelled'].includes(phaseOf(task).kind)
+}
+
+/** Returns the id of a workflow that is not purged, and will request this step again when it is replayed. */
+function waitingWorkflow(step: Task, { read, isSelected }: PurgedTasks): string | undefined {
+  return step.for.find((id) => {
+    const workflow = id === directCaller || isSelected(id) ? undefined : read(id)
+    return workflow !== undefined && !hasFinished(workflow)
+  })
+}
+
+/** A workflow needs the results of its finished steps, and the steps that an unfinished one has requested so far. */
+function objectionOfWorkflow(id: string, task: Task, tasks: PurgedTasks): string | undefined {
+  if (!hasFinished(task)) {
+    const workflow = task.steps.length === 0 ? undefined : task.for.find((each) => remains(each, tasks))
+    const forced = 'The option force starts it afresh, and its earlier steps are then never compensated'
+    return (
+      workflow &&
+      `the task ${id} is a step of ${workflow}, and has not finished: wait for it or decide it first. ${forced}`
+    )
+  }
+  const workflow = waitingWorkflow(task, tasks)
+  const forced = task.settings.ask === undefined ? 'the workflow is escalated when it continues' : 'it is asked again'
+  return (
+    workflow &&
+    `the task ${id} is a step of ${workflow}, which has not finished and needs its result. Let the workflow finish first, cancel it, or purge both at once. With the option force, the step is purged now, and ${forced}`
+  )
 }
 
 function objectionTo(id: string, isCancelled: boolean): string {
@@ -111,7 +157,7 @@ function isRunning({ end, isLost }: Attempt): boolean {
 
 /** The worker can still replace this end with a result. */
 function interruptedEnd({ nowMs }: RecordWriter): AttemptEnd {
-  return { kind: 'unknown', at: nowMs, error: placeholder }
+  return { kind: 'unknown', at: nowMs, error: purgedText }
 }
 
 /** The cancellation also releases the task's reservation. */
@@ -161,9 +207,9 @@ function endFields(end: AttemptEnd, hide: (receipt: string | undefined) => strin
     case 'done':
       return { kind, at, result: null, receipt: hide(end.receipt) }
     case 'failed':
-      return { kind, at, error: placeholder, isNonRetryable: end.isNonRetryable }
+      return { kind, at, error: purgedText, isNonRetryable: end.isNonRetryable }
     case 'unknown':
-      return { kind, at, error: placeholder, isAccepted: end.isAccepted }
+      return { kind, at, error: purgedText, isAccepted: end.isAccepted }
     case 'later':
       return { kind, at }
   }

@@ -13,7 +13,7 @@ import { repairOfTask } from './drift/repair-task.ts'
 import { providerKey } from './task-transitions.ts'
 import type { Schedule } from './schedule.ts'
 import { phaseOf, escalationReasons, receiptsOf, runCount, type Phase, type Escalation } from './task-state.ts'
-import type { Attempt, Task } from './task-record.ts'
+import { purgedText, type Attempt, type Task } from './task-record.ts'
 import type { Effect } from './task-spec.ts'
 import { idOfTask, taskName } from '../base/reserved-keys.ts'
 
@@ -92,6 +92,7 @@ export const taskFields = {
     'owner?': { ...string, description: 'The agent or operator who should decide.' },
   }),
   'result?': jsonValue,
+  'isResultPurged?': { ...boolean, description: 'The task is done, but `result` and `receipt` are placeholders.' },
   'doneAt?': integer,
   'runs?': {
     ...integer,
@@ -208,6 +209,7 @@ export function viewOf(space: string, key: string, task: Task, schedulingOf: () 
       },
     }),
     ...(phase.kind === 'done' && { result: phase.result, doneAt: phase.at }),
+    ...(isResultPurged(task, phase) && { isResultPurged: true }),
     ...(phase.kind === 'done' && phase.receipt !== undefined && { receipt: phase.receipt }),
     ...(links.length > 0 && { links }),
     ...(settings.effect !== undefined && {
@@ -218,6 +220,11 @@ export function viewOf(space: string, key: string, task: Task, schedulingOf: () 
     ...(conversations.length > 0 && { conversations }),
     ...(settings.spend !== undefined && { spend: settings.spend }),
   }
+}
+
+/** A worker or an operator may report a real outcome after the purge. */
+function isResultPurged({ isPurged }: Task, phase: Phase): boolean {
+  return isPurged && phase.kind === 'done' && phase.result === null && (phase.receipt?.startsWith(purgedText) ?? true)
 }
 
 /** Maximum number of input fields in a title. The value is enough for an order and its amount. */

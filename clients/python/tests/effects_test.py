@@ -32,6 +32,15 @@ class Effects(unittest.TestCase):
         self.assertEqual((refund("2", 7), amounts), ({"amount": 7}, [(5, True), (7, True)]))
         self.assertEqual(refund.__name__, "refund")
 
+    def test_a_tool_says_that_its_result_was_purged(self) -> None:
+        @effect(space, key=lambda: "once")
+        def charge() -> str:
+            return "secret"
+
+        charge()
+        space.purge(keys=[".skein/task/charge/once"])
+        self.assertEqual(charge(), "charge/once was done, but its result was purged. Do not try again.")
+
     def test_a_tool_receives_its_own_arguments_and_not_their_json(self) -> None:
         @effect(space, key=lambda: "once")
         def convert(status: HTTPStatus, rate: float, pair: tuple) -> str:

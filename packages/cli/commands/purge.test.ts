@@ -26,6 +26,12 @@ test('[PU14] a purge says why it refuses a running effect, and what it keeps if 
   expect(await purge()).toMatchObject({ code: 1, err: expect.stringContaining('has not finished') as string })
   expect(await purge('--force')).toMatchObject({ code: 0, err: expect.stringContaining('state of 1 task') as string })
   expect(await tasks.get('refund/11')).toMatchObject({ state: 'escalated', input: null })
+
+  await tasks.decide('refund/11', 'done')
+  const added = await skein(['tasks', 'add', 'shop', 'refund/11', '--wait', '1s'], {
+    environment: { SKEIN_NODE: it.server.url },
+  })
+  expect([added.code, added.out + added.err]).toEqual([1, expect.stringContaining('its result was purged')])
 })
 
 test('[PU11] a purge of desired state says that the audit log keeps it, and no other purge does', async () => {

@@ -47,7 +47,7 @@ export const purgeCommand: Command = {
   name: 'purge',
   summary: 'erase an entry, or all under a prefix, from all nodes, with the history',
   description:
-    'Deletes the entries, and makes every node remove their values from history and files. That includes entries that are already deleted. An effect keeps its state without its values, so that it is not repeated. Fails if nothing matches, or if an effect has begun and not finished. Waits for the other nodes, and exits with 1 while a member has not finished, or if a budget, which cannot be deleted, remains under a prefix. A purge does not affect backups, exports, desired state in the audit log, applications that have read the value, unreachable nodes until they return, or writes that this node has not seen. Rotate the secret as well.',
+    'Deletes the entries, and makes every node remove their values from history and files. That includes entries that are already deleted. An effect keeps its state without its values, so that it is not repeated. Fails if nothing matches, if an effect has begun and not finished, or if an unfinished workflow needs a step. Waits for the other nodes, and exits with 1 while a member has not finished, or if a budget, which cannot be deleted, remains under a prefix. A purge does not affect backups, exports, desired state in the audit log, applications that have read the value, unreachable nodes until they return, or writes that this node has not seen. Rotate the secret as well.',
   args: [{ name: 'SPACE' }, { name: 'KEY', optional: true }],
   options: {
     prefix: {
@@ -57,7 +57,7 @@ export const purgeCommand: Command = {
     },
     'dry-run': { help: 'Only list the entries that match.' },
     force: {
-      help: 'Purge unfinished effects, and entries that were deleted before the history begins. It spares writes that the node has not received.',
+      help: 'Purge unfinished effects, steps of unfinished workflows, and entries that were deleted before the history begins. It spares writes that the node has not received.',
     },
     reason: { placeholder: 'TEXT', help: 'The reason, which is recorded.' },
     timeout: { placeholder: 'TIME', help: 'How long to wait for other nodes (60s).' },

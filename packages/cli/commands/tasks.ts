@@ -326,6 +326,8 @@ export async function awaitTaskResult(
       { space, task: id, waitMs: leftMs },
       { timeoutMs: responseTimeoutMs + leftMs },
     )
+    if (task.isResultPurged === true)
+      return { data: task, text: `${id} was done, but its result was purged`, ok: false }
     if (task.state === 'done') return { data: task, text: valueText(task.result) }
     const isBlocked = task.state === 'escalated' || task.state === 'cancelled'
     if (isBlocked || leftMs === 0) return { data: task, text: oneLine(`${id} is not done: ${task.summary}`), ok: false }

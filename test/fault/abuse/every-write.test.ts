@@ -287,9 +287,9 @@ test.each(seeds(1, 10))(
     for (const host of [near, far]) expect(await markersInBackup(host)).toEqual([])
 
     // Neither a later caller nor a workflow that was waiting calls a provider again.
-    await fleet.pay(1)
+    await expect(fleet.pay(1)).rejects.toThrow('its result was purged')
     await near.shop.tasks.decide(question, 'yes')
-    await fleet.checkout(2)
+    await expect(fleet.checkout(2)).rejects.toMatchObject({ code: 'task_escalated' })
     expect(fleet.payments).toEqual(['pay/1', 'pay/2'])
     expect(fleet.providerCalls).toEqual([])
   },

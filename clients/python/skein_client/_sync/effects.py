@@ -62,6 +62,8 @@ def run_once(
         view = tasks.get(id, wait_ms=1_000)
         if view is None:
             continue
+        if view.is_result_purged:
+            return f"{id} was done, but its result was purged. Do not try again."
         if view.state == "done":
             return view.receipt if view.result is None else view.result
         if view.state == "cancelled":

@@ -113,8 +113,8 @@ export async function planPurge(
   const remnantBytes = new Map<string, number>()
   const objections: string[] = []
   for (const key of matches) {
-    const remnant = remnantOf(node, space, key, author)
-    if (remnant !== undefined) remnantBytes.set(key, bytesInDelta(key, remnant.fields))
+    const remnant = remnantOf(node, space, key, isSelected, author)
+    if (remnant?.fields !== undefined) remnantBytes.set(key, bytesInDelta(key, remnant.fields))
     if (remnant?.objection !== undefined) objections.push(remnant.objection)
     await node.scans.pause(caller)
   }
@@ -132,9 +132,15 @@ export async function planPurge(
   }
 }
 
-function remnantOf(node: PlanHost, space: Space, key: string, { agent }: Author): Remnant | undefined {
+function remnantOf(
+  node: PlanHost,
+  space: Space,
+  key: string,
+  isSelected: (key: string) => boolean,
+  { agent }: Author,
+): Remnant | undefined {
   for (const hooks of node.hooks) {
-    const remnant = hooks.remnantOf?.(space, key, { agent, nowMs: node.now() })
+    const remnant = hooks.remnantOf?.(space, key, isSelected, { agent, nowMs: node.now() })
     if (remnant !== undefined) return remnant
   }
   return undefined
@@ -160,9 +166,10 @@ export async function writePlan(
 ): Promise<boolean> {
   const { replica } = node
   const options = (): WriteOptions => ({ ...author, nowMs: node.now() })
+  const isSelected = selectorOf(plan)
   // A remnant is derived in the turn in which it is written, because its entry may have changed since the plan.
   const deletionsOf = (keys: readonly string[]): PurgedEntries =>
-    keys.map((key) => [key, remnantOf(node, space, key, author)?.fields])
+    keys.map((key) => [key, remnantOf(node, space, key, isSelected, author)?.fields])
   const write = (record: string, { keys, prefixes }: KeySelection, others: readonly string[]): void => {
     const deleted = deletionsOf([...new Set([...keys, ...others])].filter((key) => !plan.spared.has(key)))
     writePurge(replica, space, { record, keys, prefixes, deleted }, options())
