@@ -21,7 +21,7 @@ import {
   type Phase,
   type Escalation,
 } from './task-state.ts'
-import type { Attempt, Task } from './task-record.ts'
+import { purgedText, type Attempt, type Task } from './task-record.ts'
 import type { Effect } from './task-spec.ts'
 import { idOfTask, taskName } from '../base/reserved-keys.ts'
 
@@ -100,6 +100,7 @@ export const taskFields = {
     'owner?': { ...string, description: 'The agent or operator who should decide.' },
   }),
   'result?': jsonValue,
+  'isResultPurged?': { ...boolean, description: 'The task is done, but `result` and `receipt` are placeholders.' },
   'doneAt?': integer,
   'runs?': {
     ...integer,
@@ -176,17 +177,18 @@ export function viewOf(space: string, key: string, task: Task, schedulingOf: () 
   const runs = phase.kind === 'done' ? runCount(task) : 0
   const links = linksOf(task)
   const choices = phase.kind === 'escalated' ? decisionOptionsOf(phase.escalation, task) : []
+  const summary = describeState(phase, task, scheduling).replace(/[^.?!]$/, '$&.')
   return {
     id: idOfTask(key),
     title: taskTitle(key, task),
     ...(kind !== undefined && { kind }),
     state: scheduling?.state ?? (phase.kind as Exclude<Phase['kind'], 'open'>),
     label: labelOf(phase, task),
-    summary: describeState(phase, task, scheduling).replace(/[^.?!]$/, '$&.'),
+    summary: task.isPurged ? `${summary} Its values were purged.` : summary,
     input: schedule?.task['input'] ?? input,
     ...(settings.context !== undefined && { context: settings.context }),
     priority: task.priority,
-    ...(task.notBefore > 0 && { notBefore: task.notBefore }),
+    ...(task.notBefore > 0 && !task.isPurged && { notBefore: task.notBefore }),
     ...(scheduling?.untilMs !== undefined && { waitsUntil: scheduling.untilMs }),
     ...(after.length > 0 && { after }),
     attempts: task.attempts.map(runs > 1 ? attemptViewWithResult : attemptView),
@@ -215,6 +217,7 @@ export function viewOf(space: string, key: string, task: Task, schedulingOf: () 
       },
     }),
     ...(phase.kind === 'done' && { result: phase.result, doneAt: phase.at }),
+    ...(isResultPurged(task, phase) && { isResultPurged: true }),
     ...(phase.kind === 'done' && phase.receipt !== undefined && { receipt: phase.receipt }),
     ...(links.length > 0 && { links }),
     ...(settings.effect !== undefined && {
@@ -225,6 +228,11 @@ export function viewOf(space: string, key: string, task: Task, schedulingOf: () 
     ...(conversations.length > 0 && { conversations }),
     ...(settings.spend !== undefined && { spend: settings.spend }),
   }
+}
+
+/** A worker or an operator may report a real outcome after the purge. */
+function isResultPurged({ isPurged }: Task, phase: Phase): boolean {
+  return isPurged && phase.kind === 'done' && phase.result === null && (phase.receipt?.startsWith(purgedText) ?? true)
 }
 
 /** Maximum number of input fields in a title. The value is enough for an order and its amount. */
