@@ -1,17 +1,54 @@
 /** What the memory plugin contributes to the health report. */
-import { countText, listText } from '@skein/core/base'
+import { countText, listText, sizeText } from '@skein/core/base'
 import { hasPermission, type Caller, type HealthChecks, type PluginProblem, type Service } from '@skein/core/plugin'
 import { filePrefix, memoryPrefix } from './storage-layout.ts'
+import type { LocalModel } from './node/local-model.ts'
+import type { ModelTasks } from './node/model-process.ts'
 import { Memories } from './node/node-indexes.ts'
 
 export const memoryHealth: HealthChecks = {
   screens: { memory: [memoryPrefix, filePrefix] },
   inspect: (service, caller, { spaces }) =>
-    Promise.resolve({ problems: spaces.flatMap((space) => indexProblems(service, caller, space)) }),
+    Promise.resolve({
+      problems: [
+        ...(memoriesIn(service)?.localModels ?? []).flatMap((model) => modelProblems(service, caller, model)),
+        ...spaces.flatMap((space) => indexProblems(service, caller, space)),
+      ],
+    }),
 }
 
-function indexProblems({ node }: Service, caller: Caller, space: string): readonly PluginProblem[] {
-  const memory = node.hooks.find((hooks) => hooks instanceof Memories)?.ifIndexed(node.replica.find(space))
+function memoriesIn({ node }: Service): Memories | undefined {
+  return node.hooks.find((hooks) => hooks instanceof Memories)
+}
+
+const modelOutages: Readonly<Record<keyof ModelTasks, { readonly name: string; readonly impact: string }>> = {
+  embed: { name: 'embedding model', impact: 'Search falls back to keyword matching.' },
+  contradiction: { name: 'conflict model', impact: 'New writes wait to be checked for contradictions.' },
+}
+
+function modelProblems(
+  service: Service,
+  caller: Caller,
+  { task, status, failure }: LocalModel<keyof ModelTasks>,
+): readonly PluginProblem[] {
+  const { id } = service.node
+  const { name, impact } = modelOutages[task]
+  const common = { kind: 'maintenance', page: ['node', id], count: 1 } as const
+  if (failure !== undefined) {
+    // The reason may name files of this host.
+    const cause = hasPermission(caller, 'admin', '*') ? ` ${status.model}: ${failure}.` : ''
+    const summary = `The ${name} of ${service.nameOf(id)} is not running`
+    const remedy = "Check the model's name, and the node's connection to huggingface.co. The node keeps trying."
+    return [{ ...common, summary, detail: impact + cause, remedy, selfHealing: false }]
+  }
+  if (status.state !== 'loading' || status.download === undefined) return []
+  const { loadedBytes, totalBytes } = status.download
+  const summary = `${service.nameOf(id)} is downloading its ${name}: ${sizeText(loadedBytes)} of ${sizeText(totalBytes)}`
+  return [{ ...common, summary, detail: impact, remedy: 'Wait.', selfHealing: true }]
+}
+
+function indexProblems(service: Service, caller: Caller, space: string): readonly PluginProblem[] {
+  const memory = memoriesIn(service)?.ifIndexed(service.node.replica.find(space))
   if (memory === undefined || !hasPermission(caller, 'read', space, memoryPrefix, true)) return []
   const { pendingEmbeddings, failure, exhaustedWriters } = memory.backlog
   const common = { kind: 'maintenance', page: ['memory'], space } as const

@@ -1,10 +1,18 @@
 import type { Plugin } from '@skein/core/plugin'
 import type { EmbeddingsOptions } from './node/embeddings.ts'
+import type { ModelStatus } from './node/local-model.ts'
 import type { memoryOperations } from './operations.ts'
 
 declare module '@skein/core/plugin' {
   interface PluginOperations {
     readonly memory: typeof memoryOperations
+  }
+}
+
+declare module '@skein/core' {
+  interface Observer {
+    /** A model that runs on this host has changed its state, or its download has made progress. */
+    localModelChanged?(status: ModelStatus): void
   }
 }
 
@@ -14,10 +22,10 @@ export interface MemoryOptions {
 }
 
 /** Indexes the memories that agents share, computes their embeddings, and serves searches. */
-export function memoryPlugin({ embeddings }: MemoryOptions = {}): Plugin {
+export function memoryPlugin(options: MemoryOptions = {}): Plugin {
   return {
     name: 'memory',
-    loadHooks: async () => (await import('./node/node-indexes.ts')).memoriesFactory(embeddings),
+    loadHooks: async () => (await import('./node/node-indexes.ts')).memoriesFactory(options),
     loadFacts: async () => (await import('./node/facts.ts')).memoryFacts,
     operations: async () => (await import('./operations.ts')).memoryOperations,
     loadHealthChecks: async () => (await import('./health.ts')).memoryHealth,

@@ -10,7 +10,7 @@ const coreFolders =
 
 /** Matches code that depends on the whole process: its resources, timers, warnings, limits, prototypes or buffers. */
 const observesProcess =
-  /\bprocess\.(?!execPath|platform|getuid|kill|pid)\w|\(process,|assign\(limits|useFakeTimers|(?:ticks|automerge-end)\.test-kit|\.(?:prototype|buffer|byteOffset)\b/
+  /\bprocess\.(?!execPath|platform|getuid|kill|pid)\w|\(process,|assign\(limits|useFakeTimers|(?:ticks|automerge-end|local-models)\.test-kit|\.(?:prototype|buffer|byteOffset)\b/
 /** These test their module-level pools and caches, or exhaust the memory of Automerge. */
 const isolatedFolders = /^src\/(?:base|crdt|handles)\/|\/automerge\//
 

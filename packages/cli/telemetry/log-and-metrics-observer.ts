@@ -8,6 +8,7 @@ import {
   type SyncEvent,
 } from '@skein/core/plugin'
 import type { Observer, SkeinNode, TransportEvent } from '@skein/core'
+import { sizeText } from '@skein/core/base'
 import { escalationReasons } from '@skein/core/tasks'
 import { timeToMs } from '@skein/core/codecs'
 import type { Loggers } from './log.ts'
@@ -184,6 +185,15 @@ export function createObserver({ log, metrics, tracing }: ObserverDeps): Observe
       const fields = { kind, name, count, seconds, ...(error !== undefined && { error }) }
       if (error === undefined) log.node.info(fields, `conflict job ${outcome}`)
       else log.node.warn(fields, `conflict job ${outcome}`)
+    },
+    localModelChanged(status) {
+      const { model } = status
+      if (status.state === 'failed')
+        return log.node.warn({ model }, `model failed, and will be loaded again: ${status.reason}`)
+      if (status.state === 'ready') return log.node.info({ model }, 'model loaded')
+      if (status.download === undefined) return
+      const { loadedBytes, totalBytes } = status.download
+      log.node.info({ model }, `downloading a model: ${sizeText(loadedBytes)} of ${sizeText(totalBytes)}`)
     },
     storeRejecting(error) {
       if (error === undefined) return log.store.warn('the disk accepts writes again')

@@ -45,14 +45,17 @@ const modelConventions: readonly {
  */
 const queryTimeoutMs = 1_000
 const factTimeoutMs = 60_000
+/** Texts per call of a local model, which takes about 50 ms. A query must not wait long behind a call in progress. */
+const localBatchSize = 8
 
 export class Embeddings {
   readonly model: string
+  /** The model, if it runs on this host. Its owner starts and closes it. */
+  readonly local: LocalModel<'embed'> | undefined
   readonly #endpoint: Endpoint
   readonly #callers: Readonly<Record<'query' | 'fact', EndpointCaller>>
-  readonly #local: LocalModel | undefined
 
-  /** Throws `invalid_argument` if an option is not valid. */
+  /** Throws `invalid_argument` if an option is not valid, and `misconfigured` if a local model cannot run. */
   constructor(options: EmbeddingsOptions, now: () => number) {
     const { model, url, key, embed } = checkOptions(options, ['model', 'url', 'key', 'embed'])
     if (typeof model !== 'string' || model === '' || model.length > limits.ruleNameLength)
@@ -63,9 +66,8 @@ export class Embeddings {
       throw invalid('url must be an http:// or https:// URL')
     if (key !== undefined && typeof key !== 'string') throw invalid('key must be a string')
     this.model = model
-    if (url === undefined && embed === undefined) this.#local = new LocalModel(model)
-    this.#endpoint =
-      url === undefined ? functionEndpoint(embed ?? ((texts) => this.#local!.embed(texts))) : httpEndpoint(url, key)
+    if (url === undefined && embed === undefined) this.local = new LocalModel('embed', model)
+    this.#endpoint = url === undefined ? functionEndpoint(embed ?? embedWith(this.local!)) : httpEndpoint(url, key)
     const caller = (timeoutMs: number): EndpointCaller =>
       new EndpointCaller(this.#endpoint, { ...defaultCallLimits, attempts: 1, timeoutMs }, now)
     this.#callers = { query: caller(queryTimeoutMs), fact: caller(factTimeoutMs) }
@@ -73,6 +75,8 @@ export class Embeddings {
 
   /** Returns one embedding per text. Throws if the endpoint times out or its response is invalid. */
   async vectors(texts: readonly string[], kind: 'query' | 'fact', signal: AbortSignal): Promise<Int8Array[]> {
+    // A search does not wait for the next attempt to load the model.
+    if (kind === 'query' && this.local?.failure !== undefined) throw new Error(this.local.failure)
     const convention = modelConventions.find(({ model }) => model.test(this.model))
     const input = texts.map((text) => `${convention?.[kind] ?? ''}${text.slice(0, limits.embeddedCharacters)}`)
     const response = await this.#callers[kind].call('embeddings', { model: this.model, input }, signal)
@@ -82,9 +86,14 @@ export class Embeddings {
       Math.min(convention?.dimensions ?? Infinity, limits.embeddingDimensions),
     )
   }
+}
 
-  close(): void {
-    this.#local?.close()
+function embedWith(model: LocalModel<'embed'>): NonNullable<EmbeddingsOptions['embed']> {
+  return async (texts, signal) => {
+    const vectors: number[][] = []
+    for (let from = 0; from < texts.length; from += localBatchSize)
+      vectors.push(...(await model.call(texts.slice(from, from + localBatchSize), signal)))
+    return vectors
   }
 }
 

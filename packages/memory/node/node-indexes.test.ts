@@ -14,6 +14,7 @@ import type { OpenOptions } from '../../../src/open/open.ts'
 import type { Transaction } from '../../../src/node/api/transaction.ts'
 import type { SkeinNode } from '../../../src/node/node.ts'
 import { openNodeWithPlugins } from '../../../test/support/node-with-plugins.ts'
+import { temporaryDir } from '../../../test/support/service/http/server.test-kit.ts'
 
 const nodes: SkeinNode[] = []
 afterEach(async () => {
@@ -164,11 +165,25 @@ test('an embedding that the writer did not compute is computed by another node a
   try {
     const other = await open(synonyms, { join: writer.status().addresses })
     expect(await search(other, 'mail')).toMatchObject({ keys: [], by: ['keyword'] })
-    await vi.advanceTimersByTimeAsync(130_000)
+    await vi.advanceTimersByTimeAsync(30_000)
+    expect(await search(other, 'mail')).toMatchObject({ keys: [], pendingEmbeddings: 1 })
+    await vi.advanceTimersByTimeAsync(100_000)
     await expect.poll(async () => (await search(other, 'mail')).keys).toEqual([letters])
   } finally {
     vi.useRealTimers()
   }
+})
+
+test('a node without peers embeds the memories that it already has as soon as it starts with a model', async () => {
+  await using folder = await temporaryDir()
+  const before = await openNodeWithPlugins({ dir: folder.dir })
+  const letters = add(before, 'customers/bob', 'prefers letters')
+  await before.close()
+  await using node = await openNodeWithPlugins({ dir: folder.dir, embeddings: synonyms })
+  // The timeout is below the grace period.
+  await expect
+    .poll(() => node.space('memory').record(letters).get().value, { timeout: 30_000 })
+    .toHaveProperty([vectorField])
 })
 
 /** Starts a fake `/embeddings` endpoint. */
@@ -297,13 +312,6 @@ test('the embedding of an expired memory is erased', async () => {
     vi.useRealTimers()
     clock.mockRestore()
   }
-})
-
-test('without the package for local models, search falls back to keywords and names the package', async () => {
-  const node = await open({ model: 'Xenova/all-MiniLM-L6-v2' })
-  const letters = add(node, 'customers/bob', 'prefers letters')
-  await expect.poll(async () => (await search(node, 'letters')).fallbackReason).toContain('@huggingface/transformers')
-  expect((await search(node, 'letters')).keys).toEqual([letters])
 })
 
 test.each([

@@ -5,7 +5,10 @@ import { inventoryPrefix, isMemoryId, isMemoryKey, memoryPrefix, piecesPrefix } 
 import { IndexQuota } from '../memory-index.ts'
 import type { AppliedDelta, KeySelection, NodeHooks, Space, StagedWrite } from '@skein/core/plugin'
 import type { SkeinNode } from '@skein/core'
-import { Embeddings, type EmbeddingsOptions } from './embeddings.ts'
+import type { MemoryOptions } from '../plugin.ts'
+import { Embeddings } from './embeddings.ts'
+import type { LocalModel } from './local-model.ts'
+import type { ModelTasks } from './model-process.ts'
 import { deleteTexts } from './long-texts.ts'
 import { SpaceMemory, type MemorySearchResult, type MemorySearchOptions } from './space-index.ts'
 
@@ -17,10 +20,10 @@ const maxIndexBytes = 256 * 2 ** 20
 const heapShare = 0.25
 
 /**
- * Returns a factory that creates the `Memories` of each node opened with this model. Throws `invalid_argument` if the
- * options of the model are invalid.
+ * Returns a factory that creates the `Memories` of one node. Throws `invalid_argument` if an option is invalid, and
+ * `misconfigured` if a local model cannot run.
  */
-export function memoriesFactory(embeddings: EmbeddingsOptions | undefined): (node: SkeinNode) => Memories {
+export function memoriesFactory({ embeddings }: MemoryOptions): (node: SkeinNode) => Memories {
   const model = embeddings && new Embeddings(embeddings, Date.now)
   return (node) => new Memories(node, model)
 }
@@ -33,6 +36,8 @@ export function memoriesOf(node: Pick<SkeinNode, 'hooks'>): Memories {
 }
 
 export class Memories implements NodeHooks {
+  /** The models that run on this host. */
+  readonly localModels: readonly LocalModel<keyof ModelTasks>[]
   readonly #node: SkeinNode
   readonly #embeddings: Embeddings | undefined
   readonly #spaces = new Map<Space, SpaceMemory>()
@@ -42,6 +47,25 @@ export class Memories implements NodeHooks {
   constructor(node: SkeinNode, embeddings: Embeddings | undefined) {
     this.#node = node
     this.#embeddings = embeddings
+    this.localModels = [embeddings?.local].filter((model) => model !== undefined)
+  }
+
+  start(): void {
+    for (const model of this.localModels) model.start((status) => this.#node.observer.localModelChanged?.(status))
+    if (this.#embeddings !== undefined) void this.#indexStoredMemories()
+  }
+
+  /** Builds the index of each space that has memories, which schedules the embeddings that they lack. */
+  async #indexStoredMemories(): Promise<void> {
+    const { replica, scans } = this.#node
+    for (const space of Array.from(replica.spaces)) {
+      try {
+        if (await scans.hasEntries(space, memoryPrefix)) this.of(space)
+      } catch (error) {
+        // The node is closing, or cannot read the space now. The next search or write builds the index.
+        if (!(error instanceof SkeinError)) throw error
+      }
+    }
   }
 
   /** Returns the memories that match a query. */
@@ -65,6 +89,7 @@ export class Memories implements NodeHooks {
       quota: this.#quota,
       entries: (prefix, read) => node.scans.entries(space, prefix, '', read),
       rank: (key) => node.machine.replicaSets.rank(space, key),
+      isOnlyReplica: () => node.machine.replicaSets.includingUnreachable(space).every((id) => id === node.id),
     })
     this.#spaces.set(space, memory)
     return memory
@@ -122,6 +147,6 @@ export class Memories implements NodeHooks {
 
   stop(): void {
     for (const space of this.#spaces.keys()) this.spaceDeleted(space)
-    this.#embeddings?.close()
+    for (const model of this.localModels) model.close()
   }
 }

@@ -1,6 +1,6 @@
 /**
- * The search index for the memories of one space on this node. The index is built at the first search, or at the first
- * write if this node has an embedding model, and is then updated incrementally.
+ * The search index for the memories of one space on this node. The index is built at the first search, or as soon as
+ * the space has memories if this node has an embedding model, and is then updated incrementally.
  *
  * A node with a model also computes the memories' embeddings, which replicate with the memories. The node on which a
  * memory was written computes its embedding immediately. The other nodes wait, and compute that embedding only if it
@@ -35,6 +35,8 @@ interface SpaceMemoryHost {
    * hashing determines the ranks.
    */
   rank(key: string): number
+  /** Reports whether no other node replicates the space, not even one that is down. */
+  isOnlyReplica(): boolean
 }
 
 export interface MemorySearchOptions {
@@ -319,8 +321,9 @@ export class SpaceMemory {
     const hasSpaceModel = this.#model === undefined || this.#model.model === embeddings.model
     const isUpToDate = text === undefined ? !hasVector : vector !== undefined
     if (isUpToDate || !hasSpaceModel) return void this.#due.delete(key)
-    this.#due.set(key, monotonicMs() + (isOwn ? batchDelayMs : graceMs * (1 + this.#host.rank(key))))
-    this.#wake(isOwn ? batchDelayMs : checkIntervalMs)
+    const isFirst = isOwn || this.#host.isOnlyReplica()
+    this.#due.set(key, monotonicMs() + (isFirst ? batchDelayMs : graceMs * (1 + this.#host.rank(key))))
+    this.#wake(isFirst ? batchDelayMs : checkIntervalMs)
   }
 
   #wake(afterMs: number): void {

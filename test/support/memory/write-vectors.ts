@@ -1,11 +1,10 @@
 /**
- * Writes vectors.json: the embeddings of the facts and questions, so that the recall test needs no model. Run it from a
- * directory in which `@huggingface/transformers` is installed.
+ * Writes vectors.json: the embeddings of the facts and questions, so that the recall test needs no model. It needs
+ * `@huggingface/transformers`, installed as in docs/guide/memory.md.
  */
 import { writeFileSync } from 'node:fs'
-import { quantize } from '../../../packages/memory/embedding-search.ts'
 import { MemoryIndex } from '../../../packages/memory/memory-index.ts'
-import { LocalModel } from '../../../packages/memory/node/local-model.ts'
+import { Embeddings } from '../../../packages/memory/node/embeddings.ts'
 import { entryOf, keyOfText, memoryRecord, toIndexedMemory } from '../../../packages/memory/storage-layout.ts'
 import { facts } from './questions.ts'
 
@@ -19,9 +18,10 @@ for (const { about, text } of facts) {
 }
 for (const { question } of facts) if (question !== undefined) texts.add(question).add(index.withoutNames(question))
 
-const model = new LocalModel('Xenova/all-MiniLM-L6-v2')
-const vectors = await model.embed([...texts])
-model.close()
-const encoded = vectors.map((vector) => Buffer.from(quantize(Float32Array.from(vector)).buffer).toString('base64'))
+const embeddings = new Embeddings({ model: 'Xenova/all-MiniLM-L6-v2' }, Date.now)
+embeddings.local?.start()
+const vectors = await embeddings.vectors([...texts], 'fact', new AbortController().signal)
+embeddings.local?.close()
+const encoded = vectors.map(({ buffer }) => Buffer.from(buffer).toString('base64'))
 const byText = Object.fromEntries([...texts].map((text, at) => [text, encoded[at]]))
 writeFileSync(new URL('vectors.json', import.meta.url), `${JSON.stringify(byText, undefined, 2)}\n`)
