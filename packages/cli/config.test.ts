@@ -95,7 +95,22 @@ test.each([
   expect(resolveConfig({ flags: { [setting]: [written.replace(/\/\/[^/]+/, '//hooks.example')] } }).errors).toEqual([])
 })
 
-test('a model requires its URL and a spending limit, and reserves the name chat', () => {
+test('a model without a URL runs locally, reserves the name nli, and warns of what weakens it', () => {
+  const flags = { conflictModel: ['m'], embeddingsModel: ['e'] }
+  expect(resolveConfig({ flags })).toMatchObject({ errors: [], warnings: [] })
+  expect(resolveConfig({ flags: { conflictModel: ['m'] } })).toMatchObject({
+    errors: [],
+    warnings: [{ message: expect.stringContaining('without --embeddings-model') }],
+  })
+  const { errors, warnings } = resolveConfig({ flags: { ...flags, conflictDetectors: ['nli=https://nli.example'] } })
+  expect(errors).toMatchObject([{ setting: 'conflictDetectors' }])
+  expect(warnings.map(({ message }) => message).join()).toContain('memories go to the first of conflictDetectors')
+  expect(resolveConfig({ flags: { ...flags, conflictModelTokens: ['1000'] } }).errors).toMatchObject([
+    { message: 'conflictModelUrl must be set as well' },
+  ])
+})
+
+test('a chat model requires its URL and a spending limit, and reserves the name chat', () => {
   const flags = { conflictModel: ['m'], conflictModelUrl: ['https://api.example/v1'] }
   expect(resolveConfig({ flags }).errors).toMatchObject([{ message: 'conflictModelTokens must be set as well' }])
   const complete = { ...flags, conflictModelTokens: ['1000'] }

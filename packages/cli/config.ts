@@ -229,11 +229,11 @@ export const settings = {
   },
   conflictModel: {
     reader: plainText('NAME'),
-    help: 'A chat model that serves as the detector and the resolver named `chat`. It requires `conflictModelUrl` and `conflictModelTokens`.',
+    help: 'The model that finds contradictions, such as `Xenova/DeBERTa-v3-base-mnli-fever-anli`, or its folder. It runs locally as the detector `nli`, which requires the package `@huggingface/transformers`. With `conflictModelUrl` and `conflictModelTokens`, it is a chat model instead, which serves as the detector and the resolver named `chat`.',
   },
   conflictModelUrl: {
     reader: urlText,
-    help: 'The OpenAI-compatible API that serves the model: `http://127.0.0.1:11434/v1` for Ollama. It receives the values that rules and policies send to `chat`, and the memories of agents unless there is another detector.',
+    help: 'The OpenAI-compatible API that serves a chat model: `http://127.0.0.1:11434/v1` for Ollama. It receives the values that rules and policies send to `chat`, and the memories of agents unless there is another detector.',
   },
   conflictModelKey: {
     reader: serviceKeyText,
@@ -242,7 +242,7 @@ export const settings = {
   },
   conflictModelTokens: {
     reader: countValue,
-    help: 'The maximum number of tokens that this node spends on `conflictModel` per UTC day.',
+    help: 'The maximum number of tokens that this node spends on the chat model per UTC day.',
   },
   conflictActions: {
     reader: listReader(namedEndpoint),
@@ -513,15 +513,27 @@ function checkCombinations(
       ),
     )
   }
-  const modelSettings = ['conflictModel', 'conflictModelUrl', 'conflictModelTokens'] as const
-  const modelSetting = [...modelSettings, 'conflictModelKey' as const].find((name) => config[name] !== undefined)
-  const unset = modelSettings.filter((name) => config[name] === undefined)
-  if (modelSetting !== undefined && unset.length > 0) {
-    errors.push(problemAt(modelSetting, `${unset.join(' and ')} must be set as well`))
+  const isSet = (name: SettingName): boolean => config[name] !== undefined
+  const chatSetting = (['conflictModelUrl', 'conflictModelTokens', 'conflictModelKey'] as const).find(isSet)
+  const unset = (['conflictModel', 'conflictModelUrl', 'conflictModelTokens'] as const).filter((name) => !isSet(name))
+  if (chatSetting !== undefined && unset.length > 0) {
+    errors.push(problemAt(chatSetting, `${unset.join(' and ')} must be set as well`))
   }
-  for (const setting of ['conflictResolvers', 'conflictDetectors'] as const) {
-    if (config.conflictModel === undefined || !config[setting].some(({ name }) => name === 'chat')) continue
-    errors.push(problemAt(setting, 'the name chat is reserved for conflictModel'))
+  const isLocalModel = isSet('conflictModel') && chatSetting === undefined
+  const [reserved, sharedSettings] = isLocalModel
+    ? (['nli', ['conflictDetectors']] as const)
+    : (['chat', ['conflictResolvers', 'conflictDetectors']] as const)
+  for (const setting of sharedSettings) {
+    if (config.conflictModel === undefined || !config[setting].some(({ name }) => name === reserved)) continue
+    errors.push(problemAt(setting, `the name ${reserved} is reserved for conflictModel`))
+  }
+  if (isLocalModel && config.conflictDetectors.length > 0) {
+    const message = 'memories go to the first of conflictDetectors, unless a `meaning` rule names the detector nli'
+    warnings.push(problemAt('conflictModel', message))
+  } else if (isLocalModel && !isSet('embeddingsModel')) {
+    const message =
+      'without --embeddings-model, fewer contradictions are found, and unrelated memories raise more false alarms'
+    warnings.push(problemAt('conflictModel', message))
   }
   if (config.conflictModelUrl?.startsWith('http:') === true && !isPrivateUrl(config.conflictModelUrl)) {
     warnings.push(problemAt('conflictModelUrl', 'values and the key travel in the clear: use https://'))

@@ -188,6 +188,11 @@ export function quantize(vector: ArrayLike<number>): Int8Array {
   return Int8Array.from({ length: vector.length }, (_, at) => Math.round((vector[at]! / largest) * 127))
 }
 
+export function cosineSimilarity(a: Int8Array, b: Int8Array): number {
+  const dot = (x: Int8Array, y: Int8Array): number => x.reduce((sum, component, at) => sum + component * y[at]!, 0)
+  return dot(a, b) / Math.sqrt(dot(a, a) * dot(b, b))
+}
+
 /** Returns the mean direction of the vectors. */
 export function meanDirection(vectors: readonly Int8Array[]): Int8Array {
   return quantize(Array.from(vectors[0] ?? [], (_, at) => vectors.reduce((sum, vector) => sum + vector[at]!, 0)))

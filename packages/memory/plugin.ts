@@ -1,3 +1,4 @@
+import type { PluginDetector } from '@skein/core/conflicts/node'
 import type { Plugin } from '@skein/core/plugin'
 import type { EmbeddingsOptions } from './node/embeddings.ts'
 import type { ModelStatus } from './node/local-model.ts'
@@ -19,7 +20,15 @@ declare module '@skein/core' {
 export interface MemoryOptions {
   /** The embedding model for semantic search. Without one, a search compares only words. */
   readonly embeddings?: EmbeddingsOptions
+  /**
+   * An ONNX model for natural language inference, by its name on the Hugging Face hub or its folder. It runs on this host
+   * as the detector `nli`, which requires the package `@huggingface/transformers`.
+   */
+  readonly conflictModel?: string
 }
+
+const nli: PluginDetector = async (body, { hooks, signal }) =>
+  (await import('./node/node-indexes.ts')).memoriesOf({ hooks }).detect(body, signal)
 
 /** Indexes the memories that agents share, computes their embeddings, and serves searches. */
 export function memoryPlugin(options: MemoryOptions = {}): Plugin {
@@ -27,6 +36,7 @@ export function memoryPlugin(options: MemoryOptions = {}): Plugin {
     name: 'memory',
     loadHooks: async () => (await import('./node/node-indexes.ts')).memoriesFactory(options),
     loadFacts: async () => (await import('./node/facts.ts')).memoryFacts,
+    ...(options.conflictModel !== undefined && { detectors: { nli } }),
     operations: async () => (await import('./operations.ts')).memoryOperations,
     loadHealthChecks: async () => (await import('./health.ts')).memoryHealth,
     tools: {

@@ -4,7 +4,7 @@
  */
 export type { ConflictGroup } from './driver/conflict-groups.ts'
 export type { ActionStatus, ConflictView, StatsOptions } from './driver/conflicts-api.ts'
-export type { FactSource } from './driver/endpoints.ts'
+export type { FactSource, PluginDetector } from './driver/endpoints.ts'
 export { ConflictService, type ActionResponse, type RenderedAuditLine } from './operations/conflict-service.ts'
 export { ConflictProtocol, conflictsOf } from './protocol.ts'
 export { conflictRowRanges, type Conflicts, type ConflictWorkEvent } from './replica-conflict-manager.ts'

@@ -49,12 +49,17 @@ export const conflictsPlugin = ({ conflictEndpoints }: ConflictSettings): Plugin
   },
 })
 
-/** Validates the `conflicts` option of a node. Its detectors compare the facts of the first plugin that has any. */
+/**
+ * Validates the `conflicts` option of a node, and adds the detectors of its plugins. Detectors compare the facts of the
+ * first plugin that has any.
+ */
 export async function loadEndpoints(
-  options: ConflictEndpointOptions,
+  options: ConflictEndpointOptions | undefined,
   plugins: readonly NodePlugin[],
-): Promise<Endpoints> {
-  const endpoints = (await import('./driver/endpoint-options.ts')).endpointsOf(options)
+): Promise<Endpoints | undefined> {
+  const pluginDetectors = plugins.flatMap(({ detectors = {} }) => Object.entries(detectors))
+  if (!options && pluginDetectors.length === 0) return undefined
+  const endpoints = (await import('./driver/endpoint-options.ts')).endpointsOf(options ?? {}, pluginDetectors)
   if (endpoints.detectors.size === 0) return endpoints
   return { ...endpoints, facts: await plugins.find(({ loadFacts }) => loadFacts !== undefined)?.loadFacts?.() }
 }

@@ -280,7 +280,7 @@ async function open(options: OpenOptions): Promise<SkeinNode> {
   const { arbiterSessionMs: sessionMs } = options
   const arbiter = await arbiterOf(options)
   const plugins = checkPlugins(options.plugins ?? [])
-  const conflictEndpoints = options.conflicts && (await loadEndpoints(options.conflicts, plugins))
+  const conflictEndpoints = await loadEndpoints(options.conflicts, plugins)
   let opened: SkeinNode | undefined
   const whenOpened = Promise.withResolvers<SkeinNode>()
   const store = dir === undefined ? openMemoryStore() : await openDataDir(dir, onCorruption, networking !== undefined)

@@ -113,8 +113,11 @@ test('an embedded node ends the process of its model when it closes', async () =
   await expect.poll(() => isProcessRunning(library.journal()[0]!.pid)).toBe(false)
 })
 
-test.each(['--embeddings-model'])('without the library, `skein up %s` says how to install it', async (flag) => {
-  const { code, err } = await skein(['up', flag, 'acme/nli', '--listen', '127.0.0.1:0'], { cwd: emptyHome() })
-  expect(code).not.toBe(0)
-  expect(err).toMatch(/Run: npm install --prefix .*models'? --ignore-scripts @huggingface\/transformers/)
-})
+test.each(['--embeddings-model', '--conflict-model'])(
+  'without the library, `skein up %s` says how to install it',
+  async (flag) => {
+    const { code, err } = await skein(['up', flag, 'acme/nli', '--listen', '127.0.0.1:0'], { cwd: emptyHome() })
+    expect(code).not.toBe(0)
+    expect(err).toMatch(/Run: npm install --prefix .*models'? --ignore-scripts @huggingface\/transformers/)
+  },
+)

@@ -1,12 +1,14 @@
 /** Holds the indexes of all spaces whose memories this node searches or embeds. */
 import { getHeapStatistics } from 'node:v8'
 import { SkeinError } from '@skein/core/base'
+import { checkOptions } from '@skein/core/primitives'
 import { inventoryPrefix, isMemoryId, isMemoryKey, memoryPrefix, piecesPrefix } from '../storage-layout.ts'
 import { IndexQuota } from '../memory-index.ts'
 import type { AppliedDelta, KeySelection, NodeHooks, Space, StagedWrite } from '@skein/core/plugin'
-import type { SkeinNode } from '@skein/core'
+import type { DetectorBody, DetectorResponse, SkeinNode } from '@skein/core'
 import type { MemoryOptions } from '../plugin.ts'
 import { Embeddings } from './embeddings.ts'
+import { LocalDetector } from './local-detector.ts'
 import type { LocalModel } from './local-model.ts'
 import type { ModelTasks } from './model-process.ts'
 import { deleteTexts } from './long-texts.ts'
@@ -23,9 +25,12 @@ const heapShare = 0.25
  * Returns a factory that creates the `Memories` of one node. Throws `invalid_argument` if an option is invalid, and
  * `misconfigured` if a local model cannot run.
  */
-export function memoriesFactory({ embeddings }: MemoryOptions): (node: SkeinNode) => Memories {
+export async function memoriesFactory(options: MemoryOptions): Promise<(node: SkeinNode) => Memories> {
+  const { embeddings, conflictModel } = checkOptions(options, ['embeddings', 'conflictModel'])
   const model = embeddings && new Embeddings(embeddings, Date.now)
-  return (node) => new Memories(node, model)
+  const detector = conflictModel === undefined ? undefined : new LocalDetector(conflictModel, model)
+  await detector?.model.check()
+  return (node) => new Memories(node, model, detector)
 }
 
 /** Returns the node's `Memories`. Throws if the node does not have the memory plugin. */
@@ -40,14 +45,16 @@ export class Memories implements NodeHooks {
   readonly localModels: readonly LocalModel<keyof ModelTasks>[]
   readonly #node: SkeinNode
   readonly #embeddings: Embeddings | undefined
+  readonly #detector: LocalDetector | undefined
   readonly #spaces = new Map<Space, SpaceMemory>()
   readonly #quota = new IndexQuota(Math.min(maxIndexBytes, heapShare * getHeapStatistics().heap_size_limit))
 
   /** If `embeddings` is undefined, searches use keywords only. */
-  constructor(node: SkeinNode, embeddings: Embeddings | undefined) {
+  constructor(node: SkeinNode, embeddings: Embeddings | undefined, detector: LocalDetector | undefined) {
     this.#node = node
     this.#embeddings = embeddings
-    this.localModels = [embeddings?.local].filter((model) => model !== undefined)
+    this.#detector = detector
+    this.localModels = [embeddings?.local, detector?.model].filter((model) => model !== undefined)
   }
 
   start(): void {
@@ -75,6 +82,12 @@ export class Memories implements NodeHooks {
       // No result means that a snapshot replaced the space during the search, so retry.
       if (result !== undefined) return result
     }
+  }
+
+  /** Scores a pair with the option `conflictModel`, which must be set. */
+  detect(body: DetectorBody, signal: AbortSignal): Promise<DetectorResponse> {
+    const index = this.ifIndexed(this.#node.replica.find(body.space))
+    return this.#detector!.detect(body, (key, text) => index?.embeddingOf(key, text), signal)
   }
 
   of(space: Space): SpaceMemory {
@@ -122,6 +135,10 @@ export class Memories implements NodeHooks {
     })
   }
 
+  purged(): void {
+    this.#detector?.forgetEmbeddings()
+  }
+
   applied({ space, delta, own }: AppliedDelta): void {
     const memory = this.#spaces.get(space)
     if (memory === undefined && this.#embeddings === undefined) return
@@ -147,6 +164,7 @@ export class Memories implements NodeHooks {
 
   stop(): void {
     for (const space of this.#spaces.keys()) this.spaceDeleted(space)
-    for (const model of this.localModels) model.close()
+    this.#embeddings?.local?.close()
+    this.#detector?.close()
   }
 }

@@ -13,6 +13,8 @@ import type {
   DetectorBody,
   Endpoints,
   NotificationBody,
+  PluginDetector,
+  PluginEndpoint,
   ResolverResponse,
   ResolverBody,
   NotificationTarget,
@@ -72,7 +74,10 @@ function invalidConflictOption(message: string): SkeinError {
   return new SkeinError('invalid_argument', `conflicts: ${message}`)
 }
 
-export function endpointsOf(options: ConflictEndpointOptions): Endpoints {
+export function endpointsOf(
+  options: ConflictEndpointOptions,
+  pluginDetectors: readonly (readonly [name: string, detect: PluginDetector])[] = [],
+): Endpoints {
   const {
     targets = [],
     resolvers = {},
@@ -102,10 +107,15 @@ export function endpointsOf(options: ConflictEndpointOptions): Endpoints {
   const resolverEndpoints = parseAll(resolvers, 'resolver', modelOrEndpointOf)
   const detectorEndpoints = parseAll(detectors, 'detector', modelOrEndpointOf)
   checkSharedLimits([...resolverEndpoints.values(), ...detectorEndpoints.values()])
+  const allDetectors = new Map<string, Endpoint | ChatEndpoint | PluginEndpoint>(detectorEndpoints)
+  for (const [name, detect] of pluginDetectors) {
+    if (allDetectors.has(name)) throw invalidConflictOption(`a plugin has the detector "${name}": rename the other one`)
+    allDetectors.set(name, { kind: 'plugin', detect })
+  }
   return {
     targets: (targets as readonly TargetOptions[]).map(targetOf),
     resolvers: resolverEndpoints,
-    detectors: detectorEndpoints,
+    detectors: allDetectors,
     actions: parseAll(actions, 'action', endpointOf),
     limits: callLimits,
     ...(consoleUrl !== undefined && { consoleUrl }),

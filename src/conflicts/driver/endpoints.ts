@@ -23,6 +23,17 @@ export interface ChatEndpoint extends ChatModelOptions {
   readonly kind: 'chat'
 }
 
+/** A detector that a plugin provides. `hooks` are those of the node, among which the plugin finds its own. */
+export type PluginDetector = (
+  body: DetectorBody,
+  call: { readonly hooks: readonly NodeHooks[]; readonly signal: AbortSignal },
+) => Promise<DetectorResponse>
+
+export interface PluginEndpoint {
+  readonly kind: 'plugin'
+  readonly detect: PluginDetector
+}
+
 export interface Endpoints {
   /**
    * The notification targets, in order of escalation. Each further target is notified if the conflict is still not
@@ -30,7 +41,7 @@ export interface Endpoints {
    */
   readonly targets: readonly NotificationTarget[]
   readonly resolvers: ReadonlyMap<string, Endpoint | ChatEndpoint>
-  readonly detectors: ReadonlyMap<string, Endpoint | ChatEndpoint>
+  readonly detectors: ReadonlyMap<string, Endpoint | ChatEndpoint | PluginEndpoint>
   /** The facts that the detectors compare, if a plugin has any. */
   readonly facts?: FactSource | undefined
   readonly actions: ReadonlyMap<string, Endpoint>
@@ -136,6 +147,8 @@ declare module '../../node/plugin.ts' {
      * only for the first plugin that has facts.
      */
     readonly loadFacts?: () => Promise<FactSource>
+    /** Detectors by name. They come after those of the option `conflicts.detectors`. */
+    readonly detectors?: Readonly<Record<string, PluginDetector>>
   }
 }
 

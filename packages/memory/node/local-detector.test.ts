@@ -1,0 +1,137 @@
+/** The option `conflictModel`, with a stand-in for the library. The suite `models` runs the real model. */
+import { mkdirSync, writeFileSync } from 'node:fs'
+import { join } from 'node:path'
+import { expect, onTestFinished, test } from 'vitest'
+import { connect } from '../../client/local/index.ts'
+import type { SkeinNode } from '../../../src/node/node.ts'
+import { defineSpace } from '../../../src/open/define-space.ts'
+import { openNode, type OpenOptions } from '../../../src/open/open.ts'
+import { daemon } from '../../../test/support/cli/cli.test-kit.ts'
+import { installFakeLibrary, type FakeLibrary } from '../../../test/support/memory/local-models.test-kit.ts'
+import { isProcessRunning } from '../../../test/support/memory/processes.ts'
+import { allConflicts, examined } from '../../../test/support/node/conflicts/meaning.test-kit.ts'
+import { memoryOf } from '../client.ts'
+import { memoryPlugin, type MemoryOptions } from '../plugin.ts'
+import { entryOf, keyOfText, memoryRecord } from '../storage-layout.ts'
+
+const about = 'customers/bob'
+const conflictModel = 'acme/nli'
+const bothModels = { conflictModel, embeddings: { model: 'acme/embedder' } }
+
+async function open(models: MemoryOptions, options: OpenOptions = {}): Promise<SkeinNode> {
+  const node = await openNode({ memory: true, plugins: [memoryPlugin(models)], ...options })
+  onTestFinished(() => node.close())
+  return node
+}
+
+/** Adds memories about Bob, and waits for their comparisons. */
+async function add(node: SkeinNode, ...texts: readonly string[]): Promise<void> {
+  for (const text of texts) {
+    const key = keyOfText(text)
+    await node
+      .space('memory')
+      .record(entryOf(about, key))
+      .replace(memoryRecord({ about, key, value: { text } }))
+  }
+  await examined(node)
+}
+
+const embedded = (library: FakeLibrary): readonly string[] => library.journal().flatMap(({ embed = [] }) => embed)
+const scored = (library: FakeLibrary): readonly string[] => library.journal().flatMap(({ score = [] }) => score)
+
+test('`skein up --conflict-model` marks memories with a model from a folder, and stops it', async () => {
+  const library = installFakeLibrary()
+  mkdirSync(join(library.home, 'models/nli'), { recursive: true })
+  writeFileSync(join(library.home, 'models/nli/config.json'), '{}')
+  await using node = await daemon(['--conflict-model', 'models/nli'], { cwd: library.home })
+  await using client = await connect({ node: node.ready.http })
+  await memoryOf(client).addAll(['lives in Lima', 'lives in Oslo'].map((text) => ({ about, text })))
+  await expect
+    .poll(() => Array.fromAsync(client.conflicts.list()))
+    .toMatchObject([{ verdicts: [{ agent: 'detector:nli', model: 'models/nli', score: 1 }] }])
+  const { load, pid } = library.journal()[0]!
+  expect(load).toMatch(/skein-models-.*nli$/)
+  expect(await node.stop()).toBe(0)
+  await expect.poll(() => isProcessRunning(pid)).toBe(false)
+})
+
+test('only memories that are alike without their subject are scored, and no text is embedded twice', async () => {
+  const library = installFakeLibrary()
+  const node = await open(bothModels)
+  await add(node, 'likes cycling', 'likes reading', 'lives in Lima')
+  expect(scored(library)).toEqual([])
+  // The stored embedding of a text that names its subject has no prefix, so it serves the comparison too.
+  await add(node, 'Bob lives in Oslo')
+  expect(new Set(scored(library))).toEqual(new Set([`${about}: lives in Lima`, `${about}: Bob lives in Oslo`]))
+  expect(await allConflicts(node)).toHaveLength(1)
+  expect(embedded(library)).toEqual([...new Set(embedded(library))])
+})
+
+test('a purge discards the embeddings that were kept for comparisons', async () => {
+  const library = installFakeLibrary()
+  const node = await open(bothModels)
+  await add(node, 'likes cycling', 'likes reading')
+  await node.space('memory').purge(entryOf(about, keyOfText('likes cycling')))
+  await add(node, 'likes cycling')
+  expect(embedded(library).filter((text) => text === 'likes cycling')).toHaveLength(2)
+})
+
+test('without an embedding model, every pair of neighbours is scored', async () => {
+  installFakeLibrary()
+  const node = await open({ conflictModel })
+  await add(node, 'likes cycling', 'likes reading')
+  expect(await allConflicts(node)).toHaveLength(1)
+})
+
+test('other values are scored in both orders, cut to the same length, and never sent to the embedding model', async () => {
+  const library = installFakeLibrary()
+  const node = await open(bothModels)
+  const plans = node.space('plans', defineSpace({ rules: [{ rule: 'meaning', detector: 'nli' }] }))
+  const pairs = {
+    sure: ['go cycling '.repeat(200), 'stay reading '.repeat(200)],
+    first: ['perhaps on Monday', 'on Friday'],
+    second: ['on Monday', 'perhaps on Friday'],
+  }
+  for (const [key, texts] of Object.entries(pairs))
+    for (const [at, text] of texts.entries())
+      await plans
+        .as({ agent: `agent-${at}` })
+        .log(key)
+        .append(text)
+  await examined(node)
+  expect(await allConflicts(node)).toMatchObject([{ keys: ['sure'] }])
+  expect(Math.max(...scored(library).map(({ length }) => length))).toBe(1_000)
+  expect(embedded(library)).toEqual([])
+})
+
+test('a node starts while the hub is down, and compares its memories once the model has loaded', async () => {
+  const library = installFakeLibrary()
+  library.set('offline', true)
+  const outcomes: string[] = []
+  const node = await open(
+    { conflictModel },
+    { observer: { conflictJobEnded: ({ outcome }) => outcomes.push(outcome) } },
+  )
+  const added = add(node, 'lives in Lima', 'lives in Oslo')
+  await expect.poll(() => outcomes).toContain('retrying')
+  library.set('offline', false)
+  await added
+  expect(await allConflicts(node)).toHaveLength(1)
+})
+
+test.each([
+  ['acme/sentiment', 'with the label "contradiction", but its labels are: NEGATIVE, POSITIVE'],
+  ['acme/misspelt', 'Could not locate file'],
+  ['./no-such-folder', 'config.json does not exist'],
+])('a node does not start with the model %s', async (model, message) => {
+  installFakeLibrary()
+  await expect(open({ conflictModel: model })).rejects.toMatchObject({
+    code: 'misconfigured',
+    message: expect.stringContaining(message),
+  })
+})
+
+test('no other detector may have the name of the local one', async () => {
+  const conflicts = { detectors: { nli: () => ({ score: 0 }) } }
+  await expect(open({ conflictModel }, { conflicts })).rejects.toThrow('a plugin has the detector "nli"')
+})
