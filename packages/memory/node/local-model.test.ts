@@ -105,6 +105,12 @@ test('the file of an interrupted download is removed, unless it is still growing
   expect(files.map((file) => existsSync(file))).toEqual([false, true, true])
 })
 
+test('a stream that the library opens while it loads does not go on to fill the memory', async () => {
+  const library = installFakeLibrary()
+  await startModel().call(['mail'], signal)
+  expect(library.journal().at(-1)).toMatchObject({ hasOpenStream: false })
+})
+
 test('an embedded node ends the process of its model when it closes', async () => {
   const library = installFakeLibrary()
   const node = await openNode({ memory: true, plugins: [memoryPlugin({ embeddings: { model: name } })] })

@@ -2,7 +2,7 @@
  * The child process of a `LocalModel`. It loads one model, and then answers each message with one. Its parent kills it
  * after a failed load, so it never retries.
  */
-import { globSync, rmSync, statSync } from 'node:fs'
+import fs, { globSync, rmSync, statSync } from 'node:fs'
 import { createRequire } from 'node:module'
 import { isAbsolute, join } from 'node:path'
 
@@ -100,6 +100,18 @@ function removeAbandonedDownloads(): void {
   }
 }
 
+/**
+ * Closes the files that the library has opened as streams, when the result is disposed. Transformers.js 4.4 buffers every
+ * file that it looks up, although the runtime reads the weights by their path. That doubled the memory of the process.
+ */
+function trackReadStreams(): DisposableStack {
+  const streams = new DisposableStack()
+  const { createReadStream } = fs
+  fs.createReadStream = (...args) => streams.adopt(createReadStream(...args), (stream) => void stream.destroy())
+  streams.defer(() => void (fs.createReadStream = createReadStream))
+  return streams
+}
+
 function loadLibrary(): TransformersLibrary {
   try {
     const library = createRequire(import.meta.url)(job.library) as TransformersLibrary
@@ -138,6 +150,7 @@ async function loadClassifier(library: TransformersLibrary): Promise<ModelTasks[
 }
 
 async function serve(): Promise<void> {
+  using _streams = trackReadStreams()
   const library = loadLibrary()
   if (job.isCheck === true) return void (await contradictionLabel(library))
   removeAbandonedDownloads()

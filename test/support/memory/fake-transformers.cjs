@@ -2,7 +2,7 @@
  * Stands in for Transformers.js in the process of a model. It journals its work, and obeys the switches that
  * `local-models.test-kit.ts` creates beside it. The last part of a model's name selects its labels.
  */
-const { appendFileSync, existsSync } = require('node:fs')
+const fs = require('node:fs')
 const { basename, join } = require('node:path')
 const { setTimeout: sleep } = require('node:timers/promises')
 
@@ -10,10 +10,10 @@ const labels = { nli: { 0: 'ENTAILMENT', 1: 'CONTRADICTION' }, sentiment: { 0: '
 /** Each is one dimension. The subject makes texts alike, as it does in a real model. */
 const topics = [/letters|mail/, /lives/, /cycling/, /reading/, /bob/i]
 
-const isOn = (name) => existsSync(join(__dirname, name))
+const isOn = (name) => fs.existsSync(join(__dirname, name))
 
 function note(event) {
-  appendFileSync(join(__dirname, 'journal'), `${JSON.stringify({ pid: process.pid, ...event })}\n`)
+  fs.appendFileSync(join(__dirname, 'journal'), `${JSON.stringify({ pid: process.pid, ...event })}\n`)
 }
 
 async function waitWhile(name) {
@@ -36,8 +36,9 @@ exports.env = {}
 
 exports.pipeline = async (_task, source, options) => {
   await download(source, options)
+  const unread = fs.createReadStream(__filename)
   return async (texts) => {
-    note({ embed: texts })
+    note({ embed: texts, hasOpenStream: !unread.destroyed })
     await waitWhile('busy')
     return { tolist: () => texts.map((text) => [0.01, ...topics.map((topic) => Number(topic.test(text)))]) }
   }

@@ -9,6 +9,7 @@ interface JournalLine {
   readonly pid: number
   readonly load?: string
   readonly embed?: readonly string[]
+  readonly hasOpenStream?: boolean
   readonly score?: readonly string[]
 }
 
