@@ -64,6 +64,11 @@ export const suites: Readonly<Record<string, Suite>> = {
     file: 'test/e2e/bookings/run.ts',
     explore: (seed) => [`--seed ${seed}`],
   },
+  models: {
+    purpose: 'real local models on two nodes: search by meaning, a contradiction across a partition, stops under load',
+    minutes: 2,
+    file: 'test/e2e/models/run.ts',
+  },
   crash: {
     purpose: 'SIGKILL, power loss, corrupt and full disks: no acknowledged write is lost',
     minutes: 40,
