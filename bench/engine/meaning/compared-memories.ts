@@ -30,16 +30,27 @@ interface Memory {
 
 const statementOf = ({ about, text }: Memory): string => `${about}: ${text}`
 
-export async function comparedMemories(): Promise<ComparedMemories> {
+/** Returns the labelled memories in the order of their writing. Each round has the next memory of every subject. */
+export function memoryRounds(): readonly (readonly Memory[])[] {
   const memories = [
     ...Object.entries(consistent).flatMap(([about, texts]) => texts.map((text) => ({ about, text }))),
     ...contradicting.map(([about, text]) => ({ about, text })),
   ]
+  const subjects = [...Map.groupBy(memories, ({ about }) => about).values()]
+  const rounds = Math.max(...subjects.map(({ length }) => length))
+  // Counted from the end, so that a subject with one memory comes after those that it may contradict.
+  return Array.from({ length: rounds }, (_, round) =>
+    subjects.flatMap((ofSubject) => ofSubject.at(round - rounds) ?? []),
+  )
+}
+
+export async function comparedMemories(): Promise<ComparedMemories> {
+  const rounds = memoryRounds()
   const contradictions = contradicting.map(([about, text, rival, rivalAbout = about]) => {
     if (consistent[rivalAbout]?.includes(rival) !== true) throw new Error(`${rivalAbout} has no memory "${rival}"`)
     return { a: statementOf({ about: rivalAbout, text: rival }), b: statementOf({ about, text }), contradiction: true }
   })
-  const pairs = (await askedPairs(memories)).map(
+  const pairs = (await askedPairs(rounds)).map(
     ([a, b]) =>
       contradictions.find((pair) => [a, b].includes(pair.a) && [a, b].includes(pair.b)) ?? {
         a,
@@ -51,12 +62,17 @@ export async function comparedMemories(): Promise<ComparedMemories> {
   return {
     pairs,
     notCompared: contradictions.filter((pair) => !pairs.includes(pair)),
-    undisputed: new Set(memories.map(statementOf).filter((statement) => !disputed.has(statement))),
+    undisputed: new Set(
+      rounds
+        .flat()
+        .map(statementOf)
+        .filter((statement) => !disputed.has(statement)),
+    ),
   }
 }
 
-/** Each round stores the next memory of every subject, and waits for its comparisons. The node has no embedding model. */
-async function askedPairs(memories: readonly Memory[]): Promise<readonly (readonly [string, string])[]> {
+/** Stores each round, and waits for its comparisons. The node has no embedding model. */
+async function askedPairs(rounds: readonly (readonly Memory[])[]): Promise<readonly (readonly [string, string])[]> {
   const asked: (readonly [string, string])[] = []
   const record = ({ sides: [a, b] }: DetectorBody): DetectorResponse => {
     asked.push([a.text, b.text])
@@ -64,12 +80,8 @@ async function askedPairs(memories: readonly Memory[]): Promise<readonly (readon
   }
   await using node = await openNode({ memory: true, plugins: [memoryPlugin()], conflicts: { detectors: { record } } })
   const service = new Service(node, await Sessions.open(node))
-  const subjects = [...Map.groupBy(memories, ({ about }) => about).values()]
-  const rounds = Math.max(...subjects.map(({ length }) => length))
-  for (let round = 0; round < rounds; round++) {
-    // Counted from the end, so that a subject with one memory comes after those that it may contradict.
-    const next = subjects.flatMap((ofSubject) => ofSubject.at(round - rounds) ?? [])
-    await changeMemories(service, trustedCaller('local'), { space, agent: 'agent', memories: next })
+  for (const memories of rounds) {
+    await changeMemories(service, trustedCaller('local'), { space, agent: 'agent', memories })
     while (conflictsOf(node.machine).of(node.replica.open(space)).groups.size > 0) await sleep(pollMs)
   }
   return asked

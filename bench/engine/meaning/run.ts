@@ -1,4 +1,4 @@
-/** Measures a detector on labelled memories or pairs: the shipped one with any chat model, or a webhook. */
+/** Measures a detector on labelled memories or pairs: a local model, a chat model, or a webhook. */
 import { readFile } from 'node:fs/promises'
 import { parseArgs } from 'node:util'
 import type { DetectorSide } from '../../../src/conflicts/meaning/candidate-pairs.ts'
@@ -7,6 +7,8 @@ import { ChatModel } from '../../../src/conflicts/driver/chat-model.ts'
 import { checkResponse } from '../../../src/conflicts/driver/detector-tasks.ts'
 import type { DetectorBody } from '../../../src/conflicts/driver/endpoints.ts'
 import { callEndpoint } from '../../../src/egress/call-endpoint.ts'
+import { NotInstalled } from '../../../test/conformance/upstream/installed.ts'
+import { skippedExitCode } from '../../../test/support/exit-codes.ts'
 import { accuracyAt, pairExample, parsePairs, type Estimate, type LabelledPair, type Scores } from './accuracy.ts'
 import { comparedMemories, type ComparedMemories } from './compared-memories.ts'
 
@@ -16,9 +18,14 @@ const timeoutMs = 300_000
 /** The run ends if this many calls fail before any succeeds. */
 const maxFirstFailures = 3
 
-const help = `npm run bench -- meaning --url URL [--model NAME] [--pairs FILE] [--share ${defaultShare}] [--verbose]
+const help = `npm run bench -- meaning [--model NAME] [--verbose]
+npm run bench -- meaning --url URL [--model NAME] [--pairs FILE] [--share ${defaultShare}] [--verbose]
 
-Stores labelled memories on a node, and asks a detector about the pairs that the node compares, one call at a time.
+Without --url, stores labelled memories on a node that runs the two local models of docs/guide/memory.md, or NAME as
+its --conflict-model. Prints what it finds and what that costs, and exits with 1 if a figure misses its goal. It installs
+what it needs in ~/.cache/skein, and exits with 77 if it cannot.
+
+With --url, asks that detector about the pairs that a node without an embedding model compares, one call at a time.
 Prints precision and recall for several thresholds.
 
 --url      With --model, the base of an OpenAI-compatible API, such as http://127.0.0.1:8080/v1. The key is read from
@@ -26,7 +33,7 @@ Prints precision and recall for several thresholds.
 --pairs    A file with one pair per line, to use instead of the memories.
            ${pairExample}
 --share    The share of contradictions that you expect among the compared pairs.
---verbose  Prints the score of each pair.
+--verbose  Prints the score of each pair, or without --url each alarm.
 `
 
 export async function meaning(args: readonly string[]): Promise<number> {
@@ -44,6 +51,7 @@ export async function meaning(args: readonly string[]): Promise<number> {
   const { url, model, verbose } = values
   const share = Number(values.share)
   if (values.help) return (process.stdout.write(help), 0)
+  if (url === undefined && values.pairs === undefined) return measureLocally(model, verbose)
   if (url === undefined || !URL.canParse(url)) return fail(`--url must be a URL\n\n${help}`, 2)
   if (!(share > 0 && share < 1)) return fail(`--share must be between 0 and 1, not ${values.share}`, 2)
   let pairs: readonly LabelledPair[] = []
@@ -89,6 +97,19 @@ export async function meaning(args: readonly string[]): Promise<number> {
   ]
   process.stdout.write(`${lines.join('\n')}\n`)
   return 0
+}
+
+async function measureLocally(model: string | undefined, isVerbose: boolean): Promise<number> {
+  if (process.platform !== 'linux') return fail('skipped: it reads the usage of processes from /proc', skippedExitCode)
+  const { prepareConflictModel, prepareEmbeddings } = await import('../../../test/e2e/models/real-models.ts')
+  const { measureLocalModels } = await import('./local-models.ts')
+  try {
+    await prepareEmbeddings()
+    return (await measureLocalModels(model ?? (await prepareConflictModel()), isVerbose)) ? 0 : 1
+  } catch (error) {
+    if (!(error instanceof NotInstalled)) throw error
+    return fail(`skipped: ${error.message}`, skippedExitCode)
+  }
 }
 
 function memorySummary({ notCompared, undisputed }: ComparedMemories, falseAlarms: readonly LabelledPair[]): string[] {
