@@ -11,6 +11,7 @@ import type { SkeinClient } from '../../../packages/client/index.ts'
 import { memoryOf, type MemoryView } from '../../../packages/memory/client.ts'
 import { cluster } from '../../../packages/testing/cluster/index.ts'
 import { readOwner } from '../../../src/entry-points/data-dir.ts'
+import { defineSpace } from '../../../src/index.ts'
 import { usageOf } from '../../../bench/convergence/usage.ts'
 import { NotInstalled } from '../../conformance/upstream/installed.ts'
 import { skipPart, skipSuite } from '../../support/exit-codes.ts'
@@ -66,7 +67,9 @@ if (process.platform !== 'linux') skipSuite('it finds the processes of the model
 await prepareEmbeddings().catch((error: unknown) => skipSuite(reasonOf(error)))
 const conflictModel =
   values.only === undefined
-    ? await prepareConflictModel().catch((error: unknown) => void skipPart(reasonOf(error)))
+    ? await prepareConflictModel().catch((error: unknown): undefined => {
+        skipPart(reasonOf(error))
+      })
     : undefined
 const tasks = conflictModel === undefined ? (['embed'] as const) : (['embed', 'contradiction'] as const)
 const args = ['--embeddings-model', embeddingsModel, ...(conflictModel ? ['--conflict-model', conflictModel] : [])]
@@ -126,6 +129,18 @@ async function contradictAcrossPartition(): Promise<void> {
   console.log('ok: a pick deletes the other memory on both nodes')
 }
 
+/** The opening example of docs/reference/meaning.md. */
+async function contradictInLog(): Promise<void> {
+  const [client] = fleet.nodes
+  const plans = client.space('plans', defineSpace({ rules: [{ rule: 'meaning', detector: 'nli' }] }))
+  await plans.as({ agent: 'ada' }).log('decisions').append('Deploy on Friday')
+  await plans.as({ agent: 'bob' }).log('decisions').append('Never deploy on Friday')
+  await until('a rule finds the example of the reference', async () => {
+    const conflicts = await Array.fromAsync(client.conflicts.list({ space: 'plans' }))
+    return conflicts.length === 1
+  })
+}
+
 /** Loads more memories than the models can finish, and ends the node once each of them is at work. */
 async function endUnderLoad(index: number, signal: 'SIGTERM' | 'SIGKILL'): Promise<void> {
   const pids = modelProcesses(index)
@@ -149,6 +164,9 @@ async function endUnderLoad(index: number, signal: 'SIGTERM' | 'SIGKILL'): Promi
 }
 
 await searchByMeaning()
-if (conflictModel !== undefined) await contradictAcrossPartition()
+if (conflictModel !== undefined) {
+  await contradictAcrossPartition()
+  await contradictInLog()
+}
 await endUnderLoad(0, 'SIGTERM')
 await endUnderLoad(1, 'SIGKILL')
