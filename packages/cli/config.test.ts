@@ -100,7 +100,7 @@ test('a model without a URL runs locally, reserves the name nli, and warns of wh
   expect(resolveConfig({ flags })).toMatchObject({ errors: [], warnings: [] })
   expect(resolveConfig({ flags: { conflictModel: ['m'] } })).toMatchObject({
     errors: [],
-    warnings: [{ message: expect.stringContaining('without --embeddings-model') }],
+    warnings: [{ message: expect.stringContaining('without --embeddings-model') as unknown }],
   })
   const { errors, warnings } = resolveConfig({ flags: { ...flags, conflictDetectors: ['nli=https://nli.example'] } })
   expect(errors).toMatchObject([{ setting: 'conflictDetectors' }])

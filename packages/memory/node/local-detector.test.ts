@@ -127,7 +127,7 @@ test.each([
   installFakeLibrary()
   await expect(open({ conflictModel: model })).rejects.toMatchObject({
     code: 'misconfigured',
-    message: expect.stringContaining(message),
+    message: expect.stringContaining(message) as unknown,
   })
 })
 

@@ -4,10 +4,13 @@ import { join } from 'node:path'
 import { expect, onTestFinished, test } from 'vitest'
 import { connect } from '../../client/local/index.ts'
 import { openNode } from '../../../src/open/open.ts'
+import { Sessions } from '../../../src/service/dedup/sessions.ts'
+import { Service } from '../../../src/service/service.ts'
 import { daemon, skein } from '../../../test/support/cli/cli.test-kit.ts'
 import { emptyHome, installFakeLibrary } from '../../../test/support/memory/local-models.test-kit.ts'
 import { isProcessRunning } from '../../../test/support/memory/processes.ts'
 import { memoryOf } from '../client.ts'
+import { memoryHealth } from '../health.ts'
 import { memoryPlugin } from '../plugin.ts'
 import { LocalModel, modelsDir } from './local-model.ts'
 
@@ -29,8 +32,8 @@ test('a download shows in the log and in health, and starts again by itself afte
   const problems = async (): Promise<unknown> => (await client.call('health', {})).problems
   await expect.poll(problems).toMatchObject([
     {
-      summary: expect.stringMatching(/^The embedding model of .* is not running$/),
-      detail: expect.stringContaining('fetch failed: no route to the hub'),
+      summary: expect.stringMatching(/^The embedding model of .* is not running$/) as unknown,
+      detail: expect.stringContaining('fetch failed: no route to the hub') as unknown,
     },
   ])
   expect(node.log()).toContain('model failed, and will be loaded again: fetch failed')
@@ -39,7 +42,7 @@ test('a download shows in the log and in health, and starts again by itself afte
   library.set('offline', false)
   await expect
     .poll(problems)
-    .toMatchObject([{ summary: expect.stringMatching(/downloading .* of /), selfHealing: true }])
+    .toMatchObject([{ summary: expect.stringMatching(/downloading .* of /) as unknown, selfHealing: true }])
   expect(node.log()).toMatch(/downloading a model: .+ of /)
 
   library.set('downloading', false)
@@ -47,6 +50,20 @@ test('a download shows in the log and in health, and starts again by itself afte
   await memory.add('prefers letters', { about: 'customers/bob' })
   await expect.poll(() => memory.search('mail')).toHaveLength(1)
   await expect.poll(problems).toEqual([])
+})
+
+test('only an administrator sees why a model has failed', async () => {
+  installFakeLibrary().set('offline', true)
+  await using node = await openNode({ memory: true, plugins: [memoryPlugin({ embeddings: { model: name } })] })
+  const service = new Service(node, await Sessions.open(node))
+  const problemsFor = async (permission: 'read' | 'admin'): Promise<unknown> => {
+    const caller = { id: 'token', agent: 'ada', grants: [{ permissions: [permission], space: '*', prefix: '' }] }
+    return (await memoryHealth.inspect(service, caller, { spaces: [], isIsolated: false })).problems
+  }
+  await expect
+    .poll(() => problemsFor('admin'))
+    .toMatchObject([{ detail: expect.stringContaining('fetch failed') as unknown }])
+  expect(await problemsFor('read')).toMatchObject([{ detail: 'Search falls back to keyword matching.' }])
 })
 
 test.each([
@@ -72,7 +89,7 @@ test('a killed process fails its calls, and is replaced', async () => {
   const calls = Promise.allSettled([model.call(['running'], signal), model.call(['waiting'], signal)])
   await expect.poll(() => library.journal().at(-1)).toHaveProperty('embed')
   process.kill(library.journal().at(-1)!.pid, 'SIGKILL')
-  const failed = { reason: { message: expect.stringContaining('its process ended') } }
+  const failed = { reason: { message: expect.stringContaining('its process ended') as unknown } }
   expect(await calls).toMatchObject([failed, failed])
   library.set('busy', false)
   expect(await model.call(['mail'], signal)).toHaveLength(1)

@@ -37,7 +37,7 @@ interface Pretrained<Loaded> {
 }
 
 /** The part of Transformers.js that is used. Skein does not depend on the package, and so lacks its types. */
-interface TransformersLibrary {
+export interface TransformersLibrary {
   readonly env: { cacheDir: string }
   readonly pipeline: (
     task: 'feature-extraction',
