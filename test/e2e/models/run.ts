@@ -3,7 +3,7 @@
  * find a contradiction across a partition, and are stopped and killed while they work.
  */
 import { deepStrictEqual, ok, rejects, strictEqual } from 'node:assert'
-import { readFileSync } from 'node:fs'
+import { existsSync, readFileSync } from 'node:fs'
 import { join } from 'node:path'
 import { setTimeout as sleep } from 'node:timers/promises'
 import { parseArgs } from 'node:util'
@@ -155,7 +155,8 @@ async function endUnderLoad(index: number, signal: 'SIGTERM' | 'SIGKILL'): Promi
   )
   const node = pidOf(index)
   process.kill(node, signal)
-  await until(`${signal} under load leaves no process`, () => ![node, ...pids].some(isProcessRunning))
+  await until(`${signal} under load ends the node`, () => !existsSync(`/proc/${node}`))
+  await until('no process of a model is left', () => !pids.some(isProcessRunning))
   // The cluster tells how a node ended only if it has not ended the node itself.
   await rejects(fleet.converged(), new RegExp(`node ${index} exited with ${signal === 'SIGTERM' ? 0 : signal} `))
   const restarted = await fleet.restart(index)
