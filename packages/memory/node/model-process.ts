@@ -152,7 +152,10 @@ async function loadClassifier(library: TransformersLibrary): Promise<ModelTasks[
 async function serve(): Promise<void> {
   using _streams = trackReadStreams()
   const library = loadLibrary()
-  if (job.isCheck === true) return void (await contradictionLabel(library))
+  if (job.isCheck === true) {
+    await contradictionLabel(library)
+    return
+  }
   removeAbandonedDownloads()
   const run = await { embed: loadEmbedder, contradiction: loadClassifier }[job.task](library)
   process.on('message', ({ input }: { readonly input: never }) => {
