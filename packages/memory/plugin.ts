@@ -1,7 +1,7 @@
 import type { PluginDetector } from '@skein/core/conflicts/node'
 import type { Plugin } from '@skein/core/plugin'
-import type { EmbeddingsOptions } from './node/embeddings.ts'
 import type { ModelStatus } from './node/local-model.ts'
+import type { MemoryOptions } from './node/memory-options.ts'
 import type { memoryOperations } from './operations.ts'
 
 declare module '@skein/core/plugin' {
@@ -17,15 +17,7 @@ declare module '@skein/core' {
   }
 }
 
-export interface MemoryOptions {
-  /** The embedding model for semantic search. Without one, a search compares only words. */
-  readonly embeddings?: EmbeddingsOptions
-  /**
-   * An ONNX model for natural language inference, by its name on the Hugging Face hub or its folder. It runs on this host
-   * as the detector `nli`, which requires the package `@huggingface/transformers`.
-   */
-  readonly conflictModel?: string
-}
+export type { MemoryOptions }
 
 const nli: PluginDetector = async (body, { hooks, signal }) =>
   (await import('./node/node-indexes.ts')).memoriesOf({ hooks }).detect(body, signal)
