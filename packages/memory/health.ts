@@ -22,7 +22,10 @@ function memoriesIn({ node }: Service): Memories | undefined {
 }
 
 const modelOutages: Readonly<Record<keyof ModelTasks, { readonly name: string; readonly impact: string }>> = {
-  embed: { name: 'embedding model', impact: 'Search falls back to keyword matching.' },
+  embed: {
+    name: 'embedding model',
+    impact: 'Search falls back to keyword matching, and a local conflict model compares no memories.',
+  },
   contradiction: { name: 'conflict model', impact: 'New writes wait to be checked for contradictions.' },
 }
 

@@ -1,6 +1,10 @@
 /** The option `conflictModel`, with a stand-in for the library. The suite `models` runs the real model. */
+import { once } from 'node:events'
 import { mkdirSync, writeFileSync } from 'node:fs'
+import { createServer } from 'node:http'
+import type { AddressInfo } from 'node:net'
 import { join } from 'node:path'
+import { json } from 'node:stream/consumers'
 import { expect, onTestFinished, test } from 'vitest'
 import { connect } from '../../client/local/index.ts'
 import type { SkeinNode } from '../../../src/node/node.ts'
@@ -41,7 +45,7 @@ const scored = (library: FakeLibrary): readonly string[] => library.journal().fl
 
 test('`skein up --conflict-model` marks memories with a model from a folder, and stops it', async () => {
   const library = installFakeLibrary()
-  mkdirSync(join(library.home, 'models/nli'), { recursive: true })
+  mkdirSync(join(library.home, 'models/nli/onnx'), { recursive: true })
   writeFileSync(join(library.home, 'models/nli/config.json'), '{}')
   await using node = await daemon(['--conflict-model', 'models/nli'], { cwd: library.home })
   await using client = await connect({ node: node.ready.http })
@@ -60,11 +64,38 @@ test('only memories that are alike without their subject are scored, and no text
   const node = await open(bothModels)
   await add(node, 'likes cycling', 'likes reading', 'lives in Lima')
   expect(scored(library)).toEqual([])
-  // The stored embedding of a text that names its subject has no prefix, so it serves the comparison too.
   await add(node, 'Bob lives in Oslo')
   expect(new Set(scored(library))).toEqual(new Set([`${about}: lives in Lima`, `${about}: Bob lives in Oslo`]))
   expect(await allConflicts(node)).toHaveLength(1)
   expect(embedded(library)).toEqual([...new Set(embedded(library))])
+})
+
+test("the subject's name inside two texts does not make them alike", async () => {
+  const library = installFakeLibrary()
+  await add(await open(bothModels), 'Bob likes cycling.', "bob's hobby is reading")
+  expect(scored(library)).toEqual([])
+  expect(embedded(library)).toEqual(expect.arrayContaining(['likes cycling', 'hobby is reading']))
+})
+
+test('memories are compared once the embedding model no longer rejects its requests', async () => {
+  installFakeLibrary()
+  let isAccepted = false
+  const server = createServer((request, response) => {
+    void json(request).then((body) => {
+      const data = (body as { readonly input: readonly string[] }).input.map((_, index) => ({
+        index,
+        embedding: [1, 0],
+      }))
+      response.writeHead(isAccepted ? 200 : 401).end(JSON.stringify({ data }))
+    })
+  })
+  onTestFinished(() => void server.close())
+  await once(server.listen(0, '127.0.0.1'), 'listening')
+  const url = `http://127.0.0.1:${(server.address() as AddressInfo).port}/v1`
+  const observer = { conflictJobEnded: () => void (isAccepted = true) }
+  const node = await open({ conflictModel, embeddings: { model: 'remote', url } }, { observer })
+  await add(node, 'lives in Lima', 'lives in Oslo')
+  expect(await allConflicts(node)).toHaveLength(1)
 })
 
 test('a purge discards the embeddings that were kept for comparisons', async () => {
@@ -129,6 +160,12 @@ test.each([
     code: 'misconfigured',
     message: expect.stringContaining(message) as unknown,
   })
+})
+
+test('a node does not start with a folder that lacks the ONNX weights', async () => {
+  const { home } = installFakeLibrary()
+  writeFileSync(join(home, 'config.json'), '{}')
+  await expect(open({ conflictModel: home })).rejects.toThrow(`${join(home, 'onnx')} does not exist`)
 })
 
 test('no other detector may have the name of the local one', async () => {

@@ -9,6 +9,7 @@
 import { hash } from 'node:crypto'
 import type { DetectorBody, DetectorResponse } from '@skein/core'
 import { SkeinError } from '@skein/core/base'
+import { tokenize } from '../bm25.ts'
 import { cosineSimilarity } from '../embedding-search.ts'
 import { isMemoryId } from '../storage-layout.ts'
 import type { Embeddings } from './embeddings.ts'
@@ -22,9 +23,6 @@ const minUsefulScore = 0.5
 const maxSideCharacters = 1_000
 /** A few megabytes. A fact is compared again whenever it is the neighbour of a new one. */
 const maxCachedEmbeddings = 10_000
-
-/** Returns the embedding that is stored with a memory, if it was computed from exactly this text. */
-type StoredEmbedding = (key: string, text: string) => Int8Array | undefined
 
 export class LocalDetector {
   readonly model: LocalModel<'contradiction'>
@@ -42,9 +40,9 @@ export class LocalDetector {
   }
 
   /** The score is the probability of a contradiction, in the order of the two texts that gives the lower one. */
-  async detect({ sides }: DetectorBody, stored: StoredEmbedding, signal: AbortSignal): Promise<DetectorResponse> {
+  async detect({ sides }: DetectorBody, signal: AbortSignal): Promise<DetectorResponse> {
     const { model } = this.model.status
-    if (await this.#areUnrelated(sides, stored)) return { score: 0, model }
+    if (await this.#areUnrelated(sides)) return { score: 0, model }
     const [a, b] = sides.map(({ text }) => text.slice(0, maxSideCharacters)) as [string, string]
     const score = await this.model.call([a, b], signal)
     return { score: score < minUsefulScore ? score : Math.min(score, await this.model.call([b, a], signal)), model }
@@ -60,15 +58,11 @@ export class LocalDetector {
     this.model.close()
   }
 
-  async #areUnrelated(sides: DetectorBody['sides'], stored: StoredEmbedding): Promise<boolean> {
+  async #areUnrelated(sides: DetectorBody['sides']): Promise<boolean> {
     const embeddings = this.#embeddings
     const areTwoMemories = sides[0].key !== sides[1].key && sides.every(({ key }) => isMemoryId(key))
     if (embeddings === undefined || !areTwoMemories) return false
-    const vectors = sides.map(async ({ key, text }) => {
-      const fact = text.slice(text.indexOf(': ') + 2)
-      // A full stop makes short texts alike, too.
-      return stored(key, fact) ?? this.#embed(embeddings, fact.replace(/(?<=.)\.$/, ''))
-    })
+    const vectors = sides.map(({ text }) => this.#embed(embeddings, withoutSubject(text)))
     const [a, b] = (await Promise.all(vectors)) as [Int8Array, Int8Array]
     return cosineSimilarity(a, b) < minSimilarity
   }
@@ -78,7 +72,12 @@ export class LocalDetector {
     const digest = hash('sha256', text, 'base64')
     let vector = this.#cache.get(digest)
     if (vector === undefined) {
-      vector = embeddings.vectors([text], 'fact', this.#closed.signal).then(([first]) => first as Int8Array)
+      vector = embeddings.vectors([text], 'fact', this.#closed.signal).then(
+        ([first]) => first as Int8Array,
+        // A permanent error, as for an expired key, would count as the detector's rejection of the pair.
+        (cause: unknown) =>
+          Promise.reject(new Error(`the embedding model failed: ${(cause as Error).message}`, { cause })),
+      )
       vector.catch(() => this.#cache.delete(digest))
     }
     this.#cache.delete(digest)
@@ -86,4 +85,18 @@ export class LocalDetector {
     if (this.#cache.size > maxCachedEmbeddings) this.#cache.delete(this.#cache.keys().next().value as string)
     return vector
   }
+}
+
+/** Turns `customers/bob: Bob's flat is in Oslo.` into `flat is in Oslo`. A full stop makes short texts alike, too. */
+function withoutSubject(text: string): string {
+  const end = text.indexOf(': ')
+  const name = new Set(tokenize(text.slice(text.lastIndexOf('/', end) + 1, end)))
+  const fact = text.slice(end + 2)
+  const rest = fact
+    .replaceAll(/([\p{L}\p{N}]+)(?:['’]s\b)? ?/gu, (match, word: string) =>
+      name.has(tokenize(word)[0] ?? '') ? '' : match,
+    )
+    .replace(/\.$/, '')
+    .trim()
+  return rest === '' ? fact : rest
 }

@@ -63,7 +63,9 @@ test('only an administrator sees why a model has failed', async () => {
   await expect
     .poll(() => problemsFor('admin'))
     .toMatchObject([{ detail: expect.stringContaining('fetch failed') as unknown }])
-  expect(await problemsFor('read')).toMatchObject([{ detail: 'Search falls back to keyword matching.' }])
+  expect(await problemsFor('read')).toMatchObject([
+    { detail: 'Search falls back to keyword matching, and a local conflict model compares no memories.' },
+  ])
 })
 
 test.each([

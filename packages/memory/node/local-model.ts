@@ -213,12 +213,11 @@ function spawnModel(job: ModelJob): ChildProcess {
 
 /** Makes the path of a folder absolute, because the library takes `models/nli` for a name on the hub. */
 function sourceOf(model: string): string {
-  if (existsSync(join(model, 'config.json'))) return resolve(model)
-  if (!isAbsolute(model) && !model.startsWith('.')) return model
-  throw new SkeinError(
-    'misconfigured',
-    `the model ${model} cannot be used: ${resolve(model, 'config.json')} does not exist`,
-  )
+  const isFolder = isAbsolute(model) || model.startsWith('.') || existsSync(join(model, 'config.json'))
+  if (!isFolder) return model
+  const missing = ['config.json', 'onnx'].map((name) => resolve(model, name)).find((path) => !existsSync(path))
+  if (missing === undefined) return resolve(model)
+  throw new SkeinError('misconfigured', `the model ${model} cannot be used: ${missing} does not exist`)
 }
 
 /** Looks for the library in the folder of the models, next to Skein, and in the working directory. */

@@ -86,8 +86,7 @@ export class Memories implements NodeHooks {
 
   /** Scores a pair with the option `conflictModel`, which must be set. */
   detect(body: DetectorBody, signal: AbortSignal): Promise<DetectorResponse> {
-    const index = this.ifIndexed(this.#node.replica.find(body.space))
-    return this.#detector!.detect(body, (key, text) => index?.embeddingOf(key, text), signal)
+    return this.#detector!.detect(body, signal)
   }
 
   of(space: Space): SpaceMemory {

@@ -220,12 +220,6 @@ export class SpaceMemory {
     return this.#index.search(text, { limit, mayRead, ...(vector && { vector }) }).map((found) => found.key)
   }
 
-  /** Returns the stored embedding of a memory, if this node's model has computed it from exactly this text. */
-  embeddingOf(key: string, input: string): Int8Array | undefined {
-    const { meaning, vector } = this.#readRow(this.#host.space.entry(key))
-    return meaning === input ? vector : undefined
-  }
-
   /**
    * Reports what the index is missing, for the health report.
    *

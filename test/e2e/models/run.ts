@@ -101,7 +101,7 @@ async function contradictAcrossPartition(): Promise<void> {
   const isExamined = async (client: SkeinClient): Promise<boolean> =>
     (await client.conflicts.stats()).every(({ pending }) => pending === 0)
   await fleet.partition([0], [1])
-  await memoryOf(first).add('lives in Lima', { about })
+  await memoryOf(first).add('Bob lives in Lima', { about })
   const oslo = await memoryOf(second).add('lives in Oslo', { about })
   await memoryOf(second).add('likes reading', { about })
   await until('each side has examined its own memories', () => onBoth(isExamined))
@@ -113,7 +113,7 @@ async function contradictAcrossPartition(): Promise<void> {
   )
   await until('both have examined all memories', () => onBoth(isExamined))
   await fleet.converged()
-  for (const client of fleet.nodes) deepStrictEqual(await disputedTexts(client), ['lives in Lima', 'lives in Oslo'])
+  for (const client of fleet.nodes) deepStrictEqual(await disputedTexts(client), ['Bob lives in Lima', 'lives in Oslo'])
 
   const [conflict, ...others] = await Array.fromAsync(first.conflicts.list())
   ok(conflict !== undefined && others.length === 0, 'the contradiction must be the only conflict')
@@ -123,7 +123,7 @@ async function contradictAcrossPartition(): Promise<void> {
   await fleet.converged()
   for (const client of fleet.nodes) {
     const texts = (await Array.fromAsync(memoryOf(client).list({ about }))).map(textOf)
-    deepStrictEqual([texts.includes('lives in Lima'), texts.includes('lives in Oslo')], [false, true])
+    deepStrictEqual([texts.includes('Bob lives in Lima'), texts.includes('lives in Oslo')], [false, true])
     deepStrictEqual(await Array.fromAsync(client.conflicts.list()), [])
   }
   console.log('ok: a pick deletes the other memory on both nodes')
