@@ -1,19 +1,11 @@
 import type { PluginDetector } from '@skein/core/conflicts/node'
 import type { Plugin } from '@skein/core/plugin'
-import type { ModelStatus } from './node/local-model.ts'
 import type { MemoryOptions } from './node/memory-options.ts'
 import type { memoryOperations } from './operations.ts'
 
 declare module '@skein/core/plugin' {
   interface PluginOperations {
     readonly memory: typeof memoryOperations
-  }
-}
-
-declare module '@skein/core' {
-  interface Observer {
-    /** A model that runs on this host has changed its state, or its download has made progress. */
-    localModelChanged?(status: ModelStatus): void
   }
 }
 

@@ -23,6 +23,7 @@ export type { ReplicationStatus } from '../node/fleet/monitoring/replication-sta
 export type { KeySelection } from '../replica/erasure/purge-selection.ts'
 export type { NodeHooks, StagedWrite } from '../node/hooks.ts'
 export type { MachineEvent } from '../node/machine/input-output.ts'
+export type { ModelStatus } from '../node/observer-interface.ts'
 // The features declare the types of their operations.
 export type { features } from '../open/features.ts'
 export { auditHead } from '../replica/audit-log.ts'

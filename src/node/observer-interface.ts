@@ -8,6 +8,13 @@ import type { MachineEvent, MetricsHooks } from './machine/input-output.ts'
 import type { SchedulerStep } from './driver/fair-scheduler.ts'
 import type { DriverObserver } from './driver/driver.ts'
 
+/** The state of a model that a plugin runs on this host. */
+export type ModelStatus = { readonly model: string } & (
+  | { readonly state: 'loading'; readonly download?: { readonly loadedBytes: number; readonly totalBytes: number } }
+  | { readonly state: 'ready' }
+  | { readonly state: 'failed'; readonly reason: string }
+)
+
 /** Callbacks for everything that can be logged or measured. An absent callback costs nothing. */
 export interface Observer extends MetricsHooks, DriverObserver {
   /** A delta was applied. `batch` is the number of the commit batch that will store it. */
@@ -29,6 +36,8 @@ export interface Observer extends MetricsHooks, DriverObserver {
   scrubbed?(report: ScrubReport): void
   /** A clean-up has failed, so deleted data stays in the store's files until a retry succeeds. */
   cleanUpFailed?(error: SkeinError): void
+  /** A model that runs on this host has changed its state, or its download has made progress. */
+  localModelChanged?(status: ModelStatus): void
   /** The node has stopped writing, because its state in memory can no longer be trusted. */
   broken?(error: unknown): void
 }

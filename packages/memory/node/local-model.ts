@@ -19,6 +19,7 @@ import { homedir } from 'node:os'
 import { isAbsolute, join, resolve } from 'node:path'
 import { fileURLToPath } from 'node:url'
 import { shellQuote, SkeinError } from '@skein/core/base'
+import type { ModelStatus } from '@skein/core/plugin'
 import type { ModelJob, ModelMessage, ModelTasks } from './model-process.ts'
 
 export const transformers = '@huggingface/transformers'
@@ -28,12 +29,6 @@ const minPauseMs = 1_000
 const maxPauseMs = 30_000
 /** How long the start of a node waits for the labels of a model. It goes on without them if the hub is silent. */
 const checkTimeoutMs = 15_000
-
-export type ModelStatus = { readonly model: string } & (
-  | { readonly state: 'loading'; readonly download?: { readonly loadedBytes: number; readonly totalBytes: number } }
-  | { readonly state: 'ready' }
-  | { readonly state: 'failed'; readonly reason: string }
-)
 
 interface Call {
   readonly input: unknown
