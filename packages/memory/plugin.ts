@@ -1,5 +1,6 @@
+import type { PluginDetector } from '@skein/core/conflicts/node'
 import type { Plugin } from '@skein/core/plugin'
-import type { EmbeddingsOptions } from './node/embeddings.ts'
+import type { MemoryOptions } from './node/memory-options.ts'
 import type { memoryOperations } from './operations.ts'
 
 declare module '@skein/core/plugin' {
@@ -8,17 +9,18 @@ declare module '@skein/core/plugin' {
   }
 }
 
-export interface MemoryOptions {
-  /** The embedding model for semantic search. Without one, a search compares only words. */
-  readonly embeddings?: EmbeddingsOptions
-}
+export type { MemoryOptions }
+
+const nli: PluginDetector = async (body, { hooks, signal }) =>
+  (await import('./node/node-indexes.ts')).memoriesOf({ hooks }).detect(body, signal)
 
 /** Indexes the memories that agents share, computes their embeddings, and serves searches. */
-export function memoryPlugin({ embeddings }: MemoryOptions = {}): Plugin {
+export function memoryPlugin(options: MemoryOptions = {}): Plugin {
   return {
     name: 'memory',
-    loadHooks: async () => (await import('./node/node-indexes.ts')).memoriesFactory(embeddings),
+    loadHooks: async () => (await import('./node/node-indexes.ts')).memoriesFactory(options),
     loadFacts: async () => (await import('./node/facts.ts')).memoryFacts,
+    ...(options.conflictModel !== undefined && { detectors: { nli } }),
     operations: async () => (await import('./operations.ts')).memoryOperations,
     loadHealthChecks: async () => (await import('./health.ts')).memoryHealth,
     tools: {

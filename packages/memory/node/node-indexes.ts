@@ -1,11 +1,16 @@
 /** Holds the indexes of all spaces whose memories this node searches or embeds. */
 import { getHeapStatistics } from 'node:v8'
 import { SkeinError } from '@skein/core/base'
+import { checkOptions } from '@skein/core/primitives'
 import { inventoryPrefix, isMemoryId, isMemoryKey, memoryPrefix, piecesPrefix } from '../storage-layout.ts'
 import { IndexQuota } from '../memory-index.ts'
 import type { AppliedDelta, KeySelection, NodeHooks, Space, StagedWrite } from '@skein/core/plugin'
-import type { SkeinNode } from '@skein/core'
-import { Embeddings, type EmbeddingsOptions } from './embeddings.ts'
+import type { DetectorBody, DetectorResponse, SkeinNode } from '@skein/core'
+import { Embeddings } from './embeddings.ts'
+import { LocalDetector } from './local-detector.ts'
+import type { LocalModel } from './local-model.ts'
+import type { MemoryOptions } from './memory-options.ts'
+import type { ModelTasks } from './model-process.ts'
 import { deleteTexts } from './long-texts.ts'
 import { SpaceMemory, type MemorySearchResult, type MemorySearchOptions } from './space-index.ts'
 
@@ -17,12 +22,15 @@ const maxIndexBytes = 256 * 2 ** 20
 const heapShare = 0.25
 
 /**
- * Returns a factory that creates the `Memories` of each node opened with this model. Throws `invalid_argument` if the
- * options of the model are invalid.
+ * Returns a factory that creates the `Memories` of one node. Throws `invalid_argument` if an option is invalid, and
+ * `misconfigured` if a local model cannot run.
  */
-export function memoriesFactory(embeddings: EmbeddingsOptions | undefined): (node: SkeinNode) => Memories {
+export async function memoriesFactory(options: MemoryOptions): Promise<(node: SkeinNode) => Memories> {
+  const { embeddings, conflictModel } = checkOptions(options, ['embeddings', 'conflictModel'])
   const model = embeddings && new Embeddings(embeddings, Date.now)
-  return (node) => new Memories(node, model)
+  const detector = conflictModel === undefined ? undefined : new LocalDetector(conflictModel, model)
+  await detector?.model.check()
+  return (node) => new Memories(node, model, detector)
 }
 
 /** Returns the node's `Memories`. Throws if the node does not have the memory plugin. */
@@ -33,15 +41,38 @@ export function memoriesOf(node: Pick<SkeinNode, 'hooks'>): Memories {
 }
 
 export class Memories implements NodeHooks {
+  /** The models that run on this host. */
+  readonly localModels: readonly LocalModel<keyof ModelTasks>[]
   readonly #node: SkeinNode
   readonly #embeddings: Embeddings | undefined
+  readonly #detector: LocalDetector | undefined
   readonly #spaces = new Map<Space, SpaceMemory>()
   readonly #quota = new IndexQuota(Math.min(maxIndexBytes, heapShare * getHeapStatistics().heap_size_limit))
 
   /** If `embeddings` is undefined, searches use keywords only. */
-  constructor(node: SkeinNode, embeddings: Embeddings | undefined) {
+  constructor(node: SkeinNode, embeddings: Embeddings | undefined, detector: LocalDetector | undefined) {
     this.#node = node
     this.#embeddings = embeddings
+    this.#detector = detector
+    this.localModels = [embeddings?.local, detector?.model].filter((model) => model !== undefined)
+  }
+
+  start(): void {
+    for (const model of this.localModels) model.start((status) => this.#node.observer.localModelChanged?.(status))
+    if (this.#embeddings !== undefined) void this.#indexStoredMemories()
+  }
+
+  /** Builds the index of each space that has memories, which schedules the embeddings that they lack. */
+  async #indexStoredMemories(): Promise<void> {
+    const { replica, scans } = this.#node
+    for (const space of Array.from(replica.spaces)) {
+      try {
+        if (await scans.hasEntries(space, memoryPrefix)) this.of(space)
+      } catch (error) {
+        // The node is closing, or cannot read the space now. The next search or write builds the index.
+        if (!(error instanceof SkeinError)) throw error
+      }
+    }
   }
 
   /** Returns the memories that match a query. */
@@ -51,6 +82,11 @@ export class Memories implements NodeHooks {
       // No result means that a snapshot replaced the space during the search, so retry.
       if (result !== undefined) return result
     }
+  }
+
+  /** Scores a pair with the option `conflictModel`, which must be set. */
+  detect(body: DetectorBody, signal: AbortSignal): Promise<DetectorResponse> {
+    return this.#detector!.detect(body, signal)
   }
 
   of(space: Space): SpaceMemory {
@@ -65,6 +101,7 @@ export class Memories implements NodeHooks {
       quota: this.#quota,
       entries: (prefix, read) => node.scans.entries(space, prefix, '', read),
       rank: (key) => node.machine.replicaSets.rank(space, key),
+      isOnlyReplica: () => node.machine.replicaSets.includingUnreachable(space).every((id) => id === node.id),
     })
     this.#spaces.set(space, memory)
     return memory
@@ -97,6 +134,10 @@ export class Memories implements NodeHooks {
     })
   }
 
+  purged(): void {
+    this.#detector?.forgetEmbeddings()
+  }
+
   applied({ space, delta, own }: AppliedDelta): void {
     const memory = this.#spaces.get(space)
     if (memory === undefined && this.#embeddings === undefined) return
@@ -122,6 +163,7 @@ export class Memories implements NodeHooks {
 
   stop(): void {
     for (const space of this.#spaces.keys()) this.spaceDeleted(space)
-    this.#embeddings?.close()
+    this.#embeddings?.local?.close()
+    this.#detector?.close()
   }
 }
