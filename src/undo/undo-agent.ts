@@ -147,7 +147,7 @@ export interface UndoWrite {
 }
 
 /** Reports whether a write at this time lies in the period of one of these undos. */
-export function wasUndone(atMs: number, by: UndoneAgents, undos: readonly UndoWrite[]): boolean {
+export function isInUndonePeriod(atMs: number, by: UndoneAgents, undos: readonly UndoWrite[]): boolean {
   return undos.some(
     ({ agent, time, sinceMs, untilMs }) =>
       isUndoOf(agent, by) && atMs >= sinceMs && atMs < untilMs && atMs <= timeToMs(time),
