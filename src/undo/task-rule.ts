@@ -24,7 +24,8 @@
  * | a workflow that has ended with a listed or reopened step, or waits for one | stays | `task_replay` | `decide … reopen`, or `retry` if it was rejected |
  * | an effect that was sent with an input that the agent chose, or that follows a listed step | stays | `task_no_replay` | `show` |
  * | a task that would be reopened, and whose attempt by another worker has written entries | stays | `task_no_replay` | `show` |
- * | a task that would be reopened in the same workflow as one of these two | stays | `task_no_replay` | `show` |
+ * | a task that would be reopened, and that was purged, or has a step that was | stays | `task_no_replay` | `show` |
+ * | a task that would be reopened in the same workflow as one of these three | stays | `task_no_replay` | `show` |
  */
 import { canAwaitRequest } from '../tasks/decisions.ts'
 import type { Attempt, Task } from '../tasks/task-record.ts'
