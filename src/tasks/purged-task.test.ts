@@ -94,10 +94,10 @@ test.each([
 
 test('[PU13] a purged workflow that is called again does not repeat its effects', async () => {
   await using shop = await openShopWithWaitingWorkflow()
-  expect(await shop.space.purge({ prefixes: [taskPrefix] })).toMatchObject({ matched: 3, keptTasks: 1 })
-  expect(await shop.space.tasks.get('return/11')).toBeUndefined()
-  await shop.handleReturn.add('11')
-  await shop.reaches('return/11', 'escalated')
+  const purge = (force: boolean) => shop.space.purge({ prefixes: [taskPrefix] }, { force })
+  await expect(purge(false)).rejects.toThrow('has not finished')
+  expect(await purge(true)).toMatchObject({ matched: 3, keptTasks: 2 })
+  await expect(shop.handleReturn('11')).rejects.toMatchObject({ code: 'task_cancelled' })
   expect(shop.calls).toEqual(['pay 2500'])
 })
 
@@ -120,8 +120,20 @@ test('[PU14] a plain step of a waiting workflow is purged only by force, and doe
   await space.tasks.decide('skein:question/order/1/parcel', 'yes')
   await shop.reaches('order/1', 'escalated')
   expect(shop.calls).toEqual(['pay 2500'])
-  await space.purge({ keys: ['order/1', 'draft/1'].map(keyOfTask) })
-  expect(await space.tasks.get('draft/1')).toBeUndefined()
+})
+
+test('[PU13] a finished workflow that is purged with its plain steps does not pay again under a new key', async () => {
+  await using shop = await openShop()
+  let invoices = 0
+  const draft = shop.worker.task('draft', { run: (id: string) => ({ ...parcel, order: `${id}-${++invoices}` }) })
+  const order = shop.worker.task('order', {
+    run: async (id: string, attempt) => void (await attempt.do(shop.refund, await attempt.do(draft, id))),
+  })
+  shop.work()
+  await order('1')
+  await shop.space.purge({ keys: ['order/1', 'draft/1'].map(keyOfTask) })
+  await expect(order('1')).rejects.toMatchObject({ code: 'not_found' })
+  expect(shop.calls).toEqual(['pay 2500'])
 })
 
 /** Starts `order/1`, whose step `child/1` refunds the parcel. */
@@ -162,19 +174,27 @@ test('[PU14] undoing a finished workflow compensates the effect below a purged s
   await expect.poll(() => shop.calls, patience).toEqual(['pay 2500', 'reclaim 2500'])
 })
 
-test('[PU14] a step that is itself a waiting workflow is purged only with its workflow, or by force', async () => {
+test('[PU14] a step that is itself a waiting workflow is purged only by force, which cancels it', async () => {
   await using shop = await openShopWithNestedWorkflow('child')
-  await expect(shop.space.purge(keyOfTask('child/1'))).rejects.toThrow('child/1 is a step of order/1')
-  await shop.space.purge({ keys: ['child/1', 'order/1'].map(keyOfTask) })
+  await expect(shop.space.purge(keyOfTask('child/1'))).rejects.toThrow('child/1 has begun an effect')
+  await shop.space.purge(keyOfTask('child/1'), { force: true })
+  await expect.poll(() => shop.calls, patience).toEqual(['pay 2500', 'reclaim 2500'])
 })
 
 test.each([
   ['at once', [[taskPrefix]]],
   ['one by one', [[keyOfTask('order/')], [keyOfTask('child/')], [refundKey]]],
-])('[PU13] an effect does not keep the ids of workflows that are purged %s', async (_, purges) => {
+])('[PU13] the workflows above an effect keep their state if they are purged %s', async (_, purges) => {
   await using shop = await openShopWithNestedWorkflow()
   for (const prefixes of purges) await shop.space.purge({ prefixes })
-  expect((await shop.space.tasks.list()).tasks).toMatchObject([{ id: 'refund/11' }])
+  const kept = ['child/1', 'order/1', 'refund/11'].map((id) => ({ id, state: 'done', isResultPurged: true }))
+  expect((await shop.space.tasks.list()).tasks).toMatchObject(kept)
+})
+
+test('[PU13] an effect does not keep the id of a workflow that is gone', async () => {
+  await using shop = await openShopWithNestedWorkflow()
+  await shop.space.withOnly({ agent: 'ann', allowReserved: true }).delete(keyOfTask('child/1'))
+  await shop.space.purge(refundKey)
   expect(shop.space.record(refundKey).get().value?.['for']).toEqual({ '*': true })
   // A compensation that has outlived its workflow must not pass over the effect.
   await expect(shop.space.tasks.compensate('refund/11', 'child/1')).rejects.toThrow('by hand')

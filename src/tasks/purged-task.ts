@@ -72,18 +72,20 @@ export function remnantOf(key: string, tasks: PurgedTasks, writer: RecordWriter)
   })
   const isCancelled = isStranded && question === undefined
   if (task.isPurged) return { fields, objection: undefined }
-  return { fields, objection: isOver ? objectionOfWorkflow(id, task, tasks) : objectionTo(id, isCancelled) }
+  return { fields, objection: isOver ? objectionOfWorkflow(id, task, tasks) : objectionTo(id, task, isCancelled) }
 }
 
 /** Reports whether the task exists after the purge, whole or as a remnant. */
 function remains(id: string, tasks: PurgedTasks, visited = new Set<string>()): boolean {
   const task = id === directCaller || visited.has(id) ? undefined : tasks.read(id)
   if (task === undefined) return false
-  if (!tasks.isSelected(id) || hasBegunEffect(task)) return true
+  // A workflow that started afresh could request its effects under other keys.
+  if (!tasks.isSelected(id) || isOrHasStep(id, tasks.read, hasBegunEffect)) return true
   if (!hasFinished(task)) return compensatedId(keyOfTask(id), task) !== undefined
   // A replay must not get another result. A question is asked again instead, because its state is its answer.
   if (task.settings.ask === undefined && waitingWorkflow(task, tasks) !== undefined) return true
-  if (phaseOf(task).kind === 'cancelled') return task.isPurged || servesEffect(id, tasks.read)
+  // But for its cancellation, a later caller would start the effect.
+  if (phaseOf(task).kind === 'cancelled') return task.isPurged || isOrHasStep(id, tasks.read, isEffect)
   // The compensation of a workflow must still reach this step, and those below it.
   const canBeUndone = task.settings.undo === true || task.steps.length > 0
   return canBeUndone && task.for.some((workflow) => remains(workflow, tasks, visited.add(id)))
@@ -115,11 +117,13 @@ function objectionOfWorkflow(id: string, task: Task, tasks: PurgedTasks): string
   const forced = task.settings.ask === undefined ? 'the workflow is escalated when it continues' : 'it is asked again'
   return (
     workflow &&
-    `the task ${id} is a step of ${workflow}, which has not finished and needs its result. Let the workflow finish first, cancel it, or purge both at once. With the option force, the step is purged now, and ${forced}`
+    `the task ${id} is a step of ${workflow}, which has not finished and needs its result. Let the workflow finish first, or cancel it. With the option force, the step is purged now, and ${forced}`
   )
 }
 
-function objectionTo(id: string, isCancelled: boolean): string {
+function objectionTo(id: string, task: Task, isCancelled: boolean): string {
+  if (isCancelled && task.steps.length > 0)
+    return `the workflow ${id} has begun an effect, and has not finished: wait for it or decide it first. The option force cancels it, as if you had decided that`
   const forced = isCancelled ? 'cancels it' : 'leaves it escalated, for an operator to finish by hand'
   return `the task ${id} changes an external system and has not finished. Without its values no worker can verify or repeat it, so wait for it or decide it first. The option force ${forced}`
 }
@@ -134,12 +138,12 @@ function isEffect({ settings }: Task): boolean {
   return settings.effect !== undefined && settings.ask === undefined
 }
 
-/** Reports whether the task or any step below it is an effect, which a later caller would start but for a cancellation. */
-function servesEffect(id: string, read: (id: string) => Task | undefined): boolean {
+/** Reports whether the task, or any step below it, matches. */
+function isOrHasStep(id: string, read: PurgedTasks['read'], matches: (task: Task) => boolean): boolean {
   const ids = new Set([id])
   for (const each of ids) {
     const task = read(each)
-    if (task !== undefined && isEffect(task)) return true
+    if (task !== undefined && matches(task)) return true
     for (const step of task?.steps ?? []) ids.add(step)
   }
   return false
@@ -169,7 +173,7 @@ function cancellation({ attempts, decision }: Task, { agent: by, nowMs: at }: Re
     resolves: decision?.resolves,
     by,
     at,
-    reason: 'it was purged before it had an effect',
+    reason: 'it was purged before it had finished',
   }
 }
 
