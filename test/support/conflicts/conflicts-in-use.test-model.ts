@@ -374,10 +374,11 @@ export class InUseOracle {
     const laterWrites = conflict.sides.flatMap((side) => side.values.filter(({ original }) => original !== undefined))
     const collided = without(values, laterWrites.map(cellValueOf)).filter((value) => has(last.live, value))
     // A flaw shares its entry's conflict with other reasons, and is about the visible values of the fields that it names.
+    const visible = last.live.filter(({ isHidden }) => !isHidden)
     const isOfReason = (value: CellValue): boolean =>
       !isInvariant(reason) ||
       conflict.reasons.length === 1 ||
-      (reason.description.includes(namesOf(value)[0] ?? '') && isShownIn(last.live, value))
+      (reason.description.includes(namesOf(value)[0] ?? '') && has(visible, value))
     // A race also shows values that their own writers' sides have replaced since. Those are no rivals in a field.
     const hadRival = (value: CellValue): boolean =>
       field === undefined || last.live.some((other) => collide(value, other))
@@ -459,7 +460,7 @@ export class InUseOracle {
         .map(({ name }) => name)
         .sort(),
       conflict.decisions.map(({ dot }) => dot),
-      conflict.sides.map(({ name, canPick }) => `${name} ${canPick}`).sort(),
+      conflict.sides.map(({ name, canPick, range }) => JSON.stringify([name, canPick, range])).sort(),
       conflict.sides.flatMap(({ won }) => (won === undefined ? [] : nameOf(won.dot))).sort(),
     ]
     if (!isDeepStrictEqual(outline(shown), outline(now))) return true
