@@ -127,7 +127,7 @@ test('[PU13] a finished workflow that is purged with its plain steps does not pa
   let invoices = 0
   const draft = shop.worker.task('draft', { run: (id: string) => ({ ...parcel, order: `${id}-${++invoices}` }) })
   const order = shop.worker.task('order', {
-    run: async (id: string, attempt) => void (await attempt.do(shop.refund, await attempt.do(draft, id))),
+    run: async (id: string, attempt) => attempt.do(shop.refund, await attempt.do(draft, id)),
   })
   shop.work()
   await order('1')
