@@ -89,7 +89,8 @@ async function openBoardWithFormerReview() {
   const payment = await tasks.begin('pay/x', pay, { for: { id: 'review/alice', attempt } })
   await tasks.finish('pay/x', payment!.attempt, { result: 1, receipt: 'receipt' })
   await tasks.finish('review/alice', attempt, { result: null })
-  await it.trusted.purge(keyOfTask('review/alice'))
+  // Retention deletes it like this.
+  await it.trusted.withOnly({ agent: 'treasurer', allowReserved: true }).delete(keyOfTask('review/alice'))
   return it
 }
 
