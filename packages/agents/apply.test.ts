@@ -186,7 +186,7 @@ describe('apply', () => {
     expect(await it.ask('GET', '/ada/why')).toMatchObject({ phase: 'starting' })
   })
 
-  test('1,000 agents are applied at once, and the listing shows their phases', async () => {
+  test('1,000 agents are applied at once, and the listing shows their phases', { tags: 'nightly' }, async () => {
     await using it = await start()
     const files = Array.from({ length: 1_000 }, (_, at) => ({ ...ada, agent: `a-${at}` }))
     expect((await it.apply([pro, ...files])).changes).toHaveLength(1_001)

@@ -32,6 +32,7 @@ async function cliFor(
 
 test.each([false, true])(
   'the command that is shown for a text decides each passage (in bulk first: %s)',
+  { tags: 'nightly' },
   async (isBulk) => {
     const node = await openDisputedPlan()
     const skein = await cliFor(node)

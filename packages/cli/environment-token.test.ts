@@ -17,7 +17,7 @@ test.each([
   expect([code, err]).toEqual([2, expect.stringContaining('SKEIN_TOKEN is empty')])
 })
 
-test('clients reject an empty token, and send any other to a socket', async () => {
+test('clients reject an empty token, and send any other to a socket', { tags: 'nightly' }, async () => {
   await using folder = await temporaryDir()
   const dir = folder.path('data')
   await using node = await daemon(['--dir', dir], { cwd: folder.dir })

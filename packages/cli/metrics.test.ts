@@ -1,3 +1,4 @@
+// @module-tag nightly
 /** After a small fleet has worked, every metric of the table has a value: none is promised that nobody fills. */
 import { mkdtemp, rm } from 'node:fs/promises'
 import { tmpdir } from 'node:os'

@@ -9,7 +9,7 @@ import { commandOnWindows } from './daemon/run-with-node.ts'
 
 const pretend = `Object.defineProperty(process, 'platform', { value: 'win32' })`
 
-test('commands reach a node by its named pipe', async () => {
+test('commands reach a node by its named pipe', { tags: 'nightly' }, async () => {
   await using folder = await temporaryDir()
   const cwd = join(folder.dir, 'home')
   await mkdir(cwd)

@@ -345,7 +345,7 @@ describe('Ctrl-C while lines are piped', () => {
     return { child, ended: once(child, 'close') }
   }
 
-  test('stops an import without waiting for another line', async ({ skip }) => {
+  test('stops an import without waiting for another line', { tags: 'nightly' }, async ({ skip }) => {
     skip(process.platform === 'win32', 'Windows kills a process that is sent SIGINT')
     await using node = await openNodeWithPlugins({ memory: true })
     await using it = await serveNode(node)

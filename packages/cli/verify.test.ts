@@ -1,3 +1,4 @@
+// @module-tag nightly
 /** `verify` where it has something to say: replicas that have seen the same and differ all the same, as a bug would leave them. */
 import { expect, test } from 'vitest'
 import { encodeValue } from '../../src/base/encoding/encode-value.ts'

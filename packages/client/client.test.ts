@@ -293,28 +293,32 @@ test('every caller that waited for capacity can use it, however many waited', { 
   expect((await counter.get()).value).toBe(count)
 })
 
-test('many writes in one tick share a few frames, and those above the limit fail as busy', async () => {
-  await using it = await serveNode(await memory())
-  await using client = await connect({ node: it.server.url })
-  const counter = client.space('s').counter('n')
-  const write = (): number => {
-    for (let count = 0; ; count++) {
-      try {
-        counter.incr()
-      } catch (error) {
-        expect(error).toMatchObject({ code: 'busy', retryable: true })
-        return count
+test(
+  'many writes in one tick share a few frames, and those above the limit fail as busy',
+  { tags: 'nightly' },
+  async () => {
+    await using it = await serveNode(await memory())
+    await using client = await connect({ node: it.server.url })
+    const counter = client.space('s').counter('n')
+    const write = (): number => {
+      for (let count = 0; ; count++) {
+        try {
+          counter.incr()
+        } catch (error) {
+          expect(error).toMatchObject({ code: 'busy', retryable: true })
+          return count
+        }
       }
     }
-  }
-  expect(write()).toBe(limits.clientRequests)
-  expect(await errorCode(counter.get())).toBe('busy')
-  await client.waitForCapacity()
-  counter.incr()
-  await client.flush()
-  expect(client.pending).toBe(0)
-  expect((await counter.get()).value).toBe(limits.clientRequests + 1)
-})
+    expect(write()).toBe(limits.clientRequests)
+    expect(await errorCode(counter.get())).toBe('busy')
+    await client.waitForCapacity()
+    counter.incr()
+    await client.flush()
+    expect(client.pending).toBe(0)
+    expect((await counter.get()).value).toBe(limits.clientRequests + 1)
+  },
+)
 
 test('a write that is rejected before it is sent does not delay later ones', async () => {
   await using it = await serveNode(await memory())

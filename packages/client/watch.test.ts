@@ -87,23 +87,27 @@ test('a change event includes the text of a document, although the node omits it
   expect((await watch.next()).value).toMatchObject({ kind: 'change', key: 't', value: 'ab' })
 })
 
-test('a change event includes a large value, even if the client is at its request limit', async () => {
-  await using it = await serveNode(await openNodeWithPlugins({ memory: true }))
-  await using client = await connect({ node: it.server.url })
-  const space = client.space('s')
-  const large = 'x'.repeat(limits.watchValueBytes + 1)
-  await space.register('k').set('small').durable
-  await using other = space.watch()
-  await using watch = space.watch({ values: true })
-  await Promise.all([watch.ready, other.ready])
-  await space.register('k').set(large).durable
-  await other.next()
-  const fill = (): never => {
-    for (;;) space.counter('n').incr()
-  }
-  expect(fill).toThrow('requests are pending')
-  expect((await watch.next()).value).toMatchObject({ key: 'k', value: large })
-})
+test(
+  'a change event includes a large value, even if the client is at its request limit',
+  { tags: 'nightly' },
+  async () => {
+    await using it = await serveNode(await openNodeWithPlugins({ memory: true }))
+    await using client = await connect({ node: it.server.url })
+    const space = client.space('s')
+    const large = 'x'.repeat(limits.watchValueBytes + 1)
+    await space.register('k').set('small').durable
+    await using other = space.watch()
+    await using watch = space.watch({ values: true })
+    await Promise.all([watch.ready, other.ready])
+    await space.register('k').set(large).durable
+    await other.next()
+    const fill = (): never => {
+      for (;;) space.counter('n').incr()
+    }
+    expect(fill).toThrow('requests are pending')
+    expect((await watch.next()).value).toMatchObject({ key: 'k', value: large })
+  },
+)
 
 test('reading a value that the watch did not ask for throws, and shows the option', async () => {
   await using it = await serveNode(await openNodeWithPlugins({ memory: true }))

@@ -62,13 +62,17 @@ test('the web client writes, reads, watches and holds a claim, with a token', as
   expect(output).toBe('t-1 agent-7\ndone\n')
 })
 
-test('the web client reports a node that rejects it, and does not support Unix sockets', async () => {
-  await using folder = await temporaryDir()
-  const tokens = new TokenStore(folder.path('tokens.json'))
-  await using it = await serveNode(await openNodeWithPlugins({ memory: true }), { tokens })
-  tokens.create({ agent: 'agent-7' })
-  // A rejection that arrives late is reported as a timeout.
-  const rejection = () => inBrowser(`await connect({ node: '${it.server.url}', token: 'wrong', timeoutMs: 500 })`)
-  await expect.poll(rejection, { timeout: 120_000 }).toContain('rejected this origin or token')
-  expect(await inBrowser(`await connect({ node: 'unix:/tmp/node.sock' })`)).toContain('only in Node.js')
-})
+test(
+  'the web client reports a node that rejects it, and does not support Unix sockets',
+  { tags: 'nightly' },
+  async () => {
+    await using folder = await temporaryDir()
+    const tokens = new TokenStore(folder.path('tokens.json'))
+    await using it = await serveNode(await openNodeWithPlugins({ memory: true }), { tokens })
+    tokens.create({ agent: 'agent-7' })
+    // A rejection that arrives late is reported as a timeout.
+    const rejection = () => inBrowser(`await connect({ node: '${it.server.url}', token: 'wrong', timeoutMs: 500 })`)
+    await expect.poll(rejection, { timeout: 120_000 }).toContain('rejected this origin or token')
+    expect(await inBrowser(`await connect({ node: 'unix:/tmp/node.sock' })`)).toContain('only in Node.js')
+  },
+)

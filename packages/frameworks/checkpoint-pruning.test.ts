@@ -133,37 +133,41 @@ test('[M47] a member that is gone keeps pieces from being deleted until an opera
   expect(await storedDrafts()).toEqual([3, 4])
 }, 120_000)
 
-test('[M47] a DeltaChannel is not pruned during a partition, and fails to load if its ancestors are deleted', async () => {
-  const { nodes, partition, heal } = await partitionedFleet(2)
-  const State = Annotation.Root({
-    notes: () =>
-      new DeltaChannel<string[], string[]>((before, more) => [...before, ...more.flat()], { snapshotFrequency: 10 }),
-  })
-  const graphAt = async (node: SkeinNode) => {
-    const server = await createHttp({ node, auth: 'none', port: 0 })
-    const client = await connect({ node: server.url, agent: 'worker' })
-    onTestFinished(() => client.close().then(() => server.close()))
-    return new StateGraph(State)
-      .addNode('step', () => ({}))
-      .addEdge(START, 'step')
-      .compile({ checkpointer: new SkeinSaver(client.space('s'), { keep: 2 }) })
-  }
-  const [here, there] = [await graphAt(nodes[0] as SkeinNode), await graphAt(nodes[1] as SkeinNode)]
-  const thread = { configurable: { thread_id: 't' } }
-  await here.invoke({ notes: ['first'] }, thread)
-  await heal()
-  partition([0])
-  for (let run = 0; run < 15; run++) await here.invoke({ notes: ['here'] }, thread)
-  await there.invoke({ notes: ['there'] }, thread)
-  const [trunk, branch] = [await here.getState(thread), await there.getState(thread)]
-  expect(branch.values).toEqual({ notes: ['first', 'there'] })
-  await heal()
-  expect((await there.getState(trunk.config)).values).toHaveProperty('notes.length', 16)
-  expect((await there.getState(branch.config)).values).toEqual(branch.values)
-  const space = (nodes[1] as SkeinNode).space('s')
-  const parent = (branch.parentConfig?.configurable ?? {})['checkpoint_id'] as string
-  for await (const { key, value } of space.entries('checkpoints/'))
-    if ((value as { id: string }).id === parent) space.delete(key)
-  const failure = { code: 'checkpoint_incomplete', details: { thread: 't', channel: 'notes' } }
-  await expect(there.getState(branch.config)).rejects.toMatchObject(failure)
-}, 120_000)
+test(
+  '[M47] a DeltaChannel is not pruned during a partition, and fails to load if its ancestors are deleted',
+  { tags: 'nightly', timeout: 120_000 },
+  async () => {
+    const { nodes, partition, heal } = await partitionedFleet(2)
+    const State = Annotation.Root({
+      notes: () =>
+        new DeltaChannel<string[], string[]>((before, more) => [...before, ...more.flat()], { snapshotFrequency: 10 }),
+    })
+    const graphAt = async (node: SkeinNode) => {
+      const server = await createHttp({ node, auth: 'none', port: 0 })
+      const client = await connect({ node: server.url, agent: 'worker' })
+      onTestFinished(() => client.close().then(() => server.close()))
+      return new StateGraph(State)
+        .addNode('step', () => ({}))
+        .addEdge(START, 'step')
+        .compile({ checkpointer: new SkeinSaver(client.space('s'), { keep: 2 }) })
+    }
+    const [here, there] = [await graphAt(nodes[0] as SkeinNode), await graphAt(nodes[1] as SkeinNode)]
+    const thread = { configurable: { thread_id: 't' } }
+    await here.invoke({ notes: ['first'] }, thread)
+    await heal()
+    partition([0])
+    for (let run = 0; run < 15; run++) await here.invoke({ notes: ['here'] }, thread)
+    await there.invoke({ notes: ['there'] }, thread)
+    const [trunk, branch] = [await here.getState(thread), await there.getState(thread)]
+    expect(branch.values).toEqual({ notes: ['first', 'there'] })
+    await heal()
+    expect((await there.getState(trunk.config)).values).toHaveProperty('notes.length', 16)
+    expect((await there.getState(branch.config)).values).toEqual(branch.values)
+    const space = (nodes[1] as SkeinNode).space('s')
+    const parent = (branch.parentConfig?.configurable ?? {})['checkpoint_id'] as string
+    for await (const { key, value } of space.entries('checkpoints/'))
+      if ((value as { id: string }).id === parent) space.delete(key)
+    const failure = { code: 'checkpoint_incomplete', details: { thread: 't', channel: 'notes' } }
+    await expect(there.getState(branch.config)).rejects.toMatchObject(failure)
+  },
+)

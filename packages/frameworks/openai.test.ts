@@ -46,7 +46,7 @@ function call(random: Prng): Call {
 
 const outcome = (answer: Promise<unknown>) => answer.catch(() => 'refused')
 
-test(`answers like MemorySession, in ${calls} random calls`, async () => {
+test(`answers like MemorySession, in ${calls} random calls`, { tags: 'nightly', timeout: 600_000 }, async () => {
   for (let seed = firstSeed; seed < firstSeed + calls / callsOfSeed; seed++) {
     const random = prng(seed)
     const [ours, theirs] = [new SkeinSession(client.space('calls'), `${seed}`), new MemorySession()]
@@ -56,7 +56,7 @@ test(`answers like MemorySession, in ${calls} random calls`, async () => {
       expect(await ours.getItems(), `seed ${seed}, after call ${n}`).toEqual(await theirs.getItems())
     }
   }
-}, 600_000)
+})
 
 test('items of any size and with bytes are kept, and clearing leaves nothing behind', async () => {
   const session = new SkeinSession(client.space('large'), 'ü/'.repeat(300))

@@ -85,34 +85,38 @@ const adapters: Record<string, Adapter> = {
   },
 }
 
-test.each(Object.entries(adapters))('[PU10] %s is erased, and none whose id begins the same', async (_, adapter) => {
-  await using folder = await temporaryDir()
-  await using fleet = await cluster(2, { dir: folder.dir })
-  await using it = await serveNode(fleet.nodes[0])
-  await using client = await connect({ node: it.server.url, agent: 'ada' })
-  const space = client.space('shop')
-  const secret = randomBytes(33).toString('base64url')
-  const filesWithSecret = (): string[] =>
-    readdirSync(folder.dir, { recursive: true, withFileTypes: true })
-      .filter((entry) => entry.isFile() && entry.name !== 'LOCK')
-      .map(({ parentPath, name }) => join(parentPath, name))
-      .filter((path) => readFileSync(path).includes(secret.slice(8, 28)))
-  const contents = (): Promise<unknown> =>
-    Promise.all(
-      ['', '.skein/task/'].map((prefix) => Array.fromAsync(space.entries(prefix), ({ key, value }) => [key, value])),
-    )
+test.each(Object.entries(adapters))(
+  '[PU10] %s is erased, and none whose id begins the same',
+  { tags: 'nightly' },
+  async (_, adapter) => {
+    await using folder = await temporaryDir()
+    await using fleet = await cluster(2, { dir: folder.dir })
+    await using it = await serveNode(fleet.nodes[0])
+    await using client = await connect({ node: it.server.url, agent: 'ada' })
+    const space = client.space('shop')
+    const secret = randomBytes(33).toString('base64url')
+    const filesWithSecret = (): string[] =>
+      readdirSync(folder.dir, { recursive: true, withFileTypes: true })
+        .filter((entry) => entry.isFile() && entry.name !== 'LOCK')
+        .map(({ parentPath, name }) => join(parentPath, name))
+        .filter((path) => readFileSync(path).includes(secret.slice(8, 28)))
+    const contents = (): Promise<unknown> =>
+      Promise.all(
+        ['', '.skein/task/'].map((prefix) => Array.fromAsync(space.entries(prefix), ({ key, value }) => [key, value])),
+      )
 
-  for (const id of ['t-10', 't-1/b']) await adapter.say(space, id, 'harmless')
-  const others = await contents()
-  await adapter.say(space, 't-1', secret)
-  await fleet.nodes[0].synced()
-  expect(filesWithSecret()).not.toEqual([])
+    for (const id of ['t-10', 't-1/b']) await adapter.say(space, id, 'harmless')
+    const others = await contents()
+    await adapter.say(space, 't-1', secret)
+    await fleet.nodes[0].synced()
+    expect(filesWithSecret()).not.toEqual([])
 
-  await expect(adapter.purge(space, 't-')).rejects.toMatchObject({ code: 'not_found' })
-  expect((await adapter.purge(space, 't-1')).done).toHaveLength(2)
-  expect(await contents()).toEqual(others)
-  expect(filesWithSecret()).toEqual([])
-})
+    await expect(adapter.purge(space, 't-')).rejects.toMatchObject({ code: 'not_found' })
+    expect((await adapter.purge(space, 't-1')).done).toHaveLength(2)
+    expect(await contents()).toEqual(others)
+    expect(filesWithSecret()).toEqual([])
+  },
+)
 
 test('[PU10] a writer of a conversation cannot make its purge erase other tasks, or fail', async () => {
   await using it = await serveNode(await openNodeWithPlugins({ memory: true }))

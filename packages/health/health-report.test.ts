@@ -145,7 +145,7 @@ test('customers rank first, one cause is one problem, and deliberately stopped a
   ])
 })
 
-test('1,000 agents that are down with distinct causes are reported as one problem', async () => {
+test('1,000 agents that are down with distinct causes are reported as one problem', { tags: 'nightly' }, async () => {
   const { node, report } = await openService()
   for (let at = 0; at < 1_000; at++) agent(node, `a-${at}`, { Running: broken('start_fails', `no port ${at} is free`) })
   const { summary, problems } = await report()

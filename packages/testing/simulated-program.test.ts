@@ -16,30 +16,37 @@ const refunds = program({
   },
 })
 
-test("a simulated fleet runs a user's program with its schema and rules, and a seed always gives the same run", () => {
-  const read = new Map<number, unknown[]>()
-  const reading = (context: CheckerContext): Checker => ({
-    quiescent: () => {
-      for (const host of context.holders('space-0')) {
-        const space = spaceOf(host, 'space-0')
-        read.set(host.index, [space?.record('refund-1').get(), space?.counter('job-1').get()])
-        expect(() => space?.counter('job-1').incr()).toThrow('a checker must not write')
-      }
-    },
-  })
-  const scenario = generateScenario(2)
-  const { counts, trace, violations } = runScenario(scenario, { program: refunds, checkers: [...allCheckers, reading] })
-  expect(violations).toEqual([])
-  expect(counts.get('write: schema_violation')).toBeGreaterThan(0)
-  expect(counts.get('conflict: opened')).toBeGreaterThan(0)
-  const [first, ...others] = read.values()
-  expect(first).toEqual([
-    expect.objectContaining({ value: { receipt: expect.stringMatching(/^re_/) as string } }),
-    expect.objectContaining({ exists: true }),
-  ])
-  for (const other of others) expect(other).toEqual(first)
-  expect(runScenario(scenario, { program: refunds }).trace).toBe(trace)
-})
+test(
+  "a simulated fleet runs a user's program with its schema and rules, and a seed always gives the same run",
+  { tags: 'nightly' },
+  () => {
+    const read = new Map<number, unknown[]>()
+    const reading = (context: CheckerContext): Checker => ({
+      quiescent: () => {
+        for (const host of context.holders('space-0')) {
+          const space = spaceOf(host, 'space-0')
+          read.set(host.index, [space?.record('refund-1').get(), space?.counter('job-1').get()])
+          expect(() => space?.counter('job-1').incr()).toThrow('a checker must not write')
+        }
+      },
+    })
+    const scenario = generateScenario(2)
+    const { counts, trace, violations } = runScenario(scenario, {
+      program: refunds,
+      checkers: [...allCheckers, reading],
+    })
+    expect(violations).toEqual([])
+    expect(counts.get('write: schema_violation')).toBeGreaterThan(0)
+    expect(counts.get('conflict: opened')).toBeGreaterThan(0)
+    const [first, ...others] = read.values()
+    expect(first).toEqual([
+      expect.objectContaining({ value: { receipt: expect.stringMatching(/^re_/) as string } }),
+      expect.objectContaining({ exists: true }),
+    ])
+    for (const other of others) expect(other).toEqual(first)
+    expect(runScenario(scenario, { program: refunds }).trace).toBe(trace)
+  },
+)
 
 test("[OW1] a program's claims wait for their turns, so one of three simultaneous agents gets each", () => {
   const takers = program({
@@ -79,7 +86,7 @@ test("a violation from a user's checker keeps its name, and the failing run is s
   expect(shrink(scenario, 'own: no refund', settings).scenario.actions).toHaveLength(1)
 })
 
-test('a conflict that arrives with a snapshot is reported like any other', () => {
+test('a conflict that arrives with a snapshot is reported like any other', { tags: 'nightly' }, () => {
   const writing = program({
     space: defineSpace({ rules: [{ rule: 'field' }] }),
     write: (space, { below }) => void space.record(`r-${below(40)}`).set({ a: below(1000), b: below(3) }),

@@ -101,22 +101,26 @@ test('[EF3] a provider that supports `find` is queried before each call, and an 
   expect(bank.refunds).toHaveLength(1)
 })
 
-test('after a rejection, a provider that supports `find` is also called with a new key', async () => {
-  await using it = await setUp({}).open()
-  const keys: string[] = []
-  const pay = createWorker(it.node.space('shop')).task('pay', {
-    key: (order: string) => order,
-    run: (_, { idempotencyKey }) => {
-      keys.push(idempotencyKey)
-      if (keys.length < 3) throw keys.length === 1 ? new RejectedError('declined') : new Error('reset')
-      return null
-    },
-    once: { find: () => Promise.resolve(undefined), visibilityDelayMs: 50 },
-  })
-  await pay('o-1')
-  expect(keys[1]).not.toBe(keys[0])
-  expect(keys[2]).toBe(keys[1])
-})
+test(
+  'after a rejection, a provider that supports `find` is also called with a new key',
+  { tags: 'nightly' },
+  async () => {
+    await using it = await setUp({}).open()
+    const keys: string[] = []
+    const pay = createWorker(it.node.space('shop')).task('pay', {
+      key: (order: string) => order,
+      run: (_, { idempotencyKey }) => {
+        keys.push(idempotencyKey)
+        if (keys.length < 3) throw keys.length === 1 ? new RejectedError('declined') : new Error('reset')
+        return null
+      },
+      once: { find: () => Promise.resolve(undefined), visibilityDelayMs: 50 },
+    })
+    await pay('o-1')
+    expect(keys[1]).not.toBe(keys[0])
+    expect(keys[2]).toBe(keys[1])
+  },
+)
 
 test('visibilityDelayMs is rejected without `find`', async () => {
   const { open } = setUp({ visibilityDelayMs: 300 })
@@ -414,6 +418,7 @@ test.each([
   ['there is no `find`', { find: false, isThere: true }, { state: 'escalated', escalation: { reason: 'unknown' } }],
 ])(
   '[EF11] a non-retryable rejection proves nothing about an earlier call without a response: %s',
+  { tags: 'nightly' },
   async (_, { find, isThere }, end) => {
     await using node = await openNodeWithPlugins({ memory: true, agent: 'ann' })
     const { tasks } = node.space('shop')

@@ -69,7 +69,7 @@ describe.each(Object.entries(open))('%s', (_, begin) => {
     expect(runs).toBe(2)
   })
 
-  test("[TA4] a task whose worker died is reassigned, with the worker's note", async () => {
+  test("[TA4] a task whose worker died is reassigned, with the worker's note", { tags: 'nightly' }, async () => {
     await using fleet = await begin()
     const review = createWorker(fleet.space.as({ agent: 'bob' })).task<{ readonly pr: number }, string>('review', byPr)
     await review.add({ pr: 40 })

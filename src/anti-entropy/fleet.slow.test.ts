@@ -1,3 +1,4 @@
+// @module-tag nightly
 import { describe, expect, test } from 'vitest'
 import type { Prng } from '../base/prng.ts'
 import { counter } from '../crdt/types/counter.ts'

@@ -70,6 +70,7 @@ test(
 
 test.each(['stored', 'not stored yet'])(
   '[R54] a node exports a log that is %s as it was, page by page',
+  { tags: 'nightly' },
   async (state) => {
     await using node = await withLargeEntries()
     if (state === 'stored') await node.flush()
@@ -91,7 +92,7 @@ test.each(['stored', 'not stored yet'])(
   },
 )
 
-test('a client fails to export an entry that is deleted halfway', async () => {
+test('a client fails to export an entry that is deleted halfway', { tags: 'nightly' }, async () => {
   await using served = await serveNode(await withLargeEntries())
   await using client = await connect({ node: served.server.url })
   const lines = exportLines(client, { prefix: 'log' })

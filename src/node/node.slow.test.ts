@@ -445,24 +445,28 @@ describe('watching', () => {
     expect(await take(space.watch({ since: 'w0', prefix: 'la' }), 1)).toMatchObject([{ key: 'later' }])
   })
 
-  test('[W3] a watcher that falls behind gets a gap, with a token from which the missed changes can be read', async () => {
-    await using node = await open(openMemoryStore())
-    const space = node.space('s')
-    const events = space.watch()
-    const first = events.next()
-    // Enough changes to overflow both the shared change buffer and the watch's own queue.
-    const count = limits.watchBuffer + Math.ceil(maxRecentBytes / 500)
-    space.counter('n0').incr()
-    await first
-    for (let i = 1; i < count; i++) space.counter(`n${i}`).incr()
-    const gap = (await events.next()).value as WatchEvent
-    expect(gap).toMatchObject({ kind: 'gap', cause: 'slow' })
-    const resumed = await take(space.watch({ since: gap.token }), count - 1)
-    expect(resumed.map((event) => (event.kind === 'change' ? event.key : event.kind))).toEqual(
-      Array.from({ length: count - 1 }, (_, i) => `n${i + 1}`),
-    )
-    await events.return()
-  })
+  test(
+    '[W3] a watcher that falls behind gets a gap, with a token from which the missed changes can be read',
+    { tags: 'nightly' },
+    async () => {
+      await using node = await open(openMemoryStore())
+      const space = node.space('s')
+      const events = space.watch()
+      const first = events.next()
+      // Enough changes to overflow both the shared change buffer and the watch's own queue.
+      const count = limits.watchBuffer + Math.ceil(maxRecentBytes / 500)
+      space.counter('n0').incr()
+      await first
+      for (let i = 1; i < count; i++) space.counter(`n${i}`).incr()
+      const gap = (await events.next()).value as WatchEvent
+      expect(gap).toMatchObject({ kind: 'gap', cause: 'slow' })
+      const resumed = await take(space.watch({ since: gap.token }), count - 1)
+      expect(resumed.map((event) => (event.kind === 'change' ? event.key : event.kind))).toEqual(
+        Array.from({ length: count - 1 }, (_, i) => `n${i + 1}`),
+      )
+      await events.return()
+    },
+  )
 
   test('[W4] a token from before the beginning of the log gives a gap first', async () => {
     await using node = await open(openMemoryStore())

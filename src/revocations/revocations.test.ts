@@ -112,24 +112,28 @@ test('the leases, claims and reservations of a revoked agent end, and those of o
   expect(await waiting).toEqual({})
 })
 
-test('a host that only replicates the revocation is unconfirmed, and carries it out later', async () => {
-  await using a = await host('a')
-  await using b = await host('b', { join: a.join })
-  const space = b.node.space('s').as({ agent: 'rogue' })
-  await space.budget('cents').grantOnce(100)
-  await space.budget('cents').reserve(50).reached({ peers: 1 })
-  const requests = b.node.hooksOf(RevocationRequests)
-  const ignoring = vi.spyOn(requests, 'merged').mockReturnValue()
-  expect(await a.operator.call('revoke', { subject: 'rogue', timeoutMs: 2_500 })).toEqual({ unconfirmed: ['b'] })
-  ignoring.mockRestore()
-  const revocations = b.node.servedSpace(revocationSpace)
-  const entries = () => Array.fromAsync(revocations.entries({ prefix: 'request' }))
-  // By now the list of the requests may have expired.
-  for (const { key } of await entries()) if (key.startsWith('requests/')) await revocations.delete(key)
-  requests.start()
-  await expect.poll(() => space.budget('cents').get().value.held, { timeout: 5_000 }).toBe(0)
-  await expect.poll(entries).toEqual([])
-})
+test(
+  'a host that only replicates the revocation is unconfirmed, and carries it out later',
+  { tags: 'nightly' },
+  async () => {
+    await using a = await host('a')
+    await using b = await host('b', { join: a.join })
+    const space = b.node.space('s').as({ agent: 'rogue' })
+    await space.budget('cents').grantOnce(100)
+    await space.budget('cents').reserve(50).reached({ peers: 1 })
+    const requests = b.node.hooksOf(RevocationRequests)
+    const ignoring = vi.spyOn(requests, 'merged').mockReturnValue()
+    expect(await a.operator.call('revoke', { subject: 'rogue', timeoutMs: 2_500 })).toEqual({ unconfirmed: ['b'] })
+    ignoring.mockRestore()
+    const revocations = b.node.servedSpace(revocationSpace)
+    const entries = () => Array.fromAsync(revocations.entries({ prefix: 'request' }))
+    // By now the list of the requests may have expired.
+    for (const { key } of await entries()) if (key.startsWith('requests/')) await revocations.delete(key)
+    requests.start()
+    await expect.poll(() => space.budget('cents').get().value.held, { timeout: 5_000 }).toBe(0)
+    await expect.poll(entries).toEqual([])
+  },
+)
 
 test('a host that is down is unconfirmed and ends what the agent holds, although the revoking one has never met it', async () => {
   await using server = await host('server')

@@ -233,47 +233,55 @@ const awkward = [
   '---',
 ]
 
-test('[M81] any typed text survives being rewritten, and any Markdown leaves a valid document', () => {
-  for (const seed of seeds(100, 1500)) {
-    const random = prng(seed)
-    const some = <T>(make: () => T): T[] => Array.from({ length: 1 + random.below(3) }, make)
-    const words = (): string => some(() => random.pick(awkward)).join('')
-    const marks = (): readonly string[] =>
-      random.below(6) === 0
-        ? ['code']
-        : ['bold', 'italic', 'strike', 'link', 'underline'].filter(() => random.below(5) === 0)
-    const line = (type = 'paragraph'): JSONContent =>
-      node(type, ...some(() => (random.below(9) === 0 ? node('hardBreak') : run(words(), ...marks()))))
-    const block = (depth: number): JSONContent =>
-      random.pick(
-        [
-          line,
-          () => line('heading'),
-          () => node('codeBlock', run(words())),
-          () => node('table', ...some(() => node('tableRow', node('tableCell', line()), node('tableHeader', line())))),
-          () => node('taskList', node('taskItem', line())),
-          () => node('blockquote', ...some(() => block(depth + 1))),
-          () =>
-            node(random.pick(['bulletList', 'orderedList']), ...some(() => node('listItem', line(), block(depth + 1)))),
-        ].slice(0, depth < 2 ? undefined : 5),
-      )()
-    const it = new Document(...some(() => block(0)))
-    const { markdown, shown } = it
-    const context = `seed ${seed}: ${JSON.stringify(markdown)}`
-    expect(() => it.replace(markdown, `New\n\n${markdown}`), context).not.toThrow()
-    expect(JSON.stringify(it.shown.children.slice(1)), context).toBe(JSON.stringify(shown.children))
+test(
+  '[M81] any typed text survives being rewritten, and any Markdown leaves a valid document',
+  { tags: 'nightly' },
+  () => {
+    for (const seed of seeds(100, 1500)) {
+      const random = prng(seed)
+      const some = <T>(make: () => T): T[] => Array.from({ length: 1 + random.below(3) }, make)
+      const words = (): string => some(() => random.pick(awkward)).join('')
+      const marks = (): readonly string[] =>
+        random.below(6) === 0
+          ? ['code']
+          : ['bold', 'italic', 'strike', 'link', 'underline'].filter(() => random.below(5) === 0)
+      const line = (type = 'paragraph'): JSONContent =>
+        node(type, ...some(() => (random.below(9) === 0 ? node('hardBreak') : run(words(), ...marks()))))
+      const block = (depth: number): JSONContent =>
+        random.pick(
+          [
+            line,
+            () => line('heading'),
+            () => node('codeBlock', run(words())),
+            () =>
+              node('table', ...some(() => node('tableRow', node('tableCell', line()), node('tableHeader', line())))),
+            () => node('taskList', node('taskItem', line())),
+            () => node('blockquote', ...some(() => block(depth + 1))),
+            () =>
+              node(
+                random.pick(['bulletList', 'orderedList']),
+                ...some(() => node('listItem', line(), block(depth + 1))),
+              ),
+          ].slice(0, depth < 2 ? undefined : 5),
+        )()
+      const it = new Document(...some(() => block(0)))
+      const { markdown, shown } = it
+      const context = `seed ${seed}: ${JSON.stringify(markdown)}`
+      expect(() => it.replace(markdown, `New\n\n${markdown}`), context).not.toThrow()
+      expect(JSON.stringify(it.shown.children.slice(1)), context).toBe(JSON.stringify(shown.children))
 
-    const characters = Array.from(markdown)
-    const noise = random.pick([words(), '\n\n', '\n- # a', '**`a`**', '\n\n- ![a](b)\n\n', '\n>\n'])
-    try {
-      it.replace(
-        it.markdown,
-        characters.toSpliced(random.below(characters.length), random.below(9), noise).join(''),
-        everything,
-      )
-    } catch (error) {
-      if (!(error instanceof SkeinError && error.code === 'invalid_argument')) throw error
+      const characters = Array.from(markdown)
+      const noise = random.pick([words(), '\n\n', '\n- # a', '**`a`**', '\n\n- ![a](b)\n\n', '\n>\n'])
+      try {
+        it.replace(
+          it.markdown,
+          characters.toSpliced(random.below(characters.length), random.below(9), noise).join(''),
+          everything,
+        )
+      } catch (error) {
+        if (!(error instanceof SkeinError && error.code === 'invalid_argument')) throw error
+      }
+      expect(() => it.shown, context).not.toThrow()
     }
-    expect(() => it.shown, context).not.toThrow()
-  }
-})
+  },
+)

@@ -78,19 +78,23 @@ test('[N8] after a scrub, reads of a zeroed block fail with the file and the rem
   await commit(store, [[Uint8Array.of(2), valueOf(2)]])
 })
 
-test('[N8] a merge that LevelDB starts by itself fails at a masked block, and loses no write', async () => {
-  const damaged = await sample({ writeBufferBytes: 64 * 1024 })
-  const { store } = damaged
-  zeroRows(damaged)
-  await store.scrub()
-  const filler = new Uint8Array(100_000)
-  const keyNear = (at: number): Uint8Array => Uint8Array.of(...keyOf((at * 701) % rowCount), 1)
-  let written = 0
-  const write = (): Promise<void> => commit(store, [[keyNear(written), filler]])
-  while (written < 250 && (await codeOf(write)) === 'none') written++
-  expect(written).toBeLessThan(250)
-  for (let at = 0; at < written; at++) expect(store.get(keyNear(at))).toHaveLength(filler.length)
-})
+test(
+  '[N8] a merge that LevelDB starts by itself fails at a masked block, and loses no write',
+  { tags: 'nightly' },
+  async () => {
+    const damaged = await sample({ writeBufferBytes: 64 * 1024 })
+    const { store } = damaged
+    zeroRows(damaged)
+    await store.scrub()
+    const filler = new Uint8Array(100_000)
+    const keyNear = (at: number): Uint8Array => Uint8Array.of(...keyOf((at * 701) % rowCount), 1)
+    let written = 0
+    const write = (): Promise<void> => commit(store, [[keyNear(written), filler]])
+    while (written < 250 && (await codeOf(write)) === 'none') written++
+    expect(written).toBeLessThan(250)
+    for (let at = 0; at < written; at++) expect(store.get(keyNear(at))).toHaveLength(filler.length)
+  },
+)
 
 test('[N8] a compaction verifies the tables before it merges them', async () => {
   const damaged = await sample()

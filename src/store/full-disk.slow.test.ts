@@ -54,45 +54,47 @@ test('on a full disk writes are rejected and reads continue, and with free space
   await again.close()
 })
 
-test('a store that was closed on a full disk opens again, can be read, and accepts writes once there is space', async ({
-  skip,
-}) => {
-  const mount = await smallDisk(8)
-  if (mount === undefined) return skip('a small tmpfs cannot be mounted here')
-  const options = { dir: join(mount, 'data'), writeBufferBytes: 128 * 1024 }
-  const chance = prng(1)
-  const noise = Uint8Array.from({ length: 50_000 }, () => chance.below(256))
-  const ballast = join(mount, 'ballast')
-  await writeFile(ballast, new Uint8Array(4_000_000))
-  const written = await openLevelStore(options)
-  let count = 0
-  let code = 'none'
-  for (; code === 'none'; count++) code = await codeOf(() => commit(written, [[bytes(1, count), noise]]))
-  expect(code).toBe('store_full')
-  await written.close()
-  // Opening would free their room.
-  await removeOrphanTables(join(options.dir, 'db'))
-  const { bavail, bsize } = await statfs(mount)
-  await writeFile(ballast, new Uint8Array(bavail * bsize), { flag: 'a' })
-  for (let round = 0; round < 3; round++) {
+test(
+  'a store that was closed on a full disk opens again, can be read, and accepts writes once there is space',
+  { tags: 'nightly' },
+  async ({ skip }) => {
+    const mount = await smallDisk(8)
+    if (mount === undefined) return skip('a small tmpfs cannot be mounted here')
+    const options = { dir: join(mount, 'data'), writeBufferBytes: 128 * 1024 }
+    const chance = prng(1)
+    const noise = Uint8Array.from({ length: 50_000 }, () => chance.below(256))
+    const ballast = join(mount, 'ballast')
+    await writeFile(ballast, new Uint8Array(4_000_000))
+    const written = await openLevelStore(options)
+    let count = 0
+    let code = 'none'
+    for (; code === 'none'; count++) code = await codeOf(() => commit(written, [[bytes(1, count), noise]]))
+    expect(code).toBe('store_full')
+    await written.close()
+    // Opening would free their room.
+    await removeOrphanTables(join(options.dir, 'db'))
+    const { bavail, bsize } = await statfs(mount)
+    await writeFile(ballast, new Uint8Array(bavail * bsize), { flag: 'a' })
+    for (let round = 0; round < 3; round++) {
+      await using store = await openLevelStore(options)
+      expect(store.status).toBe('failing')
+      expect(store.opening).toMatchObject({ found: 'unclean', lastBatch: written.lastBatch })
+      expect(await collect(store.range({ gte: bytes(0), lt: bytes(2) }))).toHaveLength(written.lastBatch)
+      for (let i = 0; i < written.lastBatch; i++) expect(store.get(bytes(1, i))).toEqual(noise)
+      expect(await codeOf(() => commit(store, [[bytes(2), bytes(2)]]))).toBe('store_full')
+      expect(await codeOf(() => openLevelStore(options))).toBe('store_locked')
+      if (round < 2) continue
+      await rm(ballast)
+      expect(await codeOf(() => openLevelStore(options))).toBe('store_locked')
+      await commit(store, [[bytes(2), bytes(2)]])
+      expect(store.status).toBe('open')
+      expect(store.get(bytes(1, 0))).toEqual(noise)
+    }
     await using store = await openLevelStore(options)
-    expect(store.status).toBe('failing')
-    expect(store.opening).toMatchObject({ found: 'unclean', lastBatch: written.lastBatch })
-    expect(await collect(store.range({ gte: bytes(0), lt: bytes(2) }))).toHaveLength(written.lastBatch)
-    for (let i = 0; i < written.lastBatch; i++) expect(store.get(bytes(1, i))).toEqual(noise)
-    expect(await codeOf(() => commit(store, [[bytes(2), bytes(2)]]))).toBe('store_full')
-    expect(await codeOf(() => openLevelStore(options))).toBe('store_locked')
-    if (round < 2) continue
-    await rm(ballast)
-    expect(await codeOf(() => openLevelStore(options))).toBe('store_locked')
-    await commit(store, [[bytes(2), bytes(2)]])
-    expect(store.status).toBe('open')
-    expect(store.get(bytes(1, 0))).toEqual(noise)
-  }
-  await using store = await openLevelStore(options)
-  expect(store.opening).toMatchObject({ found: 'clean', lastBatch: written.lastBatch + 1 })
-  expect(store.get(bytes(2))).toEqual(bytes(2))
-})
+    expect(store.opening).toMatchObject({ found: 'clean', lastBatch: written.lastBatch + 1 })
+    expect(store.get(bytes(2))).toEqual(bytes(2))
+  },
+)
 
 /** Fills a store with rows of 100 kB that do not compress, and then deletes one row of each megabyte. */
 async function fillAndThin(store: LevelStore, megabytes: number): Promise<void> {

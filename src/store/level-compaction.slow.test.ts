@@ -59,7 +59,7 @@ function beforeSteps(action: (step: number) => Promise<void>): void {
   onTestFinished(() => spy.mockRestore())
 }
 
-test('[CU2] only the tables around a change are rewritten, also after a restart', async () => {
+test('[CU2] only the tables around a change are rewritten, also after a restart', { tags: 'nightly' }, async () => {
   const first = await openStore()
   await fill(first, 400)
   await first.compact()

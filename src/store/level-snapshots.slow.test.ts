@@ -31,41 +31,47 @@ async function list(pages: AsyncIterable<readonly Row[]>, afterPage?: () => Prom
   return rows
 }
 
-test.each([1, 2])('[CU6] snapshots and scans show their moment while rows change (seed %i)', async (seed) => {
-  const random = prng(seed)
-  const below = (bound: number): number => random.uint32() % bound
-  const store = await openStore()
-  const model = openMemoryStore()
-  const change = async (): Promise<void> => {
-    const operations = Array.from({ length: 1 + below(1_200) }, (): BatchOperation => {
-      return [keyOf(below(3_000)), below(4) === 0 ? undefined : new Uint8Array(below(4) * 900).fill(below(256))]
-    })
-    await Promise.all([commit(store, operations), commit(model, operations)])
-  }
-  const compare = async ([actual, expected]: readonly [StoreSnapshot, StoreSnapshot]): Promise<void> => {
-    const range = { gte: keyOf(below(1_500)), lt: keyOf(1_500 + below(1_501)), isReversed: below(2) === 0 }
-    expect(await list(actual.range({ ...range, expectedRows: below(600) }))).toEqual(await list(expected.range(range)))
-    const keys = Array.from({ length: 100 }, () => keyOf(below(3_000)))
-    const read = (snapshot: StoreSnapshot): string[] => keys.map((key) => describeValue(snapshot.get(key)))
-    expect(read(actual)).toEqual(read(expected))
-  }
+test.each([1, 2])(
+  '[CU6] snapshots and scans show their moment while rows change (seed %i)',
+  { tags: 'nightly' },
+  async (seed) => {
+    const random = prng(seed)
+    const below = (bound: number): number => random.uint32() % bound
+    const store = await openStore()
+    const model = openMemoryStore()
+    const change = async (): Promise<void> => {
+      const operations = Array.from({ length: 1 + below(1_200) }, (): BatchOperation => {
+        return [keyOf(below(3_000)), below(4) === 0 ? undefined : new Uint8Array(below(4) * 900).fill(below(256))]
+      })
+      await Promise.all([commit(store, operations), commit(model, operations)])
+    }
+    const compare = async ([actual, expected]: readonly [StoreSnapshot, StoreSnapshot]): Promise<void> => {
+      const range = { gte: keyOf(below(1_500)), lt: keyOf(1_500 + below(1_501)), isReversed: below(2) === 0 }
+      expect(await list(actual.range({ ...range, expectedRows: below(600) }))).toEqual(
+        await list(expected.range(range)),
+      )
+      const keys = Array.from({ length: 100 }, () => keyOf(below(3_000)))
+      const read = (snapshot: StoreSnapshot): string[] => keys.map((key) => describeValue(snapshot.get(key)))
+      expect(read(actual)).toEqual(read(expected))
+    }
 
-  const open: (readonly [StoreSnapshot, StoreSnapshot])[] = []
-  for (let round = 0; round < 20; round++) {
-    if (round % 3 === 0) open.push([store.snapshot(), model.snapshot()])
-    if (open.length > 4) open.shift()?.[0][Symbol.dispose]()
-    await Promise.all([change().then(change), ...open.map(compare)])
-  }
-  expect(await undoDatabases(store)).not.toEqual([])
-  for (const [snapshot] of open) snapshot[Symbol.dispose]()
+    const open: (readonly [StoreSnapshot, StoreSnapshot])[] = []
+    for (let round = 0; round < 20; round++) {
+      if (round % 3 === 0) open.push([store.snapshot(), model.snapshot()])
+      if (open.length > 4) open.shift()?.[0][Symbol.dispose]()
+      await Promise.all([change().then(change), ...open.map(compare)])
+    }
+    expect(await undoDatabases(store)).not.toEqual([])
+    for (const [snapshot] of open) snapshot[Symbol.dispose]()
 
-  for (const isReversed of [false, true]) {
-    const expected = await list(model.range({ ...allRows, isReversed }))
-    expect(await list(store.range({ ...allRows, isReversed }), change)).toEqual(expected)
-  }
-  await store.compact()
-  expect(await undoDatabases(store)).toEqual([])
-})
+    for (const isReversed of [false, true]) {
+      const expected = await list(model.range({ ...allRows, isReversed }))
+      expect(await list(store.range({ ...allRows, isReversed }), change)).toEqual(expected)
+    }
+    await store.compact()
+    expect(await undoDatabases(store)).toEqual([])
+  },
+)
 
 test('a scan keeps no copy of the rows that it has passed', async () => {
   const store = await openStore()
@@ -87,7 +93,7 @@ test('[CU6] a snapshot whose old rows cannot be written fails, and the batches s
   expect(store.get(keyOf(0))).toEqual(Uint8Array.of(2))
 })
 
-test('beyond the limit of long snapshots, only the newest fails', async () => {
+test('beyond the limit of long snapshots, only the newest fails', { tags: 'nightly' }, async () => {
   const store = await openStore()
   const snapshots: StoreSnapshot[] = []
   for (let version = 0; version < maxMomentsOnDisk + 3; version++) {

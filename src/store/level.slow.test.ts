@@ -133,6 +133,7 @@ test('a store whose files were deleted acknowledges no more writes, but can stil
 
 test.each(['in memory', 'in one table', 'in tables of several levels'])(
   '[PU4] after compacting, no file holds overwritten or removed values: %s',
+  { tags: 'nightly' },
   async (where) => {
     const dir = freshDir()
     const text = (message: string): Uint8Array => new TextEncoder().encode(message)
@@ -345,7 +346,7 @@ describe('the data directory', () => {
 })
 
 describe('crashes', () => {
-  test('a killed process loses no acknowledged batch', async () => {
+  test('a killed process loses no acknowledged batch', { tags: 'nightly' }, async () => {
     const dir = freshDir()
     const script = `import { openLevelStore } from ${JSON.stringify(new URL('level.ts', import.meta.url).href)}
       const store = await openLevelStore({ dir: ${JSON.stringify(dir)}, writeBufferBytes: 65536 })
@@ -418,34 +419,38 @@ describe('crashes', () => {
     expect(failure.message).toContain('is not the one that was acknowledged')
   })
 
-  test('a batch that is missing in the middle is detected, within the window and long after it', async () => {
-    for (const later of [3, 1500]) {
-      const dir = freshDir()
-      const store = await openLevelStore({ dir })
-      for (let i = 0; i < 1100; i++) await commit(store, [[bytes(1, i >> 8, i & 255), bytes(1)]])
-      await store.close()
-      const before = await crashCopy(dir)
-      const rest = await openLevelStore({ dir })
-      for (let i = 0; i <= later; i++) await commit(rest, [[bytes(2, i >> 8, i & 255), bytes(2)]])
-      await rest.close()
-      // Simulate what LevelDB makes of a corrupt stretch of its log: batch 1101 never happened, but those after it
-      // did. Each of them wrote its rows and its batch row, and deleted the batch row that left the window.
-      const options = { keyEncoding: 'view', valueEncoding: 'view' } as const
-      await using whole = new Level<Uint8Array, Uint8Array>(join(dir, 'db'), options)
-      await using holed = new Level<Uint8Array, Uint8Array>(join(before, 'db'), options)
-      const batchRow = (n: number): Uint8Array => bytes(0xff, 1, 0, 0, 0, 0, 0, 0, n >> 8, n & 255)
-      for await (const [key, value] of whole.iterator({ gte: bytes(2, 0, 1), lt: bytes(3) }))
-        await holed.put(key, value)
-      for await (const [key, value] of whole.iterator({ gte: batchRow(1102) })) await holed.put(key, value)
-      for (let n = 1102; n <= 1101 + later; n++) await holed.del(batchRow(n - 1024))
-      await whole.close()
-      await holed.close()
-      await cp(join(dir, 'mark'), join(before, 'mark'))
-      const failure = await failureOf(() => openLevelStore({ dir: before }))
-      expect(failure.code).toBe('store_corrupt')
-      expect(failure.message).toContain(later === 3 ? 'chain of batches' : 'should have been deleted')
-    }
-  })
+  test(
+    'a batch that is missing in the middle is detected, within the window and long after it',
+    { tags: 'nightly' },
+    async () => {
+      for (const later of [3, 1500]) {
+        const dir = freshDir()
+        const store = await openLevelStore({ dir })
+        for (let i = 0; i < 1100; i++) await commit(store, [[bytes(1, i >> 8, i & 255), bytes(1)]])
+        await store.close()
+        const before = await crashCopy(dir)
+        const rest = await openLevelStore({ dir })
+        for (let i = 0; i <= later; i++) await commit(rest, [[bytes(2, i >> 8, i & 255), bytes(2)]])
+        await rest.close()
+        // Simulate what LevelDB makes of a corrupt stretch of its log: batch 1101 never happened, but those after it
+        // did. Each of them wrote its rows and its batch row, and deleted the batch row that left the window.
+        const options = { keyEncoding: 'view', valueEncoding: 'view' } as const
+        await using whole = new Level<Uint8Array, Uint8Array>(join(dir, 'db'), options)
+        await using holed = new Level<Uint8Array, Uint8Array>(join(before, 'db'), options)
+        const batchRow = (n: number): Uint8Array => bytes(0xff, 1, 0, 0, 0, 0, 0, 0, n >> 8, n & 255)
+        for await (const [key, value] of whole.iterator({ gte: bytes(2, 0, 1), lt: bytes(3) }))
+          await holed.put(key, value)
+        for await (const [key, value] of whole.iterator({ gte: batchRow(1102) })) await holed.put(key, value)
+        for (let n = 1102; n <= 1101 + later; n++) await holed.del(batchRow(n - 1024))
+        await whole.close()
+        await holed.close()
+        await cp(join(dir, 'mark'), join(before, 'mark'))
+        const failure = await failureOf(() => openLevelStore({ dir: before }))
+        expect(failure.code).toBe('store_corrupt')
+        expect(failure.message).toContain(later === 3 ? 'chain of batches' : 'should have been deleted')
+      }
+    },
+  )
 
   test('a store with an unreadable high-water mark opens with a warning', async () => {
     const dir = freshDir()

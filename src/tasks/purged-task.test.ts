@@ -340,19 +340,23 @@ test('[PU13] a duplicate keeps its escalation on every node, and a single resour
   }
 })
 
-test.each(['keys', 'prefixes'])('[PU13] a purge of %s keeps more effects than one delta can hold', async (by) => {
-  await using node = await openNode({ memory: true })
-  const space = node.space('shop')
-  const ids = Array.from({ length: 22 }, (_, at) => `pay/${at}`)
-  const fields = {
-    input: [secret],
-    options: [{ effect: {} }],
-    attempts: { '1-a': { start: [{ by: 'ann' }], end: [{ kind: 'done' }] } },
-    for: Object.fromEntries(Array.from({ length: 100 }, (_, at) => [`order/${at}`.padEnd(490, '.'), true])),
-  }
-  for (const workflow of Object.keys(fields.for)) await space.tasks.add(workflow, { input: null })
-  for (const id of ids) await space.as({ allowReserved: true }).record(keyOfTask(id)).set(fields)
-  await space.purge(by === 'keys' ? { keys: ids.map(keyOfTask) } : { prefixes: [keyOfTask('pay/')] }, { force: true })
-  for (const id of ids) expect(await space.tasks.get(id)).toMatchObject({ state: 'done', input: null })
-  expect(await storedText(node)).not.toContain(secret)
-})
+test.each(['keys', 'prefixes'])(
+  '[PU13] a purge of %s keeps more effects than one delta can hold',
+  { tags: 'nightly' },
+  async (by) => {
+    await using node = await openNode({ memory: true })
+    const space = node.space('shop')
+    const ids = Array.from({ length: 22 }, (_, at) => `pay/${at}`)
+    const fields = {
+      input: [secret],
+      options: [{ effect: {} }],
+      attempts: { '1-a': { start: [{ by: 'ann' }], end: [{ kind: 'done' }] } },
+      for: Object.fromEntries(Array.from({ length: 100 }, (_, at) => [`order/${at}`.padEnd(490, '.'), true])),
+    }
+    for (const workflow of Object.keys(fields.for)) await space.tasks.add(workflow, { input: null })
+    for (const id of ids) await space.as({ allowReserved: true }).record(keyOfTask(id)).set(fields)
+    await space.purge(by === 'keys' ? { keys: ids.map(keyOfTask) } : { prefixes: [keyOfTask('pay/')] }, { force: true })
+    for (const id of ids) expect(await space.tasks.get(id)).toMatchObject({ state: 'done', input: null })
+    expect(await storedText(node)).not.toContain(secret)
+  },
+)

@@ -1,3 +1,4 @@
+// @module-tag nightly
 import { test } from 'vitest'
 import { partitionAndKill } from './partition.test-kit.ts'
 

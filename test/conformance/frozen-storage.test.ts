@@ -137,7 +137,7 @@ test.each<readonly [Source, readonly string[]]>([
       ...Object.values(redoKinds),
     ],
   ],
-])('[B6] every kind of record is in the %s of some fixture', async (source, absent) => {
+])('[B6] every kind of record is in the %s of some fixture', { tags: 'nightly' }, async (source, absent) => {
   const registered = [
     ...Object.keys(table).map((name) => `table ${name}`),
     ...localRowKinds.map((name) => `local row ${name}`),

@@ -26,7 +26,7 @@ test('the command in the reference turns the alerts into a valid Kubernetes obje
   expect(parse(output)).toMatchObject({ kind: 'PrometheusRule', metadata: { name: 'skein' }, spec: alerts })
 })
 
-test('the exit code of the probe follows the response status of the node', async () => {
+test('the exit code of the probe follows the response status of the node', { tags: 'nightly' }, async () => {
   const statuses: Readonly<Record<string, number>> = { '/healthz': 200, '/readyz?gaps=1': 503 }
   const server = createServer((request, response) => {
     response.statusCode = statuses[request.url ?? ''] ?? 404

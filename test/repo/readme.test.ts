@@ -116,23 +116,26 @@ async function stopAgent(): Promise<void> {
   if (pid !== '') process.kill(Number(pid), 'SIGKILL')
 }
 
-test('the set-up commands, the programs and the demo of the README work in a fresh clone', async ({ skip }) => {
-  skip(process.platform === 'win32', 'npm on Windows does not install commands in ~/.local/bin')
-  const blocks = blocksOf(page)
-  const setUp = blocks.filter(([kind, text]) => kind === 'sh' && /^npm (?:start|install --global)/.test(text))
-  expect(setUp).toHaveLength(2)
-  await play(setUp, environment())
-  expect(await read('docs/guide/start.md')).toContain(setUp[1]?.[1])
+test(
+  'the set-up commands, the programs and the demo of the README work in a fresh clone',
+  { tags: 'nightly', timeout: 900_000 },
+  async ({ skip }) => {
+    skip(process.platform === 'win32', 'npm on Windows does not install commands in ~/.local/bin')
+    const blocks = blocksOf(page)
+    const setUp = blocks.filter(([kind, text]) => kind === 'sh' && /^npm (?:start|install --global)/.test(text))
+    expect(setUp).toHaveLength(2)
+    await play(setUp, environment())
+    expect(await read('docs/guide/start.md')).toContain(setUp[1]?.[1])
 
-  const programs = blocks.filter(([kind]) => kind === 'ts').map(([, text]) => text)
-  expect(programs).toContain(await read('examples/data/two-replicas.ts'))
-  await using terminals = new Terminals(clone, environment())
-  const [, command = 'false'] = /^Run it in the clone with `(.*)`/m.exec(page) ?? []
-  expect(await terminals.run(`${command} && echo succeeded`)).toContain(`${promisedBy(programs[0])}succeeded`)
-  expect(await terminals.run('skein demo --fast && echo succeeded')).toMatch(
-    /^2\. One winner[^]*^5\. Conflict[^]*^succeeded$/m,
-  )
-}, 900_000)
+    const programs = blocks.filter(([kind]) => kind === 'ts').map(([, text]) => text)
+    await using terminals = new Terminals(clone, environment())
+    const [, command = 'false'] = /^Run it in the clone with `(.*)`/m.exec(page) ?? []
+    expect(await terminals.run(`${command} && echo succeeded`)).toContain(`${promisedBy(programs[0])}succeeded`)
+    expect(await terminals.run('skein demo --fast && echo succeeded')).toMatch(
+      /^2\. One winner[^]*^5\. Conflict[^]*^succeeded$/m,
+    )
+  },
+)
 
 test.each([
   ['README.md', 1],
@@ -169,6 +172,10 @@ test('the terminal sessions of the README print what it shows', async () => {
   expect(steps.map(({ command, printed }) => [command, ...printed])).toEqual(
     steps.map(({ command, shown }) => [command, ...shown]),
   )
+})
+
+test("the README's first program is the example that the gate runs", async () => {
+  expect(blocksOf(page).find(([kind]) => kind === 'ts')?.[1]).toBe(await read('examples/data/two-replicas.ts'))
 })
 
 test('the README installs the package as the guide does, whose commands the package test runs', async () => {

@@ -98,7 +98,7 @@ describe.skipIf(process.platform === 'win32')('`npm start`', () => {
   test.each([
     ['SIGTERM to npm alone', (pid: number) => process.kill(pid, 'SIGTERM')],
     ['Ctrl-C, which signals the whole process group', (pid: number) => process.kill(-pid, 'SIGINT')],
-  ])('shuts the node down after %s', async (_, signal) => {
+  ])('shuts the node down after %s', { tags: 'nightly' }, async (_, signal) => {
     await using home = await temporaryDir()
     const options = ['--dir', home.path('data'), '--listen', '127.0.0.1:0', '--http', '127.0.0.1:0']
     const env = { ...userEnvironment, HOME: home.dir, npm_config_update_notifier: 'false' }
@@ -121,7 +121,7 @@ describe.skipIf(process.platform === 'win32')('`npm start`', () => {
   })
 })
 
-test('`npm test -- PATH` reaches the files of every tier', async () => {
+test('`npm test -- PATH` reaches the files of every tier', { tags: 'nightly' }, async () => {
   const paths = [
     'src/crdt/version-vector.test.ts',
     'src/base/encoding/bytes.test.ts',

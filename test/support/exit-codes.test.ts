@@ -29,7 +29,7 @@ test.for([
   ['conformance requests', skippedExitCode, 'left out: '],
   ['conformance requests typo', 2, 'unknown suite or project: typo'],
   ['cluster --only linearizability', skippedExitCode, 'Porcupine requires Go'],
-] as const)('without tools, `%s` exits with %i', ([command, expected, reason]) => {
+] as const)('without tools, `%s` exits with %i', { tags: 'nightly' }, ([command, expected, reason]) => {
   const { status, stdout, stderr } = runWithoutTools('scripts/test/run-suite.ts', ...command.split(' '))
   expect(stdout + stderr).toContain(reason)
   expect(status).toBe(expected)

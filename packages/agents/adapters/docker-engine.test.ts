@@ -112,17 +112,21 @@ test('a crash-looping container reports no heartbeat', async ({ skip }) => {
   expect(await activity()).toBeUndefined()
 })
 
-test('a container with AutoRemove is replaced and removed, with its anonymous volumes', async ({ skip }) => {
-  if (typeof engine === 'string') return skip(engine)
-  for (const AutoRemove of [true, false]) {
-    const { adapter, socket } = open({ Volumes: { '/data': {} } }, { AutoRemove })
-    const created = await adapter.create('short', fields, attempt)
-    await adapter.update(created, { model: 'large' }, attempt)
-    expect((await all(adapter)).find(({ desiredId }) => desiredId === 'short')?.fields).toMatchObject({
-      ...fields,
-      model: 'large',
-    })
-    await adapter.remove(created, attempt)
-    expect(JSON.parse(await engineRequest(socket, 'GET', '/volumes'))).toMatchObject({ Volumes: [] })
-  }
-})
+test(
+  'a container with AutoRemove is replaced and removed, with its anonymous volumes',
+  { tags: 'nightly' },
+  async ({ skip }) => {
+    if (typeof engine === 'string') return skip(engine)
+    for (const AutoRemove of [true, false]) {
+      const { adapter, socket } = open({ Volumes: { '/data': {} } }, { AutoRemove })
+      const created = await adapter.create('short', fields, attempt)
+      await adapter.update(created, { model: 'large' }, attempt)
+      expect((await all(adapter)).find(({ desiredId }) => desiredId === 'short')?.fields).toMatchObject({
+        ...fields,
+        model: 'large',
+      })
+      await adapter.remove(created, attempt)
+      expect(JSON.parse(await engineRequest(socket, 'GET', '/volumes'))).toMatchObject({ Volumes: [] })
+    }
+  },
+)

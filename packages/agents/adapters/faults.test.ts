@@ -1,3 +1,4 @@
+// @module-tag nightly
 import { test } from 'vitest'
 import { openNode } from '../../../src/open/open.ts'
 import { fakeDocker } from '../fakes/docker.ts'

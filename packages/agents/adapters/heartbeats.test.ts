@@ -54,51 +54,55 @@ test('only an agent with no heartbeat, no progress and no running task is restar
   await Promise.all([present, working])
 })
 
-test('a suspended process is restarted, and one that sends heartbeats is not', async ({ skip }) => {
-  skip(process.platform !== 'linux', 'only Linux reveals which processes Skein has started')
-  await using folder = await temporaryDir()
-  await using node = await openNodeWithPlugins({ memory: true, agent: 'controller' })
-  await using it = await serveNode(node)
-  const space = node.space('fleet')
-  const program = folder.path('agent.ts')
-  await writeFile(
-    program,
-    `import { connect } from ${JSON.stringify(join(import.meta.dirname, '../../client/index.ts'))}
+test(
+  'a suspended process is restarted, and one that sends heartbeats is not',
+  { tags: 'nightly' },
+  async ({ skip }) => {
+    skip(process.platform !== 'linux', 'only Linux reveals which processes Skein has started')
+    await using folder = await temporaryDir()
+    await using node = await openNodeWithPlugins({ memory: true, agent: 'controller' })
+    await using it = await serveNode(node)
+    const space = node.space('fleet')
+    const program = folder.path('agent.ts')
+    await writeFile(
+      program,
+      `import { connect } from ${JSON.stringify(join(import.meta.dirname, '../../client/index.ts'))}
     const client = await connect({ node: '${it.server.url}', agent: process.argv[2] })
     // The presence of the suspended agent expires after a second. A busy machine may pause the other for longer.
     const ttlMs = process.argv[2] === 'bob' ? 1_000 : 60_000
     await client.space('fleet').presence.keep({}, { signal: new AbortController().signal, ttlMs })`,
-  )
-  const host = processes({ by: 'command', name: `${program} *`, start: (id) => [process.execPath, program, id] })
-  const pids = async (): Promise<Record<string, unknown>> => {
-    const all: Record<string, unknown> = {}
-    for await (const { desiredId = '', fields } of host.list({ signal })) all[desiredId] = fields['pid']
-    return all
-  }
-  const { signal } = new AbortController()
-  const stop = new AbortController()
-  const worker = createWorker(space)
-  const adapters = { host: withHeartbeats(host, { space }) }
-  worker.reconciler('agent', { adapters, repair: ['stuck'], everyMs: 100, graceMs: 0, stuckMs: 1_000 })
-  try {
-    for (const id of ['ann', 'bob']) {
-      await space.record(`want/agent/${id}`).set({ exists: true }).durable
-      await host.create?.(id, {}, { signal, fence: 1, idempotencyKey: id })
+    )
+    const host = processes({ by: 'command', name: `${program} *`, start: (id) => [process.execPath, program, id] })
+    const pids = async (): Promise<Record<string, unknown>> => {
+      const all: Record<string, unknown> = {}
+      for await (const { desiredId = '', fields } of host.list({ signal })) all[desiredId] = fields['pid']
+      return all
     }
-    await expect.poll(() => space.presence.list().map(({ agent }) => agent)).toEqual(['ann', 'bob'])
-    const before = await pids()
-    process.kill(before['bob'] as number, 'SIGSTOP')
-    const working = worker.work({ signal: stop.signal })
-    await expect.poll(async () => (await pids())['bob']).not.toBeOneOf([before['bob'], undefined])
-    stop.abort()
-    await working
-    expect((await pids())['ann']).toBe(before['ann'])
-  } finally {
-    for await (const resource of host.list({ signal })) {
-      await host.remove?.(resource, { signal, fence: 1, idempotencyKey: resource.id })
+    const { signal } = new AbortController()
+    const stop = new AbortController()
+    const worker = createWorker(space)
+    const adapters = { host: withHeartbeats(host, { space }) }
+    worker.reconciler('agent', { adapters, repair: ['stuck'], everyMs: 100, graceMs: 0, stuckMs: 1_000 })
+    try {
+      for (const id of ['ann', 'bob']) {
+        await space.record(`want/agent/${id}`).set({ exists: true }).durable
+        await host.create?.(id, {}, { signal, fence: 1, idempotencyKey: id })
+      }
+      await expect.poll(() => space.presence.list().map(({ agent }) => agent)).toEqual(['ann', 'bob'])
+      const before = await pids()
+      process.kill(before['bob'] as number, 'SIGSTOP')
+      const working = worker.work({ signal: stop.signal })
+      await expect.poll(async () => (await pids())['bob']).not.toBeOneOf([before['bob'], undefined])
+      stop.abort()
+      await working
+      expect((await pids())['ann']).toBe(before['ann'])
+    } finally {
+      for await (const resource of host.list({ signal })) {
+        await host.remove?.(resource, { signal, fence: 1, idempotencyKey: resource.id })
+      }
     }
-  }
-})
+  },
+)
 
 test('the wrapper keeps the settings of the adapter', async () => {
   await using node = await openNodeWithPlugins({ memory: true })

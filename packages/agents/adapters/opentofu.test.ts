@@ -53,6 +53,7 @@ for (const { name, run } of adapterSuite(async () => {
 
 test.skipIf(!isHere)(
   'a hanging plan is aborted, and other resources are planned first the next time',
+  { tags: 'nightly' },
   async ({ expect }) => {
     const { folder, adapter, states } = await openAdapter()
     await using _ = folder

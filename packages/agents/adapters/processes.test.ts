@@ -116,7 +116,7 @@ test.for(cases)(lifecycle, async ([by, options], { skip }) => {
   await adapter.remove?.(created as ObservedResource, attempt)
 })
 
-test('every id maps to one systemd unit, even a wildcard', async ({ skip }) => {
+test('every id maps to one systemd unit, even a wildcard', { tags: 'nightly' }, async ({ skip }) => {
   if (typeof systemd === 'string') return skip(systemd)
   const adapter = processes({ by: 'systemd', name: 'agent@*.service', call: systemd.call })
   const ids = ['*', 't 12', 't-12', 't/12', 'ü']

@@ -1,3 +1,4 @@
+// @module-tag nightly
 import { afterAll, beforeAll, expect, test } from 'vitest'
 import { openNode } from '../../../src/index.ts'
 import { temporaryDir } from '../../../test/support/service/http/server.test-kit.ts'

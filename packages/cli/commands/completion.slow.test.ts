@@ -1,3 +1,4 @@
+// @module-tag nightly
 /** Loads the completion script into a real bash, and asks it what Tab would offer. */
 import { execFile } from 'node:child_process'
 import { mkdtemp, rm, writeFile } from 'node:fs/promises'

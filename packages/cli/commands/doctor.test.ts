@@ -52,7 +52,7 @@ test('doctor removes a stale owner file while it holds the lock, so it cannot re
   expect(hadOwnerAtUnlock).toBe(false)
 })
 
-test('doctor rejects a directory without data, and creates nothing in it', async () => {
+test('doctor rejects a directory without data, and creates nothing in it', { tags: 'nightly' }, async () => {
   await using folder = await temporaryDir()
   for (const dir of [folder.dir, folder.path('none')]) {
     const { code, err } = await skein(['doctor', '--dir', dir])
@@ -61,7 +61,7 @@ test('doctor rejects a directory without data, and creates nothing in it', async
   expect(await readdir(folder.dir)).toEqual([])
 })
 
-test('a directory without its identity file counts as corrupt, and no node opens it', async () => {
+test('a directory without its identity file counts as corrupt, and no node opens it', { tags: 'nightly' }, async () => {
   await using folder = await temporaryDir()
   const dir = join(folder.dir, 'data')
   await (await openNode({ dir })).close()
@@ -87,7 +87,7 @@ test('system entries of a space are not reported as unreadable', async () => {
   expect(out).toMatch(/^space orders\tok\t1 entry$/m)
 })
 
-test('[AE40] doctor fails on a vanished entry until the operator accepts its loss', async () => {
+test('[AE40] doctor fails on a vanished entry until the operator accepts its loss', { tags: 'nightly' }, async () => {
   await using folder = await temporaryDir()
   const dir = join(folder.dir, 'data')
   {
@@ -143,7 +143,7 @@ test(
   },
 )
 
-test('the first token may be created before the first start', async () => {
+test('the first token may be created before the first start', { tags: 'nightly' }, async () => {
   await using folder = await temporaryDir()
   const created = await skein(['key', 'agent', 'new', 'ada', '--dir', folder.dir])
   expect((await skein(['doctor', '--dir', folder.dir])).err).toMatch(/^store_foreign: .+ contains no data\n/)

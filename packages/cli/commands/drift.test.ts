@@ -157,36 +157,40 @@ test('two resources that reference each other are printed once', () => {
   expect(lines.filter((line) => line.includes('references'))).toEqual(['references other, which has also drifted:'])
 })
 
-test('[DR19] a lone survivor says why it postpones a repair, and an operator runs it', async () => {
-  await using fleet = await cluster(2, { node: () => ({ plugins: defaultPlugins() }) })
-  const survivor = fleet.nodes[0].id > fleet.nodes[1].id ? 0 : 1
-  const space = fleet.nodes[survivor].space('cloud')
-  await space.record('want/machine/t-0').set({ size: 'large' }).durable
-  let fields: ObservedResource['fields'] = { size: 'large' }
-  const cloud: ResourceAdapter = {
-    async *list() {
-      yield { id: 'vm', desiredId: 't-0', fields }
-    },
-    update: async (_, to) => (fields = to),
-  }
-  const worker = createWorker(space)
-  await worker.reconciler('machine', { adapters: { cloud }, repair: ['different'], everyMs: 300, graceMs: 0 }).plan()
-  await fleet.converged()
-  await fleet.kill(1 - survivor)
-  await using it = await serveNode(fleet.nodes[survivor])
-  const ask = commandRunner(it.server.url)
-  const stop = new AbortController()
-  onTestFinished(() => stop.abort())
-  worker.work({ concurrency: 2, signal: stop.signal }).catch(() => undefined)
-  fields = { size: 'small' }
-  const soon = { timeout: 30_000 }
-  await expect
-    .poll(async () => (await ask('drift', 'show', 'cloud', 't-0')).text, soon)
-    .toMatch(
-      /repair_needed[^]*postponed: this node reaches too few hosts.* To run it: .+ drift repair cloud machine t-0/,
-    )
-  expect(JSON.stringify((await it.request('GET', '/v1/health')).body)).toContain('1 repair in cloud is postponed')
-  expect(fields).toEqual({ size: 'small' })
-  await ask('drift', 'repair', 'cloud', 'machine', 't-0')
-  await expect.poll(() => fields, soon).toEqual({ size: 'large' })
-})
+test(
+  '[DR19] a lone survivor says why it postpones a repair, and an operator runs it',
+  { tags: 'nightly' },
+  async () => {
+    await using fleet = await cluster(2, { node: () => ({ plugins: defaultPlugins() }) })
+    const survivor = fleet.nodes[0].id > fleet.nodes[1].id ? 0 : 1
+    const space = fleet.nodes[survivor].space('cloud')
+    await space.record('want/machine/t-0').set({ size: 'large' }).durable
+    let fields: ObservedResource['fields'] = { size: 'large' }
+    const cloud: ResourceAdapter = {
+      async *list() {
+        yield { id: 'vm', desiredId: 't-0', fields }
+      },
+      update: async (_, to) => (fields = to),
+    }
+    const worker = createWorker(space)
+    await worker.reconciler('machine', { adapters: { cloud }, repair: ['different'], everyMs: 300, graceMs: 0 }).plan()
+    await fleet.converged()
+    await fleet.kill(1 - survivor)
+    await using it = await serveNode(fleet.nodes[survivor])
+    const ask = commandRunner(it.server.url)
+    const stop = new AbortController()
+    onTestFinished(() => stop.abort())
+    worker.work({ concurrency: 2, signal: stop.signal }).catch(() => undefined)
+    fields = { size: 'small' }
+    const soon = { timeout: 30_000 }
+    await expect
+      .poll(async () => (await ask('drift', 'show', 'cloud', 't-0')).text, soon)
+      .toMatch(
+        /repair_needed[^]*postponed: this node reaches too few hosts.* To run it: .+ drift repair cloud machine t-0/,
+      )
+    expect(JSON.stringify((await it.request('GET', '/v1/health')).body)).toContain('1 repair in cloud is postponed')
+    expect(fields).toEqual({ size: 'small' })
+    await ask('drift', 'repair', 'cloud', 'machine', 't-0')
+    await expect.poll(() => fields, soon).toEqual({ size: 'large' })
+  },
+)

@@ -9,7 +9,7 @@ import { temporaryDir } from '../../../test/support/service/http/server.test-kit
 const command = ['--', process.execPath, join(import.meta.dirname, '../../../bin/skein.js')]
 const write = [...command, 'set', 'builds', 'b-1', 'state=green']
 
-test('with peers, a job is diskless unless it has --dir', async () => {
+test('with peers, a job is diskless unless it has --dir', { tags: 'nightly' }, async () => {
   await using folder = await temporaryDir()
   await using host = await openNodeWithPlugins({ dir: folder.path('host'), listen: 'ws://127.0.0.1:0' })
   const run = ['run', '--join', host.status().addresses[0] ?? '']

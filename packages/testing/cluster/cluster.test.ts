@@ -129,6 +129,7 @@ test('converged() compares a space only among the nodes that replicate it', asyn
 
 test.for(['memory', 'ws'] as const)(
   'over %s, a killed node announces nothing, and keeps only what it had stored',
+  { tags: 'nightly' },
   async (transport) => {
     await using fleet = await cluster(2, { transport })
     const [a, b] = fleet.nodes
@@ -213,7 +214,7 @@ test(
   },
 )
 
-test('a process gets its options, and converged() reports that it has died', async () => {
+test('a process gets its options, and converged() reports that it has died', { tags: 'nightly' }, async () => {
   const node = { agent: 'ann', zone: 'eu', spaces: ['a-*'], cacheBytes: 1e6, log: { retentionMs: 5_000 } }
   await using fleet = await cluster(1, { processes: true, node: { ...node, args: ['--name', 'custom'] } })
   const [client] = fleet.nodes

@@ -111,30 +111,34 @@ test('[DR12] unowned and duplicate resources are escalated with options, an owne
   expect(await it.escalations()).toEqual([])
 })
 
-test('[DR12] a thousand unowned resources share one escalation, whose decision applies to all of them', async () => {
-  const count = 1_000
-  const cloud = new MemoryAdapter(...Array.from({ length: count }, (_, at) => ({ id: `vm-${at}`, fields: {} })))
-  const leave = new MemoryAdapter({ id: 'db-1', fields: {} })
-  await using it = await setUp({ adapters: { cloud }, everyMs: 3_600_000 })
-  const observe = async (request: string): Promise<void> => {
-    await it.space.tasks.add(`machine:look/${request}`, { input: { request } })
-    await it.space.tasks.get(`machine:look/${request}`, { waitMs: 60_000 })
-  }
-  for (const request of ['1', '2']) await observe(request)
-  const question = await it.answer('leave')
-  expect(question?.summary).toMatch(/^1000 resources are affected: .* and 990 more/)
-  await expect
-    .poll(async () => new Set((await it.machines.plan()).differences.map((item) => item.skipReason)), {
-      timeout: 60_000,
-    })
-    .toEqual(new Set(['an operator decided: leave']))
-  // Resources that appear later get their own escalation.
-  cloud.resources.push(...leave.resources)
-  for (const request of ['3', '4']) await observe(request)
-  expect((await it.escalations()).map(({ summary }) => summary)).toEqual([
-    expect.stringMatching(/^db-1 in cloud has no tag/),
-  ])
-})
+test(
+  '[DR12] a thousand unowned resources share one escalation, whose decision applies to all of them',
+  { tags: 'nightly' },
+  async () => {
+    const count = 1_000
+    const cloud = new MemoryAdapter(...Array.from({ length: count }, (_, at) => ({ id: `vm-${at}`, fields: {} })))
+    const leave = new MemoryAdapter({ id: 'db-1', fields: {} })
+    await using it = await setUp({ adapters: { cloud }, everyMs: 3_600_000 })
+    const observe = async (request: string): Promise<void> => {
+      await it.space.tasks.add(`machine:look/${request}`, { input: { request } })
+      await it.space.tasks.get(`machine:look/${request}`, { waitMs: 60_000 })
+    }
+    for (const request of ['1', '2']) await observe(request)
+    const question = await it.answer('leave')
+    expect(question?.summary).toMatch(/^1000 resources are affected: .* and 990 more/)
+    await expect
+      .poll(async () => new Set((await it.machines.plan()).differences.map((item) => item.skipReason)), {
+        timeout: 60_000,
+      })
+      .toEqual(new Set(['an operator decided: leave']))
+    // Resources that appear later get their own escalation.
+    cloud.resources.push(...leave.resources)
+    for (const request of ['3', '4']) await observe(request)
+    expect((await it.escalations()).map(({ summary }) => summary)).toEqual([
+      expect.stringMatching(/^db-1 in cloud has no tag/),
+    ])
+  },
+)
 
 test('[DR12] a decision made after the resource has changed has no effect, and the new state is escalated', async () => {
   const cloud = new MemoryAdapter(

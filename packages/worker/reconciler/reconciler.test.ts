@@ -291,7 +291,7 @@ test('[DR4] two concurrent observations of the same difference enqueue one repai
   expect((await it.space.tasks.list({ name: 'access:repair' })).tasks).toHaveLength(1)
 })
 
-test('[DR16] a resource that its provider lists late is not created again', async () => {
+test('[DR16] a resource that its provider lists late is not created again', { tags: 'nightly' }, async () => {
   const shop = new MemoryAdapter()
   const settlingMs = 1_000
   let [isSilent, hiddenUntil] = [true, 0]

@@ -49,45 +49,53 @@ async function setUp() {
   return { space, worker, role, grant, faults, read }
 }
 
-test('[WF9] each wait of a workflow ends only when the provider has the state that is desired then', async () => {
-  const { worker, role, grant, read } = await setUp()
-  const look = worker.task('look', { run: (_step: string) => read('ada') ?? 'absent' })
-  const career = worker.task('career', {
-    run: async (id: string, attempt) => {
-      const seen: string[] = []
-      for (const value of ['orders', 'payroll', null]) {
-        await attempt.do(grant, [id, value])
-        await attempt.waitFor(role, id, { removed: value === null })
-        seen.push(await attempt.do(look, `${value}`))
-      }
-      return seen
-    },
-  })
-  expect(await career('ada')).toEqual(['orders', 'payroll', 'absent'])
-}, 60_000)
+test(
+  '[WF9] each wait of a workflow ends only when the provider has the state that is desired then',
+  { tags: 'nightly', timeout: 60_000 },
+  async () => {
+    const { worker, role, grant, read } = await setUp()
+    const look = worker.task('look', { run: (_step: string) => read('ada') ?? 'absent' })
+    const career = worker.task('career', {
+      run: async (id: string, attempt) => {
+        const seen: string[] = []
+        for (const value of ['orders', 'payroll', null]) {
+          await attempt.do(grant, [id, value])
+          await attempt.waitFor(role, id, { removed: value === null })
+          seen.push(await attempt.do(look, `${value}`))
+        }
+        return seen
+      },
+    })
+    expect(await career('ada')).toEqual(['orders', 'payroll', 'absent'])
+  },
+)
 
-test('[WF9] a wait fails at its deadline and compensates the workflow, whose retry waits again', async () => {
-  const { space, worker, role, grant, faults, read } = await setUp()
-  const welcomed: unknown[] = []
-  const hire = worker.task('hire', {
-    run: async (id: string, attempt) => {
-      await attempt.do(grant, [id, 'orders'])
-      await attempt.waitFor(role, id, { timeoutMs: 8_000 })
-      welcomed.push(read(id))
-    },
-  })
-  faults.list = true
-  await expect(hire('ada')).rejects.toThrow(
-    'role ada did not reach its desired state within 8.0 s: files could not be observed: connection refused',
-  )
-  const undos = async () => (await space.tasks.list({ name: 'hire:undo' })).tasks.map(({ state }) => state)
-  await expect.poll(undos, soon).toEqual(['done'])
-  expect([welcomed, space.has('want/role/ada')]).toEqual([[], false])
-  faults.list = false
-  await space.tasks.decide('hire/ada', 'retry')
-  await hire('ada')
-  expect(welcomed).toEqual(['orders'])
-}, 60_000)
+test(
+  '[WF9] a wait fails at its deadline and compensates the workflow, whose retry waits again',
+  { tags: 'nightly', timeout: 60_000 },
+  async () => {
+    const { space, worker, role, grant, faults, read } = await setUp()
+    const welcomed: unknown[] = []
+    const hire = worker.task('hire', {
+      run: async (id: string, attempt) => {
+        await attempt.do(grant, [id, 'orders'])
+        await attempt.waitFor(role, id, { timeoutMs: 8_000 })
+        welcomed.push(read(id))
+      },
+    })
+    faults.list = true
+    await expect(hire('ada')).rejects.toThrow(
+      'role ada did not reach its desired state within 8.0 s: files could not be observed: connection refused',
+    )
+    const undos = async () => (await space.tasks.list({ name: 'hire:undo' })).tasks.map(({ state }) => state)
+    await expect.poll(undos, soon).toEqual(['done'])
+    expect([welcomed, space.has('want/role/ada')]).toEqual([[], false])
+    faults.list = false
+    await space.tasks.decide('hire/ada', 'retry')
+    await hire('ada')
+    expect(welcomed).toEqual(['orders'])
+  },
+)
 
 test('[WF9] a resource that is neither desired nor present is not ready, and one that is desired is not removed', async () => {
   const { worker, role } = await setUp()
@@ -128,20 +136,24 @@ test('[WF9] a wait that fails says why nothing repairs the difference', async ()
   await expect(slow('ada')).rejects.toThrow('held back by maxRepairsPerSweep')
 })
 
-test('[WF9] a listing that hangs does not hold a wait beyond its deadline', async () => {
-  await using node = await openNodeWithPlugins({ memory: true })
-  const worker = createWorker(node.space('shop'))
-  const hanging: ResourceAdapter = {
-    async *list() {
-      yield await new Promise<never>(() => undefined)
-    },
-  }
-  const role = worker.reconciler('role', { adapters: { hanging } })
-  const check = worker.task('check', { run: (id: string, attempt) => attempt.waitFor(role, id, { timeoutMs: 100 }) })
-  await expect(check('ada')).rejects.toThrow('hanging could not be observed')
-}, 30_000)
+test(
+  '[WF9] a listing that hangs does not hold a wait beyond its deadline',
+  { tags: 'nightly', timeout: 30_000 },
+  async () => {
+    await using node = await openNodeWithPlugins({ memory: true })
+    const worker = createWorker(node.space('shop'))
+    const hanging: ResourceAdapter = {
+      async *list() {
+        yield await new Promise<never>(() => undefined)
+      },
+    }
+    const role = worker.reconciler('role', { adapters: { hanging } })
+    const check = worker.task('check', { run: (id: string, attempt) => attempt.waitFor(role, id, { timeoutMs: 100 }) })
+    await expect(check('ada')).rejects.toThrow('hanging could not be observed')
+  },
+)
 
-test('[WF9] a wait outlives its worker process', async () => {
+test('[WF9] a wait outlives its worker process', { tags: 'nightly', timeout: 120_000 }, async () => {
   await using folder = await temporaryDir()
   await using it = await serveNode(await openNodeWithPlugins({ memory: true }))
   await mkdir(folder.path('roles'))
@@ -172,4 +184,4 @@ test('[WF9] a wait outlives its worker process', async () => {
   await sleep(2_000)
   await writeFile(folder.path('roles/ada'), '')
   await expect.poll(() => space.tasks.get('hire/ada'), { timeout: 60_000 }).toMatchObject({ result: ['ada'] })
-}, 120_000)
+})

@@ -91,12 +91,16 @@ test.concurrent('[DR17] a repair that both sides make is not escalated', { tags:
   expect([it.machines.size, await it.escalated()]).toEqual([1, []])
 })
 
-test('[DR17] a resource that both sides create is escalated as drift of the class duplicate', async () => {
-  await using it = await setUp({ honoursKeys: false, beforeCreate: meeting() })
-  await it.addRepairs()
-  it.work()
-  await expect.poll(() => it.machines.size, soon).toBe(2)
-  await it.heal()
-  const classes = async () => [...new Set((await it.escalated()).map((id) => id.split('/')[2]))]
-  await expect.poll(classes, soon).toEqual(['duplicate'])
-})
+test(
+  '[DR17] a resource that both sides create is escalated as drift of the class duplicate',
+  { tags: 'nightly' },
+  async () => {
+    await using it = await setUp({ honoursKeys: false, beforeCreate: meeting() })
+    await it.addRepairs()
+    it.work()
+    await expect.poll(() => it.machines.size, soon).toBe(2)
+    await it.heal()
+    const classes = async () => [...new Set((await it.escalated()).map((id) => id.split('/')[2]))]
+    await expect.poll(classes, soon).toEqual(['duplicate'])
+  },
+)

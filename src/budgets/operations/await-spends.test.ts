@@ -5,35 +5,39 @@ import { connect } from '../../../packages/client/index.ts'
 import { cluster } from '../../../packages/testing/cluster/index.ts'
 import { serveNode } from '../../../test/support/service/http/server.test-kit.ts'
 
-test('[FL45] a spend right after a grant on another node waits for the rights, by every route', async () => {
-  await using fleet = await cluster(2)
-  const [a, b] = fleet.nodes
-  await using served = await serveNode(b)
-  await using client = await connect({ node: served.server.url })
-  const mcp = new Client({ name: 'codex', version: '1' })
-  await mcp.connect(new StreamableHTTPClientTransport(new URL(`${served.server.url}/mcp?tools=budget`)))
-  const post = (space: string, amount: number) =>
-    served.request('POST', `/v1/spaces/${space}/entries/money/ops`, { body: { type: 'budget', op: 'spend', amount } })
-  const routes = {
-    client: (space: string) => client.space(space).budget('money').spend(90),
-    reserve: (space: string) => client.space(space).budget('money').reserve(90),
-    transaction: (space: string) => client.space(space).transact((tx) => void tx.budget('money').spend(90)),
-    mcp: (space: string) => mcp.callTool({ name: 'spend_budget', arguments: { space, budget: 'money', amount: 90 } }),
-    // These compete for each transfer.
-    http: (space: string) => Promise.all(Array.from({ length: 9 }, () => post(space, 10))),
-  }
-  for (const [space, spend] of Object.entries(routes)) {
-    a.space(space).as({ local: true }).budget('money').grantOnce(100)
-    await spend(space)
-    expect({ space, ...b.space(space).budget('money').get().value }).toMatchObject({ space, available: 10 })
-  }
-  await mcp.close()
+test(
+  '[FL45] a spend right after a grant on another node waits for the rights, by every route',
+  { tags: 'nightly' },
+  async () => {
+    await using fleet = await cluster(2)
+    const [a, b] = fleet.nodes
+    await using served = await serveNode(b)
+    await using client = await connect({ node: served.server.url })
+    const mcp = new Client({ name: 'codex', version: '1' })
+    await mcp.connect(new StreamableHTTPClientTransport(new URL(`${served.server.url}/mcp?tools=budget`)))
+    const post = (space: string, amount: number) =>
+      served.request('POST', `/v1/spaces/${space}/entries/money/ops`, { body: { type: 'budget', op: 'spend', amount } })
+    const routes = {
+      client: (space: string) => client.space(space).budget('money').spend(90),
+      reserve: (space: string) => client.space(space).budget('money').reserve(90),
+      transaction: (space: string) => client.space(space).transact((tx) => void tx.budget('money').spend(90)),
+      mcp: (space: string) => mcp.callTool({ name: 'spend_budget', arguments: { space, budget: 'money', amount: 90 } }),
+      // These compete for each transfer.
+      http: (space: string) => Promise.all(Array.from({ length: 9 }, () => post(space, 10))),
+    }
+    for (const [space, spend] of Object.entries(routes)) {
+      a.space(space).as({ local: true }).budget('money').grantOnce(100)
+      await spend(space)
+      expect({ space, ...b.space(space).budget('money').get().value }).toMatchObject({ space, available: 10 })
+    }
+    await mcp.close()
 
-  expect((await post('http', 11)).body['detail']).toContain('10 in the whole fleet; ask an operator to grant more')
-  await a.space('http').budget('money').grant(100).reached({ peers: 1 })
-  await fleet.partition([0], [1])
-  expect((await post('http', 100)).body['detail']).toMatch(/110 in the whole fleet; .* partitioned/)
-})
+    expect((await post('http', 11)).body['detail']).toContain('10 in the whole fleet; ask an operator to grant more')
+    await a.space('http').budget('money').grant(100).reached({ peers: 1 })
+    await fleet.partition([0], [1])
+    expect((await post('http', 100)).body['detail']).toMatch(/110 in the whole fleet; .* partitioned/)
+  },
+)
 
 test('[FL44] three nodes that each create a budget in a partition end with the amount once', async () => {
   await using fleet = await cluster(3)

@@ -272,38 +272,42 @@ test('[M9] purging an entry ends its conflicts', async () => {
   expect(node.space('s').record('refund-b').get().conflicts).toHaveLength(1)
 })
 
-test('[M9] resolveAll decides the conflicts that match, and reports why others stay open', async () => {
-  const { nodes, collide } = await partitionedPair()
-  const [node, other] = nodes
-  const space = node.space('s')
-  // More than one flush holds.
-  const cards = Array.from({ length: 260 }, (_, at) => `card/${at}`)
-  space.record('card/deleted').set({ result: 'none' })
-  await collide((there, side) => {
-    for (const key of [...cards, 'order']) there.record(key).set({ result: there.agent, [there.agent]: true })
-    if (side === 0) there.delete('card/deleted')
-    else there.record('card/deleted').set({ result: 'late' })
-  })
-  expect(await node.conflicts.resolveAll({ prefix: 'card/', choice: { kind: 'keep-first' }, agent: 'ops' })).toEqual({
-    resolved: cards.length,
-    remaining: 1,
-    problems: [
-      {
-        space: 's',
-        id: space.record('card/deleted').get().conflicts?.[0],
-        message: expect.stringContaining('does not apply') as string,
-      },
-    ],
-  })
-  const openKeys = async (): Promise<string[]> =>
-    (await Array.fromAsync(other.conflicts.list())).flatMap(({ keys }) => keys).sort()
-  await expect.poll(openKeys).toEqual(['card/deleted', 'order'])
-  const card = { value: { result: 'agent-0', 'agent-0': true, 'agent-1': true }, concurrent: [] }
-  expect(cards.map((key) => other.space('s').record(key).get())).toMatchObject(cards.map(() => card))
-  const deletions = await other.conflicts.resolveAll({ choice: { kind: 'pick', side: 'deletion' } })
-  expect(deletions).toMatchObject({ resolved: 1, remaining: 1 })
-  expect(other.space('s').has('card/deleted')).toBe(false)
-})
+test(
+  '[M9] resolveAll decides the conflicts that match, and reports why others stay open',
+  { tags: 'nightly' },
+  async () => {
+    const { nodes, collide } = await partitionedPair()
+    const [node, other] = nodes
+    const space = node.space('s')
+    // More than one flush holds.
+    const cards = Array.from({ length: 260 }, (_, at) => `card/${at}`)
+    space.record('card/deleted').set({ result: 'none' })
+    await collide((there, side) => {
+      for (const key of [...cards, 'order']) there.record(key).set({ result: there.agent, [there.agent]: true })
+      if (side === 0) there.delete('card/deleted')
+      else there.record('card/deleted').set({ result: 'late' })
+    })
+    expect(await node.conflicts.resolveAll({ prefix: 'card/', choice: { kind: 'keep-first' }, agent: 'ops' })).toEqual({
+      resolved: cards.length,
+      remaining: 1,
+      problems: [
+        {
+          space: 's',
+          id: space.record('card/deleted').get().conflicts?.[0],
+          message: expect.stringContaining('does not apply') as string,
+        },
+      ],
+    })
+    const openKeys = async (): Promise<string[]> =>
+      (await Array.fromAsync(other.conflicts.list())).flatMap(({ keys }) => keys).sort()
+    await expect.poll(openKeys).toEqual(['card/deleted', 'order'])
+    const card = { value: { result: 'agent-0', 'agent-0': true, 'agent-1': true }, concurrent: [] }
+    expect(cards.map((key) => other.space('s').record(key).get())).toMatchObject(cards.map(() => card))
+    const deletions = await other.conflicts.resolveAll({ choice: { kind: 'pick', side: 'deletion' } })
+    expect(deletions).toMatchObject({ resolved: 1, remaining: 1 })
+    expect(other.space('s').has('card/deleted')).toBe(false)
+  },
+)
 
 test('[M22] resolveAll leaves to the approvers what requires a person, and rejects invalid calls', async () => {
   const node = await open('agent-a', [])

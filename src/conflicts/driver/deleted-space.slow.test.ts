@@ -240,37 +240,41 @@ function openOn(store: Store, agent: string): Promise<SkeinNode> {
   })
 }
 
-test('[M46] a node that crashes after any batch of a rescue loses no write', async () => {
-  const { nodes, partition, heal } = await partitionedFleet(2)
-  const [a, b] = nodes as Nodes
-  a.space('s').register('first').set(0)
-  await heal()
-  partition([0])
-  await a.deleteSpace('s')
-  const written = Object.fromEntries(['p', 'q', 'r', 's', 't'].map((key) => [key, key.repeat(200_000)]))
-  for (const [key, value] of Object.entries(written)) await b.space('s').register(key).set(value).durable
-  const oldRows = spaceRange(table.entry, b.replica.open('s').number)
-  const recorded = recordImages(b.store)
-  partition([])
-  await expect.poll(() => rowsOf(b.store, oldRows), soon).toEqual([])
-  const images = recorded.splice(0)
-  let interrupted = 0
-  for (const rows of images) {
-    const copy = new MemoryStore()
-    const batch = copy.batch()
-    for (const [key, value] of rows) batch.put(key, value)
-    await copy.write(batch)
-    await using restarted = await openOn(copy, 'operator')
-    if (restarted.replica.tombstones.has('s')) {
-      interrupted += restarted.replica.deletions.unrescued.size
-      await expect.poll(() => rowsOf(copy, oldRows), soon).toEqual([])
-      const { id, revision } = await commonConflict([restarted], Object.keys(written))
-      await restarted.conflicts.resolve(id, { revision, choice: { kind: 'keep-both' } })
+test(
+  '[M46] a node that crashes after any batch of a rescue loses no write',
+  { tags: 'nightly', timeout: 120_000 },
+  async () => {
+    const { nodes, partition, heal } = await partitionedFleet(2)
+    const [a, b] = nodes as Nodes
+    a.space('s').register('first').set(0)
+    await heal()
+    partition([0])
+    await a.deleteSpace('s')
+    const written = Object.fromEntries(['p', 'q', 'r', 's', 't'].map((key) => [key, key.repeat(200_000)]))
+    for (const [key, value] of Object.entries(written)) await b.space('s').register(key).set(value).durable
+    const oldRows = spaceRange(table.entry, b.replica.open('s').number)
+    const recorded = recordImages(b.store)
+    partition([])
+    await expect.poll(() => rowsOf(b.store, oldRows), soon).toEqual([])
+    const images = recorded.splice(0)
+    let interrupted = 0
+    for (const rows of images) {
+      const copy = new MemoryStore()
+      const batch = copy.batch()
+      for (const [key, value] of rows) batch.put(key, value)
+      await copy.write(batch)
+      await using restarted = await openOn(copy, 'operator')
+      if (restarted.replica.tombstones.has('s')) {
+        interrupted += restarted.replica.deletions.unrescued.size
+        await expect.poll(() => rowsOf(copy, oldRows), soon).toEqual([])
+        const { id, revision } = await commonConflict([restarted], Object.keys(written))
+        await restarted.conflicts.resolve(id, { revision, choice: { kind: 'keep-both' } })
+      }
+      expect(await contentOf(restarted, 's')).toMatchObject(written)
     }
-    expect(await contentOf(restarted, 's')).toMatchObject(written)
-  }
-  expect(interrupted).toBeGreaterThan(1)
-}, 120_000)
+    expect(interrupted).toBeGreaterThan(1)
+  },
+)
 
 test('[M45] spending that the deleter had not seen is reported, and does not become part of a new budget', async () => {
   const { nodes, partition, heal } = await partitionedFleet(4)

@@ -117,18 +117,22 @@ test('[M41] edits of one passage are evaluated as each writer left it, even if t
   await expect.poll(() => allConflicts(nodes[0]), eventually).toMatchObject([{ keys: ['report'], sides: [{}, {}] }])
 })
 
-test('[M41] both sides of a partition evaluate the same pair, and produce one conflict', async () => {
-  const { promise: partitioned, resolve: release } = Promise.withResolvers<void>()
-  const judge = async (): Promise<DetectorResponse> => (await partitioned, { score: 1 })
-  const { nodes, partition, heal } = await nodePair({ rules: [rule], conflicts: { detectors: { judge } } })
-  contradict(nodes[0])
-  await expect.poll(() => nodes[1].space('s').log('plan').get().value, eventually).toHaveLength(2)
-  partition()
-  release()
-  for (const node of nodes) await expect.poll(() => allConflicts(node), eventually).toHaveLength(1)
-  await heal()
-  for (const node of nodes) expect(await allConflicts(node)).toMatchObject([{ verdicts: [{ score: 1 }] }])
-})
+test(
+  '[M41] both sides of a partition evaluate the same pair, and produce one conflict',
+  { tags: 'nightly' },
+  async () => {
+    const { promise: partitioned, resolve: release } = Promise.withResolvers<void>()
+    const judge = async (): Promise<DetectorResponse> => (await partitioned, { score: 1 })
+    const { nodes, partition, heal } = await nodePair({ rules: [rule], conflicts: { detectors: { judge } } })
+    contradict(nodes[0])
+    await expect.poll(() => nodes[1].space('s').log('plan').get().value, eventually).toHaveLength(2)
+    partition()
+    release()
+    for (const node of nodes) await expect.poll(() => allConflicts(node), eventually).toHaveLength(1)
+    await heal()
+    for (const node of nodes) expect(await allConflicts(node)).toMatchObject([{ verdicts: [{ score: 1 }] }])
+  },
+)
 
 test('[M41] another node evaluates a pair if the first dies during the call', { tags: 'nightly' }, async () => {
   let victim: number | undefined

@@ -51,40 +51,44 @@ test('[R50] a write to a wide record checks only its fields, also on a peer', ()
 
 const schemas: readonly Fields[] = [schema, { ...schema, not: { required: ['m1', 'new'] } }]
 
-test.each(seeds(2, 40))('a wide record is judged as a check of the whole would judge it (seed %i)', (seed) => {
-  const random = prng(seed)
-  const source = schemas[seed % schemas.length] as Fields
-  const whole = new JsonSchema(source)
-  const [history, left, right] = begin({ rule: { rule: 'schema', schema: source, hold: false } })
-  left.write('k', record, 'set', { fields: wide(1001) })
-  history.heal()
-  const valueAt = ({ space }: Site): Fields => record.read(space.entry('k').cells(record.id)).value as Fields
-  const edits: readonly (readonly [name: string, args: object])[] = [
-    ['set', { fields: { m1: { done: true } } }],
-    ['set', { fields: { m1: { done: 'yes' } } }],
-    ['set', { fields: { m1: { receipt: 'r' } } }],
-    ['set', { fields: { new: { receipt: 'r' } } }],
-    ['set', { fields: { m2: 7 } }],
-    ['unset', { paths: [['m1', 'receipt']] }],
-    ['unset', { paths: [['m1', 'done']] }],
-    ['unset', { paths: ['new'] }],
-    ['unset', { paths: ['title'] }],
-  ]
-  const isListed = ({ space, layer }: Site): boolean =>
-    layer.index.definitions.some(({ signature }) => {
-      const index = space.indexes.find(signature)
-      return index !== undefined && 'count' in index && index.count('k') > 0
-    })
-  for (let round = 0; round < 12; round++) {
-    for (const site of [left, right]) {
-      const wasValid = whole.accepts(valueAt(site))
-      site.write('k', record, ...random.pick(edits))
-      if (wasValid) expect(whole.accepts(valueAt(site))).toBe(true)
-    }
+test.each(seeds(2, 40))(
+  'a wide record is judged as a check of the whole would judge it (seed %i)',
+  { tags: 'nightly' },
+  (seed) => {
+    const random = prng(seed)
+    const source = schemas[seed % schemas.length] as Fields
+    const whole = new JsonSchema(source)
+    const [history, left, right] = begin({ rule: { rule: 'schema', schema: source, hold: false } })
+    left.write('k', record, 'set', { fields: wide(1001) })
     history.heal()
-    for (const site of history.sites) expect(isListed(site)).toBe(!whole.accepts(valueAt(site)))
-  }
-})
+    const valueAt = ({ space }: Site): Fields => record.read(space.entry('k').cells(record.id)).value as Fields
+    const edits: readonly (readonly [name: string, args: object])[] = [
+      ['set', { fields: { m1: { done: true } } }],
+      ['set', { fields: { m1: { done: 'yes' } } }],
+      ['set', { fields: { m1: { receipt: 'r' } } }],
+      ['set', { fields: { new: { receipt: 'r' } } }],
+      ['set', { fields: { m2: 7 } }],
+      ['unset', { paths: [['m1', 'receipt']] }],
+      ['unset', { paths: [['m1', 'done']] }],
+      ['unset', { paths: ['new'] }],
+      ['unset', { paths: ['title'] }],
+    ]
+    const isListed = ({ space, layer }: Site): boolean =>
+      layer.index.definitions.some(({ signature }) => {
+        const index = space.indexes.find(signature)
+        return index !== undefined && 'count' in index && index.count('k') > 0
+      })
+    for (let round = 0; round < 12; round++) {
+      for (const site of [left, right]) {
+        const wasValid = whole.accepts(valueAt(site))
+        site.write('k', record, ...random.pick(edits))
+        if (wasValid) expect(whole.accepts(valueAt(site))).toBe(true)
+      }
+      history.heal()
+      for (const site of history.sites) expect(isListed(site)).toBe(!whole.accepts(valueAt(site)))
+    }
+  },
+)
 
 test('concurrent writes that make a wide record invalid raise a conflict, and a write that does is rejected', () => {
   const [history, left, right] = begin({ rule: { rule: 'schema', schema } })

@@ -39,15 +39,19 @@ describe.each(['pullAll', 'merge'] as const)('with %s', (receive) => {
     }
   })
 
-  test('[M53] every dependent of a premise is found, even if the node crashes while it visits them', () => {
-    const [, left, right] = actedOnStoppedPlan()
-    for (let at = 1; at < 600; at++) right.writeBasedOn(['plan'], `mail-${at}`, { sent: true })
-    right.settle()
-    right[receive](left)
-    expect(right.layer.index.isComplete).toBe(false)
-    right.restart()
-    expect(right.ids()).toHaveLength(600)
-  })
+  test(
+    '[M53] every dependent of a premise is found, even if the node crashes while it visits them',
+    { tags: 'nightly' },
+    () => {
+      const [, left, right] = actedOnStoppedPlan()
+      for (let at = 1; at < 600; at++) right.writeBasedOn(['plan'], `mail-${at}`, { sent: true })
+      right.settle()
+      right[receive](left)
+      expect(right.layer.index.isComplete).toBe(false)
+      right.restart()
+      expect(right.ids()).toHaveLength(600)
+    },
+  )
 })
 
 test('[M53] the conflict shows what was read and what was true', () => {

@@ -1,3 +1,4 @@
+// @module-tag nightly
 import { expect, test } from 'vitest'
 import { getHealthReport } from '../../../packages/health/health-report.ts'
 import { cluster } from '../../../packages/testing/cluster/index.ts'

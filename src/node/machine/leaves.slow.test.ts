@@ -112,21 +112,25 @@ describe('[G21] a leaf', () => {
   })
 })
 
-test('[G24] 48 hosts keep links to their neighbours only, and notice the death of a whole neighbourhood', () => {
-  const fleet = new Fleet(48, 0)
-  const dials = fleet.dialsDuring(() => {
-    for (let writer = 0; writer < 20; writer++) {
-      expect(fleet.missedBy(writer)).toEqual([])
-      fleet.advanceMs(1_000)
-    }
-  })
-  expect(dials).toBe(0)
-  expect(Math.max(...fleet.machines.map(({ links }) => links.count))).toBeLessThanOrEqual(10)
+test(
+  '[G24] 48 hosts keep links to their neighbours only, and notice the death of a whole neighbourhood',
+  { tags: 'nightly' },
+  () => {
+    const fleet = new Fleet(48, 0)
+    const dials = fleet.dialsDuring(() => {
+      for (let writer = 0; writer < 20; writer++) {
+        expect(fleet.missedBy(writer)).toEqual([])
+        fleet.advanceMs(1_000)
+      }
+    })
+    expect(dials).toBe(0)
+    expect(Math.max(...fleet.machines.map(({ links }) => links.count))).toBeLessThanOrEqual(10)
 
-  const all = [...fleet.machines.keys()]
-  const lost = all.filter((at) => at === 7 || fleet.at(7).links.peer(idOf(at)) !== undefined)
-  const survivors = all.filter((at) => !lost.includes(at))
-  for (const at of lost) fleet.stopped.set(at, [])
-  fleet.advanceMs(30_000)
-  for (const at of lost) expect(fleet.statesOf(at, survivors)).toEqual(['dead'])
-})
+    const all = [...fleet.machines.keys()]
+    const lost = all.filter((at) => at === 7 || fleet.at(7).links.peer(idOf(at)) !== undefined)
+    const survivors = all.filter((at) => !lost.includes(at))
+    for (const at of lost) fleet.stopped.set(at, [])
+    fleet.advanceMs(30_000)
+    for (const at of lost) expect(fleet.statesOf(at, survivors)).toEqual(['dead'])
+  },
+)

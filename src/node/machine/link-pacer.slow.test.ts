@@ -63,10 +63,14 @@ describe('on a slow link', () => {
     expect(tookMs).toBeLessThan(1.3 * 12_000)
   })
 
-  test.each([2, 3] as const)('[G23] a node that catches up gets live writes about once, among %i nodes', (nodes) => {
-    const { writtenBytes, receivedBytes } = catchUpUnderLiveWrites(1000, nodes)
-    expect(receivedBytes).toBeLessThan(1.15 * writtenBytes)
-  })
+  test.each([2, 3] as const)(
+    '[G23] a node that catches up gets live writes about once, among %i nodes',
+    { tags: 'nightly' },
+    (nodes) => {
+      const { writtenBytes, receivedBytes } = catchUpUnderLiveWrites(1000, nodes)
+      expect(receivedBytes).toBeLessThan(1.15 * writtenBytes)
+    },
+  )
 
   test('a node that leaves first sends the deltas that were waiting', () => {
     const cluster = clusterOf(2)

@@ -119,20 +119,24 @@ test('[K17] a member that was offline learns of an eviction before its first lin
   }
 })
 
-test('[K17] a member follows a chain of rotations by authors that it never met, up to a limit', () => {
-  for (const count of [limits.missedRotations, limits.missedRotations + 1]) {
-    let [author, offline] = createFleet(2) as [Admission, Admission]
-    let token = rotate(author)
-    link(author, offline)
-    for (let round = 0; round < count; round++) {
-      const successor = createNode(token)
-      link(author, successor)
-      author = successor
-      token = rotate(author)
+test(
+  '[K17] a member follows a chain of rotations by authors that it never met, up to a limit',
+  { tags: 'nightly' },
+  () => {
+    for (const count of [limits.missedRotations, limits.missedRotations + 1]) {
+      let [author, offline] = createFleet(2) as [Admission, Admission]
+      let token = rotate(author)
+      link(author, offline)
+      for (let round = 0; round < count; round++) {
+        const successor = createNode(token)
+        link(author, successor)
+        author = successor
+        token = rotate(author)
+      }
+      expect(link(author, offline)).toBe(count === limits.missedRotations)
     }
-    expect(link(author, offline)).toBe(count === limits.missedRotations)
-  }
-})
+  },
+)
 
 test('[K16] a rotation that is no longer remembered cannot be replayed to revive its token', () => {
   const [a] = createFleet(1) as [Admission]
@@ -321,35 +325,39 @@ test('the verdict of a peer is shown on one line', () => {
   expect(ours.next(utf8(`no\n${'x'.repeat(10_000)}`)).value).toMatch(/^no.{1,500}$/)
 })
 
-test('[K17] [K18] after any rotations, evictions and meetings, exactly the nodes that nobody evicted link', async () => {
-  const size = 6
-  const index = fc.nat(size - 1)
-  const step = fc.tuple(fc.constantFrom('meet', 'meet', 'rotate', 'evict'), index, index)
-  await fc.assert(
-    fc.property(fc.array(step, { maxLength: 14 }), (steps) => {
-      const nodes = createFleet(size)
-      // Only the last two may be evicted.
-      const [keepers, evicted] = [nodes.slice(0, 4), new Set<Admission>()]
-      for (const [kind, first, second] of steps) {
-        const [a, b, target] = [nodes[first]!, nodes[second]!, nodes[4 + (second % 2)]!]
-        if (kind === 'meet' && a !== b) link(a, b)
-        else if (kind === 'rotate' && keepers.includes(a)) rotate(a)
-        else if (kind === 'evict' && keepers.includes(a)) {
-          rotate(a, [target])
-          evicted.add(target)
+test(
+  '[K17] [K18] after any rotations, evictions and meetings, exactly the nodes that nobody evicted link',
+  { tags: 'nightly' },
+  async () => {
+    const size = 6
+    const index = fc.nat(size - 1)
+    const step = fc.tuple(fc.constantFrom('meet', 'meet', 'rotate', 'evict'), index, index)
+    await fc.assert(
+      fc.property(fc.array(step, { maxLength: 14 }), (steps) => {
+        const nodes = createFleet(size)
+        // Only the last two may be evicted.
+        const [keepers, evicted] = [nodes.slice(0, 4), new Set<Admission>()]
+        for (const [kind, first, second] of steps) {
+          const [a, b, target] = [nodes[first]!, nodes[second]!, nodes[4 + (second % 2)]!]
+          if (kind === 'meet' && a !== b) link(a, b)
+          else if (kind === 'rotate' && keepers.includes(a)) rotate(a)
+          else if (kind === 'evict' && keepers.includes(a)) {
+            rotate(a, [target])
+            evicted.add(target)
+          }
         }
-      }
-      for (let round = 0; round < 3; round++) linkAll(nodes)
-      const members = nodes.filter((node) => !evicted.has(node))
-      expect(linkAll(members)).not.toContain(false)
-      for (const node of evicted) {
-        expect(members.map((member) => link(member, node))).not.toContain(true)
-        expect(node.exclusion?.isEvicted).toBe(true)
-      }
-    }),
-    { numRuns: sized(15, 1_000) },
-  )
-})
+        for (let round = 0; round < 3; round++) linkAll(nodes)
+        const members = nodes.filter((node) => !evicted.has(node))
+        expect(linkAll(members)).not.toContain(false)
+        for (const node of evicted) {
+          expect(members.map((member) => link(member, node))).not.toContain(true)
+          expect(node.exclusion?.isEvicted).toBe(true)
+        }
+      }),
+      { numRuns: sized(15, 1_000) },
+    )
+  },
+)
 
 /** Gives a member a rotation with any content, which the attacker signs. */
 function deceive(victim: Admission, attacker: Admission, fields: Partial<Rotation>, rest: Partial<MemberKeysFrame>) {

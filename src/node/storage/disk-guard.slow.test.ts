@@ -156,21 +156,25 @@ describe('on a disk of 500,000 MiB', () => {
     await expect.poll(summary).toBe('No problems')
   })
 
-  test('[N13] a snapshot whose merge would not fit is given up, and repeated once there is room', async () => {
-    await using fleet = await cluster(2)
-    const [a, b] = fleet.nodes
-    await load(a, keysOf('old', 10))
-    await fleet.converged()
-    await pretendFree(b, 0.5)
-    await load(a, keysOf('new', 2))
-    await remove(a, keysOf('old', 10))
-    await a.prune({ retentionBytes: 0 })
-    await expect.poll(() => b.replica.room.oversized.size).toBe(1)
-    expect(b.space('s').has('new/0')).toBe(false)
-    await pretendFree(b, 20_000)
-    await fleet.converged({ timeoutMs: 120_000 })
-    await expect.poll(() => b.status().disk?.level).toBe('ample')
-  })
+  test(
+    '[N13] a snapshot whose merge would not fit is given up, and repeated once there is room',
+    { tags: 'nightly' },
+    async () => {
+      await using fleet = await cluster(2)
+      const [a, b] = fleet.nodes
+      await load(a, keysOf('old', 10))
+      await fleet.converged()
+      await pretendFree(b, 0.5)
+      await load(a, keysOf('new', 2))
+      await remove(a, keysOf('old', 10))
+      await a.prune({ retentionBytes: 0 })
+      await expect.poll(() => b.replica.room.oversized.size).toBe(1)
+      expect(b.space('s').has('new/0')).toBe(false)
+      await pretendFree(b, 20_000)
+      await fleet.converged({ timeoutMs: 120_000 })
+      await expect.poll(() => b.status().disk?.level).toBe('ample')
+    },
+  )
 })
 
 describe('on a disk of 160 MiB, with a reserve of 64', () => {
@@ -206,55 +210,67 @@ describe('on a disk of 160 MiB, with a reserve of 64', () => {
     return fleet
   }
 
-  test.for(['entries', 'a space'])('[N12] deleting %s frees all replicas after a restart', async (what, context) => {
-    const disks = [await mount(context), await mount(context)]
-    await using fleet = await startOn(disks)
-    for (const [index, disk] of disks.entries()) {
-      await fleet.kill(index)
-      // Neither the values nor their history free enough alone.
+  test.for(['entries', 'a space'])(
+    '[N12] deleting %s frees all replicas after a restart',
+    { tags: 'nightly' },
+    async (what, context) => {
+      const disks = [await mount(context), await mount(context)]
+      await using fleet = await startOn(disks)
+      for (const [index, disk] of disks.entries()) {
+        await fleet.kill(index)
+        // Neither the values nor their history free enough alone.
+        leaveFree(disk, 60)
+        await fleet.restart(index)
+      }
+      const [a, b] = fleet.nodes
+      for (const node of [a, b]) await expect(load(node, ['rejected'])).rejects.toMatchObject(storeFull)
+      await (what === 'entries' ? remove(a, keysOf('old', 64)) : a.deleteSpace('s'))
+      await awaitState([a, b], 'open')
+      await load(b, ['accepted'])
+      await fleet.converged()
+      expect((await Array.fromAsync(a.space('s').entries())).map(({ key }) => key)).toEqual(['accepted'])
+    },
+  )
+
+  test(
+    '[N13] a peer that keeps writing leaves the reserve, and its deletions still arrive',
+    { tags: 'nightly' },
+    async (context) => {
+      const disk = await mount(context)
+      await using fleet = await startOn([disk])
+      const [full, peer] = fleet.nodes
       leaveFree(disk, 60)
-      await fleet.restart(index)
-    }
-    const [a, b] = fleet.nodes
-    for (const node of [a, b]) await expect(load(node, ['rejected'])).rejects.toMatchObject(storeFull)
-    await (what === 'entries' ? remove(a, keysOf('old', 64)) : a.deleteSpace('s'))
-    await awaitState([a, b], 'open')
-    await load(b, ['accepted'])
-    await fleet.converged()
-    expect((await Array.fromAsync(a.space('s').entries())).map(({ key }) => key)).toEqual(['accepted'])
-  })
+      await awaitState([full], 'full')
+      await load(peer, keysOf('new', 200))
+      await expect.poll(() => full.replica.room.defersPeers).toBe(true)
+      await remove(full, ['old/0'])
+      await expect.poll(() => peer.space('s').has('old/0')).toBe(false)
+      expect(full.space('s').has('new/199')).toBe(false)
 
-  test('[N13] a peer that keeps writing leaves the reserve, and its deletions still arrive', async (context) => {
-    const disk = await mount(context)
-    await using fleet = await startOn([disk])
-    const [full, peer] = fleet.nodes
-    leaveFree(disk, 60)
-    await awaitState([full], 'full')
-    await load(peer, keysOf('new', 200))
-    await expect.poll(() => full.replica.room.defersPeers).toBe(true)
-    await remove(full, ['old/0'])
-    await expect.poll(() => peer.space('s').has('old/0')).toBe(false)
-    expect(full.space('s').has('new/199')).toBe(false)
+      await remove(peer, [...keysOf('old', 64), ...keysOf('new', 199)])
+      await awaitState([full], 'open')
+      await fleet.converged()
+      expect(full.space('s').has('new/199')).toBe(true)
+    },
+  )
 
-    await remove(peer, [...keysOf('old', 64), ...keysOf('new', 199)])
-    await awaitState([full], 'open')
-    await fleet.converged()
-    expect(full.space('s').has('new/199')).toBe(true)
-  })
-
-  test('[N12] the commands and the metric follow a disk that another program fills', async (context) => {
-    const disk = await mount(context)
-    const dir = join(disk, 'data')
-    const target = ['--node', `unix:${join(dir, 'node.sock')}`]
-    await using node = await daemon(['--dir', dir, '--http', '127.0.0.1:0'])
-    const room = async (): Promise<number> =>
-      Number(/^skein_store_room_bytes (\d+)/m.exec(await requestText(node, '/metrics'))?.[1])
-    await requestText(node, '/v1/spaces/s/entries/k/ops', { type: 'register', op: 'set', value: 1 })
-    leaveFree(disk, 4)
-    await expect.poll(room).toBe(0)
-    expect((await skein(['health', ...target])).out).toContain('Reserve for deletions')
-    expect(await skein(['del', 's', 'k', ...target])).toMatchObject({ code: 0 })
-    rmSync(join(disk, 'other'))
-    await expect.poll(room).toBeGreaterThan(64 * mebibyte)
-  })
+  test(
+    '[N12] the commands and the metric follow a disk that another program fills',
+    { tags: 'nightly' },
+    async (context) => {
+      const disk = await mount(context)
+      const dir = join(disk, 'data')
+      const target = ['--node', `unix:${join(dir, 'node.sock')}`]
+      await using node = await daemon(['--dir', dir, '--http', '127.0.0.1:0'])
+      const room = async (): Promise<number> =>
+        Number(/^skein_store_room_bytes (\d+)/m.exec(await requestText(node, '/metrics'))?.[1])
+      await requestText(node, '/v1/spaces/s/entries/k/ops', { type: 'register', op: 'set', value: 1 })
+      leaveFree(disk, 4)
+      await expect.poll(room).toBe(0)
+      expect((await skein(['health', ...target])).out).toContain('Reserve for deletions')
+      expect(await skein(['del', 's', 'k', ...target])).toMatchObject({ code: 0 })
+      rmSync(join(disk, 'other'))
+      await expect.poll(room).toBeGreaterThan(64 * mebibyte)
+    },
+  )
 })

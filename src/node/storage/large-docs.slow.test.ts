@@ -58,7 +58,7 @@ function countLoads(): { readonly steps: number[]; atOnce: number } {
   return counts
 }
 
-test('[R55] a request loads a doc only in steps, and only if it needs the content', async () => {
+test('[R55] a request loads a doc only in steps, and only if it needs the content', { tags: 'nightly' }, async () => {
   await using served = await serveDocs(['k'])
   await using client = await connect({ node: served.server.url })
   const { node, request } = served
@@ -90,33 +90,37 @@ test('[R55] a request loads a doc only in steps, and only if it needs the conten
   }
 })
 
-test('[R55] the docs of concurrent requests are loaded one by one, and stay in memory until they are used', async () => {
-  const keys = ['a', 'b', 'c', 'd', 'e', 'f']
-  await using served = await serveDocs(keys)
-  for (let at = 0; at < 6; at++) await served.node.space('s').register(`filler-${at}`).set('x'.repeat(200_000))
-  const counts = countLoads()
-  const { node } = served
-  const { cache } = node.replica.shared
-  const done = new AbortController()
-  let maxPinnedBytes = 0
-  // Another caller overfills the cache in each of its turns.
-  const bystander = (async () => {
-    while (!done.signal.aborted) {
-      await node.scheduler.enter('bystander')
-      maxPinnedBytes = Math.max(maxPinnedBytes, cache.pinnedBytes)
-      for (let at = 0; at < 6; at++) node.space('s').has(`filler-${at}`)
-    }
-  })()
-  const responses = await Promise.all(keys.map((key) => served.request('GET', `${entries}/${key}`)))
-  done.abort()
-  await bystander
-  for (const { body } of responses) expect(body['value']).toHaveProperty('c.length', items)
-  expect(counts.atOnce).toBe(0)
-  expect(counts.steps.filter(Boolean)).toHaveLength(keys.length * largeChanges.length)
-  // Each doc takes 7 MB. One is being loaded, and one waits for its request.
-  expect(maxPinnedBytes).toBeLessThan(16 * 2 ** 20)
-  await expect.poll(() => cache.pinnedBytes).toBe(0)
-})
+test(
+  '[R55] the docs of concurrent requests are loaded one by one, and stay in memory until they are used',
+  { tags: 'nightly' },
+  async () => {
+    const keys = ['a', 'b', 'c', 'd', 'e', 'f']
+    await using served = await serveDocs(keys)
+    for (let at = 0; at < 6; at++) await served.node.space('s').register(`filler-${at}`).set('x'.repeat(200_000))
+    const counts = countLoads()
+    const { node } = served
+    const { cache } = node.replica.shared
+    const done = new AbortController()
+    let maxPinnedBytes = 0
+    // Another caller overfills the cache in each of its turns.
+    const bystander = (async () => {
+      while (!done.signal.aborted) {
+        await node.scheduler.enter('bystander')
+        maxPinnedBytes = Math.max(maxPinnedBytes, cache.pinnedBytes)
+        for (let at = 0; at < 6; at++) node.space('s').has(`filler-${at}`)
+      }
+    })()
+    const responses = await Promise.all(keys.map((key) => served.request('GET', `${entries}/${key}`)))
+    done.abort()
+    await bystander
+    for (const { body } of responses) expect(body['value']).toHaveProperty('c.length', items)
+    expect(counts.atOnce).toBe(0)
+    expect(counts.steps.filter(Boolean)).toHaveLength(keys.length * largeChanges.length)
+    // Each doc takes 7 MB. One is being loaded, and one waits for its request.
+    expect(maxPinnedBytes).toBeLessThan(16 * 2 ** 20)
+    await expect.poll(() => cache.pinnedBytes).toBe(0)
+  },
+)
 
 test('a listing loads a cached doc in place, so that the next one finds it loaded', async () => {
   await using served = await serveDocs(['k'])
@@ -155,17 +159,21 @@ test('a request loads no more docs ahead than one transaction may use', async ()
   expect(counts.steps.filter(Boolean)).toHaveLength(2 * largeChanges.length)
 })
 
-test('the listings of many callers keep few copies in memory, and none waits for another', async () => {
-  await using served = await serveDocs(['k'])
-  const { node } = served
-  const counts = countLoads()
-  const list = (caller: number): Promise<unknown[]> =>
-    Array.fromAsync(
-      node.space('s').scan('', '', (entry) => doc.read(entry.cells(doc.id)).value, `caller-${caller}`, {
-        readsDoc: () => true,
-      }),
-    )
-  const listings = await Promise.all(Array.from({ length: 6 }, (_, caller) => list(caller)))
-  for (const listing of listings) expect(listing).toHaveProperty('0.c.length', items)
-  expect(counts.steps.filter(Boolean)).toHaveLength(4 * largeChanges.length)
-})
+test(
+  'the listings of many callers keep few copies in memory, and none waits for another',
+  { tags: 'nightly' },
+  async () => {
+    await using served = await serveDocs(['k'])
+    const { node } = served
+    const counts = countLoads()
+    const list = (caller: number): Promise<unknown[]> =>
+      Array.fromAsync(
+        node.space('s').scan('', '', (entry) => doc.read(entry.cells(doc.id)).value, `caller-${caller}`, {
+          readsDoc: () => true,
+        }),
+      )
+    const listings = await Promise.all(Array.from({ length: 6 }, (_, caller) => list(caller)))
+    for (const listing of listings) expect(listing).toHaveProperty('0.c.length', items)
+    expect(counts.steps.filter(Boolean)).toHaveLength(4 * largeChanges.length)
+  },
+)

@@ -50,13 +50,17 @@ async function expectFreed(node: SkeinNode, dir: string): Promise<void> {
   expect(await Array.fromAsync(node.space('kept').entries())).toHaveLength(10)
 }
 
-test.each(['in the write-ahead log', 'in tables'])('[S11] deleting a space frees its disk: rows %s', async (where) => {
-  const dir = temporaryDir()
-  await using node = await openFilled(dir)
-  if (where === 'in tables') await node.store.compact()
-  await node.deleteSpace('gone')
-  await expectFreed(node, dir)
-})
+test.each(['in the write-ahead log', 'in tables'])(
+  '[S11] deleting a space frees its disk: rows %s',
+  { tags: 'nightly' },
+  async (where) => {
+    const dir = temporaryDir()
+    await using node = await openFilled(dir)
+    if (where === 'in tables') await node.store.compact()
+    await node.deleteSpace('gone')
+    await expectFreed(node, dir)
+  },
+)
 
 test('[S11] neither the deletion nor other writes wait for the compaction', async () => {
   const dir = temporaryDir()
@@ -74,26 +78,30 @@ test('[S11] neither the deletion nor other writes wait for the compaction', asyn
   await expectFreed(node, dir)
 })
 
-test.each(['removal', 'compaction'])('[S11] the next start frees the disk after a crash in the %s', async (step) => {
-  const [dir, crashed] = [temporaryDir(), temporaryDir()]
-  await using node = await openFilled(dir)
-  // A copy of an open directory is what a killed process leaves behind.
-  const crash = (): never => {
-    if (readdirSync(crashed).length === 0) cpSync(dir, crashed, { recursive: true, preserveTimestamps: true })
-    throw new SkeinError('closed', 'crashed')
-  }
-  const remove = node.replica.remove.bind(node.replica)
-  const compact = node.store.compact.bind(node.store)
-  let removed = 0
-  if (step === 'removal') node.replica.remove = (key) => (removed++ < 700 ? remove(key) : crash())
-  else node.store.compact = () => compact({ signal: AbortSignal.abort() }).catch(crash)
-  await node.deleteSpace('gone')
-  await node.reclaimer.run()
-  await node.cleaner.check()
-  expect(diskBytes(crashed)).toBeGreaterThan(6 * megabyte)
-  await using restarted = await openNode({ dir: crashed })
-  await expectFreed(restarted, crashed)
-})
+test.each(['removal', 'compaction'])(
+  '[S11] the next start frees the disk after a crash in the %s',
+  { tags: 'nightly' },
+  async (step) => {
+    const [dir, crashed] = [temporaryDir(), temporaryDir()]
+    await using node = await openFilled(dir)
+    // A copy of an open directory is what a killed process leaves behind.
+    const crash = (): never => {
+      if (readdirSync(crashed).length === 0) cpSync(dir, crashed, { recursive: true, preserveTimestamps: true })
+      throw new SkeinError('closed', 'crashed')
+    }
+    const remove = node.replica.remove.bind(node.replica)
+    const compact = node.store.compact.bind(node.store)
+    let removed = 0
+    if (step === 'removal') node.replica.remove = (key) => (removed++ < 700 ? remove(key) : crash())
+    else node.store.compact = () => compact({ signal: AbortSignal.abort() }).catch(crash)
+    await node.deleteSpace('gone')
+    await node.reclaimer.run()
+    await node.cleaner.check()
+    expect(diskBytes(crashed)).toBeGreaterThan(6 * megabyte)
+    await using restarted = await openNode({ dir: crashed })
+    await expectFreed(restarted, crashed)
+  },
+)
 
 test('[S11] a backup taken halfway through the removal restores only the new space of the same name', async () => {
   const [dir, other] = [temporaryDir(), temporaryDir()]
@@ -119,7 +127,7 @@ test('[S11] a backup taken halfway through the removal restores only the new spa
   expect(restored.space('gone').register('k1400').get().value).toBe('new')
 })
 
-test('[S11] rows that a snapshot was still reading are freed by a later attempt', async () => {
+test('[S11] rows that a snapshot was still reading are freed by a later attempt', { tags: 'nightly' }, async () => {
   const dir = temporaryDir()
   await using node = await openFilled(dir)
   {

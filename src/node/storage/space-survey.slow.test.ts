@@ -1,3 +1,4 @@
+// @module-tag nightly
 import { expect, test } from 'vitest'
 import type { SkeinNode } from '../node.ts'
 import { openComposed } from '../../open/features.ts'

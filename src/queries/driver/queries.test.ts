@@ -47,21 +47,25 @@ async function indexRows(node: SkeinNode): Promise<string> {
   return Buffer.concat(rows).toString('latin1')
 }
 
-test.each([0, indexChoices.length])('[M70] with %i indexes, queries equal a filter over the listing', async (count) => {
-  await using node = await openNode({ memory: true })
-  const space = node.space('shop', defineSpace({ indexes: indexChoices.slice(0, count) }))
-  const chance = prng(1)
-  for (let round = 0; round < 200; round++) {
-    // These writes are not stored when the queries start.
-    for (let at = 0; at < 3; at++) space.record(randomKey(chance)).set(randomFields(chance))
-    if (round % 2 === 0) space.delete(randomKey(chance))
-    const query = randomQuery(chance)
-    const counting = space.count({ prefix: query.prefix ?? '', where: query.where ?? {} })
-    const { rows } = await readPages(space, query)
-    const expected = expectedRows(await listRecords(space), query)
-    expect([rows, await counting], JSON.stringify(query)).toEqual([expected, expected.length])
-  }
-})
+test.each([0, indexChoices.length])(
+  '[M70] with %i indexes, queries equal a filter over the listing',
+  { tags: 'nightly' },
+  async (count) => {
+    await using node = await openNode({ memory: true })
+    const space = node.space('shop', defineSpace({ indexes: indexChoices.slice(0, count) }))
+    const chance = prng(1)
+    for (let round = 0; round < 200; round++) {
+      // These writes are not stored when the queries start.
+      for (let at = 0; at < 3; at++) space.record(randomKey(chance)).set(randomFields(chance))
+      if (round % 2 === 0) space.delete(randomKey(chance))
+      const query = randomQuery(chance)
+      const counting = space.count({ prefix: query.prefix ?? '', where: query.where ?? {} })
+      const { rows } = await readPages(space, query)
+      const expected = expectedRows(await listRecords(space), query)
+      expect([rows, await counting], JSON.stringify(query)).toEqual([expected, expected.length])
+    }
+  },
+)
 
 test('an index examines only the rows of the page, and a count reads no record', async () => {
   await using node = await openNode({ memory: true })

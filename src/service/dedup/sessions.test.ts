@@ -103,17 +103,21 @@ test('abandoned sessions evict only responses of the same caller', async () => {
   }
 })
 
-test('retained responses beyond the limit are not loaded, and their writes are not executed again', async () => {
-  await using node = await openNode({ memory: true })
-  const session = (await Sessions.open(node)).open('token:a', 'session-1')
-  const rows = 4
-  for (let number = 0; number < 64 * rows; number++) session.retain(number, response)
-  await node.flush()
-  const loaded = (await Sessions.open(node)).open('token:a', 'session-1')
-  expect(loaded.size).toBe((2 * limits.sessionBytes) / response.length)
-  expect(loaded.replay(1)?.response).toBe(response)
-  expect(() => loaded.replay(64 * rows - 1)).toThrow('was evicted')
-})
+test(
+  'retained responses beyond the limit are not loaded, and their writes are not executed again',
+  { tags: 'nightly' },
+  async () => {
+    await using node = await openNode({ memory: true })
+    const session = (await Sessions.open(node)).open('token:a', 'session-1')
+    const rows = 4
+    for (let number = 0; number < 64 * rows; number++) session.retain(number, response)
+    await node.flush()
+    const loaded = (await Sessions.open(node)).open('token:a', 'session-1')
+    expect(loaded.size).toBe((2 * limits.sessionBytes) / response.length)
+    expect(loaded.replay(1)?.response).toBe(response)
+    expect(() => loaded.replay(64 * rows - 1)).toThrow('was evicted')
+  },
+)
 
 test('a rejection that a node could not store at first is stored with the next write, without the value', async () => {
   await using node = await openNode({ memory: true })

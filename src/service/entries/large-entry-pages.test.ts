@@ -30,22 +30,26 @@ const adding: Readonly<Record<string, (space: SpaceHandle, some: readonly number
   list: (space, some) => space.list('k').insert(some[0] ?? 0, ...some),
 }
 
-test.each(Object.keys(adding))('a %s that is too large for one response is paginated', async (type) => {
-  await using it = await serveNode(await openNodeWithPlugins({ memory: true }))
-  const space = it.node.space('s')
-  for (let at = 0; at < count; at += 5000) adding[type]?.(space, items.slice(at, at + 5000))
-  const value = space.read('k')?.value
-  const path = '/v1/spaces/s/entries/k'
-  const rejected = await it.request('GET', path)
-  expect(rejected).toMatchObject({ status: 413, body: { code: 'response_too_large', details: { key: 'k' } } })
-  expect(rejected.body['detail']).toContain('limit and cursor')
-  const pages = await pagesOf(it.request, `${path}?limit=1000`)
-  expect(pages.length).toBe(Math.ceil(count / 1000))
-  expect(pages.flatMap((page) => page['value'])).toEqual(value)
-  expect((await it.request('GET', '/v1/spaces/s/entries')).body['entries']).toMatchObject([
-    { key: 'k', type, isLarge: true },
-  ])
-})
+test.each(Object.keys(adding))(
+  'a %s that is too large for one response is paginated',
+  { tags: 'nightly' },
+  async (type) => {
+    await using it = await serveNode(await openNodeWithPlugins({ memory: true }))
+    const space = it.node.space('s')
+    for (let at = 0; at < count; at += 5000) adding[type]?.(space, items.slice(at, at + 5000))
+    const value = space.read('k')?.value
+    const path = '/v1/spaces/s/entries/k'
+    const rejected = await it.request('GET', path)
+    expect(rejected).toMatchObject({ status: 413, body: { code: 'response_too_large', details: { key: 'k' } } })
+    expect(rejected.body['detail']).toContain('limit and cursor')
+    const pages = await pagesOf(it.request, `${path}?limit=1000`)
+    expect(pages.length).toBe(Math.ceil(count / 1000))
+    expect(pages.flatMap((page) => page['value'])).toEqual(value)
+    expect((await it.request('GET', '/v1/spaces/s/entries')).body['entries']).toMatchObject([
+      { key: 'k', type, isLarge: true },
+    ])
+  },
+)
 
 test('a client assembles a large entry from its pages', async () => {
   await using it = await serveNode(await openNodeWithPlugins({ memory: true }))
@@ -115,42 +119,46 @@ test(
   },
 )
 
-test('if unread responses use too much memory, the caller with the most loses its oldest', async ({ skip }) => {
-  skip(process.platform === 'win32', 'Windows has no sockets for agents')
-  const folder = await temporaryDir()
-  onTestFinished(() => folder[Symbol.asyncDispose]())
-  // Unix sockets have small, fixed buffers. Those of TCP can grow to hold a whole response, which then counts as read.
-  await using it = await serveNode(await openNodeWithPlugins({ memory: true }), {
-    socketPath: folder.path('node.sock'),
-  })
-  const agents = new AgentSockets(folder.dir)
-  await agents.open(
-    new Map(['greedy', 'modest'].map((agent) => [agent, [{ space: 's', prefix: '', permissions: ['read'] }]])),
-  )
-  const value = 'v'.repeat(limits.valueBytes - 5)
-  const record = it.node.space('s').record('r')
-  const wide = 15
-  for (let at = 0; at < wide; at++) record.set({ [`field-${at}`]: value })
-  const opened = async (agent: string): Promise<Socket> => {
-    const socket = connectTo(agents.pathOf(agent))
-    onTestFinished(() => void socket.destroy())
-    socket.on('error', () => undefined)
-    socket.write('GET /v1/spaces/s/entries/r HTTP/1.1\r\nhost: localhost\r\n\r\n')
-    // Without a listener for data, a socket stops reading once its own small buffer is full.
-    await expect.poll(() => socket.bytesRead).toBeGreaterThan(0)
-    return socket
-  }
-  const other = await opened('modest')
-  const responseBytes = wide * value.length
-  const maxBuffered = Math.floor(maxHttpUnreadBytes / responseBytes)
-  // One at a time, because a request that is still queued would be rejected instead, and keep its connection.
-  const sockets: Socket[] = []
-  while (sockets.length < maxBuffered + 5) sockets.push(await opened('greedy'))
-  const held = () =>
-    it.server.usage().find(({ resource, caller }) => resource === 'connections' && caller === 'agent:greedy')
-  await expect.poll(() => held()?.count).toBe(maxBuffered - 1)
-  let bytes = 0
-  other.on('data', (piece) => (bytes += piece.length)).resume()
-  await expect.poll(() => bytes).toBeGreaterThan(responseBytes)
-  for (const socket of sockets) socket.destroy()
-})
+test(
+  'if unread responses use too much memory, the caller with the most loses its oldest',
+  { tags: 'nightly' },
+  async ({ skip }) => {
+    skip(process.platform === 'win32', 'Windows has no sockets for agents')
+    const folder = await temporaryDir()
+    onTestFinished(() => folder[Symbol.asyncDispose]())
+    // Unix sockets have small, fixed buffers. Those of TCP can grow to hold a whole response, which then counts as read.
+    await using it = await serveNode(await openNodeWithPlugins({ memory: true }), {
+      socketPath: folder.path('node.sock'),
+    })
+    const agents = new AgentSockets(folder.dir)
+    await agents.open(
+      new Map(['greedy', 'modest'].map((agent) => [agent, [{ space: 's', prefix: '', permissions: ['read'] }]])),
+    )
+    const value = 'v'.repeat(limits.valueBytes - 5)
+    const record = it.node.space('s').record('r')
+    const wide = 15
+    for (let at = 0; at < wide; at++) record.set({ [`field-${at}`]: value })
+    const opened = async (agent: string): Promise<Socket> => {
+      const socket = connectTo(agents.pathOf(agent))
+      onTestFinished(() => void socket.destroy())
+      socket.on('error', () => undefined)
+      socket.write('GET /v1/spaces/s/entries/r HTTP/1.1\r\nhost: localhost\r\n\r\n')
+      // Without a listener for data, a socket stops reading once its own small buffer is full.
+      await expect.poll(() => socket.bytesRead).toBeGreaterThan(0)
+      return socket
+    }
+    const other = await opened('modest')
+    const responseBytes = wide * value.length
+    const maxBuffered = Math.floor(maxHttpUnreadBytes / responseBytes)
+    // One at a time, because a request that is still queued would be rejected instead, and keep its connection.
+    const sockets: Socket[] = []
+    while (sockets.length < maxBuffered + 5) sockets.push(await opened('greedy'))
+    const held = () =>
+      it.server.usage().find(({ resource, caller }) => resource === 'connections' && caller === 'agent:greedy')
+    await expect.poll(() => held()?.count).toBe(maxBuffered - 1)
+    let bytes = 0
+    other.on('data', (piece) => (bytes += piece.length)).resume()
+    await expect.poll(() => bytes).toBeGreaterThan(responseBytes)
+    for (const socket of sockets) socket.destroy()
+  },
+)

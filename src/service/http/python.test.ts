@@ -65,6 +65,7 @@ with connect() as client:
 
   test.each(['client', 'transactions', 'tasks', 'effects'])(
     'passes its tests, although every third response to a write is lost: %s',
+    { tags: 'nightly' },
     async (name) => {
       await using it = await serveNode(await openNodeWithPlugins({ memory: true }))
       let writes = 0
@@ -85,26 +86,34 @@ with connect() as client:
     },
   )
 
-  test('stores logs, snapshots and turns, with either client', async () => {
+  test('stores logs, snapshots and turns, with either client', { tags: 'nightly' }, async () => {
     await using it = await serveNode(await openNodeWithPlugins({ memory: true }))
     await expectTestsToPass('conversations', { SKEIN_NODE: it.server.url })
   })
 
-  test('gives pytest a cluster, in which the test of the guide partitions two nodes', async () => {
-    await using folder = await temporaryDir()
-    const command = `#!/bin/sh\nexec '${process.execPath}' '${root}/bin/skein.js' "$@"`
-    await writeFile(folder.path('skein'), command, { mode: 0o755 })
-    const file = join(root, 'examples/testing/test_partition.py')
-    const variables = { ...installed, PATH: folder.dir, HOME: folder.dir }
-    const { code, err, out } = await run(['-m', 'pytest', '-p', 'no:cacheprovider', file], variables)
-    expect(code, err + out).toBe(0)
-    expect(await readFile(join(root, 'docs/guide/cluster-tests.md'), 'utf8')).toContain(await readFile(file, 'utf8'))
-  }, 300_000)
+  test(
+    'gives pytest a cluster, in which the test of the guide partitions two nodes',
+    { tags: 'nightly', timeout: 300_000 },
+    async () => {
+      await using folder = await temporaryDir()
+      const command = `#!/bin/sh\nexec '${process.execPath}' '${root}/bin/skein.js' "$@"`
+      await writeFile(folder.path('skein'), command, { mode: 0o755 })
+      const file = join(root, 'examples/testing/test_partition.py')
+      const variables = { ...installed, PATH: folder.dir, HOME: folder.dir }
+      const { code, err, out } = await run(['-m', 'pytest', '-p', 'no:cacheprovider', file], variables)
+      expect(code, err + out).toBe(0)
+      expect(await readFile(join(root, 'docs/guide/cluster-tests.md'), 'utf8')).toContain(await readFile(file, 'utf8'))
+    },
+  )
 
-  test('gives no wrong answer to a condition, and points from a wrong call to the right one', async () => {
-    await using it = await serveNode(await openNodeWithPlugins({ memory: true }))
-    await expectTestsToPass('results', { SKEIN_NODE: it.server.url })
-  })
+  test(
+    'gives no wrong answer to a condition, and points from a wrong call to the right one',
+    { tags: 'nightly' },
+    async () => {
+      await using it = await serveNode(await openNodeWithPlugins({ memory: true }))
+      await expectTestsToPass('results', { SKEIN_NODE: it.server.url })
+    },
+  )
 
   test('keeps the rules of the stream against a scripted node', async () => {
     await expectTestsToPass('protocol')

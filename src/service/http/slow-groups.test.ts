@@ -54,28 +54,32 @@ test('other callers run during a slow group, but later requests of its own strea
   expect(stepsDone(it.node)).toEqual([...steps, 'last'])
 })
 
-test('a group that is resent during its pause applies each write once, and none that it reports as rejected', async () => {
-  await using it = await serveNode(await openNodeWithPlugins({ memory: true }))
-  await using lost = await StreamClient.open(it.server.url)
-  await using next = await StreamClient.open(it.server.url)
-  // The spend is rejected, but would succeed if it ran again after the grant.
-  const rows = [
-    ...slowGroup.rows,
-    ['money', 'budget', 'spend', { amount: 1 }],
-    ['money', 'budget', 'grant', { amount: 9 }],
-  ]
-  const paused = holdNextPause(it.node)
-  await lost.request({ do: 'session', session: 'a-session' })
-  lost.send({ id: 9, ...slowGroup, rows, once: 1 })
-  const resume = await paused
-  await next.request({ do: 'session', session: 'a-session' })
-  const { ok } = await next.request({ ...slowGroup, rows, once: 1 })
-  expect(ok).toMatchObject({ others: { [rows.length - 2]: { problem: { code: 'budget_exceeded' } } } })
-  resume()
-  await next.request({ do: 'status' })
-  expect(stepsDone(it.node)).toEqual(steps)
-  expect(it.node.space('s').budget('money').get().value).toMatchObject({ granted: 9, spent: 0 })
-})
+test(
+  'a group that is resent during its pause applies each write once, and none that it reports as rejected',
+  { tags: 'nightly' },
+  async () => {
+    await using it = await serveNode(await openNodeWithPlugins({ memory: true }))
+    await using lost = await StreamClient.open(it.server.url)
+    await using next = await StreamClient.open(it.server.url)
+    // The spend is rejected, but would succeed if it ran again after the grant.
+    const rows = [
+      ...slowGroup.rows,
+      ['money', 'budget', 'spend', { amount: 1 }],
+      ['money', 'budget', 'grant', { amount: 9 }],
+    ]
+    const paused = holdNextPause(it.node)
+    await lost.request({ do: 'session', session: 'a-session' })
+    lost.send({ id: 9, ...slowGroup, rows, once: 1 })
+    const resume = await paused
+    await next.request({ do: 'session', session: 'a-session' })
+    const { ok } = await next.request({ ...slowGroup, rows, once: 1 })
+    expect(ok).toMatchObject({ others: { [rows.length - 2]: { problem: { code: 'budget_exceeded' } } } })
+    resume()
+    await next.request({ do: 'status' })
+    expect(stepsDone(it.node)).toEqual(steps)
+    expect(it.node.space('s').budget('money').get().value).toMatchObject({ granted: 9, spent: 0 })
+  },
+)
 
 test('a paused group ends once another connection has opened its session', async () => {
   await using it = await serveNode(await openNodeWithPlugins({ memory: true }))

@@ -79,7 +79,7 @@ function tasksOf(node: SkeinNode) {
   return node.space('shop').tasks
 }
 
-test('[TA30] both sides of a partition add a task, and only one runs it', async () => {
+test('[TA30] both sides of a partition add a task, and only one runs it', { tags: 'nightly' }, async () => {
   const { ann, bob, partition, heal } = await pair()
   await tasksOf(ann).add('warm/1', { input: 1 })
   await bob.synced()
@@ -97,7 +97,7 @@ test('[TA30] both sides of a partition add a task, and only one runs it', async 
   expect(await tasksOf(other).get('refund/9', { waitMs: 10_000 })).toMatchObject({ state: 'done', receipt: 're_1' })
 })
 
-test('[TA31] each side of a partition runs the tasks that it locked first', async () => {
+test('[TA31] each side of a partition runs the tasks that it locked first', { tags: 'nightly' }, async () => {
   const { ann, bob, partition } = await pair()
   await tasksOf(ann).add('warm/1', { input: 1 })
   await bob.synced()
@@ -182,7 +182,7 @@ test(
   },
 )
 
-test('[TA34] a worker on another node gets a task that is idle at its last holder', async () => {
+test('[TA34] a worker on another node gets a task that is idle at its last holder', { tags: 'nightly' }, async () => {
   const { ann, bob } = await pair(shortMs)
   const taken = await tasksOf(ann).begin('job/1', { input: 1, exclusive: true })
   await tasksOf(ann).finish('job/1', taken?.attempt ?? '', { error: 'no luck' })

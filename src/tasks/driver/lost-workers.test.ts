@@ -68,15 +68,23 @@ async function fleetWith(id: string): Promise<SkeinNode> {
   return node
 }
 
-test('[TA5] the task of a worker that was killed with its node is reassigned, with its note', async () => {
-  const node = await fleetWith('review/1')
-  const { tasks } = node.space('fleet')
-  const bob = start('bob', node.status())
-  expect([await bob.nextLine(), await bob.nextLine()]).toEqual(['review/1', 'noted'])
-  bob.process.kill('SIGKILL')
-  const next = await tasks.next(['review'], { waitMs: 20_000 })
-  expect(next).toMatchObject({ id: 'review/1', fence: 2, previousAttempts: [{ by: 'bob', end: 'lost', note: 'half' }] })
-})
+test(
+  '[TA5] the task of a worker that was killed with its node is reassigned, with its note',
+  { tags: 'nightly' },
+  async () => {
+    const node = await fleetWith('review/1')
+    const { tasks } = node.space('fleet')
+    const bob = start('bob', node.status())
+    expect([await bob.nextLine(), await bob.nextLine()]).toEqual(['review/1', 'noted'])
+    bob.process.kill('SIGKILL')
+    const next = await tasks.next(['review'], { waitMs: 20_000 })
+    expect(next).toMatchObject({
+      id: 'review/1',
+      fence: 2,
+      previousAttempts: [{ by: 'bob', end: 'lost', note: 'half' }],
+    })
+  },
+)
 
 test(
   '[TA4] a stalled worker whose task was reassigned is fenced off, and writes nothing',

@@ -135,28 +135,32 @@ afterEach(async () => {
 test.each([
   ['two', [0, 1, 1]],
   ['three', [0, 1, 2]],
-])('[TA10] with a backlog on %s sides, a 30 s outage repeats only tasks that were in flight', async (_, sides) => {
-  await fleet.join(3)
-  await fleet.add('early-', 120)
-  // These become ready when each side has declared the others dead.
-  await fleet.add('urgent-', 15, { priority: 0, notBefore: Date.now() + 27_000 })
-  await fleet.add('late-', 60)
-  for (const index of sides.keys()) fleet.work(index, 1_000)
-  await pass(2_500)
-  const inFlight = fleet.runs.slice(-sides.length)
-  fleet.partition(...sides)
-  await pass(22_000)
-  expect([...(fleet.nodes[0] as SkeinNode).machine.membership.members()].map(({ state }) => state)).toEqual([
-    'dead',
-    'dead',
-  ])
-  await pass(8_000)
-  expect(fleet.runs.length).toBeGreaterThan(70)
-  fleet.partition()
-  await pass(50_000)
-  expect(new Set(fleet.runs).size).toBe(195)
-  expect(fleet.repeated.filter((id) => !inFlight.includes(id))).toEqual([])
-})
+])(
+  '[TA10] with a backlog on %s sides, a 30 s outage repeats only tasks that were in flight',
+  { tags: 'nightly' },
+  async (_, sides) => {
+    await fleet.join(3)
+    await fleet.add('early-', 120)
+    // These become ready when each side has declared the others dead.
+    await fleet.add('urgent-', 15, { priority: 0, notBefore: Date.now() + 27_000 })
+    await fleet.add('late-', 60)
+    for (const index of sides.keys()) fleet.work(index, 1_000)
+    await pass(2_500)
+    const inFlight = fleet.runs.slice(-sides.length)
+    fleet.partition(...sides)
+    await pass(22_000)
+    expect([...(fleet.nodes[0] as SkeinNode).machine.membership.members()].map(({ state }) => state)).toEqual([
+      'dead',
+      'dead',
+    ])
+    await pass(8_000)
+    expect(fleet.runs.length).toBeGreaterThan(70)
+    fleet.partition()
+    await pass(50_000)
+    expect(new Set(fleet.runs).size).toBe(195)
+    expect(fleet.repeated.filter((id) => !inFlight.includes(id))).toEqual([])
+  },
+)
 
 /** Adds tasks each second, whose ids begin with that second. */
 async function produce(seconds: number, perSecond: number): Promise<void> {
@@ -197,6 +201,7 @@ test('[TA10] so it is in a backlog that was there before the workers', async () 
 
 test.each([[[0, 0, 1]], [[0, 1, 2]]])(
   '[TA10] two hosts divide the share of a producer, and repeat none of it on the sides %j',
+  { tags: 'nightly' },
   async (sides) => {
     await fleet.join(3)
     for (const index of [1, 2]) fleet.work(index, 1_000)
@@ -206,14 +211,18 @@ test.each([[[0, 0, 1]], [[0, 1, 2]]])(
   },
 )
 
-test('[TA10] a slow host keeps only what it will reach within a minute, and an outage repeats none of that', async () => {
-  await fleet.join(3)
-  fleet.work(1, 700)
-  fleet.work(2, 10_000)
-  await produce(70, 4)
-  expect(runsOfFirst(20)).toBeGreaterThanOrEqual(80 - 7)
-  expect(await repeatsOfOutage([0, 0, 1])).toEqual([])
-})
+test(
+  '[TA10] a slow host keeps only what it will reach within a minute, and an outage repeats none of that',
+  { tags: 'nightly' },
+  async () => {
+    await fleet.join(3)
+    fleet.work(1, 700)
+    fleet.work(2, 10_000)
+    await produce(70, 4)
+    expect(runsOfFirst(20)).toBeGreaterThanOrEqual(80 - 7)
+    expect(await repeatsOfOutage([0, 0, 1])).toEqual([])
+  },
+)
 
 test('[TA10] a node that has been dead for five minutes gets no share of new tasks', async () => {
   await fleet.join(2)

@@ -68,7 +68,7 @@ test(
 test.each([
   ['is running on the other leaves no resources', 'hangs'],
   ['is done on the other is escalated', 'ends'],
-])('[WF8] a workflow that is cancelled on one side of a partition and %s', async (_, other) => {
+])('[WF8] a workflow that is cancelled on one side of a partition and %s', { tags: 'nightly' }, async (_, other) => {
   const { nodes, partition, heal, signal } = await fleet()
   const labels = new Set<string>()
   const removed = Promise.withResolvers<void>()
@@ -190,23 +190,27 @@ test(
   },
 )
 
-test('[TA3] if two nodes start an effect concurrently, one yields because the other may have acted', async () => {
-  const { nodes, partition, heal } = await fleet()
-  const space = (nodes[0] as SkeinNode).space('shop')
-  // The node has now caught up, and need not wait for that during the partition.
-  expect(await space.tasks.next(['mail'])).toBeUndefined()
-  await space.tasks.add('mail/1', { input: 1, effect: {} })
-  const state = async () => (await space.tasks.get('mail/1'))?.state
-  await partition()
-  const taking = space.tasks.next(['mail'])
-  await expect.poll(state, soon).toBe('running')
-  // The other node started before it knew of this attempt, which sorts last.
-  const start = [{ by: 'bob', at: Date.now(), leaseMs: 60_000 }]
-  space
-    .as({ allowReserved: true })
-    .record('.skein/task/mail/1')
-    .set({ attempts: { '1-a': { start } } })
-  await heal()
-  expect(await taking).toBeUndefined()
-  expect(await state()).toBe('running')
-})
+test(
+  '[TA3] if two nodes start an effect concurrently, one yields because the other may have acted',
+  { tags: 'nightly' },
+  async () => {
+    const { nodes, partition, heal } = await fleet()
+    const space = (nodes[0] as SkeinNode).space('shop')
+    // The node has now caught up, and need not wait for that during the partition.
+    expect(await space.tasks.next(['mail'])).toBeUndefined()
+    await space.tasks.add('mail/1', { input: 1, effect: {} })
+    const state = async () => (await space.tasks.get('mail/1'))?.state
+    await partition()
+    const taking = space.tasks.next(['mail'])
+    await expect.poll(state, soon).toBe('running')
+    // The other node started before it knew of this attempt, which sorts last.
+    const start = [{ by: 'bob', at: Date.now(), leaseMs: 60_000 }]
+    space
+      .as({ allowReserved: true })
+      .record('.skein/task/mail/1')
+      .set({ attempts: { '1-a': { start } } })
+    await heal()
+    expect(await taking).toBeUndefined()
+    expect(await state()).toBe('running')
+  },
+)

@@ -90,20 +90,24 @@ test(
   },
 )
 
-test('[TA19] a node deletes no task if its peers contradict its clock or are unreachable', async () => {
-  const network = new MemoryNetwork()
-  const right = await open(network, 'memory:right')
-  await finish(right, 'report/9')
-  const wrong = await open(network, 'memory:wrong', ['memory:right'])
-  await wrong.node.synced({ peers: 1 })
-  expect(await isKnown(wrong)).toBe(true)
-  wrong.aheadMs = 40 * dayMs
-  await aDayLater()
-  expect(await isKnown(wrong)).toBe(true)
-  await right.node.close()
-  await aDayLater()
-  expect(await isKnown(wrong)).toBe(true)
-})
+test(
+  '[TA19] a node deletes no task if its peers contradict its clock or are unreachable',
+  { tags: 'nightly' },
+  async () => {
+    const network = new MemoryNetwork()
+    const right = await open(network, 'memory:right')
+    await finish(right, 'report/9')
+    const wrong = await open(network, 'memory:wrong', ['memory:right'])
+    await wrong.node.synced({ peers: 1 })
+    expect(await isKnown(wrong)).toBe(true)
+    wrong.aheadMs = 40 * dayMs
+    await aDayLater()
+    expect(await isKnown(wrong)).toBe(true)
+    await right.node.close()
+    await aDayLater()
+    expect(await isKnown(wrong)).toBe(true)
+  },
+)
 
 test('[TA19] a task that a worker finished while its clock was 40 days behind is retained', async () => {
   const network = new MemoryNetwork()

@@ -71,7 +71,7 @@ test('[TA25] both sides of a partition add the same run, which merges into one t
   expect(await statesOf(ann)).toEqual({ 'report/every/sales': 'waiting', [run]: 'running' })
 })
 
-test('[TA25] with an arbiter, only one side of a partition executes the run', async () => {
+test('[TA25] with an arbiter, only one side of a partition executes the run', { tags: 'nightly' }, async () => {
   const fleet = fleetAt('2026-03-30T06:59:47Z', memoryArbiter())
   const nodes = [await fleet.open(), await fleet.open()] as const
   const { worker, report } = reportOf(nodes[0])

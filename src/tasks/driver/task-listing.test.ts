@@ -22,7 +22,7 @@ async function countsFromRecords(node: SkeinNode): Promise<Record<string, number
   return found
 }
 
-test('startup loads only the unfinished tasks, and misses none', async () => {
+test('startup loads only the unfinished tasks, and misses none', { tags: 'nightly' }, async () => {
   const dir = mkdtempSync(join(tmpdir(), 'skein-unfinished-'))
   onTestFinished(() => rmSync(dir, { recursive: true, force: true }))
   const chance = prng(7)

@@ -79,7 +79,7 @@ describeWithFleet('every screen', (stage) => {
     expect(tab.errors).toEqual([])
   }
 
-  test.each(['light', 'dark'] as const)('fits at every width (%s)', async (colorScheme) => {
+  test.each(['light', 'dark'] as const)('fits at every width (%s)', { tags: 'nightly' }, async (colorScheme) => {
     const found: string[] = []
     await visit(colorScheme, async (page, route) => {
       for (const width of widths) {

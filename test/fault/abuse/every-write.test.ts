@@ -1,3 +1,4 @@
+// @module-tag nightly
 /**
  * An agent with the fleet guide's token calls every operation that writes, with generated arguments, on two hosts beside
  * a trusted worker. A new operation, argument or type is covered without a change here.

@@ -227,70 +227,72 @@ test.concurrent('a plan with exclusive provisioning provisions nothing without a
   await welcomed(shop, 'ada@shop.example')
 })
 
-test.concurrent("`skein-agents reconcile customers` compares Stripe's subscriptions with their agents, emails and promised refunds", async ({
-  expect,
-}) => {
-  await using shop = await openShop()
-  await using folder = await temporaryDir()
-  const adapters = { stripe: { key: { env: 'STRIPE_KEY' }, url: shop.stripe.url } }
-  await writeFile(folder.path('skein.yaml'), JSON.stringify({ agents: { adapters } }))
-  const environment = { SKEIN_NODE: shop.fleet.url, STRIPE_KEY: 'rk_test_1' }
-  const compare = async (): Promise<object> => {
-    const words = ['reconcile', 'customers', '--with', 'stripe', '--json']
-    const { code, out, err } = await skeinAgents(words, { cwd: folder.dir, environment })
-    const { customers = [] } = JSON.parse(out || '{}') as {
-      customers?: { subscription: string; differences: string[] }[]
+test.concurrent(
+  "`skein-agents reconcile customers` compares Stripe's subscriptions with their agents, emails and promised refunds",
+  { tags: 'nightly' },
+  async ({ expect }) => {
+    await using shop = await openShop()
+    await using folder = await temporaryDir()
+    const adapters = { stripe: { key: { env: 'STRIPE_KEY' }, url: shop.stripe.url } }
+    await writeFile(folder.path('skein.yaml'), JSON.stringify({ agents: { adapters } }))
+    const environment = { SKEIN_NODE: shop.fleet.url, STRIPE_KEY: 'rk_test_1' }
+    const compare = async (): Promise<object> => {
+      const words = ['reconcile', 'customers', '--with', 'stripe', '--json']
+      const { code, out, err } = await skeinAgents(words, { cwd: folder.dir, environment })
+      const { customers = [] } = JSON.parse(out || '{}') as {
+        customers?: { subscription: string; differences: string[] }[]
+      }
+      const found = customers.flatMap(({ subscription, differences }) =>
+        differences.map((difference) => [subscription, difference]),
+      )
+      return { code, found, ...(out === '' && { err }) }
     }
-    const found = customers.flatMap(({ subscription, differences }) =>
-      differences.map((difference) => [subscription, difference]),
-    )
-    return { code, found, ...(out === '' && { err }) }
-  }
-  shop.plan()
-  const controller = await shop.start()
-  await fetch(`${shop.stripe.url}/buy/price_pro`, { method: 'POST' })
-  const dan = shop.stripe.state.subscriptions[0]?.id ?? ''
-  const ada = await shop.buy('ada@shop.example')
-  const [again, bob] = [await shop.buy('ada@shop.example'), await shop.buy('bob@shop.example')]
-  Object.assign(stateOf(shop, 'ada'), { created: stateOf(shop, 'ada').created + 1 })
-  for (const name of ['ada', 'bob']) await welcomed(shop, `${name}@shop.example`)
-  const question = `skein:twice/${again}`
-  await expect
-    .poll(async () => (await shop.deliverEvents(), (await shop.space.tasks.get(question))?.state), soon)
-    .toBe('escalated')
-  await shop.space.tasks.decide(question, 'no: I pay it back at Stripe')
-  const consistent = { code: 0, found: [] }
-  const owed = ['refund promised, but not made', 'refund promised, but still paying']
-  expect(await compare()).toEqual({ code: 1, found: owed.map((difference) => [again, difference]) })
-  const state = stateOf(shop, 'ada')
-  state.status = 'canceled'
-  Object.assign(state.latest_invoice?.charge ?? {}, { amount_refunded: 4900 })
-  expect(await compare()).toEqual(consistent)
-  // Dan has no email address, and subscribed long ago.
-  const isWritten = async (): Promise<unknown> => (await shop.space.tasks.get(`skein:letter/${dan}/hello`))?.state
-  await expect.poll(isWritten, soon).toBe('done')
-  Object.assign(shop.stripe.state.subscriptions[0] ?? {}, { created: 1 })
-  // From here on, no controller reconciles the agents or reports on them.
-  await controller.kill()
-  const unknown = 'unknown whether the agent is running: see `skein health`'
-  const cyd = await shop.buy('cyd@shop.example')
-  Object.assign(stateOf(shop, 'cyd'), { created: 1 })
-  stateOf(shop, 'bob').status = 'canceled'
-  expect(await compare()).toEqual({
-    code: 1,
-    found: [
-      [cyd, 'paying, but no agent is running'],
-      [bob, unknown],
-      [ada, unknown],
-      [dan, unknown],
-      [dan, 'no welcome message was sent'],
-    ],
-  })
-  shop.space.as({ agent: 'controller@a' }).presence.set({ controller: { host: 'a' } })
-  expect(await compare()).toMatchObject({
-    found: expect.arrayContaining([[bob, 'not paying, but the agent is running']]) as unknown,
-  })
-})
+    shop.plan()
+    const controller = await shop.start()
+    await fetch(`${shop.stripe.url}/buy/price_pro`, { method: 'POST' })
+    const dan = shop.stripe.state.subscriptions[0]?.id ?? ''
+    const ada = await shop.buy('ada@shop.example')
+    const [again, bob] = [await shop.buy('ada@shop.example'), await shop.buy('bob@shop.example')]
+    Object.assign(stateOf(shop, 'ada'), { created: stateOf(shop, 'ada').created + 1 })
+    for (const name of ['ada', 'bob']) await welcomed(shop, `${name}@shop.example`)
+    const question = `skein:twice/${again}`
+    await expect
+      .poll(async () => (await shop.deliverEvents(), (await shop.space.tasks.get(question))?.state), soon)
+      .toBe('escalated')
+    await shop.space.tasks.decide(question, 'no: I pay it back at Stripe')
+    const consistent = { code: 0, found: [] }
+    const owed = ['refund promised, but not made', 'refund promised, but still paying']
+    expect(await compare()).toEqual({ code: 1, found: owed.map((difference) => [again, difference]) })
+    const state = stateOf(shop, 'ada')
+    state.status = 'canceled'
+    Object.assign(state.latest_invoice?.charge ?? {}, { amount_refunded: 4900 })
+    expect(await compare()).toEqual(consistent)
+    // Dan has no email address, and subscribed long ago.
+    const isWritten = async (): Promise<unknown> => (await shop.space.tasks.get(`skein:letter/${dan}/hello`))?.state
+    await expect.poll(isWritten, soon).toBe('done')
+    Object.assign(shop.stripe.state.subscriptions[0] ?? {}, { created: 1 })
+    // From here on, no controller reconciles the agents or reports on them.
+    await controller.kill()
+    const unknown = 'unknown whether the agent is running: see `skein health`'
+    const cyd = await shop.buy('cyd@shop.example')
+    Object.assign(stateOf(shop, 'cyd'), { created: 1 })
+    stateOf(shop, 'bob').status = 'canceled'
+    expect(await compare()).toEqual({
+      code: 1,
+      found: [
+        [cyd, 'paying, but no agent is running'],
+        [bob, unknown],
+        [ada, unknown],
+        [dan, unknown],
+        [dan, 'no welcome message was sent'],
+      ],
+    })
+    shop.space.as({ agent: 'controller@a' }).presence.set({ controller: { host: 'a' } })
+    expect(await compare()).toMatchObject({
+      found: expect.arrayContaining([[bob, 'not paying, but the agent is running']]) as unknown,
+    })
+  },
+)
 
 test.concurrent('a task for an unknown kind of email is cancelled, and sends nothing', async ({ expect }) => {
   await using shop = await openShop()
@@ -400,6 +402,7 @@ test.concurrent('the link in the farewell email restores the same agent, even wi
 
 test.concurrent.for(['pay back the second', 'two agents'])(
   'a duplicate purchase is escalated, and the operator decides: %s',
+  { tags: 'nightly' },
   async (answer, { expect }) => {
     await using shop = await openShop()
     shop.plan()
@@ -623,6 +626,7 @@ test.concurrent.for(['the record', 'the welcome task'])(
 
 test.concurrent.for(['hello', 'goodbye', 'data'])(
   'each email is sent exactly once if the host dies while sending "%s"',
+  { tags: 'nightly' },
   async (about, { expect }) => {
     const { shop } = await crashingShop(about)
     await using _shop = shop

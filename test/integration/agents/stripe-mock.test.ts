@@ -1,3 +1,4 @@
+// @module-tag nightly
 /**
  * Validates the requests of provisioning against Stripe's own mock, which knows every parameter of the API. Install it
  * with `go install github.com/stripe/stripe-mock@latest`.

@@ -685,7 +685,7 @@ describe('[A6] a watch', () => {
     await events.return()
   })
 
-  test('gives a slow reader a gap, with a token to read the skipped changes', async () => {
+  test('gives a slow reader a gap, with a token to read the skipped changes', { tags: 'nightly' }, async () => {
     await using node = await openNode({ memory: true })
     const space = node.space('s')
     const events = space.watch()

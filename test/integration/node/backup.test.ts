@@ -84,7 +84,7 @@ test('[B3] a truncated, corrupt or foreign file is rejected before anything is c
 
 test.for(['a new identity', 'its old identity'])(
   '[B4] a node restored with %s neither dials nor accepts its former fleet until it is told to join',
-  { timeout: 120_000 },
+  { tags: 'nightly', timeout: 120_000 },
   async (identity) => {
     const slowPoll = { timeout: 40_000 }
     const original = await openNode({ dir: join(dir, 'data'), listen: 'ws://127.0.0.1:0' })
@@ -129,7 +129,7 @@ test('the identity of another node is rejected, and nothing is created', async (
   expect((await readdir(dir)).toSorted()).toEqual(['data', 'one', 'other'])
 })
 
-test('a backup is read in large chunks, not record by record', async () => {
+test('a backup is read in large chunks, not record by record', { tags: 'nightly' }, async () => {
   await using node = await openNode({ dir: join(dir, 'data') })
   const space = node.space('s')
   for (let i = 0; i < 3000; i++) space.register(`small-${i}`).set(i)

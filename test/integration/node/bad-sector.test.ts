@@ -49,33 +49,41 @@ test('[N8] verify, a backup, health and the next start name a corrupt table and 
   expect(await refused.ended).not.toBe(0)
 })
 
-test('[N8] after a crash, a large store starts without verifying its tables, and then names a corrupt one', async () => {
-  await using folder = await temporaryDir()
-  const dir = join(folder.dir, 'data')
-  const table = await create(dir)
-  {
-    await using _killed = await daemon(['--dir', dir], large)
-    await vi.waitFor(() => expect(existsSync(join(dir, 'suspect'))).toBe(false), 40_000)
-  }
-  zeroEntries(dir, table)
-  await using node = await daemon(['--dir', dir], large)
-  // The first scrub would take a minute.
-  await vi.waitFor(
-    () => expect(node.log()).toMatch(new RegExp(`${table}.*--quarantine|--quarantine.*${table}`)),
-    40_000,
-  )
-})
+test(
+  '[N8] after a crash, a large store starts without verifying its tables, and then names a corrupt one',
+  { tags: 'nightly' },
+  async () => {
+    await using folder = await temporaryDir()
+    const dir = join(folder.dir, 'data')
+    const table = await create(dir)
+    {
+      await using _killed = await daemon(['--dir', dir], large)
+      await vi.waitFor(() => expect(existsSync(join(dir, 'suspect'))).toBe(false), 40_000)
+    }
+    zeroEntries(dir, table)
+    await using node = await daemon(['--dir', dir], large)
+    // The first scrub would take a minute.
+    await vi.waitFor(
+      () => expect(node.log()).toMatch(new RegExp(`${table}.*--quarantine|--quarantine.*${table}`)),
+      40_000,
+    )
+  },
+)
 
-test.each(['up', 'doctor'])('[N8] %s --quarantine finds a corrupt table in a large store', async (command) => {
-  await using folder = await temporaryDir()
-  const dir = join(folder.dir, 'data')
-  zeroEntries(dir, await create(dir))
-  const words = ['--dir', dir, '--quarantine']
-  await (command === 'up' ? (await daemon(words, large)).stop() : skein([command, ...words], large))
-  expect(readdirSync(folder.dir).filter((name) => name.startsWith('data.damaged-'))).toHaveLength(1)
-})
+test.each(['up', 'doctor'])(
+  '[N8] %s --quarantine finds a corrupt table in a large store',
+  { tags: 'nightly' },
+  async (command) => {
+    await using folder = await temporaryDir()
+    const dir = join(folder.dir, 'data')
+    zeroEntries(dir, await create(dir))
+    const words = ['--dir', dir, '--quarantine']
+    await (command === 'up' ? (await daemon(words, large)).stop() : skein([command, ...words], large))
+    expect(readdirSync(folder.dir).filter((name) => name.startsWith('data.damaged-'))).toHaveLength(1)
+  },
+)
 
-test('[N8] generated bad sectors end in a report and a quarantine', { timeout: 300_000 }, async () => {
+test('[N8] generated bad sectors end in a report and a quarantine', { tags: 'nightly', timeout: 300_000 }, async () => {
   await using folder = await temporaryDir()
   const job = { phase: 'sectors', number: 1, seed: 2, points: 3, dir: join(folder.dir, 'job') } as const
   expect((await runSectors(job, () => undefined)).violations).toEqual([])

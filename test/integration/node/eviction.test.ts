@@ -242,25 +242,29 @@ test('the key of a retired host is forgotten although jobs keep joining', async 
   expect(holders()).toBe(0)
 })
 
-test('[K17] an offline member learns of rotations when it returns, and stale configurations do no harm', async () => {
-  await using fleet = await cluster(3, { transport: 'ws', node: { durability } })
-  await fleet.nodes[2].space('s').register('k').set('before').durable
-  await fleet.kill(2)
-  for (const node of fleet.nodes.slice(0, 2)) {
-    await node.joinToken.rotate({ timeoutMs: 0 })
-    await until(() => expect(names(fleet.nodes[0].joinToken.status().confirmed)).toEqual(['node-0', 'node-1']))
-  }
-  // Every restart uses the token that the cluster began with.
-  await fleet.kill(0)
-  await fleet.kill(1)
-  for (const index of [1, 2, 0]) await fleet.restart(index)
-  await confirmedByAll(fleet.nodes)
-  expect(fleet.nodes[2].joinToken.status()).toMatchObject({ generation: 2, configured: 'replaced' })
-  await fleet.converged()
-  await expect(dialAsRawPeer(addressOf(fleet.nodes[0]), fleet.joinToken)).rejects.toMatchObject({
-    code: 'peer_rejected',
-  })
-})
+test(
+  '[K17] an offline member learns of rotations when it returns, and stale configurations do no harm',
+  { tags: 'nightly' },
+  async () => {
+    await using fleet = await cluster(3, { transport: 'ws', node: { durability } })
+    await fleet.nodes[2].space('s').register('k').set('before').durable
+    await fleet.kill(2)
+    for (const node of fleet.nodes.slice(0, 2)) {
+      await node.joinToken.rotate({ timeoutMs: 0 })
+      await until(() => expect(names(fleet.nodes[0].joinToken.status().confirmed)).toEqual(['node-0', 'node-1']))
+    }
+    // Every restart uses the token that the cluster began with.
+    await fleet.kill(0)
+    await fleet.kill(1)
+    for (const index of [1, 2, 0]) await fleet.restart(index)
+    await confirmedByAll(fleet.nodes)
+    expect(fleet.nodes[2].joinToken.status()).toMatchObject({ generation: 2, configured: 'replaced' })
+    await fleet.converged()
+    await expect(dialAsRawPeer(addressOf(fleet.nodes[0]), fleet.joinToken)).rejects.toMatchObject({
+      code: 'peer_rejected',
+    })
+  },
+)
 
 test('[K17] an eviction completes although its initiator crashed before it reached any peer', async () => {
   await using fleet = await cluster(3, { transport: 'ws', node: { durability } })
@@ -340,6 +344,7 @@ async function openHosts() {
 
 test.for(['rotation', 'eviction'])(
   '[K25] a host that joined while the author was cut off is kept or reported: %s',
+  { tags: 'nightly' },
   async (kind) => {
     await using hosts = await openHosts()
     let a = await hosts.start('a')

@@ -55,37 +55,42 @@ async function serveAll(nodes: readonly SkeinNode[]) {
 }
 
 describe('with two daemons', () => {
-  test('a frozen node is left, watches and live queries resume, and calls fail once no node is left', async ({
-    skip,
-  }) => {
-    skip(process.platform === 'win32', 'Windows has no SIGSTOP')
-    await using fleet = await daemons(2)
-    await using client = await connect({ node: fleet.urls.join(','), timeoutMs: 8_000 })
-    const space = client.space('s')
-    await space.record('card/1').set({ status: 'todo' }).reached({ peers: 1, timeoutMs: 60_000 })
-    const watch = space.watch()
-    const todo = space.watch({ prefix: 'card/', where: { status: 'todo' }, initial: true })
-    await watch.ready
-    expect([(await todo.next()).value, (await todo.next()).value]).toMatchObject([{ key: 'card/1' }, { kind: 'ready' }])
+  test(
+    'a frozen node is left, watches and live queries resume, and calls fail once no node is left',
+    { tags: 'nightly' },
+    async ({ skip }) => {
+      skip(process.platform === 'win32', 'Windows has no SIGSTOP')
+      await using fleet = await daemons(2)
+      await using client = await connect({ node: fleet.urls.join(','), timeoutMs: 8_000 })
+      const space = client.space('s')
+      await space.record('card/1').set({ status: 'todo' }).reached({ peers: 1, timeoutMs: 60_000 })
+      const watch = space.watch()
+      const todo = space.watch({ prefix: 'card/', where: { status: 'todo' }, initial: true })
+      await watch.ready
+      expect([(await todo.next()).value, (await todo.next()).value]).toMatchObject([
+        { key: 'card/1' },
+        { kind: 'ready' },
+      ])
 
-    const frozen = fleet.serving(client)
-    onTestFailed(() => console.error(fleet.nodes[frozen]?.log()))
-    fleet.nodes[frozen]?.child.kill('SIGSTOP')
-    const [inFlight, read] = [errorCode(space.counter('n').incr()), space.record('card/1').get()]
-    expect([await inFlight, (await read).value]).toEqual(['outcome_unknown', { status: 'todo' }])
-    expect((await space.counter('n').get()).value).toBe(0)
-    await space.record('card/1').set({ status: 'done' })
-    expect((await todo.next()).value).toMatchObject({ kind: 'leave', key: 'card/1' })
-    expect((await watch.next()).value).toMatchObject({ kind: 'gap' })
-    expect((await watch.next()).value).toMatchObject({ kind: 'change', key: 'card/1' })
+      const frozen = fleet.serving(client)
+      onTestFailed(() => console.error(fleet.nodes[frozen]?.log()))
+      fleet.nodes[frozen]?.child.kill('SIGSTOP')
+      const [inFlight, read] = [errorCode(space.counter('n').incr()), space.record('card/1').get()]
+      expect([await inFlight, (await read).value]).toEqual(['outcome_unknown', { status: 'todo' }])
+      expect((await space.counter('n').get()).value).toBe(0)
+      await space.record('card/1').set({ status: 'done' })
+      expect((await todo.next()).value).toMatchObject({ kind: 'leave', key: 'card/1' })
+      expect((await watch.next()).value).toMatchObject({ kind: 'gap' })
+      expect((await watch.next()).value).toMatchObject({ kind: 'change', key: 'card/1' })
 
-    await fleet.nodes[1 - frozen]?.stop('SIGKILL')
-    await expect.poll(() => client.state).toBe('disconnected')
-    const calls = [space.counter('n').get(), space.counter('n').incr(), space.watch().ready]
-    expect(await Promise.all(calls.map(errorCode))).toEqual(calls.map(() => 'peer_unreachable'))
-    fleet.nodes[frozen]?.child.kill('SIGCONT')
-    await expect.poll(() => client.state).toBe('connected')
-  })
+      await fleet.nodes[1 - frozen]?.stop('SIGKILL')
+      await expect.poll(() => client.state).toBe('disconnected')
+      const calls = [space.counter('n').get(), space.counter('n').incr(), space.watch().ready]
+      expect(await Promise.all(calls.map(errorCode))).toEqual(calls.map(() => 'peer_unreachable'))
+      fleet.nodes[frozen]?.child.kill('SIGCONT')
+      await expect.poll(() => client.state).toBe('connected')
+    },
+  )
 })
 
 test('a node that refuses a connection because it is closing is dialled again', async () => {

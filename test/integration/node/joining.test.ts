@@ -62,7 +62,7 @@ describe('[S12] a node that has never joined', () => {
     await expect.poll(() => others.map(read)).toEqual(['paid', 'paid', 'paid'])
   })
 
-  test('is rejected with a stale token, says so everywhere, and overwrites nothing', async () => {
+  test('is rejected with a stale token, says so everywhere, and overwrites nothing', { tags: 'nightly' }, async () => {
     await using folder = await temporaryDir()
     const staleToken = newJoinToken()
     await using host = await openNode({ dir: folder.path('host'), listen, joinToken: staleToken })
@@ -98,7 +98,7 @@ describe('[S12] a node that has never joined', () => {
     }
   })
 
-  test('does not call itself ready when it starts', async () => {
+  test('does not call itself ready when it starts', { tags: 'nightly' }, async () => {
     await using folder = await temporaryDir()
     const flags = ['--dir', folder.path('data'), '--listen', 'none', '--http', 'none', '--join', nowhere]
     const env = { ...process.env, HOME: folder.path('.') }

@@ -21,32 +21,36 @@ async function until(condition: () => boolean): Promise<void> {
 
 const linked = (node: SkeinNode): number => node.peers.list().filter((peer) => peer.linked).length
 
-test('[FL9] nodes over libp2p and nodes over ws replicate through a node that speaks both', async () => {
-  const bridge = await open({ listen: ['/ip4/127.0.0.1/tcp/0', 'ws://127.0.0.1:0'] })
-  const [overLibp2p = '', overWs = ''] = bridge.status().addresses
-  expect(overLibp2p).toMatch(/^\/ip4\/127\.0\.0\.1\/tcp\/\d+$/)
-  const other = await open({ transport: 'libp2p', listen: '/ip4/127.0.0.1/tcp/0', join: overLibp2p })
-  const web = await open({ listen: 'ws://127.0.0.1:0', join: overWs })
-  const nodes = [bridge, other, web]
-  // Nodes that speak libp2p dial the others over ws.
-  await until(() => nodes.every((node) => linked(node) === 2))
-  for (const [at, node] of nodes.entries()) {
-    for (let i = 0; i < 50; i++)
-      node
-        .space('tasks')
-        .counter(`c-${i}`)
-        .incr(10 ** at)
-  }
-  await until(() => nodes.every((node) => node.replica.find('tasks') !== undefined))
-  const counts = (node: SkeinNode): number => node.space('tasks').counter('c-49').get().value
-  await until(() => nodes.every((node) => counts(node) === 111))
-  await until(() => new Set(nodes.map((node) => node.status().spaces[0]?.root)).size === 1)
-  const { spaces } = await bridge.fleet.verify(bridge.replica.spaces)
-  expect(spaces).toMatchObject([{ space: 'tasks', equal: true, entries: 50 }])
-  expect(spaces[0]?.members.map(({ node, result }) => [node, result])).toEqual(
-    [other.id, web.id].sort().map((node) => [node, 'equal']),
-  )
-})
+test(
+  '[FL9] nodes over libp2p and nodes over ws replicate through a node that speaks both',
+  { tags: 'nightly' },
+  async () => {
+    const bridge = await open({ listen: ['/ip4/127.0.0.1/tcp/0', 'ws://127.0.0.1:0'] })
+    const [overLibp2p = '', overWs = ''] = bridge.status().addresses
+    expect(overLibp2p).toMatch(/^\/ip4\/127\.0\.0\.1\/tcp\/\d+$/)
+    const other = await open({ transport: 'libp2p', listen: '/ip4/127.0.0.1/tcp/0', join: overLibp2p })
+    const web = await open({ listen: 'ws://127.0.0.1:0', join: overWs })
+    const nodes = [bridge, other, web]
+    // Nodes that speak libp2p dial the others over ws.
+    await until(() => nodes.every((node) => linked(node) === 2))
+    for (const [at, node] of nodes.entries()) {
+      for (let i = 0; i < 50; i++)
+        node
+          .space('tasks')
+          .counter(`c-${i}`)
+          .incr(10 ** at)
+    }
+    await until(() => nodes.every((node) => node.replica.find('tasks') !== undefined))
+    const counts = (node: SkeinNode): number => node.space('tasks').counter('c-49').get().value
+    await until(() => nodes.every((node) => counts(node) === 111))
+    await until(() => new Set(nodes.map((node) => node.status().spaces[0]?.root)).size === 1)
+    const { spaces } = await bridge.fleet.verify(bridge.replica.spaces)
+    expect(spaces).toMatchObject([{ space: 'tasks', equal: true, entries: 50 }])
+    expect(spaces[0]?.members.map(({ node, result }) => [node, result])).toEqual(
+      [other.id, web.id].sort().map((node) => [node, 'equal']),
+    )
+  },
+)
 
 test.for(['dns:127.0.0.1', '127.0.0.1'])('[FL9] a node that speaks libp2p can join at %s:PORT', async (host) => {
   const one = await open({ listen: '/ip4/127.0.0.1/tcp/0' })

@@ -62,50 +62,52 @@ class Child {
   }
 }
 
-test('processes share the node that one of them started, which outlives them and is restarted after a kill', async ({
-  skip,
-}) => {
-  skip(process.platform === 'win32', 'Windows has no SIGSTOP')
-  await using folder = await temporaryDir()
-  const dir = join(folder.dir, 'data')
-  using stack = new DisposableStack()
-  const children = ['a', 'b', 'c'].map((name) => stack.use(new Child(dir, name)))
-  const nodes = await Promise.all(children.map(({ ready }) => ready))
-  expect(new Set(nodes).size).toBe(1)
-  const pid = (): number | undefined => readOwner(dir)?.pid
-  const first = pid()
-  expect(children.map((child) => child.process.pid)).not.toContain(first)
-  const [a, b, c] = children as [Child, Child, Child]
+test(
+  'processes share the node that one of them started, which outlives them and is restarted after a kill',
+  { tags: 'nightly' },
+  async ({ skip }) => {
+    skip(process.platform === 'win32', 'Windows has no SIGSTOP')
+    await using folder = await temporaryDir()
+    const dir = join(folder.dir, 'data')
+    using stack = new DisposableStack()
+    const children = ['a', 'b', 'c'].map((name) => stack.use(new Child(dir, name)))
+    const nodes = await Promise.all(children.map(({ ready }) => ready))
+    expect(new Set(nodes).size).toBe(1)
+    const pid = (): number | undefined => readOwner(dir)?.pid
+    const first = pid()
+    expect(children.map((child) => child.process.pid)).not.toContain(first)
+    const [a, b, c] = children as [Child, Child, Child]
 
-  // One is suspended, another killed. The third one does not notice.
-  void a.write(2000)
-  void b.write(2000)
-  await expect.poll(() => [a, b].every(({ acknowledged }) => acknowledged.length > 20), waiting).toBe(true)
-  a.process.kill('SIGSTOP')
-  b.process.kill('SIGKILL')
-  await c.write(300)
-  expect(pid()).toBe(first)
+    // One is suspended, another killed. The third one does not notice.
+    void a.write(2000)
+    void b.write(2000)
+    await expect.poll(() => [a, b].every(({ acknowledged }) => acknowledged.length > 20), waiting).toBe(true)
+    a.process.kill('SIGSTOP')
+    b.process.kill('SIGKILL')
+    await c.write(300)
+    expect(pid()).toBe(first)
 
-  const written = c.write(300)
-  await expect.poll(() => c.acknowledged.length > 320, waiting).toBe(true)
-  process.kill(first ?? 0, 'SIGKILL')
-  await written
-  // If all writes were acknowledged before the kill, no client has needed the node since.
-  await c.write(300)
-  expect(pid()).not.toBe(first)
-  a.process.kill('SIGKILL')
-  expect(await c.close()).toBe(0)
+    const written = c.write(300)
+    await expect.poll(() => c.acknowledged.length > 320, waiting).toBe(true)
+    process.kill(first ?? 0, 'SIGKILL')
+    await written
+    // If all writes were acknowledged before the kill, no client has needed the node since.
+    await c.write(300)
+    expect(pid()).not.toBe(first)
+    a.process.kill('SIGKILL')
+    expect(await c.close()).toBe(0)
 
-  expect(await stopNode(dir)).toBe(true)
-  await using node = await openNode({ dir })
-  expect(node.id).toBe(nodes[0])
-  const items = node.space('s').log('items').get().value.map(String)
-  expect(new Set(items).size, 'nothing is there twice').toBe(items.length)
-  expect(node.space('s').counter('n').get().value).toBe(items.length)
-  const there = new Set(items)
-  expect(children.flatMap(({ acknowledged }) => acknowledged).filter((item) => !there.has(item))).toEqual([])
-  expect(items.filter((item) => item.startsWith('c')).length).toBe(900)
-})
+    expect(await stopNode(dir)).toBe(true)
+    await using node = await openNode({ dir })
+    expect(node.id).toBe(nodes[0])
+    const items = node.space('s').log('items').get().value.map(String)
+    expect(new Set(items).size, 'nothing is there twice').toBe(items.length)
+    expect(node.space('s').counter('n').get().value).toBe(items.length)
+    const there = new Set(items)
+    expect(children.flatMap(({ acknowledged }) => acknowledged).filter((item) => !there.has(item))).toEqual([])
+    expect(items.filter((item) => item.startsWith('c')).length).toBe(900)
+  },
+)
 
 test(
   '`skein up` replaces an on-demand node, and clients start a new one when it exits',
@@ -150,7 +152,7 @@ test('the node exits after its last client, and its log is in the data directory
   expect((await again.space('s').register('k').get()).value).toBe(1)
 })
 
-test('a process exits when its work is done, even if it has open watches', async () => {
+test('a process exits when its work is done, even if it has open watches', { tags: 'nightly' }, async () => {
   await using folder = await temporaryDir()
   const script = `
     import { openOrConnect } from ${JSON.stringify(new URL('../../../packages/client/local/index.ts', import.meta.url).href)}

@@ -1,3 +1,4 @@
+// @module-tag nightly
 /** Each conditional call of Python, the CLI and MCP has one winner in a fleet, and says whether it had its turn. */
 import { Client as McpClient, StreamableHTTPClientTransport } from '@modelcontextprotocol/client'
 import { expect, test } from 'vitest'

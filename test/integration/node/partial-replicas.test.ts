@@ -249,62 +249,74 @@ describe('a first catch-up', () => {
     },
   )
 
-  test('[S5] does not let the requests of a client overtake a write that it must retry', async () => {
-    await using first = await openNode({ memory: true, listen })
-    first.space('orders').record('o-1').set({ status: 'paid' })
-    const resume = stallReplication()
-    await using node = await openNode({ memory: true, join: first.status().addresses, joinTimeoutMs: 0 })
-    await using http = await serve(node)
-    await using client = await connect({ node: http.url })
-    const orders = client.space('orders')
-    await orders.counter('n').incr().durable
+  test(
+    '[S5] does not let the requests of a client overtake a write that it must retry',
+    { tags: 'nightly', timeout: 60_000 },
+    async () => {
+      await using first = await openNode({ memory: true, listen })
+      first.space('orders').record('o-1').set({ status: 'paid' })
+      const resume = stallReplication()
+      await using node = await openNode({ memory: true, join: first.status().addresses, joinTimeoutMs: 0 })
+      await using http = await serve(node)
+      await using client = await connect({ node: http.url })
+      const orders = client.space('orders')
+      await orders.counter('n').incr().durable
 
-    const before = orders.record('o-1').get()
-    orders.delete('o-1')
-    const replaced = orders.record('o-1').set({ note: 'new' }).durable
-    orders.counter('n').incr()
-    const after = orders.counter('n').get()
-    // Other spaces are not held up.
-    await client.space('other').counter('n').incr().durable
-    resume()
-    await replaced
-    await client.flush()
-    expect(node.space('orders').record('o-1').get().value).toEqual({ note: 'new' })
-    expect([(await before).value, (await after).value]).toEqual([{ status: 'paid' }, 2])
-  }, 60_000)
+      const before = orders.record('o-1').get()
+      orders.delete('o-1')
+      const replaced = orders.record('o-1').set({ note: 'new' }).durable
+      orders.counter('n').incr()
+      const after = orders.counter('n').get()
+      // Other spaces are not held up.
+      await client.space('other').counter('n').incr().durable
+      resume()
+      await replaced
+      await client.flush()
+      expect(node.space('orders').record('o-1').get().value).toEqual({ note: 'new' })
+      expect([(await before).value, (await after).value]).toEqual([{ status: 'paid' }, 2])
+    },
+  )
 
-  test('[S6] does not hold up a client behind a write that it has aborted', async () => {
-    await using first = await openNode({ memory: true, listen })
-    first.space('orders').record('o-1').set({ status: 'paid' })
-    const resume = stallReplication()
-    await using node = await openNode({ memory: true, join: first.status().addresses, joinTimeoutMs: 0 })
-    await using http = await serve(node)
-    await using client = await connect({ node: http.url })
-    const stop = new AbortController()
-    const aborted = client.space('orders').as({ signal: stop.signal }).delete('o-1').durable
-    const later = client.space('orders').counter('n').incr().durable
-    await client.space('other').counter('n').incr().durable
-    stop.abort()
-    // The outcome is known if the abort falls between two attempts.
-    await expect(aborted).rejects.toMatchObject({
-      code: expect.stringMatching(/^(aborted|outcome_unknown)$/) as string,
-    })
-    await later
-    resume()
-  }, 60_000)
+  test(
+    '[S6] does not hold up a client behind a write that it has aborted',
+    { tags: 'nightly', timeout: 60_000 },
+    async () => {
+      await using first = await openNode({ memory: true, listen })
+      first.space('orders').record('o-1').set({ status: 'paid' })
+      const resume = stallReplication()
+      await using node = await openNode({ memory: true, join: first.status().addresses, joinTimeoutMs: 0 })
+      await using http = await serve(node)
+      await using client = await connect({ node: http.url })
+      const stop = new AbortController()
+      const aborted = client.space('orders').as({ signal: stop.signal }).delete('o-1').durable
+      const later = client.space('orders').counter('n').incr().durable
+      await client.space('other').counter('n').incr().durable
+      stop.abort()
+      // The outcome is known if the abort falls between two attempts.
+      await expect(aborted).rejects.toMatchObject({
+        code: expect.stringMatching(/^(aborted|outcome_unknown)$/) as string,
+      })
+      await later
+      resume()
+    },
+  )
 
-  test('[S5] does not end by syncing with another node that has just joined', async () => {
-    await using first = await openNode({ memory: true, listen })
-    first.space('orders').record('o-1').set({ status: 'paid' })
-    stallReplication()
-    const open = () => openNode({ memory: true, listen, join: first.status().addresses, joinTimeoutMs: 0 })
-    const nodes = await Promise.all([open(), open()])
-    await using node = nodes[0]
-    await using _other = nodes[1]
-    await expect.poll(() => node.firstCatchUp.obstacle?.reason).toContain('still fetching 1 space')
-    await expect(node.synced({ peers: 1, timeoutMs: 2_000 })).rejects.toThrow('still fetching 1 space')
-    expect(() => node.space('orders').has('o-1')).toThrow(withCode('catching_up'))
-  }, 60_000)
+  test(
+    '[S5] does not end by syncing with another node that has just joined',
+    { tags: 'nightly', timeout: 60_000 },
+    async () => {
+      await using first = await openNode({ memory: true, listen })
+      first.space('orders').record('o-1').set({ status: 'paid' })
+      stallReplication()
+      const open = () => openNode({ memory: true, listen, join: first.status().addresses, joinTimeoutMs: 0 })
+      const nodes = await Promise.all([open(), open()])
+      await using node = nodes[0]
+      await using _other = nodes[1]
+      await expect.poll(() => node.firstCatchUp.obstacle?.reason).toContain('still fetching 1 space')
+      await expect(node.synced({ peers: 1, timeoutMs: 2_000 })).rejects.toThrow('still fetching 1 space')
+      expect(() => node.space('orders').has('o-1')).toThrow(withCode('catching_up'))
+    },
+  )
 
   test('[S5] does not list spaces before the node knows which exist', async () => {
     await using first = await openNode({ memory: true, listen })

@@ -112,7 +112,7 @@ test(
   },
 )
 
-test('a node with PostgreSQL as arbiter, as a user would start it', async ({ skip }) => {
+test('a node with PostgreSQL as arbiter, as a user would start it', { tags: 'nightly' }, async ({ skip }) => {
   skip(postgres.missing() !== undefined, postgres.missing())
   await using node = await daemon(['--dir', join(await folder(), 'a'), '--arbiter', url], {
     environment: { PGPASSWORD: 'a-secret' },

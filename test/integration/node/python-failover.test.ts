@@ -177,7 +177,7 @@ while client.node != "${second.ready.node}": time.sleep(0.01)`)
     await expect.poll(() => run(`[${reads.join(', ')}]`)).toEqual([{ status: 'paid' }, 'ready', 1])
   })
 
-  test('skips a node that has not joined, and uses the token of each node', async () => {
+  test('skips a node that has not joined, and uses the token of each node', { tags: 'nightly' }, async () => {
     await using folder = await temporaryDir()
     await using alone = await daemon(['--dir', folder.path('alone'), '--join', 'ws://127.0.0.1:9'])
     const tokens = new TokenStore(folder.path('tokens.json'))
@@ -216,7 +216,7 @@ async def write():
     expect(await second.node.spaceNames()).toEqual([])
   })
 
-  test('resends a write whose connection has gone silent, and it is applied once', async () => {
+  test('resends a write whose connection has gone silent, and it is applied once', { tags: 'nightly' }, async () => {
     await using it = await serveNode(await openNodeWithPlugins({ memory: true }))
     // The first connection passes nothing more from the response to a write on, without a reset.
     let silent: Socket | undefined

@@ -1,3 +1,4 @@
+// @module-tag nightly
 /** A Python worker whose node is killed between an effect and its receipt. */
 import { setTimeout as sleep } from 'node:timers/promises'
 import { expect, test } from 'vitest'

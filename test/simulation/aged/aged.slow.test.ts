@@ -1,3 +1,4 @@
+// @module-tag nightly
 import { expect, test } from 'vitest'
 import { sampleSeed } from '../../support/aged/plan.ts'
 import { runSeed } from '../campaign.test-kit.ts'

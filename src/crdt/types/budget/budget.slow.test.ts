@@ -664,27 +664,31 @@ describe('takeover', () => {
     world.check(c)
   })
 
-  test("a predecessor stays separate if its reservations do not fit beside the successor's, until some are closed", () => {
-    const state = new State()
-    const [dead, mine] = [originId(hex(1) + hex(1)), originId(hex(1) + hex(2))]
-    let time = 1e12
-    const idOf = (origin: OriginId, number: number): string => `${origin.slice(16)}-${number}`
-    for (const origin of [dead, mine]) {
-      const held = Object.fromEntries(Array.from({ length: 5750 }, (_, at) => [idOf(origin, at + 1), 1]))
-      const path = pathOf(['s', Uint8Array.from(Buffer.from(origin, 'hex'))])
-      state.transact({ origin, time: ++time }, (change) => {
-        change.repair(state.entry(key), cellKey(budget.id, path), [], encodeValue([time, 5751, 9000, 0, 0, held]), 0)
-      })
-    }
-    const refund = (id: string): void => {
-      state.local({ origin: mine, time: ++time, retired: (origin) => origin === dead }, key, budget, 'refund', { id })
-    }
-    const reservations = (): number =>
-      Object.keys(budget.read(state.entry(key).cells(budget.id)).value.reservations).length
-    for (let number = 1; number <= 16; number++) refund(idOf(mine, number))
-    refund(idOf(dead, 1))
-    expect(reservations()).toBe(11_483)
-  })
+  test(
+    "a predecessor stays separate if its reservations do not fit beside the successor's, until some are closed",
+    { tags: 'nightly' },
+    () => {
+      const state = new State()
+      const [dead, mine] = [originId(hex(1) + hex(1)), originId(hex(1) + hex(2))]
+      let time = 1e12
+      const idOf = (origin: OriginId, number: number): string => `${origin.slice(16)}-${number}`
+      for (const origin of [dead, mine]) {
+        const held = Object.fromEntries(Array.from({ length: 5750 }, (_, at) => [idOf(origin, at + 1), 1]))
+        const path = pathOf(['s', Uint8Array.from(Buffer.from(origin, 'hex'))])
+        state.transact({ origin, time: ++time }, (change) => {
+          change.repair(state.entry(key), cellKey(budget.id, path), [], encodeValue([time, 5751, 9000, 0, 0, held]), 0)
+        })
+      }
+      const refund = (id: string): void => {
+        state.local({ origin: mine, time: ++time, retired: (origin) => origin === dead }, key, budget, 'refund', { id })
+      }
+      const reservations = (): number =>
+        Object.keys(budget.read(state.entry(key).cells(budget.id)).value.reservations).length
+      for (let number = 1; number <= 16; number++) refund(idOf(mine, number))
+      refund(idOf(dead, 1))
+      expect(reservations()).toBe(11_483)
+    },
+  )
 
   test('a predecessor that was collapsed long ago and writes again counts entirely as overspent', () => {
     const world = new BudgetModel(2)

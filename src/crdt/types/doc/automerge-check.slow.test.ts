@@ -359,7 +359,7 @@ describe('20,000 mutated inputs', () => {
     }
   })
 
-  test('of documents too', () => {
+  test('of documents too', { tags: 'nightly' }, () => {
     const chance = prng(3)
     const bodies = [0, 1, 2].map((index) => contents(A.save(editing(chance, 1 + index, 20).doc)))
     let accepted = 0

@@ -382,7 +382,7 @@ describe('Automerge clients', () => {
 })
 
 describe('compaction', () => {
-  test('keeps the number of cells small, and readers see the same document', () => {
+  test('keeps the number of cells small, and readers see the same document', { tags: 'nightly' }, () => {
     const [a, b] = [new Replica(1), new Replica(2)]
     let max = 0
     for (let step = 0; step < 400; step++) {
@@ -578,7 +578,7 @@ describe('hostile changes', () => {
         { startOp: 10 },
       ),
     ],
-  ])('%s is rejected, and nothing changes', (_, bytes, known = false) => {
+  ])('%s is rejected, and nothing changes', { tags: 'nightly' }, (_, bytes, known = false) => {
     const a = new Replica(1)
     a.set(['safe'], 1)
     const before = a.state.encode()
@@ -685,46 +685,50 @@ describe('the materialized document', () => {
     }
   })
 
-  test.each(seeds(3, 30))('[R55] is the same if its cells change while it is loaded in steps (seed %i)', (seed) => {
-    const chance = prng(seed)
-    const log: Delta[] = []
-    const [writer, reader] = [new Replica(1, log), new Replica(2, log, 7)]
-    const { changes: foreign } = editing(chance, 2, 40)
-    // Automerge fails on this change, which names an operation that does not exist.
-    const ops = [{ action: 'set', obj: '_root', key: 'z', value: 1, datatype: 'int', pred: ['5@cc'] }]
-    const faulty = { actor: 'bb', seq: 1, startOp: 10, time: 0, deps: [], message: null, author: null, ops }
-    const edit = (): void => {
-      const roll = chance.below(200)
-      if (roll < 40 && foreign.length > 0)
-        writer.change(foreign.splice(chance.below(Math.min(3, foreign.length)), 1)[0] as Uint8Array)
-      else if (roll === 40) writer.clear()
-      else if (roll === 41) writer.raw(chance.pick<unknown>(['no bytes', A.encodeChange(faulty as never)]))
-      // Two of these need a step each.
-      else if (roll < 45) writer.set(['large'], chance.pick(['a', 'b']).repeat(11_000))
-      else writer.set([chance.pick(['a', 'b', 'c'])], roll)
-    }
-    for (let round = 0; round < 6; round++) {
-      for (let edits = chance.below(40); edits > 0; edits--) edit()
-      reader.hear(log)
-      reader.cells.memo.value = undefined
-      // A use may also come before the last step.
-      for (let left = chance.below(60); left > 0 && doc.load?.(reader.cells, () => false) !== undefined; left--) {
-        if (round % 2 === 1 && chance.chance(0.3)) edit()
-        reader.hear(log)
+  test.each(seeds(3, 30))(
+    '[R55] is the same if its cells change while it is loaded in steps (seed %i)',
+    { tags: 'nightly' },
+    (seed) => {
+      const chance = prng(seed)
+      const log: Delta[] = []
+      const [writer, reader] = [new Replica(1, log), new Replica(2, log, 7)]
+      const { changes: foreign } = editing(chance, 2, 40)
+      // Automerge fails on this change, which names an operation that does not exist.
+      const ops = [{ action: 'set', obj: '_root', key: 'z', value: 1, datatype: 'int', pred: ['5@cc'] }]
+      const faulty = { actor: 'bb', seq: 1, startOp: 10, time: 0, deps: [], message: null, author: null, ops }
+      const edit = (): void => {
+        const roll = chance.below(200)
+        if (roll < 40 && foreign.length > 0)
+          writer.change(foreign.splice(chance.below(Math.min(3, foreign.length)), 1)[0] as Uint8Array)
+        else if (roll === 40) writer.clear()
+        else if (roll === 41) writer.raw(chance.pick<unknown>(['no bytes', A.encodeChange(faulty as never)]))
+        // Two of these need a step each.
+        else if (roll < 45) writer.set(['large'], chance.pick(['a', 'b']).repeat(11_000))
+        else writer.set([chance.pick(['a', 'b', 'c'])], roll)
       }
-      if (chance.chance(0.5)) reader.set(['own'], round)
-      const view = (): unknown => [
-        reader.reading,
-        unread(reader.cells, MaterializedDoc)
-          .map(({ reason }) => reason)
-          .sort(),
-      ]
-      const loaded = view()
-      reader.cells.memo.value = undefined
-      expect(loaded).toEqual(view())
-      writer.hear(log)
-    }
-  })
+      for (let round = 0; round < 6; round++) {
+        for (let edits = chance.below(40); edits > 0; edits--) edit()
+        reader.hear(log)
+        reader.cells.memo.value = undefined
+        // A use may also come before the last step.
+        for (let left = chance.below(60); left > 0 && doc.load?.(reader.cells, () => false) !== undefined; left--) {
+          if (round % 2 === 1 && chance.chance(0.3)) edit()
+          reader.hear(log)
+        }
+        if (chance.chance(0.5)) reader.set(['own'], round)
+        const view = (): unknown => [
+          reader.reading,
+          unread(reader.cells, MaterializedDoc)
+            .map(({ reason }) => reason)
+            .sort(),
+        ]
+        const loaded = view()
+        reader.cells.memo.value = undefined
+        expect(loaded).toEqual(view())
+        writer.hear(log)
+      }
+    },
+  )
 })
 
 test('a change that repeats operations on one value is refused, however it is padded, and ordinary runs are not', () => {

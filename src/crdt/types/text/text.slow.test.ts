@@ -391,7 +391,7 @@ test('an editor that returns with many insertions at the start is not rejected, 
 })
 
 describe('compaction', () => {
-  test('keeps the number of cells small, and readers see the same text', () => {
+  test('keeps the number of cells small, and readers see the same text', { tags: 'nightly' }, () => {
     const [a, b] = [new Replica(1), new Replica(2)]
     const chance = prng(1)
     let max = 0

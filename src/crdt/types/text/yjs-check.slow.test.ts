@@ -389,27 +389,31 @@ describe('the feed', () => {
     })
   }
 
-  test('accepted updates cost little and never throw, in 3,000 crafted ones, three per document', () => {
-    const chance = prng(4)
-    let accepted = 0
-    let slowest = 0
-    for (let run = 0; run < 1000;) {
-      const three = [crafted(chance), crafted(chance), crafted(chance)]
-      if (three.some((update) => rejectionOf(update) !== 'accepted')) continue
-      run++
-      slowest = Math.max(
-        slowest,
-        cost(50, () => {
-          const { doc, flaws } = fed(...three)
-          if (flaws.every((flaw) => flaw === undefined)) accepted++
-          doc.getText('text').toDelta()
-          const again = fed(Y.encodeStateAsUpdate(doc))
-          expect([again.text, again.flaws]).toEqual([doc.getText('text').toString(), [undefined]])
-          Y.mergeUpdates(three)
-        }),
-      )
-    }
-    expect(accepted).toBeGreaterThan(200)
-    expect(slowest).toBeLessThan(50)
-  })
+  test(
+    'accepted updates cost little and never throw, in 3,000 crafted ones, three per document',
+    { tags: 'nightly' },
+    () => {
+      const chance = prng(4)
+      let accepted = 0
+      let slowest = 0
+      for (let run = 0; run < 1000;) {
+        const three = [crafted(chance), crafted(chance), crafted(chance)]
+        if (three.some((update) => rejectionOf(update) !== 'accepted')) continue
+        run++
+        slowest = Math.max(
+          slowest,
+          cost(50, () => {
+            const { doc, flaws } = fed(...three)
+            if (flaws.every((flaw) => flaw === undefined)) accepted++
+            doc.getText('text').toDelta()
+            const again = fed(Y.encodeStateAsUpdate(doc))
+            expect([again.text, again.flaws]).toEqual([doc.getText('text').toString(), [undefined]])
+            Y.mergeUpdates(three)
+          }),
+        )
+      }
+      expect(accepted).toBeGreaterThan(200)
+      expect(slowest).toBeLessThan(50)
+    },
+  )
 })

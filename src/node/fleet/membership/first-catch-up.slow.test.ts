@@ -97,29 +97,37 @@ describe.concurrent('[S12] a new node waits for the data', () => {
     await expectJoined(node)
   })
 
-  test('if the only member that it still reaches does not hold the space, until the holder is forgotten', async () => {
-    await using fleet = await createFleet()
-    await fleet.start('partial', ['seed'], { spaces: ['other'], joinTimeoutMs: 60_000 })
-    const nodes = await Promise.all(['new', 'newer'].map((name) => fleet.startStarved(name, ['seed', 'partial'])))
-    await fleet.seed.close()
-    await expectUnready(...nodes)
-    const [node] = nodes as [SkeinNode]
-    await until(() => expect(node.status().membership.reason).toContain('has yet to fetch 1 space from seed'))
-    await node.peers.forget('seed')
-    await node.firstCatchUp.whenJoined(60_000)
-  })
+  test(
+    'if the only member that it still reaches does not hold the space, until the holder is forgotten',
+    { tags: 'nightly' },
+    async () => {
+      await using fleet = await createFleet()
+      await fleet.start('partial', ['seed'], { spaces: ['other'], joinTimeoutMs: 60_000 })
+      const nodes = await Promise.all(['new', 'newer'].map((name) => fleet.startStarved(name, ['seed', 'partial'])))
+      await fleet.seed.close()
+      await expectUnready(...nodes)
+      const [node] = nodes as [SkeinNode]
+      await until(() => expect(node.status().membership.reason).toContain('has yet to fetch 1 space from seed'))
+      await node.peers.forget('seed')
+      await node.firstCatchUp.whenJoined(60_000)
+    },
+  )
 
-  test('if it is restarted without its seeds, and founds no fleet with another new node', async () => {
-    await using fleet = await createFleet()
-    const before = await fleet.startStarved('new', ['seed'])
-    fleet.network.partition(['memory:seed'])
-    await before.close()
-    fleet.release('new')
-    const nodes = [await fleet.start('new', []), await fleet.start('newer', ['new'])]
-    await expectUnready(...nodes)
-    fleet.network.heal()
-    for (const node of nodes) await expectJoined(node)
-  })
+  test(
+    'if it is restarted without its seeds, and founds no fleet with another new node',
+    { tags: 'nightly' },
+    async () => {
+      await using fleet = await createFleet()
+      const before = await fleet.startStarved('new', ['seed'])
+      fleet.network.partition(['memory:seed'])
+      await before.close()
+      fleet.release('new')
+      const nodes = [await fleet.start('new', []), await fleet.start('newer', ['new'])]
+      await expectUnready(...nodes)
+      fleet.network.heal()
+      for (const node of nodes) await expectJoined(node)
+    },
+  )
 
   test('if it loses the founder that has the data', async () => {
     await using fleet = await createFleet()

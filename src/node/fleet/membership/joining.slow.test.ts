@@ -6,41 +6,45 @@ import { openNode } from '../../../open/open.ts'
 /** An address at which no node listens. */
 const nowhere = 'ws://127.0.0.1:9'
 
-test('a node that reaches none of its seeds reports that in its status and as a warning', async () => {
-  await using folder = await temporaryDir()
-  await using other = await openNode({ memory: true, listen: 'ws://127.0.0.1:0' })
-  const [address = ''] = other.status().addresses
-  const dir = folder.path('data')
-  {
-    await using first = await openNode({ memory: true, listen: 'ws://127.0.0.1:0' })
-    await using earlier = await openNode({ dir, join: first.status().addresses })
-    await expect.poll(() => earlier.peers.list().some(({ linked }) => linked)).toBe(true)
-  }
-  const warned = once(process, 'warning') as Promise<[Error]>
-  // This node has connected to a peer that has since left, so it does not warn.
-  const gone = await openNode({ memory: true, listen: 'ws://127.0.0.1:0' })
-  await using left = await openNode({ memory: true, join: gone.status().addresses })
-  await expect.poll(() => left.peers.list().some(({ linked }) => linked)).toBe(true)
-  await gone.close()
-  // This node has connected to a peer only in an earlier run.
-  await using lost = await openNode({ dir, join: [nowhere] })
-  await using foreign = await openNode({
-    memory: true,
-    join: [address],
-    fleet: 'another',
-    observer: {},
-    joinTimeoutMs: 0,
-  })
-  const [warning] = await warned
-  expect(warning).toMatchObject({ name: 'SkeinWarning', code: 'replication_timeout' })
-  expect(warning.message).toContain(`cannot dial ${nowhere}: connect ECONNREFUSED`)
-  expect(lost.status().unreachableSeeds).toMatchObject([
-    { address: nowhere, reason: expect.stringContaining('ECONNREFUSED') as string },
-  ])
-  await expect
-    .poll(() => foreign.status().unreachableSeeds)
-    .toMatchObject([{ address, reason: expect.stringContaining('belong to different fleets') as string }])
-})
+test(
+  'a node that reaches none of its seeds reports that in its status and as a warning',
+  { tags: 'nightly' },
+  async () => {
+    await using folder = await temporaryDir()
+    await using other = await openNode({ memory: true, listen: 'ws://127.0.0.1:0' })
+    const [address = ''] = other.status().addresses
+    const dir = folder.path('data')
+    {
+      await using first = await openNode({ memory: true, listen: 'ws://127.0.0.1:0' })
+      await using earlier = await openNode({ dir, join: first.status().addresses })
+      await expect.poll(() => earlier.peers.list().some(({ linked }) => linked)).toBe(true)
+    }
+    const warned = once(process, 'warning') as Promise<[Error]>
+    // This node has connected to a peer that has since left, so it does not warn.
+    const gone = await openNode({ memory: true, listen: 'ws://127.0.0.1:0' })
+    await using left = await openNode({ memory: true, join: gone.status().addresses })
+    await expect.poll(() => left.peers.list().some(({ linked }) => linked)).toBe(true)
+    await gone.close()
+    // This node has connected to a peer only in an earlier run.
+    await using lost = await openNode({ dir, join: [nowhere] })
+    await using foreign = await openNode({
+      memory: true,
+      join: [address],
+      fleet: 'another',
+      observer: {},
+      joinTimeoutMs: 0,
+    })
+    const [warning] = await warned
+    expect(warning).toMatchObject({ name: 'SkeinWarning', code: 'replication_timeout' })
+    expect(warning.message).toContain(`cannot dial ${nowhere}: connect ECONNREFUSED`)
+    expect(lost.status().unreachableSeeds).toMatchObject([
+      { address: nowhere, reason: expect.stringContaining('ECONNREFUSED') as string },
+    ])
+    await expect
+      .poll(() => foreign.status().unreachableSeeds)
+      .toMatchObject([{ address, reason: expect.stringContaining('belong to different fleets') as string }])
+  },
+)
 
 test('openNode waits until the node has the data of its peers, and closes it if that fails', async () => {
   await using folder = await temporaryDir()

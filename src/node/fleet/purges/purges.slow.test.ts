@@ -221,7 +221,7 @@ test('a node that is restored from a backup reports the earlier purges as done',
   expect(again.space('s').purged('t').done).toContain(again.id)
 })
 
-test('a purge inside a listing returns, and completes once the listing has ended', async () => {
+test('a purge inside a listing returns, and completes once the listing has ended', { tags: 'nightly' }, async () => {
   await using folder = await temporaryDir()
   await using node = await openNode({ dir: folder.path('data') })
   const space = node.space('s')
@@ -233,7 +233,7 @@ test('a purge inside a listing returns, and completes once the listing has ended
   expect(await storedText(node)).not.toContain('secret')
 })
 
-test('a step of a purge reads only a few large deltas', async () => {
+test('a step of a purge reads only a few large deltas', { tags: 'nightly' }, async () => {
   await using node = await openNode({ memory: true })
   const space = node.space('s')
   for (let from = 0; from < 20_000; from += 1000) {

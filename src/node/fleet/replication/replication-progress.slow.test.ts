@@ -349,7 +349,7 @@ test('[FL13] `synced` queries only deltas that peers are not known to have, even
   expect(b.driver.traffic.sentBytes - before).toBeLessThan(2000)
 })
 
-test('[FL13] a report about one space does not examine the others', async () => {
+test('[FL13] a report about one space does not examine the others', { tags: 'nightly' }, async () => {
   const a = await open(ws())
   const b = await open(ws(), a.status().addresses)
   const count = 300

@@ -98,36 +98,44 @@ test('[AR4] an arbiter that has lost its data is used again once an operator acc
   expect(attempt).toBeDefined()
 })
 
-test('[AR4] a node that has seen no exclusive tasks can accept the arbiter for the fleet', async () => {
-  const storage = new Storage()
-  const ann = await open('ann', storage.arbiter)
-  const bob = await open('bob', storage.arbiter, ['memory:ann'])
-  ann.space('shop').counter('orders').incr()
-  await bob.synced()
-  for (const address of ['memory:ann', 'memory:bob']) network.freeze(address)
-  expect(await begin(ann, 'refund/1')).toBeUndefined()
-  storage.rows.clear()
-  for (const address of ['memory:ann', 'memory:bob']) network.thaw(address)
-  await bob.tasks.arbiter?.accept(false)
-  await expect.poll(() => begin(ann, 'refund/2')).toBeUndefined()
-  await expect.poll(() => begin(bob, 'refund/3')).toBeUndefined()
-})
+test(
+  '[AR4] a node that has seen no exclusive tasks can accept the arbiter for the fleet',
+  { tags: 'nightly' },
+  async () => {
+    const storage = new Storage()
+    const ann = await open('ann', storage.arbiter)
+    const bob = await open('bob', storage.arbiter, ['memory:ann'])
+    ann.space('shop').counter('orders').incr()
+    await bob.synced()
+    for (const address of ['memory:ann', 'memory:bob']) network.freeze(address)
+    expect(await begin(ann, 'refund/1')).toBeUndefined()
+    storage.rows.clear()
+    for (const address of ['memory:ann', 'memory:bob']) network.thaw(address)
+    await bob.tasks.arbiter?.accept(false)
+    await expect.poll(() => begin(ann, 'refund/2')).toBeUndefined()
+    await expect.poll(() => begin(bob, 'refund/3')).toBeUndefined()
+  },
+)
 
-test('[AR4] an arbiter restored from a backup is detected by an outdated lock, and is re-enabled once all members are reachable', async () => {
-  const storage = new Storage()
-  const ann = await open('ann', storage.arbiter)
-  const bob = await open('bob', storage.arbiter, ['memory:ann'])
-  expect(await begin(ann, 'refund/1')).toBeUndefined()
-  const backup = new Map(storage.rows)
-  const { tasks } = ann.space('shop')
-  const taken = await tasks.begin('job/1', { input: 1, exclusive: true })
-  await tasks.finish('job/1', taken?.attempt ?? '', { error: 'no luck' })
-  storage.rows = backup
-  await bob.synced()
-  const before = backup.get('fleet')?.value
-  await expect.poll(() => begin(bob, 'job/1')).toBeUndefined()
-  expect(storage.rows.get('fleet')?.value).not.toBe(before)
-})
+test(
+  '[AR4] an arbiter restored from a backup is detected by an outdated lock, and is re-enabled once all members are reachable',
+  { tags: 'nightly' },
+  async () => {
+    const storage = new Storage()
+    const ann = await open('ann', storage.arbiter)
+    const bob = await open('bob', storage.arbiter, ['memory:ann'])
+    expect(await begin(ann, 'refund/1')).toBeUndefined()
+    const backup = new Map(storage.rows)
+    const { tasks } = ann.space('shop')
+    const taken = await tasks.begin('job/1', { input: 1, exclusive: true })
+    await tasks.finish('job/1', taken?.attempt ?? '', { error: 'no luck' })
+    storage.rows = backup
+    await bob.synced()
+    const before = backup.get('fleet')?.value
+    await expect.poll(() => begin(bob, 'job/1')).toBeUndefined()
+    expect(storage.rows.get('fleet')?.value).not.toBe(before)
+  },
+)
 
 test('[AR7] a write whose response is lost still counts, and a slow arbiter is reported as unreachable', async () => {
   const { arbiter } = new Storage()

@@ -96,37 +96,41 @@ const acknowledged = <T>(handle: DocHandle<T>, node: SkeinNode): Promise<unknown
   until(() => expect(isAcknowledged(handle, node)).toBe(true))
 
 describe('several nodes', () => {
-  test('clients and an agent lose no change through a partition, a crash and a restart', async () => {
-    await using fleet = await cluster(3, { transport: 'ws' })
-    const [first, second, third] = await Promise.all([0, 1, 2].map((index) => serve(fleet.nodes[index] as SkeinNode)))
-    if (!first || !second || !third) throw new Error('three servers')
-    const ada = (await connect(first.url)).create<Notes>({ items: [] })
-    await acknowledged(ada, first.node)
-    await fleet.converged()
-    const bob = await (await connect(second.url)).find<Notes>(ada.url)
+  test(
+    'clients and an agent lose no change through a partition, a crash and a restart',
+    { tags: 'nightly' },
+    async () => {
+      await using fleet = await cluster(3, { transport: 'ws' })
+      const [first, second, third] = await Promise.all([0, 1, 2].map((index) => serve(fleet.nodes[index] as SkeinNode)))
+      if (!first || !second || !third) throw new Error('three servers')
+      const ada = (await connect(first.url)).create<Notes>({ items: [] })
+      await acknowledged(ada, first.node)
+      await fleet.converged()
+      const bob = await (await connect(second.url)).find<Notes>(ada.url)
 
-    await fleet.partition([0], { mode: 'reset' })
-    add(ada, 'ada, partitioned')
-    add(bob, 'bob, partitioned')
-    stored(third.node, ada).change(({ items }) => void items.push('agent'))
-    await acknowledged(ada, first.node)
-    await until(() => expect(itemsOf(bob)).toEqual(['agent', 'bob, partitioned']))
+      await fleet.partition([0], { mode: 'reset' })
+      add(ada, 'ada, partitioned')
+      add(bob, 'bob, partitioned')
+      stored(third.node, ada).change(({ items }) => void items.push('agent'))
+      await acknowledged(ada, first.node)
+      await until(() => expect(itemsOf(bob)).toEqual(['agent', 'bob, partitioned']))
 
-    await fleet.kill(0)
-    await first.server.close()
-    add(ada, 'ada, offline')
-    const restarted = await fleet.restart(0)
-    expect(stored(restarted, ada).get().value.items).toEqual(['ada, partitioned'])
-    await serve(restarted, { port: first.port })
-    await fleet.heal()
+      await fleet.kill(0)
+      await first.server.close()
+      add(ada, 'ada, offline')
+      const restarted = await fleet.restart(0)
+      expect(stored(restarted, ada).get().value.items).toEqual(['ada, partitioned'])
+      await serve(restarted, { port: first.port })
+      await fleet.heal()
 
-    const all = ['ada, offline', 'ada, partitioned', 'agent', 'bob, partitioned']
-    await until(() => expect([itemsOf(ada), itemsOf(bob)]).toEqual([all, all]))
-    await fleet.converged()
-    const late = await (await connect(third.url)).find<Notes>(ada.url)
-    for (const node of fleet.nodes) expect(stored(node, ada).get().value).toEqual(late.doc())
-    expect(itemsOf(late)).toEqual(all)
-  })
+      const all = ['ada, offline', 'ada, partitioned', 'agent', 'bob, partitioned']
+      await until(() => expect([itemsOf(ada), itemsOf(bob)]).toEqual([all, all]))
+      await fleet.converged()
+      const late = await (await connect(third.url)).find<Notes>(ada.url)
+      for (const node of fleet.nodes) expect(stored(node, ada).get().value).toEqual(late.doc())
+      expect(itemsOf(late)).toEqual(all)
+    },
+  )
 
   test('a node that lags waits for a document, and reports only an unknown one as unavailable', async () => {
     await using fleet = await cluster(2)
@@ -200,7 +204,7 @@ describe('one node', () => {
     expect(repo.adapter.closeCodes).toEqual([])
   })
 
-  test('a long history is uploaded and downloaded, and later changes follow', async () => {
+  test('a long history is uploaded and downloaded, and later changes follow', { tags: 'nightly' }, async () => {
     const { node, url } = await serveAlone()
     let history = A.from<{ items: string[] }>({ items: [] })
     for (let at = 0; at < 600; at++) history = A.change(history, ({ items }) => void items.push(`${at}`))
@@ -254,18 +258,22 @@ describe('one node', () => {
     expect(node.unsavedEdits.recent).toEqual([])
   })
 
-  test('a history of more than 8 MiB is saved, with the other documents of its client', async () => {
-    const { node, url } = await serveAlone()
-    let scans = A.init<Record<string, Uint8Array>>()
-    for (let at = 0; at < 43; at++)
-      scans = A.change(scans, (draft) => void (draft[at] = new Uint8Array(randomBytes(200_000))))
-    const raw = await rawClient(url)
-    raw.sync('scans', { heads: A.getHeads(scans), changes: A.getAllChanges(scans) })
-    const notes = A.from({ items: ['small'] })
-    raw.sync('notes', { heads: A.getHeads(notes), changes: A.getAllChanges(notes) })
-    await until(() => expect(node.space('docs').doc('notes').get().value).toEqual({ items: ['small'] }))
-    expect(Object.keys(node.space('docs').doc<object>('scans').get().value)).toHaveLength(43)
-  })
+  test(
+    'a history of more than 8 MiB is saved, with the other documents of its client',
+    { tags: 'nightly' },
+    async () => {
+      const { node, url } = await serveAlone()
+      let scans = A.init<Record<string, Uint8Array>>()
+      for (let at = 0; at < 43; at++)
+        scans = A.change(scans, (draft) => void (draft[at] = new Uint8Array(randomBytes(200_000))))
+      const raw = await rawClient(url)
+      raw.sync('scans', { heads: A.getHeads(scans), changes: A.getAllChanges(scans) })
+      const notes = A.from({ items: ['small'] })
+      raw.sync('notes', { heads: A.getHeads(notes), changes: A.getAllChanges(notes) })
+      await until(() => expect(node.space('docs').doc('notes').get().value).toEqual({ items: ['small'] }))
+      expect(Object.keys(node.space('docs').doc<object>('scans').get().value)).toHaveLength(43)
+    },
+  )
 
   test('a rejected change and an oversized message are logged once, and shown in the health report', async () => {
     const logged: string[] = []

@@ -41,46 +41,50 @@ describe.each(protocols)('%s', (protocol) => {
     ["reconnects at the agent's node", 0],
     ['reconnects at another node', 1],
     ['is online at a partitioned node', undefined],
-  ] as const)('[M60] [M61] an editor that %s opens one conflict, which a client resolves', async (_, returnsTo) => {
-    await using it = await serveTwo()
-    const docs = it.fleet.nodes[0].space('docs')
-    docs.as({ agent: 'owner' }).text('notes').insert(0, 'Pay within 7 days.')
-    await it.fleet.converged()
-    using away = connectEditor(protocol, it.urls[1])
-    await until(() => expect([away.text.toString(), away.isSaved]).toEqual(['Pay within 7 days.', true]))
-    if (returnsTo === undefined) await it.fleet.partition([0], [1])
-    else away.unplug()
-    docs.as({ agent: 'bot' }).text('notes').replace('7 days', '30 days')
-    retype(away)
-    if (returnsTo === undefined) {
-      await until(() => expect(away.isSaved).toBe(true))
-      await it.fleet.heal()
-    } else await it.fleet.converged()
-    using back = returnsTo === undefined ? undefined : connectEditor(protocol, it.urls[returnsTo], { resume: away })
-    const ada = back ?? away
-    await until(() => expect(ada.text.length).toBe('Pay within 30 daystwo weeks.'.length))
-    ada.type(' Thanks.')
-    await until(() => expect(docs.text('notes').get().value).toContain('Thanks.'))
-    await it.fleet.converged()
+  ] as const)(
+    '[M60] [M61] an editor that %s opens one conflict, which a client resolves',
+    { tags: 'nightly' },
+    async (_, returnsTo) => {
+      await using it = await serveTwo()
+      const docs = it.fleet.nodes[0].space('docs')
+      docs.as({ agent: 'owner' }).text('notes').insert(0, 'Pay within 7 days.')
+      await it.fleet.converged()
+      using away = connectEditor(protocol, it.urls[1])
+      await until(() => expect([away.text.toString(), away.isSaved]).toEqual(['Pay within 7 days.', true]))
+      if (returnsTo === undefined) await it.fleet.partition([0], [1])
+      else away.unplug()
+      docs.as({ agent: 'bot' }).text('notes').replace('7 days', '30 days')
+      retype(away)
+      if (returnsTo === undefined) {
+        await until(() => expect(away.isSaved).toBe(true))
+        await it.fleet.heal()
+      } else await it.fleet.converged()
+      using back = returnsTo === undefined ? undefined : connectEditor(protocol, it.urls[returnsTo], { resume: away })
+      const ada = back ?? away
+      await until(() => expect(ada.text.length).toBe('Pay within 30 daystwo weeks.'.length))
+      ada.type(' Thanks.')
+      await until(() => expect(docs.text('notes').get().value).toContain('Thanks.'))
+      await it.fleet.converged()
 
-    const [{ id }] = (await it.conflictsAt(0)) as [Conflict]
-    await using client = await connect({ node: it.urls[1] })
-    const { revision, passages } = (await client.conflicts.get(id)) as Conflict
-    const sides = passages?.flatMap((passage) => passage.sides) ?? []
-    expect(sides.map(({ text }) => text).sort()).toEqual([
-      'Pay within 30 days. Thanks.',
-      'Pay within two weeks. Thanks.',
-    ])
-    await client.conflicts.resolve(id, { revision, choice: { kind: 'pick', side: 'bot' }, reason: 'agreed' }).durable
-    await until(() => expect(ada.text.toString()).toBe('Pay within 30 days. Thanks.'))
+      const [{ id }] = (await it.conflictsAt(0)) as [Conflict]
+      await using client = await connect({ node: it.urls[1] })
+      const { revision, passages } = (await client.conflicts.get(id)) as Conflict
+      const sides = passages?.flatMap((passage) => passage.sides) ?? []
+      expect(sides.map(({ text }) => text).sort()).toEqual([
+        'Pay within 30 days. Thanks.',
+        'Pay within two weeks. Thanks.',
+      ])
+      await client.conflicts.resolve(id, { revision, choice: { kind: 'pick', side: 'bot' }, reason: 'agreed' }).durable
+      await until(() => expect(ada.text.toString()).toBe('Pay within 30 days. Thanks.'))
 
-    const notes = client.space('docs').text('notes')
-    expect(await notes.authors()).toContainEqual({ root: 'text', paragraph: 0, agent: 'bot', text: '30 days' })
-    expect(await notes.undo({ agent: 'bot' }).result).toEqual({ edits: 1 })
-    await until(() => expect(ada.text.toString()).toBe('Pay within 7 days. Thanks.'))
-    await it.fleet.converged()
-    for (const index of [0, 1] as const) expect(await it.conflictsAt(index)).toMatchObject([{ id, state: 'closed' }])
-  })
+      const notes = client.space('docs').text('notes')
+      expect(await notes.authors()).toContainEqual({ root: 'text', paragraph: 0, agent: 'bot', text: '30 days' })
+      expect(await notes.undo({ agent: 'bot' }).result).toEqual({ edits: 1 })
+      await until(() => expect(ada.text.toString()).toBe('Pay within 7 days. Thanks.'))
+      await it.fleet.converged()
+      for (const index of [0, 1] as const) expect(await it.conflictsAt(index)).toMatchObject([{ id, state: 'closed' }])
+    },
+  )
 })
 
 test('[M62] two people who type at one place and drag one shape, at two nodes, open no conflict', async () => {

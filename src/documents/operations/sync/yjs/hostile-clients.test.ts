@@ -154,7 +154,7 @@ test('a flood of pings closes the socket, since the `ws` library bounds its unse
   expect(await eve.closed).toBe('1006')
 })
 
-test('the state vectors that the node keeps count against the limit on memory', async () => {
+test('the state vectors that the node keeps count against the limit on memory', { tags: 'nightly' }, async () => {
   const closes: number[] = []
   await using it = await serve({ socketObserver: { closed: (_, code) => void closes.push(code) } })
   using eve = await connectBare(it.url, '/v1/hocuspocus/docs')
