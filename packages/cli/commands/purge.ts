@@ -1,7 +1,7 @@
 /** Purges entries from all nodes. */
 import { countText } from '@skein/core/base'
 import type { ResponseOf } from '@skein/core/plugin'
-import { longRequestTimeoutMs, type Client } from '../http-client.ts'
+import { longRequestTimeoutMs } from '../http-client.ts'
 import { toErrorReport, UsageError, type Command, type CommandResult } from '../command.ts'
 import { parseDurationArgument } from './entries.ts'
 
@@ -9,18 +9,9 @@ type Report = ResponseOf<'purged'>
 
 const pollIntervalMs = 500
 
-/**
- * Returns the roster members that have not purged the value and are unreachable. Empty if the user may not list peers.
- */
-async function unreachableMembers(client: Client, { done, waiting }: Report): Promise<string[]> {
-  try {
-    const { peers } = await client.call('peers')
-    const unreachable = peers.filter(({ node, onRoster }) => onRoster === true && ![...done, ...waiting].includes(node))
-    return unreachable.map(({ node }) => node)
-  } catch (error) {
-    if (toErrorReport(error) === undefined) throw error
-    return []
-  }
+/** Returns the live nodes that have not finished. */
+function pendingNodes({ waiting, unreachable = [] }: Report): readonly string[] {
+  return waiting.filter((node) => !unreachable.includes(node))
 }
 
 function sparedNote(budgets: number | undefined): string {
@@ -28,18 +19,26 @@ function sparedNote(budgets: number | undefined): string {
   return `not purged: ${countText(budgets, 'budget')} under the prefix. A budget is erased only with its space`
 }
 
+function keptNote(tasks: number | undefined): string {
+  if (tasks === undefined) return ''
+  return `kept without values, so that no effect is repeated: the state of ${countText(tasks, 'task')}`
+}
+
 function auditNote(isKeptInAudit: boolean | undefined): string {
   if (isKeptInAudit !== true) return ''
   return 'not purged: the audit log of each node keeps desired state, drift and repairs, with their fields'
 }
 
-function dryRunResult({ matched, keys, sparedBudgets, isKeptInAudit }: ResponseOf<'purgeAll'>): CommandResult {
+function dryRunResult(result: ResponseOf<'purgeAll'>): CommandResult {
+  const { matched, keys, sparedBudgets, keptTasks, isKeptInAudit } = result
   const unlisted = matched > keys.length ? `, of which ${keys.length} are listed` : ''
   const summary = `dry run: would purge ${countText(matched, 'entry', 'entries')}${unlisted}`
   return {
-    data: { matched, keys, sparedBudgets, isKeptInAudit },
+    data: { matched, keys, sparedBudgets, keptTasks, isKeptInAudit },
     text: { columns: ['key'], rows: keys.map((key) => [key]), none: 'no keys' },
-    note: [summary, sparedNote(sparedBudgets), auditNote(isKeptInAudit)].filter(Boolean).join('\n'),
+    note: [summary, sparedNote(sparedBudgets), keptNote(keptTasks), auditNote(isKeptInAudit)]
+      .filter(Boolean)
+      .join('\n'),
     ok: matched > 0,
   }
 }
@@ -48,7 +47,7 @@ export const purgeCommand: Command = {
   name: 'purge',
   summary: 'erase an entry, or all under a prefix, from all nodes, with the history',
   description:
-    'Deletes the entries, and makes every node remove their values from history and files. That includes entries that are already deleted. Fails if nothing matches. Waits for the other nodes, and exits with 1 while a member has not finished, or if a budget, which cannot be deleted, remains under a prefix. A purge does not affect backups, exports, desired state in the audit log, applications that have read the value, unreachable nodes until they return, or writes that this node has not seen. Rotate the secret as well.',
+    'Deletes the entries, and makes every node remove their values from history and files. That includes entries that are already deleted. An effect keeps its state without its values, so that it is not repeated. Fails if nothing matches, if an effect has begun and not finished, or if an unfinished workflow needs a step. Waits for the other nodes, and exits with 1 while a member has not finished, or if a budget, which cannot be deleted, remains under a prefix. A purge does not affect backups, exports, desired state in the audit log, applications that have read the value, unreachable nodes until they return, or writes that this node has not seen. Rotate the secret as well.',
   args: [{ name: 'SPACE' }, { name: 'KEY', optional: true }],
   options: {
     prefix: {
@@ -58,7 +57,7 @@ export const purgeCommand: Command = {
     },
     'dry-run': { help: 'Only list the entries that match.' },
     force: {
-      help: 'Purge entries that were deleted before the history begins. It spares writes that the node has not received.',
+      help: 'Purge unfinished effects, steps of unfinished workflows, and entries that were deleted before the history begins. It spares writes that the node has not received.',
     },
     reason: { placeholder: 'TEXT', help: 'The reason, which is recorded.' },
     timeout: { placeholder: 'TIME', help: 'How long to wait for other nodes (60s).' },
@@ -79,6 +78,7 @@ export const purgeCommand: Command = {
     let report: Report
     let matched: number | undefined
     let sparedBudgets: number | undefined
+    let keptTasks: number | undefined
     let isKeptInAudit: boolean | undefined
     if (call.has('status')) report = await client.call('purgedAll', selection)
     else {
@@ -89,10 +89,11 @@ export const purgeCommand: Command = {
       report = result
       matched = result.matched
       sparedBudgets = result.sparedBudgets
+      keptTasks = result.keptTasks
       isKeptInAudit = result.isKeptInAudit
       const untilMs = performance.now() + timeoutMs
-      while (report.waiting.length > 0 && performance.now() < untilMs && !call.stop.aborted) {
-        call.screen.progress(`waiting for ${report.waiting.join(', ')}`)
+      while (pendingNodes(report).length > 0 && performance.now() < untilMs && !call.stop.aborted) {
+        call.screen.progress(`waiting for ${pendingNodes(report).join(', ')}`)
         await new Promise((resolve) => setTimeout(resolve, pollIntervalMs))
         try {
           report = await client.call('purgedAll', selection)
@@ -103,22 +104,24 @@ export const purgeCommand: Command = {
         }
       }
     }
-    const { done, waiting } = report
+    const { done, waiting, unreachable = [] } = report
     if (done.length + waiting.length === 0) {
       const note = 'To see the status of a purge, give exactly its key and prefixes.'
       return { data: { done, waiting }, text: 'this node knows of no such purge', note, ok: false }
     }
     const what = matched === undefined ? '' : `${countText(matched, 'entry', 'entries')} `
     const text = `${what}purged on ${done.join(', ') || 'no node'}`
-    const late = waiting.length === 0 ? '' : `pending on ${waiting.join(', ')}: these nodes will purge it automatically`
-    const unreachable = await unreachableMembers(client, report)
+    const pending = pendingNodes(report)
+    const late = pending.length === 0 ? '' : `pending on ${pending.join(', ')}: these nodes will purge it automatically`
     const absent =
       unreachable.length === 0 ? '' : `unreachable, and purged only when they return: ${unreachable.join(', ')}`
     return {
-      data: { matched, sparedBudgets, isKeptInAudit, done, waiting },
+      data: { matched, sparedBudgets, keptTasks, isKeptInAudit, done, waiting, unreachable: report.unreachable },
       text,
-      note: [sparedNote(sparedBudgets), auditNote(isKeptInAudit), late, absent].filter(Boolean).join('\n'),
-      ok: done.length > 0 && late === '' && absent === '' && sparedBudgets === undefined,
+      note: [sparedNote(sparedBudgets), keptNote(keptTasks), auditNote(isKeptInAudit), late, absent]
+        .filter(Boolean)
+        .join('\n'),
+      ok: done.length > 0 && waiting.length === 0 && sparedBudgets === undefined,
     }
   },
 }

@@ -1,3 +1,4 @@
+// @module-tag nightly
 /**
  * An agent with the fleet guide's token calls every operation that writes, with generated arguments, on two hosts beside
  * a trusted worker. A new operation, argument or type is covered without a change here.
@@ -11,6 +12,7 @@ import { idOfTask, keyOfTask } from '../../../src/base/reserved-keys.ts'
 import type { Operation } from '../../../src/service/operation.ts'
 import { agentsBinPath, daemon, skein } from '../../support/cli/cli.test-kit.ts'
 import { operations } from '../../support/daemon-routes.ts'
+import { guideOptions } from '../../support/fleet-guide-token.ts'
 import { seeds, sized } from '../../support/random-runs.ts'
 import { temporaryDir } from '../../support/service/http/server.test-kit.ts'
 import { guardedKeys, marker, optionalArguments, requiredArguments, type Arguments } from './marked-arguments.ts'
@@ -48,9 +50,9 @@ async function startFleet() {
   }
   const near = await start('near')
   const far = await start('far', '--join', near.ready.listen[0] ?? '')
-  const guide = await readFile(new URL('../../../docs/guide/fleet.md', import.meta.url), 'utf8')
-  const [options = ''] = /(?<=key agent new ada ).*/.exec(guide) ?? []
-  const { out } = await near.run('key', 'agent', 'new', 'rogue', ...options.replace(':board', `:${space}`).split(' '))
+  const options = guideOptions.map((word) => word.replace(':board', `:${space}`))
+  // The guide grants `work` on one name. The generated calls must reach the tasks of every kind.
+  const { out } = await near.run('key', 'agent', 'new', 'rogue', ...options, '--grant', `work:${space}`)
   const [token = ''] = /skt1_\S+/.exec(out) ?? []
 
   /** The calls that must wait for a person. No person decides anything here. */
@@ -64,6 +66,20 @@ async function startFleet() {
     run: (_, { id }) => void providerCalls.push(id),
   })
   worker.task('return', { key, run: (order, attempt) => attempt.do(refund, order) })
+  /** The calls that need no approval. The provider's responses have the marker, so the purge covers their tasks. */
+  const payments: string[] = []
+  const pay = worker.task('pay', {
+    key,
+    once: { receipt: (response: string) => response },
+    run: (_, { id }) => (payments.push(id), `${marker}-response`),
+  })
+  const checkout = worker.task('checkout', {
+    key,
+    async run(order, attempt) {
+      await attempt.do(pay, order)
+      await attempt.ask('parcel', 'Has it arrived?', ['yes'])
+    },
+  })
   const stop = new AbortController()
   const working = worker.work({ concurrency: 2, signal: stop.signal })
   stack.defer(() => (stop.abort(), working))
@@ -71,7 +87,7 @@ async function startFleet() {
   await near.shop.budget('cents').grantOnce(1_000_000)
   await near.shop.tasks.add('payroll/every', { input: 1, every: { cron: '0 0 29 2 *' }, approve: true })
   for (const guarded of guardedKeys) await near.shop.as({ allowReserved: true }).record(guarded).set({ by: 'good' })
-  return Object.assign(stack.move(), { dir, near, far, token, providerCalls })
+  return Object.assign(stack.move(), { dir, near, far, token, providerCalls, payments, pay, checkout })
 }
 
 type Fleet = Awaited<ReturnType<typeof startFleet>>
@@ -252,11 +268,17 @@ test.each(seeds(1, 10))(
       expect(await host.run('backup', file)).toMatchObject({ code: 0 })
       return [...new Set((await readFile(file, 'latin1')).match(new RegExp(`${marker}[a-zA-Z-]*`, 'g')))]
     }
+    await fleet.pay(1)
+    await fleet.checkout.add(2)
+    const question = 'skein:question/checkout/2/parcel'
+    await expect.poll(async () => (await near.shop.tasks.get(question))?.state, patience).toBe('escalated')
+    await expect.poll(async () => (await near.shop.tasks.get('checkout/2'))?.state, patience).toBe('blocked')
     expect(await markersInBackup(far)).not.toEqual([])
     const purge = async (keys: readonly string[], ...prefixes: readonly string[]): Promise<void> => {
       for (let from = 0; from < keys.length; from += maxPurgedKeys) {
+        // The agent has left effects unfinished, which only a forced purge covers.
         const selection = { keys: keys.slice(from, from + maxPurgedKeys), prefixes }
-        expect((await near.shop.purge(selection, { timeoutMs: 60_000 })).waiting).toEqual([])
+        expect((await near.shop.purge(selection, { force: true, timeoutMs: 60_000 })).waiting).toEqual([])
       }
     }
     await purge([...rogue.namedKeys], 'memory/bob/')
@@ -264,5 +286,12 @@ test.each(seeds(1, 10))(
     const found = [...entries, ...foundTasks].map(({ key }) => key)
     if (found.length > 0) await purge(found)
     for (const host of [near, far]) expect(await markersInBackup(host)).toEqual([])
+
+    // Neither a later caller nor a workflow that was waiting calls a provider again.
+    await expect(fleet.pay(1)).rejects.toThrow('its result was purged')
+    await near.shop.tasks.decide(question, 'yes')
+    await expect(fleet.checkout(2)).rejects.toMatchObject({ code: 'task_escalated' })
+    expect(fleet.payments).toEqual(['pay/1', 'pay/2'])
+    expect(fleet.providerCalls).toEqual([])
   },
 )
