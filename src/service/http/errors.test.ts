@@ -303,7 +303,7 @@ test('requests without a token or permission, over the rate limit, or to a forei
 /** Rules whose conflicts only a human approver may resolve. */
 const owned = defineSpace({ rules: [{ rule: 'field', needsPerson: true }], approvers: ['person-*'] })
 
-test('invalid decisions and rules get their documented error codes', { tags: 'nightly' }, async () => {
+test('invalid decisions and rules get their documented error codes', async () => {
   const [node, , { id, revision }] = await clash(fleet, ['t-1'], owned)
   await using it = await serveNode(node)
   const headers = { 'skein-agent': 'person-1' }
