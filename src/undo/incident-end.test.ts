@@ -284,3 +284,19 @@ test('an end must follow the start, and a reversal has none', async () => {
   for (const options of [{ until: since - 1 }, { lateUntil: since }, { by: 'undo:w-1', until: since }])
     await expect(undo(options)).rejects.toMatchObject({ code: 'invalid_argument' })
 })
+
+test("[UN7] the expiry of an agent's value is no work of that agent", async () => {
+  const { space, undo, revoke } = await incident()
+  space.as({ agent: 'w-1' }).record('cache').set({ a: 1 }, { ttlMs: 300 })
+  await nextMs()
+  await revoke()
+  const until = await nextMs()
+  const reasons = async () => (await space.history('cache')).map(({ reason }) => reason)
+  await expect.poll(reasons).toContain('expired')
+  expect(listed(await undo({ until, dryRun: true }))).toEqual([])
+  expect(await undo()).toMatchObject({ complete: true, review: [] })
+
+  // Any agent can give that reason.
+  await space.as({ agent: 'w-1', reason: 'expired' }).delete('r')
+  await refused(undo())
+})

@@ -14,7 +14,7 @@ import { findingOf } from '../describe-plan.ts'
 import type { IncidentEnd } from '../incident-end.ts'
 import type { UndoFinding, UndoReport } from '../report.ts'
 import type { Period } from '../undo-agent.ts'
-import { isoTime, undoableKeysOf } from './incident-log.ts'
+import { isoTime, keysWorkedOn } from './incident-log.ts'
 
 interface Scope extends Period {
   readonly selector: AgentSelector
@@ -102,7 +102,7 @@ function* writesOfAgents(space: Space, scope: Scope): Generator<SelectedWrite | 
     if (change === undefined) continue
     const { delta, localSeq } = change
     scope.end.observe(delta, localSeq)
-    const keys = scope.selector.matches(delta.agent) ? undoableKeysOf(delta).filter(scope.isSelected) : none
+    const keys = scope.selector.matches(delta.agent) ? keysWorkedOn(change).filter(scope.isSelected) : none
     if (keys.length > 0) yield { delta, atMs: timeToMs(delta.time), keys }
   }
 }
