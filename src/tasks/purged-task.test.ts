@@ -97,8 +97,78 @@ test('[PU13] a purged workflow that is called again does not repeat its effects'
   const purge = (force: boolean) => shop.space.purge({ prefixes: [taskPrefix] }, { force })
   await expect(purge(false)).rejects.toThrow('has not finished')
   expect(await purge(true)).toMatchObject({ matched: 3, keptTasks: 2 })
-  await expect(shop.handleReturn('11')).rejects.toMatchObject({ code: 'task_cancelled' })
+  await expect(shop.handleReturn('11')).rejects.toMatchObject({ code: 'task_escalated' })
   expect(shop.calls).toEqual(['pay 2500'])
+})
+
+test('[PU14] a forced purge of a workflow compensates nothing, and cancelling it then stops its pending steps', async () => {
+  await using shop = await openShop()
+  const { space, worker } = shop
+  const payout = worker.task('payout', {
+    key: (id: string) => id,
+    run: (id: string) => shop.calls.push(`payout ${id}`),
+    once: {},
+    approve: () => true,
+  })
+  const order = worker.task('order', {
+    async run(id: string, attempt) {
+      await attempt.do(shop.refund, parcel)
+      await attempt.do(payout, id)
+    },
+  })
+  shop.work()
+  await order.add('1')
+  await shop.reaches('payout/1', 'escalated')
+  await expect(space.purge(keyOfTask('order/1'))).rejects.toThrow('force leaves it escalated')
+  for (const force of [true, false]) {
+    await space.purge(keyOfTask('order/1'), { force })
+    expect(await space.tasks.get('order/1')).toMatchObject({ state: 'escalated', escalation: { options: ['drop'] } })
+  }
+  await space.tasks.decide('order/1', 'drop')
+  await shop.reaches('payout/1', 'cancelled')
+  await expect.poll(() => shop.calls, patience).toEqual(['pay 2500', 'reclaim 2500'])
+})
+
+test('[PU14] a forced purge of a running workflow ends its attempt', async () => {
+  await using shop = await openShop()
+  const { tasks } = shop.space
+  const { attempt = '' } = (await tasks.begin('order/1', { input: secret })) ?? {}
+  await tasks.begin('pay/1', { input: null, effect: {} }, { for: { id: 'order/1', attempt } })
+  await shop.space.purge(keyOfTask('order/1'), { force: true })
+  expect(await tasks.get('order/1')).toMatchObject({ state: 'escalated' })
+  await expect(tasks.add('pay/2', { input: null }, { for: { id: 'order/1', attempt } })).rejects.toThrow()
+})
+
+test.each([
+  ['a step', false],
+  ['a step of a nested workflow', true],
+])('[PU13] a cancelled workflow that is retried after a purge of %s does not pay again', async (_, isNested) => {
+  await using shop = await openShop()
+  const { space, worker } = shop
+  let invoices = 0
+  const draft = worker.task('draft', { run: (id: string) => `${id}-${++invoices}` })
+  const prepare = worker.task('prepare', { run: (id: string, attempt) => attempt.do(draft, id) })
+  const mail = worker.task('mail', {
+    key: (invoice: string) => invoice,
+    run: (invoice: string) => shop.calls.push(`mail ${invoice}`),
+    once: {},
+  })
+  const order = worker.task('order', {
+    async run(id: string, attempt) {
+      await attempt.do(mail, await attempt.do(isNested ? prepare : draft, id))
+      await attempt.ask('parcel', 'Is it complete?', ['yes'])
+    },
+  })
+  shop.work()
+  await order.add('1')
+  await shop.reaches('skein:question/order/1/parcel', 'escalated')
+  await space.tasks.decide('order/1', 'drop')
+  const unfinished = async () => (await space.tasks.list()).tasks.filter(({ state }) => !/done|cancelled/.test(state))
+  await expect.poll(unfinished, patience).toEqual([])
+  await space.purge(keyOfTask('draft/1'))
+  await space.tasks.decide('order/1', 'retry')
+  await shop.reaches(isNested ? 'prepare/1' : 'order/1', 'escalated')
+  expect(shop.calls).toEqual(['mail 1-1'])
 })
 
 test('[PU14] a plain step of a waiting workflow is purged only by force, and does not run again', async () => {
@@ -174,10 +244,12 @@ test('[PU14] undoing a finished workflow compensates the effect below a purged s
   await expect.poll(() => shop.calls, patience).toEqual(['pay 2500', 'reclaim 2500'])
 })
 
-test('[PU14] a step that is itself a waiting workflow is purged only by force, which cancels it', async () => {
+test('[PU14] a step that is itself a waiting workflow is purged only by force, which escalates it', async () => {
   await using shop = await openShopWithNestedWorkflow('child')
   await expect(shop.space.purge(keyOfTask('child/1'))).rejects.toThrow('child/1 has begun an effect')
   await shop.space.purge(keyOfTask('child/1'), { force: true })
+  await shop.reaches('child/1', 'escalated')
+  await shop.space.tasks.decide('order/1', 'drop')
   await expect.poll(() => shop.calls, patience).toEqual(['pay 2500', 'reclaim 2500'])
 })
 

@@ -42,19 +42,22 @@ export function remnantOf(key: string, tasks: PurgedTasks, writer: RecordWriter)
   // Neither a worker nor the present escalation would ever end such a task.
   const isStranded = !isOver && doubts.length === 0 && successfulAttempts(task).length === 0
   const question = isStranded && of !== undefined ? manualCompensation(of, tasks.read(of)?.steps ?? []) : undefined
+  // Cancelling a workflow also stops and compensates its steps, which a purge does not write. An operator decides that.
+  const failsWorkflow = isStranded && question === undefined && task.steps.length > 0
+  const isCancelled = isStranded && question === undefined && !failsWorkflow
   const receipts = [...new Set([...receiptsOf(task), task.decision?.receipt])]
   // Equal receipts stay equal, and different ones different, because they count the resources that are paid for.
   const hide = (receipt: string | undefined): string | undefined =>
     receipt === undefined
       ? undefined
       : purgedText + (receipt === receipts[0] ? '' : `-${receipts.indexOf(receipt) + 1}`)
-  const attempts = task.attempts.map((attempt) => {
-    const end = doubts.includes(attempt) && isRunning(attempt) ? interruptedEnd(writer) : attempt.end
-    const requestsEscalation = attempt.requestsEscalation || doubts.includes(attempt)
-    return [attempt.id, attemptFields({ ...attempt, end, requestsEscalation }, hide)] as const
-  })
+  const afterPurge = (attempt: Attempt): Attempt => {
+    if (doubts.includes(attempt)) return interrupted(attempt, writer)
+    return failsWorkflow && (attempt === task.attempts.at(-1) || isRunning(attempt)) ? failed(attempt, writer) : attempt
+  }
+  const attempts = task.attempts.map((attempt) => [attempt.id, attemptFields(afterPurge(attempt), hide)] as const)
   const decision = task.decision && { ...task.decision, receipt: hide(task.decision.receipt), reason: undefined }
-  const newDecision = question === undefined ? cancellation(task, writer) : undefined
+  const newDecision = isCancelled ? cancellation(task, writer) : undefined
   const lastDecision = isStranded ? newDecision : decision
   // The id of a deleted task may be among what is purged. A deleted workflow needs its steps, as a direct caller does.
   const workflows = task.for.map((workflow) => (remains(workflow, tasks) ? workflow : directCaller))
@@ -70,7 +73,6 @@ export function remnantOf(key: string, tasks: PurgedTasks, writer: RecordWriter)
     steps: objectOf(steps.map((step, at) => [step, at + 1])),
     for: objectOf(workflows.map((workflow) => [workflow, true])),
   })
-  const isCancelled = isStranded && question === undefined
   if (task.isPurged) return { fields, objection: undefined }
   return { fields, objection: isOver ? objectionOfWorkflow(id, task, tasks) : objectionTo(id, task, isCancelled) }
 }
@@ -83,7 +85,8 @@ function remains(id: string, tasks: PurgedTasks, visited = new Set<string>()): b
   if (!tasks.isSelected(id) || isOrHasStep(id, tasks.read, hasBegunEffect)) return true
   if (!hasFinished(task)) return compensatedId(keyOfTask(id), task) !== undefined
   // A replay must not get another result. A question is asked again instead, because its state is its answer.
-  if (task.settings.ask === undefined && waitingWorkflow(task, tasks) !== undefined) return true
+  if (task.settings.ask === undefined && (waitingWorkflow(task, tasks) !== undefined || mayLeadToEffect(task, tasks)))
+    return true
   // But for its cancellation, a later caller would start the effect.
   if (phaseOf(task).kind === 'cancelled') return task.isPurged || isOrHasStep(id, tasks.read, isEffect)
   // The compensation of a workflow must still reach this step, and those below it.
@@ -101,6 +104,19 @@ function waitingWorkflow(step: Task, { read, isSelected }: PurgedTasks): string 
     const workflow = id === directCaller || isSelected(id) ? undefined : read(id)
     return workflow !== undefined && !hasFinished(workflow)
   })
+}
+
+/**
+ * Reports whether a workflow above the step has begun an effect, whose key may come from the step's result. Even a finished
+ * workflow is replayed if it is retried, reopened, or called again after its compensation.
+ */
+function mayLeadToEffect(step: Task, { read }: PurgedTasks): boolean {
+  const workflows = new Set(step.for)
+  for (const id of workflows) {
+    if (isOrHasStep(id, read, hasBegunEffect)) return true
+    for (const outer of read(id)?.for ?? []) workflows.add(outer)
+  }
+  return false
 }
 
 /** A workflow needs the results of its finished steps, and the steps that an unfinished one has requested so far. */
@@ -122,8 +138,8 @@ function objectionOfWorkflow(id: string, task: Task, tasks: PurgedTasks): string
 }
 
 function objectionTo(id: string, task: Task, isCancelled: boolean): string {
-  if (isCancelled && task.steps.length > 0)
-    return `the workflow ${id} has begun an effect, and has not finished: wait for it or decide it first. The option force cancels it, as if you had decided that`
+  if (task.steps.length > 0)
+    return `the workflow ${id} has begun an effect, and has not finished: wait for it or cancel it first. The option force leaves it escalated, and the steps that it has requested go on`
   const forced = isCancelled ? 'cancels it' : 'leaves it escalated, for an operator to finish by hand'
   return `the task ${id} changes an external system and has not finished. Without its values no worker can verify or repeat it, so wait for it or decide it first. The option force ${forced}`
 }
@@ -159,9 +175,14 @@ function isRunning({ end, isLost }: Attempt): boolean {
   return end === undefined && !isLost
 }
 
-/** The worker can still replace this end with a result. */
-function interruptedEnd({ nowMs }: RecordWriter): AttemptEnd {
-  return { kind: 'unknown', at: nowMs, error: purgedText }
+/** The worker of a running attempt can still replace its end with a result. */
+function interrupted(attempt: Attempt, { nowMs: at }: RecordWriter): Attempt {
+  const end: AttemptEnd | undefined = isRunning(attempt) ? { kind: 'unknown', at, error: purgedText } : attempt.end
+  return { ...attempt, end, requestsEscalation: true }
+}
+
+function failed(attempt: Attempt, { nowMs: at }: RecordWriter): Attempt {
+  return { ...attempt, end: { kind: 'failed', at, error: purgedText, isNonRetryable: true }, requestsEscalation: true }
 }
 
 /** The cancellation also releases the task's reservation. */

@@ -382,7 +382,9 @@ function describeEscalation({ reason }: Escalation, task: Task): string {
     case 'input':
       return 'Different inputs were written concurrently. Decide which one is correct'
     case 'attempts_exhausted':
-      return 'All attempts failed. Decide whether to retry or drop the task'
+      return task.isPurged
+        ? 'The workflow cannot continue. Choose drop to stop and compensate its steps'
+        : 'All attempts failed. Decide whether to retry or drop the task'
   }
 }
 
