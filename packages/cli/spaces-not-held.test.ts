@@ -45,6 +45,7 @@ test('[UN10] backup, export, find, conflicts, revoke and undo name the spaces th
   expect(await run('undo eu-1 --by sdr-* --since 10m --yes')).toMatchObject({
     ok: false,
     text: expect.stringContaining('does not hold: us-1 and us-2.') as string,
+    note: expect.stringMatching(/holds the other spaces: .*--until \d{4}-/) as string,
     data: { complete: true, notHeld: { names: ['us-1', 'us-2'] } },
   })
   expect(await warningOf('revoke', 'sdr-*')).toContain('matching agents omits 2 spaces')

@@ -587,13 +587,32 @@ test('an interrupted undo is finished by repeating it, and lets other work run',
   expect(new Set(keys.map(value))).toEqual(new Set([0]))
 })
 
-test('an agent that keeps writing leaves the undo incomplete', async () => {
+test('[UN7] what the agent writes during an undo without an end stays, and is listed', async () => {
+  const { node, rogue, undo, value } = await incident((space) => space.register('r').set('good'))
+  for (const key of ['r', 'other']) rogue.register(key).set('bad')
+  // A fixed release starts before the second pass.
+  const barrier = node.fleet.barrier.bind(node.fleet)
+  let passes = 0
+  node.fleet.barrier = async (...args) => {
+    await sleep(5)
+    if (++passes === 2) for (const key of ['r', 'new']) rogue.register(key).set('fixed')
+    return barrier(...args)
+  }
+  const { review, until } = await undo()
+  expect(['r', 'new', 'other'].map(value)).toEqual(['fixed', 'fixed', undefined])
+  expect(review.filter(({ cause }) => cause === 'after_end').map(({ key }) => key)).toEqual(['r', 'new'])
+  await undo({ until })
+  expect(['r', 'new'].map(value)).toEqual(['fixed', 'fixed'])
+})
+
+test('an agent that keeps writing before the end leaves the undo incomplete', async () => {
   const { node, space, rogue, undo } = await incident(() => undefined)
   rogue.register('r').set(0)
   // It writes again before each pass.
   const barrier = node.fleet.barrier.bind(node.fleet)
   node.fleet.barrier = (...args) => (rogue.register('r').set(space.version('r')), barrier(...args))
-  expect(await undo()).toMatchObject({ complete: false, review: [{ key: 'r', cause: 'changing' }] })
+  const report = await undo({ until: Date.now() + 3_600_000 })
+  expect(report).toMatchObject({ complete: false, review: [{ key: 'r', cause: 'changing' }] })
 })
 
 test('[UN3][UN4] it refuses a time that the log does not reach, and no caller may use its name', async () => {
