@@ -113,9 +113,9 @@ export class Evaluator {
   /**
    * Collects what is wrong with a subject from its two sources: the entries, and the conflict's record.
    *
-   * Cyd's transaction wrote `card` after reading an outdated `plan`, which the record has noted. It also has a collision
-   * in the card's text, which has been deleted since. Ann and Bob have set `size` of the card to different values. Dee and
-   * Eve decided an earlier dispute about `owner` in different ways, in a partition:
+   * Cyd's transaction wrote `card` after reading an outdated `plan`, which the record has noted. The record has also
+   * noted a collision in the card's text, which has been deleted since. Ann and Bob have set `size` of the card to different
+   * values. Dee and Eve decided an earlier dispute about `owner` in different ways, in a partition:
    *
    * | Set | Meaning | Here |
    * | --- | --- | --- |

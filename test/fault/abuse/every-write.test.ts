@@ -20,7 +20,7 @@ import { checkUndo, GoodWork } from './undone.ts'
 import type { Keywords } from './worst-inputs.ts'
 
 const space = 'shop'
-/** About as many values of one kind are tried for an operation. The gate draws a sample of those that have more. */
+/** About as many values of one kind are tried for an operation. The nightly run draws a sample of those that have more. */
 const maxValues = sized(200, 2_000)
 const callsInFlight = 8
 const maxPurgedKeys = 10_000
