@@ -3,6 +3,7 @@ import { expect, test } from 'vitest'
 import { createWorker, effect, RejectedError } from '../../packages/worker/index.ts'
 import { partitionedFleet } from '../../test/support/transport/partition.test-kit.ts'
 import { keyOfTask, taskPrefix } from '../base/reserved-keys.ts'
+import type { SpaceHandle } from '../node/api/space-handle.ts'
 import type { SkeinNode } from '../node/node.ts'
 import { openNode } from '../open/open.ts'
 
@@ -288,6 +289,33 @@ test('[PU14] a compensation does not pass over the steps that a purged workflow 
   await space.tasks.decide('order/1', 'drop')
   await space.purge(keyOfTask('order/1'))
   await expect(space.tasks.compensate('pay/100', 'order/1')).rejects.toThrow('by hand')
+})
+
+/** Starts `order/1`, whose effect comes after more steps than a remnant lists. */
+async function startLongWorkflow({ tasks }: SpaceHandle): Promise<string> {
+  const { attempt = '' } = (await tasks.begin('order/1', { input: null })) ?? {}
+  for (const id of [...Array.from({ length: 100 }, (_, at) => `draft/${at}`), 'pay/1']) {
+    const step = { input: null, ...(id === 'pay/1' && { effect: {} }) }
+    await tasks.add(id, step, { for: { id: 'order/1', attempt } })
+    await tasks.finish(id, (await tasks.begin(id, step))!.attempt, { result: 1 })
+  }
+  return attempt
+}
+
+test('[PU13] a second purge keeps a workflow whose remnant omits its effect', async () => {
+  await using node = await openNode({ memory: true })
+  const space = node.space('shop')
+  await space.tasks.finish('order/1', await startLongWorkflow(space), { result: 1 })
+  for (const _ of [1, 2]) expect(await space.purge({ prefixes: [taskPrefix] })).toMatchObject({ keptTasks: 102 })
+})
+
+test('[PU14] cancelling a workflow whose remnant omits steps leaves its compensation to an operator', async () => {
+  await using node = await openNode({ memory: true })
+  const space = node.space('shop')
+  await startLongWorkflow(space)
+  await space.purge(keyOfTask('order/1'), { force: true })
+  await space.tasks.decide('order/1', 'drop')
+  expect((await space.tasks.list({ name: 'order:undo' })).tasks).toMatchObject([{ state: 'escalated' }])
 })
 
 test('[PU13] a cancelled workflow stays cancelled, and its compensated effect runs only for a new request', async () => {

@@ -8,7 +8,16 @@
 import { asFields, type Fields } from '../base/encoding/value.ts'
 import { idOfTask, keyOfTask } from '../base/reserved-keys.ts'
 import { directCaller, manualCompensation } from './decisions.ts'
-import { maxPurgedSteps, neverMs, purgedText, undoId, type Attempt, type AttemptEnd, type Task } from './task-record.ts'
+import {
+  maxPurgedSteps,
+  mayOmitSteps,
+  neverMs,
+  purgedText,
+  undoId,
+  type Attempt,
+  type AttemptEnd,
+  type Task,
+} from './task-record.ts'
 import { inDoubtAttempts, phaseOf, receiptsOf, successfulAttempts } from './task-state.ts'
 import { withoutUndefined, type RecordWriter } from './task-transitions.ts'
 
@@ -23,6 +32,8 @@ interface TaskRemnant {
 interface PurgedTasks {
   readonly read: (id: string) => Task | undefined
   readonly isSelected: (id: string) => boolean
+  /** Caches `hasReachedEffect` by id, which each step would otherwise compute from all its siblings. */
+  readonly reachedEffects: Map<string, boolean>
 }
 
 /** Stands in for the steps of a workflow if none remains, because a task without steps is not a workflow. */
@@ -82,7 +93,7 @@ function remains(id: string, tasks: PurgedTasks, visited = new Set<string>()): b
   const task = id === directCaller || visited.has(id) ? undefined : tasks.read(id)
   if (task === undefined) return false
   // A workflow that started afresh could request its effects under other keys.
-  if (!tasks.isSelected(id) || isOrHasStep(id, tasks.read, hasBegunEffect)) return true
+  if (!tasks.isSelected(id) || hasReachedEffect(id, tasks)) return true
   if (!hasFinished(task)) return compensatedId(keyOfTask(id), task) !== undefined
   // A replay must not get another result. A question is asked again instead, because its state is its answer.
   if (task.settings.ask === undefined && (waitingWorkflow(task, tasks) !== undefined || mayLeadToEffect(task, tasks)))
@@ -110,11 +121,11 @@ function waitingWorkflow(step: Task, { read, isSelected }: PurgedTasks): string 
  * Reports whether a workflow above the step has begun an effect, whose key may come from the step's result. Even a finished
  * workflow is replayed if it is retried, reopened, or called again after its compensation.
  */
-function mayLeadToEffect(step: Task, { read }: PurgedTasks): boolean {
+function mayLeadToEffect(step: Task, tasks: PurgedTasks): boolean {
   const workflows = new Set(step.for)
   for (const id of workflows) {
-    if (isOrHasStep(id, read, hasBegunEffect)) return true
-    for (const outer of read(id)?.for ?? []) workflows.add(outer)
+    if (hasReachedEffect(id, tasks)) return true
+    for (const outer of tasks.read(id)?.for ?? []) workflows.add(outer)
   }
   return false
 }
@@ -142,6 +153,13 @@ function objectionTo(id: string, task: Task, isCancelled: boolean): string {
     return `the workflow ${id} has begun an effect, and has not finished: wait for it or cancel it first. The option force leaves it escalated, and the steps that it has requested go on`
   const forced = isCancelled ? 'cancels it' : 'leaves it escalated, for an operator to finish by hand'
   return `the task ${id} changes an external system and has not finished. Without its values no worker can verify or repeat it, so wait for it or decide it first. The option force ${forced}`
+}
+
+/** Reports whether the task, or a step below it, has begun an effect. A step that a remnant omits may have. */
+function hasReachedEffect(id: string, { read, reachedEffects }: PurgedTasks): boolean {
+  return reachedEffects.getOrInsertComputed(id, () =>
+    isOrHasStep(id, read, (task) => hasBegunEffect(task) || mayOmitSteps(task)),
+  )
 }
 
 /** An attempt that only postponed the task does not count, unless it holds a reservation. */

@@ -19,7 +19,7 @@ import { decodeReplaced } from '../../../replica/log/replaced-values.ts'
 import type { WriteOptions } from '../../../replica/replica.ts'
 import type { Space } from '../../../replica/space.ts'
 import type { NodeCore } from '../../driver/node-core-interface.ts'
-import type { NodeHooks, Remnant } from '../../hooks.ts'
+import type { NodeHooks, RemnantOf } from '../../hooks.ts'
 import type { EntryScans } from '../../storage/entry-scans.ts'
 
 // With keys of the maximum length, these keep a record below `limits.valueBytes` and a delta below `limits.deltaBytes`.
@@ -112,8 +112,9 @@ export async function planPurge(
   }
   const remnantBytes = new Map<string, number>()
   const objections: string[] = []
+  const remnantOf = remnants(node, space, isSelected, author)
   for (const key of matches) {
-    const remnant = remnantOf(node, space, key, isSelected, author)
+    const remnant = remnantOf(key)
     if (remnant?.fields !== undefined) remnantBytes.set(key, bytesInDelta(key, remnant.fields))
     if (remnant?.objection !== undefined) objections.push(remnant.objection)
     await node.scans.pause(caller)
@@ -132,18 +133,10 @@ export async function planPurge(
   }
 }
 
-function remnantOf(
-  node: PlanHost,
-  space: Space,
-  key: string,
-  isSelected: (key: string) => boolean,
-  { agent }: Author,
-): Remnant | undefined {
-  for (const hooks of node.hooks) {
-    const remnant = hooks.remnantOf?.(space, key, isSelected, { agent, nowMs: node.now() })
-    if (remnant !== undefined) return remnant
-  }
-  return undefined
+function remnants(node: PlanHost, space: Space, isSelected: (key: string) => boolean, { agent }: Author): RemnantOf {
+  const writer = { agent, nowMs: node.now() }
+  const components = node.hooks.flatMap((hooks) => hooks.remnants?.(space, isSelected, writer) ?? [])
+  return (key) => components.map((remnantOf) => remnantOf(key)).find((remnant) => remnant !== undefined)
 }
 
 /** Estimates the size of a record's writes. Each field is a cell, which is written with the key and its path. */
@@ -168,8 +161,10 @@ export async function writePlan(
   const options = (): WriteOptions => ({ ...author, nowMs: node.now() })
   const isSelected = selectorOf(plan)
   // A remnant is derived in the turn in which it is written, because its entry may have changed since the plan.
-  const deletionsOf = (keys: readonly string[]): PurgedEntries =>
-    keys.map((key) => [key, remnantOf(node, space, key, isSelected, author)?.fields])
+  const deletionsOf = (keys: readonly string[]): PurgedEntries => {
+    const remnantOf = remnants(node, space, isSelected, author)
+    return keys.map((key) => [key, remnantOf(key)?.fields])
+  }
   const write = (record: string, { keys, prefixes }: KeySelection, others: readonly string[]): void => {
     const deleted = deletionsOf([...new Set([...keys, ...others])].filter((key) => !plan.spared.has(key)))
     writePurge(replica, space, { record, keys, prefixes, deleted }, options())
