@@ -3,6 +3,7 @@ import { setTimeout as sleep } from 'node:timers/promises'
 import { expect, onTestFinished, test } from 'vitest'
 import { z } from 'zod'
 import { reservedPrefix } from '../base/reserved-keys.ts'
+import { ticksPerMs } from '../crdt/hybrid-clock.ts'
 import { defineSpace, openNode, type SpaceHandle, type AgentUndoOptions, type UndoReport } from '../index.ts'
 
 /** Writes the state from before the incident, and prunes it from the log. */
@@ -587,15 +588,18 @@ test('an interrupted undo is finished by repeating it, and lets other work run',
   expect(new Set(keys.map(value))).toEqual(new Set([0]))
 })
 
-test('[UN7] what the agent writes during an undo without an end stays, and is listed', async () => {
+test.each([
+  { pass: 1, aheadMs: 0 },
+  { pass: 2, aheadMs: 0 },
+  { pass: 2, aheadMs: 30_000 },
+])('[UN7] a release that starts in pass $pass stays, with a clock $aheadMs ms ahead', async ({ pass, aheadMs }) => {
   const { node, rogue, undo, value } = await incident((space) => space.register('r').set('good'))
   for (const key of ['r', 'other']) rogue.register(key).set('bad')
-  // A fixed release starts before the second pass.
+  node.replica.clock.observe((Date.now() + aheadMs) * ticksPerMs, Date.now())
   const barrier = node.fleet.barrier.bind(node.fleet)
   let passes = 0
-  node.fleet.barrier = async (...args) => {
-    await sleep(5)
-    if (++passes === 2) for (const key of ['r', 'new']) rogue.register(key).set('fixed')
+  node.fleet.barrier = (...args) => {
+    if (++passes === pass) for (const key of ['r', 'new']) rogue.register(key).set('fixed')
     return barrier(...args)
   }
   const { review, until } = await undo()
