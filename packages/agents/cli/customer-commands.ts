@@ -95,8 +95,8 @@ interface CompletedEffect {
 }
 
 /**
- * Lists the completed effects by task id. Effects older than a month survive only in the audit log, which records the
- * digests of their receipts, and no amounts. Their receipts are recognized among `known`, or else named after the task.
+ * Lists the completed effects by task id. Those that were purged or are older than a month have their receipts only in
+ * the audit log, as digests and without amounts. These are recognized among `known`, or else named after the task.
  */
 async function listEffects(call: Call, name: string, known: Iterable<string>): Promise<Map<string, CompletedEffect>> {
   const byDigest = new Map(Array.from(known, (receipt) => [digestOf(receipt), receipt]))
@@ -112,9 +112,10 @@ async function listEffects(call: Call, name: string, known: Iterable<string>): P
         effects.set(id, { receipt: byDigest.get(receiptDigest) ?? `that of ${id}` })
     }
   }
-  for await (const { id, receipt, result } of listTasks(call, name)) {
+  for await (const { id, receipt, result, isResultPurged } of listTasks(call, name)) {
     const { amount } = asFields(result)
-    if (receipt !== undefined) effects.set(id, { receipt, ...(typeof amount === 'number' && { amount }) })
+    if (receipt !== undefined && isResultPurged !== true)
+      effects.set(id, { receipt, ...(typeof amount === 'number' && { amount }) })
   }
   return effects
 }
