@@ -63,6 +63,8 @@ export interface ConflictScenario extends Traits {
 const mayBeRejected = { mayBeRejected: true } as const
 
 const mail = (user: number, address: string | null): Step => set(`user-${user}`, { mail: address })
+const stay = (id: number, room: number, from: number, to: number): Step => set(`stay-${id}`, { room, from, to })
+const waitlist = (id: number): Step => set(`stay-${id}`, { isWaitlisted: true })
 const pay = (entry: number, order: number, receipt: string): Step => set(`pay-${entry}`, { order, receipt })
 const task = (project: string): Step => set('task-1', { project })
 const stock = (by: number): Step => incr('stock', by)
@@ -103,6 +105,34 @@ const groups: readonly Group[] = [
       ['the duplicate was changed', [mail(3, 'a@x'), mail(3, 'b@x')], [mail(4, 'a@x')]],
       ['the duplicate was deleted', [mail(3, 'a@x'), remove('user-3')], [mail(4, 'a@x')]],
       ['the later duplicate was changed', [mail(3, 'a@x')], [mail(4, 'a@x'), mail(4, 'b@x')], mayBeRejected],
+    ],
+  },
+  {
+    rules: [{ rule: 'overlap', prefix: 'stay-', by: ['room'], start: 'from', end: 'to', where: { isWaitlisted: { ne: true } } }],
+    setup: [stay(1, 11, 1, 3), stay(2, 11, 6, 8)],
+    contradictions: [
+      ['two new stays share a night', [stay(3, 12, 1, 5)], [stay(4, 12, 4, 8)]],
+      ['two stays extended into one gap', [set('stay-1', { to: 5 })], [set('stay-2', { from: 4 })]],
+      ['a stay moved to a room that was booked', [stay(3, 12, 2, 4)], [set('stay-1', { room: 12 })]],
+    ],
+    harmless: [
+      ['one stay ends as the other begins', [stay(3, 12, 1, 4)], [stay(4, 12, 4, 8)]],
+      ['the same nights in different rooms', [stay(3, 12, 1, 5)], [stay(4, 13, 1, 5)]],
+      ['the earlier stay was waitlisted', [stay(3, 12, 1, 5), waitlist(3)], [stay(4, 12, 4, 8)]],
+      ['the later stay was waitlisted', [stay(3, 12, 1, 5)], [stay(4, 12, 4, 8), waitlist(4)], mayBeRejected],
+    ],
+  },
+  {
+    rules: [{ rule: 'check', require: { paid: { lte: { field: 'price' } } } }],
+    setup: [order({ price: 100, paid: 20 })],
+    contradictions: [
+      ['a payment, and a lower price', [order({ paid: 80 })], [order({ price: 50 })]],
+      ['a lower price, and a payment', [order({ price: 50 })], [order({ paid: 80 })]],
+    ],
+    harmless: [
+      ['a payment of exactly the lower price', [order({ paid: 50 })], [order({ price: 50 })]],
+      ['the payment was refunded', [order({ paid: 80 }), order({ paid: 0 })], [order({ price: 50 })]],
+      ['the later price was raised again', [order({ paid: 80 })], [order({ price: 50 }), order({ price: 90 })], mayBeRejected],
     ],
   },
   {

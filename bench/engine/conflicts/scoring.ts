@@ -32,7 +32,7 @@ const rejections = new Set([
   'type_mismatch',
 ])
 
-const invariantRules = new Set(['unique', 'effect', 'reference', 'bound', 'schema'])
+const invariantRules = new Set(['unique', 'overlap', 'check', 'effect', 'reference', 'bound', 'schema'])
 
 export function isAboutInvariant({ rule }: ConflictScenario): boolean {
   return invariantRules.has(rule)
