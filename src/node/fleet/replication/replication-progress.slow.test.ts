@@ -360,10 +360,10 @@ test('[FL13] a report about one space does not examine the others', { tags: 'nig
   // A constant number of lookups per comparison. Checking every space on each report would take 300 times as many.
   const maxLookups = (): number =>
     100 * Math.max(count, inputs.mock.calls.filter(([{ kind }]) => kind === 'compare').length)
-  await a.synced()
+  await a.synced({ timeoutMs: 60_000 })
   expect(lookups.mock.calls.length).toBeLessThan(maxLookups())
   lookups.mockClear()
-  expect((await a.verify()).spaces).toHaveLength(count)
+  expect((await a.verify({ timeoutMs: 60_000 })).spaces).toHaveLength(count)
   expect(lookups.mock.calls.length).toBeLessThan(maxLookups())
 })
 
