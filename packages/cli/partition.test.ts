@@ -1,3 +1,4 @@
+// @module-tag nightly
 /** What the command line and the metrics say before, during and after a partition of two nodes from two others. */
 import { expect, test, vi } from 'vitest'
 import { serveNode } from '../../test/support/service/http/server.test-kit.ts'

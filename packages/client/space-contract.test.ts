@@ -60,9 +60,9 @@ describe.each(['embedded', 'client'] as const)('%s', (kind) => {
   scenarios(kind)
   scenariosOfTypeScript(kind)
 })
-describe.runIf(hasPython).each(pythonForms)('Python, %s', (form) => {
-  scenarios(form)
-})
+describe.runIf(hasPython)('Python, blocking', () => scenarios('blocking'))
+// The blocking client is generated from this one, so the gate has already run its logic.
+describe.runIf(hasPython)('Python, asyncio', { tags: 'nightly' }, () => scenarios('asyncio'))
 
 type Kind = 'embedded' | 'client' | (typeof pythonForms)[number]
 

@@ -201,7 +201,7 @@ describe('presence', () => {
     expect(rooms.seen(4)).toEqual(['ann@0 1', 'dan@3 4'])
   })
 
-  test('[PR3] two nodes without a link see each other even with a thousand agents each', () => {
+  test('[PR3] two nodes without a link see each other even with a thousand agents each', { tags: 'nightly' }, () => {
     const rooms = new Rooms(3)
     rooms.cut.add([id(0), id(1)].sort().join(' '))
     const agents = Array.from({ length: 1_000 }, (_, at) => `agent-${at}`)

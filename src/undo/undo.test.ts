@@ -334,7 +334,7 @@ test('a held transaction lists all its fields, and writes that were merely sent 
   expect(value('d')).toEqual({ n: 1 })
 })
 
-test('a transaction or an entry that is too large for one delta is undone in parts', async () => {
+test('a transaction or an entry that is too large for one delta is undone in parts', { tags: 'nightly' }, async () => {
   const items = Array.from({ length: 12_000 }, (_, at) => at)
   const keys = items.slice(0, 300).map((at) => `r/${at}`)
   const { rogue, undo, value } = await incident((space) => {

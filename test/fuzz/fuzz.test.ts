@@ -1,3 +1,4 @@
+// @module-tag nightly
 /** Tests of the fuzzer: it finds injected bugs, and some thousand inputs find no fault in any target. */
 import { describe, expect, test } from 'vitest'
 import { encodeValue } from '../../src/base/encoding/encode-value.ts'

@@ -1,3 +1,4 @@
+// @module-tag nightly
 import { expect, test } from 'vitest'
 import { runScenario } from '../../packages/testing/sim/simulation.ts'
 import { hotFieldEvents } from '../support/conflicts/disputing-agents.test-kit.ts'
@@ -25,14 +26,10 @@ test('[M1] the properties of conflicts hold in simulated fleets, with policies a
   )
 })
 
-test(
-  '[M1] the conflict of a hot field stays bounded, and reaches a target, a policy and a resolver in time',
-  { tags: 'nightly' },
-  () => {
-    const outcomes = seeds(4, 12).map((seed) => runScenario(hotScenario(seed), hotSettings(seed)))
-    expect(outcomes.flatMap(({ violations }) => violations)).toEqual([])
-    if (!coversRareEvents) return
-    const events = outcomes.flatMap(({ counts }) => [...counts.keys()])
-    expect(events).toEqual(expect.arrayContaining(hotFieldEvents.map((event) => `conflict: ${event}`)))
-  },
-)
+test('[M1] the conflict of a hot field stays bounded, and reaches a target, a policy and a resolver in time', () => {
+  const outcomes = seeds(4, 12).map((seed) => runScenario(hotScenario(seed), hotSettings(seed)))
+  expect(outcomes.flatMap(({ violations }) => violations)).toEqual([])
+  if (!coversRareEvents) return
+  const events = outcomes.flatMap(({ counts }) => [...counts.keys()])
+  expect(events).toEqual(expect.arrayContaining(hotFieldEvents.map((event) => `conflict: ${event}`)))
+})

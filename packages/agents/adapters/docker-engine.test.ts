@@ -1,3 +1,4 @@
+// @module-tag nightly
 /** Tests the Docker adapter against a real engine. The tests with the fake are in docker.test.ts. */
 import { mkdtemp, rm } from 'node:fs/promises'
 import { tmpdir } from 'node:os'

@@ -1,3 +1,4 @@
+// @module-tag nightly
 /** Tests the adapter with the real `tofu` and its built-in resources, which need no provider. */
 import { constants, mkdir, open, readFile, writeFile, type FileHandle } from 'node:fs/promises'
 import { execFileSync, spawnSync } from 'node:child_process'

@@ -78,7 +78,7 @@ describe('a later write', () => {
     expect([left.pick('agent-a'), cell()]).toEqual(['closed', [first]])
   })
 
-  test('[M84] keeps at most 64 hidden values, the oldest, and counts the others', () => {
+  test('[M84] keeps at most 64 hidden values, the oldest, and counts the others', { tags: 'nightly' }, () => {
     const [history, left, right] = clash()
     for (let round = 0; round < 100; round++) {
       for (const site of [left, right]) set('k', { a: `${site.number} ${round}` })(site)

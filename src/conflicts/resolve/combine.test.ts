@@ -116,7 +116,7 @@ describe('[M92] each change is counted once', () => {
     expect([valueAt(a), a.open()]).toEqual([1115, []])
   })
 
-  test('when updates during the heal leave more hidden values than a field keeps', () => {
+  test('when updates during the heal leave more hidden values than a field keeps', { tags: 'nightly' }, () => {
     const [history, a, b] = fromTen()
     for (let round = 0; round < 70; round++) {
       add(a, 1)
@@ -465,7 +465,7 @@ test.each([
   [3, 20_000],
   [3, 90_000_000_000_000],
   [2_000, 20_000],
-])('[M92] %i changes on each side leave an amount of about %i cents exact', (count, cents) => {
+])('[M92] %i changes on each side leave an amount of about %i cents exact', { tags: 'nightly' }, (count, cents) => {
   const random = prng(count)
   for (let run = 0; run < 60 / count; run++) {
     const [history, a, b] = begin({ before: set('k', { n: cents / 100 }) })

@@ -118,17 +118,21 @@ test('[M128] a policy goes on until a group of more records than a conflict name
   expect([site.open(), losersAt(site)]).toEqual([[], keys.slice(4)])
 })
 
-test('[M128] nodes that got the records of a large group in different orders name the same, youngest ones', () => {
-  const [history, left, right] = begin()
-  left.declare([{ rule: 'bound', by: ['event'], count: true, max: 290, ...losing }], 1)
-  history.heal()
-  const keys = Array.from({ length: 560 }, (_, at) => `ticket/${String(at).padStart(3, '0')}`)
-  for (const [at, key] of keys.entries())
-    (at % 2 === 0 ? left : right).write(key, record, 'set', { fields: { event: 'gala' } })
-  history.heal()
-  const named = [left, right].map((site) => site.open().map((conflict) => conflict.keys.toSorted()))
-  expect(named).toEqual([[keys.slice(-16)], [keys.slice(-16)]])
-})
+test(
+  '[M128] nodes that got the records of a large group in different orders name the same, youngest ones',
+  { tags: 'nightly' },
+  () => {
+    const [history, left, right] = begin()
+    left.declare([{ rule: 'bound', by: ['event'], count: true, max: 290, ...losing }], 1)
+    history.heal()
+    const keys = Array.from({ length: 560 }, (_, at) => `ticket/${String(at).padStart(3, '0')}`)
+    for (const [at, key] of keys.entries())
+      (at % 2 === 0 ? left : right).write(key, record, 'set', { fields: { event: 'gala' } })
+    history.heal()
+    const named = [left, right].map((site) => site.open().map((conflict) => conflict.keys.toSorted()))
+    expect(named).toEqual([[keys.slice(-16)], [keys.slice(-16)]])
+  },
+)
 
 test('[M128] a policy makes no record lose by a step that `transition` forbids, but a person may', () => {
   const [, site] = begin()

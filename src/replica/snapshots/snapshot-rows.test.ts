@@ -196,23 +196,27 @@ function mergeAfterHistory(seed: number): Node {
   return receiver
 }
 
-test('[AE5] copying gives the same rows and reports as merging by cell, also between writes and crashes', () => {
-  const copies = vi.spyOn(Space.prototype, 'copyEntry')
-  const isBlank = vi.spyOn(StoredEntry.prototype, 'isBlank', 'get')
-  onTestFinished(() => void vi.restoreAllMocks())
-  const runs = sized(10, 500)
-  for (let seed = firstSeed; seed < firstSeed + runs; seed++) {
-    isBlank.mockReset()
-    const copied = mergeAfterHistory(seed)
-    const count = copies.mock.calls.length
-    isBlank.mockReturnValue(false)
-    const merged = mergeAfterHistory(seed)
-    expect(copies).toHaveBeenCalledTimes(count)
-    expect(textOf(copied.rows.rows), `seed ${seed}`).toBe(textOf(merged.rows.rows))
-    expect(textOf(copied.reports), `seed ${seed}`).toBe(textOf(merged.reports))
-  }
-  expect(copies.mock.calls.length).toBeGreaterThan(runs)
-})
+test(
+  '[AE5] copying gives the same rows and reports as merging by cell, also between writes and crashes',
+  { tags: 'nightly' },
+  () => {
+    const copies = vi.spyOn(Space.prototype, 'copyEntry')
+    const isBlank = vi.spyOn(StoredEntry.prototype, 'isBlank', 'get')
+    onTestFinished(() => void vi.restoreAllMocks())
+    const runs = sized(10, 500)
+    for (let seed = firstSeed; seed < firstSeed + runs; seed++) {
+      isBlank.mockReset()
+      const copied = mergeAfterHistory(seed)
+      const count = copies.mock.calls.length
+      isBlank.mockReturnValue(false)
+      const merged = mergeAfterHistory(seed)
+      expect(copies).toHaveBeenCalledTimes(count)
+      expect(textOf(copied.rows.rows), `seed ${seed}`).toBe(textOf(merged.rows.rows))
+      expect(textOf(copied.reports), `seed ${seed}`).toBe(textOf(merged.reports))
+    }
+    expect(copies.mock.calls.length).toBeGreaterThan(runs)
+  },
+)
 
 test('entries that are copied out of key order do not each keep a decoded chunk in memory', () => {
   const [sender, receiver] = [new Node('a'), new Node('b')]

@@ -123,7 +123,7 @@ test('a write that waited for a peer can be read there, and `verify` finds both 
   })
 })
 
-test('a token sees name collisions only for spaces that are visible to it', async () => {
+test('a token sees name collisions only for spaces that are visible to it', { tags: 'nightly' }, async () => {
   await using folder = await temporaryDir()
   const tokens = new TokenStore(folder.path('tokens.json'))
   await using a = await member([], undefined, tokens)

@@ -233,36 +233,40 @@ test.concurrent(
   },
 )
 
-test.concurrent("a deletion waits for an operator's approval if so configured", async ({ expect }) => {
-  await using fleet = await openFleet()
-  const runtime = new FakeAdapter()
-  await fleet.start('a', { runtime }, { repair: 'now', escalate: ['delete'] })
-  const { space } = fleet
-  plan(space)
-  apply(space, 'ada')
-  await expect.poll(() => runtime.resources.size, soon).toBe(1)
-  const agent = space.record('want/agent/ada')
-  const decide = async (at: number, decision: string): Promise<void> => {
-    agent.set({ deleting: { at, by: 'ann' } })
-    const question = `skein:delete-agent/ada/${at}`
-    await expect.poll(async () => (await space.tasks.get(question))?.state, soon).toBe('escalated')
-    await expect.poll(() => conditions(space, 'ada')['Ready'], soon).toMatchObject({ reason: 'asks', question })
-    expect(runtime.resources.size).toBe(1)
-    await space.tasks.decide(question, decision)
-  }
-  await decide(1, 'no')
-  await expect.poll(() => (agent.get().value as { deleting?: unknown }).deleting, soon).toBeNull()
-  // Cancelling the deletion withdraws the escalation.
-  agent.set({ deleting: { at: 2, by: 'ann' } })
-  const state = async () => (await space.tasks.get('skein:delete-agent/ada/2'))?.state
-  await expect.poll(state, soon).toBe('escalated')
-  agent.set({ deleting: null })
-  plan(space) // Wake the controller before its next resync.
-  await expect.poll(state, soon).toBe('cancelled')
-  await decide(3, 'yes')
-  await expect.poll(() => agent.get().exists, soon).toBe(false)
-  expect(runtime.resources.size).toBe(0)
-})
+test.concurrent(
+  "a deletion waits for an operator's approval if so configured",
+  { tags: 'nightly' },
+  async ({ expect }) => {
+    await using fleet = await openFleet()
+    const runtime = new FakeAdapter()
+    await fleet.start('a', { runtime }, { repair: 'now', escalate: ['delete'] })
+    const { space } = fleet
+    plan(space)
+    apply(space, 'ada')
+    await expect.poll(() => runtime.resources.size, soon).toBe(1)
+    const agent = space.record('want/agent/ada')
+    const decide = async (at: number, decision: string): Promise<void> => {
+      agent.set({ deleting: { at, by: 'ann' } })
+      const question = `skein:delete-agent/ada/${at}`
+      await expect.poll(async () => (await space.tasks.get(question))?.state, soon).toBe('escalated')
+      await expect.poll(() => conditions(space, 'ada')['Ready'], soon).toMatchObject({ reason: 'asks', question })
+      expect(runtime.resources.size).toBe(1)
+      await space.tasks.decide(question, decision)
+    }
+    await decide(1, 'no')
+    await expect.poll(() => (agent.get().value as { deleting?: unknown }).deleting, soon).toBeNull()
+    // Cancelling the deletion withdraws the escalation.
+    agent.set({ deleting: { at: 2, by: 'ann' } })
+    const state = async () => (await space.tasks.get('skein:delete-agent/ada/2'))?.state
+    await expect.poll(state, soon).toBe('escalated')
+    agent.set({ deleting: null })
+    plan(space) // Wake the controller before its next resync.
+    await expect.poll(state, soon).toBe('cancelled')
+    await decide(3, 'yes')
+    await expect.poll(() => agent.get().exists, soon).toBe(false)
+    expect(runtime.resources.size).toBe(0)
+  },
+)
 
 test.concurrent('the agents of a lost host stay until an operator moves them, and then run exactly once', async ({
   expect,

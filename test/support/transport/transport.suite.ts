@@ -315,7 +315,7 @@ export function transportSuite(name: string, prepare: () => Promise<TransportsUn
       expect(await codeOf(client.dial(server.address, () => expect.unreachable(), never))).toBe('closed')
     })
 
-    test('two hundred simultaneous connections do not mix up their messages', async () => {
+    test('two hundred simultaneous connections do not mix up their messages', { tags: 'nightly' }, async () => {
       const under = await fresh()
       const { address, ends } = await listening(under)
       const client = await open(under, { at: 'none' })
