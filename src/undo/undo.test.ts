@@ -3,6 +3,7 @@ import { setTimeout as sleep } from 'node:timers/promises'
 import { expect, onTestFinished, test } from 'vitest'
 import { z } from 'zod'
 import { reservedPrefix } from '../base/reserved-keys.ts'
+import { ticksPerMs } from '../crdt/hybrid-clock.ts'
 import { defineSpace, openNode, type SpaceHandle, type AgentUndoOptions, type UndoReport } from '../index.ts'
 
 /** Writes the state from before the incident, and prunes it from the log. */
@@ -333,7 +334,7 @@ test('a held transaction lists all its fields, and writes that were merely sent 
   expect(value('d')).toEqual({ n: 1 })
 })
 
-test('a transaction or an entry that is too large for one delta is undone in parts', async () => {
+test('a transaction or an entry that is too large for one delta is undone in parts', { tags: 'nightly' }, async () => {
   const items = Array.from({ length: 12_000 }, (_, at) => at)
   const keys = items.slice(0, 300).map((at) => `r/${at}`)
   const { rogue, undo, value } = await incident((space) => {
@@ -587,13 +588,35 @@ test('an interrupted undo is finished by repeating it, and lets other work run',
   expect(new Set(keys.map(value))).toEqual(new Set([0]))
 })
 
-test('an agent that keeps writing leaves the undo incomplete', async () => {
+test.each([
+  { pass: 1, aheadMs: 0 },
+  { pass: 2, aheadMs: 0 },
+  { pass: 2, aheadMs: 30_000 },
+])('[UN7] a release that starts in pass $pass stays, with a clock $aheadMs ms ahead', async ({ pass, aheadMs }) => {
+  const { node, rogue, undo, value } = await incident((space) => space.register('r').set('good'))
+  for (const key of ['r', 'other']) rogue.register(key).set('bad')
+  node.replica.clock.observe((Date.now() + aheadMs) * ticksPerMs, Date.now())
+  const barrier = node.fleet.barrier.bind(node.fleet)
+  let passes = 0
+  node.fleet.barrier = (...args) => {
+    if (++passes === pass) for (const key of ['r', 'new']) rogue.register(key).set('fixed')
+    return barrier(...args)
+  }
+  const { review, until } = await undo()
+  expect(['r', 'new', 'other'].map(value)).toEqual(['fixed', 'fixed', undefined])
+  expect(review.filter(({ cause }) => cause === 'after_end').map(({ key }) => key)).toEqual(['r', 'new'])
+  await undo({ until })
+  expect(['r', 'new'].map(value)).toEqual(['fixed', 'fixed'])
+})
+
+test('an agent that keeps writing before the end leaves the undo incomplete', async () => {
   const { node, space, rogue, undo } = await incident(() => undefined)
   rogue.register('r').set(0)
   // It writes again before each pass.
   const barrier = node.fleet.barrier.bind(node.fleet)
   node.fleet.barrier = (...args) => (rogue.register('r').set(space.version('r')), barrier(...args))
-  expect(await undo()).toMatchObject({ complete: false, review: [{ key: 'r', cause: 'changing' }] })
+  const report = await undo({ until: Date.now() + 3_600_000 })
+  expect(report).toMatchObject({ complete: false, review: [{ key: 'r', cause: 'changing' }] })
 })
 
 test('[UN3][UN4] it refuses a time that the log does not reach, and no caller may use its name', async () => {
