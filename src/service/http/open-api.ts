@@ -109,7 +109,7 @@ const constraintsByName: Readonly<Record<string, Schema>> = {
 }
 /** Headers hold ASCII. Other characters are percent-encoded UTF-8. */
 const percentEncoded = {
-  pattern: '^([!-$&-~]|%[2-7][0-9A-F]|%(C[2-9A-F]|D[0-9A-F]|E[1-9A-C]%[89AB][0-9A-F])%[89AB][0-9A-F])*$',
+  pattern: '^([ -$&-~]|%[2-7][0-9A-F]|%(C[2-9A-F]|D[0-9A-F]|E[1-9A-C]%[89AB][0-9A-F])%[89AB][0-9A-F])*$',
 }
 
 /** Reports whether a schema describes a free-form string rather than an enum. */
