@@ -308,12 +308,12 @@ test('[M40] a report that a concurrent decision has accepted does not return whe
   await fleet.rejoin()
   expect(read(right, id).state).toBe('closed')
   expect(right.conflicts.withdraw(about).changed).toBe(false)
+  // These reports name other writes, so their decisions do not remove the first.
   for (let day = 2; day < 22; day += 1) {
-    book(left, 'a', day)
-    left.conflicts.raise(report)
+    left.conflicts.raise({ ...report, dots: about.keys.map((key) => book(left, key, day)) })
     await decide(left, id, { kind: 'dismiss' })
+    expect(read(left, id).state).toBe('closed')
   }
-  expect(read(left, id).state).toBe('closed')
 })
 
 test('[M40] reports of different writes share the conflict, are accepted apart, and are withdrawn together', async () => {
