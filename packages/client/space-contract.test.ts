@@ -60,9 +60,13 @@ describe.each(['embedded', 'client'] as const)('%s', (kind) => {
   scenarios(kind)
   scenariosOfTypeScript(kind)
 })
-describe.runIf(hasPython)('Python, blocking', () => scenarios('blocking'))
+describe.runIf(hasPython)('Python, blocking', () => {
+  scenarios('blocking')
+})
 // The blocking client is generated from this one, so the gate has already run its logic.
-describe.runIf(hasPython)('Python, asyncio', { tags: 'nightly' }, () => scenarios('asyncio'))
+describe.runIf(hasPython)('Python, asyncio', { tags: 'nightly' }, () => {
+  scenarios('asyncio')
+})
 
 type Kind = 'embedded' | 'client' | (typeof pythonForms)[number]
 
