@@ -207,6 +207,33 @@ test('[PU13] a finished workflow that is purged with its plain steps does not pa
   expect(shop.calls).toEqual(['pay 2500'])
 })
 
+test('[PU14] a workflow whose queued effect outlives the purge does not start afresh', async () => {
+  await using node = await openNode({ memory: true })
+  const space = node.space('shop')
+  const { attempt = '' } = (await space.tasks.begin('order/1', { input: null })) ?? {}
+  const asStep = { for: { id: 'order/1', attempt } }
+  await space.tasks.add('draft/1', { input: null }, asStep)
+  await space.tasks.finish('draft/1', (await space.tasks.begin('draft/1', { input: null }))!.attempt, { result: 1 })
+  await space.tasks.add('pay/1', { input: null, effect: {} }, asStep)
+  const keys = ['order/1', 'draft/1'].map(keyOfTask)
+  await expect(space.purge({ keys })).rejects.toThrow('order/1 has requested an effect')
+  await space.purge({ keys }, { force: true })
+  expect((await space.tasks.list()).tasks).toMatchObject([
+    { id: 'draft/1', state: 'done' },
+    { id: 'order/1', state: 'escalated' },
+    { id: 'pay/1' },
+  ])
+})
+
+test('[PU13] a workflow is deleted together with its queued effect', async () => {
+  await using node = await openNode({ memory: true })
+  const space = node.space('shop')
+  const { attempt = '' } = (await space.tasks.begin('order/1', { input: null })) ?? {}
+  await space.tasks.add('pay/1', { input: null, effect: {} }, { for: { id: 'order/1', attempt } })
+  await space.purge({ prefixes: [taskPrefix] })
+  expect((await space.tasks.list()).tasks).toEqual([])
+})
+
 /** Starts `order/1`, whose step `child/1` refunds the parcel. */
 async function openShopWithNestedWorkflow(waiting?: 'order' | 'child') {
   const shop = await openShop()
@@ -247,7 +274,7 @@ test('[PU14] undoing a finished workflow compensates the effect below a purged s
 
 test('[PU14] a step that is itself a waiting workflow is purged only by force, which escalates it', async () => {
   await using shop = await openShopWithNestedWorkflow('child')
-  await expect(shop.space.purge(keyOfTask('child/1'))).rejects.toThrow('child/1 has begun an effect')
+  await expect(shop.space.purge(keyOfTask('child/1'))).rejects.toThrow('child/1 has requested an effect')
   await shop.space.purge(keyOfTask('child/1'), { force: true })
   await shop.reaches('child/1', 'escalated')
   await shop.space.tasks.decide('order/1', 'drop')

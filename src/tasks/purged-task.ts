@@ -118,7 +118,7 @@ function waitingWorkflow(step: Task, { read, isSelected }: PurgedTasks): string 
 }
 
 /**
- * Reports whether a workflow above the step has begun an effect, whose key may come from the step's result. Even a finished
+ * Reports whether a workflow above the step has reached an effect, whose key may come from the step's result. Even a finished
  * workflow is replayed if it is retried, reopened, or called again after its compensation.
  */
 function mayLeadToEffect(step: Task, tasks: PurgedTasks): boolean {
@@ -150,15 +150,20 @@ function objectionOfWorkflow(id: string, task: Task, tasks: PurgedTasks): string
 
 function objectionTo(id: string, task: Task, isCancelled: boolean): string {
   if (task.steps.length > 0)
-    return `the workflow ${id} has begun an effect, and has not finished: wait for it or cancel it first. The option force leaves it escalated, and the steps that it has requested go on`
+    return `the workflow ${id} has requested an effect, and has not finished: wait for it or cancel it first. The option force leaves it escalated, and the steps that it has requested go on`
   const forced = isCancelled ? 'cancels it' : 'leaves it escalated, for an operator to finish by hand'
   return `the task ${id} changes an external system and has not finished. Without its values no worker can verify or repeat it, so wait for it or decide it first. The option force ${forced}`
 }
 
-/** Reports whether the task, or a step below it, has begun an effect. A step that a remnant omits may have. */
-function hasReachedEffect(id: string, { read, reachedEffects }: PurgedTasks): boolean {
+/**
+ * Reports whether the task, or a step below it, has begun an effect, or can still begin one after the purge. A step that
+ * a remnant omits may have.
+ */
+function hasReachedEffect(id: string, { read, isSelected, reachedEffects }: PurgedTasks): boolean {
+  const staysQueued = (task: Task, taskId: string): boolean =>
+    isEffect(task) && !hasFinished(task) && !isSelected(taskId)
   return reachedEffects.getOrInsertComputed(id, () =>
-    isOrHasStep(id, read, (task) => hasBegunEffect(task) || mayOmitSteps(task)),
+    isOrHasStep(id, read, (task, taskId) => hasBegunEffect(task) || staysQueued(task, taskId) || mayOmitSteps(task)),
   )
 }
 
@@ -173,11 +178,11 @@ function isEffect({ settings }: Task): boolean {
 }
 
 /** Reports whether the task, or any step below it, matches. */
-function isOrHasStep(id: string, read: PurgedTasks['read'], matches: (task: Task) => boolean): boolean {
+function isOrHasStep(id: string, read: PurgedTasks['read'], matches: (task: Task, id: string) => boolean): boolean {
   const ids = new Set([id])
   for (const each of ids) {
     const task = read(each)
-    if (task !== undefined && matches(task)) return true
+    if (task !== undefined && matches(task, each)) return true
     for (const step of task?.steps ?? []) ids.add(step)
   }
   return false
