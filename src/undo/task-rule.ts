@@ -27,6 +27,7 @@
  * | a task that would be reopened, and that was purged, or has a step that was | stays | `task_no_replay` | `show` |
  * | a task that would be reopened in the same workflow as one of these three | stays | `task_no_replay` | `show` |
  * | another's workflow with a step that the agent wrote, and that was purged or deleted | stays | `task_no_replay` | `show` |
+ * | a task that the agent wrote, and of which a purge has left only the state | stays | `task_no_replay` | `show` |
  */
 import { canAwaitRequest } from '../tasks/decisions.ts'
 import type { Attempt, Task } from '../tasks/task-record.ts'
