@@ -45,6 +45,8 @@ const mayReject: Readonly<Record<string, readonly string[]>> = {
 const allowedDeviations = new Set(Object.values(mayReject).flatMap((labels) => labels.map((label) => `ST202 ${label}`)))
 /** Errors that depend on the node's state: a cursor that it never issued, a key that was already used, its clock. */
 const stateErrors = ['invalid_token', 'idempotency_conflict', 'version_mismatch', 'deadline_exceeded']
+/** The document describes a filter in words, as an object. Its operators and their operands are checked by the query. */
+const filterError = '"argument":"where'
 
 export const parts: readonly Part[] = [{ of: 'schemathesis', part: 'requests', run: requests }]
 
@@ -74,6 +76,7 @@ function findDeviations(report: string): ReadonlySet<string> {
       const code = results.map((one) => one.failure_info?.failure.code).find((one) => /^ST20[12]$/.test(one ?? ''))
       if (code === undefined) continue
       const answer = atob(interactions[id]?.response.content.$base64 ?? '')
+      if (answer.includes(filterError)) continue
       if (!stateErrors.some((one) => answer.includes(`"code":"${one}"`))) found.add(`${code} ${label}`)
     }
   }
