@@ -108,6 +108,7 @@ describe.each(['embedded', 'client'] as const)('%s', (kind) => {
 
   test.for(['the same', 'a new'])(
     '[OW15] all nodes work off a backlog in few runs, if each run writes %s receipt',
+    { tags: 'nightly' },
     async (which) => {
       const { fleet, banks, other, conflicts } = await setUp(3)
       let runs = 0

@@ -6,7 +6,7 @@ import { afterAll, describe, expect, onTestFinished, test } from 'vitest'
 import { z } from 'zod'
 import { mixtureText } from '../../src/conflicts/format.ts'
 import { defineSpace, openNode, type AnySpace, type SkeinNode } from '../../src/index.ts'
-import { PythonProcess, pythonForms } from '../../test/support/python-proxy.ts'
+import { PythonProcess, type PythonForm } from '../../test/support/python-proxy.ts'
 import { hasPython } from '../../test/support/python.test-kit.ts'
 import { nextMillisecond } from '../../test/support/next-millisecond.ts'
 import { serveNode } from '../../test/support/service/http/server.test-kit.ts'
@@ -25,11 +25,15 @@ afterAll(() => python?.[Symbol.dispose]())
 describe.each(['embedded', 'client'] as const)('%s', (kind) => {
   cases(kind)
 })
-describe.runIf(hasPython).each(pythonForms)('Python, %s', (form) => {
-  cases(form)
+describe.runIf(hasPython)('Python, blocking', () => {
+  cases('blocking')
+})
+// The blocking client is generated from this one, so the gate has already run its logic.
+describe.runIf(hasPython)('Python, asyncio', { tags: 'nightly' }, () => {
+  cases('asyncio')
 })
 
-function cases(kind: 'embedded' | 'client' | (typeof pythonForms)[number]): void {
+function cases(kind: 'embedded' | 'client' | PythonForm): void {
   async function setUp(size: 1 | 2) {
     const stack = new AsyncDisposableStack()
     onTestFinished(() => stack.disposeAsync())

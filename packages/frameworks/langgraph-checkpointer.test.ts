@@ -1,3 +1,4 @@
+// @module-tag nightly
 /** The checkpointer against a real node: LangGraph's own suite, and the promises that the suite does not know. */
 import { Annotation, Command, DeltaChannel, END, START, StateGraph, interrupt } from '@langchain/langgraph'
 import { BaseCheckpointSaver, emptyCheckpoint, uuid6 } from '@langchain/langgraph-checkpoint'
@@ -149,40 +150,36 @@ test('a checkpoint that is rejected while the graph is ahead fails the run', asy
   expect(outcome).toMatchObject({ code: 'stale_fence' })
 })
 
-test(
-  'a run whose thread another host deletes goes on, and its later checkpoints are whole',
-  { tags: 'nightly' },
-  async () => {
-    const listen = 'ws://127.0.0.1:0'
-    await using here = await serveNode(await openNodeWithPlugins({ memory: true, listen }))
-    await using there = await serveNode(await openNodeWithPlugins({ memory: true, join: here.node.status().addresses }))
-    await using worker = await connect({ node: here.server.url, agent: 'ada' })
-    await using other = await connect({ node: there.server.url, agent: 'bob' })
-    const space = worker.space('graphs')
-    const deleter = new SkeinSaver(other.space('graphs'))
-    const onStep = async (n: number) => {
-      if (n !== 100 && n !== 150) return
-      // The graph is ahead of its checkpoints.
-      await vi.waitFor(async () => {
-        expect((await deleter.getTuple(at('t')))?.checkpoint.channel_values['n']).toBe(n)
-      }, 30_000)
-      if (n !== 100) return
-      await deleter.deleteThread('t')
-      await there.node.synced({ peers: 1 })
-    }
-    await counterWith(new SkeinSaver(space), 200, onStep).invoke(
-      { n: 0, notes: [] },
-      { ...at('t'), recursionLimit: 1000 },
-    )
-    const found = await Array.fromAsync(new SkeinSaver(space).list(at('t')))
-    expect(found.length).toBeGreaterThanOrEqual(50)
-    for (const { checkpoint } of found) {
-      const { n, notes } = checkpoint.channel_values as { readonly n: number; readonly notes: readonly string[] }
-      expect(notes).toHaveLength(n)
-    }
-    expect(found[0]?.checkpoint.channel_values['n']).toBe(200)
-  },
-)
+test('a run whose thread another host deletes goes on, and its later checkpoints are whole', async () => {
+  const listen = 'ws://127.0.0.1:0'
+  await using here = await serveNode(await openNodeWithPlugins({ memory: true, listen }))
+  await using there = await serveNode(await openNodeWithPlugins({ memory: true, join: here.node.status().addresses }))
+  await using worker = await connect({ node: here.server.url, agent: 'ada' })
+  await using other = await connect({ node: there.server.url, agent: 'bob' })
+  const space = worker.space('graphs')
+  const deleter = new SkeinSaver(other.space('graphs'))
+  const onStep = async (n: number) => {
+    if (n !== 100 && n !== 150) return
+    // The graph is ahead of its checkpoints.
+    await vi.waitFor(async () => {
+      expect((await deleter.getTuple(at('t')))?.checkpoint.channel_values['n']).toBe(n)
+    }, 30_000)
+    if (n !== 100) return
+    await deleter.deleteThread('t')
+    await there.node.synced({ peers: 1 })
+  }
+  await counterWith(new SkeinSaver(space), 200, onStep).invoke(
+    { n: 0, notes: [] },
+    { ...at('t'), recursionLimit: 1000 },
+  )
+  const found = await Array.fromAsync(new SkeinSaver(space).list(at('t')))
+  expect(found.length).toBeGreaterThanOrEqual(50)
+  for (const { checkpoint } of found) {
+    const { n, notes } = checkpoint.channel_values as { readonly n: number; readonly notes: readonly string[] }
+    expect(notes).toHaveLength(n)
+  }
+  expect(found[0]?.checkpoint.channel_values['n']).toBe(200)
+})
 
 test('the last checkpoint of a run is there, although another run of the thread is ahead and its base was deleted', async () => {
   const saver = saverOf()
@@ -194,39 +191,35 @@ test('the last checkpoint of a run is there, although another run of the thread 
   expect((await saver.getTuple(at('t', last)))?.checkpoint.id).toBe(last)
 })
 
-test(
-  'old checkpoints are deleted, and the others can be resumed: also those with a channel that is rebuilt from earlier ones',
-  { tags: 'nightly' },
-  async () => {
-    const saver = new SkeinSaver(client.space(`graph-${++spaces}`), { keep: 5 })
-    const space = client.space(`graph-${spaces}`)
-    const thread = { ...at('t'), recursionLimit: 1000 }
-    const note = (n: number): string => `${n}`.padEnd(200, '🧶')
-    const State = Annotation.Root({
-      n: Annotation<number>(),
-      notes: Annotation<string[]>({ reducer: (before, more) => [...before, ...more], default: () => [] }),
-      deltas: () =>
-        new DeltaChannel<string[], string[]>((before, more) => [...before, ...more.flat()], { snapshotFrequency: 30 }),
-    })
-    const graph = new StateGraph(State)
-      .addNode('step', ({ n }) => ({ n: n + 1, notes: [note(n)], deltas: [note(n)] }))
-      .addEdge(START, 'step')
-      .addConditionalEdges('step', ({ n }) => (n % 100 === 0 ? END : 'step'))
-      .compile({ checkpointer: saver })
-    await graph.invoke({ n: 0, notes: [], deltas: [] }, thread)
-    const wanted = Array.from({ length: 100 }, (_, n) => note(n))
-    expect((await graph.getState(thread)).values).toEqual({ n: 100, notes: wanted, deltas: wanted })
-    const left = await Array.fromAsync(saver.list(at('t')))
-    expect(left.length).toBeGreaterThanOrEqual(5)
-    expect(left.length).toBeLessThan(50)
-    for (const { checkpoint } of left)
-      expect(checkpoint.channel_values['notes']).toHaveLength(Number(checkpoint.channel_values['n']))
-    const parts = await Array.fromAsync(space.entries('parts/'))
-    expect(parts.length).toBeLessThan(100)
-    await graph.invoke({ n: 100, notes: [], deltas: [] }, thread)
-    expect((await graph.getState(thread)).values).toHaveProperty('deltas.length', 200)
-  },
-)
+test('old checkpoints are deleted, and the others can be resumed: also those with a channel that is rebuilt from earlier ones', async () => {
+  const saver = new SkeinSaver(client.space(`graph-${++spaces}`), { keep: 5 })
+  const space = client.space(`graph-${spaces}`)
+  const thread = { ...at('t'), recursionLimit: 1000 }
+  const note = (n: number): string => `${n}`.padEnd(200, '🧶')
+  const State = Annotation.Root({
+    n: Annotation<number>(),
+    notes: Annotation<string[]>({ reducer: (before, more) => [...before, ...more], default: () => [] }),
+    deltas: () =>
+      new DeltaChannel<string[], string[]>((before, more) => [...before, ...more.flat()], { snapshotFrequency: 30 }),
+  })
+  const graph = new StateGraph(State)
+    .addNode('step', ({ n }) => ({ n: n + 1, notes: [note(n)], deltas: [note(n)] }))
+    .addEdge(START, 'step')
+    .addConditionalEdges('step', ({ n }) => (n % 100 === 0 ? END : 'step'))
+    .compile({ checkpointer: saver })
+  await graph.invoke({ n: 0, notes: [], deltas: [] }, thread)
+  const wanted = Array.from({ length: 100 }, (_, n) => note(n))
+  expect((await graph.getState(thread)).values).toEqual({ n: 100, notes: wanted, deltas: wanted })
+  const left = await Array.fromAsync(saver.list(at('t')))
+  expect(left.length).toBeGreaterThanOrEqual(5)
+  expect(left.length).toBeLessThan(50)
+  for (const { checkpoint } of left)
+    expect(checkpoint.channel_values['notes']).toHaveLength(Number(checkpoint.channel_values['n']))
+  const parts = await Array.fromAsync(space.entries('parts/'))
+  expect(parts.length).toBeLessThan(100)
+  await graph.invoke({ n: 100, notes: [], deltas: [] }, thread)
+  expect((await graph.getState(thread)).values).toHaveProperty('deltas.length', 200)
+})
 
 test('a host that goes on from a checkpoint while another one prunes the thread keeps its branch', async () => {
   const space = client.space(`graph-${++spaces}`)

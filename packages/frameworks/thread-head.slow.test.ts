@@ -1,3 +1,4 @@
+// @module-tag nightly
 // @module-tag alone
 /** Conversations that several hosts continue: what a turn sees, and what becomes of a fork. */
 import {
@@ -395,7 +396,7 @@ test('[OW9] a session sees the turns before it, and has those of both sides afte
 
 test.runIf(hasPython)(
   '[OW9] in Python, a log merges both sides, and snapshots fork into one conflict',
-  { tags: 'nightly' },
+
   async () => {
     // Nodes that have just been partitioned may still go on alone, so each part has its own.
     const [fleet, forking] = [await hosts(2), await hosts(2)]

@@ -27,7 +27,7 @@ function expectAllIncrements(fleet: RacingFleet, racers: readonly number[]): voi
 }
 
 for (const [size, options] of [
-  [36, {}],
+  [36, { tags: 'nightly' }],
   [256, { tags: 'nightly', timeout: 900_000 }],
 ] as const) {
   test(`[OW1] ${size} hosts have one winner from their first race on, and few dial the home`, options, () => {

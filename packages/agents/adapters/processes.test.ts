@@ -2,7 +2,7 @@ import { execFileSync, spawn } from 'node:child_process'
 import { mkdir, mkdtemp, readdir, rm, stat, utimes, writeFile } from 'node:fs/promises'
 import { tmpdir } from 'node:os'
 import { dirname, join } from 'node:path'
-import { afterAll, beforeEach, describe, expect, test, vi } from 'vitest'
+import { afterAll, beforeEach, describe, expect, test, vi, type TestContext } from 'vitest'
 import { openNode } from '../../../src/open/open.ts'
 import { createWorker } from '../../worker/index.ts'
 import { adapterSuite, type AdapterUnderTest } from '../../testing/adapter-suite.ts'
@@ -80,7 +80,12 @@ describe('the contract', () => {
 })
 
 const lifecycle = 'with %s, a process is started once, listed with its start time, restarted and stopped'
-test.for(cases)(lifecycle, async ([by, options], { skip }) => {
+// Each command of the real PM2 starts a Node.js process.
+const slowCases = cases.filter(([by]) => by === 'pm2')
+test.for(cases.filter((each) => !slowCases.includes(each)))(lifecycle, checkLifecycle)
+test.for(slowCases)(lifecycle, { tags: 'nightly' }, checkLifecycle)
+
+async function checkLifecycle([by, options]: (typeof cases)[number], { skip }: TestContext): Promise<void> {
   if (typeof options === 'string') return skip(options)
   skip(process.platform === 'win32', 'Windows has no POSIX ps')
   skip(
@@ -114,7 +119,7 @@ test.for(cases)(lifecycle, async ([by, options], { skip }) => {
   }
   expect(await all(adapter)).toEqual([])
   await adapter.remove?.(created as ObservedResource, attempt)
-})
+}
 
 test('every id maps to one systemd unit, even a wildcard', { tags: 'nightly' }, async ({ skip }) => {
   if (typeof systemd === 'string') return skip(systemd)

@@ -43,21 +43,25 @@ async function add(node: SkeinNode, ...texts: readonly string[]): Promise<void> 
 const embedded = (library: FakeLibrary): readonly string[] => library.journal().flatMap(({ embed = [] }) => embed)
 const scored = (library: FakeLibrary): readonly string[] => library.journal().flatMap(({ score = [] }) => score)
 
-test('`skein up --conflict-model` marks memories with a model from a folder, and stops it', async () => {
-  const library = installFakeLibrary()
-  mkdirSync(join(library.home, 'models/nli/onnx'), { recursive: true })
-  writeFileSync(join(library.home, 'models/nli/config.json'), '{}')
-  await using node = await daemon(['--conflict-model', 'models/nli'], { cwd: library.home })
-  await using client = await connect({ node: node.ready.http })
-  await memoryOf(client).addAll(['lives in Lima', 'lives in Oslo'].map((text) => ({ about, text })))
-  await expect
-    .poll(() => Array.fromAsync(client.conflicts.list()))
-    .toMatchObject([{ verdicts: [{ agent: 'detector:nli', model: 'models/nli', score: 1 }] }])
-  const { load, pid } = library.journal()[0]!
-  expect(load).toMatch(/skein-models-.*nli$/)
-  expect(await node.stop()).toBe(0)
-  await expect.poll(() => isProcessRunning(pid)).toBe(false)
-})
+test(
+  '`skein up --conflict-model` marks memories with a model from a folder, and stops it',
+  { tags: 'nightly' },
+  async () => {
+    const library = installFakeLibrary()
+    mkdirSync(join(library.home, 'models/nli/onnx'), { recursive: true })
+    writeFileSync(join(library.home, 'models/nli/config.json'), '{}')
+    await using node = await daemon(['--conflict-model', 'models/nli'], { cwd: library.home })
+    await using client = await connect({ node: node.ready.http })
+    await memoryOf(client).addAll(['lives in Lima', 'lives in Oslo'].map((text) => ({ about, text })))
+    await expect
+      .poll(() => Array.fromAsync(client.conflicts.list()))
+      .toMatchObject([{ verdicts: [{ agent: 'detector:nli', model: 'models/nli', score: 1 }] }])
+    const { load, pid } = library.journal()[0]!
+    expect(load).toMatch(/skein-models-.*nli$/)
+    expect(await node.stop()).toBe(0)
+    await expect.poll(() => isProcessRunning(pid)).toBe(false)
+  },
+)
 
 test('only memories that are alike without their subject are scored, and no text is embedded twice', async () => {
   const library = installFakeLibrary()

@@ -328,20 +328,24 @@ test('[OW1] one request creates an entry in a new space over HTTP, and a rejecte
   expect(await fleet.nodes[0].spaceNames()).not.toContain('other')
 })
 
-test('[OW1] a burst of writes has one winner for each key, however long it keeps the nodes busy', async () => {
-  const { spaces } = await threeNodes()
-  const keys = Array.from({ length: 300 }, (_, at) => `new/${at}`)
-  const create = (space: SpaceHandle, key: string): unknown =>
-    space.transact(
-      (tx) => {
-        for (const endMs = performance.now() + 1; performance.now() < endMs;) continue
-        tx.register(key).set(space.agent)
-      },
-      { basedOn: { [key]: '' } },
-    )
-  const outcomes = await Promise.all(spaces.map((space) => race(keys, (key) => create(space, key))))
-  expect(outcomes.flat().filter((outcome) => outcome === 'won')).toHaveLength(keys.length)
-})
+test(
+  '[OW1] a burst of writes has one winner for each key, however long it keeps the nodes busy',
+  { tags: 'nightly' },
+  async () => {
+    const { spaces } = await threeNodes()
+    const keys = Array.from({ length: 300 }, (_, at) => `new/${at}`)
+    const create = (space: SpaceHandle, key: string): unknown =>
+      space.transact(
+        (tx) => {
+          for (const endMs = performance.now() + 1; performance.now() < endMs;) continue
+          tx.register(key).set(space.agent)
+        },
+        { basedOn: { [key]: '' } },
+      )
+    const outcomes = await Promise.all(spaces.map((space) => race(keys, (key) => create(space, key))))
+    expect(outcomes.flat().filter((outcome) => outcome === 'won')).toHaveLength(keys.length)
+  },
+)
 
 test('[OW1] a transaction that turns to another claim takes its turn on that', async () => {
   const { spaces, conflicts } = await threeNodes()
@@ -517,24 +521,28 @@ test("[OW7] a client's later requests do not overtake a write that waits", async
   }
 })
 
-test('[OW7] pipelined writes ask for their turns together, and clients that write in opposite orders both finish', async () => {
-  const { fleet } = await threeNodes()
-  const keys = Array.from({ length: 100 }, (_, at) => `new/${at}`)
-  const clients = await Promise.all(fleet.nodes.map((node, at) => clientOf(node, `agent-${at}`)))
-  const create = (at: number, order: readonly string[]) =>
-    race(order, (key) => clients[at]!.as({ basedOn: '' }).register(key).set(at))
-  using expected = vi.spyOn(Tickets.prototype, 'expect')
-  using wrote = vi.spyOn(Tickets.prototype, 'used')
-  await create(
-    0,
-    keys.map((key) => `early/${key}`),
-  )
-  expect(expected.mock.invocationCallOrder[keys.length - 2]).toBeLessThan(wrote.mock.invocationCallOrder[0]!)
-  const outcomes = await Promise.all([create(0, keys), create(1, keys.toReversed()), create(2, keys)])
-  expect(outcomes.flat().filter((outcome) => outcome === 'won')).toHaveLength(keys.length)
-})
+test(
+  '[OW7] pipelined writes ask for their turns together, and clients that write in opposite orders both finish',
+  { tags: 'nightly' },
+  async () => {
+    const { fleet } = await threeNodes()
+    const keys = Array.from({ length: 100 }, (_, at) => `new/${at}`)
+    const clients = await Promise.all(fleet.nodes.map((node, at) => clientOf(node, `agent-${at}`)))
+    const create = (at: number, order: readonly string[]) =>
+      race(order, (key) => clients[at]!.as({ basedOn: '' }).register(key).set(at))
+    using expected = vi.spyOn(Tickets.prototype, 'expect')
+    using wrote = vi.spyOn(Tickets.prototype, 'used')
+    await create(
+      0,
+      keys.map((key) => `early/${key}`),
+    )
+    expect(expected.mock.invocationCallOrder[keys.length - 2]).toBeLessThan(wrote.mock.invocationCallOrder[0]!)
+    const outcomes = await Promise.all([create(0, keys), create(1, keys.toReversed()), create(2, keys)])
+    expect(outcomes.flat().filter((outcome) => outcome === 'won')).toHaveLength(keys.length)
+  },
+)
 
-test('[OW8] the last host of a fleet has its turns once it has given up the others', async () => {
+test('[OW8] the last host of a fleet has its turns once it has given up the others', { tags: 'nightly' }, async () => {
   await using fleet = await cluster(2)
   await fleet.nodes[0].space('s').record('k').set({ n: 0 })
   await fleet.converged()
@@ -582,25 +590,29 @@ test('[OW10] [OW11] a restarted node does not win a deleted job, as the home or 
   expect(outcomes).toEqual(names.map(() => 'version_mismatch'))
 })
 
-test('[OW11] while missed writes arrive, a write fails at the timeout of its caller, and close does not wait for it', async () => {
-  const { fleet, spaces } = await threeNodes()
-  const [node] = fleet.nodes
-  const { granted } = Object.getOwnPropertyDescriptors(Tickets.prototype)
-  const dots = [{ origin: originId('f'.repeat(32)), seq: 1 }]
-  using _ = vi.spyOn(Tickets.prototype, 'granted').mockImplementation(function (this: Tickets, from, grant, nowMs) {
-    granted.value?.call(this, from, { ...grant, dots }, nowMs)
-  })
-  const transfer = setInterval(() => node.machine.catchUpProgress.steps++, 10)
-  onTestFinished(() => clearInterval(transfer))
-  const { server, request } = await serve(node)
-  await using client = await connect({ node: server.url, timeoutMs: 1_000 })
-  const [{ body }, outcomes] = await Promise.all([
-    request('POST', '/v1/spaces/s/entries/new/ops?basedOn=&timeout=700', { body: { type: 'flag', op: 'enable' } }),
-    race([client.space('s')], (space) => space.as({ basedOn: '' }).flag('new').enable()),
-  ])
-  expect([body['code'], body['state'], ...outcomes]).toEqual(['catching_up', 'unchanged', 'catching_up'])
-  expect(spaces[0]!.has('new')).toBe(false)
-  const waiting = race([spaces[0]!], (space) => space.claim('c').acquire(1_000))
-  await fleet.stop(0)
-  expect(await waiting).toEqual(['closed'])
-})
+test(
+  '[OW11] while missed writes arrive, a write fails at the timeout of its caller, and close does not wait for it',
+  { tags: 'nightly' },
+  async () => {
+    const { fleet, spaces } = await threeNodes()
+    const [node] = fleet.nodes
+    const { granted } = Object.getOwnPropertyDescriptors(Tickets.prototype)
+    const dots = [{ origin: originId('f'.repeat(32)), seq: 1 }]
+    using _ = vi.spyOn(Tickets.prototype, 'granted').mockImplementation(function (this: Tickets, from, grant, nowMs) {
+      granted.value?.call(this, from, { ...grant, dots }, nowMs)
+    })
+    const transfer = setInterval(() => node.machine.catchUpProgress.steps++, 10)
+    onTestFinished(() => clearInterval(transfer))
+    const { server, request } = await serve(node)
+    await using client = await connect({ node: server.url, timeoutMs: 1_000 })
+    const [{ body }, outcomes] = await Promise.all([
+      request('POST', '/v1/spaces/s/entries/new/ops?basedOn=&timeout=700', { body: { type: 'flag', op: 'enable' } }),
+      race([client.space('s')], (space) => space.as({ basedOn: '' }).flag('new').enable()),
+    ])
+    expect([body['code'], body['state'], ...outcomes]).toEqual(['catching_up', 'unchanged', 'catching_up'])
+    expect(spaces[0]!.has('new')).toBe(false)
+    const waiting = race([spaces[0]!], (space) => space.claim('c').acquire(1_000))
+    await fleet.stop(0)
+    expect(await waiting).toEqual(['closed'])
+  },
+)

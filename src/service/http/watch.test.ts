@@ -195,7 +195,7 @@ test('a slow reader gets a gap, and does not delay writers', { tags: 'nightly' }
   socket.destroy()
 })
 
-test('a reader that stalls for too long is disconnected', async () => {
+test('a reader that stalls for too long is disconnected', { tags: 'nightly' }, async () => {
   await using it = await serveNode(await memory(), { stalledMs: 50 })
   const space = it.node.space('s')
   space.register('k').set(0)

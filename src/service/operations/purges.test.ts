@@ -96,19 +96,23 @@ test('[PU8] a purge of a prefix erases live and deleted entries from every node,
   expect(await space.purge(selection, { dryRun: true })).toMatchObject({ matched: 0 })
 })
 
-test('[PU8] a purge covers more keys than one delta or one record can name, and spares budgets', async () => {
-  await using node = await openNodeWithPlugins({ memory: true })
-  const space = node.space('s')
-  const keysOf = (prefix: string, length: number): string[] =>
-    Array.from({ length }, (_, at) => `${prefix}${at}`.padEnd(512, '.'))
-  const keys = keysOf('named/', 520)
-  for (const key of [...keys, ...keysOf('under/', 2100)]) space.register(key).set('secret')
-  await space.budget('under/budget').grant(5)
-  expect(await space.purge({ keys, prefixes: ['under/'] })).toMatchObject({ matched: 2620, done: [node.id] })
-  expect(await Array.fromAsync(space.entries(), ({ key }) => key)).toEqual(['under/budget'])
-  expect(space.budget('under/budget').get().value.available).toBe(5)
-  expect(await space.purge({ prefixes: ['named/', 'under/'] }, { dryRun: true })).toMatchObject({ matched: 0 })
-})
+test(
+  '[PU8] a purge covers more keys than one delta or one record can name, and spares budgets',
+  { tags: 'nightly' },
+  async () => {
+    await using node = await openNodeWithPlugins({ memory: true })
+    const space = node.space('s')
+    const keysOf = (prefix: string, length: number): string[] =>
+      Array.from({ length }, (_, at) => `${prefix}${at}`.padEnd(512, '.'))
+    const keys = keysOf('named/', 520)
+    for (const key of [...keys, ...keysOf('under/', 2100)]) space.register(key).set('secret')
+    await space.budget('under/budget').grant(5)
+    expect(await space.purge({ keys, prefixes: ['under/'] })).toMatchObject({ matched: 2620, done: [node.id] })
+    expect(await Array.fromAsync(space.entries(), ({ key }) => key)).toEqual(['under/budget'])
+    expect(space.budget('under/budget').get().value.available).toBe(5)
+    expect(await space.purge({ prefixes: ['named/', 'under/'] }, { dryRun: true })).toMatchObject({ matched: 0 })
+  },
+)
 
 test('[PU9] a purge needs admin on all that it can match, and fails if it matches nothing', async () => {
   await using folder = await temporaryDir()

@@ -1,3 +1,4 @@
+// @module-tag nightly
 /** How whole nodes share a backlog through an outage, in virtual time. */
 import { afterEach, beforeAll, beforeEach, expect, test, vi } from 'vitest'
 import { MemoryNetwork } from '../../../packages/testing/cluster/memory-network.ts'
@@ -137,7 +138,7 @@ test.each([
   ['three', [0, 1, 2]],
 ])(
   '[TA10] with a backlog on %s sides, a 30 s outage repeats only tasks that were in flight',
-  { tags: 'nightly' },
+
   async (_, sides) => {
     await fleet.join(3)
     await fleet.add('early-', 120)
@@ -201,7 +202,7 @@ test('[TA10] so it is in a backlog that was there before the workers', async () 
 
 test.each([[[0, 0, 1]], [[0, 1, 2]]])(
   '[TA10] two hosts divide the share of a producer, and repeat none of it on the sides %j',
-  { tags: 'nightly' },
+
   async (sides) => {
     await fleet.join(3)
     for (const index of [1, 2]) fleet.work(index, 1_000)
@@ -211,18 +212,14 @@ test.each([[[0, 0, 1]], [[0, 1, 2]]])(
   },
 )
 
-test(
-  '[TA10] a slow host keeps only what it will reach within a minute, and an outage repeats none of that',
-  { tags: 'nightly' },
-  async () => {
-    await fleet.join(3)
-    fleet.work(1, 700)
-    fleet.work(2, 10_000)
-    await produce(70, 4)
-    expect(runsOfFirst(20)).toBeGreaterThanOrEqual(80 - 7)
-    expect(await repeatsOfOutage([0, 0, 1])).toEqual([])
-  },
-)
+test('[TA10] a slow host keeps only what it will reach within a minute, and an outage repeats none of that', async () => {
+  await fleet.join(3)
+  fleet.work(1, 700)
+  fleet.work(2, 10_000)
+  await produce(70, 4)
+  expect(runsOfFirst(20)).toBeGreaterThanOrEqual(80 - 7)
+  expect(await repeatsOfOutage([0, 0, 1])).toEqual([])
+})
 
 test('[TA10] a node that has been dead for five minutes gets no share of new tasks', async () => {
   await fleet.join(2)

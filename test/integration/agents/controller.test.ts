@@ -147,24 +147,28 @@ test.concurrent('an agent that is started while it is stopping runs again, every
   }
 })
 
-test.concurrent('during the observe-only period, only agents applied with --now are started', async ({ expect }) => {
-  await using fleet = await openFleet()
-  const runtime = new FakeAdapter()
-  await fleet.start('a', { runtime }, { repair: 'after 1d' })
-  const { space } = fleet
-  plan(space)
-  apply(space, 'ada')
-  apply(space, 'bea', { now: true })
-  await expect.poll(() => runtime.calls, soon).toEqual(['create bea'])
-  await expect.poll(() => space.record('.skein/seen/runtime-a/ada').get().exists, soon).toBe(true)
-  expect(runtime.calls).toEqual(['create bea'])
-  apply(space, 'cyd')
-  await expect.poll(() => space.record('.skein/seen/runtime-a/cyd').get().exists, soon).toBe(true)
-  apply(space, 'cyd', { now: true })
-  await expect.poll(() => runtime.calls, soon).toEqual(['create bea', 'create cyd'])
-  space.record('hold/repairs').set({ until: 0 })
-  await expect.poll(() => runtime.calls, soon).toEqual(['create bea', 'create cyd', 'create ada'])
-})
+test.concurrent(
+  'during the observe-only period, only agents applied with --now are started',
+  { tags: 'nightly' },
+  async ({ expect }) => {
+    await using fleet = await openFleet()
+    const runtime = new FakeAdapter()
+    await fleet.start('a', { runtime }, { repair: 'after 1d' })
+    const { space } = fleet
+    plan(space)
+    apply(space, 'ada')
+    apply(space, 'bea', { now: true })
+    await expect.poll(() => runtime.calls, soon).toEqual(['create bea'])
+    await expect.poll(() => space.record('.skein/seen/runtime-a/ada').get().exists, soon).toBe(true)
+    expect(runtime.calls).toEqual(['create bea'])
+    apply(space, 'cyd')
+    await expect.poll(() => space.record('.skein/seen/runtime-a/cyd').get().exists, soon).toBe(true)
+    apply(space, 'cyd', { now: true })
+    await expect.poll(() => runtime.calls, soon).toEqual(['create bea', 'create cyd'])
+    space.record('hold/repairs').set({ until: 0 })
+    await expect.poll(() => runtime.calls, soon).toEqual(['create bea', 'create cyd', 'create ada'])
+  },
+)
 
 test.concurrent('a revision that cannot start is rolled back to the previous one', async ({ expect }) => {
   await using fleet = await openFleet()

@@ -149,33 +149,37 @@ const changes: Readonly<Record<string, Change>> = {
   },
 }
 
-test('each subscription state has the documented effect on the agent, and sends the right emails', async () => {
-  await using shop = await openShop()
-  shop.plan()
-  shop.plan({ plan: 'team', price: 'price_team' })
-  await shop.start()
-  for (const name of Object.keys(changes)) await shop.buy(`${name}@shop.example`)
-  for (const name of Object.keys(changes)) await welcomed(shop, `${name}@shop.example`)
-  for (const [name, { inject }] of Object.entries(changes)) inject?.(stateOf(shop, name))
-  const seen = async (): Promise<Readonly<Record<string, unknown>>> => {
-    await shop.deliverEvents()
-    const rows = await shop.customers()
-    const all = Object.keys(changes).map((name) => {
-      const row = rows.find(({ subscription }) => subscription === stateOf(shop, name).id) ?? {}
-      const record = shop.space.record(`want/agent/${String(row['agent'])}`).get().value ?? {}
-      const emails = emailsTo(shop, `${name}@shop.example`)
-      return [`${name} ${changes[name]?.title}`, { ...row, plan: record['plan'], seats: record['seats'], emails }]
+test(
+  'each subscription state has the documented effect on the agent, and sends the right emails',
+  { tags: 'nightly' },
+  async () => {
+    await using shop = await openShop()
+    shop.plan()
+    shop.plan({ plan: 'team', price: 'price_team' })
+    await shop.start()
+    for (const name of Object.keys(changes)) await shop.buy(`${name}@shop.example`)
+    for (const name of Object.keys(changes)) await welcomed(shop, `${name}@shop.example`)
+    for (const [name, { inject }] of Object.entries(changes)) inject?.(stateOf(shop, name))
+    const seen = async (): Promise<Readonly<Record<string, unknown>>> => {
+      await shop.deliverEvents()
+      const rows = await shop.customers()
+      const all = Object.keys(changes).map((name) => {
+        const row = rows.find(({ subscription }) => subscription === stateOf(shop, name).id) ?? {}
+        const record = shop.space.record(`want/agent/${String(row['agent'])}`).get().value ?? {}
+        const emails = emailsTo(shop, `${name}@shop.example`)
+        return [`${name} ${changes[name]?.title}`, { ...row, plan: record['plan'], seats: record['seats'], emails }]
+      })
+      return Object.fromEntries(all) as Readonly<Record<string, unknown>>
+    }
+    const expected = Object.entries(changes).map(([name, { title, expected: changed = {}, emails = ['hello'] }]) => {
+      const others = 'phase' in changed && !('summary' in changed) ? { plan: 'pro' } : running
+      return [`${name} ${title}`, { ...others, ...changed, emails }]
     })
-    return Object.fromEntries(all) as Readonly<Record<string, unknown>>
-  }
-  const expected = Object.entries(changes).map(([name, { title, expected: changed = {}, emails = ['hello'] }]) => {
-    const others = 'phase' in changed && !('summary' in changed) ? { plan: 'pro' } : running
-    return [`${name} ${title}`, { ...others, ...changed, emails }]
-  })
-  await expect.poll(seen, soon).toMatchObject(Object.fromEntries(expected))
-  const { tasks } = await shop.space.tasks.list({ state: 'escalated' })
-  expect(tasks.map(({ escalation: question }) => question?.options)).toEqual([['go on', 'pause']])
-})
+    await expect.poll(seen, soon).toMatchObject(Object.fromEntries(expected))
+    const { tasks } = await shop.space.tasks.list({ state: 'escalated' })
+    expect(tasks.map(({ escalation: question }) => question?.options)).toEqual([['go on', 'pause']])
+  },
+)
 
 test.concurrent(
   'refunds and disputes of older charges are each detected once, even after controller downtime',
@@ -211,21 +215,25 @@ test.concurrent(
   },
 )
 
-test.concurrent('a plan with exclusive provisioning provisions nothing without an arbiter', async ({ expect }) => {
-  await using shop = await openShop()
-  shop.plan({ hire: { greet: 'Say hello.', exclusive: true } })
-  const lines: string[] = []
-  await shop.start({}, (line) => lines.push(line))
-  const id = await shop.buy('ada@shop.example')
-  const isProvisioning = async (): Promise<boolean> => (await shop.space.tasks.get(`skein:hire/${id}`)) !== undefined
-  await expect
-    .poll(async () => (await shop.deliverEvents(), lines.join()), soon)
-    .toContain('exclusive tasks require an arbiter')
-  expect(await isProvisioning()).toBe(false)
-  expect(await shop.customers()).toMatchObject([{ subscription: id }])
-  shop.plan()
-  await welcomed(shop, 'ada@shop.example')
-})
+test.concurrent(
+  'a plan with exclusive provisioning provisions nothing without an arbiter',
+  { tags: 'nightly' },
+  async ({ expect }) => {
+    await using shop = await openShop()
+    shop.plan({ hire: { greet: 'Say hello.', exclusive: true } })
+    const lines: string[] = []
+    await shop.start({}, (line) => lines.push(line))
+    const id = await shop.buy('ada@shop.example')
+    const isProvisioning = async (): Promise<boolean> => (await shop.space.tasks.get(`skein:hire/${id}`)) !== undefined
+    await expect
+      .poll(async () => (await shop.deliverEvents(), lines.join()), soon)
+      .toContain('exclusive tasks require an arbiter')
+    expect(await isProvisioning()).toBe(false)
+    expect(await shop.customers()).toMatchObject([{ subscription: id }])
+    shop.plan()
+    await welcomed(shop, 'ada@shop.example')
+  },
+)
 
 test.concurrent(
   "`skein-agents reconcile customers` compares Stripe's subscriptions with their agents, emails and promised refunds",
@@ -307,24 +315,28 @@ test.concurrent('a task for an unknown kind of email is cancelled, and sends not
   expect(emailsTo(shop, 'ada@shop.example')).toEqual(['hello'])
 })
 
-test.concurrent('only customers who still pay are told that provisioning is delayed', async ({ expect }) => {
-  await using shop = await openShop()
-  shop.plan()
-  for (const name of ['ada', 'bob']) {
-    const id = await shop.buy(`${name}@shop.example`)
-    const file = { agent: name, tenant: 'acme', plan: 'pro', billing: { subscription: id } }
-    shop.space.record(`want/agent/${name}`).set(file)
-    const input = { id, about: 'slow' }
-    await shop.space.tasks.add(`skein:letter/${id}/slow`, { input, effect: { idempotencyWindowMs: 86_400_000 } })
-  }
-  stateOf(shop, 'bob').status = 'canceled'
-  await shop.start()
-  await expectEmails(shop, 'ada', ['slow'])
-  await expectEmails(shop, 'bob', ['goodbye'])
-  const { id } = stateOf(shop, 'bob')
-  await expect.poll(async () => (await shop.space.tasks.get(`skein:letter/${id}/slow`))?.state, soon).toBe('done')
-  expect(emailsTo(shop, 'bob@shop.example')).toEqual(['goodbye'])
-})
+test.concurrent(
+  'only customers who still pay are told that provisioning is delayed',
+  { tags: 'nightly' },
+  async ({ expect }) => {
+    await using shop = await openShop()
+    shop.plan()
+    for (const name of ['ada', 'bob']) {
+      const id = await shop.buy(`${name}@shop.example`)
+      const file = { agent: name, tenant: 'acme', plan: 'pro', billing: { subscription: id } }
+      shop.space.record(`want/agent/${name}`).set(file)
+      const input = { id, about: 'slow' }
+      await shop.space.tasks.add(`skein:letter/${id}/slow`, { input, effect: { idempotencyWindowMs: 86_400_000 } })
+    }
+    stateOf(shop, 'bob').status = 'canceled'
+    await shop.start()
+    await expectEmails(shop, 'ada', ['slow'])
+    await expectEmails(shop, 'bob', ['goodbye'])
+    const { id } = stateOf(shop, 'bob')
+    await expect.poll(async () => (await shop.space.tasks.get(`skein:letter/${id}/slow`))?.state, soon).toBe('done')
+    expect(emailsTo(shop, 'bob@shop.example')).toEqual(['goodbye'])
+  },
+)
 
 test.concurrent(
   'a customer who cancels receives their entries and tasks, which are then purged',
@@ -449,83 +461,97 @@ test.concurrent.for(['hanging', 'server-error'] as const)(
   },
 )
 
-test.concurrent('a customer without an email address gets an agent, and the customer list reports it', async ({
-  expect,
-}) => {
-  await using shop = await openShop()
-  shop.plan()
-  await fetch(`${shop.stripe.url}/buy/price_pro`, { method: 'POST' })
-  await fetch(`${shop.stripe.url}/buy/price_team`, { method: 'POST' })
-  Object.assign(shop.stripe.state.subscriptions[1] ?? {}, { created: 1 })
-  await shop.start()
-  const summaries = async (): Promise<unknown> => (await shop.customers()).map((row) => row['summary'])
-  const unreached = 'email undeliverable: the customer has no email address'
-  await expect.poll(summaries, soon).toEqual(['paying, but has no agent', unreached])
-  expect(shop.agents.running.size).toBe(1)
-})
+test.concurrent(
+  'a customer without an email address gets an agent, and the customer list reports it',
+  { tags: 'nightly' },
+  async ({ expect }) => {
+    await using shop = await openShop()
+    shop.plan()
+    await fetch(`${shop.stripe.url}/buy/price_pro`, { method: 'POST' })
+    await fetch(`${shop.stripe.url}/buy/price_team`, { method: 'POST' })
+    Object.assign(shop.stripe.state.subscriptions[1] ?? {}, { created: 1 })
+    await shop.start()
+    const summaries = async (): Promise<unknown> => (await shop.customers()).map((row) => row['summary'])
+    const unreached = 'email undeliverable: the customer has no email address'
+    await expect.poll(summaries, soon).toEqual(['paying, but has no agent', unreached])
+    expect(shop.agents.running.size).toBe(1)
+  },
+)
 
-test.concurrent('without provisioning, the customer list shows only subscriptions that have agents', async ({
-  expect,
-}) => {
-  await using shop = await openShop()
-  shop.plan({ hire: undefined })
-  await shop.buy('ada@shop.example')
-  await shop.buy('newsletter@shop.example')
-  const { customer } = stateOf(shop, 'ada')
-  shop.space.record('want/agent/ada').set({ agent: 'ada', tenant: 'acme', plan: 'pro', billing: { customer } })
-  await shop.start()
-  const rows = async (): Promise<unknown> => (await shop.customers()).map((row) => [row['agent'], row['summary']])
-  await expect.poll(rows, soon).toEqual([['ada', 'ok']])
-  expect([...shop.agents.running.keys()]).toEqual(['ada'])
-})
+test.concurrent(
+  'without provisioning, the customer list shows only subscriptions that have agents',
+  { tags: 'nightly' },
+  async ({ expect }) => {
+    await using shop = await openShop()
+    shop.plan({ hire: undefined })
+    await shop.buy('ada@shop.example')
+    await shop.buy('newsletter@shop.example')
+    const { customer } = stateOf(shop, 'ada')
+    shop.space.record('want/agent/ada').set({ agent: 'ada', tenant: 'acme', plan: 'pro', billing: { customer } })
+    await shop.start()
+    const rows = async (): Promise<unknown> => (await shop.customers()).map((row) => [row['agent'], row['summary']])
+    await expect.poll(rows, soon).toEqual([['ada', 'ok']])
+    expect([...shop.agents.running.keys()]).toEqual(['ada'])
+  },
+)
 
-test.concurrent('a customer with two agents and another product pays for both agents', async ({ expect }) => {
-  await using shop = await openShop()
-  shop.plan({ hire: undefined })
-  for (const name of ['ada', 'bob', 'newsletter']) await shop.buy(`${name}@shop.example`)
-  const { customer } = stateOf(shop, 'ada')
-  for (const name of ['ada', 'bob']) {
-    Object.assign(stateOf(shop, name), { customer, metadata: { skein: name } })
-    const file = { agent: name, tenant: 'acme', plan: 'pro', billing: { customer } }
-    shop.space.record(`want/agent/${name}`).set(file)
-  }
-  Object.assign(shop.stripe.state.subscriptions.at(-1) ?? {}, { customer, status: 'unpaid' })
-  await shop.start()
-  await expect.poll(() => [...shop.agents.running.keys()].toSorted(), soon).toEqual(['ada', 'bob'])
-  expect((await shop.space.tasks.list({ state: 'escalated' })).tasks).toEqual([])
-})
+test.concurrent(
+  'a customer with two agents and another product pays for both agents',
+  { tags: 'nightly' },
+  async ({ expect }) => {
+    await using shop = await openShop()
+    shop.plan({ hire: undefined })
+    for (const name of ['ada', 'bob', 'newsletter']) await shop.buy(`${name}@shop.example`)
+    const { customer } = stateOf(shop, 'ada')
+    for (const name of ['ada', 'bob']) {
+      Object.assign(stateOf(shop, name), { customer, metadata: { skein: name } })
+      const file = { agent: name, tenant: 'acme', plan: 'pro', billing: { customer } }
+      shop.space.record(`want/agent/${name}`).set(file)
+    }
+    Object.assign(shop.stripe.state.subscriptions.at(-1) ?? {}, { customer, status: 'unpaid' })
+    await shop.start()
+    await expect.poll(() => [...shop.agents.running.keys()].toSorted(), soon).toEqual(['ada', 'bob'])
+    expect((await shop.space.tasks.list({ state: 'escalated' })).tasks).toEqual([])
+  },
+)
 
-test.concurrent('a plan change that is rejected for one customer does not block the others', async ({ expect }) => {
-  await using shop = await openShop()
-  shop.plan()
-  shop.plan({ plan: 'team', price: 'price_team', runtime: undefined })
-  await shop.buy('bob@shop.example')
-  const subscription = await shop.buy('ada@shop.example', { price: 'price_team' })
-  const file = { agent: 'ada', tenant: 'acme', plan: 'pro', billing: { subscription } }
-  shop.space.record('want/agent/ada').set(file)
-  await shop.start()
-  await expect.poll(() => emailsTo(shop, 'bob@shop.example')).toEqual(['hello'])
-  const summary = "the price does not match the agent's plan"
-  await expect.poll(() => shop.customers(), soon).toMatchObject([{ agent: 'ada', summary }, { summary: 'ok' }])
-})
+test.concurrent(
+  'a plan change that is rejected for one customer does not block the others',
+  { tags: 'nightly' },
+  async ({ expect }) => {
+    await using shop = await openShop()
+    shop.plan()
+    shop.plan({ plan: 'team', price: 'price_team', runtime: undefined })
+    await shop.buy('bob@shop.example')
+    const subscription = await shop.buy('ada@shop.example', { price: 'price_team' })
+    const file = { agent: 'ada', tenant: 'acme', plan: 'pro', billing: { subscription } }
+    shop.space.record('want/agent/ada').set(file)
+    await shop.start()
+    await expect.poll(() => emailsTo(shop, 'bob@shop.example')).toEqual(['hello'])
+    const summary = "the price does not match the agent's plan"
+    await expect.poll(() => shop.customers(), soon).toMatchObject([{ agent: 'ada', summary }, { summary: 'ok' }])
+  },
+)
 
-test.concurrent('provisioning waits for a plan, and finishes if an operator cancels the welcome task', async ({
-  expect,
-}) => {
-  await using shop = await openShop()
-  const [ada, bob] = [await shop.buy('ada@shop.example'), await shop.buy('bob@shop.example')]
-  const { tasks } = shop.space
-  // Another controller has already seen the plan.
-  await tasks.add(`skein:hire/${ada}`, { input: { id: ada }, attempts: 1_000 })
-  await tasks.add(`${agentOf(bob)}/hello-${bob}`, { input: 'Say hello.' })
-  await tasks.decide(`${agentOf(bob)}/hello-${bob}`, 'drop')
-  await shop.start()
-  await expect.poll(async () => (await tasks.get(`skein:hire/${ada}`))?.attempts.length, soon).toBeGreaterThan(0)
-  shop.plan()
-  await welcomed(shop, 'ada@shop.example')
-  await expect.poll(async () => (await tasks.get(`skein:hire/${bob}`))?.state, soon).toBe('done')
-  expect(emailsTo(shop, 'bob@shop.example')).toEqual([])
-})
+test.concurrent(
+  'provisioning waits for a plan, and finishes if an operator cancels the welcome task',
+  { tags: 'nightly' },
+  async ({ expect }) => {
+    await using shop = await openShop()
+    const [ada, bob] = [await shop.buy('ada@shop.example'), await shop.buy('bob@shop.example')]
+    const { tasks } = shop.space
+    // Another controller has already seen the plan.
+    await tasks.add(`skein:hire/${ada}`, { input: { id: ada }, attempts: 1_000 })
+    await tasks.add(`${agentOf(bob)}/hello-${bob}`, { input: 'Say hello.' })
+    await tasks.decide(`${agentOf(bob)}/hello-${bob}`, 'drop')
+    await shop.start()
+    await expect.poll(async () => (await tasks.get(`skein:hire/${ada}`))?.attempts.length, soon).toBeGreaterThan(0)
+    shop.plan()
+    await welcomed(shop, 'ada@shop.example')
+    await expect.poll(async () => (await tasks.get(`skein:hire/${bob}`))?.state, soon).toBe('done')
+    expect(emailsTo(shop, 'bob@shop.example')).toEqual([])
+  },
+)
 
 test.concurrent("a customer's address is never stored, even if the mail provider's error contains it", async ({
   expect,

@@ -131,11 +131,11 @@ function msPerTask(nodes: number, workers: readonly number[], roundTripMs: numbe
   return (((ledger.at(-1)?.atMs ?? NaN) - filledMs) * workers.length) / tasks
 }
 
-test('quick workers do not wait a round trip for each task', () => {
+test('quick workers do not wait a round trip for each task', { tags: 'nightly' }, () => {
   expect(Math.max(msPerTask(2, [0], 60), msPerTask(2, [1], 60))).toBeLessThan(50)
 })
 
-test('workers that serve the shares of other nodes do not keep racing for the same task', () => {
+test('workers that serve the shares of other nodes do not keep racing for the same task', { tags: 'nightly' }, () => {
   expect(msPerTask(8, [4, 5, 6, 7], 10)).toBeLessThan(80)
 })
 
