@@ -1,3 +1,4 @@
+// @module-tag alone
 /** Several processes share one data directory. The first starts the node, which runs as a separate process. */
 import { fork, spawn, type ChildProcess } from 'node:child_process'
 import { once } from 'node:events'

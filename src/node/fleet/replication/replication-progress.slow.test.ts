@@ -261,13 +261,15 @@ test('[FL12] writes from one event loop tick are sent together, even if their wr
   // Start in a fresh tick, so that nothing else is in flight.
   await new Promise((resolve) => setImmediate(resolve))
   const before = a.driver.traffic.sentMessages
+  const startMs = performance.now()
   for (let i = 0; i < 500; i++) {
     counter.incr(1)
     await Promise.resolve()
   }
   await until(() => b.space('s').counter('n').get().value === 501)
-  // The first write is sent at once and the rest together. The margin is for background gossip.
-  expect(a.driver.traffic.sentMessages - before).toBeLessThan(20)
+  // The writes fill about a dozen messages. Background gossip adds up to four a second, however slow the machine is.
+  const gossip = (5 * (performance.now() - startMs)) / 1000
+  expect(a.driver.traffic.sentMessages - before).toBeLessThan(17 + gossip)
 })
 
 test('a node that its seeds reject learns the reason', async () => {
