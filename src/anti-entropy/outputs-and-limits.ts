@@ -46,6 +46,8 @@ export type AntiEntropyReport =
        * answered none on this link, so that `vector` may lack origins.
        */
       readonly unstored: readonly Dot[] | undefined
+      /** Whether this report is that answer, so that `vector` and `unstored` are of one moment. */
+      readonly isAnswer: boolean
     }
   | SessionReport
 

@@ -49,6 +49,8 @@ export class SyncPeer {
   readonly receivedReports: Map<SpaceId, Vector> = new Map()
   /** The dots of the peer's last `unstored` frame. */
   readonly unstored: Map<SpaceId, readonly Dot[]> = new Map()
+  /** The spaces for which that frame has arrived, and the report that follows it has not. */
+  readonly answering: Set<SpaceId> = new Set()
   /** Dots for which the peer is awaiting a durability report from this node. */
   readonly awaited: Map<SpaceId, Map<OriginId, AwaitedSeqs>> = new Map()
 
@@ -69,6 +71,7 @@ export class SyncPeer {
       sentReports,
       receivedReports,
       this.unstored,
+      this.answering,
       this.farAhead,
       this.smaller,
     ])

@@ -53,6 +53,20 @@ export function joinVector(into: Vector, from: ReadonlyVector): void {
   for (const [origin, seq] of from) if (seq > (into.get(origin) ?? 0)) into.set(origin, seq)
 }
 
+/** Returns a copy of a vector that also covers these dots. */
+export function withDots(vector: ReadonlyVector, dots: readonly Dot[]): ReadonlyVector {
+  const raised = new Map(vector)
+  for (const dot of dots) if (!covers(raised, dot)) raised.set(dot.origin, dot.seq)
+  return raised
+}
+
+/** Returns how many of the deltas that `vector` covers `other` lacks. */
+export function countMissing(vector: Iterable<readonly [OriginId, number]>, other: Seen): number {
+  let count = 0
+  for (const [origin, seq] of vector) count += Math.max(0, seq - (other.get(origin) ?? 0))
+  return count
+}
+
 /**
  * A cache of the binary form of each origin. It must hold all origins of a space: they are visited cyclically, so a
  * smaller cache would never hit.

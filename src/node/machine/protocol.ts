@@ -4,9 +4,10 @@
  */
 import type { SkeinError } from '../../base/errors.ts'
 import type { RowReader } from '../../base/row-interfaces.ts'
-import type { OriginId } from '../../crdt/version-vector.ts'
+import type { OriginId, ReadonlyVector } from '../../crdt/version-vector.ts'
 import type { Membership } from '../../gossip/swim.ts'
 import type { ContentChange, Replica } from '../../replica/replica.ts'
+import type { Space } from '../../replica/space.ts'
 import { decodeMessage, type Channel } from '../../wire/channels.ts'
 import type { ChannelFrame, NodeId } from '../../wire/frame-types.ts'
 import type { Input, Output } from './input-output.ts'
@@ -36,6 +37,8 @@ export interface Protocol<Message = unknown> {
   step?(input: Input, nowMs: number, wallMs: number): void
   /** A peer has connected, and has listed its spaces. */
   peerArrived?(peer: Peer): void
+  /** A peer has answered a `stored-request` without dots. `vector` is all that it had of the space then. */
+  vectorReported?(peer: NodeId, space: Space, vector: ReadonlyVector): void
   /** Reports whether the link to a node must stay open although it is idle. */
   needsLink?(node: NodeId, nowMs: number): boolean
   /** The process was suspended for so long that the machine has dropped all links. */

@@ -1,10 +1,12 @@
 /** Carries out the outputs of anti-entropy: its frames go to the links, and its reports to the stable frontier. */
 import type { AntiEntropyReport, SyncOutput } from '../../anti-entropy/outputs-and-limits.ts'
+import { withDots } from '../../crdt/version-vector.ts'
 import type { StableFrontier } from '../../replica/pruning/stable-frontier.ts'
 import type { Frame, SyncDigest } from '../../wire/frame-types.ts'
 import type { DeltaSender } from './delta-sender.ts'
 import type { Output } from './input-output.ts'
 import type { Links } from './links.ts'
+import type { Protocol } from './protocol.ts'
 
 /** Maximum number of digests in one packet. The receiver handles a packet in one step. */
 const digestsPerPacket = 256
@@ -14,6 +16,7 @@ export interface SyncTargets {
   readonly frontier: StableFrontier
   readonly sender: Pick<DeltaSender, 'count'>
   emit(output: Output): void
+  readonly vectorReported: NonNullable<Protocol['vectorReported']>
 }
 
 /** Handles the outputs in order. Consecutive digests for one peer share packets. */
@@ -65,5 +68,7 @@ function routeReport(report: AntiEntropyReport, targets: SyncTargets): void {
   if (report.kind === 'stored') frontier.note(space.id, peer, report.vector)
   else if (report.durable && report.found === 'equal') frontier.note(space.id, peer, space.vector)
   if (report.kind === 'stored' || report.found === 'equal') links.peer(peer)?.reportedSpaces.add(space)
+  if (report.kind === 'stored' && report.isAnswer)
+    targets.vectorReported(peer, space, withDots(report.vector, report.unstored ?? []))
   targets.emit({ kind: 'event', event: { kind: 'peer-report', report } })
 }
