@@ -273,10 +273,12 @@ describe('[M92] the policy', () => {
 
   test('adds nothing twice if it runs on both sides', () => {
     const [history, a, b] = raced({ options })
+    a.isDown = b.isDown = true
     for (let round = 0; round < 4; round++) {
       history.nowMs += 30_000
       for (const site of [a, b]) site.due()
     }
+    a.isDown = b.isDown = false
     expect([a, b].map(valueAt)).toEqual([15, 15])
     add(b, 1)
     history.heal()
@@ -285,7 +287,7 @@ describe('[M92] the policy', () => {
 
   test('does not contradict the next policy, if both run on both sides', () => {
     const [history, a, b] = fromTen({
-      options: { policies: [...options.policies, { name: 'rest', resolution: 'keep-last' }] },
+      options: { policies: [...options.policies, { name: 'rest', resolution: 'keep-last', rules: ['field', 'race'] }] },
     })
     add(a, 3)
     add(b, 2)
@@ -302,7 +304,7 @@ describe('[M92] the policy', () => {
 
   test('comes before keep-last, wherever it is listed', () => {
     const [history, a] = raced({
-      options: { policies: [{ name: 'rest', resolution: 'keep-last' }, ...options.policies] },
+      options: { policies: [{ name: 'rest', resolution: 'keep-last', rules: ['field', 'race'] }, ...options.policies] },
     })
     history.heal()
     expect(valueAt(a)).toBe(15)
@@ -314,7 +316,7 @@ describe('[M92] the policy', () => {
     ['no change of the named one', [{ m: 1 }], [{ m: 2 }], { n: 10, m: 3 }],
   ])('leaves another number to a person, and not to keep-last: %s', (_, ofA, ofB, result) => {
     const [history, a, b] = fromTen({
-      options: { policies: [...options.policies, { name: 'rest', resolution: 'keep-last' }] },
+      options: { policies: [...options.policies, { name: 'rest', resolution: 'keep-last', rules: ['field', 'race'] }] },
     })
     for (const fields of ofA) update(a, fields)
     for (const fields of ofB) update(b, fields)
@@ -325,7 +327,10 @@ describe('[M92] the policy', () => {
 
   test('leaves a declared timestamp, and a number of plain writes, to keep-last', () => {
     const [history, a, b] = fromTen({
-      options: { policies: [...options.policies, { name: 'rest', resolution: 'keep-last' }], lastWriteWins: ['at'] },
+      options: {
+        policies: [...options.policies, { name: 'rest', resolution: 'keep-last', rules: ['field', 'race'] }],
+        lastWriteWins: ['at'],
+      },
     })
     for (const [at, site] of [a, b].entries()) {
       update(site, { n: 11, at })
@@ -344,7 +349,7 @@ describe('[M92] the policy', () => {
   test('leaves a result that breaks another invariant to a person, and not to the next policy', () => {
     const [history, a] = raced({
       rule: { rule: 'schema', schema: { properties: { n: { maximum: 14 } } } },
-      options: { policies: [...options.policies, { name: 'rest', resolution: 'keep-last' }] },
+      options: { policies: [...options.policies, { name: 'rest', resolution: 'keep-last', rules: ['field', 'race'] }] },
     })
     history.heal()
     expect([valueAt(a), a.only().decisions]).toEqual([12, []])

@@ -60,7 +60,7 @@ const kinds = (jobs: readonly ExternalJob[]): string[] =>
   jobs.map((job) => (job.kind === 'notify' ? `notify ${job.level}` : job.kind))
 
 test('[M22] a policy closes a conflict with one decision by one node, and sends no notification', () => {
-  const [history] = clash({ policies: [{ name: 'newest', resolution: 'keep-last' }] })
+  const [history] = clash({ policies: [{ name: 'newest', resolution: 'keep-last', rules: ['field'] }] })
   expect(history.pass(30)).toEqual([])
   const closed = agreed(history)
   expect(closed).toMatchObject({ state: 'closed', stage: 'resolved' })
@@ -73,7 +73,7 @@ test('[M22] a policy closes a conflict with one decision by one node, and sends 
 
 test('[M22] a policy waits for afterMs, and skips an assigned conflict', () => {
   const [history, a] = clash(
-    { policies: [{ name: 'late', resolution: 'keep-first', afterMs: minuteMs }] },
+    { policies: [{ name: 'late', resolution: 'keep-first', rules: ['field'], afterMs: minuteMs }] },
     {},
     incapable,
   )
@@ -82,7 +82,7 @@ test('[M22] a policy waits for afterMs, and skips an assigned conflict', () => {
   history.pass(30)
   expect(agreed(history)).toMatchObject({ state: 'closed', decisions: [{ agent: 'policy:late' }] })
   const [other, there] = clash(
-    { policies: [{ name: 'late', resolution: 'keep-first', afterMs: minuteMs }] },
+    { policies: [{ name: 'late', resolution: 'keep-first', rules: ['field'], afterMs: minuteMs }] },
     {},
     incapable,
   )
@@ -94,7 +94,7 @@ test('[M22] a policy waits for afterMs, and skips an assigned conflict', () => {
 })
 
 test('[M22] a policy that cannot write because the disk is slow closes the conflict later', () => {
-  const policies = [{ name: 'late', resolution: 'keep-first', afterMs: minuteMs }] as const
+  const policies = [{ name: 'late', resolution: 'keep-first', rules: ['field'], afterMs: minuteMs }] as const
   const [history] = clash({ policies }, {}, incapable)
   history.pass(40)
   const busy = new SkeinError('busy', 'bytes wait for the disk')
@@ -133,7 +133,7 @@ test("[M22] a person's write wins over concurrent writes by agents", () => {
 })
 
 test('[M22] policies periodically leave a recurring conflict to an approver', () => {
-  const [history, a, b] = clash({ policies: [{ name: 'newest', resolution: 'keep-last' }] })
+  const [history, a, b] = clash({ policies: [{ name: 'newest', resolution: 'keep-last', rules: ['field'] }] })
   const escalatedRounds: number[] = []
   for (let round = 1; round <= 13; round++) {
     const wasNotified = kinds(history.pass(20)).includes('notify 0')
@@ -167,7 +167,7 @@ function decidedBefore(policy: PolicyDeclaration, third: string): History {
 }
 
 test("[M22] a late write lets no other policy overrule a person's decision", () => {
-  const history = decidedBefore({ name: 'newest', resolution: 'keep-last' }, 'agent-c')
+  const history = decidedBefore({ name: 'newest', resolution: 'keep-last', rules: ['field'] }, 'agent-c')
   expect(agreed(history)).toMatchObject({ state: 'open', decisions: [{ agent: 'ada' }] })
 })
 
@@ -404,7 +404,9 @@ test('[M24] the backoff after failed notifications is unaffected if the clock is
 
 test('[M22] a resumed node acts on older conflicts only after catching up with its peers', () => {
   for (const isAlone of [false, true]) {
-    const [history, a, b, c] = clash({ policies: [{ name: 'late', resolution: 'keep-last', afterMs: 2 * minuteMs }] })
+    const [history, a, b, c] = clash({
+      policies: [{ name: 'late', resolution: 'keep-last', rules: ['field'], afterMs: 2 * minuteMs }],
+    })
     history.pass(5)
     c.isDown = true
     const { id } = agreed(history)
@@ -423,9 +425,9 @@ test('[M22] a resumed node acts on older conflicts only after catching up with i
       expect(c.all()).toMatchObject([{ state: 'closed', decisions: [{ agent: 'policy:late' }] }])
       continue
     }
-    for (const { node, space } of [a, b]) c.replica.frontier.note(c.space.id, node as NodeId, space.vector)
-    wait(5)
     c.isDown = false
+    wait(5)
+    expect(c.all()).toMatchObject([{ state: 'open', decisions: [] }])
     history.pass(2 * 60)
     expect(agreed(history)).toMatchObject({ state: 'closed', decisions: [{ agent: 'ada' }] })
   }
@@ -437,6 +439,7 @@ test('a node that waits to catch up evaluates its conflicts once, and compares i
   for (const key of keys) for (const site of [a, b]) site.write(key, record, 'set', { fields: { owner: site.node } })
   history.pass(5)
   c.restart()
+  c.isDown = true
   c.replica.frontier.roster = [a.node, b.node] as NodeId[]
   using reads = vi.spyOn(ConflictIndex.prototype, 'read')
   using comparisons = vi.spyOn(c.replica.frontier, 'waitedFor')
@@ -487,7 +490,7 @@ test.each([
   suspended.replica.frontier.roster = history.sites.flatMap(({ node }) =>
     node === suspended.node ? [] : [node as NodeId],
   )
-  suspended.conflicts.jobs.resumed(history.nowMs)
+  suspended.conflicts.resumed(history.nowMs)
   expect(isOwn()).toBe(false)
   suspended.isDown = false
   expect(kinds(history.pass(120))).toEqual(still)

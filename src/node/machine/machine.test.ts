@@ -802,7 +802,7 @@ test('[M22] a resumed node resolves no conflict from stale state, since an opera
   const cluster = new TestCluster()
   const [one, two, asleep] = [cluster.add(), cluster.add(), cluster.add()]
   asleep.replica.frontier.roster = [one, two].map(({ replica }) => nodeOf(replica.origin) as NodeId)
-  const policies = [{ name: 'late', resolution: 'keep-last', afterMs: 30_000 }] as const
+  const policies = [{ name: 'late', resolution: 'keep-last', rules: ['field'], afterMs: 30_000 }] as const
   const space = one.replica.open('s')
   conflictsOf(one)
     .of(space)

@@ -42,6 +42,7 @@ import { MapRows, cellsOf, commit, openReplica } from '../replica/rows.test-kit.
 import type { Space } from '../../../src/replica/space.ts'
 import { headOf, positionsOf } from '../../../src/replica/log/origin-position-codec.ts'
 import { sharedPartOf } from './shared-part.ts'
+import { storedRules } from './stored-rules.test-kit.ts'
 
 export const startMs = 1_800_000_000_000
 
@@ -86,6 +87,11 @@ export class Site {
   isDown: boolean = false
   /** True to leave marked rows unevaluated, as a node does between applying a change and the end of its step. */
   isPaused: boolean = false
+  /** True while the site has yet to fetch the space from its fleet, as after a restore. */
+  isJoining: boolean = false
+  /** True to leave the indexes as they are, as a node does that has yet to scan its entries. */
+  isBuilding: boolean = false
+  readonly #askedPeers = new Set<string>()
   #capabilities: ConflictCapabilities | undefined
   #needsRescan = false
   readonly #duePolicies: { readonly space: Space; readonly id: string }[] = []
@@ -118,16 +124,24 @@ export class Site {
       rank: (_, name) =>
         rendezvousRank(
           this.node,
-          history.sites.filter((site) => site !== this && !site.isDown).map(({ node }) => node),
+          this.#peers.map(({ node }) => node),
           name,
         ),
-      livePeers: () => history.sites.filter((site) => site !== this && !site.isDown).map(({ node }) => node),
+      livePeers: () => this.#peers.map(({ node }) => node),
+      isJoining: () => this.isJoining,
+      reachablePeers: () => new Map(this.isDown ? [] : this.#peers.map(({ node }) => [node, 0])),
+      requestVector: (_, peer) => this.#askedPeers.add(peer),
+      catchUpSteps: () => 0,
       event: (event) => this.events.push(event),
       capabilities: history.capabilities,
       requestWork: (event) => this.#onWork(event),
       failed: (error) => this.failures.push(error.message),
     })
     return [replica, conflicts]
+  }
+
+  get #peers(): readonly Site[] {
+    return this.#history.sites.filter((site) => site !== this && !site.isDown)
   }
 
   #onWork(event: ConflictWorkEvent): void {
@@ -148,7 +162,7 @@ export class Site {
 
   /** Builds the indexes and revisits every record if a rescan was requested, as the node's driver does. */
   rescan(): void {
-    if (!this.#needsRescan || this.space.deleted) return
+    if (!this.#needsRescan || this.space.deleted || this.isBuilding) return
     this.#needsRescan = false
     this.buildIndexes()
     for (const id of this.recordIds()) this.layer.revisit(id, this.#history.nowMs)
@@ -161,6 +175,7 @@ export class Site {
     for (let steps = 0; steps === 0 || this.#needsRescan || this.layer.pending > 0; steps++) {
       if (steps === 1_000) throw new Error('the evaluation does not finish')
       if (this.isPaused || this.space.deleted) return
+      if (this.isBuilding) return this.step()
       this.rescan()
       this.buildIndexes()
       this.step()
@@ -240,12 +255,31 @@ export class Site {
   /** Restarts as if after a crash immediately following a checkpoint, or else the append of this record to the redo log. */
   restart(redoRecord?: Uint8Array): void {
     if (redoRecord === undefined) commit(this.replica, this.rows)
+    this.#reopen()
+    if (redoRecord !== undefined) this.replica.replay(redoRecord, this.#history.nowMs)
+    this.step()
+  }
+
+  #reopen(): void {
     ;[this.replica, this.conflicts] = this.#open()
     this.space = this.replica.open('s')
     for (const range of conflictRowRanges)
       for (const [key, value] of this.rows.list(range)) this.conflicts.load(key, value)
     this.conflicts.start()
-    if (redoRecord !== undefined) this.replica.replay(redoRecord, this.#history.nowMs)
+  }
+
+  /** Returns a copy of the site's rows. */
+  backup(): MapRows {
+    this.commit()
+    return this.rows.clone()
+  }
+
+  /** Starts from a backup. The site then has yet to join, and reaches no other. */
+  restore(backup: MapRows): void {
+    this.commit()
+    this.rows = backup.clone()
+    this.isJoining = this.isDown = true
+    this.#reopen()
     this.step()
   }
 
@@ -371,9 +405,11 @@ export class Site {
     this.step()
   }
 
-  /** Performs the work that is due at the current time. A policy gets its turn at once. */
+  /** Performs the work that is due at the current time. A policy gets its turn at once, and peers report their vectors. */
   due(wallMs: number = this.#history.nowMs): void {
     this.conflicts.due(this.#history.nowMs, wallMs)
+    for (const { node, space } of this.#peers)
+      if (this.#askedPeers.delete(node)) this.layer.view.reported(node, new Map(space.vector))
     for (const { space, id } of this.#duePolicies.splice(0)) this.conflicts.jobs.decideInTurn(space, id, wallMs)
     this.step()
   }
@@ -609,14 +645,17 @@ export const syncMethods: readonly (readonly [name: string, synchronize: (histor
 export interface InitialState {
   readonly rule?: RuleDeclaration | readonly RuleDeclaration[]
   readonly options?: RuleSetOptions
+  /** Like `options`, but as an earlier release has declared them. */
+  readonly stored?: RuleSetOptions
   readonly before?: Work
 }
 
 /** Returns three sites that have replicated the rules and the initial state. */
-export function begin({ rule, options, before }: InitialState = {}): [History, Site, Site, Site] {
+export function begin({ rule, options, stored, before }: InitialState = {}): [History, Site, Site, Site] {
   const history = new History(3)
   const [left, right, third] = history.sites as [Site, Site, Site]
-  if ((rule ?? options) !== undefined) third.declare([rule ?? []].flat(), 1, options)
+  if (stored !== undefined) third.layer.declare(storedRules([rule ?? []].flat(), 1, stored), ++history.nowMs, 'owner')
+  else if ((rule ?? options) !== undefined) third.declare([rule ?? []].flat(), 1, options)
   before?.(third)
   history.heal()
   return [history, left, right, third]
