@@ -1,6 +1,7 @@
 /** The commands for conflicts and rules, against a node in this process. */
 import { writeFile } from 'node:fs/promises'
 import { expect, onTestFinished, test, vi } from 'vitest'
+import { ConflictIndex } from '../../src/conflicts/detect/conflict-index.ts'
 import type { Conflict } from '../../src/conflicts/resolve/evidence.ts'
 import { cluster } from '../testing/cluster/index.ts'
 import { defaultPlugins } from './daemon/plugins.ts'
@@ -53,13 +54,23 @@ test.each([false, true])(
   },
 )
 
+test('[M141] `skein conflicts` says that the node is building an index, before it would time out', async () => {
+  await using node = await open('ada')
+  await node.space('s').record('k').set({ a: 1 })
+  const skein = await cliFor(node)
+  using _building = vi.spyOn(ConflictIndex.prototype, 'isComplete', 'get').mockReturnValue(false)
+  await expect(skein('conflicts')).rejects.toThrow('this node is still building an index for the rules of s')
+})
+
 test.each([false, true])(
   'a conflict says who will decide it, and how to be notified (has a target: %s)',
   async (hasTarget) => {
     // The target is down, so the conflict has no notification although a target is set.
     const notify = vi.fn<() => void>().mockThrow(new Error('unreachable'))
     const conflicts = { targets: hasTarget ? [{ name: 'team', notify }] : [], limits: { attempts: 1 } }
-    const policies = [{ name: 'notes', resolution: 'keep-last', prefix: 'note', afterMs: 3_600_000 }] as const
+    const policies = [
+      { name: 'notes', resolution: 'keep-last', rules: ['field'], prefix: 'note', afterMs: 3_600_000 },
+    ] as const
     const [node, , { id }] = await clash(
       (agent, join) => openNodeWithPlugins({ memory: true, agent, listen: 'ws://127.0.0.1:0', join, conflicts }),
       ['order-2', 'note'],

@@ -45,9 +45,9 @@ const everyApplication = {
   },
   busy: {
     meaning:
-      'Too many writes are waiting for the disk, the store is being reopened, a client has too many pending requests, or a diskless node cannot send its earlier writes yet.',
+      'Too many writes are waiting for the disk, the store is being reopened, an index for the rules is being built, a client has too many pending requests, or a diskless node cannot send its earlier writes yet.',
     retry: true,
-    action: 'Await an earlier write, then retry.',
+    action: 'Await an earlier write, or wait a moment, then retry.',
   },
   peer_unreachable: {
     meaning: 'No node responded at that address in time.',
