@@ -39,7 +39,7 @@ export const resolverName = 'reviewer'
 
 export function cardRules({ hasPolicies }: { readonly hasPolicies: boolean }): SpaceDefinition {
   const policies = [
-    { name: 'first draft', resolution: 'keep-first', prefix: 'draft/', afterMs: 2_500 },
+    { name: 'first draft', resolution: 'keep-first', rules: ['field'], prefix: 'draft/', afterMs: 2_500 },
     { name: 'hot', resolution: 'keep-both', prefix: 'hot/policy' },
     { name: 'ask', resolution: 'accept', resolver: resolverName, prefix: 'hot/resolver' },
   ] as const

@@ -255,7 +255,7 @@ ERRORS: Final[Mapping[str, ErrorInfo]] = {
     "busy": ErrorInfo(
         True,
         "unchanged",
-        "Await an earlier write, then retry.",
+        "Await an earlier write, or wait a moment, then retry.",
     ),
     "peer_unreachable": ErrorInfo(
         True,

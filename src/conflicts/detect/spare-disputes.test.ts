@@ -100,7 +100,7 @@ describe('a later write', () => {
     set('k', { a: 3 })(third)
     history.heal()
     if (resolution === 'keep-first') expect(() => choiceFor(left.only(), { kind: resolution })).toThrow('would discard')
-    left.declare([], 2, { policies: [{ name: 'p', resolution }] })
+    left.declare([], 2, { policies: [{ name: 'p', resolution, rules: ['field'] }] })
     history.pass(20)
     expect([left.read('k', record), left.open().length]).toEqual([{ a: 3 }, resolution === 'keep-first' ? 1 : 0])
   })

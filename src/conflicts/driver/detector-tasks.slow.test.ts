@@ -194,7 +194,7 @@ test('[M42] a detector that hangs delays no write, and a hot key leaves a bounde
 test('[M42] a detector that flags everything holds no entry, and triggers no policy that does not name its rule', async () => {
   const policies = [
     { name: 'named', resolution: 'keep-both', rules: ['control'] },
-    { name: 'catch-all', resolution: 'keep-first' },
+    { name: 'catch-all', resolution: 'keep-first', rules: ['field'] },
   ] as const
   const rules = [
     { ...rule, prefix: 'plan' },

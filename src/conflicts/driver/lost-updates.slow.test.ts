@@ -44,7 +44,10 @@ const conflictsOn = (node: SkeinNode, filter: ConflictOptions = {}): Promise<Con
 
 test('[M16] the policy keep-last never reverts a shipped order', async () => {
   const pair = await linked(
-    defineSpace({ rules: [{ rule: 'field' }], policies: [{ name: 'the newest order wins', resolution: 'keep-last' }] }),
+    defineSpace({
+      rules: [{ rule: 'field' }],
+      policies: [{ name: 'the newest order wins', resolution: 'keep-last', rules: ['field'] }],
+    }),
   )
   const { ada, bob, nodes } = pair
   const keys = Array.from({ length: 40 }, (_, at) => `order-${at}`)
@@ -250,7 +253,9 @@ test(
 
 test('[M19] a conflict that blocks writes goes to the approvers, unless a policy will decide it', async () => {
   const exclusive: RuleDeclaration = { rule: 'exclusive', field: 'status', values: [['done', 'cancelled']] }
-  const policies = [{ name: 'later', resolution: 'keep-last', prefix: 'policy', afterMs: 3_600_000 }] as const
+  const policies = [
+    { name: 'later', resolution: 'keep-last', rules: ['exclusive'], prefix: 'policy', afterMs: 3_600_000 },
+  ] as const
   const pair = await linked(defineSpace({ rules: [exclusive], policies }))
   for (const key of ['policy', 'unattended']) {
     pair.ada.record(key).set({ status: 'done' })

@@ -75,7 +75,7 @@ test.each(['keep-first', 'keep-last', 'keep-both', 'dismiss', 'combine'] as cons
   '[M138] the policy %s does not close what a pick has left open',
   (resolution) => {
     const policy = { name: 'auto', resolution, afterMs: 5_000, ...(resolution === 'combine' && { fields: ['qty'] }) }
-    const [history, left, right] = begin({ before: set('stock', { qty: 10 }), options: { policies: [policy] } })
+    const [history, left, right] = begin({ before: set('stock', { qty: 10 }), stored: { policies: [policy] } })
     for (const site of [left, right]) set(`used/${site.number}`, { qty: 0 })(site)
     history.heal()
     addTo(left, ['stock', 'qty', -1], ['used/0', 'qty', 1])

@@ -121,7 +121,7 @@ test.each([
   (resolution, rules, _how, state, first, second) => {
     const [history, left, right] = begin({
       before,
-      options: { policies: [{ name: 'p', resolution, ...(rules && { rules }) }] },
+      stored: { policies: [{ name: 'p', resolution, ...(rules && { rules }) }] },
     })
     first(left)
     second(right)

@@ -31,7 +31,9 @@ const shop = defineSpace({
     },
     { rule: 'field', name: 'fields', prefix: 'order-', severity: 'medium' },
   ],
-  policies: [{ name: 'later wins', resolution: 'keep-last', prefix: 'order-', afterMs: 8 * 3_600_000 }],
+  policies: [
+    { name: 'later wins', resolution: 'keep-last', rules: ['fields'], prefix: 'order-', afterMs: 8 * 3_600_000 },
+  ],
 })
 
 export async function openFleet(): Promise<Fleet> {

@@ -1,13 +1,9 @@
 /** Sets of rules that constrain the fields which the agents of `disputing-agents.test-kit.ts` write. */
 import type { Prng } from '../../../src/base/prng.ts'
-import {
-  declareRules,
-  type RuleDeclaration,
-  type RuleSet,
-  type RuleSetOptions,
-} from '../../../src/conflicts/rule-set.ts'
+import type { RuleDeclaration, RuleSet, RuleSetOptions } from '../../../src/conflicts/rule-set.ts'
 import type { Operation } from './conflicts-in-use.test-model.ts'
 import type { Observed } from './observed-values.test-model.ts'
+import { storedRules } from './stored-rules.test-kit.ts'
 
 /** The sets have the versions from this one on. An owner only raises the version, so a run that begins with one stays with them. */
 export const firstConstraintVersion: number = 1_000
@@ -76,7 +72,7 @@ export const constraintSetCount: number = constraintSets.length
 
 export function constraintSetOf(version: number): RuleSet {
   const [rules, options] = constraintSets[version % constraintSets.length] as (typeof constraintSets)[number]
-  return declareRules(rules, version, options)
+  return storedRules(rules, version, options)
 }
 
 /** Under these sets, most writes to a card are of the fields that the rules read. Otherwise few cards would have them all. */

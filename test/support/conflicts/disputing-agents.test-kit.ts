@@ -22,6 +22,7 @@ import type { ConflictOracle } from './conflict-properties.test-model.ts'
 import { bulkReason, type Operation } from './conflicts-in-use.test-model.ts'
 import { aimAtConstraints, constraintSetOf, firstConstraintVersion } from './constraint-sets.test-kit.ts'
 import type { Observed, Reading } from './observed-values.test-model.ts'
+import { storedRules } from './stored-rules.test-kit.ts'
 
 const person = 'pia'
 const agents = ['ann', 'bob', 'cyd', person]
@@ -33,7 +34,7 @@ const accept = { name: 'advice', resolution: 'accept', from: ['resolver:*'] } as
 /** Each set withdraws the rules of the one before it, or makes them lenient. */
 const ruleSets: readonly ((version: number) => RuleSet)[] = [
   (version) =>
-    declareRules(
+    storedRules(
       [
         { rule: 'field', name: 'status', fields: ['status'], hold: true, needsPerson: true },
         { rule: 'unique', name: 'seat', prefix: 'card/', field: 'seat', needsPerson: true },
@@ -42,7 +43,7 @@ const ruleSets: readonly ((version: number) => RuleSet)[] = [
       { approvers, policies: [accept, { name: 'last', resolution: 'keep-last' }] },
     ),
   (version) =>
-    declareRules([], version, {
+    storedRules([], version, {
       lastWriteWins: ['updatedAt'],
       policies: [accept, { name: 'first', resolution: 'keep-first', afterMs: 1_000 }],
     }),
@@ -68,7 +69,7 @@ const ruleSets: readonly ((version: number) => RuleSet)[] = [
       disable: ['stale'],
     }),
   (version) =>
-    declareRules(
+    storedRules(
       [
         { rule: 'stale', name: 'premise', prefix: 'card/', needsPerson: true },
         { rule: 'unique', name: 'seat', prefix: 'card/', field: 'seat' },
@@ -93,7 +94,7 @@ const hotRuleSets: readonly RuleSet[] = [
   declareRules([{ rule: 'field', severity: 'critical' }], 1),
   declareRules([], 1, { policies: [{ name: 'both', resolution: 'keep-both', afterMs: 500 }] }),
   declareRules([], 1, { policies: [{ name: 'advice', resolution: 'accept', resolver: 'model' }] }),
-  declareRules([], 1, { policies: [{ name: 'first', resolution: 'keep-first' }] }),
+  declareRules([], 1, { policies: [{ name: 'first', resolution: 'keep-first', rules: ['field'] }] }),
 ]
 
 export function hotRuleSetOf(seed: number): RuleSet {
