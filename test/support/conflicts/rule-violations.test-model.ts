@@ -11,7 +11,7 @@ import type { Conflict, ConflictSide } from '../../../src/conflicts/resolve/evid
 import type { ConflictRule } from '../../../src/conflicts/rules/rule-interface.ts'
 import { recordIdOf } from '../../../src/conflicts/system-keys.ts'
 import { record } from '../../../src/crdt/types/record.ts'
-import { covers, type ReadonlyVector } from '../../../src/crdt/version-vector.ts'
+import { countMissing, covers, type ReadonlyVector } from '../../../src/crdt/version-vector.ts'
 import { namesOf, readEntries, type Observed, type Reporter } from './observed-values.test-model.ts'
 
 interface Row {
@@ -32,6 +32,8 @@ interface Acceptance {
   readonly keys: readonly string[]
   readonly seen: ReadonlyVector
   readonly sums: readonly AcceptedSum[]
+  /** The rules that its conflict was about. */
+  readonly rules: readonly ConflictRule[]
 }
 
 export type AcceptedSum = NonNullable<Violation['sum']> & { readonly rule: string }
@@ -130,6 +132,8 @@ export class ViolationOracle {
   readonly #report: Reporter
   /** The names of the rules that have required a person in any version. */
   readonly #reserved = new Set<string>()
+  /** For each acceptance: the rules whose violation a node has seen end, and what that node had then. */
+  readonly #endings = new WeakMap<Acceptance, { readonly rule: string; readonly vector: ReadonlyVector }[]>()
 
   constructor(report: Reporter) {
     this.#report = report
@@ -141,17 +145,21 @@ export class ViolationOracle {
   }
 
   /** A node must list each violation that no decision has accepted, and no other, unless it was recorded for a person. */
-  check(node: Observed, listed: readonly Conflict[], acceptances: readonly Acceptance[]): void {
+  check(node: Observed, listed: readonly Conflict[], received: readonly Acceptance[]): void {
     const report = this.#report
     this.noteRules(node)
     for (const rule of node.layer.rules.set.rules.filter(({ kind }) => modelledKinds.includes(kind.name))) {
       const conflicts = listed.filter(({ reasons }) => reasons.some((reason) => reason.rule === rule.name))
       const violations = violationsOf(node, rule)
+      const acceptances = received.filter((acceptance) => !this.#hasEnded(node, rule, violations, acceptance))
       for (const violation of violations) {
         const what = `${violation.isFlaw ? 'a flaw' : 'a violation'} of ${rule.kind.name}`
+        const isStillAccepted = isAccepted(node, rule, violation, acceptances)
+        if (!isStillAccepted && isAccepted(node, rule, violation, received))
+          report.count(`${what} recurs after its acceptance`)
         if (conflicts.some((conflict) => this.#shows(node, rule, conflict, violation)))
           report.count(`${what} is listed`)
-        else if (isAccepted(node, rule, violation, acceptances)) report.count(`${what} is accepted`)
+        else if (isStillAccepted) report.count(`${what} is accepted`)
         else report.violate('conflicts', `${node.name} misses ${what} (${rule.name}) in ${violation.keys.join()}`)
       }
       for (const conflict of conflicts) {
@@ -160,6 +168,27 @@ export class ViolationOracle {
         else report.violate('conflicts', `${node.name} invents a violation of ${rule.name}: ${conflict.summary}`)
       }
     }
+  }
+
+  /** An acceptance ends with its violation. That holds on every node which has heard from one that saw the end. */
+  #hasEnded(
+    { layer }: Observed,
+    rule: ConflictRule,
+    violations: readonly Violation[],
+    acceptance: Acceptance,
+  ): boolean {
+    const { vector } = layer.space
+    const endings = this.#endings.getOrInsert(acceptance, [])
+    const isKnown = (ending: (typeof endings)[number]): boolean =>
+      ending.rule === rule.name && countMissing(ending.vector, vector) === 0
+    if (endings.some(isKnown)) return true
+    const goesOn = ({ keys, sum }: Violation): boolean =>
+      keys.some((key) => acceptance.keys.includes(key)) ||
+      acceptance.sums.some(({ group }) => isDeepStrictEqual(group, sum?.group))
+    const wasAccepted = acceptance.rules.some((accepted) => isDeepStrictEqual(accepted, rule))
+    if (wasAccepted && layer.pending === 0 && !violations.some(goesOn))
+      endings.push({ rule: rule.name, vector: new Map(vector) })
+    return false
   }
 
   /** Returns the violated sums that a conflict is about. */
